@@ -275,10 +275,10 @@ mod tests {
             status.add_header(&mut headers).unwrap();
             let bytes: usize = headers.iter().map(|(name, value)| name.as_str().len() + value.len() + 32).sum();
             assert!(bytes < 16 << 10, "{bytes} bytes of headers");
-            let Some(Refusal::TooFewNodes { missing: told, .. }) = Refusal::from_status(&status) else {
+            let Some(Refusal::TooFewNodes { missing: reported, .. }) = Refusal::from_status(&status) else {
                 panic!("expected TooFewNodes, got {status:?}");
             };
-            assert!(missing.starts_with(told.strip_suffix('…').unwrap()), "{told}");
+            assert!(missing.starts_with(reported.strip_suffix('…').unwrap()), "{reported}");
         }
     }
 

@@ -374,8 +374,8 @@ impl BareCluster {
     #[must_use]
     pub fn log_tails(&self) -> String {
         let last = |name: &String| {
-            let said = self.read_log(name);
-            let lines: Vec<&str> = said.lines().collect();
+            let output = self.read_log(name);
+            let lines: Vec<&str> = output.lines().collect();
             format!("log of {name}:\n{}", lines[lines.len().saturating_sub(LOG_TAIL_LINES)..].join("\n"))
         };
         self.names().iter().map(last).collect::<Vec<_>>().join("\n")

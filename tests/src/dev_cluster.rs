@@ -175,9 +175,9 @@ impl DevCluster {
     /// Panics if the directory cannot be created.
     #[must_use]
     pub fn scratch_dir(&self, name: &str) -> PathBuf {
-        let folder = self.root().join(name);
-        fs::create_dir_all(&folder).expect("failed to write to the test directory");
-        folder
+        let directory = self.root().join(name);
+        fs::create_dir_all(&directory).expect("failed to write to the test directory");
+        directory
     }
 
     /// Returns the path of the credentials file `name` of a secured cluster.
@@ -345,8 +345,8 @@ impl DevCluster {
 
     fn print_log_tails(&self) {
         let mut out = io::stderr();
-        for folder in [self.dir().join("log"), self.root().join("test-logs")] {
-            for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
+        for directory in [self.dir().join("log"), self.root().join("test-logs")] {
+            for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
                 let text = fs::read(entry.path()).unwrap_or_default();
                 let tail = String::from_utf8_lossy(&text[text.len().saturating_sub(LOG_TAIL_BYTES)..]).into_owned();
                 let shown = writeln!(out, "---- {} ----\n{tail}", entry.path().display());

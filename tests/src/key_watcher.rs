@@ -60,8 +60,8 @@ impl KeyWatcher {
     /// Returns the complete event lines printed so far.
     #[must_use]
     pub fn lines(&self) -> Vec<String> {
-        let said = self.read_log();
-        let whole = said.rsplit_once('\n').map_or("", |(whole, _)| whole);
+        let output = self.read_log();
+        let whole = output.rsplit_once('\n').map_or("", |(whole, _)| whole);
         whole.lines().filter(|line| !line.is_empty() && !line.starts_with(MESSAGE_PREFIX)).map(str::to_owned).collect()
     }
 

@@ -35,7 +35,7 @@ impl Mount {
         let mut arguments = vec!["mount", text, "--masters", masters];
         arguments.extend(options);
         // Successive mounts may share a log file, so skip its existing content.
-        let said_before = fs::read(log).map_or(0, |said| said.len());
+        let said_before = fs::read(log).map_or(0, |output| output.len());
         let mut mount = Self { path: path.to_path_buf(), daemon: ForegroundDaemon::start(&arguments, log) };
         let is_ready =
             |mount: &Self| mount.daemon.read_log()[said_before..].lines().any(|line| line.starts_with(READY));

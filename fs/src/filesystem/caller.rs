@@ -27,7 +27,7 @@ pub(super) fn check_caller() -> Result<(), FsError> {
 /// Runs a store request, and cancels it with [`FsError::Abandoned`] if the caller times out.
 pub(super) async fn while_caller_waits<T>(request: impl Future<Output = Result<T, ClientError>>) -> Result<T, FsError> {
     let Ok(timed_out) = CALLER_TIMED_OUT.try_with(CancellationToken::clone) else { return Ok(request.await?) };
-    timed_out.run_until_cancelled(request).await.map_or(Err(FsError::Abandoned), |answer| Ok(answer?))
+    timed_out.run_until_cancelled(request).await.map_or(Err(FsError::Abandoned), |response| Ok(response?))
 }
 
 #[cfg(test)]

@@ -18,10 +18,10 @@ pub(super) struct FakeWatches {
 
 impl FakeWatches {
     pub(super) fn watch(&mut self) -> FakeWatch {
-        let (events, told) = channel(EVENTS_LIMIT);
+        let (events, reported) = channel(EVENTS_LIMIT);
         self.watches.retain(|watch| !watch.is_closed());
         self.watches.push(events);
-        FakeWatch(told)
+        FakeWatch(reported)
     }
 
     pub(super) fn is_empty(&self) -> bool {

@@ -121,7 +121,9 @@ impl<S: BlobStore> InodeTable<S> {
             }
         }
         let counted = nodes.count_committed(key, entry, None)?;
-        counted.ok_or_else(|| FsError::Internal { why: format!("listed key {key} has readers of another version") })
+        counted.ok_or_else(|| FsError::Internal {
+            why: format!("cannot list {key}: its inode is pinned to an older version of the file"),
+        })
     }
 
     /// Returns the invalidations that are required after another client committed `entry` under `key`.

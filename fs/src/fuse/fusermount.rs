@@ -51,8 +51,8 @@ fn spawn_error(error: &io::Error) -> io::Error {
     io::Error::new(error.kind(), format!("cannot start {PROGRAM}: {error}"))
 }
 
-fn helper_error(said: &[u8]) -> io::Error {
-    io::Error::other(String::from_utf8_lossy(said).trim().to_owned())
+fn helper_error(reported: &[u8]) -> io::Error {
+    io::Error::other(String::from_utf8_lossy(reported).trim().to_owned())
 }
 
 /// Receives the device's file descriptor from `fusermount3`.

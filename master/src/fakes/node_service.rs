@@ -43,8 +43,8 @@ impl NodeControl for FakeNodeService {
         &self,
         request: Request<wire::GetStatsRequest>,
     ) -> Result<Response<wire::GetStatsResponse>, Status> {
-        let answer = self.nodes.get_stats(&self.address, request.into_inner()).await;
-        answer.map(Response::new).map_err(status)
+        let response = self.nodes.get_stats(&self.address, request.into_inner()).await;
+        response.map(Response::new).map_err(status)
     }
 
     async fn create_blob(
@@ -102,7 +102,7 @@ impl NodeControl for FakeNodeService {
         request: Request<wire::RebuildChunkRequest>,
     ) -> Result<Response<Self::RebuildChunkStream>, Status> {
         let chunk = self.nodes.rebuild(&self.address, request.into_inner(), &|_| {}).await.map_err(status)?;
-        let answer = wire::RebuildChunkResponse { chunk: Some(chunk), ..wire::RebuildChunkResponse::default() };
-        Ok(Response::new(tokio_stream::once(Ok(answer))))
+        let response = wire::RebuildChunkResponse { chunk: Some(chunk), ..wire::RebuildChunkResponse::default() };
+        Ok(Response::new(tokio_stream::once(Ok(response))))
     }
 }

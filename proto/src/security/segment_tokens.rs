@@ -90,10 +90,10 @@ mod tests {
     #[test]
     fn revocation_invalidates_only_issued_tokens() {
         let segment = SegmentId::generate();
-        let told = (1..=3).fold(TokenKeys::default(), |keys, secret| keys.renewed([secret; 32]));
-        let revoked = told.revoked([4; 32]);
-        assert!(!revoked.accept(segment, &told.sign(segment).unwrap()));
-        assert!(told.accept(segment, &revoked.sign(segment).unwrap()));
+        let reported = (1..=3).fold(TokenKeys::default(), |keys, secret| keys.renewed([secret; 32]));
+        let revoked = reported.revoked([4; 32]);
+        assert!(!revoked.accept(segment, &reported.sign(segment).unwrap()));
+        assert!(reported.accept(segment, &revoked.sign(segment).unwrap()));
         let only = TokenKeys::default().renewed([1; 32]);
         assert!(!only.revoked([2; 32]).accept(segment, &only.sign(segment).unwrap()));
         assert_eq!(TokenKeys::default().revoked([1; 32]), only);

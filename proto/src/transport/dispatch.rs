@@ -64,11 +64,11 @@ where
         });
         Box::pin(async move {
             let (answering, administrator) = answering?;
-            let answer = answering.await;
-            if let (Err(status), Some(by)) = (&answer, &administrator) {
+            let response = answering.await;
+            if let (Err(status), Some(by)) = (&response, &administrator) {
                 log_failed_command(by, measured.name(), status);
             }
-            Ok(answer?.map(|answer| Arc::new(answer) as AnyMessage))
+            Ok(response?.map(|response| Arc::new(response) as AnyMessage))
         })
     };
     Box::pin(serve_unary(measured, limit_bytes, request, Box::new(method)))
@@ -83,8 +83,8 @@ async fn serve_unary(
     let limit = Some(limit_bytes);
     let mut grpc = Grpc::new(UntypedCodec).apply_max_message_size_config(limit, limit);
     let measured = measured.begin();
-    let answer = grpc.unary(service_fn(method), request).await;
-    Ok(measured.finish(answer))
+    let response = grpc.unary(service_fn(method), request).await;
+    Ok(measured.finish(response))
 }
 
 pub(crate) fn server_streaming<Q, A, S, F>(
@@ -120,7 +120,7 @@ where
     F: Future<Output = Result<Response<A>, Status>> + Send + 'static,
 {
     streaming(measured, limit_bytes, request, move |request| {
-        method(request).map_ok(|answer| answer.map(|message| tokio_stream::once(Ok(message))))
+        method(request).map_ok(|response| response.map(|message| tokio_stream::once(Ok(message))))
     })
 }
 
@@ -155,12 +155,12 @@ where
 {
     Box::pin(async move {
         let measured = measured.begin();
-        let answer = answering.await.map_or_else(Status::into_http, |messages| {
-            let mut answer = HttpResponse::new(response_body(messages.into_inner(), limit_bytes));
-            answer.headers_mut().insert(CONTENT_TYPE, GRPC_CONTENT_TYPE);
-            answer
+        let response = answering.await.map_or_else(Status::into_http, |messages| {
+            let mut response = HttpResponse::new(response_body(messages.into_inner(), limit_bytes));
+            response.headers_mut().insert(CONTENT_TYPE, GRPC_CONTENT_TYPE);
+            response
         });
-        Ok(measured.finish(answer))
+        Ok(measured.finish(response))
     })
 }
 

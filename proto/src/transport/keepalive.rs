@@ -38,7 +38,7 @@ pub(super) async fn ping_until_timeout(
         };
         let why = tokio::select! {
             biased;
-            answer = probes.ping(Ping::opaque()) => match answer {
+            response = probes.ping(Ping::opaque()) => match response {
                 Ok(_) => {
                     // The requester may have stopped waiting.
                     let _ = asking.map(|asking| asking.send(()));

@@ -62,9 +62,9 @@ pub(super) struct RequestTimer {
 impl RequestTimer {
     /// Records the status at the start of the response. A stream's final status is not recorded.
     #[must_use]
-    pub(super) fn finish(mut self, answer: Response<Body>) -> Response<Body> {
-        self.code = Status::from_header_map(answer.headers()).map_or(Code::Ok, |status| status.code());
-        answer
+    pub(super) fn finish(mut self, response: Response<Body>) -> Response<Body> {
+        self.code = Status::from_header_map(response.headers()).map_or(Code::Ok, |status| status.code());
+        response
     }
 }
 

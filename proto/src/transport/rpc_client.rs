@@ -168,8 +168,8 @@ impl RpcClient {
         Q: Message + 'static,
         A: Message + Default + 'static,
     {
-        let answer = self.open(method.path, request_body(requests, self.limit_bytes)).await?;
-        MessageStream::from_response(answer, self.limit_bytes).map(Response::new)
+        let reply = self.open(method.path, request_body(requests, self.limit_bytes)).await?;
+        MessageStream::from_response(reply, self.limit_bytes).map(Response::new)
     }
 
     /// Starts a call and waits for the response headers.

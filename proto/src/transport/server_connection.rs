@@ -64,8 +64,8 @@ where
     S: Service<Request<Body>, Response = Response<Body>, Error = Infallible, Future: Send + 'static>,
     T: AsyncRead + AsyncWrite + Unpin,
 {
-    let heard = Arc::new(AtomicBool::new(false));
-    let noting = Arc::clone(&heard);
+    let received = Arc::new(AtomicBool::new(false));
+    let noting = Arc::clone(&received);
     let traffic = Arc::<Traffic>::default();
     let stream = MeteredStream::new(stream, Arc::clone(&traffic));
     let stream = InspectReader::new(stream, move |_: &[u8]| noting.store(true, Ordering::Relaxed));
@@ -79,7 +79,7 @@ where
     let probes = connection.ping_pong().expect("the ping handle is taken only once");
     let events = FuturesUnordered::new();
     let (_, nobody_asks) = mpsc::channel(1);
-    let take_activity = move || heard.swap(false, Ordering::Relaxed);
+    let take_activity = move || received.swap(false, Ordering::Relaxed);
     let silent = async move { ping_until_timeout(probes, nobody_asks, liveness, &traffic, take_activity).await };
     events.push(silent.map(|()| Event::Silence).boxed());
     events.push(stop.cancelled_owned().map(|()| Event::Stop).boxed());

@@ -157,8 +157,8 @@ impl OlderStateLine {
     pub(crate) fn text(&self) -> String {
         let why = match (self.cause.as_str(), self.told_index) {
             ("", 0) => format!("{} has received commands from a later election", self.node),
-            ("", told) => format!(
-                "{} has seen a state (log index {told}) that is not in the masters' history (log index {})",
+            ("", reported) => format!(
+                "{} has seen a state (log index {reported}) that is not in the masters' history (log index {})",
                 self.node, self.index
             ),
             (cause, _) => cause.to_owned(),

@@ -225,7 +225,7 @@ async fn responds_to_get_leader(directory: &ClusterDirectory, master: &Daemon) -
     let connector = Protection::over(protection.as_ref(), Arc::new(TcpConnector), Peer::Master);
     let Ok(channel) = channel(&*connector, &master.address, Liveness::STANDARD) else { return false };
     let mut metadata = MetadataClient::new(channel);
-    timeout(STATUS_TIMEOUT, metadata.get_leader(GetLeaderRequest {})).await.is_ok_and(|answer| answer.is_ok())
+    timeout(STATUS_TIMEOUT, metadata.get_leader(GetLeaderRequest {})).await.is_ok_and(|response| response.is_ok())
 }
 
 fn is_mounted(path: &Path) -> bool {

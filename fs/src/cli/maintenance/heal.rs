@@ -109,29 +109,29 @@ struct RebuildLine {
 
 /// Estimates the remaining repair time in seconds. Returns `None` while no repair is running, because segments may be
 /// waiting for nodes to return.
-fn eta_s(answer: &GetHealStatusResponse) -> Option<u64> {
-    let left_bytes = answer.pending_bytes + answer.moving_bytes;
-    left_bytes.checked_div(answer.rate_bytes_per_s).filter(|_| !answer.items.is_empty())
+fn eta_s(response: &GetHealStatusResponse) -> Option<u64> {
+    let left_bytes = response.pending_bytes + response.moving_bytes;
+    left_bytes.checked_div(response.rate_bytes_per_s).filter(|_| !response.items.is_empty())
 }
 
 impl From<(GetHealStatusResponse, Option<String>)> for HealStatus {
-    fn from((answer, blocked): (GetHealStatusResponse, Option<String>)) -> Self {
+    fn from((response, blocked): (GetHealStatusResponse, Option<String>)) -> Self {
         Self {
-            pending: answer.pending,
-            pending_bytes: answer.pending_bytes,
-            rate_bytes_per_s: answer.rate_bytes_per_s,
-            eta_s: eta_s(&answer),
-            rebuilt_chunks: answer.rebuilt_chunks,
-            rebuilt_bytes: answer.rebuilt_bytes,
-            read_bytes: answer.read_bytes,
-            moving: answer.moving,
-            moving_bytes: answer.moving_bytes,
-            moved_chunks: answer.moved_chunks,
-            awaited: answer.awaited,
-            awaited_s: answer.awaited_s,
-            unreadable: answer.unreadable,
+            pending: response.pending,
+            pending_bytes: response.pending_bytes,
+            rate_bytes_per_s: response.rate_bytes_per_s,
+            eta_s: eta_s(&response),
+            rebuilt_chunks: response.rebuilt_chunks,
+            rebuilt_bytes: response.rebuilt_bytes,
+            read_bytes: response.read_bytes,
+            moving: response.moving,
+            moving_bytes: response.moving_bytes,
+            moved_chunks: response.moved_chunks,
+            awaited: response.awaited,
+            awaited_s: response.awaited_s,
+            unreadable: response.unreadable,
             blocked,
-            items: answer.items.into_iter().map(RebuildLine::from).collect(),
+            items: response.items.into_iter().map(RebuildLine::from).collect(),
         }
     }
 }
@@ -223,8 +223,8 @@ struct HealStartOutput {
 }
 
 impl From<StartHealingResponse> for HealStartOutput {
-    fn from(answer: StartHealingResponse) -> Self {
-        Self { pending: answer.pending, pending_bytes: answer.pending_bytes }
+    fn from(response: StartHealingResponse) -> Self {
+        Self { pending: response.pending, pending_bytes: response.pending_bytes }
     }
 }
 
@@ -247,7 +247,7 @@ mod tests {
     use super::{HealStartOutput, HealStatus, missing_nodes};
 
     fn status() -> HealStatus {
-        let answer = GetHealStatusResponse {
+        let response = GetHealStatusResponse {
             pending: 3,
             pending_bytes: 300 << 20,
             rate_bytes_per_s: 100 << 20,
@@ -271,7 +271,7 @@ mod tests {
                 corrupt: true,
             }],
         };
-        HealStatus::from((answer, None))
+        HealStatus::from((response, None))
     }
 
     #[test]

@@ -75,8 +75,8 @@ struct NodeLine {
 }
 
 impl From<GetScrubStatusResponse> for ScrubStatus {
-    fn from(answer: GetScrubStatusResponse) -> Self {
-        Self { nodes: sort_by_name(answer.nodes.into_iter().map(NodeLine::from), |node| &node.name) }
+    fn from(response: GetScrubStatusResponse) -> Self {
+        Self { nodes: sort_by_name(response.nodes.into_iter().map(NodeLine::from), |node| &node.name) }
     }
 }
 
@@ -176,8 +176,8 @@ impl StartArguments {
 }
 
 impl From<StartScrubsResponse> for ScrubStartOutput {
-    fn from(answer: StartScrubsResponse) -> Self {
-        Self { started: answer.started, failed: answer.failed }
+    fn from(response: StartScrubsResponse) -> Self {
+        Self { started: response.started, failed: response.failed }
     }
 }
 

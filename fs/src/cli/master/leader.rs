@@ -29,16 +29,16 @@ struct Leader {
 
 impl LeaderArguments {
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
-        let answer = self.cluster.with_client("master leader", async |client| client.leader().await).await?;
-        let leader = leader(answer).ok_or_else(|| Failure::NotReady("no master is elected".to_owned()))?;
+        let response = self.cluster.with_client("master leader", async |client| client.leader().await).await?;
+        let leader = leader(response).ok_or_else(|| Failure::NotReady("no master is elected".to_owned()))?;
         let words = || format!("{} (epoch {}, until {})", leader.address, leader.epoch, leader.expires);
         console::print_result(self.json, &leader, words)
     }
 }
 
-fn leader(answer: GetLeaderResponse) -> Option<Leader> {
-    let lease = answer.lease?;
-    let address = if answer.address.is_empty() { lease.address } else { answer.address };
+fn leader(response: GetLeaderResponse) -> Option<Leader> {
+    let lease = response.lease?;
+    let address = if response.address.is_empty() { lease.address } else { response.address };
     let expires = SystemTime::UNIX_EPOCH + Duration::from_millis(lease.end_at_ms);
     (!address.is_empty()).then(|| Leader {
         address,
@@ -55,9 +55,9 @@ mod tests {
     #[test]
     fn json_fields_are_stable() {
         let lease = LeaderLease { epoch: 3, end_at_ms: 1_700_000_000_250, ..LeaderLease::default() };
-        let answer = GetLeaderResponse { lease: Some(lease), address: "a:1".to_owned() };
+        let response = GetLeaderResponse { lease: Some(lease), address: "a:1".to_owned() };
         assert_eq!(
-            serde_json::to_string(&leader(answer).unwrap()).unwrap(),
+            serde_json::to_string(&leader(response).unwrap()).unwrap(),
             r#"{"address":"a:1","epoch":3,"expires":"2023-11-14T22:13:20.250Z"}"#
         );
     }
@@ -65,7 +65,7 @@ mod tests {
     #[test]
     fn leader_is_none_without_election() {
         assert!(leader(GetLeaderResponse::default()).is_none());
-        let answer = GetLeaderResponse { lease: Some(LeaderLease::default()), address: String::new() };
-        assert!(leader(answer).is_none());
+        let response = GetLeaderResponse { lease: Some(LeaderLease::default()), address: String::new() };
+        assert!(leader(response).is_none());
     }
 }

@@ -152,10 +152,10 @@ mod tests {
         let path = mount_point("asked");
         let socket = ControlSocket::bind(&path).unwrap();
         let outcome = UmountOutcome { committed: 2, failures: vec!["a: full".to_owned()], users_limit_s: Some(5) };
-        let answer =
+        let response =
             async { socket.accept_umount_request(|| true).await.unwrap().unwrap().respond(&outcome).await.unwrap() };
-        let (answer, ()) = tokio::join!(request_umount(&path), answer);
-        assert_eq!(answer.unwrap(), Some(outcome));
+        let (response, ()) = tokio::join!(request_umount(&path), response);
+        assert_eq!(response.unwrap(), Some(outcome));
     }
 
     #[tokio::test]
@@ -165,10 +165,10 @@ mod tests {
         drop(UnixStream::connect_addr(&address(&path).unwrap()).unwrap());
         UnixStream::connect_addr(&address(&path).unwrap()).unwrap().write_all(b"\xff\xfe\n").unwrap();
         let outcome = UmountOutcome::default();
-        let answer =
+        let response =
             async { socket.accept_umount_request(|| true).await.unwrap().unwrap().respond(&outcome).await.unwrap() };
-        let (answer, ()) = tokio::join!(request_umount(&path), answer);
-        assert_eq!(answer.unwrap(), Some(outcome));
+        let (response, ()) = tokio::join!(request_umount(&path), response);
+        assert_eq!(response.unwrap(), Some(outcome));
     }
 
     #[tokio::test]
@@ -197,7 +197,7 @@ mod tests {
         let path = mount_point("dies");
         let socket = ControlSocket::bind(&path).unwrap();
         let die = async { drop(socket.accept_umount_request(|| true).await.unwrap().unwrap()) };
-        let (answer, ()) = tokio::join!(request_umount(&path), die);
-        assert!(answer.is_err());
+        let (response, ()) = tokio::join!(request_umount(&path), die);
+        assert!(response.is_err());
     }
 }

@@ -47,8 +47,8 @@ impl RebalanceArguments {
             }
             client.rebalance().await
         };
-        let answer = self.cluster.with_client("node rebalance", act).await?;
-        let (stopped, running, moved_chunks) = (answer.stopped, answer.running, answer.moved_chunks);
+        let response = self.cluster.with_client("node rebalance", act).await?;
+        let (stopped, running, moved_chunks) = (response.stopped, response.running, response.moved_chunks);
         let words = || {
             let how = match (stopped, running) {
                 (true, _) => "rebalancing is stopped; resume it with cairn node rebalance start",

@@ -22,7 +22,7 @@ pub(crate) struct OpenTransaction {
     /// it.
     pub(crate) survives_conflict: AtomicBool,
     pub(crate) report: Mutex<NodeReport>,
-    /// Set after every heartbeat; the default value if the masters consider the segment complete.
+    /// The restarted and dead nodes of the segment, from the latest heartbeat response; empty if there are none.
     pub(crate) degraded: watch::Sender<wire::DegradedSegment>,
 }
 

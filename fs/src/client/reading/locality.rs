@@ -24,7 +24,7 @@ mod tests {
     #[test]
     fn distance_counts_labels_from_the_first_difference() {
         let origin = labels(["eu", "a", "r1"]);
-        assert_eq!(distance(&origin, &available), 0);
+        assert_eq!(distance(&origin, &origin), 0);
         assert_eq!(distance(&origin, &labels(["eu", "a", "r2"])), 1);
         assert_eq!(distance(&origin, &labels(["us", "a", "r1"])), 3);
         assert_eq!(distance(&[], &origin), 0);

@@ -128,7 +128,7 @@ async fn silent_master_is_detected_and_no_change_is_missed() {
 #[tokio::test(flavor = "multi_thread")]
 async fn invalid_watch_messages_are_refused() {
     for message in [
-        created(11, "told before"),
+        created(11, "already reported"),
         message(13, vec![change(13, "a", ChangeKind::Created), change(12, "b", ChangeKind::Created)]),
         message(12, vec![change(13, "a", ChangeKind::Created)]),
         message(12, vec![change(12, "", ChangeKind::Removed)]),

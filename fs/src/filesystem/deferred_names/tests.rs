@@ -248,6 +248,6 @@ async fn watch_omits_own_queued_changes() {
     let removed = |name| KeyChange { index: 2, key: key(name), event: KeyEvent::Removed };
     let changes = vec![removed("a"), removed("b")];
     store.send_event(&Ok(WatchEvent::Changes { changes, applied_index: 2 }));
-    let told = WatchEvent::Changes { changes: vec![removed("b")], applied_index: 2 };
-    assert_eq!(watch.next().await, Ok(told));
+    let reported = WatchEvent::Changes { changes: vec![removed("b")], applied_index: 2 };
+    assert_eq!(watch.next().await, Ok(reported));
 }

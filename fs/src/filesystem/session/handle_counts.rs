@@ -1,4 +1,4 @@
-/// The handles of a session, and the opens that it expects.
+/// Counts the open handles of a write session, and the callers that will repeat an open after ESTALE.
 #[derive(Debug, Default)]
 pub(super) struct HandleCounts {
     pub(super) writers: u64,

@@ -60,9 +60,9 @@ impl WatchingMount {
 
     async fn disconnected() -> Self {
         let kernel = Kernel::new();
-        let (told, forgotten) = channel(1000);
+        let (reported, forgotten) = channel(1000);
         let dropped_pages = DroppedPages::default();
-        kernel.files.set_name_cache(Arc::new(RecordingCache(told, dropped_pages.clone())));
+        kernel.files.set_name_cache(Arc::new(RecordingCache(reported, dropped_pages.clone())));
         let files = kernel.files.clone();
         let following = AbortOnDropHandle::new(tokio::spawn(async move { files.watch_changes().await }));
         while !kernel.store.is_watched() {

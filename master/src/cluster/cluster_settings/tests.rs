@@ -38,7 +38,7 @@ async fn change(
 ) -> Result<wire::ClusterSettings, Failure> {
     let request = wire::RequestId { client: session.0, sequence, lowest_unanswered: 1 };
     let request = wire::ChangeSettingsRequest { request: Some(request), change: Some(change) };
-    world.leader.cluster_settings().change(request).await.map(|answer| answer.settings.unwrap())
+    world.leader.cluster_settings().change(request).await.map(|response| response.settings.unwrap())
 }
 
 async fn new_file_layout(world: &TestCluster, session: SessionId, sequence: u64) -> (u32, u32) {

@@ -100,9 +100,9 @@ impl NodeClient for GrpcNodeClient {
         let mut client = self.client_for(address)?;
         let mut answers =
             timeout(REBUILD_PROGRESS_TIMEOUT, client.rebuild_chunk(request)).await.map_err(silent)??.into_inner();
-        while let Some(answer) = timeout(REBUILD_PROGRESS_TIMEOUT, answers.message()).await.map_err(silent)?? {
-            let rebuilt = answer.chunk.clone();
-            progress(answer);
+        while let Some(reply) = timeout(REBUILD_PROGRESS_TIMEOUT, answers.message()).await.map_err(silent)?? {
+            let rebuilt = reply.chunk.clone();
+            progress(reply);
             if let Some(chunk) = rebuilt {
                 return Ok(chunk);
             }

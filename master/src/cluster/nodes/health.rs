@@ -177,7 +177,7 @@ impl Health {
             return Some(state.as_str_name().trim_start_matches("NODE_STATE_").to_lowercase().replace('_', "-"));
         }
         match &self.stats {
-            Some(said) if !said.refusing_writes.is_empty() => Some(said.refusing_writes.clone()),
+            Some(output) if !output.refusing_writes.is_empty() => Some(output.refusing_writes.clone()),
             _ if self.failing => Some(late_node::NOT_ANSWERING.to_owned()),
             _ => None,
         }

@@ -135,13 +135,13 @@ mod tests {
         let mut answers: BTreeSet<(Instant, NodeId)> = BTreeSet::new();
         let mut now = from;
         loop {
-            let answer = answers.first().copied();
-            let next = [beats.next_wake(), answer.map(|(at, _)| at)].into_iter().flatten().min();
+            let response = answers.first().copied();
+            let next = [beats.next_wake(), response.map(|(at, _)| at)].into_iter().flatten().min();
             now = now.max(next.expect("a node should be waiting or in flight"));
             if now >= until {
                 return batches;
             }
-            if let Some((at, id)) = answer.filter(|(at, _)| *at <= now) {
+            if let Some((at, id)) = response.filter(|(at, _)| *at <= now) {
                 answers.remove(&(at, id));
                 beats.complete(id, now);
             } else {

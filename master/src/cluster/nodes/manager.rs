@@ -149,7 +149,7 @@ impl Nodes {
     }
 
     fn pick_registered<T, C: FromIterator<T>>(&self, mut pick: impl FnMut(&Member) -> T) -> C {
-        self.table.pick(|member| (member.node.intended_state != NodeState::Removed).then(|| pick(member)))
+        self.table.filter_map(|member| (member.node.intended_state != NodeState::Removed).then(|| pick(member)))
     }
 
     /// Returns the nodes that can receive new chunks, and a `name (reason)` text for each of the other nodes.
@@ -217,7 +217,7 @@ impl Nodes {
     /// Returns all responsive nodes.
     pub fn responsive_nodes(&self) -> Vec<Node> {
         let (members, now) = (self.table(), self.clock.now());
-        members.pick(|member| is_responsive(member.state(now, &self.timing)).then(|| member.node.clone()))
+        members.filter_map(|member| is_responsive(member.state(now, &self.timing)).then(|| member.node.clone()))
     }
 
     /// Returns the node of `place` if it responds and still has that incarnation.
@@ -338,14 +338,14 @@ impl Nodes {
     fn live_identities(&self) -> HashSet<NodeIdentity> {
         let now = self.clock.now();
         let serves = |member: &Member| !matches!(member.state(now, &self.timing), NodeState::Dead | NodeState::Removed);
-        self.table.pick(|member| serves(member).then(|| NodeIdentity::of(member)))
+        self.table.filter_map(|member| serves(member).then(|| NodeIdentity::of(member)))
     }
 
     /// Returns the place states of all nodes.
     pub fn place_states(&self, grace: Duration) -> PlaceStates {
         // Read the counter first, so that a concurrent change is detected by the next call.
         let intents = self.table.intents();
-        let looked_at: Vec<_> = self.table.pick(|member| {
+        let looked_at: Vec<_> = self.table.filter_map(|member| {
             let place_state = self.own_place_state(member, grace);
             Some((member.place(), place_state, (place_state == PlaceState::Away).then(|| NodeIdentity::of(member))))
         });
@@ -362,7 +362,7 @@ impl Nodes {
     pub fn shortest_remaining_grace(&self, grace: Duration) -> Option<Duration> {
         let is_away = |member: &Member| self.own_place_state(member, grace) == PlaceState::Away;
         let remaining_grace: Vec<Duration> =
-            self.table.pick(|member| is_away(member).then(|| self.remaining_grace(member, grace)));
+            self.table.filter_map(|member| is_away(member).then(|| self.remaining_grace(member, grace)));
         remaining_grace.into_iter().min()
     }
 
@@ -372,7 +372,7 @@ impl Nodes {
         let answering = self.responsive_nodes();
         let ids: HashSet<_> = answering.iter().map(|node| node.id).collect();
         let seats: HashSet<_> = answering.iter().map(|node| (&node.name, &node.address)).collect();
-        self.table.pick(|Member { node, .. }| {
+        self.table.filter_map(|Member { node, .. }| {
             let is_replaced = !ids.contains(&node.id) && seats.contains(&(&node.name, &node.address));
             (node.intended_state != NodeState::Removed && !is_replaced).then(|| node.clone())
         })
@@ -433,7 +433,7 @@ impl Nodes {
                 .filter(|damaged_chunks| !damaged_chunks.is_empty())?;
             Some((place, damaged_chunks))
         };
-        let damaged: Vec<(ChunkPlace, Arc<[DamagedChunk]>)> = self.table.pick(of);
+        let damaged: Vec<(ChunkPlace, Arc<[DamagedChunk]>)> = self.table.filter_map(of);
         damaged
             .iter()
             .flat_map(|(place, damaged_chunks)| damaged_chunks.iter().map(move |damaged| (*place, *damaged)))
@@ -502,7 +502,7 @@ impl Nodes {
             let stats = member.health.stats().filter(|_| member.node.intended_state != NodeState::Removed)?;
             Some(wire::NodeTraffic { node: member.node.id.to_wire(), traffic: Some(stats.volatile.traffic) })
         };
-        let traffic = self.table.pick(traffic);
+        let traffic = self.table.filter_map(traffic);
         let events = if events == 0 { Vec::new() } else { self.latest_events(events.min(EVENTS_LIMIT))? };
         Ok(wire::GetActivityResponse { traffic, events })
     }

@@ -98,8 +98,8 @@ impl Nodes {
     /// Fails if the same node still responds at its recorded address, which means that its data was copied.
     async fn refuse_if_alive(&self, recorded: Option<&Node>, joining: &Node) -> Result<(), Failure> {
         let Some(recorded) = recorded else { return Ok(()) };
-        let Ok(answer) = self.orders.get_stats(recorded, 0, PROBE_TIMEOUT).await else { return Ok(()) };
-        let found = answer.node.unwrap_or_default();
+        let Ok(response) = self.orders.get_stats(recorded, 0, PROBE_TIMEOUT).await else { return Ok(()) };
+        let found = response.node.unwrap_or_default();
         if found.id == recorded.id.as_bytes().as_slice() && found.boot != joining.boot.as_bytes().as_slice() {
             let why = format!(
                 "node {} is already running at {}; check whether its data directory was copied",
@@ -184,7 +184,7 @@ impl Nodes {
         let mut in_flight: JoinSet<NodeId> = JoinSet::new();
         let wanted = |member: &Member| member.node.intended_state != NodeState::Removed;
         let mut wait_for_first_round: HashSet<NodeId> =
-            self.table.pick(|member| wanted(member).then_some(member.node.id));
+            self.table.filter_map(|member| wanted(member).then_some(member.node.id));
         let mut beats = HeartbeatSchedule::new(self.clock.now(), self.timing.heartbeat);
         for id in &wait_for_first_round {
             beats.poll_now(*id, self.clock.now());
@@ -244,7 +244,7 @@ impl Nodes {
     /// Polls every node once and records the resulting changes.
     #[cfg(test)]
     pub(crate) async fn round(&self) {
-        let ids: Vec<NodeId> = self.table.pick(|member| Some(member.node.id));
+        let ids: Vec<NodeId> = self.table.filter_map(|member| Some(member.node.id));
         futures_util::future::join_all(ids.iter().map(|id| self.poll_node(*id))).await;
         self.first_round_done.send_replace(true);
         self.record_changes().await;
@@ -254,16 +254,16 @@ impl Nodes {
     /// that process has to join first.
     async fn poll_node(&self, id: NodeId) {
         let Some(Member { node, health, .. }) = self.table.get(id) else { return };
-        let answer = self.orders.get_stats(&node, health.known_version(), self.timing.suspect).await;
-        match &answer {
-            Ok(answer) => self.orders.guard().compare(&node.name, answer.told.as_ref()),
+        let response = self.orders.get_stats(&node, health.known_version(), self.timing.suspect).await;
+        match &response {
+            Ok(response) => self.orders.guard().compare(&node.name, response.told.as_ref()),
             // A format 1 node refuses a stale epoch instead of reporting its state mark.
             Err(NodeCommandError::Refused(WireRefusal::Refused(Refusal::StaleOrder { .. }))) => {
                 self.orders.guard().notice(&node.name, 0);
             }
             Err(_) => {}
         }
-        let reply = answer.map_err(|error| error.to_string()).and_then(|answer| validate_reply(&node, answer));
+        let reply = response.map_err(|error| error.to_string()).and_then(|response| validate_reply(&node, response));
         let now = self.clock.now();
         match reply {
             Ok(reply) => self.table.update(id, |member| {
@@ -291,7 +291,7 @@ impl Nodes {
             let has_changed = member.recordable_state(now, &self.timing) != member.node.state;
             (is_over || has_changed).then(|| (member.node.id, member.node.name.clone(), is_over))
         };
-        let changed: Vec<_> = self.table.pick(changed);
+        let changed: Vec<_> = self.table.filter_map(changed);
         for (id, name, is_over) in changed {
             if is_over && let Err(error) = self.end_maintenance(id).await {
                 tracing::warn!(node = %name, %error, "cannot record the end of a maintenance");
@@ -367,7 +367,8 @@ impl Nodes {
     /// Logs an event for each node that has started or stopped reporting damage or refusing writes.
     async fn log_conditions(&self) {
         let now = self.clock.now();
-        let to_note: Vec<NodeId> = self.table.pick(|member| conditions_changed(member, now).then_some(member.node.id));
+        let to_note: Vec<NodeId> =
+            self.table.filter_map(|member| conditions_changed(member, now).then_some(member.node.id));
         for id in to_note {
             if let Err(error) = self.log_conditions_of(id, now).await {
                 tracing::warn!(node = %id, %error, "cannot record a node's condition in its event log");
@@ -407,14 +408,14 @@ fn apply_reply(member: &mut Member, reply: HeartbeatReply, now: Instant) {
     }
 }
 
-fn validate_reply(node: &Node, answer: wire::GetStatsResponse) -> Result<HeartbeatReply, String> {
-    let wire::GetStatsResponse { sealed_chunks, refusing_writes, scrub, traffic, version, .. } = answer;
+fn validate_reply(node: &Node, response: wire::GetStatsResponse) -> Result<HeartbeatReply, String> {
+    let wire::GetStatsResponse { sealed_chunks, refusing_writes, scrub, traffic, version, .. } = response;
     let (scrub, traffic) = (scrub.unwrap_or_default(), traffic.unwrap_or_default());
     let volatile = VolatileStats { sealed_chunks, scrub, traffic };
-    if answer.unchanged {
+    if response.unchanged {
         return Ok(HeartbeatReply::Unchanged { version, volatile });
     }
-    let info = answer.node.ok_or("the heartbeat response has no node information")?;
+    let info = response.node.ok_or("the heartbeat response has no node information")?;
     if info.id != node.id.as_bytes().as_slice() || info.incarnation != node.incarnation.as_bytes().as_slice() {
         return Err("a different node or incarnation responded at this address".to_owned());
     }
@@ -423,7 +424,7 @@ fn validate_reply(node: &Node, answer: wire::GetStatsResponse) -> Result<Heartbe
         let segment = SegmentId::from_wire(&damaged.segment).ok()?;
         Some(DamagedChunk { segment, chunk: damaged.chunk_index as usize })
     };
-    let damaged_chunks = answer.damaged.into_iter().take(DAMAGED_CHUNKS_LIMIT).filter_map(damaged).collect();
+    let damaged_chunks = response.damaged.into_iter().take(DAMAGED_CHUNKS_LIMIT).filter_map(damaged).collect();
     let (program, devices) = (info.program, info.devices);
     Ok(HeartbeatReply::Full(boot, Stats { program, devices, refusing_writes, volatile, damaged_chunks, version }))
 }

@@ -29,8 +29,8 @@ impl NodeTable {
     pub fn join(&self, node: Node, now: Instant, unix_ms: u64) {
         let mut members = self.members.lock();
         let known = members.get(&node.id);
-        let heard = known.filter(|known| known.is_same_process(&node));
-        let health = heard.map_or_else(|| Health::new(now), |known| known.health.clone().rejoined(now));
+        let received = known.filter(|known| known.is_same_process(&node));
+        let health = received.map_or_else(|| Health::new(now), |known| known.health.clone().rejoined(now));
         let counted = known.filter(|known| known.node.maintenance == node.maintenance);
         let maintenance_ends = counted.and_then(|known| known.maintenance_ends);
         let mut member = Member::new(node, health, now, unix_ms);
@@ -68,7 +68,7 @@ impl NodeTable {
     }
 
     /// Filters and maps all entries without copying them. `pick` runs under the table's lock, so it must be fast.
-    pub fn pick<T, C: FromIterator<T>>(&self, pick: impl FnMut(&Member) -> Option<T>) -> C {
+    pub fn filter_map<T, C: FromIterator<T>>(&self, pick: impl FnMut(&Member) -> Option<T>) -> C {
         self.members.lock().values().filter_map(pick).collect()
     }
 

@@ -176,12 +176,12 @@ mod tests {
 
     #[test]
     fn list_of_missing_nodes_is_truncated() {
-        let told =
+        let reported =
             |count: usize| format_missing(&(1..=count).map(|number| format!("node-{number}")).collect::<Vec<_>>());
-        assert_eq!(told(0), "no others are registered");
-        assert_eq!(told(2), "node-1, node-2");
-        assert!(told(8).ends_with(", node-8"));
-        assert!(told(300).ends_with(", node-8 and 292 more"), "{}", told(300));
+        assert_eq!(reported(0), "no others are registered");
+        assert_eq!(reported(2), "node-1, node-2");
+        assert!(reported(8).ends_with(", node-8"));
+        assert!(reported(300).ends_with(", node-8 and 292 more"), "{}", reported(300));
     }
 
     #[test]

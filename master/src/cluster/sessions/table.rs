@@ -38,8 +38,8 @@ impl SessionTable {
 
     /// Records a heartbeat. Fails with `SessionExpired` if the session has ended or is ending.
     pub(crate) fn record_heartbeat(&self, id: SessionId, now: Instant, report: ReadReport) -> Result<(), Refusal> {
-        let heard = self.0.lock().get_mut(&id).is_some_and(|session| session.record_heartbeat(now, report));
-        if heard { Ok(()) } else { Err(expired(id)) }
+        let received = self.0.lock().get_mut(&id).is_some_and(|session| session.record_heartbeat(now, report));
+        if received { Ok(()) } else { Err(expired(id)) }
     }
 
     /// Returns up to `limit` expired sessions that are not already ending.

@@ -41,7 +41,7 @@ impl SegmentNodes {
             return Ok(None);
         }
         if state.boots.len() != state.nodes.len() || state.roles.len() != state.nodes.len() {
-            let why = "cannot accept the transaction: each node needs one boot and one role".to_owned();
+            let why = "the transaction's lists of nodes, boot ids and roles differ in length".to_owned();
             return Err(Refusal::InvalidRequest { why });
         }
         let used = state.nodes.iter().zip(&state.boots).zip(&state.roles).map(|((node, boot), role)| {

@@ -94,7 +94,7 @@ async fn reports_missing_different_and_orphaned_chunks() {
     let orphan = SegmentId::generate();
     world.nodes.with(5, |node| node.sealed.insert(orphan, SessionId(999)));
     let (problems, _) = run_checks(&world).await;
-    let told: BTreeSet<(i32, String, Option<u32>, String)> = problems
+    let reported: BTreeSet<(i32, String, Option<u32>, String)> = problems
         .iter()
         .map(|problem| (problem.kind, problem.key.clone(), problem.chunk_index, problem.node.clone()))
         .collect();
@@ -113,7 +113,7 @@ async fn reports_missing_different_and_orphaned_chunks() {
         ),
         (FsckProblemKind::Orphan.into(), String::new(), Some(0), "node-5".to_owned()),
     ]);
-    assert_eq!(told, expected);
+    assert_eq!(reported, expected);
     world.leader.repair().round().await.unwrap();
     assert!(
         !kinds(&run_checks(&world).await.0).contains(&FsckProblemKind::MissingChunk),

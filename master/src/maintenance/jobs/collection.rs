@@ -173,7 +173,7 @@ fn group_deletions(deletions: Vec<Deletion>) -> Vec<Vec<Deletion>> {
             capacity = BLOBS_PER_COMMAND;
         }
         capacity = capacity.saturating_sub(deletion.blobs.len());
-        groups.last_mut().expect("a group was pushed above").push(deletion);
+        groups.last_mut().expect("the list of groups is not empty").push(deletion);
     }
     groups
 }

@@ -87,9 +87,9 @@ impl Relocation<'_> {
         self.nodes.table().look(place.node, reports).unwrap_or(false)
     }
 
-    /// Returns true if an unresponsive node keeps its place in the record. That is the case until the node is dead, so
-    /// that a restart undoes no move. After a restore the record itself is in doubt, and a readable copy takes
-    /// precedence.
+    /// Returns whether the segment record should keep pointing to an unresponsive node. It does until the node is dead,
+    /// so that a mere restart does not revert a chunk's move. After a restore the record may be outdated, and a readable
+    /// copy on another node takes precedence.
     fn is_awaited(self, place: ChunkPlace) -> bool {
         let is_alive = |member: &Member| {
             member.place() == place && !matches!(self.nodes.state_of(member), NodeState::Dead | NodeState::Removed)

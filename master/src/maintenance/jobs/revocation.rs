@@ -76,7 +76,8 @@ impl Revocation {
     ) -> Result<Option<Bytes>, Failure> {
         let EndedSessions { sessions, next, read_at } = read_ended_sessions(ledger, start)?;
         if start == keys::REVOCATIONS {
-            self.pass = RevocationPass { begun_at: read_at, done: nodes.table().pick(|member| Some(member.node.id)) };
+            self.pass =
+                RevocationPass { begun_at: read_at, done: nodes.table().filter_map(|member| Some(member.node.id)) };
         }
         let mut failed = HashSet::new();
         for (session, ended_at) in sessions {

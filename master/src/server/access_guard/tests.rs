@@ -43,8 +43,8 @@ fn key(name: &str) -> AccessKey {
 }
 
 #[track_caller]
-fn assert_denied(answer: Result<(), Refusal>, expected_text: &str) {
-    match answer {
+fn assert_denied(response: Result<(), Refusal>, expected_text: &str) {
+    match response {
         Err(Refusal::AccessDenied { why } | Refusal::NotAuthenticated { why }) => {
             assert!(why.contains(expected_text), "{why}");
         }

@@ -69,8 +69,8 @@ async fn channel(master: &TestMaster) -> Channel {
     Channel::from_shared(format!("http://{}", master.address)).unwrap().connect().await.unwrap()
 }
 
-fn refusal<T: std::fmt::Debug>(answer: Result<T, Status>) -> Refusal {
-    let status = answer.unwrap_err();
+fn refusal<T: std::fmt::Debug>(response: Result<T, Status>) -> Refusal {
+    let status = response.unwrap_err();
     Refusal::from_status(&status).unwrap_or_else(|| panic!("expected a refusal, got {status}"))
 }
 
@@ -79,7 +79,7 @@ async fn retry_until_ready<T, W: Future<Output = Result<T, Status>>>(mut ask: im
     let asking = async {
         loop {
             match ask().await {
-                Ok(answer) => return answer,
+                Ok(response) => return response,
                 Err(status) => match Refusal::from_status(&status) {
                     Some(Refusal::NotReady { .. } | Refusal::NotElected { .. }) => tokio::task::yield_now().await,
                     _ => panic!("{status}"),
@@ -105,7 +105,7 @@ async fn join_six(master: &TestMaster, nodes: &FakeNodes) {
 
 /// Waits until every node has responded to a heartbeat.
 async fn wait_for_nodes(client: &MetadataClient) {
-    let heard = async {
+    let received = async {
         loop {
             let status = client.clone().get_status(wire::GetStatusRequest {}).await.unwrap().into_inner();
             if status.nodes.iter().all(|node| !node.devices.is_empty()) {
@@ -113,7 +113,7 @@ async fn wait_for_nodes(client: &MetadataClient) {
             }
         }
     };
-    tokio::time::timeout(TEST_TIMEOUT, heard).await.expect("all six nodes respond in time");
+    tokio::time::timeout(TEST_TIMEOUT, received).await.expect("all six nodes respond in time");
 }
 
 /// Polls the status until it shows `keys` keys. The counts in a status may be stale.

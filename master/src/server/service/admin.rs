@@ -38,7 +38,7 @@ impl AdminService {
     {
         let running = tokio::spawn(work(Arc::clone(&self.store)));
         match timeout(CALL_TIMEOUT, running).await {
-            Ok(Ok(answer)) => Ok(answer.map_err(refusal)?),
+            Ok(Ok(response)) => Ok(response.map_err(refusal)?),
             Ok(Err(panic)) => Err(Status::internal(panic.to_string())),
             Err(_) => {
                 Err(Refusal::NotReady { why: "the change is still in progress; retry to get its result".to_owned() }

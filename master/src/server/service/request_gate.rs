@@ -46,9 +46,9 @@ impl RequestGate {
         W: Future<Output = Result<T, Failure>>,
     {
         let leader = self.leadership.leader()?;
-        let answer = self.respond(work(Arc::clone(&leader))).await?;
+        let response = self.respond(work(Arc::clone(&leader))).await?;
         leader.require_leader()?;
-        Ok(answer)
+        Ok(response)
     }
 
     /// Runs a mutation. It completes even if the client disconnects, so that in-memory state and records stay
@@ -74,9 +74,9 @@ impl RequestGate {
         let work = work(self.leadership.leader()?);
         let budget = self.reserve_memory(value_bytes)?;
         // The mutation, not the request, holds the permit: after a disconnect and a retry, both attempts use memory.
-        let running = DetachOnDrop::new(work.map(move |answer| {
+        let running = DetachOnDrop::new(work.map(move |response| {
             drop(budget);
-            answer
+            response
         }));
         self.respond(running).await
     }
@@ -84,7 +84,7 @@ impl RequestGate {
     /// Awaits `work` under the request timeout, and converts its result into a gRPC response.
     async fn respond<T>(&self, work: impl Future<Output = Result<T, Failure>>) -> Result<Response<T>, Status> {
         match timeout(REQUEST_TIMEOUT, work).await {
-            Ok(answer) => answer.map(Response::new).map_err(|failure| self.status(failure)),
+            Ok(response) => response.map(Response::new).map_err(|failure| self.status(failure)),
             Err(_) => Err(request_timed_out().into()),
         }
     }

@@ -99,16 +99,16 @@ impl RollbackGuard {
 
     /// Checks the state mark that `node` reported, if any, and flags this state as older if the mark is not in its
     /// lineage.
-    pub fn compare(&self, node: &str, told: Option<&StateMark>) {
-        let Some(told) = told else { return };
-        self.highest_node_epoch.fetch_max(told.cluster_epoch, Ordering::SeqCst);
-        let is_included = match told.cluster_epoch.cmp(&self.cluster_epoch()) {
+    pub fn compare(&self, node: &str, reported: Option<&StateMark>) {
+        let Some(reported) = reported else { return };
+        self.highest_node_epoch.fetch_max(reported.cluster_epoch, Ordering::SeqCst);
+        let is_included = match reported.cluster_epoch.cmp(&self.cluster_epoch()) {
             std::cmp::Ordering::Less => true,
-            std::cmp::Ordering::Equal => self.lineage.includes(told),
+            std::cmp::Ordering::Equal => self.lineage.includes(reported),
             std::cmp::Ordering::Greater => false,
         };
         if !is_included {
-            self.notice(node, told.index);
+            self.notice(node, reported.index);
         }
     }
 

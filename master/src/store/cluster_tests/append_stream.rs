@@ -21,8 +21,8 @@ async fn append_stream_responds_until_first_refusal() {
     let (requests, mut answers) = cluster.stream_appends(0).await;
     for _ in 0..2 {
         requests.send(stale_request(cluster.header(1, 0))).await.unwrap();
-        let answer = timeout(TIMEOUT, answers.message()).await.unwrap().unwrap().unwrap();
-        assert!(matches!(answer.outcome, Some(Outcome::HigherVote(_))), "{answer:?}");
+        let response = timeout(TIMEOUT, answers.message()).await.unwrap().unwrap().unwrap();
+        assert!(matches!(response.outcome, Some(Outcome::HigherVote(_))), "{response:?}");
     }
     let other = wire::RaftHeader { target_disk: MasterId::generate().to_wire(), ..cluster.header(1, 0) };
     requests.send(stale_request(other)).await.unwrap();

@@ -60,8 +60,8 @@ impl Writer {
     }
 }
 
-fn refusal<T: std::fmt::Debug>(answer: Result<T, AdministrationError>) -> String {
-    match answer {
+fn refusal<T: std::fmt::Debug>(response: Result<T, AdministrationError>) -> String {
+    match response {
         Err(AdministrationError::Change(ChangeError::Refused { why })) => why,
         other => panic!("{other:?}"),
     }

@@ -150,7 +150,7 @@ mod tests {
             let mut recent = RecentCommands::default();
             let mut runs: HashMap<u64, u64> = HashMap::new();
             let (mut next, mut lowest) = (1_u64, 1_u64);
-            for (index, (lag, answer)) in arrivals.into_iter().enumerate() {
+            for (index, (lag, response)) in arrivals.into_iter().enumerate() {
                 let sequence = if lag == 0 { next } else { next.saturating_sub(lag).max(1) };
                 next = next.max(sequence + 1);
                 let copy = number(sequence, lowest.min(sequence));
@@ -158,7 +158,7 @@ mod tests {
                     *runs.entry(sequence).or_default() += 1;
                     recent.record(Epoch(1), copy, Outcome::Applied { index: index as u64 });
                 }
-                if answer {
+                if response {
                     lowest = lowest.max(next.saturating_sub(3)).max(1);
                 }
                 assert!(recent.outcomes.len() as u64 <= MAX_COMMANDS_IN_FLIGHT);

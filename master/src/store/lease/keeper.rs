@@ -102,8 +102,8 @@ impl<S: LeaseStore> LeaseKeeper<S> {
         let command = self.command(proposal);
         let limit = self.holder.options.period;
         let result = {
-            let answer = self.store.write_lease(command, limit);
-            tokio::pin!(answer);
+            let response = self.store.write_lease(command, limit);
+            tokio::pin!(response);
             loop {
                 let now = Instant::now();
                 self.lease.set_raft_leader(*self.inputs.leads.borrow_and_update(), now);
@@ -114,7 +114,7 @@ impl<S: LeaseStore> LeaseKeeper<S> {
                 };
                 publish_status(&self.leader_status, leader_status);
                 tokio::select! {
-                    answer = &mut answer => break answer,
+                    response = &mut response => break response,
                     Ok(()) = self.inputs.leads.changed() => {}
                     () = sleep_until(until.unwrap_or(now)), if until.is_some() => {}
                 }

@@ -203,10 +203,12 @@ impl Group {
     pub(crate) fn members(&self, active_window: Duration) -> Vec<MemberStatus> {
         let metrics = self.raft.metrics().borrow_watched().clone();
         let leader = metrics.current_leader;
-        let heard = |id: u64| match &metrics.heartbeat {
+        let received = |id: u64| match &metrics.heartbeat {
             None => MemberState::Unknown,
-            Some(heard)
-                if heard.get(&id).is_some_and(|since| since.is_some_and(|since| since.elapsed() < active_window)) =>
+            Some(received)
+                if received
+                    .get(&id)
+                    .is_some_and(|since| since.is_some_and(|since| since.elapsed() < active_window)) =>
             {
                 MemberState::Active
             }
@@ -219,7 +221,7 @@ impl Group {
             let applied = if own { metrics.last_applied.map(|log_id| log_id.index) } else { stored(*id) };
             MemberStatus {
                 member: Member { id: *id, name: peer.name.clone(), address: peer.address.clone() },
-                state: if own || leader == Some(*id) { MemberState::Active } else { heard(*id) },
+                state: if own || leader == Some(*id) { MemberState::Active } else { received(*id) },
                 raft_leader: leader == Some(*id),
                 elected: false,
                 role: if voters.contains(id) { MemberRole::Voter } else { MemberRole::Learner },

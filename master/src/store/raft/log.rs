@@ -64,7 +64,7 @@ impl LogStore {
         self.log.tail.lock().last().is_none() && self.log.vote.lock().is_none()
     }
 
-    /// Returns the flag that tells the log writer whether this master has followers.
+    /// Returns the flag from which the log writer reads whether this master has followers.
     pub(super) fn no_followers(&self) -> NoFollowers {
         self.no_followers.clone()
     }

@@ -180,11 +180,12 @@ impl Group {
         let last = metrics.last_log_index.unwrap_or(0);
         let matched = metrics.replication.unwrap_or_default();
         let learners = membership.membership().learner_ids();
-        let heard = metrics.heartbeat.unwrap_or_default();
+        let received = metrics.heartbeat.unwrap_or_default();
         let caught_up = |id: &u64| {
             let matched = matched.get(id).and_then(|log_id| log_id.as_ref()).map(|log_id| log_id.index);
             let near = matched.is_some_and(|matched| last.saturating_sub(matched) <= PROMOTION_LAG_ENTRIES);
-            let lives = heard.get(id).and_then(Option::as_ref).is_some_and(|at| at.elapsed() < PROMOTION_ACTIVE_WINDOW);
+            let lives =
+                received.get(id).and_then(Option::as_ref).is_some_and(|at| at.elapsed() < PROMOTION_ACTIVE_WINDOW);
             near && lives
         };
         let ready: BTreeSet<u64> = learners.filter(caught_up).collect();

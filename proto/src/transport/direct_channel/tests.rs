@@ -193,8 +193,8 @@ async fn requests_share_one_connection() {
         .into_iter()
         .collect();
     let mut answers = Vec::new();
-    for answer in asked {
-        answers.push(answer.await.unwrap());
+    for response in asked {
+        answers.push(response.await.unwrap());
     }
     assert_eq!(answers, ["a".as_bytes(), b"b", long.as_bytes()]);
     assert_eq!(pipes.dialled(), 1);
@@ -216,8 +216,8 @@ async fn cancelled_responses_do_not_break_connection() {
             Box::pin(async move { client.get(get("key")).await })
         };
         let mut asked: Vec<_> = (0..STREAMS / 2).map(|_| ask()).collect();
-        for answer in &mut asked {
-            assert!(poll_fn(|context| Poll::Ready(answer.as_mut().poll(context))).await.is_pending());
+        for response in &mut asked {
+            assert!(poll_fn(|context| Poll::Ready(response.as_mut().poll(context))).await.is_pending());
         }
         while pipes.0.answered.load(Ordering::Relaxed) < before + asked.len() {
             tokio::task::yield_now().await;
@@ -241,8 +241,8 @@ async fn requests_cancelled_before_accept_do_not_break_connection() {
             Box::pin(async move { client.get(get("key")).await })
         };
         let mut asked: Vec<_> = (0..STREAMS / 2).map(|_| ask()).collect();
-        for answer in &mut asked {
-            assert!(poll_fn(|context| Poll::Ready(answer.as_mut().poll(context))).await.is_pending());
+        for response in &mut asked {
+            assert!(poll_fn(|context| Poll::Ready(response.as_mut().poll(context))).await.is_pending());
         }
         // The server shares this thread, so it has not seen the requests yet.
         drop(asked);

@@ -27,14 +27,14 @@ const PIPE_BYTES: usize = 1 << 16;
 
 type ConnectionResult = JoinHandle<Result<(), h2::Error>>;
 
-/// Serves an in-memory connection with the handler `answer`, and returns the client's end.
-fn serve<F, A>(answer: F, stop: &CancellationToken) -> (DuplexStream, ConnectionResult)
+/// Serves an in-memory connection with the handler `reply`, and returns the client's end.
+fn serve<F, A>(reply: F, stop: &CancellationToken) -> (DuplexStream, ConnectionResult)
 where
     F: FnMut(Request<Body>) -> A + Send + 'static,
     A: Future<Output = Result<Response<Body>, Infallible>> + Send + 'static,
 {
     let (near, far) = duplex(PIPE_BYTES);
-    (near, tokio::spawn(serve_connection(service_fn(answer), far, STREAMS, stop.clone())))
+    (near, tokio::spawn(serve_connection(service_fn(reply), far, STREAMS, stop.clone())))
 }
 
 async fn connect(stream: DuplexStream) -> SendRequest<Bytes> {
@@ -58,16 +58,16 @@ async fn respond_on_signal(
     begun: mpsc::Sender<oneshot::Sender<()>>,
     request: Request<Body>,
 ) -> Result<Response<Body>, Infallible> {
-    let (go_on, told) = oneshot::channel();
+    let (go_on, reported) = oneshot::channel();
     begun.send(go_on).await.unwrap();
-    told.await.unwrap();
+    reported.await.unwrap();
     empty(request).await
 }
 
 async fn assert_cancelled_request_is_dropped() {
     let (begun, mut has_begun) = mpsc::channel(1);
-    let answer = move |request| respond_on_signal(begun.clone(), request);
-    let (stream, _ended) = serve(answer, &CancellationToken::new());
+    let reply = move |request| respond_on_signal(begun.clone(), request);
+    let (stream, _ended) = serve(reply, &CancellationToken::new());
     let mut client = connect(stream).await;
     let (response, mut request) = client.send_request(Request::new(()), false).unwrap();
     let mut go_on = has_begun.recv().await.unwrap();
@@ -88,11 +88,11 @@ async fn cancelled_request_is_dropped_on_multi_thread() {
 
 #[tokio::test]
 async fn panic_in_handler_does_not_break_connection() {
-    let answer = |request: Request<Body>| async move {
+    let reply = |request: Request<Body>| async move {
         assert_ne!(request.uri().path(), "/panic", "deliberate panic");
         empty(request).await
     };
-    let (stream, _ended) = serve(answer, &CancellationToken::new());
+    let (stream, _ended) = serve(reply, &CancellationToken::new());
     let client = connect(stream).await;
     get(&client, "panic").await.unwrap_err();
     get(&client, "well").await.unwrap();
@@ -104,7 +104,7 @@ async fn response_stream_respects_backpressure() {
     static PIECE: [u8; PIPE_BYTES] = [7; PIPE_BYTES];
     let made = Arc::new(AtomicUsize::new(0));
     let making = Arc::clone(&made);
-    let answer = move |_| {
+    let reply = move |_| {
         let making = Arc::clone(&making);
         let pieces = stream::iter(0..PIECES).map(move |_| {
             making.fetch_add(1, Ordering::Relaxed);
@@ -112,7 +112,7 @@ async fn response_stream_respects_backpressure() {
         });
         std::future::ready(Ok(Response::new(Body::new(StreamBody::new(pieces)))))
     };
-    let (stream, _ended) = serve(answer, &CancellationToken::new());
+    let (stream, _ended) = serve(reply, &CancellationToken::new());
     let mut body = get(&connect(stream).await, "").await.unwrap().into_body();
     // The paused clock advances only when all tasks are blocked.
     sleep(Duration::from_secs(1)).await;
@@ -129,9 +129,9 @@ async fn response_stream_respects_backpressure() {
 #[tokio::test]
 async fn shutdown_waits_for_requests_in_flight() {
     let (begun, mut has_begun) = mpsc::channel(1);
-    let answer = move |request| respond_on_signal(begun.clone(), request);
+    let reply = move |request| respond_on_signal(begun.clone(), request);
     let stop = CancellationToken::new();
-    let (stream, ended) = serve(answer, &stop);
+    let (stream, ended) = serve(reply, &stop);
     let client = connect(stream).await;
     let asking = tokio::spawn({
         let client = client.clone();

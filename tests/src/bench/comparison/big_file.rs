@@ -112,7 +112,7 @@ impl BigFile {
     }
 
     /// Returns the byte range of the first or second half of the file, so that the two random-read rows do not overlap.
-    pub(super) fn half(&self, second: bool) -> Result<Range<u64>, RoundError> {
+    pub(super) fn half_range(&self, second: bool) -> Result<Range<u64>, RoundError> {
         let length = std::fs::metadata(&self.0).map_err(RoundError::at(&self.0))?.len();
         let middle = length / 2 / PAGE_BYTES * PAGE_BYTES;
         Ok(if second { middle..length } else { 0..middle })

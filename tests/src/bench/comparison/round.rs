@@ -219,7 +219,7 @@ impl<'subject> Round<'subject> {
     /// Runs a random-read row. The two rows use different halves of the file, so that both start cold.
     fn read_randomly(&self, row: Row, reads: RandomReads, deadline: Deadline) -> Result<RowOutput, RoundError> {
         let file = big_file(&self.directory, Row::Write, 0);
-        let reads = file.read_randomly(file.half(row == Row::ReadRandomSmall)?, reads, deadline)?;
+        let reads = file.read_randomly(file.half_range(row == Row::ReadRandomSmall)?, reads, deadline)?;
         Ok(RowOutput { amount: reads.bytes(), verification: Verification::Random(reads) })
     }
 

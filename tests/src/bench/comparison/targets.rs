@@ -22,7 +22,7 @@ enum Measure {
     BetterPeer,
     /// Minimum ratio to the given system.
     Times(System),
-    /// Minimum ratio to Cairn's result in another row.
+    /// Minimum ratio of Cairn's result to its own result in the given benchmark row.
     OwnRow(Row),
     /// Maximum ratio of CPU time to that of the given system.
     Processor(System),

@@ -32,16 +32,16 @@ impl NodeProcess {
     /// Waits until the nodes have responded to `WARM_UP_HEARTBEATS` heartbeats each, on average.
     pub(super) fn wait_until_joined(&mut self, nodes: u32) -> Result<(), HeartbeatsError> {
         let first_beats = WARM_UP_HEARTBEATS * u64::from(nodes);
-        let heard = || self.beats().map(|beats| (beats >= first_beats).then_some(())).transpose();
-        within(JOIN_TIMEOUT, heard).ok_or(HeartbeatsError::JoinTimeout)?
+        let received = || self.beats().map(|beats| (beats >= first_beats).then_some(())).transpose();
+        within(JOIN_TIMEOUT, received).ok_or(HeartbeatsError::JoinTimeout)?
     }
 
     /// Returns the number of heartbeats that the nodes have responded to so far.
     pub(super) fn beats(&mut self) -> Result<u64, HeartbeatsError> {
         writeln!(self.stdin.as_mut().expect("stdin is open until drop"))?;
-        let mut answer = String::new();
-        self.stdout.read_line(&mut answer)?;
-        answer.trim_end().parse().map_err(|_| HeartbeatsError::Nodes(answer))
+        let mut response = String::new();
+        self.stdout.read_line(&mut response)?;
+        response.trim_end().parse().map_err(|_| HeartbeatsError::Nodes(response))
     }
 }
 

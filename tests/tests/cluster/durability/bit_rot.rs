@@ -206,8 +206,8 @@ fn node_with_damaged_manifest_refuses_to_start_and_its_chunks_are_rebuilt() {
     for damaged in [&manifest, &database.join("CURRENT")] {
         flip(damaged, half(damaged));
         let log_before = cluster.log("node-4").len();
-        let answer = cluster.dev_start("node-4").expect_failure();
-        let output = format!("{}{}", answer.stderr, &cluster.log("node-4")[log_before..]);
+        let response = cluster.dev_start("node-4").expect_failure();
+        let output = format!("{}{}", response.stderr, &cluster.log("node-4")[log_before..]);
         assert!(output.contains("aside and restart the node"), "the error lacks the next step: {output}");
         flip(damaged, half(damaged));
     }

@@ -102,7 +102,7 @@ impl Fixture {
     /// Writes a key on a separate thread.
     fn put_in_background(&self, key: &Key, bytes: Vec<u8>) -> Receiver<Result<(), ClientError>> {
         let (masters, key, handle) = (self.cluster.addresses(), key.clone(), self.runtime.handle().clone());
-        let (sender, answer) = channel();
+        let (sender, response) = channel();
         thread::spawn(move || {
             let outcome = handle.block_on(async {
                 let client = Self::client(masters).await?;
@@ -113,7 +113,7 @@ impl Fixture {
             // The receiver is gone if the test has already failed.
             let _ = sender.send(outcome);
         });
-        answer
+        response
     }
 
     fn wait_crashed_and_restart(&mut self, daemon: &str, point: &str) {
@@ -129,9 +129,9 @@ impl Fixture {
         self.restart_with_failpoint(daemon, point);
         self.put_when_ready(&key, &version(1));
         self.cluster.arm(daemon);
-        let answer = self.put_in_background(&key, version(2));
+        let response = self.put_in_background(&key, version(2));
         self.wait_crashed_and_restart(daemon, point);
-        let outcome = answer.recv_timeout(2 * OPERATION_DEADLINE).expect("the put did not finish");
+        let outcome = response.recv_timeout(2 * OPERATION_DEADLINE).expect("the put did not finish");
         let found = self.read(&key).expect("the key is missing");
         let is_new = found == version(2);
         assert!(is_new || found == version(1), "{daemon} at {point}: the key has neither its old nor its new contents");

@@ -112,8 +112,8 @@ pub(crate) fn kill_node_with_cell(cluster: &DevCluster, signature: &[u8]) -> (St
 }
 
 /// Lists files recursively, skipping those that a running daemon removes concurrently.
-fn files_below(folder: &Path) -> Vec<PathBuf> {
-    let entries = fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path());
+fn files_below(directory: &Path) -> Vec<PathBuf> {
+    let entries = fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path());
     entries.flat_map(|path| if path.is_dir() { files_below(&path) } else { vec![path] }).collect()
 }
 
@@ -145,12 +145,12 @@ fn daemons_work_with_unwritable_log_files() {
 #[track_caller]
 fn start_expecting_failure(cluster: &DevCluster, name: &str) -> String {
     let log_before = cluster.log(name).len();
-    let answer = cluster.dev_start(name).expect_failure();
+    let response = cluster.dev_start(name).expect_failure();
     wait::until_true("the daemon exits", Duration::from_secs(10), || {
         let daemons = cluster.daemons();
         daemons.iter().any(|daemon| daemon.name == name && daemon.pid.is_none())
     });
-    format!("{}{}", answer.stderr, &cluster.log(name)[log_before..])
+    format!("{}{}", response.stderr, &cluster.log(name)[log_before..])
 }
 
 fn copy_directory(from: &Path, to: &Path) {
@@ -251,14 +251,14 @@ fn cut_in_half(path: &Path) -> Vec<u8> {
 }
 
 /// Returns the `CURRENT` files of the `RocksDB` databases in a directory: one for a node, two for a master.
-fn current_files(folder: &Path) -> Vec<PathBuf> {
-    let files = files_below(folder).into_iter();
+fn current_files(directory: &Path) -> Vec<PathBuf> {
+    let files = files_below(directory).into_iter();
     let found: Vec<_> = files.filter(|path| path.file_name().is_some_and(|name| name == "CURRENT")).collect();
-    assert!(!found.is_empty(), "{} has no database", folder.display());
+    assert!(!found.is_empty(), "{} has no database", directory.display());
     found
 }
 
-fn tables_below(folder: &Path) -> BTreeSet<PathBuf> {
-    let files = files_below(folder).into_iter();
+fn tables_below(directory: &Path) -> BTreeSet<PathBuf> {
+    let files = files_below(directory).into_iter();
     files.filter(|path| path.extension().is_some_and(|extension| extension == "sst")).collect()
 }

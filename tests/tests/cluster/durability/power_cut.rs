@@ -174,12 +174,12 @@ fn cut_voter(program: DaemonMode) -> Result<(), CutFailure> {
     });
     disk.cut(&cluster.processes(), ProcessState::Stopped);
     cluster.start("master-1");
-    let answer = wait::within(RESTART_DEADLINE, || requester.request_vote(2, TERM).ok());
-    let Some(answer) = answer else { return Err(CutFailure::from_logs("the voter did not restart", &cluster)) };
-    let vote = answer.vote.unwrap_or_default();
-    if answer.granted || (vote.term, vote.master) != (TERM, 3) {
+    let response = wait::within(RESTART_DEADLINE, || requester.request_vote(2, TERM).ok());
+    let Some(response) = response else { return Err(CutFailure::from_logs("the voter did not restart", &cluster)) };
+    let vote = response.vote.unwrap_or_default();
+    if response.granted || (vote.term, vote.master) != (TERM, 3) {
         return Err(CutFailure::Loss(format!(
-            "the voter voted for 3 in term {TERM}, but after the cut responds {answer:?}"
+            "the voter voted for 3 in term {TERM}, but after the cut responds {response:?}"
         )));
     }
     Ok(())

@@ -23,7 +23,7 @@ fn files_survive_killing_all_daemons() {
 
 /// Number of times that all daemons are killed during a copy.
 const KILLS: u64 = 2;
-/// Large enough that nodes write table files for it.
+/// Size of a test file whose chunks are large enough to be stored in table files.
 const COPIED_BYTES: u64 = 64 << 20;
 
 #[test]

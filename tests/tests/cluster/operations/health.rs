@@ -153,12 +153,12 @@ impl Fixture {
 
     /// Restarts the nodes with a limit below what they store.
     fn fill_nodes(&mut self) {
-        let folder = self.cluster.scratch_dir("limited");
+        let directory = self.cluster.scratch_dir("limited");
         for name in self.cluster.node_names() {
             let masters: Vec<_> = self.cluster.masters().split(',').collect();
             let (dir, listen) = (self.cluster.data(&name), self.cluster.address(&name));
             let config = json!({"name": name, "dir": dir, "listen": listen, "masters": masters, "limit": "1MiB"});
-            let file = folder.join(format!("{name}.toml"));
+            let file = directory.join(format!("{name}.toml"));
             fs::write(&file, toml::to_string(&config).unwrap()).unwrap();
             self.cluster.dev_kill(&name).expect_success();
             let arguments = ["node", "--config", file.to_str().unwrap()];

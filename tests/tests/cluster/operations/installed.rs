@@ -54,13 +54,13 @@ fn install_includes_manual_completions_units_and_examples() {
 
 /// Starts a daemon as systemd does, and returns it with its first notification.
 #[track_caller]
-fn start_service(manager: &UnixDatagram, folder: &Path, kind: &str, config: &str) -> (ForegroundDaemon, String) {
-    let file = folder.join(format!("{kind}.toml"));
+fn start_service(manager: &UnixDatagram, directory: &Path, kind: &str, config: &str) -> (ForegroundDaemon, String) {
+    let file = directory.join(format!("{kind}.toml"));
     fs::write(&file, config).unwrap();
     let socket = format!("NOTIFY_SOCKET={}", manager.local_addr().unwrap().as_pathname().unwrap().display());
     let program = cairn_binary();
     let arguments = [&socket, program.to_str().unwrap(), kind, "--config", file.to_str().unwrap()];
-    let daemon = ForegroundDaemon::spawn(Path::new("/usr/bin/env"), &arguments, &folder.join(format!("{kind}.log")));
+    let daemon = ForegroundDaemon::spawn(Path::new("/usr/bin/env"), &arguments, &directory.join(format!("{kind}.log")));
     let mut received = [0; 100];
     let length =
         manager.recv(&mut received).unwrap_or_else(|error| panic!("{kind}: {error}; log:\n{}", daemon.read_log()));
@@ -70,16 +70,16 @@ fn start_service(manager: &UnixDatagram, folder: &Path, kind: &str, config: &str
 #[test]
 fn example_daemons_notify_systemd_when_ready() {
     let _machine = Machine::shared();
-    let folder = tempfile::tempdir().unwrap();
-    let manager = UnixDatagram::bind(folder.path().join("notify")).unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let manager = UnixDatagram::bind(directory.path().join("notify")).unwrap();
     manager.set_read_timeout(Some(START_DEADLINE)).unwrap();
     let (master, node) = (ReservedAddress::on_loopback().unwrap(), ReservedAddress::on_loopback().unwrap());
     let start = |kind: &str, address: SocketAddr| {
         let config = example(&format!("{kind}.toml"))
-            .replace("/var/lib/cairn", folder.path().to_str().unwrap())
+            .replace("/var/lib/cairn", directory.path().to_str().unwrap())
             .replace("127.0.0.1:7001", &master.address().to_string())
             .replace("127.0.0.1:7011", &node.address().to_string());
-        let (daemon, received) = start_service(&manager, folder.path(), kind, &config);
+        let (daemon, received) = start_service(&manager, directory.path(), kind, &config);
         assert_eq!(received, "READY=1\n");
         TcpStream::connect(address).unwrap_or_else(|error| panic!("{kind} cannot be reached: {error}"));
         daemon

@@ -45,11 +45,11 @@ fn readers_keep_connections_to_a_slow_node() {
 }
 
 /// Reads all files concurrently, bypassing the page cache.
-fn read_concurrently(files: &[SourceFile], folder: &Path) {
+fn read_concurrently(files: &[SourceFile], directory: &Path) {
     std::thread::scope(|scope| {
         for file in files {
             scope.spawn(|| {
-                let copy = File::options().read(true).custom_flags(libc::O_DIRECT).open(folder.join(&file.name));
+                let copy = File::options().read(true).custom_flags(libc::O_DIRECT).open(directory.join(&file.name));
                 let mut bytes = vec![0; usize::try_from(FILE_BYTES).expect("the size fits in usize")];
                 copy.and_then(|copy| copy.read_exact_at(&mut bytes, 0)).expect("a slow node must not fail a read");
                 assert!(

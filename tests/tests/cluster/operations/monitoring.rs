@@ -20,9 +20,9 @@ const BROWSER_DEADLINE: Duration = Duration::from_mins(3);
 /// Returns the body of a daemon's response to `GET path`, and asserts status 200.
 #[track_caller]
 fn get_body(daemon: &DaemonStatus, path: &str) -> String {
-    let answer = http::get(&daemon.http, path).unwrap_or_else(|| panic!("{} does not serve HTTP", daemon.name));
-    assert_eq!(answer.status, 200, "{} at {path}: {}", daemon.name, answer.body);
-    answer.body
+    let response = http::get(&daemon.http, path).unwrap_or_else(|| panic!("{} does not serve HTTP", daemon.name));
+    assert_eq!(response.status, 200, "{} at {path}: {}", daemon.name, response.body);
+    response.body
 }
 
 fn get_status(master: &DaemonStatus) -> Value {
@@ -76,8 +76,8 @@ fn every_master_shows_a_killed_node_within_seconds() {
         cluster.kill(&master.name);
     }
     wait::until_true("the remaining master reports that it lacks a majority", PAGE_DEADLINE, || {
-        let answer = http::get(&masters[0].http, "/readyz").expect("the master serves HTTP");
-        answer.status == 503 && answer.body.contains("majority")
+        let response = http::get(&masters[0].http, "/readyz").expect("the master serves HTTP");
+        response.status == 503 && response.body.contains("majority")
     });
     assert_eq!(get_status(masters[0])["cluster"], Value::Null);
     assert!(get_status(masters[0])["trouble"].is_string());

@@ -18,8 +18,8 @@ fn cairn(arguments: &[&str]) -> CommandOutput {
 
 #[test]
 fn listening_beyond_loopback_requires_insecure_flag() {
-    let folder = tempfile::tempdir().unwrap();
-    let data = folder.path().join("data");
+    let directory = tempfile::tempdir().unwrap();
+    let data = directory.path().join("data");
     let node = format!(
         "name = \"node-1\"\ndir = {data:?}\nlisten = \"0.0.0.0:0\"\nmasters = [\"127.0.0.1:1\"]\nlimit = \"1GiB\"\n"
     );
@@ -28,12 +28,12 @@ fn listening_beyond_loopback_requires_insecure_flag() {
          [[members]]\nid = 1\nname = \"master-1\"\naddress = \"127.0.0.1:1\"\n"
     );
     for (daemon, config) in [("node", node), ("master", master)] {
-        let file = folder.path().join(format!("{daemon}.toml"));
+        let file = directory.path().join(format!("{daemon}.toml"));
         fs::write(&file, config).unwrap();
         let refused = cairn(&[daemon, "--config", file.to_str().unwrap()]).expect_failure();
-        let said = format!("{}{}", refused.text(), refused.stderr);
+        let output = format!("{}{}", refused.text(), refused.stderr);
         assert!(
-            said.contains("--insecure") && said.contains("0.0.0.0:0"),
+            output.contains("--insecure") && output.contains("0.0.0.0:0"),
             "the cause or next step is missing: {refused}"
         );
         assert!(!data.exists(), "{daemon} wrote data before it refused to start");
@@ -42,8 +42,8 @@ fn listening_beyond_loopback_requires_insecure_flag() {
 
 #[test]
 fn invalid_configuration_is_a_usage_error() {
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("node.toml");
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("node.toml");
     for (config, named) in
         [("nam = \"node-1\"", "nam"), ("name = ", "node.toml"), ("name = \"node-1\"\nlimit = \"many\"", "limit")]
     {
@@ -57,8 +57,8 @@ fn invalid_configuration_is_a_usage_error() {
 
 #[test]
 fn dev_refuses_a_layout_wider_than_the_cluster() {
-    let folder = tempfile::tempdir().unwrap();
-    let dir = folder.path().join("dev");
+    let directory = tempfile::tempdir().unwrap();
+    let dir = directory.path().join("dev");
     let dev = |layout: &str| {
         let refused = cairn(&[
             "dev",
@@ -108,13 +108,13 @@ fn mount_without_a_cluster_exits_with_6() {
     if !fuse::is_usable() {
         return;
     }
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().to_str().unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().to_str().unwrap();
     let mut command = Command::new(cairn_binary());
     command.args(["mount", path, "--masters", "127.0.0.1:1", "--daemon"]);
     let refused = CommandOutput::run(&mut command, COMMAND_DEADLINE).expect_code(6);
     assert!(refused.stderr.contains("127.0.0.1:1"), "{refused}");
-    assert!(!fuse::is_mounted(folder.path()));
+    assert!(!fuse::is_mounted(directory.path()));
 }
 
 #[test]

@@ -100,19 +100,19 @@ fn backup_restores_to_another_cluster() {
     for file in &files[2..] {
         cluster.run(&["put", file.path.to_str().unwrap()]).expect_success();
     }
-    let folder = cluster.scratch_dir("backup");
-    let folder = folder.to_str().unwrap();
+    let directory = cluster.scratch_dir("backup");
+    let directory = directory.to_str().unwrap();
     let created = |cluster: &DevCluster| -> Value {
-        cluster.run(&["backup", "create", folder, "--json"]).expect_success().json()
+        cluster.run(&["backup", "create", directory, "--json"]).expect_success().json()
     };
     assert_eq!((&created(&cluster)["files"], &created(&cluster)["copied_files"]), (&4.into(), &0.into()));
-    cluster.run(&["backup", "verify", folder]).expect_success();
+    cluster.run(&["backup", "verify", directory]).expect_success();
     let listing = long_listing(&cluster);
 
     let other = DevCluster::start(ClusterOptions::small());
-    let restored: Value = other.run(&["backup", "restore", folder, "--json"]).expect_success().json();
+    let restored: Value = other.run(&["backup", "restore", directory, "--json"]).expect_success().json();
     assert_eq!(restored["files"], 4);
-    let again: Value = other.run(&["backup", "restore", folder, "--json"]).expect_success().json();
+    let again: Value = other.run(&["backup", "restore", directory, "--json"]).expect_success().json();
     assert_eq!((&again["files"], &again["present"]), (&0.into(), &4.into()));
     assert_eq!(long_listing(&other), listing);
     for file in &files {
@@ -120,15 +120,15 @@ fn backup_restores_to_another_cluster() {
     }
 
     other.run(&["put", files[2].path.to_str().unwrap(), "large-0"]).expect_success();
-    let left = other.run(&["backup", "restore", folder]).expect_code(4);
+    let left = other.run(&["backup", "restore", directory]).expect_code(4);
     assert!(left.stderr.contains("large-0"), "{left}");
-    other.run(&["backup", "restore", folder, "--overwrite"]).expect_success();
+    other.run(&["backup", "restore", directory, "--overwrite"]).expect_success();
     tools::assert_get_matches(&other, &files[0]);
 
     let damage =
-        format!("f=$(find '{folder}/blobs' -type f -size +200k | head -1); printf x | dd of=\"$f\" conv=notrunc");
+        format!("f=$(find '{directory}/blobs' -type f -size +200k | head -1); printf x | dd of=\"$f\" conv=notrunc");
     CommandOutput::run(Command::new("bash").args(["-c", &damage]), DEADLINE).expect_success();
-    let damaged = other.run(&["backup", "verify", folder]).expect_code(1);
+    let damaged = other.run(&["backup", "verify", directory]).expect_code(1);
     assert!(damaged.stderr.contains("large-"), "{damaged}");
 }
 

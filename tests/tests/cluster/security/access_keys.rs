@@ -36,9 +36,9 @@ fn run_with(cluster: &DevCluster, key: &Path, arguments: &[&str]) -> CommandOutp
 }
 
 #[track_caller]
-fn assert_refused(answer: CommandOutput, message: &str) {
-    let answer = answer.expect_failure();
-    assert!(answer.stderr.contains(message), "{answer:?}");
+fn assert_refused(response: CommandOutput, message: &str) {
+    let response = response.expect_failure();
+    assert!(response.stderr.contains(message), "{response:?}");
 }
 
 #[test]
@@ -50,8 +50,8 @@ fn access_key_grants_only_its_rights() {
         cluster.run(&["put", source, key]).expect_success();
     }
     let mut keyless = cluster.cairn(&["ls"]);
-    let answer = CommandOutput::run(keyless.env_remove("CAIRN_ACCESS_KEY_FILE"), COMMAND_DEADLINE);
-    assert_refused(answer, "this cluster requires an access key");
+    let response = CommandOutput::run(keyless.env_remove("CAIRN_ACCESS_KEY_FILE"), COMMAND_DEADLINE);
+    assert_refused(response, "this cluster requires an access key");
 
     let reader = create_key(&cluster, "reader", &["--read", "photos/", "--list", "photos/"]);
     let copy = cluster.scratch_dir("copies").join("a");

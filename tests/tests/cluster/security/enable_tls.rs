@@ -123,17 +123,17 @@ struct CredentialFiles(PathBuf);
 
 impl CredentialFiles {
     fn new(cluster: &BareCluster, name: &str, authority: &Authority, trusted: &[&Authority]) -> Self {
-        let folder = cluster.root().join(name);
-        fs::create_dir(&folder).unwrap();
+        let directory = cluster.root().join(name);
+        fs::create_dir(&directory).unwrap();
         let certificate = |authority: &Authority| {
             let pem = authority.to_pem();
             pem[..pem.find("-----BEGIN PRIVATE").unwrap()].to_owned()
         };
         let others: String = trusted.iter().map(|authority| certificate(authority)).collect();
         for (kind, peer) in [("master", Peer::Master), ("node", Peer::Node), ("client", Peer::Administrator)] {
-            write_secret(&folder.join(kind), &format!("{}{others}", authority.issue(peer).unwrap())).unwrap();
+            write_secret(&directory.join(kind), &format!("{}{others}", authority.issue(peer).unwrap())).unwrap();
         }
-        Self(folder)
+        Self(directory)
     }
 
     fn of(&self, daemon: &str) -> PathBuf {

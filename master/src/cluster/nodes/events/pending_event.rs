@@ -124,9 +124,9 @@ mod tests {
         assert_eq!(kinds(&suspect, &dead), [NodeEventKind::Dead]);
         assert_eq!(kinds(&dead, &active), [NodeEventKind::Back]);
         assert_eq!(kinds(&active, &active), []);
-        let said =
+        let output =
             events_for_change(Some(&active), &suspect, EventContext { stopping: true, ..EventContext::default() });
-        assert_eq!(said[0].kind, NodeEventKind::Stopping);
+        assert_eq!(output[0].kind, NodeEventKind::Stopping);
         assert_eq!(
             events_for_change(Some(&dead), &active, EventContext { joins_soon: true, ..EventContext::default() }),
             []
@@ -143,9 +143,9 @@ mod tests {
             state: NodeState::Active,
             ..dead.clone()
         };
-        let told = events_for_change(Some(&dead), &moved, EventContext::default());
-        assert_eq!((told.len(), told[0].kind), (1, NodeEventKind::Back));
-        assert!(told[0].detail.contains("from 127.0.0.1:7101 to 127.0.0.1:7999"), "{}", told[0].detail);
+        let reported = events_for_change(Some(&dead), &moved, EventContext::default());
+        assert_eq!((reported.len(), reported[0].kind), (1, NodeEventKind::Back));
+        assert!(reported[0].detail.contains("from 127.0.0.1:7101 to 127.0.0.1:7999"), "{}", reported[0].detail);
         let wiped = Node { incarnation: IncarnationId::generate(), ..moved };
         assert_eq!(kinds(&dead, &wiped), [NodeEventKind::NewData]);
     }
@@ -159,8 +159,11 @@ mod tests {
         assert_eq!(kinds(&draining, &active), [NodeEventKind::InService]);
         let maintenance = Some(Maintenance { duration_ms: 1000, until_ms: 5, until_joined: true });
         let away = Node { intended_state: NodeState::Maintenance, maintenance, ..active.clone() };
-        let told = events_for_change(Some(&active), &away, EventContext::default());
-        assert_eq!((told[0].kind, told[0].detail.as_str()), (NodeEventKind::Maintenance, "planned stop, for up to 1s"));
+        let reported = events_for_change(Some(&active), &away, EventContext::default());
+        assert_eq!(
+            (reported[0].kind, reported[0].detail.as_str()),
+            (NodeEventKind::Maintenance, "planned stop, for up to 1s")
+        );
         let back = Node { boot: BootId::generate(), ..active };
         assert_eq!(kinds(&away, &back), [NodeEventKind::Back, NodeEventKind::InService]);
     }

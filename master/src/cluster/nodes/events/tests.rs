@@ -68,14 +68,14 @@ async fn planned_stop_and_data_loss_are_logged() {
         node.incarnation = IncarnationId::generate();
     });
     world.leader.nodes().join(None, world.nodes.info(1)).await.unwrap();
-    let told = [
+    let reported = [
         NodeEventKind::Joined,
         NodeEventKind::Maintenance,
         NodeEventKind::Stopping,
         NodeEventKind::NewData,
         NodeEventKind::InService,
     ];
-    assert_eq!(kinds(&world, 1), told);
+    assert_eq!(kinds(&world, 1), reported);
 }
 
 #[tokio::test(start_paused = true)]
@@ -90,14 +90,14 @@ async fn maintenance_drain_and_removal_are_logged_as_node_events() {
     set(NodeState::Draining).await;
     world.leader.repair().round().await.unwrap();
     world.leader.administration().remove(id(1), false).await.unwrap();
-    let told = [
+    let reported = [
         NodeEventKind::Joined,
         NodeEventKind::Maintenance,
         NodeEventKind::InService,
         NodeEventKind::Draining,
         NodeEventKind::Removed,
     ];
-    assert_eq!(kinds(&world, 1), told);
+    assert_eq!(kinds(&world, 1), reported);
 }
 
 #[tokio::test(start_paused = true)]
@@ -111,10 +111,10 @@ async fn refused_joins_are_logged_once_per_cause_and_only_for_known_nodes() {
         world.leader.nodes().join(None, copy.clone()).await.unwrap_err();
         world.leader.nodes().join(Some(foreign), world.nodes.info(1)).await.unwrap_err();
     }
-    let told = events(&world, 1);
-    let refused: Vec<&NodeEvent> = told.iter().filter(|event| event.kind() == NodeEventKind::Refused).collect();
-    assert!(refused[0].detail.contains("127.0.0.1:9999") && refused[0].detail.contains("was copied"), "{told:?}");
-    assert_eq!(refused.len(), 2, "{told:?}");
+    let reported = events(&world, 1);
+    let refused: Vec<&NodeEvent> = reported.iter().filter(|event| event.kind() == NodeEventKind::Refused).collect();
+    assert!(refused[0].detail.contains("127.0.0.1:9999") && refused[0].detail.contains("was copied"), "{reported:?}");
+    assert_eq!(refused.len(), 2, "{reported:?}");
     let stranger = world.nodes.add(2);
     world.leader.nodes().join(Some(ClusterId::generate()), stranger).await.unwrap_err();
     assert_eq!(world.count(keys::NODE_EVENTS), 1);
@@ -172,7 +172,7 @@ async fn restart_is_logged_once_if_heartbeat_precedes_join() {
     after(&world, 1).await;
     world.leader.nodes().join(None, world.nodes.info(1)).await.unwrap();
     after(&world, 1).await;
-    let told = events(&world, 1);
-    assert_eq!(kinds(&world, 1), [NodeEventKind::Joined, NodeEventKind::Dead, NodeEventKind::Back], "{told:?}");
-    assert!(told[2].detail.contains("restarted"), "{told:?}");
+    let reported = events(&world, 1);
+    assert_eq!(kinds(&world, 1), [NodeEventKind::Joined, NodeEventKind::Dead, NodeEventKind::Back], "{reported:?}");
+    assert!(reported[2].detail.contains("restarted"), "{reported:?}");
 }

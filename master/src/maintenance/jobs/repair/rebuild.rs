@@ -154,9 +154,9 @@ impl Repair {
             corrupt: in_place && !self.nodes.absent_chunks().has(rebuild.segment.id, rebuild.target),
         });
         let read = AtomicU64::new(0);
-        let progress = |answer: wire::RebuildChunkResponse| {
-            in_flight.advance(answer.cells, self.clock.now());
-            read.store(answer.read_bytes, Ordering::Relaxed);
+        let progress = |response: wire::RebuildChunkResponse| {
+            in_flight.advance(response.cells, self.clock.now());
+            read.store(response.read_bytes, Ordering::Relaxed);
         };
         let request = self.build_request(rebuild, in_place).await;
         let made = self.nodes.commands().rebuild(&member.node, request, planned_at, &progress).await;

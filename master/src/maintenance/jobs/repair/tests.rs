@@ -287,12 +287,12 @@ async fn scrub_starts_on_requested_or_all_responsive_nodes() {
         bytes_per_second: 0,
     };
     world.nodes.with(3, |node| node.up = false);
-    let answer = world.leader.nodes().start_scrubs(start(&["node-2", "node-9", "node-3"])).await;
-    assert_eq!((answer.started, answer.failed.len()), (vec!["node-2".to_owned()], 2));
+    let response = world.leader.nodes().start_scrubs(start(&["node-2", "node-9", "node-3"])).await;
+    assert_eq!((response.started, response.failed.len()), (vec!["node-2".to_owned()], 2));
     tokio::time::advance(DEAD).await;
     world.poll_nodes().await;
-    let answer = world.leader.nodes().start_scrubs(start(&[])).await;
-    assert_eq!((answer.started.len(), answer.failed.len()), (2, 0));
+    let response = world.leader.nodes().start_scrubs(start(&[])).await;
+    assert_eq!((response.started.len(), response.failed.len()), (2, 0));
     assert_eq!([1, 2, 3].map(|number| world.nodes.with(number, |node| node.scrubs_started)), [1, 2, 0]);
     let scrubs = world.leader.nodes().scrubs();
     assert_eq!((scrubs.len(), scrubs[0].name.as_str()), (3, "node-1"));

@@ -19,11 +19,11 @@ fn exists(key: &str) -> Refusal {
 
 #[tokio::test(start_paused = true)]
 async fn open_session_reports_write_once() {
-    let told = async |world: TestCluster| {
+    let reported = async |world: TestCluster| {
         world.leader.open_session(wire::OpenSessionRequest::default(), Peer::Stranger).await.unwrap().write_once
     };
-    assert!(told(write_once().await).await);
-    assert!(!told(TestCluster::new(6).await).await);
+    assert!(reported(write_once().await).await);
+    assert!(!reported(TestCluster::new(6).await).await);
 }
 
 #[tokio::test(start_paused = true)]

@@ -37,7 +37,7 @@ impl Cluster {
                                 ChangeError::NotLeading { .. } | ChangeError::Unfinished { .. },
                             ),
                         ) => tokio::task::yield_now().await,
-                        answer => return answer,
+                        response => return response,
                     }
                 }
             }

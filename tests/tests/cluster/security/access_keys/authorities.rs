@@ -58,20 +58,20 @@ fn foreign_credentials_and_authorities_are_reported_as_such() {
 #[test]
 fn openssl_accepts_two_authorities_side_by_side() {
     tools::assert_installed("openssl");
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let mut both = String::new();
     for name in ["first", "second"] {
         let mut init = Command::new(cairn_tests::binary::cairn_binary());
-        CommandOutput::run(init.args(["security", "init"]).arg(folder.path().join(name)), COMMAND_DEADLINE)
+        CommandOutput::run(init.args(["security", "init"]).arg(directory.path().join(name)), COMMAND_DEADLINE)
             .expect_success();
-        both += &certificates(&folder.path().join(name).join("authority.pem"))[0];
+        both += &certificates(&directory.path().join(name).join("authority.pem"))[0];
     }
-    fs::write(folder.path().join("both.crt"), both).unwrap();
+    fs::write(directory.path().join("both.crt"), both).unwrap();
     let verify = "openssl verify -x509_strict -CAfile both.crt -purpose sslserver first/master.pem second/master.pem";
-    tools::shell(verify, folder.path(), COMMAND_DEADLINE).expect_success();
+    tools::shell(verify, directory.path(), COMMAND_DEADLINE).expect_success();
     let names =
         "for name in first second; do openssl x509 -noout -subject -in $name/authority.pem; done | uniq | wc -l";
-    assert_eq!(tools::shell(names, folder.path(), COMMAND_DEADLINE).expect_success().text(), "2\n");
+    assert_eq!(tools::shell(names, directory.path(), COMMAND_DEADLINE).expect_success().text(), "2\n");
 }
 
 #[test]

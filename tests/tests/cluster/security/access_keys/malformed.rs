@@ -33,16 +33,21 @@ impl LeakDetector {
 }
 
 /// Runs a command and checks its exit code. Returns its output, followed by the log or bundle that it wrote.
-fn output(folder: &Path, arguments: &[&str], variable: Option<(&str, &str)>) -> String {
+fn output(directory: &Path, arguments: &[&str], variable: Option<(&str, &str)>) -> String {
     let mut command = Command::new(cairn_binary());
-    command.args(arguments).current_dir(folder).envs(variable).env("CAIRN_LOG", "debug").env("XDG_STATE_HOME", folder);
+    command
+        .args(arguments)
+        .current_dir(directory)
+        .envs(variable)
+        .env("CAIRN_LOG", "debug")
+        .env("XDG_STATE_HOME", directory);
     let finished = CommandOutput::run(&mut command, COMMAND_DEADLINE);
     let is_expected_to_succeed = arguments.contains(&"bundle") || arguments.contains(&"--help");
     let expected: &[i32] = if is_expected_to_succeed { &[0, 2] } else { &[1, 2] };
     assert!(finished.code().is_some_and(|code| expected.contains(&code)), "{finished}");
-    let logs = fs::read_dir(folder.join("cairn")).into_iter().flatten().map(|entry| entry.unwrap().path());
+    let logs = fs::read_dir(directory.join("cairn")).into_iter().flatten().map(|entry| entry.unwrap().path());
     let mut all = finished.text() + &finished.stderr;
-    for file in logs.chain([folder.join("bundle.tar")]).filter(|file| file.exists()) {
+    for file in logs.chain([directory.join("bundle.tar")]).filter(|file| file.exists()) {
         all += &String::from_utf8_lossy(&fs::read(&file).unwrap());
         fs::remove_file(file).unwrap();
     }
@@ -50,7 +55,7 @@ fn output(folder: &Path, arguments: &[&str], variable: Option<(&str, &str)>) -> 
 }
 
 /// Passes `value` everywhere that a credentials file name is expected. Returns a label and the output for each case.
-fn pass_as_file_name(cluster: &DevCluster, folder: &Path, value: &str) -> Vec<(String, String)> {
+fn pass_as_file_name(cluster: &DevCluster, directory: &Path, value: &str) -> Vec<(String, String)> {
     let (masters, administrator) = (cluster.masters(), cluster.credentials("administrator"));
     let administrator = administrator.to_str().unwrap();
     let daemon = "name = 'x'\ndir = 'data'\nlisten = '127.0.0.1:0'\n";
@@ -62,7 +67,7 @@ fn pass_as_file_name(cluster: &DevCluster, folder: &Path, value: &str) -> Vec<(S
     ];
     for (name, start, key) in configurations {
         let write =
-            |form: &str, text: String| fs::write(folder.join(format!("config/{name}{form}.toml")), text).unwrap();
+            |form: &str, text: String| fs::write(directory.join(format!("config/{name}{form}.toml")), text).unwrap();
         write("", format!("{start}{key} = {}\n", toml::Value::from(value)));
         write("-unquoted", format!("{start}{key} = {}\n", value.replace('\n', " ")));
         write("-without", start);
@@ -92,7 +97,7 @@ fn pass_as_file_name(cluster: &DevCluster, folder: &Path, value: &str) -> Vec<(S
         (&["ls", "--masters", masters, "--access-key", administrator, "--", "*", value], None),
     ];
     let run = |(number, (arguments, variable)): (usize, (&[&str], Option<&str>))| {
-        (format!("case {number}"), output(folder, arguments, variable.map(|name| (name, value))))
+        (format!("case {number}"), output(directory, arguments, variable.map(|name| (name, value))))
     };
     ways.into_iter().enumerate().map(run).collect()
 }
@@ -101,23 +106,23 @@ fn pass_as_file_name(cluster: &DevCluster, folder: &Path, value: &str) -> Vec<(S
 fn no_output_or_log_contains_a_part_of_a_malformed_key() {
     let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small().secure());
-    let folder = cluster.scratch_dir("ways");
+    let directory = cluster.scratch_dir("ways");
     for name in ["config", "point"] {
-        fs::create_dir(folder.join(name)).unwrap();
+        fs::create_dir(directory.join(name)).unwrap();
     }
     let pem = fs::read_to_string(cluster.credentials("administrator")).unwrap();
     let body = pem.split("PRIVATE KEY-----\n").nth(1).unwrap().split("-----END").next().unwrap();
     let encode = format!("base64 -w0 {}", cluster.credentials("administrator").display());
-    let encoded = tools::shell(&encode, &folder, COMMAND_DEADLINE).expect_success().text();
+    let encoded = tools::shell(&encode, &directory, COMMAND_DEADLINE).expect_success().text();
     let detector = LeakDetector::new(body, &encoded);
     assert!(detector.leaks(&pem) && detector.leaks(&format!("{:?}", pem.as_bytes())), "the detector misses a leak");
 
     let truncated = &pem[..pem.find("-----END PRIVATE").unwrap()];
     let flattened = truncated.replace('\n', " ");
-    write_secret(&folder.join("truncated.pem"), &flattened).unwrap();
+    write_secret(&directory.join("truncated.pem"), &flattened).unwrap();
     let names =
         [("whole", pem.as_str()), ("only the body", body), ("encoded twice", &encoded), ("file", "truncated.pem")];
-    let mut outputs = Vec::from(names.map(|(form, name)| (form, pass_as_file_name(&cluster, &folder, name))));
+    let mut outputs = Vec::from(names.map(|(form, name)| (form, pass_as_file_name(&cluster, &directory, name))));
     let damaged = pem.replace("\n-----END PRIVATE", "*\n-----END PRIVATE").replace('\n', "\\n");
     for (form, text) in
         [("truncated, with blanks as line ends", &flattened), ("damaged, with escaped line ends", &damaged)]
@@ -126,7 +131,7 @@ fn no_output_or_log_contains_a_part_of_a_malformed_key() {
             let arguments = [command, &["--masters", cluster.masters()]].concat();
             (
                 format!("CAIRN_ACCESS_KEY of {}", command[0]),
-                output(&folder, &arguments, Some(("CAIRN_ACCESS_KEY", text))),
+                output(&directory, &arguments, Some(("CAIRN_ACCESS_KEY", text))),
             )
         };
         outputs.push((
