@@ -60,7 +60,7 @@ async fn truncated_manifest_is_rejected_without_deleting_files() {
         assert!(matches!(error, StoreError::Open { .. }), "{error}");
         let said = error.to_string();
         let name = manifest.file_name().unwrap().to_str().unwrap();
-        for told in [name, &format!("{kept} bytes"), &format!("{length} were"), "move the directory aside"] {
+        for told in [name, &format!("{kept} bytes"), &format!("{length} had been synced"), "move the directory aside"] {
             assert!(said.contains(told), "{told} is not in: {said}");
         }
         assert_eq!(files(dir.path()), before, "{kept}");

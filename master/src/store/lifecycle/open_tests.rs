@@ -130,7 +130,9 @@ async fn truncated_manifest_is_refused_without_deleting_files() {
             fs::create_dir_all(dir.path().join("state/staging-half")).unwrap();
             let before = (files_below(&part), fs::read_dir(dir.path().join("state")).unwrap().count());
             let error = open(options(dir.path(), 1)).await.map(drop).unwrap_err().to_string();
-            for reported in [&name, &format!("{kept} bytes"), &format!("{} were", whole.len()), "cairn master remove"] {
+            for reported in
+                [&name, &format!("{kept} bytes"), &format!("{} had been synced", whole.len()), "cairn master remove"]
+            {
                 assert!(error.contains(reported), "{reported} is not in: {error}");
             }
             let after = (files_below(&part), fs::read_dir(dir.path().join("state")).unwrap().count());
