@@ -50,7 +50,9 @@ fn a_damaged_state_does_not_replace_a_good_backup() {
     table.write_all_at(&[byte[0] ^ 1], middle).unwrap();
 
     let refused = cluster.run(&["master", "backup", text(&backup)]).expect_failure();
-    assert!(refused.stderr.contains("the state of master-1 is damaged"), "{refused}");
+    // On a busy machine, a delayed compaction may find the damage first, which stops the master.
+    let has_stopped = cluster.log("master-1").contains("the replicated store has failed");
+    assert!(refused.stderr.contains("the state of master-1 is damaged") || has_stopped, "{refused}");
     assert!(fs::read(&backup).unwrap() == good && entries(&dir).len() == 1);
 }
 
