@@ -76,7 +76,7 @@ enum Command {
     Watch(data::WatchArguments),
     /// Back up files and key-value entries to a directory, or restore a backup
     Backup(backup::BackupArguments),
-    /// Show degraded blobs and the progress of repair
+    /// Show the progress of repair, or start pending repairs now
     Heal(maintenance::HealArguments),
     /// Check the masters' metadata against the chunks on the nodes
     Fsck(maintenance::FsckArguments),
@@ -100,6 +100,7 @@ enum Command {
     /// Read and write entries in the masters' key-value store
     ///
     /// Entries are separate from blobs: neither `cairn ls` nor a mount shows them. A value is limited to 1 MiB.
+    /// Entries cannot be deleted.
     Kv(data::KvArguments),
     /// Abort the FUSE connection and close the session if a mount process dies
     #[command(hide = true)]

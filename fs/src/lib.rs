@@ -11,7 +11,7 @@
 //! tokio = { version = "1", features = ["io-util", "macros", "rt-multi-thread"] }
 //! ```
 //!
-//! Start a local cluster with `cairn dev`, export the `CAIRN_MASTERS` variable that it prints, and run:
+//! Start a local cluster with `cairn dev`, set `CAIRN_MASTERS` to the addresses on its `Masters` line, and run:
 //!
 //! ```no_run
 //! use cairn_fs::client::{Client, ClientOptions};
@@ -69,8 +69,9 @@
 //! # Errors
 //!
 //! Each call retries until [`client::ClientOptions::deadline`], so a master failover or a failed node is normally not
-//! visible. If a call still fails, [`client::ClientError::is_retryable`] says whether to repeat it later. A failed write
-//! changes nothing, except that after [`client::ClientError::OutcomeUnknown`] the whole new blob may have been committed.
+//! visible. If a call still fails, [`client::ClientError::is_retryable`] says whether to repeat it later. A failed
+//! write changes nothing, except that after [`client::ClientError::OutcomeUnknown`] the whole new blob may have been
+//! committed.
 //!
 //! # Features
 //!

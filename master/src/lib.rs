@@ -1,7 +1,7 @@
 //! The Cairn master: the metadata service, replicated with Raft. `DESIGN.md` describes how it works.
 //!
-//! The modules are layers. Each imports only from the layers before it: `clock`, `store`, `state`, `cluster`, `metadata`,
-//! `maintenance`, `server`.
+//! The modules are layers. Each imports only from the layers before it: `clock`, `store`, `state`, `cluster`,
+//! `metadata`, `maintenance`, `server`.
 
 pub mod clock;
 mod cluster;

@@ -10,8 +10,8 @@ use nix::mount::{MntFlags, umount2};
 /// A shell command that unmounts other tests' FUSE and loop mounts. Scripts in a new mount namespace must run it first.
 ///
 /// A new namespace copies all existing mounts, which would keep them alive after their tests have unmounted them. That
-/// would break power cuts and tests that wait for a mount to exit. Failures are ignored, because another test may remove
-/// its mount point after it was listed.
+/// would break power cuts and tests that wait for a mount to exit. Failures are ignored, because another test may
+/// remove its mount point after it was listed.
 pub const UNMOUNT_OTHER_TESTS: &str = r"awk '/ - (fuse(\.cairn)?|ext4 \/dev\/loop[0-9]+) / {print $5}' /proc/self/mountinfo | xargs -r umount -il || true";
 
 /// Returns true if tests can mount. Returns false and prints a notice if `/dev/fuse` is missing and `CAIRN_NO_FUSE=1`

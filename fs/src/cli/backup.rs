@@ -50,7 +50,7 @@ enum BackupCommand {
     /// Copies new blobs and verifies the copies that are already in the directory. If a file cannot be read, the
     /// command saves all other files, reports the key and exits with code 5.
     Create(CreateArguments),
-    /// Verify the checksums of all lists and blobs in a backup directory
+    /// Verify the checksums of all key lists and blobs in a backup directory
     Verify(VerifyArguments),
     /// Restore files and key-value entries from a backup
     Restore(RestoreArguments),

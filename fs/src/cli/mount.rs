@@ -46,9 +46,10 @@ pub(crate) struct MountArguments {
     path: PathBuf,
 
     /// Comma-separated mount options: `allow_other`, `ro`, `noexec`, `uid=ID`, `gid=ID`, `umask=MODE`, `layout=N+M`,
-    /// `cache_size=SIZE`, `write_memory=SIZE`, `bandwidth=SIZE`, `on_killed_writer=commit|abort`, `xattrs`,
-    /// `access_key=FILE`, `prefix=PREFIX`, `http=HOST:PORT` (metrics and health), `public_http` (allow a non-loopback
-    /// HTTP address). Generic fstab options are accepted and ignored
+    /// `cache_size=SIZE` (read cache), `write_memory=SIZE` (write buffers), `bandwidth=SIZE` (per second),
+    /// `on_killed_writer=commit|abort` (for a file whose writer is killed before closing it), `xattrs` (show blob
+    /// metadata as extended attributes), `access_key=FILE`, `prefix=PREFIX`, `http=HOST:PORT` (metrics and health),
+    /// `public_http` (allow a non-loopback HTTP address). Generic fstab options are accepted and ignored
     #[arg(short, value_name = "OPTIONS", value_delimiter = ',')]
     options: Vec<MountOption>,
 

@@ -188,11 +188,11 @@ pub enum ClientError {
 }
 
 impl ClientError {
-    /// Returns whether the cause is temporary and the operation had no effect, so that it is safe and useful to repeat it
-    /// later. A write must be repeated from its first byte, with a new writer.
+    /// Returns whether the cause is temporary and the operation had no effect, so that it is safe and useful to repeat
+    /// it later. A write must be repeated from its first byte, with a new writer.
     ///
-    /// Returns false for [`Self::OutcomeUnknown`], because the operation may have been applied. Check the result first, or
-    /// repeat the operation only if applying it twice is harmless.
+    /// Returns false for [`Self::OutcomeUnknown`], because the operation may have been applied. Check the result first,
+    /// or repeat the operation only if applying it twice is harmless.
     pub fn is_retryable(&self) -> bool {
         match self {
             Self::Unreachable { .. }

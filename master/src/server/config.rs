@@ -99,7 +99,8 @@ pub struct Config {
     #[serde(default, deserialize_with = "field::optional_choice")]
     pub overwrite: Option<Overwrite>,
     /// Initial masters of a new Raft group, including this master. The list must be the same on all of them. Omit it
-    /// and set `join` to add this master to an existing group.
+    /// and set `join` to add this master to an existing group. An entry looks like
+    /// `{ id = 1, name = "m1", address = "10.0.0.1:7001" }`.
     #[serde(default)]
     pub members: Vec<MemberConfig>,
     /// Addresses (`host:port`) of masters in the existing group that this master will join. A DNS name expands to all

@@ -36,7 +36,8 @@ pub(super) struct CreateArguments {
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     keep: Option<u32>,
 
-    /// Assign the directory to the cluster with this id, after restoring to it; backups of the old cluster are kept
+    /// Continue this directory's backups with the cluster that has this id, after a restore to that cluster; backups of
+    /// the old cluster are kept
     #[arg(long, value_name = "CLUSTER_ID")]
     switch_to: Option<ClusterId>,
 

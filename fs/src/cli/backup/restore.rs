@@ -31,7 +31,7 @@ const CONCURRENT_RECORDS: usize = 16;
     cairn backup restore /srv/backup/files\n  \
     cairn backup restore /srv/backup/files --key photos/a.jpg --overwrite")]
 pub(super) struct RestoreArguments {
-    /// Backup directory, to restore the newest backup; or the list (keys-TIME.jsonl) of a specific backup
+    /// Backup directory (restores its newest backup), or the keys-TIME.jsonl file of one backup
     backup: PathBuf,
 
     #[command(flatten)]

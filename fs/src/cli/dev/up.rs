@@ -26,7 +26,7 @@ const START_TIMEOUT: Duration = Duration::from_mins(1);
 /// Options of `cairn dev` without a subcommand.
 #[derive(Debug, Args)]
 pub(crate) struct UpArguments {
-    /// Number of masters [default: 3]
+    /// Number of masters, at most 9; fixed when the cluster is created [default: 3]
     #[arg(long, value_name = "COUNT")]
     masters: Option<u16>,
 

@@ -146,7 +146,7 @@ pub(crate) struct StartArguments {
     #[arg(value_name = "NODE")]
     nodes: Vec<String>,
 
-    /// Maximum bytes per second that each node reads [default: unlimited]
+    /// Maximum bytes per second that each node reads [default: only the node's `background_bandwidth`]
     #[arg(long, value_name = "SIZE", value_parser = values::bandwidth)]
     rate: Option<ByteSize>,
 

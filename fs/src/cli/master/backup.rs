@@ -19,7 +19,7 @@ use crate::client::Client;
 #[command(after_help = "Example:\n  cairn master backup /srv/backup/masters")]
 pub(crate) struct BackupArguments {
     /// File to write. An existing file is replaced only after the new backup is verified, and never if it is a backup
-    /// of another cluster
+    /// of another cluster or cannot be checked. A file that is not a backup is overwritten
     file: PathBuf,
 
     /// Print one JSON object

@@ -70,7 +70,8 @@ impl VerifyError {
         }
     }
 
-    /// Converts the error for the file at `path`. `advice` is the next step, for the errors that have none of their own.
+    /// Converts the error for the file at `path`. `advice` is the next step, for the errors that have none of their
+    /// own.
     pub(super) fn into_failure(self, path: &Path, advice: &str) -> Failure {
         let why = match self {
             Self::Open(BackupFileError::File(source)) => return Failure::file("read", path)(source),

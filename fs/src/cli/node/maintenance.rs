@@ -17,7 +17,7 @@ pub(crate) struct MaintenanceArguments {
     #[command(flatten)]
     node: NodeSelector,
 
-    /// Length of the maintenance window, starting now
+    /// Length of the maintenance window, starting now; at most 30 days
     #[arg(long = "for", value_name = "TIME", value_parser = values::duration)]
     duration: Duration,
 

@@ -67,7 +67,7 @@ struct RightsArguments {
     #[arg(long, value_name = "PREFIX")]
     read: Vec<String>,
 
-    /// Allow creating keys with this prefix
+    /// Allow creating files, changing their attributes, and overwriting key-value entries with this prefix
     #[arg(long, value_name = "PREFIX")]
     write: Vec<String>,
 

@@ -26,7 +26,8 @@ impl Client {
     }
 
     /// Commits an orphan under the key that it was written to, and returns that key. Fails with
-    /// [`ClientError::KeyExists`] if the key has a newer file. An older file that is still readable gets a recovery key.
+    /// [`ClientError::KeyExists`] if the key has a newer file. An older file that is still readable gets a recovery
+    /// key.
     pub async fn adopt_orphan(&self, segment: SegmentId) -> Result<String, ClientError> {
         Ok(self.send_adoption(segment, false).await?.key)
     }

@@ -16,9 +16,9 @@ const BUFFER_BYTES: usize = 256 << 10;
 
 /// Streaming writer of one blob, returned by [`Blobs::writer`](super::Blobs::writer).
 ///
-/// **Nothing is stored until [`Self::commit`] or `shutdown` succeeds.** `flush` neither commits nor makes data durable, and
-/// [`tokio::io::copy`] does not call `shutdown`. Dropping the writer before the commit aborts the write and leaves the key
-/// unchanged. Dropping it during the commit leaves the outcome unknown.
+/// **Nothing is stored until [`Self::commit`] or `shutdown` succeeds.** `flush` neither commits nor makes data durable,
+/// and [`tokio::io::copy`] does not call `shutdown`. Dropping the writer before the commit aborts the write and leaves
+/// the key unchanged. Dropping it during the commit leaves the outcome unknown.
 ///
 /// A write error may be reported by a later call. From then on every call fails with that error, so a partial blob is
 /// never committed. Each [`io::Error`] wraps a [`ClientError`], which [`io::Error::downcast`] returns.
@@ -44,8 +44,8 @@ impl AsyncBlobWriter {
         Self { state: State::Idle(Box::new(writer)), buffer: Vec::new(), options }
     }
 
-    /// Makes the blob durable and visible under its key, and returns its entry. After `shutdown`, which also commits, this
-    /// returns the result of that commit.
+    /// Makes the blob durable and visible under its key, and returns its entry. After `shutdown`, which also commits,
+    /// this returns the result of that commit.
     pub async fn commit(mut self) -> Result<KeyEntry, ClientError> {
         future::poll_fn(|context| self.poll_commit(context)).await
     }

@@ -36,13 +36,14 @@ impl PutOptions {
         Self { precondition, ..self }
     }
 
-    /// Sets the erasure coding layout. The default is [`Client::default_layout`](crate::client::Client::default_layout).
+    /// Sets the erasure coding layout. The default is
+    /// [`Client::default_layout`](crate::client::Client::default_layout).
     pub fn with_layout(self, layout: Layout) -> Self {
         Self { layout: Some(layout), ..self }
     }
 
-    /// Sets the attributes that mounts show. The default is mode 0644, the effective user and group of this process, and
-    /// the time of the commit.
+    /// Sets the attributes that mounts show. The default is mode 0644, the effective user and group of this process,
+    /// and the time of the commit.
     pub fn with_attributes(self, attributes: Attributes) -> Self {
         Self { attributes: Some(attributes), ..self }
     }

@@ -210,8 +210,8 @@ impl ManagerState {
     }
 }
 
-/// Drops the node roles of the newest transactions while the heartbeat is too long: the masters would refuse it, and all
-/// open files would be lost with the session. Those transactions are not restored in the background meanwhile.
+/// Drops the node roles of the newest transactions while the heartbeat is too long: the masters would refuse it, and
+/// all open files would be lost with the session. Those transactions are not restored in the background meanwhile.
 fn fit_into_message(request: &mut wire::HeartbeatRequest) {
     let mut length = request.encoded_len();
     for transaction in request.transactions.iter_mut().rev() {

@@ -26,12 +26,12 @@ pub struct StampedChange {
 }
 
 impl Client {
-    /// Applies up to [`crate::client::NAME_CHANGES_LIMIT`] changes by one command, and returns the result of each. The client
-    /// must [own](Client::owns) their keys.
+    /// Applies up to [`crate::client::NAME_CHANGES_LIMIT`] changes by one command, and returns the result of each. The
+    /// client must [own](Client::owns) their keys.
     ///
-    /// The request is repeated under one request id, without a deadline, until the masters respond. If the client session
-    /// expires after an attempt without a response, every result is [`ClientError::OutcomeUnknown`]: the command may have
-    /// been applied, but cannot be applied later.
+    /// The request is repeated under one request id, without a deadline, until the masters respond. If the client
+    /// session expires after an attempt without a response, every result is [`ClientError::OutcomeUnknown`]: the
+    /// command may have been applied, but cannot be applied later.
     pub async fn change_names_once(&self, changes: &[StampedChange]) -> Vec<Result<(), ClientError>> {
         let to_wire =
             |stamped: &StampedChange| wire::NameChange { changed_at_ns: stamped.changed.0, ..stamped.change.to_wire() };

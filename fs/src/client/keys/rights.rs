@@ -5,8 +5,8 @@ use crate::client::error::ClientError;
 use crate::client::shared::Client;
 
 impl Client {
-    /// Fails with [`ClientError::AccessDenied`] if the client's access key lacks one of `rights` on `key`, as of the last
-    /// heartbeat. This lets a caller fail early; the masters still check every request.
+    /// Fails with [`ClientError::AccessDenied`] if the client's access key lacks one of `rights` on `key`, as of the
+    /// last heartbeat. This lets a caller fail early; the masters still check every request.
     pub async fn check_rights(&self, key: &Key, rights: &[Right]) -> Result<(), ClientError> {
         let session = self.connection.sessions.current(self.connection.deadline()).await?;
         let Some(missing) = rights.iter().find(|right| !session.may(**right, key)) else { return Ok(()) };

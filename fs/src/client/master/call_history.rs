@@ -53,7 +53,8 @@ impl CallHistory {
         is_first
     }
 
-    /// Returns whether the handshake with each of `masters` failed because of a certificate, so that retrying is useless.
+    /// Returns whether the handshake with each of `masters` failed because of a certificate, so that retrying is
+    /// useless.
     pub(crate) fn is_rejected_by_all(&self, masters: &[String]) -> bool {
         !self.reached && masters.iter().all(|master| self.rejections.contains_key(master))
     }

@@ -24,7 +24,8 @@ use crate::client::transport;
 /// Time without progress after which an attempt moves to another master. It also limits the wait for a connection, and
 /// is the delay that a stopped master causes.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
-/// Like [`ATTEMPT_TIMEOUT`], for requests that scan every file. It equals the longest time that a master gives any request.
+/// Like [`ATTEMPT_TIMEOUT`], for requests that scan every file. It equals the longest time that a master gives any
+/// request.
 const SCAN_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(20);
 /// Timeout of a read-only call while masters respond but none is elected. The timeout is shorter if no master responds.
 const OVERVIEW_TIMEOUT: Duration = Duration::from_secs(9);

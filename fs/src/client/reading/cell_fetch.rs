@@ -127,8 +127,8 @@ impl CellFetch {
         }
     }
 
-    /// Waits for the next event of a request. After the deadline it waits only while nodes make progress: on a slow link
-    /// the cells queue behind other transfers. The failure detector ends requests to a node that makes none.
+    /// Waits for the next event of a request. After the deadline it waits only while nodes make progress: on a slow
+    /// link the cells queue behind other transfers. The failure detector ends requests to a node that makes none.
     async fn next_event(&mut self) -> Option<(CellRequest, Option<CellEvent>)> {
         let Some(deadline) = self.deadline else { return self.requests.next().await };
         let connection = &self.connection;

@@ -55,8 +55,8 @@ impl UnacknowledgedCells {
         self.cells = None;
     }
 
-    /// Waits while the client is disconnected, then returns the cells to send again. Returns `None`, also in later calls,
-    /// if the node must count as lost.
+    /// Waits while the client is disconnected, then returns the cells to send again. Returns `None`, also in later
+    /// calls, if the node must count as lost.
     pub(super) async fn take_after(&mut self, cause: &TargetFailure, nodes: &NodePool) -> Option<Vec<QueuedCell>> {
         let cells = self.cells.take()?;
         let failed_at = Instant::now();

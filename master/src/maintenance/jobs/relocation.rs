@@ -88,8 +88,8 @@ impl Relocation<'_> {
     }
 
     /// Returns whether the segment record should keep pointing to an unresponsive node. It does until the node is dead,
-    /// so that a mere restart does not revert a chunk's move. After a restore the record may be outdated, and a readable
-    /// copy on another node takes precedence.
+    /// so that a mere restart does not revert a chunk's move. After a restore the record may be outdated, and a
+    /// readable copy on another node takes precedence.
     fn is_awaited(self, place: ChunkPlace) -> bool {
         let is_alive = |member: &Member| {
             member.place() == place && !matches!(self.nodes.state_of(member), NodeState::Dead | NodeState::Removed)

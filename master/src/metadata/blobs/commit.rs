@@ -248,7 +248,8 @@ fn invalid(why: String) -> Refusal {
     Refusal::InvalidRequest { why }
 }
 
-/// Under [`Overwrite::Worm`], refuses an overwrite unless `client` committed the current blob and the precondition names it.
+/// Under [`Overwrite::Worm`], refuses an overwrite unless `client` committed the current blob and the precondition
+/// names it.
 fn check_overwrite(
     policy: Overwrite,
     state: &State<'_>,

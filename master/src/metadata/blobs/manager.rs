@@ -77,8 +77,8 @@ impl Blobs {
         self.commit_from(CommitPermissions::default(), request).await
     }
 
-    /// Commits a blob under its key, within the sender's permissions. On success, the commit is durable on a majority of
-    /// the masters.
+    /// Commits a blob under its key, within the sender's permissions. On success, the commit is durable on a majority
+    /// of the masters.
     pub(crate) async fn commit_from(
         &self,
         origin: CommitPermissions,

@@ -1,7 +1,7 @@
 //! Operations on keys that only one worker changes.
 //!
-//! An operation takes a file out of the worker's pool and returns it only on success. After a failure the content may be
-//! unknown, so the key is left alone until the final checks.
+//! An operation takes a file out of the worker's pool and returns it only on success. After a failure the content may
+//! be unknown, so the key is left alone until the final checks.
 
 use std::fs::File;
 

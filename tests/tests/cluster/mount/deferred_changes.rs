@@ -1,4 +1,5 @@
-//! Goal: deferred deletions and attribute changes apply exactly once, are durable on request, and are never lost silently.
+//! Goal: deferred deletions and attribute changes apply exactly once, are durable on request, and are never lost
+//! silently.
 
 use std::fs::{self, File, Permissions};
 use std::io;

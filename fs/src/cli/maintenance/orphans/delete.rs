@@ -25,7 +25,7 @@ pub(crate) struct DeletionArguments {
     #[arg(long)]
     pub(crate) yes: bool,
 
-    /// Continue even if nodes are unreachable or orphans have too few chunks
+    /// Accept the metadata even if nodes are unreachable, and permanently delete orphans that have too few chunks
     #[arg(long)]
     force: bool,
 

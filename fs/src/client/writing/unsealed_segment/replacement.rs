@@ -35,8 +35,8 @@ const ROWS_PER_STEP: usize = 16;
 const REQUEST_DEADLINE: Duration = Duration::from_secs(2);
 const OPERATION: &str = "replace a lost node";
 
-/// A lost chunk that is being rebuilt. The lost target stays in place until the new one has all cells, so nothing is read
-/// back from a node that is still being filled.
+/// A lost chunk that is being rebuilt. The lost target stays in place until the new one has all cells, so nothing is
+/// read back from a node that is still being filled.
 #[derive(Debug)]
 pub(crate) struct Replacement {
     pub(super) chunk: usize,

@@ -163,8 +163,8 @@ impl Run {
         late
     }
 
-    /// Follows the guide, first without waiting for any node. An impatient administrator answers a refusal with --force,
-    /// a patient one starts another node. The guide is repeated for the nodes that return afterwards.
+    /// Follows the guide, first without waiting for any node. An impatient administrator answers a refusal with
+    /// --force, a patient one starts another node. The guide is repeated for the nodes that return afterwards.
     fn recover(&mut self, mut late: Vec<String>) {
         let is_impatient: bool = self.rng.random();
         let mut force = false;
