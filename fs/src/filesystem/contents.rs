@@ -10,7 +10,7 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use cairn_codec::{Digest, Layout, row_digest};
 use cairn_proto::ids::BlobId;
-use cairn_proto::records::{EXTENTS_LIMIT, Extent, Key, Segment};
+use cairn_proto::records::{Extent, Key, Segment};
 use tokio::time::Instant;
 
 use super::FsError;
@@ -250,8 +250,8 @@ impl<S: BlobStore> Contents<S> {
             let (row, bytes) = (current.row(), current.send());
             self.send(target, row, bytes).await?;
         }
-        if self.rows.extent_count() > EXTENTS_LIMIT {
-            self.rewrite(target).await?;
+        if let Some(first) = self.rows.merge_start() {
+            self.rewrite_from(target, first).await?;
         }
         if self.rows.uses_open_segment() {
             self.pad_partial_row().await?;

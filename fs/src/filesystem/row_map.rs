@@ -1,7 +1,10 @@
 //! Maps each row of a file being written to its location in a sealed segment or the open segment.
 
 use cairn_proto::ids::SegmentId;
-use cairn_proto::records::Extent;
+use cairn_proto::records::{EXTENTS_LIMIT, Extent};
+
+/// Minimum number of extents in a merge, and the ratio between the sizes of two tiers of extents.
+const MERGE_FANOUT: usize = 16;
 
 /// The location of a row.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -113,9 +116,20 @@ impl RowMap {
         }
     }
 
-    /// Returns the number of extents that a commit would have.
-    pub(super) fn extent_count(&self) -> usize {
-        self.runs.len()
+    /// Returns the row from which a commit must rewrite the file as one extent, or `None` if the file has few enough
+    /// extents.
+    ///
+    /// The merge covers the trailing extents of the smallest size tier that has [`MERGE_FANOUT`] of them. An appended
+    /// row is therefore copied about once per tier. The new segment replaces the open one, so the whole file is
+    /// rewritten if an earlier extent is in the open segment.
+    pub(super) fn merge_start(&self) -> Option<u64> {
+        let earlier = self.runs.split_last().filter(|_| self.runs.len() > EXTENTS_LIMIT)?.1;
+        let tier_limits = std::iter::successors(Some(1_u64), |rows| rows.checked_mul(MERGE_FANOUT as u64)).skip(1);
+        let kept = tier_limits
+            .map(|limit| earlier.iter().rposition(|run| run.rows >= limit).map_or(0, |large| large + 1))
+            .find(|kept| *kept < EXTENTS_LIMIT && self.runs.len() - kept >= MERGE_FANOUT)
+            .filter(|kept| earlier[..*kept].iter().all(|run| matches!(run.place, RowLocation::Sealed { .. })));
+        Some(kept.map_or(0, |kept| self.runs[kept].first))
     }
 
     /// Returns the extents for a file of `size_bytes`. `open` is the ID of the open segment.
@@ -162,7 +176,7 @@ mod tests {
     use cairn_proto::ids::SegmentId;
     use proptest::prelude::{Strategy, any, prop_assert_eq, proptest};
 
-    use super::{RowLocation, RowMap};
+    use super::{EXTENTS_LIMIT, RowLocation, RowMap, Run};
 
     #[derive(Debug, Clone)]
     enum Step {
@@ -177,6 +191,32 @@ mod tests {
             1 => Step::Seal,
             _ => Step::Set { row, open_row },
         })
+    }
+
+    /// Appends `commits` times `rows` rows, merging as a commit does. Returns the rows sent per row appended.
+    fn rows_sent_per_appended_row(commits: u64, rows: u64) -> u64 {
+        let (mut map, mut sent) = (RowMap::default(), 0);
+        for _ in 0..commits {
+            map.push(Run { first: map.rows(), rows, place: RowLocation::Open { row: 0 } });
+            sent += rows;
+            if let Some(first) = map.merge_start() {
+                let merged = map.rows() - first;
+                map.truncate(first);
+                map.push(Run { first, rows: merged, place: RowLocation::Open { row: 0 } });
+                sent += merged;
+            }
+            assert!(map.runs.len() <= EXTENTS_LIMIT);
+            map.seal(SegmentId::generate());
+        }
+        sent.div_ceil(commits * rows)
+    }
+
+    #[test]
+    fn cost_of_synced_appends_grows_logarithmically() {
+        assert_eq!(rows_sent_per_appended_row(64, 1), 1);
+        assert_eq!(rows_sent_per_appended_row(4096, 1), 3);
+        assert_eq!(rows_sent_per_appended_row(40_960, 1), 3);
+        assert_eq!(rows_sent_per_appended_row(40_960, 5), 4);
     }
 
     proptest! {

@@ -6,7 +6,7 @@ use tokio::time::Instant;
 
 use super::{BlobCommit, BlobStore, CommitTarget, Contents, FsError};
 use crate::filesystem::blob_store::OpenSegment;
-use crate::filesystem::row_map::{RowLocation, RowMap};
+use crate::filesystem::row_map::RowLocation;
 
 /// How long an open segment may stay empty before it is replaced. A restarted node refuses segments that were placed on
 /// it before the restart.
@@ -121,20 +121,22 @@ impl<S: BlobStore> Contents<S> {
         Ok(())
     }
 
-    /// Copies all rows into one new segment, a row at a time.
-    pub(super) async fn rewrite(&mut self, target: &CommitTarget) -> Result<(), FsError> {
+    /// Copies the rows from `first` on into a new segment, one at a time. No earlier row may be in the open segment,
+    /// which is aborted.
+    pub(super) async fn rewrite_from(&mut self, target: &CommitTarget, first: u64) -> Result<(), FsError> {
         let mut segment = target.begin(&*self.store, Some(self.layout), target.only_appends).await?;
-        let count = self.rows.rows();
-        let mut rows = RowMap::default();
-        for row in 0..count {
+        let end = self.rows.rows();
+        let mut rows = self.rows.clone();
+        rows.truncate(first);
+        for row in first..end {
             let length = self.layout.row_length(self.filled_bytes, row);
             let bytes = self.read_row_range(target, row, 0, length).await?;
-            segment.write_row(row, bytes).await?;
-            rows.set(row, RowLocation::Open { row });
+            segment.write_row(row - first, bytes).await?;
+            rows.set(row, RowLocation::Open { row: row - first });
         }
         self.abort_segment().await;
         self.segment = Some(segment);
-        self.next_open_row = count;
+        self.next_open_row = end - first;
         self.rows = rows;
         Ok(())
     }

@@ -278,6 +278,28 @@ async fn s24_file_with_too_many_extents_is_rewritten() {
 }
 
 #[tokio::test]
+async fn s24_synced_appends_merge_only_the_small_extents_at_the_end() {
+    for piece_bytes in [ROW, ROW + 7] {
+        let kernel = Kernel::new();
+        let mut bytes = pattern(300 * ROW, 3);
+        kernel.store.put("f", &bytes);
+        let original = kernel.store.extents("f")[0];
+        let handle = kernel.open("f", WRITE).await.unwrap();
+        for number in 0..200 {
+            let piece = pattern(piece_bytes, number);
+            kernel.write(handle, bytes.len() as u64, &piece).await.unwrap();
+            kernel.files.sync(handle).await.unwrap();
+            bytes.extend_from_slice(&piece);
+            assert!(kernel.store.extents("f").len() <= 64);
+        }
+        kernel.close(handle).await.unwrap();
+        assert_eq!(kernel.committed_data("f").unwrap(), bytes);
+        assert_eq!(kernel.store.extents("f")[0], original, "the large extent must not be copied");
+        assert_eq!(kernel.store.open_segments(), 0);
+    }
+}
+
+#[tokio::test]
 async fn s25_a_file_that_was_not_changed_is_not_committed() {
     let kernel = Kernel::new();
     kernel.store.put("f", b"ab");
