@@ -59,8 +59,9 @@
 //!
 //! # async fn connect() -> Result<(), Box<dyn std::error::Error>> {
 //! let mut options = ClientOptions::new(vec!["master-1:7001".to_owned()], "thumbnail service");
-//! let credentials = Credentials::read("web.cairn".as_ref())?;
-//! options.protection = Some(Protection::new(&credentials, false)?);
+//! let credentials = Credentials::read("web.pem".as_ref())?;
+//! let accepts_plaintext = false; // Only daemons accept connections.
+//! options.protection = Some(Protection::new(&credentials, accepts_plaintext)?);
 //! let client = Client::connect(options).await?;
 //! # Ok(())
 //! # }

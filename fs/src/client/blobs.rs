@@ -4,6 +4,7 @@ mod async_reader;
 mod async_writer;
 mod key_stream;
 mod put_options;
+mod task;
 
 pub use async_reader::AsyncBlobReader;
 pub use async_writer::AsyncBlobWriter;
@@ -15,6 +16,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use cairn_proto::records::{Key, KeyEntry, Precondition};
+use tokio::io::AsyncWriteExt;
 
 use crate::client::error::ClientError;
 use crate::client::reading::BlobReader;
@@ -51,38 +53,52 @@ impl Blobs {
         let length = reserved.ok_or_else(|| ClientError::InvalidRequest {
             why: format!("{length} bytes of {key:?} do not fit in memory; read a smaller range, or use a reader"),
         })?;
-        for start in (0..length).step_by(READ_BYTES) {
-            let piece = reader.read(range.start + start as u64, READ_BYTES.min(length - start)).await?;
-            contents.extend_from_slice(&piece);
-        }
-        Ok(contents.into())
+        task::run(async move {
+            for start in (0..length).step_by(READ_BYTES) {
+                let piece = reader.read(range.start + start as u64, READ_BYTES.min(length - start)).await?;
+                contents.extend_from_slice(&piece);
+            }
+            Ok(contents.into())
+        })
+        .await
     }
 
     /// Stores a blob atomically, replacing any blob under `key`. On return, the blob is durable and visible.
+    ///
+    /// Fails with [`ClientError::KeyExists`] if the key exists and may not be replaced: on a write-once cluster, or if
+    /// the access key lacks the `delete` right.
     pub async fn put(&self, key: &str, contents: impl AsRef<[u8]>) -> Result<KeyEntry, ClientError> {
         self.put_with(key, contents, PutOptions::default()).await
     }
 
-    /// Like [`Self::put`], with a precondition, a layout or file attributes.
+    /// Like [`Self::put`], with a precondition, a layout or file attributes. A precondition that does not hold fails
+    /// with [`ClientError::KeyExists`], [`ClientError::KeyChanged`] or, if the key was deleted,
+    /// [`ClientError::KeyNotFound`].
     pub async fn put_with(
         &self,
         key: &str,
         contents: impl AsRef<[u8]>,
         options: PutOptions,
     ) -> Result<KeyEntry, ClientError> {
-        let mut writer = self.client.writer(Key::try_from(key)?, options.precondition, options.layout);
-        writer.write(contents.as_ref()).await?;
-        writer.commit(options.attributes_at_commit()).await
+        let mut writer = self.writer_with(key, options)?;
+        if let Err(error) = writer.write_all(contents.as_ref()).await {
+            return Err(error.downcast().expect("every error of the writer wraps a `ClientError`"));
+        }
+        writer.commit().await
     }
 
     /// Lists the keys that match a shell pattern, such as `logs/*`, in key order. An empty pattern matches all keys.
+    ///
+    /// `*` matches any bytes, including `/`, and `?` matches one byte. `[a-z]` and `{a,b}` are supported, but not named
+    /// classes such as `[[:alpha:]]`. A backslash escapes the next character.
     pub fn list(&self, pattern: &str) -> KeyStream {
         KeyStream::new(self.client.clone(), pattern.to_owned())
     }
 
     /// Deletes a key. Fails with [`ClientError::KeyNotFound`] if the key does not exist.
     pub async fn delete(&self, key: &str) -> Result<(), ClientError> {
-        self.client.delete(&Key::try_from(key)?, Precondition::None).await
+        let (client, key) = (self.client.clone(), Key::try_from(key)?);
+        task::run(async move { client.delete(&key, Precondition::None).await }).await
     }
 
     /// Opens the current version of a blob for streaming reads. Fails with [`ClientError::KeyNotFound`] if the key does
@@ -104,7 +120,8 @@ impl Blobs {
     }
 
     async fn open(&self, key: &str) -> Result<(BlobReader, KeyEntry), ClientError> {
-        let found = self.client.look_up(&Key::try_from(key)?).await?;
+        let (client, checked) = (self.client.clone(), Key::try_from(key)?);
+        let found = task::run(async move { client.look_up(&checked).await }).await?;
         let found = found.ok_or_else(|| ClientError::KeyNotFound { key: key.to_owned() })?;
         let entry = *found.entry();
         Ok((self.client.reader(Arc::new(found)), entry))

@@ -76,7 +76,7 @@ pub enum ClientError {
         blob: String,
     },
     /// Too few nodes accept writes for the layout.
-    #[error("too few nodes accept writes ({serving}, but the layout needs {needed}); unavailable: {missing}")]
+    #[error("too few nodes accept writes ({serving}, but the layout needs at least {needed}); unavailable: {missing}")]
     TooFewNodes {
         /// Minimum number of nodes for the layout.
         needed: String,
@@ -235,10 +235,11 @@ impl ClientError {
         )
     }
 
-    /// Appends to the error the reason why the failed nodes could not be replaced.
+    /// Appends to the error the reason why the failed nodes could not be replaced, unless that is the loss itself.
     pub(crate) fn without_replacement(self, reason: &Self) -> Self {
         let why = match reason {
             Self::TooFewNodes { missing, .. } => missing.clone(),
+            Self::TargetsLost { .. } => return self,
             other => other.to_string(),
         };
         let with_reason = |what: String| format!("{what}; no replacement node is available: {why}");

@@ -7,9 +7,8 @@ use bytes::{Buf, Bytes};
 use cairn_proto::records::KeyEntry;
 use futures_util::FutureExt;
 use tokio::io::{AsyncBufRead, AsyncRead, AsyncSeek, ReadBuf};
-use tokio_util::task::AbortOnDropHandle;
 
-use crate::client::error::ClientError;
+use super::task::{self, Task, joined};
 use crate::client::reading::BlobReader;
 
 /// Size of one buffered read.
@@ -18,8 +17,8 @@ const BUFFER_BYTES: usize = 256 << 10;
 /// Streaming reader of one version of a blob, returned by [`Blobs::reader`](super::Blobs::reader).
 ///
 /// It implements [`AsyncRead`], [`AsyncBufRead`] and [`AsyncSeek`], and keeps reading the same version if the key is
-/// overwritten or deleted. A failed read can be repeated. Each [`io::Error`] of a read wraps a [`ClientError`], which
-/// [`io::Error::downcast`] returns.
+/// overwritten or deleted. A failed read can be repeated. Each [`io::Error`] of a read wraps a
+/// [`ClientError`](crate::client::ClientError), which [`io::Error::downcast`] returns.
 #[non_exhaustive]
 pub struct AsyncBlobReader {
     reader: Arc<BlobReader>,
@@ -27,9 +26,8 @@ pub struct AsyncBlobReader {
     position: u64,
     /// The bytes from `position` on that have already been fetched.
     buffer: Bytes,
-    /// The read at `position`, in flight only while `buffer` is empty. It is a task because other readers may wait for
-    /// the same cells, even if the caller stops polling this one.
-    read: Option<AbortOnDropHandle<Result<Bytes, ClientError>>>,
+    /// The read at `position`, in flight only while `buffer` is empty.
+    read: Option<Task<Bytes>>,
 }
 
 impl AsyncBlobReader {
@@ -49,11 +47,11 @@ impl AsyncBufRead for AsyncBlobReader {
         if this.buffer.is_empty() && this.position < this.entry.size_bytes {
             let read = this.read.get_or_insert_with(|| {
                 let (reader, position) = (Arc::clone(&this.reader), this.position);
-                AbortOnDropHandle::new(tokio::spawn(async move { reader.read(position, BUFFER_BYTES).await }))
+                task::spawn(async move { reader.read(position, BUFFER_BYTES).await })
             });
             let result = ready!(read.poll_unpin(context));
             this.read = None;
-            this.buffer = result??;
+            this.buffer = joined(result)?;
         }
         Poll::Ready(Ok(&this.buffer))
     }
@@ -101,6 +99,6 @@ impl AsyncSeek for AsyncBlobReader {
 impl fmt::Debug for AsyncBlobReader {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut fields = formatter.debug_struct("AsyncBlobReader");
-        fields.field("blob", &self.entry.blob).field("position", &self.position).finish_non_exhaustive()
+        fields.field("blob", &self.entry.blob.to_string()).field("position", &self.position).finish_non_exhaustive()
     }
 }

@@ -5,9 +5,9 @@ use std::{fmt, future, io, mem};
 use cairn_proto::records::KeyEntry;
 use futures_util::FutureExt;
 use tokio::io::AsyncWrite;
-use tokio_util::task::AbortOnDropHandle;
 
 use super::put_options::PutOptions;
+use super::task::{self, Task, joined};
 use crate::client::error::ClientError;
 use crate::client::writing::BlobWriter;
 
@@ -30,12 +30,10 @@ pub struct AsyncBlobWriter {
     options: PutOptions,
 }
 
-/// Writes and commits run as tasks. A future that the caller stops polling could hold the client's shared write budget
-/// or the segment's lock indefinitely.
 enum State {
     Idle(Box<BlobWriter>),
-    Writing(AbortOnDropHandle<Result<Box<BlobWriter>, ClientError>>),
-    Committing(AbortOnDropHandle<Result<KeyEntry, ClientError>>),
+    Writing(Task<Box<BlobWriter>>),
+    Committing(Task<KeyEntry>),
     Finished(Result<KeyEntry, ClientError>),
 }
 
@@ -73,9 +71,9 @@ impl AsyncBlobWriter {
         let write = async move { writer.write(&bytes).await.map(|()| writer) };
         self.state = if commits {
             let commit = async move { write.await?.commit(options.attributes_at_commit()).await };
-            State::Committing(AbortOnDropHandle::new(tokio::spawn(commit)))
+            State::Committing(task::spawn(commit))
         } else {
-            State::Writing(AbortOnDropHandle::new(tokio::spawn(write)))
+            State::Writing(task::spawn(write))
         };
     }
 
@@ -127,11 +125,6 @@ impl fmt::Debug for AsyncBlobWriter {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.debug_struct("AsyncBlobWriter").field("options", &self.options).finish_non_exhaustive()
     }
-}
-
-/// Returns the result of a task. A task that panicked or lost its runtime may already have sent the commit.
-fn joined<T>(result: Result<Result<T, ClientError>, tokio::task::JoinError>) -> Result<T, ClientError> {
-    result.unwrap_or_else(|error| Err(ClientError::OutcomeUnknown { what: "store the blob", why: error.to_string() }))
 }
 
 fn closed() -> ClientError {

@@ -6,6 +6,7 @@ use cairn_proto::records::{Key, KeyEntry};
 use futures_util::stream::{self, BoxStream};
 use futures_util::{Stream, StreamExt, TryStreamExt};
 
+use super::task;
 use crate::client::error::ClientError;
 use crate::client::shared::Client;
 
@@ -32,7 +33,9 @@ impl KeyStream {
         let pages =
             stream::try_unfold((client, pattern, Cursor::After(None)), |(client, pattern, cursor)| async move {
                 let Cursor::After(start_after) = cursor else { return Ok::<_, ClientError>(None) };
-                let page = client.list(&pattern, start_after.as_ref(), PAGE_KEYS).await?;
+                let (lister, matching) = (client.clone(), pattern.clone());
+                let page =
+                    task::run(async move { lister.list(&matching, start_after.as_ref(), PAGE_KEYS).await }).await?;
                 let next = page.continue_after.map_or(Cursor::End, |last| Cursor::After(Some(last)));
                 Ok(Some((stream::iter(page.keys).map(Ok), (client, pattern, next))))
             });

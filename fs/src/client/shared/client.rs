@@ -59,7 +59,9 @@ impl Client {
         self.connection.sessions.close_by_id(session, self.connection.deadline()).await
     }
 
-    /// Closes the session, which all clones share, and aborts its uncommitted writes.
+    /// Closes the session that all clones share, so that the masters need not wait for its timeout. Writes that have
+    /// already opened a transaction fail with [`ClientError::SessionLost`]. Call this last: a clone that is used
+    /// afterwards opens a new session without heartbeats, which soon expires.
     pub async fn close(self) {
         self.connection.sessions.close().await;
     }

@@ -4,10 +4,10 @@ use std::io::{ErrorKind, SeekFrom};
 use std::ops::Bound;
 
 use cairn_proto::Refusal;
-use futures_util::{StreamExt, TryStreamExt};
+use futures_util::{FutureExt, StreamExt, TryStreamExt};
 use tokio::io::{AsyncReadExt, AsyncSeekExt, AsyncWriteExt};
 
-use super::{small_layout, wait_until};
+use super::{TEST_TIMEOUT, small_layout, wait_until};
 use crate::client::testing::{FakeCluster, MasterFault, NodeFault, bytes};
 use crate::client::{Blobs, Client, ClientError, ClientOptions, Precondition, PutOptions};
 
@@ -142,4 +142,19 @@ async fn failed_read_can_be_repeated() {
     cluster.nodes[..3].iter().for_each(|node| node.set_fault(None));
     reader.read_to_end(&mut read).await.unwrap();
     assert_eq!(read, bytes(100_000));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn get_that_is_not_polled_does_not_block_other_reads() {
+    let (cluster, blobs) = start().await;
+    blobs.put("key", bytes(100)).await.unwrap();
+    let is_requested = || cluster.nodes.iter().any(|node| node.requests().contains(&"get"));
+    let mut parked = Box::pin(blobs.get("key", ..));
+    let mut result = None;
+    while result.is_none() && !is_requested() {
+        result = parked.as_mut().now_or_never();
+        tokio::task::yield_now().await;
+    }
+    let beside = tokio::time::timeout(TEST_TIMEOUT, blobs.get("key", ..)).await;
+    assert_eq!(beside.expect("the parked call holds the cell's fetch").unwrap(), bytes(100));
 }
