@@ -30,7 +30,7 @@ pub struct ClientOptions {
     /// Layout of new blobs; `None` selects the cluster's default.
     pub layout: Option<Layout>,
     /// Maximum size of inline data. A segment up to this size that is written in one piece is stored in the masters'
-    /// metadata instead of on nodes. 0 disables inlining. The default and upper limit is [`KEPT_CONTENTS_LIMIT_BYTES`].
+    /// metadata instead of on nodes. 0 disables inlining. The default and upper limit is [`INLINE_DATA_LIMIT_BYTES`].
     pub kept_contents_bytes: usize,
     /// Locality labels of this client, widest failure domain first. Reads prefer nearby nodes.
     pub locality: Vec<Label>,

@@ -60,6 +60,6 @@ fn write_once_setting_overrides_master_configuration() {
     run(&["put", path, "key"]).expect_success();
     assert_eq!(run(&["cat", "key"]).expect_success().text(), "two");
     let refused = run(&["settings", "set", "--layout", "2+1"]).expect_code(5);
-    assert!(refused.stderr.contains("layout needs 3"), "{refused}");
+    assert!(refused.stderr.contains("layout needs at least 3"), "{refused}");
     assert_eq!(run(&["settings", "--json"]).expect_success().json::<serde_json::Value>()["layout"], "1+0");
 }
