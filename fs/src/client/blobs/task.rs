@@ -1,5 +1,5 @@
-//! Runs client calls as tasks. A future that its caller stops polling could hold a memory budget, a lock or a cell fetch
-//! that all users of the client share, and block them indefinitely.
+//! Runs client calls as tasks. A future that its caller stops polling could hold a memory budget, a lock or a cell
+//! fetch that all users of the client share, and block them indefinitely.
 
 use std::panic::resume_unwind;
 
@@ -22,7 +22,8 @@ pub(super) async fn run<T: Send + 'static>(
     joined(spawn(call).await)
 }
 
-/// Returns the result of a task, and propagates its panic. A task whose runtime shut down may already have sent a change.
+/// Returns the result of a task, and propagates its panic. A task whose runtime shut down may already have sent a
+/// change.
 pub(super) fn joined<T>(result: Result<Result<T, ClientError>, JoinError>) -> Result<T, ClientError> {
     result.unwrap_or_else(|error| match error.try_into_panic() {
         Ok(panic) => resume_unwind(panic),

@@ -198,3 +198,12 @@ async fn invalid_options_are_refused() {
         assert!(matches!(error, OpenError::Options { .. }), "{error}");
     }
 }
+
+#[tokio::test]
+async fn cancelled_shutdown_can_be_repeated() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = open(options(dir.path(), 1)).await.unwrap();
+    wait_elected(&store).await;
+    assert!(futures_util::FutureExt::now_or_never(store.group().stop()).is_none());
+    store.shutdown().await;
+}

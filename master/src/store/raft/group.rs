@@ -301,10 +301,15 @@ impl Group {
         self.raft.server_metrics().borrow_watched().vote.leader_id().term
     }
 
-    /// Shuts Raft down.
+    /// Shuts Raft down. May be cancelled and called again.
     pub(crate) async fn stop(&self) {
-        if let Err(error) = self.raft.shutdown().await {
-            tracing::warn!(%error, "the Raft group did not stop cleanly");
+        // openraft's shutdown is not cancel safe: after a cancellation, the next call panics. A task runs it to the
+        // end.
+        let raft = self.raft.clone();
+        match tokio::spawn(async move { raft.shutdown().await }).await {
+            Ok(Ok(())) => {}
+            Ok(Err(error)) => tracing::warn!(%error, "the Raft group did not stop cleanly"),
+            Err(error) => tracing::warn!(%error, "the task that stops the Raft group failed"),
         }
     }
 
