@@ -26,7 +26,7 @@ use crate::registration::{JoinError, Registration};
 use crate::relay::Relays;
 use crate::scrub::Scrubbers;
 use crate::service::{ChunkService, ControlService};
-use crate::store::{BULK_FROM_BYTES, Compression, MemoryShares, Store, StoreError, StoreOptions, WalSyncMode};
+use crate::store::{Compression, MemoryShares, Store, StoreError, StoreOptions, WalSyncMode};
 use crate::stores::{DeviceStore, Stores};
 
 /// Maximum number of streams per connection. A client keeps one stream open for each file that it writes.
@@ -88,6 +88,7 @@ pub struct RunningNode {
     stop: CancellationToken,
     server: JoinHandle<()>,
     scrub_task: JoinHandle<()>,
+    release_task: JoinHandle<()>,
 }
 
 impl RunningNode {
@@ -121,6 +122,7 @@ impl RunningNode {
         let stop = CancellationToken::new();
         let background = Arc::new(RateLimit::new(config.background_bandwidth.as_u64()));
         let scrubbers = Arc::new(Scrubbers::new(&stores, config.scrub_period, background, &stop));
+        let idle_stores = Arc::clone(&stores);
         let node =
             Node::new(node_dir, stores, advertisement, shares, (relays, peers), fatal.clone(), Arc::clone(&scrubbers))?;
         let node = Arc::new(node);
@@ -133,7 +135,9 @@ impl RunningNode {
         let server = tokio::spawn(serve(listener, Arc::clone(&node), door, stop.clone()));
         let vitals = NodeMetricsHandle::new(Arc::clone(&node));
         let registration = Registration::new(node, connectors.masters, config.masters, config.planned_stop);
-        Ok(Self { address, fatal, vitals, registration, stop, server, scrub_task: tokio::spawn(scrubbers.run()) })
+        let scrub_task = tokio::spawn(scrubbers.run());
+        let release_task = tokio::spawn(idle_stores.release_idle_until(stop.clone()));
+        Ok(Self { address, fatal, vitals, registration, stop, server, scrub_task, release_task })
     }
 
     /// Returns the address that the node listens on.
@@ -160,6 +164,9 @@ impl RunningNode {
         self.stop.cancel();
         if let Err(error) = self.scrub_task.await {
             tracing::error!(%error, "the scrubber task failed");
+        }
+        if let Err(error) = self.release_task.await {
+            tracing::error!(%error, "the task that releases idle segments failed");
         }
         match self.server.await {
             Ok(()) => ended,
@@ -199,7 +206,7 @@ fn open_device(
         owner: format!("{} {}", node_dir.identity().node, node_dir.identity().incarnation),
         limit_bytes: device.limit_bytes(),
         shares,
-        bulk_from_bytes: BULK_FROM_BYTES,
+        table_threshold_bytes: None,
         compression,
         syncing,
     };

@@ -6,6 +6,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_codec::Frame;
@@ -14,6 +15,7 @@ use fail::fail_point;
 use parking_lot::Mutex;
 use rocksdb::{Direction, IteratorMode, ReadOptions};
 
+mod bulk_families;
 mod cells;
 mod change;
 mod chunk_record;
@@ -22,7 +24,7 @@ mod deletion;
 mod error;
 mod families;
 mod generations;
-mod ingestions;
+mod held_cells;
 mod inventory;
 mod key;
 mod open_segment;
@@ -36,6 +38,8 @@ mod reservation;
 mod settings;
 mod space;
 mod staging;
+mod table_tasks;
+mod threshold;
 mod verification;
 mod writer;
 
@@ -46,7 +50,6 @@ pub use error::StoreError;
 pub use families::RecordFamily;
 pub use inventory::{InventoryPage, ListedChunk};
 pub use key::Position;
-pub use placement::BULK_FROM_BYTES;
 pub use repair::{CellStatus, ChunkRepair, Inspector};
 pub use settings::{Compression, MemoryShares};
 pub use space::Usage;
@@ -58,6 +61,7 @@ use change::Change;
 use chunk_record::ChunkRecord;
 use database::{Database, read_failure};
 use families::LoggedFamily;
+use held_cells::HoldBudget;
 use key::chunks;
 use open_segment::{OpenSegment, SegmentProgress, StoreContext};
 use open_segments::OpenSegments;
@@ -66,6 +70,7 @@ pub(crate) use rebuild_transaction::rebuild_transaction;
 use reclaim::Reclaimer;
 use space::SpaceTracker;
 use staging::StagingArea;
+use threshold::TableThreshold;
 use verification::DamagedTables;
 use writer::{Durability, Writer};
 
@@ -86,9 +91,8 @@ pub struct StoreOptions {
     pub limit_bytes: Option<u64>,
     /// The store's memory budget.
     pub shares: MemoryShares,
-    /// Payload bytes of a chunk that go through the write-ahead log before further rows go directly to tables. A node
-    /// uses [`BULK_FROM_BYTES`].
-    pub bulk_from_bytes: u64,
+    /// The payload size from which a chunk gets a table. A node uses `None`, which derives it from the device's size.
+    pub table_threshold_bytes: Option<u64>,
     /// The compression of newly written cells. Existing cells stay readable regardless of this setting.
     pub compression: Compression,
     /// Whether the write-ahead log is synced.
@@ -142,16 +146,22 @@ impl Store {
         if !recovered.dropped.is_empty() {
             tracing::info!(segments = recovered.dropped.len(), "discarded unsealed segments from the previous run");
         }
+        let space = SpaceTracker::open(Arc::clone(&database), options.limit_bytes, options.shares.headroom_bytes())?;
+        let threshold = match options.table_threshold_bytes {
+            Some(bytes) => TableThreshold::fixed(bytes),
+            None => TableThreshold::for_device(space.capacity_bytes(), options.shares.tables),
+        };
         Ok(Self {
             writer: start_writer(options, &database, &fatal)?,
             reclaimer,
             segments: OpenSegments::default(),
-            space: SpaceTracker::open(Arc::clone(&database), options.limit_bytes, options.shares.headroom_bytes())?,
+            space,
             context: Arc::new(StoreContext {
                 database,
                 staging,
-                ingestions: Arc::default(),
-                bulk_from_bytes: options.bulk_from_bytes,
+                table_tasks: Arc::default(),
+                hold_budget: HoldBudget::new(options.shares.held_bytes),
+                threshold,
                 fatal,
             }),
             sealed_chunks: AtomicU64::new(recovered.sealed_chunks),
@@ -246,11 +256,32 @@ impl Store {
         let segment = found.ok_or(missing)?;
         let mut progress = segment.progress().await;
         segment.require_writing(&progress)?;
-        if let Err(error) = progress.close_tables_through(last_stripe, &self.context).await {
-            progress.mark_broken(&error);
-            return Err(error);
-        }
+        self.make_readable(&segment, &mut progress, last_stripe).await?;
         Ok(segment.cells(&progress, &self.context))
+    }
+
+    /// Logs the held cells and ingests the staging tables of segments that have received no cells for `idle`, so that
+    /// active writers can use the memory and the tables. Does nothing while half of both is free.
+    ///
+    /// A failure breaks the segment, and its writer receives the error with its next request.
+    pub async fn release_idle(&self, idle: Duration) {
+        let is_scarce = || self.context.staging.is_scarce() || self.context.hold_budget.is_scarce();
+        if !is_scarce() {
+            return;
+        }
+        for segment in self.segments.all_open() {
+            if let Some(mut progress) = segment.progress_if_idle(idle)
+                && is_scarce()
+                && let Err(error) = self.make_readable(&segment, &mut progress, u32::MAX).await
+            {
+                tracing::warn!(segment = %segment.id, %error, "cannot write the cells of an idle segment");
+            }
+        }
+    }
+
+    /// Returns the number of tables that hold bulk cells.
+    pub fn bulk_tables(&self) -> u64 {
+        self.context.database.bulk_tables()
     }
 
     /// Returns the index of the segment's sealed chunk in this store, if any.
@@ -260,7 +291,7 @@ impl Store {
 
     /// Returns the store's used space and storage limit.
     pub fn usage(&self) -> Result<Usage, StoreError> {
-        self.space.usage(self.context.staging.staged_bytes())
+        self.space.usage(self.context.pending_bytes())
     }
 
     /// Returns the space reserved for further writes to open segments.
@@ -298,7 +329,7 @@ impl Store {
 
     /// Fails if there is not enough free space for a small write.
     pub fn require_free_space(&self) -> Result<(), StoreError> {
-        self.space.require_free_space(self.context.staging.staged_bytes())
+        self.space.require_free_space(self.context.pending_bytes())
     }
 
     /// Returns the number of segments that are open for writing.
@@ -346,7 +377,7 @@ impl Store {
 
     fn admit_write(&self, frames: &[Frame]) -> Result<(), StoreError> {
         let bytes = frames.iter().map(|frame| frame.bytes().len() as u64).sum();
-        self.space.admit_write(bytes, self.context.staging.staged_bytes())
+        self.space.admit_write(bytes, self.context.pending_bytes())
     }
 
     fn open_segment(
@@ -374,12 +405,29 @@ impl Store {
         appended.inspect_err(|error| progress.mark_broken(error))
     }
 
+    /// Moves the held and staged rows of the stripes up to `last_stripe` into the database.
+    async fn make_readable(
+        &self,
+        segment: &OpenSegment,
+        progress: &mut SegmentProgress,
+        last_stripe: u32,
+    ) -> Result<(), StoreError> {
+        if progress.holds_cells_through(last_stripe) {
+            progress.begin_write();
+            let changes = segment.log_held(progress);
+            self.write_buffered(segment, progress, changes).await?;
+        }
+        let closed = progress.close_tables_through(last_stripe, &self.context).await;
+        closed.inspect_err(|error| progress.mark_broken(error))
+    }
+
     async fn write_buffered(
         &self,
         segment: &OpenSegment,
         progress: &mut SegmentProgress,
         mut changes: Vec<Change>,
     ) -> Result<(), StoreError> {
+        changes.extend(segment.keep_or_log_held(progress, &self.context));
         if !changes.is_empty() {
             changes.extend(segment.open_marker(progress));
             let written = self.write(changes, Durability::Buffered).await;
@@ -410,6 +458,7 @@ impl Store {
     ) -> Result<Tally, StoreError> {
         let closed = progress.close_tables(&self.context).await;
         closed.inspect_err(|error| progress.mark_broken(error))?;
+        changes.extend(segment.log_held(progress));
         let record = segment.record(progress, commit);
         changes.extend(segment.seal_changes(progress, &record));
         let written = self.write(changes, Durability::Synced).await;
@@ -470,7 +519,7 @@ fn start_writer(options: &StoreOptions, database: &Arc<Database>, fatal: &FatalS
 
 impl Drop for Store {
     fn drop(&mut self) {
-        self.context.ingestions.wait();
+        self.context.table_tasks.wait();
     }
 }
 

@@ -8,6 +8,7 @@ mod device_choice;
 mod inventory;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_codec::Frame;
@@ -15,9 +16,13 @@ use cairn_proto::ids::{SegmentId, SessionId};
 use cairn_proto::wire;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
+use tokio_util::sync::CancellationToken;
 
 use crate::store::{Cells, InventoryPage, Store, StoreError, Tally, Target};
 use device_choice::{DeviceSpace, choose};
+
+/// Time without cells after which an open segment may lose its staging table and its memory for held cells.
+const IDLE_AFTER: Duration = Duration::from_secs(1);
 
 /// A store and the name of its device.
 #[derive(Clone)]
@@ -45,6 +50,13 @@ impl Stores {
     /// Returns the store of each device.
     pub fn devices(&self) -> &[DeviceStore] {
         &self.devices
+    }
+
+    /// Calls [`Store::release_idle`] periodically on every device, until `stop` is cancelled.
+    pub(crate) async fn release_idle_until(self: Arc<Self>, stop: CancellationToken) {
+        while stop.run_until_cancelled(tokio::time::sleep(IDLE_AFTER)).await.is_some() {
+            join_all(self.devices.iter().map(|device| device.store.release_idle(IDLE_AFTER))).await;
+        }
     }
 
     /// Calls [`Store::put`] on the segment's device. A new segment goes to the device with the largest fraction of free

@@ -9,20 +9,23 @@ use parking_lot::Mutex;
 use rocksdb::properties::{CUR_SIZE_ALL_MEM_TABLES, LIVE_SST_FILES_SIZE};
 use rocksdb::{BoundColumnFamily, ColumnFamilyDescriptor, Error, ErrorKind, IteratorMode, Options, WriteBatch};
 
+use super::bulk_families::{self, BulkFamilies};
 use super::error::StoreError;
 use super::families::{LoggedFamily, RecordFamily};
 use super::generations::{self, Generations};
 use super::settings::{self, Compression, MemoryShares, RecoveryMode, Rocks, Settings};
 
-/// Number of tables at which a bulk family stops accepting new chunks. Ingestion gets slower as a family grows.
-const MAX_TABLES_PER_FAMILY: usize = 2_000;
-
-const BULK_PREFIX: &str = "files-";
-
 /// Marker file in the database directory that holds the name of the record family being restored.
 const RESTORE_MARKER: &str = "records.renewed";
 /// Number of record bytes copied in one batch during a restore.
 const BATCH_BYTES: usize = 1 << 20;
+
+/// The column families that one read-only instance opens.
+pub(crate) enum FamilyGroup {
+    /// All generations and record families.
+    Logged,
+    Bulk(std::ops::Range<u32>),
+}
 
 /// A store's RocksDB instance and its column families.
 pub(crate) struct Database {
@@ -31,8 +34,7 @@ pub(crate) struct Database {
     _watch: ManifestWatcher,
     settings: Settings,
     dir: PathBuf,
-    /// Number of bulk families, which are named `files-0`, `files-1` and so on.
-    bulk_families: Mutex<u32>,
+    bulk_families: BulkFamilies,
     generations: Generations,
     /// The record families that are being restored. Reads use their mirrors instead.
     restoring: Mutex<BTreeSet<RecordFamily>>,
@@ -56,7 +58,7 @@ impl Database {
         let opened = open_with_recovery(dir, &settings, !exists, damaged).map_err(|error| open_error(dir, &error))?;
         let OpenedDatabase { rocks, bulk_families, generations, has_gaps } = opened;
         let watch = ManifestWatcher::start(dir).map_err(|error| open_error(dir, &error))?;
-        let bulk_families = Mutex::new(bulk_families);
+        let bulk_families = BulkFamilies::measure(&rocks, bulk_families);
         let (dir, restoring) = (dir.to_owned(), Mutex::default());
         let database = Self { rocks, _watch: watch, settings, dir, bulk_families, generations, restoring, has_gaps };
         database.restore_damaged_records()?;
@@ -177,43 +179,47 @@ impl Database {
         self.settings.clear_cell_cache();
     }
 
-    /// Opens a second, read-only instance of the database. The primary instance cannot detect a damaged table index,
-    /// because it keeps the indexes of open tables in memory.
-    pub(crate) fn open_read_only(&self, scratch: &Path) -> Result<Rocks, StoreError> {
+    /// Opens a second, read-only instance with the column families of `group`. The primary instance cannot detect a
+    /// damaged table index, because it keeps the indexes of open tables in memory.
+    pub(crate) fn open_read_only(&self, scratch: &Path, group: &FamilyGroup) -> Result<Rocks, StoreError> {
         let options = Settings::read_only(scratch);
-        let families = Rocks::list_cf(&options, &self.dir).map_err(|error| read_failure(&error))?;
-        let descriptors =
-            families.into_iter().map(|name| ColumnFamilyDescriptor::new(name, Settings::read_only_family()));
+        let mut names: Vec<String> = match group {
+            FamilyGroup::Logged => {
+                let records = RecordFamily::ALL.map(|copy| copy.name().to_owned());
+                self.generations().into_iter().map(generations::name).chain(records).collect()
+            }
+            FamilyGroup::Bulk(numbers) => numbers.clone().map(bulk_families::name).collect(),
+        };
+        // A record family is missing while it is restored.
+        names.retain(|name| self.rocks.cf_handle(name).is_some());
+        names.push("default".to_owned());
+        let descriptors = names.into_iter().map(|name| ColumnFamilyDescriptor::new(name, Settings::read_only_family()));
         Rocks::open_cf_descriptors_read_only(&options, &self.dir, descriptors, false)
             .map_err(|error| read_failure(&error))
     }
 
     /// Returns the bulk family with the given number, if it exists.
     pub(crate) fn bulk(&self, family: u32) -> Option<Arc<BoundColumnFamily<'_>>> {
-        self.rocks.cf_handle(&bulk_name(family))
+        self.rocks.cf_handle(&bulk_families::name(family))
     }
 
     pub(crate) fn bulk_numbers(&self) -> std::ops::Range<u32> {
-        0..*self.bulk_families.lock()
+        self.bulk_families.numbers()
     }
 
     /// Returns the bulk family for a new chunk's tables. Creates a family if all existing families are full.
     pub(crate) fn bulk_family_for_new_chunk(&self) -> Result<u32, StoreError> {
-        let mut families = self.bulk_families.lock();
-        let available = (0..*families).rev().find(|&number| {
-            self.bulk(number).is_some_and(|family| {
-                self.rocks.get_column_family_metadata_cf(&family).file_count < MAX_TABLES_PER_FAMILY
-            })
-        });
-        if let Some(number) = available {
-            return Ok(number);
-        }
-        let number = *families;
-        self.rocks
-            .create_cf(bulk_name(number), &self.settings.bulk())
-            .map_err(|error| StoreError::WriteFailed { why: error.to_string() })?;
-        *families += 1;
-        Ok(number)
+        self.bulk_families.for_new_chunk(&self.rocks, || self.settings.bulk())
+    }
+
+    /// Returns the number of tables in all bulk families.
+    pub(crate) fn bulk_tables(&self) -> u64 {
+        self.bulk_families.tables()
+    }
+
+    /// Updates the size of a bulk family. The caller must call this after it adds or deletes tables.
+    pub(crate) fn recount_bulk(&self, family: u32) {
+        self.bulk_families.recount(&self.rocks, family);
     }
 
     /// Returns true if `name` is the column family of the newest generation.
@@ -223,7 +229,7 @@ impl Database {
 
     /// Parses the number from the name of a bulk family.
     pub(crate) fn bulk_number(name: &str) -> Option<u32> {
-        name.strip_prefix(BULK_PREFIX)?.parse().ok()
+        bulk_families::number(name)
     }
 
     /// Reads the record with the given key, if it exists.
@@ -239,10 +245,8 @@ impl Database {
 
     /// Returns the size of all tables and write buffers. The write buffers approximate the size of the write-ahead log.
     pub(crate) fn used_bytes(&self) -> Result<u64, StoreError> {
-        let logged = self.logged_families();
-        let bulk = self.bulk_numbers().filter_map(|number| self.bulk(number));
-        let mut used = 0;
-        for family in logged.into_iter().chain(bulk) {
+        let mut used = self.bulk_families.bytes();
+        for family in self.logged_families() {
             for property in [LIVE_SST_FILES_SIZE, CUR_SIZE_ALL_MEM_TABLES] {
                 let size = self.rocks.property_int_value_cf(&family, property).map_err(|error| read_failure(&error))?;
                 used += size.unwrap_or(0);
@@ -323,10 +327,6 @@ pub(crate) fn read_failure(error: &rocksdb::Error) -> StoreError {
     StoreError::ReadFailed { why: error.to_string() }
 }
 
-fn bulk_name(number: u32) -> String {
-    format!("{BULK_PREFIX}{number}")
-}
-
 /// A newly opened RocksDB instance and its column family layout.
 struct OpenedDatabase {
     rocks: Rocks,
@@ -398,7 +398,7 @@ fn open_families(
     let records = RecordFamily::ALL.into_iter().filter(is_there);
     let records = records.map(|copy| (copy.name().to_owned(), settings.records(!damaged)));
     let default = ("default".to_owned(), settings.bulk());
-    let bulk = (0..bulk_families).map(|number| (bulk_name(number), settings.bulk()));
+    let bulk = (0..bulk_families).map(|number| (bulk_families::name(number), settings.bulk()));
     let descriptors = cells
         .chain(records)
         .chain([default])

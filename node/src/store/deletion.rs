@@ -11,6 +11,8 @@ use super::database::Database;
 use super::error::StoreError;
 use super::families::LoggedFamily;
 use super::key::{chunks, end_of_cells, first_cell};
+use super::open_segment::task_failure;
+use super::open_segments::DeletionFence;
 use super::placement::Placement;
 use super::rebuild_transaction::is_rebuilt_after;
 use super::reclaim::drop_tables;
@@ -104,21 +106,35 @@ impl Store {
             return Ok(());
         }
         let changes = to_delete.iter().flat_map(|segment| segment.changes(&self.context.database)).collect();
+        let tables: Vec<(u32, SegmentId)> =
+            to_delete.iter().filter_map(|pending| Some((pending.placement.bulk?.family, pending.segment))).collect();
+        let fence = self.segments.fence(tables.iter().map(|(_, segment)| *segment).collect());
         self.write(changes, Durability::Synced).await?;
         fail_point!("chunks-deleted");
-        for PendingDeletion { segment, placement, sealed_by } in to_delete {
+        for PendingDeletion { segment, placement, sealed_by } in &to_delete {
             if sealed_by.is_some() {
                 self.sealed_chunks.fetch_sub(1, Ordering::Relaxed);
             }
-            if let Some(bulk) = placement.bulk {
-                drop_tables(&self.context.database, bulk.family, segment)?;
-            }
-            if sealed_by.is_none() {
-                self.segments.forget(segment);
-            }
-            self.reclaimer.dropped(segment, placement.logged_bytes);
+            self.reclaimer.dropped(*segment, placement.logged_bytes);
+        }
+        self.delete_tables(tables, fence).await?;
+        for unsealed in to_delete.iter().filter(|pending| pending.sealed_by.is_none()) {
+            self.segments.forget(unsealed.segment);
         }
         Ok(())
+    }
+
+    /// Deletes the tables of each segment from its bulk family. Runs on the blocking thread pool, because each segment
+    /// costs a sync of the manifest.
+    async fn delete_tables(&self, tables: Vec<(u32, SegmentId)>, fence: DeletionFence) -> Result<(), StoreError> {
+        if tables.is_empty() {
+            return Ok(());
+        }
+        let deletion = self.context.spawn_table_task(move |context| {
+            let _fence = fence;
+            tables.into_iter().try_for_each(|(family, segment)| drop_tables(&context.database, family, segment))
+        });
+        deletion.await.map_err(|error| task_failure(&error))?
     }
 }
 

@@ -1,5 +1,6 @@
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use cairn_codec::Frame;
@@ -13,11 +14,13 @@ use super::chunk_record::ChunkRecord;
 use super::database::Database;
 use super::error::StoreError;
 use super::families::LoggedFamily;
-use super::ingestions::Ingestions;
+use super::held_cells::{HeldCell, HeldCells, HoldBudget};
 use super::key::{Position, chunks};
 use super::placement::{BulkLocation, Placement};
 use super::reservation::Reservation;
 use super::staging::{StagingArea, StagingFile};
+use super::table_tasks::TableTasks;
+use super::threshold::TableThreshold;
 use super::{CellMark, Tally};
 use crate::fatal::FatalSignal;
 
@@ -28,10 +31,32 @@ const SEAL_CHANGES: usize = 3;
 pub(crate) struct StoreContext {
     pub(crate) database: Arc<Database>,
     pub(crate) staging: StagingArea,
-    pub(crate) ingestions: Arc<Ingestions>,
-    /// The chunk size, in payload bytes, from which rows are written directly to tables.
-    pub(crate) bulk_from_bytes: u64,
+    pub(crate) table_tasks: Arc<TableTasks>,
+    pub(crate) hold_budget: HoldBudget,
+    pub(crate) threshold: TableThreshold,
     pub(crate) fatal: FatalSignal,
+}
+
+impl StoreContext {
+    /// Returns the size of the accepted cells that are not in the database yet.
+    pub(crate) fn pending_bytes(&self) -> u64 {
+        self.staging.staged_bytes() + self.hold_budget.used_bytes() as u64
+    }
+
+    /// Runs an ingestion or a deletion of tables on the blocking thread pool. Dropping the store waits for the task.
+    pub(crate) fn spawn_table_task(
+        self: &Arc<Self>,
+        work: impl FnOnce(&Self) -> Result<(), StoreError> + Send + 'static,
+    ) -> JoinHandle<Result<(), StoreError>> {
+        let (task, context) = (self.table_tasks.begin(), Arc::clone(self));
+        tokio::task::spawn_blocking(move || {
+            let outcome = work(&context);
+            // Release the database first, because a thread that waits for the task may close it.
+            drop(context);
+            drop(task);
+            outcome
+        })
+    }
 }
 
 /// A segment that is open for writing. Unsealed segments do not survive a restart.
@@ -45,13 +70,18 @@ pub(crate) struct OpenSegment {
     progress: Mutex<SegmentProgress>,
 }
 
-/// The mutable write state of an open segment. Its size is independent of the amount of data written.
+/// The mutable write state of an open segment. Apart from the held cells, its size is constant.
 pub(crate) struct SegmentProgress {
     phase: Phase,
     tally: Tally,
     placement: Placement,
     highest: Option<(Position, CellMark)>,
+    /// The latest ascending rows. Empty while `staging` exists.
+    held: HeldCells,
     staging: Option<StagingFile>,
+    /// The number of tables begun for the chunk.
+    tables: u64,
+    written_at: Instant,
     /// The ingestion of the previous table. At most one ingestion per segment is in flight.
     closing: Option<JoinHandle<Result<(), StoreError>>>,
     marker_written: bool,
@@ -80,7 +110,10 @@ impl OpenSegment {
             tally: Tally::EMPTY,
             placement: Placement { generation, ..Placement::default() },
             highest: None,
+            held: HeldCells::default(),
             staging: None,
+            tables: 0,
+            written_at: Instant::now(),
             closing: None,
             marker_written: false,
             attempt: 0,
@@ -92,42 +125,71 @@ impl OpenSegment {
         self.progress.lock().await
     }
 
-    /// Appends validated frames to the chunk. Bulk rows are written to the staging table; all other rows are returned
-    /// as changes. The caller must write the changes and call `finish_write` before it releases `progress`.
+    /// Returns the write state if no request is using it and no cells have arrived for `idle`.
+    pub(crate) fn progress_if_idle(&self, idle: Duration) -> Option<MutexGuard<'_, SegmentProgress>> {
+        let progress = self.progress.try_lock().ok()?;
+        (matches!(progress.phase, Phase::Writing) && progress.written_at.elapsed() >= idle).then_some(progress)
+    }
+
+    /// Appends validated frames to the chunk. Ascending rows are staged or held; all other rows are returned as
+    /// changes. Before it releases `progress`, the caller must call `keep_or_log_held` or `log_held`, write all changes
+    /// and call `finish_write`.
     pub(crate) async fn append(
         &self,
         progress: &mut SegmentProgress,
         frames: Vec<Frame>,
         context: &Arc<StoreContext>,
     ) -> Result<Vec<Change>, StoreError> {
-        progress.phase = Phase::Broken("an earlier write was interrupted".to_owned());
+        progress.begin_write();
+        progress.written_at = Instant::now();
         let mut changes = Vec::with_capacity(frames.len() + SEAL_CHANGES);
         let mut in_changes = HashMap::new();
         for frame in frames {
             let position = Position { stripe: frame.id().stripe, row: frame.id().row };
             let mark = CellMark::of(&frame);
             self.reservation.record_write(frame.bytes().len() as u64);
-            let rises = progress.highest.is_none_or(|(highest, _)| position > highest);
-            if !rises && let Some(old) = self.old_mark(progress, position, &in_changes, context).await? {
+            let cell =
+                HeldCell { position, payload_bytes: frame.payload_len() as u64, frame: frame.into_bytes(), mark };
+            if progress.highest.is_none_or(|(highest, _)| position > highest) {
+                progress.tally.add(&mark);
+                progress.highest = Some((position, mark));
+                self.stage_or_hold(progress, cell, context).await?;
+                continue;
+            }
+            // A held cell must not reach the log or a table after the cell that replaces it.
+            for held in progress.held.take() {
+                in_changes.insert(held.position, held.mark);
+                changes.push(self.log(progress, held));
+            }
+            if let Some(old) = self.old_mark(progress, position, &in_changes, context).await? {
                 progress.tally.remove(&old);
             }
-            if !(rises && self.stage(progress, position, &frame, context).await?) {
-                progress.placement.count_logged(position, frame.payload_len() as u64);
-                in_changes.insert(position, mark);
-                let key = position.key(self.id).to_vec();
-                let family = LoggedFamily::Cells(self.generation);
-                changes.push(Change::Put { family, key, value: frame.into_bytes() });
-            }
+            in_changes.insert(position, mark);
+            changes.push(self.log(progress, cell));
             progress.tally.add(&mark);
-            if rises {
-                progress.highest = Some((position, mark));
-            } else if let Some((highest, last)) = &mut progress.highest
+            if let Some((highest, last)) = &mut progress.highest
                 && *highest == position
             {
                 *last = mark;
             }
         }
         Ok(changes)
+    }
+
+    /// Keeps the held cells in memory if the budget allows it. Otherwise returns the changes that log them.
+    pub(crate) fn keep_or_log_held(&self, progress: &mut SegmentProgress, context: &StoreContext) -> Vec<Change> {
+        if progress.held.keep(&context.hold_budget) { Vec::new() } else { self.log_held(progress) }
+    }
+
+    /// Removes the held cells, and returns the changes that log them.
+    pub(crate) fn log_held(&self, progress: &mut SegmentProgress) -> Vec<Change> {
+        progress.held.take().into_iter().map(|cell| self.log(progress, cell)).collect()
+    }
+
+    fn log(&self, progress: &mut SegmentProgress, cell: HeldCell) -> Change {
+        progress.placement.count_logged(cell.position, cell.payload_bytes);
+        let key = cell.position.key(self.id).to_vec();
+        Change::Put { family: LoggedFamily::Cells(self.generation), key, value: cell.frame }
     }
 
     /// Returns the mark of the existing cell at `position`, which a rewritten row replaces.
@@ -152,39 +214,34 @@ impl OpenSegment {
         Ok(read.map_err(|error| task_failure(&error))??.map(|frame| CellMark::of(&frame)))
     }
 
-    /// Appends a row to the staging table. Returns false if the chunk is still too small or no staging table is
-    /// available.
-    async fn stage(
+    /// Appends an ascending row, which the tally already counts, to the staging table. Holds the row instead if the
+    /// chunk is too small for a further table or no staging table is available.
+    async fn stage_or_hold(
         &self,
         progress: &mut SegmentProgress,
-        position: Position,
-        frame: &Frame,
+        cell: HeldCell,
         context: &Arc<StoreContext>,
-    ) -> Result<bool, StoreError> {
-        if !progress.placement.wants_bulk(progress.tally.length_bytes, context.bulk_from_bytes) {
-            return Ok(false);
-        }
-        if progress.staging.as_ref().is_some_and(|table| table.stripe() != position.stripe) {
+    ) -> Result<(), StoreError> {
+        let threshold = context.threshold.bytes(context.database.bulk_tables());
+        let may_begin = progress.tally.length_bytes >= threshold.saturating_mul(progress.tables + 1);
+        if may_begin && progress.staging.as_ref().is_some_and(|table| table.stripe() != cell.position.stripe) {
             progress.close_table(context).await?;
         }
-        if progress.staging.is_none() {
-            let family = match progress.placement.bulk {
-                Some(bulk) => bulk.family,
-                None => context.database.bulk_family_for_new_chunk()?,
-            };
-            progress.staging = context.staging.begin(family, position.stripe)?;
-            if progress.staging.is_some() {
-                progress.placement.bulk.get_or_insert(BulkLocation { family, first: position });
+        let first = progress.held.first().unwrap_or(cell.position);
+        progress.held.push(cell);
+        if may_begin && progress.staging.is_none() {
+            progress.begin_table(first, context)?;
+        }
+        if let Some(table) = &mut progress.staging {
+            for cell in progress.held.take() {
+                table.put(self.id, cell.position, &cell.frame, &context.fatal)?;
             }
         }
-        match &mut progress.staging {
-            Some(table) => table.put(self.id, position, frame.bytes(), &context.fatal).map(|()| true),
-            None => Ok(false),
-        }
+        Ok(())
     }
 
-    /// Returns a reader for the cells written so far. Rows in a staging table are visible only after the table is
-    /// closed.
+    /// Returns a reader for the cells written so far. Held rows are visible only after they are logged, and staged rows
+    /// only after their table is closed.
     pub(crate) fn cells(&self, progress: &SegmentProgress, context: &StoreContext) -> Cells {
         Cells::new(Arc::clone(&context.database), self.id, self.chunk_index, progress.placement)
     }
@@ -264,27 +321,43 @@ impl SegmentProgress {
         self.marker_written = true;
     }
 
+    /// Marks the segment as broken until `finish_write`, in case the write is cancelled.
+    pub(crate) fn begin_write(&mut self) {
+        self.phase = Phase::Broken("an earlier write was interrupted".to_owned());
+    }
+
     /// Marks the current write as complete, so that the tally matches the stored cells again.
     pub(crate) fn finish_write(&mut self) {
         self.phase = Phase::Writing;
+        self.held.release_taken();
     }
 
     /// Marks the segment as broken after a failed write. Further writes are refused.
     pub(crate) fn mark_broken(&mut self, error: &StoreError) {
         self.phase = Phase::Broken(error.to_string());
+        // A broken segment is never read or sealed, and its session may last long.
+        self.held = HeldCells::default();
+        self.staging = None;
     }
 
     pub(crate) fn seal(&mut self, record: ChunkRecord) {
         self.phase = Phase::Sealed(record);
+        self.held.release_taken();
     }
 
-    /// Stops accepting cells and discards the staging table. Returns true, without changing anything, if the segment is
-    /// already sealed.
+    /// Returns true if a held cell belongs to one of the stripes up to `last_stripe`.
+    pub(crate) fn holds_cells_through(&self, last_stripe: u32) -> bool {
+        self.held.first().is_some_and(|first| first.stripe <= last_stripe)
+    }
+
+    /// Stops accepting cells and discards the held cells and the staging table. Returns true, without changing
+    /// anything, if the segment is already sealed.
     pub(crate) async fn drop_cells(&mut self) -> bool {
         if matches!(self.phase, Phase::Sealed(_)) {
             return true;
         }
         self.phase = Phase::Dropped;
+        self.held = HeldCells::default();
         self.staging = None;
         if let Some(closing) = self.closing.take()
             && let Err(error) = closing.await
@@ -294,20 +367,26 @@ impl SegmentProgress {
         false
     }
 
+    /// Creates a staging table that starts at `first`, unless the limit on staging tables is reached.
+    fn begin_table(&mut self, first: Position, context: &StoreContext) -> Result<(), StoreError> {
+        let family = match self.placement.bulk {
+            Some(bulk) => bulk.family,
+            None => context.database.bulk_family_for_new_chunk()?,
+        };
+        self.staging = context.staging.begin(family, first.stripe)?;
+        if self.staging.is_some() {
+            self.placement.bulk.get_or_insert(BulkLocation { family, first });
+            self.tables += 1;
+        }
+        Ok(())
+    }
+
     /// Waits for the previous ingestion, then starts ingesting the staging table. A stream thus never has more than two
     /// pending tables.
     async fn close_table(&mut self, context: &Arc<StoreContext>) -> Result<(), StoreError> {
         self.await_closing().await?;
         if let Some(table) = self.staging.take() {
-            let ingestion = context.ingestions.begin();
-            let context = Arc::clone(context);
-            self.closing = Some(tokio::task::spawn_blocking(move || {
-                let outcome = table.ingest(&context.database, &context.fatal);
-                // Release the database first, because a thread that waits for the ingestion may close it.
-                drop(context);
-                drop(ingestion);
-                outcome
-            }));
+            self.closing = Some(context.spawn_table_task(|context| table.ingest(&context.database, &context.fatal)));
         }
         Ok(())
     }
@@ -318,7 +397,7 @@ impl SegmentProgress {
         self.await_closing().await
     }
 
-    /// Waits until all rows of the stripes up to `last_stripe` are readable.
+    /// Waits until all staged rows of the stripes up to `last_stripe` are readable.
     pub(crate) async fn close_tables_through(
         &mut self,
         last_stripe: u32,
@@ -338,6 +417,6 @@ impl SegmentProgress {
     }
 }
 
-fn task_failure(error: &tokio::task::JoinError) -> StoreError {
+pub(super) fn task_failure(error: &tokio::task::JoinError) -> StoreError {
     StoreError::WriteFailed { why: format!("a store task failed: {error}") }
 }

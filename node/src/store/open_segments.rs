@@ -1,5 +1,5 @@
-use std::collections::HashMap;
-use std::sync::Arc;
+use std::collections::{HashMap, HashSet};
+use std::sync::{Arc, Weak};
 
 use cairn_proto::ids::{SegmentId, SessionId, TransactionId};
 use parking_lot::Mutex;
@@ -28,12 +28,20 @@ struct OpenSegmentTable {
     /// No segment is in both `open` and `closed`.
     closed: HashMap<SegmentId, Arc<OpenSegment>>,
     dropped: RecentIds<SegmentId>,
+    /// The segments of each `DeletionFence`. There is one fence, plus one per cancelled deletion that is still running.
+    fenced: Vec<Weak<HashSet<SegmentId>>>,
+}
+
+/// A guard that keeps segments from being opened while their tables are deleted. Otherwise the deletion could remove
+/// the table of a rebuilt chunk.
+pub(crate) struct DeletionFence {
+    _segments: Arc<HashSet<SegmentId>>,
 }
 
 impl Default for OpenSegments {
     fn default() -> Self {
         let dropped = RecentIds::with_limit(MAX_DELETED_SEGMENTS);
-        let table = OpenSegmentTable { open: HashMap::new(), closed: HashMap::new(), dropped };
+        let table = OpenSegmentTable { open: HashMap::new(), closed: HashMap::new(), dropped, fenced: Vec::new() };
         Self { state: Mutex::new(table), reservations: Reservations::default() }
     }
 }
@@ -62,7 +70,7 @@ impl OpenSegments {
             });
         }
         may_open()?;
-        if state.closed.contains_key(&segment) {
+        if state.closed.contains_key(&segment) || state.is_fenced(segment) {
             return Err(StoreError::Broken { segment, why: "its previous cells are still being deleted".to_owned() });
         }
         // Choose the generation under the lock, so that `uses_generation` cannot miss a new segment in a retired
@@ -105,6 +113,20 @@ impl OpenSegments {
         }
         state.dropped.insert(segment);
         state.close(segment)
+    }
+
+    /// Refuses to open `segments` until the returned guard is dropped.
+    pub(crate) fn fence(&self, segments: HashSet<SegmentId>) -> DeletionFence {
+        let segments = Arc::new(segments);
+        let mut state = self.state.lock();
+        state.fenced.retain(|fence| fence.strong_count() > 0);
+        state.fenced.push(Arc::downgrade(&segments));
+        DeletionFence { _segments: segments }
+    }
+
+    /// Returns all segments that accept cells.
+    pub(crate) fn all_open(&self) -> Vec<Arc<OpenSegment>> {
+        self.state.lock().open.values().cloned().collect()
     }
 
     /// Returns true if any unsealed segment has cells in `generation`.
@@ -167,6 +189,10 @@ impl OpenSegmentTable {
         self.open.values().chain(self.closed.values())
     }
 
+    fn is_fenced(&self, segment: SegmentId) -> bool {
+        self.fenced.iter().filter_map(Weak::upgrade).any(|fenced| fenced.contains(&segment))
+    }
+
     fn close(&mut self, segment: SegmentId) -> Option<Arc<OpenSegment>> {
         if let Some(open) = self.open.remove(&segment) {
             self.closed.insert(segment, open);
@@ -226,6 +252,17 @@ mod tests {
         assert_eq!(again.iter().flatten().filter(|again| Arc::ptr_eq(again, &first)).count(), 3);
         segments.forget(id);
         assert!(!segments.is_closed(&first) && segments.close(id, 0).is_none());
+    }
+
+    #[test]
+    fn fenced_segment_opens_only_after_the_fence_is_dropped() {
+        let segments = OpenSegments::default();
+        let id = SegmentId::generate();
+        let fence = segments.fence([id].into());
+        assert!(matches!(segments.open(id, TRANSACTION, 0, || 0, || Ok(())), Err(StoreError::Broken { .. })));
+        segments.open(SegmentId::generate(), TRANSACTION, 0, || 0, || Ok(())).unwrap();
+        drop(fence);
+        segments.open(id, TRANSACTION, 0, || 0, || Ok(())).unwrap();
     }
 
     #[test]

@@ -1,8 +1,5 @@
 use super::key::{CellKey, Position};
 
-/// Payload bytes of a chunk that go through the write-ahead log before further rows are written directly to tables.
-pub const BULK_FROM_BYTES: u64 = 8 << 20;
-
 /// The location of a chunk's cells: in a logged generation, in the tables of one bulk family, or in both.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct Placement {
@@ -11,7 +8,7 @@ pub(crate) struct Placement {
     pub(crate) logged_bytes: u64,
     /// The generation that holds the logged cells.
     pub(crate) generation: u32,
-    /// The location of the rows written after the chunk reached `BULK_FROM_BYTES`.
+    /// The location of the rows in tables.
     pub(crate) bulk: Option<BulkLocation>,
     /// Whether any row in the bulk range was also logged. The logged cell then takes precedence.
     pub(crate) shadowed: bool,
@@ -43,11 +40,6 @@ impl Placement {
         self.logged_bytes + self.logged_cells * CELL_OVERHEAD_BYTES
     }
 
-    /// Returns true if the next appended row should be written directly to a table.
-    pub(crate) fn wants_bulk(&self, length_bytes: u64, bulk_from_bytes: u64) -> bool {
-        self.bulk.is_some() || length_bytes >= bulk_from_bytes
-    }
-
     /// Accounts for a row that is written through the write-ahead log.
     pub(crate) fn count_logged(&mut self, position: Position, payload_bytes: u64) {
         self.logged_cells += 1;
@@ -66,20 +58,11 @@ impl Placement {
 
 #[cfg(test)]
 mod tests {
-    use super::{BULK_FROM_BYTES, BulkLocation, Lookup, Placement};
+    use super::{BulkLocation, Lookup, Placement};
     use crate::store::key::Position;
 
     const FIRST: Position = Position { stripe: 1, row: 4 };
     const BEFORE: Position = Position { stripe: 1, row: 3 };
-
-    #[test]
-    fn chunk_switches_to_tables_at_threshold() {
-        let mut placement = Placement::default();
-        assert!(!placement.wants_bulk(BULK_FROM_BYTES - 1, BULK_FROM_BYTES));
-        assert!(placement.wants_bulk(BULK_FROM_BYTES, BULK_FROM_BYTES));
-        placement.bulk = Some(BulkLocation { family: 0, first: FIRST });
-        assert!(placement.wants_bulk(0, BULK_FROM_BYTES));
-    }
 
     #[test]
     fn rewritten_bulk_row_shadows_tables() {

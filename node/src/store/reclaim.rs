@@ -10,7 +10,7 @@ use rocksdb::{FlushOptions, Range};
 use super::database::{Database, read_failure};
 use super::error::StoreError;
 use super::families::LoggedFamily;
-use super::key::{CellKey, end_of_cells, first_cell};
+use super::key::{CellKey, end_of_cells, first_cell, last_cell};
 use super::writer::write_failure;
 use crate::fatal::FatalSignal;
 
@@ -178,15 +178,15 @@ pub(crate) fn flush(database: &Database, fatal: &FatalSignal) -> Result<(), Stor
 
 /// Deletes the tables of `segment` from a bulk family. Each table holds only one segment, so no other data is affected.
 pub(crate) fn drop_tables(database: &Database, family: u32, segment: SegmentId) -> Result<(), StoreError> {
-    let Some(family) = database.bulk(family) else { return Ok(()) };
-    let (from, to) = (first_cell(segment), super::key::last_cell(segment));
-    database.rocks().delete_file_in_range_cf(&family, from, to).map_err(|error| read_failure(&error))
+    drop_table(database, family, first_cell(segment), last_cell(segment))
 }
 
-/// Deletes the table that covers the keys `first` to `last` from a bulk family.
+/// Deletes the tables within the keys `first` to `last` from a bulk family.
 pub(crate) fn drop_table(database: &Database, family: u32, first: CellKey, last: CellKey) -> Result<(), StoreError> {
-    let Some(family) = database.bulk(family) else { return Ok(()) };
-    database.rocks().delete_file_in_range_cf(&family, first, last).map_err(|error| read_failure(&error))
+    let Some(handle) = database.bulk(family) else { return Ok(()) };
+    let deleted = database.rocks().delete_file_in_range_cf(&handle, first, last);
+    database.recount_bulk(family);
+    deleted.map_err(|error| read_failure(&error))
 }
 
 #[cfg(test)]

@@ -37,6 +37,8 @@ const MANIFEST_PREALLOCATION_BYTES: usize = 64 << 10;
 /// returns a value without copying only from a cached block. Pinned blocks can exceed this size, and are bounded by the
 /// number of read streams.
 const CELL_CACHE_BYTES: usize = 1 << 20;
+/// Memory that RocksDB needs for each table of a database, whether the table is open or not.
+const TABLE_MEMORY_BYTES: u64 = 1 << 10;
 /// The table format version. Version 6 ties a block's checksum to its offset in the file.
 const TABLE_FORMAT: i32 = 6;
 
@@ -75,6 +77,10 @@ pub struct MemoryShares {
     pub write_queue_bytes: usize,
     /// Maximum number of tables being written concurrently.
     pub staging_files: usize,
+    /// Maximum size of the cells that wait in memory until their chunk is large enough for a table.
+    pub held_bytes: usize,
+    /// Number of bulk tables from which only large chunks get further tables.
+    pub tables: u64,
     /// Maximum number of concurrent read streams.
     pub read_streams: usize,
     /// Maximum number of concurrent rebuilds.
@@ -82,7 +88,7 @@ pub struct MemoryShares {
 }
 
 impl MemoryShares {
-    /// Divides `memory_bytes` into shares. A quarter is left for the program's code and allocator overhead.
+    /// Divides `memory_bytes` into shares. The shares are upper limits, which no workload reaches all together.
     pub fn of(memory_bytes: u64) -> Self {
         let memory = usize::try_from(memory_bytes).unwrap_or(usize::MAX);
         Self {
@@ -93,6 +99,8 @@ impl MemoryShares {
             write_queue_bytes: (memory / 16).clamp(4 << 20, 64 << 20),
             // Each staging table needs a 1 MiB file buffer, a block and a growing index.
             staging_files: (memory / (12 << 20)).clamp(4, 256),
+            held_bytes: memory / 32,
+            tables: memory_bytes / 8 / TABLE_MEMORY_BYTES,
             // Each read stream buffers up to three messages of 512 KiB.
             read_streams: (memory / (6 << 20)).clamp(8, 256),
             // Each rebuild needs up to 11 MiB, which comes from the remaining quarter.
@@ -113,6 +121,8 @@ impl MemoryShares {
             block_cache_bytes: self.block_cache_bytes / stores,
             write_queue_bytes: (self.write_queue_bytes / stores).max(MIN_WRITE_QUEUE_BYTES),
             staging_files: (self.staging_files / stores).max(1),
+            held_bytes: self.held_bytes / stores,
+            tables: self.tables / stores as u64,
             ..self
         }
     }
@@ -326,7 +336,7 @@ pub(crate) fn scan() -> ReadOptions {
 
 #[cfg(test)]
 mod tests {
-    use super::{MemoryShares, WRITE_BUFFERS};
+    use super::{MemoryShares, TABLE_MEMORY_BYTES, WRITE_BUFFERS};
     use crate::device_config::{MAX_DEVICES, min_memory};
 
     fn assert_fits(memory: u64, devices: usize) {
@@ -334,9 +344,11 @@ mod tests {
         let for_device = shares.write_buffer_bytes * WRITE_BUFFERS
             + shares.block_cache_bytes
             + shares.write_queue_bytes * 2
+            + shares.held_bytes
             + shares.staging_files * (2 << 20);
         let sum = for_device * devices + shares.read_streams * (3 << 19);
         assert!(sum as u64 <= memory - memory / 8, "{devices} devices, {memory}: {sum}");
+        assert!(shares.tables * TABLE_MEMORY_BYTES * devices as u64 <= memory / 8);
     }
 
     #[test]

@@ -57,6 +57,11 @@ impl SpaceTracker {
         Ok(Self { database, configured_limit: limit, headroom_bytes, state: Mutex::new(state) })
     }
 
+    /// Returns the size of the disk, or the configured limit if that is lower.
+    pub(crate) fn capacity_bytes(&self) -> u64 {
+        self.state.lock().disk.device_bytes.min(self.configured_limit.unwrap_or(u64::MAX))
+    }
+
     /// Fails if there is not enough free space for a small write.
     pub(crate) fn require_free_space(&self, staged_bytes: u64) -> Result<(), StoreError> {
         let mut state = self.state.lock();

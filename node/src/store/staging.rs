@@ -19,12 +19,12 @@ pub(crate) struct StagingArea {
     dir: PathBuf,
     compression: Compression,
     slots: Arc<Semaphore>,
+    max_files: usize,
     next: AtomicU64,
     bytes: Arc<AtomicU64>,
 }
 
-/// A table being written, which holds ascending rows of one stripe of one chunk. Dropping it before ingestion deletes
-/// the file.
+/// A table being written, which holds ascending rows of one chunk. Dropping it before ingestion deletes the file.
 pub(crate) struct StagingFile {
     writer: SstFileWriter<'static>,
     path: PathBuf,
@@ -50,6 +50,7 @@ impl StagingArea {
             dir: dir.to_owned(),
             compression,
             slots: Arc::new(Semaphore::new(files)),
+            max_files: files,
             next: AtomicU64::new(0),
             bytes: Arc::new(AtomicU64::new(0)),
         })
@@ -65,6 +66,11 @@ impl StagingArea {
         self.bytes.load(Ordering::Relaxed)
     }
 
+    /// Returns true if more than half of the staging tables are in use.
+    pub(crate) fn is_scarce(&self) -> bool {
+        self.max_files - self.slots.available_permits() > self.max_files / 2
+    }
+
     /// Creates a staging table. Returns `None` if the limit on concurrent tables is reached.
     pub(crate) fn begin(&self, family: u32, stripe: u32) -> Result<Option<StagingFile>, StoreError> {
         let Ok(slot) = Arc::clone(&self.slots).try_acquire_owned() else { return Ok(None) };
@@ -77,6 +83,7 @@ impl StagingArea {
 }
 
 impl StagingFile {
+    /// Returns the stripe of the first row.
     pub(crate) fn stripe(&self) -> u32 {
         self.stripe
     }
@@ -106,6 +113,7 @@ impl StagingFile {
             .rocks()
             .ingest_external_file_cf_opts(&family, &settings::ingestion(), vec![&self.path])
             .map_err(|error| write_failure(&error, fatal))?;
+        database.recount_bulk(self.family);
         fail_point!("staging-ingested", |_| Err(StoreError::WriteFailed { why: "failpoint".to_owned() }));
         Ok(())
     }

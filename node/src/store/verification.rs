@@ -10,7 +10,7 @@ use rocksdb::{DBRawIteratorWithThreadMode, ErrorKind, LiveFile, ReadOptions};
 use super::CellMark;
 use super::cells::Cells;
 use super::chunk_record::ChunkRecord;
-use super::database::{Database, read_failure};
+use super::database::{Database, FamilyGroup, read_failure};
 use super::error::StoreError;
 use super::families::RecordFamily;
 use super::key::{Position, end_of_cells, first_cell, position_of, segment_of};
@@ -27,6 +27,11 @@ const MAX_DAMAGED_SEGMENTS: usize = 65_536;
 
 /// Number of attempts to open the read-only instance.
 const READ_ONLY_OPEN_ATTEMPTS: usize = 5;
+
+/// A read-only instance needs memory for every table of its families, and reads the whole manifest. The bulk families
+/// are therefore checked in at most `MAX_BULK_GROUPS` groups, each of at least `MIN_GROUP_FAMILIES` families.
+const MAX_BULK_GROUPS: u32 = 16;
+const MIN_GROUP_FAMILIES: u32 = 2;
 
 /// The bulk tables that cannot be opened, by segment.
 pub(crate) type DamagedTables = HashMap<SegmentId, Vec<DamagedTable>>;
@@ -160,22 +165,28 @@ impl Store {
     /// Checks that every table can still be opened. A second database instance is used, because an open table never
     /// rereads its index from disk. Blocks on disk I/O.
     pub fn check_tables(&self) -> Result<TableReport, StoreError> {
-        let read_only = self.open_read_only()?;
-        let files = read_only.live_files().map_err(|error| read_failure(&error))?;
-        let mut report = TableReport { tables: files.len(), ..TableReport::default() };
-        for file in &files {
-            if let Some(why) = table_error(&read_only, file) {
-                self.record_damaged_table(file, why, &mut report);
+        let end = self.context.database.bulk_numbers().end;
+        let size = end.div_ceil(MAX_BULK_GROUPS).max(MIN_GROUP_FAMILIES);
+        let bulk = (0..end).step_by(size as usize).map(|first| FamilyGroup::Bulk(first..end.min(first + size)));
+        let mut report = TableReport::default();
+        for group in std::iter::once(FamilyGroup::Logged).chain(bulk) {
+            let read_only = self.open_read_only(&group)?;
+            let files = read_only.live_files().map_err(|error| read_failure(&error))?;
+            report.tables += files.len();
+            for file in &files {
+                if let Some(why) = table_error(&read_only, file) {
+                    self.record_damaged_table(file, why, &mut report);
+                }
             }
         }
         Ok(report)
     }
 
     /// Opens the read-only instance. Retries on failure, because log files and generations can be deleted concurrently.
-    fn open_read_only(&self) -> Result<Rocks, StoreError> {
+    fn open_read_only(&self, group: &FamilyGroup) -> Result<Rocks, StoreError> {
         let (database, scratch) = (&self.context.database, self.context.staging.dir());
         // Flush first, because the new instance loads the write-ahead log into memory.
-        let read_only = || flush(database, &self.context.fatal).and_then(|()| database.open_read_only(scratch));
+        let read_only = || flush(database, &self.context.fatal).and_then(|()| database.open_read_only(scratch, group));
         let mut opened = read_only();
         for _ in 1..READ_ONLY_OPEN_ATTEMPTS {
             if opened.is_ok() {
@@ -232,7 +243,7 @@ impl<'a> ChunkVerifier<'a> {
     fn all(&mut self, record: &ChunkRecord) -> Result<(), CountFailure> {
         self.logged(record)?;
         if let Some(bulk) = record.placement.bulk {
-            self.bulk(bulk)?;
+            self.bulk(bulk, &record.tally)?;
         }
         // The scan is complete, so a request to stop can be ignored.
         (self.pause)(self.read_bytes);
@@ -262,7 +273,7 @@ impl<'a> ChunkVerifier<'a> {
 
     /// Counts the chunk's bulk cells. Shadowed rows are not counted and need not be readable, so after an unreadable
     /// block the scan resumes after the next shadowed row. Any other skipped row causes a tally mismatch.
-    fn bulk(&mut self, bulk: BulkLocation) -> Result<(), CountFailure> {
+    fn bulk(&mut self, bulk: BulkLocation, expected: &Tally) -> Result<(), CountFailure> {
         let Some(family) = self.database.bulk(bulk.family) else { return Ok(()) };
         let from = bulk.first.key(self.segment).to_vec();
         let mut rows = self.database.rocks().raw_iterator_cf_opt(&family, self.bounds(from));
@@ -271,6 +282,10 @@ impl<'a> ChunkVerifier<'a> {
         loop {
             self.table_rows(&mut rows, &mut last)?;
             let Err(error) = rows.status() else { return Ok(()) };
+            // A seek past the chunk's last table reads the table of another chunk, which may be the damaged one.
+            if self.tally == *expected {
+                return Ok(());
+            }
             let next = match last {
                 None => self.shadows.first(),
                 Some(last) => self.shadows.range((std::ops::Bound::Excluded(last), std::ops::Bound::Unbounded)).next(),

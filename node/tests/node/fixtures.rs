@@ -7,22 +7,25 @@ use bytes::Bytes;
 use cairn_codec::{CellId, Digest, Frame};
 use cairn_node::FatalSignal;
 use cairn_node::store::{
-    BULK_FROM_BYTES, Cells, Compression, MemoryShares, Position, Store, StoreError, StoreOptions, Tally, Target,
-    WalSyncMode,
+    Cells, Compression, MemoryShares, Position, Store, StoreError, StoreOptions, Tally, Target, WalSyncMode,
 };
 use cairn_proto::ids::{SegmentId, SessionId, TransactionId};
 use proptest::prelude::ProptestConfig;
 
 pub(crate) const SESSION: SessionId = SessionId(17);
 
+/// Payload bytes of a chunk that a store with the default `options` logs before it begins a table.
+pub(crate) const THRESHOLD_BYTES: u64 = 8 << 20;
+
+/// Returns options that hold no cells in memory, so that a large chunk has both logged and bulk cells.
 pub(crate) fn options(dir: &Path) -> StoreOptions {
     StoreOptions {
         database: dir.join("db"),
         staging: dir.join("staging"),
         owner: "node-a life-1".to_owned(),
         limit_bytes: None,
-        shares: MemoryShares::of(64 << 20),
-        bulk_from_bytes: BULK_FROM_BYTES,
+        shares: MemoryShares { held_bytes: 0, ..MemoryShares::of(64 << 20) },
+        table_threshold_bytes: Some(THRESHOLD_BYTES + 1),
         compression: Compression::None,
         syncing: WalSyncMode::Synced,
     }
@@ -40,6 +43,12 @@ pub(crate) fn cases(few: u32) -> ProptestConfig {
 
 pub(crate) fn open(dir: &Path) -> Store {
     Store::open(&options(dir), FatalSignal::new()).unwrap()
+}
+
+/// Returns the options of a node with the default memory on a small device, where the table threshold is 256 KiB.
+pub(crate) fn node_options(dir: &Path) -> StoreOptions {
+    let shares = MemoryShares::of(256 << 20);
+    StoreOptions { shares, limit_bytes: Some(10 << 30), table_threshold_bytes: None, ..options(dir) }
 }
 
 pub(crate) fn at(stripe: u32, row: u32) -> Position {

@@ -11,3 +11,4 @@ mod scrub;
 mod service;
 mod store;
 mod stores;
+mod tables;

@@ -5,16 +5,16 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use cairn_node::FatalSignal;
-use cairn_node::store::{BULK_FROM_BYTES, Store, StoreError};
+use cairn_node::store::{Store, StoreError};
 
-use crate::fixtures::{Chunk, at, open, options};
+use crate::fixtures::{Chunk, THRESHOLD_BYTES, at, open, options};
 
 const CELL: usize = 64 << 10;
 /// Number of rows written to a table after the logged rows.
 const TABLE_ROWS: u32 = 20;
 
 fn rows() -> u32 {
-    u32::try_from(BULK_FROM_BYTES).unwrap() / 65_536 + TABLE_ROWS
+    u32::try_from(THRESHOLD_BYTES).unwrap() / 65_536 + TABLE_ROWS
 }
 
 /// Returns the path of the current manifest.

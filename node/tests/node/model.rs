@@ -1,20 +1,22 @@
 //! A model-based test of the store with random operation sequences.
 //!
-//! With 2 MiB cells a chunk switches to tables after four cells, so short sequences cover every state of a row: logged,
-//! staged, ingested and shadowed.
+//! A chunk gets a table for every four cells, and the budgets are small, so short sequences cover every state of a row:
+//! held, logged, staged, ingested and shadowed.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
-use cairn_node::store::{Position, Store, StoreError};
+use cairn_node::FatalSignal;
+use cairn_node::store::{MemoryShares, Position, Store, StoreError, StoreOptions, VerifyResult};
 use cairn_proto::ids::SessionId;
 use proptest::collection::vec;
 use proptest::prelude::{Just, ProptestConfig, Strategy, prop_oneof};
 use proptest::proptest;
 
-use crate::fixtures::{Chunk, at, cases, open, payload};
+use crate::fixtures::{Chunk, at, cases, options, payload};
 
 const SEGMENTS: usize = 2;
-const CELL: usize = 2 << 20;
+const CELL: usize = 16 << 10;
 const ROWS_PER_STRIPE: u32 = 3;
 
 #[derive(Debug, Clone)]
@@ -25,7 +27,12 @@ enum Step {
     PutAgain(usize, usize),
     /// Writes an arbitrary row with a short payload.
     PutAt(usize, Position),
+    /// Appends several rows and rewrites one row, counted back from the last row, in the middle of the same request.
+    PutBatch(usize, usize, Option<usize>),
     ReadUnsealed(usize),
+    /// Reads the rows up to a stripe.
+    ReadThrough(usize, u32),
+    ReleaseIdle,
     Seal(usize),
     Delete(usize),
     Revoke,
@@ -42,7 +49,11 @@ fn step() -> impl Strategy<Value = Step> {
         24 => segment().prop_map(Step::PutNext),
         6 => (segment(), 0..6_usize).prop_map(|(segment, back)| Step::PutAgain(segment, back)),
         2 => (segment(), position).prop_map(|(segment, position)| Step::PutAt(segment, position)),
-        3 => segment().prop_map(Step::ReadUnsealed),
+        6 => (segment(), 1..7_usize, proptest::option::of(0..6_usize))
+            .prop_map(|(segment, rows, back)| Step::PutBatch(segment, rows, back)),
+        2 => segment().prop_map(Step::ReadUnsealed),
+        2 => (segment(), 0..4_u32).prop_map(|(segment, stripe)| Step::ReadThrough(segment, stripe)),
+        2 => Just(Step::ReleaseIdle),
         2 => segment().prop_map(Step::Seal),
         1 => segment().prop_map(Step::Delete),
         1 => Just(Step::Revoke),
@@ -98,9 +109,34 @@ fn next_position(cells: &BTreeMap<Position, cairn_codec::Frame>) -> Position {
     }
 }
 
-async fn run(steps: Vec<Step>) {
+async fn put_batch(model: &mut Model, store: &Store, slot: usize, rows: usize, back: Option<usize>) {
+    let chunk = &mut model.open[slot];
+    let mut frames = Vec::new();
+    for row in 0..rows {
+        model.versions += 2;
+        frames.push(chunk.cell(next_position(&chunk.cells), &payload(model.versions, CELL)));
+        let again = back.filter(|_| row == rows / 2).and_then(|back| chunk.cells.keys().rev().nth(back).copied());
+        frames.extend(again.map(|position| chunk.cell(position, &payload(model.versions - 1, 1_000))));
+    }
+    chunk.put(store, frames).await.unwrap();
+}
+
+async fn read_through(chunk: &Chunk, store: &Store, last_stripe: u32) {
+    let mut earlier = Chunk { target: chunk.target, cells: chunk.cells.clone() };
+    earlier.cells.retain(|position, _| position.stripe <= last_stripe);
+    match store.unsealed_cells_through(&chunk.target, last_stripe).await {
+        Ok(cells) => earlier.assert_reads(&cells),
+        Err(StoreError::NotFound { .. }) => assert!(chunk.cells.is_empty()),
+        Err(error) => panic!("{error}"),
+    }
+}
+
+async fn run(steps: Vec<Step>, held_cells: usize, staging_files: usize) {
     let dir = tempfile::tempdir().unwrap();
-    let mut store = open(dir.path());
+    let shares = MemoryShares { held_bytes: held_cells * CELL, staging_files, ..MemoryShares::of(64 << 20) };
+    let options = StoreOptions { shares, table_threshold_bytes: Some(4 * CELL as u64), ..options(dir.path()) };
+    let open = || Store::open(&options, FatalSignal::new()).unwrap();
+    let mut store = open();
     let mut model = Model::new();
     for step in steps {
         match step {
@@ -115,14 +151,10 @@ async fn run(steps: Vec<Step>) {
                 }
             }
             Step::PutAt(slot, position) => put(&mut model, &store, slot, position, 1_000).await,
-            Step::ReadUnsealed(slot) => {
-                let chunk = &model.open[slot];
-                match store.unsealed_cells(&chunk.target).await {
-                    Ok(cells) => chunk.assert_reads(&cells),
-                    Err(StoreError::NotFound { .. }) => assert!(chunk.cells.is_empty()),
-                    Err(error) => panic!("{error}"),
-                }
-            }
+            Step::PutBatch(slot, rows, back) => put_batch(&mut model, &store, slot, rows, back).await,
+            Step::ReadUnsealed(slot) => read_through(&model.open[slot], &store, u32::MAX).await,
+            Step::ReadThrough(slot, stripe) => read_through(&model.open[slot], &store, stripe).await,
+            Step::ReleaseIdle => store.release_idle(Duration::ZERO).await,
             Step::Seal(slot) => {
                 let chunk = model.begin(slot);
                 if chunk.cells.is_empty() {
@@ -143,7 +175,7 @@ async fn run(steps: Vec<Step>) {
             }
             Step::Reopen => {
                 drop(store);
-                store = open(dir.path());
+                store = open();
                 assert_eq!(store.open_segments(), 0);
                 check_cells(&model, &store);
                 model.begin_all();
@@ -153,7 +185,7 @@ async fn run(steps: Vec<Step>) {
     }
     check_cells(&model, &store);
     drop(store);
-    check_cells(&model, &open(dir.path()));
+    check_cells(&model, &open());
 }
 
 fn check_inventory(model: &Model, store: &Store) {
@@ -165,6 +197,10 @@ fn check_inventory(model: &Model, store: &Store) {
 fn check_cells(model: &Model, store: &Store) {
     for chunk in &model.sealed {
         chunk.assert_reads(&chunk.sealed(store).unwrap());
+        assert_eq!(
+            store.verify(chunk.target.segment, &|_| true).unwrap(),
+            VerifyResult::Intact(chunk.tally().length_bytes)
+        );
     }
     for chunk in &model.deleted {
         assert!(matches!(chunk.sealed(store), Err(StoreError::NotFound { .. })));
@@ -172,11 +208,11 @@ fn check_cells(model: &Model, store: &Store) {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { max_shrink_iters: 200, ..cases(12) })]
+    #![proptest_config(ProptestConfig { max_shrink_iters: 200, ..cases(64) })]
 
     #[test]
-    fn store_matches_model(steps in vec(step(), 1..60)) {
+    fn store_matches_model(steps in vec(step(), 1..60), held_cells in 0..10_usize, staging_files in 1..4_usize) {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-        runtime.block_on(run(steps));
+        runtime.block_on(run(steps, held_cells, staging_files));
     }
 }

@@ -8,19 +8,19 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use cairn_codec::Frame;
 use cairn_node::FatalSignal;
-use cairn_node::store::{BULK_FROM_BYTES, CellStatus, RecordFamily, ScanStep, Store, StoreError, VerifyResult};
+use cairn_node::store::{CellStatus, RecordFamily, ScanStep, Store, StoreError, VerifyResult};
 use cairn_proto::ids::SegmentId;
 use proptest::prelude::{any, proptest};
 use tokio::runtime::Runtime;
 
-use crate::fixtures::{Chunk, at, cases, open, options, payload};
+use crate::fixtures::{Chunk, THRESHOLD_BYTES, at, cases, open, options, payload};
 
 const CELL: usize = 64 << 10;
 /// Size of the end of a table file, which holds its properties, index and footer.
 const TAIL_BYTES: u64 = 600;
 
 fn logged_rows() -> u32 {
-    u32::try_from(BULK_FROM_BYTES).unwrap() / 65_536
+    u32::try_from(THRESHOLD_BYTES).unwrap() / 65_536
 }
 
 /// Writes and seals a chunk of small cells, several of which share a block.
@@ -36,7 +36,7 @@ pub(crate) async fn small(store: &Store, sequence: u64) -> Chunk {
 /// Writes and seals a chunk with logged rows and two bulk tables.
 async fn large(store: &Store, sequence: u64) -> Chunk {
     let mut chunk = Chunk::new(sequence);
-    chunk.put_rows(store, 0, 0, logged_rows() + 12, CELL).await;
+    chunk.put_rows(store, 0, 0, logged_rows() * 2, CELL).await;
     chunk.put_rows(store, 1, 0, 12, CELL).await;
     let again = chunk.cell(at(0, logged_rows() + 3), &payload(sequence + 1_000_000, 500));
     chunk.put(store, vec![again]).await.unwrap();
@@ -79,7 +79,7 @@ fn length(path: &Path) -> u64 {
 }
 
 /// Returns the table file that contains `bytes`, and their offset.
-fn find(dir: &Path, bytes: &[u8]) -> (PathBuf, u64) {
+pub(crate) fn find(dir: &Path, bytes: &[u8]) -> (PathBuf, u64) {
     let found = tables(dir).into_iter().find_map(|path| {
         let contents = fs::read(&path).unwrap();
         let start = contents.windows(64).position(|window| window == &bytes[..64])?;

@@ -4,16 +4,16 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use cairn_node::FatalSignal;
-use cairn_node::store::{BULK_FROM_BYTES, Compression, Store, StoreError, StoreOptions};
+use cairn_node::store::{Compression, Store, StoreError, StoreOptions};
 use cairn_proto::ids::SessionId;
 
-use crate::fixtures::{Chunk, SESSION, allocated_bytes, at, open, options, payload};
+use crate::fixtures::{Chunk, SESSION, THRESHOLD_BYTES, allocated_bytes, at, open, options, payload};
 
 const CELL: usize = 64 << 10;
 
 /// Returns the number of `CELL`-sized rows after which a chunk switches to tables.
 fn logged_rows() -> u32 {
-    u32::try_from(BULK_FROM_BYTES).unwrap() / 65_536
+    u32::try_from(THRESHOLD_BYTES).unwrap() / 65_536
 }
 
 #[tokio::test]
@@ -82,7 +82,7 @@ async fn reading_earlier_stripes_leaves_the_current_table_open() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());
     let mut chunk = Chunk::new(1);
-    chunk.put_rows(&store, 0, 0, logged_rows() + 20, CELL).await;
+    chunk.put_rows(&store, 0, 0, logged_rows() * 2, CELL).await;
     let first_stripe = Chunk { target: chunk.target, cells: chunk.cells.clone() };
     chunk.put_rows(&store, 1, 0, 3, CELL).await;
     let cells = store.unsealed_cells_through(&chunk.target, 0).await.unwrap();

@@ -10,10 +10,10 @@
 mod fixtures;
 
 use bytes::Bytes;
-use cairn_node::store::{BULK_FROM_BYTES, RecordFamily, Store, StoreError};
-use cairn_node::{DeviceConfig, DeviceError, DeviceOptions, IdentityError, NodeDirectory};
+use cairn_node::store::{RecordFamily, Store, StoreError};
+use cairn_node::{DeviceConfig, DeviceError, DeviceOptions, FatalSignal, IdentityError, NodeDirectory};
 use fail::FailScenario;
-use fixtures::{Chunk, SESSION, allocated_bytes, at, open, payload};
+use fixtures::{Chunk, SESSION, THRESHOLD_BYTES, allocated_bytes, at, node_options, open, payload};
 
 const CELL: usize = 64 << 10;
 
@@ -23,7 +23,7 @@ const EMPTY_BYTES: u64 = 2 << 20;
 /// Writes a chunk with logged rows and an open staging table.
 async fn written(store: &Store) -> Chunk {
     let mut chunk = Chunk::new(1);
-    let logged = u32::try_from(BULK_FROM_BYTES).unwrap() / 65_536;
+    let logged = u32::try_from(THRESHOLD_BYTES).unwrap() / 65_536;
     chunk.put_rows(store, 0, 0, logged + 20, CELL).await;
     chunk
 }
@@ -74,6 +74,24 @@ async fn crash_before_record_discards_ingested_table() {
     let _scenario = FailScenario::setup();
     let (chunk, store) = fail_seal_at("staging-ingested", dir.path()).await;
     assert_gone(chunk, &store, dir.path()).await;
+}
+
+#[tokio::test]
+async fn crash_while_sealing_chunk_without_logged_cells_discards_it() {
+    for failpoint in ["staging-finished", "staging-ingested"] {
+        let dir = tempfile::tempdir().unwrap();
+        let _scenario = FailScenario::setup();
+        let store = Store::open(&node_options(dir.path()), FatalSignal::new()).unwrap();
+        let mut chunk = Chunk::new(1);
+        chunk.put_rows(&store, 0, 0, 48, CELL).await;
+        fail::cfg(failpoint, "return").unwrap();
+        assert!(chunk.seal(&store).await.is_err());
+        drop(store);
+        fail::remove(failpoint);
+        let store = open(dir.path());
+        assert_eq!(store.bulk_tables(), 0);
+        assert_gone(chunk, &store, dir.path()).await;
+    }
 }
 
 #[tokio::test]

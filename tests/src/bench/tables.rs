@@ -1,5 +1,6 @@
-//! The table-count benchmark, which measures seal latency, reopen time and memory of a node store with many tables.
+//! The table-count benchmark, which measures seal latency, start time and memory of a node store with many tables.
 
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 use std::{fs, io};
 
@@ -16,35 +17,47 @@ use crate::bare_cluster::create_cluster_directory;
 use crate::process::Process;
 use crate::resident_memory::{current_bytes, peak_bytes};
 
-/// Payload size of the single cell in each table.
-const CELL_BYTES: usize = 16 << 10;
+/// Payload size of the single cell in each table. It is small, so that 500,000 tables need only 2 GB.
+const CELL_BYTES: usize = 1 << 10;
 /// The default memory budget of a node.
 const NODE_MEMORY_BYTES: u64 = 256 << 20;
 
 /// Options of the table-count benchmark.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone)]
 pub struct TablesOptions {
-    /// Number of tables to create, each with one chunk.
+    /// Number of tables to add, each with one chunk.
     pub tables: u32,
+    /// A directory in which the store is kept for further runs, or `None` for a temporary store.
+    pub dir: Option<PathBuf>,
+    /// Whether to run the scrubber's check of all tables at the end.
+    pub check: bool,
 }
 
 /// The results of the table-count benchmark.
 #[derive(Debug, Clone, Copy, PartialEq, serde::Serialize)]
 pub struct TablesResult {
-    /// Number of tables in the store.
-    pub tables: u32,
+    /// Number of tables in the store at the start.
+    pub tables_at_start: u64,
+    /// Time to open the store at the start.
+    pub start_s: f64,
+    /// Memory of this process after the start.
+    pub started_mib: u64,
+    /// Peak memory of this process during the start.
+    pub start_peak_mib: u64,
+    /// Number of tables in the store at the end.
+    pub tables: u64,
     /// Median time from writing a chunk's first cell until its table was written, synced and ingested.
     pub seal_p50_ms: f64,
     /// 99th percentile of the seal latency.
     pub seal_p99_ms: f64,
     /// 99th percentile of the seal latency for the last tenth of the tables.
     pub last_seal_p99_ms: f64,
-    /// Time to reopen the store.
-    pub reopen_s: f64,
+    /// Time for the check of all tables, if it ran.
+    pub check_s: Option<f64>,
     /// Peak memory of this process before the store was closed.
     pub peak_mib: u64,
-    /// Memory of this process after the store was reopened.
-    pub reopened_mib: u64,
+    /// Time to reopen the store.
+    pub reopen_s: f64,
 }
 
 /// A failure of the table-count benchmark.
@@ -58,23 +71,28 @@ pub enum TablesError {
     System(#[from] io::Error),
 }
 
-/// Fills a new store with synced tables, then closes and reopens it.
-pub fn measure_tables(options: TablesOptions) -> Result<TablesResult, TablesError> {
-    let directory = create_cluster_directory();
+/// Opens a store, adds synced tables, then closes and reopens it. The memory of a start is measured by a second run on
+/// the same directory, because a process does not return all freed memory to the system.
+pub fn measure_tables(options: &TablesOptions) -> Result<TablesResult, TablesError> {
+    let temporary = create_cluster_directory();
+    let dir = options.dir.as_deref().unwrap_or(temporary.path());
     let store_options = StoreOptions {
-        database: directory.path().join("db"),
-        staging: directory.path().join("staging"),
+        database: dir.join("db"),
+        staging: dir.join("staging"),
         owner: "bench".to_owned(),
         limit_bytes: None,
         shares: MemoryShares::of(NODE_MEMORY_BYTES),
-        bulk_from_bytes: 0,
+        table_threshold_bytes: Some(0),
         compression: Compression::None,
         syncing: WalSyncMode::Synced,
     };
     fs::create_dir_all(&store_options.staging)?;
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
     let (mut all, mut last) = (Latencies::default(), Latencies::default());
-    let store = Store::open(&store_options, FatalSignal::new())?;
+    let me = Process::new(std::process::id());
+    let (store, start_s) = timed(|| Store::open(&store_options, FatalSignal::new()))?;
+    let (tables_at_start, started_mib, start_peak_mib) =
+        (store.bulk_tables(), current_bytes(me) >> 20, peak_bytes(me) >> 20);
     for number in 0..options.tables {
         let took = runtime.block_on(seal_one(&store, number))?;
         all.add(took);
@@ -82,25 +100,31 @@ pub fn measure_tables(options: TablesOptions) -> Result<TablesResult, TablesErro
             last.add(took);
         }
     }
-    let me = Process::new(std::process::id());
-    let peak_mib = peak_bytes(me) >> 20;
+    let check_s = if options.check { Some(timed(|| store.check_tables())?.1) } else { None };
+    let (tables, peak_mib) = (store.bulk_tables(), peak_bytes(me) >> 20);
     drop(store);
-    let started = Instant::now();
-    let reopened = Store::open(&store_options, FatalSignal::new())?;
-    let reopen_s = started.elapsed().as_secs_f64();
-    let reopened_mib = current_bytes(me) >> 20;
-    drop(reopened);
+    let (_, reopen_s) = timed(|| Store::open(&store_options, FatalSignal::new()))?;
     let (all, last) = (all.sorted(), last.sorted());
     let ms = |took: Duration| took.as_secs_f64() * 1000.0;
     Ok(TablesResult {
-        tables: options.tables,
+        tables_at_start,
+        start_s,
+        started_mib,
+        start_peak_mib,
+        tables,
         seal_p50_ms: ms(all.percentile(50)),
         seal_p99_ms: ms(all.percentile(99)),
         last_seal_p99_ms: ms(last.percentile(99)),
-        reopen_s,
+        check_s,
         peak_mib,
-        reopened_mib,
+        reopen_s,
     })
+}
+
+/// Runs `work`, and returns its result and its duration in seconds.
+fn timed<T>(work: impl FnOnce() -> Result<T, StoreError>) -> Result<(T, f64), StoreError> {
+    let started = Instant::now();
+    Ok((work()?, started.elapsed().as_secs_f64()))
 }
 
 async fn seal_one(store: &Store, number: u32) -> Result<Duration, StoreError> {

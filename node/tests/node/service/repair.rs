@@ -14,7 +14,7 @@ use super::cluster::{TestNode, config, expected, has_reason};
 use super::rebuild::Cluster;
 use crate::fixtures::at;
 
-/// Number of rows per chunk. With 64 KiB cells, the first 128 rows are logged and the rest are in bulk tables.
+/// Number of rows per chunk. With 64 KiB cells, a chunk has several tables.
 const ROWS: u64 = 160;
 
 fn layout() -> Layout {

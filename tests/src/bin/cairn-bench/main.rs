@@ -60,9 +60,15 @@ enum Command {
     SimulatedNodes(SimulatedNodesArguments),
     /// Measure a node's store with many tables
     Tables {
-        /// Number of tables, each with one small chunk
+        /// Number of tables to add, each with one small chunk
         #[arg(long, default_value_t = 20_000)]
         tables: u32,
+        /// Keep the store in this directory; a further run measures its start and adds more tables
+        #[arg(long)]
+        dir: Option<PathBuf>,
+        /// Also run the scrubber's check of all tables
+        #[arg(long)]
+        check: bool,
     },
 }
 
@@ -99,7 +105,7 @@ fn main() -> ExitCode {
         Command::Repair(arguments) => arguments.run(),
         Command::Heartbeats(arguments) => arguments.run(),
         Command::SimulatedNodes(arguments) => arguments.run(),
-        Command::Tables { tables } => run_tables_benchmark(TablesOptions { tables }),
+        Command::Tables { tables, dir, check } => run_tables_benchmark(&TablesOptions { tables, dir, check }),
     };
     match result {
         Ok(()) => ExitCode::SUCCESS,
@@ -110,7 +116,7 @@ fn main() -> ExitCode {
     }
 }
 
-fn run_tables_benchmark(options: TablesOptions) -> Result<(), BenchError> {
+fn run_tables_benchmark(options: &TablesOptions) -> Result<(), BenchError> {
     let figures = measure_tables(options)?;
     let document = serde_json::to_string_pretty(&figures).map_err(io::Error::from)?;
     writeln!(io::stdout(), "{document}")?;
