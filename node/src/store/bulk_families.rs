@@ -8,8 +8,12 @@ use rocksdb::properties::{LIVE_SST_FILES_SIZE, PropName, num_files_at_level};
 use super::error::StoreError;
 use super::settings::Rocks;
 
-/// Number of tables at which a bulk family stops accepting new chunks. Ingestion gets slower as a family grows.
+/// A family stops accepting new chunks at `TABLES_PER_EXISTING_FAMILY` tables for each existing family, within these
+/// limits. This balances two costs: an ingestion visits every table of its family, and the creation of a family writes
+/// the options of every family.
+const MIN_TABLES_PER_FAMILY: u64 = 256;
 const MAX_TABLES_PER_FAMILY: u64 = 2_000;
+const TABLES_PER_EXISTING_FAMILY: u64 = 8;
 /// RocksDB's default number of levels.
 const LEVELS: usize = 7;
 
@@ -70,7 +74,8 @@ impl BulkFamilies {
     pub(crate) fn for_new_chunk(&self, rocks: &Rocks, options: impl FnOnce() -> Options) -> Result<u32, StoreError> {
         let mut sizes = self.sizes.lock();
         let next = count(&sizes);
-        if let Some(number) = (0..next).rev().find(|&number| sizes[number as usize].tables < MAX_TABLES_PER_FAMILY) {
+        let limit = (u64::from(next) * TABLES_PER_EXISTING_FAMILY).clamp(MIN_TABLES_PER_FAMILY, MAX_TABLES_PER_FAMILY);
+        if let Some(number) = (0..next).rev().find(|&number| sizes[number as usize].tables < limit) {
             return Ok(number);
         }
         rocks.create_cf(name(next), &options()).map_err(|error| StoreError::WriteFailed { why: error.to_string() })?;

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_node::FatalSignal;
-use cairn_node::store::{MemoryShares, Store};
+use cairn_node::store::{MemoryShares, Store, StoreOptions};
 use futures_util::future::join_all;
 
 use crate::fixtures::{Chunk, SESSION, at, node_options, payload};
-use crate::scrub::{assert_repaired, find, flip, repair_all, scrub};
+use crate::scrub::{assert_repaired, find, flip, repair_all, scrub, small};
 
 const CELL: usize = 64 << 10;
 /// Number of rows at which a chunk reaches the threshold of `node_options`.
@@ -156,6 +156,29 @@ async fn many_writers_share_the_budgets() {
         sealed.unwrap();
     }
     assert_repaired(dir.path(), store, &chunks).await;
+}
+
+#[tokio::test]
+async fn tables_of_several_families_are_counted_and_checked() {
+    // Enough for three families, which the scrubber checks in two groups.
+    const TABLES: u64 = 520;
+    let dir = tempfile::tempdir().unwrap();
+    let options = StoreOptions { table_threshold_bytes: Some(0), ..node_options(dir.path()) };
+    let store = Store::open(&options, FatalSignal::new()).unwrap();
+    let mut chunks = Vec::new();
+    for sequence in 0..TABLES {
+        chunks.push(small(&store, sequence).await);
+    }
+    drop(store);
+    let store = Store::open(&options, FatalSignal::new()).unwrap();
+    assert_eq!(store.bulk_tables(), TABLES);
+    let damaged = [&chunks[0], &chunks[300], &chunks[519]];
+    for chunk in damaged {
+        let (table, start) = find(dir.path(), &chunk.cells[&at(0, 0)].payload());
+        flip(&table, (start + 100) * 8);
+    }
+    let found: Vec<_> = store.check_tables().unwrap().segments.into_keys().collect();
+    assert_eq!(found, damaged.map(|chunk| chunk.target.segment));
 }
 
 #[tokio::test]
