@@ -11,7 +11,7 @@ use super::database::Database;
 use super::error::StoreError;
 use super::key::Position;
 use super::settings::{self, Compression};
-use super::writer::write_failure;
+use super::writer::{ingestion_failure, write_failure};
 use crate::fatal::FatalSignal;
 
 /// The directory in which tables are written before ingestion, with a limit on concurrent tables.
@@ -112,7 +112,7 @@ impl StagingFile {
         database
             .rocks()
             .ingest_external_file_cf_opts(&family, &settings::ingestion(), vec![&self.path])
-            .map_err(|error| write_failure(&error, fatal))?;
+            .map_err(|error| ingestion_failure(database, &error, fatal))?;
         database.recount_bulk(self.family);
         fail_point!("staging-ingested", |_| Err(StoreError::WriteFailed { why: "failpoint".to_owned() }));
         Ok(())

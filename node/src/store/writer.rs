@@ -181,6 +181,16 @@ fn handle_damaged_table(database: &Database, error: &rocksdb::Error, fatal: &Fat
     StoreError::WriteFailed { why }
 }
 
+/// Converts the error of a failed ingestion. A corruption error comes either from a damaged bulk table, which fails only
+/// this ingestion, or from a compaction, after which RocksDB refuses all writes. An empty write distinguishes the two.
+pub(crate) fn ingestion_failure(database: &Database, error: &rocksdb::Error, fatal: &FatalSignal) -> StoreError {
+    let is_corruption = |error: &rocksdb::Error| error.kind() == ErrorKind::Corruption;
+    if is_corruption(error) && database.rocks().write(WriteBatch::new()).is_err_and(|error| is_corruption(&error)) {
+        return handle_damaged_table(database, error, fatal);
+    }
+    write_failure(error, fatal)
+}
+
 /// Converts a RocksDB write error. An I/O error stops the node, unless it is a full disk, from which RocksDB recovers
 /// by itself.
 pub(crate) fn write_failure(error: &rocksdb::Error, fatal: &FatalSignal) -> StoreError {

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use cairn_codec::Frame;
 use cairn_node::FatalSignal;
-use cairn_node::store::{CellStatus, RecordFamily, ScanStep, Store, StoreError, VerifyResult};
+use cairn_node::store::{CellStatus, RecordFamily, ScanStep, Store, StoreError, StoreOptions, VerifyResult};
 use cairn_proto::ids::SegmentId;
 use proptest::prelude::{any, proptest};
 use tokio::runtime::Runtime;
@@ -319,11 +319,21 @@ async fn rewrite_all_cells(store: &Store, chunk: &Chunk) {
 
 #[tokio::test]
 async fn compaction_of_damaged_table_is_fatal_and_restart_retires_generation() {
+    compact_damaged_table(THRESHOLD_BYTES).await;
+}
+
+#[tokio::test]
+async fn compaction_of_damaged_table_is_fatal_if_all_chunks_get_tables() {
+    compact_damaged_table(0).await;
+}
+
+async fn compact_damaged_table(threshold_bytes: u64) {
     let dir = tempfile::tempdir().unwrap();
     let mut chunks = closed_store(dir.path(), 3).await;
     let (table, start) = find(dir.path(), &chunks[1].cells[&at(0, logged_rows() + 3)].payload());
     let fatal = FatalSignal::new();
-    let store = Store::open(&options(dir.path()), fatal.clone()).unwrap();
+    let options = StoreOptions { table_threshold_bytes: Some(threshold_bytes), ..options(dir.path()) };
+    let store = Store::open(&options, fatal.clone()).unwrap();
     flip(&table, (start + 100) * 8);
     // Deleting large chunks on both sides triggers a compaction of the range between them.
     let to_delete = [chunks.remove(2), chunks.remove(0)].map(|chunk| chunk.target.segment);
