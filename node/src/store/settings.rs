@@ -37,8 +37,9 @@ const MANIFEST_PREALLOCATION_BYTES: usize = 64 << 10;
 /// returns a value without copying only from a cached block. Pinned blocks can exceed this size, and are bounded by the
 /// number of read streams.
 const CELL_CACHE_BYTES: usize = 1 << 20;
-/// Memory that RocksDB needs for each table of a database, whether the table is open or not.
-const TABLE_MEMORY_BYTES: u64 = 1 << 10;
+/// Memory for each table of a database, whether the table is open or not. Half of it is needed only during the start,
+/// but the allocator keeps it.
+const TABLE_MEMORY_BYTES: u64 = 2 << 10;
 /// The table format version. Version 6 ties a block's checksum to its offset in the file.
 const TABLE_FORMAT: i32 = 6;
 

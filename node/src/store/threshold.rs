@@ -39,7 +39,7 @@ impl TableThreshold {
             tracing::warn!(
                 tables,
                 "the tables of a device have used up their share of `memory`: chunks below 8 MiB are now written \
-                 through the log, and each further table needs about 1 KiB beyond the setting; increase `memory`"
+                 through the log, and each further table needs about 2 KiB beyond the setting; increase `memory`"
             );
         }
         self.bytes.max(CROWDED_THRESHOLD_BYTES)
