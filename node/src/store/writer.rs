@@ -181,8 +181,9 @@ fn handle_damaged_table(database: &Database, error: &rocksdb::Error, fatal: &Fat
     StoreError::WriteFailed { why }
 }
 
-/// Converts the error of a failed ingestion. A corruption error comes either from a damaged bulk table, which fails only
-/// this ingestion, or from a compaction, after which RocksDB refuses all writes. An empty write distinguishes the two.
+/// Converts the error of a failed ingestion. A corruption error comes either from a damaged bulk table, which fails
+/// only this ingestion, or from a compaction, after which RocksDB refuses all writes. An empty write distinguishes the
+/// two cases.
 pub(crate) fn ingestion_failure(database: &Database, error: &rocksdb::Error, fatal: &FatalSignal) -> StoreError {
     let is_corruption = |error: &rocksdb::Error| error.kind() == ErrorKind::Corruption;
     if is_corruption(error) && database.rocks().write(WriteBatch::new()).is_err_and(|error| is_corruption(&error)) {
