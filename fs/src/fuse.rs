@@ -62,8 +62,11 @@ use mount_point::MountPoint;
 use request_runner::RequestRunner;
 
 pub use error::MountError;
-pub(crate) use mount_point::{clear_stale, is_disconnected};
+pub(crate) use mount_point::clear_stale;
+#[cfg(feature = "cli")]
+pub(crate) use mount_point::is_disconnected;
 pub use mount_source::MountSource;
+#[cfg(feature = "cli")]
 pub(crate) use mount_table::mounted_at;
 pub use options::{MountOptions, ShownAttributes};
 

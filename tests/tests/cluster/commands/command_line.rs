@@ -136,9 +136,9 @@ fn status_shows_live_and_dead_daemons() {
     assert_eq!((status.redundancy["2"], status.redundancy["1"]), (0, 1), "{:?}", status.redundancy);
     let text = cluster.run(&["status"]).expect_success().text();
     assert!(text.contains("node-6") && text.contains("dead"), "{text}");
-    let states = master_states(&cluster, follower);
-    for (name, state) in &states {
-        assert_eq!(state, if name == lost { "unreachable" } else { "active" }, "{states:?}");
+    let by_master = master_states(&cluster, follower);
+    for (name, state) in &by_master {
+        assert_eq!(state, if name == lost { "unreachable" } else { "active" }, "{by_master:?}");
     }
 }
 

@@ -171,20 +171,20 @@ fn backup_replaces_a_damaged_file_but_not_one_of_a_newer_format() {
     let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small());
     let backup = cluster.scratch_dir("backup").join("masters");
-    let back_up = || cluster.run(&["master", "backup", text(&backup)]);
-    back_up().expect_success();
+    let run_backup = || cluster.run(&["master", "backup", text(&backup)]);
+    run_backup().expect_success();
     let good = fs::read(&backup).unwrap();
 
     let mut newer = good.clone();
     newer[FORMAT_BYTE] += 1;
     fs::write(&backup, &newer).unwrap();
-    let refused = back_up().expect_failure();
+    let refused = run_backup().expect_failure();
     assert!(refused.stderr.contains("needs a newer version of cairn"), "{refused}");
     assert!(fs::read(&backup).unwrap() == newer);
 
     for unusable in [&good[..good.len() / 2], b""] {
         fs::write(&backup, unusable).unwrap();
-        back_up().expect_success();
+        run_backup().expect_success();
         cluster.run(&["master", "verify", text(&backup)]).expect_success();
     }
 }
