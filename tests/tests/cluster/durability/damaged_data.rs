@@ -13,7 +13,7 @@ use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, DevCluster, Machine, tools, 
 
 /// Large enough to get its own table files on each node with layout 2+1.
 const FILE_BYTES: u64 = 64 << 20;
-/// Offset of a row whose cells are in those tables. The first rows are in the write-ahead log.
+/// Offset of a row whose cells are in those tables.
 const ROW_START: usize = 40 << 20;
 /// Number of bytes that identify the first cell of that row.
 const SIGNATURE_BYTES: usize = 64;
@@ -32,11 +32,15 @@ fn corrupt_cell_is_logged_and_read_succeeds() {
     let file = workload::random_file(&cluster.scratch_dir("source"), "file", FILE_BYTES, 1);
     cluster.run(&["put", file.path.to_str().unwrap(), "file"]).expect_success();
     let signature = fs::read(&file.path).unwrap()[ROW_START..ROW_START + SIGNATURE_BYTES].to_vec();
-    let (node, table, offset) = kill_node_with_cell(&cluster, &signature);
+    // The node keeps running, because the scrub after a restart could repair the cell before it is read.
+    let found = cluster.node_names().into_iter().find_map(|node| {
+        let (table, offset) = find_cell(&cluster.data(&node), &signature)?;
+        Some((node, table, offset))
+    });
+    let (node, table, offset) = found.expect("no node stores the signature");
     assert_eq!(table.extension().and_then(|extension| extension.to_str()), Some("sst"), "{}", table.display());
 
     flip_bit(&table, offset + FLIPPED_OFFSET);
-    cluster.restart_daemons(&[&node]);
     let log_before = cluster.log(&node).len();
     tools::assert_get_matches(&cluster, &file);
 
@@ -98,17 +102,23 @@ fn segment_of(cluster: &DevCluster, key: &str) -> String {
 pub(crate) fn kill_node_with_cell(cluster: &DevCluster, signature: &[u8]) -> (String, PathBuf, u64) {
     let found = cluster.node_names().into_iter().find_map(|node| {
         cluster.dev_kill(&node).expect_success();
-        let place = files_below(&cluster.data(&node)).into_iter().find_map(|path| {
-            let bytes = fs::read(&path).unwrap();
-            let offset = bytes.windows(signature.len()).position(|window| window == signature)?;
-            Some((path, offset as u64))
-        });
+        let place = find_cell(&cluster.data(&node), signature);
         if place.is_none() {
             cluster.restart_daemons(&[&node]);
         }
         place.map(|(path, offset)| (node, path, offset))
     });
     found.expect("no node stores the signature")
+}
+
+/// Returns the file below `directory` that contains `signature`, and the signature's offset.
+fn find_cell(directory: &Path, signature: &[u8]) -> Option<(PathBuf, u64)> {
+    files_below(directory).into_iter().find_map(|path| {
+        // A running node may remove a file after it was listed.
+        let bytes = fs::read(&path).ok()?;
+        let offset = bytes.windows(signature.len()).position(|window| window == signature)?;
+        Some((path, offset as u64))
+    })
 }
 
 /// Lists files recursively, skipping those that a running daemon removes concurrently.

@@ -87,7 +87,8 @@ ways = {
     "open": lambda name, appender: write(name, b""),
     "truncate": lambda name, appender: os.truncate(name, 0),
     "ftruncate": lambda name, appender: os.ftruncate(appender, 0),
-    "other-mount": lambda name, appender: write(f"{there}/{name}", b""),
+    # A file that is only emptied is committed after `close` has returned.
+    "other-mount": lambda name, appender: (write(f"{there}/{name}", b""), until(lambda: stored(name) == b"")),
 }
 for name, empty in ways.items():
     put(name, old)
