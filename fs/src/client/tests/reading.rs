@@ -149,7 +149,8 @@ async fn a_wrong_digest_is_found_by_a_verified_read() {
     assert!(matches!(error, ClientError::Corrupt { .. }), "{error}");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+/// Runs on one thread, so that the first read cannot finish before the others have started.
+#[tokio::test]
 async fn concurrent_readers_fetch_a_cell_once() {
     let (cluster, client, found) = cluster_with_blob(small_layout(), 4096).await;
     let readers: Vec<_> = (0..8).map(|_| client.reader(Arc::clone(&found))).collect();
