@@ -72,10 +72,10 @@ pub use options::{MountOptions, ShownAttributes};
 
 /// The number of threads that read FUSE requests.
 const REQUEST_THREADS: usize = 2;
-/// How long a new mount waits for its watch to connect. The mount also works without the watch, but the kernel then
+/// Timeout for the watch of a new mount to connect. The mount also works without the watch, but the kernel then
 /// caches names for only one second.
 const WATCH_CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long [`Mount::unmount`] waits for programs to close their files.
+/// Timeout of [`Mount::unmount`] for programs to close their files.
 const UNMOUNT_GRACE_PERIOD: Duration = Duration::from_secs(10);
 
 /// A mounted directory. Dropping it without calling [`Mount::unmount`] also unmounts it, but loses uncommitted data.

@@ -59,5 +59,5 @@ const BATCH_BYTES: usize = 32 << 10;
 /// Number of reset streams that a connection remembers in order to ignore their late frames. Otherwise `h2` treats
 /// those frames as an attack and closes the connection.
 const MAX_RESET_STREAMS: usize = 1024;
-/// How long a reset stream is remembered. The peer stops sending as soon as it receives the reset.
+/// Time for which a reset stream is remembered. The peer stops sending as soon as it receives the reset.
 const RESET_STREAM_DURATION: Duration = Duration::from_secs(5);

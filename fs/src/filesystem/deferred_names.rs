@@ -29,7 +29,7 @@ use change::{DeferredChange, DeferredState};
 use queue::{MAX_QUEUE_AGE, Queue};
 use watch::DeferringWatch;
 
-/// How long an operation waits for earlier deferred changes before it fails without having been sent.
+/// Timeout for earlier deferred changes. After it, an operation fails without having been sent.
 const ORDERING_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A store that acknowledges deletions and attribute changes before the masters have applied them.

@@ -34,7 +34,7 @@ pub use directory::OpenedDirectory;
 pub use file_io::{CopyRange, Drained, LostFile};
 pub use open::{CreatedFile, OpenedFile};
 
-/// How long the cluster's capacity is cached.
+/// Lifetime of the cached capacity of the cluster.
 const CAPACITY_TTL: Duration = Duration::from_secs(1);
 
 /// A flat directory of blobs. All operations may run concurrently. Operations on the same write session are serialized.

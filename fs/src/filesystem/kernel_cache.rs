@@ -14,7 +14,7 @@ use tokio::sync::watch;
 
 use super::Inode;
 
-/// How long the kernel may serve a cached listing. This is shorter than the cache timeout of the entries, because a
+/// Lifetime of a listing in the kernel's cache. This is shorter than the cache timeout of the entries, because a
 /// cached listing with expired entries causes one lookup per name.
 const LISTING_TTL: Duration = Duration::from_mins(5);
 /// A listing counts as read with attributes if it had at least this many READDIRPLUS requests per READDIR request.

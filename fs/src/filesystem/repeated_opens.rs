@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use super::OpenMode;
 
-/// How long the mount waits for the kernel to repeat an open.
+/// Timeout for the kernel to repeat an open.
 pub(super) const REPEATED_OPEN_TIMEOUT: Duration = Duration::from_secs(5);
 /// The maximum number of tracked opens. Each belongs to a thread that is inside `open`.
 const OPENS_LIMIT: usize = 1024;

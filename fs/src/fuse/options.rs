@@ -36,7 +36,7 @@ pub struct MountOptions {
     /// Whether to expose the `user.cairn.*` extended attributes. This makes the kernel send an extra attribute request
     /// with every write.
     pub shows_extended_attributes: bool,
-    /// How long a request may wait without progress.
+    /// Timeout of a request that makes no progress.
     pub deadline: Duration,
     /// Whether to mount read-only, so that changes fail with EROFS.
     pub read_only: bool,

@@ -8,8 +8,8 @@ use super::{BlobCommit, BlobStore, CommitTarget, Contents, FsError};
 use crate::filesystem::blob_store::OpenSegment;
 use crate::filesystem::row_map::RowLocation;
 
-/// How long an open segment may stay empty before it is replaced. A restarted node refuses segments that were placed on
-/// it before the restart.
+/// Maximum time that an open segment stays empty before it is replaced. A restarted node refuses segments that were
+/// placed on it before the restart.
 const EMPTY_SEGMENT_LIFETIME: Duration = Duration::from_secs(5);
 
 /// Management of the open segment, which receives new rows until it is sealed.

@@ -10,7 +10,7 @@ use crate::client::{ClientError, NAME_CHANGES_LIMIT};
 
 /// The maximum number of changes that are queued or in flight. Further callers wait.
 const QUEUE_LIMIT: usize = 4 * NAME_CHANGES_LIMIT;
-/// How long a change is delayed so that more changes can join its batch.
+/// Delay before a change is sent, so that more changes can join its batch.
 const BATCH_DELAY: Duration = Duration::from_millis(5);
 /// The age of the oldest queued change beyond which callers wait for the masters. This bounds the acknowledged changes
 /// that an outage can lose.

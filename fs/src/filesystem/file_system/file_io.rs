@@ -46,7 +46,7 @@ const LOST_FILE_LIMIT: usize = 1000;
 /// The maximum number of concurrent commits during unmount. In an outage, each commit waits for its timeout.
 const CONCURRENT_COMMITS_LIMIT: usize = 64;
 
-/// How long unmounting waits for deferred changes.
+/// Timeout for sending the deferred changes at unmount.
 const DEFERRED_CHANGES_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A file whose last writes, deletion or attribute change failed when the error could no longer be returned to the

@@ -16,11 +16,11 @@ use crate::filesystem::reader::Reader;
 use crate::filesystem::session::WriteSession;
 use crate::filesystem::{FsError, Inode, Lock, LockError, LockFamily, LockOwner, LockRange};
 
-/// How long a non-blocking request waits for a holder that has closed a descriptor. The kernel reports the last close
-/// of a handle only after `close` has returned.
+/// Maximum time that a non-blocking request waits for a holder that has closed a descriptor. The kernel reports the
+/// last close of a handle only after `close` has returned.
 const RELEASE_WAIT: Duration = Duration::from_millis(250);
-/// How long a blocking request waits for pinned readers to leave its inode. Readers that are about to lock need far
-/// less.
+/// Maximum time that a blocking request waits for pinned readers to leave its inode. Readers that are about to lock
+/// need far less.
 const PINNED_READERS_WAIT: Duration = Duration::from_secs(2);
 
 /// The locks that existed on a file before a new lock was granted.

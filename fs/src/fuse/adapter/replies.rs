@@ -8,10 +8,10 @@ use fuser::{
 
 use crate::filesystem::{Capacity, FileAttributes, FsError, Inode, OpenedDirectory, Pages};
 
-/// How long the kernel caches the name and attributes of a committed file without a watch. Files that are being written
+/// Kernel cache timeout for the name and attributes of a committed file without a watch. Files that are being written
 /// are never cached.
 const COMMITTED_TTL: Duration = Duration::from_secs(1);
-/// How long the kernel caches the name and attributes of a committed file while the watch is connected.
+/// Kernel cache timeout for the name and attributes of a committed file while the watch is connected.
 const WATCHED_TTL: Duration = Duration::from_mins(10);
 /// The preferred I/O size reported in `st_blksize`.
 const PREFERRED_BLOCK_BYTES: u32 = 1 << 20;

@@ -336,12 +336,12 @@ impl Repair {
         let Some(chunk) = recorded_damage(&segment, &damaged_chunks).next() else { return Ok(None) };
         let Some(target) = segment.chunks[chunk].place else { return Ok(None) };
         let damage = self.damage(&segment, &damaged_chunks);
-        let mending = Rebuild { segment, chunk, target, damage: damage.clone() };
-        match self.send_rebuild(&mending, read_at, true).await {
+        let rebuild = Rebuild { segment, chunk, target, damage: damage.clone() };
+        match self.send_rebuild(&rebuild, read_at, true).await {
             Ok(read_bytes) => {
                 self.nodes.mark_repaired(target.node, id);
                 if self.nodes.absent_chunks().mark_rebuilt(id, target) {
-                    self.status.count_rebuild(mending.segment.chunks[chunk].length_bytes, read_bytes);
+                    self.status.count_rebuild(rebuild.segment.chunks[chunk].length_bytes, read_bytes);
                 }
                 // Check the segment again, because more chunks may be damaged.
                 Ok(Some(Requeue::Soon(damage)))
