@@ -84,7 +84,8 @@ end_processes() {
   for pid in "${pids[@]}"; do wait_for "process $pid exits" gone "$pid"; done
 }
 
-gone() { [ ! -e "/proc/$1" ] || grep -q '^State:.*Z' "/proc/$1/status"; }
+# A process is a zombie as soon as its main thread has exited, but keeps its files and ports until its last thread has.
+gone() { [ ! -e "/proc/$1" ] || [ "$(grep -cE '^(State:\sZ|Threads:\s1$)' "/proc/$1/status")" = 2 ]; }
 
 # record_action: records this script's pid, so that `down` can kill an action whose caller has died.
 record_action() {
