@@ -1,12 +1,15 @@
 # Shared functions for the peers that run in a network namespace. The sourcing script sets `action`, `peer`, `address`
 # and `directory`.
 #
-# These peers reject loopback addresses, so their daemons run in a private network namespace and listen on a veth pair
-# inside it. The mount is created inside the namespace but is visible outside, because only the network is separate.
-# Every process in the namespace belongs to the peer, so the namespace is also used to find and kill its processes.
+# The daemons run in a private network namespace without a route to other hosts. Peers that reject loopback addresses
+# listen on a veth pair inside it. The mount is created inside the namespace but is visible outside, because only the
+# network is separate. Every process in the namespace belongs to the peer, so the namespace is also used to find and
+# kill its processes.
 
 namespace=cairn-bench-$peer
 wait_limit_s=60
+# Installation directory for programs that Debian does not package.
+programs=${CAIRN_PEER_PROGRAMS:-$HOME/.cache/cairn/peers}
 
 in_namespace() { nsenter --net="/run/netns/$namespace" -- "$@"; }
 
@@ -43,12 +46,36 @@ install_packages() {
   if [ -d /run/systemd/system ]; then systemctl disable --now "$service"; fi
 }
 
-make_network() {
+# install_from_conda_forge PROGRAM PACKAGE: installs PACKAGE in `$programs/PACKAGE` unless PROGRAM is present.
+install_from_conda_forge() {
+  command -v "$1" > /dev/null && return
+  if ! command -v micromamba > /dev/null; then
+    echo "$peer.sh: $1 is missing and micromamba is not available; install either of them and try again" >&2
+    return 1
+  fi
+  micromamba create -qy -p "$programs/$2" --override-channels -c conda-forge "$2"
+}
+
+# run_isolated HOME [VARIABLE=VALUE]... COMMAND...: runs the command in the namespace, in the directory HOME. Clears the
+# environment, so that the caller's proxy settings, credentials and configuration files do not affect the peer.
+run_isolated() { in_namespace env -i -C "$1" PATH="$PATH" HOME="$1" TMPDIR="$1" "${@:2}"; }
+
+# start_daemon NAME [VARIABLE=VALUE]... COMMAND...: starts the command in the background, in `$directory/NAME`.
+start_daemon() {
+  mkdir -p "$directory/$1"
+  run_isolated "$directory/$1" setsid -f env "${@:2}" >> "$directory/$1.log" 2>&1 < /dev/null
+}
+
+make_namespace() {
   # Remove the stale namespace file that remains if its mount namespace was destroyed.
   in_namespace true 2> /dev/null || rm -f "/run/netns/$namespace"
   [ -e "/run/netns/$namespace" ] || ip netns add "$namespace"
   stat -L -c %i "/run/netns/$namespace" > "$directory/namespace"
   in_namespace ip link set lo up
+}
+
+make_network() {
+  make_namespace
   in_namespace ip link show cairn-a > /dev/null 2>&1 || in_namespace ip link add cairn-a type veth peer name cairn-b
   in_namespace ip addr replace "$address/24" dev cairn-a
   in_namespace ip link set cairn-a up
