@@ -16,7 +16,7 @@ mod tables;
 pub use comparison::{
     ComparisonOptions, Machine, Report, ResourceUsage, Row, RowResult, RowResults, Unit, WorkloadSize,
 };
-pub use comparison::{RoundError, SyncProof, SyncProofs, System, SystemError, Verdict};
+pub use comparison::{RoundError, Suite, SyncProof, SyncProofs, System, SystemError, Verdict};
 pub use comparison::{clean_up_when_stdin_closes, compare, run_in_directory};
 pub use heartbeats::{HeartbeatsError, HeartbeatsOptions, HeartbeatsReport, HeartbeatsResult};
 pub use heartbeats::{SimulationError, measure_heartbeats, simulate_nodes};

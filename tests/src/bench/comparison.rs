@@ -5,6 +5,8 @@ mod cairn_cluster;
 mod costs;
 mod deadline;
 mod figures;
+mod file_set;
+mod io_counters;
 mod machine;
 mod memory_baseline;
 mod page_cache;
@@ -15,9 +17,12 @@ mod round;
 mod round_error;
 mod row;
 mod rsync_workload;
-mod small_files;
+mod size_class;
+mod suite;
+mod summary;
 mod sync_proof;
 mod sync_trace;
+mod synchronous_writes;
 mod system;
 mod system_error;
 mod system_under_test;
@@ -31,16 +36,20 @@ mod workload_size;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use big_file::Durability;
 use cairn_cluster::CairnCluster;
 pub use costs::ResourceUsage;
 pub use figures::{RowResult, RowResults};
+use io_counters::BlockDevice;
 pub use machine::Machine;
 use memory_baseline::MemoryBaseline;
 use peer::{Peer, PeerScript};
 pub use report::Report;
 use round::Round;
 pub use round_error::RoundError;
+use row::Phase;
 pub use row::{Row, Unit};
+pub use suite::Suite;
 pub use sync_proof::{SyncProof, SyncProofs};
 use sync_trace::trace_syncs;
 pub use system::System;
@@ -52,11 +61,15 @@ use work_directory::WorkDirectory;
 pub use work_directory::clean_up_when_stdin_closes;
 pub use workload_size::WorkloadSize;
 
+use crate::fuse::notice;
+
 /// Options of the mount benchmark.
 #[derive(Debug, Clone)]
 pub struct ComparisonOptions {
-    /// Other distributed file systems to measure in addition to Cairn, the disk and the memory mount.
+    /// Other distributed file systems to measure in addition to Cairn.
     pub peers: Vec<System>,
+    /// Whether to also measure the local disk and the memory mount.
+    pub baselines: bool,
     /// Number of rounds per system.
     pub rounds: usize,
     /// Rows to measure.
@@ -69,7 +82,8 @@ pub struct ComparisonOptions {
 
 impl ComparisonOptions {
     fn systems(&self) -> Vec<System> {
-        [System::Disk, System::Memory, System::Cairn].into_iter().chain(self.peers.iter().copied()).collect()
+        let baselines = [System::Disk, System::Memory].into_iter().filter(|_| self.baselines);
+        baselines.chain([System::Cairn]).chain(self.peers.iter().copied()).collect()
     }
 }
 
@@ -78,7 +92,6 @@ impl ComparisonOptions {
 /// Systems run one at a time and start each round empty. Calls `on_result` with each result as soon as it is measured.
 pub fn compare(options: &ComparisonOptions, on_result: &mut dyn FnMut(&RowResult)) -> Result<Report, RoundError> {
     let mut comparison = Comparison::start(options)?;
-    comparison.trace()?;
     for round in 0..options.rounds {
         comparison.round(round, &options.rows, on_result)?;
     }
@@ -101,8 +114,8 @@ pub fn run_in_directory(
     on_result: &mut dyn FnMut(&RowResult),
 ) -> Result<Vec<RowResult>, RoundError> {
     let (mut subject, data, mut figures) = (DiskBaseline::new(directory), TestData::new(), Vec::new());
-    let mut round = Round::new(&mut subject, 0, amount, &data);
-    let done = round.run(Row::all(), &mut |figure| {
+    let mut round = Round::new(&mut subject, 0, amount, &data, None);
+    let done = round.run(&Suite::Standard.rows(), &mut |figure| {
         on_result(&figure);
         figures.push(figure);
     });
@@ -119,13 +132,21 @@ struct Comparison<'options> {
     figures: RowResults,
     proofs: SyncProofs,
     machine: Machine,
+    device: Option<BlockDevice>,
     work_directory: WorkDirectory,
 }
 
 impl<'options> Comparison<'options> {
     fn start(options: &'options ComparisonOptions) -> Result<Self, RoundError> {
-        let (begun, systems, work_directory) =
-            (Instant::now(), options.systems(), WorkDirectory::create(options.amount.free_gib)?);
+        let (begun, systems) = (Instant::now(), options.systems());
+        let work_directory = WorkDirectory::create(options.amount.required_gib(&plan::steps(&options.rows), &systems))?;
+        let device = BlockDevice::of(work_directory.directory())?;
+        if device.is_none() {
+            notice(&format!(
+                "{} is on no block device; device bytes are not counted",
+                work_directory.directory().display()
+            ));
+        }
         let scripts = machine::scripts(&systems, work_directory.directory());
         for script in &scripts {
             script.run("install")?;
@@ -133,21 +154,7 @@ impl<'options> Comparison<'options> {
         let machine = Machine::detect(&scripts)?;
         let (figures, proofs) = (RowResults::default(), SyncProofs::default());
         let (longest_round, data) = (Duration::ZERO, TestData::new());
-        Ok(Self { options, systems, begun, longest_round, data, figures, proofs, machine, work_directory })
-    }
-
-    /// Traces which daemons sync before `fsync` returns. Does nothing unless a synced row is selected.
-    fn trace(&mut self) -> Result<(), RoundError> {
-        if self.options.rows.iter().all(|row| row.synced_file_bytes().is_none()) {
-            return Ok(());
-        }
-        for system in self.systems.clone().into_iter().filter(|system| *system != System::Memory) {
-            let subject = self.start_system(system)?;
-            for proof in trace_syncs(subject.as_ref(), self.work_directory.directory())? {
-                self.proofs.add(proof);
-            }
-        }
-        Ok(())
+        Ok(Self { options, systems, begun, longest_round, data, figures, proofs, machine, device, work_directory })
     }
 
     /// Runs one round of `rows` on every system. Skips any round but the first if it would exceed the time limit.
@@ -155,19 +162,50 @@ impl<'options> Comparison<'options> {
         let rows: Vec<Row> = rows.iter().copied().filter(|row| round == 0 || !row.runs_once()).collect();
         let (steps, begun) = (plan::steps(&rows), Instant::now());
         let left = self.options.time_limit.saturating_sub(self.begun.elapsed());
-        if round > 0 && !plan::fits_in_time(steps.len(), self.longest_round, left) {
+        if steps.is_empty() {
+            return Ok(());
+        }
+        if round > 0 && plan::expected_duration(&steps, self.longest_round, &self.figures) > left {
+            notice(&format!(
+                "skipping round {}, which would exceed the time limit; raise --minutes to run it",
+                round + 1
+            ));
             return Ok(());
         }
         for system in plan::order(&self.systems, round) {
-            let mut subject = self.start_system(system)?;
-            let figures = &mut self.figures;
-            Round::new(subject.as_mut(), round, self.options.amount, &self.data).run(&steps, &mut |figure| {
-                on_result(&figure);
-                figures.add(figure);
-            })?;
+            self.measure_system(system, round, &steps, on_result)?;
         }
         self.longest_round = self.longest_round.max(begun.elapsed());
         Ok(())
+    }
+
+    /// Starts `system` and runs `steps` on it. In the first round, also traces its syncs if a synced row is selected.
+    fn measure_system(
+        &mut self,
+        system: System,
+        number: usize,
+        steps: &[Row],
+        on_result: &mut dyn FnMut(&RowResult),
+    ) -> Result<(), RoundError> {
+        let mut subject = self.start_system(system)?;
+        let mut round = Round::new(subject.as_mut(), number, self.options.amount, &self.data, self.device.as_ref());
+        let mut record = |figure| {
+            on_result(&figure);
+            self.figures.add(figure);
+        };
+        let (started, cold) = steps.split_at(steps.partition_point(|row| row.phase() == Phase::Started));
+        round.run(started, &mut record)?;
+        // Trace just before the restart, so that the traced writes affect no row.
+        if number == 0
+            && system != System::Memory
+            && self.options.rows.iter().any(|row| row.synced_file_bytes().is_some())
+        {
+            round.subject().prepare_writes(Durability::Fsync)?;
+            for proof in trace_syncs(round.subject(), self.work_directory.directory())? {
+                self.proofs.add(proof);
+            }
+        }
+        round.run(cold, &mut record)
     }
 
     fn start_system(&self, system: System) -> Result<Box<dyn SystemUnderTest>, SystemError> {
@@ -176,7 +214,9 @@ impl<'options> Comparison<'options> {
             System::Disk => Box::new(DiskBaseline::new_in(work_directory)?),
             System::Memory => Box::new(MemoryBaseline::mount(work_directory)?),
             System::Cairn => Box::new(CairnCluster::start(work_directory)),
-            System::Gluster | System::MooseFs => Box::new(Peer::start(PeerScript::new(system, work_directory))?),
+            System::Gluster | System::MooseFs | System::SeaweedFs | System::JuiceFsOnMinio => {
+                Box::new(Peer::start(PeerScript::new(system, work_directory))?)
+            }
         })
     }
 }

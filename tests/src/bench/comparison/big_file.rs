@@ -1,6 +1,6 @@
 //! Sequential and random I/O on one large file.
 
-use std::fs::File;
+use std::fs::{File, OpenOptions};
 use std::io::{self, Read, Write};
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
@@ -17,6 +17,8 @@ use super::test_data::{PIECE_BYTES, TestData};
 const PAGE_BYTES: u64 = 4096;
 /// Size of a small write, typical of many applications.
 const SMALL_WRITE_BYTES: usize = 4096;
+/// Amount of data between two syncs of a recording.
+const RECORDING_SYNC_BYTES: usize = 256 << 10;
 const SEED: u64 = 11;
 
 /// The way in which a written file is made durable.
@@ -54,6 +56,44 @@ impl BigFile {
     /// Writes `mib` MiB in 4 KiB calls and syncs the file. Returns the number of bytes written.
     pub(super) fn write_pages(&self, data: &TestData, mib: u32, deadline: Deadline) -> Result<u64, RoundError> {
         self.write_in_calls_of(SMALL_WRITE_BYTES, data, mib, Durability::Fsync, deadline)
+    }
+
+    /// Writes `mib` MiB and syncs after every 256 KiB, as a recorder does. Returns the number of bytes written.
+    pub(super) fn record(&self, data: &TestData, mib: u32, deadline: Deadline) -> Result<u64, RoundError> {
+        let record = || {
+            let mut file = File::create(&self.0)?;
+            let mut written = 0;
+            let pieces = data.sequential_pieces().take(mib as usize);
+            for part in
+                pieces.flat_map(|piece| piece.chunks(RECORDING_SYNC_BYTES)).take_while(|_| !deadline.has_passed())
+            {
+                file.write_all(part)?;
+                file.sync_all()?;
+                written += part.len() as u64;
+            }
+            close(file, Durability::CloseOnly)?;
+            Ok(written)
+        };
+        record().map_err(RoundError::at(&self.0))
+    }
+
+    /// Overwrites up to `count` random pages, and syncs after each. Returns the number of writes.
+    pub(super) fn write_scattered(&self, data: &TestData, count: u32, deadline: Deadline) -> Result<u64, RoundError> {
+        let mut generator = SmallRng::seed_from_u64(SEED);
+        let mut write = || {
+            let file = OpenOptions::new().write(true).open(&self.0)?;
+            let pages = (file.metadata()?.len() / PAGE_BYTES).max(1);
+            let mut writes = 0;
+            for number in (0..count).take_while(|_| !deadline.has_passed()) {
+                let offset = generator.random_range(0..pages) * PAGE_BYTES;
+                file.write_all_at(data.file_contents(number, SMALL_WRITE_BYTES), offset)?;
+                file.sync_all()?;
+                writes += 1;
+            }
+            close(file, Durability::CloseOnly)?;
+            Ok(writes)
+        };
+        write().map_err(RoundError::at(&self.0))
     }
 
     fn write_in_calls_of(

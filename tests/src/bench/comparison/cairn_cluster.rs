@@ -20,6 +20,15 @@ impl CairnCluster {
     pub(super) fn start(directory: &Path) -> Self {
         Self(DevCluster::start_in(directory, ClusterOptions::default().mounted()))
     }
+
+    fn restart(&self) -> Result<(), SystemError> {
+        let stopped = self.0.dev_stop();
+        if !stopped.succeeded() {
+            return Err(SystemError::failed("cairn dev stop", &stopped));
+        }
+        self.0.restart();
+        Ok(())
+    }
 }
 
 impl SystemUnderTest for CairnCluster {
@@ -36,12 +45,13 @@ impl SystemUnderTest for CairnCluster {
         Ok(processes.map(|(name, process)| Daemon { name, process }).collect())
     }
 
+    /// Restarts the cluster, because a node writes its logged cells to a table when it opens its store.
+    fn flush_write_buffers(&mut self) -> Result<(), SystemError> {
+        self.restart()
+    }
+
     fn restart_and_drop_caches(&mut self) -> Result<(), SystemError> {
-        let stopped = self.0.dev_stop();
-        if !stopped.succeeded() {
-            return Err(SystemError::failed("cairn dev stop", &stopped));
-        }
-        self.0.restart();
+        self.restart()?;
         drop_page_cache()
     }
 

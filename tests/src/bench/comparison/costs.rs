@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use serde::Serialize;
 
+use super::io_counters::DeviceBytes;
 use super::system_under_test::Daemon;
 use crate::bench::cpu_time;
 use crate::process::Process;
@@ -21,6 +22,20 @@ pub struct ResourceUsage {
     pub peak_mib: f64,
     /// Bytes written to disk per user byte. `None` for rows that do not write.
     pub written_per_byte: Option<f64>,
+    /// Bytes that the block device wrote per user byte, including the file system's journal and background work after
+    /// the row. `None` if they were not counted.
+    pub device_written_per_byte: Option<f64>,
+    /// Bytes that the block device read per user byte. `None` if they were not counted.
+    pub device_read_per_byte: Option<f64>,
+}
+
+impl ResourceUsage {
+    /// Records that the block device transferred `device_bytes` for `user_bytes` of user data.
+    pub(super) fn set_device_bytes(&mut self, device_bytes: DeviceBytes, user_bytes: u64) {
+        let per_byte = |bytes| (user_bytes > 0).then(|| count(bytes) / count(user_bytes));
+        self.device_written_per_byte = per_byte(device_bytes.written);
+        self.device_read_per_byte = per_byte(device_bytes.read);
+    }
 }
 
 /// A measurement of resource usage from the start of a row to its end.
@@ -60,7 +75,12 @@ impl UsageMeter {
             written = own_written_bytes().saturating_sub(self.own_written_bytes);
         }
         let written_per_byte = user_bytes.filter(|bytes| *bytes > 0).map(|bytes| count(written) / count(bytes));
-        ResourceUsage { processor_s: time.as_secs_f64(), peak_mib: count(peak_kib) / 1024.0, written_per_byte }
+        ResourceUsage {
+            processor_s: time.as_secs_f64(),
+            peak_mib: count(peak_kib) / 1024.0,
+            written_per_byte,
+            ..ResourceUsage::default()
+        }
     }
 }
 
@@ -86,10 +106,19 @@ fn peak_kib_of(process: Process) -> Option<u64> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Daemon, UsageMeter};
+    use super::{Daemon, DeviceBytes, ResourceUsage, UsageMeter};
     use crate::process::Process;
     use std::io::{BufRead, BufReader, Write};
     use std::process::{Command, Stdio};
+
+    #[test]
+    fn device_bytes_are_divided_by_user_bytes() {
+        let (mut usage, device_bytes) = (ResourceUsage::default(), DeviceBytes { read: 50, written: 150 });
+        usage.set_device_bytes(device_bytes, 0);
+        assert_eq!(usage, ResourceUsage::default());
+        usage.set_device_bytes(device_bytes, 100);
+        assert_eq!((usage.device_written_per_byte, usage.device_read_per_byte), (Some(1.5), Some(0.5)));
+    }
 
     #[test]
     fn usage_includes_daemons() {

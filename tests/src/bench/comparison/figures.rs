@@ -35,7 +35,7 @@ impl RowResult {
         let (done, seconds) = (count(done), took.as_secs_f64());
         let (value, amount) = match row.unit() {
             Unit::Mib => (mib(done) / seconds, mib(done) / 1024.0),
-            Unit::Files | Unit::Stored => (done / seconds, done / 1000.0),
+            Unit::Files | Unit::Stored | Unit::Sent => (done / seconds, done / 1000.0),
         };
         Self { row, system, round, value, seconds, amount, costs }
     }
@@ -60,6 +60,10 @@ pub(super) enum Resource {
     Memory,
     /// Bytes written to disk per user byte.
     Written,
+    /// Bytes that the block device wrote per user byte.
+    DeviceWritten,
+    /// Bytes that the block device read per user byte.
+    DeviceRead,
     /// Average number of busy CPUs.
     Busy,
 }
@@ -78,6 +82,12 @@ impl RowResults {
         self.0.iter().filter(move |figure| figure.system == system && figure.row == row)
     }
 
+    /// Returns the total time that all systems spent in the timed part of `row` in the first round.
+    pub(super) fn first_round_time(&self, row: Row) -> Duration {
+        let figures = self.0.iter().filter(|figure| figure.row == row && figure.round == 0);
+        figures.map(|figure| Duration::from_secs_f64(figure.seconds)).sum()
+    }
+
     /// Returns the median and range of a row's results on `system` across rounds.
     pub fn spread(&self, system: System, row: Row) -> Option<Spread> {
         Spread::of(&self.of(system, row).map(|figure| figure.value).collect::<Vec<_>>())
@@ -89,6 +99,8 @@ impl RowResults {
             Resource::Processor => figure.processor(),
             Resource::Memory => Some(figure.costs.peak_mib).filter(|mib| *mib > 0.0),
             Resource::Written => figure.costs.written_per_byte,
+            Resource::DeviceWritten => figure.costs.device_written_per_byte,
+            Resource::DeviceRead => figure.costs.device_read_per_byte,
             Resource::Busy => Some(figure.costs.processor_s / figure.seconds).filter(|busy| busy.is_finite()),
         });
         Spread::of(&values.collect::<Vec<_>>())
@@ -109,7 +121,7 @@ impl RowResults {
         let peers = systems.iter().copied().filter(|system| system.is_peer()).filter(counts);
         let measured = peers.filter_map(|peer| Some((peer, self.spread(peer, row)?.median)));
         let better = |one: &f64, other: &f64| match row.unit() {
-            Unit::Stored => other.total_cmp(one),
+            Unit::Stored | Unit::Sent => other.total_cmp(one),
             _ => one.total_cmp(other),
         };
         measured.max_by(|(_, one), (_, other)| better(one, other)).map(|(peer, _)| peer)
@@ -135,7 +147,8 @@ mod tests {
 
     #[test]
     fn throughput_is_in_mib_and_cpu_time_per_gib() {
-        let costs = ResourceUsage { processor_s: 3.0, peak_mib: 7.0, written_per_byte: Some(1.5) };
+        let costs =
+            ResourceUsage { processor_s: 3.0, peak_mib: 7.0, written_per_byte: Some(1.5), ..ResourceUsage::default() };
         let figure = RowResult::new(Row::WriteSynced, System::Cairn, 0, 512 << 20, Duration::from_secs(2), costs);
         assert!(close(figure.value, 256.0) && close(figure.amount, 0.5), "{figure:?}");
         let mut figures = RowResults::default();
@@ -150,7 +163,7 @@ mod tests {
 
     #[test]
     fn cpu_time_is_per_thousand_files() {
-        let costs = ResourceUsage { processor_s: 3.0, peak_mib: 0.0, written_per_byte: None };
+        let costs = ResourceUsage { processor_s: 3.0, ..ResourceUsage::default() };
         let figure = RowResult::new(Row::ListStat, System::Disk, 0, 3000, Duration::from_secs(2), costs);
         assert!(close(figure.value, 1500.0) && close(figure.processor().unwrap(), 1.0), "{figure:?}");
         let mut figures = RowResults::default();

@@ -100,7 +100,18 @@ mod tests {
     #[test]
     fn memory_mount_skips_unsupported_rows() {
         let left_out: Vec<Row> = Row::all().iter().copied().filter(|row| !System::Memory.supports(*row)).collect();
-        assert_eq!(left_out, [Row::MediumStored, Row::WriteHuge, Row::Rsync, Row::ReadTwoLost]);
+        assert_eq!(
+            left_out,
+            [
+                Row::MediumStored,
+                Row::Write2mBulk,
+                Row::ScatterSmall,
+                Row::ScatterLarge,
+                Row::WriteHuge,
+                Row::Rsync,
+                Row::ReadTwoLost
+            ]
+        );
         assert!(Row::all().iter().all(|row| System::Cairn.supports(*row)));
     }
 }

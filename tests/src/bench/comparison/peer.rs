@@ -1,10 +1,11 @@
-//! Control of a local `GlusterFS` or `MooseFS` cluster through its script in `bench/peers/`.
+//! Control of a peer's local cluster through its script in `bench/peers/`.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
+use super::big_file::Durability;
 use super::page_cache::drop_page_cache;
 use super::system::System;
 use super::system_error::SystemError;
@@ -18,9 +19,13 @@ use crate::process::Process;
 const SCRIPT_TIMEOUT: Duration = Duration::from_mins(10);
 
 // The scripts are embedded so that the binary also works outside the checkout.
-const NAMESPACE: &str = include_str!("../../../bench/peers/namespace.sh");
-const GLUSTER: &str = include_str!("../../../bench/peers/gluster.sh");
-const MOOSEFS: &str = include_str!("../../../bench/peers/moosefs.sh");
+const SCRIPTS: [(&str, &str); 5] = [
+    ("namespace.sh", include_str!("../../../bench/peers/namespace.sh")),
+    ("gluster.sh", include_str!("../../../bench/peers/gluster.sh")),
+    ("moosefs.sh", include_str!("../../../bench/peers/moosefs.sh")),
+    ("seaweedfs.sh", include_str!("../../../bench/peers/seaweedfs.sh")),
+    ("juicefs-on-minio.sh", include_str!("../../../bench/peers/juicefs-on-minio.sh")),
+];
 
 /// A peer's control script and data directory.
 #[derive(Debug, Clone)]
@@ -37,13 +42,11 @@ impl PeerScript {
 
     /// Runs one action of the script and returns its output.
     pub(super) fn run(&self, action: &str) -> Result<String, SystemError> {
-        let text = if self.system == System::Gluster { GLUSTER } else { MOOSEFS };
         let scripts = self.directory.with_extension("scripts");
-        let (script, namespace) = (scripts.join(format!("{}.sh", self.system)), scripts.join("namespace.sh"));
+        let script = scripts.join(format!("{}.sh", self.system));
         let write = || {
             fs::create_dir_all(&scripts)?;
-            fs::write(&namespace, NAMESPACE)?;
-            fs::write(&script, text)
+            SCRIPTS.iter().try_for_each(|(name, text)| fs::write(scripts.join(name), text))
         };
         write().map_err(|error| SystemError::failed(format!("cannot write {}", scripts.display()), &error))?;
         let finished =
@@ -85,6 +88,13 @@ impl SystemUnderTest for Peer {
             .collect()
     }
 
+    fn prepare_writes(&mut self, durability: Durability) -> Result<(), SystemError> {
+        if self.0.system.needs_sync_attribute() {
+            self.0.run(if durability == Durability::Fsync { "synced-writes" } else { "unsynced-writes" })?;
+        }
+        Ok(())
+    }
+
     fn restart_and_drop_caches(&mut self) -> Result<(), SystemError> {
         self.0.run("restart")?;
         drop_page_cache()
@@ -120,7 +130,14 @@ impl Drop for Peer {
 
 #[cfg(test)]
 mod tests {
-    use super::daemon;
+    use super::{SCRIPTS, System, daemon};
+
+    #[test]
+    fn every_peer_has_a_script() {
+        for peer in System::PEERS {
+            assert!(SCRIPTS.iter().any(|(name, _)| *name == format!("{peer}.sh")), "{peer}");
+        }
+    }
 
     #[test]
     fn parses_process_name_and_pid() {

@@ -43,16 +43,16 @@ pub(super) fn noisy_rows(wanted: &[Row], systems: &[System], figures: &RowResult
     wanted.iter().copied().filter(|row| !row.runs_once() && differs(*row)).collect()
 }
 
-/// Returns true if a round of `steps` rows is expected to finish within `left`.
-pub(super) fn fits_in_time(steps: usize, longest_round: Duration, left: Duration) -> bool {
-    let share = u32::try_from(steps).unwrap_or(u32::MAX);
-    let all = u32::try_from(Row::all().len()).unwrap_or(u32::MAX);
-    longest_round.saturating_mul(share) / all <= left
+/// Estimates the duration of a round of `steps`. Starts and restarts take as long as in any other round, so only the
+/// time of the omitted rows is saved.
+pub(super) fn expected_duration(steps: &[Row], longest_round: Duration, figures: &RowResults) -> Duration {
+    let omitted = Row::all().iter().filter(|row| !steps.contains(row));
+    longest_round.saturating_sub(omitted.map(|row| figures.first_round_time(*row)).sum())
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{fits_in_time, noisy_rows, order, steps};
+    use super::{expected_duration, noisy_rows, order, steps};
     use crate::bench::comparison::figures::{RowResult, RowResults};
     use crate::bench::comparison::row::Row;
     use crate::bench::comparison::system::System;
@@ -62,6 +62,7 @@ mod tests {
     fn steps_include_row_dependencies() {
         assert_eq!(steps(&[Row::ReadWarm]), [Row::WriteSynced, Row::ReadCold, Row::ReadWarm]);
         assert_eq!(steps(&[Row::Delete, Row::Write]), [Row::Write, Row::Create, Row::Delete]);
+        assert_eq!(steps(&[Row::Read2mThreads]), [Row::Write2mThreads, Row::Read2mThreads]);
         assert_eq!(steps(Row::all()), Row::all());
         assert!(steps(&[]).is_empty());
     }
@@ -89,10 +90,12 @@ mod tests {
     }
 
     #[test]
-    fn round_is_skipped_if_it_would_exceed_time_limit() {
-        let (all, minute) = (Row::all().len(), Duration::from_mins(1));
-        assert!(fits_in_time(all, minute, minute));
-        assert!(!fits_in_time(all, minute, minute / 2));
-        assert!(fits_in_time(all / 2, minute, minute / 2));
+    fn expected_duration_excludes_only_the_omitted_rows() {
+        let (mut figures, minute) = (RowResults::default(), Duration::from_mins(1));
+        for (row, round) in [(Row::Write, 0), (Row::Create, 0), (Row::Create, 1)] {
+            figures.add(RowResult { seconds: 20.0, ..RowResult::of_value(row, System::Cairn, round, 1.0) });
+        }
+        assert_eq!(expected_duration(&[Row::Write, Row::Create], minute, &figures), minute);
+        assert_eq!(expected_duration(&[Row::Write], minute, &figures), Duration::from_secs(40));
     }
 }

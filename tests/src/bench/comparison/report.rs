@@ -6,9 +6,10 @@ use std::path::Path;
 use super::figures::{Resource, RowResults};
 use super::machine::Machine;
 use super::row::Row;
+use super::summary::Summary;
 use super::sync_proof::SyncProofs;
 use super::system::System;
-use super::table_text::{add, format_number, format_spread};
+use super::table_text::{add, format_number, format_spread, or_dash};
 use super::targets::{TARGETS, Target};
 use super::verdicts;
 use super::workload_size::WorkloadSize;
@@ -29,27 +30,40 @@ impl Report {
     /// Renders the full report as Markdown.
     #[must_use]
     pub fn markdown(&self) -> String {
-        format!("{}\n{}\n{}\n{}", self.head(), self.speeds(), self.verdicts(), self.costs())
+        let Self { figures, systems, rows, proofs, .. } = self;
+        let summary = Summary { figures, systems, rows, proofs };
+        let sections =
+            [self.head(), summary.results(), summary.device_bytes(), self.verdicts(), self.speeds(), self.costs()];
+        sections.into_iter().filter(|section| !section.is_empty()).collect::<Vec<_>>().join("\n")
     }
 
     fn head(&self) -> String {
-        let WorkloadSize { big_mib, huge_mib, stream_mib, small_files, row_limit, huge_limit, .. } = self.amount;
+        let WorkloadSize { big_mib, huge_mib, stream_mib, small_files, set_mib, set_files, .. } = self.amount;
+        let WorkloadSize { scatter_mib: (small_mib, large_mib), scattered_writes, .. } = self.amount;
+        let seconds = |row| self.amount.time_limit(row).as_secs_f64();
         let mut text = format!(
-            "{}\n\nCells show the median (lowest..highest) across rounds. A row stops at its size limit or \
-             after {} s. Large files are {big_mib} MiB, each of the 4 streams is {stream_mib} MiB, the huge \
-             file is {huge_mib} MiB or as much as is written in {} s, and each small-file set has \
-             {small_files} files of 4 KiB. `memory` is an in-memory FUSE mount. The better peer is the one \
-             with the better median; in synced rows, only peers whose trace shows syncs qualify. Ratios are \
-             medians of the per-round ratios.\n",
+            "{}\n\nCells show the median across rounds, some with (lowest..highest). Ratios are medians of the \
+             per-round ratios. The better peer is the one with the best median; in synced rows, only peers whose \
+             trace shows syncs qualify.\n\n\
+             A row stops at its size limit or after {} s. Large files are {big_mib} MiB, each of the 4 streams is \
+             {stream_mib} MiB, and the huge file is {huge_mib} MiB or as much as is written in {} s. Each set of \
+             4 KiB files or empty files has {small_files} files. Each set of 16 KiB to 8 MiB files has at most \
+             {set_mib} MiB and {set_files} files; the rows with these or with empty files stop after {} s, except \
+             for the write of 8 MiB files by 8 threads. The bulk row writes {huge_mib} MiB, and {scattered_writes} \
+             scattered writes change files of {small_mib} and {large_mib} MiB; these rows and the recording stop \
+             after {} s.\n",
             self.machine.line(),
-            row_limit.as_secs(),
-            huge_limit.as_secs(),
+            seconds(Row::Write),
+            seconds(Row::WriteHuge),
+            seconds(Row::Write8m),
+            seconds(Row::Write2mBulk),
         );
         for system in &self.systems {
             let seen: Vec<String> =
                 self.proofs.of(*system).map(|proof| format!("{} KiB: {proof}", proof.bytes >> 10)).collect();
+            add(&mut text, &format!("\n- `{system}` is {}.", system.description()));
             if !seen.is_empty() {
-                add(&mut text, &format!("\nSyncs by {system} before `fsync` returned: {}.", seen.join("; ")));
+                add(&mut text, &format!(" Syncs before `fsync` returned: {}.", seen.join("; ")));
             }
         }
         text.push('\n');
@@ -59,15 +73,15 @@ impl Report {
     fn speeds(&self) -> String {
         let heads: Vec<String> = self.systems.iter().map(System::to_string).collect();
         let mut text = format!(
-            "| row | unit | {} | cairn / disk | cairn / better peer |\n|---|---|{}",
+            "Results with their ranges:\n\n| row | unit | {} | cairn / disk | cairn / better peer | better peer |\n|---|---|{}---|",
             heads.join(" | "),
             "---:|".repeat(self.systems.len() + 2)
         );
         for row in &self.rows {
             let cells = self.systems.iter().map(|system| self.speed(*system, *row));
-            let ratios = [Some(System::Disk), self.figures.better_peer(&self.systems, *row, &self.proofs)];
-            let ratios = ratios.into_iter().map(|other| self.ratio(other, *row));
-            let cells: Vec<String> = cells.chain(ratios).collect();
+            let peer = self.figures.better_peer(&self.systems, *row, &self.proofs);
+            let ratios = [Some(System::Disk), peer].map(|other| self.ratio(other, *row));
+            let cells: Vec<String> = cells.chain(ratios).chain([or_dash(peer)]).collect();
             add(&mut text, &format!("\n| {} | {} | {} |", row.name(), row.unit().name(), cells.join(" | ")));
         }
         text.push('\n');
@@ -128,7 +142,8 @@ impl Report {
     pub fn json(&self) -> String {
         let evaluate = |target: Target| {
             let verdict = target.evaluate(&self.systems, &self.figures, &self.proofs);
-            serde_json::json!({ "row": target.row, "target": target.text(), "verdict": verdict })
+            let peer = target.better_peer(&self.systems, &self.figures, &self.proofs);
+            serde_json::json!({ "row": target.row, "target": target.text(), "verdict": verdict, "better_peer": peer })
         };
         let document = serde_json::json!({
             "machine": self.machine,
@@ -195,15 +210,15 @@ mod tests {
         assert_eq!(
             line(&text, "| read cold |"),
             "| read cold | MiB/s | 8.00 (8.00..8.00) | 20.0 (10.0..40.0) | 1.00 (1.00..1.00) | 2.00 (2.00..4.00) | \
-             2.50 (1.25..5.00) | 10.0 (5.00..10.0) |"
+             2.50 (1.25..5.00) | 10.0 (5.00..10.0) | moosefs |"
         );
         let missing = line(&text, "| read cold, two nodes dead |");
-        assert_eq!(missing, "| read cold, two nodes dead | MiB/s | — (has no nodes) | — | — | — | — | — |");
+        assert_eq!(missing, "| read cold, two nodes dead | MiB/s | — (has no nodes) | — | — | — | — | — | — |");
     }
 
     #[test]
     fn synced_targets_are_void_without_sync_proof() {
-        let start = "| write sequential, synced | ≥ 4.5x the better peer |";
+        let start = "| write sequential, synced | ≥ 4.5x the better peer (moosefs) |";
         assert!(line(&report(true).verdicts(), start).ends_with("| 10.0 | reached | 0.00 | — |"));
         assert!(line(&report(false).verdicts(), start).ends_with("| — | void: no sync shown | 0.00 | — |"));
         let head = report(false).head();
@@ -226,5 +241,6 @@ mod tests {
         assert_eq!(document["figures"].as_array().unwrap().len(), 24);
         assert_eq!(document["figures"][0]["row"], "write-synced");
         assert_eq!(document["targets"][0]["verdict"]["verdict"], "reached");
+        assert_eq!(document["targets"][0]["better_peer"], "moosefs");
     }
 }

@@ -1,25 +1,27 @@
 //! One round of the mount benchmark on one system, including verification of all data read.
 
+use std::collections::BTreeMap;
 use std::fs;
+use std::mem;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use super::big_file::{BigFile, Durability, RandomReads};
 use super::costs::{UsageMeter, count};
 use super::deadline::Deadline;
 use super::figures::RowResult;
+use super::file_set::{Contents, FileSet, ReadBuffers, list, run_in_parallel, stat_storm};
+use super::io_counters::{BlockDevice, DeviceBytes, loopback_bytes};
 use super::round_error::RoundError;
 use super::row::{Phase, Row, Unit};
 use super::rsync_workload::RsyncWorkload;
-use super::small_files::{Contents, SmallFiles, list, run_in_parallel, stat_storm};
+use super::size_class::{self, SizeClass};
 use super::system_under_test::SystemUnderTest;
 use super::test_data::TestData;
-use super::workload_size::WorkloadSize;
+use super::workload_size::{STREAMS, WorkloadSize};
 
 /// Number of threads in the multi-threaded small-file rows.
 const THREADS: usize = 16;
-/// Number of large files that are written or read concurrently.
-const STREAMS: u32 = 4;
 const SMALL_FILE_BYTES: usize = 4096;
 const MEDIUM_FILE_BYTES: usize = 300 << 10;
 const RANDOM_READ_BYTES: usize = 128 << 10;
@@ -30,11 +32,12 @@ enum RowInput {
     Nothing,
     Copy(RsyncWorkload),
     Random(RandomReads),
+    Buffers(ReadBuffers),
 }
 
 /// The work that a row completed, and the data that remains to be verified.
 struct RowOutput {
-    /// Number of bytes or files, depending on the row's unit.
+    /// Number of bytes, files or writes, depending on the row's unit.
     amount: u64,
     verification: Verification,
 }
@@ -44,7 +47,7 @@ enum Verification {
     /// Files that were read sequentially, each with the number of bytes read.
     Read(Vec<(PathBuf, u64)>),
     Random(RandomReads),
-    Small(Contents),
+    Set(Contents),
     /// Files that `rsync` copied.
     Copied,
 }
@@ -62,20 +65,27 @@ pub(super) struct Round<'subject> {
     amount: WorkloadSize,
     directory: PathBuf,
     data: &'subject TestData,
+    /// The device that stores the system's data, if it is known.
+    device: Option<&'subject BlockDevice>,
     sets: Sets,
     /// Bytes of the large file that the cold read covered, and that are therefore cached.
     read_cold: u64,
     /// Number of files that `rsync` copied.
     copied: u64,
+    /// Whether a row has written since the system's write buffers were last flushed.
+    has_buffered_writes: bool,
 }
 
-/// The 300 KiB files, and one set of 4 KiB files for each create row.
+/// One set of files for each row that creates many files.
 struct Sets {
-    medium: SmallFiles,
-    plain: SmallFiles,
-    threads: SmallFiles,
-    synced: SmallFiles,
-    synced_threads: SmallFiles,
+    medium: FileSet,
+    plain: FileSet,
+    threads: FileSet,
+    synced: FileSet,
+    synced_threads: FileSet,
+    empty: FileSet,
+    /// The set of each size class, by its write row.
+    sized: BTreeMap<Row, FileSet>,
 }
 
 impl<'subject> Round<'subject> {
@@ -84,17 +94,34 @@ impl<'subject> Round<'subject> {
         number: usize,
         amount: WorkloadSize,
         data: &'subject TestData,
+        device: Option<&'subject BlockDevice>,
     ) -> Self {
         let directory = subject.directory();
-        let set = |name| SmallFiles::new(&directory, name, SMALL_FILE_BYTES);
+        let set = |name| FileSet::new(&directory, name, SMALL_FILE_BYTES);
+        let classes = Row::all().iter().filter_map(|row| SizeClass::of(*row));
         let sets = Sets {
-            medium: SmallFiles::new(&directory, "medium", MEDIUM_FILE_BYTES),
+            medium: FileSet::new(&directory, "medium", MEDIUM_FILE_BYTES),
             plain: set("plain"),
             threads: set("threads"),
             synced: set("synced"),
             synced_threads: set("synced-threads"),
+            empty: FileSet::new(&directory, "empty", 0),
+            sized: classes
+                .map(|class| (class.write, FileSet::new(&directory, &class.write.id(), class.file_bytes)))
+                .collect(),
         };
-        Self { subject, number, amount, directory, data, sets, read_cold: 0, copied: 0 }
+        Self {
+            subject,
+            number,
+            amount,
+            directory,
+            data,
+            device,
+            sets,
+            read_cold: 0,
+            copied: 0,
+            has_buffered_writes: false,
+        }
     }
 
     /// Measures the rows in order, and calls `on_result` with each result.
@@ -104,6 +131,7 @@ impl<'subject> Round<'subject> {
             if row.phase() > phase {
                 phase = row.phase();
                 self.subject.restart_and_drop_caches()?;
+                self.has_buffered_writes = false;
                 if phase == Phase::TwoNodesDown && !self.subject.kill_two_nodes()? {
                     return Ok(());
                 }
@@ -113,34 +141,67 @@ impl<'subject> Round<'subject> {
         Ok(())
     }
 
+    /// Returns the system, so that it can be traced between two calls of `run`.
+    pub(super) fn subject(&mut self) -> &mut dyn SystemUnderTest {
+        self.subject
+    }
+
     /// Measures one row. Flushes the writes of earlier rows first, and verifies the data after the timed part.
     fn measure(&mut self, row: Row) -> Result<RowResult, RoundError> {
+        if row.writes() {
+            let synced = row.synced_file_bytes().is_some() || row == Row::MediumStored;
+            self.subject.prepare_writes(if synced { Durability::Fsync } else { Durability::CloseOnly })?;
+        }
+        let prepared = self.prepare(row)?;
         nix::unistd::sync();
         let stored_before = if row.unit() == Unit::Stored { self.subject.stored_bytes() } else { 0 };
+        let device = self.device.filter(|_| row.counts_device_bytes());
+        let device_before = device.map(|device| self.final_device_bytes(device)).transpose()?;
         let daemons = self.subject.daemons()?;
-        let prepared = self.prepare(row)?;
+        let sent_before = (row.unit() == Unit::Sent).then(loopback_bytes).transpose()?;
+
         let meter = UsageMeter::start(&daemons);
         let start = Instant::now();
         let done = self.work(row, prepared)?;
         let took = start.elapsed();
-        let costs = meter.stop(row.writes().then(|| self.user_bytes(row, done.amount)));
-        self.check(row, &done.verification)?;
+        self.has_buffered_writes |= row.writes();
+        let user_bytes = self.user_bytes(row, done.amount);
+        let costs = meter.stop(row.writes().then_some(user_bytes));
         let mut figure = RowResult::new(row, self.subject.system(), self.number, done.amount, took, costs);
+
+        if let Some(before) = sent_before {
+            figure.value = count(loopback_bytes()?.saturating_sub(before)) / 1024.0 / count(done.amount.max(1));
+        }
+        if let Some((device, before)) = device.zip(device_before) {
+            figure.costs.set_device_bytes(self.final_device_bytes(device)?.since(before), user_bytes);
+        }
+        self.check(row, &done.verification)?;
         if row.unit() == Unit::Stored {
             // Restart first. The write-ahead log holds a second copy of recent data, and although its size is bounded,
             // it would distort the result for so few files.
             self.subject.restart_and_drop_caches()?;
             let stored = self.subject.stored_bytes().saturating_sub(stored_before);
-            figure.value = count(stored) / count(self.user_bytes(row, done.amount).max(1));
+            figure.value = count(stored) / count(user_bytes.max(1));
         }
         Ok(figure)
     }
 
-    /// Converts a row's `amount` of bytes or files to bytes of user data.
+    /// Returns the device's counters after all work that earlier writes caused, so that each row is charged its own.
+    fn final_device_bytes(&mut self, device: &BlockDevice) -> Result<DeviceBytes, RoundError> {
+        if mem::take(&mut self.has_buffered_writes) {
+            // Wait first, because a flush may restart the daemons and would interrupt their compactions.
+            device.bytes_when_idle()?;
+            self.subject.flush_write_buffers()?;
+        }
+        Ok(device.bytes_when_idle()?)
+    }
+
+    /// Converts a row's `amount` of bytes, files or writes to bytes of user data.
     fn user_bytes(&self, row: Row, amount: u64) -> u64 {
         match row.unit() {
             Unit::Mib => amount,
-            Unit::Files => amount * SMALL_FILE_BYTES as u64,
+            Unit::Files if row == Row::CreateEmptyThreads => 0,
+            Unit::Files | Unit::Sent => amount * SMALL_FILE_BYTES as u64,
             Unit::Stored => amount * self.sets.medium.length(),
         }
     }
@@ -151,35 +212,42 @@ impl<'subject> Round<'subject> {
             Row::Rsync => RowInput::Copy(RsyncWorkload::prepare(self.data, self.amount.copied_files)?),
             Row::ReadRandom => random(RANDOM_READ_BYTES, self.amount.random_reads),
             Row::ReadRandomSmall => random(RANDOM_SMALL_READ_BYTES, self.amount.random_small_reads),
-            _ => RowInput::Nothing,
+            Row::ScatterSmall | Row::ScatterLarge => {
+                let (mib, deadline) = (self.amount.file_mib(row), Deadline::after(self.amount.time_limit(row)));
+                big_file(&self.directory, row, 0).write(self.data, mib, Durability::Fsync, deadline)?;
+                RowInput::Nothing
+            }
+            _ => self.read_set(row).map_or(RowInput::Nothing, |(set, _)| RowInput::Buffers(set.read_buffers())),
         })
     }
 
     fn work(&mut self, row: Row, prepared: RowInput) -> Result<RowOutput, RoundError> {
-        let deadline = Deadline::after(self.limit(row));
-        match (prepared, row.unit()) {
-            (RowInput::Copy(tree), _) => {
+        let deadline = Deadline::after(self.amount.time_limit(row));
+        match (prepared, SizeClass::of(row), row.unit()) {
+            (RowInput::Copy(tree), ..) => {
                 self.copied = tree.copy(&self.directory, deadline)?;
                 Ok(RowOutput { amount: self.copied, verification: Verification::Copied })
             }
-            (RowInput::Random(reads), _) => self.read_randomly(row, reads, deadline),
-            (RowInput::Nothing, Unit::Mib) => self.bytes(row, deadline),
-            (RowInput::Nothing, Unit::Files | Unit::Stored) => self.files(row, deadline),
+            (RowInput::Random(reads), ..) => self.read_randomly(row, reads, deadline),
+            (RowInput::Buffers(buffers), ..) => self.read_files(row, &buffers, deadline),
+            (RowInput::Nothing, Some(class), _) => self.write_class(class, deadline),
+            (RowInput::Nothing, None, Unit::Mib | Unit::Sent) => self.bytes(row, deadline),
+            (RowInput::Nothing, None, Unit::Files | Unit::Stored) => self.files(row, deadline).map(RowOutput::plain),
         }
     }
 
-    fn limit(&self, row: Row) -> Duration {
-        if row == Row::WriteHuge { self.amount.huge_limit } else { self.amount.row_limit }
-    }
-
     fn bytes(&mut self, row: Row, deadline: Deadline) -> Result<RowOutput, RoundError> {
-        let (amount, big) = (self.amount, |row| big_file(&self.directory, row, 0));
-        let write = |mib, sync| big(row).write(self.data, mib, sync, deadline).map(RowOutput::plain);
+        let (data, file, mib) = (self.data, big_file(&self.directory, row, 0), self.amount.file_mib(row));
         match row {
-            Row::Write => write(amount.big_mib, Durability::CloseOnly),
-            Row::WriteSynced => write(amount.big_mib, Durability::Fsync),
-            Row::WriteHuge => write(amount.huge_mib, Durability::Fsync),
-            Row::WritePages => big(row).write_pages(self.data, amount.stream_mib, deadline).map(RowOutput::plain),
+            Row::Write => file.write(data, mib, Durability::CloseOnly, deadline).map(RowOutput::plain),
+            Row::WriteSynced | Row::WriteHuge => {
+                file.write(data, mib, Durability::Fsync, deadline).map(RowOutput::plain)
+            }
+            Row::WritePages => file.write_pages(data, mib, deadline).map(RowOutput::plain),
+            Row::Record => file.record(data, mib, deadline).map(RowOutput::plain),
+            Row::ScatterSmall | Row::ScatterLarge => {
+                file.write_scattered(data, self.amount.scattered_writes, deadline).map(RowOutput::plain)
+            }
             Row::WriteStreams => self.write_streams(deadline),
             Row::ReadStreams => self.read_streams(deadline),
             _ => self.read_big(row, deadline),
@@ -223,7 +291,7 @@ impl<'subject> Round<'subject> {
         Ok(RowOutput { amount: reads.bytes(), verification: Verification::Random(reads) })
     }
 
-    fn files(&mut self, row: Row, deadline: Deadline) -> Result<RowOutput, RoundError> {
+    fn files(&mut self, row: Row, deadline: Deadline) -> Result<u64, RoundError> {
         let (wanted, data, sets) = (self.amount.small_files, self.data, &mut self.sets);
         let known = || sets.synced.count() + sets.synced_threads.count();
         match row {
@@ -232,24 +300,40 @@ impl<'subject> Round<'subject> {
             Row::CreateThreads => sets.threads.create(data, wanted, THREADS, Durability::CloseOnly, deadline),
             Row::CreateSynced => sets.synced.create(data, wanted, 1, Durability::Fsync, deadline),
             Row::CreateSyncedThreads => sets.synced_threads.create(data, wanted, THREADS, Durability::Fsync, deadline),
+            Row::CreateEmptyThreads => {
+                sets.empty.create(data, wanted, size_class::THREADS, Durability::CloseOnly, deadline)
+            }
             Row::Delete => sets.plain.delete(1, deadline),
             Row::DeleteThreads => sets.threads.delete(THREADS, deadline),
             Row::ListNames => list(&self.directory, false, known(), deadline),
             Row::ListStat => list(&self.directory, true, known(), deadline),
             Row::StatStorm => stat_storm(&[&sets.synced, &sets.synced_threads], self.amount.stats, THREADS, deadline),
-            _ => return self.read_small(row, deadline),
+            _ => unreachable!("{row:?} has prepared input or another unit"),
         }
-        .map(RowOutput::plain)
     }
 
-    fn read_small(&self, row: Row, deadline: Deadline) -> Result<RowOutput, RoundError> {
-        let (set, threads) = self.read_set(row);
-        let contents = set.read(threads, deadline)?;
-        Ok(RowOutput { amount: contents.len() as u64, verification: Verification::Small(contents) })
+    fn write_class(&mut self, class: &SizeClass, deadline: Deadline) -> Result<RowOutput, RoundError> {
+        let set = self.sets.sized.get_mut(&class.write).expect("every size class has a set");
+        let files = set.create(self.data, self.amount.file_count(class), class.threads, Durability::Fsync, deadline)?;
+        Ok(RowOutput::plain(files * set.length()))
     }
 
-    fn read_set(&self, row: Row) -> (&SmallFiles, usize) {
-        if row == Row::ReadSmall { (&self.sets.synced, 1) } else { (&self.sets.synced_threads, THREADS) }
+    fn read_files(&self, row: Row, buffers: &ReadBuffers, deadline: Deadline) -> Result<RowOutput, RoundError> {
+        let (set, threads) = self.read_set(row).expect("only rows that read a set have buffers");
+        let contents = set.read(buffers, threads, deadline)?;
+        let amount_per_file = if row.unit() == Unit::Mib { set.length() } else { 1 };
+        Ok(RowOutput { amount: contents.len() as u64 * amount_per_file, verification: Verification::Set(contents) })
+    }
+
+    /// Returns the set that `row` reads and the number of threads, or `None` if the row reads no set.
+    fn read_set(&self, row: Row) -> Option<(&FileSet, usize)> {
+        match row {
+            Row::ReadSmall => Some((&self.sets.synced, 1)),
+            Row::ReadSmallThreads => Some((&self.sets.synced_threads, THREADS)),
+            _ => SizeClass::of(row)
+                .filter(|class| class.write != row)
+                .map(|class| (&self.sets.sized[&class.write], class.threads)),
+        }
     }
 
     fn check(&self, row: Row, verification: &Verification) -> Result<(), RoundError> {
@@ -259,19 +343,27 @@ impl<'subject> Round<'subject> {
                 files.iter().try_for_each(|(path, bytes)| BigFile(path.clone()).check(self.data, *bytes))
             }
             Verification::Random(reads) => big_file(&self.directory, Row::Write, 0).check_reads(self.data, reads),
-            Verification::Small(contents) => self.read_set(row).0.check(self.data, contents),
+            Verification::Set(contents) => self.read_set(row).expect("the row read a set").0.check(self.data, contents),
             Verification::Copied => RsyncWorkload::check(self.data, &self.directory, self.copied),
         }
     }
 
     /// Removes all files that this round created, but not the directory.
     pub(super) fn clear(&self) -> Result<(), RoundError> {
-        let Sets { medium, plain, threads, synced, synced_threads } = &self.sets;
-        let big = [Row::Write, Row::WriteSynced, Row::WriteHuge, Row::WritePages]
-            .map(|row| big_file(&self.directory, row, 0).0);
+        let Sets { medium, plain, threads, synced, synced_threads, empty, sized } = &self.sets;
+        let big = [
+            Row::Write,
+            Row::WriteSynced,
+            Row::WriteHuge,
+            Row::WritePages,
+            Row::Record,
+            Row::ScatterSmall,
+            Row::ScatterLarge,
+        ]
+        .map(|row| big_file(&self.directory, row, 0).0);
         let streams = (0..STREAMS).map(|number| big_file(&self.directory, Row::WriteStreams, number).0);
-        let sets = [medium, plain, threads, synced, synced_threads];
-        let small = sets.into_iter().flat_map(|set| (0..set.count()).map(|number| set.path(number)));
+        let sets = [medium, plain, threads, synced, synced_threads, empty].into_iter().chain(sized.values());
+        let small = sets.flat_map(|set| (0..set.count()).map(|number| set.path(number)));
         let copied = RsyncWorkload::paths(&self.directory, self.copied);
         for path in big.into_iter().chain(streams).chain(small).chain(copied).filter(|path| path.exists()) {
             fs::remove_file(&path).map_err(RoundError::at(&path))?;
@@ -286,7 +378,8 @@ fn big_file(directory: &Path, row: Row, number: u32) -> BigFile {
         Row::WriteSynced => "written-synced".to_owned(),
         Row::WriteHuge => "huge".to_owned(),
         Row::WritePages => "written-by-pages".to_owned(),
-        _ => format!("stream-{number}"),
+        Row::WriteStreams => format!("stream-{number}"),
+        _ => row.id(),
     };
     BigFile(directory.join(name))
 }

@@ -31,7 +31,7 @@ impl RsyncWorkload {
             let path = copy.part(number / FILES_PER_RUN).join(name(number));
             let make = || {
                 fs::create_dir_all(copy.part(number / FILES_PER_RUN))?;
-                fs::write(&path, data.small_file(number, length(number)))
+                fs::write(&path, data.file_contents(number, length(number)))
             };
             make().map_err(RoundError::at(&path))?;
         }
@@ -61,7 +61,7 @@ impl RsyncWorkload {
     pub(super) fn check(data: &TestData, directory: &Path, copied: u64) -> Result<(), RoundError> {
         for path in (0..).zip(Self::paths(directory, copied)) {
             let (number, path) = path;
-            if fs::read(&path).map_err(RoundError::at(&path))? != data.small_file(number, length(number)) {
+            if fs::read(&path).map_err(RoundError::at(&path))? != data.file_contents(number, length(number)) {
                 return Err(RoundError::WrongBytes(path));
             }
         }

@@ -12,6 +12,8 @@ use nix::sys::signal::Signal;
 use super::system_under_test::{Daemon, SystemUnderTest};
 
 use super::sync_proof::{SMALL_BYTES, SyncProof};
+use super::synchronous_writes::{writes_with_sync_attribute, writes_with_sync_flag};
+use super::system::System;
 use super::system_error::SystemError;
 use crate::command_output::CommandOutput;
 use crate::process::Process;
@@ -23,8 +25,8 @@ const ATTACH_TIMEOUT: Duration = Duration::from_secs(30);
 const WRITE_TIMEOUT: Duration = Duration::from_mins(2);
 /// Sizes of the traced files: a small file, and one large enough to reach every node.
 const TRACED_FILE_SIZES: [u64; 2] = [SMALL_BYTES, 8 << 20];
-/// The `strace` filter for system calls that flush data to stable storage.
-const SYNC_FILTER: &str = "trace=fsync,fdatasync,sync,syncfs";
+/// The `strace` filter for system calls that flush data to stable storage, or that show synchronous writes.
+const SYNC_FILTER: &str = "trace=fsync,fdatasync,sync,syncfs,openat,write,pwrite64";
 
 /// A system call parsed from the output of `strace -ttt -T`.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -51,7 +53,8 @@ fn trace_one(subject: &dyn SystemUnderTest, work_directory: &Path, bytes: u64) -
     drop(tracer);
     let window = fsync_window(&writer);
     let all = daemons.iter().map(|daemon| daemon.name.clone()).collect();
-    let synced = window.map_or_else(BTreeSet::new, |window| daemons_synced_in(&output, &threads, window));
+    let synced = window.map(|window| daemons_synced_in(subject.system(), &output, &threads, window));
+    let synced = synced.transpose()?.unwrap_or_default();
     Ok(SyncProof::new(subject.system(), bytes, &all, &synced, window.is_some()))
 }
 
@@ -64,7 +67,7 @@ impl Tracer {
             return Ok(Self(None));
         }
         let mut command = Command::new("strace");
-        command.args(["-ff", "-ttt", "-T", "-e", SYNC_FILTER, "-o"]).arg(output.join("daemon"));
+        command.args(["-ff", "-ttt", "-T", "-y", "-s0", "-e", SYNC_FILTER, "-o"]).arg(output.join("daemon"));
         for daemon in daemons {
             command.args(["-p", &daemon.process.id().to_string()]);
         }
@@ -121,7 +124,15 @@ fn write_traced(file: &Path, bytes: u64, output: &Path) -> Result<String, System
     let (block, count) = if bytes > SMALL_BYTES { (1 << 20, bytes >> 20) } else { (bytes, 1) };
     let mut command = Command::new("strace");
     command.args(["-ttt", "-T", "-e", "trace=openat,fsync", "-o"]).arg(&trace);
-    command.args(["dd", "if=/dev/zero", "conv=fsync", &format!("bs={block}"), &format!("count={count}")]);
+    // Zeros could be stored as a hole, or be compressed to a size that takes another write path.
+    command.args([
+        "dd",
+        "if=/dev/urandom",
+        "iflag=fullblock",
+        "conv=fsync",
+        &format!("bs={block}"),
+        &format!("count={count}"),
+    ]);
     command.arg(format!("of={}", file.display()));
     let finished = CommandOutput::run(&mut command, WRITE_TIMEOUT);
     if !finished.succeeded() {
@@ -135,27 +146,44 @@ fn write_traced(file: &Path, bytes: u64, output: &Path) -> Result<String, System
 fn fsync_window(writer: &str) -> Option<(f64, f64)> {
     let calls: Vec<Call> = writer.lines().filter_map(parse).collect();
     let opened = calls.iter().find(|call| call.text.starts_with("openat(") && call.text.contains("O_CREAT"))?;
-    let synced = calls.iter().find(|call| is_sync(call) && call.begun_s >= opened.begun_s)?;
+    let synced = calls.iter().find(|call| is_sync(call.text) && call.begun_s >= opened.begun_s)?;
     Some((opened.begun_s, synced.ended_s))
 }
 
-/// Returns the names of the daemons that completed a sync within `window`.
-fn daemons_synced_in(output: &Path, threads: &BTreeMap<String, String>, window: (f64, f64)) -> BTreeSet<String> {
-    let synced = |name: &&(String, String)| {
-        let trace = fs::read_to_string(output.join(format!("daemon.{}", name.0))).unwrap_or_default();
-        has_sync_within(&trace, window)
-    };
-    let threads: Vec<(String, String)> = threads.clone().into_iter().collect();
-    threads.iter().filter(synced).map(|(_, name)| name.clone()).collect()
+/// Returns the names of the daemons that completed a sync or a synchronous write within `window`.
+fn daemons_synced_in(
+    system: System,
+    output: &Path,
+    threads: &BTreeMap<String, String>,
+    window: (f64, f64),
+) -> Result<BTreeSet<String>, SystemError> {
+    // Join the traces of a daemon's threads, because one thread may open a file and another may write it.
+    let mut traces = BTreeMap::<&String, String>::new();
+    for (thread, name) in threads {
+        let trace = fs::read_to_string(output.join(format!("daemon.{thread}"))).unwrap_or_default();
+        traces.entry(name).or_default().extend([&trace, "\n"]);
+    }
+    let mut synced = BTreeSet::new();
+    for (name, trace) in traces {
+        let calls = calls_within(&trace, window);
+        if has_sync(&calls) || (system.needs_sync_attribute() && writes_with_sync_attribute(&calls)?) {
+            synced.insert(name.clone());
+        }
+    }
+    Ok(synced)
 }
 
-fn has_sync_within(trace: &str, (begun_s, ended_s): (f64, f64)) -> bool {
-    let mut calls = trace.lines().filter_map(parse);
-    calls.any(|call| is_sync(&call) && call.begun_s >= begun_s && call.ended_s <= ended_s)
+fn calls_within(trace: &str, (begun_s, ended_s): (f64, f64)) -> Vec<&str> {
+    let calls = trace.lines().filter_map(parse);
+    calls.filter(|call| call.begun_s >= begun_s && call.ended_s <= ended_s).map(|call| call.text).collect()
 }
 
-fn is_sync(call: &Call) -> bool {
-    call.text.contains("sync") && call.text.ends_with("= 0")
+fn has_sync(calls: &[&str]) -> bool {
+    calls.iter().copied().any(is_sync) || writes_with_sync_flag(calls)
+}
+
+fn is_sync(call: &str) -> bool {
+    call.split_once('(').is_some_and(|(name, _)| name.contains("sync")) && call.ends_with("= 0")
 }
 
 /// Parses a line such as `1732266000.123456 fsync(3) = 0 <0.001234>`.
@@ -168,7 +196,7 @@ fn parse(line: &str) -> Option<Call<'_>> {
 
 #[cfg(test)]
 mod tests {
-    use super::{SyncProof, fsync_window, has_sync_within, trace_syncs};
+    use super::{SyncProof, calls_within, fsync_window, has_sync, trace_syncs};
     use crate::bench::comparison::system_under_test::DiskBaseline;
 
     const WRITER: &str = "100.000000 openat(AT_FDCWD, \"/etc/ld.so.cache\", O_RDONLY|O_CLOEXEC) = 3 <0.000010>\n\
@@ -186,15 +214,16 @@ mod tests {
     #[test]
     fn only_successful_syncs_inside_window_count() {
         let window = (101.0, 102.25);
-        assert!(has_sync_within("102.100000 fdatasync(12) = 0 <0.100000>\n", window));
+        assert!(has_sync(&calls_within("102.100000 fdatasync(12) = 0 <0.100000>\n", window)));
         for line in [
             "102.100000 fdatasync(12) = 0 <0.200000>",
             "100.900000 fsync(12) = 0 <0.200000>",
             "102.000000 fsync(12) = -1 EIO (Input/output error) <0.000100>",
             "102.000000 fsync(12",
+            "102.000000 write(3</sync/missing>, \"\", 0) = 0 <0.000100>",
             "nonsense",
         ] {
-            assert!(!has_sync_within(line, window), "{line}");
+            assert!(!has_sync(&calls_within(line, window)), "{line}");
         }
     }
 

@@ -18,17 +18,59 @@ pub enum System {
     Gluster,
     /// `MooseFS` with one master, three chunk servers, three copies and syncing enabled.
     MooseFs,
+    /// `SeaweedFS` with three masters, six volume servers, one filer and three copies.
+    SeaweedFs,
+    /// A `JuiceFS` mount with its data in `MinIO` (six drives, 4+2) and its metadata in Redis.
+    #[serde(rename = "juicefs-on-minio")]
+    JuiceFsOnMinio,
 }
 
 impl System {
+    /// The other distributed file systems.
+    pub(super) const PEERS: [Self; 4] = [Self::Gluster, Self::MooseFs, Self::SeaweedFs, Self::JuiceFsOnMinio];
+
     /// Returns true for the other distributed file systems.
     pub(super) fn is_peer(self) -> bool {
-        matches!(self, Self::Gluster | Self::MooseFs)
+        Self::PEERS.contains(&self)
+    }
+
+    /// Returns the system's product name and configuration, for the report.
+    pub(super) fn description(self) -> &'static str {
+        match self {
+            Self::Disk => "the local disk without redundancy",
+            Self::Memory => "an in-memory FUSE mount",
+            Self::Cairn => "Cairn with three masters, six nodes and layout 4+2",
+            Self::Gluster => "GlusterFS with six bricks and disperse 4+2",
+            Self::MooseFs => "MooseFS with three copies and syncs enabled",
+            Self::SeaweedFs => "SeaweedFS with three copies, and with `chattr +S` on its files in synced rows",
+            Self::JuiceFsOnMinio => "JuiceFS on MinIO 4+2 (one server, six drives), with its metadata in one Redis",
+        }
+    }
+
+    /// Returns the disk space to reserve per user byte, rounded up.
+    pub(super) fn space_factor(self) -> u64 {
+        match self {
+            Self::Disk | Self::Memory => 1,
+            Self::Cairn | Self::Gluster | Self::JuiceFsOnMinio => 2,
+            Self::MooseFs | Self::SeaweedFs => 3,
+        }
+    }
+
+    /// Returns true if the system never calls `fsync`, and is durable only with the attribute S on its files.
+    pub(super) fn needs_sync_attribute(self) -> bool {
+        self == Self::SeaweedFs
     }
 
     /// Returns true if the system supports `row`.
     pub(super) fn supports(self, row: Row) -> bool {
-        self != Self::Memory || !matches!(row, Row::MediumStored | Row::WriteHuge | Row::Rsync | Row::ReadTwoLost)
+        match row {
+            // The traffic of the peers stays in their network namespaces, where it is not counted.
+            Row::ScatterSmall | Row::ScatterLarge => self == Self::Cairn,
+            Row::MediumStored | Row::Write2mBulk | Row::WriteHuge | Row::Rsync | Row::ReadTwoLost => {
+                self != Self::Memory
+            }
+            _ => true,
+        }
     }
 
     /// Returns the number of nodes that must sync before a write of `bytes` is durable. Cairn stores small files inline
@@ -39,7 +81,8 @@ impl System {
             Self::Disk | Self::Memory => 0,
             Self::Cairn if bytes <= INLINE_LIMIT_BYTES => 0,
             Self::Cairn | Self::Gluster => 6,
-            Self::MooseFs => 3,
+            Self::MooseFs | Self::SeaweedFs => 3,
+            Self::JuiceFsOnMinio => 1,
         }
     }
 }
@@ -52,6 +95,8 @@ impl fmt::Display for System {
             Self::Cairn => "cairn",
             Self::Gluster => "gluster",
             Self::MooseFs => "moosefs",
+            Self::SeaweedFs => "seaweedfs",
+            Self::JuiceFsOnMinio => "juicefs-on-minio",
         })
     }
 }

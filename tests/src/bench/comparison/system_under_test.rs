@@ -3,6 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use super::big_file::Durability;
 use super::page_cache::drop_page_cache;
 use super::system::System;
 use super::system_error::SystemError;
@@ -28,6 +29,16 @@ pub(super) trait SystemUnderTest {
 
     /// Returns the system's running processes.
     fn daemons(&self) -> Result<Vec<Daemon>, SystemError>;
+
+    /// Configures the system for writes of the given durability, and waits until it accepts them.
+    fn prepare_writes(&mut self, _durability: Durability) -> Result<(), SystemError> {
+        Ok(())
+    }
+
+    /// Writes data that is so far stored only in a write-ahead log to its final place.
+    fn flush_write_buffers(&mut self) -> Result<(), SystemError> {
+        Ok(())
+    }
 
     /// Restarts all daemons and the mount, and drops the page cache.
     fn restart_and_drop_caches(&mut self) -> Result<(), SystemError>;

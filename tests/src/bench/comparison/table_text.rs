@@ -1,11 +1,16 @@
 //! Formatting helpers for report tables.
 
-use std::fmt::Write;
+use std::fmt::{Display, Write};
 
 use crate::bench::spread::Spread;
 
 pub(super) fn add(text: &mut String, more: &str) {
     text.write_str(more).expect("writing to a String cannot fail");
+}
+
+/// Formats a cell, with a dash for a missing value.
+pub(super) fn or_dash(value: Option<impl Display>) -> String {
+    value.map_or_else(|| "—".to_owned(), |value| value.to_string())
 }
 
 pub(super) fn format_spread(spread: Spread) -> String {

@@ -24,10 +24,14 @@ enum Measure {
     Times(System),
     /// Minimum ratio of Cairn's result to its own result in the given benchmark row.
     OwnRow(Row),
+    /// Maximum ratio of Cairn's result to its own result in the given benchmark row.
+    AtMostOwnRow(Row),
     /// Maximum ratio of CPU time to that of the given system.
     Processor(System),
     /// Maximum number of bytes written to disk per user byte.
     Written,
+    /// Maximum number of bytes that the block device wrote per user byte.
+    DeviceWritten,
     /// Maximum value of the result itself.
     AtMost,
 }
@@ -51,8 +55,14 @@ const fn target(row: Row, measure: Measure, bound: f64) -> Target {
 }
 
 /// All performance targets.
-pub(super) const TARGETS: [Target; 22] = [
+pub(super) const TARGETS: [Target; 30] = [
     target(Row::MediumStored, Measure::AtMost, 1.9),
+    target(Row::Write8m, Measure::DeviceWritten, 2.0),
+    target(Row::Write8mThreads, Measure::DeviceWritten, 2.0),
+    target(Row::Write8mThreads, Measure::OwnRow(Row::WriteSynced), 0.7),
+    target(Row::Write2mBulk, Measure::DeviceWritten, 3.2),
+    target(Row::Record, Measure::Written, 6.0),
+    target(Row::ScatterLarge, Measure::AtMostOwnRow(Row::ScatterSmall), 2.0),
     target(Row::WriteSynced, Measure::BetterPeer, 4.5),
     target(Row::WriteSynced, Measure::Processor(System::Gluster), 1.0 / 3.0),
     target(Row::WriteSynced, Measure::Written, 1.6),
@@ -60,6 +70,7 @@ pub(super) const TARGETS: [Target; 22] = [
     target(Row::Rsync, Measure::BetterPeer, 2.0),
     target(Row::CreateSynced, Measure::BetterPeer, 4.0),
     target(Row::CreateSyncedThreads, Measure::BetterPeer, 10.0),
+    target(Row::CreateEmptyThreads, Measure::BetterPeer, 1.0),
     target(Row::Delete, Measure::BetterPeer, 3.0),
     target(Row::DeleteThreads, Measure::BetterPeer, 5.0),
     target(Row::ReadCold, Measure::Times(System::Disk), 1.3),
@@ -71,6 +82,7 @@ pub(super) const TARGETS: [Target; 22] = [
     target(Row::ReadRandomSmall, Measure::BetterPeer, 2.0),
     target(Row::ReadSmall, Measure::Times(System::MooseFs), 2.0),
     target(Row::ReadSmallThreads, Measure::Times(System::MooseFs), 2.0),
+    target(Row::Read8m, Measure::BetterPeer, 1.0),
     target(Row::ListNames, Measure::BetterPeer, 1.0),
     target(Row::ListStat, Measure::Times(System::MooseFs), 4.0),
     target(Row::ReadTwoLost, Measure::OwnRow(Row::ReadCold), 0.75),
@@ -84,6 +96,8 @@ impl Target {
             Measure::BetterPeer => format!("≥ {bound}x the better peer"),
             Measure::Times(system) => format!("≥ {bound}x {system}"),
             Measure::OwnRow(row) => format!("≥ {bound}x \"{}\"", row.name()),
+            Measure::AtMostOwnRow(row) => format!("≤ {bound}x \"{}\"", row.name()),
+            Measure::DeviceWritten => format!("≤ {bound} device bytes written per user byte"),
             Measure::Processor(system) => format!("CPU time ≤ {bound:.2}x {system}'s"),
             Measure::Written => format!("≤ {bound} bytes written to disk per user byte"),
             Measure::AtMost => format!("≤ {bound}"),
@@ -104,10 +118,19 @@ impl Target {
         }
     }
 
+    /// Returns the better peer in the target's row, if the target is relative to it.
+    pub(super) fn better_peer(self, systems: &[System], figures: &RowResults, proofs: &SyncProofs) -> Option<System> {
+        figures.better_peer(systems, self.row, proofs).filter(|_| matches!(self.measure, Measure::BetterPeer))
+    }
+
     fn allows(self, value: f64) -> bool {
         match self.measure {
             Measure::BetterPeer | Measure::Times(_) | Measure::OwnRow(_) => value >= self.bound,
-            Measure::Processor(_) | Measure::Written | Measure::AtMost => value <= self.bound,
+            Measure::AtMostOwnRow(_)
+            | Measure::Processor(_)
+            | Measure::Written
+            | Measure::DeviceWritten
+            | Measure::AtMost => value <= self.bound,
         }
     }
 
@@ -125,9 +148,14 @@ impl Target {
         match self.measure {
             Measure::BetterPeer => against(figures.better_peer(systems, self.row, proofs)?).map(|spread| spread.median),
             Measure::Times(system) => against(system).map(|spread| spread.median),
-            Measure::OwnRow(row) => figures.ratio(ours, (evaluated, row)).map(|spread| spread.median),
+            Measure::OwnRow(row) | Measure::AtMostOwnRow(row) => {
+                figures.ratio(ours, (evaluated, row)).map(|spread| spread.median)
+            }
             Measure::Processor(system) => Some(processor(evaluated)?.median / processor(system)?.median),
             Measure::Written => figures.cost(evaluated, self.row, Resource::Written).map(|spread| spread.median),
+            Measure::DeviceWritten => {
+                figures.cost(evaluated, self.row, Resource::DeviceWritten).map(|spread| spread.median)
+            }
             Measure::AtMost => figures.spread(evaluated, self.row).map(|spread| spread.median),
         }
     }
@@ -147,7 +175,12 @@ mod tests {
     fn figures(row: Row, values: [f64; 4]) -> RowResults {
         let mut figures = RowResults::default();
         for (system, value) in SYSTEMS.into_iter().zip(values) {
-            let costs = ResourceUsage { processor_s: value, peak_mib: 1.0, written_per_byte: Some(value) };
+            let costs = ResourceUsage {
+                processor_s: value,
+                written_per_byte: Some(value),
+                device_written_per_byte: Some(2.0 * value),
+                ..ResourceUsage::default()
+            };
             figures.add(RowResult { costs, ..RowResult::of_value(row, system, 0, value) });
         }
         figures
@@ -191,6 +224,9 @@ mod tests {
         assert_eq!(verdict(processor, &figures(Row::ReadCold, dear), &proven()), Verdict::Missed(1.5));
         let written = target(Row::ReadCold, Measure::Written, 1.6);
         assert_eq!(verdict(written, &figures(Row::ReadCold, dear), &proven()), Verdict::Missed(3.0));
+        let device = target(Row::ReadCold, Measure::DeviceWritten, 2.0);
+        assert_eq!(verdict(device, &figures(Row::ReadCold, cheap), &proven()), Verdict::Reached(2.0));
+        assert_eq!(verdict(device, &figures(Row::ReadCold, dear), &proven()), Verdict::Missed(6.0));
     }
 
     #[test]
@@ -200,5 +236,7 @@ mod tests {
         assert_eq!(verdict(lost, &both, &proven()), Verdict::Unmeasured);
         both.add(RowResult::of_value(Row::ReadCold, System::Cairn, 0, 100.0));
         assert_eq!(verdict(lost, &both, &proven()), Verdict::Reached(0.8));
+        let upper = target(Row::ReadTwoLost, Measure::AtMostOwnRow(Row::ReadCold), 0.75);
+        assert_eq!(verdict(upper, &both, &proven()), Verdict::Missed(0.8));
     }
 }

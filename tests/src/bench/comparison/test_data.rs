@@ -3,40 +3,41 @@ use crate::workload;
 /// Length of each piece.
 pub(super) const PIECE_BYTES: usize = 1 << 20;
 /// Number of distinct pieces. Larger files repeat them.
-const PIECES: u64 = 64;
+const PIECES: usize = 64;
 const SEED: u64 = 7;
-/// Distance between the offsets in a piece at which small files start.
-const SMALL_FILE_STEP_BYTES: usize = 4096;
+/// Alignment of the offsets at which the files of a set start.
+const PAGE_BYTES: usize = 4096;
+/// Distance in pages between the starts of consecutive files. It is prime, so that starts repeat as late as possible.
+const FILE_STEP_PAGES: usize = 257;
 
 /// Deterministic, incompressible contents for all benchmark files, so that any read can be verified.
 #[derive(Debug)]
-pub(super) struct TestData(Vec<Vec<u8>>);
+pub(super) struct TestData(Vec<u8>);
 
 impl TestData {
     pub(super) fn new() -> Self {
-        Self((0..PIECES).map(|piece| workload::random_bytes(SEED + piece, PIECE_BYTES)).collect())
+        Self(workload::random_bytes(SEED, PIECES * PIECE_BYTES))
     }
 
     /// Returns the pieces of a large file in order, repeating endlessly.
     pub(super) fn sequential_pieces(&self) -> impl Iterator<Item = &[u8]> {
-        self.0.iter().cycle().map(Vec::as_slice)
+        self.0.chunks(PIECE_BYTES).cycle()
     }
 
-    /// Returns the contents of the small file `number`. `length` must not exceed `PIECE_BYTES`.
-    pub(super) fn small_file(&self, number: u32, length: usize) -> &[u8] {
-        let piece = &self.0[number as usize % self.0.len()];
-        let starts = (PIECE_BYTES - length) / SMALL_FILE_STEP_BYTES + 1;
-        let start = number as usize / self.0.len() % starts * SMALL_FILE_STEP_BYTES;
-        &piece[start..start + length]
+    /// Returns the contents of the file `number` of a set. `length` must not exceed `PIECES` pieces.
+    pub(super) fn file_contents(&self, number: u32, length: usize) -> &[u8] {
+        let starts = (self.0.len() - length) / PAGE_BYTES + 1;
+        let start = number as usize % starts * FILE_STEP_PAGES % starts * PAGE_BYTES;
+        &self.0[start..start + length]
     }
 
     /// Returns true if `bytes` match the contents of a large file at `offset`.
     pub(super) fn matches_at(&self, offset: u64, bytes: &[u8]) -> bool {
         let (mut at, mut left) = (usize::try_from(offset).expect("the offset fits in usize"), bytes);
         while !left.is_empty() {
-            let piece = &self.0[at / PIECE_BYTES % self.0.len()][at % PIECE_BYTES..];
-            let length = left.len().min(piece.len());
-            if piece[..length] != left[..length] {
+            let expected = &self.0[at % self.0.len()..];
+            let length = left.len().min(expected.len());
+            if expected[..length] != left[..length] {
                 return false;
             }
             (at, left) = (at + length, &left[length..]);
@@ -62,11 +63,12 @@ mod tests {
     }
 
     #[test]
-    fn small_files_have_distinct_contents() {
+    fn files_of_a_set_have_distinct_contents() {
         let data = TestData::new();
-        assert_ne!(data.small_file(0, 4096), data.small_file(1, 4096));
-        assert_ne!(data.small_file(0, 4096), data.small_file(64, 4096));
-        assert_eq!(data.small_file(u32::MAX, PIECE_BYTES).len(), PIECE_BYTES);
-        assert_eq!(data.small_file(16_383, 4096).len(), 4096);
+        assert_ne!(data.file_contents(0, 4096), data.file_contents(1, 4096));
+        assert_ne!(data.file_contents(0, 4096), data.file_contents(64, 4096));
+        assert!(data.file_contents(0, 8 << 20) != data.file_contents(1, 8 << 20));
+        assert_eq!(data.file_contents(u32::MAX, 8 << 20).len(), 8 << 20);
+        assert_eq!(data.file_contents(16_383, 4096).len(), 4096);
     }
 }

@@ -23,7 +23,8 @@ pub(super) fn table(targets: &[Target], systems: &[System], figures: &RowResults
         let busy = figures.cost(System::Cairn, row, Resource::Busy).map(|spread| spread.median);
         let ceiling = target.value(System::Memory, systems, figures, proofs);
         let bounds = [busy, ceiling].map(|value| value.map_or_else(|| "—".to_owned(), format_number)).join(" | ");
-        add(&mut text, &format!("\n| {} | {} | {value} | {verdict} | {bounds} |", row.name(), target.text()));
+        let peer = target.better_peer(systems, figures, proofs).map_or_else(String::new, |peer| format!(" ({peer})"));
+        add(&mut text, &format!("\n| {} | {}{peer} | {value} | {verdict} | {bounds} |", row.name(), target.text()));
     }
     text.push('\n');
     text

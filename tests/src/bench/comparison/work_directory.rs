@@ -103,7 +103,7 @@ fn clean_up(directory: &Path) -> Result<(), SystemError> {
             }
         }
     }
-    for peer in [System::Gluster, System::MooseFs] {
+    for peer in System::PEERS {
         if directory.join(peer.to_string()).is_dir() {
             PeerScript::new(peer, directory).run("down")?;
         }

@@ -34,6 +34,8 @@ enum Command {
     /// Run one round of the mount benchmark in an existing directory
     Work(WorkArguments),
     /// Compare a Cairn mount with the local disk and other distributed file systems
+    ///
+    /// Set `CAIRN_PROGRAM` to the absolute path of another `cairn` binary to measure that binary.
     Run(RunArguments),
     /// Wait until standard input closes, then stop all systems in a working directory of `run` and delete it
     #[command(hide = true)]

@@ -4,7 +4,7 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use cairn_tests::bench::{ComparisonOptions, Row, RowResult, System, WorkloadSize, compare, run_in_directory};
+use cairn_tests::bench::{ComparisonOptions, Row, RowResult, Suite, System, WorkloadSize, compare, run_in_directory};
 use clap::{Args, ValueEnum};
 
 use crate::BenchError;
@@ -27,20 +27,26 @@ pub(crate) struct WorkArguments {
 
 #[derive(Debug, Args)]
 pub(crate) struct RunArguments {
-    /// Other file systems to measure; missing ones are installed (Debian, Ubuntu)
+    /// Other file systems to measure; missing ones are installed (Debian, Ubuntu; seaweedfs and minio need micromamba)
     #[arg(long, value_delimiter = ',')]
     peers: Vec<Peer>,
     /// Number of rounds per system; rows with noisy results get up to two more
     #[arg(long, default_value_t = 3, default_value_if("quick", "true", "1"))]
     rounds: usize,
-    /// Rows to measure [default: all]
+    /// Do not measure the local disk and the in-memory mount
+    #[arg(long)]
+    no_baselines: bool,
+    /// Selection of rows and their workload size
+    #[arg(long, default_value = "standard")]
+    suite: Suite,
+    /// Rows to measure [default: all rows of the suite]
     #[arg(long, value_delimiter = ',')]
     rows: Vec<Row>,
     /// Use a much smaller workload and default to one round, as a smoke test
     #[arg(long)]
     quick: bool,
     /// Time limit in minutes; later rounds are skipped if they are expected to exceed it
-    #[arg(long, default_value_t = 36)]
+    #[arg(long, default_value_t = 50)]
     minutes: u64,
     /// Directory for bench.md and bench.json [default: `bench` next to this executable]
     #[arg(long)]
@@ -51,6 +57,9 @@ pub(crate) struct RunArguments {
 enum Peer {
     Gluster,
     Moosefs,
+    Seaweedfs,
+    #[value(alias = "juicefs-on-minio", help = "JuiceFS on MinIO, because MinIO has no mount of its own")]
+    Minio,
 }
 
 impl From<Peer> for System {
@@ -58,6 +67,8 @@ impl From<Peer> for System {
         match peer {
             Peer::Gluster => Self::Gluster,
             Peer::Moosefs => Self::MooseFs,
+            Peer::Seaweedfs => Self::SeaweedFs,
+            Peer::Minio => Self::JuiceFsOnMinio,
         }
     }
 }
@@ -65,7 +76,7 @@ impl From<Peer> for System {
 impl WorkArguments {
     pub(crate) fn run(self) -> Result<(), BenchError> {
         let Self { dir, label, json, quick } = self;
-        run_one_round(&dir, &label, json, amount(quick))
+        run_one_round(&dir, &label, json, amount(Suite::Standard, quick))
     }
 }
 
@@ -74,8 +85,9 @@ impl RunArguments {
         let options = ComparisonOptions {
             peers: self.peers.into_iter().map(System::from).collect(),
             rounds: self.rounds,
-            rows: rows(self.rows),
-            amount: amount(self.quick),
+            baselines: !self.no_baselines,
+            rows: if self.rows.is_empty() { self.suite.rows() } else { self.rows },
+            amount: amount(self.suite, self.quick),
             time_limit: Duration::from_mins(self.minutes),
         };
         let mut show = |figure: &RowResult| print_result(&format!("{} #{}", figure.system, figure.round + 1), figure);
@@ -84,13 +96,8 @@ impl RunArguments {
     }
 }
 
-/// Returns the `named` rows, or all rows if none are named.
-fn rows(named: Vec<Row>) -> Vec<Row> {
-    if named.is_empty() { Row::all().to_vec() } else { named }
-}
-
-fn amount(quick: bool) -> WorkloadSize {
-    if quick { WorkloadSize::QUICK } else { WorkloadSize::FULL }
+fn amount(suite: Suite, quick: bool) -> WorkloadSize {
+    if quick { WorkloadSize::QUICK } else { suite.workload_size() }
 }
 
 fn run_one_round(dir: &Path, label: &str, json: bool, amount: WorkloadSize) -> Result<(), BenchError> {
@@ -109,5 +116,5 @@ fn run_one_round(dir: &Path, label: &str, json: bool, amount: WorkloadSize) -> R
 fn print_result(label: &str, figure: &RowResult) {
     let (row, seconds) = (figure.row, figure.seconds);
     let unit = row.unit().name();
-    show(format_args!("{label:12} {:40} {:12.2} {unit:8} {seconds:6.2} s", row.name(), figure.value));
+    show(format_args!("{label:19} {:52} {:12.2} {unit:9} {seconds:6.2} s", row.name(), figure.value));
 }

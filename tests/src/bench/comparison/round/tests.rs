@@ -18,7 +18,8 @@ struct CorruptingSystem {
 
 impl SystemUnderTest for CorruptingSystem {
     fn system(&self) -> System {
-        System::Disk
+        // Only Cairn supports all rows.
+        System::Cairn
     }
 
     fn directory(&self) -> PathBuf {
@@ -55,19 +56,25 @@ const TINY_WORKLOAD: WorkloadSize = WorkloadSize {
     small_files: 20,
     copied_files: 3,
     medium_files: 2,
+    set_mib: 8,
+    set_files: 2,
+    scatter_mib: (1, 2),
+    scattered_writes: 3,
     random_reads: 5,
     random_small_reads: 5,
     stats: 50,
     free_gib: 0,
     row_limit: Duration::from_mins(1),
     huge_limit: Duration::from_mins(1),
+    set_limit: Duration::from_mins(1),
+    amplification_limit: Duration::from_mins(1),
 };
 
 fn run(victim: &'static str, two_nodes: bool, amount: WorkloadSize) -> (Vec<Row>, Result<(), RoundError>, usize) {
     let directory = tempfile::tempdir_in(crate::binary::profile_directory()).unwrap();
     let mut subject = CorruptingSystem { directory: directory.path().to_path_buf(), victim, two_nodes };
     let data = TestData::new();
-    let mut round = Round::new(&mut subject, 0, amount, &data);
+    let mut round = Round::new(&mut subject, 0, amount, &data, None);
     let mut seen = Vec::new();
     let result = round.run(Row::all(), &mut |figure| {
         assert!(figure.value >= 0.0 && figure.seconds >= 0.0, "{figure:?}");
@@ -95,7 +102,7 @@ fn system_without_nodes_skips_degraded_read() {
 
 #[test]
 fn one_flipped_bit_fails_the_round() {
-    for victim in ["written-synced", "stream-2", "synced-000007", "synced-threads-000011"] {
+    for victim in ["written-synced", "stream-2", "synced-000007", "synced-threads-000011", "write-2m-threads-000001"] {
         let (_, result, _) = run(victim, true, TINY_WORKLOAD);
         let named = matches!(&result, Err(RoundError::WrongBytes(path)) if path.ends_with(victim));
         assert!(named, "{victim}: {result:?}");
@@ -104,7 +111,16 @@ fn one_flipped_bit_fails_the_round() {
 
 #[test]
 fn row_stops_at_time_limit() {
-    let (seen, result, _) = run("nothing", true, WorkloadSize { row_limit: Duration::ZERO, ..TINY_WORKLOAD });
+    let (seen, result, _) = run(
+        "nothing",
+        true,
+        WorkloadSize {
+            row_limit: Duration::ZERO,
+            set_limit: Duration::ZERO,
+            amplification_limit: Duration::ZERO,
+            ..TINY_WORKLOAD
+        },
+    );
     result.unwrap();
     assert_eq!(seen, Row::all());
 }

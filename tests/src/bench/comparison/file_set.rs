@@ -1,27 +1,29 @@
-//! Single- and multi-threaded operations on a set of small files.
+//! Single- and multi-threaded operations on a set of files of one size.
 
 use std::fs::{self, File};
-use std::io::{self, Write};
+use std::io::{self, Read, Write};
 use std::marker;
+use std::mem;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::thread;
 
+use parking_lot::Mutex;
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 
 use super::big_file::{Durability, close};
 use super::deadline::Deadline;
 use super::round_error::RoundError;
-use super::test_data::TestData;
+use super::test_data::{PIECE_BYTES, TestData};
 
 const SEED: u64 = 13;
 
 /// A set of numbered files of equal length with a common name prefix.
 #[derive(Debug)]
-pub(super) struct SmallFiles {
+pub(super) struct FileSet {
     directory: PathBuf,
-    name: &'static str,
+    name: String,
     length: usize,
     /// Number of files created. They are numbered from 0.
     count: u32,
@@ -30,9 +32,12 @@ pub(super) struct SmallFiles {
 /// File numbers and the contents read, kept for verification after the timed part.
 pub(super) type Contents = Vec<(u32, Vec<u8>)>;
 
-impl SmallFiles {
-    pub(super) fn new(directory: &Path, name: &'static str, length: usize) -> Self {
-        Self { directory: directory.to_path_buf(), name, length, count: 0 }
+/// One buffer for each file of a set.
+pub(super) struct ReadBuffers(Vec<Mutex<Vec<u8>>>);
+
+impl FileSet {
+    pub(super) fn new(directory: &Path, name: &str, length: usize) -> Self {
+        Self { directory: directory.to_path_buf(), name: name.to_owned(), length, count: 0 }
     }
 
     pub(super) fn path(&self, number: u32) -> PathBuf {
@@ -60,7 +65,9 @@ impl SmallFiles {
             let path = self.path(number);
             let create = || {
                 let mut file = File::create(&path)?;
-                file.write_all(data.small_file(number, self.length))?;
+                data.file_contents(number, self.length)
+                    .chunks(PIECE_BYTES)
+                    .try_for_each(|piece| file.write_all(piece))?;
                 close(file, sync)
             };
             create().map_err(RoundError::at(&path))
@@ -71,15 +78,29 @@ impl SmallFiles {
         Ok(created as u64)
     }
 
-    pub(super) fn read(&self, threads: usize, deadline: Deadline) -> Result<Contents, RoundError> {
+    /// Allocates the buffers for `read`. Fills them with non-zero bytes, so that page faults happen before the timed
+    /// part.
+    pub(super) fn read_buffers(&self) -> ReadBuffers {
+        ReadBuffers((0..self.count).map(|_| Mutex::new(vec![u8::MAX; self.length])).collect())
+    }
+
+    /// Reads all files, or fewer if the deadline passes.
+    pub(super) fn read(
+        &self,
+        buffers: &ReadBuffers,
+        threads: usize,
+        deadline: Deadline,
+    ) -> Result<Contents, RoundError> {
         run_in_parallel(self.count, threads, deadline, |number| {
-            let path = self.path(number);
-            fs::read(&path).map_err(RoundError::at(&path))
+            let (path, mut bytes) = (self.path(number), mem::take(&mut *buffers.0[number as usize].lock()));
+            bytes.clear();
+            File::open(&path).and_then(|mut file| file.read_to_end(&mut bytes)).map_err(RoundError::at(&path))?;
+            Ok(bytes)
         })
     }
 
     pub(super) fn check(&self, data: &TestData, contents: &Contents) -> Result<(), RoundError> {
-        let wrong = contents.iter().find(|(number, bytes)| bytes != data.small_file(*number, self.length));
+        let wrong = contents.iter().find(|(number, bytes)| bytes != data.file_contents(*number, self.length));
         wrong.map_or(Ok(()), |(number, _)| Err(RoundError::WrongBytes(self.path(*number))))
     }
 
@@ -116,12 +137,7 @@ pub(super) fn list(directory: &Path, with_stat: bool, expected: u32, deadline: D
 }
 
 /// Calls `stat` on random files up to `stats` times. Returns the number of calls made.
-pub(super) fn stat_storm(
-    sets: &[&SmallFiles],
-    stats: u32,
-    threads: usize,
-    deadline: Deadline,
-) -> Result<u64, RoundError> {
+pub(super) fn stat_storm(sets: &[&FileSet], stats: u32, threads: usize, deadline: Deadline) -> Result<u64, RoundError> {
     let files: Vec<PathBuf> = sets.iter().flat_map(|set| (0..set.count).map(|number| set.path(number))).collect();
     if files.is_empty() {
         return Ok(0);
@@ -168,7 +184,7 @@ pub(super) fn run_in_parallel<T: Send>(
 
 #[cfg(test)]
 mod tests {
-    use super::{Deadline, Durability, SmallFiles, list, run_in_parallel, stat_storm};
+    use super::{Deadline, Durability, FileSet, list, run_in_parallel, stat_storm};
     use crate::bench::comparison::test_data::TestData;
     use std::time::Duration;
 
@@ -193,11 +209,11 @@ mod tests {
     }
 
     #[test]
-    fn small_files_can_be_created_read_listed_and_deleted() {
+    fn files_can_be_created_read_listed_and_deleted() {
         let (directory, data) = (tempfile::tempdir().unwrap(), TestData::new());
-        let mut files = SmallFiles::new(directory.path(), "some", 4096);
+        let mut files = FileSet::new(directory.path(), "some", 4096);
         assert_eq!(files.create(&data, 20, 4, Durability::Fsync, distant_deadline()).unwrap(), 20);
-        let contents = files.read(4, distant_deadline()).unwrap();
+        let contents = files.read(&files.read_buffers(), 4, distant_deadline()).unwrap();
         assert_eq!(contents.len(), 20);
         files.check(&data, &contents).unwrap();
         assert_eq!(list(directory.path(), true, 20, distant_deadline()).unwrap(), 20);
