@@ -11,6 +11,7 @@ CARGO := .setup/rocksdb cargo
 WORKSPACE := --workspace --locked
 PROGRAMS := $(CARGO_TARGET_DIR)/release
 PREFIX ?= /usr/local
+OTHER_PROGRAM := $(if $(CAIRN),CAIRN_PROGRAM=$(abspath $(CAIRN)))
 
 # The demo, tests and lints use a profile that compiles quickly (see Cargo.toml).
 QUICK := $(WORKSPACE) --profile quick --no-default-features --features cairn-node/failpoints
@@ -19,10 +20,10 @@ QUICK := $(WORKSPACE) --profile quick --no-default-features --features cairn-nod
 export RUST_TEST_THREADS ?= $(shell echo $$((2 * $$(nproc) + 2)))
 
 .DEFAULT_GOAL := help
-.PHONY: help setup build install deb quick-build bench-build demo test test-all sim soak recovery fuzz verify bench bench-peers bench-kv bench-keys bench-repair fmt fix
+.PHONY: help setup build install deb quick-build bench-build demo test test-all sim soak recovery fuzz verify bench bench-peers bench-files bench-amplification bench-kv bench-keys bench-repair fmt fix
 
 help: ## list the targets
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-13s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-19s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 setup: ## install missing build and test dependencies (Debian, Ubuntu)
 	@.setup/install
@@ -56,7 +57,7 @@ sim: setup ## run masters in simulated time under seeded faults: SEEDS=1000, or 
 
 soak: setup ## run the soak test on a cluster with two mounts: MINUTES=6 SEED=1; CAIRN=FILE tests another binary
 	$(CARGO) build $(QUICK) --bin cairn --bin cairn-soak
-	$(if $(CAIRN),CAIRN_PROGRAM=$(abspath $(CAIRN))) $(CARGO_TARGET_DIR)/quick/cairn-soak --minutes $(or $(MINUTES),6) --seed $(or $(SEED),1) $(SOAK)
+	$(OTHER_PROGRAM) $(CARGO_TARGET_DIR)/quick/cairn-soak --minutes $(or $(MINUTES),6) --seed $(or $(SEED),1) $(SOAK)
 
 recovery: quick-build ## test restores of the masters after seeded workloads: SEEDS=50, or SEEDS=17..18 for one seed
 	CAIRN_RECOVERY_SEEDS=$(or $(SEEDS),50) $(CARGO) test $(QUICK) --test cluster master_restore::seeded -- --nocapture
@@ -79,8 +80,14 @@ bench: bench-build ## benchmark the codec against ISA-L, a mount against the loc
 	$(PROGRAMS)/cairn-bench repair
 	$(PROGRAMS)/cairn-bench kv --peer etcd
 
-bench-peers: bench-build ## benchmark a mount against GlusterFS, MooseFS and the local disk (40 minutes; installs missing peers; needs root)
+bench-peers: bench-build ## benchmark a mount against GlusterFS, MooseFS and the local disk (50 minutes; installs missing peers; needs root)
 	$(PROGRAMS)/cairn-bench run --peers gluster,moosefs $(BENCH)
+
+bench-files: bench-build ## benchmark files of 16 KiB to 8 MiB against four peers (12 minutes; installs missing peers; needs root); CAIRN=FILE measures another binary
+	$(OTHER_PROGRAM) $(PROGRAMS)/cairn-bench run --suite file-sizes --peers gluster,moosefs,seaweedfs,minio --no-baselines --rounds 2 --minutes 13 $(BENCH)
+
+bench-amplification: bench-build ## measure the write amplification of 2 MiB files, a recording and scattered writes (needs root); CAIRN=FILE measures another binary
+	$(OTHER_PROGRAM) $(PROGRAMS)/cairn-bench run --suite amplification --no-baselines $(BENCH)
 
 bench-kv: bench-build ## benchmark the key-value service against etcd (installs etcd-server if it is missing)
 	$(PROGRAMS)/cairn-bench kv --peer etcd $(BENCH)
