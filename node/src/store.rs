@@ -347,15 +347,18 @@ impl Store {
         let mut segments = self.listed_segments(session, start_after, limit + 1)?;
         let more = segments.len() > limit;
         segments.truncate(limit);
-        let mut chunks = Vec::with_capacity(segments.len());
-        for segment in segments {
+        let listed = |segment| {
+            let chunk = |ChunkRecord { transaction, chunk_index, tally, commit, .. }| ListedChunk {
+                segment,
+                transaction,
+                chunk_index,
+                tally,
+                commit,
+            };
             // Skip a chunk that was deleted after its key was read.
-            if let Some(record) = self.record(segment)? {
-                let ChunkRecord { transaction, chunk_index, tally, commit, .. } = record;
-                chunks.push(ListedChunk { segment, transaction, chunk_index, tally, commit });
-            }
-        }
-        Ok(InventoryPage { chunks, more })
+            self.record(segment).map(|record| record.map(chunk)).transpose()
+        };
+        InventoryPage::collect(segments.into_iter().filter_map(listed), limit, more)
     }
 
     /// Reads the system record called `name`, if it exists.

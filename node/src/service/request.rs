@@ -17,7 +17,7 @@ const MAX_ROWS_PER_READ: u64 = 65_536;
 const MAX_CHUNKS: u32 = 255;
 
 /// Maximum size of the commit in a seal request. It fits the longest key and the maximum numbers of extents and chunks.
-const COMMIT_LIMIT_BYTES: usize = 32 << 10;
+const COMMIT_LIMIT_BYTES: usize = 1 << 20;
 
 /// Maximum number of segments in one delete request.
 const MAX_SEGMENTS_PER_DELETION: usize = 16_384;

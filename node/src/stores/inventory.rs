@@ -1,3 +1,5 @@
+use std::convert::Infallible;
+
 use cairn_proto::ids::SegmentId;
 
 use crate::store::{InventoryPage, ListedChunk, StoreError};
@@ -20,15 +22,13 @@ pub(super) fn first_nonempty_page(
 pub(super) fn merge(pages: Vec<InventoryPage>, limit: usize) -> InventoryPage {
     let last = |page: &InventoryPage| page.chunks.last().map(|chunk| chunk.segment);
     let end: Option<SegmentId> = pages.iter().filter(|page| page.more).filter_map(last).min();
-    let mut more = end.is_some();
     let mut chunks: Vec<ListedChunk> = pages.into_iter().flat_map(|page| page.chunks).collect();
     chunks.sort_by_key(|chunk| chunk.segment);
     if let Some(end) = end {
         chunks.retain(|chunk| chunk.segment <= end);
     }
-    more |= chunks.len() > limit;
-    chunks.truncate(limit);
-    InventoryPage { chunks, more }
+    let Ok(page) = InventoryPage::collect(chunks.into_iter().map(Ok::<_, Infallible>), limit, end.is_some());
+    page
 }
 
 #[cfg(test)]
@@ -55,6 +55,14 @@ mod tests {
         let behind: Vec<ListedChunk> =
             numbers.iter().map(|number| listed(*number)).filter(|chunk| Some(chunk.segment) > after).collect();
         InventoryPage { more: behind.len() > limit, chunks: behind.into_iter().take(limit).collect() }
+    }
+
+    #[test]
+    fn a_page_ends_early_if_its_commits_are_large() {
+        let chunks =
+            (1..=10).map(|number| ListedChunk { commit: vec![0; 400 << 10].into(), ..listed(number) }).collect();
+        let page = merge(vec![InventoryPage { chunks, more: false }], 1024);
+        assert_eq!((page.chunks.len(), page.more), (3, true));
     }
 
     #[test]
