@@ -1,6 +1,7 @@
 //! Order-independent set digests: sums of BLAKE3 hashes that support adding and removing members.
 
 use std::fmt;
+use std::ops::Range;
 
 use crate::CellId;
 
@@ -85,9 +86,36 @@ pub fn cell_digest(id: &CellId, payload_len: u32, crc: u32) -> Digest {
 
 /// Returns a row's contribution to the digest of its blob. `row` is the row's index within the blob.
 pub fn row_digest(row: u64, user_bytes: &[u8]) -> Digest {
-    let mut hasher = blake3::Hasher::new_derive_key(ROW_CONTEXT);
-    // Hash the row index last: as a prefix it would misalign the data with BLAKE3's blocks.
-    hasher.update(user_bytes);
-    hasher.update(&row.to_be_bytes());
-    Digest(*hasher.finalize().as_bytes())
+    HashedRow::new(user_bytes).finish(row)
+}
+
+/// The hashed bytes of a row. Computing the row's digest at any index is then cheap.
+#[derive(Clone, Debug)]
+pub struct HashedRow(blake3::Hasher);
+
+impl HashedRow {
+    /// Hashes the bytes of a row.
+    pub fn new(user_bytes: &[u8]) -> Self {
+        let mut hasher = blake3::Hasher::new_derive_key(ROW_CONTEXT);
+        hasher.update(user_bytes);
+        Self(hasher)
+    }
+
+    /// Returns [`row_digest`] of the bytes at index `row`.
+    pub fn digest_at(&self, row: u64) -> Digest {
+        self.clone().finish(row)
+    }
+
+    /// Returns the sum of the digests of the same bytes at each of `rows`.
+    pub fn digest_over(&self, rows: Range<u64>) -> Digest {
+        let mut sum = Digest::ZERO;
+        rows.for_each(|row| sum.add(&self.digest_at(row)));
+        sum
+    }
+
+    fn finish(mut self, row: u64) -> Digest {
+        // Hash the row index last: as a prefix it would misalign the data with BLAKE3's blocks.
+        self.0.update(&row.to_be_bytes());
+        Digest(*self.0.finalize().as_bytes())
+    }
 }

@@ -14,7 +14,7 @@ pub use cell_id::CellId;
 pub use coder::Coder;
 pub use cpu::{MissingCpuFeature, require_cpu_features};
 pub use decoder::TooFewCells;
-pub use digest::{Digest, cell_digest, row_digest};
+pub use digest::{Digest, HashedRow, cell_digest, row_digest};
 pub use frame::{DamagedFrame, FRAME_HEADER_BYTES, Frame, FrameHeader, WrongCell, write_header};
 pub use geometry::{ChunkSize, Piece, RowPosition};
 pub use layout::{InvalidLayout, Layout, MAX_CELL_BYTES, MAX_CHUNKS, MIN_CELL_BYTES};
