@@ -40,4 +40,4 @@ pub use keys::{
 pub use options::ClientOptions;
 pub use reading::{BlobReader, ChunkState, FoundBlob, VerifiedRows};
 pub use shared::Client;
-pub use writing::{BlobCommit, BlobWriter, FileChange, SegmentWriter};
+pub use writing::{BlobCommit, BlobWriter, FileChange, Part, SegmentWriter};

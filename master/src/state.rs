@@ -1,6 +1,8 @@
 //! The schema of the replicated state: its keys and records, typed reads, and the ledger that commits changes.
 
+pub(crate) mod blob_record;
 pub(crate) mod failure;
+pub(crate) mod format;
 pub(crate) mod garbage;
 pub mod keys;
 pub(crate) mod ledger;

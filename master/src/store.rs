@@ -69,7 +69,7 @@ pub(crate) use raft::{Admission, Group, ReceiveError, RequestError, SnapshotFile
 pub use raft::{ChangeError, LogLimits, LogSize, RaftProgress, StartError};
 pub(crate) use raft_service::RaftService;
 pub(crate) use state::known_masters::KnownMasters;
-pub(crate) use state::state_store::encode_cluster;
+pub(crate) use state::state_store::{decode_cluster, encode_cluster};
 pub(crate) use unpacked_backup::{UnpackedBackup, unpack_backup};
 
 use std::sync::Arc;
@@ -91,6 +91,10 @@ pub(crate) const COMMAND_LIMIT_BYTES: usize = 8 << 20;
 
 /// Format version, stored as the first byte of every record.
 pub const RECORD_FORMAT: u8 = 1;
+
+/// The newest state format that this program supports. Format 2 adds paged blobs. The first byte of the value at
+/// [`CLUSTER_KEY`] is the format of the state, so a master that does not support it refuses to start.
+pub const STATE_FORMAT: u8 = 2;
 
 /// The interface through which a master's managers read and change the replicated state.
 #[async_trait]
@@ -121,4 +125,10 @@ pub trait Store: Send + Sync {
 
     /// Returns the reason if the masters' disks are too full to accept commands that grow the state.
     fn shortage(&self) -> Option<String>;
+
+    /// Returns the newest state format that each master of the group supports, or `None` for a master that has not
+    /// reported it.
+    fn member_formats(&self) -> Vec<Option<u32>> {
+        vec![Some(STATE_FORMAT.into())]
+    }
 }

@@ -96,6 +96,8 @@ ids! {
     BlobId = "blob";
     /// The id of a segment.
     SegmentId = "segment";
+    /// The id of an extent page, which is a hash of its extents.
+    PageId = "extent page";
     /// The id of a replicated command.
     CommandId = "command";
     /// The id of an access key.

@@ -2,6 +2,7 @@
 
 mod blob;
 mod change_time;
+mod extent_page;
 mod inline_data;
 mod key;
 mod key_change;
@@ -13,6 +14,9 @@ mod stamped_entry;
 
 pub use blob::{Blob, BlobState, EXTENTS_LIMIT, Extent};
 pub use change_time::ChangeTime;
+pub use extent_page::{
+    ExtentPage, HOLES_LIMIT_BYTES, PAGE_EXTENTS_LIMIT, PAGED_EXTENTS_LIMIT, PAGES_LIMIT, open_id_of_paged_blob,
+};
 pub use inline_data::{INLINE_DATA_LIMIT_BYTES, InlineData};
 pub use key::{Attributes, InvalidKey, KEY_LIMIT_BYTES, Key, KeyEntry, literal_start};
 pub use key_change::{KeyChange, KeyEvent};

@@ -285,7 +285,7 @@ async fn get(connection: Channel, key: String) -> Result<Bytes, Status> {
 
 async fn look_up(connection: Channel, key: String) -> Result<Bytes, Status> {
     let target = Some(wire::look_up_request::Target::Key(key));
-    let request = wire::LookUpRequest { target, min_applied_index: 0, entry_only: true };
+    let request = wire::LookUpRequest { target, min_applied_index: 0, entry_only: true, ..Default::default() };
     match MetadataClient::new(connection).look_up(request).await {
         Ok(response) => Ok(size_as_value(response.into_inner().entry.map(|entry| entry.size_bytes))),
         Err(status) => match WireRefusal::from(status.clone()) {

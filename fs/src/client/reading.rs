@@ -5,6 +5,7 @@ mod blob_view;
 mod cell_fetch;
 mod cell_request;
 mod chunk_state;
+mod fetched_metadata;
 mod found_blob;
 mod locality;
 mod lookup;

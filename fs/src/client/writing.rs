@@ -2,6 +2,8 @@
 
 mod blob_commit;
 mod blob_writer;
+mod commit_pages;
+mod compose;
 mod outgoing_stream;
 mod restorer;
 mod segment_writer;
@@ -16,4 +18,5 @@ mod used_nodes;
 
 pub use blob_commit::{BlobCommit, FileChange};
 pub use blob_writer::BlobWriter;
+pub use compose::Part;
 pub use segment_writer::SegmentWriter;

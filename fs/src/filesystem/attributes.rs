@@ -19,6 +19,8 @@ pub struct FileAttributes {
     pub shown_inode: Inode,
     /// The file size in bytes.
     pub size_bytes: u64,
+    /// The part of the size that is in holes, or 0 if that is not known.
+    pub hole_bytes: u64,
     /// Permissions, owner, group and modification time.
     pub attributes: Attributes,
     /// The time of the last change to the file's data, attributes or name (`ctime`).
@@ -38,12 +40,13 @@ impl FileAttributes {
     }
 
     /// Returns the attributes of a committed file.
-    pub(super) fn from_stamped(StampedEntry { entry, changed }: &StampedEntry) -> Result<Self, FsError> {
+    pub(super) fn from_stamped(StampedEntry { entry, changed, hole_bytes }: &StampedEntry) -> Result<Self, FsError> {
         let inode = Inode::of_file(entry.file)?;
         Ok(Self {
             inode,
             shown_inode: inode,
             size_bytes: entry.size_bytes,
+            hole_bytes: *hole_bytes,
             attributes: entry.attributes,
             changed: *changed,
             has_name: true,

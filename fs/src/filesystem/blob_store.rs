@@ -1,6 +1,7 @@
 //! The traits through which the file system accesses its backing store.
 
 use std::future::{Future, ready};
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -56,6 +57,18 @@ pub trait BlobStore: Send + Sync + 'static {
     fn entry(&self, key: &Key) -> impl Future<Output = Result<Option<KeyEntry>, ClientError>> + Send;
     /// Opens the blob that `key` points to. The blob stays readable until the returned value is dropped.
     fn open(&self, key: &Key) -> impl Future<Output = Result<Option<Self::Blob>, ClientError>> + Send;
+    /// Works like [`BlobStore::open`], and may reuse the metadata of `earlier`, an earlier version of the file.
+    fn open_after(
+        &self,
+        key: &Key,
+        _earlier: &Self::Blob,
+    ) -> impl Future<Output = Result<Option<Self::Blob>, ClientError>> + Send {
+        self.open(key)
+    }
+    /// Returns true if a commit may have holes or more than 64 extents. Valid once a transaction has been opened.
+    fn allows_extent_pages(&self) -> bool {
+        false
+    }
     /// Returns true if the cluster forbids overwriting existing keys.
     fn is_write_once(&self) -> impl Future<Output = Result<bool, ClientError>> + Send;
     /// Fails with [`ClientError::AccessDenied`] if one of `rights` on `key` is known to be missing.
@@ -223,7 +236,11 @@ pub trait OpenBlob: Send + Sync + 'static {
     }
     /// Returns the extents that make up the blob.
     fn extents(&self) -> Vec<Extent>;
-    /// Returns the layout of the blob's extents, or `None` for an empty blob.
+    /// Returns the first range of data that ends after `offset`, or `None` if only a hole follows.
+    fn next_data(&self, offset: u64) -> Option<Range<u64>> {
+        Extent::data_ranges(&self.extents()).into_iter().find(|data| data.end > offset)
+    }
+    /// Returns the layout of the blob's extents, or `None` if the blob is empty or is one hole.
     fn layout(&self) -> Option<Layout>;
     /// Returns a summary of the nodes that store the blob's chunks.
     fn placement(&self) -> Placement;

@@ -1,6 +1,7 @@
 //! The [`BlobStore`] implementation that is backed by a cluster client.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -85,6 +86,11 @@ impl ClientStore {
             .unwrap_or_else(|_| Key::try_from(&*self.prefix).expect("the prefix is validated before mounting"))
     }
 
+    fn blob_of(&self, found: FoundBlob) -> ClientBlob {
+        let found = Arc::new(found);
+        ClientBlob { stamped: found.stamped_entry(), reader: self.client.reader(found.clone()), found }
+    }
+
     fn prefixed_changes(&self, changes: &[NameChange]) -> Result<Vec<NameChange>, ClientError> {
         changes.iter().map(|change| change.with_keys(|name| self.prefixed(name))).collect()
     }
@@ -108,9 +114,15 @@ impl BlobStore for ClientStore {
     }
 
     async fn open(&self, key: &Key) -> Result<Option<ClientBlob>, ClientError> {
-        let Some(found) = self.client.look_up(&self.prefixed(key)?).await? else { return Ok(None) };
-        let found = Arc::new(found);
-        Ok(Some(ClientBlob { stamped: found.stamped_entry(), reader: self.client.reader(found.clone()), found }))
+        Ok(self.client.look_up(&self.prefixed(key)?).await?.map(|found| self.blob_of(found)))
+    }
+
+    async fn open_after(&self, key: &Key, earlier: &ClientBlob) -> Result<Option<ClientBlob>, ClientError> {
+        Ok(self.client.look_up_after(&self.prefixed(key)?, &earlier.reader).await?.map(|found| self.blob_of(found)))
+    }
+
+    fn allows_extent_pages(&self) -> bool {
+        self.client.allows_extent_pages()
     }
 
     async fn is_write_once(&self) -> Result<bool, ClientError> {
@@ -344,6 +356,10 @@ impl OpenBlob for ClientBlob {
 
     fn extents(&self) -> Vec<Extent> {
         self.found.blob().extents.clone()
+    }
+
+    fn next_data(&self, offset: u64) -> Option<Range<u64>> {
+        self.found.next_data(offset)
     }
 
     fn layout(&self) -> Option<Layout> {

@@ -1,6 +1,7 @@
 //! The data of a file that is being written: the location of each row, the buffered row, and the extents for the next
 //! commit.
 
+mod holes;
 mod length;
 mod open_segment;
 mod rows;
@@ -10,18 +11,19 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use cairn_codec::{Digest, Layout, row_digest};
 use cairn_proto::ids::BlobId;
-use cairn_proto::records::{Extent, Key, Segment};
+use cairn_proto::records::{EXTENTS_LIMIT, Extent, ExtentPage, Key, PAGED_EXTENTS_LIMIT, Segment};
 use tokio::time::Instant;
 
 use super::FsError;
 use super::blob_store::{BlobStore, OpenBlob, OpenSegment};
 use super::current_row::CurrentRow;
+use super::merge_plan::plan_merges;
 use super::row_budget::RowBudget;
 use super::row_map::RowMap;
 use crate::client::{BlobCommit, ClientError, Precondition};
 
-/// The largest hole that is zero-filled without a reservation by `fallocate`.
-const HOLE_LIMIT_BYTES: u64 = 1 << 30;
+/// The most zeros that one operation stores in place of holes, unless `fallocate` has reserved the range.
+const ZERO_FILL_LIMIT_BYTES: u64 = 1 << 30;
 
 /// The key and the precondition of the next commit.
 #[derive(Debug, Clone)]
@@ -70,10 +72,10 @@ pub(super) struct FrozenContents {
 /// The data of a file that is being written. It must not be used after an error.
 ///
 /// Invariants between calls:
-/// - The first `filled_bytes` are stored in rows. The rest of the file is implicit zeros.
+/// - The first `filled_bytes` are in rows, which are stored or are holes. The rest of the file is implicit zeros.
 /// - Rows have locations without gaps. Only the last row may lack a location, and then it is `current`.
 /// - Every row except the last is full.
-/// - `digest` is the sum over all rows except `current`.
+/// - `digest` is the sum over all rows except holes and `current`.
 /// - In the open segment, only the row `partial` is not full. At the seal it must be the last row.
 pub(super) struct Contents<S: BlobStore> {
     store: Arc<S>,
@@ -93,6 +95,8 @@ pub(super) struct Contents<S: BlobStore> {
     partial: Option<u64>,
     /// The blob from which sealed rows are read: the last commit, or the source of a copy.
     source: Option<Arc<S::Blob>>,
+    /// The previous `source` if it has extent pages, which the next `source` need not fetch again.
+    earlier_source: Option<Arc<S::Blob>>,
     /// The blob of the last commit.
     committed: Option<BlobId>,
 }
@@ -120,33 +124,35 @@ impl<S: BlobStore> Contents<S> {
             next_open_row: 0,
             partial: None,
             source: None,
+            earlier_source: None,
             committed: None,
         }
     }
 
     /// Creates the contents of a committed blob. They are readable, and [`Contents::adopt`] adds a segment for writing.
     pub(super) fn from_blob(store: Arc<S>, budget: Arc<RowBudget>, blob: Arc<S::Blob>) -> Self {
-        Self {
-            size_bytes: blob.entry().size_bytes,
-            filled_bytes: blob.entry().size_bytes,
-            rows: RowMap::from_extents(&blob.extents()),
-            digest: blob.digest(),
-            committed: Some(blob.entry().blob),
-            ..Self::without_segment(store, budget, blob.layout().unwrap_or_default())
-        }
-        .with_source(blob)
+        let mut contents = Self::without_segment(store, budget, blob.layout().unwrap_or_default());
+        contents.committed = Some(blob.entry().blob);
+        contents.set_source(blob);
+        contents
     }
 
     /// Creates the contents of `blob` with the same store and memory budget as `self`.
     pub(super) fn with_blob(&self, blob: Arc<S::Blob>) -> Self {
         let mut contents = Self::from_blob(Arc::clone(&self.store), Arc::clone(&self.budget), blob);
-        // An empty blob has no layout.
+        // A blob without rows has no layout.
         contents.layout = contents.fixed_layout().unwrap_or(self.layout);
         contents
     }
 
-    fn with_source(self, blob: Arc<S::Blob>) -> Self {
-        Self { source: Some(blob), ..self }
+    /// Takes the rows of `blob` as the whole file.
+    fn set_source(&mut self, blob: Arc<S::Blob>) {
+        self.rows = RowMap::from_extents(&blob.extents());
+        self.size_bytes = blob.entry().size_bytes;
+        // A blob that is one hole has no rows, so the next segment chooses the layout.
+        self.filled_bytes = if self.rows.rows() == 0 { 0 } else { self.size_bytes };
+        self.digest = blob.digest();
+        self.source = Some(blob);
     }
 
     pub(super) const fn size_bytes(&self) -> u64 {
@@ -158,7 +164,7 @@ impl<S: BlobStore> Contents<S> {
         self.current.is_some()
     }
 
-    /// Writes `data` at `offset`, and fills any gap before it with zeros.
+    /// Writes `data` at `offset`, and turns any gap before it into zeros or a hole.
     pub(super) async fn write(&mut self, target: &CommitTarget, offset: u64, mut data: Bytes) -> Result<(), FsError> {
         let end = offset.saturating_add(data.len() as u64);
         self.check_size(end)?;
@@ -235,6 +241,7 @@ impl<S: BlobStore> Contents<S> {
 
     /// Drops the buffered row. The file must have no uncommitted changes.
     pub(super) fn release_buffers(&mut self) {
+        self.earlier_source = None;
         if let Some(current) = self.current.take() {
             debug_assert!(!current.is_dirty(), "buffers are released only after a commit");
             self.digest.add(&row_digest(current.row(), current.bytes()));
@@ -250,11 +257,13 @@ impl<S: BlobStore> Contents<S> {
             let (row, bytes) = (current.row(), current.send());
             self.send(target, row, bytes).await?;
         }
-        if let Some(first) = self.rows.merge_start() {
-            self.rewrite_from(target, first).await?;
+        if self.rows.hole_rows() == self.rows.rows() {
+            (self.rows, self.filled_bytes) = (RowMap::default(), 0);
         }
+        let limit = if self.store.allows_extent_pages() { PAGED_EXTENTS_LIMIT } else { EXTENTS_LIMIT };
+        self.merge(target, plan_merges(self.rows.runs(), self.row_size() as u64, limit)).await?;
         if self.rows.uses_open_segment() {
-            self.pad_partial_row().await?;
+            self.pad_partial_row(self.next_open_row).await?;
         } else {
             self.abort_segment().await;
         }
@@ -279,13 +288,18 @@ impl<S: BlobStore> Contents<S> {
             (self.segment, self.next_open_row, self.partial) = (None, 0, None);
         }
         self.committed = Some(blob);
-        self.source = None;
+        if let Some(source) = self.source.take() {
+            self.earlier_source = ExtentPage::are_needed_for(&source.extents()).then_some(source);
+        }
     }
 
     /// Opens the blob that contains the sealed rows, so that they stay readable if the key is replaced or deleted.
     pub(super) async fn pin_source_blob(&mut self, target: &CommitTarget) -> Result<Option<Arc<S::Blob>>, FsError> {
         let (None, Some(committed)) = (&self.source, self.committed) else { return Ok(self.source.clone()) };
-        let blob = self.store.open(&target.key).await?;
+        let blob = match self.earlier_source.take() {
+            Some(earlier) => self.store.open_after(&target.key, &earlier).await?,
+            None => self.store.open(&target.key).await?,
+        };
         let blob = blob.filter(|blob| blob.entry().blob == committed);
         self.source = Some(Arc::new(blob.ok_or_else(|| replaced_error(&target.key))?));
         Ok(self.source.clone())
@@ -298,11 +312,7 @@ impl<S: BlobStore> Contents<S> {
             self.abort_segment().await;
             self.layout = layout;
         }
-        self.rows = RowMap::from_extents(&blob.extents());
-        self.size_bytes = blob.entry().size_bytes;
-        self.filled_bytes = self.size_bytes;
-        self.digest = blob.digest();
-        self.source = Some(blob);
+        self.set_source(blob);
     }
 
     /// Returns the layout of the existing rows, if there are any. Later segments must use the same layout.
@@ -312,8 +322,7 @@ impl<S: BlobStore> Contents<S> {
 
     /// Discards everything written since the last commit.
     pub(super) async fn abandon(&mut self) {
-        self.current = None;
-        self.source = None;
+        (self.current, self.source, self.earlier_source) = (None, None, None);
         self.abort_segment().await;
     }
 

@@ -198,6 +198,18 @@ impl<S: NameStore> BlobStore for DeferredNames<S> {
         self.store.open(key).await
     }
 
+    async fn open_after(&self, key: &Key, earlier: &S::Blob) -> Result<Option<S::Blob>, ClientError> {
+        if self.pending.deferred_state(key).is_some() {
+            self.open(key).await
+        } else {
+            self.store.open_after(key, earlier).await
+        }
+    }
+
+    fn allows_extent_pages(&self) -> bool {
+        self.store.allows_extent_pages()
+    }
+
     async fn is_write_once(&self) -> Result<bool, ClientError> {
         self.store.is_write_once().await
     }
@@ -295,7 +307,11 @@ impl<S: NameStore> BlobStore for DeferredNames<S> {
             self.wait_for_all_changes().await?;
             return self.store.set_attributes_stamped(key, current, attributes).await;
         }
-        let new = StampedEntry { entry: KeyEntry { attributes, ..current.entry }, changed: next_change_time(previous) };
+        let new = StampedEntry {
+            entry: KeyEntry { attributes, ..current.entry },
+            changed: next_change_time(previous),
+            ..*current
+        };
         self.pending
             .push(DeferredChange { key: key.clone(), target: current.entry, result: DeferredState::Entry(new) })
             .await;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use cairn_codec::{Digest, Layout, row_digest};
 use cairn_proto::ids::{BlobId, SegmentId, SessionId, TransactionId};
-use cairn_proto::records::{Attributes, Chunk, Extent, Key, KeyEntry, Segment};
+use cairn_proto::records::{Attributes, Chunk, Extent, ExtentPage, Key, KeyEntry, PAGED_EXTENTS_LIMIT, Segment};
 use cairn_proto::wire;
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -52,6 +52,7 @@ struct FakeStoreState {
     calls: BTreeMap<Call, usize>,
     open_segments: usize,
     write_once: bool,
+    allows_extent_pages: bool,
     allows_deferred_changes: bool,
     watches: FakeWatches,
     known: BTreeMap<Key, KeyEntry>,
@@ -98,6 +99,7 @@ impl FakeStore {
             calls: BTreeMap::new(),
             open_segments: 0,
             write_once: false,
+            allows_extent_pages: true,
             allows_deferred_changes: false,
             watches: FakeWatches::default(),
             known: BTreeMap::new(),
@@ -111,6 +113,11 @@ impl FakeStore {
     /// Forbids overwriting existing keys from now on.
     pub(crate) fn write_once(&self) {
         self.0.lock().write_once = true;
+    }
+
+    /// Refuses holes and more than 64 extents from now on, as a cluster with an older master does.
+    pub(crate) fn forbid_extent_pages(&self) {
+        self.0.lock().allows_extent_pages = false;
     }
 
     /// Allows deletions and attribute changes to be deferred from now on.
@@ -273,16 +280,23 @@ impl FakeStoreState {
     /// Assembles a commit's data from its extents, and asserts the rules that a cluster enforces.
     fn gather(&self, commit: &BlobCommit) -> Bytes {
         let row_size = self.layout.row_size_bytes();
-        assert!(commit.extents.len() <= 64, "too many extents");
-        let mut bytes = BytesMut::new();
+        assert!(commit.extents.len() <= PAGED_EXTENTS_LIMIT, "too many extents");
+        assert!(commit.extents.windows(2).all(|pair| !pair.iter().all(Extent::is_hole)), "neighbouring holes");
+        let is_one_hole = commit.extents.is_empty() && commit.size_bytes > 0;
+        assert!(self.allows_extent_pages || !(is_one_hole || ExtentPage::are_needed_for(&commit.extents)));
+        let mut bytes = BytesMut::zeroed(if is_one_hole { usize::try_from(commit.size_bytes).unwrap() } else { 0 });
         let mut digest = Digest::ZERO;
         for (index, extent) in commit.extents.iter().enumerate() {
-            let segment = self.segments.get(&extent.segment).expect("every extent must refer to a sealed segment");
             let mut left = usize::try_from(extent.length_bytes).unwrap();
             if index + 1 < commit.extents.len() {
                 assert_eq!(left, row_size * usize::try_from(extent.rows).unwrap(), "only the last row may be partial");
             }
             assert_eq!(left.div_ceil(row_size) as u64, extent.rows, "the row count must match the extent's length");
+            if extent.is_hole() {
+                bytes.resize(bytes.len() + left, 0);
+                continue;
+            }
+            let segment = self.segments.get(&extent.segment).expect("every extent must refer to a sealed segment");
             for row in extent.first_row..extent.first_row + extent.rows {
                 let length = left.min(row_size);
                 let stored = segment[usize::try_from(row).unwrap()].slice(..length);
@@ -365,6 +379,10 @@ impl BlobStore for FakeStore {
             state.known.insert(key.clone(), *entry);
         }
         Ok(found.map(|(entry, stored)| FakeBlob { store: self.clone(), entry, stored }))
+    }
+
+    fn allows_extent_pages(&self) -> bool {
+        self.0.lock().allows_extent_pages
     }
 
     async fn is_write_once(&self) -> Result<bool, ClientError> {

@@ -3,6 +3,7 @@
 mod attributes;
 mod directory;
 mod file_io;
+mod holes;
 mod invalidation;
 mod locks;
 mod open;
@@ -32,6 +33,7 @@ use super::session_table::SessionTable;
 
 pub use directory::OpenedDirectory;
 pub use file_io::{CopyRange, Drained, LostFile};
+pub use holes::SeekTarget;
 pub use open::{CreatedFile, OpenedFile};
 
 /// Lifetime of the cached capacity of the cluster.

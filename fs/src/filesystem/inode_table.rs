@@ -13,7 +13,7 @@ mod sessions;
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
-use cairn_proto::records::{ChangeTime, Key, KeyEntry};
+use cairn_proto::records::{ChangeTime, Key, KeyEntry, StampedEntry};
 use parking_lot::Mutex;
 use tokio::sync::Mutex as AsyncMutex;
 
@@ -70,12 +70,23 @@ impl<S: BlobStore> InodeTable<S> {
         self.nodes.lock().by_inode.get(&inode).ok_or(FsError::LookAgain)?.file_attributes(inode)
     }
 
-    /// Records a change time for `inode` and returns the latest known one, so that a late response cannot lower it.
-    pub(super) fn update_change_time(&self, inode: Inode, changed: ChangeTime) -> ChangeTime {
+    /// Records the change time and the holes that the store has reported for the file of `inode`. Returns the latest known
+    /// change time, so that a late response cannot lower it.
+    pub(super) fn record_stamp(&self, inode: Inode, found: &StampedEntry) -> ChangeTime {
         let mut nodes = self.nodes.lock();
-        let Some(record) = nodes.by_inode.get_mut(&inode) else { return changed };
-        record.changed = record.changed.max(changed);
+        let Some(record) = nodes.by_inode.get_mut(&inode) else { return found.changed };
+        if record.node.entry().is_some_and(|shown| shown.blob == found.entry.blob) {
+            record.holes = Some((found.entry.blob, found.hole_bytes));
+        }
+        record.changed = record.changed.max(found.changed);
         record.changed
+    }
+
+    /// Works like [`InodeTable::record_stamp`], and returns `file` with what is now known.
+    pub(super) fn with_stamp(&self, file: FileAttributes, found: &StampedEntry) -> FileAttributes {
+        let changed = self.record_stamp(file.inode, found);
+        let shown = self.attributes(file.inode).ok().filter(|shown| shown.size_bytes == file.size_bytes);
+        FileAttributes { changed, hole_bytes: shown.map_or(0, |shown| shown.hole_bytes), ..file }
     }
 
     /// Returns the file's home inode, which identifies the file for locking.

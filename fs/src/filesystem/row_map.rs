@@ -1,10 +1,9 @@
-//! Maps each row of a file being written to its location in a sealed segment or the open segment.
+//! Maps each row of a file being written to its location: a sealed segment, the open segment or a hole.
+
+use std::ops::Range;
 
 use cairn_proto::ids::SegmentId;
-use cairn_proto::records::{EXTENTS_LIMIT, Extent};
-
-/// Minimum number of extents in a merge, and the ratio between the sizes of two tiers of extents.
-const MERGE_FANOUT: usize = 16;
+use cairn_proto::records::Extent;
 
 /// The location of a row.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -21,6 +20,8 @@ pub(super) enum RowLocation {
         /// The row number within the segment.
         row: u64,
     },
+    /// A row of zeros that is not stored.
+    Hole,
 }
 
 impl RowLocation {
@@ -28,21 +29,32 @@ impl RowLocation {
         match self {
             Self::Sealed { segment, row } => Self::Sealed { segment, row: row + rows },
             Self::Open { row } => Self::Open { row: row + rows },
+            Self::Hole => Self::Hole,
         }
     }
 }
 
-/// A run of rows that are consecutive both in the file and in one segment.
+/// A run of rows that are consecutive both in the file and in one segment, or that form one hole.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Run {
-    first: u64,
-    rows: u64,
-    place: RowLocation,
+pub(super) struct Run {
+    pub(super) first: u64,
+    pub(super) rows: u64,
+    pub(super) place: RowLocation,
 }
 
 impl Run {
-    fn end(&self) -> u64 {
+    pub(super) const fn end(&self) -> u64 {
         self.first + self.rows
+    }
+
+    /// Returns the part of the run that is within `rows`, if there is one.
+    fn within(&self, rows: &Range<u64>) -> Option<Self> {
+        let (first, end) = (self.first.max(rows.start), self.end().min(rows.end));
+        (first < end).then(|| Self { first, rows: end - first, place: self.place.offset(first - self.first) })
+    }
+
+    fn hole_rows(&self) -> u64 {
+        if self.place == RowLocation::Hole { self.rows } else { 0 }
     }
 
     fn is_continued_by(&self, next: &Self) -> bool {
@@ -54,6 +66,8 @@ impl Run {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct RowMap {
     runs: Vec<Run>,
+    /// The number of rows in holes.
+    hole_rows: u64,
 }
 
 impl RowMap {
@@ -62,9 +76,26 @@ impl RowMap {
         let mut map = Self::default();
         for extent in extents {
             let place = RowLocation::Sealed { segment: extent.segment, row: extent.first_row };
-            map.push(Run { first: map.rows(), rows: extent.rows, place });
+            map.replace(map.rows()..map.rows() + extent.rows, if extent.is_hole() { RowLocation::Hole } else { place });
         }
         map
+    }
+
+    /// Returns the runs in order. Each becomes an extent of the commit.
+    pub(super) fn runs(&self) -> &[Run] {
+        &self.runs
+    }
+
+    /// Returns the number of rows in holes.
+    pub(super) const fn hole_rows(&self) -> u64 {
+        self.hole_rows
+    }
+
+    /// Returns the parts of `rows` that are mapped and are not holes, in order.
+    pub(super) fn data_in(&self, rows: Range<u64>) -> impl Iterator<Item = Range<u64>> {
+        let runs = self.runs[self.first_run_after(rows.start).saturating_sub(1)..].iter();
+        let runs = runs.take_while(move |run| run.first < rows.end).filter_map(move |run| run.within(&rows));
+        runs.filter(|run| run.place != RowLocation::Hole).map(|run| run.first..run.end())
     }
 
     /// Returns the number of mapped rows.
@@ -82,7 +113,7 @@ impl RowMap {
     pub(super) fn uses_open_row(&self, open_row: u64) -> bool {
         self.runs.iter().any(|run| match run.place {
             RowLocation::Open { row } => (row..row + run.rows).contains(&open_row),
-            RowLocation::Sealed { .. } => false,
+            RowLocation::Sealed { .. } | RowLocation::Hole => false,
         })
     }
 
@@ -93,18 +124,20 @@ impl RowMap {
 
     /// Sets the location of `row`, which must be an existing row or the next row after the last.
     pub(super) fn set(&mut self, row: u64, place: RowLocation) {
-        debug_assert!(row <= self.rows(), "rows must be mapped without gaps");
-        let tail = self.split_off(row + 1);
-        self.truncate(row);
-        self.push(Run { first: row, rows: 1, place });
-        for run in tail {
-            self.push(run);
+        self.replace(row..row + 1, place);
+    }
+
+    /// Sets the locations of `rows`, starting with `place`. The range must not leave a gap after the last row.
+    pub(super) fn replace(&mut self, rows: Range<u64>, place: RowLocation) {
+        debug_assert!(rows.start <= self.rows(), "rows must be mapped without gaps");
+        if !rows.is_empty() {
+            self.splice(&rows, Some(Run { first: rows.start, rows: rows.end - rows.start, place }));
         }
     }
 
     /// Drops all rows from `rows` on.
     pub(super) fn truncate(&mut self, rows: u64) {
-        drop(self.split_off(rows));
+        self.splice(&(rows..u64::MAX), None);
     }
 
     /// Records that the open segment was sealed as `segment`.
@@ -116,53 +149,36 @@ impl RowMap {
         }
     }
 
-    /// Returns the row from which a commit must rewrite the file as one extent, or `None` if the file has few enough
-    /// extents.
-    ///
-    /// The merge covers the trailing extents of the smallest size tier that has [`MERGE_FANOUT`] of them. An appended
-    /// row is therefore copied about once per tier. The new segment replaces the open one, so the whole file is
-    /// rewritten if an earlier extent is in the open segment.
-    pub(super) fn merge_start(&self) -> Option<u64> {
-        let earlier = self.runs.split_last().filter(|_| self.runs.len() > EXTENTS_LIMIT)?.1;
-        let tier_limits = std::iter::successors(Some(1_u64), |rows| rows.checked_mul(MERGE_FANOUT as u64)).skip(1);
-        let kept = tier_limits
-            .map(|limit| earlier.iter().rposition(|run| run.rows >= limit).map_or(0, |large| large + 1))
-            .find(|kept| *kept < EXTENTS_LIMIT && self.runs.len() - kept >= MERGE_FANOUT)
-            .filter(|kept| earlier[..*kept].iter().all(|run| matches!(run.place, RowLocation::Sealed { .. })));
-        Some(kept.map_or(0, |kept| self.runs[kept].first))
-    }
-
     /// Returns the extents for a file of `size_bytes`. `open` is the ID of the open segment.
     pub(super) fn extents(&self, size_bytes: u64, row_size_bytes: u64, open: Option<SegmentId>) -> Vec<Extent> {
         let extent = |run: &Run| {
+            let length_bytes = (run.end() * row_size_bytes).min(size_bytes) - run.first * row_size_bytes;
             let (segment, first_row) = match run.place {
                 RowLocation::Sealed { segment, row } => (segment, row),
                 RowLocation::Open { row } => (open?, row),
+                RowLocation::Hole => return Some(Extent::hole(run.rows, length_bytes)),
             };
-            let length_bytes = (run.end() * row_size_bytes).min(size_bytes) - run.first * row_size_bytes;
             Some(Extent { segment, first_row, rows: run.rows, length_bytes })
         };
         self.runs.iter().filter_map(extent).collect()
     }
 
-    fn push(&mut self, run: Run) {
-        match self.runs.last_mut() {
-            Some(last) if last.is_continued_by(&run) => last.rows += run.rows,
-            _ => self.runs.push(run),
+    /// Replaces `rows` with `new`. The runs on either side are rebuilt too, because `new` may continue them.
+    fn splice(&mut self, rows: &Range<u64>, new: Option<Run>) {
+        let affected = self.first_run_after(rows.start).saturating_sub(2)..self.first_run_after(rows.end);
+        let old = &self.runs[affected.clone()];
+        let before = old.iter().filter_map(|run| run.within(&(0..rows.start)));
+        let after = old.iter().filter_map(|run| run.within(&(rows.end..u64::MAX)));
+        let mut runs: Vec<Run> = Vec::new();
+        for run in before.chain(new).chain(after) {
+            match runs.last_mut() {
+                Some(last) if last.is_continued_by(&run) => last.rows += run.rows,
+                _ => runs.push(run),
+            }
         }
-    }
-
-    fn split_off(&mut self, row: u64) -> Vec<Run> {
-        let behind = self.first_run_after(row.saturating_sub(1));
-        let mut tail = if row == 0 { std::mem::take(&mut self.runs) } else { self.runs.split_off(behind) };
-        if let Some(last) = self.runs.last_mut()
-            && row < last.end()
-        {
-            let kept = row - last.first;
-            tail.insert(0, Run { first: row, rows: last.rows - kept, place: last.place.offset(kept) });
-            last.rows = kept;
-        }
-        tail
+        self.hole_rows += runs.iter().map(Run::hole_rows).sum::<u64>();
+        self.hole_rows -= old.iter().map(Run::hole_rows).sum::<u64>();
+        self.runs.splice(affected, runs);
     }
 
     /// Returns the index of the first run that starts after `row`.
@@ -174,14 +190,15 @@ impl RowMap {
 #[cfg(test)]
 mod tests {
     use cairn_proto::ids::SegmentId;
-    use proptest::prelude::{Strategy, any, prop_assert_eq, proptest};
+    use proptest::prelude::{Strategy, any, prop_assert, prop_assert_eq, proptest};
 
-    use super::{EXTENTS_LIMIT, RowLocation, RowMap, Run};
+    use super::{RowLocation, RowMap};
 
     #[derive(Debug, Clone)]
     enum Step {
         Set { row: u64, open_row: u64 },
         Truncate { rows: u64 },
+        Punch { first: u64, rows: u64 },
         Seal,
     }
 
@@ -189,34 +206,9 @@ mod tests {
         (any::<u8>(), 0..12_u64, 0..12_u64).prop_map(|(kind, row, open_row)| match kind % 8 {
             0 => Step::Truncate { rows: row },
             1 => Step::Seal,
+            2 => Step::Punch { first: row, rows: open_row },
             _ => Step::Set { row, open_row },
         })
-    }
-
-    /// Appends `commits` times `rows` rows, merging as a commit does. Returns the rows sent per row appended.
-    fn rows_sent_per_appended_row(commits: u64, rows: u64) -> u64 {
-        let (mut map, mut sent) = (RowMap::default(), 0);
-        for _ in 0..commits {
-            map.push(Run { first: map.rows(), rows, place: RowLocation::Open { row: 0 } });
-            sent += rows;
-            if let Some(first) = map.merge_start() {
-                let merged = map.rows() - first;
-                map.truncate(first);
-                map.push(Run { first, rows: merged, place: RowLocation::Open { row: 0 } });
-                sent += merged;
-            }
-            assert!(map.runs.len() <= EXTENTS_LIMIT);
-            map.seal(SegmentId::generate());
-        }
-        sent.div_ceil(commits * rows)
-    }
-
-    #[test]
-    fn cost_of_synced_appends_grows_logarithmically() {
-        assert_eq!(rows_sent_per_appended_row(64, 1), 1);
-        assert_eq!(rows_sent_per_appended_row(4096, 1), 3);
-        assert_eq!(rows_sent_per_appended_row(40_960, 1), 3);
-        assert_eq!(rows_sent_per_appended_row(40_960, 5), 4);
     }
 
     proptest! {
@@ -237,6 +229,13 @@ mod tests {
                         map.truncate(rows);
                         model.truncate(usize::try_from(rows).unwrap());
                     }
+                    Step::Punch { first, rows } => {
+                        let first = first.min(model.len() as u64);
+                        map.replace(first..first + rows, RowLocation::Hole);
+                        let (first, end) = (usize::try_from(first).unwrap(), usize::try_from(first + rows).unwrap());
+                        model.resize(model.len().max(end), RowLocation::Hole);
+                        model[first..end].fill(RowLocation::Hole);
+                    }
                     Step::Seal => {
                         let segment = SegmentId::generate();
                         map.seal(segment);
@@ -250,6 +249,10 @@ mod tests {
                     prop_assert_eq!(map.place(row as u64), Some(*place));
                 }
                 prop_assert_eq!(map.place(model.len() as u64), None);
+                prop_assert!(map.runs.windows(2).all(|pair| !pair[0].is_continued_by(&pair[1])));
+                let data: Vec<u64> = (0..).zip(&model).filter(|(_, place)| **place != RowLocation::Hole).map(|(row, _)| row).collect();
+                prop_assert_eq!(map.hole_rows(), (model.len() - data.len()) as u64);
+                prop_assert!(map.data_in(3..9).flatten().eq(data.into_iter().filter(|row| (3..9).contains(row))));
                 let open = SegmentId::generate();
                 let extents = map.extents(model.len() as u64 * 10, 10, Some(open));
                 prop_assert_eq!(extents.iter().map(|extent| extent.rows).sum::<u64>(), model.len() as u64);

@@ -36,6 +36,7 @@ pub(super) struct WriteSession<S: BlobStore> {
 #[derive(Debug, Clone)]
 struct StatSnapshot {
     size_bytes: u64,
+    hole_bytes: u64,
     attributes: Attributes,
     changed: ChangeTime,
     key: Key,
@@ -207,6 +208,7 @@ impl<S: BlobStore> WriteSession<S> {
             inode: self.inode(),
             shown_inode: self.shown_inode,
             size_bytes: stored.map_or(snapshot.size_bytes, |entry| entry.size_bytes),
+            hole_bytes: if has_failed { 0 } else { snapshot.hole_bytes },
             attributes: snapshot.attributes,
             changed: snapshot.changed,
             has_name: snapshot.has_name,
@@ -359,6 +361,7 @@ impl<S: BlobStore> SessionState<S> {
     fn snapshot(&self) -> StatSnapshot {
         StatSnapshot {
             size_bytes: self.contents.size_bytes(),
+            hole_bytes: self.hole_bytes(),
             attributes: self.attributes,
             changed: self.changed,
             key: self.target.key.clone(),

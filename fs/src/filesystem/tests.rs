@@ -4,6 +4,7 @@ mod appends;
 mod commands;
 mod copies;
 mod directory;
+mod extents;
 mod faults;
 mod kernel;
 mod memory_limits;

@@ -3,6 +3,7 @@
 mod extended_attributes;
 mod file_io;
 mod handshake;
+mod holes;
 mod listing;
 mod locks;
 mod names;
@@ -20,7 +21,6 @@ use fuser::{
     ReplyDirectory, ReplyDirectoryPlus, ReplyEmpty, ReplyEntry, ReplyIoctl, ReplyLock, ReplyLseek, ReplyOpen,
     ReplyPoll, ReplyStatfs, ReplyStatx, ReplyWrite, ReplyXattr, Request, RequestId, StatxMask, TimeOrNow, WriteFlags,
 };
-use nix::libc::FALLOC_FL_KEEP_SIZE;
 use tokio::sync::watch;
 
 use super::handle_writers::HandleWriters;
@@ -382,15 +382,7 @@ impl<S: BlobStore> Filesystem for Adapter<S> {
         mode: i32,
         reply: ReplyEmpty,
     ) {
-        // Programs try other modes and fall back to writing, so refusing one does not fail the file.
-        if mode & !FALLOC_FL_KEEP_SIZE != 0 {
-            return reply.error(errno(&FsError::Unsupported { what: "this mode of fallocate" }));
-        }
-        self.writers_by_handle.record_write(handle.0, request.pid());
-        let files = self.files.clone();
-        let operation = async move { files.reserve(handle.0, offset, length, mode != 0).await };
-        let subject = Self::on_inode("fallocate", inode);
-        self.run_for_writer((subject, handle), operation, move |reserved| reply_empty(reserved, reply));
+        self.allocate((inode, handle), request.pid(), offset..offset.saturating_add(length), mode, reply);
     }
 
     fn getlk(
@@ -443,9 +435,8 @@ impl<S: BlobStore> Filesystem for Adapter<S> {
         self.set_lock(request.request_id(), lock, waits, reply);
     }
 
-    fn lseek(&self, _: &Request, _: INodeNo, _: FileHandle, _: i64, _: i32, reply: ReplyLseek) {
-        // The kernel then treats the whole file as data without holes.
-        reply.error(Errno::ENOSYS);
+    fn lseek(&self, _: &Request, inode: INodeNo, handle: FileHandle, offset: i64, whence: i32, reply: ReplyLseek) {
+        self.seek((inode, handle), offset, whence, reply);
     }
 
     fn copy_file_range(

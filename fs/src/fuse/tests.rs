@@ -205,8 +205,8 @@ async fn unsupported_directory_operations_are_refused() {
     mounted.fails("cat nothing", "No such file or directory").await;
     mounted.fails(&format!("echo > {}", "k".repeat(256)), "File name too long").await;
     mounted.fails("echo > $'\\xff'", "Invalid or incomplete").await;
-    mounted.fails("fallocate --punch-hole -o 0 -l 1 a", "unsupported").await;
-    mounted.fails("truncate -s 2T a", "File too large").await;
+    mounted.fails("fallocate --collapse-range -o 0 -l 1 a", "supported").await;
+    mounted.fails("truncate -s 9T a", "File too large").await;
     assert_eq!(mounted.succeeds("cat a; echo $(df --output=size . | tail -1)").await, "a\n1048576\n");
     mounted.unmount().await;
 }

@@ -202,7 +202,7 @@ impl TestCluster {
     /// Looks up a key.
     pub(crate) async fn look_up(&self, key: &str) -> Result<wire::LookUpResponse, Failure> {
         let target = Some(wire::look_up_request::Target::Key(key.to_owned()));
-        let request = wire::LookUpRequest { target, min_applied_index: 0, entry_only: false };
+        let request = wire::LookUpRequest { target, min_applied_index: 0, entry_only: false, ..Default::default() };
         self.leader.blobs().look_up(request).await
     }
 

@@ -8,14 +8,15 @@ mod plan;
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
 
 use cairn_codec::Layout;
 use cairn_proto::ids::{BlobId, NodeId, SegmentId};
-use cairn_proto::records::{ChunkPlace, Key, Node};
+use cairn_proto::records::{ChunkPlace, Key, Node, Precondition};
 use cairn_proto::{Refusal, wire};
 use futures_util::future::join_all;
+use futures_util::{StreamExt, TryStreamExt, stream};
 use parking_lot::Mutex;
 
 use found_segment::FoundSegment;
@@ -24,15 +25,17 @@ use plan::{AdoptedFile, plan_adoption};
 use crate::clock::Clock;
 use crate::cluster::nodes::Nodes;
 use crate::maintenance::inventory::{ListedChunk, cursor_before, may_be_lost_commit};
-use crate::metadata::blobs::{CommitContext, CommitPermissions};
-use crate::state::State;
-use crate::state::failure::Failure;
+use crate::metadata::blobs::{CommitContext, CommitPermissions, CommitRequest};
+use crate::state::failure::{Failure, StateError};
 use crate::state::ledger::Ledger;
 use crate::state::serials::Serials;
+use crate::state::{State, keys};
 use crate::store::StoreSession;
 
 /// Chunks requested from each node for one page.
 const CHUNKS_PER_PAGE: u32 = 1024;
+/// Maximum number of segments that one adoption searches for at a time.
+const CONCURRENT_FINDS: usize = 16;
 
 /// Finds orphaned files and commits them again.
 pub(crate) struct Adoption {
@@ -95,14 +98,9 @@ impl Adoption {
     ) -> Result<wire::AdoptOrphanResponse, Failure> {
         self.nodes.wait_for_first_round().await;
         let (own, _) = self.find(segment).await?;
-        let commit = own.commit()?;
-        let mut earlier = Vec::new();
-        for id in commit.segments().into_iter().filter(|id| *id != segment) {
-            if State(self.ledger.view()?.as_ref()).segment(id)?.is_none() {
-                earlier.push(self.find(id).await?.0);
-            }
-        }
-        let unreadable = self.unreadable_blob(&commit.key).await?;
+        let mut commit = own.commit()?;
+        let earlier = self.find_earlier_segments(&mut commit, segment).await?;
+        let unreadable = self.unreadable_blob(&commit).await?;
         let context = CommitContext {
             origin: CommitPermissions::default(),
             client: own.writer()?,
@@ -111,7 +109,7 @@ impl Adoption {
             assigned_places: Vec::new(),
             allowed_holes: Layout::code,
         };
-        let file = AdoptedFile { own, earlier, unreadable, keep_both };
+        let file = AdoptedFile { commit, own, earlier, unreadable, keep_both };
         let plan = |session: &mut StoreSession| {
             self.ledger.check_free_space()?;
             plan_adoption(session, &file, &context)
@@ -121,14 +119,55 @@ impl Adoption {
         Ok(adopted)
     }
 
-    /// Returns the blob that `key` points at, if the nodes' listings prove that too few chunks are left to read it.
-    async fn unreadable_blob(&self, key: &Key) -> Result<Option<BlobId>, Failure> {
+    /// Returns the segments of `commit`, except `own`, that have no record. Also adds the extent pages that the nodes'
+    /// copy of `commit` omits, from the metadata or from the copies of earlier commits.
+    async fn find_earlier_segments(
+        &self,
+        commit: &mut CommitRequest,
+        own: SegmentId,
+    ) -> Result<Vec<FoundSegment>, Failure> {
+        add_recorded_pages(&State(self.ledger.view()?.as_ref()), commit)?;
+        let mut found: BTreeMap<SegmentId, FoundSegment> = BTreeMap::new();
+        loop {
+            let unrecorded = unrecorded_segments(&State(self.ledger.view()?.as_ref()), commit, own)?;
+            let is_complete = commit.omitted_pages().next().is_none();
+            let further = commit.newest_segments.iter().filter(|_| !is_complete);
+            let wanted: BTreeSet<SegmentId> =
+                unrecorded.iter().chain(further).copied().filter(|id| !found.contains_key(id)).collect();
+            if wanted.is_empty() && is_complete {
+                return Ok(unrecorded.iter().filter_map(|id| found.remove(id)).collect());
+            }
+            if wanted.is_empty() {
+                let key = commit.key.as_str();
+                return Err(refused(format!("no responding node has all extents of {key:?}; start all nodes")).into());
+            }
+            let mut finds = stream::iter(wanted).map(|id| self.find(id)).buffered(CONCURRENT_FINDS);
+            while let Some((segment, _)) = finds.try_next().await? {
+                match segment.commit() {
+                    Ok(earlier) => add_pages_of(earlier, commit),
+                    Err(_) if unrecorded.binary_search(&segment.id()).is_ok() => {
+                        return Err(lacking_segment(segment.id(), &commit.key).into());
+                    }
+                    // The segment has a record, and another copy may contain its page.
+                    Err(_) => {}
+                }
+                found.insert(segment.id(), segment);
+            }
+        }
+    }
+
+    /// Returns the blob that the key of `commit` points at, if the nodes' listings prove that too few chunks are left to
+    /// read it. Skips the check if `commit` replaces that blob anyway.
+    async fn unreadable_blob(&self, commit: &CommitRequest) -> Result<Option<BlobId>, Failure> {
         let (blob, segments) = {
             let view = self.ledger.view()?;
             let state = State(view.as_ref());
-            let Some(entry) = state.entry(key)? else { return Ok(None) };
+            let entry = state.entry(&commit.key)?;
+            let Some(entry) = entry.filter(|entry| commit.precondition != Precondition::Blob(entry.record.blob)) else {
+                return Ok(None);
+            };
             let Some(blob) = state.blob(entry.record.blob)? else { return Ok(None) };
-            let segments = blob.record.extents.iter().filter_map(|extent| state.segment(extent.segment).transpose());
+            let segments = blob.record.segments(&state)?.into_iter().filter_map(|id| state.segment(id).transpose());
             (entry.record.blob, segments.collect::<Result<Vec<_>, _>>()?)
         };
         for segment in segments.into_iter().map(|found| found.record).filter(|segment| segment.contents.is_none()) {
@@ -180,6 +219,41 @@ impl Adoption {
         }
         Ok(page)
     }
+}
+
+/// Adds the omitted pages of `commit` that the metadata has.
+fn add_recorded_pages(state: &State<'_>, commit: &mut CommitRequest) -> Result<(), StateError> {
+    for id in commit.omitted_pages().collect::<Vec<_>>() {
+        if state.page_record(id)?.is_some() {
+            commit.sent_pages.insert(id, state.extent_page(id)?);
+        }
+    }
+    Ok(())
+}
+
+/// Adds the omitted pages of `commit` that `earlier` contains.
+fn add_pages_of(mut earlier: CommitRequest, commit: &mut CommitRequest) {
+    let pages: Vec<_> = commit.omitted_pages().filter_map(|id| earlier.sent_pages.remove_entry(&id)).collect();
+    commit.sent_pages.extend(pages);
+}
+
+/// Returns the known segments of `commit`, except `own`, that have no record, in order of their ids.
+fn unrecorded_segments(
+    state: &State<'_>,
+    commit: &CommitRequest,
+    own: SegmentId,
+) -> Result<Vec<SegmentId>, StateError> {
+    let mut unrecorded = Vec::new();
+    for id in commit.segments() {
+        if id != own && !state.exists(&keys::segment(id))? {
+            unrecorded.push(id);
+        }
+    }
+    Ok(unrecorded)
+}
+
+fn lacking_segment(segment: SegmentId, key: &Key) -> Refusal {
+    refused(format!("no responding node has segment {segment} of {:?}; start all nodes", key.as_str()))
 }
 
 fn refused(why: String) -> Refusal {

@@ -5,6 +5,7 @@
 
 mod comparison;
 mod error;
+mod extent_pages;
 mod inventories;
 mod keys_and_blobs;
 mod merge;

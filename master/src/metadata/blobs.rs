@@ -9,10 +9,12 @@ mod extents;
 mod list;
 mod look_up;
 mod manager;
+mod pages;
 mod pattern;
 mod rename;
 mod seal;
 mod set_attributes;
+mod sources;
 #[cfg(test)]
 mod tests;
 
@@ -23,8 +25,9 @@ pub(crate) use delete::plan_delete;
 pub(crate) use deleted_blobs::DeletedBlobs;
 pub(crate) use extents::{SegmentGeometry, check_extents};
 pub(crate) use list::{ListRequest, list};
-pub(crate) use look_up::{LookupTarget, look_up};
+pub(crate) use look_up::{LookupScope, LookupTarget, look_up};
 pub(crate) use manager::Blobs;
+pub(crate) use pages::{check_page_list, summarize_page};
 pub use pattern::Pattern;
 pub(crate) use rename::{RenameRequest, plan_rename};
 pub(crate) use set_attributes::plan_set_attributes;

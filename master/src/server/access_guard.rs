@@ -108,11 +108,11 @@ fn check_key(state: &State<'_>, id: AccessKeyId, needs: &Needs<'_>, now_ms: u64)
     if needs.role == Role::Administrator {
         return Err(denied(&format!("access key {:?} does not have administrator rights", key.name)).into());
     }
-    let read = match needs.blob {
-        Some(blob) => state.blob(blob)?.map(|found| found.record.key.to_string()),
-        None => None,
-    };
-    let mut needed = needs.keys.iter().copied().chain(read.as_deref().map(|key| (Right::Read, key)));
+    let mut read = Vec::new();
+    for blob in &needs.blobs {
+        read.extend(state.blob(*blob)?.map(|found| found.record.blob.key));
+    }
+    let mut needed = needs.keys.iter().copied().chain(read.iter().map(|key| (Right::Read, key.as_str())));
     match needed.find(|(right, start)| !is_granted(&key.grants, *right, start)) {
         Some((right, start)) => {
             Err(denied(&format!("access key {:?} may not {} {start:?}", key.name, right.name())).into())

@@ -34,6 +34,7 @@ use crate::metadata::kv::KeyValueManager;
 use crate::metadata::watch::Watchers;
 use crate::state::State;
 use crate::state::failure::{Failure, StateError};
+use crate::state::format::{allows_pages, update_allowed_format};
 use crate::state::ledger::Ledger;
 use crate::state::lineage::RollbackGuard;
 use crate::state::overwrite::Overwrite;
@@ -42,6 +43,8 @@ use crate::store::{Epoch, Store};
 
 /// Interval between checks for expired sessions.
 const EXPIRY_INTERVAL: Duration = Duration::from_millis(250);
+/// Interval between checks of the state formats that the masters support.
+const FORMAT_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Number of heartbeat intervals after an election within which a live client is expected to report its open writes.
 const REPORT_WAIT_HEARTBEATS: u32 = 5;
 
@@ -231,6 +234,7 @@ impl LeaderState {
         tasks.spawn(Arc::clone(&self.reconstruction).run(stop.clone()));
         tasks.spawn(Arc::clone(&self.rebalancing).run(stop.clone()));
         tasks.spawn(Arc::clone(self).run_session_expiry(stop.clone()));
+        tasks.spawn(Arc::clone(self).run_format_checks(stop.clone()));
         match self.orphan_sweep() {
             Ok(sweep) => drop(tasks.spawn(sweep.run(stop.clone()))),
             Err(error) => {
@@ -313,6 +317,14 @@ impl LeaderState {
         }
     }
 
+    async fn run_format_checks(self: Arc<Self>, stop: CancellationToken) {
+        while stop.run_until_cancelled(tokio::time::sleep(FORMAT_CHECK_INTERVAL)).await.is_some() {
+            if let Err(error) = update_allowed_format(&self.ledger).await {
+                tracing::warn!(%error, "cannot record which state format the masters support; retrying");
+            }
+        }
+    }
+
     /// Returns the lease epoch of this election.
     pub(crate) fn epoch(&self) -> Epoch {
         self.ledger.epoch()
@@ -335,6 +347,8 @@ impl LeaderState {
         } else {
             Duration::ZERO
         };
+        // The first client of a new cluster must not have to wait for the periodic check.
+        update_allowed_format(&self.ledger).await?;
         let session = self.sessions.open(request.host, request.purpose, holder, open_file_timeout).await?;
         let millis = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
         let view = self.ledger.view()?;
@@ -351,6 +365,7 @@ impl LeaderState {
             write_once: cluster.overwrite == Overwrite::Worm,
             own_prefixes: own_prefixes(&state, opener)?,
             rights: rights(&state, opener)?,
+            allows_pages: allows_pages(&state)?,
         })
     }
 
@@ -374,6 +389,7 @@ impl LeaderState {
             write_once: Some(cluster.overwrite == Overwrite::Worm),
             masters: Vec::new(),
             rights: None,
+            allows_pages: allows_pages(&State(view.as_ref()))?,
             degraded: RedundancyCheck::new(&self.nodes, &self.transactions).of_session(session),
         })
     }

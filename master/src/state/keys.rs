@@ -1,7 +1,7 @@
 //! Keys of the records in the replicated store. Numbers in keys are big-endian, so that keys sort numerically.
 
 use bytes::Bytes;
-use cairn_proto::ids::{AccessKeyId, BlobId, NodeId, SegmentId, SessionId};
+use cairn_proto::ids::{AccessKeyId, BlobId, NodeId, PageId, SegmentId, SessionId};
 use cairn_proto::records::Key;
 
 /// `key/<key>`: the entry that maps a key to its blob.
@@ -10,6 +10,14 @@ pub const KEYS: &[u8] = crate::store::WATCHED_PREFIX;
 pub const BLOBS: &[u8] = b"blob/";
 /// `segment/<segment>`: a sealed segment.
 pub const SEGMENTS: &[u8] = b"segment/";
+/// `page/<page>`: the use count and the summary of an extent page.
+pub const PAGES: &[u8] = b"page/";
+/// `page-uses/<segment>`: the number of extent pages that refer to a segment; absent if there are none.
+pub const PAGE_USES: &[u8] = b"page-uses/";
+/// `unused-page/<page>`: a marker for an extent page that no blob uses.
+pub const UNUSED_PAGES: &[u8] = b"unused-page/";
+/// `allows-pages`: a marker that all masters support paged blobs.
+pub const ALLOWS_PAGES: &[u8] = b"allows-pages";
 /// `session/<index>`: a live session; the index is that of the command that registered it.
 pub const SESSIONS: &[u8] = b"session/";
 /// `node/<node>`: a storage node.
@@ -48,6 +56,7 @@ pub const TOKEN_KEYS: &[u8] = b"token-keys";
 /// `access-key/<id>`: an access key and its rights.
 pub const ACCESS_KEYS: &[u8] = b"access-key/";
 
+const PAGE_EXTENTS: &[u8] = b"page-extents/";
 const ABORTED: &[u8] = b"aborted/";
 const CLIENTS: &[u8] = b"client/";
 
@@ -93,6 +102,26 @@ pub fn blob(id: BlobId) -> Bytes {
 /// Returns the store key of a segment record.
 pub fn segment(id: SegmentId) -> Bytes {
     with_prefix(SEGMENTS, id.as_bytes())
+}
+
+/// Returns the store key of an extent page's use count and summary.
+pub fn page(id: PageId) -> Bytes {
+    with_prefix(PAGES, id.as_bytes())
+}
+
+/// Returns `page-extents/<page>`, the key of an extent page's extents.
+pub fn page_extents(id: PageId) -> Bytes {
+    with_prefix(PAGE_EXTENTS, id.as_bytes())
+}
+
+/// Returns the store key of the marker for an extent page without uses.
+pub fn unused_page(id: PageId) -> Bytes {
+    with_prefix(UNUSED_PAGES, id.as_bytes())
+}
+
+/// Returns the store key of the number of extent pages that refer to a segment.
+pub fn page_uses(id: SegmentId) -> Bytes {
+    with_prefix(PAGE_USES, id.as_bytes())
 }
 
 /// Returns the store key of a session record.

@@ -72,6 +72,11 @@ impl Ledger {
         self.latest_index.load(Ordering::SeqCst)
     }
 
+    /// Returns the newest state format that each master supports, or `None` for a master that has not reported it.
+    pub fn member_formats(&self) -> Vec<Option<u32>> {
+        self.store.member_formats()
+    }
+
     /// Returns a view of the currently applied state.
     pub fn view(&self) -> Result<Box<dyn View>, ReadError> {
         self.store.view()

@@ -1,16 +1,17 @@
 //! Typed, validated reads of records from a view of the replicated state.
 
 use bytes::{BufMut, Bytes, BytesMut};
-use cairn_proto::ids::{BlobId, ClusterId, NodeId, SegmentId, SessionId};
-use cairn_proto::records::{Blob, BlobState, Key, KeyEntry, Node, Segment, StampedEntry};
+use cairn_proto::ids::{BlobId, ClusterId, NodeId, PageId, SegmentId, SessionId};
+use cairn_proto::records::{BlobState, ExtentPage, Key, KeyEntry, Node, Segment, StampedEntry};
 use cairn_proto::{Refusal, wire};
 use prost::Message;
 
+use crate::state::blob_record::BlobRecord;
 use crate::state::failure::{DamagedRecord, StateError};
 use crate::state::keys;
-use crate::state::records::{DeletedRecord, NumberRecord, SessionRecord, SlotRecord};
+use crate::state::records::{DeletedRecord, NumberRecord, PageRecord, SessionRecord, SlotRecord};
 use crate::state::settings_record::ClusterSettings;
-use crate::store::{CLUSTER_KEY, LEASE_KEY, RECORD_FORMAT, View};
+use crate::store::{CLUSTER_KEY, LEASE_KEY, RECORD_FORMAT, View, decode_cluster};
 
 /// A record with its version.
 #[derive(Debug, Clone, PartialEq)]
@@ -89,10 +90,10 @@ impl State<'_> {
 
     /// Returns a blob. The deletion index of a deleted blob is set to the record's version, because the record is never
     /// rewritten after the deletion.
-    pub fn blob(&self, id: BlobId) -> Result<Option<Stored<Blob>>, StateError> {
-        let mut found = self.record::<wire::Blob, Blob>(&keys::blob(id))?;
+    pub fn blob(&self, id: BlobId) -> Result<Option<Stored<BlobRecord>>, StateError> {
+        let mut found = self.record::<wire::Blob, BlobRecord>(&keys::blob(id))?;
         if let Some(Stored { version, record }) = &mut found
-            && let BlobState::Deleted { index, .. } = &mut record.state
+            && let BlobState::Deleted { index, .. } = &mut record.blob.state
         {
             *index = *version;
         }
@@ -102,6 +103,23 @@ impl State<'_> {
     /// Returns a sealed segment.
     pub fn segment(&self, id: SegmentId) -> Result<Option<Stored<Segment>>, StateError> {
         self.record::<wire::Segment, _>(&keys::segment(id))
+    }
+
+    /// Returns the use count and the summary of an extent page.
+    pub fn page_record(&self, id: PageId) -> Result<Option<PageRecord>, StateError> {
+        Ok(self.message(&keys::page(id))?.map(|found| found.record))
+    }
+
+    /// Returns an extent page that another record refers to, so that its absence is an error.
+    pub fn extent_page(&self, id: PageId) -> Result<ExtentPage, StateError> {
+        let key = keys::page_extents(id);
+        let found = self.record::<wire::ExtentPage, ExtentPage>(&key)?.filter(|found| found.record.id() == id);
+        Ok(found.ok_or_else(|| damaged(&key, &format!("extent page {id} is missing")))?.record)
+    }
+
+    /// Returns the number of extent pages that refer to a segment.
+    pub fn page_uses(&self, id: SegmentId) -> Result<u64, StateError> {
+        Ok(self.number(&keys::page_uses(id))?.map_or(0, |found| found.record))
     }
 
     /// Returns the record of a node.
@@ -117,8 +135,7 @@ impl State<'_> {
     /// Returns the cluster id, or `None` if it is not assigned yet.
     pub fn cluster(&self) -> Result<Option<ClusterId>, StateError> {
         let Some(found) = self.0.get(CLUSTER_KEY)? else { return Ok(None) };
-        let id = found.value.strip_prefix(&[RECORD_FORMAT]).unwrap_or_default();
-        Ok(Some(ClusterId::from_wire(id).map_err(|error| damaged(CLUSTER_KEY, &error))?))
+        Ok(Some(decode_cluster(&found.value).map_err(|error| damaged(CLUSTER_KEY, &error))?))
     }
 
     /// Returns the current or most recent leader lease.
@@ -205,7 +222,7 @@ pub(crate) fn decode_segment(key: &[u8], value: &[u8]) -> Result<Segment, Damage
 }
 
 /// Decodes and validates a blob record.
-pub(crate) fn decode_blob(key: &[u8], value: &[u8]) -> Result<Blob, DamagedRecord> {
+pub(crate) fn decode_blob(key: &[u8], value: &[u8]) -> Result<BlobRecord, DamagedRecord> {
     decode_validated::<wire::Blob, _>(key, value)
 }
 

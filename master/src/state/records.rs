@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use cairn_proto::ids::BlobId;
-use cairn_proto::wire::NodeEvent;
+use cairn_proto::wire::{Layout, NodeEvent};
 
 /// A live session.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
@@ -26,6 +26,26 @@ pub struct SessionRecord {
     /// If above `timeout_ms`, the session keeps its open files and ends only after this long without a heartbeat.
     #[prost(uint64, tag = "6")]
     pub open_file_timeout_ms: u64,
+}
+
+/// The use count of an extent page, and what a commit must know about the page without reading its extents.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct PageRecord {
+    /// The number of blobs, live or awaiting collection, that list the page.
+    #[prost(uint64, tag = "1")]
+    pub uses: u64,
+    /// The number of extents.
+    #[prost(uint64, tag = "2")]
+    pub extents: u64,
+    /// The total length of the extents.
+    #[prost(uint64, tag = "3")]
+    pub length_bytes: u64,
+    /// The part of `length_bytes` that is in holes.
+    #[prost(uint64, tag = "4")]
+    pub hole_bytes: u64,
+    /// The layout of the page's segments.
+    #[prost(message, optional, tag = "5")]
+    pub layout: Option<Layout>,
 }
 
 /// The stored response to one mutation, which is returned again if the client retries.

@@ -254,4 +254,8 @@ impl Store for ReplicatedStore {
     fn shortage(&self) -> Option<String> {
         self.shortage.borrow().clone()
     }
+
+    fn member_formats(&self) -> Vec<Option<u32>> {
+        self.group.member_formats()
+    }
 }

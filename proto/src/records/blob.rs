@@ -1,16 +1,21 @@
+use std::ops::Range;
+
 use bytes::Bytes;
 
 use super::{Key, digest};
 use crate::ids::{BlobId, SegmentId, SessionId};
 use crate::{Refusal, wire};
 
-/// Maximum number of extents in a blob. A writer that would exceed it rewrites the file as a single extent.
+/// Maximum number of extents in a blob's own record. A blob with more extents stores them in [`super::ExtentPage`]s.
 pub const EXTENTS_LIMIT: usize = 64;
 
-/// A range of whole rows in a segment. Only the last row of a blob may be partial.
+/// The value of [`Extent::segment`] in a hole.
+const NO_SEGMENT: SegmentId = SegmentId::from_bytes([0; 16]);
+
+/// A range of whole rows in a segment, or a hole. Only the last row of a blob may be partial.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Extent {
-    /// The segment that contains the rows.
+    /// The segment that contains the rows. All zero in a hole.
     pub segment: SegmentId,
     /// Index of the first row within the segment.
     pub first_row: u64,
@@ -18,6 +23,45 @@ pub struct Extent {
     pub rows: u64,
     /// Number of user bytes in the extent.
     pub length_bytes: u64,
+}
+
+impl Extent {
+    /// Creates a hole: rows that read as zeros and are not stored.
+    #[must_use]
+    pub const fn hole(rows: u64, length_bytes: u64) -> Self {
+        Self { segment: NO_SEGMENT, first_row: 0, rows, length_bytes }
+    }
+
+    /// Returns whether the extent is a hole.
+    #[must_use]
+    pub fn is_hole(&self) -> bool {
+        self.segment == NO_SEGMENT
+    }
+
+    /// Returns the distinct segments that `extents` refer to, in order of their ids.
+    pub fn segments_of<'a>(extents: impl IntoIterator<Item = &'a Self>) -> Vec<SegmentId> {
+        let stored = extents.into_iter().filter(|extent| !extent.is_hole());
+        let mut segments: Vec<SegmentId> = stored.map(|extent| extent.segment).collect();
+        segments.sort_unstable();
+        segments.dedup();
+        segments
+    }
+
+    /// Returns the byte ranges of a blob that are not holes, in order. Neighbouring extents form one range.
+    #[must_use]
+    pub fn data_ranges(extents: &[Self]) -> Vec<Range<u64>> {
+        let (mut ranges, mut start) = (Vec::<Range<u64>>::new(), 0);
+        for extent in extents {
+            let end = start + extent.length_bytes;
+            match ranges.last_mut() {
+                _ if extent.is_hole() => {}
+                Some(last) if last.end == start => last.end = end,
+                _ => ranges.push(start..end),
+            }
+            start = end;
+        }
+        ranges
+    }
 }
 
 /// The lifecycle state of a blob.
@@ -45,9 +89,9 @@ pub struct Blob {
     pub key: Key,
     /// The blob's size in bytes.
     pub size_bytes: u64,
-    /// The extents that hold the blob's bytes, in order. Empty for an empty blob.
+    /// The extents that hold the blob's bytes, in order. Empty if the blob is empty or is one hole.
     pub extents: Vec<Extent>,
-    /// Sum of the rows' digests.
+    /// Sum of the digests of the rows that are not holes.
     pub digest: [u8; 32],
     /// Whether the blob is live or deleted.
     pub state: BlobState,
@@ -69,7 +113,7 @@ impl TryFrom<wire::Extent> for Extent {
             });
         }
         Ok(Self {
-            segment: SegmentId::from_wire(&extent.segment)?,
+            segment: SegmentId::from_wire_opt(&extent.segment)?.unwrap_or(NO_SEGMENT),
             first_row: extent.first_row,
             rows: extent.rows,
             length_bytes: extent.length_bytes,
@@ -80,7 +124,7 @@ impl TryFrom<wire::Extent> for Extent {
 impl From<&Extent> for wire::Extent {
     fn from(extent: &Extent) -> Self {
         Self {
-            segment: extent.segment.to_wire(),
+            segment: if extent.is_hole() { Bytes::new() } else { extent.segment.to_wire() },
             first_row: extent.first_row,
             rows: extent.rows,
             length_bytes: extent.length_bytes,
@@ -131,6 +175,7 @@ impl From<&Blob> for wire::Blob {
             deleted_index,
             writer_killed_by_signal: blob.writer_killed_by_signal,
             session: blob.session.0,
+            pages: Vec::new(),
         }
     }
 }

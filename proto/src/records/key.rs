@@ -176,6 +176,7 @@ impl From<KeyEntry> for wire::KeyEntry {
             file: if entry.file == entry.serial { 0 } else { entry.file },
             grown_since: if entry.grown_since == entry.serial { 0 } else { entry.grown_since },
             changed_at_ns: 0,
+            hole_bytes: 0,
         }
     }
 }

@@ -49,7 +49,8 @@ pub struct Segment {
     pub chunks: Vec<Chunk>,
     /// The segment's inline data. If set, no chunk has cells.
     pub contents: Option<InlineData>,
-    /// Reference count: the number of blobs, live or awaiting collection, with an extent in this segment.
+    /// Reference count: the number of blobs, live or awaiting collection, that list an extent of this segment in their
+    /// own record. Extent pages are counted separately.
     pub uses: u64,
     /// Incremented each time a chunk's location changes.
     pub version: u64,

@@ -1,20 +1,22 @@
 use super::{ChangeTime, KeyEntry};
 use crate::{Refusal, wire};
 
-/// The entry of a key together with the file's change time.
+/// The entry of a key together with the file's change time and the size of its holes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct StampedEntry {
     /// The key's entry.
     pub entry: KeyEntry,
     /// The time of the file's last change.
     pub changed: ChangeTime,
+    /// The part of the file's size that is in holes.
+    pub hole_bytes: u64,
 }
 
 impl StampedEntry {
-    /// Creates the entry for a new commit. `previous` is the change time of the entry that it replaces.
+    /// Creates the entry for a new commit without holes. `previous` is the change time of the entry that it replaces.
     #[must_use]
     pub fn committed(entry: KeyEntry, previous: Option<ChangeTime>) -> Self {
-        Self { entry, changed: ChangeTime::of_blob(entry.blob).after(previous.unwrap_or_default()) }
+        Self { entry, changed: ChangeTime::of_blob(entry.blob).after(previous.unwrap_or_default()), hole_bytes: 0 }
     }
 }
 
@@ -29,16 +31,18 @@ impl TryFrom<wire::KeyEntry> for StampedEntry {
     type Error = Refusal;
 
     fn try_from(entry: wire::KeyEntry) -> Result<Self, Refusal> {
-        let changed = ChangeTime(entry.changed_at_ns);
-        let entry = KeyEntry::try_from(entry)?;
-        Ok(if changed.0 == 0 { entry.into() } else { Self { entry, changed } })
+        let (changed_at_ns, hole_bytes) = (entry.changed_at_ns, entry.hole_bytes);
+        let implied = Self::from(KeyEntry::try_from(entry)?);
+        let changed = if changed_at_ns == 0 { implied.changed } else { ChangeTime(changed_at_ns) };
+        Ok(Self { changed, hole_bytes, ..implied })
     }
 }
 
 impl From<StampedEntry> for wire::KeyEntry {
     fn from(stamped: StampedEntry) -> Self {
-        let is_implied = stamped == StampedEntry::from(stamped.entry);
-        Self { changed_at_ns: if is_implied { 0 } else { stamped.changed.0 }, ..stamped.entry.into() }
+        let is_implied = stamped.changed == StampedEntry::from(stamped.entry).changed;
+        let changed_at_ns = if is_implied { 0 } else { stamped.changed.0 };
+        Self { changed_at_ns, hole_bytes: stamped.hole_bytes, ..stamped.entry.into() }
     }
 }
 

@@ -2,7 +2,7 @@
 
 use super::Right;
 use crate::ids::{BlobId, SessionId};
-use crate::records::literal_start;
+use crate::records::{PAGED_EXTENTS_LIMIT, literal_start};
 use crate::wire::{
     AbortTransactionRequest, AcceptOlderStateRequest, AddMasterRequest, AdoptOrphanRequest, AppendEntriesRequest,
     AppendValueRequest, BackupRequest, ChangeNamesRequest, ChangeSettingsRequest, CloseSessionRequest,
@@ -43,15 +43,15 @@ pub struct Needs<'a> {
     pub session: Option<SessionId>,
     /// The required rights, each on a key or key prefix.
     pub keys: Vec<(Right, &'a str)>,
-    /// A blob that the sender must be allowed to read, under whichever key it has.
-    pub blob: Option<BlobId>,
+    /// Blobs that the sender must be allowed to read, under the keys that they were committed with.
+    pub blobs: Vec<BlobId>,
     /// A segment id and the read token presented for it.
     pub segment: Option<(&'a [u8], &'a [u8])>,
 }
 
 impl Needs<'_> {
     fn of(role: Role) -> Self {
-        Self { role, session: None, keys: Vec::new(), blob: None, segment: None }
+        Self { role, session: None, keys: Vec::new(), blobs: Vec::new(), segment: None }
     }
 }
 
@@ -151,12 +151,14 @@ needs! {
     // The service checks the right to overwrite an existing key separately.
     CommitBlobRequest: |it| {
         let needs = Needs::keys([rights_for_changes(&it.before), vec![(Right::Write, it.key.as_str())]].concat());
-        Needs { blob: BlobId::from_wire(&it.source).ok(), ..needs }.in_request_session(it.request.as_ref())
+        // The service refuses a request with more parts.
+        let sources = it.parts.iter().take(PAGED_EXTENTS_LIMIT).chain([&it.source]);
+        Needs { blobs: sources.filter_map(|id| BlobId::from_wire(id).ok()).collect(), ..needs }.in_request_session(it.request.as_ref())
     };
     LookUpRequest: |it| match &it.target {
         Some(look_up_request::Target::Key(key)) if it.entry_only => Needs::keys([(Right::List, key.as_str())]),
         Some(look_up_request::Target::Key(key)) => Needs::keys([(Right::Read, key.as_str())]),
-        Some(look_up_request::Target::Blob(id)) => Needs { blob: BlobId::from_wire(id).ok(), ..Needs::of(Role::Client) },
+        Some(look_up_request::Target::Blob(id)) => Needs { blobs: BlobId::from_wire(id).into_iter().collect(), ..Needs::of(Role::Client) },
         None => Needs::of(Role::Client),
     };
     WatchRequest: |it| Needs::keys([(Right::List, literal_start(&it.pattern))]);

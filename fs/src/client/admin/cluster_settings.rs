@@ -47,4 +47,10 @@ impl Client {
         let session = self.connection.sessions.current(self.connection.deadline()).await?;
         Ok(session.is_write_once())
     }
+
+    /// Returns whether a commit may have holes or more than 64 extents, which all masters must support. The answer is
+    /// that of the last heartbeat, and false until this client has opened a session.
+    pub fn allows_extent_pages(&self) -> bool {
+        self.connection.sessions.allows_pages()
+    }
 }

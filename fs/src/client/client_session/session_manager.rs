@@ -38,6 +38,8 @@ struct ManagerState {
     contact: Arc<MasterContact>,
     purpose: String,
     keeps_open_files: AtomicBool,
+    /// Whether the masters accept paged blobs, as of their last response.
+    allows_pages: AtomicBool,
     latest_id: watch::Sender<Option<SessionId>>,
     current: tokio::sync::Mutex<Option<Arc<ClientSession>>>,
     stop: CancellationToken,
@@ -52,16 +54,28 @@ impl SessionManager {
     ) -> Self {
         let stop = CancellationToken::new();
         let guard = stop.clone().drop_guard();
-        let current = tokio::sync::Mutex::default();
-        let (keeps_open_files, latest_id) = (AtomicBool::new(false), watch::Sender::default());
-        let state =
-            ManagerState { masters, open_segments, contact, purpose, keeps_open_files, latest_id, current, stop };
+        let state = ManagerState {
+            masters,
+            open_segments,
+            contact,
+            purpose,
+            keeps_open_files: AtomicBool::new(false),
+            allows_pages: AtomicBool::new(false),
+            latest_id: watch::Sender::default(),
+            current: tokio::sync::Mutex::default(),
+            stop,
+        };
         Self { shared: Arc::new(state), _stop: guard }
     }
 
     /// Requests that the masters protect the open files of future sessions during a long gap in heartbeats.
     pub(crate) fn keep_open_files(&self) {
         self.shared.keeps_open_files.store(true, Ordering::Relaxed);
+    }
+
+    /// Returns whether the masters accept paged blobs. False until the first session is open.
+    pub(crate) fn allows_pages(&self) -> bool {
+        self.shared.allows_pages.load(Ordering::Relaxed)
     }
 
     /// Returns a receiver for the id of the current session and of each later one.
@@ -126,6 +140,7 @@ impl ManagerState {
         let response = response.await.map_err(|error| error.into_client_error(OPERATION))?;
         self.open_segments.observe_index(response.applied_index);
         let session = ClientSession::from_wire(&response)?;
+        self.allows_pages.store(response.allows_pages, Ordering::Relaxed);
         let open_file_timeout = Duration::from_millis(response.open_file_timeout_ms);
         self.contact.start_session(session.heartbeat_interval(), open_file_timeout, Instant::now());
         self.latest_id.send_replace(Some(session.id()));
@@ -190,6 +205,7 @@ impl ManagerState {
             Ok(mut response) => {
                 self.contact.record_response(Instant::now());
                 self.open_segments.observe_index(response.applied_index);
+                self.allows_pages.store(response.allows_pages, Ordering::Relaxed);
                 self.masters.learn(std::mem::take(&mut response.masters));
                 session.notify_writers(std::mem::take(&mut response.degraded));
                 if let Err(error) = session.follow(&response) {

@@ -57,6 +57,7 @@ impl Client {
             target: Some(wire::look_up_request::Target::Key(key.as_str().to_owned())),
             min_applied_index: self.connection.open_segments.applied_index(),
             entry_only: true,
+            ..Default::default()
         };
         let response = self.connection.send_idempotent("look up the key", MetadataClient::LOOK_UP, request);
         let Some(response) = none_if_not_found(response.await)? else {

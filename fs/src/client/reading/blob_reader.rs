@@ -1,9 +1,9 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use bytes::Bytes;
-use cairn_codec::{Digest, Layout, Piece, row_digest};
+use cairn_codec::{Digest, Layout, MAX_CELL_BYTES, Piece, row_digest};
 use cairn_proto::records::InlineData;
 use parking_lot::Mutex;
 use tokio::sync::OwnedSemaphorePermit;
@@ -16,6 +16,9 @@ use super::read_ahead::ReadAhead;
 use crate::cache::{Admission, CellKey};
 use crate::client::error::ClientError;
 use crate::client::shared::{CellSlot, Client, Connection};
+
+/// The payload of every cell in a hole. No cell is longer.
+static ZERO_CELL: LazyLock<Bytes> = LazyLock::new(|| vec![0; MAX_CELL_BYTES as usize].into());
 
 /// Random-access reader of one blob, with read-ahead. Reads may run concurrently, and unavailable cells are decoded
 /// from other chunks.
@@ -67,12 +70,21 @@ impl BlobReader {
         self.view.current().blob().size_bytes
     }
 
+    /// Returns the latest metadata of the blob.
+    pub(super) fn found(&self) -> Arc<FoundBlob> {
+        self.view.current()
+    }
+
     /// Reads `length` bytes at `offset`. The result is shorter only if the blob ends first.
     pub async fn read(&self, offset: u64, length: usize) -> Result<Bytes, ClientError> {
         let found = self.view.current();
         let size = found.blob().size_bytes;
         let range = offset..offset.saturating_add(length as u64).min(size);
-        let Some(layout) = found.layout().copied().filter(|_| range.start < range.end) else { return Ok(Bytes::new()) };
+        if range.is_empty() {
+            return Ok(Bytes::new());
+        }
+        // A blob that is one hole has no layout, and any layout reads it as zeros.
+        let layout = found.layout().copied().unwrap_or_default();
         let plan = self.ahead.lock().on_read(&range);
         let bytes = usize::try_from(range.end - range.start).unwrap_or(length);
         let _memory = self.connection.read_budget.take(bytes).await;
@@ -96,7 +108,7 @@ impl BlobReader {
 
     /// Reads the whole blob row by row, and verifies its digest after the last row.
     pub fn verified_rows(&self) -> VerifiedRows<'_> {
-        VerifiedRows { reader: self, next_row: 0, digest: Digest::ZERO }
+        VerifiedRows { reader: self, offset: 0, digest: Digest::ZERO }
     }
 
     /// Starts fetching `range` in the background, or postpones it if the read-ahead budget is exhausted.
@@ -144,6 +156,9 @@ impl BlobReader {
             return source;
         }
         let (row, chunk) = cell;
+        if found.is_hole(row) {
+            return CellSource::Available(ZERO_CELL.clone());
+        }
         let place = found.place(layout, row);
         if let Some(contents) = &found.segments()[place.segment].contents {
             return CellSource::Available(inline_cell(contents, layout, place.row, chunk));
@@ -285,22 +300,31 @@ fn cell_of(piece: &Piece) -> (u64, usize) {
 #[derive(Debug)]
 pub struct VerifiedRows<'a> {
     reader: &'a BlobReader,
-    next_row: u64,
+    offset: u64,
     digest: Digest,
 }
 
 impl VerifiedRows<'_> {
+    /// Skips the hole at the current position and returns its length, or 0 if there is none. A hole that is not skipped
+    /// is read as rows of zeros.
+    pub fn skip_hole(&mut self) -> u64 {
+        let found = self.reader.view.current();
+        let end = found.next_data(self.offset).map_or(found.blob().size_bytes, |data| data.start.max(self.offset));
+        end - std::mem::replace(&mut self.offset, end)
+    }
+
     /// Returns the next row, or `None` after the last. Fails with [`ClientError::Corrupt`] if the blob's digest does
     /// not match.
     pub async fn next(&mut self) -> Result<Option<Bytes>, ClientError> {
         let found = self.reader.view.current();
         let blob = found.blob();
-        let row_size = found.layout().map_or(0, Layout::row_size_bytes);
-        let offset = self.next_row * row_size as u64;
-        if offset < blob.size_bytes {
-            let row = self.reader.read(offset, row_size).await?;
-            self.digest.add(&row_digest(self.next_row, &row));
-            self.next_row += 1;
+        let row_size = found.layout().copied().unwrap_or_default().row_size_bytes();
+        if self.offset < blob.size_bytes {
+            let (index, row) = (self.offset / row_size as u64, self.reader.read(self.offset, row_size).await?);
+            if !found.is_hole(index) {
+                self.digest.add(&row_digest(index, &row));
+            }
+            self.offset += row.len() as u64;
             return Ok(Some(row));
         }
         if *self.digest.as_bytes() == blob.digest {

@@ -1,13 +1,15 @@
 use std::collections::HashMap;
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use cairn_codec::Layout;
-use cairn_proto::ids::{NodeId, SegmentId};
-use cairn_proto::records::{Blob, Chunk, KeyEntry, Node, Segment, StampedEntry};
+use cairn_proto::ids::{NodeId, PageId, SegmentId};
+use cairn_proto::records::{Blob, Chunk, Extent, KeyEntry, Node, Segment, StampedEntry, open_id_of_paged_blob};
 use cairn_proto::wire;
 
 use super::chunk_state::ChunkState;
+use super::fetched_metadata::FetchedMetadata;
 use crate::client::client_session::OpenSegments;
 use crate::client::coding::wire_layout;
 use crate::client::error::ClientError;
@@ -25,8 +27,12 @@ pub struct FoundBlob {
     nodes: HashMap<NodeId, Node>,
     /// Read token for each segment, required by the nodes of a secured cluster.
     tokens: HashMap<SegmentId, Bytes>,
-    /// For each extent, its first row in the blob and its segment's index.
-    starts: Vec<(u64, usize)>,
+    /// For each extent, its first row in the blob and its segment's index, which a hole lacks.
+    starts: Vec<(u64, Option<usize>)>,
+    /// For each extent page, the indexes of its extents.
+    pages: Vec<(PageId, Range<usize>)>,
+    /// The byte ranges that are not holes.
+    data: Vec<Range<u64>>,
     _open: OpenSegmentsGuard,
 }
 
@@ -65,12 +71,12 @@ impl FoundBlob {
         self.stamped
     }
 
-    /// Returns the blob's metadata record.
+    /// Returns the blob's metadata record, with all its extents.
     pub fn blob(&self) -> &Blob {
         &self.blob
     }
 
-    /// Returns the layout of the blob's segments, or `None` for an empty blob.
+    /// Returns the layout of the blob's segments, or `None` if the blob is empty or is one hole.
     pub fn layout(&self) -> Option<&Layout> {
         self.layout.as_ref()
     }
@@ -78,6 +84,16 @@ impl FoundBlob {
     /// Returns the blob's segments in order of first use.
     pub fn segments(&self) -> &[Segment] {
         &self.segments
+    }
+
+    /// Returns the byte ranges of the blob that are not holes, in order.
+    pub fn data_ranges(&self) -> &[Range<u64>] {
+        &self.data
+    }
+
+    /// Returns the first range of data that ends after `offset`, or `None` if only a hole follows.
+    pub fn next_data(&self, offset: u64) -> Option<Range<u64>> {
+        self.data.get(self.data.partition_point(|range| range.end <= offset)).cloned()
     }
 
     /// Returns a node that stores chunks of the blob, or `None` if it is no longer registered.
@@ -102,30 +118,56 @@ impl FoundBlob {
         })
     }
 
-    /// Validates a lookup response. `known` supplies the entry if the blob was looked up by id.
-    pub(crate) fn from_wire(
+    /// Validates the last response of a lookup with the metadata of all its responses. `known` supplies the entry if the
+    /// blob was looked up by id.
+    pub(super) fn from_wire(
         response: wire::LookUpResponse,
+        fetched: FetchedMetadata,
         known: Option<StampedEntry>,
         registry: &Arc<OpenSegments>,
     ) -> Result<Self, ClientError> {
         let broken = |error: cairn_proto::Refusal| ClientError::protocol(PEER, error);
         let stamped = response.entry.map(StampedEntry::try_from).transpose().map_err(broken)?.or(known);
         let stamped = stamped.ok_or_else(|| ClientError::protocol(PEER, "the lookup response has no entry"))?;
-        let blob = response.blob.ok_or_else(|| ClientError::protocol(PEER, "the lookup response has no blob"))?;
-        let blob = Blob::try_from(blob).map_err(broken)?;
-        let nodes = response.nodes.into_iter().map(Node::try_from).collect::<Result<Vec<_>, _>>().map_err(broken)?;
-        let records =
-            response.segments.into_iter().map(Segment::try_from).collect::<Result<Vec<_>, _>>().map_err(broken)?;
-        let tokens = records.iter().map(|segment| segment.id).zip(response.tokens).collect();
-        let (layout, segments, starts) = map(&blob, records)?;
+        let mut blob = response.blob.ok_or_else(|| ClientError::protocol(PEER, "the lookup response has no blob"))?;
+        let page_ids = std::mem::take(&mut blob.pages);
+        let mut blob = Blob::try_from(blob).map_err(broken)?;
         if stamped.entry.blob != blob.id || stamped.entry.size_bytes != blob.size_bytes {
             return Err(ClientError::protocol(PEER, "the entry in the lookup response belongs to another blob"));
         }
-        let ids: Vec<SegmentId> = segments.iter().map(|segment| segment.id).collect();
+        let is_paged = blob.extents.is_empty() && blob.size_bytes > 0;
+        if is_paged && page_ids.is_empty() && stamped.hole_bytes != blob.size_bytes && known.is_none() {
+            return Err(ClientError::protocol(PEER, format!("blob {} has data but no extents", blob.id)));
+        }
+        let FetchedMetadata { pages: page_extents, segments, mut tokens, nodes } = fetched;
+        let mut pages = Vec::with_capacity(page_ids.len());
+        for id in page_ids {
+            let page = PageId::from_wire(&id).ok().and_then(|id| page_extents.get_key_value(&id));
+            let (id, extents) = page.ok_or_else(|| ClientError::protocol(PEER, "an extent page is missing"))?;
+            pages.push((*id, blob.extents.len()..blob.extents.len() + extents.len()));
+            blob.extents.extend_from_slice(extents);
+        }
+        let (layout, segments, starts) = map(&blob, segments)?;
+        let tokens = segments.iter().filter_map(|segment| tokens.remove_entry(&segment.id)).collect();
+        // Versions of a paged file share most segments, so listing those would keep every version from being collected.
+        let ids = if is_paged { vec![open_id_of_paged_blob(blob.id)] } else { Extent::segments_of(&blob.extents) };
         registry.add(&ids);
         let open = OpenSegmentsGuard { registry: Arc::clone(registry), segments: ids };
-        let nodes = nodes.into_iter().map(|node| (node.id, node)).collect();
-        Ok(Self { stamped, blob, layout, segments, nodes, tokens, starts, _open: open })
+        let data = Extent::data_ranges(&blob.extents);
+        Ok(Self { stamped, blob, layout, segments, nodes, tokens, starts, pages, data, _open: open })
+    }
+
+    /// Returns the metadata that a lookup of a later version need not fetch again.
+    pub(super) fn reusable_metadata(&self) -> FetchedMetadata {
+        if self.pages.is_empty() {
+            return FetchedMetadata::default();
+        }
+        FetchedMetadata {
+            pages: self.pages.iter().map(|(id, range)| (*id, self.blob.extents[range.clone()].to_vec())).collect(),
+            segments: self.segments.iter().map(|segment| (segment.id, segment.clone())).collect(),
+            tokens: self.tokens.clone(),
+            nodes: self.nodes.clone(),
+        }
     }
 
     /// Returns the token that authorizes reads of a segment's chunks.
@@ -133,10 +175,20 @@ impl FoundBlob {
         self.tokens.get(&segment).cloned().unwrap_or_default()
     }
 
-    /// Returns the location of `row`, which must be within the blob.
+    /// Returns whether `row`, which must be within the blob, is in a hole.
+    pub(crate) fn is_hole(&self, row: u64) -> bool {
+        self.starts.get(self.extent_of(row)).is_none_or(|(_, segment)| segment.is_none())
+    }
+
+    fn extent_of(&self, row: u64) -> usize {
+        self.starts.partition_point(|(first, _)| *first <= row).saturating_sub(1)
+    }
+
+    /// Returns the location of `row`, which must be within the blob and not in a hole.
     pub(crate) fn place(&self, layout: &Layout, row: u64) -> RowPlace {
-        let extent = self.starts.partition_point(|(first, _)| *first <= row) - 1;
+        let extent = self.extent_of(row);
         let (first, segment) = self.starts[extent];
+        let segment = segment.expect("rows in holes are never fetched");
         let row = self.blob.extents[extent].first_row + (row - first);
         RowPlace { segment, row, length: layout.row_length(self.segments[segment].length_bytes, row) }
     }
@@ -157,49 +209,56 @@ impl FoundBlob {
     }
 }
 
-type Map = (Option<Layout>, Vec<Segment>, Vec<(u64, usize)>);
+type Map = (Option<Layout>, Vec<Segment>, Vec<(u64, Option<usize>)>);
 
 /// Checks that the extents cover whole rows of the given segments, share one layout, and add up to the blob's size.
-fn map(blob: &Blob, records: Vec<Segment>) -> Result<Map, ClientError> {
-    let mut records: HashMap<SegmentId, Segment> = records.into_iter().map(|segment| (segment.id, segment)).collect();
-    let (mut layout, mut segments, mut starts) = (None, Vec::<Segment>::new(), Vec::new());
-    let mut indexes = HashMap::new();
+fn map(blob: &Blob, mut records: HashMap<SegmentId, Segment>) -> Result<Map, ClientError> {
+    if blob.extents.is_empty() {
+        return Ok(Map::default());
+    }
+    let first = blob.extents.iter().find_map(|extent| records.get(&extent.segment)).map(|segment| segment.layout);
+    let first =
+        first.ok_or_else(|| ClientError::protocol(PEER, format!("blob {}: its segments are missing", blob.id)))?;
+    let layout = wire_layout::from_wire(PEER, Some(&first))?;
+    let row_size = layout.row_size_bytes() as u64;
+    let (mut segments, mut starts, mut indexes) = (Vec::<Segment>::new(), Vec::new(), HashMap::new());
     let (mut rows, mut length) = (0_u64, 0_u64);
     for (number, extent) in blob.extents.iter().enumerate() {
         let broken = |why: &str| ClientError::protocol(PEER, format!("blob {}, extent {number}: {why}", blob.id));
         if let Some(record) = records.remove(&extent.segment) {
+            if record.layout != first {
+                return Err(broken("its layout differs from that of the first extent"));
+            }
+            if record.length_bytes > layout.largest_length_bytes() || record.chunks.len() != layout.chunks() {
+                return Err(broken("its segment does not match the layout"));
+            }
             indexes.insert(extent.segment, segments.len());
             segments.push(record);
         }
-        let index = *indexes.get(&extent.segment).ok_or_else(|| broken("its segment is missing"))?;
-        let segment = &segments[index];
-        let own = wire_layout::from_wire(PEER, Some(&segment.layout))?;
-        if *layout.get_or_insert(own) != own {
-            return Err(broken("its layout differs from that of the first extent"));
+        let index = indexes.get(&extent.segment).copied();
+        if !extent.is_hole() {
+            let segment = &segments[index.ok_or_else(|| broken("its segment is missing"))?];
+            let end = extent.first_row.checked_mul(row_size).and_then(|start| start.checked_add(extent.length_bytes));
+            if end.is_none_or(|end| end > segment.length_bytes) {
+                return Err(broken("it exceeds its segment"));
+            }
         }
-        if segment.length_bytes > own.largest_length_bytes() || segment.chunks.len() != own.chunks() {
-            return Err(broken("its segment does not match the layout"));
+        if layout.row_count(extent.length_bytes) != extent.rows {
+            return Err(broken("its row count does not match its length"));
         }
-        let row_size = own.row_size_bytes() as u64;
-        let start = extent.first_row.checked_mul(row_size).ok_or_else(|| broken("rows out of range"))?;
-        let end = start.checked_add(extent.length_bytes).ok_or_else(|| broken("bytes out of range"))?;
-        let is_last = number + 1 == blob.extents.len();
-        if end > segment.length_bytes || own.row_count(extent.length_bytes) != extent.rows {
-            return Err(broken("it exceeds its segment"));
-        }
-        if !is_last && !extent.length_bytes.is_multiple_of(row_size) {
+        if number + 1 < blob.extents.len() && !extent.length_bytes.is_multiple_of(row_size) {
             return Err(broken("it ends within a row but is not the last extent"));
         }
-        starts.push((rows, index));
-        rows += extent.rows;
-        length += extent.length_bytes;
-        if length > own.largest_length_bytes() {
+        length = length.saturating_add(extent.length_bytes);
+        if length > layout.largest_length_bytes() {
             return Err(broken("the blob is longer than the layout allows"));
         }
+        starts.push((rows, index.filter(|_| !extent.is_hole())));
+        rows += extent.rows;
     }
     if length != blob.size_bytes {
         let why = format!("blob {} has size {}, but its extents add up to {length}", blob.id, blob.size_bytes);
         return Err(ClientError::protocol(PEER, why));
     }
-    Ok((layout, segments, starts))
+    Ok((Some(layout), segments, starts))
 }

@@ -222,6 +222,7 @@ impl FakeMasterState {
         let blob = self.blobs.get(&blob).ok_or_else(|| Refusal::BlobNotFound { blob: blob.to_string() })?;
         let segment = |extent: &wire::Extent| self.segments[&SegmentId::from_wire(&extent.segment).unwrap()].clone();
         Ok(wire::LookUpResponse {
+            pages: Vec::new(),
             entry,
             blob: (!request.entry_only).then(|| blob.clone()),
             segments: blob.extents.iter().map(segment).collect(),
@@ -244,6 +245,7 @@ impl Metadata for Service {
         let session = state.index;
         state.sessions.push(session);
         Ok(Response::new(wire::OpenSessionResponse {
+            allows_pages: false,
             session,
             cluster: ClusterId::generate().to_wire(),
             timeout_ms: 1000,
@@ -267,6 +269,7 @@ impl Metadata for Service {
         let degraded = request.get_ref().transactions.iter().filter_map(|open| state.degraded(open)).collect();
         state.heartbeats.push(request.into_inner());
         Ok(Response::new(wire::HeartbeatResponse {
+            allows_pages: false,
             applied_index: state.index,
             default_layout: Some(wire_layout::to_wire(&state.layout)),
             write_once: Some(state.write_once),

@@ -1,16 +1,18 @@
 //! Commits or aborts a write at the masters.
 
+use std::collections::HashSet;
 use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_codec::Digest;
 use cairn_proto::ids::{BlobId, TransactionId};
-use cairn_proto::records::{Attributes, Extent, Key, KeyEntry, Precondition, Segment};
+use cairn_proto::records::{Attributes, Extent, ExtentPage, Key, KeyEntry, Precondition, Segment};
 use cairn_proto::wire::metadata_client::MetadataClient;
 use cairn_proto::{Refusal, wire};
 use prost::Message;
 use tokio::time::Instant;
 
+use super::commit_pages::{FEW_PAGES, pages_for_masters, pages_for_nodes};
 use crate::client::client_session::ClientSession;
 use crate::client::error::ClientError;
 use crate::client::keys::NameChange;
@@ -41,14 +43,15 @@ pub struct BlobCommit {
     pub precondition: Precondition,
     /// Id of the new blob. Use a fresh [`BlobId::generate`] for every commit with new contents.
     pub blob: BlobId,
-    /// The blob's extents in order; empty for an empty blob. All extents share one layout, and every row except the
-    /// blob's last is full.
+    /// The blob's extents in order; empty if the blob is empty or is one hole. All extents share one layout, every row
+    /// except the blob's last is full, and no two holes are neighbours. Holes and more than 64 extents need
+    /// [`Client::allows_extent_pages`].
     pub extents: Vec<Extent>,
     /// The newly sealed segment; `None` if all extents belong to committed segments.
     pub sealed: Option<Segment>,
     /// Size of the blob, which must equal the total length of the extents.
     pub size_bytes: u64,
-    /// Sum of [`cairn_codec::row_digest`] over the blob's rows.
+    /// Sum of [`cairn_codec::row_digest`] over the blob's rows that are not holes.
     pub digest: Digest,
     /// The file's mode, owner and modification time.
     pub attributes: Attributes,
@@ -59,8 +62,14 @@ pub struct BlobCommit {
 impl BlobCommit {
     /// Encodes the commit request with `sealed` as its segment. Nodes store the result for orphan recovery.
     pub(super) fn encode_with(&self, sealed: Segment) -> Bytes {
-        let commit = Self { sealed: Some(sealed), ..self.clone() };
-        commit_request(&commit, FileChange::default()).encode_to_vec().into()
+        let pages = pages_for_nodes(&self.pages(), sealed.id);
+        let request = commit_request(self, FileChange::default());
+        wire::CommitBlobRequest { sealed: Some((&sealed).into()), pages, ..request }.encode_to_vec().into()
+    }
+
+    /// Returns the blob's extent pages, or none if its record can hold the extents.
+    fn pages(&self) -> Vec<ExtentPage> {
+        if ExtentPage::are_needed_for(&self.extents) { ExtentPage::split(&self.extents) } else { Vec::new() }
     }
 }
 
@@ -83,7 +92,7 @@ impl Client {
         commit: BlobCommit,
         file: FileChange,
     ) -> Result<(KeyEntry, Vec<Result<(), ClientError>>), ClientError> {
-        self.connection.commit(changes, commit, file).await
+        self.connection.commit(changes, commit, file, &[]).await
     }
 
     /// Aborts a sealed segment that will not be committed, so that its chunks are deleted.
@@ -93,18 +102,39 @@ impl Client {
 }
 
 impl Connection {
-    async fn commit(
+    /// Commits a blob. `parts` are further blobs whose extents it reuses.
+    pub(super) async fn commit(
         &self,
         changes: &[NameChange],
         commit: BlobCommit,
         file: FileChange,
+        parts: &[BlobId],
     ) -> Result<(KeyEntry, Vec<Result<(), ClientError>>), ClientError> {
         let before = changes.iter().map(NameChange::to_wire).collect();
-        let request = wire::CommitBlobRequest { before, ..commit_request(&commit, file) };
+        let (pages, parts) = (self.pages_to_send(&commit, file).await?, parts.iter().map(|id| id.to_wire()).collect());
+        let request = wire::CommitBlobRequest { before, pages, parts, ..commit_request(&commit, file) };
         let response = self.send_commit(&commit, request).await;
         let response = self.invalidate_on_error(&[&commit.key], response)?;
         let results = self.changed_names(changes, response.before, response.applied_index);
         Ok((self.changed_to(&commit.key, response.applied_index, response.entry)?, results))
+    }
+
+    /// Returns the commit's pages, without the extents of those that the blob it is based on already has. After an error,
+    /// the commit's transaction has ended.
+    async fn pages_to_send(&self, commit: &BlobCommit, file: FileChange) -> Result<Vec<wire::ExtentPage>, ClientError> {
+        let pages = commit.pages();
+        let base = match commit.precondition {
+            Precondition::Blob(blob) => file.source.or(Some(blob)),
+            Precondition::Absent | Precondition::None => file.source,
+        };
+        let stored = match base.filter(|_| pages.len() > FEW_PAGES) {
+            Some(base) => self.page_ids(base).await,
+            None => Ok(HashSet::new()),
+        };
+        if let (Err(_), Some(sealed)) = (&stored, &commit.sealed) {
+            self.discard(sealed.transaction).await;
+        }
+        Ok(pages_for_masters(&pages, &stored?))
     }
 
     async fn send_commit(
@@ -186,13 +216,14 @@ impl Drop for AbortIfUnsettled<'_> {
     }
 }
 
+/// Builds the request for `commit`, without its pages.
 fn commit_request(commit: &BlobCommit, file: FileChange) -> wire::CommitBlobRequest {
+    let extents = if ExtentPage::are_needed_for(&commit.extents) { &[] } else { commit.extents.as_slice() };
     wire::CommitBlobRequest {
-        request: None,
         key: commit.key.as_str().to_owned(),
         precondition: commit.precondition.to_wire(),
         blob: commit.blob.to_wire(),
-        extents: commit.extents.iter().map(wire::Extent::from).collect(),
+        extents: extents.iter().map(wire::Extent::from).collect(),
         sealed: commit.sealed.as_ref().map(wire::Segment::from),
         size_bytes: commit.size_bytes,
         digest: Bytes::copy_from_slice(commit.digest.as_bytes()),
@@ -201,6 +232,6 @@ fn commit_request(commit: &BlobCommit, file: FileChange) -> wire::CommitBlobRequ
         file: file.number,
         appends: file.appends,
         source: file.source.map(BlobId::to_wire).unwrap_or_default(),
-        before: Vec::new(),
+        ..wire::CommitBlobRequest::default()
     }
 }

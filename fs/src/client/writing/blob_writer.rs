@@ -1,9 +1,10 @@
 use bytes::{Bytes, BytesMut};
-use cairn_codec::{Digest, Layout, row_digest};
+use cairn_codec::{Digest, HashedRow, Layout};
 use cairn_proto::ids::BlobId;
-use cairn_proto::records::{Attributes, Extent, Key, KeyEntry, Precondition};
+use cairn_proto::records::{Attributes, Extent, HOLES_LIMIT_BYTES, Key, KeyEntry, PAGED_EXTENTS_LIMIT, Precondition};
 
 use super::blob_commit::BlobCommit;
+use super::compose::Part;
 use super::segment_writer::SegmentWriter;
 use crate::client::error::ClientError;
 use crate::client::shared::Client;
@@ -18,9 +19,16 @@ pub struct BlobWriter {
     layout: Option<Layout>,
     segment: Option<SegmentWriter>,
     row: BytesMut,
+    /// The extents of the rows before `row`.
+    extents: Vec<Extent>,
+    /// The number of rows before `row`, including holes.
     rows: u64,
+    /// The number of rows in the segment.
+    sent_rows: u64,
     size_bytes: u64,
     digest: Digest,
+    /// See [`Part::digest_at`].
+    digest_at: Option<(u64, Digest)>,
 }
 
 impl Client {
@@ -28,12 +36,30 @@ impl Client {
     pub fn writer(&self, key: Key, precondition: Precondition, layout: Option<Layout>) -> BlobWriter {
         BlobWriter::new(self.clone(), key, precondition, layout)
     }
+
+    /// Like [`Client::writer`], for a blob that [`Client::compose`] is expected to place at `offset` in a larger one.
+    /// Finish it with [`BlobWriter::commit_part`].
+    pub fn part_writer(&self, key: Key, precondition: Precondition, layout: Option<Layout>, offset: u64) -> BlobWriter {
+        BlobWriter { digest_at: Some((offset, Digest::ZERO)), ..self.writer(key, precondition, layout) }
+    }
 }
 
 impl BlobWriter {
     fn new(client: Client, key: Key, precondition: Precondition, layout: Option<Layout>) -> Self {
-        let (row, digest) = (BytesMut::new(), Digest::ZERO);
-        Self { client, key, precondition, layout, segment: None, row, rows: 0, size_bytes: 0, digest }
+        Self {
+            client,
+            key,
+            precondition,
+            layout,
+            segment: None,
+            row: BytesMut::new(),
+            extents: Vec::new(),
+            rows: 0,
+            sent_rows: 0,
+            size_bytes: 0,
+            digest: Digest::ZERO,
+            digest_at: None,
+        }
     }
 
     /// Appends bytes to the blob. After an error, the caller must abort the write.
@@ -51,6 +77,47 @@ impl BlobWriter {
         Ok(())
     }
 
+    /// Appends `length` zeros. Whole rows of them become a hole, which takes no space, unless the masters do not allow
+    /// that ([`Client::allows_extent_pages`]) or the blob has too many extents. After an error, the caller must abort
+    /// the write.
+    pub async fn write_zeros(&mut self, mut length: u64) -> Result<(), ClientError> {
+        while length > 0 {
+            let row_size = self.open_segment().await?.layout().row_size_bytes();
+            let rows = length / row_size as u64;
+            // A hole needs an extent of its own, and another for the data after it.
+            let has_room = self.extents.len() + 2 <= PAGED_EXTENTS_LIMIT;
+            if rows > 0 && self.row.is_empty() && has_room && self.client.allows_extent_pages() {
+                self.add_hole(rows, row_size as u64)?;
+                length %= row_size as u64;
+            } else {
+                let zeros = usize::try_from(length).unwrap_or(row_size).min(row_size - self.row.len());
+                self.write(&vec![0; zeros]).await?;
+                length -= zeros as u64;
+            }
+        }
+        Ok(())
+    }
+
+    fn add_hole(&mut self, rows: u64, row_size: u64) -> Result<(), ClientError> {
+        if (self.rows - self.sent_rows + rows).saturating_mul(row_size) > HOLES_LIMIT_BYTES {
+            let why = format!("the holes of a blob may have at most {HOLES_LIMIT_BYTES} bytes; split the file");
+            return Err(ClientError::InvalidRequest { why });
+        }
+        self.add_extent(Extent::hole(rows, rows * row_size));
+        self.size_bytes += rows * row_size;
+        Ok(())
+    }
+
+    fn add_extent(&mut self, extent: Extent) {
+        self.rows += extent.rows;
+        match self.extents.last_mut().filter(|last| last.segment == extent.segment) {
+            Some(last) => {
+                (last.rows, last.length_bytes) = (last.rows + extent.rows, last.length_bytes + extent.length_bytes)
+            }
+            None => self.extents.push(extent),
+        }
+    }
+
     /// Returns the number of bytes written so far.
     pub fn size_bytes(&self) -> u64 {
         self.size_bytes
@@ -58,21 +125,16 @@ impl BlobWriter {
 
     /// Makes the data durable and the blob visible under its key.
     pub async fn commit(mut self, attributes: Attributes) -> Result<KeyEntry, ClientError> {
-        if !self.row.is_empty() {
-            self.send_row().await?;
+        self.send_last_row().await?;
+        let mut segment = self.segment.take();
+        if let Some(unused) = segment.take_if(|_| self.sent_rows == 0) {
+            unused.abort().await;
         }
-        let segment = self.segment.take();
-        let extent = |segment: &SegmentWriter| Extent {
-            segment: segment.segment(),
-            first_row: 0,
-            rows: self.rows,
-            length_bytes: self.size_bytes,
-        };
         let mut commit = BlobCommit {
             key: self.key,
             precondition: self.precondition,
             blob: BlobId::generate(),
-            extents: segment.iter().map(extent).collect(),
+            extents: self.extents,
             sealed: None,
             size_bytes: self.size_bytes,
             digest: self.digest,
@@ -83,6 +145,13 @@ impl BlobWriter {
             commit.sealed = Some(segment.seal_for(&commit).await?);
         }
         self.client.commit(commit).await
+    }
+
+    /// Like [`Self::commit`], and describes the blob for [`Client::compose`].
+    pub async fn commit_part(mut self, attributes: Attributes) -> Result<Part, ClientError> {
+        self.send_last_row().await?;
+        let (key, digest_at) = (self.key.clone(), self.digest_at);
+        Ok(Part { key, blob: self.commit(attributes).await?.blob, digest_at })
     }
 
     /// Like [`Self::commit`], with `precondition` instead of the writer's own.
@@ -109,12 +178,22 @@ impl BlobWriter {
         Ok(self.segment.insert(segment))
     }
 
+    async fn send_last_row(&mut self) -> Result<(), ClientError> {
+        if self.row.is_empty() { Ok(()) } else { self.send_row().await }
+    }
+
     async fn send_row(&mut self) -> Result<(), ClientError> {
         let row: Bytes = self.row.split().freeze();
-        self.digest.add(&row_digest(self.rows, &row));
-        let number = self.rows;
-        self.open_segment().await?.write_row(number, row).await?;
-        self.rows += 1;
+        let (hashed, first_row, length_bytes) = (HashedRow::new(&row), self.sent_rows, row.len() as u64);
+        let writer = self.open_segment().await?;
+        writer.write_row(first_row, row).await?;
+        let (segment, row_size) = (writer.segment(), writer.layout().row_size_bytes() as u64);
+        self.digest.add(&hashed.digest_at(self.rows));
+        if let Some((offset, digest)) = &mut self.digest_at {
+            digest.add(&hashed.digest_at(*offset / row_size + self.rows));
+        }
+        self.sent_rows += 1;
+        self.add_extent(Extent { segment, first_row, rows: 1, length_bytes });
         Ok(())
     }
 }

@@ -1,9 +1,10 @@
 use bytes::Bytes;
-use cairn_codec::{Digest, row_digest};
+use cairn_codec::Digest;
+use cairn_proto::records::HOLES_LIMIT_BYTES;
 
-use super::{BlobStore, CommitTarget, Contents, FsError, HOLE_LIMIT_BYTES};
+use super::{BlobStore, CommitTarget, Contents, FsError, ZERO_FILL_LIMIT_BYTES};
 use crate::filesystem::blob_store::OpenSegment;
-use crate::filesystem::row_map::RowMap;
+use crate::filesystem::row_map::{RowLocation, RowMap};
 
 /// Size limits, truncation and zero-filling.
 impl<S: BlobStore> Contents<S> {
@@ -18,44 +19,34 @@ impl<S: BlobStore> Contents<S> {
 
     /// Fails with [`FsError::TooLarge`] if extending the data to `offset` would leave too large a hole.
     pub(crate) fn check_hole(&self, offset: u64) -> Result<(), FsError> {
-        let length_bytes = offset.saturating_sub(self.filled_bytes.max(self.reserved_bytes));
-        if length_bytes > HOLE_LIMIT_BYTES {
-            return Err(FsError::TooLarge { what: "a hole", length_bytes, limit_bytes: HOLE_LIMIT_BYTES });
-        }
-        Ok(())
+        let (what, length_bytes, limit_bytes) = if self.store.allows_extent_pages() {
+            let earlier = self.hole_bytes() - (self.size_bytes - self.filled_bytes);
+            ("a total hole size", earlier.saturating_add(offset.saturating_sub(self.filled_bytes)), HOLES_LIMIT_BYTES)
+        } else {
+            let what = "not all masters are known to support holes, and a gap";
+            (what, offset.saturating_sub(self.filled_bytes.max(self.reserved_bytes)), ZERO_FILL_LIMIT_BYTES)
+        };
+        if length_bytes > limit_bytes { Err(FsError::TooLarge { what, length_bytes, limit_bytes }) } else { Ok(()) }
     }
 
-    /// Exempts the first `size_bytes` of the file from the hole size limit.
+    /// Exempts the first `size_bytes` of the file from the limit on zero-filling.
     pub(crate) fn reserve(&mut self, size_bytes: u64) {
         self.reserved_bytes = self.reserved_bytes.max(size_bytes);
     }
 
-    /// Computes the digest of the rows that remain after truncating to `size_bytes`. Reads either the remaining or the
-    /// removed rows, whichever are fewer. This may be slow, so it does not modify the file.
+    /// Computes the digest of the rows that remain after truncating to `size_bytes`, without modifying the file.
     pub(crate) async fn digest_after_truncation(
         &mut self,
         target: &CommitTarget,
         size_bytes: u64,
     ) -> Result<Digest, FsError> {
         self.pin_source_blob(target).await?;
-        let (kept, rows) = (self.layout.row_count(size_bytes), self.layout.row_count(self.filled_bytes));
-        let adds = kept < rows.saturating_sub(kept);
-        let mut digest = if adds { Digest::ZERO } else { self.digest };
-        for row in if adds { 0..kept } else { kept..rows } {
-            let is_current = self.current.as_ref().is_some_and(|current| current.row() == row);
-            if is_current || self.rows.place(row).is_none() {
-                continue;
-            }
-            let length = self.layout.row_length(self.filled_bytes, row);
-            let summand = row_digest(row, &self.read_row_range(target, row, 0, length).await?);
-            if adds { digest.add(&summand) } else { digest.remove(&summand) }
-        }
-        Ok(digest)
+        self.digest_without(target, self.layout.row_count(size_bytes)..u64::MAX).await
     }
 
     /// Truncates or extends the file. `digest` is the digest of the rows that remain after a truncation.
     ///
-    /// An extension is not zero-filled until the commit, because most programs that set the size in advance have
+    /// An extension gets no rows until the commit, because most programs that set the size in advance have
     /// written the data by then.
     pub(crate) async fn resize(
         &mut self,
@@ -91,15 +82,23 @@ impl<S: BlobStore> Contents<S> {
         self.segment.take_if(|_| was_used)
     }
 
-    /// Zero-fills the file up to its size.
+    /// Extends the rows up to the size of the file.
     pub(crate) async fn zero_fill_to_size(&mut self, target: &CommitTarget) -> Result<(), FsError> {
         self.fill(target, self.size_bytes).await
     }
 
-    /// Zero-fills the file up to `end`. Commits call this, so it must not wait for the row budget.
+    /// Extends the rows up to `end`: completes a stored last row with zeros, and adds a hole if the store allows that.
+    /// Commits call this, so it must not wait for the row budget.
     pub(super) async fn fill(&mut self, target: &CommitTarget, end: u64) -> Result<(), FsError> {
         while self.filled_bytes < end {
             let (row, within) = self.split(self.filled_bytes);
+            if (within == 0 || self.is_hole(row)) && self.store.allows_extent_pages() {
+                // A buffered last row needs its location before the hole follows it.
+                self.evict_row(target).await?;
+                self.rows.replace(row..self.layout.row_count(end), RowLocation::Hole);
+                self.filled_bytes = end;
+                break;
+            }
             let row_end = ((row + 1) * self.row_size() as u64).min(end);
             let length = self.layout.row_length(row_end, row);
             let mut bytes = self.read_row_range(target, row, 0, within).await?.to_vec();
@@ -118,7 +117,7 @@ impl<S: BlobStore> Contents<S> {
         // Now `kept` rows remain, and the last one still has its old length.
         self.filled_bytes = self.filled_bytes.min(kept * self.row_size() as u64);
         let length = self.layout.row_length(size_bytes, kept - 1);
-        if size_bytes < self.filled_bytes {
+        if size_bytes < self.filled_bytes && !self.is_hole(kept - 1) {
             self.load(target, kept - 1, length).await?.resize(length);
         }
         self.filled_bytes = size_bytes;

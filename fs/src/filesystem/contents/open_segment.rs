@@ -1,10 +1,12 @@
+use std::ops::Range;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use cairn_codec::row_digest;
 use cairn_proto::records::Segment;
 use tokio::time::Instant;
 
-use super::{BlobCommit, BlobStore, CommitTarget, Contents, FsError};
+use super::{BlobCommit, BlobStore, CommitTarget, Contents, FsError, ZERO_FILL_LIMIT_BYTES};
 use crate::filesystem::blob_store::OpenSegment;
 use crate::filesystem::row_map::RowLocation;
 
@@ -43,8 +45,12 @@ impl<S: BlobStore> Contents<S> {
     pub(super) async fn send(&mut self, target: &CommitTarget, row: u64, bytes: Bytes) -> Result<(), FsError> {
         let open_row = match self.rows.place(row) {
             Some(RowLocation::Open { row: open_row }) => open_row,
-            Some(RowLocation::Sealed { .. }) | None => self.allocate(),
+            Some(RowLocation::Sealed { .. } | RowLocation::Hole) | None => self.allocate(),
         };
+        self.send_to(target, row, open_row, bytes).await
+    }
+
+    async fn send_to(&mut self, target: &CommitTarget, row: u64, open_row: u64, bytes: Bytes) -> Result<(), FsError> {
         let is_full = bytes.len() == self.row_size();
         let is_old = self.next_open_row == 0 && self.begun.elapsed() > EMPTY_SEGMENT_LIFETIME;
         if self.segment.is_none() || is_old {
@@ -101,10 +107,10 @@ impl<S: BlobStore> Contents<S> {
         self.segment.is_some() || !self.rows.uses_open_segment()
     }
 
-    /// Pads the open segment's partial row with zeros if other rows follow it. The extent still ends where the file
-    /// ends.
-    pub(super) async fn pad_partial_row(&mut self) -> Result<(), FsError> {
-        let Some(open_row) = self.partial.filter(|row| row + 1 < self.next_open_row) else { return Ok(()) };
+    /// Pads the open segment's partial row with zeros unless it is the last of `open_rows`. The extent still ends
+    /// where the file ends.
+    pub(super) async fn pad_partial_row(&mut self, open_rows: u64) -> Result<(), FsError> {
+        let Some(open_row) = self.partial.filter(|row| row + 1 < open_rows) else { return Ok(()) };
         let row_size = self.row_size();
         let last = self.rows.rows().saturating_sub(1);
         let length = match self.rows.place(last) {
@@ -121,23 +127,26 @@ impl<S: BlobStore> Contents<S> {
         Ok(())
     }
 
-    /// Copies the rows from `first` on into a new segment, one at a time. No earlier row may be in the open segment,
-    /// which is aborted.
-    pub(super) async fn rewrite_from(&mut self, target: &CommitTarget, first: u64) -> Result<(), FsError> {
-        let mut segment = target.begin(&*self.store, Some(self.layout), target.only_appends).await?;
-        let end = self.rows.rows();
-        let mut rows = self.rows.clone();
-        rows.truncate(first);
-        for row in first..end {
-            let length = self.layout.row_length(self.filled_bytes, row);
-            let bytes = self.read_row_range(target, row, 0, length).await?;
-            segment.write_row(row - first, bytes).await?;
-            rows.set(row, RowLocation::Open { row: row - first });
+    /// Copies each of `ranges` to the end of the open segment, where it becomes one extent. The ranges must be in order,
+    /// and no row may be dirty.
+    pub(super) async fn merge(&mut self, target: &CommitTarget, ranges: Vec<Range<u64>>) -> Result<(), FsError> {
+        if ranges.is_empty() {
+            return Ok(());
         }
-        self.abort_segment().await;
-        self.segment = Some(segment);
-        self.next_open_row = end - first;
-        self.rows = rows;
+        let hole_rows = ranges.iter().map(|rows| rows.end - rows.start - self.data_rows(rows.clone())).sum::<u64>();
+        let length_bytes = hole_rows * self.row_size() as u64;
+        if length_bytes > ZERO_FILL_LIMIT_BYTES {
+            let what = "the file has too many extents, and filling holes";
+            return Err(FsError::TooLarge { what, length_bytes, limit_bytes: ZERO_FILL_LIMIT_BYTES });
+        }
+        self.pad_partial_row(u64::MAX).await?;
+        for row in ranges.into_iter().flatten() {
+            let bytes = self.read_row_range(target, row, 0, self.layout.row_length(self.filled_bytes, row)).await?;
+            if self.is_hole(row) {
+                self.digest.add(&row_digest(row, &bytes));
+            }
+            self.send_to(target, row, self.next_open_row, bytes).await?;
+        }
         Ok(())
     }
 }

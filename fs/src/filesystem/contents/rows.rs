@@ -5,13 +5,13 @@ use super::{BlobStore, CommitTarget, Contents, CurrentRow, FsError};
 use crate::filesystem::blob_store::{OpenBlob, OpenSegment};
 use crate::filesystem::row_map::RowLocation;
 
-/// Access to single rows, which are in memory, in the open segment or in a committed blob.
+/// Access to single rows, which are in memory, in the open segment, in a committed blob or in a hole.
 impl<S: BlobStore> Contents<S> {
     /// Subtracts a row from the digest before the row is dropped or replaced.
     pub(super) async fn remove_from_digest(&mut self, target: &CommitTarget, row: u64) -> Result<(), FsError> {
         if self.current.as_ref().is_some_and(|current| current.row() == row) {
             self.current = None;
-        } else if self.rows.place(row).is_some() {
+        } else if self.rows.place(row).is_some_and(|place| place != RowLocation::Hole) {
             let length = self.layout.row_length(self.filled_bytes, row);
             let old = self.read_row_range(target, row, 0, length).await?;
             self.digest.remove(&row_digest(row, &old));
@@ -55,7 +55,7 @@ impl<S: BlobStore> Contents<S> {
             self.evict_row(target).await?;
             let memory = self.budget.take(wanted).await;
             let stored = self.read_row_range(target, row, 0, stored_length).await?;
-            if !stored.is_empty() {
+            if !stored.is_empty() && !self.is_hole(row) {
                 self.digest.remove(&row_digest(row, &stored));
             }
             self.current = Some(CurrentRow::new(row, &stored, wanted, memory));
@@ -88,6 +88,7 @@ impl<S: BlobStore> Contents<S> {
         }
         let piece = match self.rows.place(row) {
             None => Bytes::new(),
+            Some(RowLocation::Hole) => Bytes::from(vec![0; length]),
             Some(RowLocation::Open { row: open_row }) => {
                 let segment = self.segment.as_mut().ok_or(FsError::Unfinished)?;
                 segment.read_row(open_row, within + length).await?.slice(within..)

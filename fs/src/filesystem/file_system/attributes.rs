@@ -78,7 +78,8 @@ impl<S: BlobStore> FileSystem<S> {
         let shown = self.inodes.attributes(inode)?;
         self.drop_stale_pages_in_use(inode).await;
         let is_committed = changed.is_committed && changed.size_bytes == shown.size_bytes;
-        Ok(FileAttributes { inode, size_bytes: shown.size_bytes, is_committed, ..changed })
+        let hole_bytes = if changed.size_bytes == shown.size_bytes { changed.hole_bytes } else { shown.hole_bytes };
+        Ok(FileAttributes { inode, size_bytes: shown.size_bytes, hole_bytes, is_committed, ..changed })
     }
 
     /// Returns an extended attribute of the file's last commit.
@@ -154,8 +155,8 @@ impl<S: BlobStore> FileSystem<S> {
         let mut current =
             self.entry(key).await?.filter(|now| now.entry.file == entry.file).ok_or(FsError::LookAgain)?;
         if let Some(size_bytes) = change.size_bytes.filter(|size_bytes| *size_bytes != current.entry.size_bytes) {
-            let resized = self.resize_committed(inode, key, size_bytes, current.entry.size_bytes).await?;
-            current = StampedEntry::committed(resized, Some(current.changed));
+            let (resized, hole_bytes) = self.resize_committed(inode, key, size_bytes, current.entry.size_bytes).await?;
+            current = StampedEntry { hole_bytes, ..StampedEntry::committed(resized, Some(current.changed)) };
             if !change.changes_attributes() {
                 return FileAttributes::from_stamped(&current);
             }
@@ -184,22 +185,22 @@ impl<S: BlobStore> FileSystem<S> {
         }
     }
 
-    /// Commits the file with a new length. Fails with [`FsError::LookAgain`] afterwards if `inode` does not show the
-    /// result.
+    /// Commits the file with a new length, and returns its entry and the size of its holes. Fails with
+    /// [`FsError::LookAgain`] afterwards if `inode` does not show the result.
     async fn resize_committed(
         &self,
         inode: Inode,
         key: &Key,
         size_bytes: u64,
         old_size_bytes: u64,
-    ) -> Result<KeyEntry, FsError> {
+    ) -> Result<(KeyEntry, u64), FsError> {
         let session = self.begin_on_existing(key, size_bytes == 0, size_bytes < old_size_bytes).await?.session;
         if !session.add_writer(NO_CALLER) {
             return Err(FsError::LookAgain);
         }
         let mut state = session.lock().await;
         let resized = resize_and_commit(&session, &mut state, size_bytes).await;
-        let committed = state.final_entry().map(|(entry, _)| entry);
+        let committed = state.final_entry().map(|(entry, _)| (entry, state.hole_bytes()));
         self.unlock_after_resize(&session, state, inode).await;
         if session.remove_writer() {
             self.finish(&session).await;

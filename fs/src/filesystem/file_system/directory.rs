@@ -32,6 +32,12 @@ pub struct OpenedDirectory {
     pub keeps: bool,
 }
 
+/// The file that a name refers to.
+enum FoundFile<S: BlobStore> {
+    Committed(Key, StampedEntry),
+    Session(Arc<WriteSession<S>>),
+}
+
 impl<S: BlobStore> FileSystem<S> {
     /// Looks up `name` for `caller`, which is a thread ID or 0. Increments the inode's lookup count, which
     /// [`FileSystem::forget`] decrements.
@@ -57,25 +63,19 @@ impl<S: BlobStore> FileSystem<S> {
         if let Some(session) = self.sessions.bound(name) {
             return Ok((self.inodes.count_session(&session)?, None));
         }
-        let (found, blob) = self.find(name).await?;
-        let (mut found, mut changed) =
-            found.map_or((None, ChangeTime::default()), |(file, changed)| (Some(file), changed));
+        let (mut found, blob) = self.find(name).await?;
         let mut blob = blob.map(Arc::new);
         // The second iteration has a blob, so the loop runs at most twice.
         loop {
             // A session may have started during the store request.
-            match self.sessions.bound(name).map(InodeFile::Session).or(found).ok_or(FsError::NotFound)? {
-                InodeFile::Session(session) => return Ok((self.inodes.count_session(&session)?, None)),
-                InodeFile::Committed { key, entry } => {
-                    if let Some(file) = self.inodes.count_committed(&key, entry, blob.as_ref())? {
-                        return Ok((
-                            FileAttributes { changed: self.inodes.update_change_time(file.inode, changed), ..file },
-                            blob,
-                        ));
+            match self.sessions.bound(name).map(FoundFile::Session).or(found).ok_or(FsError::NotFound)? {
+                FoundFile::Session(session) => return Ok((self.inodes.count_session(&session)?, None)),
+                FoundFile::Committed(key, stamped) => {
+                    if let Some(file) = self.inodes.count_committed(&key, stamped.entry, blob.as_ref())? {
+                        return Ok((self.inodes.with_stamp(file, &stamped), blob));
                     }
                     blob = self.store.open(&key).await?.map(Arc::new);
-                    changed = blob.as_ref().map_or(changed, |blob| blob.stamped_entry().changed);
-                    found = blob.as_ref().map(|blob| InodeFile::Committed { key, entry: blob.entry() });
+                    found = blob.as_ref().map(|blob| FoundFile::Committed(key, blob.stamped_entry()));
                 }
             }
         }
@@ -93,12 +93,9 @@ impl<S: BlobStore> FileSystem<S> {
             Some(InodeFile::Committed { key, entry: found }) => {
                 let file = self.inodes.count_listed(key, *found)?;
                 // An uncached reply may repeat an older version than the listed one.
-                let changed = if file.is_committed {
-                    self.inodes.update_change_time(file.inode, entry.file.changed)
-                } else {
-                    file.changed
-                };
-                let file = FileAttributes { changed, ..file };
+                let listed =
+                    StampedEntry { entry: *found, changed: entry.file.changed, hole_bytes: entry.file.hole_bytes };
+                let file = if file.is_committed { self.inodes.with_stamp(file, &listed) } else { file };
                 self.limit_inodes();
                 Ok(FileAttributes {
                     is_watched: file.is_committed && self.kernel.is_unchanged_since(entry.stamp),
@@ -274,9 +271,8 @@ impl<S: BlobStore> FileSystem<S> {
 
     /// Finds the file under `name`, trying the key with the same text first and then the unescaped key. Also returns
     /// the blob if it was fetched because an open is likely to follow.
-    async fn find(&self, name: &Key) -> Result<(Option<(InodeFile<S>, ChangeTime)>, Option<S::Blob>), FsError> {
-        let committed =
-            |key: &Key, StampedEntry { entry, changed }| (InodeFile::Committed { key: key.clone(), entry }, changed);
+    async fn find(&self, name: &Key) -> Result<(Option<FoundFile<S>>, Option<S::Blob>), FsError> {
+        let committed = |key: &Key, stamped| FoundFile::Committed(key.clone(), stamped);
         let is_asked = self.kernel.is_watched() && self.store.known_entry(name).is_none();
         if is_asked && self.recent.predicts_open() && self.store.check_rights(name, &[Right::Read]).await.is_ok() {
             if let Some(blob) = self.store.open(name).await? {
@@ -287,7 +283,7 @@ impl<S: BlobStore> FileSystem<S> {
         }
         let Some(key) = escaped_key(name) else { return Ok((None, None)) };
         if let Some(session) = self.sessions.bound(&key) {
-            return Ok((Some((InodeFile::Session(session), ChangeTime::default())), None));
+            return Ok((Some(FoundFile::Session(session)), None));
         }
         Ok((self.entry(&key).await?.map(|entry| committed(&key, entry)), None))
     }
@@ -299,6 +295,7 @@ impl<S: BlobStore> FileSystem<S> {
             inode: Inode::ROOT,
             shown_inode: Inode::ROOT,
             size_bytes: 0,
+            hole_bytes: 0,
             attributes,
             changed: ChangeTime::default(),
             has_name: true,

@@ -23,7 +23,7 @@ use crate::filesystem::{FsError, Inode, Pages};
 
 /// The maximum number of attempts for one read. A retry happens only if a session starts, ends or moves during the
 /// read.
-const READ_ATTEMPTS: usize = 16;
+pub(super) const READ_ATTEMPTS: usize = 16;
 
 /// The arguments of `copy_file_range`.
 #[derive(Debug, Clone, Copy)]
@@ -139,7 +139,7 @@ impl<S: BlobStore> FileSystem<S> {
     }
 
     /// Opens the current version for an inode whose readers follow the file and have no blob.
-    async fn open_current_version(&self, inode: Inode) -> Result<(), FsError> {
+    pub(super) async fn open_current_version(&self, inode: Inode) -> Result<(), FsError> {
         let node = self.inodes.get(inode).ok_or(FsError::LookAgain)?;
         let key = node.key();
         let is_of_file = |blob: &S::Blob| Inode::of_file(blob.entry().file).is_ok_and(|home| node.is_of(home));
@@ -311,8 +311,8 @@ impl<S: BlobStore> FileSystem<S> {
     /// Implements `fallocate`: checks that the cluster has free space for the range, and extends the file to cover it
     /// unless `keeps_size` is set.
     ///
-    /// Nodes do not reserve space before data arrives. Any part of the range that is unwritten at the next commit is
-    /// stored as zeros.
+    /// Nodes do not reserve space before data arrives. Any part of the range that is unwritten at the next commit
+    /// becomes a hole.
     pub async fn reserve(&self, handle: u64, offset: u64, length: u64, keeps_size: bool) -> Result<(), FsError> {
         let handle = self.handles.get(handle)?;
         let Handle::Writer(Writer { session, inode, .. }) = handle.as_ref() else { return Err(FsError::BadHandle) };

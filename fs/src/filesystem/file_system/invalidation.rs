@@ -67,21 +67,21 @@ impl<S: BlobStore> FileSystem<S> {
         &self,
         inode: Inode,
         key: &Key,
-        found: StampedEntry,
+        mut found: StampedEntry,
         cause: SwitchCause,
     ) -> Result<RefreshOutcome, FsError> {
-        let StampedEntry { entry, mut changed } = found;
+        let entry = found.entry;
         let mut switch = self.inodes.show(inode, key, entry, None, cause);
         if switch == VersionSwitch::NeedsBlob {
             let blob = self.store.open(key).await?.filter(|blob| blob.entry().file == entry.file);
             let Some(blob) = blob.map(Arc::new) else { return Ok(RefreshOutcome::Nameless) };
             switch = self.inodes.show(inode, key, blob.entry(), Some(&blob), cause);
-            changed = blob.stamped_entry().changed;
+            found = blob.stamped_entry();
         }
         if switch == VersionSwitch::Occupied {
             return Ok(RefreshOutcome::Overwritten);
         }
-        self.inodes.update_change_time(inode, changed);
+        self.inodes.record_stamp(inode, &found);
         Ok(RefreshOutcome::Current)
     }
 

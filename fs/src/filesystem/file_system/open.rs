@@ -408,7 +408,7 @@ impl<S: BlobStore> FileSystem<S> {
         if let Some(joined) = self.join_concurrent_session(key)? {
             return Ok(joined);
         }
-        let StampedEntry { entry, changed } = self.store.stamped_entry(key).await?.ok_or(FsError::LookAgain)?;
+        let StampedEntry { entry, changed, .. } = self.store.stamped_entry(key).await?.ok_or(FsError::LookAgain)?;
         self.store.check_rights(key, REPLACE_RIGHTS).await?;
         let segment = self.begin(key, Precondition::None, self.options.layout).await?;
         let opening = SessionParams {
@@ -439,7 +439,7 @@ impl<S: BlobStore> FileSystem<S> {
             return Ok(joined);
         }
         let blob = Arc::new(self.store.open(key).await?.ok_or(FsError::LookAgain)?);
-        let StampedEntry { entry, changed } = blob.stamped_entry();
+        let StampedEntry { entry, changed, .. } = blob.stamped_entry();
         let precondition = Precondition::Blob(entry.blob);
         let mut contents = Contents::from_blob(self.store.clone(), self.budget.clone(), blob.clone());
         if writes {

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use cairn_proto::ids::BlobId;
 use cairn_proto::records::{ChangeTime, Key, KeyEntry};
 
 use crate::filesystem::attributes::FileAttributes;
@@ -56,6 +57,8 @@ pub(super) struct InodeRecord<S: BlobStore> {
     pub(super) node: InodeFile<S>,
     /// The latest change time that the store has reported for the file.
     pub(super) changed: ChangeTime,
+    /// A blob of the file and the size of its holes, as the store last reported them.
+    pub(super) holes: Option<(BlobId, u64)>,
     pub(super) pages: KernelPages<S::Blob>,
     /// Whether a lock was requested through this inode.
     pub(super) was_locked: bool,
@@ -123,6 +126,7 @@ impl<S: BlobStore> InodeRecord<S> {
             named: None,
             node,
             changed: ChangeTime::default(),
+            holes: None,
             pages: KernelPages::default(),
             was_locked: false,
         }
@@ -130,7 +134,9 @@ impl<S: BlobStore> InodeRecord<S> {
 
     pub(super) fn file_attributes(&self, inode: Inode) -> Result<FileAttributes, FsError> {
         let file = self.node.file_attributes()?;
-        Ok(FileAttributes { inode, changed: file.changed.max(self.changed), ..file })
+        let holes = self.holes.filter(|(blob, _)| self.node.entry().is_some_and(|entry| entry.blob == *blob));
+        let hole_bytes = holes.map_or(file.hole_bytes, |(_, bytes)| bytes);
+        Ok(FileAttributes { inode, hole_bytes, changed: file.changed.max(self.changed), ..file })
     }
 
     /// Returns attributes that are safe to report without dropping pages first, because the length matches the cached
@@ -139,7 +145,8 @@ impl<S: BlobStore> InodeRecord<S> {
         let file = self.file_attributes(inode)?;
         let stale = self.pages.stale().filter(|_| self.pages.are_in_use());
         let size_bytes = stale.map_or(file.size_bytes, |stale| stale.size_before);
-        Ok(FileAttributes { size_bytes, is_committed: false, ..file })
+        let hole_bytes = if size_bytes == file.size_bytes { file.hole_bytes } else { 0 };
+        Ok(FileAttributes { size_bytes, hole_bytes, is_committed: false, ..file })
     }
 
     pub(super) fn size_bytes(&self) -> u64 {

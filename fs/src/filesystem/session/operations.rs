@@ -1,5 +1,6 @@
 //! Reading, writing and changing the attributes of a session.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -84,7 +85,31 @@ impl<S: BlobStore> SessionState<S> {
         self.end_change(resized).await
     }
 
-    /// Zero-fills the unwritten part of the file immediately, for a resize without an open writer.
+    /// Turns `range` into zeros without changing the size. Rows that then hold only zeros become a hole.
+    pub(crate) async fn punch(&mut self, range: Range<u64>) -> Result<(), FsError> {
+        self.check()?;
+        self.check_may_replace().await?;
+        // Planning reads rows back. Do that first, so that a timeout leaves the file unchanged.
+        let Some(punch) = self.contents.plan_punch(&self.target, range.clone()).await? else { return Ok(()) };
+        check_caller()?;
+        self.note_change(range.start);
+        self.begin_change();
+        let punched = self.contents.punch(&self.target, punch).await;
+        self.end_change(punched).await
+    }
+
+    /// Returns the part of the file's size that is in holes, or 0 if the session has failed.
+    pub(crate) fn hole_bytes(&self) -> u64 {
+        if self.check().is_ok() { self.contents.hole_bytes() } else { 0 }
+    }
+
+    /// Returns the file's size, and the first range of data that ends after `offset`.
+    pub(crate) fn next_data(&self, offset: u64) -> Result<(u64, Option<Range<u64>>), FsError> {
+        self.check()?;
+        Ok((self.contents.size_bytes(), self.contents.next_data(offset)))
+    }
+
+    /// Gives the unwritten part of the file its rows immediately, for a resize without an open writer.
     pub(crate) async fn fill(&mut self) -> Result<(), FsError> {
         self.check()?;
         self.begin_change();
@@ -97,7 +122,7 @@ impl<S: BlobStore> SessionState<S> {
         self.contents.check_hole(size_bytes)
     }
 
-    /// Extends the file to at least `size_bytes`, and exempts that range from the hole size limit.
+    /// Extends the file to at least `size_bytes`, and exempts that range from the limit on zero-filling.
     pub(crate) async fn reserve(&mut self, size_bytes: u64) -> Result<(), FsError> {
         if size_bytes > self.contents.size_bytes() {
             self.resize(size_bytes).await?;
@@ -136,7 +161,7 @@ impl<S: BlobStore> SessionState<S> {
         let attributes = change.apply_to(self.attributes);
         let is_committed = self.committed.is_some() && !self.is_dirty && !self.is_unlinked;
         if let Some(entry) = self.stored.filter(|_| is_committed) {
-            let current = StampedEntry { entry, changed: self.stored_changed };
+            let current = StampedEntry { entry, changed: self.stored_changed, hole_bytes: self.hole_bytes() };
             let new =
                 while_caller_waits(self.store.set_attributes_stamped(&self.target.key, &current, attributes)).await?;
             self.set_stored(new);

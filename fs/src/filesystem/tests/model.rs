@@ -6,10 +6,11 @@
 
 mod file;
 
+use std::ops::Range;
 use std::pin::pin;
 use std::task::Poll;
 
-use proptest::prelude::{Just, ProptestConfig, Strategy, any, prop_assert_eq, prop_oneof, proptest};
+use proptest::prelude::{Just, ProptestConfig, Strategy, any, prop_assert, prop_assert_eq, prop_oneof, proptest};
 use proptest::test_runner::TestCaseError;
 use tokio::runtime::Runtime;
 
@@ -17,7 +18,7 @@ use file::File;
 
 use super::kernel::{APPEND, Kernel, READ, ROW, TRUNCATE, WRITE, pattern};
 use crate::filesystem::fake_store::FakeStore;
-use crate::filesystem::{AttributeChange, FileSystemOptions, FsError};
+use crate::filesystem::{AttributeChange, FileSystemOptions, FsError, SeekTarget};
 
 const NAMES: [&str; 2] = ["a", "b"];
 /// The permission bits of a new file.
@@ -28,6 +29,7 @@ enum Step {
     Open { kind: u8 },
     Write { offset: usize, length: usize, seed: u8 },
     Resize { size: usize },
+    Punch { offset: usize, length: usize, keeps_size: bool },
     Flush,
     Sync,
     Close,
@@ -50,6 +52,8 @@ fn step() -> impl Strategy<Value = (usize, Step)> {
         3 => any::<u8>().prop_map(|kind| Step::Open { kind }),
         8 => write,
         2 => offsets().prop_map(|size| Step::Resize { size }),
+        3 => (offsets(), offsets(), any::<bool>())
+            .prop_map(|(offset, length, keeps_size)| Step::Punch { offset, length: length.max(1), keeps_size }),
         2 => Just(Step::Flush),
         1 => Just(Step::Sync),
         2 => Just(Step::Close),
@@ -78,6 +82,7 @@ impl Run {
             Step::Open { kind } => self.open(index, kind).await,
             Step::Write { offset, length, seed } => self.write(index, offset, &pattern(length, seed)).await,
             Step::Resize { size } => self.resize(index, size).await,
+            Step::Punch { offset, length, keeps_size } => self.punch(index, offset..offset + length, keeps_size).await,
             Step::Flush | Step::Sync => self.flush(index, matches!(step, Step::Sync)).await,
             Step::Close => self.close(index).await,
             Step::Unlink => {
@@ -151,6 +156,36 @@ impl Run {
         if file.writer.is_none() {
             file.mark_committed();
         }
+    }
+
+    async fn punch(&mut self, index: usize, range: Range<usize>, keeps_size: bool) {
+        let file = &mut self.files[index];
+        let (Some((handle, _)), Some(bytes)) = (file.writer, &mut file.here) else { return };
+        let data = self.kernel.files.seek(handle, range.start as u64, SeekTarget::Data).await.unwrap();
+        if !self.kernel.files.punch(handle, range.start as u64..range.end as u64, keeps_size).await.unwrap() {
+            return;
+        }
+        file.is_dirty |= data.is_some_and(|data| data < range.end as u64);
+        if !keeps_size && range.end > bytes.len() {
+            bytes.resize(range.end, 0);
+            (file.is_dirty, file.commits_if_empty) = (true, true);
+        }
+        bytes.iter_mut().take(range.end).skip(range.start).for_each(|byte| *byte = 0);
+    }
+
+    /// Checks that the holes of a file contain only zeros, and that `stat` counts no data among them.
+    async fn check_holes(&self, name: &str, bytes: &[u8]) -> Result<(), TestCaseError> {
+        let (handle, mut position, mut hole_bytes) = (self.kernel.open(name, READ).await.unwrap(), 0, 0);
+        let seek = async |offset, target| self.kernel.files.seek(handle, offset, target).await.unwrap();
+        while let Some(start) = seek(position, SeekTarget::Hole).await {
+            position = seek(start, SeekTarget::Data).await.unwrap_or(bytes.len() as u64);
+            let hole = &bytes[usize::try_from(start).unwrap()..usize::try_from(position).unwrap()];
+            prop_assert!(hole.iter().all(|byte| *byte == 0), "hole at {} of {}", start, name);
+            hole_bytes += position - start;
+        }
+        self.kernel.close(handle).await.unwrap();
+        prop_assert!(self.kernel.stat(name).await.unwrap().hole_bytes <= hole_bytes, "holes of {}", name);
+        Ok(())
     }
 
     async fn flush(&mut self, index: usize, sync: bool) {
@@ -277,6 +312,9 @@ impl Run {
                 "bytes of {} elsewhere",
                 name
             );
+            if let Some(bytes) = &here {
+                self.check_holes(name, bytes).await?;
+            }
             let mode = self.kernel.stat(name).await.ok().map(|shown| shown.attributes.mode);
             prop_assert_eq!(mode, file.here.as_ref().map(|_| file.mode), "mode of {} here", name);
             let stored = self.kernel.store.attributes(name).map(|attributes| attributes.mode);

@@ -120,16 +120,21 @@ async fn s11_bytes_never_written_are_zeros() {
 
 #[tokio::test]
 async fn s13_oversized_hole_fails_with_efbig() {
-    let kernel = Kernel::new();
-    let handle = kernel.open("f", WRITE).await.unwrap();
-    kernel.write(handle, 0, b"ab").await.unwrap();
-    let error = kernel.write(handle, 2 << 30, b"c").await.unwrap_err();
-    assert_eq!(error.errno(), Errno::EFBIG);
-    assert_eq!(kernel.write(handle, u64::MAX - 1, b"c").await.unwrap_err().errno(), Errno::EFBIG);
-    kernel.close(handle).await.unwrap();
-    assert_eq!(kernel.truncate("f", 2 << 30).await.unwrap_err().errno(), Errno::EFBIG);
-    assert_eq!(kernel.committed_data("f").unwrap(), b"ab");
-    assert_eq!(kernel.cat("f").await.unwrap(), b"ab");
+    for (allows_holes, offset) in [(true, 9 << 40), (false, 2 << 30)] {
+        let kernel = Kernel::new();
+        if !allows_holes {
+            kernel.store.forbid_extent_pages();
+        }
+        let handle = kernel.open("f", WRITE).await.unwrap();
+        kernel.write(handle, 0, b"ab").await.unwrap();
+        let error = kernel.write(handle, offset, b"c").await.unwrap_err();
+        assert_eq!(error.errno(), Errno::EFBIG);
+        assert_eq!(kernel.write(handle, u64::MAX - 1, b"c").await.unwrap_err().errno(), Errno::EFBIG);
+        kernel.close(handle).await.unwrap();
+        assert_eq!(kernel.truncate("f", offset).await.unwrap_err().errno(), Errno::EFBIG);
+        assert_eq!(kernel.committed_data("f").unwrap(), b"ab");
+        assert_eq!(kernel.cat("f").await.unwrap(), b"ab");
+    }
 }
 
 /// Windows copies files to a network share this way.
@@ -158,7 +163,7 @@ async fn s64_file_extended_by_truncate_is_zero_filled_at_commit() {
     kernel.store.put("f", b"old");
     let handle = kernel.open("f", WRITE).await.unwrap();
     // This exceeds the hole size limit.
-    kernel.truncate("f", 3 << 30).await.unwrap();
+    kernel.truncate("f", 9 << 40).await.unwrap();
     assert_eq!(kernel.files.read(handle, 2 << 30, 4).await.unwrap(), [0; 4][..]);
     kernel.write(handle, ROW as u64 + 7, b"new").await.unwrap();
     kernel.truncate("f", 3 * ROW as u64).await.unwrap();
@@ -167,7 +172,7 @@ async fn s64_file_extended_by_truncate_is_zero_filled_at_commit() {
     expected[..3].copy_from_slice(b"old");
     expected[ROW + 7..ROW + 10].copy_from_slice(b"new");
     assert_eq!(kernel.committed_data("f").unwrap(), expected);
-    kernel.truncate("f", 3 << 30).await.unwrap();
+    kernel.truncate("f", 9 << 40).await.unwrap();
     assert_eq!(kernel.close(handle).await.unwrap_err().errno(), Errno::EFBIG);
     assert_eq!(kernel.committed_data("f").unwrap(), expected, "the last commit stays");
 }
@@ -260,43 +265,6 @@ async fn s23_live_writer_records_no_signal() {
     kernel.files.flush(handle, std::process::id()).await.unwrap();
     kernel.files.release(handle).await.unwrap();
     assert_eq!(kernel.store.killed_by("f"), Some(0));
-}
-
-#[tokio::test]
-async fn s24_file_with_too_many_extents_is_rewritten() {
-    let kernel = Kernel::new();
-    let mut bytes = pattern(150 * ROW, 3);
-    kernel.store.put("f", &bytes);
-    let handle = kernel.open("f", WRITE).await.unwrap();
-    for row in (0..150).step_by(2) {
-        kernel.write(handle, (row * ROW) as u64 + 1, b"changed").await.unwrap();
-        bytes[row * ROW + 1..row * ROW + 8].copy_from_slice(b"changed");
-    }
-    kernel.close(handle).await.unwrap();
-    assert_eq!(kernel.committed_data("f").unwrap(), bytes);
-    assert_eq!(kernel.store.extents("f").len(), 1);
-}
-
-#[tokio::test]
-async fn s24_synced_appends_merge_only_the_small_extents_at_the_end() {
-    for piece_bytes in [ROW, ROW + 7] {
-        let kernel = Kernel::new();
-        let mut bytes = pattern(300 * ROW, 3);
-        kernel.store.put("f", &bytes);
-        let original = kernel.store.extents("f")[0];
-        let handle = kernel.open("f", WRITE).await.unwrap();
-        for number in 0..200 {
-            let piece = pattern(piece_bytes, number);
-            kernel.write(handle, bytes.len() as u64, &piece).await.unwrap();
-            kernel.files.sync(handle).await.unwrap();
-            bytes.extend_from_slice(&piece);
-            assert!(kernel.store.extents("f").len() <= 64);
-        }
-        kernel.close(handle).await.unwrap();
-        assert_eq!(kernel.committed_data("f").unwrap(), bytes);
-        assert_eq!(kernel.store.extents("f")[0], original, "the large extent must not be copied");
-        assert_eq!(kernel.store.open_segments(), 0);
-    }
 }
 
 #[tokio::test]

@@ -86,7 +86,7 @@ pub(super) fn attributes(file: &FileAttributes) -> FileAttr {
     FileAttr {
         ino: INodeNo(file.inode.raw()),
         size: file.size_bytes,
-        blocks: file.size_bytes.div_ceil(STAT_BLOCK_BYTES),
+        blocks: file.size_bytes.saturating_sub(file.hole_bytes).div_ceil(STAT_BLOCK_BYTES),
         atime: modified,
         mtime: modified,
         ctime: changed,

@@ -1,6 +1,6 @@
 use std::collections::BTreeMap;
 
-use cairn_proto::records::{Blob, BlobState, ChunkPlace, Segment};
+use cairn_proto::records::{Blob, BlobState, ChunkPlace, Extent, Segment};
 
 use super::{Domains, Holdings, Level};
 use crate::cluster::nodes::AbsentChunks;
@@ -17,7 +17,7 @@ const LOST_KEYS_LIMIT: usize = 100;
 pub(crate) struct Census {
     /// Number of keys.
     pub keys: u64,
-    /// Total size of all live blobs.
+    /// Total size of all live blobs, without their holes.
     pub stored_bytes: u64,
     /// Number of live blobs, by the number of chunks that their weakest segment can still lose.
     pub redundancy: BTreeMap<u32, u64>,
@@ -54,11 +54,20 @@ pub(crate) fn compute_census(
         Ok(())
     })?;
     state.each(keys::BLOBS, |key, found| {
-        let blob = decode_blob(key, &found.record)?;
-        if blob.state == BlobState::Live {
-            census.stored_bytes += blob.size_bytes;
-            census.count(&blob, health_of(state, &blob, domains, absent)?, spare_when_empty);
+        let record = decode_blob(key, &found.record)?;
+        if record.blob.state != BlobState::Live {
+            return Ok(());
         }
+        let health = match record.extents(state) {
+            Ok(extents) => {
+                let stored = extents.iter().filter(|extent| !extent.is_hole());
+                census.stored_bytes += stored.map(|extent| extent.length_bytes).sum::<u64>();
+                health_of(state, &extents, domains, absent)?
+            }
+            Err(StateError::Damaged(_)) => BlobHealth::Lost,
+            Err(error) => return Err(error),
+        };
+        census.count(&record.blob, health, spare_when_empty);
         Ok(())
     })?;
     Ok(census)
@@ -86,7 +95,7 @@ impl Census {
 
 /// The redundancy of one blob.
 enum BlobHealth {
-    /// A segment has too few chunks left to be read.
+    /// A segment has too few chunks left to be read, or an extent page is damaged.
     Lost,
     /// The blob has no data.
     Empty,
@@ -101,17 +110,13 @@ enum BlobHealth {
 
 fn health_of(
     state: &State<'_>,
-    blob: &Blob,
+    extents: &[Extent],
     domains: &Domains,
     absent: &AbsentChunks,
 ) -> Result<BlobHealth, StateError> {
     let mut health = BlobHealth::Empty;
-    let mut before = None;
-    for extent in &blob.extents {
-        if before.replace(extent.segment) == Some(extent.segment) {
-            continue;
-        }
-        let segment = state.segment(extent.segment)?;
+    for id in Extent::segments_of(extents) {
+        let segment = state.segment(id)?;
         let Some((spare, endangered)) = segment.and_then(|found| spare_of_segment(&found.record, domains, absent))
         else {
             return Ok(BlobHealth::Lost);

@@ -148,8 +148,8 @@ impl<R: Rng> DrainPlanner<R> {
 
     /// Counts the blob if it uses a segment without a target node. A deleted blob does not block the drain, because
     /// garbage collection removes its chunks.
-    pub(crate) fn add_blob(&mut self, blob: &Blob) {
-        let is_stuck = blob.extents.iter().any(|extent| self.segments_without_target.contains(&extent.segment));
+    pub(crate) fn add_blob(&mut self, blob: &Blob, segments: &[SegmentId]) {
+        let is_stuck = segments.iter().any(|id| self.segments_without_target.contains(id));
         if blob.state == BlobState::Live && is_stuck {
             self.blocked_files += 1;
             if self.blocked_keys.len() < MAX_LISTED_FILES {
@@ -261,7 +261,7 @@ mod tests {
         let mut planner = DrainPlanner::new(place(1), nodes.to_vec(), nodes.to_vec(), random);
         for segment in segments {
             planner.add(segment);
-            planner.add_blob(&blob_of(segment, BlobState::Live));
+            planner.add_blob(&blob_of(segment, BlobState::Live), &[segment.id]);
         }
         planner.finish(&Layout::new(2, 1, 4096, 1 << 20).unwrap())
     }
@@ -291,7 +291,7 @@ mod tests {
         let mut planner = DrainPlanner::new(place(1), nodes.to_vec(), nodes.to_vec(), StdRng::seed_from_u64(1));
         planner.add(&wide);
         assert!(planner.needs_blob_scan());
-        planner.add_blob(&blob_of(&wide, BlobState::Deleted { index: 1, at_ms: 1 }));
+        planner.add_blob(&blob_of(&wide, BlobState::Deleted { index: 1, at_ms: 1 }), &[wide.id]);
         let rewritten = planner.finish(&Layout::new(2, 1, 4096, 1 << 20).unwrap());
         assert_eq!(rewritten.blocker, None, "a deleted blob must not block the drain");
     }

@@ -104,7 +104,8 @@ impl NodeAdministration {
             })?;
             if planner.needs_blob_scan() {
                 State(view.as_ref()).each(keys::BLOBS, |key, found| {
-                    planner.add_blob(&decode_blob(key, &found.record)?);
+                    let record = decode_blob(key, &found.record)?;
+                    planner.add_blob(&record.blob, &record.segments(&State(view.as_ref()))?);
                     Ok(())
                 })?;
             }

@@ -1,4 +1,5 @@
-use cairn_proto::records::{Blob, BlobState, ChunkPlace, Segment};
+use cairn_proto::ids::SegmentId;
+use cairn_proto::records::{BlobState, ChunkPlace, Segment};
 use cairn_proto::wire::NodeState;
 
 use crate::state::failure::StateError;
@@ -120,9 +121,9 @@ pub(crate) fn compute_removal_cost(
         return Ok(cost);
     }
     state.each(keys::BLOBS, |key, found| {
-        let blob = decode_blob(key, &found.record)?;
-        if blob.state == BlobState::Live {
-            let (has_chunk, is_lost) = blob_impact(state, &blob, place, may_be_read)?;
+        let record = decode_blob(key, &found.record)?;
+        if record.blob.state == BlobState::Live {
+            let (has_chunk, is_lost) = blob_impact(state, &record.segments(state)?, place, may_be_read)?;
             cost.blobs += u64::from(has_chunk);
             cost.lost_blobs += u64::from(has_chunk && is_lost);
         }
@@ -131,20 +132,16 @@ pub(crate) fn compute_removal_cost(
     Ok(cost)
 }
 
-/// Returns whether the blob has a chunk at `place`, and whether the blob is unreadable without that place.
+/// Returns whether a blob with these segments has a chunk at `place`, and whether the blob is unreadable without that place.
 fn blob_impact(
     state: &State<'_>,
-    blob: &Blob,
+    segments: &[SegmentId],
     place: ChunkPlace,
     may_be_read: &impl Fn(ChunkPlace) -> bool,
 ) -> Result<(bool, bool), StateError> {
     let (mut has_chunk, mut is_lost) = (false, false);
-    let mut before = None;
-    for extent in &blob.extents {
-        if before.replace(extent.segment) == Some(extent.segment) {
-            continue;
-        }
-        if let Some(found) = state.segment(extent.segment)?
+    for id in segments {
+        if let Some(found) = state.segment(*id)?
             && has_chunk_at(&found.record, place)
         {
             has_chunk = true;

@@ -10,13 +10,13 @@ use cairn_proto::records::{Blob, ChangeTime, Key, Precondition, Segment};
 use cairn_proto::{Refusal, wire};
 
 use super::found_segment::FoundSegment;
-use super::refused;
+use super::{lacking_segment, refused, unrecorded_segments};
 use crate::metadata::access::RemovalCause;
 use crate::metadata::blobs::{
     CommitContext, CommitRequest, DeletedBlobs, RenameRequest, plan_commit, plan_rename, plan_unused_segment,
 };
 use crate::state::State;
-use crate::state::failure::{Failure, StateError};
+use crate::state::failure::Failure;
 use crate::state::garbage::read_garbage_places;
 use crate::state::keys;
 use crate::store::StoreSession;
@@ -26,6 +26,8 @@ const NAME_LIMIT_BYTES: usize = 255;
 
 /// An orphaned file to adopt, as found on the nodes.
 pub(super) struct AdoptedFile {
+    /// The file's commit, with all its extent pages.
+    pub(super) commit: CommitRequest,
     /// The segment that the file's commit sealed.
     pub(super) own: FoundSegment,
     /// Segments of the file that earlier commits sealed and that also lack a record.
@@ -47,7 +49,7 @@ enum Conflict {
 }
 
 impl Conflict {
-    fn of(orphan: &CommitRequest, current: &Blob, is_unreadable: bool) -> Self {
+    fn of(orphan: &CommitRequest, current: &Blob, segments: &[SegmentId], is_unreadable: bool) -> Self {
         if orphan.precondition == Precondition::Blob(current.id) {
             return Self::Superseded;
         }
@@ -56,7 +58,7 @@ impl Conflict {
             return Self::OrphanIsOlder;
         }
         let used = orphan.segments();
-        let is_contained = current.extents.iter().all(|extent| used.contains(&extent.segment));
+        let is_contained = segments.iter().all(|id| used.binary_search(id).is_ok());
         if is_unreadable || is_contained { Self::Superseded } else { Self::OrphanIsNewer }
     }
 }
@@ -67,9 +69,9 @@ pub(super) fn plan_adoption(
     file: &AdoptedFile,
     context: &CommitContext,
 ) -> Result<wire::AdoptOrphanResponse, Failure> {
-    let mut commit = file.own.commit()?;
+    let mut commit = file.commit.clone();
     if let Some(adopted) = State(session).blob(commit.blob)? {
-        return Ok(wire::AdoptOrphanResponse { key: adopted.record.key.to_string(), displaced_to: String::new() });
+        return Ok(wire::AdoptOrphanResponse { key: adopted.record.blob.key.to_string(), displaced_to: String::new() });
     }
     commit.sealed = Some(locate_readable(&State(session), &file.own, &commit.key)?);
     for earlier in &file.earlier {
@@ -80,7 +82,8 @@ pub(super) fn plan_adoption(
         let entry = State(session).entry(&commit.key)?.map(|entry| entry.record);
         let current = entry.map(|entry| State(session).blob(entry.blob)).transpose()?.flatten();
         if let Some(current) = current.map(|current| current.record) {
-            match Conflict::of(&commit, &current, file.unreadable == Some(current.id)) {
+            let (segments, current) = (current.segments(&State(session))?, current.blob);
+            match Conflict::of(&commit, &current, &segments, file.unreadable == Some(current.id)) {
                 Conflict::Superseded => {
                     deleted_blobs.add(session, current.id, &commit.key, RemovalCause::Overwrite)?;
                     session.delete(keys::key(&commit.key));
@@ -125,26 +128,14 @@ fn plan_earlier_segment(
     if state.exists(&keys::segment(found.id()))? {
         return Ok(());
     }
-    let lacking =
-        |_| refused(format!("no responding node has segment {} of {:?}; start all nodes", found.id(), key.as_str()));
-    let earlier = found.commit().map_err(lacking)?;
+    let earlier = found.commit().map_err(|_| lacking_segment(found.id(), key))?;
     // Recording the segment would hide the other file from the orphan listing.
-    if earlier.key != *key && has_other_segments(&state, &earlier, found.id())? {
+    if earlier.key != *key && unrecorded_segments(&state, &earlier, found.id())?.is_empty() {
         let (key, other) = (key.as_str(), earlier.key.as_str());
         return Err(refused(format!("{key:?} shares data with {other:?}; adopt {other:?} first")).into());
     }
     let (segment, layout) = locate_readable(&state, found, key)?;
     plan_unused_segment(session, &segment, &layout, context)
-}
-
-/// Returns whether all segments of `commit`, except `own`, have records.
-fn has_other_segments(state: &State<'_>, commit: &CommitRequest, own: SegmentId) -> Result<bool, StateError> {
-    for segment in commit.segments() {
-        if segment != own && !state.exists(&keys::segment(segment))? {
-            return Ok(false);
-        }
-    }
-    Ok(true)
 }
 
 /// Returns `KEY.recovered-ID`, where `ID` is the random suffix of the blob id. Truncates `KEY` if the result would

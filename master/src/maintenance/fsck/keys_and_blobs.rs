@@ -1,14 +1,15 @@
 //! Checks of the references between keys, blobs and segments, one page of records at a time.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 
 use bytes::Bytes;
 use cairn_proto::ids::{BlobId, SegmentId};
-use cairn_proto::records::{Blob, BlobState, Key, checked_layout};
+use cairn_proto::records::{Blob, BlobState, Extent, Key, checked_layout};
 use cairn_proto::wire::FsckProblemKind;
 
 use super::problem::Problem;
-use crate::metadata::blobs::{SegmentGeometry, check_extents};
+use crate::metadata::blobs::{SegmentGeometry, check_extents, check_page_list};
+use crate::state::blob_record::BlobRecord;
 use crate::state::failure::StateError;
 use crate::state::keys;
 use crate::state::{State, Stored, decode_blob, decode_deleted, decode_entry, decode_key};
@@ -28,13 +29,13 @@ pub(super) struct CheckedPage {
 }
 
 impl CheckedPage {
-    fn of(page: &[(Bytes, Stored<Bytes>)]) -> Self {
+    pub(super) fn of(page: &[(Bytes, Stored<Bytes>)]) -> Self {
         let last = page.last().filter(|_| page.len() == RECORDS_PER_PAGE);
         Self { records: page.len() as u64, next: last.map(|(last, _)| keys::successor(last)), ..Self::default() }
     }
 
     /// Records a damaged record as a problem, so that the check continues. Propagates other errors.
-    fn record_damage(&mut self, outcome: Result<(), StateError>) -> Result<(), StateError> {
+    pub(super) fn record_damage(&mut self, outcome: Result<(), StateError>) -> Result<(), StateError> {
         match outcome {
             Err(StateError::Damaged(damaged)) => self.problems.push(damaged.into()),
             other => other?,
@@ -59,7 +60,7 @@ fn check_key(state: &State<'_>, at: &[u8], value: &[u8], problems: &mut Vec<Prob
     let blob = blob_of(at, value)?;
     let why = match state.blob(blob)? {
         None => "the key points at a blob without a record",
-        Some(found) if found.record.state != BlobState::Live => "the key points at a blob that is marked deleted",
+        Some(found) if found.record.blob.state != BlobState::Live => "the key points at a blob that is marked deleted",
         Some(_) => return Ok(()),
     };
     problems.push(Problem::of_blob(FsckProblemKind::KeyWithoutBlob, blob, Some(key.to_owned()), why));
@@ -88,19 +89,20 @@ fn check_blob(
     found: &Stored<Bytes>,
     checked: &mut CheckedPage,
 ) -> Result<(), StateError> {
-    let blob = decode_blob(at, &found.record)?;
+    let record = decode_blob(at, &found.record)?;
+    let blob = &record.blob;
     let mut key = None;
     if let BlobState::Deleted { .. } = blob.state {
         if !deleted_blobs_at(state, found.version)?.contains(&blob.id) {
             let why = "the blob is marked deleted but is not queued for garbage collection";
             checked.problems.push(Problem::of_blob(FsckProblemKind::BlobWithoutKey, blob.id, None, why));
         }
-    } else if points_at(state, &blob)? {
+    } else if points_at(state, blob)? {
         key = Some(blob.key.to_string());
     } else {
         checked.moved_blobs.push((blob.id, blob.key.to_string()));
     }
-    checked.problems.extend(check_extents_of(state, &blob, key)?);
+    checked.problems.extend(check_extents_of(state, &record, key)?);
     Ok(())
 }
 
@@ -116,19 +118,38 @@ fn points_at(state: &State<'_>, blob: &Blob) -> Result<bool, StateError> {
     Ok(state.entry(&blob.key)?.is_some_and(|found| found.record.blob == blob.id))
 }
 
-fn check_extents_of(state: &State<'_>, blob: &Blob, key: Option<String>) -> Result<Vec<Problem>, StateError> {
-    let mut problems = Vec::new();
-    let mut known: HashMap<SegmentId, SegmentGeometry> = HashMap::new();
-    let segments: HashSet<SegmentId> = blob.extents.iter().map(|extent| extent.segment).collect();
-    for id in segments {
+fn check_extents_of(state: &State<'_>, record: &BlobRecord, key: Option<String>) -> Result<Vec<Problem>, StateError> {
+    let blob = &record.blob;
+    let of_blob = |kind, why: String| Problem::of_blob(kind, blob.id, key.clone(), why);
+    let checked = if record.is_paged() {
+        let pages = record.pages.iter().map(|id| state.page_record(*id)).collect::<Result<Option<Vec<_>>, _>>()?;
+        let Some(pages) = pages else {
+            let why = "the blob refers to an extent page that has no record".to_owned();
+            return Ok(vec![of_blob(FsckProblemKind::WrongExtents, why)]);
+        };
+        check_page_list(&pages, blob.size_bytes).map(drop)
+    } else {
+        let missing =
+            of_blob(FsckProblemKind::BlobWithoutSegment, "the blob refers to a segment that has no record".into());
+        match geometry_of(state, &blob.extents, &missing)? {
+            Ok(known) => check_extents(&blob.extents, blob.size_bytes, &known).map(drop),
+            Err(problems) => return Ok(problems),
+        }
+    };
+    Ok(checked.err().map(|refusal| of_blob(FsckProblemKind::WrongExtents, refusal.to_string())).into_iter().collect())
+}
+
+/// Returns the geometry of the segments of `extents`, or else their problems. `missing` is the problem to report for a
+/// segment without a record.
+pub(super) fn geometry_of(
+    state: &State<'_>,
+    extents: &[Extent],
+    missing: &Problem,
+) -> Result<Result<HashMap<SegmentId, SegmentGeometry>, Vec<Problem>>, StateError> {
+    let (mut known, mut problems) = (HashMap::new(), Vec::new());
+    for id in Extent::segments_of(extents) {
         let Some(found) = state.segment(id)? else {
-            let problem = Problem::of_blob(
-                FsckProblemKind::BlobWithoutSegment,
-                blob.id,
-                key.clone(),
-                "the blob refers to a segment that has no record",
-            );
-            problems.push(Problem { segment: Some(id), ..problem });
+            problems.push(Problem { segment: Some(id), ..missing.clone() });
             continue;
         };
         match checked_layout(&found.record.layout) {
@@ -138,12 +159,7 @@ fn check_extents_of(state: &State<'_>, blob: &Blob, key: Option<String>) -> Resu
             }
         }
     }
-    if problems.is_empty()
-        && let Err(refusal) = check_extents(&blob.extents, blob.size_bytes, &known)
-    {
-        problems.push(Problem::of_blob(FsckProblemKind::WrongExtents, blob.id, key, refusal.to_string()));
-    }
-    Ok(problems)
+    Ok(if problems.is_empty() { Ok(known) } else { Err(problems) })
 }
 
 /// Removes from `blobs` the blobs that one page of keys points at. Returns the start key of the next page.

@@ -8,7 +8,8 @@ use cairn_proto::{Refusal, wire};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc};
 use tonic::Status;
 
-use super::error::{FsckError, run_blocking};
+use super::error::{FsckError, run_blocking, run_step};
+use super::extent_pages::PageUseCounts;
 use super::inventories::Inventories;
 use super::keys_and_blobs::{CheckedPage, check_blobs, check_keys, remove_referenced};
 use super::problem::Problem;
@@ -32,6 +33,8 @@ pub(crate) const FSCK_CHANNEL_CAPACITY: usize = 4;
 /// Maximum number of blobs to look for in one scan of all keys. The scan is needed for blobs that are no longer under
 /// the key they were committed under.
 const MAX_MOVED_BLOBS: usize = 1 << 18;
+/// Number of extent pages whose use counts are verified together.
+const PAGES_PER_BATCH: usize = 1 << 18;
 
 /// Starts consistency checks, one at a time.
 pub(crate) struct FsckRunner {
@@ -96,6 +99,7 @@ impl FsckRun {
         let moved_blobs =
             check_all(&view, keys::BLOBS, check_blobs, reporter, |progress, blobs| progress.blobs += blobs).await?;
         report_unreferenced(&view, moved_blobs, reporter).await?;
+        check_extent_pages(&view, reporter).await?;
         let repair_grace = reconstruction.grace();
         let place_state = |place| nodes.place_state(place, repair_grace);
         let pass = SegmentPass::new(ledger, reconstruction, Arc::clone(&view), place_state, Inventories::begin(nodes));
@@ -141,14 +145,7 @@ async fn report_unreferenced(
 ) -> Result<(), FsckError> {
     let mut next = Some(Bytes::from_static(keys::KEYS)).filter(|_| !blobs.is_empty());
     while let Some(start) = next {
-        let view = Arc::clone(view);
-        let looked = run_blocking(move || {
-            let next = remove_referenced(&State(view.as_ref()), &start, &mut blobs);
-            (blobs, next)
-        });
-        let outcome;
-        (blobs, outcome) = looked.await?;
-        next = outcome?;
+        (blobs, next) = run_step(view, blobs, move |blobs, state| remove_referenced(state, &start, blobs)).await?;
         reporter.report([]).await?;
     }
     let problem = |(blob, key): (BlobId, String)| {
@@ -156,6 +153,27 @@ async fn report_unreferenced(
         Problem::of_blob(FsckProblemKind::BlobWithoutKey, blob, None, why)
     };
     Ok(reporter.report(blobs.into_iter().map(problem)).await?)
+}
+
+/// Checks all extent pages. Their use counts are verified in batches, each with a scan of all blobs.
+async fn check_extent_pages(view: &Arc<dyn View>, reporter: &mut Reporter) -> Result<(), FsckError> {
+    let mut next = Some(Bytes::from_static(keys::PAGES));
+    while next.is_some() {
+        let mut counts = PageUseCounts::default();
+        while let Some(start) = next.take_if(|_| counts.len() < PAGES_PER_BATCH) {
+            let checked;
+            (counts, checked) = run_step(view, counts, move |counts, state| counts.check_pages(state, &start)).await?;
+            reporter.report(checked.problems).await?;
+            next = checked.next;
+        }
+        let mut blobs = Some(Bytes::from_static(keys::BLOBS)).filter(|_| counts.len() > 0);
+        while let Some(start) = blobs {
+            (counts, blobs) = run_step(view, counts, move |counts, state| counts.count_uses(state, &start)).await?;
+            reporter.report([]).await?;
+        }
+        reporter.report(counts.wrong_counts()).await?;
+    }
+    Ok(())
 }
 
 /// Counts the deleted blobs and chunks that await garbage collection, and reports garbage on unresponsive nodes.

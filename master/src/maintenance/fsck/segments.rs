@@ -7,7 +7,7 @@ use cairn_proto::records::{ChunkPlace, Segment};
 use cairn_proto::wire::FsckProblemKind;
 
 use super::comparison::{ExpectedChunks, Mismatch, confirm};
-use super::error::{FsckError, run_blocking};
+use super::error::{FsckError, run_blocking, run_step};
 use super::inventories::{Inventories, Inventory};
 use super::paged_list::{HasSegmentId, PagedList, bound};
 use super::problem::Problem;
@@ -237,17 +237,17 @@ impl<'a> SegmentPass<'a> {
         for problem in &self.held {
             uses.request_key(problem.segment.expect("every held problem has a segment"));
         }
-        let mut next = Some(Bytes::from_static(keys::BLOBS));
-        while let Some(start) = next {
-            let view = Arc::clone(&self.view);
-            let counted = run_blocking(move || {
-                let next = uses.count_page(&State(view.as_ref()), &start);
-                (uses, next)
-            });
-            let outcome;
-            (uses, outcome) = counted.await?;
-            next = outcome?;
-            reporter.report([]).await?;
+        let scans: [(_, fn(&mut UseCounts, &State<'_>, &[u8]) -> _); 3] = [
+            (keys::BLOBS, UseCounts::count_in_blobs),
+            (keys::PAGES, UseCounts::count_in_extent_pages),
+            (keys::PAGE_USES, UseCounts::read_page_uses),
+        ];
+        for (prefix, scan) in scans {
+            let mut next = Some(Bytes::from_static(prefix));
+            while let Some(start) = next {
+                (uses, next) = run_step(&self.view, uses, move |uses, state| scan(uses, state, &start)).await?;
+                reporter.report([]).await?;
+            }
         }
         let wrong_counts = uses.wrong_counts();
         let held = std::mem::take(&mut self.held).into_iter();

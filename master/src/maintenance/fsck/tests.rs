@@ -5,13 +5,14 @@ use std::time::Duration;
 
 use cairn_proto::Refusal;
 use cairn_proto::ids::{BlobId, SegmentId, SessionId};
-use cairn_proto::records::{Key, Segment};
+use cairn_proto::records::{ExtentPage, Key, Segment};
 use cairn_proto::wire::{self, FsckProblem, FsckProblemKind};
 use tokio::sync::mpsc;
 
 use super::FSCK_CHANNEL_CAPACITY;
 use crate::fakes::{TestCluster, inline_commit_request};
 use crate::state::keys;
+use crate::state::records::PageRecord;
 use crate::state::{State, encode};
 use crate::store::{Command, Epoch, Store};
 
@@ -236,4 +237,36 @@ async fn fsck_ends_when_the_client_disconnects() {
     drop(messages);
     inspection.run(sender).await;
     assert!(world.leader.fsck_runner().begin().is_ok());
+}
+
+#[tokio::test(start_paused = true)]
+async fn damage_to_each_record_of_an_extent_page_is_reported() {
+    use FsckProblemKind::{DamagedRecord, WrongExtents, WrongUses};
+    for (damage, expected) in [
+        ("none", &[][..]),
+        ("segment uses", &[WrongUses]),
+        ("page uses", &[WrongUses]),
+        ("page", &[WrongUses, WrongExtents]),
+        ("extents", &[WrongUses, DamagedRecord]),
+    ] {
+        let world = TestCluster::new(6).await;
+        let session = world.session().await;
+        let opened = world.open(session, 1, "a", false).await.unwrap();
+        let written = world.written(session, 1, "a", &opened, 20_000);
+        let page = ExtentPage::new(vec![written.extents[0].clone().try_into().unwrap()]);
+        let request = wire::CommitBlobRequest { extents: Vec::new(), pages: vec![(&page).into()], ..written };
+        world.leader.blobs().commit(request.clone()).await.unwrap();
+        let record = State(world.store.view().unwrap().as_ref()).page_record(page.id()).unwrap().unwrap();
+        change(&world, |command| {
+            match damage {
+                "segment uses" => command.delete(keys::page_uses(segment(&request))),
+                "page uses" => command.put(keys::page(page.id()), encode(&PageRecord { uses: 2, ..record })),
+                "page" => command.delete(keys::page(page.id())),
+                "extents" => command.delete(keys::page_extents(page.id())),
+                _ => command.delete(keys::unused_page(page.id())),
+            };
+        })
+        .await;
+        assert_eq!(kinds(&run_checks(&world).await.0), expected, "{damage}");
+    }
 }

@@ -1,15 +1,16 @@
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 
 use bytes::Bytes;
-use cairn_proto::ids::SegmentId;
-use cairn_proto::records::Segment;
+use cairn_proto::ids::{PageId, SegmentId};
+use cairn_proto::records::{Extent, Segment};
 use cairn_proto::wire::FsckProblemKind;
 
-use super::keys_and_blobs::{RECORDS_PER_PAGE, key_of};
+use super::keys_and_blobs::{CheckedPage, RECORDS_PER_PAGE, key_of};
 use super::problem::Problem;
 use crate::state::failure::StateError;
 use crate::state::keys;
-use crate::state::{State, decode_blob};
+use crate::state::records::NumberRecord;
+use crate::state::{State, decode, decode_blob};
 
 /// The recorded and the actual use counts of a batch of segments.
 #[derive(Debug, Default)]
@@ -23,12 +24,14 @@ pub(super) struct UseCounts {
 struct Count {
     recorded: u64,
     found: u64,
+    recorded_in_pages: u64,
+    found_in_pages: u64,
 }
 
 impl UseCounts {
     /// Adds a segment to the batch.
     pub(super) fn expect(&mut self, segment: &Segment) {
-        self.counts.insert(segment.id, Count { recorded: segment.uses, found: 0 });
+        self.counts.insert(segment.id, Count { recorded: segment.uses, ..Count::default() });
     }
 
     /// Returns the number of segments in the batch.
@@ -46,36 +49,83 @@ impl UseCounts {
         self.keys.get(&segment).cloned().flatten()
     }
 
-    /// Counts the segment uses in one page of blobs. Returns the start key of the next page.
-    pub(super) fn count_page(&mut self, state: &State<'_>, start: &[u8]) -> Result<Option<Bytes>, StateError> {
-        let page = state.page(keys::BLOBS, start, RECORDS_PER_PAGE)?;
-        for (at, found) in &page {
-            // `check_blobs` has already reported damaged blob records.
-            let Ok(blob) = decode_blob(at, &found.record) else { continue };
-            let segments: HashSet<SegmentId> = blob.extents.iter().map(|extent| extent.segment).collect();
-            for id in segments {
-                if let Some(count) = self.counts.get_mut(&id) {
-                    count.found += 1;
-                }
+    /// Counts the segment uses by the next blobs from `start`. Returns the key at which to continue.
+    pub(super) fn count_in_blobs(&mut self, state: &State<'_>, start: &[u8]) -> Result<Option<Bytes>, StateError> {
+        let records = state.page(keys::BLOBS, start, RECORDS_PER_PAGE)?;
+        // `check_blobs` has already reported damaged blob records.
+        for record in records.iter().filter_map(|(at, found)| decode_blob(at, &found.record).ok()) {
+            for id in Extent::segments_of(&record.blob.extents) {
+                self.counts.entry(id).and_modify(|count| count.found += 1);
+            }
+            if self.keys.is_empty() {
+                continue;
+            }
+            for id in skip_damaged(record.segments(state))? {
                 if let Some(key @ None) = self.keys.get_mut(&id) {
-                    *key = key_of(state, &blob)?.map(|key| key.to_string());
+                    *key = key_of(state, &record.blob)?.map(|key| key.to_string());
                 }
             }
         }
-        let last = page.last().filter(|_| page.len() == RECORDS_PER_PAGE);
-        Ok(last.map(|(last, _)| keys::successor(last)))
+        Ok(CheckedPage::of(&records).next)
+    }
+
+    /// Counts the segment uses by the next extent pages from `start`. Returns the key at which to continue.
+    pub(super) fn count_in_extent_pages(
+        &mut self,
+        state: &State<'_>,
+        start: &[u8],
+    ) -> Result<Option<Bytes>, StateError> {
+        let records = state.page(keys::PAGES, start, RECORDS_PER_PAGE)?;
+        for page in records.iter().filter_map(|(at, _)| keys::parse_id(keys::PAGES, at)) {
+            for id in skip_damaged(state.extent_page(PageId::from_bytes(page)).map(|page| page.segments()))? {
+                self.counts.entry(id).and_modify(|count| count.found_in_pages += 1);
+            }
+        }
+        Ok(CheckedPage::of(&records).next)
+    }
+
+    /// Reads the recorded numbers of uses by extent pages from `start`. Returns the key at which to continue.
+    pub(super) fn read_page_uses(&mut self, state: &State<'_>, start: &[u8]) -> Result<Option<Bytes>, StateError> {
+        let records = state.page(keys::PAGE_USES, start, RECORDS_PER_PAGE)?;
+        for (at, found) in &records {
+            // A damaged record leaves the count at 0, which is then reported as wrong.
+            if let (Some(id), Ok(NumberRecord { value })) =
+                (keys::parse_id(keys::PAGE_USES, at), decode(at, &found.record))
+            {
+                self.counts.entry(SegmentId::from_bytes(id)).and_modify(|count| count.recorded_in_pages = value);
+            }
+        }
+        Ok(CheckedPage::of(&records).next)
     }
 
     /// Returns a problem for each segment whose recorded use count is wrong, sorted by segment id.
     pub(super) fn wrong_counts(&self) -> Vec<Problem> {
-        let wrong_counts = self.counts.iter().filter(|(_, count)| count.recorded != count.found);
         let problem = |(id, count): (&SegmentId, &Count)| {
-            let why =
-                format!("the segment's actual use count is {}, but its record says {}", count.found, count.recorded);
-            Problem::of_segment(FsckProblemKind::WrongUses, *id, why)
+            Some(Problem::of_segment(FsckProblemKind::WrongUses, *id, count.error()?))
         };
-        let mut problems: Vec<Problem> = wrong_counts.map(problem).collect();
+        let mut problems: Vec<Problem> = self.counts.iter().filter_map(problem).collect();
         problems.sort_unstable_by_key(|problem| problem.segment);
         problems
+    }
+}
+
+impl Count {
+    fn error(&self) -> Option<String> {
+        let Self { recorded, found, recorded_in_pages, found_in_pages } = self;
+        if recorded != found {
+            Some(format!("the segment's actual use count is {found}, but its record says {recorded}"))
+        } else if recorded_in_pages != found_in_pages {
+            Some(format!("{found_in_pages} extent pages use the segment, but its record says {recorded_in_pages}"))
+        } else {
+            (found + found_in_pages == 0).then(|| "the segment is unused but was not collected".to_owned())
+        }
+    }
+}
+
+/// Returns no segments for a damaged extent page, which the check of pages has already reported.
+fn skip_damaged(segments: Result<Vec<SegmentId>, StateError>) -> Result<Vec<SegmentId>, StateError> {
+    match segments {
+        Err(StateError::Damaged(_)) => Ok(Vec::new()),
+        segments => segments,
     }
 }

@@ -1,13 +1,13 @@
 use bytes::Bytes;
-use cairn_proto::ids::{BlobId, SegmentId};
-use cairn_proto::records::{Blob, BlobState, ChunkPlace, Segment};
+use cairn_proto::ids::{BlobId, PageId, SegmentId};
+use cairn_proto::records::{BlobState, ChunkPlace, Extent, Segment, open_id_of_paged_blob};
 use cairn_proto::wire;
 
 use crate::maintenance::inventory::started_rebuild;
 use crate::state::failure::{DamagedRecord, StateError};
 use crate::state::garbage::{add_garbage, garbage_places};
 use crate::state::keys;
-use crate::state::records::{DeletedRecord, GarbageRecord, RepairRecord};
+use crate::state::records::{DeletedRecord, GarbageRecord, NumberRecord, PageRecord, RepairRecord};
 use crate::state::{State, damaged, decode_deleted, encode};
 use crate::store::{StoreSession, View};
 
@@ -20,8 +20,8 @@ pub(crate) struct Deletion {
     pub blobs: Vec<BlobId>,
 }
 
-/// Drops the blobs of a deletion, except those with a segment that a client may still read. Deletes their records,
-/// decrements the use counts of their segments, and turns unused segments into garbage.
+/// Drops the blobs of a deletion, except those that a client may still read. Deletes their records, decrements the use
+/// counts of their segments and extent pages, and turns unused segments into garbage.
 pub(crate) fn plan_drop(
     session: &mut StoreSession,
     deletion: &Deletion,
@@ -52,39 +52,79 @@ fn drop_blob(
     is_read: impl Fn(&[SegmentId]) -> bool,
 ) -> Result<bool, StateError> {
     let Some(found) = State(session).blob(id)? else { return Ok(true) };
-    if !matches!(found.record.state, BlobState::Deleted { .. }) {
+    if !matches!(found.record.blob.state, BlobState::Deleted { .. }) {
         return Err(damaged(queued, &format!("blob {id} is queued for deletion but still live")).into());
     }
-    let segments = segments_of(&found.record);
-    if is_read(&segments) {
+    let segments = Extent::segments_of(&found.record.blob.extents);
+    if is_read(&if found.record.is_paged() { vec![open_id_of_paged_blob(id)] } else { segments.clone() }) {
         return Ok(false);
     }
     session.delete(keys::blob(id));
-    for segment in segments {
-        release_segment(session, segment)?;
+    for page in found.record.distinct_pages() {
+        release_page(session, page)?;
+    }
+    for id in segments {
+        let segment = used_segment(session, id)?;
+        let left = Segment { uses: decremented(&keys::segment(id), segment.uses)?, ..segment };
+        if left.uses > 0 || State(session).page_uses(id)? > 0 {
+            session.put(keys::segment(id), encode(&wire::Segment::from(&left)));
+        } else {
+            drop_segment(session, &left)?;
+        }
     }
     Ok(true)
 }
 
-fn segments_of(blob: &Blob) -> Vec<SegmentId> {
-    let mut segments: Vec<SegmentId> = blob.extents.iter().map(|extent| extent.segment).collect();
-    segments.sort_unstable();
-    segments.dedup();
-    segments
+/// Decrements a page's use count. An unused page is only marked, because one command cannot release all segments of a
+/// large blob.
+fn release_page(session: &mut StoreSession, id: PageId) -> Result<(), StateError> {
+    let key = keys::page(id);
+    let record = State(session).page_record(id)?.unwrap_or_default();
+    let uses = decremented(&key, record.uses)?;
+    session.put(key, encode(&PageRecord { uses, ..record }));
+    if uses == 0 {
+        session.put(keys::unused_page(id), Bytes::new());
+    }
+    Ok(())
 }
 
-/// Decrements a segment's use count. At zero, deletes the segment record and any repair record, and marks the chunks as
-/// garbage, including a chunk that is being rebuilt.
-fn release_segment(session: &mut StoreSession, id: SegmentId) -> Result<(), StateError> {
-    let Some(found) = State(session).segment(id)? else {
-        return Err(damaged(&keys::segment(id), &"the segment is missing, but a blob still uses it").into());
-    };
-    let segment = found.record;
-    if segment.uses > 1 {
-        let left = Segment { uses: segment.uses - 1, ..segment };
-        session.put(keys::segment(id), encode(&wire::Segment::from(&left)));
+/// Drops an extent page unless a commit has used it again, and turns its unused segments into garbage.
+pub(crate) fn plan_page_drop(session: &mut StoreSession, id: PageId) -> Result<(), StateError> {
+    session.delete(keys::unused_page(id));
+    if State(session).page_record(id)?.is_none_or(|record| record.uses > 0) {
         return Ok(());
     }
+    for segment in State(session).extent_page(id)?.segments() {
+        let key = keys::page_uses(segment);
+        let value = decremented(&key, State(session).page_uses(segment)?)?;
+        if value > 0 {
+            session.put(key, encode(&NumberRecord { value }));
+            continue;
+        }
+        session.delete(key);
+        let segment = used_segment(session, segment)?;
+        if segment.uses == 0 {
+            drop_segment(session, &segment)?;
+        }
+    }
+    session.delete(keys::page(id));
+    session.delete(keys::page_extents(id));
+    Ok(())
+}
+
+fn decremented(key: &[u8], uses: u64) -> Result<u64, DamagedRecord> {
+    uses.checked_sub(1).ok_or_else(|| damaged(key, &"the record is missing or has no uses, but is still in use"))
+}
+
+fn used_segment(session: &StoreSession, id: SegmentId) -> Result<Segment, StateError> {
+    let missing = || damaged(&keys::segment(id), &"the segment is missing, but a blob still uses it");
+    Ok(State(session).segment(id)?.ok_or_else(missing)?.record)
+}
+
+/// Deletes the record of an unused segment and any repair record, and marks the chunks as garbage, including a chunk
+/// that is being rebuilt.
+fn drop_segment(session: &mut StoreSession, segment: &Segment) -> Result<(), StateError> {
+    let id = segment.id;
     session.delete(keys::segment(id));
     let repair = keys::repair(id);
     let record = State(session).message::<RepairRecord>(&repair)?.map(|found| found.record);

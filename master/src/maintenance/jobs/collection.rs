@@ -2,13 +2,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cairn_proto::ids::BlobId;
+use cairn_proto::ids::{BlobId, PageId};
 use futures_util::StreamExt;
 use futures_util::stream;
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 
-use super::blob_drop::{Deletion, plan_drop};
+use super::blob_drop::{Deletion, plan_drop, plan_page_drop};
 use super::chunk_deletion::delete_chunks;
 use super::grace::GraceTracker;
 use super::revocation::Revocation;
@@ -27,6 +27,10 @@ const ROUND_INTERVAL: Duration = Duration::from_millis(500);
 const DELETIONS_PER_ROUND: usize = 1024;
 /// Number of blobs at which a command is full and accepts no further deletion.
 const BLOBS_PER_COMMAND: usize = 128;
+/// Maximum number of unused extent pages dropped per round.
+const PAGES_PER_ROUND: usize = 1024;
+/// Maximum number of extent pages dropped by one command. Their garbage records fit even with the widest layout.
+const PAGES_PER_COMMAND: usize = 4;
 /// Maximum number of commands in flight.
 const MAX_CONCURRENT_COMMANDS: usize = 16;
 
@@ -40,6 +44,7 @@ pub(crate) struct GarbageCollection {
     grace: GraceTracker,
     revocation: Revocation,
     deleted_from: Bytes,
+    pages_from: Bytes,
     garbage_from: Bytes,
     revocations_from: Bytes,
 }
@@ -55,6 +60,7 @@ impl GarbageCollection {
             grace: GraceTracker::default(),
             revocation: Revocation::default(),
             deleted_from: Bytes::from_static(keys::DELETED),
+            pages_from: Bytes::from_static(keys::UNUSED_PAGES),
             garbage_from: Bytes::from_static(keys::GARBAGE),
             revocations_from: Bytes::from_static(keys::REVOCATIONS),
         }
@@ -99,7 +105,33 @@ impl GarbageCollection {
         let deleted = self.expired_deletions()?;
         let dropping = group_deletions(deleted).into_iter().map(|group| self.drop_group(group));
         let outcomes: Vec<_> = stream::iter(dropping).buffer_unordered(MAX_CONCURRENT_COMMANDS).collect().await;
-        outcomes.into_iter().collect()
+        let pages = self.drop_unused_pages().await;
+        outcomes.into_iter().chain([pages]).collect()
+    }
+
+    /// Drops the next batch of extent pages that no blob uses. Pages of one file share segments, so their commands run
+    /// one at a time.
+    async fn drop_unused_pages(&mut self) -> Result<(), Failure> {
+        let marked = State(self.ledger.view()?.as_ref()).page(keys::UNUSED_PAGES, &self.pages_from, PAGES_PER_ROUND)?;
+        let last = marked.last().filter(|_| marked.len() == PAGES_PER_ROUND);
+        self.pages_from = last.map_or(Bytes::from_static(keys::UNUSED_PAGES), |(key, _)| keys::successor(key));
+        let ids = marked.iter().filter_map(|(key, _)| keys::parse_id(keys::UNUSED_PAGES, key));
+        let ids: Vec<PageId> = ids.map(PageId::from_bytes).collect();
+        for group in ids.chunks(PAGES_PER_COMMAND) {
+            if self.drop_pages(group).await?.is_ok() {
+                continue;
+            }
+            for page in group {
+                if let Err(error) = self.drop_pages(&[*page]).await? {
+                    tracing::error!(%page, %error, "cannot safely drop an unused extent page; keeping it");
+                }
+            }
+        }
+        Ok(())
+    }
+
+    async fn drop_pages(&self, pages: &[PageId]) -> Result<Result<(), StateError>, Failure> {
+        self.try_drop(|session| pages.iter().try_for_each(|page| plan_page_drop(session, *page))).await
     }
 
     /// Returns the next batch of deletions whose grace period has expired.
@@ -144,7 +176,7 @@ impl GarbageCollection {
         Ok(())
     }
 
-    /// Drops `deletions` in one command. The inner error reports unreadable or inconsistent records.
+    /// Drops `deletions` in one command.
     async fn drop_all(&self, deletions: &[Deletion]) -> Result<Result<(), StateError>, Failure> {
         let sessions = self.sessions.table();
         let plan = |session: &mut StoreSession| {
@@ -155,7 +187,15 @@ impl GarbageCollection {
             }
             Ok(())
         };
-        match self.ledger.transact(plan).await {
+        self.try_drop(plan).await
+    }
+
+    /// Runs one command. The inner error reports unreadable or inconsistent records.
+    async fn try_drop(
+        &self,
+        plan: impl Fn(&mut StoreSession) -> Result<(), StateError>,
+    ) -> Result<Result<(), StateError>, Failure> {
+        match self.ledger.transact(|session: &mut StoreSession| Ok(plan(session)?)).await {
             Ok(_) => Ok(Ok(())),
             Err(Failure::State(error)) => Ok(Err(error)),
             Err(failure) => Err(failure),

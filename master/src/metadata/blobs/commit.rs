@@ -1,4 +1,4 @@
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 
 use cairn_codec::Layout;
 use cairn_proto::ids::{SegmentId, SessionId};
@@ -8,9 +8,12 @@ use cairn_proto::records::{
 use cairn_proto::{Refusal, wire};
 
 use super::extents::{SegmentGeometry, check_extents};
+use super::pages::add_page_uses;
 use super::seal::check_sealed;
+use super::sources::check_sources;
 use super::{CommitRequest, DeletedBlobs};
 use crate::metadata::access::RemovalCause;
+use crate::state::blob_record::BlobRecord;
 use crate::state::failure::Failure;
 use crate::state::garbage::garbage_record;
 use crate::state::keys;
@@ -39,8 +42,8 @@ pub(crate) struct CommitContext {
 /// The permissions of a commit's sender.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct CommitPermissions {
-    /// Whether reused segments must belong to the key's current blob or to the request's `source`. Set for senders with
-    /// restricted read access. Other senders may omit `source`, as format 1 clients do.
+    /// Whether reused segments must belong to the key's current blob or to the request's sources. Set for senders with
+    /// restricted read access. Other senders may omit the sources, as format 1 clients do.
     pub requires_source: bool,
     /// Whether the sender may overwrite an existing key.
     pub may_replace: bool,
@@ -73,14 +76,10 @@ pub(crate) fn plan_commit(
         let overwrite = State(session).cluster_settings()?.overwrite;
         check_overwrite(overwrite, &State(session), request, entry, context.client)?;
     }
-    if context.origin.requires_source || request.source.is_some() {
-        check_source(&State(session), request, entry.as_ref())?;
+    if context.origin.requires_source || !request.sources.is_empty() {
+        check_sources(&State(session), request, entry.map(|entry| entry.blob))?;
     }
-    add_uses(session, request)?;
-    if let Some((segment, layout)) = &request.sealed {
-        check_sealed(session, context.client, segment, layout, (context.allowed_holes)(layout))?;
-        put_sealed(session, segment, 1, context);
-    }
+    let hole_bytes = record_data(session, request, context)?;
     let key = keys::key(&request.key);
     if let Some(old) = &entry {
         deleted_blobs.add(
@@ -99,10 +98,26 @@ pub(crate) fn plan_commit(
         file,
         grown_since,
     };
-    let new = wire::KeyEntry::from(StampedEntry::committed(new, replaced.map(|replaced| replaced.changed)));
+    let new = StampedEntry::committed(new, replaced.map(|replaced| replaced.changed));
+    let new = wire::KeyEntry::from(StampedEntry { hole_bytes, ..new });
     session.put(keys::blob(request.blob), encode(&wire::Blob::from(&blob_of(request, context))));
     session.put(key, encode(&new));
     Ok(wire::CommitBlobResponse { entry: Some(new), ..wire::CommitBlobResponse::default() })
+}
+
+/// Validates the extents, records the sealed segment and adds the blob's uses. Returns the total size of its holes.
+fn record_data(session: &mut StoreSession, request: &CommitRequest, context: &CommitContext) -> Result<u64, Failure> {
+    if request.sealed.as_ref().is_some_and(|(sealed, _)| !request.segments().contains(&sealed.id)) {
+        return Err(invalid("cannot seal the segment: no extent of the blob refers to it".to_owned()).into());
+    }
+    if !request.is_paged() {
+        add_uses(session, request)?;
+    }
+    if let Some((segment, layout)) = &request.sealed {
+        check_sealed(session, context.client, segment, layout, (context.allowed_holes)(layout))?;
+        put_sealed(session, segment, u64::from(!request.is_paged()), context);
+    }
+    if request.is_paged() { add_page_uses(session, request) } else { Ok(0) }
 }
 
 /// Records a segment that an earlier, lost commit sealed. The caller must commit a blob that uses it in the same
@@ -139,10 +154,13 @@ pub(super) fn find_existing_commit(
     state: &State<'_>,
     request: &CommitRequest,
 ) -> Result<Option<wire::CommitBlobResponse>, Failure> {
-    let Some(Stored { version, record: blob }) = state.blob(request.blob)? else { return Ok(None) };
+    let Some(Stored { version, record: BlobRecord { blob, pages } }) = state.blob(request.blob)? else {
+        return Ok(None);
+    };
     let same = blob.key == request.key
         && blob.size_bytes == request.size_bytes
         && blob.extents == request.extents
+        && pages == request.pages
         && blob.digest == request.digest;
     if !same {
         return Err(invalid(format!("a different blob with id {} already exists", request.blob)).into());
@@ -159,39 +177,18 @@ pub(super) fn find_existing_commit(
     Ok(Some(wire::CommitBlobResponse { entry: Some(entry.into()), applied_index: version, before: None }))
 }
 
-/// Fails unless each reused segment belongs to the key's current blob or to the request's `source`. Otherwise a sender
-/// could read any segment by committing it under its own key.
-fn check_source(state: &State<'_>, request: &CommitRequest, entry: Option<&KeyEntry>) -> Result<(), Failure> {
-    let mut known: HashSet<SegmentId> = request.sealed.iter().map(|(sealed, _)| sealed.id).collect();
-    for blob in entry.map(|entry| entry.blob).into_iter().chain(request.source) {
-        let found = state.blob(blob)?;
-        known.extend(found.iter().flat_map(|found| &found.record.extents).map(|extent| extent.segment));
-    }
-    match request.segments().into_iter().find(|id| !known.contains(id)) {
-        Some(id) => Err(invalid(format!(
-            "cannot reuse segment {id}: it belongs to neither the key's current blob nor the source blob"
-        ))
-        .into()),
-        None => Ok(()),
-    }
-}
-
 /// Validates the extents and increments `uses` of each previously sealed segment.
 fn add_uses(session: &mut StoreSession, request: &CommitRequest) -> Result<(), Failure> {
     let mut known: HashMap<SegmentId, SegmentGeometry> = HashMap::new();
-    let ids = request.segments();
     if let Some((sealed, layout)) = &request.sealed {
-        if !ids.contains(&sealed.id) {
-            return Err(invalid("cannot seal the segment: no extent of the blob refers to it".to_owned()).into());
-        }
         known.insert(sealed.id, SegmentGeometry { layout: *layout, length_bytes: sealed.length_bytes });
     }
-    for id in ids {
+    for id in request.segments() {
         if known.contains_key(&id) {
             continue;
         }
         let Some(stored) = State(session).segment(id)? else {
-            return Err(missing_segment(request, id).into());
+            return Err(request.missing(&format!("segment {id}")).into());
         };
         let layout = checked_layout(&stored.record.layout)?;
         known.insert(id, SegmentGeometry { layout, length_bytes: stored.record.length_bytes });
@@ -200,15 +197,6 @@ fn add_uses(session: &mut StoreSession, request: &CommitRequest) -> Result<(), F
     }
     check_extents(&request.extents, request.size_bytes, &known)?;
     Ok(())
-}
-
-/// Returns the refusal for a missing segment. The segment was usually collected along with the blob that the writer
-/// started from, which means that the key has changed.
-fn missing_segment(request: &CommitRequest, id: SegmentId) -> Refusal {
-    match request.precondition {
-        Precondition::Blob(_) | Precondition::None => Refusal::KeyChanged { key: request.key.to_string() },
-        Precondition::Absent => invalid(format!("segment {id} does not exist")),
-    }
 }
 
 /// Writes the segment record, a repair record for its holes, and a garbage record for unused chunk locations.
@@ -229,8 +217,8 @@ fn put_sealed(session: &mut StoreSession, segment: &Segment, uses: u64, context:
     }
 }
 
-fn blob_of(request: &CommitRequest, context: &CommitContext) -> Blob {
-    Blob {
+fn blob_of(request: &CommitRequest, context: &CommitContext) -> BlobRecord {
+    let blob = Blob {
         id: request.blob,
         serial: context.serial,
         key: request.key.clone(),
@@ -241,7 +229,8 @@ fn blob_of(request: &CommitRequest, context: &CommitContext) -> Blob {
         created_at_ms: context.now_ms,
         writer_killed_by_signal: request.writer_killed_by_signal,
         session: context.client,
-    }
+    };
+    BlobRecord { blob, pages: request.pages.clone() }
 }
 
 fn invalid(why: String) -> Refusal {
@@ -261,6 +250,6 @@ fn check_overwrite(
     if policy == Overwrite::Replace {
         return Ok(());
     }
-    let own = state.blob(entry.blob)?.is_some_and(|found| found.record.session == client);
+    let own = state.blob(entry.blob)?.is_some_and(|found| found.record.blob.session == client);
     if own { Ok(()) } else { Err(Refusal::KeyExists { key: request.key.to_string() }.into()) }
 }

@@ -1,6 +1,11 @@
+use std::collections::BTreeMap;
+
 use cairn_codec::Layout;
-use cairn_proto::ids::{BlobId, SegmentId};
-use cairn_proto::records::{Attributes, EXTENTS_LIMIT, Extent, Key, Precondition, Segment, checked_layout};
+use cairn_proto::ids::{BlobId, PageId, SegmentId};
+use cairn_proto::records::{
+    Attributes, EXTENTS_LIMIT, Extent, ExtentPage, Key, PAGED_EXTENTS_LIMIT, PAGES_LIMIT, Precondition, Segment,
+    checked_layout,
+};
 use cairn_proto::{Refusal, wire};
 
 /// A commit request that has passed all checks that need no state.
@@ -12,8 +17,14 @@ pub(crate) struct CommitRequest {
     pub precondition: Precondition,
     /// The id of the new blob.
     pub blob: BlobId,
-    /// The segment ranges that hold the blob's data.
+    /// The segment ranges that hold the blob's data. Empty if the blob is paged.
     pub extents: Vec<Extent>,
+    /// The pages of a paged blob, in order.
+    pub pages: Vec<PageId>,
+    /// The pages whose extents the request contains. The others must be stored already.
+    pub sent_pages: BTreeMap<PageId, ExtentPage>,
+    /// The newest segment of each page that the nodes' copy of a commit omits. Used only by adoption.
+    pub newest_segments: Vec<SegmentId>,
     /// The segment that this commit seals, with its validated layout.
     pub sealed: Option<(Segment, Layout)>,
     /// The size of the blob.
@@ -28,17 +39,33 @@ pub(crate) struct CommitRequest {
     pub file: u64,
     /// Whether the new blob is an append to the blob that the precondition names.
     pub appends: bool,
-    /// The blob that contains the reused segments. Not needed if the key's current blob contains them.
-    pub source: Option<BlobId>,
+    /// The blobs that contain the reused segments. Not needed if the key's current blob contains them.
+    pub sources: Vec<BlobId>,
 }
 
 impl CommitRequest {
-    /// Returns the distinct segments that the extents refer to.
+    /// Returns the distinct segments that the extents in the request refer to, in order of their ids.
     pub(crate) fn segments(&self) -> Vec<SegmentId> {
-        let mut ids: Vec<SegmentId> = self.extents.iter().map(|extent| extent.segment).collect();
-        ids.sort_unstable();
-        ids.dedup();
-        ids
+        Extent::segments_of(self.sent_pages.values().flat_map(ExtentPage::extents).chain(&self.extents))
+    }
+
+    /// Returns the pages whose extents the request does not contain.
+    pub(crate) fn omitted_pages(&self) -> impl Iterator<Item = PageId> {
+        self.pages.iter().copied().filter(|id| !self.sent_pages.contains_key(id))
+    }
+
+    /// Returns whether the new blob is paged.
+    pub(crate) fn is_paged(&self) -> bool {
+        self.extents.is_empty() && self.size_bytes > 0
+    }
+
+    /// Returns the refusal for a missing segment or page. It was usually collected along with the blob that the writer
+    /// started from, which means that the key has changed.
+    pub(super) fn missing(&self, what: &str) -> Refusal {
+        match self.precondition {
+            Precondition::Blob(_) | Precondition::None => Refusal::KeyChanged { key: self.key.to_string() },
+            Precondition::Absent => Refusal::InvalidRequest { why: format!("{what} does not exist") },
+        }
     }
 }
 
@@ -47,9 +74,31 @@ impl TryFrom<wire::CommitBlobRequest> for CommitRequest {
 
     fn try_from(request: wire::CommitBlobRequest) -> Result<Self, Refusal> {
         let invalid = |why: String| Refusal::InvalidRequest { why };
-        if request.extents.len() > EXTENTS_LIMIT {
-            return Err(invalid(format!("too many extents: {}; the limit is {EXTENTS_LIMIT}", request.extents.len())));
+        for (what, count, limit) in [
+            ("extents", request.extents.len(), EXTENTS_LIMIT),
+            ("extent pages", request.pages.len(), PAGES_LIMIT),
+            ("extents", request.pages.iter().map(|page| page.extents.len()).sum(), PAGED_EXTENTS_LIMIT),
+            ("parts", request.parts.len(), PAGED_EXTENTS_LIMIT),
+        ] {
+            if count > limit {
+                return Err(invalid(format!("too many {what}: {count}; the limit is {limit}")));
+            }
         }
+        let extents: Vec<Extent> = request.extents.into_iter().map(Extent::try_from).collect::<Result<_, _>>()?;
+        if extents.iter().any(Extent::is_hole) {
+            return Err(invalid("a blob with holes must list its extents in pages".to_owned()));
+        }
+        if !request.pages.is_empty() && (!extents.is_empty() || request.size_bytes == 0) {
+            return Err(invalid("a blob with extent pages must have a size and no other extents".to_owned()));
+        }
+        let pages = request.pages.iter().map(|page| PageId::from_wire(&page.id)).collect::<Result<_, _>>()?;
+        let newest_segments = request.pages.iter().map(|page| SegmentId::from_wire_opt(&page.newest_segment));
+        let newest_segments = newest_segments.filter_map(Result::transpose).collect::<Result<_, _>>()?;
+        let sent_pages = request.pages.into_iter().filter(|page| !page.extents.is_empty()).map(ExtentPage::try_from);
+        let sent_pages = sent_pages.map(|page| page.map(|page| (page.id(), page))).collect::<Result<_, _>>()?;
+        let mut sources: Vec<BlobId> =
+            request.parts.iter().map(|id| BlobId::from_wire(id)).collect::<Result<_, _>>()?;
+        sources.extend(BlobId::from_wire_opt(&request.source)?);
         let digest = <[u8; 32]>::try_from(request.digest.as_ref())
             .map_err(|_| invalid(format!("invalid digest length {}: expected 32 bytes", request.digest.len())))?;
         let attributes = request.attributes.ok_or_else(|| invalid("attributes are missing".to_owned()))?;
@@ -65,7 +114,10 @@ impl TryFrom<wire::CommitBlobRequest> for CommitRequest {
             key: request.key.try_into()?,
             precondition: request.precondition.try_into()?,
             blob: BlobId::from_wire(&request.blob)?,
-            extents: request.extents.into_iter().map(Extent::try_from).collect::<Result<_, _>>()?,
+            extents,
+            pages,
+            sent_pages,
+            newest_segments,
             sealed,
             size_bytes: request.size_bytes,
             digest,
@@ -73,7 +125,7 @@ impl TryFrom<wire::CommitBlobRequest> for CommitRequest {
             writer_killed_by_signal: request.writer_killed_by_signal,
             file: request.file,
             appends: request.appends,
-            source: BlobId::from_wire_opt(&request.source)?,
+            sources,
         })
     }
 }

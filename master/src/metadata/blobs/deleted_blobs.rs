@@ -1,5 +1,5 @@
 use cairn_proto::ids::BlobId;
-use cairn_proto::records::{Blob, BlobState, Key};
+use cairn_proto::records::{BlobState, Key};
 use cairn_proto::wire;
 
 use crate::metadata::access::{RemovalCause, RemovedBlob};
@@ -50,11 +50,12 @@ impl DeletedBlobs {
         cause: RemovalCause,
     ) -> Result<(), Failure> {
         let found = State(session).blob(id)?;
-        let Some(stored) = found.filter(|found| found.record.state == BlobState::Live) else {
+        let Some(mut deleted) = found.map(|found| found.record).filter(|found| found.blob.state == BlobState::Live)
+        else {
             let why = format!("the key points at blob {id}, which is missing or deleted");
             return Err(Failure::State(damaged(&keys::key(key), &why).into()));
         };
-        let deleted = Blob { state: BlobState::Deleted { index: 0, at_ms: self.now_ms }, ..stored.record };
+        deleted.blob.state = BlobState::Deleted { index: 0, at_ms: self.now_ms };
         session.put(keys::blob(id), encode(&wire::Blob::from(&deleted)));
         self.removals.push(RemovedBlob { key: key.clone(), blob: id, cause });
         Ok(())

@@ -13,23 +13,27 @@ pub(crate) struct SegmentGeometry {
     pub(crate) length_bytes: u64,
 }
 
-/// Validates the extents of a blob. They must be within their segments, share one layout, and add up to `size_bytes`.
-/// Only the last row of the blob may be partial.
+/// Validates consecutive extents, and returns their layout. They must be within their segments, share one layout, and
+/// add up to `size_bytes`. Only the last row may be partial. Holes need another extent that determines the layout.
 pub(crate) fn check_extents<S: BuildHasher>(
     extents: &[Extent],
     size_bytes: u64,
     segments: &HashMap<SegmentId, SegmentGeometry, S>,
-) -> Result<(), Refusal> {
-    let mut layout: Option<Layout> = None;
+) -> Result<Option<Layout>, Refusal> {
+    let layout = extents.iter().find_map(|extent| segments.get(&extent.segment)).map(|segment| segment.layout);
     let mut total: u64 = 0;
     for (index, extent) in extents.iter().enumerate() {
-        let segment = segments
-            .get(&extent.segment)
-            .ok_or_else(|| invalid(format!("extent {index} refers to unknown segment {}", extent.segment)))?;
-        if *layout.get_or_insert(segment.layout) != segment.layout {
+        let segment = if extent.is_hole() {
+            let layout = layout.ok_or_else(|| invalid(format!("extent {index} is a hole among no stored rows")))?;
+            SegmentGeometry { layout, length_bytes: extent.length_bytes }
+        } else {
+            let unknown = || invalid(format!("extent {index} refers to unknown segment {}", extent.segment));
+            *segments.get(&extent.segment).ok_or_else(unknown)?
+        };
+        if layout != Some(segment.layout) {
             return Err(invalid("the extents of a blob must all have the same layout".to_owned()));
         }
-        check_extent(extent, segment, index + 1 == extents.len())
+        check_extent(extent, &segment, index + 1 == extents.len())
             .map_err(|why| invalid(format!("extent {index}: {why}")))?;
         total = total
             .checked_add(extent.length_bytes)
@@ -38,7 +42,7 @@ pub(crate) fn check_extents<S: BuildHasher>(
     if total != size_bytes {
         return Err(invalid(format!("the extents' total length {total} does not match the blob size {size_bytes}")));
     }
-    Ok(())
+    Ok(layout)
 }
 
 fn check_extent(extent: &Extent, segment: &SegmentGeometry, last: bool) -> Result<(), &'static str> {
@@ -86,8 +90,8 @@ mod tests {
     fn extents_may_end_in_a_partial_row() {
         let (ids, known) = known(&[3 * ROW, ROW + 5]);
         let extents = [extent(ids[0], 0, 2, 2 * ROW), extent(ids[1], 0, 2, ROW + 5)];
-        assert_eq!(check_extents(&extents, 3 * ROW + 5, &known), Ok(()));
-        assert_eq!(check_extents(&[], 0, &known), Ok(()));
+        assert!(check_extents(&extents, 3 * ROW + 5, &known).is_ok());
+        assert_eq!(check_extents(&[], 0, &known), Ok(None));
     }
 
     #[test]
@@ -104,6 +108,9 @@ mod tests {
         );
         assert!(refused(&[extent(SegmentId::generate(), 0, 1, ROW)], ROW), "unknown segment");
         assert!(refused(&[], 1), "no bytes");
+        assert!(!refused(&[Extent::hole(2, 2 * ROW), extent(ids[0], 0, 1, ROW), Extent::hole(1, 1)], 3 * ROW + 1));
+        assert!(refused(&[Extent::hole(1, 1), extent(ids[0], 0, 1, ROW)], ROW + 1), "partial hole in the middle");
+        assert!(refused(&[Extent::hole(1, ROW)], ROW), "no layout");
     }
 
     #[test]

@@ -1,10 +1,18 @@
-use cairn_proto::ids::{BlobId, NodeId};
-use cairn_proto::records::{Blob, Key, Segment, StampedEntry};
+use std::collections::HashSet;
+
+use cairn_proto::ids::{BlobId, NodeId, PageId, SegmentId};
+use cairn_proto::records::{Extent, ExtentPage, Key, PAGES_LIMIT, Segment, StampedEntry};
 use cairn_proto::{Refusal, wire};
 
-use crate::state::failure::Failure;
+use crate::state::blob_record::BlobRecord;
+use crate::state::failure::{Failure, StateError};
 use crate::state::keys;
 use crate::state::{State, damaged};
+
+/// Size of the segment records at which a response gets no further extent page. It always has at least one.
+const PAGED_SEGMENTS_LIMIT_BYTES: usize = 1 << 20;
+/// Upper bound on the encoded size of one chunk of a segment. Also used for the segment's other fields.
+const CHUNK_BYTES: usize = 100;
 
 /// The target of a lookup.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -27,14 +35,45 @@ impl TryFrom<Option<wire::look_up_request::Target>> for LookupTarget {
     }
 }
 
+/// The part of a blob's metadata that a lookup requests.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum LookupScope {
+    /// The whole blob, which must not be paged.
+    Unpaged,
+    /// The blob with its extent pages, except those that the client has.
+    PagesExcept(HashSet<PageId>),
+    /// The blob without its extent pages.
+    NoPages,
+}
+
+impl TryFrom<&wire::LookUpRequest> for LookupScope {
+    type Error = Refusal;
+
+    fn try_from(request: &wire::LookUpRequest) -> Result<Self, Refusal> {
+        if request.known_pages.len() > PAGES_LIMIT {
+            let why = format!("too many known pages: {}; the limit is {PAGES_LIMIT}", request.known_pages.len());
+            return Err(Refusal::InvalidRequest { why });
+        }
+        Ok(match (request.reads_pages, request.omits_pages) {
+            (false, _) => Self::Unpaged,
+            (true, true) => Self::NoPages,
+            (true, false) => {
+                Self::PagesExcept(request.known_pages.iter().map(|id| PageId::from_wire(id)).collect::<Result<_, _>>()?)
+            }
+        })
+    }
+}
+
 /// The result of a lookup.
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct LookupResult {
     /// The key's entry. `None` for a lookup by blob id.
     pub entry: Option<StampedEntry>,
     /// The blob. `None` if only the entry was requested.
-    pub blob: Option<Blob>,
-    /// The distinct segments that the blob's extents refer to.
+    pub blob: Option<BlobRecord>,
+    /// Some or all of the blob's extent pages.
+    pub pages: Vec<ExtentPage>,
+    /// The distinct segments that the extents in `blob` and `pages` refer to.
     pub segments: Vec<Segment>,
 }
 
@@ -50,7 +89,12 @@ impl LookupResult {
 }
 
 /// Looks up a key or a blob, reading all records from one consistent view.
-pub(crate) fn look_up(state: &State<'_>, target: &LookupTarget, entry_only: bool) -> Result<LookupResult, Failure> {
+pub(crate) fn look_up(
+    state: &State<'_>,
+    target: &LookupTarget,
+    entry_only: bool,
+    scope: LookupScope,
+) -> Result<LookupResult, Failure> {
     let (entry, id) = match target {
         LookupTarget::Key(key) => {
             let found = state.stamped_entry(key)?.ok_or_else(|| Refusal::KeyNotFound { key: key.to_string() })?;
@@ -58,18 +102,57 @@ pub(crate) fn look_up(state: &State<'_>, target: &LookupTarget, entry_only: bool
         }
         LookupTarget::Blob(id) => (None, *id),
     };
+    let mut result = LookupResult { entry, ..LookupResult::default() };
     if entry_only && entry.is_some() {
-        return Ok(LookupResult { entry, blob: None, segments: Vec::new() });
+        return Ok(result);
     }
-    let blob = state.blob(id)?.ok_or_else(|| Refusal::BlobNotFound { blob: id.to_string() })?.record;
-    let mut segments: Vec<Segment> = Vec::new();
-    for extent in &blob.extents {
-        if segments.iter().any(|segment| segment.id == extent.segment) {
-            continue;
+    let record = state.blob(id)?.ok_or_else(|| Refusal::BlobNotFound { blob: id.to_string() })?.record;
+    match scope {
+        LookupScope::Unpaged if record.is_paged() => {
+            let why = "the file has holes or more than 64 extents, which this client cannot read; upgrade the client";
+            return Err(Refusal::InvalidRequest { why: why.to_owned() }.into());
         }
-        let why = || damaged(&keys::blob(id), &format!("segment {} has no record", extent.segment));
-        let segment = state.segment(extent.segment)?.ok_or_else(|| Failure::State(why().into()))?;
-        segments.push(segment.record);
+        LookupScope::PagesExcept(known) if record.is_paged() => add_pages(state, &record, known, &mut result)?,
+        _ => result.segments = new_segments(state, id, &record.blob.extents, &mut HashSet::new())?,
     }
-    Ok(LookupResult { entry, blob: Some(blob), segments })
+    Ok(LookupResult { blob: Some(record), ..result })
+}
+
+/// Adds the blob's pages that are not `known` to `result`, with their segments, as far as they fit in a response.
+fn add_pages(
+    state: &State<'_>,
+    record: &BlobRecord,
+    mut known: HashSet<PageId>,
+    result: &mut LookupResult,
+) -> Result<(), StateError> {
+    let (mut seen, mut bytes) = (HashSet::new(), 0);
+    for id in record.pages.iter().filter(|id| known.insert(**id)) {
+        let page = state.extent_page(*id)?;
+        let segments = new_segments(state, record.blob.id, page.extents(), &mut seen)?;
+        bytes += segments.iter().map(estimated_bytes).sum::<usize>();
+        if bytes > PAGED_SEGMENTS_LIMIT_BYTES && !result.pages.is_empty() {
+            break;
+        }
+        result.pages.push(page);
+        result.segments.extend(segments);
+    }
+    Ok(())
+}
+
+fn estimated_bytes(segment: &Segment) -> usize {
+    (segment.chunks.len() + 1) * CHUNK_BYTES + segment.contents.as_ref().map_or(0, |inline| inline.bytes().len())
+}
+
+/// Reads the segments of `extents` that are not `seen` yet, in order of first use.
+fn new_segments(
+    state: &State<'_>,
+    blob: BlobId,
+    extents: &[Extent],
+    seen: &mut HashSet<SegmentId>,
+) -> Result<Vec<Segment>, StateError> {
+    let read = |extent: &Extent| {
+        let missing = || damaged(&keys::blob(blob), &format!("segment {} has no record", extent.segment));
+        Ok(state.segment(extent.segment)?.ok_or_else(missing)?.record)
+    };
+    extents.iter().filter(|extent| !extent.is_hole() && seen.insert(extent.segment)).map(read).collect()
 }

@@ -9,7 +9,7 @@ use cairn_proto::{Refusal, wire};
 use super::change_names::required_attributes;
 use super::commit::find_existing_commit;
 use super::{
-    CommitContext, CommitPermissions, CommitRequest, DeletedBlobs, ListRequest, LookupTarget, NameChange,
+    CommitContext, CommitPermissions, CommitRequest, DeletedBlobs, ListRequest, LookupScope, LookupTarget, NameChange,
     RenameRequest, list, look_up, plan_change_names, plan_commit, plan_delete, plan_rename, plan_set_attributes,
 };
 use crate::clock::Clock;
@@ -190,12 +190,14 @@ impl Blobs {
 
     /// Looks up a key or a blob, with the segments, nodes and tokens needed to read it.
     pub(crate) async fn look_up(&self, request: wire::LookUpRequest) -> Result<wire::LookUpResponse, Failure> {
+        let scope = LookupScope::try_from(&request)?;
         let target = LookupTarget::try_from(request.target)?;
         let view = self.ledger.view_at(request.min_applied_index).await?;
-        let found = look_up(&State(view.as_ref()), &target, request.entry_only)?;
+        let found = look_up(&State(view.as_ref()), &target, request.entry_only, scope)?;
         Ok(wire::LookUpResponse {
             entry: found.entry.map(wire::KeyEntry::from),
             blob: found.blob.as_ref().map(wire::Blob::from),
+            pages: found.pages.iter().map(wire::ExtentPage::from).collect(),
             segments: found.segments.iter().map(wire::Segment::from).collect(),
             nodes: found.nodes().into_iter().filter_map(|node| self.nodes.info(node)).collect(),
             applied_index: view.applied_index(),

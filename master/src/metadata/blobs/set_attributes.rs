@@ -20,6 +20,7 @@ pub(crate) fn plan_set_attributes(
     let changed = wire::KeyEntry::from(StampedEntry {
         entry: KeyEntry { attributes, ..old.entry },
         changed: now.after(old.changed),
+        ..old
     });
     session.put(keys::key(key), encode(&changed));
     Ok(wire::SetAttributesResponse { entry: Some(changed), applied_index: 0 })

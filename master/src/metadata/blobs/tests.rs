@@ -2,6 +2,7 @@
 
 mod change_names;
 mod full_disks;
+mod pages;
 mod write_once;
 
 use std::time::Duration;
@@ -141,7 +142,7 @@ async fn overwrite_marks_the_old_blob_deleted() {
     let (entry, index) = (found.entry.unwrap(), found.applied_index);
     assert_eq!(entry.blob, new.blob);
     let target = Some(wire::look_up_request::Target::Blob(old.blob));
-    let request = wire::LookUpRequest { target, min_applied_index: 0, entry_only: false };
+    let request = wire::LookUpRequest { target, min_applied_index: 0, entry_only: false, ..Default::default() };
     let blob = world.leader.blobs().look_up(request).await.unwrap().blob.unwrap();
     assert_eq!((blob.state(), blob.deleted_index), (wire::BlobState::Deleted, index));
     assert_ne!(blob.serial, entry.serial);
@@ -399,6 +400,7 @@ async fn lookup_waits_for_min_applied_index() {
         target: Some(wire::look_up_request::Target::Key("a".into())),
         min_applied_index,
         entry_only: true,
+        ..Default::default()
     };
     let response = world.leader.blobs().look_up(request(seen)).await.unwrap();
     assert!(response.applied_index >= seen && response.blob.is_none());

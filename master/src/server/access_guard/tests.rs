@@ -25,7 +25,7 @@ async fn leadership() -> Arc<Leadership> {
 }
 
 fn needs(role: Role) -> Needs<'static> {
-    Needs { role, session: None, keys: Vec::new(), blob: None, segment: None }
+    Needs { role, session: None, keys: Vec::new(), blobs: Vec::new(), segment: None }
 }
 
 fn on(right: Right, key: &str) -> Needs<'_> {
@@ -149,6 +149,6 @@ async fn plaintext_mode_admits_unauthenticated_peers() {
     for role in [Role::Member, Role::Client, Role::Administrator, Role::Node, Role::Master] {
         assert_eq!(guard.admit(Peer::Stranger, &needs(role)), Ok(()));
     }
-    let unknown = Needs { blob: Some(BlobId::generate()), ..needs(Role::Client) };
+    let unknown = Needs { blobs: vec![BlobId::generate()], ..needs(Role::Client) };
     assert_denied(guard.admit(Peer::Key(AccessKeyId::generate()), &unknown), "unknown access key");
 }

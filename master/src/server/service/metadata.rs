@@ -137,11 +137,12 @@ impl Metadata for MetadataService {
         let precondition = Precondition::try_from(request.get_ref().precondition.clone());
         let only_creates = matches!(precondition, Ok(Precondition::Absent));
         let audit = overwrite_audit(&request, "CommitBlob", !origin.may_replace && !only_creates);
+        let size_bytes = request.get_ref().encoded_len();
         let commit = move |leader: Arc<LeaderState>| async move {
             let blobs = leader.blobs().on_behalf_of(Requester::of(&request));
             blobs.commit_from(origin, request.into_inner()).await.inspect_err(audit)
         };
-        self.gate.change(commit).await
+        self.gate.change_with(size_bytes, commit).await
     }
 
     async fn look_up(&self, request: Request<wire::LookUpRequest>) -> RpcResult<wire::LookUpResponse> {

@@ -11,7 +11,7 @@ use openraft::{Instant, ServerState, Snapshot};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-use super::super::{Member, MemberRole, MemberState, MemberStatus};
+use super::super::{Member, MemberRole, MemberState, MemberStatus, STATE_FORMAT};
 use super::convert::{vote_from_wire, vote_to_wire};
 use super::rpc_convert::{
     append_from_wire, append_response_to_wire, snapshot_meta_from_wire, transfer_from_wire, vote_request_from_wire,
@@ -236,6 +236,14 @@ impl Group {
         members.collect()
     }
 
+    /// Returns the newest state format that each member has reported.
+    pub(crate) fn member_formats(&self) -> Vec<Option<u32>> {
+        let membership = Arc::clone(&self.raft.metrics().borrow_watched().membership_config);
+        let format_of =
+            |id: u64| if id == self.me { Some(STATE_FORMAT.into()) } else { self.peers.state_format_of(id) };
+        membership.nodes().map(|(id, _)| format_of(*id)).collect()
+    }
+
     /// Records this master's disk space, to be reported in heartbeat responses.
     pub(crate) fn record_disk_space(&self, room: wire::DiskRoom) {
         self.peers.record_disk_space(self.me, room);
@@ -321,7 +329,8 @@ impl Group {
         let room = if request.entries.is_empty() { self.peers.disk_space_of(self.me) } else { None };
         let response = self.raft.append_entries(append_from_wire(request)?).await.map_err(stopped)?;
         let program = if room.is_some() { VERSION.to_owned() } else { String::new() };
-        Ok(wire::AppendEntriesResponse { room, program, ..append_response_to_wire(&response) })
+        let state_format = STATE_FORMAT.into();
+        Ok(wire::AppendEntriesResponse { room, program, state_format, ..append_response_to_wire(&response) })
     }
 
     pub(crate) async fn vote(&self, request: wire::VoteRequest) -> Result<wire::VoteResponse, RequestError> {

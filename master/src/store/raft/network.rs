@@ -236,6 +236,7 @@ impl RaftNetworkV2<Types> for PeerClient {
         let asking = self.call((RPCTypes::AppendEntries, TrafficClass::Control), deadline, async {
             let mut client = self.peers.client(self.target, &self.peer.address, TrafficClass::Control)?;
             let mut response = client.append_entries(message).await?.into_inner();
+            self.peers.record_state_format(self.target, response.state_format);
             if let Some(room) = response.room.take() {
                 self.peers.record_disk_space(self.target, room);
                 self.peers.record_version(self.target, std::mem::take(&mut response.program));

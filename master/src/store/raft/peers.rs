@@ -45,6 +45,7 @@ pub(crate) struct Peers {
     disk_space: Mutex<HashMap<u64, wire::DiskRoom>>,
     /// Last reported software version of each peer.
     versions: Mutex<HashMap<u64, String>>,
+    state_formats: Mutex<HashMap<u64, u32>>,
     /// Masters that have lost entries which they had acknowledged.
     lapsed: Mutex<HashSet<u64>>,
     /// Addresses changed by an administrator since startup. They take precedence over the configuration.
@@ -92,6 +93,7 @@ impl Peers {
             expelled: watch::Sender::new(None),
             disk_space: Mutex::default(),
             versions: Mutex::default(),
+            state_formats: Mutex::default(),
             lapsed: Mutex::default(),
             moved: Mutex::default(),
             failed_addresses: Mutex::default(),
@@ -143,6 +145,16 @@ impl Peers {
     /// Returns a master's software version, or an empty string if it has not reported one.
     pub(super) fn version_of(&self, master: u64) -> String {
         self.versions.lock().get(&master).cloned().unwrap_or_default()
+    }
+
+    /// Records the newest state format that a master supports.
+    pub(super) fn record_state_format(&self, master: u64, format: u32) {
+        self.state_formats.lock().insert(master, format);
+    }
+
+    /// Returns the state format that a master last reported.
+    pub(super) fn state_format_of(&self, master: u64) -> Option<u32> {
+        self.state_formats.lock().get(&master).copied()
     }
 
     /// Records and logs that a master has lost acknowledged entries. It may also have lost its vote, which could allow

@@ -100,10 +100,10 @@ fn s55_fallocate_behaves_as_on_local_disk() {
     let (mount, local) = (cluster.mount_path(), cluster.scratch_dir("local"));
     let script = "fallocate -l 3000000 f; stat -c %s f; printf end | dd of=f bs=1 seek=2999997 conv=notrunc status=none
         seq 9 > g; fallocate -l 10 g; fallocate -o 5 -l 20 g; stat -c %s g; fallocate --keep-size -l 5000000 g; stat -c %s g
-        cksum f g";
+        fallocate --punch-hole -o 2 -l 3 g; fallocate --zero-range -o 20 -l 10 g; cksum f g";
     assert_eq!(run_script(script, &mount), run_script(script, &local));
     for (refused, why) in
-        [("--punch-hole -l 10", "unsupported"), ("-l 100T", "No space left"), ("-nl 100T", "No space left")]
+        [("--collapse-range -l 10", "supported"), ("-l 100T", "No space left"), ("-nl 100T", "No space left")]
     {
         let refused = tools::shell(&format!("export LC_ALL=C; fallocate {refused} g"), &mount, COMMAND_DEADLINE);
         assert!(refused.stderr.contains(why), "{refused}");

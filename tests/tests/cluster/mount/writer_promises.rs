@@ -11,7 +11,7 @@ fn s21_refused_write_or_truncation_commits_no_fragment() {
     mounts.run(
         r#"
 failures = [
-    (errno.EFBIG, lambda handle: os.pwrite(handle, b"x", 1 << 40)),
+    (errno.EFBIG, lambda handle: os.pwrite(handle, b"x", 1 << 44)),
     (errno.EFBIG, lambda handle: os.ftruncate(handle, 1 << 62)),
     (errno.ENOSPC, lambda handle: os.posix_fallocate(handle, 0, 1 << 50)),
 ]

@@ -1,0 +1,47 @@
+use std::collections::HashSet;
+
+use cairn_proto::Refusal;
+use cairn_proto::ids::{BlobId, PageId, SegmentId};
+
+use super::CommitRequest;
+use crate::state::State;
+use crate::state::failure::Failure;
+
+/// Fails unless each reused segment and page belongs to the key's `current` blob or to one of the request's sources.
+/// Otherwise a sender could read any segment by committing it under its own key.
+pub(super) fn check_sources(
+    state: &State<'_>,
+    request: &CommitRequest,
+    current: Option<BlobId>,
+) -> Result<(), Failure> {
+    let sealed = request.sealed.as_ref().map(|(sealed, _)| sealed.id);
+    let mut unproven: HashSet<SegmentId> = request.segments().into_iter().filter(|id| Some(*id) != sealed).collect();
+    let mut source_pages: HashSet<PageId> = HashSet::new();
+    for blob in current.iter().chain(&request.sources) {
+        let Some(found) = state.blob(*blob)? else { continue };
+        for extent in &found.record.blob.extents {
+            unproven.remove(&extent.segment);
+        }
+        source_pages.extend(found.record.pages);
+    }
+    if let Some(id) = request.omitted_pages().find(|id| !source_pages.contains(id)) {
+        return Err(foreign(&format!("extent page {id}")).into());
+    }
+    // The pages that the commit replaces usually contain all its segments, so the others are rarely read.
+    let listed: HashSet<&PageId> = request.pages.iter().collect();
+    let (kept, replaced): (Vec<PageId>, Vec<PageId>) = source_pages.into_iter().partition(|id| listed.contains(id));
+    for id in replaced.into_iter().chain(kept) {
+        if unproven.is_empty() {
+            break;
+        }
+        for extent in state.extent_page(id)?.extents() {
+            unproven.remove(&extent.segment);
+        }
+    }
+    unproven.into_iter().min().map_or(Ok(()), |id| Err(foreign(&format!("segment {id}")).into()))
+}
+
+fn foreign(what: &str) -> Refusal {
+    let why = format!("cannot reuse {what}: it belongs to neither the key's current blob nor the source blob");
+    Refusal::InvalidRequest { why }
+}

@@ -1,0 +1,61 @@
+//! The stored form of a blob, whose extents are either in its own record or in extent pages.
+
+use cairn_proto::ids::{PageId, SegmentId};
+use cairn_proto::records::{Blob, Extent};
+use cairn_proto::{Refusal, wire};
+
+use crate::state::State;
+use crate::state::failure::StateError;
+
+/// The record of a blob.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct BlobRecord {
+    /// The blob. Its `extents` are empty if it is paged.
+    pub blob: Blob,
+    /// The blob's extent pages, in order.
+    pub pages: Vec<PageId>,
+}
+
+impl BlobRecord {
+    /// Returns whether the blob is paged. That includes a blob that is one hole, although it has no pages.
+    pub fn is_paged(&self) -> bool {
+        self.blob.extents.is_empty() && self.blob.size_bytes > 0
+    }
+
+    /// Returns all extents of the blob.
+    pub fn extents(&self, state: &State<'_>) -> Result<Vec<Extent>, StateError> {
+        let mut extents = self.blob.extents.clone();
+        for id in &self.pages {
+            extents.extend_from_slice(state.extent_page(*id)?.extents());
+        }
+        Ok(extents)
+    }
+
+    /// Returns all distinct segments of the blob, in order of their ids.
+    pub fn segments(&self, state: &State<'_>) -> Result<Vec<SegmentId>, StateError> {
+        Ok(Extent::segments_of(&self.extents(state)?))
+    }
+
+    /// Returns each of the blob's pages once. A blob has one use of a page, however often it lists the page.
+    pub fn distinct_pages(&self) -> Vec<PageId> {
+        let mut pages = self.pages.clone();
+        pages.sort_unstable();
+        pages.dedup();
+        pages
+    }
+}
+
+impl TryFrom<wire::Blob> for BlobRecord {
+    type Error = Refusal;
+
+    fn try_from(blob: wire::Blob) -> Result<Self, Refusal> {
+        let pages = blob.pages.iter().map(|id| PageId::from_wire(id)).collect::<Result<_, _>>()?;
+        Ok(Self { blob: blob.try_into()?, pages })
+    }
+}
+
+impl From<&BlobRecord> for wire::Blob {
+    fn from(record: &BlobRecord) -> Self {
+        Self { pages: record.pages.iter().map(|id| id.to_wire()).collect(), ..Self::from(&record.blob) }
+    }
+}
