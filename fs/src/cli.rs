@@ -20,6 +20,7 @@ mod output;
 mod packaging;
 mod security;
 mod service;
+mod sparse_file;
 
 #[cfg(any(test, fuzzing))]
 pub use backup::fuzz_target::fuzz_backup_list;

@@ -22,6 +22,7 @@ use super::saved_file::SavedFile;
 use super::scope::Scope;
 use super::sorter::{SortedRecords, Sorter};
 use crate::cli::output::{Failure, console};
+use crate::cli::sparse_file::append_hole;
 use crate::client::{Client, ClientError, FoundBlob};
 
 /// Number of files saved concurrently. Copying small files is dominated by request latency.
@@ -177,7 +178,12 @@ impl Copier<'_> {
         let mut draft = draft.map_err(Failure::file("create", path))?;
         let reader = self.client.reader(Arc::new(found));
         let mut rows = reader.verified_rows();
-        while let Some(row) = rows.next().await? {
+        loop {
+            match rows.skip_hole() {
+                0 => {}
+                length => append_hole(draft.as_file(), length).map_err(Failure::file("extend", path))?,
+            }
+            let Some(row) = rows.next().await? else { break };
             draft.write_all(&row).map_err(Failure::file("write", path))?;
         }
         let published = tokio::task::spawn_blocking(move || draft.as_file().sync_data().and_then(|()| draft.publish()));

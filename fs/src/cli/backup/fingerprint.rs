@@ -1,12 +1,14 @@
 //! Comparison of a local copy with the size and digest of a blob.
 
+use std::cell::LazyCell;
 use std::fs::File;
-use std::io::{self, BufRead, BufReader};
+use std::io;
 use std::path::Path;
 
-use cairn_codec::{Digest, row_digest};
+use cairn_codec::{Digest, HashedRow, row_digest};
 use serde::{Deserialize, Serialize};
 
+use crate::cli::sparse_file::{HoleCursor, Piece};
 use crate::client::FoundBlob;
 
 /// Maximum read buffer size.
@@ -14,7 +16,8 @@ const MAX_READ_BYTES: usize = 1 << 20;
 /// Minimum read buffer size, used even if the expected file is smaller.
 const MIN_READ_BYTES: usize = 4096;
 
-/// Size and digest of a blob. The digest is a sum over rows, so it depends on the row length.
+/// Size and digest of a blob. The digest is a sum over rows, so it depends on the row length. Holes count as rows
+/// of zeros, so that a copy matches whether or not it has the same holes.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) struct Fingerprint {
     pub(super) size: u64,
@@ -43,11 +46,21 @@ pub(super) struct CopyVerifier<'a> {
 
 impl Fingerprint {
     pub(super) fn of(found: &FoundBlob) -> Self {
-        Self {
-            size: found.blob().size_bytes,
-            digest: hex(found.blob().digest),
-            row_bytes: found.layout().map_or(0, |layout| layout.row_size_bytes() as u64),
+        let size = found.blob().size_bytes;
+        let row_bytes = found.layout().copied().unwrap_or_default().row_size_bytes() as u64;
+        let (mut digest, mut hole_start) = (Digest::from_bytes(found.blob().digest), 0);
+        let full_row = LazyCell::new(|| zero_row(row_bytes));
+        for data in found.data_ranges().iter().chain([&(size..size)]) {
+            let (rows, rest) = (hole_start / row_bytes..data.start / row_bytes, (data.start - hole_start) % row_bytes);
+            if rest > 0 {
+                digest.add(&zero_row(rest).digest_at(rows.end));
+            }
+            if !rows.is_empty() {
+                digest.add(&full_row.digest_over(rows));
+            }
+            hole_start = data.end;
         }
+        Self { size, digest: hex(*digest.as_bytes()), row_bytes: if size == 0 { 0 } else { row_bytes } }
     }
 
     /// Returns a buffer size for reading a copy.
@@ -61,17 +74,21 @@ impl Fingerprint {
 
     /// Reads the whole file at `path`, and fails unless it matches. Calls `on_read` with the length of each read.
     pub(super) fn check_copy(&self, path: &Path, mut on_read: impl FnMut(usize)) -> Result<(), CopyError> {
-        let mut copy = BufReader::with_capacity(self.read_bytes(), File::open(path)?);
+        let mut copy = File::open(path)?;
+        let (mut cursor, mut buffer) = (HoleCursor::new(&copy.metadata()?), vec![0; self.read_bytes()]);
         let mut check = self.check();
         loop {
-            let piece = copy.fill_buf()?;
-            let length = piece.len();
-            if length == 0 {
-                return check.finish();
+            match cursor.read(&mut copy, &mut buffer)? {
+                Piece::Data(length) => {
+                    check.add(&buffer[..length]);
+                    on_read(length);
+                }
+                Piece::Hole(length) => {
+                    check.add_zeros(length)?;
+                    on_read(usize::try_from(length).unwrap_or(usize::MAX));
+                }
+                Piece::End => return check.finish(),
             }
-            check.add(piece);
-            copy.consume(length);
-            on_read(length);
         }
     }
 
@@ -96,6 +113,23 @@ impl CopyVerifier<'_> {
         }
     }
 
+    /// Adds `length` zeros, hashing whole rows of them only once. Fails if they exceed the expected size.
+    pub(super) fn add_zeros(&mut self, length: u64) -> Result<(), CopyError> {
+        if self.size.saturating_add(length) > self.expected.size {
+            return Err(CopyError::Damaged);
+        }
+        let row_bytes = self.expected.row_bytes.max(1);
+        let head = length.min(row_bytes - self.row.len() as u64);
+        self.add(&zeros(head));
+        let rows = (length - head) / row_bytes;
+        if rows > 0 {
+            self.digest.add(&zero_row(row_bytes).digest_over(self.rows..self.rows + rows));
+            (self.rows, self.size) = (self.rows + rows, self.size + rows * row_bytes);
+        }
+        self.add(&zeros((length - head) % row_bytes));
+        Ok(())
+    }
+
     fn end_row(&mut self) {
         self.digest.add(&row_digest(self.rows, &self.row));
         self.rows += 1;
@@ -110,6 +144,14 @@ impl CopyVerifier<'_> {
         let matches = self.size == self.expected.size && hex(*self.digest.as_bytes()) == self.expected.digest;
         if matches { Ok(()) } else { Err(CopyError::Damaged) }
     }
+}
+
+fn zeros(length: u64) -> Vec<u8> {
+    vec![0; usize::try_from(length).expect("a row fits in memory")]
+}
+
+fn zero_row(length: u64) -> HashedRow {
+    HashedRow::new(&zeros(length))
 }
 
 fn hex(digest: [u8; 32]) -> String {
@@ -128,6 +170,19 @@ mod tests {
             digest.add(&row_digest(row, piece));
         }
         Fingerprint { size: bytes.len() as u64, digest: hex(*digest.as_bytes()), row_bytes: row_bytes as u64 }
+    }
+
+    #[test]
+    fn a_hole_matches_the_zeros_that_it_stands_for() {
+        for (before, hole, after) in [(0, 48, 0), (5, 3, 5), (5, 70, 9), (16, 32, 1), (3, 60, 0)] {
+            let expected = fingerprint(&[vec![1; before], vec![0; hole], vec![2; after]].concat(), 16);
+            let mut check = expected.check();
+            check.add(&vec![1; before]);
+            check.add_zeros(hole as u64).unwrap();
+            check.add(&vec![2; after]);
+            assert!(check.finish().is_ok(), "{before} + {hole} + {after}");
+            assert!(expected.check().add_zeros(1 << 60).is_err());
+        }
     }
 
     #[test]

@@ -5,13 +5,13 @@ use std::path::Path;
 use cairn_codec::Layout;
 use cairn_proto::records::Key;
 use tokio::fs::File;
-use tokio::io::AsyncReadExt;
 
 use super::directory::BackupDirectory;
 use super::fingerprint::{CopyError, Fingerprint};
 use super::list_format::SavedValue;
 use super::saved_file::SavedFile;
 use crate::cli::output::Failure;
+use crate::cli::sparse_file::{HoleCursor, Piece};
 use crate::client::{BlobWriter, Client, ClientError, FoundBlob, Precondition};
 
 pub(super) struct Restorer<'a> {
@@ -177,13 +177,19 @@ impl Restorer<'_> {
         let (path, expected) = (self.directory.blob(&file.uuid), file.fingerprint());
         let mut copy = File::open(&path).await.map_err(Failure::file("open", &path))?;
         let (mut check, mut buffer) = (expected.check(), vec![0; expected.read_bytes()]);
+        let mut cursor = HoleCursor::new(&copy.metadata().await.map_err(Failure::file("stat", &path))?);
         loop {
-            let read = copy.read(&mut buffer).await.map_err(Failure::file("read", &path))?;
-            if read == 0 {
-                return check.finish().map_err(map_copy_error(&path));
+            match cursor.read_async(&mut copy, &mut buffer).await.map_err(Failure::file("read", &path))? {
+                Piece::Data(length) => {
+                    check.add(&buffer[..length]);
+                    writer.write(&buffer[..length]).await?;
+                }
+                Piece::Hole(length) => {
+                    check.add_zeros(length).map_err(map_copy_error(&path))?;
+                    writer.write_zeros(length).await?;
+                }
+                Piece::End => return check.finish().map_err(map_copy_error(&path)),
             }
-            check.add(&buffer[..read]);
-            writer.write(&buffer[..read]).await?;
         }
     }
 }

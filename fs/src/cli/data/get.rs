@@ -60,11 +60,12 @@ async fn fetch(client: &Client, key: &Key, path: &Path) -> Result<(), Failure> {
     let mut target = GetTarget::create(path, &blob.entry().attributes)?;
     let reader = client.reader(blob);
     let mut rows = reader.verified_rows();
-    while let Some(row) = rows.next().await? {
+    loop {
+        progress.skip(target.skip_hole(&mut rows)?);
+        let Some(row) = rows.next().await? else { return target.finish() };
         target.write(&row)?;
         progress.advance(row.len());
     }
-    target.finish()
 }
 
 #[cfg(test)]

@@ -8,6 +8,8 @@ use cairn_disk::AtomicFile;
 use cairn_proto::records::Attributes;
 
 use crate::cli::output::{Failure, console};
+use crate::cli::sparse_file::append_hole;
+use crate::client::VerifiedRows;
 
 /// The destination of `cairn get`. A regular file is replaced atomically.
 #[derive(Debug)]
@@ -62,6 +64,16 @@ impl GetTarget {
                 target.file.write_all(bytes).map_err(|source| Failure::file("write", target.path.as_path())(source))
             }
         }
+    }
+
+    /// Skips the hole at the position of `rows`, if the target can have holes. Returns the number of bytes skipped.
+    pub(crate) fn skip_hole(&mut self, rows: &mut VerifiedRows<'_>) -> Result<u64, Failure> {
+        let Self::Regular(target) = self else { return Ok(0) };
+        let length = rows.skip_hole();
+        if length > 0 {
+            append_hole(target.file.as_file(), length).map_err(Failure::file("extend", target.path.as_path()))?;
+        }
+        Ok(length)
     }
 
     /// Completes the download: flushes standard output, or publishes the file. Call only after all data is verified.

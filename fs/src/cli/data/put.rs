@@ -8,6 +8,7 @@ use serde::Serialize;
 use super::put_source::PutSource;
 use crate::cli::cluster::CopyArguments;
 use crate::cli::output::{ExitStatus, Failure, Progress, console};
+use crate::cli::sparse_file::Piece;
 use crate::client::{BlobWriter, Client, ClientError, Precondition};
 
 /// Size of the buffer for reading the source.
@@ -127,12 +128,17 @@ fn can_retry_upload(error: &ClientError) -> bool {
 async fn copy(source: &mut PutSource, writer: &mut BlobWriter, progress: &mut Progress) -> Result<(), Failure> {
     let mut buffer = vec![0; READ_BYTES];
     loop {
-        let count = source.read(&mut buffer).await?;
-        if count == 0 {
-            return Ok(());
+        match source.read(&mut buffer).await? {
+            Piece::Data(length) => {
+                writer.write(&buffer[..length]).await?;
+                progress.advance(length);
+            }
+            Piece::Hole(length) => {
+                writer.write_zeros(length).await?;
+                progress.skip(length);
+            }
+            Piece::End => return Ok(()),
         }
-        writer.write(&buffer[..count]).await?;
-        progress.advance(count);
     }
 }
 

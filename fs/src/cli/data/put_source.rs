@@ -10,6 +10,7 @@ use tokio::fs::File;
 use tokio::io::{AsyncReadExt, AsyncSeekExt, Stdin, stdin};
 
 use crate::cli::output::Failure;
+use crate::cli::sparse_file::{HoleCursor, Piece};
 
 /// Maximum number of bytes per file read.
 const READ_LIMIT_BYTES: usize = 1 << 20;
@@ -23,7 +24,7 @@ pub(crate) struct PutSource {
 
 enum Input {
     Stdin(Stdin),
-    File { file: File, path: PathBuf, seekable: bool },
+    File { file: File, path: PathBuf, seekable: bool, cursor: HoleCursor },
 }
 
 impl PutSource {
@@ -40,7 +41,7 @@ impl PutSource {
         }
         let seekable = metadata.is_file();
         Ok(Self {
-            input: Input::File { file, path: path.to_owned(), seekable },
+            input: Input::File { file, path: path.to_owned(), seekable, cursor: HoleCursor::new(&metadata) },
             size_bytes: seekable.then_some(metadata.len()),
             attributes: if seekable { file_attributes(&metadata) } else { default_attributes() },
         })
@@ -56,12 +57,15 @@ impl PutSource {
         self.attributes
     }
 
-    /// Reads into `buffer` and returns the number of bytes read, or 0 at the end of the input.
-    pub(crate) async fn read(&mut self, buffer: &mut [u8]) -> Result<usize, Failure> {
+    /// Reads the next piece of the input. Data goes into `buffer`.
+    pub(crate) async fn read(&mut self, buffer: &mut [u8]) -> Result<Piece, Failure> {
         match &mut self.input {
-            Input::Stdin(input) => input.read(buffer).await.map_err(Failure::Input),
-            Input::File { file, path, .. } => {
-                file.read(buffer).await.map_err(|source| Failure::file("read", path.as_path())(source))
+            Input::Stdin(input) => match input.read(buffer).await.map_err(Failure::Input)? {
+                0 => Ok(Piece::End),
+                length => Ok(Piece::Data(length)),
+            },
+            Input::File { file, path, cursor, .. } => {
+                cursor.read_async(file, buffer).await.map_err(|source| Failure::file("read", path.as_path())(source))
             }
         }
     }
@@ -75,9 +79,10 @@ impl PutSource {
     pub(crate) async fn restart(&mut self) -> Result<(), Failure> {
         match &mut self.input {
             Input::Stdin(_) => Ok(()),
-            Input::File { file, path, .. } => {
-                let rewound = file.seek(SeekFrom::Start(0)).await;
-                rewound.map(drop).map_err(|source| Failure::file("rewind", path.as_path())(source))
+            Input::File { file, path, cursor, .. } => {
+                file.seek(SeekFrom::Start(0)).await.map_err(Failure::file("rewind", path.as_path()))?;
+                *cursor = HoleCursor::new(&file.metadata().await.map_err(Failure::file("stat", path.as_path()))?);
+                Ok(())
             }
         }
     }
@@ -109,7 +114,7 @@ fn default_attributes() -> Attributes {
 
 #[cfg(test)]
 mod tests {
-    use super::PutSource;
+    use super::{Piece, PutSource};
     use crate::cli::output::Failure;
     use std::os::unix::fs::PermissionsExt;
     use std::path::Path;
@@ -122,11 +127,11 @@ mod tests {
         let mut source = PutSource::open(file.path()).await.unwrap();
         assert_eq!((source.size_bytes(), source.attributes().mode), (Some(5), 0o640));
         let mut buffer = [0; 16];
-        assert_eq!(source.read(&mut buffer).await.unwrap(), 5);
-        assert_eq!(source.read(&mut buffer).await.unwrap(), 0);
+        assert_eq!(source.read(&mut buffer).await.unwrap(), Piece::Data(5));
+        assert_eq!(source.read(&mut buffer).await.unwrap(), Piece::End);
         assert!(source.can_restart());
         source.restart().await.unwrap();
-        assert_eq!(source.read(&mut buffer).await.unwrap(), 5);
+        assert_eq!(source.read(&mut buffer).await.unwrap(), Piece::Data(5));
         assert_eq!(&buffer[..5], b"hello");
     }
 

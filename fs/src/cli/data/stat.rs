@@ -1,7 +1,10 @@
 mod chunk_status;
 
+use std::collections::HashSet;
+
 use cairn_codec::Digest;
-use cairn_proto::records::{Extent, Key, Segment};
+use cairn_proto::ids::SegmentId;
+use cairn_proto::records::{Extent, Key};
 use clap::Args;
 use serde::Serialize;
 
@@ -33,6 +36,8 @@ struct BlobStatus {
     key: String,
     uuid: String,
     size: u64,
+    /// The part of `size` that is in holes.
+    hole_size: u64,
     digest: String,
     layout: Option<String>,
     cell_size: Option<usize>,
@@ -64,6 +69,8 @@ enum ExtentLocation {
     Nodes,
     /// Inline in the segment's record on the masters.
     Masters,
+    /// Nowhere: the extent reads as zeros.
+    Hole,
 }
 
 impl StatArguments {
@@ -83,12 +90,15 @@ impl BlobStatus {
     fn of(key: &Key, found: &FoundBlob) -> Self {
         let (blob, attributes) = (found.blob(), found.entry().attributes);
         let layout = found.layout();
+        let inline = found.segments().iter().filter(|segment| segment.contents.is_some());
+        let inline: HashSet<SegmentId> = inline.map(|segment| segment.id).collect();
         let on_nodes = found.segments().iter().filter(|segment| segment.contents.is_none());
         let chunks: Vec<Vec<ChunkStatus>> = on_nodes.map(|segment| chunks_of(found, segment)).collect();
         Self {
             key: key.to_string(),
             uuid: blob.id.to_string(),
             size: blob.size_bytes,
+            hole_size: found.stamped_entry().hole_bytes,
             digest: Digest::from_bytes(blob.digest).to_string(),
             layout: layout.map(|layout| format!("{}+{}", layout.data(), layout.code())),
             cell_size: layout.map(cairn_codec::Layout::cell_size_bytes),
@@ -106,7 +116,7 @@ impl BlobStatus {
                     first_row: extent.first_row,
                     rows: extent.rows,
                     size: extent.length_bytes,
-                    kept_by: extent_location(found, extent),
+                    kept_by: extent_location(&inline, extent),
                 })
                 .collect(),
             chunks: chunks.into_iter().flatten().collect(),
@@ -116,7 +126,7 @@ impl BlobStatus {
     fn text(&self) -> String {
         let layout = match (&self.layout, self.cell_size) {
             (Some(layout), Some(cell_size)) => format!("{layout}, cells of {cell_size} bytes"),
-            _ => "none (empty blob)".to_owned(),
+            _ => "none (no data is stored)".to_owned(),
         };
         let mut lines = vec![
             format!("Key      {}", console::name(&self.key)),
@@ -127,6 +137,7 @@ impl BlobStatus {
             format!("Layout   {layout}"),
             format!("Extents  {}", self.extents.len()),
         ];
+        lines.extend((self.hole_size > 0).then(|| format!("Holes    {} bytes, not stored", self.hole_size)));
         let inline_extents = self.extents.iter().filter(|extent| extent.kept_by == ExtentLocation::Masters).count();
         if inline_extents > 0 {
             lines.push(format!(
@@ -159,9 +170,12 @@ impl BlobStatus {
     }
 }
 
-fn extent_location(found: &FoundBlob, extent: &Extent) -> ExtentLocation {
-    let by_masters = |segment: &Segment| segment.id == extent.segment && segment.contents.is_some();
-    if found.segments().iter().any(by_masters) { ExtentLocation::Masters } else { ExtentLocation::Nodes }
+fn extent_location(inline: &HashSet<SegmentId>, extent: &Extent) -> ExtentLocation {
+    match (extent.is_hole(), inline.contains(&extent.segment)) {
+        (true, _) => ExtentLocation::Hole,
+        (false, true) => ExtentLocation::Masters,
+        (false, false) => ExtentLocation::Nodes,
+    }
 }
 
 fn spare_line(spare: i64) -> String {
@@ -183,6 +197,7 @@ mod tests {
             key: "k".to_owned(),
             uuid: "u".to_owned(),
             size: 9,
+            hole_size: 0,
             digest: "d".to_owned(),
             layout: Some("4+2".to_owned()),
             cell_size: Some(65_536),
@@ -212,7 +227,7 @@ mod tests {
         assert_eq!(
             serde_json::to_string(&status).unwrap(),
             concat!(
-                r#"{"key":"k","uuid":"u","size":9,"digest":"d","layout":"4+2","cell_size":65536,"#,
+                r#"{"key":"k","uuid":"u","size":9,"hole_size":0,"digest":"d","layout":"4+2","cell_size":65536,"#,
                 r#""stripe_size":67108864,"mode":"0644","mtime":"t","serial":3,"writer_killed_by_signal":null,"#,
                 r#""spare":2,"extents":[{"segment":"s","first_row":0,"rows":1,"size":9,"kept_by":"nodes"}],"#,
                 r#""chunks":[{"segment":"s","index":5,"kind":"code","node":"node-5","address":null,"#,

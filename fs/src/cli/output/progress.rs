@@ -43,6 +43,11 @@ impl Progress {
         self.show_after_delay();
     }
 
+    /// Advances the bar over a hole.
+    pub(crate) fn skip(&mut self, bytes: u64) {
+        self.bar.inc(bytes);
+    }
+
     fn show_after_delay(&mut self) {
         if self.may_show && self.started.elapsed() > SHOW_DELAY {
             self.may_show = false;

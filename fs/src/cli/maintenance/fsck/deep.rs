@@ -59,10 +59,11 @@ async fn verify_blob(
 async fn read_rows(client: &Client, found: &Arc<FoundBlob>, progress: &mut Progress) -> Result<(), ClientError> {
     let reader = client.reader(Arc::clone(found));
     let mut rows = reader.verified_rows();
-    while let Some(row) = rows.next().await? {
+    loop {
+        progress.skip(rows.skip_hole());
+        let Some(row) = rows.next().await? else { return Ok(()) };
         progress.advance(row.len());
     }
-    Ok(())
 }
 
 /// Returns whether `key` still refers to the same blob with the same chunk locations.
