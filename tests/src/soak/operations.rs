@@ -36,6 +36,7 @@ pub(super) const OPERATIONS: &[Operation] = &[
     on_one_mount("overwrite", 4, private::overwrite),
     on_one_mount("append", 4, private::append),
     on_one_mount("write-in-place", 3, private::write_in_place),
+    on_one_mount("write-sparsely", 3, private::write_sparsely),
     on_one_mount("truncate", 2, private::truncate),
     on_one_mount("ftruncate", 2, private::ftruncate),
     on_one_mount("copy", 3, private::copy),

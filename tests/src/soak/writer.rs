@@ -2,7 +2,11 @@
 
 use std::fs::File;
 use std::io::{self, Write};
+use std::ops::Range;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
+
+use nix::errno::Errno;
+use nix::fcntl::{FallocateFlags, fallocate};
 
 use super::client::{Client, Recorded, Target};
 use super::clock::Time;
@@ -81,6 +85,20 @@ impl Writer {
         }
         self.bytes.resize(length, 0);
         self.modify("ftruncate", |file| file.set_len(length as u64))
+    }
+
+    /// Turns `range`, which must be within the file, into zeros.
+    pub(super) fn punch(&mut self, range: Range<usize>) -> Recorded {
+        self.bytes[range.clone()].fill(0);
+        self.kind = ChangeKind::Replace;
+        let [offset, length] =
+            [range.start, range.len()].map(|bytes| bytes.try_into().expect("the range fits in off_t"));
+        let flags = FallocateFlags::FALLOC_FL_PUNCH_HOLE | FallocateFlags::FALLOC_FL_KEEP_SIZE;
+        self.modify("fallocate", |file| match fallocate(file, flags, offset, length) {
+            // S70 allows this, and programs then write the zeros.
+            Err(Errno::EOPNOTSUPP) => file.write_all_at(&vec![0; range.len()], range.start as u64),
+            punched => Ok(punched?),
+        })
     }
 
     pub(super) fn sync(&mut self) -> Recorded {

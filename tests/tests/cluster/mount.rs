@@ -18,6 +18,7 @@ mod programs;
 mod renames;
 mod request_deadline;
 mod shell;
+mod sparse_files;
 mod stable_listing;
 mod visibility;
 mod write_once;

@@ -10,12 +10,14 @@ use rand::RngExt;
 use crate::soak::client::Recorded;
 use crate::soak::event::{Access, ChangeKind, Outcome, Place};
 use crate::soak::reader;
-use crate::soak::worker::{CELL_BYTES, INLINE_BYTES, Worker};
+use crate::soak::worker::{CELL_BYTES, INLINE_BYTES, ROW_BYTES, Worker};
 use crate::soak::worker_state::PrivateFile;
 use crate::soak::writer::Writer;
 
 /// Number of files in each of a worker's pools.
 const POOL_FILES: usize = 3;
+/// Maximum number of rows in a sparse file.
+const SPARSE_ROWS: usize = 8;
 
 fn create(worker: &mut Worker, prefix: &str) -> Recorded<PrivateFile> {
     let key = worker.new_key(prefix);
@@ -68,6 +70,17 @@ pub(super) fn write_in_place(worker: &mut Worker) -> Recorded {
         let (offset, count) =
             (worker.random.random_range(0..length + 100), worker.pick(&[100, INLINE_BYTES, CELL_BYTES]));
         writer.write_at(offset, &worker.client.new_bytes(count))
+    })
+}
+
+/// Writes at a few places of a sparse file and punches a hole, with a commit in between.
+pub(super) fn write_sparsely(worker: &mut Worker) -> Recorded {
+    edit(worker, 0, |worker, writer, _| {
+        let offsets = [(); 2].map(|()| worker.random.random_range(1..SPARSE_ROWS * ROW_BYTES));
+        writer.write_at(offsets[0], &worker.client.new_bytes(100))?;
+        writer.sync()?;
+        writer.punch(worker.random.random_range(0..offsets[0])..offsets[0])?;
+        writer.write_at(offsets[1], &worker.client.new_bytes(100))
     })
 }
 

@@ -2,10 +2,13 @@
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
+use std::time::Duration;
 
-use cairn_fs::client::{Client, ClientError, ClientOptions, Precondition, PutOptions};
+use cairn_fs::client::{Attributes, Client, ClientError, ClientOptions, Key, Layout, Part, Precondition, PutOptions};
+use cairn_tests::scale::{FULL, Scale};
+use cairn_tests::workload::random_bytes;
 use cairn_tests::{ClusterOptions, DevCluster, Machine, fuse};
-use futures_util::TryStreamExt;
+use futures_util::{StreamExt, TryStreamExt, stream};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 #[test]
@@ -47,4 +50,46 @@ fn library_and_mount_see_the_same_blobs() {
     let metadata = fs::metadata(mount.path().join("small.txt")).unwrap();
     assert_eq!((metadata.mode() & 0o7777, metadata.uid()), (0o644, nix::unistd::geteuid().as_raw()));
     assert!(metadata.mtime() > 0);
+}
+
+#[test]
+fn many_parts_are_composed_without_copying() {
+    const PART_BYTES: usize = 8 << 10;
+    let _machine = Machine::shared();
+    let count: usize = if Scale::from_environment() == FULL { 10_000 } else { 1000 };
+    let cluster = DevCluster::start(ClusterOptions::one_master());
+    let layout = Some(Layout::new(2, 4, 4096, 1 << 20).unwrap());
+    let bytes = random_bytes(1, count * PART_BYTES - 1000);
+    let key = |text: &str| Key::try_from(text).unwrap();
+    let attributes = Attributes { mode: 0o644, ..Attributes::default() };
+
+    tokio::runtime::Runtime::new().unwrap().block_on(async {
+        let masters = cluster.masters().split(',').map(String::from).collect();
+        let client = &Client::connect(ClientOptions::new(masters, "test")).await.unwrap();
+        let upload = async |(number, part): (usize, &[u8])| {
+            // Some offsets are wrong, as for a last part whose offset is estimated from its own size.
+            let offset = if number % 100 == 7 { 0 } else { (number * PART_BYTES) as u64 };
+            let mut writer = client.part_writer(key(&format!("part-{number}")), Precondition::None, layout, offset);
+            writer.write(part).await.unwrap();
+            writer.commit_part(attributes).await.unwrap()
+        };
+        let parts: Vec<Part> =
+            stream::iter(bytes.chunks(PART_BYTES).enumerate()).map(upload).buffered(16).collect().await;
+        let compose =
+            async |name, parts: &[Part]| client.compose(key(name), Precondition::Absent, parts, attributes).await;
+        assert_eq!(compose("whole", &parts).await.unwrap().size_bytes, bytes.len() as u64);
+
+        let partial_row_first = compose("refused", &[parts[count - 1].clone(), parts[0].clone()]).await.unwrap_err();
+        assert!(partial_row_first.to_string().contains("a multiple of 8192"), "{partial_row_first}");
+        let delete = async |part: &Part| client.delete(&part.key, Precondition::None).await.unwrap();
+        stream::iter(&parts).for_each_concurrent(32, delete).await;
+        assert!(matches!(compose("refused", &parts[..2]).await, Err(ClientError::KeyNotFound { .. })));
+        client.clone().close().await;
+    });
+
+    cluster.wait_clean(Duration::from_mins(3));
+    assert_eq!(cluster.stored_chunks(), 6 * count as u64, "the whole has the parts' chunks and no others");
+    let copy = cluster.scratch_dir("copy").join("whole");
+    cluster.run(&["get", "whole", copy.to_str().unwrap()]).expect_success();
+    assert!(fs::read(copy).unwrap() == bytes);
 }

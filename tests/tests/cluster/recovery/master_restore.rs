@@ -137,6 +137,39 @@ fn adoption_keeps_renamed_and_repeatedly_synced_files() {
 }
 
 #[test]
+fn adoption_recovers_a_sparse_file_with_many_extent_pages() {
+    const ROW_BYTES: usize = 128 << 10;
+    const ROWS: usize = 900;
+    let _machine = Machine::shared();
+    let mut fixture = Fixture::start("2+1", 3);
+    let Some(mount) = fixture.mount() else { return };
+    let file = OpenOptions::new().write(true).create_new(true).open(mount.path().join("image")).unwrap();
+    let mut bytes = vec![0; ROWS * ROW_BYTES];
+    file.set_len(bytes.len() as u64).unwrap();
+    let mut write = |rows: &[usize], seed: u64| {
+        for offset in rows.iter().map(|row| row * ROW_BYTES) {
+            bytes[offset..offset + 100].copy_from_slice(&random_bytes(seed, 100));
+            file.write_all_at(&bytes[offset..offset + 100], offset as u64).unwrap();
+        }
+        file.sync_all().unwrap();
+    };
+    write(&(0..ROWS).step_by(3).collect::<Vec<_>>(), 0);
+    fixture.back_up();
+    // Most commits are overwritten and collected, so the last one needs pages from the backup and from several others.
+    (1..30).for_each(|commit| write(&[[10, 310, 610][commit % 3]], commit as u64));
+    drop((file, mount));
+    fixture.wait_clean();
+    fixture.lose_and_restore_master();
+    fixture.start_master();
+    fixture.wait_active();
+
+    fixture.run(&["orphans", "adopt", "--all"]).expect_success();
+    fixture.run(&["orphans", "delete", "--yes"]).expect_success();
+    fixture.wait_clean();
+    fixture.assert_reads("image", &bytes);
+}
+
+#[test]
 fn file_restore_replaces_an_entry_without_chunks() {
     let _machine = Machine::shared();
     let mut fixture = Fixture::start("2+1", 3);
