@@ -1,12 +1,14 @@
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use cairn_proto::ids::SegmentId;
 use parking_lot::Mutex;
 use rocksdb::Options;
 use rocksdb::properties::{LIVE_SST_FILES_SIZE, PropName, num_files_at_level};
 
 use super::error::StoreError;
-use super::settings::Rocks;
+use super::key::first_cell;
+use super::settings::{self, Rocks};
 
 /// A family stops accepting new chunks at `TABLES_PER_EXISTING_FAMILY` tables for each existing family, within these
 /// limits. This balances two costs: an ingestion visits every table of its family, and the creation of a family writes
@@ -70,22 +72,44 @@ impl BulkFamilies {
         self.bytes.store(sizes.iter().map(|size| size.bytes).sum(), Ordering::Relaxed);
     }
 
-    /// Returns the family for a new chunk's tables. Creates a family if all existing families are full.
-    pub(crate) fn for_new_chunk(&self, rocks: &Rocks, options: impl FnOnce() -> Options) -> Result<u32, StoreError> {
-        let mut sizes = self.sizes.lock();
-        let next = count(&sizes);
+    /// Returns the family for the tables of `segment`. Creates a family if no existing family can accept them.
+    pub(crate) fn for_new_chunk(
+        &self,
+        rocks: &Rocks,
+        segment: SegmentId,
+        options: impl FnOnce() -> Options,
+    ) -> Result<u32, StoreError> {
+        let tables: Vec<u64> = self.sizes.lock().iter().map(|size| size.tables).collect();
+        let next = count(&tables);
         let limit = (u64::from(next) * TABLES_PER_EXISTING_FAMILY).clamp(MIN_TABLES_PER_FAMILY, MAX_TABLES_PER_FAMILY);
-        if let Some(number) = (0..next).rev().find(|&number| sizes[number as usize].tables < limit) {
+        let accepts = |&number: &u32| tables[number as usize] < limit && is_next_table_readable(rocks, number, segment);
+        if let Some(number) = (0..next).rev().find(accepts) {
             return Ok(number);
         }
-        rocks.create_cf(name(next), &options()).map_err(|error| StoreError::WriteFailed { why: error.to_string() })?;
-        sizes.push(FamilySize::default());
+        let mut sizes = self.sizes.lock();
+        // Another writer may have created the family meanwhile.
+        if count(&sizes) == next {
+            let created = rocks.create_cf(name(next), &options());
+            created.map_err(|error| StoreError::WriteFailed { why: error.to_string() })?;
+            sizes.push(FamilySize::default());
+        }
         Ok(next)
     }
 }
 
-fn count(sizes: &[FamilySize]) -> u32 {
-    u32::try_from(sizes.len()).expect("family numbers fit in a u32")
+/// Returns false if the table that follows `segment` in a family is unreadable. An ingestion reads the first block of
+/// that table and fails with its error, which stops the node if it is an I/O error.
+fn is_next_table_readable(rocks: &Rocks, number: u32, segment: SegmentId) -> bool {
+    let Some(family) = rocks.cf_handle(&name(number)) else { return false };
+    let mut rows = rocks.raw_iterator_cf_opt(&family, settings::scan());
+    rows.seek(first_cell(segment));
+    let Err(error) = rows.status() else { return true };
+    tracing::warn!(family = name(number), %segment, %error, "cannot read a table; using another family for a new chunk");
+    false
+}
+
+fn count<T>(families: &[T]) -> u32 {
+    u32::try_from(families.len()).expect("family numbers fit in a u32")
 }
 
 /// Returns the column family name of a bulk family.

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use cairn_disk::{ManifestWatcher, check_manifest, remove_manifest_mark, truncate_torn_record};
+use cairn_proto::ids::SegmentId;
 use fail::fail_point;
 use parking_lot::Mutex;
 use rocksdb::properties::{CUR_SIZE_ALL_MEM_TABLES, LIVE_SST_FILES_SIZE};
@@ -207,9 +208,9 @@ impl Database {
         self.bulk_families.numbers()
     }
 
-    /// Returns the bulk family for a new chunk's tables. Creates a family if all existing families are full.
-    pub(crate) fn bulk_family_for_new_chunk(&self) -> Result<u32, StoreError> {
-        self.bulk_families.for_new_chunk(&self.rocks, || self.settings.bulk())
+    /// Returns the bulk family for the tables of `segment`. Creates a family if no existing family can accept them.
+    pub(crate) fn bulk_family_for_new_chunk(&self, segment: SegmentId) -> Result<u32, StoreError> {
+        self.bulk_families.for_new_chunk(&self.rocks, segment, || self.settings.bulk())
     }
 
     /// Returns the number of tables in all bulk families.
@@ -428,6 +429,8 @@ fn write_restore_marker(dir: &Path, copy: RecordFamily) -> std::io::Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use cairn_proto::ids::SegmentId;
+
     use super::Database;
     use crate::store::settings::{Compression, MemoryShares};
 
@@ -436,8 +439,8 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let shares = MemoryShares::of(64 << 20);
         let database = Database::open(&dir.path().join("db"), shares, Compression::None).unwrap();
-        assert_eq!(database.bulk_family_for_new_chunk().unwrap(), 0);
-        assert_eq!(database.bulk_family_for_new_chunk().unwrap(), 0);
+        assert_eq!(database.bulk_family_for_new_chunk(SegmentId::generate()).unwrap(), 0);
+        assert_eq!(database.bulk_family_for_new_chunk(SegmentId::generate()).unwrap(), 0);
         drop(database);
         let database = Database::open(&dir.path().join("db"), shares, Compression::None).unwrap();
         assert_eq!(database.bulk_numbers(), 0..1);

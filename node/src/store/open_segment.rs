@@ -230,7 +230,7 @@ impl OpenSegment {
         let first = progress.held.first().unwrap_or(cell.position);
         progress.held.push(cell);
         if may_begin && progress.staging.is_none() {
-            progress.begin_table(first, context)?;
+            progress.begin_table(self.id, first, context)?;
         }
         if let Some(table) = &mut progress.staging {
             for cell in progress.held.take() {
@@ -368,10 +368,10 @@ impl SegmentProgress {
     }
 
     /// Creates a staging table that starts at `first`, unless the limit on staging tables is reached.
-    fn begin_table(&mut self, first: Position, context: &StoreContext) -> Result<(), StoreError> {
+    fn begin_table(&mut self, segment: SegmentId, first: Position, context: &StoreContext) -> Result<(), StoreError> {
         let family = match self.placement.bulk {
             Some(bulk) => bulk.family,
-            None => context.database.bulk_family_for_new_chunk()?,
+            None => context.database.bulk_family_for_new_chunk(segment)?,
         };
         self.staging = context.staging.begin(family, first.stripe)?;
         if self.staging.is_some() {

@@ -14,6 +14,11 @@ use crate::scrub::{assert_repaired, find, flip, repair_all, scrub, small};
 const CELL: usize = 64 << 10;
 /// Number of rows at which a chunk reaches the threshold of `node_options`.
 const THRESHOLD_ROWS: u32 = 4;
+/// RocksDB's lowest limit on open files, and a number of further tables after which it has closed an unused table.
+const FEWEST_OPEN_TABLES: i32 = 20;
+const CLOSING_TABLES: u64 = 200;
+/// An upper bound on the number of first tables that RocksDB never closes under that limit.
+const PINNED_TABLES: u64 = 20;
 
 fn open_with(dir: &Path, shares: impl FnOnce(&mut MemoryShares)) -> Store {
     let mut options = node_options(dir);
@@ -199,4 +204,35 @@ async fn damaged_table_of_a_whole_chunk_is_replaced() {
         assert_eq!(store.bulk_tables(), tables_left);
     }
     assert_repaired(dir.path(), store, &chunks).await;
+}
+
+#[tokio::test]
+async fn unreadable_table_does_not_fail_writes_of_earlier_segments() {
+    let damages: [fn(&Path, u64); 2] =
+        [|table, start| flip(table, (start + 100) * 8), |table, _| std::fs::remove_file(table).unwrap()];
+    for damage in damages {
+        let dir = tempfile::tempdir().unwrap();
+        let (mut options, fatal) = (node_options(dir.path()), FatalSignal::new());
+        options.table_threshold_bytes = Some(0);
+        options.shares.open_tables = FEWEST_OPEN_TABLES;
+        let store = Store::open(&options, fatal.clone()).unwrap();
+        for sequence in 0..PINNED_TABLES {
+            small(&store, 10 + sequence).await;
+        }
+        // Segment ids ascend, so these chunks sort before later tables, as the chunks of a rebuild do.
+        let mut earlier = [Chunk::new(1), Chunk::new(2)];
+        let neighbour = small(&store, 3).await;
+        let (table, start) = find(dir.path(), &neighbour.cells[&at(0, 0)].payload());
+        for sequence in 0..CLOSING_TABLES {
+            small(&store, 100 + sequence).await;
+        }
+        damage(&table, start);
+        store.clear_block_caches();
+        for chunk in &mut earlier {
+            chunk.put_rows(&store, 0, 0, 1, CELL).await;
+            chunk.seal(&store).await.unwrap();
+            chunk.assert_reads(&chunk.sealed(&store).unwrap());
+        }
+        assert_eq!(fatal.cause(), None);
+    }
 }
