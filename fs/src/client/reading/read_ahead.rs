@@ -4,8 +4,10 @@ use std::ops::Range;
 const FIRST_WINDOW_BYTES: u64 = 256 << 10;
 /// Maximum size of the read-ahead window.
 pub(crate) const LARGEST_WINDOW_BYTES: u64 = 8 << 20;
-/// Concurrent reads of a sequential reader may arrive out of order; up to this distance they still count as sequential.
+/// Concurrent reads of a sequential reader may arrive out of order. They still count as sequential up to a distance of
+/// two reads, within these limits. The kernel's largest read is 1 MiB.
 const REORDER_TOLERANCE_BYTES: u64 = 1 << 20;
+const LARGEST_REORDER_TOLERANCE_BYTES: u64 = 2 << 20;
 
 /// Read-ahead decision for one read.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -36,12 +38,18 @@ impl ReadAhead {
 
     /// Records a read and returns the read-ahead plan.
     pub(crate) fn on_read(&mut self, read: &Range<u64>) -> ReadPlan {
-        if !self.is_sequential(read) {
+        let length = read.end - read.start;
+        let tolerance = length.saturating_mul(2).clamp(REORDER_TOLERANCE_BYTES, LARGEST_REORDER_TOLERANCE_BYTES);
+        if !self.is_sequential(read, tolerance) {
             (self.expected, self.fetched_to, self.window) = (read.end, read.end, 0);
             self.unread_bytes = self.size_bytes.saturating_sub(read.end);
             return ReadPlan { sequential: false, ahead: None, keep_from: u64::MAX };
         }
-        self.window = (self.window * 2).clamp(FIRST_WINDOW_BYTES, LARGEST_WINDOW_BYTES);
+        // A window smaller than a read would split each of the next reads into two requests per node.
+        let previous = if read.start == 0 { self.window.max(length) } else { self.window };
+        self.window = previous.saturating_mul(2).clamp(FIRST_WINDOW_BYTES, LARGEST_WINDOW_BYTES);
+        // Retained cells use read-ahead memory, so retain more only for a read that has been overtaken.
+        let retained = if read.start > self.expected { tolerance } else { REORDER_TOLERANCE_BYTES };
         self.expected = self.expected.max(read.end);
         self.fetched_to = self.fetched_to.max(self.expected);
         let target = self.expected.saturating_add(self.window).min(self.size_bytes);
@@ -52,10 +60,9 @@ impl ReadAhead {
         if ahead.is_some() {
             self.fetched_to = target;
         }
-        self.unread_bytes = self.unread_bytes.saturating_sub(read.end - read.start);
+        self.unread_bytes = self.unread_bytes.saturating_sub(length);
         // Release everything once the file has been read, since it may stay open for a long time.
-        let keep_from =
-            if self.unread_bytes == 0 { u64::MAX } else { self.expected.saturating_sub(REORDER_TOLERANCE_BYTES) };
+        let keep_from = if self.unread_bytes == 0 { u64::MAX } else { self.expected.saturating_sub(retained) };
         ReadPlan { sequential: true, ahead, keep_from }
     }
 
@@ -64,11 +71,11 @@ impl ReadAhead {
         self.fetched_to = self.fetched_to.min(start);
     }
 
-    fn is_sequential(&self, read: &Range<u64>) -> bool {
+    fn is_sequential(&self, read: &Range<u64>, tolerance: u64) -> bool {
         if self.window == 0 {
             return read.start == self.expected;
         }
-        read.start <= self.expected + REORDER_TOLERANCE_BYTES && read.start + REORDER_TOLERANCE_BYTES >= self.expected
+        read.start.abs_diff(self.expected) <= tolerance
     }
 }
 
@@ -80,6 +87,7 @@ mod tests {
 
     const SIZE: u64 = 1 << 30;
     const READ: u64 = 128 << 10;
+    const LARGE_READ: u64 = 1 << 20;
 
     #[test]
     fn read_ahead_keeps_nothing_once_the_whole_file_is_read() {
@@ -122,6 +130,23 @@ mod tests {
         assert!(ahead.on_read(&(2 * READ..3 * READ)).sequential);
         let plan = ahead.on_read(&(READ..2 * READ));
         assert!(plan.sequential && plan.keep_from <= READ);
+    }
+
+    #[test]
+    fn swapped_large_reads_stay_sequential() {
+        let mut ahead = ReadAhead::new(SIZE);
+        ahead.on_read(&(0..LARGE_READ));
+        let overtaking = ahead.on_read(&(2 * LARGE_READ..3 * LARGE_READ));
+        assert!(overtaking.sequential && overtaking.keep_from <= LARGE_READ);
+        assert!(ahead.on_read(&(LARGE_READ..2 * LARGE_READ)).sequential);
+    }
+
+    #[test]
+    fn large_reads_from_the_start_need_few_fetches() {
+        let mut ahead = ReadAhead::new(8 * LARGE_READ);
+        let plans = (0..8).map(|number| ahead.on_read(&(number * LARGE_READ..(number + 1) * LARGE_READ)));
+        let fetched: Vec<_> = plans.filter_map(|plan| plan.ahead).collect();
+        assert_eq!(fetched, [1..3, 3..6, 6..8].map(|reads| reads.start * LARGE_READ..reads.end * LARGE_READ));
     }
 
     #[test]
