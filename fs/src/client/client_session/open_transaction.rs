@@ -21,6 +21,8 @@ pub(crate) struct OpenTransaction {
     /// If set, a commit that fails because its key has changed leaves the transaction open, and the writer must abort
     /// it.
     pub(crate) survives_conflict: AtomicBool,
+    /// Set before the first row is written.
+    pub(crate) has_rows: AtomicBool,
     pub(crate) report: Mutex<NodeReport>,
     /// The restarted and dead nodes of the segment, from the latest heartbeat response; empty if there are none.
     pub(crate) degraded: watch::Sender<wire::DegradedSegment>,
@@ -58,6 +60,7 @@ impl OpenTransaction {
             transaction: Some(self.id.into()),
             segment: self.segment.to_wire(),
             nodes: self.report.lock().nodes.iter().map(|(node, ..)| node.to_wire()).collect(),
+            unused: !self.has_rows.load(Ordering::Relaxed),
         }
     }
 }

@@ -48,6 +48,7 @@ pub(crate) struct FakeMasterState {
     pub(crate) refused_openings: VecDeque<Refusal>,
     pub(crate) commits_received: usize,
     pub(crate) aborted: Vec<wire::TransactionId>,
+    pub(crate) unused_aborts: usize,
     pub(crate) heartbeats: Vec<wire::HeartbeatRequest>,
     /// Whether heartbeats report degraded segments and failed nodes are reused. Masters of formats 1 and 2 do neither.
     pub(crate) reports_degraded: bool,
@@ -115,6 +116,7 @@ impl FakeMaster {
             refused_openings: VecDeque::new(),
             commits_received: 0,
             aborted: Vec::new(),
+            unused_aborts: 0,
             heartbeats: Vec::new(),
             reports_degraded: false,
             dead_boots: Vec::new(),
@@ -366,6 +368,7 @@ impl Metadata for Service {
         if state.fault == Some(MasterFault::LosesAborts) {
             return Err(Status::unavailable("connection broke"));
         }
+        state.unused_aborts += usize::from(request.get_ref().unused);
         state.aborted.push(request.into_inner().transaction.unwrap());
         Ok(Response::new(wire::AbortTransactionResponse {}))
     }

@@ -234,6 +234,20 @@ async fn a_dropped_writer_aborts_its_transaction() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn only_a_segment_without_rows_is_aborted_as_unused() {
+    let cluster = FakeCluster::start(small_layout()).await;
+    let client = cluster.client().await;
+    for rows in [0, 1] {
+        let mut segment = client.begin(&key("key"), Precondition::None, None).await.unwrap();
+        for row in 0..rows {
+            segment.write_row(row, bytes(1).into()).await.unwrap();
+        }
+        segment.abort().await;
+        assert_eq!(cluster.master.state.lock().unused_aborts, 1);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn lost_abort_is_retried_after_a_heartbeat() {
     let cluster = FakeCluster::start(small_layout()).await;
     let options = ClientOptions { unanswered_limit: Duration::ZERO, ..cluster.options() };

@@ -60,6 +60,7 @@ impl Connection {
             exclusive: precondition == Precondition::Absent,
             sent_bytes_per_node: AtomicU64::new(0),
             survives_conflict: AtomicBool::new(false),
+            has_rows: AtomicBool::new(false),
             report: Mutex::default(),
             degraded: watch::Sender::default(),
         });

@@ -198,6 +198,7 @@ impl UnsealedSegment {
             let why = format!("row {row} with {} bytes does not fit a segment of layout {layout}", data.len());
             return Err(ClientError::InvalidRequest { why });
         }
+        self.transaction.has_rows.store(true, Ordering::Relaxed);
         if row == 0 && self.rows.is_empty() {
             data = pad_with_zeros(data, self.unsent.as_ref().map_or(0, Bytes::len));
             if data.len() <= self.connection.options.kept_contents_bytes.min(INLINE_DATA_LIMIT_BYTES) {

@@ -27,6 +27,8 @@ pub(crate) struct AbortRequest {
     pub segment: SegmentId,
     /// The nodes that the transaction wrote to.
     pub nodes: Vec<NodeId>,
+    /// Whether the transaction wrote no row.
+    pub unused: bool,
 }
 
 impl TryFrom<wire::AbortTransactionRequest> for AbortRequest {
@@ -46,6 +48,7 @@ impl TryFrom<wire::AbortTransactionRequest> for AbortRequest {
                 .filter(|id| !id.is_empty())
                 .map(|id| NodeId::from_wire(id))
                 .collect::<Result<_, _>>()?,
+            unused: request.unused,
         })
     }
 }
@@ -76,6 +79,12 @@ impl TransactionAborter {
         if open.as_ref().is_some_and(|open| open.segment != request.segment) {
             let why = format!("transaction {} belongs to a different segment", request.transaction);
             return Err(Refusal::InvalidRequest { why }.into());
+        }
+        // There is no commit to prevent and no chunk to delete. An exclusive transaction still needs the marker, or a
+        // delayed heartbeat would lock its key again.
+        if request.unused && open.as_ref().is_some_and(|open| !open.exclusive) {
+            self.table.remove(request.transaction);
+            return Ok(());
         }
         let mut places = open.map(|open| open.places).unwrap_or_default();
         for place in request.nodes.iter().filter_map(|node| self.nodes.table().get(*node)).map(|member| member.place())

@@ -243,6 +243,24 @@ async fn stale_heartbeat_does_not_reopen_a_committed_transaction() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn abort_of_unused_transaction_is_logged_only_if_it_locks_a_key() {
+    let world = TestCluster::new(6).await;
+    let session = world.session().await;
+    for (sequence, exclusive) in [(1, false), (2, true)] {
+        let opened = world.open(session, sequence, "a", exclusive).await.unwrap();
+        let abort = wire::AbortTransactionRequest {
+            transaction: Some(TransactionId { session, sequence }.into()),
+            segment: opened.segment,
+            nodes: Vec::new(),
+            unused: true,
+        };
+        world.leader.abort_transaction(abort.try_into().unwrap()).await.unwrap();
+        assert!(world.leader.transactions().is_empty());
+        assert_eq!(world.count(crate::state::keys::GARBAGE), usize::from(exclusive));
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn session_cannot_report_foreign_transactions() {
     let world = TestCluster::new(6).await;
     let (session, other) = (world.session().await, world.session().await);
@@ -253,6 +271,7 @@ async fn session_cannot_report_foreign_transactions() {
         transaction: Some(wire::TransactionId { session: session.0, sequence: 1 }),
         segment: SegmentId::generate().to_wire(),
         nodes: Vec::new(),
+        unused: false,
     };
     let refused = refusal(world.leader.abort_transaction(abort.try_into().unwrap()).await);
     assert!(matches!(refused, Refusal::InvalidRequest { .. }), "{refused}");

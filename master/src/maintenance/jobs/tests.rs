@@ -198,6 +198,7 @@ async fn chunks_of_an_aborted_transaction_are_collected() {
         transaction: Some(wire::TransactionId { session: session.0, sequence: 1 }),
         segment: opened.segment.clone(),
         nodes: Vec::new(),
+        unused: false,
     };
     world.leader.abort_transaction(abort.try_into().unwrap()).await.unwrap();
     assert!(world.leader.transactions().is_empty());
@@ -277,6 +278,7 @@ async fn abort_markers_are_deleted_with_their_session() {
         transaction: Some(wire::TransactionId { session: session.0, sequence: 1 }),
         segment: opened.segment,
         nodes: Vec::new(),
+        unused: false,
     };
     world.leader.abort_transaction(abort.try_into().unwrap()).await.unwrap();
     assert_eq!(world.count(&keys::aborted_prefix(session)), 1);

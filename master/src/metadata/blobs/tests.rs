@@ -315,6 +315,7 @@ async fn an_aborted_transaction_cannot_be_committed_even_by_the_next_master() {
         transaction: Some(wire::TransactionId { session: session.0, sequence: 1 }),
         segment: request.sealed.as_ref().unwrap().id.clone(),
         nodes: Vec::new(),
+        unused: false,
     };
     world.leader.abort_transaction(abort.clone().try_into().unwrap()).await.unwrap();
     world.leader.abort_transaction(abort.try_into().unwrap()).await.unwrap();
@@ -331,6 +332,7 @@ async fn an_abort_after_the_commit_changes_nothing() {
         transaction: Some(wire::TransactionId { session: session.0, sequence: 1 }),
         segment: request.sealed.as_ref().unwrap().id.clone(),
         nodes: request.sealed.unwrap().chunks.iter().map(|chunk| chunk.node.clone()).collect(),
+        unused: false,
     };
     world.leader.abort_transaction(abort.try_into().unwrap()).await.unwrap();
     assert_eq!(world.count(keys::GARBAGE), 0);

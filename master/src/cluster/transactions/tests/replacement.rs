@@ -136,6 +136,7 @@ async fn replacement_fails_for_an_ended_transaction() {
         transaction: Some(wire::TransactionId { session: session.0, sequence: 1 }),
         segment: opened.segment.clone(),
         nodes: Vec::new(),
+        unused: false,
     };
     world.leader.abort_transaction(abort.try_into().unwrap()).await.unwrap();
     let refused = refusal(replace(&world, session, &opened).await);

@@ -112,6 +112,7 @@ impl Model {
             transaction: Some(wire::TransactionId { session: session.0, sequence }),
             segment: request.sealed.unwrap().id,
             nodes: Vec::new(),
+            unused: false,
         };
         // The abort fails if the session has ended.
         drop(self.world.leader.abort_transaction(abort.try_into().unwrap()).await);
