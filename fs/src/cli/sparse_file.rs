@@ -31,7 +31,8 @@ pub(crate) struct HoleCursor {
 }
 
 impl HoleCursor {
-    /// Creates a cursor at the start of a file. It looks for holes only if the file has fewer blocks than its size needs.
+    /// Creates a cursor at the start of a file. It looks for holes only if the file has fewer blocks than its size
+    /// needs.
     pub(crate) fn new(metadata: &Metadata) -> Self {
         let is_sparse = metadata.is_file() && metadata.blocks().saturating_mul(STAT_BLOCK_BYTES) < metadata.len();
         Self { position: 0, data_end: if is_sparse { 0 } else { u64::MAX }, size_bytes: metadata.len() }

@@ -40,6 +40,8 @@ pub(crate) enum Call {
 #[derive(Clone)]
 pub(crate) struct FakeStore(Arc<Mutex<FakeStoreState>>);
 
+/// The boolean fields are independent switches, so they are not an enum.
+#[allow(clippy::struct_excessive_bools)]
 struct FakeStoreState {
     layout: Layout,
     keys: BTreeMap<Key, (KeyEntry, Arc<StoredBlob>)>,

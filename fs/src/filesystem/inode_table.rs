@@ -70,8 +70,8 @@ impl<S: BlobStore> InodeTable<S> {
         self.nodes.lock().by_inode.get(&inode).ok_or(FsError::LookAgain)?.file_attributes(inode)
     }
 
-    /// Records the change time and the holes that the store has reported for the file of `inode`. Returns the latest known
-    /// change time, so that a late response cannot lower it.
+    /// Records the change time and the holes that the store has reported for the file of `inode`. Returns the latest
+    /// known change time, so that a late response cannot lower it.
     pub(super) fn record_stamp(&self, inode: Inode, found: &StampedEntry) -> ChangeTime {
         let mut nodes = self.nodes.lock();
         let Some(record) = nodes.by_inode.get_mut(&inode) else { return found.changed };

@@ -13,8 +13,8 @@ const TAIL_EXTENTS: Range<usize> = 32..65;
 /// The number of neighbouring extents that become one if a file exceeds its limit.
 const GROUP_EXTENTS: usize = 16;
 
-/// Returns the ranges of rows that a commit must copy, each into one extent, in order. The file then has at most `limit`
-/// extents.
+/// Returns the ranges of rows that a commit must copy, each into one extent, in order. The file then has at most
+/// `limit` extents.
 pub(super) fn plan_merges(runs: &[Run], row_size_bytes: u64, limit: usize) -> Vec<Range<u64>> {
     let tail = small_tail(runs, row_size_bytes).filter(|tail| runs.len() - tail.len() < limit);
     let merged = tail.map_or_else(|| smallest_groups(runs, limit), |tail| vec![tail]);

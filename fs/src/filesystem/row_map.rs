@@ -250,7 +250,8 @@ mod tests {
                 }
                 prop_assert_eq!(map.place(model.len() as u64), None);
                 prop_assert!(map.runs.windows(2).all(|pair| !pair[0].is_continued_by(&pair[1])));
-                let data: Vec<u64> = (0..).zip(&model).filter(|(_, place)| **place != RowLocation::Hole).map(|(row, _)| row).collect();
+                let stored = (0..).zip(&model).filter(|(_, place)| **place != RowLocation::Hole);
+                let data: Vec<u64> = stored.map(|(row, _)| row).collect();
                 prop_assert_eq!(map.hole_rows(), (model.len() - data.len()) as u64);
                 prop_assert!(map.data_in(3..9).flatten().eq(data.into_iter().filter(|row| (3..9).contains(row))));
                 let open = SegmentId::generate();

@@ -156,8 +156,8 @@ impl Adoption {
         }
     }
 
-    /// Returns the blob that the key of `commit` points at, if the nodes' listings prove that too few chunks are left to
-    /// read it. Skips the check if `commit` replaces that blob anyway.
+    /// Returns the blob that the key of `commit` points at, if the nodes' listings prove that too few chunks are left
+    /// to read it. Skips the check if `commit` replaces that blob anyway.
     async fn unreadable_blob(&self, commit: &CommitRequest) -> Result<Option<BlobId>, Failure> {
         let (blob, segments) = {
             let view = self.ledger.view()?;

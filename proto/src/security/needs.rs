@@ -153,12 +153,15 @@ needs! {
         let needs = Needs::keys([rights_for_changes(&it.before), vec![(Right::Write, it.key.as_str())]].concat());
         // The service refuses a request with more parts.
         let sources = it.parts.iter().take(PAGED_EXTENTS_LIMIT).chain([&it.source]);
-        Needs { blobs: sources.filter_map(|id| BlobId::from_wire(id).ok()).collect(), ..needs }.in_request_session(it.request.as_ref())
+        let blobs = sources.filter_map(|id| BlobId::from_wire(id).ok()).collect();
+        Needs { blobs, ..needs }.in_request_session(it.request.as_ref())
     };
     LookUpRequest: |it| match &it.target {
         Some(look_up_request::Target::Key(key)) if it.entry_only => Needs::keys([(Right::List, key.as_str())]),
         Some(look_up_request::Target::Key(key)) => Needs::keys([(Right::Read, key.as_str())]),
-        Some(look_up_request::Target::Blob(id)) => Needs { blobs: BlobId::from_wire(id).into_iter().collect(), ..Needs::of(Role::Client) },
+        Some(look_up_request::Target::Blob(id)) => {
+            Needs { blobs: BlobId::from_wire(id).into_iter().collect(), ..Needs::of(Role::Client) }
+        }
         None => Needs::of(Role::Client),
     };
     WatchRequest: |it| Needs::keys([(Right::List, literal_start(&it.pattern))]);

@@ -118,8 +118,8 @@ impl FoundBlob {
         })
     }
 
-    /// Validates the last response of a lookup with the metadata of all its responses. `known` supplies the entry if the
-    /// blob was looked up by id.
+    /// Validates the last response of a lookup with the metadata of all its responses. `known` supplies the entry if
+    /// the blob was looked up by id.
     pub(super) fn from_wire(
         response: wire::LookUpResponse,
         fetched: FetchedMetadata,

@@ -61,10 +61,10 @@ pub struct BlobCommit {
 
 impl BlobCommit {
     /// Encodes the commit request with `sealed` as its segment. Nodes store the result for orphan recovery.
-    pub(super) fn encode_with(&self, sealed: Segment) -> Bytes {
+    pub(super) fn encode_with(&self, sealed: &Segment) -> Bytes {
         let pages = pages_for_nodes(&self.pages(), sealed.id);
         let request = commit_request(self, FileChange::default());
-        wire::CommitBlobRequest { sealed: Some((&sealed).into()), pages, ..request }.encode_to_vec().into()
+        wire::CommitBlobRequest { sealed: Some(sealed.into()), pages, ..request }.encode_to_vec().into()
     }
 
     /// Returns the blob's extent pages, or none if its record can hold the extents.
@@ -119,8 +119,8 @@ impl Connection {
         Ok((self.changed_to(&commit.key, response.applied_index, response.entry)?, results))
     }
 
-    /// Returns the commit's pages, without the extents of those that the blob it is based on already has. After an error,
-    /// the commit's transaction has ended.
+    /// Returns the commit's pages, without the extents of those that the blob it is based on already has. After an
+    /// error, the commit's transaction has ended.
     async fn pages_to_send(&self, commit: &BlobCommit, file: FileChange) -> Result<Vec<wire::ExtentPage>, ClientError> {
         let pages = commit.pages();
         let base = match commit.precondition {

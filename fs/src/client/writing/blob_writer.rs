@@ -112,7 +112,7 @@ impl BlobWriter {
         self.rows += extent.rows;
         match self.extents.last_mut().filter(|last| last.segment == extent.segment) {
             Some(last) => {
-                (last.rows, last.length_bytes) = (last.rows + extent.rows, last.length_bytes + extent.length_bytes)
+                (last.rows, last.length_bytes) = (last.rows + extent.rows, last.length_bytes + extent.length_bytes);
             }
             None => self.extents.push(extent),
         }

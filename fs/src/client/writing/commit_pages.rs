@@ -59,8 +59,8 @@ mod tests {
             let overwritten = usize::from(at < extents.len() && commit % 3 == 0);
             extents.splice(at..at + overwritten, [Extent { segment, first_row: 0, rows: 1, length_bytes: 1 }]);
             let pages = ExtentPage::split(&extents);
-            let copied = pages_for_nodes(&pages, segment).into_iter().filter(|page| !page.extents.is_empty());
-            copies.insert(segment, copied.map(|page| page.id).collect());
+            let complete = pages_for_nodes(&pages, segment).into_iter().filter(|page| !page.extents.is_empty());
+            copies.insert(segment, complete.map(|page| page.id).collect());
             assert!(copies[&segment].len() <= 6, "the copy does not grow with the file");
             if commit % 10 == 0 {
                 let found: HashSet<_> = extents.iter().flat_map(|extent| &copies[&extent.segment]).collect();

@@ -23,8 +23,8 @@ pub struct Part {
     pub key: Key,
     /// The blob that the key must point at.
     pub blob: BlobId,
-    /// An offset in the larger blob, and the sum of the part's row digests at that offset. A row's digest depends on its
-    /// position, so a part that starts at any other offset except 0 is read to compute the sum.
+    /// An offset in the larger blob, and the sum of the part's row digests at that offset. A row's digest depends on
+    /// its position, so a part that starts at any other offset except 0 is read to compute the sum.
     pub digest_at: Option<(u64, Digest)>,
 }
 
@@ -123,13 +123,13 @@ fn concatenate(parts: &[Part], found: &[Arc<FoundBlob>]) -> Result<(Vec<Extent>,
             for extent in part.blob().extents.iter().chain(&hole) {
                 match extents.last_mut().filter(|last| last.is_hole() && extent.is_hole()) {
                     Some(last) => {
-                        *last = Extent::hole(last.rows + extent.rows, last.length_bytes + extent.length_bytes)
+                        *last = Extent::hole(last.rows + extent.rows, last.length_bytes + extent.length_bytes);
                     }
                     None => extents.push(*extent),
                 }
             }
         }
-        size = size.checked_add(length_bytes).ok_or_else(|| invalid("the total size overflows".to_owned()))?;
+        size = size.checked_add(length_bytes).ok_or_else(|| invalid("the total size overflows"))?;
         offsets.push(size);
     }
     Ok((extents, offsets))
@@ -138,12 +138,12 @@ fn concatenate(parts: &[Part], found: &[Arc<FoundBlob>]) -> Result<(Vec<Extent>,
 fn check_fit(key: &Key, own: Option<&Layout>, layout: &Layout, offset: u64) -> Result<(), ClientError> {
     let (key, row_size) = (key.as_str(), layout.row_size_bytes());
     if own.is_some_and(|own| own != layout) {
-        return Err(invalid(format!(
+        return Err(invalid(&format!(
             "part {key:?} has another layout than the parts before it; write all in one layout"
         )));
     }
     if !offset.is_multiple_of(row_size as u64) {
-        return Err(invalid(format!(
+        return Err(invalid(&format!(
             "part {key:?} would start at {offset}; the size of each earlier part must be a multiple of {row_size}"
         )));
     }
@@ -152,11 +152,11 @@ fn check_fit(key: &Key, own: Option<&Layout>, layout: &Layout, offset: u64) -> R
 
 fn check_count(what: &str, count: usize) -> Result<(), ClientError> {
     if count > PAGED_EXTENTS_LIMIT {
-        return Err(invalid(format!("more than {PAGED_EXTENTS_LIMIT} {what}; use fewer and larger parts")));
+        return Err(invalid(&format!("more than {PAGED_EXTENTS_LIMIT} {what}; use fewer and larger parts")));
     }
     Ok(())
 }
 
-fn invalid(why: String) -> ClientError {
+fn invalid(why: &str) -> ClientError {
     ClientError::InvalidRequest { why: format!("cannot compose the blob: {why}") }
 }

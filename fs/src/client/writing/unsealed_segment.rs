@@ -316,7 +316,7 @@ impl UnsealedSegment {
         let segment =
             |chunks| Segment { id, layout, length_bytes, chunks, contents: None, uses: 0, version: 0, transaction };
         let unplaced = self.tallies.iter().map(|tally| chunk_record(tally, None)).collect();
-        let encoded_commit = commit.map(|commit| commit.encode_with(segment(unplaced))).unwrap_or_default();
+        let encoded_commit = commit.map(|commit| commit.encode_with(&segment(unplaced))).unwrap_or_default();
         let mut replacements_left = REPLACEMENTS_LIMIT;
         loop {
             self.seal_targets(&encoded_commit).await;

@@ -45,8 +45,8 @@ impl<S: BlobStore> Contents<S> {
         Some(rows.start * row_size..self.filled_bytes.min(rows.end * row_size)).filter(|data| data.end > offset)
     }
 
-    /// Plans how to turn `range` into zeros. Returns `None` if it has no data. This reads rows back and may be slow, so it
-    /// does not modify the file.
+    /// Plans how to turn `range` into zeros. Returns `None` if it has no data. This reads rows back and may be slow, so
+    /// it does not modify the file.
     pub(crate) async fn plan_punch(
         &mut self,
         target: &CommitTarget,

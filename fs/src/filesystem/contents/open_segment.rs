@@ -127,8 +127,8 @@ impl<S: BlobStore> Contents<S> {
         Ok(())
     }
 
-    /// Copies each of `ranges` to the end of the open segment, where it becomes one extent. The ranges must be in order,
-    /// and no row may be dirty.
+    /// Copies each of `ranges` to the end of the open segment, where it becomes one extent. The ranges must be in
+    /// order, and no row may be dirty.
     pub(super) async fn merge(&mut self, target: &CommitTarget, ranges: Vec<Range<u64>>) -> Result<(), FsError> {
         if ranges.is_empty() {
             return Ok(());

@@ -66,8 +66,8 @@ impl<S: BlobStore> FileSystem<S> {
         Err(FsError::LookAgain)
     }
 
-    /// Turns `range` into zeros, and its whole rows into a hole. Extends the file to cover the range unless `keeps_size`
-    /// is set. Returns false, and changes nothing, if the caller must write the zeros instead.
+    /// Turns `range` into zeros, and its whole rows into a hole. Extends the file to cover the range unless
+    /// `keeps_size` is set. Returns false, and changes nothing, if the caller must write the zeros instead.
     pub async fn punch(&self, handle: u64, range: Range<u64>, keeps_size: bool) -> Result<bool, FsError> {
         let handle = self.handles.get(handle)?;
         let Handle::Writer(Writer { session, inode, .. }) = handle.as_ref() else { return Err(FsError::BadHandle) };

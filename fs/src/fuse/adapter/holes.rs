@@ -9,7 +9,8 @@ use crate::filesystem::{BlobStore, SeekTarget};
 
 /// Handlers for `fallocate` and `lseek`.
 impl<S: BlobStore> Adapter<S> {
-    /// Reserves or zeroes a range. Programs try the modes and fall back to writing, so EOPNOTSUPP does not fail the file.
+    /// Reserves or zeroes a range. Programs try the modes and fall back to writing, so EOPNOTSUPP does not fail the
+    /// file.
     pub(super) fn allocate(
         &self,
         (inode, handle): (INodeNo, FileHandle),

@@ -132,7 +132,8 @@ pub(crate) fn compute_removal_cost(
     Ok(cost)
 }
 
-/// Returns whether a blob with these segments has a chunk at `place`, and whether the blob is unreadable without that place.
+/// Returns whether a blob with these segments has a chunk at `place`, and whether the blob is unreadable without that
+/// place.
 fn blob_impact(
     state: &State<'_>,
     segments: &[SegmentId],

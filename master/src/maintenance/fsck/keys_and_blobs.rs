@@ -102,7 +102,7 @@ fn check_blob(
     } else {
         checked.moved_blobs.push((blob.id, blob.key.to_string()));
     }
-    checked.problems.extend(check_extents_of(state, &record, key)?);
+    checked.problems.extend(check_extents_of(state, &record, key.as_deref())?);
     Ok(())
 }
 
@@ -118,9 +118,9 @@ fn points_at(state: &State<'_>, blob: &Blob) -> Result<bool, StateError> {
     Ok(state.entry(&blob.key)?.is_some_and(|found| found.record.blob == blob.id))
 }
 
-fn check_extents_of(state: &State<'_>, record: &BlobRecord, key: Option<String>) -> Result<Vec<Problem>, StateError> {
+fn check_extents_of(state: &State<'_>, record: &BlobRecord, key: Option<&str>) -> Result<Vec<Problem>, StateError> {
     let blob = &record.blob;
-    let of_blob = |kind, why: String| Problem::of_blob(kind, blob.id, key.clone(), why);
+    let of_blob = |kind, why: String| Problem::of_blob(kind, blob.id, key.map(str::to_owned), why);
     let checked = if record.is_paged() {
         let pages = record.pages.iter().map(|id| state.page_record(*id)).collect::<Result<Option<Vec<_>>, _>>()?;
         let Some(pages) = pages else {

@@ -49,6 +49,9 @@ impl HasSegmentId for Segment {
     }
 }
 
+/// One step of a scan that counts uses. Returns the key at which to continue.
+type UseScan = fn(&mut UseCounts, &State<'_>, &[u8]) -> Result<Option<Bytes>, StateError>;
+
 /// The results of a second listing, by location and segment. Nodes that did not respond are absent.
 type SecondListing = HashMap<ChunkPlace, HashMap<SegmentId, ListedChunk>>;
 
@@ -237,7 +240,7 @@ impl<'a> SegmentPass<'a> {
         for problem in &self.held {
             uses.request_key(problem.segment.expect("every held problem has a segment"));
         }
-        let scans: [(_, fn(&mut UseCounts, &State<'_>, &[u8]) -> _); 3] = [
+        let scans: [(_, UseScan); 3] = [
             (keys::BLOBS, UseCounts::count_in_blobs),
             (keys::PAGES, UseCounts::count_in_extent_pages),
             (keys::PAGE_USES, UseCounts::read_page_uses),
