@@ -1,5 +1,7 @@
 //! Health checks that derive a list of problems from a cluster's status.
 
+use std::collections::HashSet;
+
 use cairn_proto::ids::NodeId;
 use cairn_proto::wire::{GetStatusResponse, MasterState, NodeInfo, NodeState};
 
@@ -101,7 +103,17 @@ fn daemon_problems(status: &GetStatusResponse) -> impl Iterator<Item = Problem> 
     let (down, in_maintenance) =
         (in_state(&[NodeState::Dead, NodeState::Suspect]), in_state(&[NodeState::Maintenance]));
     let masters = status.masters.iter().filter(|master| master.state() == MasterState::Unreachable);
+    // The old identity of a wiped node stays active until its heartbeats time out, although its chunks are gone.
+    let mut seats = HashSet::new();
+    let active = status.nodes.iter().filter(|node| node.state() == NodeState::Active);
+    let wiped = active.filter(|node| !seats.insert((&node.name, &node.address)));
     [
+        problem_with_names(
+            ProblemKind::NodesDown,
+            wiped.map(|node| node.name.as_str()),
+            "nodes that restarted without their data",
+            "wait until their chunks are rebuilt",
+        ),
         problem_with_names(
             ProblemKind::NodesDown,
             down.iter().map(String::as_str),

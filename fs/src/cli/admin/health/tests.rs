@@ -163,3 +163,11 @@ fn json_fields_are_stable() {
         r#"{"level":"critical","problems":[{"kind":"no_master","level":"critical","message":"the elected master is unavailable: why"}]}"#
     );
 }
+
+#[test]
+fn node_that_returned_without_its_data_blocks_full_redundancy_at_once() {
+    let mut status = healthy();
+    status.nodes.push(status.nodes[0].clone());
+    let health = Health::of(&status);
+    assert!(health.blocker(Writes).is_none() && health.blocker(FullRedundancy).is_some());
+}
