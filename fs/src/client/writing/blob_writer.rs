@@ -19,6 +19,8 @@ pub struct BlobWriter {
     layout: Option<Layout>,
     segment: Option<SegmentWriter>,
     row: BytesMut,
+    /// Whether `row` continues a hole, and has only zeros from [`Self::write_zeros`].
+    continues_hole: bool,
     /// The extents of the rows before `row`.
     extents: Vec<Extent>,
     /// The number of rows before `row`, including holes.
@@ -53,6 +55,7 @@ impl BlobWriter {
             layout,
             segment: None,
             row: BytesMut::new(),
+            continues_hole: false,
             extents: Vec::new(),
             rows: 0,
             sent_rows: 0,
@@ -67,6 +70,7 @@ impl BlobWriter {
         while !bytes.is_empty() {
             let row_size = self.open_segment().await?.layout().row_size_bytes();
             let (taken, rest) = bytes.split_at(bytes.len().min(row_size - self.row.len()));
+            self.continues_hole = false;
             self.row.extend_from_slice(taken);
             self.size_bytes += taken.len() as u64;
             bytes = rest;
@@ -91,7 +95,9 @@ impl BlobWriter {
                 length %= row_size as u64;
             } else {
                 let zeros = usize::try_from(length).unwrap_or(row_size).min(row_size - self.row.len());
+                let follows_hole = self.row.is_empty() && self.extents.last().is_some_and(Extent::is_hole);
                 self.write(&vec![0; zeros]).await?;
+                self.continues_hole = follows_hole && !self.row.is_empty();
                 length -= zeros as u64;
             }
         }
@@ -179,6 +185,10 @@ impl BlobWriter {
     }
 
     async fn send_last_row(&mut self) -> Result<(), ClientError> {
+        if std::mem::take(&mut self.continues_hole) {
+            let length_bytes = self.row.split().len() as u64;
+            self.add_extent(Extent::hole(1, length_bytes));
+        }
         if self.row.is_empty() { Ok(()) } else { self.send_row().await }
     }
 

@@ -92,7 +92,11 @@ impl<S: BlobStore> Contents<S> {
     pub(super) async fn fill(&mut self, target: &CommitTarget, end: u64) -> Result<(), FsError> {
         while self.filled_bytes < end {
             let (row, within) = self.split(self.filled_bytes);
-            if (within == 0 || self.is_hole(row)) && self.store.allows_extent_pages() {
+            // A hole below one row would save little, and would keep older clients from reading the file.
+            let starts_hole = within == 0 && end - self.filled_bytes >= self.row_size() as u64;
+            let extends_hole =
+                self.layout.row_count(self.filled_bytes).checked_sub(1).is_some_and(|last| self.is_hole(last));
+            if (starts_hole || extends_hole) && self.store.allows_extent_pages() {
                 // A buffered last row needs its location before the hole follows it.
                 self.evict_row(target).await?;
                 self.rows.replace(row..self.layout.row_count(end), RowLocation::Hole);

@@ -108,6 +108,16 @@ async fn s69_holes_are_not_stored_and_seek_finds_them() {
 }
 
 #[tokio::test]
+async fn s69_gap_below_one_row_is_stored() {
+    let kernel = Kernel::new();
+    kernel.put("f", b"").await.unwrap();
+    for size_bytes in [100, ROW_BYTES + 100] {
+        kernel.truncate("f", size_bytes).await.unwrap();
+        assert_eq!(kernel.stat("f").await.unwrap().hole_bytes, 0);
+    }
+}
+
+#[tokio::test]
 async fn s70_row_that_small_punches_have_emptied_becomes_a_hole() {
     let kernel = Kernel::new();
     kernel.store.put("f", &vec![1; 3 * ROW]);

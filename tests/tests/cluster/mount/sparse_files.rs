@@ -45,7 +45,7 @@ with open(image, "wb") as file:
     for number in range(10):
         file.seek(number * 10 * GIB + 12345)
         file.write(os.urandom(MIB))
-    file.truncate(100 * GIB)
+    file.truncate(100 * GIB + 5000)
 expected = data_of(image)
 
 shell(f"cp {image} {here}/image; cp {there}/image {there}/copy; {cairn} put {image} put; truncate -s 2T {here}/empty")
@@ -55,6 +55,8 @@ shell(f"{cairn} get image {local.name}/got; cp {here}/copy {local.name}/copied")
 for path in [f"{there}/image", f"{here}/copy", f"{there}/put", f"{local.name}/got", f"{local.name}/copied"]:
     assert data_of(path) == expected, path
     assert 10 * MIB <= stored_bytes(path) < 15 * MIB, (path, stored_bytes(path))
+with open(f"{there}/put", "rb") as file:
+    fails_with(errno.ENXIO, os.lseek, file.fileno(), 91 * GIB, os.SEEK_DATA)
 assert data_of(f"{there}/empty") == (2 << 40, {}) and stored_bytes(f"{there}/empty") == 0
 for path in [f"{there}/image", f"{there}/empty"]:
     with open(path, "rb") as file:
