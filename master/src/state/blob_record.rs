@@ -1,7 +1,7 @@
 //! The stored form of a blob, whose extents are either in its own record or in extent pages.
 
 use cairn_proto::ids::{PageId, SegmentId};
-use cairn_proto::records::{Blob, Extent};
+use cairn_proto::records::{Blob, Extent, ExtentPage};
 use cairn_proto::{Refusal, wire};
 
 use crate::state::State;
@@ -17,9 +17,9 @@ pub struct BlobRecord {
 }
 
 impl BlobRecord {
-    /// Returns whether the blob is paged. That includes a blob that is one hole, although it has no pages.
+    /// Returns whether the blob is paged.
     pub fn is_paged(&self) -> bool {
-        self.blob.extents.is_empty() && self.blob.size_bytes > 0
+        ExtentPage::are_used_by(&self.blob.extents, self.blob.size_bytes)
     }
 
     /// Returns all extents of the blob.

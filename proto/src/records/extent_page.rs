@@ -67,6 +67,13 @@ impl ExtentPage {
         extents.len() > EXTENTS_LIMIT || extents.iter().any(Extent::is_hole)
     }
 
+    /// Returns whether a blob is paged, given its size and the extents in its own record or commit request. That
+    /// includes a blob that is one hole, although it has no pages.
+    #[must_use]
+    pub const fn are_used_by(own_extents: &[Extent], size_bytes: u64) -> bool {
+        own_extents.is_empty() && size_bytes > 0
+    }
+
     /// Splits the extents of a blob into pages. A blob that is one hole has no pages.
     #[must_use]
     pub fn split(extents: &[Extent]) -> Vec<Self> {

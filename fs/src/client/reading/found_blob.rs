@@ -5,7 +5,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use cairn_codec::Layout;
 use cairn_proto::ids::{NodeId, PageId, SegmentId};
-use cairn_proto::records::{Blob, Chunk, Extent, KeyEntry, Node, Segment, StampedEntry, open_id_of_paged_blob};
+use cairn_proto::records::{
+    Blob, Chunk, Extent, ExtentPage, KeyEntry, Node, Segment, StampedEntry, open_id_of_paged_blob,
+};
 use cairn_proto::wire;
 
 use super::chunk_state::ChunkState;
@@ -135,7 +137,7 @@ impl FoundBlob {
         if stamped.entry.blob != blob.id || stamped.entry.size_bytes != blob.size_bytes {
             return Err(ClientError::protocol(PEER, "the entry in the lookup response belongs to another blob"));
         }
-        let is_paged = blob.extents.is_empty() && blob.size_bytes > 0;
+        let is_paged = ExtentPage::are_used_by(&blob.extents, blob.size_bytes);
         if is_paged && page_ids.is_empty() && stamped.hole_bytes != blob.size_bytes && known.is_none() {
             return Err(ClientError::protocol(PEER, format!("blob {} has data but no extents", blob.id)));
         }

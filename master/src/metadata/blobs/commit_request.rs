@@ -56,7 +56,7 @@ impl CommitRequest {
 
     /// Returns whether the new blob is paged.
     pub(crate) fn is_paged(&self) -> bool {
-        self.extents.is_empty() && self.size_bytes > 0
+        ExtentPage::are_used_by(&self.extents, self.size_bytes)
     }
 
     /// Returns the refusal for a missing segment or page. It was usually collected along with the blob that the writer

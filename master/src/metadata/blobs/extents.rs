@@ -90,7 +90,7 @@ mod tests {
     fn extents_may_end_in_a_partial_row() {
         let (ids, known) = known(&[3 * ROW, ROW + 5]);
         let extents = [extent(ids[0], 0, 2, 2 * ROW), extent(ids[1], 0, 2, ROW + 5)];
-        assert!(check_extents(&extents, 3 * ROW + 5, &known).is_ok());
+        assert_eq!(check_extents(&extents, 3 * ROW + 5, &known), Ok(Some(known[&ids[0]].layout)));
         assert_eq!(check_extents(&[], 0, &known), Ok(None));
     }
 
