@@ -160,7 +160,13 @@ fn daemons_synced_in(
     // Join the traces of a daemon's threads, because one thread may open a file and another may write it.
     let mut traces = BTreeMap::<&String, String>::new();
     for (thread, name) in threads {
-        let trace = fs::read_to_string(output.join(format!("daemon.{thread}"))).unwrap_or_default();
+        let path = output.join(format!("daemon.{thread}"));
+        let trace = match fs::read_to_string(&path) {
+            Ok(trace) => trace,
+            // A thread that `strace` never attached to has no file.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
+            Err(error) => return Err(SystemError::failed(path.display().to_string(), &error)),
+        };
         traces.entry(name).or_default().extend([&trace, "\n"]);
     }
     let mut synced = BTreeSet::new();
