@@ -138,6 +138,7 @@ impl Store {
         recovery::check_owner(&database, &options.owner).map_err(unreadable)?;
         let staging = StagingArea::open(&options.staging, options.shares.staging_files, options.compression)?;
         let recovered = recovery::recover(&database).map_err(unreadable)?;
+        database.enable_compaction()?;
         let reclaimer = Reclaimer::start(Arc::clone(&database), fatal.clone())?;
         for &(segment, bytes) in &recovered.dropped {
             reclaimer.dropped(segment, bytes);

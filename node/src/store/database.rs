@@ -44,7 +44,7 @@ pub(crate) struct Database {
 
 impl Database {
     /// Opens the database, or creates it if none exists. Fails on a truncated manifest before RocksDB can delete the
-    /// tables that the manifest no longer lists.
+    /// tables that the manifest no longer lists. Nothing is compacted until [`Self::enable_compaction`] is called.
     pub(crate) fn open(dir: &Path, shares: MemoryShares, compression: Compression) -> Result<Self, StoreError> {
         let exists = dir.join("CURRENT").exists();
         if exists {
@@ -55,16 +55,14 @@ impl Database {
         }
         .map_err(|error| open_error(dir, &error))?;
         let settings = Settings::new(shares, compression);
-        let damaged = generations::is_marked_damaged(dir);
-        let opened = open_with_recovery(dir, &settings, !exists, damaged).map_err(|error| open_error(dir, &error))?;
+        let opened = open_with_recovery(dir, &settings, !exists).map_err(|error| open_error(dir, &error))?;
         let OpenedDatabase { rocks, bulk_families, generations, has_gaps } = opened;
         let watch = ManifestWatcher::start(dir).map_err(|error| open_error(dir, &error))?;
         let bulk_families = BulkFamilies::measure(&rocks, bulk_families);
         let (dir, restoring) = (dir.to_owned(), Mutex::default());
         let database = Self { rocks, _watch: watch, settings, dir, bulk_families, generations, restoring, has_gaps };
         database.restore_damaged_records()?;
-        if damaged {
-            database.enable_record_compaction()?;
+        if generations::is_marked_damaged(&database.dir) {
             database.retire_generation(database.newest_generation())?;
             generations::remove_marker(&database.dir).map_err(|error| open_error(&database.dir, &error))?;
         }
@@ -124,9 +122,11 @@ impl Database {
         self.settings.records(true)
     }
 
-    /// Enables automatic compaction of the record families.
-    fn enable_record_compaction(&self) -> Result<(), StoreError> {
-        for family in RecordFamily::ALL.into_iter().filter_map(|copy| self.rocks.cf_handle(copy.name())) {
+    /// Enables automatic compaction of the record families and the newest generation. The caller must finish recovery
+    /// first, because RocksDB refuses all writes once a compaction has read a damaged table.
+    pub(crate) fn enable_compaction(&self) -> Result<(), StoreError> {
+        let records = RecordFamily::ALL.into_iter().filter_map(|copy| self.rocks.cf_handle(copy.name()));
+        for family in records.chain(self.generation(self.newest_generation())) {
             let compacted = self.rocks.set_options_cf(&family, &[("disable_auto_compactions", "false")]);
             compacted.map_err(|error| StoreError::WriteFailed { why: error.to_string() })?;
         }
@@ -339,11 +339,11 @@ struct OpenedDatabase {
 }
 
 /// Opens the database in `dir` with the strictest recovery mode that succeeds. A partial database is more useful than
-/// none, because the masters rebuild the missing chunks. If `damaged` is true, the newest generation is not compacted.
-fn open_with_recovery(dir: &Path, settings: &Settings, create: bool, damaged: bool) -> Result<OpenedDatabase, Error> {
+/// none, because the masters rebuild the missing chunks.
+fn open_with_recovery(dir: &Path, settings: &Settings, create: bool) -> Result<OpenedDatabase, Error> {
     let mut errors = Vec::new();
     for mode in RecoveryMode::ALL {
-        match open_families(dir, settings, create, damaged, mode) {
+        match open_families(dir, settings, create, mode) {
             Ok(opened) => {
                 log_recovery(dir, mode, &errors);
                 return Ok(opened);
@@ -376,28 +376,17 @@ fn log_recovery(dir: &Path, mode: RecoveryMode, errors: &[Error]) {
     }
 }
 
-/// Opens the database with all its column families. Only the newest generation is compacted, and only if `damaged` is
-/// false.
-fn open_families(
-    dir: &Path,
-    settings: &Settings,
-    create: bool,
-    damaged: bool,
-    mode: RecoveryMode,
-) -> Result<OpenedDatabase, Error> {
+/// Opens the database with all its column families, and with automatic compaction disabled.
+fn open_families(dir: &Path, settings: &Settings, create: bool, mode: RecoveryMode) -> Result<OpenedDatabase, Error> {
     let options = settings.database(create, mode);
     let names = if create { Vec::new() } else { Rocks::list_cf(&options, dir)? };
     let (bulk_families, generations) = (count_bulk(&names), Generations::from_families(&names));
-    let newest = generations.newest();
-    let cells = generations
-        .all()
-        .into_iter()
-        .map(|generation| (generations::name(generation), settings.logged(generation == newest && !damaged)));
+    let cells = generations.all().into_iter().map(|generation| (generations::name(generation), settings.logged(false)));
     // Missing record families are created after opening. A family is missing if the store predates mirroring or a
     // restore was interrupted.
     let is_there = |copy: &RecordFamily| create || names.iter().any(|name| name == copy.name());
     let records = RecordFamily::ALL.into_iter().filter(is_there);
-    let records = records.map(|copy| (copy.name().to_owned(), settings.records(!damaged)));
+    let records = records.map(|copy| (copy.name().to_owned(), settings.records(false)));
     let default = ("default".to_owned(), settings.bulk());
     let bulk = (0..bulk_families).map(|number| (bulk_families::name(number), settings.bulk()));
     let descriptors = cells

@@ -396,6 +396,29 @@ async fn damaged_records_are_restored_from_mirror() {
 }
 
 #[tokio::test]
+async fn store_opens_with_any_one_damaged_table_while_compactions_are_due() {
+    /// RocksDB compacts a family at four tables. The next start flushes the log of the last boot to the fourth table.
+    const BOOTS: u64 = 4;
+    let dir = tempfile::tempdir().unwrap();
+    // Rewriting one segment and one system record in every boot makes the tables of each family overlap.
+    let mut unsealed = Chunk::new(0);
+    for boot in 1..=BOOTS {
+        let store = open(dir.path());
+        unsealed.put_rows(&store, 0, 0, 1, 700).await;
+        store.put_system_record("boot", Bytes::from(boot.to_string())).await.unwrap();
+        small(&store, boot).await;
+    }
+    for table in tables(dir.path()) {
+        let copy = tempfile::tempdir().unwrap();
+        copy_store(dir.path(), copy.path());
+        flip(&copy.path().join("db").join(table.file_name().unwrap()), 20 * 8);
+        let opened = Store::open(&options(copy.path()), FatalSignal::new());
+        let store = opened.unwrap_or_else(|error| panic!("{} is damaged: {error}", table.display()));
+        assert_eq!(store.sealed_chunks(), BOOTS);
+    }
+}
+
+#[tokio::test]
 async fn open_fails_if_both_record_mirrors_are_damaged() {
     let dir = tempfile::tempdir().unwrap();
     closed_store(dir.path(), 0).await;
