@@ -266,7 +266,10 @@ impl Database {
         for copy in RecordFamily::ALL {
             if let Err(error) = self.scan_records(copy) {
                 tracing::warn!(family = copy.name(), %error, "restoring an unreadable record family from its mirror");
-                self.scan_records(copy.mirror())?;
+                self.scan_records(copy.mirror()).map_err(|mirror_error| {
+                    let faults = format!("{}: {error}; {}: {mirror_error}", copy.name(), copy.mirror().name());
+                    open_error(&self.dir, &format!("both mirrors of the records are damaged ({faults})"))
+                })?;
                 self.restore_records(copy)?;
             }
         }

@@ -429,6 +429,7 @@ async fn open_fails_if_both_record_mirrors_are_damaged() {
     let error = Store::open(&options(dir.path()), FatalSignal::new())
         .err()
         .expect("a store without readable records must be refused");
+    assert!(error.to_string().contains("both mirrors of the records are damaged"), "{error}");
     assert!(error.to_string().contains("move the directory aside"), "{error}");
 }
 
