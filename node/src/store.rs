@@ -330,7 +330,7 @@ impl Store {
 
     /// Fails if there is not enough free space for a small write.
     pub fn require_free_space(&self) -> Result<(), StoreError> {
-        self.space.require_free_space(self.context.pending_bytes())
+        self.space.require_free_space(self.context.pending_bytes()).inspect_err(|_| self.reclaimer.expedite())
     }
 
     /// Returns the number of segments that are open for writing.
@@ -381,7 +381,7 @@ impl Store {
 
     fn admit_write(&self, frames: &[Frame]) -> Result<(), StoreError> {
         let bytes = frames.iter().map(|frame| frame.bytes().len() as u64).sum();
-        self.space.admit_write(bytes, self.context.pending_bytes())
+        self.space.admit_write(bytes, self.context.pending_bytes()).inspect_err(|_| self.reclaimer.expedite())
     }
 
     fn open_segment(

@@ -42,6 +42,8 @@ struct DeadSpace {
     bytes: u64,
     span: Option<(SegmentId, SegmentId)>,
     large: Vec<SegmentId>,
+    /// Whether the store lacks space, so that any deleted cells justify a compaction at any cost.
+    is_urgent: bool,
 }
 
 /// Deleted cells whose space the previous process did not reclaim.
@@ -76,18 +78,18 @@ impl Reclaimer {
 
     /// Records the unreclaimed space found during recovery.
     pub(crate) fn unreclaimed(&self, found: Option<UnreclaimedSpace>) {
-        let Some(UnreclaimedSpace { bytes, span: (first, last) }) = found else { return };
-        self.count(|dead| {
-            dead.add(first, 0);
-            dead.add(last, 0);
-            dead.bytes += bytes;
-        });
+        self.count(|dead| dead.add_unreclaimed(found));
+    }
+
+    /// Reclaims all deleted cells now, regardless of their amount and of the cost. Does not block.
+    pub(crate) fn expedite(&self) {
+        self.count(|dead| dead.is_urgent = true);
     }
 
     fn count(&self, add: impl FnOnce(&mut DeadSpace)) {
         let mut dead = self.dead.lock();
         add(&mut dead);
-        if dead.bytes > DEAD_BYTES
+        if dead.is_due(false)
             && let Some(wake) = &self.wake
         {
             // If the channel is full, a wakeup is already pending.
@@ -117,22 +119,34 @@ impl DeadSpace {
         }
     }
 
-    /// Returns true if enough data was deleted to justify a compaction. `is_quiet` means that there were no recent
-    /// deletions.
+    fn add_unreclaimed(&mut self, found: Option<UnreclaimedSpace>) {
+        let Some(UnreclaimedSpace { bytes, span: (first, last) }) = found else { return };
+        self.add(first, 0);
+        self.add(last, 0);
+        self.bytes += bytes;
+    }
+
+    fn into_unreclaimed(self) -> Option<UnreclaimedSpace> {
+        self.span.map(|span| UnreclaimedSpace { bytes: self.bytes, span })
+    }
+
+    /// Returns true if a compaction is justified. `is_quiet` means that there were no recent deletions.
     fn is_due(&self, is_quiet: bool) -> bool {
-        self.bytes > DEAD_BYTES || (is_quiet && self.bytes >= IDLE_DEAD_BYTES)
+        self.is_urgent || self.bytes > DEAD_BYTES || (is_quiet && self.bytes >= IDLE_DEAD_BYTES)
     }
 }
 
 fn reclaim_when_woken(database: &Database, dead: &Mutex<DeadSpace>, woken: &Receiver<()>, fatal: &FatalSignal) {
     let mut before = 0;
+    // Deletions whose key range is too costly to compact while the store has free space.
+    let mut postponed = DeadSpace::default();
     loop {
         let idle = match woken.recv_timeout(IDLE_AFTER) {
             Ok(()) => false,
             Err(RecvTimeoutError::Timeout) => true,
             Err(RecvTimeoutError::Disconnected) => return,
         };
-        let batch = {
+        let mut batch = {
             let mut dead = dead.lock();
             let is_due = dead.is_due(idle && dead.bytes == before);
             before = dead.bytes;
@@ -141,21 +155,27 @@ fn reclaim_when_woken(database: &Database, dead: &Mutex<DeadSpace>, woken: &Rece
             }
             std::mem::take(&mut *dead)
         };
-        if let Err(error) = reclaim(database, &batch, fatal) {
-            tracing::warn!(%error, bytes = batch.bytes, "cannot reclaim the space of deleted cells yet");
+        if batch.is_urgent {
+            batch.add_unreclaimed(std::mem::take(&mut postponed).into_unreclaimed());
+        }
+        match reclaim(database, &batch, fatal) {
+            Ok(left) => postponed.add_unreclaimed(left),
+            Err(error) => tracing::warn!(%error, bytes = batch.bytes, "cannot reclaim the space of deleted cells yet"),
         }
     }
 }
 
-fn reclaim(database: &Database, dead: &DeadSpace, fatal: &FatalSignal) -> Result<(), StoreError> {
-    let Some((first, last)) = dead.span else { return Ok(()) };
+/// Compacts deleted cells away. Returns the deletions whose key range was too costly to compact completely.
+fn reclaim(database: &Database, dead: &DeadSpace, fatal: &FatalSignal) -> Result<Option<UnreclaimedSpace>, StoreError> {
+    let Some((first, last)) = dead.span.filter(|_| dead.bytes > 0) else { return Ok(None) };
     flush(database, fatal)?;
     let (from, to) = (first_cell(first), end_of_cells(last));
     let span = Range::new(&from, &to);
     // Retired generations are never compacted; they are dropped as a whole.
     let cells = database.logged(LoggedFamily::Cells(database.newest_generation()));
     let span_bytes: u64 = database.rocks().get_approximate_sizes_cf(&cells, &[span]).iter().sum();
-    if span_bytes <= SPAN_FACTOR * dead.bytes + SPAN_CHEAP_BYTES {
+    let compacts_span = dead.is_urgent || span_bytes <= SPAN_FACTOR * dead.bytes + SPAN_CHEAP_BYTES;
+    if compacts_span {
         database.rocks().compact_range_cf(&cells, Some(from.as_slice()), Some(to.as_slice()));
     } else {
         for segment in &dead.large {
@@ -164,7 +184,7 @@ fn reclaim(database: &Database, dead: &DeadSpace, fatal: &FatalSignal) -> Result
         }
     }
     tracing::debug!(bytes = dead.bytes, span_bytes, "reclaimed the space of deleted cells");
-    Ok(())
+    Ok((!compacts_span).then_some(UnreclaimedSpace { bytes: dead.bytes, span: (first, last) }))
 }
 
 /// Flushes the write buffers of all logged families, which lets RocksDB delete the old log files.

@@ -5,6 +5,7 @@
 mod damaged_log;
 mod devices;
 mod fixtures;
+mod full_store;
 mod manifest;
 mod model;
 mod scrub;
