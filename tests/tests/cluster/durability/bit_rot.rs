@@ -14,6 +14,8 @@ use serde::Deserialize;
 
 /// Time limit for repairing all damage on a busy machine.
 const REPAIR_DEADLINE: Duration = Duration::from_mins(8);
+/// Time limit for restarting a damaged node, which may take several starts.
+const RESTART_DEADLINE: Duration = Duration::from_mins(2);
 /// The nodes to damage: as many as the layout tolerates.
 const DAMAGED: [&str; 2] = ["node-2", "node-5"];
 /// Number of files that span a few cells, and so are too large to be stored inline.
@@ -118,25 +120,58 @@ fn scrub_status(cluster: &DevCluster) -> Vec<NodeScrub> {
     cluster.run(&["scrub", "status", "--json"]).expect_success().json::<ScrubStatus>().nodes
 }
 
+fn has_exited(cluster: &DevCluster, name: &str) -> bool {
+    cluster.daemons().iter().any(|daemon| daemon.name == name && daemon.pid.is_none())
+}
+
+fn remove_database(cluster: &DevCluster, name: &str) {
+    fs::remove_dir_all(cluster.data(name).join("db")).unwrap();
+}
+
+/// Tries once to start a node, and removes its database if the node advises that. Panics if the start fails for a
+/// reason that `node/DESIGN.md` does not allow.
+fn try_start(cluster: &DevCluster, name: &str) {
+    let log_before = cluster.log(name).len();
+    let response = cluster.dev_start(name);
+    if response.succeeded() {
+        return;
+    }
+    let output = format!("{}{}", response.stderr, &cluster.log(name)[log_before..]);
+    println!("{name} did not start: {output}");
+    // `cairn dev start` may quote the log of an earlier process, so only the new lines are checked.
+    let log = &cluster.log(name)[log_before..];
+    if log.contains("both mirrors of the records are damaged") {
+        assert!(log.contains("move the directory aside"), "{output}");
+        remove_database(cluster, name);
+    } else {
+        assert!(log.contains("a database table is damaged"), "{output}");
+    }
+}
+
+/// Restarts a node until it accepts a scrub. The node exits again if a compaction finds further damage.
+fn restart_and_scrub(cluster: &DevCluster, name: &str) {
+    println!("restarting {name}");
+    wait::until_true(&format!("{name} has started a scrub"), RESTART_DEADLINE, || {
+        if has_exited(cluster, name) {
+            try_start(cluster, name);
+        }
+        cluster.run(&["scrub", "start", name]).succeeded()
+    });
+}
+
 /// Follows a node's advice for damaged metadata records, or restarts the node if it has exited. Returns true if either
 /// was necessary.
 fn follow_advice(cluster: &DevCluster, node: &NodeScrub) -> bool {
-    if node.damaged_records.is_empty() {
-        let daemons = cluster.daemons();
-        if daemons.iter().any(|daemon| daemon.name == node.name && daemon.pid.is_none()) {
-            println!("restarting {}", node.name);
-            cluster.restart_daemons(&[node.name.as_str()]);
-            cluster.run(&["scrub", "start", &node.name]).expect_success();
-            return true;
+    if !has_exited(cluster, &node.name) {
+        if node.damaged_records.is_empty() {
+            return false;
         }
-        return false;
+        println!("{}: {}", node.name, node.damaged_records);
+        assert!(node.damaged_records.contains("move its `db` directory aside"), "{}", node.damaged_records);
+        cluster.kill(&node.name);
+        remove_database(cluster, &node.name);
     }
-    println!("{}: {}", node.name, node.damaged_records);
-    assert!(node.damaged_records.contains("move its `db` directory aside"), "{}", node.damaged_records);
-    cluster.kill(&node.name);
-    fs::remove_dir_all(cluster.data(&node.name).join("db")).unwrap();
-    cluster.restart_daemons(&[node.name.as_str()]);
-    cluster.run(&["scrub", "start", &node.name]).expect_success();
+    restart_and_scrub(cluster, &node.name);
     true
 }
 
@@ -184,6 +219,24 @@ fn one_scrub_finds_and_repairs_bit_flips_on_two_nodes() {
     for name in ["node-1", "node-3"] {
         cluster.kill(name);
     }
+    assert_all_readable(&cluster, &files);
+}
+
+#[test]
+fn node_with_both_record_mirrors_damaged_is_rebuilt_after_following_its_advice() {
+    /// A bit in the first data block of any table.
+    const DATA_BIT: u64 = 20 * 8;
+    let _machine = Machine::shared();
+    let (cluster, files) = cluster_with_files();
+    let [name, _] = DAMAGED;
+    flush_logs(&cluster, &[name]);
+    cluster.dev_kill(name).expect_success();
+    for table in tables(&cluster, name) {
+        flip(&table, DATA_BIT);
+    }
+    restart_and_scrub(&cluster, name);
+    assert!(cluster.log(name).contains("both mirrors of the records are damaged"));
+    scrub(&cluster, || ());
     assert_all_readable(&cluster, &files);
 }
 
