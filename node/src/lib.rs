@@ -31,6 +31,7 @@ mod relay;
 mod scrub;
 mod server;
 mod service;
+mod space_wait;
 pub mod store;
 pub mod stores;
 mod token_keys;

@@ -6,6 +6,7 @@ use cairn_proto::{Refusal, StatsVersions, VERSION, records, wire};
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
 
 use crate::admission::Admission;
 use crate::epoch_fence::{CommandHeader, EpochFence};
@@ -16,6 +17,7 @@ use crate::node_directory::NodeDirectory;
 use crate::rebuild::Peers;
 use crate::relay::Relays;
 use crate::scrub::Scrubbers;
+use crate::space_wait::SpaceWaitPolicy;
 use crate::store::{MemoryShares, StoreError};
 use crate::stores::Stores;
 use crate::token_keys::TokenVerifier;
@@ -37,6 +39,7 @@ pub(crate) struct Node {
     pub(crate) background: Arc<RateLimit>,
     /// Limits the number of concurrent rebuilds. The elected master bounds the number of queued rebuilds.
     pub(crate) rebuilds: Semaphore,
+    pub(crate) space_wait: SpaceWaitPolicy,
     pub(crate) stats_versions: StatsVersions,
     pub(crate) last_seen_state: LastSeenState,
     pub(crate) traffic: TrafficCounters,
@@ -65,7 +68,7 @@ impl Node {
         advertisement: Advertisement,
         shares: MemoryShares,
         (relays, peers): (Relays, Peers),
-        fatal: FatalSignal,
+        (fatal, stop): (FatalSignal, CancellationToken),
         scrubbers: Arc<Scrubbers>,
     ) -> Result<Self, StoreError> {
         let identity = directory.identity();
@@ -79,6 +82,7 @@ impl Node {
             relays: Arc::new(relays),
             peers,
             rebuilds: Semaphore::new(shares.rebuilds),
+            space_wait: SpaceWaitPolicy::new(stop),
             stats_versions: StatsVersions::default(),
             last_seen_state: LastSeenState::open(Arc::clone(&stores))?,
             traffic: TrafficCounters::default(),

@@ -123,8 +123,9 @@ impl RunningNode {
         let background = Arc::new(RateLimit::new(config.background_bandwidth.as_u64()));
         let scrubbers = Arc::new(Scrubbers::new(&stores, config.scrub_period, background, &stop));
         let idle_stores = Arc::clone(&stores);
+        let signals = (fatal.clone(), stop.clone());
         let node =
-            Node::new(node_dir, stores, advertisement, shares, (relays, peers), fatal.clone(), Arc::clone(&scrubbers))?;
+            Node::new(node_dir, stores, advertisement, shares, (relays, peers), signals, Arc::clone(&scrubbers))?;
         let node = Arc::new(node);
         let (id, incarnation) = (node.id(), node.incarnation());
         tracing::info!(name = config.name, %id, %incarnation, %address, "node started");

@@ -80,6 +80,7 @@ async fn receive_cells(
     let session = require_writer(&node, &target)?;
     let target = target.target;
     let mut relaying = node.relays.start(relay_targets(node.id(), &target, first.relays)?);
+    let mut space_wait = node.space_wait.begin(&session);
     let mut stored = 0;
     let mut cells = first.cells;
     loop {
@@ -87,7 +88,7 @@ async fn receive_cells(
         let frames = frames(&target, cells)?;
         let count = frames.len() as u64;
         let passed = relaying.share(&frames);
-        let put = node.stores.put(&target, frames, || require_open(&session, &target));
+        let put = space_wait.retry(|| node.stores.put(&target, frames.clone(), || require_open(&session, &target)));
         let (put, ()) = join(put, relaying.forward(passed)).await;
         put.map_err(|error| write_refusal(&node, error, &session, &target))?;
         fail_point!("cells-stored");
@@ -130,8 +131,9 @@ async fn seal(node: &Node, request: wire::SealBlobRequest) -> Result<wire::SealB
         relaying.forward(passed).await;
         relaying.finish().await;
     };
-    let sealed = node.stores.seal(&target, frames, &expected, request.commit, || require_open(&session, &target));
-    let (sealed, ()) = join(sealed, pass_on).await;
+    let may_open = || require_open(&session, &target);
+    let write = || node.stores.seal(&target, frames.clone(), &expected, request.commit.clone(), may_open);
+    let (sealed, ()) = join(node.space_wait.begin(&session).retry(write), pass_on).await;
     let tally = sealed.map_err(|error| write_refusal(node, error, &session, &target))?;
     node.traffic.wrote(bytes);
     let token = node.token_keys.sign(target.segment);

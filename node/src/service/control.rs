@@ -43,6 +43,7 @@ impl NodeControl for ControlService {
         let request = request.into_inner();
         node.check_heartbeat(request.order).await?;
         node.token_keys.update(request.token_keys);
+        node.space_wait.set_reclaims_space(request.reclaims_space);
         let full = node.stats().map_err(Refusal::from)?;
         let told = if request.known_version == 0 { node.last_seen_state.latest().await } else { None };
         let answer = node.stats_versions.answer(request.known_version, full);

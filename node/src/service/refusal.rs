@@ -15,9 +15,10 @@ impl From<StoreError> for Refusal {
             StoreError::SealMismatch { .. } => Self::SealMismatch { why },
             StoreError::Stale { segment } => Self::ChunkStale { segment: segment.to_string() },
             StoreError::CellCorrupt { .. } => Self::CellCorrupt { cell: why },
-            StoreError::NoSpace { .. } | StoreError::WriteFailed { .. } | StoreError::Broken { .. } => {
-                Self::NodeRefusesWrites { why }
-            }
+            StoreError::NoSpace { .. }
+            | StoreError::TooManyOpenSegments { .. }
+            | StoreError::WriteFailed { .. }
+            | StoreError::Broken { .. } => Self::NodeRefusesWrites { why },
             StoreError::Open { .. }
             | StoreError::ForeignDatabase { .. }
             | StoreError::DamagedRecord { .. }

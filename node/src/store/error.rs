@@ -46,11 +46,17 @@ pub enum StoreError {
         /// The underlying error message.
         why: String,
     },
-    /// The store is out of disk space or has too many open segments.
+    /// The disk is nearly full or the storage limit is reached. The refused write changed nothing and can be retried.
     #[error("{why}")]
     NoSpace {
         /// A description of the exhausted resource.
         why: String,
+    },
+    /// The store cannot open a further segment.
+    #[error("too many open segments (the limit is {limit})")]
+    TooManyOpenSegments {
+        /// The maximum number of open segments.
+        limit: usize,
     },
     /// The segment was deleted, or its session ended.
     #[error("segment {segment} was deleted or its session ended")]

@@ -65,9 +65,7 @@ impl OpenSegments {
             return Err(StoreError::Dropped { segment });
         }
         if state.open.len() + state.closed.len() >= MAX_OPEN_SEGMENTS {
-            return Err(StoreError::NoSpace {
-                why: format!("too many open segments (the limit is {MAX_OPEN_SEGMENTS})"),
-            });
+            return Err(StoreError::TooManyOpenSegments { limit: MAX_OPEN_SEGMENTS });
         }
         may_open()?;
         if state.closed.contains_key(&segment) || state.is_fenced(segment) {

@@ -3,6 +3,7 @@
 mod cluster;
 mod commands;
 mod devices;
+mod full_node;
 mod join;
 mod malformed_input;
 mod read;

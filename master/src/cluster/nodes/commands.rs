@@ -101,8 +101,8 @@ impl NodeCommands {
     ) -> Result<wire::GetStatsResponse, NodeCommandError> {
         let state = if known_version == 0 { None } else { self.guard.mark() };
         let order = wire::Order { state, ..self.order(node) };
-        let request =
-            wire::GetStatsRequest { order: Some(order), known_version, token_keys: self.tokens.verification_keys() };
+        let token_keys = self.tokens.verification_keys();
+        let request = wire::GetStatsRequest { order: Some(order), known_version, token_keys, reclaims_space: false };
         with_timeout(deadline, self.client.get_stats(&node.address, request)).await
     }
 
