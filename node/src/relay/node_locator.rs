@@ -19,8 +19,8 @@ const MAX_CACHED_NODES: NonZeroUsize = NonZeroUsize::new(256).expect("the consta
 /// Timeout for looking up a node's address. If the masters are unreachable, the write cannot be committed anyway.
 const LOCATE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time without progress after which a node that still responds to probes is considered hung. It must expire before the
-/// writer considers this node hung.
-const HANG_TIMEOUT: Duration = Duration::from_secs(10);
+/// writer considers this node hung, and after a full node has stopped waiting for space.
+const HANG_TIMEOUT: Duration = Duration::from_secs(17);
 /// Delay between two lookup attempts.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 

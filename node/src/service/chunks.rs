@@ -80,7 +80,6 @@ async fn receive_cells(
     let session = require_writer(&node, &target)?;
     let target = target.target;
     let mut relaying = node.relays.start(relay_targets(node.id(), &target, first.relays)?);
-    let mut space_wait = node.space_wait.begin(&session);
     let mut stored = 0;
     let mut cells = first.cells;
     loop {
@@ -88,7 +87,9 @@ async fn receive_cells(
         let frames = frames(&target, cells)?;
         let count = frames.len() as u64;
         let passed = relaying.share(&frames);
-        let put = space_wait.retry(|| node.stores.put(&target, frames.clone(), || require_open(&session, &target)));
+        let put = node
+            .space_wait
+            .retry(&session, || node.stores.put(&target, frames.clone(), || require_open(&session, &target)));
         let (put, ()) = join(put, relaying.forward(passed)).await;
         put.map_err(|error| write_refusal(&node, error, &session, &target))?;
         fail_point!("cells-stored");
@@ -133,7 +134,7 @@ async fn seal(node: &Node, request: wire::SealBlobRequest) -> Result<wire::SealB
     };
     let may_open = || require_open(&session, &target);
     let write = || node.stores.seal(&target, frames.clone(), &expected, request.commit.clone(), may_open);
-    let (sealed, ()) = join(node.space_wait.begin(&session).retry(write), pass_on).await;
+    let (sealed, ()) = join(node.space_wait.retry(&session, write), pass_on).await;
     let tally = sealed.map_err(|error| write_refusal(node, error, &session, &target))?;
     node.traffic.wrote(bytes);
     let token = node.token_keys.sign(target.segment);

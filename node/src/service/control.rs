@@ -47,7 +47,7 @@ impl NodeControl for ControlService {
         let full = node.stats().map_err(Refusal::from)?;
         let told = if request.known_version == 0 { node.last_seen_state.latest().await } else { None };
         let answer = node.stats_versions.answer(request.known_version, full);
-        Ok(Response::new(wire::GetStatsResponse { told, ..answer }))
+        Ok(Response::new(wire::GetStatsResponse { told, wants_space: node.space_wait.take_has_waited(), ..answer }))
     }
 
     async fn create_blob(
