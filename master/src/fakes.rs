@@ -1,9 +1,11 @@
 //! Test doubles for the master's unit tests.
 
+mod key_client;
 mod node_service;
 mod nodes;
 mod world;
 
+pub(crate) use key_client::{FILE_BYTES, KeyClient};
 pub(crate) use node_service::FakeNodeService;
 pub(crate) use nodes::FakeNodes;
 pub(crate) use world::{TestCluster, inline_commit_request, refusal, settings, written};

@@ -1,6 +1,8 @@
-//! Client requests on the metadata: keys and blobs, key-value entries, watches and access keys.
+//! Client requests on the metadata: keys and blobs, their history, quotas, key-value entries, watches and access keys.
 
 pub(crate) mod access;
 pub(crate) mod blobs;
+pub(crate) mod history;
 pub(crate) mod kv;
+pub(crate) mod quotas;
 pub(crate) mod watch;

@@ -4,15 +4,19 @@ pub(crate) mod blob_record;
 pub(crate) mod failure;
 pub(crate) mod format;
 pub(crate) mod garbage;
+pub(crate) mod history;
+pub(crate) mod key_rules;
 pub mod keys;
 pub(crate) mod ledger;
 pub(crate) mod lineage;
 pub(crate) mod overwrite;
+pub(crate) mod quota;
 mod reader;
 pub(crate) mod records;
 pub(crate) mod serials;
 pub(crate) mod settings_record;
 
 pub(crate) use reader::{
-    State, Stored, damaged, decode, decode_blob, decode_deleted, decode_entry, decode_key, decode_segment, encode,
+    State, Stored, damaged, decode, decode_blob, decode_deleted, decode_entry, decode_key, decode_segment,
+    decode_stamped_entry, encode,
 };

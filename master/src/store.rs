@@ -31,6 +31,7 @@ mod versioned;
 mod view;
 
 pub use administration::AdministrationError;
+pub use apply::decode_counter;
 pub use backup_file::{BackupFileError, BackupReader, BackupWriter};
 pub use commands::command::Command;
 pub use commands::commit_error::{CommitError, Committed};
@@ -92,9 +93,10 @@ pub(crate) const COMMAND_LIMIT_BYTES: usize = 8 << 20;
 /// Format version, stored as the first byte of every record.
 pub const RECORD_FORMAT: u8 = 1;
 
-/// The newest state format that this program supports. Format 2 adds paged blobs. The first byte of the value at
-/// [`CLUSTER_KEY`] is the format of the state, so a master that does not support it refuses to start.
-pub const STATE_FORMAT: u8 = 2;
+/// The newest state format that this program supports. Format 2 adds paged blobs, and format 3 history and quotas. The
+/// first byte of the value at [`CLUSTER_KEY`] is the format of the state, so a master that does not support it refuses
+/// to start.
+pub const STATE_FORMAT: u8 = 3;
 
 /// The interface through which a master's managers read and change the replicated state.
 #[async_trait]
@@ -125,6 +127,11 @@ pub trait Store: Send + Sync {
 
     /// Returns the reason if the masters' disks are too full to accept commands that grow the state.
     fn shortage(&self) -> Option<String>;
+
+    /// Returns whether this master's disk is close to the point where growth is refused.
+    fn is_low_on_space(&self) -> bool {
+        self.shortage().is_some()
+    }
 
     /// Returns the newest state format that each master of the group supports, or `None` for a master that has not
     /// reported it.

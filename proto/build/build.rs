@@ -8,8 +8,21 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     println!("cargo:rerun-if-changed=proto");
     println!("cargo:rerun-if-changed=build");
     let descriptors = protox::compile(
-        ["access", "admin", "kv", "metadata", "node", "node_admin", "raft", "registry", "settings", "types"]
-            .map(|file| format!("cairn/v1/{file}.proto")),
+        [
+            "access",
+            "admin",
+            "history",
+            "kv",
+            "metadata",
+            "node",
+            "node_admin",
+            "quota",
+            "raft",
+            "registry",
+            "settings",
+            "types",
+        ]
+        .map(|file| format!("cairn/v1/{file}.proto")),
         ["proto"],
     )?;
     prost_build::Config::new()

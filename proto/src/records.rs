@@ -9,7 +9,9 @@ mod key_change;
 mod layout;
 mod node;
 mod precondition;
+mod quota;
 mod segment;
+mod snapshot_name;
 mod stamped_entry;
 
 pub use blob::{Blob, BlobState, EXTENTS_LIMIT, Extent};
@@ -18,12 +20,14 @@ pub use extent_page::{
     ExtentPage, HOLES_LIMIT_BYTES, PAGE_EXTENTS_LIMIT, PAGED_EXTENTS_LIMIT, PAGES_LIMIT, open_id_of_paged_blob,
 };
 pub use inline_data::{INLINE_DATA_LIMIT_BYTES, InlineData};
-pub use key::{Attributes, InvalidKey, KEY_LIMIT_BYTES, Key, KeyEntry, literal_start};
+pub use key::{Attributes, InvalidKey, KEY_LIMIT_BYTES, Key, KeyEntry, escape_pattern, literal_start, prefix_pattern};
 pub use key_change::{KeyChange, KeyEvent};
 pub use layout::{checked_layout, wire_layout};
 pub use node::{NODE_LIST_LIMIT, NODE_TEXT_LIMIT_BYTES, Node};
 pub use precondition::Precondition;
+pub use quota::{Usage, saturated};
 pub use segment::{Chunk, ChunkPlace, Segment};
+pub use snapshot_name::check_snapshot_name;
 pub use stamped_entry::StampedEntry;
 
 use crate::Refusal;

@@ -16,6 +16,8 @@ const DOMAIN: &str = "cairn";
 const FIELD_LIMIT_BYTES: usize = 2048;
 /// Suffix of a truncated field.
 const TRUNCATION_MARK: &str = "…";
+/// The beginning of the reason of a [`Refusal::NoSpace`] that a quota caused. Clients match the exact text.
+pub const QUOTA_EXCEEDED: &str = "quota exceeded";
 
 /// Reasons why a node is temporarily unavailable for placement. [`Refusal::TooFewNodes`] lists them in parentheses
 /// after the node's name, and clients match the exact text.
@@ -164,7 +166,7 @@ refusals! {
         "too few writable nodes: {serving} available, but the layout needs {needed} (unavailable: {missing})";
     /// The operation on a node is not allowed in the current state. `why` gives the cause and the next step.
     NodeRefused(why) = "NODE_REFUSED", FailedPrecondition, "{why}";
-    /// The writable nodes or the masters have too little free space.
+    /// The writable nodes or the masters have too little free space, or a quota is full.
     NoSpace(what) = "NO_SPACE", ResourceExhausted, "no space left: {what}";
 
     /// The command's epochs are lower than the highest that this node has seen.
@@ -206,6 +208,12 @@ impl Refusal {
         [late_node::SUSPECT, late_node::NOT_ANSWERING, late_node::NOT_HEARD_YET]
             .iter()
             .any(|why| missing.contains(&format!("({why})")))
+    }
+
+    /// Returns whether this is `NoSpace` because of a quota.
+    #[must_use]
+    pub fn is_quota_exceeded(&self) -> bool {
+        matches!(self, Self::NoSpace { what } if what.starts_with(QUOTA_EXCEEDED))
     }
 
     /// Encodes the refusal as gRPC status details, for responses that report several refusals.

@@ -12,7 +12,7 @@ mod size;
 
 pub use address::{address, addresses, listen_address, listen_socket};
 pub use choice::{choice, switch};
-pub use duration::{duration, period};
+pub use duration::{duration, period, retention};
 pub use labels::{label_keys, labels};
 pub use size::{bandwidth, block_size, capacity, size, storage_limit};
 

@@ -17,6 +17,7 @@ mod member;
 mod membership;
 mod place_state;
 mod segment_tokens;
+mod space_reclaim;
 mod table;
 #[cfg(test)]
 mod tests;

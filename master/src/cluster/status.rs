@@ -3,6 +3,7 @@
 mod census;
 mod census_cache;
 mod domains;
+mod history_usage;
 mod holdings;
 #[cfg(test)]
 mod tests;

@@ -8,7 +8,7 @@ use cairn_proto::{Refusal, wire};
 use futures_util::FutureExt;
 
 use super::{FakeNodes, elected_store};
-use crate::clock::SystemClock;
+use crate::clock::{Clock, SystemClock};
 use crate::cluster::cluster_settings::initialize_settings;
 use crate::cluster::nodes::NodeTiming;
 use crate::cluster::scheduler::Score;
@@ -25,6 +25,7 @@ pub(crate) struct TestCluster {
     pub(crate) nodes: FakeNodes,
     pub(crate) leader: Arc<LeaderState>,
     settings: Settings,
+    clock: Arc<dyn Clock>,
 }
 
 pub(crate) fn settings() -> Settings {
@@ -38,6 +39,7 @@ pub(crate) fn settings() -> Settings {
             collection_grace_ms: Some(10_000),
             repair_grace_ms: Some(60_000),
             log_deletions: None,
+            history_ms: Some(0),
         },
         score: Score::Hybrid,
         datacenter_labels: vec!["datacenter".to_owned()],
@@ -63,7 +65,12 @@ impl TestCluster {
 
     /// Like [`Self::new`], with custom settings.
     pub(crate) async fn with_settings(nodes: u8, settings: Settings) -> Self {
-        let world = Self::on(elected_store().await, FakeNodes::default(), Epoch(1), settings);
+        Self::with_clock(nodes, settings, Arc::new(SystemClock)).await
+    }
+
+    /// Like [`Self::with_settings`], with a custom clock.
+    pub(crate) async fn with_clock(nodes: u8, settings: Settings, clock: Arc<dyn Clock>) -> Self {
+        let world = Self::load(elected_store().await, FakeNodes::default(), Epoch(1), settings, clock);
         for number in 1..=nodes {
             let info = world.nodes.add(number);
             world.leader.nodes().join(None, info).await.unwrap();
@@ -74,16 +81,26 @@ impl TestCluster {
 
     /// Creates a master on an existing store. The master loads the nodes recorded there.
     pub(crate) fn on(store: Arc<MemoryStore>, nodes: FakeNodes, epoch: Epoch, settings: Settings) -> Self {
+        Self::load(store, nodes, epoch, settings, Arc::new(SystemClock))
+    }
+
+    fn load(
+        store: Arc<MemoryStore>,
+        nodes: FakeNodes,
+        epoch: Epoch,
+        settings: Settings,
+        clock: Arc<dyn Clock>,
+    ) -> Self {
         let around = Dependencies {
             store: Arc::clone(&store) as Arc<dyn Store>,
-            clock: Arc::new(SystemClock),
+            clock: Arc::clone(&clock),
             node_client: Arc::new(nodes.clone()),
         };
         let establishing =
             initialize_settings(&Ledger::new(Arc::clone(&around.store), epoch), &settings.cluster).now_or_never();
         establishing.expect("the in-memory store should respond immediately").unwrap();
         let leader = Arc::new(LeaderState::load(&around, epoch, settings.clone()).unwrap());
-        Self { store, nodes, leader, settings }
+        Self { store, nodes, leader, settings, clock }
     }
 
     /// Elects a new master on the same store and polls the nodes.
@@ -107,7 +124,7 @@ impl TestCluster {
         };
         let epoch = Epoch(epoch.0 + 1);
         self.store.set_leader_status(LeaderStatus::Elected { epoch, serve_until });
-        Self::on(self.store, self.nodes, epoch, settings)
+        Self::load(self.store, self.nodes, epoch, settings, self.clock)
     }
 
     /// Polls every node once and records the resulting state changes.

@@ -112,7 +112,7 @@ impl Adoption {
         let file = AdoptedFile { commit, own, earlier, unreadable, keep_both };
         let plan = |session: &mut StoreSession| {
             self.ledger.check_free_space()?;
-            plan_adoption(session, &file, &context)
+            plan_adoption(session, &file, &CommitContext { now_ms: self.clock.unix_ms(), ..context.clone() })
         };
         let adopted = self.ledger.transact(plan).await?.result;
         tracing::info!(key = adopted.key, %segment, displaced_to = adopted.displaced_to, "adopted an orphaned file");

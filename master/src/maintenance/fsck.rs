@@ -6,6 +6,7 @@
 mod comparison;
 mod error;
 mod extent_pages;
+mod history;
 mod inventories;
 mod keys_and_blobs;
 mod merge;

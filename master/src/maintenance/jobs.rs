@@ -5,6 +5,7 @@ mod blob_drop;
 mod chunk_deletion;
 mod collection;
 mod grace;
+mod history;
 mod orphans;
 mod rebalancing;
 mod relocation;
@@ -14,6 +15,7 @@ mod revocation;
 mod tests;
 
 pub(crate) use collection::GarbageCollection;
+pub(crate) use history::HistoryUpkeep;
 pub(crate) use orphans::OrphanSweep;
 pub(crate) use rebalancing::Rebalancing;
 pub(crate) use repair::Repair;

@@ -7,6 +7,7 @@ mod timing_config;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use bytesize::ByteSize;
 use cairn_codec::Layout;
@@ -36,8 +37,8 @@ const KEEP_ENTRIES_LIMIT: u64 = 10_000_000;
 
 /// The configuration file of a master (TOML).
 ///
-/// `layout`, `cell_size`, `stripe_size`, `overwrite`, `collection_grace` and `repair_grace` are cluster settings. The
-/// first elected master initializes them from its configuration; after that, use `cairn settings set`.
+/// `layout`, `cell_size`, `stripe_size`, `overwrite`, `history`, `collection_grace` and `repair_grace` are cluster
+/// settings. The first elected master initializes them from its configuration; after that, use `cairn settings set`.
 #[derive(Debug, Clone, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Config {
@@ -98,6 +99,11 @@ pub struct Config {
     /// write. Initializes the cluster setting; change it later with `cairn settings set`.
     #[serde(default, deserialize_with = "field::optional_choice")]
     pub overwrite: Option<Overwrite>,
+    /// Time for which deleted and overwritten files can be restored, or `off` (default: `1d` in a new cluster, and
+    /// `off` in an upgraded one). Initializes the cluster setting; change it later with `cairn settings set`.
+    #[serde(default, deserialize_with = "field::retention")]
+    #[schemars(with = "Option<String>")]
+    pub history: Option<Duration>,
     /// Initial masters of a new Raft group, including this master. The list must be the same on all of them. Omit it
     /// and set `join` to add this master to an existing group. An entry looks like
     /// `{ id = 1, name = "m1", address = "10.0.0.1:7001" }`.
@@ -210,6 +216,7 @@ impl Config {
             collection_grace_ms: self.timing.collection_grace.map(whole_ms),
             repair_grace_ms: self.timing.repair_grace.map(whole_ms),
             log_deletions: None,
+            history_ms: self.history.map(whole_ms),
         })
     }
 

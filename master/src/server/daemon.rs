@@ -26,7 +26,8 @@ use crate::server::group_status::Group;
 use crate::server::leader_state::{Dependencies, Settings};
 use crate::server::leadership::Leadership;
 use crate::server::service::{
-    AccessService, AdminService, KeyValueService, MetadataService, NodeAdminService, RegistryService, SettingsService,
+    AccessService, AdminService, HistoryService, KeyValueService, MetadataService, NodeAdminService, QuotaService,
+    RegistryService, SettingsService,
 };
 use crate::state::lineage::mark_state_older;
 use crate::store::{
@@ -342,6 +343,8 @@ pub(crate) fn services(leadership: &Arc<Leadership>, group: Arc<dyn Group>) -> S
         .with(MetadataService::new(Arc::clone(leadership), Arc::clone(&group)).into_server())
         .with(RegistryService::new(Arc::clone(leadership), group).into_server())
         .with(NodeAdminService::new(Arc::clone(leadership)).into_server())
+        .with(HistoryService::new(Arc::clone(leadership)).into_server())
+        .with(QuotaService::new(Arc::clone(leadership)).into_server())
         .with(KeyValueService::new(Arc::clone(leadership)).into_server())
         .with(SettingsService::new(Arc::clone(leadership)).into_server())
         .with(AccessService::new(Arc::clone(leadership)).into_server())

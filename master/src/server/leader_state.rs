@@ -27,18 +27,23 @@ use crate::cluster::transactions::{
 use crate::maintenance::administration::NodeAdministration;
 use crate::maintenance::adoption::Adoption;
 use crate::maintenance::fsck::FsckRunner;
-use crate::maintenance::jobs::{GarbageCollection, OrphanSweep, Rebalancing, Repair, RepairSettings};
+use crate::maintenance::jobs::{GarbageCollection, HistoryUpkeep, OrphanSweep, Rebalancing, Repair, RepairSettings};
 use crate::metadata::access::{AccessKeys, own_prefixes, rights};
 use crate::metadata::blobs::Blobs;
+use crate::metadata::history::{HistoryManager, oldest_time};
 use crate::metadata::kv::KeyValueManager;
+use crate::metadata::quotas::QuotaManager;
 use crate::metadata::watch::Watchers;
 use crate::state::State;
 use crate::state::failure::{Failure, StateError};
 use crate::state::format::{allows_pages, update_allowed_format};
+use crate::state::history::{history_period, update_recording};
+use crate::state::key_rules::KeyRules;
 use crate::state::ledger::Ledger;
 use crate::state::lineage::RollbackGuard;
 use crate::state::overwrite::Overwrite;
 use crate::state::serials::Serials;
+use crate::state::settings_record::whole_ms;
 use crate::store::{Epoch, Store};
 
 /// Interval between checks for expired sessions.
@@ -97,6 +102,8 @@ pub(crate) struct LeaderState {
     cluster_settings: SettingsManager,
     access_keys: AccessKeys,
     blobs: Blobs,
+    history: HistoryManager,
+    quotas: QuotaManager,
     adoption: Adoption,
     values: KeyValueManager,
     watchers: Watchers,
@@ -168,7 +175,7 @@ impl LeaderState {
                 Arc::clone(&census),
                 Arc::clone(&reconstruction),
             ),
-            cluster_settings: SettingsManager::new(ledger.clone(), Arc::clone(&nodes)),
+            cluster_settings: SettingsManager::new(ledger.clone(), Arc::clone(&clock), Arc::clone(&nodes)),
             access_keys: AccessKeys::new(ledger.clone(), Arc::clone(&clock), Arc::clone(nodes.commands().tokens())),
             blobs: Blobs::new(
                 ledger.clone(),
@@ -177,6 +184,8 @@ impl LeaderState {
                 Arc::clone(&transactions),
                 Arc::clone(&nodes),
             ),
+            history: HistoryManager::new(ledger.clone(), Arc::clone(&clock)),
+            quotas: QuotaManager::new(ledger.clone()),
             adoption: Adoption::new(ledger.clone(), Arc::clone(&clock), Arc::clone(&serials), Arc::clone(&nodes)),
             values: KeyValueManager::new(ledger.clone()),
             watchers: Watchers::new(ledger.clone(), Arc::clone(&clock)),
@@ -231,6 +240,8 @@ impl LeaderState {
         tasks.spawn(self.access_keys.clone().disable_expired(stop.clone()));
         tasks.spawn(Arc::clone(&self.nodes).run_record_updates(stop.clone()));
         tasks.spawn(self.collection().run(stop.clone()));
+        tasks.spawn(self.history_upkeep().run(stop.clone()));
+        tasks.spawn(self.quotas.clone().run_counts(stop.clone()));
         tasks.spawn(Arc::clone(&self.reconstruction).run(stop.clone()));
         tasks.spawn(Arc::clone(&self.rebalancing).run(stop.clone()));
         tasks.spawn(Arc::clone(self).run_session_expiry(stop.clone()));
@@ -286,6 +297,11 @@ impl LeaderState {
             Arc::clone(&self.sessions),
             Arc::clone(&self.nodes),
         )
+    }
+
+    /// Creates the job that expires and thins the history.
+    pub(crate) fn history_upkeep(&self) -> HistoryUpkeep {
+        HistoryUpkeep::new(self.ledger.clone(), Arc::clone(&self.clock), Arc::clone(&self.nodes))
     }
 
     /// Returns the repair job.
@@ -349,23 +365,25 @@ impl LeaderState {
         };
         // The first client of a new cluster must not have to wait for the periodic check.
         update_allowed_format(&self.ledger).await?;
+        update_recording(&self.ledger, self.clock.as_ref()).await?;
         let session = self.sessions.open(request.host, request.purpose, holder, open_file_timeout).await?;
-        let millis = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
         let view = self.ledger.view()?;
         let state = State(view.as_ref());
         let cluster = state.cluster_settings()?;
         Ok(wire::OpenSessionResponse {
             session: session.0,
             cluster: self.cluster.to_wire(),
-            timeout_ms: millis(self.settings.session_timeout),
-            open_file_timeout_ms: millis(open_file_timeout),
-            heartbeat_interval_ms: millis(self.settings.session_heartbeat),
+            timeout_ms: whole_ms(self.settings.session_timeout),
+            open_file_timeout_ms: whole_ms(open_file_timeout),
+            heartbeat_interval_ms: whole_ms(self.settings.session_heartbeat),
             applied_index: session.0,
             default_layout: Some(wire_layout(&cluster.layout)),
             write_once: cluster.overwrite == Overwrite::Worm,
             own_prefixes: own_prefixes(&state, opener)?,
             rights: rights(&state, opener)?,
             allows_pages: allows_pages(&state)?,
+            serves_history: true,
+            has_quotas: !KeyRules::read(&state)?.quota_lengths.is_empty(),
         })
     }
 
@@ -390,6 +408,8 @@ impl LeaderState {
             masters: Vec::new(),
             rights: None,
             allows_pages: allows_pages(&State(view.as_ref()))?,
+            serves_history: true,
+            has_quotas: !KeyRules::read(&State(view.as_ref()))?.quota_lengths.is_empty(),
             degraded: RedundancyCheck::new(&self.nodes, &self.transactions).of_session(session),
         })
     }
@@ -448,6 +468,16 @@ impl LeaderState {
         &self.blobs
     }
 
+    /// Returns the manager of the history and its snapshots.
+    pub(crate) fn history(&self) -> &HistoryManager {
+        &self.history
+    }
+
+    /// Returns the manager of quotas.
+    pub(crate) fn quotas(&self) -> &QuotaManager {
+        &self.quotas
+    }
+
     /// Returns the manager that lists and recovers orphaned files.
     pub(crate) fn adoption(&self) -> &Adoption {
         &self.adoption
@@ -488,9 +518,22 @@ impl LeaderState {
     /// Returns the cluster status. The caller fills in the list of masters.
     pub(crate) async fn status(&self) -> Result<wire::GetStatusResponse, Failure> {
         let census = self.census.census().await?;
-        let cluster = State(self.ledger.view()?.as_ref()).cluster_settings()?;
+        let view = self.ledger.view()?;
+        let state = State(view.as_ref());
+        let (cluster, period) = (state.cluster_settings()?, history_period(&state)?.unwrap_or_default());
         let layout = &cluster.layout;
         let (free, limits) = self.nodes.free_space_and_limits();
+        let total_bytes = placeable_bytes(&limits, layout);
+        let history = wire::HistoryStatus {
+            period_ms: whole_ms(period),
+            oldest_ms: oldest_time(&state)?,
+            versions: census.history.versions,
+            lost_versions: census.lost_versions,
+            held_bytes: census.history.held_bytes,
+            reclaimable_bytes: census.history.reclaimable_bytes,
+            snapshots: census.history.snapshots,
+        };
+        let settings = wire::ClusterSettings { history_ms: Some(history.period_ms), ..cluster.into() };
         let (writable, unwritable) = self.nodes.candidates();
         let (sessions, now) = (self.sessions.table(), self.clock.now());
         // Count unreported sessions first, so that a session that reports in between appears in at least one count.
@@ -522,14 +565,14 @@ impl LeaderState {
                 .collect(),
             keys: census.keys,
             stored_bytes: census.stored_bytes,
-            free_bytes: placeable_bytes(&free, layout),
-            total_bytes: placeable_bytes(&limits, layout),
+            free_bytes: (placeable_bytes(&free, layout) + history.reclaimable_bytes).min(total_bytes),
+            total_bytes,
             pending_repairs: census.pending_repairs.max(self.reconstruction.pending()),
             sessions: self.sessions.table().len() as u64,
             open_transactions: self.transactions.len() as u64,
             default_layout: Some(wire_layout(layout)),
             older_state: self.guard.older(),
-            setting_contradictions: contradictions(&self.settings.cluster, &cluster.into()),
+            setting_contradictions: contradictions(&self.settings.cluster, &settings),
             shortage: self.ledger.shortage().unwrap_or_default(),
             writable_nodes: writable.iter().filter(|node| node.free_bytes > 0).count() as u64,
             unwritable_nodes: unwritable,
@@ -539,6 +582,7 @@ impl LeaderState {
             comparing_nodes: review.comparing,
             unreviewed_nodes: review.unreviewed,
             counting_repairs,
+            history: Some(history),
         })
     }
 }

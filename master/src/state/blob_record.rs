@@ -1,7 +1,7 @@
 //! The stored form of a blob, whose extents are either in its own record or in extent pages.
 
-use cairn_proto::ids::{PageId, SegmentId};
-use cairn_proto::records::{Blob, Extent, ExtentPage};
+use cairn_proto::ids::{BlobId, PageId, SegmentId};
+use cairn_proto::records::{Blob, BlobState, Extent, ExtentPage};
 use cairn_proto::{Refusal, wire};
 
 use crate::state::State;
@@ -14,9 +14,28 @@ pub struct BlobRecord {
     pub blob: Blob,
     /// The blob's extent pages, in order.
     pub pages: Vec<PageId>,
+    /// The number of former versions of keys that point at the blob.
+    pub versions: u64,
+    /// Earlier blobs with the same contents in other layouts, newest first.
+    pub recoded_from: Vec<BlobId>,
 }
 
 impl BlobRecord {
+    /// Returns whether a key or a former version points at the blob. Any other blob awaits garbage collection.
+    pub fn is_retained(&self) -> bool {
+        self.blob.state == BlobState::Live || self.versions > 0
+    }
+
+    /// Fills in the deletion index of a record that was last written at log index `version`. The command that deletes a
+    /// blob cannot know its own index and stores 0; a later write of the record stores the index.
+    #[must_use]
+    pub fn written_at(mut self, version: u64) -> Self {
+        if let BlobState::Deleted { index: index @ 0, .. } = &mut self.blob.state {
+            *index = version;
+        }
+        self
+    }
+
     /// Returns whether the blob is paged.
     pub fn is_paged(&self) -> bool {
         ExtentPage::are_used_by(&self.blob.extents, self.blob.size_bytes)
@@ -50,12 +69,18 @@ impl TryFrom<wire::Blob> for BlobRecord {
 
     fn try_from(blob: wire::Blob) -> Result<Self, Refusal> {
         let pages = blob.pages.iter().map(|id| PageId::from_wire(id)).collect::<Result<_, _>>()?;
-        Ok(Self { blob: blob.try_into()?, pages })
+        let recoded_from = blob.recoded_from.iter().map(|id| BlobId::from_wire(id)).collect::<Result<_, _>>()?;
+        Ok(Self { versions: blob.versions, blob: blob.try_into()?, pages, recoded_from })
     }
 }
 
 impl From<&BlobRecord> for wire::Blob {
     fn from(record: &BlobRecord) -> Self {
-        Self { pages: record.pages.iter().map(|id| id.to_wire()).collect(), ..Self::from(&record.blob) }
+        Self {
+            pages: record.pages.iter().map(|id| id.to_wire()).collect(),
+            versions: record.versions,
+            recoded_from: record.recoded_from.iter().map(|id| id.to_wire()).collect(),
+            ..Self::from(&record.blob)
+        }
     }
 }

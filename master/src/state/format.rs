@@ -1,8 +1,8 @@
-//! The transition from state format 1 to format 2, which adds paged blobs.
+//! Transitions between state formats. Format 2 adds paged blobs, and format 3 history and quotas.
 //!
-//! A master that knows only format 1 would delete segments that extent pages still use. So paged blobs are *allowed*
-//! once every master has reported support for them, and the first such commit raises the format of the state, which
-//! older masters refuse. Until that commit, masters can still be downgraded.
+//! An older master would delete data that newer records still use. So a feature is *allowed* once every master has
+//! reported support for it, and its first use raises the format of the state, which older masters refuse. Until then,
+//! masters can still be downgraded.
 
 use bytes::Bytes;
 use cairn_proto::Refusal;
@@ -14,6 +14,8 @@ use crate::store::{CLUSTER_KEY, StoreSession};
 
 /// The state format that has paged blobs.
 const PAGED_FORMAT: u8 = 2;
+/// The state format that has history and quotas.
+const HISTORY_FORMAT: u8 = 3;
 
 /// Returns whether clients may commit paged blobs.
 pub(crate) fn allows_pages(state: &State<'_>) -> Result<bool, StateError> {
@@ -55,6 +57,30 @@ pub(crate) fn plan_use_of_pages(session: &mut StoreSession) -> Result<(), Failur
     }
     session.put(CLUSTER_KEY, [&[PAGED_FORMAT], cluster.as_ref()].concat());
     Ok(())
+}
+
+/// Returns whether the state already has the format of history and quotas.
+pub(crate) fn has_history_format(state: &State<'_>) -> Result<bool, StateError> {
+    Ok(stored_cluster(state)?.0 >= HISTORY_FORMAT)
+}
+
+/// Plans the use of history or quotas: raises the format of the state, or fails unless all masters support it.
+pub(crate) fn plan_use_of_history(session: &mut StoreSession, member_formats: &[Option<u32>]) -> Result<(), Failure> {
+    let (format, cluster) = stored_cluster(&State(session))?;
+    if format >= HISTORY_FORMAT {
+        return Ok(());
+    }
+    if !all_support_history(member_formats) {
+        let why = "history, snapshots and quotas need support from all masters; start and upgrade them".to_owned();
+        return Err(Refusal::GroupRefused { why }.into());
+    }
+    session.put(CLUSTER_KEY, [&[HISTORY_FORMAT], cluster.as_ref()].concat());
+    Ok(())
+}
+
+/// Returns whether every master has reported support for history and quotas.
+pub(crate) fn all_support_history(member_formats: &[Option<u32>]) -> bool {
+    member_formats.iter().all(|format| format.is_some_and(|format| format >= HISTORY_FORMAT.into()))
 }
 
 /// Returns the format of the state and the bytes of the cluster id.

@@ -56,6 +56,25 @@ pub const TOKEN_KEYS: &[u8] = b"token-keys";
 /// `access-key/<id>`: an access key and its rights.
 pub const ACCESS_KEYS: &[u8] = b"access-key/";
 
+/// `key-rules`: whether changes of keys are recorded in the history, and the lengths of the quotas' prefixes.
+pub const KEY_RULES: &[u8] = b"key-rules";
+/// `history/<key>\0<inverted index>`: a former version of a key. A key's newest version sorts first.
+pub const HISTORY: &[u8] = b"history/";
+/// `timeline/<index>`: the time of a command that changed keys, and the keys whose versions it ended.
+pub const TIMELINE: &[u8] = b"timeline/";
+/// `horizon`: the oldest state that the history includes, and the progress of its expiry.
+pub const HORIZON: &[u8] = b"horizon";
+/// `moved/<blob><index>`: the key from which a blob was renamed, while that version is kept.
+pub const MOVED: &[u8] = b"moved/";
+/// `snapshot/<name>`: a named snapshot. `snapshot/\0<session>`: the temporary snapshot of a session.
+pub const SNAPSHOTS: &[u8] = b"snapshot/";
+/// `quota/<prefix>`: the limits for the keys under a prefix.
+pub const QUOTAS: &[u8] = b"quota/";
+/// `job/count/<prefix>`: a marker that the keys under a quota must be counted.
+pub const UNCOUNTED_QUOTAS: &[u8] = b"job/count/";
+
+const QUOTA_BYTES: &[u8] = b"quota-bytes/";
+const QUOTA_KEYS: &[u8] = b"quota-keys/";
 const PAGE_EXTENTS: &[u8] = b"page-extents/";
 const ABORTED: &[u8] = b"aborted/";
 const CLIENTS: &[u8] = b"client/";
@@ -87,6 +106,67 @@ pub fn successor(key: &[u8]) -> Bytes {
 /// Returns the store key of a key's entry.
 pub fn key(key: &Key) -> Bytes {
     with_prefix(KEYS, key.as_str().as_bytes())
+}
+
+/// Returns the prefix of a key's former versions. Keys contain no NUL, so these prefixes sort like the keys.
+pub fn versions(key: &str) -> Bytes {
+    [HISTORY, key.as_bytes(), &[0]].concat().into()
+}
+
+/// Returns the store key of the version of `key` that began at log index `since`.
+pub fn version(key: &str, since: u64) -> Bytes {
+    with_prefix(&versions(key), &(!since).to_be_bytes())
+}
+
+/// Splits the store key of a version into the user's key and the index at which the version began.
+pub fn parse_version(at: &[u8]) -> Option<(&str, u64)> {
+    let (key, inverted) = at.strip_prefix(HISTORY)?.split_last_chunk()?;
+    Some((std::str::from_utf8(key.strip_suffix(&[0])?).ok()?, !u64::from_be_bytes(*inverted)))
+}
+
+/// Returns the store key of the timeline record of the command at log `index`.
+pub fn timeline(index: u64) -> Bytes {
+    with_prefix(TIMELINE, &index.to_be_bytes())
+}
+
+/// Returns the prefix of the records of a blob's former keys.
+pub fn moves(blob: BlobId) -> Bytes {
+    with_prefix(MOVED, blob.as_bytes())
+}
+
+/// Returns the store key that names the key under which `blob` was current from log index `since`.
+pub fn moved(blob: BlobId, since: u64) -> Bytes {
+    with_prefix(&moves(blob), &since.to_be_bytes())
+}
+
+/// Returns the store key of a named snapshot.
+pub fn snapshot(name: &str) -> Bytes {
+    with_prefix(SNAPSHOTS, name.as_bytes())
+}
+
+/// Returns the prefix of all temporary snapshots.
+pub fn temporary_snapshots() -> Bytes {
+    with_prefix(SNAPSHOTS, &[0])
+}
+
+/// Returns the store key of a session's temporary snapshot.
+pub fn temporary_snapshot(session: SessionId) -> Bytes {
+    with_prefix(&temporary_snapshots(), &session.0.to_be_bytes())
+}
+
+/// Returns the store key of a quota's limits.
+pub fn quota(prefix: &str) -> Bytes {
+    with_prefix(QUOTAS, prefix.as_bytes())
+}
+
+/// Returns the store key of the marker that the keys under a quota must be counted.
+pub fn uncounted_quota(prefix: &str) -> Bytes {
+    with_prefix(UNCOUNTED_QUOTAS, prefix.as_bytes())
+}
+
+/// Returns `quota-bytes/<prefix>` and `quota-keys/<prefix>`, the counters of a quota's usage.
+pub fn quota_counters(prefix: &str) -> [Bytes; 2] {
+    [QUOTA_BYTES, QUOTA_KEYS].map(|counter| with_prefix(counter, prefix.as_bytes()))
 }
 
 /// Returns the store key of a value of the key-value service.

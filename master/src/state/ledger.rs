@@ -96,6 +96,17 @@ impl Ledger {
         Ok(self.store.view()?)
     }
 
+    /// Runs a long read on the blocking thread pool, with a view like that of [`Self::view_at`].
+    pub async fn scan<T: Send + 'static>(
+        &self,
+        min_applied_index: u64,
+        read: impl FnOnce(&State<'_>) -> Result<T, Failure> + Send + 'static,
+    ) -> Result<T, Failure> {
+        let view = self.view_at(min_applied_index).await?;
+        let result = tokio::task::spawn_blocking(move || read(&State(view.as_ref()))).await;
+        result.map_err(|_| Refusal::NotReady { why: "this master is stopping".to_owned() })?
+    }
+
     /// Returns a linearizable view. Unlike [`Self::view_at`], this does not rely on clocks: a majority confirms the
     /// read index, and the lease record in the view must still have this ledger's epoch.
     pub async fn linearizable_view(&self) -> Result<Box<dyn View>, Failure> {
@@ -180,6 +191,11 @@ impl Ledger {
     /// Returns a description of the masters' disk space shortage, or `None` if there is enough free space.
     pub fn shortage(&self) -> Option<String> {
         self.store.shortage()
+    }
+
+    /// Returns whether the masters' disks are close to a shortage.
+    pub fn is_low_on_space(&self) -> bool {
+        self.store.is_low_on_space()
     }
 
     /// Fails with `NoSpace` if the masters' disks are nearly full. Only requests that grow the state call this.

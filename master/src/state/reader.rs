@@ -2,7 +2,7 @@
 
 use bytes::{BufMut, Bytes, BytesMut};
 use cairn_proto::ids::{BlobId, ClusterId, NodeId, PageId, SegmentId, SessionId};
-use cairn_proto::records::{BlobState, ExtentPage, Key, KeyEntry, Node, Segment, StampedEntry};
+use cairn_proto::records::{ExtentPage, Key, KeyEntry, Node, Precondition, Segment, StampedEntry};
 use cairn_proto::{Refusal, wire};
 use prost::Message;
 
@@ -88,16 +88,23 @@ impl State<'_> {
         Ok(self.record::<wire::KeyEntry, _>(&keys::key(key))?.map(|found| found.record))
     }
 
-    /// Returns a blob. The deletion index of a deleted blob is set to the record's version, because the record is never
-    /// rewritten after the deletion.
+    /// Returns a blob, with the deletion index of a deleted blob filled in.
     pub fn blob(&self, id: BlobId) -> Result<Option<Stored<BlobRecord>>, StateError> {
-        let mut found = self.record::<wire::Blob, BlobRecord>(&keys::blob(id))?;
-        if let Some(Stored { version, record }) = &mut found
-            && let BlobState::Deleted { index, .. } = &mut record.blob.state
-        {
-            *index = *version;
-        }
-        Ok(found)
+        let found = self.record::<wire::Blob, BlobRecord>(&keys::blob(id))?;
+        Ok(found.map(|Stored { version, record }| Stored { version, record: record.written_at(version) }))
+    }
+
+    /// Returns `precondition` with the blob of `entry` in place of a blob from which that blob was recoded. Both have
+    /// the same contents, so a writer that started from the old one loses no change.
+    pub fn through_recoding(
+        &self,
+        precondition: Precondition,
+        entry: Option<&KeyEntry>,
+    ) -> Result<Precondition, StateError> {
+        let (Precondition::Blob(named), Some(entry)) = (precondition, entry) else { return Ok(precondition) };
+        let is_recoded = named != entry.blob
+            && self.blob(entry.blob)?.is_some_and(|found| found.record.recoded_from.contains(&named));
+        Ok(if is_recoded { Precondition::Blob(entry.blob) } else { precondition })
     }
 
     /// Returns a sealed segment.
@@ -229,6 +236,11 @@ pub(crate) fn decode_blob(key: &[u8], value: &[u8]) -> Result<BlobRecord, Damage
 /// Decodes a key entry.
 pub(crate) fn decode_entry(key: &[u8], value: &[u8]) -> Result<wire::KeyEntry, DamagedRecord> {
     decode(key, value)
+}
+
+/// Decodes and validates a key entry.
+pub(crate) fn decode_stamped_entry(key: &[u8], value: &[u8]) -> Result<StampedEntry, DamagedRecord> {
+    decode_validated::<wire::KeyEntry, _>(key, value)
 }
 
 /// Decodes the blob ids in a deletion record.

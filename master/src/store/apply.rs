@@ -91,7 +91,8 @@ fn writes_lease(operations: &[Operation]) -> bool {
         Operation::Put { key, .. }
         | Operation::PutIf { key, .. }
         | Operation::Delete { key }
-        | Operation::Append { key, .. } => key == LEASE_KEY,
+        | Operation::Append { key, .. }
+        | Operation::Add { key, .. } => key == LEASE_KEY,
         Operation::If { .. } | Operation::PutAtIndex { .. } => false,
     })
 }
@@ -115,8 +116,21 @@ fn apply_operation(overlay: &mut Overlay<'_>, operation: &Operation, index: u64)
         Operation::PutAtIndex { prefix, value } => {
             overlay.put(concat(prefix, &index.to_be_bytes()), value.clone(), index);
         }
+        Operation::Add { key, amount, limit } => {
+            let sum = decode_counter(overlay.get(key)?.as_ref()).saturating_add(*amount);
+            if limit.is_some_and(|limit| sum > limit) {
+                return Ok(false);
+            }
+            overlay.put(key.clone(), Bytes::copy_from_slice(&sum.to_be_bytes()), index);
+        }
     }
     Ok(true)
+}
+
+/// Decodes a counter: a signed number of 8 bytes, big-endian. Any other value counts as 0, so that every master can
+/// apply the command.
+pub fn decode_counter(stored: Option<&Versioned>) -> i64 {
+    stored.and_then(|stored| stored.value.as_ref().try_into().ok()).map_or(0, i64::from_be_bytes)
 }
 
 fn condition_holds(overlay: &Overlay<'_>, key: &[u8], expected: &Expected) -> Result<bool, ReadError> {

@@ -255,6 +255,12 @@ impl Store for ReplicatedStore {
         self.shortage.borrow().clone()
     }
 
+    fn is_low_on_space(&self) -> bool {
+        let own = self.members_status().into_iter().find(|status| status.member.id == self.group.me());
+        self.shortage().is_some()
+            || own.and_then(|own| own.room).is_some_and(|room| room.free_bytes < room.warning_bytes)
+    }
+
     fn member_formats(&self) -> Vec<Option<u32>> {
         self.group.member_formats()
     }

@@ -25,6 +25,7 @@ pub struct StoreSession {
     conditions: Vec<(Bytes, Expected)>,
     writes: BTreeMap<Bytes, Write>,
     writes_at_index: Vec<(Bytes, Bytes)>,
+    additions: Command,
 }
 
 /// A buffered write to one key.
@@ -43,6 +44,7 @@ impl StoreSession {
             conditions: Vec::new(),
             writes: BTreeMap::new(),
             writes_at_index: Vec::new(),
+            additions: Command::new(),
         }
     }
 
@@ -84,6 +86,18 @@ impl StoreSession {
         self.writes_at_index.push((prefix, value.into()));
     }
 
+    /// Adds to a counter when the command applies, so that concurrent commands do not conflict. The command fails if
+    /// the sum exceeds `limit`. The session's reads do not see the addition.
+    pub fn add(&mut self, key: impl Into<Bytes>, amount: i64, limit: Option<i64>) {
+        self.additions.add(key, amount, limit);
+    }
+
+    /// Returns the version that `key` had before the session's writes, and makes it a commit condition.
+    pub fn committed_version(&self, key: &[u8]) -> Result<Option<u64>, ReadError> {
+        let known = self.read.lock().get(key).copied();
+        known.map_or_else(|| Ok(self.read(key)?.map(|found| found.version)), Ok)
+    }
+
     /// Adds an explicit commit condition.
     pub fn require(&mut self, key: impl Into<Bytes>, expected: Expected) {
         self.conditions.push((key.into(), expected));
@@ -94,11 +108,12 @@ impl StoreSession {
         self.conditions.clear();
         self.writes.clear();
         self.writes_at_index.clear();
+        self.additions = Command::new();
     }
 
     /// Returns true if the session has buffered writes.
     pub fn has_writes(&self) -> bool {
-        !self.writes.is_empty() || !self.writes_at_index.is_empty()
+        !self.writes.is_empty() || !self.writes_at_index.is_empty() || !self.additions.is_empty()
     }
 
     /// Builds the command: conditions first, then one write per key.
@@ -135,6 +150,7 @@ impl StoreSession {
             writes.put_at_index(prefix, value);
         }
         command.extend(writes);
+        command.extend(self.additions);
         command
     }
 

@@ -175,7 +175,7 @@ impl From<&Blob> for wire::Blob {
             deleted_index,
             writer_killed_by_signal: blob.writer_killed_by_signal,
             session: blob.session.0,
-            pages: Vec::new(),
+            ..Self::default()
         }
     }
 }

@@ -187,6 +187,23 @@ pub fn literal_start(pattern: &str) -> &str {
     pattern.find(['*', '?', '[', '{', '\\']).map_or(pattern, |end| &pattern[..end])
 }
 
+/// Returns the glob pattern that matches only `text`.
+#[must_use]
+pub fn escape_pattern(text: &str) -> String {
+    let mut pattern = String::with_capacity(text.len());
+    for character in text.chars() {
+        pattern.extend("*?[]{}\\".contains(character).then_some('\\'));
+        pattern.push(character);
+    }
+    pattern
+}
+
+/// Returns the glob pattern that matches the keys under `prefix`. It is empty if the prefix is.
+#[must_use]
+pub fn prefix_pattern(prefix: &str) -> String {
+    if prefix.is_empty() { String::new() } else { escape_pattern(prefix) + "*" }
+}
+
 #[cfg(test)]
 mod tests {
     use super::{Attributes, InvalidKey, KEY_LIMIT_BYTES, Key, KeyEntry};

@@ -18,6 +18,12 @@ impl StampedEntry {
     pub fn committed(entry: KeyEntry, previous: Option<ChangeTime>) -> Self {
         Self { entry, changed: ChangeTime::of_blob(entry.blob).after(previous.unwrap_or_default()), hole_bytes: 0 }
     }
+
+    /// Returns the size of the file without its holes.
+    #[must_use]
+    pub const fn stored_bytes(&self) -> u64 {
+        self.entry.size_bytes.saturating_sub(self.hole_bytes)
+    }
 }
 
 /// Uses the blob's commit time as the change time.

@@ -17,7 +17,12 @@ use crate::wire::{
     SetNodeIntentRequest, SetRebalanceRequest, SnapshotPiece, StartHealingRequest, StartScrubRequest,
     StartScrubsRequest, TransactionId, TransferElectedRequest, TransferLeaderRequest, VoteRequest, WatchRequest,
 };
-use crate::wire::{get_chunk_request, look_up_request, name_change};
+use crate::wire::{
+    CreateSnapshotRequest, DeleteSnapshotRequest, GetQuotasRequest, ListDeletedRequest, ListQuotasRequest,
+    ListSnapshotsRequest, ListVersionsRequest, PurgeRequest, ResolvePointRequest, RestoreVersionRequest,
+    SetQuotaRequest,
+};
+use crate::wire::{get_chunk_request, get_quotas_request, look_up_request, name_change};
 
 /// The role that the sender of a request must have.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -58,6 +63,11 @@ impl Needs<'_> {
 impl<'a> Needs<'a> {
     pub(super) fn keys(keys: impl Into<Vec<(Right, &'a str)>>) -> Self {
         Self { keys: keys.into(), ..Self::of(Role::Client) }
+    }
+
+    /// Returns the requirements for listing former versions of the keys that begin with `start`.
+    fn to_read_history(start: &'a str) -> Self {
+        Self::keys([(Right::List, start), (Right::Read, start)])
     }
 
     fn in_session(self, session: u64) -> Self {
@@ -113,7 +123,9 @@ macro_rules! needs {
 require_role!(Member: GetLeaderRequest, ListMastersRequest, GetSettingsRequest);
 // Writing cells also requires an admitted session and the segment's random id, which only its writer receives.
 require_role!(Member: PutChunkRequest, SealBlobRequest);
-require_role!(Client: OpenSessionRequest, GetStatusRequest);
+require_role!(Client: OpenSessionRequest, GetStatusRequest, ResolvePointRequest, ListSnapshotsRequest);
+// The service omits the quotas of prefixes that the sender may not list.
+require_role!(Client: ListQuotasRequest);
 require_role!(Administrator:
     AddMasterRequest, RemoveMasterRequest, TransferElectedRequest, BackupRequest,
     ListNodesRequest, ListNodeEventsRequest, GetActivityRequest, PlanDrainRequest, SetNodeIntentRequest,
@@ -157,7 +169,9 @@ needs! {
         Needs { blobs, ..needs }.in_request_session(it.request.as_ref())
     };
     LookUpRequest: |it| match &it.target {
-        Some(look_up_request::Target::Key(key)) if it.entry_only => Needs::keys([(Right::List, key.as_str())]),
+        Some(look_up_request::Target::Key(key)) if it.entry_only && it.at_index == 0 => {
+            Needs::keys([(Right::List, key.as_str())])
+        }
         Some(look_up_request::Target::Key(key)) => Needs::keys([(Right::Read, key.as_str())]),
         Some(look_up_request::Target::Blob(id)) => {
             Needs { blobs: BlobId::from_wire(id).into_iter().collect(), ..Needs::of(Role::Client) }
@@ -172,6 +186,27 @@ needs! {
         Needs::keys([(Right::Read, from), (Right::Delete, from), (Right::Write, to)]).in_request_session(it.request.as_ref())
     };
     ChangeNamesRequest: |it| Needs::keys(rights_for_changes(&it.changes)).in_request_session(it.request.as_ref());
+    ListVersionsRequest: |it| Needs::keys([(Right::Read, it.key.as_str())]);
+    ListDeletedRequest: |it| Needs::to_read_history(it.list.as_ref().map_or("", |list| literal_start(&list.pattern)));
+    // The service checks the right to overwrite an existing key separately.
+    RestoreVersionRequest: |it| {
+        let key = it.key.as_str();
+        Needs::keys([(Right::Read, key), (Right::Write, key)]).in_request_session(it.request.as_ref())
+    };
+    PurgeRequest: |it| Needs::of(Role::Administrator).in_request_session(it.request.as_ref());
+    CreateSnapshotRequest: |it| {
+        let needs = if it.name.is_empty() { Needs::to_read_history(&it.prefix) } else { Needs::of(Role::Administrator) };
+        needs.in_request_session(it.request.as_ref())
+    };
+    DeleteSnapshotRequest: |it| {
+        Needs::of(if it.name.is_empty() { Role::Client } else { Role::Administrator }).in_request_session(it.request.as_ref())
+    };
+    SetQuotaRequest: |it| Needs::of(Role::Administrator).in_request_session(it.request.as_ref());
+    GetQuotasRequest: |it| match &it.target {
+        Some(get_quotas_request::Target::Key(key)) => Needs::keys([(Right::Write, key.as_str())]),
+        Some(get_quotas_request::Target::Prefix(prefix)) => Needs::keys([(Right::List, prefix.as_str())]),
+        None => Needs::of(Role::Client),
+    };
     GetValueRequest: |it| Needs::keys([(Right::Read, it.key.as_str())]);
     ListValuesRequest: |it| Needs::keys([(Right::List, it.prefix.as_str()), (Right::Read, it.prefix.as_str())]);
     PutValueRequest: |it| Needs::keys([(Right::Write, it.key.as_str())]).in_request_session(it.request.as_ref());
@@ -180,7 +215,8 @@ needs! {
 
 impl AuthorizedRequest for ListRequest {
     fn needs(&self) -> Needs<'_> {
-        Needs::keys([(Right::List, literal_start(&self.pattern))])
+        let start = literal_start(&self.pattern);
+        if self.at_index == 0 { Needs::keys([(Right::List, start)]) } else { Needs::to_read_history(start) }
     }
 
     fn is_connection_probe(&self) -> bool {

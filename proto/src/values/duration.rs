@@ -35,6 +35,11 @@ pub fn period(text: &str) -> Result<Duration, InvalidValue> {
     Ok(period)
 }
 
+/// Parses the time for which something is kept. `off` means 0. Otherwise fails as [`duration`] does.
+pub fn retention(text: &str) -> Result<Duration, InvalidValue> {
+    if text.trim().eq_ignore_ascii_case("off") { Ok(Duration::ZERO) } else { duration(text) }
+}
+
 /// Detects input such as `1 30m`, which `humantime` would read as 130 minutes.
 fn has_adjacent_numbers(text: &str) -> bool {
     let is_digit = |character: char| character.is_ascii_digit();

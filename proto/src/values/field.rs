@@ -29,6 +29,7 @@ single_values! {
     listen_address -> String,
     listen_socket -> SocketAddr,
     period -> Duration,
+    retention -> Duration,
     storage_limit -> ByteSize,
 }
 

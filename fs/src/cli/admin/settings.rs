@@ -84,6 +84,10 @@ struct SettingValues {
     /// Log each deleted or overwritten file at the elected master, with the client's identity and address
     #[arg(long, value_name = "on|off", value_parser = values::switch)]
     log_deletions: Option<bool>,
+
+    /// Time for which deleted and overwritten files can be restored; a shorter time permanently drops older versions
+    #[arg(long, value_name = "TIME|off", value_parser = values::retention)]
+    history: Option<Duration>,
 }
 
 /// JSON output of `cairn settings`.
@@ -96,6 +100,7 @@ struct SettingsOutput {
     collection_grace_ms: u64,
     repair_grace_ms: u64,
     log_deletions: bool,
+    history_ms: u64,
 }
 
 impl SettingsArguments {
@@ -117,10 +122,14 @@ impl SettingsArguments {
                 let change = ClusterSettings::from(&change);
                 let changing = async |client: &crate::client::Client| client.change_cluster_settings(change).await;
                 let changed = shown.cluster.with_client(purpose, changing).await?;
-                if change.log_deletions() && !changed.log_deletions() {
-                    let why = "the elected master is too old to support --log-deletions, and applied only the other \
-                     settings; upgrade all masters first";
-                    return Err(ClientError::Unavailable { what: "log deletions", why: why.to_owned() }.into());
+                let ignored = [
+                    (change.log_deletions() && !changed.log_deletions(), "log deletions"),
+                    (change.history_ms() > 0 && changed.history_ms() == 0, "keep a history"),
+                ];
+                if let Some((_, what)) = ignored.into_iter().find(|(is_ignored, _)| *is_ignored) {
+                    let why = "the elected master is too old to support it, and applied only the other settings; \
+                               upgrade all masters first";
+                    return Err(ClientError::Unavailable { what, why: why.to_owned() }.into());
                 }
                 shown.show(&changed)
             }
@@ -132,9 +141,8 @@ impl ShowArguments {
     fn show(&self, settings: &ClusterSettings) -> Result<ExitStatus, Failure> {
         let words = || {
             let mut table = plain_table(&["SETTING", "VALUE"]);
-            for (name, text) in
-                setting_texts(&ClusterSettings { log_deletions: Some(settings.log_deletions()), ..*settings })
-            {
+            let (log_deletions, history_ms) = (Some(settings.log_deletions()), Some(settings.history_ms()));
+            for (name, text) in setting_texts(&ClusterSettings { log_deletions, history_ms, ..*settings }) {
                 table.add_row([name, &text]);
             }
             table.trim_fmt()
@@ -161,6 +169,7 @@ impl From<&SettingValues> for ClusterSettings {
             collection_grace_ms: change.collection_grace.map(whole_ms),
             repair_grace_ms: change.repair_grace.map(whole_ms),
             log_deletions: change.log_deletions,
+            history_ms: change.history.map(whole_ms),
         }
     }
 }
@@ -180,6 +189,7 @@ impl From<&ClusterSettings> for SettingsOutput {
             collection_grace_ms: settings.collection_grace_ms(),
             repair_grace_ms: settings.repair_grace_ms(),
             log_deletions: settings.log_deletions(),
+            history_ms: settings.history_ms(),
         }
     }
 }
@@ -200,12 +210,14 @@ mod tests {
             collection_grace_ms: Some(30_000),
             repair_grace_ms: Some(600_000),
             log_deletions: None,
+            history_ms: None,
         };
         assert_eq!(
             serde_json::to_string(&SettingsOutput::from(&settings)).unwrap(),
             concat!(
                 r#"{"layout":"4+2","cell_size_bytes":65536,"stripe_size_bytes":67108864,"overwrite":"worm","#,
-                r#""collection_grace_ms":30000,"repair_grace_ms":600000,"log_deletions":false}"#
+                r#""collection_grace_ms":30000,"repair_grace_ms":600000,"log_deletions":false,"#,
+                r#""history_ms":0}"#
             )
         );
     }

@@ -53,18 +53,10 @@ impl Client {
 
     /// Returns [`Client::entry`] with the file's change time.
     pub async fn stamped_entry(&self, key: &Key) -> Result<Option<StampedEntry>, ClientError> {
-        let request = wire::LookUpRequest {
-            target: Some(wire::look_up_request::Target::Key(key.as_str().to_owned())),
-            min_applied_index: self.connection.open_segments.applied_index(),
-            entry_only: true,
-            ..Default::default()
-        };
-        let response = self.connection.send_idempotent("look up the key", MetadataClient::LOOK_UP, request);
-        let Some(response) = none_if_not_found(response.await)? else {
+        let Some(response) = self.connection.look_up_entry(key, 0).await? else {
             self.connection.key_cache.invalidate(key);
             return Ok(None);
         };
-        self.connection.open_segments.observe_index(response.applied_index);
         self.connection.cache_entry(key, response.applied_index, response.entry).map(Some)
     }
 
@@ -92,30 +84,17 @@ impl Client {
         start_after: Option<&Key>,
         limit: u32,
     ) -> Result<StampedPage, ClientError> {
-        let request = wire::ListRequest {
-            pattern: pattern.to_owned(),
-            start_after: start_after.map(|key| key.as_str().to_owned()).unwrap_or_default(),
-            limit,
-            min_applied_index: self.connection.open_segments.applied_index(),
-        };
-        let response = self.connection.overview("list keys", MetadataClient::LIST, request);
-        let response = response.await?;
-        self.connection.open_segments.observe_index(response.applied_index);
-        let mut keys = Vec::with_capacity(response.keys.len());
-        for listed in response.keys {
-            keys.push(checked_entry(&listed.key, listed.entry)?);
-        }
-        let more = (!response.continue_after.is_empty()).then_some(response.continue_after);
-        let more = more.map(Key::try_from).transpose().map_err(|error| ClientError::protocol(PEER, error))?;
-        if more.is_some() {
+        let (page, applied_index) =
+            self.connection.list_page(self.connection.list_request(pattern, start_after, limit)).await?;
+        if page.continue_after.is_some() {
             // Fill the cache in the background, so that the next page is not delayed. The cache accepts responses in
             // any order.
-            let (connection, keys) = (Arc::clone(&self.connection), keys.clone());
-            tokio::spawn(async move { connection.key_cache.insert_listed(response.applied_index, &keys) });
+            let (connection, keys) = (Arc::clone(&self.connection), page.keys.clone());
+            tokio::spawn(async move { connection.key_cache.insert_listed(applied_index, &keys) });
         } else {
-            self.connection.key_cache.insert_listed(response.applied_index, &keys);
+            self.connection.key_cache.insert_listed(applied_index, &page.keys);
         }
-        Ok(StampedPage { keys, continue_after: more })
+        Ok(page)
     }
 
     /// Returns the highest log index in any response so far. No page that this client has listed is newer.
@@ -194,6 +173,46 @@ impl Client {
 }
 
 impl Connection {
+    /// Requests the entry that `key` had at log index `at_index`, or has now if that is 0.
+    pub(crate) async fn look_up_entry(
+        &self,
+        key: &Key,
+        at_index: u64,
+    ) -> Result<Option<wire::LookUpResponse>, ClientError> {
+        let request = wire::LookUpRequest {
+            target: Some(wire::look_up_request::Target::Key(key.as_str().to_owned())),
+            min_applied_index: self.open_segments.applied_index(),
+            entry_only: true,
+            at_index,
+            ..Default::default()
+        };
+        let response =
+            none_if_not_found(self.send_idempotent("look up the key", MetadataClient::LOOK_UP, request).await)?;
+        Ok(response.inspect(|response| self.open_segments.observe_index(response.applied_index)))
+    }
+
+    /// Returns the request for one page of the current keys.
+    pub(crate) fn list_request(&self, pattern: &str, start_after: Option<&Key>, limit: u32) -> wire::ListRequest {
+        wire::ListRequest {
+            pattern: pattern.to_owned(),
+            start_after: start_after.map(|key| key.as_str().to_owned()).unwrap_or_default(),
+            limit,
+            min_applied_index: self.open_segments.applied_index(),
+            at_index: 0,
+        }
+    }
+
+    /// Lists one page, and returns it with the log index of the response.
+    pub(crate) async fn list_page(&self, request: wire::ListRequest) -> Result<(StampedPage, u64), ClientError> {
+        let response = self.overview("list keys", MetadataClient::LIST, request).await?;
+        self.open_segments.observe_index(response.applied_index);
+        let mut keys = Vec::with_capacity(response.keys.len());
+        for listed in response.keys {
+            keys.push(checked_entry(&listed.key, listed.entry)?);
+        }
+        Ok((StampedPage { keys, continue_after: checked_cursor(response.continue_after)? }, response.applied_index))
+    }
+
     /// Records that this client's command at `applied_index` changed a key.
     pub(crate) fn changed(&self, applied_index: u64) {
         self.own_changes.add(applied_index);
@@ -244,6 +263,12 @@ pub(crate) fn checked_entry(key: &str, entry: Option<wire::KeyEntry>) -> Result<
     let key = Key::try_from(key).map_err(|error| ClientError::protocol(PEER, error))?;
     let entry = entry.ok_or_else(|| ClientError::protocol(PEER, "a key has no entry"))?;
     Ok((key, StampedEntry::try_from(entry).map_err(|error| ClientError::protocol(PEER, error))?))
+}
+
+/// Validates the cursor of a listing. Returns `None` after the last page.
+pub(crate) fn checked_cursor(continue_after: String) -> Result<Option<Key>, ClientError> {
+    let cursor = Some(continue_after).filter(|key| !key.is_empty());
+    cursor.map(Key::try_from).transpose().map_err(|error| ClientError::protocol(PEER, error))
 }
 
 /// Turns `KeyNotFound` into `None`.

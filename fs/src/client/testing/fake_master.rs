@@ -248,6 +248,8 @@ impl Metadata for Service {
         state.sessions.push(session);
         Ok(Response::new(wire::OpenSessionResponse {
             allows_pages: false,
+            serves_history: false,
+            has_quotas: false,
             session,
             cluster: ClusterId::generate().to_wire(),
             timeout_ms: 1000,
@@ -272,6 +274,8 @@ impl Metadata for Service {
         state.heartbeats.push(request.into_inner());
         Ok(Response::new(wire::HeartbeatResponse {
             allows_pages: false,
+            serves_history: false,
+            has_quotas: false,
             applied_index: state.index,
             default_layout: Some(wire_layout::to_wire(&state.layout)),
             write_once: Some(state.write_once),

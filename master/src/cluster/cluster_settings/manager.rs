@@ -1,23 +1,33 @@
 use std::sync::Arc;
+use std::time::Duration;
 
 use cairn_proto::{Refusal, wire};
 
 use super::{describe, merge_settings};
+use crate::clock::Clock;
 use crate::cluster::nodes::Nodes;
 use crate::cluster::scheduler::PlacementError;
 use crate::state::failure::{Failure, StateError};
+use crate::state::history::plan_recording;
 use crate::state::keys;
 use crate::state::ledger::{Ledger, RequestId};
-use crate::state::settings_record::ClusterSettings;
+use crate::state::settings_record::{ClusterSettings, whole_ms};
 use crate::state::{State, encode};
 use crate::store::StoreSession;
+
+/// The setting `history` of a new cluster. An upgraded cluster keeps no history until the setting is set.
+const DEFAULT_HISTORY: Duration = Duration::from_hours(24);
 
 /// Initializes each unset cluster setting from `configured`, or else from its default. In a new or format 1 cluster,
 /// all settings are unset. On success, the record is durable on a majority of masters.
 pub(crate) async fn initialize_settings(ledger: &Ledger, configured: &wire::ClusterSettings) -> Result<(), Failure> {
     let plan = |session: &mut StoreSession| {
         let recorded = State(session).message::<wire::ClusterSettings>(keys::SETTINGS)?.map(|found| found.record);
-        let defaults = merge_settings(configured, &ClusterSettings::default().into());
+        // A format 1 cluster has no settings either, but it has nodes.
+        let is_new = recorded.is_none() && State(session).page(keys::NODES, keys::NODES, 1)?.is_empty();
+        let history_ms = is_new.then(|| whole_ms(DEFAULT_HISTORY));
+        let defaults =
+            merge_settings(configured, &wire::ClusterSettings { history_ms, ..ClusterSettings::default().into() });
         let whole = merge_settings(&recorded.unwrap_or_default(), &defaults);
         if recorded != Some(whole) {
             ClusterSettings::try_from(whole)?;
@@ -37,13 +47,14 @@ pub(crate) fn current(state: &State<'_>) -> Result<wire::ClusterSettings, StateE
 /// Handles requests that read or change the cluster settings.
 pub(crate) struct SettingsManager {
     ledger: Ledger,
+    clock: Arc<dyn Clock>,
     nodes: Arc<Nodes>,
 }
 
 impl SettingsManager {
     /// Creates the settings manager for one election.
-    pub(crate) fn new(ledger: Ledger, nodes: Arc<Nodes>) -> Self {
-        Self { ledger, nodes }
+    pub(crate) fn new(ledger: Ledger, clock: Arc<dyn Clock>, nodes: Arc<Nodes>) -> Self {
+        Self { ledger, clock, nodes }
     }
 
     /// Returns the settings by a linearizable read.
@@ -77,6 +88,9 @@ impl SettingsManager {
             self.check_nodes(after.layout.chunks())?;
         }
         session.put(keys::SETTINGS, encode(&settings));
+        if change.history_ms.is_some() {
+            plan_recording(session, &self.ledger.member_formats(), self.clock.unix_ms())?;
+        }
         Ok(wire::ChangeSettingsResponse { settings: Some(settings), applied_index: 0 })
     }
 

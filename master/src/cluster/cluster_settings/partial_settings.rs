@@ -15,6 +15,7 @@ pub(crate) fn merge_settings(first: &wire::ClusterSettings, second: &wire::Clust
         collection_grace_ms: first.collection_grace_ms.or(second.collection_grace_ms),
         repair_grace_ms: first.repair_grace_ms.or(second.repair_grace_ms),
         log_deletions: first.log_deletions.or(second.log_deletions),
+        history_ms: first.history_ms.or(second.history_ms),
     }
 }
 
@@ -35,6 +36,7 @@ pub fn setting_texts(settings: &wire::ClusterSettings) -> Vec<(&'static str, Str
         ("collection_grace", settings.collection_grace_ms.map(format_duration)),
         ("repair_grace", settings.repair_grace_ms.map(format_duration)),
         ("log_deletions", settings.log_deletions.map(|is_on| if is_on { "on" } else { "off" }.to_owned())),
+        ("history", settings.history_ms.map(|ms| if ms == 0 { "off".to_owned() } else { format_duration(ms) })),
     ];
     all.into_iter().filter_map(|(name, text)| Some((name, text?))).collect()
 }

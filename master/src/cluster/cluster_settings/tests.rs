@@ -4,7 +4,7 @@ use cairn_proto::{Refusal, wire};
 
 use super::{contradictions, setting_texts};
 use crate::fakes::{TestCluster, refusal, settings};
-use crate::metadata::blobs::{CommitContext, CommitPermissions, CommitRequest, DeletedBlobs, plan_commit};
+use crate::metadata::blobs::{CommitContext, CommitPermissions, CommitRequest, KeyChanges, plan_commit};
 use crate::server::leader_state::Settings;
 use crate::state::failure::Failure;
 use crate::state::keys;
@@ -73,8 +73,9 @@ async fn upgraded_cluster_initializes_settings_from_config() {
     let first = found(&world).await;
     assert_eq!((first.data, first.code, first.overwrite), (Some(2), Some(1), Some(WORM)));
     assert_eq!(first.repair_grace_ms, Some(600_000), "an unconfigured setting must get its default");
+    assert_eq!(first.history_ms, None, "an upgraded cluster keeps no history until that is set");
     let world = world.elect_with_settings(settings());
-    assert_eq!(found(&world).await, first);
+    assert_eq!(found(&world).await, wire::ClusterSettings { history_ms: settings().cluster.history_ms, ..first });
     assert_eq!(world.look_up("a").await.unwrap().segments[0].layout.unwrap().data, 4);
 }
 
@@ -129,10 +130,8 @@ async fn overwrite_planned_before_switch_to_worm_fails_its_condition() {
         origin: CommitPermissions::default(),
     };
     let mut decided = StoreSession::new(world.store.view().unwrap());
-    DeletedBlobs::collect(&mut decided, 0, |decided, deleted_blobs| {
-        plan_commit(decided, &request, &context, deleted_blobs)
-    })
-    .unwrap();
+    KeyChanges::collect(&mut decided, 0, |decided, key_changes| plan_commit(decided, &request, &context, key_changes))
+        .unwrap();
     change(&world, session, 3, overwriting(WORM)).await.unwrap();
     let committed = world.store.commit(Epoch(1), decided.into_command()).await;
     assert!(matches!(committed, Err(CommitError::ConditionFailed { .. })), "{committed:?}");

@@ -6,6 +6,7 @@ use cairn_proto::records::Node;
 use cairn_proto::{WireRefusal, wire};
 use tokio::time::timeout;
 
+use super::space_reclaim::SpaceReclaim;
 use super::{NodeClient, SegmentTokens};
 use crate::state::lineage::RollbackGuard;
 use crate::store::Epoch;
@@ -37,6 +38,7 @@ pub struct NodeCommands {
     lease_epoch: Epoch,
     guard: Arc<RollbackGuard>,
     tokens: Arc<SegmentTokens>,
+    reclaim: Arc<SpaceReclaim>,
 }
 
 async fn with_timeout<T>(
@@ -55,7 +57,12 @@ impl NodeCommands {
         guard: Arc<RollbackGuard>,
         tokens: Arc<SegmentTokens>,
     ) -> Self {
-        Self { client, cluster, lease_epoch, guard, tokens }
+        Self { client, cluster, lease_epoch, guard, tokens, reclaim: Arc::default() }
+    }
+
+    /// Returns the state of space reclamation, which heartbeats report to the nodes.
+    pub fn reclaim(&self) -> &SpaceReclaim {
+        &self.reclaim
     }
 
     /// Returns the guard that detects whether nodes have seen newer metadata than this master has.
@@ -101,9 +108,13 @@ impl NodeCommands {
     ) -> Result<wire::GetStatsResponse, NodeCommandError> {
         let state = if known_version == 0 { None } else { self.guard.mark() };
         let order = wire::Order { state, ..self.order(node) };
-        let token_keys = self.tokens.verification_keys();
-        let request = wire::GetStatsRequest { order: Some(order), known_version, token_keys, reclaims_space: false };
-        with_timeout(deadline, self.client.get_stats(&node.address, request)).await
+        let (token_keys, reclaims_space) = (self.tokens.verification_keys(), self.reclaim.is_possible());
+        let request = wire::GetStatsRequest { order: Some(order), known_version, token_keys, reclaims_space };
+        let response = with_timeout(deadline, self.client.get_stats(&node.address, request)).await?;
+        if response.wants_space {
+            self.reclaim.request_space();
+        }
+        Ok(response)
     }
 
     /// Allows a session to write to a node. Returns the boot id for which the admission is valid.

@@ -2,6 +2,7 @@ use std::collections::BTreeMap;
 
 use cairn_proto::records::{Blob, BlobState, ChunkPlace, Extent, Segment};
 
+use super::history_usage::HistoryUsage;
 use super::{Domains, Holdings, Level};
 use crate::cluster::nodes::AbsentChunks;
 use crate::state::failure::StateError;
@@ -31,6 +32,10 @@ pub(crate) struct Census {
     pub pending_repairs: u64,
     /// The chunks recorded on each node.
     pub holdings: Holdings,
+    /// The size of the history.
+    pub history: HistoryUsage,
+    /// Number of former versions that are currently unreadable.
+    pub lost_versions: u64,
 }
 
 /// Computes the statistics of a view. An empty blob counts as having the full redundancy of the cluster's layout.
@@ -42,7 +47,8 @@ pub(crate) fn compute_census(
     let code = state.cluster_settings()?.layout.code();
     let spare_when_empty = u32::try_from(code).expect("a layout has at most 255 chunks");
     let levels = domains.levels().iter().map(|level| (level.clone(), 0)).collect();
-    let mut census = Census { levels, holdings: Holdings::read(state)?, ..Census::default() };
+    let mut census =
+        Census { levels, holdings: Holdings::read(state)?, history: HistoryUsage::read(state)?, ..Census::default() };
     state.each(keys::KEYS, |_, _| {
         census.keys += 1;
         Ok(())
@@ -55,19 +61,24 @@ pub(crate) fn compute_census(
     })?;
     state.each(keys::BLOBS, |key, found| {
         let record = decode_blob(key, &found.record)?;
-        if record.blob.state != BlobState::Live {
+        if !record.is_retained() {
             return Ok(());
         }
-        let health = match record.extents(state) {
+        let (health, stored_bytes) = match record.extents(state) {
             Ok(extents) => {
                 let stored = extents.iter().filter(|extent| !extent.is_hole());
-                census.stored_bytes += stored.map(|extent| extent.length_bytes).sum::<u64>();
-                health_of(state, &extents, domains, absent)?
+                (health_of(state, &extents, domains, absent)?, stored.map(|extent| extent.length_bytes).sum())
             }
-            Err(StateError::Damaged(_)) => BlobHealth::Lost,
+            Err(StateError::Damaged(_)) => (BlobHealth::Lost, 0),
             Err(error) => return Err(error),
         };
-        census.count(&record.blob, health, spare_when_empty);
+        if matches!(health, BlobHealth::Lost) {
+            census.lost_versions += record.versions;
+        }
+        if record.blob.state == BlobState::Live {
+            census.stored_bytes += stored_bytes;
+            census.count(&record.blob, health, spare_when_empty);
+        }
         Ok(())
     })?;
     Ok(census)

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use cairn_codec::Layout;
 use cairn_proto::ids::{BootId, IncarnationId, NodeId, SegmentId, TransactionId};
 use cairn_proto::late_node::NOT_ANSWERING;
-use cairn_proto::records::{ChunkPlace, Key, Precondition, wire_layout};
+use cairn_proto::records::{ChunkPlace, Key, Precondition, Usage, wire_layout};
 use cairn_proto::{Refusal, wire};
 use futures_util::future::join_all;
 
@@ -18,6 +18,7 @@ use crate::cluster::sessions::Sessions;
 use crate::cluster::striped_locks::StripedLocks;
 use crate::state::State;
 use crate::state::failure::Failure;
+use crate::state::key_rules::KeyRules;
 use crate::state::ledger::Ledger;
 use crate::state::serials::Serials;
 use crate::state::settings_record::ClusterSettings;
@@ -157,13 +158,20 @@ impl TransactionOpener {
             .collect()
     }
 
-    /// Checks the precondition and the overwrite policy. Returns the cluster settings that were used.
+    /// Checks the precondition, the overwrite policy and the quotas. Returns the cluster settings that were used.
     fn check_precondition(&self, request: &OpenRequest) -> Result<ClusterSettings, Failure> {
         let view = self.ledger.view()?;
-        let entry = State(view.as_ref()).entry(&request.key)?.map(|found| found.record);
-        request.precondition.check(&request.key, entry.as_ref())?;
-        let cluster = State(view.as_ref()).cluster_settings()?;
+        let state = State(view.as_ref());
+        let entry = state.entry(&request.key)?.map(|found| found.record);
+        state.through_recoding(request.precondition, entry.as_ref())?.check(&request.key, entry.as_ref())?;
+        let cluster = state.cluster_settings()?;
         cluster.overwrite.check_open(&request.key, entry.as_ref(), request.precondition)?;
+        // An existing file can always be opened, because the write may shrink it.
+        if entry.is_none() {
+            for quota in state.quotas_over(&KeyRules::read(&state)?, request.key.as_str())? {
+                quota.check(Usage { bytes: 1, keys: 1 })?;
+            }
+        }
         Ok(cluster)
     }
 
@@ -175,7 +183,7 @@ impl TransactionOpener {
     ) -> Result<Vec<Option<(NodeId, BootId)>>, Failure> {
         let mut failed: HashSet<NodeId> = HashSet::new();
         for _ in 0..MAX_PLACEMENT_ATTEMPTS {
-            let placement = self.place(request, layout, &failed).map_err(Refusal::from)?;
+            let placement = self.place(request, layout, &failed).map_err(|error| self.placement_refusal(error))?;
             let admitted = join_all(placement.iter().map(|chunk| self.admit(request.transaction, *chunk))).await;
             if let Ok(targets) = admitted.iter().copied().collect::<Result<Vec<_>, _>>() {
                 return Ok(targets);
@@ -186,6 +194,14 @@ impl TransactionOpener {
             why: "cannot open the file for writing: the chosen nodes failed repeatedly".to_owned(),
         }
         .into())
+    }
+
+    /// Converts a failed placement. A lack of space that dropping history can cure is temporary, so the client retries.
+    fn placement_refusal(&self, error: PlacementError) -> Refusal {
+        if matches!(error, PlacementError::NoSpace { .. }) && self.nodes.commands().reclaim().request_space() {
+            return Refusal::NotReady { why: "the nodes are full; dropping the oldest history".to_owned() };
+        }
+        error.into()
     }
 
     async fn admit(&self, id: TransactionId, chunk: Option<NodeId>) -> Result<Option<(NodeId, BootId)>, NodeId> {

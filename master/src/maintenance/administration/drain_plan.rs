@@ -146,14 +146,15 @@ impl<R: Rng> DrainPlanner<R> {
         !self.segments_without_target.is_empty()
     }
 
-    /// Counts the blob if it uses a segment without a target node. A deleted blob does not block the drain, because
-    /// garbage collection removes its chunks.
+    /// Counts the blob if it uses a segment without a target node. The caller omits blobs that await garbage
+    /// collection, which removes their chunks.
     pub(crate) fn add_blob(&mut self, blob: &Blob, segments: &[SegmentId]) {
         let is_stuck = segments.iter().any(|id| self.segments_without_target.contains(id));
-        if blob.state == BlobState::Live && is_stuck {
+        if is_stuck {
             self.blocked_files += 1;
             if self.blocked_keys.len() < MAX_LISTED_FILES {
-                self.blocked_keys.push(format!("{:?}", blob.key.as_str()));
+                let former = if blob.state == BlobState::Live { "" } else { "a former version of " };
+                self.blocked_keys.push(format!("{former}{:?}", blob.key.as_str()));
             }
         }
     }
@@ -292,8 +293,9 @@ mod tests {
         planner.add(&wide);
         assert!(planner.needs_blob_scan());
         planner.add_blob(&blob_of(&wide, BlobState::Deleted { index: 1, at_ms: 1 }), &[wide.id]);
-        let rewritten = planner.finish(&Layout::new(2, 1, 4096, 1 << 20).unwrap());
-        assert_eq!(rewritten.blocker, None, "a deleted blob must not block the drain");
+        let held = planner.finish(&Layout::new(2, 1, 4096, 1 << 20).unwrap());
+        let keys = vec!["a former version of \"wide\"".to_owned()];
+        assert_eq!(held.blocker, Some(DrainBlocker::NoOtherNode { files: 1, keys, layout: "2+1".to_owned() }));
     }
 
     #[test]

@@ -105,7 +105,9 @@ impl NodeAdministration {
             if planner.needs_blob_scan() {
                 State(view.as_ref()).each(keys::BLOBS, |key, found| {
                     let record = decode_blob(key, &found.record)?;
-                    planner.add_blob(&record.blob, &record.segments(&State(view.as_ref()))?);
+                    if record.is_retained() {
+                        planner.add_blob(&record.blob, &record.segments(&State(view.as_ref()))?);
+                    }
                     Ok(())
                 })?;
             }

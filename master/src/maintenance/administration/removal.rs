@@ -1,5 +1,5 @@
 use cairn_proto::ids::SegmentId;
-use cairn_proto::records::{BlobState, ChunkPlace, Segment};
+use cairn_proto::records::{ChunkPlace, Segment};
 use cairn_proto::wire::NodeState;
 
 use crate::state::failure::StateError;
@@ -122,7 +122,7 @@ pub(crate) fn compute_removal_cost(
     }
     state.each(keys::BLOBS, |key, found| {
         let record = decode_blob(key, &found.record)?;
-        if record.blob.state == BlobState::Live {
+        if record.is_retained() {
             let (has_chunk, is_lost) = blob_impact(state, &record.segments(state)?, place, may_be_read)?;
             cost.blobs += u64::from(has_chunk);
             cost.lost_blobs += u64::from(has_chunk && is_lost);

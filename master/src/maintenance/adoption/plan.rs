@@ -13,7 +13,7 @@ use super::found_segment::FoundSegment;
 use super::{lacking_segment, refused, unrecorded_segments};
 use crate::metadata::access::RemovalCause;
 use crate::metadata::blobs::{
-    CommitContext, CommitRequest, DeletedBlobs, RenameRequest, plan_commit, plan_rename, plan_unused_segment,
+    CommitContext, CommitRequest, KeyChanges, KeyUpdate, RenameRequest, plan_commit, plan_rename, plan_unused_segment,
 };
 use crate::state::State;
 use crate::state::failure::Failure;
@@ -77,29 +77,29 @@ pub(super) fn plan_adoption(
     for earlier in &file.earlier {
         plan_earlier_segment(session, earlier, &commit.key, context)?;
     }
-    DeletedBlobs::collect(session, context.now_ms, |session, deleted_blobs| {
+    KeyChanges::collect(session, context.now_ms, |session, key_changes| {
         let mut displaced_to = String::new();
-        let entry = State(session).entry(&commit.key)?.map(|entry| entry.record);
-        let current = entry.map(|entry| State(session).blob(entry.blob)).transpose()?.flatten();
+        let stamped = State(session).stamped_entry(&commit.key)?;
+        let current = stamped.map(|stamped| State(session).blob(stamped.entry.blob)).transpose()?.flatten();
         if let Some(current) = current.map(|current| current.record) {
             let (segments, current) = (current.segments(&State(session))?, current.blob);
             match Conflict::of(&commit, &current, &segments, file.unreadable == Some(current.id)) {
                 Conflict::Superseded => {
-                    deleted_blobs.add(session, current.id, &commit.key, RemovalCause::Overwrite)?;
-                    session.delete(keys::key(&commit.key));
+                    let removal = KeyUpdate { key: &commit.key, old: stamped, new: None };
+                    key_changes.apply(session, &[removal], RemovalCause::Overwrite)?;
                 }
                 Conflict::OrphanIsNewer => {
                     let to = recovery_key(&commit.key, current.id)?;
                     displaced_to = to.to_string();
                     let rename = RenameRequest { from: commit.key.clone(), to, no_replace: true };
-                    plan_rename(session, &rename, ChangeTime::at(context.now_ms), deleted_blobs)?;
+                    plan_rename(session, &rename, ChangeTime::at(context.now_ms), key_changes)?;
                 }
                 Conflict::OrphanIsOlder if file.keep_both => commit.key = recovery_key(&commit.key, commit.blob)?,
                 Conflict::OrphanIsOlder => return Err(Refusal::KeyExists { key: commit.key.to_string() }.into()),
             }
         }
         commit.precondition = Precondition::Absent;
-        plan_commit(session, &commit, context, deleted_blobs)?;
+        plan_commit(session, &commit, context, key_changes)?;
         Ok(wire::AdoptOrphanResponse { key: commit.key.to_string(), displaced_to })
     })
 }

@@ -72,7 +72,7 @@ fn blob_of(at: &[u8], value: &[u8]) -> Result<BlobId, StateError> {
     Ok(BlobId::from_wire(&entry.blob).map_err(|error| crate::state::damaged(at, &error))?)
 }
 
-/// Checks that each blob has valid extents, and that a key or a deletion record refers to it.
+/// Checks that each blob has valid extents, and that a key, a version or a deletion record refers to it.
 pub(super) fn check_blobs(state: &State<'_>, start: &[u8]) -> Result<CheckedPage, StateError> {
     let page = state.page(keys::BLOBS, start, RECORDS_PER_PAGE)?;
     let mut checked = CheckedPage::of(&page);
@@ -89,11 +89,11 @@ fn check_blob(
     found: &Stored<Bytes>,
     checked: &mut CheckedPage,
 ) -> Result<(), StateError> {
-    let record = decode_blob(at, &found.record)?;
+    let record = decode_blob(at, &found.record)?.written_at(found.version);
     let blob = &record.blob;
     let mut key = None;
-    if let BlobState::Deleted { .. } = blob.state {
-        if !deleted_blobs_at(state, found.version)?.contains(&blob.id) {
+    if let BlobState::Deleted { index, .. } = blob.state {
+        if record.versions == 0 && !deleted_blobs_at(state, index)?.contains(&blob.id) {
             let why = "the blob is marked deleted but is not queued for garbage collection";
             checked.problems.push(Problem::of_blob(FsckProblemKind::BlobWithoutKey, blob.id, None, why));
         }
@@ -106,8 +106,7 @@ fn check_blob(
     Ok(())
 }
 
-/// Returns the blobs in the deletion record at log `index`. A deleted blob's record is never rewritten, so its version
-/// is that index.
+/// Returns the blobs in the deletion record at log `index`.
 fn deleted_blobs_at(state: &State<'_>, index: u64) -> Result<Vec<BlobId>, StateError> {
     let at = keys::deleted(index);
     let Some(found) = state.0.get(&at)? else { return Ok(Vec::new()) };
@@ -178,8 +177,9 @@ pub(super) fn remove_referenced(
     Ok(CheckedPage::of(&page).next)
 }
 
-/// Returns the blob's original key, if that key still points at the blob.
-pub(super) fn key_of(state: &State<'_>, blob: &Blob) -> Result<Option<Key>, StateError> {
-    let is_named = blob.state == BlobState::Live && points_at(state, blob)?;
+/// Returns the blob's original key, if that key or one of its former versions still points at the blob.
+pub(super) fn key_of(state: &State<'_>, record: &BlobRecord) -> Result<Option<Key>, StateError> {
+    let blob = &record.blob;
+    let is_named = if blob.state == BlobState::Live { points_at(state, blob)? } else { record.versions > 0 };
     Ok(is_named.then(|| blob.key.clone()))
 }

@@ -10,6 +10,7 @@ use tonic::Status;
 
 use super::error::{FsckError, run_blocking, run_step};
 use super::extent_pages::PageUseCounts;
+use super::history::{VersionCounts, check_usage, check_versions};
 use super::inventories::Inventories;
 use super::keys_and_blobs::{CheckedPage, check_blobs, check_keys, remove_referenced};
 use super::problem::Problem;
@@ -33,8 +34,8 @@ pub(crate) const FSCK_CHANNEL_CAPACITY: usize = 4;
 /// Maximum number of blobs to look for in one scan of all keys. The scan is needed for blobs that are no longer under
 /// the key they were committed under.
 const MAX_MOVED_BLOBS: usize = 1 << 18;
-/// Number of extent pages whose use counts are verified together.
-const PAGES_PER_BATCH: usize = 1 << 18;
+/// Number of extent pages or blobs whose counts are verified together.
+const COUNTS_PER_BATCH: usize = 1 << 18;
 
 /// Starts consistency checks, one at a time.
 pub(crate) struct FsckRunner {
@@ -100,6 +101,8 @@ impl FsckRun {
             check_all(&view, keys::BLOBS, check_blobs, reporter, |progress, blobs| progress.blobs += blobs).await?;
         report_unreferenced(&view, moved_blobs, reporter).await?;
         check_extent_pages(&view, reporter).await?;
+        check_history(&view, reporter).await?;
+        check_quotas(&view, reporter).await?;
         let repair_grace = reconstruction.grace();
         let place_state = |place| nodes.place_state(place, repair_grace);
         let pass = SegmentPass::new(ledger, reconstruction, Arc::clone(&view), place_state, Inventories::begin(nodes));
@@ -160,7 +163,7 @@ async fn check_extent_pages(view: &Arc<dyn View>, reporter: &mut Reporter) -> Re
     let mut next = Some(Bytes::from_static(keys::PAGES));
     while next.is_some() {
         let mut counts = PageUseCounts::default();
-        while let Some(start) = next.take_if(|_| counts.len() < PAGES_PER_BATCH) {
+        while let Some(start) = next.take_if(|_| counts.len() < COUNTS_PER_BATCH) {
             let checked;
             (counts, checked) = run_step(view, counts, move |counts, state| counts.check_pages(state, &start)).await?;
             reporter.report(checked.problems).await?;
@@ -172,6 +175,36 @@ async fn check_extent_pages(view: &Arc<dyn View>, reporter: &mut Reporter) -> Re
             reporter.report([]).await?;
         }
         reporter.report(counts.wrong_counts()).await?;
+    }
+    Ok(())
+}
+
+/// Checks all former versions. The blobs' counts are verified in batches, each with a scan of all versions.
+async fn check_history(view: &Arc<dyn View>, reporter: &mut Reporter) -> Result<(), FsckError> {
+    check_all(view, keys::HISTORY, check_versions, reporter, |_, _| ()).await?;
+    let mut next = Some(Bytes::from_static(keys::BLOBS));
+    while next.is_some() {
+        let mut counts = VersionCounts::default();
+        while let Some(start) = next.take_if(|_| counts.len() < COUNTS_PER_BATCH) {
+            (counts, next) = run_step(view, counts, move |counts, state| counts.add_blobs(state, &start)).await?;
+            reporter.report([]).await?;
+        }
+        let mut versions = Some(Bytes::from_static(keys::HISTORY)).filter(|_| counts.len() > 0);
+        while let Some(start) = versions {
+            (counts, versions) = run_step(view, counts, move |counts, state| counts.count(state, &start)).await?;
+            reporter.report([]).await?;
+        }
+        reporter.report(counts.wrong_counts()).await?;
+    }
+    Ok(())
+}
+
+/// Checks the usage of each quota whose keys are counted.
+async fn check_quotas(view: &Arc<dyn View>, reporter: &mut Reporter) -> Result<(), FsckError> {
+    let ((), quotas) = run_step(view, (), |(), state| state.quotas()).await?;
+    for quota in quotas.into_iter().filter(|quota| quota.counted) {
+        let (_, problems) = run_step(view, quota, |quota, state| check_usage(state, quota)).await?;
+        reporter.report(problems).await?;
     }
     Ok(())
 }

@@ -62,7 +62,7 @@ impl UseCounts {
             }
             for id in skip_damaged(record.segments(state))? {
                 if let Some(key @ None) = self.keys.get_mut(&id) {
-                    *key = key_of(state, &record.blob)?.map(|key| key.to_string());
+                    *key = key_of(state, &record)?.map(|key| key.to_string());
                 }
             }
         }

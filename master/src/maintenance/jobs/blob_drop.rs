@@ -1,6 +1,6 @@
 use bytes::Bytes;
 use cairn_proto::ids::{BlobId, PageId, SegmentId};
-use cairn_proto::records::{BlobState, ChunkPlace, Extent, Segment, open_id_of_paged_blob};
+use cairn_proto::records::{ChunkPlace, Extent, Segment, open_id_of_paged_blob};
 use cairn_proto::wire;
 
 use crate::maintenance::inventory::started_rebuild;
@@ -22,10 +22,12 @@ pub(crate) struct Deletion {
 
 /// Drops the blobs of a deletion, except those that a client may still read. Deletes their records, decrements the use
 /// counts of their segments and extent pages, and turns unused segments into garbage.
+///
+/// `is_read` receives the log index from which lookups no longer return the blob, and the blob's segments.
 pub(crate) fn plan_drop(
     session: &mut StoreSession,
     deletion: &Deletion,
-    is_read: impl Fn(&[SegmentId]) -> bool,
+    is_read: impl Fn(u64, &[SegmentId]) -> bool,
 ) -> Result<(), StateError> {
     let queued = keys::deleted(deletion.index);
     let Some(found) = session.get(&queued)? else { return Ok(()) };
@@ -49,14 +51,15 @@ fn drop_blob(
     session: &mut StoreSession,
     queued: &Bytes,
     id: BlobId,
-    is_read: impl Fn(&[SegmentId]) -> bool,
+    is_read: impl Fn(u64, &[SegmentId]) -> bool,
 ) -> Result<bool, StateError> {
     let Some(found) = State(session).blob(id)? else { return Ok(true) };
-    if !matches!(found.record.blob.state, BlobState::Deleted { .. }) {
-        return Err(damaged(queued, &format!("blob {id} is queued for deletion but still live")).into());
+    if found.record.is_retained() {
+        return Err(damaged(queued, &format!("blob {id} is queued for deletion but still in use")).into());
     }
     let segments = Extent::segments_of(&found.record.blob.extents);
-    if is_read(&if found.record.is_paged() { vec![open_id_of_paged_blob(id)] } else { segments.clone() }) {
+    if is_read(found.version, &if found.record.is_paged() { vec![open_id_of_paged_blob(id)] } else { segments.clone() })
+    {
         return Ok(false);
     }
     session.delete(keys::blob(id));

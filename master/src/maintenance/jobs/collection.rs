@@ -181,8 +181,8 @@ impl GarbageCollection {
         let sessions = self.sessions.table();
         let plan = |session: &mut StoreSession| {
             for deletion in deletions {
-                plan_drop(session, deletion, |segments| {
-                    !sessions.all_have_released(deletion.index, segments, self.clock.now())
+                plan_drop(session, deletion, |released_at, segments| {
+                    !sessions.all_have_released(released_at, segments, self.clock.now())
                 })?;
             }
             Ok(())

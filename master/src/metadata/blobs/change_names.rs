@@ -2,7 +2,7 @@ use cairn_proto::records::{Attributes, ChangeTime, Key, KeyEntry, Precondition};
 use cairn_proto::wire::name_change::Change;
 use cairn_proto::{Refusal, wire};
 
-use super::{DeletedBlobs, RenameRequest, plan_delete, plan_rename, plan_set_attributes};
+use super::{KeyChanges, RenameRequest, plan_delete, plan_rename, plan_set_attributes};
 use crate::state::State;
 use crate::state::failure::{Failure, StateError};
 use crate::store::StoreSession;
@@ -60,12 +60,7 @@ impl NameChange {
         matches!(&self.kind, ChangeKind::Rename(request) if request.is_longer())
     }
 
-    fn plan(
-        &self,
-        session: &mut StoreSession,
-        now: ChangeTime,
-        deleted_blobs: &mut DeletedBlobs,
-    ) -> Result<(), Failure> {
+    fn plan(&self, session: &mut StoreSession, now: ChangeTime, key_changes: &mut KeyChanges) -> Result<(), Failure> {
         let now = self.changed.unwrap_or(now);
         if let Some(expected) = self.expected {
             let (ChangeKind::Delete(key)
@@ -74,10 +69,10 @@ impl NameChange {
             expected.check(key, State(session).entry(key)?.map(|found| found.record))?;
         }
         match &self.kind {
-            ChangeKind::Delete(key) => plan_delete(session, key, Precondition::None, deleted_blobs).map(drop),
-            ChangeKind::Rename(request) => plan_rename(session, request, now, deleted_blobs).map(drop),
+            ChangeKind::Delete(key) => plan_delete(session, key, Precondition::None, key_changes).map(drop),
+            ChangeKind::Rename(request) => plan_rename(session, request, now, key_changes).map(drop),
             ChangeKind::Attributes(key, attributes) => {
-                plan_set_attributes(session, key, Precondition::None, *attributes, now).map(drop)
+                plan_set_attributes(session, key, Precondition::None, *attributes, now, key_changes).map(drop)
             }
         }
     }
@@ -119,13 +114,13 @@ pub(crate) fn plan_change_names(
     changes: &[NameChange],
     free_space: &Result<(), Refusal>,
     now: ChangeTime,
-    deleted_blobs: &mut DeletedBlobs,
+    key_changes: &mut KeyChanges,
 ) -> Result<wire::ChangeNamesResponse, Failure> {
     let mut refused = Vec::new();
     for (position, change) in (0..).zip(changes) {
         let planned = match free_space {
             Err(refusal) if change.grows() => Err(refusal.clone().into()),
-            _ => change.plan(session, now, deleted_blobs),
+            _ => change.plan(session, now, key_changes),
         };
         // Each plan function writes only after all its checks pass, so a refusal needs no rollback.
         let refusal = match planned {

@@ -1,7 +1,7 @@
 use std::collections::HashMap;
 
 use cairn_codec::Layout;
-use cairn_proto::ids::{SegmentId, SessionId};
+use cairn_proto::ids::{BlobId, SegmentId, SessionId};
 use cairn_proto::records::{
     Blob, BlobState, ChunkPlace, KeyEntry, Precondition, Segment, StampedEntry, checked_layout,
 };
@@ -11,7 +11,7 @@ use super::extents::{SegmentGeometry, check_extents};
 use super::pages::add_page_uses;
 use super::seal::check_sealed;
 use super::sources::check_sources;
-use super::{CommitRequest, DeletedBlobs};
+use super::{CommitRequest, KeyChanges, KeyUpdate};
 use crate::metadata::access::RemovalCause;
 use crate::state::blob_record::BlobRecord;
 use crate::state::failure::Failure;
@@ -21,6 +21,9 @@ use crate::state::overwrite::Overwrite;
 use crate::state::records::RepairRecord;
 use crate::state::{State, Stored, encode};
 use crate::store::StoreSession;
+
+/// Maximum number of successive recodings after which a precondition on the original blob still holds.
+const RECODINGS_LIMIT: usize = 8;
 
 /// The inputs of a commit other than the request and the replicated state.
 #[derive(Debug, Clone)]
@@ -60,14 +63,15 @@ pub(crate) fn plan_commit(
     session: &mut StoreSession,
     request: &CommitRequest,
     context: &CommitContext,
-    deleted_blobs: &mut DeletedBlobs,
+    key_changes: &mut KeyChanges,
 ) -> Result<wire::CommitBlobResponse, Failure> {
     if let Some(reply) = find_existing_commit(&State(session), request)? {
         return Ok(reply);
     }
     let replaced = State(session).stamped_entry(&request.key)?;
     let entry = replaced.map(|replaced| replaced.entry);
-    request.precondition.check(&request.key, entry.as_ref())?;
+    let precondition = State(session).through_recoding(request.precondition, entry.as_ref())?;
+    precondition.check(&request.key, entry.as_ref())?;
     if let Some(entry) = &entry {
         if !context.origin.may_replace {
             return Err(Refusal::KeyExists { key: request.key.to_string() }.into());
@@ -79,30 +83,34 @@ pub(crate) fn plan_commit(
     if context.origin.requires_source || !request.sources.is_empty() {
         check_sources(&State(session), request, entry.map(|entry| entry.blob))?;
     }
+    let recoded = entry.filter(|_| request.recodes);
+    let recoded_from = recoded.map(|old| recoding_lineage(&State(session), request, &old)).transpose()?;
     let hole_bytes = record_data(session, request, context)?;
-    let key = keys::key(&request.key);
-    if let Some(old) = &entry {
-        deleted_blobs.add(
-            session,
-            old.blob,
-            &request.key,
-            if request.appends { RemovalCause::Append } else { RemovalCause::Overwrite },
-        )?;
-    }
-    let (file, grown_since) = file_identity(request, entry.as_ref(), context.serial)?;
+    let continues = (request.appends || request.recodes) && matches!(precondition, Precondition::Blob(_));
+    let (file, grown_since) = file_identity(request, entry.as_ref(), continues, context.serial)?;
     let new = KeyEntry {
         blob: request.blob,
         serial: context.serial,
         size_bytes: request.size_bytes,
-        attributes: request.attributes,
+        attributes: recoded.map_or(request.attributes, |old| old.attributes),
         file,
         grown_since,
     };
-    let new = StampedEntry::committed(new, replaced.map(|replaced| replaced.changed));
-    let new = wire::KeyEntry::from(StampedEntry { hole_bytes, ..new });
-    session.put(keys::blob(request.blob), encode(&wire::Blob::from(&blob_of(request, context))));
-    session.put(key, encode(&new));
-    Ok(wire::CommitBlobResponse { entry: Some(new), ..wire::CommitBlobResponse::default() })
+    let new = StampedEntry { hole_bytes, ..StampedEntry::committed(new, replaced.map(|replaced| replaced.changed)) };
+    let cause = if request.appends { RemovalCause::Append } else { RemovalCause::Overwrite };
+    key_changes.apply(session, &[KeyUpdate { key: &request.key, old: replaced, new: Some(new) }], cause)?;
+    let record = blob_of(request, context, recoded_from.unwrap_or_default());
+    session.put(keys::blob(request.blob), encode(&wire::Blob::from(&record)));
+    Ok(wire::CommitBlobResponse { entry: Some(new.into()), ..wire::CommitBlobResponse::default() })
+}
+
+/// Returns the blobs with the same contents as the recoded blob of `old`, beginning with that blob.
+fn recoding_lineage(state: &State<'_>, request: &CommitRequest, old: &KeyEntry) -> Result<Vec<BlobId>, Failure> {
+    if request.size_bytes != old.size_bytes {
+        return Err(invalid("a recoded blob must have the size of the blob that it replaces".to_owned()).into());
+    }
+    let earlier = state.blob(old.blob)?.map(|found| found.record.recoded_from).unwrap_or_default();
+    Ok([old.blob].into_iter().chain(earlier).take(RECODINGS_LIMIT).collect())
 }
 
 /// Validates the extents, records the sealed segment and adds the blob's uses. Returns the total size of its holes.
@@ -133,12 +141,16 @@ pub(crate) fn plan_unused_segment(
     Ok(())
 }
 
-/// Returns the file number and the `grown_since` serial for the new key entry.
-fn file_identity(request: &CommitRequest, old: Option<&KeyEntry>, serial: u64) -> Result<(u64, u64), Refusal> {
+/// Returns the file number and the `grown_since` serial for the new key entry. `continues` is set if the new blob
+/// starts with all bytes of the old one.
+fn file_identity(
+    request: &CommitRequest,
+    old: Option<&KeyEntry>,
+    continues: bool,
+    serial: u64,
+) -> Result<(u64, u64), Refusal> {
     match old {
-        Some(old) if request.appends && request.precondition == Precondition::Blob(old.blob) => {
-            Ok((old.file, old.grown_since))
-        }
+        Some(old) if continues => Ok((old.file, old.grown_since)),
         // Of two concurrent commits, the later may have the lower serial. `grown_since` must exceed the serial of every
         // earlier version, so that none is mistaken for a prefix of the new one.
         Some(old) => Ok((old.file, serial.max(old.serial + 1).max(old.grown_since))),
@@ -154,7 +166,7 @@ pub(super) fn find_existing_commit(
     state: &State<'_>,
     request: &CommitRequest,
 ) -> Result<Option<wire::CommitBlobResponse>, Failure> {
-    let Some(Stored { version, record: BlobRecord { blob, pages } }) = state.blob(request.blob)? else {
+    let Some(Stored { version, record: BlobRecord { blob, pages, .. } }) = state.blob(request.blob)? else {
         return Ok(None);
     };
     let same = blob.key == request.key
@@ -217,7 +229,7 @@ fn put_sealed(session: &mut StoreSession, segment: &Segment, uses: u64, context:
     }
 }
 
-fn blob_of(request: &CommitRequest, context: &CommitContext) -> BlobRecord {
+fn blob_of(request: &CommitRequest, context: &CommitContext, recoded_from: Vec<BlobId>) -> BlobRecord {
     let blob = Blob {
         id: request.blob,
         serial: context.serial,
@@ -230,7 +242,7 @@ fn blob_of(request: &CommitRequest, context: &CommitContext) -> BlobRecord {
         writer_killed_by_signal: request.writer_killed_by_signal,
         session: context.client,
     };
-    BlobRecord { blob, pages: request.pages.clone() }
+    BlobRecord { blob, pages: request.pages.clone(), versions: 0, recoded_from }
 }
 
 fn invalid(why: String) -> Refusal {

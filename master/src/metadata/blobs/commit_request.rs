@@ -39,6 +39,8 @@ pub(crate) struct CommitRequest {
     pub file: u64,
     /// Whether the new blob is an append to the blob that the precondition names.
     pub appends: bool,
+    /// Whether the new blob has the same contents as the blob that the precondition names.
+    pub recodes: bool,
     /// The blobs that contain the reused segments. Not needed if the key's current blob contains them.
     pub sources: Vec<BlobId>,
 }
@@ -110,9 +112,13 @@ impl TryFrom<wire::CommitBlobRequest> for CommitRequest {
             }
             None => None,
         };
+        let precondition = request.precondition.try_into()?;
+        if request.recodes && !matches!(precondition, Precondition::Blob(_)) {
+            return Err(invalid("a commit that recodes a blob must name it in the precondition".to_owned()));
+        }
         Ok(Self {
             key: request.key.try_into()?,
-            precondition: request.precondition.try_into()?,
+            precondition,
             blob: BlobId::from_wire(&request.blob)?,
             extents,
             pages,
@@ -125,6 +131,7 @@ impl TryFrom<wire::CommitBlobRequest> for CommitRequest {
             writer_killed_by_signal: request.writer_killed_by_signal,
             file: request.file,
             appends: request.appends,
+            recodes: request.recodes,
             sources,
         })
     }

@@ -1,11 +1,10 @@
 use cairn_proto::records::{Key, Precondition};
 use cairn_proto::{Refusal, wire};
 
-use super::DeletedBlobs;
+use super::{KeyChanges, KeyUpdate};
 use crate::metadata::access::RemovalCause;
 use crate::state::State;
 use crate::state::failure::Failure;
-use crate::state::keys;
 use crate::store::StoreSession;
 
 /// Removes a key and marks its blob deleted.
@@ -13,13 +12,12 @@ pub(crate) fn plan_delete(
     session: &mut StoreSession,
     key: &Key,
     precondition: Precondition,
-    deleted_blobs: &mut DeletedBlobs,
+    key_changes: &mut KeyChanges,
 ) -> Result<wire::DeleteResponse, Failure> {
-    let Some(entry) = State(session).entry(key)? else {
+    let Some(old) = State(session).stamped_entry(key)? else {
         return Err(Refusal::KeyNotFound { key: key.to_string() }.into());
     };
-    precondition.check(key, Some(&entry.record))?;
-    deleted_blobs.add(session, entry.record.blob, key, RemovalCause::Delete)?;
-    session.delete(keys::key(key));
+    State(session).through_recoding(precondition, Some(&old.entry))?.check(key, Some(&old.entry))?;
+    key_changes.apply(session, &[KeyUpdate { key, old: Some(old), new: None }], RemovalCause::Delete)?;
     Ok(wire::DeleteResponse::default())
 }

@@ -1,12 +1,12 @@
-use bytes::Bytes;
 use cairn_proto::records::KEY_LIMIT_BYTES;
+use cairn_proto::wire::VersionEnd;
 use cairn_proto::{Refusal, wire};
 use prost::Message;
 
 use super::Pattern;
-use crate::state::failure::StateError;
-use crate::state::keys;
-use crate::state::{State, Stored, decode_entry, decode_key};
+use super::key_scan::{EntryCursor, VersionCursor};
+use crate::state::failure::{Failure, StateError};
+use crate::state::{State, decode_entry, keys};
 
 /// Maximum number of keys in one response.
 const KEYS_LIMIT: usize = 10_000;
@@ -14,8 +14,6 @@ const KEYS_LIMIT: usize = 10_000;
 const MAX_RESPONSE_BYTES: usize = 2 << 20;
 /// Maximum number of keys scanned for one response, so that a selective pattern does not occupy a thread for long.
 const SCAN_LIMIT: usize = 200_000;
-/// Number of keys read from the store at a time.
-const SCAN_BATCH: usize = 1024;
 
 /// A request to list keys.
 #[derive(Debug, Clone)]
@@ -23,6 +21,8 @@ pub(crate) struct ListRequest {
     pattern: Pattern,
     start_after: String,
     limit: usize,
+    /// The log index of the state to list, or `None` for the present.
+    at_index: Option<u64>,
 }
 
 impl TryFrom<&wire::ListRequest> for ListRequest {
@@ -38,59 +38,108 @@ impl TryFrom<&wire::ListRequest> for ListRequest {
             Ok(0) | Err(_) => KEYS_LIMIT,
             Ok(limit) => limit.min(KEYS_LIMIT),
         };
-        Ok(Self { pattern, start_after: request.start_after.clone(), limit })
+        let at_index = Some(request.at_index).filter(|index| *index != 0);
+        Ok(Self { pattern, start_after: request.start_after.clone(), limit, at_index })
     }
 }
 
 /// Lists one page of matching keys in order. If few keys match, the page may be short or empty and still have a
 /// `continue_after` cursor.
-pub(crate) fn list(state: &State<'_>, request: &ListRequest) -> Result<wire::ListResponse, StateError> {
-    let prefix = [keys::KEYS, request.pattern.literal_prefix().as_bytes()].concat();
-    let mut start = prefix.clone();
-    if !request.start_after.is_empty() {
-        start = start.max(keys::successor(&[keys::KEYS, request.start_after.as_bytes()].concat()).to_vec());
-    }
-    let mut page = KeyPage { response: wire::ListResponse::default(), last: String::new(), size_bytes: 0, scanned: 0 };
-    page.response.applied_index = state.0.applied_index();
+pub(crate) fn list(state: &State<'_>, request: &ListRequest) -> Result<wire::ListResponse, Failure> {
+    let (prefix, after) = (request.pattern.literal_prefix(), request.start_after.as_str());
+    request.at_index.map(|index| state.check_readable(prefix, index)).transpose()?;
+    let mut entries = EntryCursor::new(*state, prefix, after);
+    let mut past = request.at_index.map(|index| (index, VersionCursor::new(*state, prefix, after)));
+    let mut page = Page::new(request);
     loop {
-        let found = state.page(&prefix, &start, SCAN_BATCH)?;
-        for (at, stored) in &found {
-            if page.is_full(request.limit) {
-                page.response.continue_after = page.last;
-                return Ok(page.response);
+        let former = past.as_mut().map(|(_, versions)| versions.peek()).transpose()?.flatten();
+        let Some(key) = page.advance(entries.peek()?.into_iter().chain(former).min()) else { break };
+        let is_wanted = request.pattern.matches(key);
+        let current = entries.take(key).filter(|(_, stored)| request.at_index.is_none_or(|at| stored.version <= at));
+        let entry = match (current, &mut past) {
+            (Some((at, stored)), _) if is_wanted => Some(decode_entry(&at, &stored.record).map_err(StateError::from)?),
+            (None, Some((index, versions))) if is_wanted => {
+                versions.newest(key, *index)?.filter(|version| *index < version.until).map(|found| found.entry.into())
             }
-            page.add(at, stored, &request.pattern)?;
+            _ => None,
+        };
+        if let Some((_, versions)) = &mut past {
+            versions.skip(key);
         }
-        match found.last() {
-            Some((last, _)) if found.len() == SCAN_BATCH => start = keys::successor(last).to_vec(),
-            _ => return Ok(page.response),
-        }
+        let listed = entry.map(|entry| wire::ListedKey { key: key.to_owned(), entry: Some(entry) });
+        page.add(listed);
     }
+    let (keys, continue_after) = page.finish();
+    Ok(wire::ListResponse { keys, continue_after, applied_index: state.0.applied_index() })
 }
 
-struct KeyPage {
-    response: wire::ListResponse,
+/// Lists one page of the matching keys that were deleted after log index `after_index` and do not exist now, each with
+/// its last version. With `all_keys`, lists every key that has a former version.
+pub(crate) fn list_deleted(
+    state: &State<'_>,
+    request: &ListRequest,
+    after_index: u64,
+    all_keys: bool,
+) -> Result<wire::ListDeletedResponse, StateError> {
+    let mut versions = VersionCursor::new(*state, request.pattern.literal_prefix(), &request.start_after);
+    let mut page = Page::new(request);
+    while let Some(key) = page.advance(versions.peek()?) {
+        let last = if request.pattern.matches(key) { versions.newest(key, u64::MAX)? } else { None };
+        versions.skip(key);
+        if let Some(last) = last.filter(|last| last.until > after_index)
+            && (all_keys || (last.end == VersionEnd::Deleted && !state.exists(&keys::key(&last.key))?))
+        {
+            page.add(Some(wire::KeyVersion::from(last)));
+        }
+    }
+    let (versions, continue_after) = page.finish();
+    Ok(wire::ListDeletedResponse { versions, continue_after })
+}
+
+/// A page of a listing that is being filled.
+struct Page<T> {
+    items: Vec<T>,
+    limit: usize,
     /// The last key scanned.
     last: String,
     size_bytes: usize,
     scanned: usize,
+    has_more: bool,
 }
 
-impl KeyPage {
-    fn is_full(&self, limit: usize) -> bool {
-        self.response.keys.len() >= limit || self.size_bytes >= MAX_RESPONSE_BYTES || self.scanned >= SCAN_LIMIT
+impl<T: Message> Page<T> {
+    fn new(request: &ListRequest) -> Self {
+        Self {
+            items: Vec::new(),
+            limit: request.limit,
+            last: String::new(),
+            size_bytes: 0,
+            scanned: 0,
+            has_more: false,
+        }
     }
 
-    fn add(&mut self, at: &Bytes, stored: &Stored<Bytes>, pattern: &Pattern) -> Result<(), StateError> {
-        let key = decode_key(at)?;
-        self.scanned += 1;
-        if pattern.matches(key) {
-            let listed = wire::ListedKey { key: key.to_owned(), entry: Some(decode_entry(at, &stored.record)?) };
-            self.size_bytes += listed.encoded_len();
-            self.response.keys.push(listed);
+    /// Moves on to the key `next` and returns it. Returns `None` if there is none or the page is full.
+    fn advance(&mut self, next: Option<&str>) -> Option<&str> {
+        let next = next?;
+        self.has_more =
+            self.items.len() >= self.limit || self.size_bytes >= MAX_RESPONSE_BYTES || self.scanned >= SCAN_LIMIT;
+        if self.has_more {
+            return None;
         }
-        key.clone_into(&mut self.last);
-        Ok(())
+        self.scanned += 1;
+        next.clone_into(&mut self.last);
+        Some(&self.last)
+    }
+
+    fn add(&mut self, item: Option<T>) {
+        self.size_bytes += item.as_ref().map_or(0, Message::encoded_len);
+        self.items.extend(item);
+    }
+
+    /// Returns the items, and the cursor for the next page, which is empty after the last.
+    fn finish(self) -> (Vec<T>, String) {
+        (self.items, if self.has_more { self.last } else { String::new() })
     }
 }
 
@@ -130,7 +179,7 @@ mod tests {
             pattern: pattern.to_owned(),
             start_after: start_after.to_owned(),
             limit,
-            min_applied_index: 0,
+            ..wire::ListRequest::default()
         };
         list(&State(ledger.view().unwrap().as_ref()), &ListRequest::try_from(&request).unwrap()).unwrap()
     }

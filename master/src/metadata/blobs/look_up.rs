@@ -19,16 +19,19 @@ const CHUNK_BYTES: usize = 100;
 pub(crate) enum LookupTarget {
     /// The blob that a key points at.
     Key(Key),
+    /// The blob that a key pointed at, at a log index.
+    KeyAt(Key, u64),
     /// A blob by id. A deleted blob is found until it is garbage collected.
     Blob(BlobId),
 }
 
-impl TryFrom<Option<wire::look_up_request::Target>> for LookupTarget {
+impl TryFrom<wire::LookUpRequest> for LookupTarget {
     type Error = Refusal;
 
-    fn try_from(target: Option<wire::look_up_request::Target>) -> Result<Self, Refusal> {
-        match target {
-            Some(wire::look_up_request::Target::Key(key)) => Ok(Self::Key(key.try_into()?)),
+    fn try_from(request: wire::LookUpRequest) -> Result<Self, Refusal> {
+        match request.target {
+            Some(wire::look_up_request::Target::Key(key)) if request.at_index == 0 => Ok(Self::Key(key.try_into()?)),
+            Some(wire::look_up_request::Target::Key(key)) => Ok(Self::KeyAt(key.try_into()?, request.at_index)),
             Some(wire::look_up_request::Target::Blob(id)) => Ok(Self::Blob(BlobId::from_wire(&id)?)),
             None => Err(Refusal::InvalidRequest { why: "the lookup specifies neither a key nor a blob".to_owned() }),
         }
@@ -95,11 +98,12 @@ pub(crate) fn look_up(
     entry_only: bool,
     scope: LookupScope,
 ) -> Result<LookupResult, Failure> {
+    let of_key = |key: &Key, found: Option<StampedEntry>| {
+        found.map(|found| (Some(found), found.entry.blob)).ok_or_else(|| Refusal::KeyNotFound { key: key.to_string() })
+    };
     let (entry, id) = match target {
-        LookupTarget::Key(key) => {
-            let found = state.stamped_entry(key)?.ok_or_else(|| Refusal::KeyNotFound { key: key.to_string() })?;
-            (Some(found), found.entry.blob)
-        }
+        LookupTarget::Key(key) => of_key(key, state.stamped_entry(key)?)?,
+        LookupTarget::KeyAt(key, index) => of_key(key, state.entry_at(key, *index)?)?,
         LookupTarget::Blob(id) => (None, *id),
     };
     let mut result = LookupResult { entry, ..LookupResult::default() };

@@ -8,18 +8,21 @@ use cairn_proto::{Refusal, wire};
 
 use super::change_names::required_attributes;
 use super::commit::find_existing_commit;
+use super::purge::purge_versions;
+use super::restore::{RestoreRequest, plan_restore};
 use super::{
-    CommitContext, CommitPermissions, CommitRequest, DeletedBlobs, ListRequest, LookupScope, LookupTarget, NameChange,
-    RenameRequest, list, look_up, plan_change_names, plan_commit, plan_delete, plan_rename, plan_set_attributes,
+    CommitContext, CommitPermissions, CommitRequest, KeyChanges, ListRequest, LookupScope, LookupTarget, NameChange,
+    RenameRequest, list, list_deleted, look_up, plan_change_names, plan_commit, plan_delete, plan_rename,
+    plan_set_attributes,
 };
 use crate::clock::Clock;
 use crate::cluster::nodes::Nodes;
 use crate::cluster::transactions::TransactionTable;
 use crate::metadata::access::log_removals;
-use crate::state::State;
 use crate::state::failure::Failure;
 use crate::state::ledger::{Ledger, Reply, RequestId};
 use crate::state::serials::Serials;
+use crate::state::{State, keys};
 use crate::store::StoreSession;
 
 /// Handles requests that read or change keys and blobs.
@@ -53,17 +56,16 @@ impl Blobs {
     }
 
     /// Runs `plan` exactly once for request `id`, and reports the blobs that it deletes to the audit trail.
-    async fn transact_with_deletions<R: Reply>(
+    async fn change_keys<R: Reply>(
         &self,
         id: RequestId,
-        now_ms: u64,
-        plan: impl Fn(&mut StoreSession, &mut DeletedBlobs) -> Result<R, Failure>,
+        plan: impl Fn(&mut StoreSession, &mut KeyChanges) -> Result<R, Failure>,
     ) -> Result<R, Failure> {
         let mut removals = Vec::new();
         let retiring = |session: &mut StoreSession| {
             removals.clear();
-            DeletedBlobs::collect(session, now_ms, |session, deleted_blobs| {
-                plan(session, deleted_blobs).inspect(|_| removals.extend_from_slice(deleted_blobs.removals()))
+            KeyChanges::collect(session, self.clock.unix_ms(), |session, key_changes| {
+                plan(session, key_changes).inspect(|_| removals.extend_from_slice(key_changes.removals()))
             })
         };
         let reply = self.ledger.transact_once(id, retiring).await;
@@ -87,21 +89,14 @@ impl Blobs {
         let id = RequestId::try_from(request.request)?;
         let before = NameChange::parse_all(std::mem::take(&mut request.before))?;
         let request = CommitRequest::try_from(request)?;
-        let context = CommitContext {
-            client: id.client,
-            serial: self.serials.next().await?,
-            now_ms: self.clock.unix_ms(),
-            assigned_places: self.assigned_places(&request),
-            allowed_holes: Layout::most_holes,
-            origin,
-        };
-        let plan = |session: &mut StoreSession, deleted_blobs: &mut DeletedBlobs| {
+        let context = self.commit_context(id, origin, self.assigned_places(&request)).await?;
+        let plan = |session: &mut StoreSession, key_changes: &mut KeyChanges| {
             self.ledger.check_free_space()?;
-            let made = plan_change_names(session, &before, &Ok(()), ChangeTime::at(context.now_ms), deleted_blobs)?;
-            let reply = plan_commit(session, &request, &context, deleted_blobs)?;
+            let made = plan_change_names(session, &before, &Ok(()), ChangeTime::at(context.now_ms), key_changes)?;
+            let reply = plan_commit(session, &request, &context, key_changes)?;
             Ok(wire::CommitBlobResponse { before: Some(made).filter(|_| !before.is_empty()), ..reply })
         };
-        match self.transact_with_deletions(id, context.now_ms, plan).await {
+        match self.change_keys(id, plan).await {
             Ok(reply) => {
                 self.close_transactions(id.client, &request);
                 Ok(reply)
@@ -113,6 +108,23 @@ impl Blobs {
             }
             Err(failure) => Err(failure),
         }
+    }
+
+    async fn commit_context(
+        &self,
+        id: RequestId,
+        origin: CommitPermissions,
+        assigned_places: Vec<ChunkPlace>,
+    ) -> Result<CommitContext, Failure> {
+        let (serial, now_ms) = (self.serials.next().await?, self.clock.unix_ms());
+        Ok(CommitContext {
+            client: id.client,
+            serial,
+            now_ms,
+            assigned_places,
+            allowed_holes: Layout::most_holes,
+            origin,
+        })
     }
 
     /// Returns the locations that were assigned to the sealed segment's transaction.
@@ -137,11 +149,7 @@ impl Blobs {
         let id = RequestId::try_from(request.request)?;
         let key = Key::try_from(request.key).map_err(Refusal::from)?;
         let precondition = Precondition::try_from(request.precondition)?;
-        let now_ms = self.clock.unix_ms();
-        self.transact_with_deletions(id, now_ms, |session, deleted_blobs| {
-            plan_delete(session, &key, precondition, deleted_blobs)
-        })
-        .await
+        self.change_keys(id, |session, key_changes| plan_delete(session, &key, precondition, key_changes)).await
     }
 
     /// Renames a key.
@@ -149,13 +157,13 @@ impl Blobs {
         let id = RequestId::try_from(request.request)?;
         let request = RenameRequest::try_from(request)?;
         let now_ms = self.clock.unix_ms();
-        let plan = |session: &mut StoreSession, deleted_blobs: &mut DeletedBlobs| {
+        let plan = |session: &mut StoreSession, key_changes: &mut KeyChanges| {
             if request.is_longer() {
                 self.ledger.check_free_space()?;
             }
-            plan_rename(session, &request, ChangeTime::at(now_ms), deleted_blobs)
+            plan_rename(session, &request, ChangeTime::at(now_ms), key_changes)
         };
-        self.transact_with_deletions(id, now_ms, plan).await
+        self.change_keys(id, plan).await
     }
 
     /// Applies a batch of deletions, renames and attribute changes in one command. On success, every change that was
@@ -167,12 +175,12 @@ impl Blobs {
         let id = RequestId::try_from(request.request)?;
         let changes = NameChange::parse_all(request.changes)?;
         let now_ms = self.clock.unix_ms();
-        let plan = |session: &mut StoreSession, deleted_blobs: &mut DeletedBlobs| {
+        let plan = |session: &mut StoreSession, key_changes: &mut KeyChanges| {
             let free_space = self.ledger.check_free_space();
             let now = ChangeTime::at(now_ms);
-            plan_change_names(session, &changes, &free_space, now, deleted_blobs)
+            plan_change_names(session, &changes, &free_space, now, key_changes)
         };
-        self.transact_with_deletions(id, now_ms, plan).await
+        self.change_keys(id, plan).await
     }
 
     /// Changes the attributes of a key.
@@ -185,15 +193,49 @@ impl Blobs {
         let blob = Precondition::Blob(BlobId::from_wire(&request.blob).map_err(Refusal::from)?);
         let attributes = required_attributes(request.attributes)?;
         let now = ChangeTime::at(self.clock.unix_ms());
-        self.ledger.transact_once(id, |session| plan_set_attributes(session, &key, blob, attributes, now)).await
+        self.change_keys(id, |session, key_changes| {
+            plan_set_attributes(session, &key, blob, attributes, now, key_changes)
+        })
+        .await
+    }
+
+    /// Makes a former version of a key current again, within the sender's permissions.
+    pub(crate) async fn restore(
+        &self,
+        origin: CommitPermissions,
+        request: wire::RestoreVersionRequest,
+    ) -> Result<wire::CommitBlobResponse, Failure> {
+        let id = RequestId::try_from(request.request)?;
+        let request = RestoreRequest::try_from(request)?;
+        let context = self.commit_context(id, origin, Vec::new()).await?;
+        let plan = |session: &mut StoreSession, key_changes: &mut KeyChanges| {
+            self.ledger.check_free_space()?;
+            plan_restore(session, &request, &context, key_changes)
+        };
+        self.change_keys(id, plan).await
+    }
+
+    /// Deletes a key if it exists, and drops its history.
+    pub(crate) async fn purge(&self, request: wire::PurgeRequest) -> Result<wire::PurgeResponse, Failure> {
+        let id = RequestId::try_from(request.request)?;
+        let key = Key::try_from(request.key).map_err(Refusal::from)?;
+        let plan = |session: &mut StoreSession, key_changes: &mut KeyChanges| {
+            let deleted = State(session).exists(&keys::key(&key))?;
+            if deleted {
+                plan_delete(session, &key, Precondition::None, key_changes)?;
+            }
+            Ok(wire::PurgeResponse { deleted, ..wire::PurgeResponse::default() })
+        };
+        let wire::PurgeResponse { deleted, applied_index, .. } = self.change_keys(id, plan).await?;
+        let purged = purge_versions(&self.ledger, &key).await?;
+        Ok(wire::PurgeResponse { deleted, applied_index: applied_index.max(purged.applied_index), ..purged })
     }
 
     /// Looks up a key or a blob, with the segments, nodes and tokens needed to read it.
     pub(crate) async fn look_up(&self, request: wire::LookUpRequest) -> Result<wire::LookUpResponse, Failure> {
-        let scope = LookupScope::try_from(&request)?;
-        let target = LookupTarget::try_from(request.target)?;
+        let (scope, entry_only) = (LookupScope::try_from(&request)?, request.entry_only);
         let view = self.ledger.view_at(request.min_applied_index).await?;
-        let found = look_up(&State(view.as_ref()), &target, request.entry_only, scope)?;
+        let found = look_up(&State(view.as_ref()), &LookupTarget::try_from(request)?, entry_only, scope)?;
         Ok(wire::LookUpResponse {
             entry: found.entry.map(wire::KeyEntry::from),
             blob: found.blob.as_ref().map(wire::Blob::from),
@@ -205,12 +247,22 @@ impl Blobs {
         })
     }
 
-    /// Lists keys. The scan runs on the blocking thread pool.
+    /// Lists keys.
     pub(crate) async fn list(&self, request: wire::ListRequest) -> Result<wire::ListResponse, Failure> {
         let checked = ListRequest::try_from(&request)?;
-        let view = self.ledger.view_at(request.min_applied_index).await?;
-        let listing = tokio::task::spawn_blocking(move || list(&State(view.as_ref()), &checked)).await;
-        let stopped = |_| Refusal::NotReady { why: "this master is stopping".to_owned() };
-        Ok(listing.map_err(stopped)??)
+        self.ledger.scan(request.min_applied_index, move |state| list(state, &checked)).await
+    }
+
+    /// Lists deleted keys.
+    pub(crate) async fn list_deleted(
+        &self,
+        request: wire::ListDeletedRequest,
+    ) -> Result<wire::ListDeletedResponse, Failure> {
+        let wire::ListDeletedRequest { list, after_index, all_keys } = request;
+        let list = list.unwrap_or_default();
+        let checked = ListRequest::try_from(&list)?;
+        self.ledger
+            .scan(list.min_applied_index, move |state| Ok(list_deleted(state, &checked, after_index, all_keys)?))
+            .await
     }
 }

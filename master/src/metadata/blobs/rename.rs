@@ -1,12 +1,11 @@
 use cairn_proto::records::{ChangeTime, Key, StampedEntry};
 use cairn_proto::{Refusal, wire};
 
-use super::DeletedBlobs;
+use super::{KeyChanges, KeyUpdate};
 use crate::metadata::access::RemovalCause;
+use crate::state::State;
 use crate::state::failure::Failure;
-use crate::state::keys;
 use crate::state::overwrite::Overwrite;
-use crate::state::{State, encode};
 use crate::store::StoreSession;
 
 /// A request to rename a key.
@@ -41,26 +40,25 @@ pub(crate) fn plan_rename(
     session: &mut StoreSession,
     request: &RenameRequest,
     now: ChangeTime,
-    deleted_blobs: &mut DeletedBlobs,
+    key_changes: &mut KeyChanges,
 ) -> Result<wire::RenameResponse, Failure> {
     let Some(moved) = State(session).stamped_entry(&request.from)? else {
         return Err(Refusal::KeyNotFound { key: request.from.to_string() }.into());
     };
-    let target = State(session).entry(&request.to)?;
+    let target = State(session).stamped_entry(&request.to)?;
     if target.is_some() && (request.no_replace || !may_replace(session, request)?) {
         return Err(Refusal::KeyExists { key: request.to.to_string() }.into());
     }
     if request.from == request.to {
         return Ok(wire::RenameResponse { entry: Some(moved.into()), applied_index: 0 });
     }
-    let to = keys::key(&request.to);
-    if let Some(replaced) = &target {
-        deleted_blobs.add(session, replaced.record.blob, &request.to, RemovalCause::Rename)?;
-    }
-    let moved = wire::KeyEntry::from(StampedEntry { changed: now.after(moved.changed), ..moved });
-    session.put(to, encode(&moved));
-    session.delete(keys::key(&request.from));
-    Ok(wire::RenameResponse { entry: Some(moved), applied_index: 0 })
+    let renamed = StampedEntry { changed: now.after(moved.changed), ..moved };
+    let updates = [
+        KeyUpdate { key: &request.to, old: target, new: Some(renamed) },
+        KeyUpdate { key: &request.from, old: Some(moved), new: None },
+    ];
+    key_changes.apply(session, &updates, RemovalCause::Rename)?;
+    Ok(wire::RenameResponse { entry: Some(renamed.into()), applied_index: 0 })
 }
 
 /// Returns whether the overwrite policy allows the rename. Reading the policy through the session makes the command

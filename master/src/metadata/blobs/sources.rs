@@ -2,6 +2,7 @@ use std::collections::HashSet;
 
 use cairn_proto::Refusal;
 use cairn_proto::ids::{BlobId, PageId, SegmentId};
+use cairn_proto::records::Precondition;
 
 use super::CommitRequest;
 use crate::state::State;
@@ -17,7 +18,9 @@ pub(super) fn check_sources(
     let sealed = request.sealed.as_ref().map(|(sealed, _)| sealed.id);
     let mut unproven: HashSet<SegmentId> = request.segments().into_iter().filter(|id| Some(*id) != sealed).collect();
     let mut source_pages: HashSet<PageId> = HashSet::new();
-    for blob in current.iter().chain(&request.sources) {
+    // The precondition has been checked. It names the current blob, or one from which that blob was recoded.
+    let base = if let Precondition::Blob(base) = request.precondition { Some(base) } else { None };
+    for blob in current.iter().chain(base.iter().filter(|_| base != current)).chain(&request.sources) {
         let Some(found) = state.blob(*blob)? else { continue };
         for extent in &found.record.blob.extents {
             unproven.remove(&extent.segment);

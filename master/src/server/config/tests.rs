@@ -38,6 +38,7 @@ fn optional_settings_are_parsed() {
         collection_grace_ms: Some(10_000),
         repair_grace_ms: Some(3_600_000),
         log_deletions: None,
+        history_ms: None,
     };
     assert_eq!(settings.cluster, cluster);
     assert_eq!(settings.session_timeout, Duration::from_secs(10));

@@ -205,7 +205,7 @@ async fn run_single_master(dir: &std::path::Path) -> (TestMaster, tokio::task::J
     let address = listener.local_addr().unwrap().to_string();
     let text = format!(
         "id = 1\nname = \"master-1\"\ndir = {dir:?}\nlisten = {address:?}\nlayout = \"4+2\"\ncell_size = \"4KiB\"\n\
-         timing = {{ collection_grace = \"300ms\", session_timeout = \"10s\" }}\n\
+         history = \"off\"\ntiming = {{ collection_grace = \"300ms\", session_timeout = \"10s\" }}\n\
          [[members]]\nid = 1\nname = \"master-1\"\naddress = {address:?}\n"
     );
     let config: Config = toml::from_str(&text).unwrap();

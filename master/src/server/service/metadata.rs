@@ -1,10 +1,10 @@
 use std::sync::Arc;
 
 use cairn_proto::ids::SessionId;
-use cairn_proto::records::{Precondition, literal_start};
+use cairn_proto::records::literal_start;
 use cairn_proto::security::{Caller, Peer, Requester, Right};
+use cairn_proto::wire;
 use cairn_proto::wire::metadata_server::{Metadata, MetadataServer};
-use cairn_proto::{Refusal, wire};
 use futures_util::future::ready;
 use futures_util::stream::{self, BoxStream, StreamExt};
 use prost::Message;
@@ -14,9 +14,9 @@ use tonic::{Request, Response, Status, async_trait};
 
 use super::command_log;
 use super::request_gate::RequestGate;
+use super::sender::{commit_permissions, has_right, overwrite_audit, peer_of};
 use crate::cluster::transactions::{AbortRequest, OpenRequest, ReplaceRequest};
 use crate::maintenance::fsck::FSCK_CHANNEL_CAPACITY;
-use crate::metadata::blobs::CommitPermissions;
 use crate::metadata::watch::{WatchRequest, Watcher};
 use crate::server::group_status::{Group, addresses};
 use crate::server::leader_state::LeaderState;
@@ -46,28 +46,6 @@ impl MetadataService {
         let lease = State(view.as_ref()).lease()?;
         let address = lease.as_ref().map(|lease| lease.address.clone()).unwrap_or_default();
         Ok(wire::GetLeaderResponse { lease, address })
-    }
-}
-
-/// Returns the sender of a request, or `Peer::Stranger` if authentication is disabled.
-fn peer_of<T>(request: &Request<T>) -> Peer {
-    request.extensions().get::<Caller>().map_or(Peer::Stranger, Caller::peer)
-}
-
-/// Returns whether the sender of a request has `right` on `key`. Always true if authentication is disabled.
-fn has_right<T>(request: &Request<T>, right: Right, key: &str) -> bool {
-    request.extensions().get::<Caller>().is_none_or(|caller| caller.may(right, key))
-}
-
-/// Returns a callback that audits a `KeyExists` failure as a denied overwrite. The callback does nothing unless
-/// `is_denied` is set.
-fn overwrite_audit<T>(request: &Request<T>, call: &'static str, is_denied: bool) -> impl FnOnce(&Failure) + use<T> {
-    let caller = request.extensions().get::<Caller>().filter(|_| is_denied);
-    let denied = caller.map(|caller| (caller.clone(), Requester::of(request)));
-    move |failure| {
-        if let (Some((caller, by)), Failure::Refused(Refusal::KeyExists { key })) = (denied, failure) {
-            caller.log_refusal(&by, call, &format!("the access key may not overwrite {key:?}"));
-        }
     }
 }
 
@@ -130,13 +108,8 @@ impl Metadata for MetadataService {
     }
 
     async fn commit_blob(&self, request: Request<wire::CommitBlobRequest>) -> RpcResult<wire::CommitBlobResponse> {
-        let origin = CommitPermissions {
-            requires_source: matches!(peer_of(&request), Peer::Key(_)),
-            may_replace: has_right(&request, Right::Delete, &request.get_ref().key),
-        };
-        let precondition = Precondition::try_from(request.get_ref().precondition.clone());
-        let only_creates = matches!(precondition, Ok(Precondition::Absent));
-        let audit = overwrite_audit(&request, "CommitBlob", !origin.may_replace && !only_creates);
+        let wire::CommitBlobRequest { key, precondition, .. } = request.get_ref();
+        let (origin, audit) = commit_permissions(&request, "CommitBlob", key, precondition.as_ref());
         let size_bytes = request.get_ref().encoded_len();
         let commit = move |leader: Arc<LeaderState>| async move {
             let blobs = leader.blobs().on_behalf_of(Requester::of(&request));

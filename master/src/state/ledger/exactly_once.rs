@@ -108,15 +108,16 @@ impl Ledger {
 
 /// Returns whether a refusal is final, and so must be stored. Other refusals are retryable.
 fn is_final(refusal: &Refusal) -> bool {
-    !matches!(
-        refusal,
-        Refusal::NotElected { .. }
-            | Refusal::NotReady { .. }
-            | Refusal::OutcomeUnknown { .. }
-            | Refusal::SessionExpired { .. }
-            | Refusal::TooFewNodes { .. }
-            | Refusal::NoSpace { .. }
-    )
+    refusal.is_quota_exceeded()
+        || !matches!(
+            refusal,
+            Refusal::NotElected { .. }
+                | Refusal::NotReady { .. }
+                | Refusal::OutcomeUnknown { .. }
+                | Refusal::SessionExpired { .. }
+                | Refusal::TooFewNodes { .. }
+                | Refusal::NoSpace { .. }
+        )
 }
 
 fn stored_outcome<R: Reply>(outcome: &Result<R, Refusal>) -> Outcome {
@@ -168,7 +169,11 @@ replies!(
     ChangeNamesResponse,
     PutValueResponse,
     AppendValueResponse,
-    ChangeSettingsResponse
+    ChangeSettingsResponse,
+    PurgeResponse,
+    CreateSnapshotResponse,
+    DeleteSnapshotResponse,
+    SetQuotaResponse
 );
 
 #[cfg(test)]

@@ -65,6 +65,12 @@ impl Model {
                 let key = [&prefix[..], &index.to_be_bytes()].concat();
                 self.set(&Bytes::from(key), value.to_vec(), index);
             }
+            Operation::Add { key, amount, limit } => {
+                let counter = self.0.get(key).and_then(|stored| <[u8; 8]>::try_from(&stored.value[..]).ok());
+                let sum = counter.map_or(0, i64::from_be_bytes).saturating_add(*amount);
+                self.set(key, sum.to_be_bytes().to_vec(), index);
+                return limit.is_none_or(|limit| sum <= limit);
+            }
         }
         true
     }
@@ -115,6 +121,11 @@ fn operations() -> impl Strategy<Value = Operation> {
         keys().prop_map(|key| Operation::Delete { key }),
         (keys(), values()).prop_map(|(key, suffix)| Operation::Append { key, suffix }),
         (keys(), values()).prop_map(|(prefix, value)| Operation::PutAtIndex { prefix, value }),
+        (keys(), -2_i64..3, proptest::option::of(0_i64..3)).prop_map(|(key, amount, limit)| Operation::Add {
+            key,
+            amount,
+            limit
+        }),
     ]
 }
 

@@ -44,6 +44,11 @@ impl Command {
         self.push(Operation::PutAtIndex { prefix: prefix.into(), value: value.into() })
     }
 
+    /// Adds to a counter. The whole command fails if the sum exceeds `limit`.
+    pub fn add(&mut self, key: impl Into<Bytes>, amount: i64, limit: Option<i64>) -> &mut Self {
+        self.push(Operation::Add { key: key.into(), amount, limit })
+    }
+
     /// Returns the operations in order. [`CommitError::ConditionFailed`](crate::store::CommitError) indexes this slice.
     pub fn operations(&self) -> &[Operation] {
         &self.operations

@@ -60,6 +60,15 @@ pub enum Operation {
         /// Value of the key.
         value: Bytes,
     },
+    /// Adds to a counter (see [`decode_counter`](crate::store::decode_counter)). A missing key counts as 0.
+    Add {
+        /// Key of the counter.
+        key: Bytes,
+        /// Amount to add.
+        amount: i64,
+        /// If the sum exceeds this limit, the whole command fails.
+        limit: Option<i64>,
+    },
 }
 
 impl Operation {
@@ -67,7 +76,7 @@ impl Operation {
     pub(crate) fn size_bytes(&self) -> usize {
         match self {
             Self::Put { key, value } | Self::PutIf { key, value, .. } => key.len() + value.len(),
-            Self::If { key, .. } | Self::Delete { key } => key.len(),
+            Self::If { key, .. } | Self::Delete { key } | Self::Add { key, .. } => key.len(),
             Self::Append { key, suffix } => key.len() + suffix.len(),
             Self::PutAtIndex { prefix, value } => prefix.len() + value.len(),
         }

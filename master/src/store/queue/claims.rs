@@ -33,8 +33,9 @@ impl LockMode {
 }
 
 impl Claims {
-    /// Derives the claims of a command. A length limit claims nothing, because it is checked at apply time and appends
-    /// need not wait for each other. `PutAtIndex` claims nothing, because its key is unique.
+    /// Derives the claims of a command. The limit of a length or a counter claims nothing, because it is checked at
+    /// apply time and appends or additions need not wait for each other. `PutAtIndex` claims nothing, because its key
+    /// is unique.
     pub fn of(command: &Command) -> Self {
         let mut claims = Self::default();
         for operation in command.operations() {
@@ -42,7 +43,10 @@ impl Claims {
                 Operation::If { expected: Expected::AtMostBytes(_), .. } | Operation::PutAtIndex { .. } => {}
                 Operation::If { key, .. } => claims.add(key, LockMode::Condition),
                 Operation::PutIf { key, .. } => claims.add(key, LockMode::Exclusive),
-                Operation::Put { key, .. } | Operation::Delete { key } | Operation::Append { key, .. } => {
+                Operation::Put { key, .. }
+                | Operation::Delete { key }
+                | Operation::Append { key, .. }
+                | Operation::Add { key, .. } => {
                     claims.add(key, LockMode::BlindWrite);
                 }
             }

@@ -81,6 +81,7 @@ fn operation_to_wire(operation: &Operation) -> wire::Operation {
         Operation::Delete { key } => WireOperation::Delete(wire::DeleteKey { key }),
         Operation::Append { key, suffix } => WireOperation::Append(wire::Append { key, suffix }),
         Operation::PutAtIndex { prefix, value } => WireOperation::PutAtIndex(wire::PutAtIndex { prefix, value }),
+        Operation::Add { key, amount, limit } => WireOperation::Add(wire::Add { key, amount, limit }),
     };
     wire::Operation { operation: Some(operation) }
 }
@@ -97,6 +98,7 @@ fn operation_from_wire(operation: wire::Operation) -> Result<Operation, InvalidM
         WireOperation::Delete(delete) => Operation::Delete { key: delete.key },
         WireOperation::Append(append) => Operation::Append { key: append.key, suffix: append.suffix },
         WireOperation::PutAtIndex(put) => Operation::PutAtIndex { prefix: put.prefix, value: put.value },
+        WireOperation::Add(add) => Operation::Add { key: add.key, amount: add.amount, limit: add.limit },
     })
 }
 
@@ -177,6 +179,7 @@ mod tests {
             Operation::Delete { key: bytes(b"f") },
             Operation::Append { key: bytes(b"g"), suffix: bytes(b"3") },
             Operation::PutAtIndex { prefix: bytes(b"h"), value: bytes(b"4") },
+            Operation::Add { key: bytes(b"i"), amount: -5, limit: Some(0) },
         ]
     }
 

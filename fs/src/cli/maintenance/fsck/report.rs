@@ -163,7 +163,7 @@ fn name_and_next_step(kind: FsckProblemKind) -> (&'static str, &'static str) {
         FsckProblemKind::Orphan => ("orphan", "none; during a recovery: cairn orphans list"),
         FsckProblemKind::UnreachableNode => ("unreachable", "restart the node"),
         FsckProblemKind::LostSegment => {
-            ("lost", "start the missing nodes; if all are up, run cairn backup restore or cairn rm")
+            ("lost", "start the missing nodes; if all are up, run cairn backup restore or cairn rm --purge")
         }
         FsckProblemKind::Hole => ("hole", "cairn heal status"),
         FsckProblemKind::WrongUses => ("uses", REPORT_BUG),
@@ -172,6 +172,8 @@ fn name_and_next_step(kind: FsckProblemKind) -> (&'static str, &'static str) {
         FsckProblemKind::BlobWithoutSegment => ("blob-without-segment", REPORT_BUG),
         FsckProblemKind::WrongExtents => ("extents", REPORT_BUG),
         FsckProblemKind::Garbage => ("garbage", "restart the node, or remove it"),
+        FsckProblemKind::WrongHistory => ("history", REPORT_BUG),
+        FsckProblemKind::WrongUsage => ("quota", "cairn quota set"),
         FsckProblemKind::DamagedRecord => ("damaged-record", REPORT_BUG),
     }
 }

@@ -1,0 +1,95 @@
+//! Checks of the former versions and of the usage of quotas.
+
+use std::collections::HashMap;
+
+use bytes::Bytes;
+use cairn_proto::ids::BlobId;
+use cairn_proto::wire::{self, FsckProblemKind};
+
+use super::keys_and_blobs::{CheckedPage, RECORDS_PER_PAGE};
+use super::problem::Problem;
+use crate::state::failure::StateError;
+use crate::state::history::{TimelineRecord, Version};
+use crate::state::{State, Stored, decode_blob, keys};
+
+/// Checks that each version has a blob that counts it, and a place in the timeline, without which it never expires.
+pub(super) fn check_versions(state: &State<'_>, start: &[u8]) -> Result<CheckedPage, StateError> {
+    let page = state.page(keys::HISTORY, start, RECORDS_PER_PAGE)?;
+    let mut checked = CheckedPage::of(&page);
+    for (at, found) in &page {
+        let outcome = check_version(state, at, found).map(|problem| checked.problems.extend(problem));
+        checked.record_damage(outcome)?;
+    }
+    Ok(checked)
+}
+
+fn check_version(state: &State<'_>, at: &[u8], found: &Stored<Bytes>) -> Result<Option<Problem>, StateError> {
+    let version = Version::decode(at, found)?;
+    let (key, blob) = (version.key.to_string(), version.entry.entry.blob);
+    let ended = state.message::<TimelineRecord>(&keys::timeline(version.until))?.map(|found| found.record.ended);
+    let fault = match state.blob(blob)? {
+        None => "points at a blob without a record",
+        Some(found) if found.record.versions == 0 => "points at a blob that counts no versions",
+        Some(_) if !ended.is_some_and(|ended| ended.contains(&key)) => {
+            "is missing from the timeline and will not expire"
+        }
+        Some(_) => return Ok(None),
+    };
+    let why = format!("former version {} {fault}", version.since);
+    Ok(Some(Problem::of_blob(FsckProblemKind::WrongHistory, blob, Some(key), why)))
+}
+
+/// The recorded and the actual number of versions of a batch of blobs.
+#[derive(Debug, Default)]
+pub(super) struct VersionCounts(HashMap<BlobId, (u64, u64)>);
+
+impl VersionCounts {
+    /// Returns the number of blobs in the batch.
+    pub(super) fn len(&self) -> usize {
+        self.0.len()
+    }
+
+    /// Adds the blobs with versions among the next blobs from `start`. Returns the key at which to continue.
+    pub(super) fn add_blobs(&mut self, state: &State<'_>, start: &[u8]) -> Result<Option<Bytes>, StateError> {
+        let page = state.page(keys::BLOBS, start, RECORDS_PER_PAGE)?;
+        // `check_blobs` has already reported damaged records.
+        let records = page.iter().filter_map(|(at, found)| decode_blob(at, &found.record).ok());
+        self.0
+            .extend(records.filter(|record| record.versions > 0).map(|record| (record.blob.id, (record.versions, 0))));
+        Ok(CheckedPage::of(&page).next)
+    }
+
+    /// Counts the next versions from `start`. Returns the key at which to continue.
+    pub(super) fn count(&mut self, state: &State<'_>, start: &[u8]) -> Result<Option<Bytes>, StateError> {
+        let page = state.page(keys::HISTORY, start, RECORDS_PER_PAGE)?;
+        // `check_versions` has already reported damaged records.
+        for version in page.iter().filter_map(|(at, found)| Version::decode(at, found).ok()) {
+            self.0.entry(version.entry.entry.blob).and_modify(|(_, actual)| *actual += 1);
+        }
+        Ok(CheckedPage::of(&page).next)
+    }
+
+    /// Returns a problem for each blob whose count is wrong.
+    pub(super) fn wrong_counts(&self) -> Vec<Problem> {
+        let problem = |(blob, (recorded, actual)): (&BlobId, &(u64, u64))| {
+            let why = format!("{actual} former versions point at the blob, but its record says {recorded}");
+            Problem::of_blob(FsckProblemKind::WrongHistory, *blob, None, why)
+        };
+        self.0.iter().filter(|(_, (recorded, actual))| recorded != actual).map(problem).collect()
+    }
+}
+
+/// Compares the counters of a quota with the keys under its prefix.
+pub(super) fn check_usage(state: &State<'_>, quota: &wire::Quota) -> Result<Vec<Problem>, StateError> {
+    let actual = match state.actual_usage(&quota.prefix) {
+        // `check_keys` has already reported the damaged entry.
+        Err(StateError::Damaged(_)) => return Ok(Vec::new()),
+        actual => actual?,
+    };
+    let recorded = state.recorded_usage(&quota.prefix)?;
+    let why = format!(
+        "the quota for {:?} records {} keys with {} bytes, but there are {} with {}; set the quota again to correct it",
+        quota.prefix, recorded.keys, recorded.bytes, actual.keys, actual.bytes
+    );
+    Ok((recorded != actual).then(|| Problem::new(FsckProblemKind::WrongUsage, why)).into_iter().collect())
+}

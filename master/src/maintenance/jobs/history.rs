@@ -1,0 +1,200 @@
+//! The job that keeps the history within its period and the free space, and thins out files that change often.
+
+mod expiry;
+mod space;
+#[cfg(test)]
+mod tests;
+mod thinning;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use cairn_proto::ids::SessionId;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+use expiry::{SweepLimit, Swept, plan_sweep};
+use space::{Pacing, Shortfall};
+use thinning::{VERSIONS_KEPT_WHOLE, plan_thinning};
+
+use crate::clock::Clock;
+use crate::cluster::nodes::Nodes;
+use crate::state::failure::{Failure, StateError};
+use crate::state::history::{Horizon, Snapshot, history_period, update_recording};
+use crate::state::ledger::Ledger;
+use crate::state::settings_record::whole_ms;
+use crate::state::{State, damaged, keys};
+use crate::store::StoreSession;
+
+/// Interval between rounds.
+const ROUND_INTERVAL: Duration = Duration::from_millis(500);
+/// Maximum number of commands of one kind in a round.
+const COMMANDS_PER_ROUND: usize = 256;
+/// Maximum number of timeline records whose keys are thinned in a round.
+const THINNED_RECORDS_PER_ROUND: usize = 65_536;
+/// A version may be dropped for space this long before its grace period ends, so that its chunks are deleted no later
+/// than without history.
+const GRACE_LEAD: Duration = Duration::from_secs(2);
+/// Time for which writers keep waiting after versions were dropped, while the nodes delete the chunks.
+const DELETION_WAIT: Duration = Duration::from_secs(20);
+
+/// The upkeep of the history.
+pub(crate) struct HistoryUpkeep {
+    ledger: Ledger,
+    clock: Arc<dyn Clock>,
+    nodes: Arc<Nodes>,
+    pacing: Pacing,
+    /// The last time at which a sweep released data.
+    released_at: Option<Instant>,
+    /// The log index up to which changed keys have been thinned. A key that an election lets the job miss is thinned
+    /// at its next change.
+    thinned_index: Option<u64>,
+}
+
+impl HistoryUpkeep {
+    /// Creates the job for a newly elected master.
+    pub(crate) fn new(ledger: Ledger, clock: Arc<dyn Clock>, nodes: Arc<Nodes>) -> Self {
+        Self { ledger, clock, nodes, pacing: Pacing::default(), released_at: None, thinned_index: None }
+    }
+
+    /// Runs the job until `stop` is cancelled.
+    pub(crate) async fn run(mut self, stop: CancellationToken) {
+        loop {
+            if let Err(error) = self.round().await {
+                tracing::warn!(%error, "cannot maintain the history; retrying in the next round");
+            }
+            if stop.run_until_cancelled(tokio::time::sleep(ROUND_INTERVAL)).await.is_none() {
+                return;
+            }
+        }
+    }
+
+    /// Runs one bounded batch of each phase. Drops nothing while the state may be outdated.
+    pub(crate) async fn round(&mut self) -> Result<(), Failure> {
+        self.end_temporary_snapshots().await?;
+        update_recording(&self.ledger, self.clock.as_ref()).await?;
+        if self.nodes.jobs_are_paused() {
+            self.nodes.commands().reclaim().set_possible(false);
+            return Ok(());
+        }
+        let period = history_period(&State(self.ledger.view()?.as_ref()))?.unwrap_or_default();
+        // Without a period, versions expire whatever their time, which a wrong clock may have put in the future.
+        let before_ms = if period.is_zero() { u64::MAX } else { self.clock.unix_ms().saturating_sub(whole_ms(period)) };
+        self.sweep(SweepLimit { before_ms, bytes: u64::MAX }).await?;
+        self.free_space().await?;
+        self.thin().await
+    }
+
+    /// Deletes the temporary snapshots of sessions that have ended.
+    async fn end_temporary_snapshots(&self) -> Result<(), Failure> {
+        let ended = ended_snapshots(&State(self.ledger.view()?.as_ref()))?;
+        if ended.is_empty() {
+            return Ok(());
+        }
+        let plan = |session: &mut StoreSession| Ok(ended.iter().try_for_each(|one| one.plan_delete(session))?);
+        self.ledger.transact(plan).await.map(drop)
+    }
+
+    /// Drops the oldest versions up to `limit`.
+    async fn sweep(&mut self, limit: SweepLimit) -> Result<Swept, Failure> {
+        let mut total = Swept::default();
+        for _ in 0..COMMANDS_PER_ROUND {
+            let left = SweepLimit { bytes: limit.bytes.saturating_sub(total.bytes), ..limit };
+            let swept = self.ledger.transact(|session| Ok(plan_sweep(session, left)?)).await?.result;
+            if swept.records == 0 {
+                break;
+            }
+            total = Swept { records: total.records + swept.records, bytes: total.bytes.saturating_add(swept.bytes) };
+        }
+        if total.bytes > 0 {
+            self.released_at = Some(self.clock.now());
+        }
+        Ok(total)
+    }
+
+    /// Drops the oldest versions if space is short, and tells writers whether to wait for more.
+    async fn free_space(&mut self) -> Result<(), Failure> {
+        let view = self.ledger.view()?;
+        let (settings, now) = (State(view.as_ref()).cluster_settings()?, self.clock.now());
+        // Garbage collection would keep the data of younger versions anyway.
+        let before_ms =
+            self.clock.unix_ms().saturating_sub(whole_ms(settings.collection_grace.saturating_sub(GRACE_LEAD)));
+        let is_collecting = is_collecting(&State(view.as_ref()))?;
+        drop(view);
+        let shortfall = Shortfall::of(&self.nodes, &settings.layout);
+        let bytes = if self.ledger.is_low_on_space() {
+            Some(u64::MAX)
+        } else {
+            self.pacing.next_step(now, shortfall, is_collecting)
+        };
+        if let Some(bytes) = bytes {
+            let swept = self.sweep(SweepLimit { before_ms, bytes }).await?;
+            if swept.bytes > 0 {
+                self.pacing.record_step(now, shortfall);
+                tracing::info!(bytes = swept.bytes, "dropped the oldest history because space is short");
+            }
+        }
+        let view = self.ledger.view()?;
+        let state = State(view.as_ref());
+        let oldest = state.timeline(Horizon::read(&state)?.swept_index, 1)?.pop();
+        let is_deleting = self.released_at.is_some_and(|at| self.clock.now() < at + DELETION_WAIT);
+        self.nodes
+            .commands()
+            .reclaim()
+            .set_possible(is_deleting || oldest.is_some_and(|(_, record)| record.at_ms <= before_ms));
+        Ok(())
+    }
+
+    /// Thins the versions of the keys that have changed since the last round.
+    async fn thin(&mut self) -> Result<(), Failure> {
+        let after = *self.thinned_index.get_or_insert(self.ledger.view()?.applied_index());
+        if State(self.ledger.view()?.as_ref()).timeline(after, 1)?.is_empty() {
+            return Ok(());
+        }
+        let (crowded, through) = self.ledger.scan(0, move |state| Ok(crowded_keys(state, after)?)).await?;
+        self.thinned_index = Some(through);
+        for key in crowded {
+            for _ in 0..COMMANDS_PER_ROUND {
+                let plan = |session: &mut StoreSession| Ok(plan_thinning(session, &key, self.clock.unix_ms())?);
+                if !self.ledger.transact(plan).await?.result {
+                    break;
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Returns the temporary snapshots whose sessions have ended.
+fn ended_snapshots(state: &State<'_>) -> Result<Vec<Snapshot>, StateError> {
+    let (prefix, mut ended) = (keys::temporary_snapshots(), Vec::new());
+    state.each(&prefix, |at, _| {
+        let session = keys::parse_number(&prefix, at).ok_or_else(|| damaged(at, &"invalid session id"))?;
+        if !state.exists(&keys::session(SessionId(session)))? {
+            ended.extend(Snapshot::read(state, at)?);
+        }
+        Ok(())
+    })?;
+    Ok(ended)
+}
+
+/// Returns whether a blob that an earlier sweep released still awaits garbage collection.
+fn is_collecting(state: &State<'_>) -> Result<bool, StateError> {
+    let through = keys::deleted(Horizon::read(state)?.index);
+    Ok(state.page(keys::DELETED, keys::DELETED, 1)?.first().is_some_and(|(at, _)| *at <= through))
+}
+
+/// Returns the keys that changed after log index `after` and have versions to thin, and the last index examined.
+fn crowded_keys(state: &State<'_>, after: u64) -> Result<(Vec<String>, u64), StateError> {
+    let records = state.timeline(after, THINNED_RECORDS_PER_ROUND)?;
+    let through = records.last().map_or(after, |(index, _)| *index);
+    let mut crowded = Vec::new();
+    for key in records.into_iter().flat_map(|(_, record)| record.ended).collect::<BTreeSet<_>>() {
+        let prefix = keys::versions(&key);
+        if state.page(&prefix, &prefix, VERSIONS_KEPT_WHOLE + 1)?.len() > VERSIONS_KEPT_WHOLE {
+            crowded.push(key);
+        }
+    }
+    Ok((crowded, through))
+}

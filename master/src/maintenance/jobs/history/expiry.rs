@@ -1,0 +1,81 @@
+//! Drops the oldest versions, in the order of the timeline.
+
+use cairn_proto::wire::VersionEnd;
+
+use crate::state::failure::StateError;
+use crate::state::history::{Horizon, Snapshots, TimelineRecord};
+use crate::state::{State, keys};
+use crate::store::StoreSession;
+
+/// Maximum number of timeline records that one command examines.
+const RECORDS_PER_COMMAND: usize = 256;
+/// Number of versions at which a command accepts no further timeline record. One record has at most 513.
+const VERSIONS_PER_COMMAND: usize = 256;
+
+/// The point at which a sweep stops.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct SweepLimit {
+    /// Versions that ended after this time are kept.
+    pub(super) before_ms: u64,
+    /// The sweep stops once it has released this many bytes.
+    pub(super) bytes: u64,
+}
+
+/// The result of a sweep.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Swept {
+    /// The number of timeline records examined.
+    pub(super) records: usize,
+    /// An estimate of the bytes released. It is too high for blobs that share data, other than by an append.
+    pub(super) bytes: u64,
+}
+
+/// Plans the next part of a sweep. A version that a snapshot holds stays, and so does its place in the timeline.
+pub(super) fn plan_sweep(session: &mut StoreSession, limit: SweepLimit) -> Result<Swept, StateError> {
+    let (mut horizon, mut swept) = (Horizon::read(&State(session))?, Swept::default());
+    let is_due = |record: &TimelineRecord| record.at_ms <= limit.before_ms;
+    if limit.bytes == 0 || !State(session).timeline(horizon.swept_index, 1)?.iter().any(|(_, first)| is_due(first)) {
+        return Ok(swept);
+    }
+    let (snapshots, mut versions) = (Snapshots::read(&State(session))?, 0);
+    for (index, record) in State(session).timeline(horizon.swept_index, RECORDS_PER_COMMAND)? {
+        if !is_due(&record) || swept.bytes >= limit.bytes || versions >= VERSIONS_PER_COMMAND {
+            break;
+        }
+        let mut held = Vec::new();
+        for key in &record.ended {
+            match expire(session, &snapshots, key, index) {
+                Ok(Some(bytes)) => swept.bytes = swept.bytes.saturating_add(bytes),
+                Ok(None) => held.push(key.clone()),
+                // One damaged record must not stop the expiry of all later versions.
+                Err(StateError::Damaged(error)) => {
+                    tracing::error!(%error, "cannot safely drop a former version; keeping it");
+                    held.push(key.clone());
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        (versions, swept.records) = (versions + record.ended.len(), swept.records + 1);
+        horizon =
+            Horizon { index: horizon.index.max(index), at_ms: horizon.at_ms.max(record.at_ms), swept_index: index };
+        if held.is_empty() {
+            session.delete(keys::timeline(index));
+        } else if held.len() < record.ended.len() {
+            TimelineRecord { ended: held, ..record }.rewrite(session, index);
+        }
+    }
+    horizon.write(session);
+    Ok(swept)
+}
+
+/// Drops the version of `key` that ended at log `index`, if there is one, and returns the bytes released. Returns
+/// `None` if a snapshot holds it.
+fn expire(session: &mut StoreSession, snapshots: &Snapshots, key: &str, index: u64) -> Result<Option<u64>, StateError> {
+    let found = State(session.view()).version_at(key, index - 1)?;
+    let Some(version) = found.filter(|version| version.until == index) else { return Ok(Some(0)) };
+    if snapshots.hold(&version) {
+        return Ok(None);
+    }
+    let is_released = version.plan_drop(session)? && version.end != VersionEnd::Appended;
+    Ok(Some(if is_released { version.entry.stored_bytes() } else { 0 }))
+}

@@ -1,0 +1,200 @@
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use cairn_proto::ids::SegmentId;
+use cairn_proto::records::Precondition;
+use cairn_proto::{Refusal, wire};
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
+
+use super::VERSIONS_KEPT_WHOLE;
+use crate::fakes::{FILE_BYTES, KeyClient, refusal};
+use crate::state::failure::Failure;
+use crate::state::keys;
+
+const DAY: Duration = Duration::from_hours(24);
+const MINUTE: Duration = Duration::from_mins(1);
+const KEYS: [&str; 4] = ["a", "a\u{1}", "ab", "b"];
+
+type Keys = BTreeMap<String, wire::KeyEntry>;
+
+fn set_free_bytes(client: &KeyClient, bytes: u64) {
+    for node in 1..=6 {
+        client
+            .world
+            .nodes
+            .with(node, |node| (node.limit_bytes, node.used_bytes) = (100 * FILE_BYTES, 100 * FILE_BYTES - bytes));
+    }
+}
+
+async fn deleted_files(client: &KeyClient, count: usize) {
+    for key in (0..count).map(|number| format!("{number:03}")) {
+        client.put(&key).await.unwrap();
+        client.change([KeyClient::delete(&key)]).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn shortage_drops_only_the_oldest_history_and_frees_it_without_another_grace_period() {
+    let client = KeyClient::new(DAY).await;
+    client.put("held").await.unwrap();
+    client.snapshot("one").await;
+    client.change([KeyClient::delete("held")]).await;
+    deleted_files(&client, 20).await;
+    // Each node lacks the space of one file of its reserve, and a file takes a quarter of its size there.
+    set_free_bytes(&client, 9 * FILE_BYTES);
+    client.pass(Duration::from_secs(1)).await;
+    assert_eq!(client.world.count(keys::HISTORY), 21, "dropping a version within its grace period would free nothing");
+    client.pass(Duration::from_secs(11)).await;
+    assert_eq!([keys::HISTORY, keys::SEGMENTS].map(|prefix| client.world.count(prefix)), [17, 17]);
+    assert_eq!(
+        [client.versions("held").await.len(), client.versions("003").await.len(), client.versions("004").await.len()],
+        [1, 0, 1]
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn writer_waits_on_a_full_cluster_only_while_history_can_yield() {
+    let client = KeyClient::new(DAY).await;
+    deleted_files(&client, 1).await;
+    client.settle().await;
+    set_free_bytes(&client, 0);
+    client.world.poll_nodes().await;
+    assert!(matches!(refusal(client.put("a").await), Refusal::NotReady { .. }));
+    client.settle().await;
+    assert_eq!(client.world.count(keys::SEGMENTS), 0);
+    assert!(matches!(refusal(client.put("a").await), Refusal::NoSpace { .. }));
+}
+
+#[tokio::test(start_paused = true)]
+async fn full_masters_drop_the_history() {
+    let client = KeyClient::new(DAY).await;
+    deleted_files(&client, 3).await;
+    client.world.store.set_shortage(Some("full"));
+    client.settle().await;
+    assert_eq!(client.world.count(keys::BLOBS), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn expired_version_stays_readable_for_the_session_that_has_it_open() {
+    let client = KeyClient::new(MINUTE).await;
+    let commit = client.written("a").await.unwrap();
+    let segment = SegmentId::from_wire(&commit.extents[0].segment).unwrap();
+    client.world.leader.blobs().commit(commit).await.unwrap();
+    client.change([KeyClient::delete("a")]).await;
+    client.settle().await;
+    // This session began after the deletion, and has not yet reported what it found in the history.
+    let reader = client.world.session().await;
+    client.pass(MINUTE).await;
+    assert_eq!([keys::HISTORY, keys::SEGMENTS].map(|prefix| client.world.count(prefix)), [0, 1]);
+    for (open, left) in [(&[segment][..], 1), (&[], 0)] {
+        client.world.heartbeat_with(reader, open).unwrap();
+        client.pass(Duration::from_secs(1)).await;
+        assert_eq!(client.world.count(keys::SEGMENTS), left);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn nothing_expires_while_the_state_may_be_outdated() {
+    let client = KeyClient::new(MINUTE).await;
+    deleted_files(&client, 1).await;
+    client.world.mark_state_older().await;
+    client.pass(DAY).await;
+    assert_eq!(client.world.count(keys::HISTORY), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn busy_file_keeps_few_versions_and_stays_exact_at_full_minutes() {
+    let client = KeyClient::new(DAY).await;
+    let mut at_minutes = Vec::new();
+    for _ in 0..1500 {
+        let entry = client.put("log").await.unwrap();
+        let (index, minute) = (client.index(), client.now_ms() / 60_000);
+        client.pass(Duration::from_millis(700)).await;
+        if client.now_ms() / 60_000 > minute {
+            at_minutes.push((index, entry));
+        }
+    }
+    let versions = client.world.count(keys::HISTORY);
+    assert_eq!((at_minutes.len(), versions), (17, VERSIONS_KEPT_WHOLE + 17 + 1));
+    assert_eq!(client.world.count(keys::TIMELINE), versions + 1);
+    for (index, entry) in at_minutes {
+        assert_eq!(client.list(index).await.unwrap()["log"], entry);
+    }
+}
+
+/// Makes one random change. A refusal, such as that of a missing key, is a valid outcome.
+async fn change_at_random(client: &KeyClient, random: &mut StdRng) {
+    let mut key = || KEYS[random.random_range(0..KEYS.len())];
+    let (one, two, three) = (key(), key(), key());
+    match random.random_range(0..8) {
+        0..=2 => drop(client.put(one).await.unwrap()),
+        3 => drop(client.change([KeyClient::delete(one)]).await),
+        4 => drop(client.change([KeyClient::rename(one, two)]).await),
+        5 => drop(client.change([KeyClient::chmod(one, random.random_range(0..0o777))]).await),
+        6 => drop(
+            client.change([KeyClient::rename(one, two), KeyClient::rename(three, one), KeyClient::delete(three)]).await,
+        ),
+        _ => {
+            if let Some(version) = client.versions(one).await.last() {
+                client.restore(one, version.since_index, Precondition::None).await.unwrap();
+            }
+        }
+    }
+}
+
+/// Checks that each key at `index` has its true entry, or one that it had before.
+async fn check_past(client: &KeyClient, states: &BTreeMap<u64, Keys>, index: u64, is_exact: bool) {
+    let listed = match client.list(index).await {
+        Err(Failure::Refused(Refusal::HistoryLost { .. })) if !is_exact => return,
+        listed => listed.unwrap(),
+    };
+    let earlier = states.range(..=index).rev().map(|(_, keys)| keys).take(if is_exact { 1 } else { usize::MAX });
+    for key in KEYS {
+        assert!(earlier.clone().any(|keys| keys.get(key) == listed.get(key)), "{key:?} at {index}");
+        let target = Some(wire::look_up_request::Target::Key(key.to_owned()));
+        let found = client
+            .world
+            .leader
+            .blobs()
+            .look_up(wire::LookUpRequest { target, at_index: index, ..Default::default() })
+            .await;
+        assert_eq!(found.ok().and_then(|found| found.entry).as_ref(), listed.get(key), "{key:?} at {index}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn random_changes_keep_every_snapshot_and_leave_nothing_behind() {
+    for (seed, period) in [(1, Duration::ZERO), (2, 2 * MINUTE), (3, DAY)] {
+        let (client, mut random) = (KeyClient::new(period).await, StdRng::seed_from_u64(seed));
+        client.set_quota("a", Some(wire::QuotaLimits::default())).await;
+        let (mut states, mut snapshots) = (BTreeMap::from([(0, Keys::new())]), Vec::new());
+        for step in 0..600 {
+            change_at_random(&client, &mut random).await;
+            states.insert(client.index(), client.list(0).await.unwrap());
+            match random.random_range(0..30) {
+                0 => snapshots.push((format!("s{step}"), client.snapshot(&format!("s{step}")).await)),
+                1 if snapshots.len() > 2 => {
+                    client.delete_snapshot(&snapshots.remove(random.random_range(0..3)).0).await;
+                }
+                2..=9 => client.pass(Duration::from_millis(random.random_range(0..4000))).await,
+                _ => {}
+            }
+            check_past(&client, &states, random.random_range(1..=client.index()), false).await;
+            if let Some(recent) = states.keys().rev().nth(10).filter(|index| **index > 0 && !period.is_zero()) {
+                check_past(&client, &states, *recent, true).await;
+            }
+        }
+        assert_eq!(client.fsck().await, [], "seed {seed}");
+        for (name, index) in snapshots {
+            check_past(&client, &states, index, true).await;
+            client.delete_snapshot(&name).await;
+            client.pass(MINUTE).await;
+        }
+        client.change(KEYS.map(KeyClient::delete)).await;
+        client.pass(2 * DAY).await;
+        client.settle().await;
+        let left = [keys::HISTORY, keys::TIMELINE, keys::MOVED, keys::BLOBS, keys::SEGMENTS, keys::DELETED];
+        assert_eq!(left.map(|prefix| client.world.count(prefix)), [0; 6], "seed {seed}");
+    }
+}

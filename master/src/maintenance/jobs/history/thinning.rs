@@ -1,0 +1,107 @@
+//! Limits the versions of a key that changes often.
+//!
+//! The span of a dropped version goes to the version before it. So a read in that span gets an earlier state of the
+//! file, never a later one, and reads at the ticks of the clock stay exact for all keys.
+
+use std::time::Duration;
+
+use cairn_proto::wire::VersionEnd;
+
+use crate::state::failure::StateError;
+use crate::state::history::{Snapshots, TimelineRecord, Version};
+use crate::state::settings_record::whole_ms;
+use crate::state::{State, keys};
+use crate::store::StoreSession;
+
+/// The number of newest versions of a key that are never thinned.
+pub(super) const VERSIONS_KEPT_WHOLE: usize = 32;
+/// Of the other versions, one that ended less than the first duration ago is kept if it was current at a multiple of
+/// the second. Each tick is a multiple of the one before, so thinning never needs a version that it dropped earlier.
+const TICKS: [(Duration, Duration); 2] =
+    [(Duration::from_hours(1), Duration::from_mins(1)), (Duration::from_hours(48), Duration::from_hours(1))];
+/// The tick for all older versions.
+const OLDEST_TICK: Duration = Duration::from_hours(24);
+/// Maximum number of a key's newest versions that one command examines.
+const EXAMINED_LIMIT: usize = 4096;
+/// Maximum number of versions that one command drops.
+const DROPS_PER_COMMAND: usize = 256;
+
+/// Returns whether a version that was current from `start_ms` until just before `end_ms` is kept at `now_ms`.
+fn spans_tick(start_ms: u64, end_ms: u64, now_ms: u64) -> bool {
+    let age = Duration::from_millis(now_ms.saturating_sub(end_ms));
+    let tick = whole_ms(TICKS.iter().find(|(below, _)| age < *below).map_or(OLDEST_TICK, |(_, tick)| *tick));
+    start_ms.div_ceil(tick) < end_ms.div_ceil(tick)
+}
+
+/// Plans the thinning of `key`. Its oldest version is always kept. Returns true if more may be left to do.
+pub(super) fn plan_thinning(session: &mut StoreSession, key: &str, now_ms: u64) -> Result<bool, StateError> {
+    let snapshots = Snapshots::read(&State(session))?;
+    let versions = State(session).versions(key, u64::MAX, EXAMINED_LIMIT)?;
+    let is_complete = versions.len() < EXAMINED_LIMIT;
+    let mut older = versions.into_iter().skip(VERSIONS_KEPT_WHOLE).rev();
+    let Some(mut kept) = older.next() else { return Ok(false) };
+    let (mut previous_end_ms, mut dropped) = (kept.ended_at_ms, 0);
+    for version in older {
+        let start_ms = std::mem::replace(&mut previous_end_ms, version.ended_at_ms);
+        if snapshots.hold(&version) || spans_tick(start_ms, version.ended_at_ms, now_ms) {
+            kept = version;
+            continue;
+        }
+        version.plan_drop(session)?;
+        if kept.until == version.since {
+            kept = extend(session, kept, &version)?;
+        } else {
+            // The key now appears with the next version, if one follows directly.
+            let may_be_followed = version.end != VersionEnd::Deleted;
+            remove_end(session, key, version.until, may_be_followed)?;
+        }
+        dropped += 1;
+        if dropped == DROPS_PER_COMMAND {
+            return Ok(true);
+        }
+    }
+    Ok(dropped > 0 && !is_complete)
+}
+
+/// Extends the span of `kept` over that of `dropped`, which follows it directly.
+fn extend(session: &mut StoreSession, kept: Version, dropped: &Version) -> Result<Version, StateError> {
+    // A concurrent purge must not be undone by this write.
+    session.committed_version(&kept.store_key())?;
+    remove_end(session, kept.key.as_str(), kept.until, false)?;
+    let extended = Version { until: dropped.until, ended_at_ms: dropped.ended_at_ms, end: dropped.end, ..kept };
+    extended.write(session);
+    Ok(extended)
+}
+
+/// Records in the timeline that no version of `key` ends at log `index` any more.
+fn remove_end(session: &mut StoreSession, key: &str, index: u64, creates: bool) -> Result<(), StateError> {
+    let Some(found) = State(session).message::<TimelineRecord>(&keys::timeline(index))? else { return Ok(()) };
+    let mut record = found.record;
+    record.ended.retain(|other| other != key);
+    record.creates |= creates;
+    record.rewrite(session, index);
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::spans_tick;
+
+    const MINUTE: u64 = 60_000;
+    const HOUR: u64 = 60 * MINUTE;
+
+    #[test]
+    fn ticks_grow_with_the_age_of_a_version() {
+        let around = |tick: u64, age: u64| spans_tick(tick, tick + 1, tick + age);
+        assert!(around(MINUTE, HOUR - 1) && !around(MINUTE, HOUR + 1));
+        assert!(around(HOUR, 47 * HOUR) && !around(HOUR, 49 * HOUR));
+        assert!(around(24 * HOUR, 1000 * HOUR));
+        assert!(!spans_tick(MINUTE - 5, MINUTE, MINUTE), "the version ended at the tick");
+    }
+
+    #[test]
+    fn a_day_of_changes_every_100_ms_keeps_83_versions() {
+        let day = 24 * HOUR;
+        assert_eq!((0..day).step_by(100).filter(|start| spans_tick(*start, start + 100, day)).count(), 60 + 23);
+    }
+}

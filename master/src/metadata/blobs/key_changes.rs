@@ -1,0 +1,198 @@
+//! The only way in which a command changes the entries of keys. It keeps the blobs' states, the history and the usage
+//! of quotas consistent with those entries.
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+
+use cairn_proto::ids::BlobId;
+use cairn_proto::records::{BlobState, Key, StampedEntry, Usage};
+use cairn_proto::wire::{self, VersionEnd};
+
+use crate::metadata::access::{RemovalCause, RemovedBlob};
+use crate::state::blob_record::BlobRecord;
+use crate::state::failure::{Failure, StateError};
+use crate::state::history::{TimelineRecord, Version};
+use crate::state::key_rules::KeyRules;
+use crate::state::quota::add_usage;
+use crate::state::records::DeletedRecord;
+use crate::state::{State, damaged, encode, keys};
+use crate::store::{StoreSession, View};
+
+/// A change of one key's entry. `None` means that the key does not exist.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct KeyUpdate<'a> {
+    pub key: &'a Key,
+    /// The entry that the caller has read from the session.
+    pub old: Option<StampedEntry>,
+    pub new: Option<StampedEntry>,
+}
+
+/// The entries of a key before and after the whole command. The history records no state in between.
+#[derive(Debug, Clone, Copy)]
+struct NetChange {
+    before: Option<StampedEntry>,
+    after: Option<StampedEntry>,
+}
+
+/// The changes of keys in one command.
+#[derive(Debug, Default)]
+pub(crate) struct KeyChanges {
+    now_ms: u64,
+    rules: KeyRules,
+    changed: BTreeMap<Key, NetChange>,
+    /// The blobs that are deleted or may get a version.
+    blobs: BTreeMap<BlobId, BlobRecord>,
+    /// The affected quotas by prefix, each with the change of its usage.
+    quotas: BTreeMap<String, (wire::Quota, Usage)>,
+    removals: Vec<RemovedBlob>,
+}
+
+impl KeyChanges {
+    /// Runs `plan`, and adds the records that follow from its changes. `now_ms` is the time in milliseconds since 1970,
+    /// and must have been read after the session's view was opened.
+    pub(crate) fn collect<R>(
+        session: &mut StoreSession,
+        now_ms: u64,
+        plan: impl FnOnce(&mut StoreSession, &mut Self) -> Result<R, Failure>,
+    ) -> Result<R, Failure> {
+        let rules = KeyRules::read(&State(session))?;
+        let mut changes = Self { now_ms, rules, ..Self::default() };
+        let result = plan(session, &mut changes)?;
+        changes.finish(session)?;
+        Ok(result)
+    }
+
+    /// Returns the blobs marked deleted so far.
+    pub(super) fn removals(&self) -> &[RemovedBlob] {
+        &self.removals
+    }
+
+    /// Applies all `updates`, or fails and changes nothing. A blob that loses its key is marked deleted, for `cause`.
+    pub(crate) fn apply(
+        &mut self,
+        session: &mut StoreSession,
+        updates: &[KeyUpdate<'_>],
+        cause: RemovalCause,
+    ) -> Result<(), Failure> {
+        let usage = self.checked_usage(session, updates)?;
+        let keeps_key = |blob| updates.iter().any(|update| update.new.is_some_and(|new| new.entry.blob == blob));
+        let old_blobs = || updates.iter().filter_map(|update| Some((update.key, update.old?.entry.blob)));
+        for (key, blob) in old_blobs() {
+            if self.rules.keeps_history || !keeps_key(blob) {
+                self.live_blob(session, key, blob)?;
+            }
+        }
+        for (key, blob) in old_blobs().filter(|(_, blob)| !keeps_key(*blob)) {
+            let at_ms = self.now_ms;
+            self.live_blob(session, key, blob)?.blob.state = BlobState::Deleted { index: 0, at_ms };
+            self.removals.push(RemovedBlob { key: key.clone(), blob, cause });
+        }
+        for &KeyUpdate { key, old, new } in updates {
+            match new {
+                Some(entry) => session.put(keys::key(key), encode(&wire::KeyEntry::from(entry))),
+                None => session.delete(keys::key(key)),
+            }
+            self.changed.entry(key.clone()).or_insert(NetChange { before: old, after: new }).after = new;
+        }
+        self.quotas.extend(usage);
+        Ok(())
+    }
+
+    /// Returns the quotas that `updates` affect, with the command's change of usage including them. Fails if they add
+    /// to a quota that is then exceeded.
+    fn checked_usage(
+        &self,
+        session: &StoreSession,
+        updates: &[KeyUpdate<'_>],
+    ) -> Result<BTreeMap<String, (wire::Quota, Usage)>, Failure> {
+        let mut affected = BTreeMap::new();
+        for update in updates {
+            let change = Usage::of(update.new.as_ref()).minus(Usage::of(update.old.as_ref()));
+            // A condition on the counters would serialize all commands under a quota. The additions enforce the limits.
+            for quota in State(session.view()).quotas_over(&self.rules, update.key.as_str())? {
+                let (_, sum) = affected.entry(quota.prefix.clone()).or_insert((quota, Usage::default()));
+                *sum = sum.plus(change);
+            }
+        }
+        for (quota, change) in affected.values_mut() {
+            let earlier = self.quotas.get(&quota.prefix).map(|(_, earlier)| *earlier).unwrap_or_default();
+            let total = earlier.plus(*change);
+            let if_growing = |own: i64, total: i64| if own > 0 { total } else { 0 };
+            quota.check(Usage {
+                bytes: if_growing(change.bytes, total.bytes),
+                keys: if_growing(change.keys, total.keys),
+            })?;
+            *change = total;
+        }
+        Ok(affected)
+    }
+
+    /// Returns the record of the blob that `key` points at.
+    fn live_blob(&mut self, session: &StoreSession, key: &Key, id: BlobId) -> Result<&mut BlobRecord, StateError> {
+        let record = match self.blobs.entry(id) {
+            Entry::Occupied(known) => Some(known.into_mut()),
+            Entry::Vacant(unknown) => {
+                let live = State(session).blob(id)?.filter(|found| found.record.blob.state == BlobState::Live);
+                live.map(|found| unknown.insert(found.record))
+            }
+        };
+        let missing = || damaged(&keys::key(key), &format!("the key points at blob {id}, which is missing or deleted"));
+        Ok(record.filter(|record| record.blob.state == BlobState::Live).ok_or_else(missing)?)
+    }
+
+    fn finish(mut self, session: &mut StoreSession) -> Result<(), StateError> {
+        if self.rules.keeps_history && !self.changed.is_empty() {
+            self.record_versions(session)?;
+        }
+        for (id, record) in &self.blobs {
+            session.put(keys::blob(*id), encode(&wire::Blob::from(record)));
+        }
+        let released = self.blobs.values().filter(|record| !record.is_retained());
+        let released: Vec<BlobId> = released.map(|record| record.blob.id).collect();
+        if !released.is_empty() {
+            session.put_at_index(keys::DELETED, encode(&DeletedRecord::of(&released)));
+        }
+        for (quota, change) in self.quotas.values() {
+            add_usage(session, quota, *change);
+        }
+        Ok(())
+    }
+
+    fn record_versions(&mut self, session: &mut StoreSession) -> Result<(), StateError> {
+        let (at_ms, planned_on) = (self.now_ms, session.applied_index());
+        let mut timeline = TimelineRecord { at_ms, planned_on, ..TimelineRecord::default() };
+        for (key, NetChange { before, after }) in &self.changed {
+            let Some((entry, since)) = before.zip(session.committed_version(&keys::key(key))?) else {
+                timeline.creates = true;
+                continue;
+            };
+            let blob = self.blobs.get_mut(&entry.entry.blob).expect("`apply` has read the blob of each old entry");
+            blob.versions += 1;
+            let is_moved = self.changed.iter().any(|(other, change)| {
+                other != key && change.after.is_some_and(|after| after.entry.blob == entry.entry.blob)
+            });
+            let end = version_end(&entry, after.as_ref(), is_moved);
+            Version { key: key.clone(), entry, since, until: 0, ended_at_ms: at_ms, end, is_moved }.write(session);
+            timeline.ended.push(key.to_string());
+        }
+        session.put_at_index(keys::TIMELINE, encode(&timeline));
+        Ok(())
+    }
+}
+
+/// Classifies the change of a key from `old` to `new`. `is_moved` is set if the old blob has another key now.
+fn version_end(old: &StampedEntry, new: Option<&StampedEntry>, is_moved: bool) -> VersionEnd {
+    match new.map(|new| new.entry) {
+        _ if is_moved => VersionEnd::Renamed,
+        None => VersionEnd::Deleted,
+        Some(new) if new.blob == old.entry.blob => VersionEnd::Attributes,
+        Some(new)
+            if new.file == old.entry.file
+                && new.grown_since <= old.entry.serial
+                && new.size_bytes > old.entry.size_bytes =>
+        {
+            VersionEnd::Appended
+        }
+        Some(_) => VersionEnd::Overwritten,
+    }
+}

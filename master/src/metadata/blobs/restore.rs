@@ -1,0 +1,69 @@
+use std::collections::BTreeMap;
+
+use cairn_proto::ids::{BlobId, SessionId};
+use cairn_proto::records::{Key, Precondition};
+use cairn_proto::{Refusal, wire};
+
+use super::{CommitContext, CommitRequest, KeyChanges, plan_commit};
+use crate::state::failure::Failure;
+use crate::state::overwrite::Overwrite;
+use crate::state::{State, damaged, keys};
+use crate::store::StoreSession;
+
+/// A request to make a former version of a key current again.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct RestoreRequest {
+    key: Key,
+    at_index: u64,
+    precondition: Precondition,
+    /// The id of the new blob.
+    blob: BlobId,
+}
+
+impl TryFrom<wire::RestoreVersionRequest> for RestoreRequest {
+    type Error = Refusal;
+
+    fn try_from(request: wire::RestoreVersionRequest) -> Result<Self, Refusal> {
+        let (key, precondition) = (request.key.try_into()?, request.precondition.try_into()?);
+        Ok(Self { key, at_index: request.at_index, precondition, blob: BlobId::generate() })
+    }
+}
+
+/// Plans the commit of a new blob that shares all data with the former version.
+///
+/// The old blob cannot be reused: a renamed file may still point at it, and mounts rely on serials that only grow.
+pub(super) fn plan_restore(
+    session: &mut StoreSession,
+    request: &RestoreRequest,
+    context: &CommitContext,
+    key_changes: &mut KeyChanges,
+) -> Result<wire::CommitBlobResponse, Failure> {
+    let (state, key) = (State(session), &request.key);
+    if state.cluster_settings()?.overwrite == Overwrite::Worm && state.exists(&keys::key(key))? {
+        return Err(Refusal::KeyExists { key: key.to_string() }.into());
+    }
+    let old =
+        state.entry_at(key, request.at_index)?.ok_or_else(|| Refusal::KeyNotFound { key: key.to_string() })?.entry;
+    let missing = || damaged(&keys::key(key), &format!("a version points at blob {}, which is missing", old.blob));
+    let source = state.blob(old.blob)?.ok_or_else(|| Failure::State(missing().into()))?.record;
+    let commit = CommitRequest {
+        key: key.clone(),
+        precondition: request.precondition,
+        blob: request.blob,
+        extents: source.blob.extents,
+        pages: source.pages,
+        sent_pages: BTreeMap::new(),
+        newest_segments: Vec::new(),
+        sealed: None,
+        size_bytes: old.size_bytes,
+        digest: source.blob.digest,
+        attributes: old.attributes,
+        writer_killed_by_signal: source.blob.writer_killed_by_signal,
+        file: 0,
+        appends: false,
+        recodes: false,
+        sources: vec![old.blob],
+    };
+    // Under `worm`, the session that committed a blob may replace it. A restore must not grant that.
+    plan_commit(session, &commit, &CommitContext { client: SessionId(0), ..context.clone() }, key_changes)
+}

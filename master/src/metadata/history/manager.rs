@@ -1,0 +1,92 @@
+use std::sync::Arc;
+
+use cairn_proto::records::Key;
+use cairn_proto::{Refusal, wire};
+
+use super::points::{list_versions, resolve};
+use super::snapshots::{plan_create, plan_delete, requested_snapshot};
+use crate::clock::Clock;
+use crate::state::State;
+use crate::state::failure::Failure;
+use crate::state::history::{Snapshot, Snapshots};
+use crate::state::ledger::{Ledger, RequestId};
+use crate::store::StoreSession;
+
+/// Handles the requests on the history that change no key.
+pub(crate) struct HistoryManager {
+    ledger: Ledger,
+    clock: Arc<dyn Clock>,
+}
+
+impl HistoryManager {
+    /// Creates the history manager for one election.
+    pub(crate) fn new(ledger: Ledger, clock: Arc<dyn Clock>) -> Self {
+        Self { ledger, clock }
+    }
+
+    /// Returns the log index of a time or a snapshot.
+    pub(crate) async fn resolve(
+        &self,
+        request: wire::ResolvePointRequest,
+    ) -> Result<wire::ResolvePointResponse, Failure> {
+        let missing = || Refusal::InvalidRequest { why: "the request names no time, snapshot or index".to_owned() };
+        let point = request.point.ok_or_else(missing)?;
+        let view = self.ledger.view_at(request.min_applied_index).await?;
+        resolve(&State(view.as_ref()), &point, self.clock.unix_ms())
+    }
+
+    /// Lists one page of a key's versions.
+    pub(crate) async fn list_versions(
+        &self,
+        request: wire::ListVersionsRequest,
+    ) -> Result<wire::ListVersionsResponse, Failure> {
+        let key = Key::try_from(request.key).map_err(Refusal::from)?;
+        let before = Some(request.before_index).filter(|index| *index != 0);
+        self.ledger.scan(request.min_applied_index, move |state| Ok(list_versions(state, &key, before)?)).await
+    }
+
+    /// Creates a snapshot.
+    pub(crate) async fn create_snapshot(
+        &self,
+        request: wire::CreateSnapshotRequest,
+    ) -> Result<wire::CreateSnapshotResponse, Failure> {
+        let id = RequestId::try_from(request.request)?;
+        let snapshot = requested_snapshot(request, id.client)?;
+        let plan = |session: &mut StoreSession| {
+            let snapshot = Snapshot { created_at_ms: self.clock.unix_ms(), ..snapshot.clone() };
+            let created = plan_create(session, &snapshot, &self.ledger.member_formats())?;
+            Ok(wire::CreateSnapshotResponse { created, applied_index: 0 })
+        };
+        self.ledger.transact_once(id, plan).await
+    }
+
+    /// Lists all snapshots.
+    pub(crate) async fn list_snapshots(
+        &self,
+        request: wire::ListSnapshotsRequest,
+    ) -> Result<wire::ListSnapshotsResponse, Failure> {
+        let view = self.ledger.view_at(request.min_applied_index).await?;
+        let listed = |snapshot: &Snapshot| {
+            let Snapshot { index, session, created_at_ms, .. } = *snapshot;
+            wire::Snapshot { name: snapshot.name.clone(), index, created_at_ms, session }
+        };
+        Ok(wire::ListSnapshotsResponse {
+            snapshots: Snapshots::read(&State(view.as_ref()))?.iter().map(listed).collect(),
+        })
+    }
+
+    /// Deletes a snapshot. The versions that only it held expire afterwards.
+    pub(crate) async fn delete_snapshot(
+        &self,
+        request: wire::DeleteSnapshotRequest,
+    ) -> Result<wire::DeleteSnapshotResponse, Failure> {
+        let id = RequestId::try_from(request.request)?;
+        let plan = |session: &mut StoreSession| {
+            Ok(wire::DeleteSnapshotResponse {
+                existed: plan_delete(session, &request.name, id.client)?,
+                applied_index: 0,
+            })
+        };
+        self.ledger.transact_once(id, plan).await
+    }
+}

@@ -1,0 +1,71 @@
+//! Resolves times and snapshot names to log indexes, and lists the versions of a key.
+
+use cairn_proto::records::Key;
+use cairn_proto::wire::resolve_point_request::Point;
+use cairn_proto::{Refusal, wire};
+
+use crate::state::failure::{Failure, StateError};
+use crate::state::history::{Horizon, Snapshot, Snapshots, history_period};
+use crate::state::key_rules::KeyRules;
+use crate::state::{State, keys};
+
+/// A time up to this far ahead counts as the present, because the client's clock may be ahead of the master's.
+const CLOCK_SKEW_MS: u64 = 60_000;
+/// Maximum number of former versions in one response.
+const VERSIONS_PER_PAGE: usize = 1000;
+/// Maximum number of snapshots that are named for one version.
+const SNAPSHOTS_PER_VERSION: usize = 8;
+
+/// Returns the earliest time that can be read, or `None` if the history is off.
+pub(crate) fn oldest_time(state: &State<'_>) -> Result<Option<u64>, StateError> {
+    let is_on = KeyRules::read(state)?.keeps_history && history_period(state)?.is_some_and(|period| !period.is_zero());
+    Ok(if is_on { Some(Horizon::read(state)?.at_ms) } else { None })
+}
+
+/// Returns the log index of `point`, or 0 if the history does not include it.
+pub(super) fn resolve(state: &State<'_>, point: &Point, now_ms: u64) -> Result<wire::ResolvePointResponse, Failure> {
+    let oldest_ms = oldest_time(state)?;
+    let at_time = |at_ms: u64| match oldest_ms {
+        Some(oldest_ms) if at_ms >= oldest_ms => state.index_at_time(Horizon::read(state)?.index, at_ms),
+        _ => Ok(0),
+    };
+    let index = match point {
+        Point::AtMs(at_ms) if *at_ms > now_ms.saturating_add(CLOCK_SKEW_MS) => {
+            return Err(Refusal::InvalidRequest { why: "the time is in the future".to_owned() }.into());
+        }
+        Point::AtMs(at_ms) => at_time(*at_ms)?,
+        Point::AgoMs(ago_ms) => at_time(now_ms.saturating_sub(*ago_ms))?,
+        Point::Snapshot(name) if name.starts_with('\0') => 0,
+        Point::Snapshot(name) => Snapshot::read(state, &keys::snapshot(name))?.map_or(0, |snapshot| snapshot.index),
+        // Each read checks an index itself, because single keys may be known at an index before the horizon.
+        Point::Index(index) if KeyRules::read(state)?.keeps_history => *index,
+        Point::Index(_) => 0,
+    };
+    Ok(wire::ResolvePointResponse { index, oldest_ms })
+}
+
+/// Lists one page of the versions of `key` that began before log index `before`, newest first.
+pub(super) fn list_versions(
+    state: &State<'_>,
+    key: &Key,
+    before: Option<u64>,
+) -> Result<wire::ListVersionsResponse, StateError> {
+    let former = state.versions(key.as_str(), before.map_or(u64::MAX, |before| before - 1), VERSIONS_PER_PAGE)?;
+    let continue_before = former.last().filter(|_| former.len() == VERSIONS_PER_PAGE).map_or(0, |last| last.since);
+    let current = state.message::<wire::KeyEntry>(&keys::key(key))?.filter(|_| before.is_none());
+    let current = current.map(|found| wire::KeyVersion {
+        key: key.to_string(),
+        entry: Some(found.record),
+        since_index: found.version,
+        ..wire::KeyVersion::default()
+    });
+    let snapshots = Snapshots::read(state)?;
+    let with_snapshots = |version: wire::KeyVersion| {
+        let until = if version.until_index == 0 { u64::MAX } else { version.until_index };
+        let names = snapshots.holding(key.as_str(), version.since_index..until).map(|snapshot| snapshot.name.clone());
+        let snapshots = names.filter(|name| !name.is_empty()).take(SNAPSHOTS_PER_VERSION).collect();
+        wire::KeyVersion { snapshots, ..version }
+    };
+    let versions = current.into_iter().chain(former.into_iter().map(Into::into)).map(with_snapshots).collect();
+    Ok(wire::ListVersionsResponse { versions, continue_before })
+}

@@ -1,0 +1,152 @@
+//! Requests that set and read quotas, and the job that counts the keys under a new quota.
+//!
+//! From the command that sets a quota on, every change of a key adds to its counters. The count compares the counters
+//! with the keys in one view and adds the difference, so it needs no pause of the writers.
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use bytes::Bytes;
+use cairn_proto::records::{Key, Usage};
+use cairn_proto::wire::get_quotas_request::Target;
+use cairn_proto::{Refusal, wire};
+use tokio_util::sync::CancellationToken;
+
+use crate::state::failure::{Failure, StateError};
+use crate::state::format::plan_use_of_history;
+use crate::state::key_rules::KeyRules;
+use crate::state::ledger::{Ledger, RequestId};
+use crate::state::quota::{add_usage, put_quota};
+use crate::state::{State, keys};
+use crate::store::StoreSession;
+
+/// Maximum number of quotas. All of them fit in one response.
+const QUOTAS_LIMIT: usize = 2000;
+/// Interval between checks for quotas whose keys are not counted yet.
+const COUNT_INTERVAL: Duration = Duration::from_millis(200);
+
+/// Handles requests on quotas.
+#[derive(Clone)]
+pub(crate) struct QuotaManager {
+    ledger: Ledger,
+}
+
+/// The correction of a quota's counters, valid while the marker of the count has `version`.
+struct Count {
+    quota: wire::Quota,
+    version: Option<u64>,
+    correction: Usage,
+}
+
+impl QuotaManager {
+    /// Creates the quota manager for one election.
+    pub(crate) fn new(ledger: Ledger) -> Self {
+        Self { ledger }
+    }
+
+    /// Creates, changes or removes a quota.
+    pub(crate) async fn set(&self, request: wire::SetQuotaRequest) -> Result<wire::SetQuotaResponse, Failure> {
+        let id = RequestId::try_from(request.request)?;
+        if !request.prefix.is_empty() {
+            Key::check(&request.prefix).map_err(Refusal::from)?;
+        }
+        let plan = |session: &mut StoreSession| {
+            let existed = plan_set(session, &request.prefix, request.limits, &self.ledger.member_formats())?;
+            Ok(wire::SetQuotaResponse { existed, applied_index: 0 })
+        };
+        self.ledger.transact_once(id, plan).await
+    }
+
+    /// Returns all quotas.
+    pub(crate) async fn list(&self, request: wire::ListQuotasRequest) -> Result<Vec<wire::Quota>, Failure> {
+        self.ledger.scan(request.min_applied_index, |state| Ok(state.quotas()?)).await
+    }
+
+    /// Returns the quotas that apply to a key or a prefix.
+    pub(crate) async fn get(&self, request: wire::GetQuotasRequest) -> Result<wire::GetQuotasResponse, Failure> {
+        let view = self.ledger.view_at(request.min_applied_index).await?;
+        let state = State(view.as_ref());
+        let (start, entry) = match request.target.unwrap_or(Target::Prefix(String::new())) {
+            Target::Key(key) => (key.clone(), state.stamped_entry(&key.try_into().map_err(Refusal::from)?)?),
+            Target::Prefix(prefix) => (prefix, None),
+        };
+        let quotas = state.quotas_over(&KeyRules::read(&state)?, &start)?;
+        Ok(wire::GetQuotasResponse { quotas, key_bytes: entry.map_or(0, |entry| entry.stored_bytes()) })
+    }
+
+    /// Counts the keys of new quotas until `stop` is cancelled.
+    pub(crate) async fn run_counts(self, stop: CancellationToken) {
+        while stop.run_until_cancelled(tokio::time::sleep(COUNT_INTERVAL)).await.is_some() {
+            if let Err(error) = self.count().await {
+                tracing::warn!(%error, "cannot count the keys under a quota; retrying");
+            }
+        }
+    }
+
+    /// Counts the keys of each quota that is marked for it.
+    pub(crate) async fn count(&self) -> Result<(), Failure> {
+        while !State(self.ledger.view()?.as_ref()).page(keys::UNCOUNTED_QUOTAS, keys::UNCOUNTED_QUOTAS, 1)?.is_empty() {
+            let Some(count) = self.ledger.scan(0, |state| Ok(next_count(state)?)).await? else { break };
+            self.ledger.transact(|session| Ok(plan_correction(session, &count)?)).await?;
+        }
+        Ok(())
+    }
+}
+
+/// Plans a change of a quota, and returns whether the quota existed. Setting a quota again counts its keys again, which
+/// repairs wrong counters; the old count applies meanwhile.
+fn plan_set(
+    session: &mut StoreSession,
+    prefix: &str,
+    limits: Option<wire::QuotaLimits>,
+    member_formats: &[Option<u32>],
+) -> Result<bool, Failure> {
+    let rules = KeyRules::read(&State(session))?;
+    let (own, others): (Vec<_>, Vec<_>) =
+        State(session.view()).quotas()?.into_iter().partition(|quota| quota.prefix == prefix);
+    if limits.is_some() {
+        if others.len() >= QUOTAS_LIMIT {
+            let why = format!("the limit of {QUOTAS_LIMIT} quotas is reached; remove one first");
+            return Err(Refusal::GroupRefused { why }.into());
+        }
+        plan_use_of_history(session, member_formats)?;
+        put_quota(session, prefix, limits, own.iter().any(|quota| quota.counted));
+        session.put(keys::uncounted_quota(prefix), Bytes::new());
+    } else if own.is_empty() {
+        return Ok(false);
+    } else {
+        let records = [keys::quota(prefix), keys::uncounted_quota(prefix)];
+        records.into_iter().chain(keys::quota_counters(prefix)).for_each(|key| session.delete(key));
+    }
+    let prefixes = others.iter().map(|quota| quota.prefix.as_str()).chain(limits.map(|_| prefix));
+    let lengths: BTreeSet<u32> =
+        prefixes.map(|prefix| u32::try_from(prefix.len()).expect("a prefix is as short as a key")).collect();
+    KeyRules { quota_lengths: lengths.into_iter().collect(), ..rules }.write(session);
+    Ok(!own.is_empty())
+}
+
+/// Counts the keys of the first quota that is marked for it.
+fn next_count(state: &State<'_>) -> Result<Option<Count>, StateError> {
+    for quota in state.quotas()? {
+        if let version @ Some(_) = state.version(&keys::uncounted_quota(&quota.prefix))? {
+            let correction = state.actual_usage(&quota.prefix)?.minus(state.recorded_usage(&quota.prefix)?);
+            return Ok(Some(Count { quota, version, correction }));
+        }
+    }
+    Ok(None)
+}
+
+fn plan_correction(session: &mut StoreSession, count: &Count) -> Result<(), StateError> {
+    let (prefix, marker) = (&count.quota.prefix, keys::uncounted_quota(&count.quota.prefix));
+    if State(session).version(&marker)? != count.version {
+        return Ok(());
+    }
+    session.delete(marker);
+    put_quota(session, prefix, count.quota.limits, true);
+    add_usage(session, &wire::Quota { limits: None, ..count.quota.clone() }, count.correction);
+    KeyRules::read(&State(session))?.write(session);
+    Ok(())
+}

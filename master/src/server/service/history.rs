@@ -1,0 +1,106 @@
+use std::sync::Arc;
+
+use cairn_proto::security::Requester;
+use cairn_proto::wire;
+use cairn_proto::wire::history_server::{History, HistoryServer};
+use tonic::{Request, Response, Status, async_trait};
+
+use super::command_log::Caller;
+use super::request_gate::RequestGate;
+use super::sender::commit_permissions;
+use crate::server::leader_state::LeaderState;
+use crate::server::leadership::Leadership;
+
+/// The gRPC service for former versions and snapshots.
+pub(crate) struct HistoryService(RequestGate);
+
+impl HistoryService {
+    /// Creates the service. Requests succeed only while this master is elected.
+    pub(crate) fn new(leadership: Arc<Leadership>) -> Self {
+        Self(RequestGate::new(leadership))
+    }
+
+    /// Wraps the service in its gRPC server type.
+    pub(crate) fn into_server(self) -> HistoryServer<Self> {
+        HistoryServer::new(self)
+    }
+}
+
+type RpcResult<T> = Result<Response<T>, Status>;
+
+#[async_trait]
+impl History for HistoryService {
+    async fn resolve_point(
+        &self,
+        request: Request<wire::ResolvePointRequest>,
+    ) -> RpcResult<wire::ResolvePointResponse> {
+        self.0.read(|leader| async move { leader.history().resolve(request.into_inner()).await }).await
+    }
+
+    async fn list_versions(
+        &self,
+        request: Request<wire::ListVersionsRequest>,
+    ) -> RpcResult<wire::ListVersionsResponse> {
+        self.0.read(|leader| async move { leader.history().list_versions(request.into_inner()).await }).await
+    }
+
+    async fn list_deleted(&self, request: Request<wire::ListDeletedRequest>) -> RpcResult<wire::ListDeletedResponse> {
+        self.0.read(|leader| async move { leader.blobs().list_deleted(request.into_inner()).await }).await
+    }
+
+    async fn restore_version(
+        &self,
+        request: Request<wire::RestoreVersionRequest>,
+    ) -> RpcResult<wire::CommitBlobResponse> {
+        let wire::RestoreVersionRequest { key, precondition, .. } = request.get_ref();
+        let (origin, audit) = commit_permissions(&request, "RestoreVersion", key, precondition.as_ref());
+        let restore = move |leader: Arc<LeaderState>| async move {
+            let blobs = leader.blobs().on_behalf_of(Requester::of(&request));
+            blobs.restore(origin, request.into_inner()).await.inspect_err(audit)
+        };
+        self.0.change(restore).await
+    }
+
+    async fn purge(&self, request: Request<wire::PurgeRequest>) -> RpcResult<wire::PurgeResponse> {
+        let purge = |leader: Arc<LeaderState>| async move {
+            Caller::of(&request).log_command("purge", &request.get_ref().key);
+            leader.blobs().on_behalf_of(Requester::of(&request)).purge(request.into_inner()).await
+        };
+        self.0.change(purge).await
+    }
+
+    async fn create_snapshot(
+        &self,
+        request: Request<wire::CreateSnapshotRequest>,
+    ) -> RpcResult<wire::CreateSnapshotResponse> {
+        let create = |leader: Arc<LeaderState>| async move {
+            log_unless_temporary(&request, "create snapshot", &request.get_ref().name);
+            leader.history().create_snapshot(request.into_inner()).await
+        };
+        self.0.change(create).await
+    }
+
+    async fn list_snapshots(
+        &self,
+        request: Request<wire::ListSnapshotsRequest>,
+    ) -> RpcResult<wire::ListSnapshotsResponse> {
+        self.0.read(|leader| async move { leader.history().list_snapshots(request.into_inner()).await }).await
+    }
+
+    async fn delete_snapshot(
+        &self,
+        request: Request<wire::DeleteSnapshotRequest>,
+    ) -> RpcResult<wire::DeleteSnapshotResponse> {
+        let delete = |leader: Arc<LeaderState>| async move {
+            log_unless_temporary(&request, "delete snapshot", &request.get_ref().name);
+            leader.history().delete_snapshot(request.into_inner()).await
+        };
+        self.0.change(delete).await
+    }
+}
+
+fn log_unless_temporary<T>(request: &Request<T>, command: &str, name: &str) {
+    if !name.is_empty() {
+        Caller::of(request).log_command(command, name);
+    }
+}

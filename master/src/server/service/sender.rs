@@ -1,0 +1,51 @@
+//! The identity and rights of a request's sender, for checks that depend on the state.
+
+use cairn_proto::Refusal;
+use cairn_proto::records::Precondition;
+use cairn_proto::security::{Caller, Peer, Requester, Right};
+use cairn_proto::wire;
+use tonic::Request;
+
+use crate::metadata::blobs::CommitPermissions;
+use crate::state::failure::Failure;
+
+/// Returns the sender of a request, or `Peer::Stranger` if authentication is disabled.
+pub(super) fn peer_of<T>(request: &Request<T>) -> Peer {
+    request.extensions().get::<Caller>().map_or(Peer::Stranger, Caller::peer)
+}
+
+/// Returns whether the sender of a request has `right` on `key`. Always true if authentication is disabled.
+pub(super) fn has_right<T>(request: &Request<T>, right: Right, key: &str) -> bool {
+    request.extensions().get::<Caller>().is_none_or(|caller| caller.may(right, key))
+}
+
+/// Returns a callback that audits a `KeyExists` failure as a denied overwrite. The callback does nothing unless
+/// `is_denied` is set.
+pub(super) fn overwrite_audit<T>(
+    request: &Request<T>,
+    call: &'static str,
+    is_denied: bool,
+) -> impl FnOnce(&Failure) + use<T> {
+    let caller = request.extensions().get::<Caller>().filter(|_| is_denied);
+    let denied = caller.map(|caller| (caller.clone(), Requester::of(request)));
+    move |failure| {
+        if let (Some((caller, by)), Failure::Refused(Refusal::KeyExists { key })) = (denied, failure) {
+            caller.log_refusal(&by, call, &format!("the access key may not overwrite {key:?}"));
+        }
+    }
+}
+
+/// Returns the sender's permissions for a commit under `key`, and the [`overwrite_audit`] of that commit.
+pub(super) fn commit_permissions<T>(
+    request: &Request<T>,
+    call: &'static str,
+    key: &str,
+    precondition: Option<&wire::Precondition>,
+) -> (CommitPermissions, impl FnOnce(&Failure) + use<T>) {
+    let permissions = CommitPermissions {
+        requires_source: matches!(peer_of(request), Peer::Key(_)),
+        may_replace: has_right(request, Right::Delete, key),
+    };
+    let only_creates = matches!(Precondition::try_from(precondition.cloned()), Ok(Precondition::Absent));
+    (permissions, overwrite_audit(request, call, !permissions.may_replace && !only_creates))
+}

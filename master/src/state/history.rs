@@ -1,0 +1,15 @@
+//! The records of the history: former versions of keys, the timeline of changes, and snapshots.
+//!
+//! The state at a log index consists of the entries and versions whose spans include that index.
+
+mod horizon;
+mod recording;
+mod snapshots;
+mod timeline;
+mod version;
+
+pub(crate) use horizon::Horizon;
+pub(crate) use recording::{history_period, plan_recording, update_recording};
+pub(crate) use snapshots::{Snapshot, Snapshots};
+pub(crate) use timeline::TimelineRecord;
+pub(crate) use version::Version;

@@ -1,0 +1,48 @@
+use cairn_proto::Refusal;
+
+use super::Snapshots;
+use crate::state::failure::{Failure, StateError};
+use crate::state::key_rules::KeyRules;
+use crate::state::{State, encode, keys};
+use crate::store::StoreSession;
+
+/// The oldest state that the history includes, and the progress of expiry.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub(crate) struct Horizon {
+    /// The log index of that state. The command that starts the history writes 0, and readers use the record's version.
+    #[prost(uint64, tag = "1")]
+    pub index: u64,
+    /// The time of that state, in milliseconds since 1970.
+    #[prost(uint64, tag = "2")]
+    pub at_ms: u64,
+    /// The versions that ended up to this log index are dropped or held by a snapshot.
+    #[prost(uint64, tag = "3")]
+    pub swept_index: u64,
+}
+
+impl Horizon {
+    /// Reads the horizon. All its values are 0 if the history was never on.
+    pub(crate) fn read(state: &State<'_>) -> Result<Self, StateError> {
+        let Some(found) = state.message::<Self>(keys::HORIZON)? else { return Ok(Self::default()) };
+        Ok(if found.record.index == 0 { Self { index: found.version, ..found.record } } else { found.record })
+    }
+
+    /// Writes the horizon.
+    pub(crate) fn write(&self, session: &mut StoreSession) {
+        session.put(keys::HORIZON, encode(self));
+    }
+}
+
+impl State<'_> {
+    /// Fails with `HistoryLost` unless the state at log `index` is known for all keys that begin with `start`.
+    pub(crate) fn check_readable(&self, start: &str, index: u64) -> Result<(), Failure> {
+        if index > self.0.applied_index() {
+            return Err(Refusal::InvalidRequest { why: format!("log index {index} is in the future") }.into());
+        }
+        let is_recent = KeyRules::read(self)?.keeps_history && index >= Horizon::read(self)?.index;
+        if is_recent || Snapshots::read(self)?.iter().any(|snapshot| snapshot.holds(start, index..index + 1)) {
+            return Ok(());
+        }
+        Err(Refusal::HistoryLost { lost: index.to_string() }.into())
+    }
+}

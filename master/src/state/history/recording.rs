@@ -1,0 +1,53 @@
+//! Starts and stops the recording of versions. It runs while the setting `history` is on or a snapshot exists.
+
+use std::time::Duration;
+
+use cairn_proto::wire;
+
+use super::Horizon;
+use crate::clock::WallClock;
+use crate::state::failure::{Failure, StateError};
+use crate::state::format::{all_support_history, has_history_format, plan_use_of_history};
+use crate::state::key_rules::KeyRules;
+use crate::state::ledger::Ledger;
+use crate::state::{State, keys};
+use crate::store::StoreSession;
+
+/// Returns the setting `history`, or `None` in an upgraded cluster in which it was never set.
+pub(crate) fn history_period(state: &State<'_>) -> Result<Option<Duration>, StateError> {
+    let settings = state.message::<wire::ClusterSettings>(keys::SETTINGS)?;
+    Ok(settings.and_then(|found| found.record.history_ms).map(Duration::from_millis))
+}
+
+/// Starts or stops the recording, according to the setting and the snapshots in `session`. Fails if the history is in
+/// use and some master does not support it.
+pub(crate) fn plan_recording(
+    session: &mut StoreSession,
+    member_formats: &[Option<u32>],
+    now_ms: u64,
+) -> Result<(), Failure> {
+    let state = State(session);
+    let (rules, period) = (KeyRules::read(&state)?, history_period(&state)?);
+    let has_snapshots = !state.page(keys::SNAPSHOTS, keys::SNAPSHOTS, 1)?.is_empty();
+    let keeps_history = has_snapshots || period.is_some_and(|period| !period.is_zero());
+    if keeps_history {
+        plan_use_of_history(session, member_formats)?;
+    }
+    if keeps_history && !rules.keeps_history {
+        Horizon { index: 0, at_ms: now_ms, ..Horizon::read(&State(session))? }.write(session);
+    }
+    if keeps_history != rules.keeps_history {
+        KeyRules { keeps_history, ..rules }.write(session);
+    }
+    Ok(())
+}
+
+/// Applies [`plan_recording`], unless some master has yet to report support for the history.
+pub(crate) async fn update_recording(ledger: &Ledger, clock: &dyn WallClock) -> Result<(), Failure> {
+    let formats = ledger.member_formats();
+    let plan = |session: &mut StoreSession| {
+        let is_supported = all_support_history(&formats) || has_history_format(&State(session))?;
+        if is_supported { plan_recording(session, &formats, clock.unix_ms()) } else { Ok(()) }
+    };
+    ledger.transact(plan).await.map(drop)
+}

@@ -1,0 +1,142 @@
+use bytes::Bytes;
+use cairn_proto::records::{BlobState, Key, StampedEntry};
+use cairn_proto::wire::{self, VersionEnd};
+
+use crate::state::blob_record::BlobRecord;
+use crate::state::failure::{DamagedRecord, Failure, StateError};
+use crate::state::records::DeletedRecord;
+use crate::state::{State, Stored, damaged, decode, decode_deleted, decode_stamped_entry, encode, keys};
+use crate::store::{StoreSession, View};
+
+/// A former entry of a key. It holds one of its blob's `versions`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Version {
+    pub key: Key,
+    pub entry: StampedEntry,
+    /// The log index at which the entry became current.
+    pub since: u64,
+    /// The log index at which it ended. The command that ends it writes 0, and readers use the record's version.
+    pub until: u64,
+    pub ended_at_ms: u64,
+    pub end: VersionEnd,
+    /// Whether the blob moved to another key, so that the version has a `moved/` record.
+    pub is_moved: bool,
+}
+
+/// The stored form of a [`Version`]. The key and `since` are part of the store key.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+struct VersionRecord {
+    #[prost(message, optional, tag = "1")]
+    entry: Option<wire::KeyEntry>,
+    #[prost(uint64, tag = "2")]
+    until: u64,
+    #[prost(uint64, tag = "3")]
+    ended_at_ms: u64,
+    #[prost(enumeration = "VersionEnd", tag = "4")]
+    end: i32,
+    #[prost(bool, tag = "5")]
+    is_moved: bool,
+}
+
+impl Version {
+    /// Decodes the record at store key `at`.
+    pub(crate) fn decode(at: &[u8], stored: &Stored<Bytes>) -> Result<Self, DamagedRecord> {
+        let (key, since) = keys::parse_version(at).ok_or_else(|| damaged(at, &"the record's key names no version"))?;
+        let record: VersionRecord = decode(at, &stored.record)?;
+        Ok(Self {
+            key: key.try_into().map_err(|error| damaged(at, &error))?,
+            since,
+            until: if record.until == 0 { stored.version } else { record.until },
+            ended_at_ms: record.ended_at_ms,
+            end: record.end(),
+            is_moved: record.is_moved,
+            entry: record.entry.unwrap_or_default().try_into().map_err(|error| damaged(at, &error))?,
+        })
+    }
+
+    /// Returns the key of the version's record.
+    pub(crate) fn store_key(&self) -> Bytes {
+        keys::version(self.key.as_str(), self.since)
+    }
+
+    /// Writes the version's records. The caller counts a new version in its blob.
+    pub(crate) fn write(&self, session: &mut StoreSession) {
+        let Self { until, ended_at_ms, is_moved, .. } = *self;
+        let record =
+            VersionRecord { entry: Some(self.entry.into()), until, ended_at_ms, end: self.end.into(), is_moved };
+        session.put(self.store_key(), encode(&record));
+        if is_moved {
+            session.put(keys::moved(self.entry.entry.blob, self.since), self.key.to_string());
+        }
+    }
+
+    /// Deletes the version. Returns true if that was the last reference to its blob, which is then queued for garbage
+    /// collection under the index of its deletion, so that the grace period does not start again.
+    pub(crate) fn plan_drop(&self, session: &mut StoreSession) -> Result<bool, StateError> {
+        let (at, id) = (self.store_key(), self.entry.entry.blob);
+        // Scans add no conditions, and two commands must not both release the blob.
+        session.committed_version(&at)?;
+        let counted = State(session).blob(id)?.map(|found| found.record).filter(|record| record.versions > 0);
+        let record = counted.ok_or_else(|| damaged(&at, &format!("blob {id} is missing or counts no versions")))?;
+        let record = BlobRecord { versions: record.versions - 1, ..record };
+        if let (BlobState::Deleted { index, .. }, 0) = (record.blob.state, record.versions) {
+            let queue = keys::deleted(index);
+            let queued = session.get(&queue)?.map(|found| decode_deleted(&queue, &found.value)).transpose()?;
+            session.put(queue, encode(&DeletedRecord::of(&[queued.unwrap_or_default(), vec![id]].concat())));
+        }
+        session.put(keys::blob(id), encode(&wire::Blob::from(&record)));
+        session.delete(at);
+        if self.is_moved {
+            session.delete(keys::moved(id, self.since));
+        }
+        Ok(!record.is_retained())
+    }
+}
+
+impl From<Version> for wire::KeyVersion {
+    fn from(version: Version) -> Self {
+        Self {
+            key: version.key.to_string(),
+            entry: Some(version.entry.into()),
+            since_index: version.since,
+            until_index: version.until,
+            ended_at_ms: version.ended_at_ms,
+            end: version.end.into(),
+            snapshots: Vec::new(),
+        }
+    }
+}
+
+impl State<'_> {
+    /// Returns up to `limit` former versions of `key` that began at or before log index `through`, newest first.
+    pub(crate) fn versions(&self, key: &str, through: u64, limit: usize) -> Result<Vec<Version>, StateError> {
+        let page = self.page(&keys::versions(key), &keys::version(key, through), limit)?;
+        Ok(page.iter().map(|(at, stored)| Version::decode(at, stored)).collect::<Result<_, _>>()?)
+    }
+
+    /// Returns the version of `key` that began at log index `since`.
+    pub(crate) fn version_since(&self, key: &str, since: u64) -> Result<Option<Version>, StateError> {
+        let at = keys::version(key, since);
+        let stored = self.0.get(&at)?.map(|found| Stored { version: found.version, record: found.value });
+        Ok(stored.map(|stored| Version::decode(&at, &stored)).transpose()?)
+    }
+
+    /// Returns the former version of `key` that was current at log `index`.
+    pub(crate) fn version_at(&self, key: &str, index: u64) -> Result<Option<Version>, StateError> {
+        Ok(self.versions(key, index, 1)?.pop().filter(|version| index < version.until))
+    }
+
+    /// Returns the entry that `key` had at log `index`. Fails with `HistoryLost` if that is no longer known.
+    pub(crate) fn entry_at(&self, key: &Key, index: u64) -> Result<Option<StampedEntry>, Failure> {
+        let at = keys::key(key);
+        let entry = match self.0.get(&at)?.filter(|current| current.version <= index) {
+            Some(current) => Some(decode_stamped_entry(&at, &current.value).map_err(StateError::from)?),
+            None => self.version_at(key.as_str(), index)?.map(|version| version.entry),
+        };
+        // A version that is found is right at any index. Its absence proves nothing beyond the horizon.
+        if entry.is_none() || index > self.0.applied_index() {
+            self.check_readable(key.as_str(), index)?;
+        }
+        Ok(entry)
+    }
+}

@@ -1,0 +1,85 @@
+//! The stored limits and usage of quotas.
+
+use cairn_proto::records::{Usage, saturated};
+use cairn_proto::wire;
+
+use crate::state::failure::StateError;
+use crate::state::key_rules::KeyRules;
+use crate::state::{State, damaged, decode, decode_stamped_entry, encode, keys};
+use crate::store::{StoreSession, decode_counter};
+
+/// The limits of a quota. Its usage is in two counters, to which commands add without reading them.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+struct QuotaRecord {
+    #[prost(message, optional, tag = "1")]
+    limits: Option<wire::QuotaLimits>,
+    /// Whether the counters include the keys that existed before the quota.
+    #[prost(bool, tag = "2")]
+    is_counted: bool,
+}
+
+/// Writes the limits of a quota. The caller must also write the [`KeyRules`].
+pub(crate) fn put_quota(session: &mut StoreSession, prefix: &str, limits: Option<wire::QuotaLimits>, is_counted: bool) {
+    session.put(keys::quota(prefix), encode(&QuotaRecord { limits, is_counted }));
+}
+
+/// Adds `change` to the counters of `quota`. The command fails if growth would exceed a limit.
+pub(crate) fn add_usage(session: &mut StoreSession, quota: &wire::Quota, change: Usage) {
+    let ([bytes, keys], limits) = (keys::quota_counters(&quota.prefix), quota.active_limits());
+    for (counter, amount, limit) in [(bytes, change.bytes, limits.bytes), (keys, change.keys, limits.keys)] {
+        if amount != 0 {
+            session.add(counter, amount, limit.filter(|_| amount > 0).map(saturated));
+        }
+    }
+}
+
+impl State<'_> {
+    /// Returns the quotas that apply to every key that begins with `start`, shortest prefix first.
+    pub(crate) fn quotas_over(&self, rules: &KeyRules, start: &str) -> Result<Vec<wire::Quota>, StateError> {
+        let mut quotas = Vec::new();
+        for prefix in rules.quota_lengths.iter().filter_map(|length| start.get(..*length as usize)) {
+            if let Some(found) = self.message(&keys::quota(prefix))? {
+                quotas.push(self.with_usage(prefix, found.record)?);
+            }
+        }
+        Ok(quotas)
+    }
+
+    /// Returns all quotas, in order of their prefixes.
+    pub(crate) fn quotas(&self) -> Result<Vec<wire::Quota>, StateError> {
+        let mut quotas = Vec::new();
+        self.each(keys::QUOTAS, |at, found| {
+            let prefix = std::str::from_utf8(&at[keys::QUOTAS.len()..]).map_err(|error| damaged(at, &error))?;
+            quotas.push(self.with_usage(prefix, decode(at, &found.record)?)?);
+            Ok(())
+        })?;
+        Ok(quotas)
+    }
+
+    /// Returns the counters of the quota for `prefix`.
+    pub(crate) fn recorded_usage(&self, prefix: &str) -> Result<Usage, StateError> {
+        let [bytes, keys] = keys::quota_counters(prefix).map(|counter| self.0.get(&counter));
+        Ok(Usage { bytes: decode_counter(bytes?.as_ref()), keys: decode_counter(keys?.as_ref()) })
+    }
+
+    /// Scans the keys under `prefix` and returns their usage.
+    pub(crate) fn actual_usage(&self, prefix: &str) -> Result<Usage, StateError> {
+        let mut usage = Usage::default();
+        self.each(&[keys::KEYS, prefix.as_bytes()].concat(), |at, found| {
+            usage = usage.plus(Usage::of(Some(&decode_stamped_entry(at, &found.record)?)));
+            Ok(())
+        })?;
+        Ok(usage)
+    }
+
+    fn with_usage(self, prefix: &str, record: QuotaRecord) -> Result<wire::Quota, StateError> {
+        let used = if record.is_counted { self.recorded_usage(prefix)? } else { Usage::default() };
+        Ok(wire::Quota {
+            prefix: prefix.to_owned(),
+            limits: record.limits,
+            counted: record.is_counted,
+            used_bytes: used.bytes.max(0).unsigned_abs(),
+            used_keys: used.keys.max(0).unsigned_abs(),
+        })
+    }
+}
