@@ -8,10 +8,12 @@ mod blobs;
 mod client_session;
 mod coding;
 mod error;
+mod history;
 mod keys;
 mod master;
 mod node;
 mod options;
+mod quotas;
 mod reading;
 mod shared;
 #[cfg(test)]
@@ -34,10 +36,11 @@ pub use cairn_proto::ids::BlobId;
 pub use cairn_proto::records::{Attributes, Key, KeyChange, KeyEntry, KeyEvent, Precondition};
 pub use cairn_proto::security::{Credentials, Protection};
 pub use error::ClientError;
+pub use history::{HistoryError, KeyVersion, KeyView, Point, VersionPage};
 pub use keys::{
     KeyWatch, ListPage, NAME_CHANGES_LIMIT, NameChange, NameChangeKind, StampedChange, StampedPage, WatchEvent,
 };
 pub use options::ClientOptions;
 pub use reading::{BlobReader, ChunkState, FoundBlob, VerifiedRows};
 pub use shared::Client;
-pub use writing::{BlobCommit, BlobWriter, FileChange, Part, SegmentWriter};
+pub use writing::{BlobCommit, BlobWriter, FileChange, Part, Recoded, SegmentWriter};

@@ -1,7 +1,7 @@
 use std::io;
 
-use cairn_proto::Refusal;
 use cairn_proto::ids::{BlobId, SegmentId, SessionId};
+use cairn_proto::{QUOTA_EXCEEDED, Refusal};
 
 /// Error of a client call. Its message names the operation, the cause and, where there is one, the next step.
 ///
@@ -85,8 +85,8 @@ pub enum ClientError {
         /// Names of the nodes that do not accept writes.
         missing: String,
     },
-    /// The nodes or the masters have no free space.
-    #[error("no space left: {why}; delete files or add space")]
+    /// The nodes or the masters have no free space, or a quota is full ([`Self::is_quota_exceeded`]).
+    #[error("{}", describe_lack_of_space(why))]
     NoSpace {
         /// The nodes or masters that are full.
         why: String,
@@ -187,7 +187,20 @@ pub enum ClientError {
     },
 }
 
+fn describe_lack_of_space(why: &str) -> String {
+    if why.starts_with(QUOTA_EXCEEDED) {
+        format!("{why}; delete files, or have the quota raised")
+    } else {
+        format!("no space left: {why}; delete files or add space")
+    }
+}
+
 impl ClientError {
+    /// Returns whether this is [`Self::NoSpace`] because of a quota.
+    pub fn is_quota_exceeded(&self) -> bool {
+        matches!(self, Self::NoSpace { why } if why.starts_with(QUOTA_EXCEEDED))
+    }
+
     /// Returns whether the cause is temporary and the operation had no effect, so that it is safe and useful to repeat
     /// it later. A write must be repeated from its first byte, with a new writer.
     ///
@@ -268,6 +281,10 @@ impl ClientError {
             Refusal::NotAuthenticated { why } => Self::NotAuthenticated { what, why },
             Refusal::NodeRefused { why } => Self::NodeRefused { why },
             Refusal::NoSpace { what } => Self::NoSpace { why: what },
+            Refusal::HistoryLost { .. } => {
+                let why = "the history no longer includes that point; choose a later time or a snapshot".to_owned();
+                Self::Refused { what, why }
+            }
             Refusal::OutcomeUnknown { why } => Self::OutcomeUnknown { what, why },
             Refusal::SessionExpired { session } => match session.parse() {
                 Ok(number) => Self::SessionLost { session: SessionId(number) },
@@ -302,6 +319,7 @@ impl From<ClientError> for io::Error {
             | ClientError::InvalidRequest { .. }
             | ClientError::ValueTooLong { .. } => io::ErrorKind::InvalidInput,
             ClientError::Corrupt { .. } | ClientError::Protocol { .. } => io::ErrorKind::InvalidData,
+            ClientError::NoSpace { .. } if error.is_quota_exceeded() => io::ErrorKind::QuotaExceeded,
             ClientError::NoSpace { .. } => io::ErrorKind::StorageFull,
             _ => io::ErrorKind::Other,
         };

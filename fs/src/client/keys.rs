@@ -8,7 +8,7 @@ mod rights;
 mod values;
 
 pub use deferred_batch::StampedChange;
-pub(crate) use entries::none_if_not_found;
 pub use entries::{ListPage, StampedPage};
+pub(crate) use entries::{checked_cursor, checked_entry, none_if_not_found};
 pub use key_watch::{KeyWatch, WatchEvent};
 pub use name_changes::{NAME_CHANGES_LIMIT, NameChange, NameChangeKind};

@@ -10,6 +10,7 @@ use cairn_codec::{Digest, Layout};
 use cairn_proto::ids::SegmentId;
 use cairn_proto::records::{Attributes, Extent, Key, KeyEntry, Segment, StampedEntry};
 use cairn_proto::security::Right;
+use cairn_proto::wire;
 
 use super::{DirectoryAttributes, StoreActivity};
 use crate::client::{
@@ -28,6 +29,18 @@ pub struct Capacity {
     pub free_bytes: u64,
     /// The number of keys in the cluster.
     pub keys: u64,
+}
+
+impl Capacity {
+    /// Returns the capacity of `quota` if that is smaller or has less free space. The used bytes are then those of its
+    /// keys.
+    pub(super) fn within(self, quota: &wire::Quota) -> Self {
+        let Some(limit) = quota.active_limits().bytes else { return self };
+        let (left, keys) = (limit.saturating_sub(quota.used_bytes), quota.used_keys);
+        let free_bytes = left.min(self.free_bytes);
+        let is_tighter = left < self.free_bytes || limit < self.total_bytes;
+        if is_tighter { Self { total_bytes: limit.min(quota.used_bytes + free_bytes), free_bytes, keys } } else { self }
+    }
 }
 
 /// A summary of the nodes that store a blob's chunks.

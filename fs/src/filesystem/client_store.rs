@@ -7,7 +7,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use cairn_codec::{Digest, Layout};
 use cairn_proto::ids::SegmentId;
-use cairn_proto::records::{Attributes, Chunk, Extent, Key, KeyChange, KeyEntry, Segment, StampedEntry};
+use cairn_proto::records::{
+    Attributes, Chunk, Extent, Key, KeyChange, KeyEntry, Segment, StampedEntry, prefix_pattern,
+};
 use cairn_proto::security::Right;
 use tokio::time::Instant;
 
@@ -15,8 +17,8 @@ use super::DirectoryAttributes;
 use super::blob_store::{BlobStore, Capacity, NameStore, OpenBlob, OpenSegment, Placement, REPLACE_RIGHTS, StoreWatch};
 use super::progress::{StoreActivity, Transfer};
 use crate::client::{
-    BlobCommit, BlobReader, Client, ClientError, FileChange, FoundBlob, KeyWatch, ListPage, NameChange, Precondition,
-    SegmentWriter, StampedChange, StampedPage, WatchEvent,
+    BlobCommit, BlobReader, Client, ClientError, FileChange, FoundBlob, KeyView, KeyWatch, ListPage, NameChange,
+    Precondition, SegmentWriter, StampedChange, StampedPage, WatchEvent,
 };
 
 /// The key under which the key-value service stores the directory's attributes.
@@ -26,6 +28,7 @@ const DIRECTORY_KEY: &str = "cairn/directory";
 #[derive(Debug, Clone)]
 pub struct ClientStore {
     client: Client,
+    view: KeyView,
     prefix: Arc<str>,
 }
 
@@ -44,15 +47,28 @@ pub struct ClientSegment {
 
 /// A watch of the keys under a store's prefix.
 pub struct ClientWatch {
-    watch: KeyWatch,
+    source: WatchSource,
     store: ClientStore,
+}
+
+enum WatchSource {
+    Masters(Box<KeyWatch>),
+    /// A past state, which never changes. Holds its log index until the start of the watch has been reported.
+    Past(Option<u64>),
 }
 
 impl ClientStore {
     /// Creates a store for the keys that begin with `prefix`.
     pub fn new(client: Client, prefix: &str) -> Self {
         client.keep_open_files();
-        Self { client, prefix: prefix.into() }
+        Self { view: client.view(), client, prefix: prefix.into() }
+    }
+
+    /// Creates a store that reads the keys under `prefix` from `view`. Mount a view of the past read-only, because
+    /// changes would apply to the present.
+    pub fn of_view(view: KeyView, prefix: &str) -> Self {
+        let present = Self::new(view.client().clone(), prefix);
+        Self { view, ..present }
     }
 
     /// Returns the cluster key for `name` by prepending the prefix.
@@ -70,13 +86,7 @@ impl ClientStore {
 
     /// Returns a glob pattern that matches the keys under the prefix.
     fn pattern(&self) -> String {
-        let is_special = |character: &char| ['*', '?', '[', ']', '{', '}', '\\'].contains(character);
-        let mut pattern = String::new();
-        for character in self.prefix.chars() {
-            pattern.extend(is_special(&character).then_some('\\'));
-            pattern.push(character);
-        }
-        if pattern.is_empty() { pattern } else { pattern + "*" }
+        prefix_pattern(&self.prefix)
     }
 
     fn directory_key(&self) -> Key {
@@ -106,18 +116,21 @@ impl BlobStore for ClientStore {
     type Watch = ClientWatch;
 
     fn known_entry(&self, key: &Key) -> Option<KeyEntry> {
-        self.client.known_entry(&self.prefixed(key).ok()?)
+        self.known_stamped_entry(key).map(|stamped| stamped.entry)
     }
 
     async fn entry(&self, key: &Key) -> Result<Option<KeyEntry>, ClientError> {
-        self.client.entry(&self.prefixed(key)?).await
+        Ok(self.stamped_entry(key).await?.map(|stamped| stamped.entry))
     }
 
     async fn open(&self, key: &Key) -> Result<Option<ClientBlob>, ClientError> {
-        Ok(self.client.look_up(&self.prefixed(key)?).await?.map(|found| self.blob_of(found)))
+        Ok(self.view.look_up(&self.prefixed(key)?).await?.map(|found| self.blob_of(found)))
     }
 
     async fn open_after(&self, key: &Key, earlier: &ClientBlob) -> Result<Option<ClientBlob>, ClientError> {
+        if self.view.index().is_some() {
+            return self.open(key).await;
+        }
         Ok(self.client.look_up_after(&self.prefixed(key)?, &earlier.reader).await?.map(|found| self.blob_of(found)))
     }
 
@@ -139,7 +152,7 @@ impl BlobStore for ClientStore {
 
     async fn list_stamped(&self, start_after: Option<&Key>, limit: u32) -> Result<StampedPage, ClientError> {
         let start_after = start_after.map(|name| self.prefixed(name)).transpose()?;
-        let page = self.client.list_stamped(&self.pattern(), start_after.as_ref(), limit).await?;
+        let page = self.view.list(&self.pattern(), start_after.as_ref(), limit).await?;
         if self.prefix.is_empty() {
             return Ok(page);
         }
@@ -190,7 +203,11 @@ impl BlobStore for ClientStore {
 
     async fn capacity(&self) -> Result<Capacity, ClientError> {
         let status = self.client.status().await?;
-        Ok(Capacity { total_bytes: status.total_bytes, free_bytes: status.free_bytes, keys: status.keys })
+        let cluster = Capacity { total_bytes: status.total_bytes, free_bytes: status.free_bytes, keys: status.keys };
+        match self.client.quotas_over(&self.prefix).await {
+            Err(ClientError::AccessDenied { .. }) => Ok(cluster),
+            quotas => Ok(quotas?.iter().fold(cluster, Capacity::within)),
+        }
     }
 
     async fn directory(&self) -> Result<DirectoryAttributes, ClientError> {
@@ -208,7 +225,11 @@ impl BlobStore for ClientStore {
     }
 
     fn watch(&self) -> ClientWatch {
-        ClientWatch { watch: self.client.watch(&self.pattern()), store: self.clone() }
+        let source = match self.view.index() {
+            None => WatchSource::Masters(Box::new(self.client.watch(&self.pattern()))),
+            index => WatchSource::Past(index),
+        };
+        ClientWatch { source, store: self.clone() }
     }
 
     fn made_change(&self, index: u64) -> bool {
@@ -220,11 +241,11 @@ impl BlobStore for ClientStore {
     }
 
     fn known_stamped_entry(&self, key: &Key) -> Option<StampedEntry> {
-        self.client.known_stamped_entry(&self.prefixed(key).ok()?)
+        self.client.known_stamped_entry(&self.prefixed(key).ok()?).filter(|_| self.view.index().is_none())
     }
 
     async fn stamped_entry(&self, key: &Key) -> Result<Option<StampedEntry>, ClientError> {
-        self.client.stamped_entry(&self.prefixed(key)?).await
+        self.view.entry(&self.prefixed(key)?).await
     }
 
     async fn set_attributes_stamped(
@@ -298,7 +319,13 @@ impl NameStore for ClientStore {
 
 impl StoreWatch for ClientWatch {
     async fn next(&mut self) -> Result<WatchEvent, ClientError> {
-        let event = self.watch.next().await?;
+        let event = match &mut self.source {
+            WatchSource::Masters(watch) => watch.next().await?,
+            WatchSource::Past(unreported) => match unreported.take() {
+                Some(applied_index) => WatchEvent::Begun { applied_index },
+                None => std::future::pending().await,
+            },
+        };
         let WatchEvent::Changes { changes, applied_index } = event else { return Ok(event) };
         let named = |change: KeyChange| Some(KeyChange { key: self.store.strip_prefix(&change.key)?, ..change });
         Ok(WatchEvent::Changes { changes: changes.into_iter().filter_map(named).collect(), applied_index })

@@ -240,7 +240,14 @@ impl<S: NameStore> BlobStore for DeferredNames<S> {
         if precondition != Precondition::None {
             self.wait_for_key_changes(key).await?;
         }
-        self.store.begin(key, precondition, layout).await
+        match self.store.begin(key, precondition, layout).await {
+            // Deletions that the program has made to free the quota may still be queued.
+            Err(error) if error.is_quota_exceeded() => {
+                self.wait_for_all_changes().await?;
+                self.store.begin(key, precondition, layout).await
+            }
+            begun => begun,
+        }
     }
 
     async fn commit(&self, commit: BlobCommit, file: FileChange) -> Result<KeyEntry, ClientError> {

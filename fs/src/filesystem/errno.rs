@@ -46,6 +46,7 @@ fn store_errno(error: &ClientError) -> Errno {
         | ClientError::InvalidLayout { .. }
         | ClientError::InvalidRequest { .. }
         | ClientError::ValueTooLong { .. } => Errno::EINVAL,
+        ClientError::NoSpace { .. } if error.is_quota_exceeded() => Errno::EDQUOT,
         ClientError::NoSpace { .. } => Errno::ENOSPC,
         ClientError::AccessDenied { .. } | ClientError::NotAuthenticated { .. } => Errno::EACCES,
         ClientError::TargetsLost { .. }

@@ -29,6 +29,8 @@ pub(crate) struct ClientSession {
     heartbeat_interval: Duration,
     default_layout: Mutex<Layout>,
     write_once: AtomicBool,
+    serves_history: AtomicBool,
+    has_quotas: AtomicBool,
     /// Key prefixes on which the client had all rights when the session was opened.
     own_prefixes: Vec<String>,
     /// The client's grants; `None` if its access is unrestricted.
@@ -52,6 +54,8 @@ impl ClientSession {
             heartbeat_interval: Duration::from_millis(response.heartbeat_interval_ms),
             default_layout: Mutex::new(wire_layout::from_wire(PEER, response.default_layout.as_ref())?),
             write_once: AtomicBool::new(response.write_once),
+            serves_history: AtomicBool::new(response.serves_history),
+            has_quotas: AtomicBool::new(response.has_quotas),
             own_prefixes: response.own_prefixes.clone(),
             rights: Mutex::new(response.rights.clone()),
             requests: RequestSlots::new(id),
@@ -80,6 +84,16 @@ impl ClientSession {
         self.write_once.load(Ordering::Relaxed)
     }
 
+    /// Returns whether the elected master implements history, quotas and recoding.
+    pub(crate) fn serves_history(&self) -> bool {
+        self.serves_history.load(Ordering::Relaxed)
+    }
+
+    /// Returns whether any quota exists.
+    pub(crate) fn has_quotas(&self) -> bool {
+        self.has_quotas.load(Ordering::Relaxed)
+    }
+
     pub(crate) fn owns(&self, key: &Key) -> bool {
         self.own_prefixes.iter().any(|prefix| key.as_str().starts_with(prefix))
     }
@@ -95,6 +109,8 @@ impl ClientSession {
             *self.default_layout.lock() = wire_layout::from_wire(PEER, response.default_layout.as_ref())?;
         }
         self.rights.lock().clone_from(&response.rights);
+        self.serves_history.store(response.serves_history, Ordering::Relaxed);
+        self.has_quotas.store(response.has_quotas, Ordering::Relaxed);
         if let Some(write_once) = response.write_once {
             self.write_once.store(write_once, Ordering::Relaxed);
         }

@@ -32,7 +32,11 @@ impl Client {
     /// Looks up the blob of `entry` under its current key. Returns `None` if no key points to it any more.
     pub(crate) async fn look_up_live_blob(&self, entry: KeyEntry) -> Result<Option<FoundBlob>, ClientError> {
         let target = wire::look_up_request::Target::Blob(entry.blob.to_wire());
-        match self.connection.look_up(target, Some(entry.into()), FetchedMetadata::default()).await {
+        match self
+            .connection
+            .look_up(self.connection.lookup_request(target), Some(entry.into()), FetchedMetadata::default())
+            .await
+        {
             Ok((found, _)) => Ok(Some(found).filter(|found| found.blob().state == BlobState::Live)),
             Err(ClientError::BlobNotFound { .. }) => Ok(None),
             Err(error) => Err(error),
@@ -44,16 +48,24 @@ impl Connection {
     /// Looks up the blob of `key` and caches its entry.
     async fn look_up_key(&self, key: &Key, fetched: FetchedMetadata) -> Result<FoundBlob, ClientError> {
         let target = wire::look_up_request::Target::Key(key.as_str().to_owned());
-        let (found, applied_index) = self.invalidate_on_error(&[key], self.look_up(target, None, fetched).await)?;
+        let (found, applied_index) =
+            self.invalidate_on_error(&[key], self.look_up(self.lookup_request(target), None, fetched).await)?;
         self.key_cache.insert(key, applied_index, found.stamped_entry());
         Ok(found)
+    }
+
+    /// Looks up the blob that `key` pointed at, at log index `at_index`.
+    pub(crate) async fn look_up_at(&self, key: &Key, at_index: u64) -> Result<Option<FoundBlob>, ClientError> {
+        let target = wire::look_up_request::Target::Key(key.as_str().to_owned());
+        let request = wire::LookUpRequest { at_index, ..self.lookup_request(target) };
+        Ok(none_if_not_found(self.look_up(request, None, FetchedMetadata::default()).await)?.map(|(found, _)| found))
     }
 
     /// Looks up a blob and returns it with the log index of the response. A session is opened first, so that its next
     /// heartbeat reports the blob's segments.
     async fn look_up(
         &self,
-        target: wire::look_up_request::Target,
+        request: wire::LookUpRequest,
         known: Option<StampedEntry>,
         mut fetched: FetchedMetadata,
     ) -> Result<(FoundBlob, u64), ClientError> {
@@ -61,8 +73,10 @@ impl Connection {
         let _in_flight = self.open_segments.start_lookup();
         self.sessions.current(self.deadline()).await?;
         for _ in 0..LOOKUP_REQUESTS_LIMIT {
-            let request =
-                wire::LookUpRequest { known_pages: fetched.known_pages(), ..self.lookup_request(target.clone()) };
+            // The response must not be older than the session, because the masters assume that nothing was open before
+            // it.
+            let (known_pages, min_applied_index) = (fetched.known_pages(), self.open_segments.applied_index());
+            let request = wire::LookUpRequest { known_pages, min_applied_index, ..request.clone() };
             let mut response = self.send_idempotent("look up the blob", MetadataClient::LOOK_UP, request).await?;
             let applied_index = response.applied_index;
             self.open_segments.observe_index(applied_index);
@@ -75,7 +89,6 @@ impl Connection {
     }
 
     fn lookup_request(&self, target: wire::look_up_request::Target) -> wire::LookUpRequest {
-        // The response must not be older than the session, because the masters assume that nothing was open before it.
         let min_applied_index = self.open_segments.applied_index();
         wire::LookUpRequest { target: Some(target), min_applied_index, reads_pages: true, ..Default::default() }
     }
@@ -95,6 +108,8 @@ impl Connection {
     /// Looks up a blob again by its id, regardless of later changes to its key.
     pub(crate) async fn refresh_blob(&self, found: &FoundBlob) -> Result<FoundBlob, ClientError> {
         let target = wire::look_up_request::Target::Blob(found.blob().id.to_wire());
-        self.look_up(target, Some(found.stamped_entry()), FetchedMetadata::default()).await.map(|(found, _)| found)
+        self.look_up(self.lookup_request(target), Some(found.stamped_entry()), FetchedMetadata::default())
+            .await
+            .map(|(found, _)| found)
     }
 }

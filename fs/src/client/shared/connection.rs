@@ -97,6 +97,17 @@ impl Connection {
         self.coders.lock().get_or_insert(layout, || Coder::new(layout)).clone()
     }
 
+    /// Fails if the elected master is too old for history, quotas and recoding. It would ignore or not answer them.
+    pub(crate) async fn require_history(&self, what: &'static str) -> Result<(), ClientError> {
+        if self.sessions.current(self.deadline()).await?.serves_history() {
+            return Ok(());
+        }
+        Err(ClientError::Refused {
+            what,
+            why: "the elected master does not support it; upgrade all masters".to_owned(),
+        })
+    }
+
     /// Sends an idempotent request.
     pub(crate) async fn send_idempotent<Q, A>(
         &self,

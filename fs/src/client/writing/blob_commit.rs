@@ -34,6 +34,17 @@ pub struct FileChange {
     pub source: Option<BlobId>,
 }
 
+/// The way in which a new blob's contents came about.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Origin<'a> {
+    /// The caller wrote them.
+    Written,
+    /// They reuse the extents of these blobs.
+    Composed(&'a [BlobId]),
+    /// They equal those of the blob in the precondition.
+    Recoded,
+}
+
 /// Arguments of [`Client::commit`], which makes a blob visible under a key.
 #[derive(Debug, Clone)]
 pub struct BlobCommit {
@@ -92,7 +103,7 @@ impl Client {
         commit: BlobCommit,
         file: FileChange,
     ) -> Result<(KeyEntry, Vec<Result<(), ClientError>>), ClientError> {
-        self.connection.commit(changes, commit, file, &[]).await
+        self.connection.commit(changes, commit, file, Origin::Written).await
     }
 
     /// Aborts a sealed segment that will not be committed, so that its chunks are deleted.
@@ -102,17 +113,19 @@ impl Client {
 }
 
 impl Connection {
-    /// Commits a blob. `parts` are further blobs whose extents it reuses.
+    /// Commits a blob.
     pub(super) async fn commit(
         &self,
         changes: &[NameChange],
         commit: BlobCommit,
         file: FileChange,
-        parts: &[BlobId],
+        origin: Origin<'_>,
     ) -> Result<(KeyEntry, Vec<Result<(), ClientError>>), ClientError> {
         let before = changes.iter().map(NameChange::to_wire).collect();
-        let (pages, parts) = (self.pages_to_send(&commit, file).await?, parts.iter().map(|id| id.to_wire()).collect());
-        let request = wire::CommitBlobRequest { before, pages, parts, ..commit_request(&commit, file) };
+        let pages = self.pages_to_send(&commit, file).await?;
+        let parts = if let Origin::Composed(parts) = origin { parts } else { &[] };
+        let (parts, recodes) = (parts.iter().map(|id| id.to_wire()).collect(), origin == Origin::Recoded);
+        let request = wire::CommitBlobRequest { before, pages, parts, recodes, ..commit_request(&commit, file) };
         let response = self.send_commit(&commit, request).await;
         let response = self.invalidate_on_error(&[&commit.key], response)?;
         let results = self.changed_names(changes, response.before, response.applied_index);

@@ -3,7 +3,7 @@ use cairn_codec::{Digest, HashedRow, Layout};
 use cairn_proto::ids::BlobId;
 use cairn_proto::records::{Attributes, Extent, HOLES_LIMIT_BYTES, Key, KeyEntry, PAGED_EXTENTS_LIMIT, Precondition};
 
-use super::blob_commit::BlobCommit;
+use super::blob_commit::{BlobCommit, FileChange, Origin};
 use super::compose::Part;
 use super::segment_writer::SegmentWriter;
 use crate::client::error::ClientError;
@@ -130,7 +130,17 @@ impl BlobWriter {
     }
 
     /// Makes the data durable and the blob visible under its key.
-    pub async fn commit(mut self, attributes: Attributes) -> Result<KeyEntry, ClientError> {
+    pub async fn commit(self, attributes: Attributes) -> Result<KeyEntry, ClientError> {
+        self.commit_as(Origin::Written, attributes, 0).await
+    }
+
+    /// Like [`Self::commit`], with the fields that only a copy of another blob needs.
+    pub(super) async fn commit_as(
+        mut self,
+        origin: Origin<'_>,
+        attributes: Attributes,
+        writer_killed_by_signal: u32,
+    ) -> Result<KeyEntry, ClientError> {
         self.send_last_row().await?;
         let mut segment = self.segment.take();
         if let Some(unused) = segment.take_if(|_| self.sent_rows == 0) {
@@ -145,12 +155,12 @@ impl BlobWriter {
             size_bytes: self.size_bytes,
             digest: self.digest,
             attributes,
-            writer_killed_by_signal: 0,
+            writer_killed_by_signal,
         };
         if let Some(segment) = segment {
             commit.sealed = Some(segment.seal_for(&commit).await?);
         }
-        self.client.commit(commit).await
+        Ok(self.client.connection.commit(&[], commit, FileChange::default(), origin).await?.0)
     }
 
     /// Like [`Self::commit`], and describes the blob for [`Client::compose`].

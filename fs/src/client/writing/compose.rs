@@ -7,7 +7,7 @@ use cairn_proto::ids::BlobId;
 use cairn_proto::records::{Attributes, Extent, Key, KeyEntry, PAGED_EXTENTS_LIMIT, Precondition};
 use futures_util::{StreamExt, TryStreamExt, stream};
 
-use super::blob_commit::{BlobCommit, FileChange};
+use super::blob_commit::{BlobCommit, FileChange, Origin};
 use crate::client::error::ClientError;
 use crate::client::reading::FoundBlob;
 use crate::client::shared::Client;
@@ -81,7 +81,7 @@ impl Client {
         };
         // `found` protects the parts from garbage collection until the commit has ended.
         let blobs: Vec<BlobId> = found.iter().map(|part| part.blob().id).collect();
-        Ok(self.connection.commit(&[], commit, FileChange::default(), &blobs).await?.0)
+        Ok(self.connection.commit(&[], commit, FileChange::default(), Origin::Composed(&blobs)).await?.0)
     }
 
     async fn find_part(&self, part: &Part) -> Result<Arc<FoundBlob>, ClientError> {

@@ -16,6 +16,10 @@ use crate::client::error::ClientError;
 use crate::client::node::PlannedTarget;
 use crate::client::shared::Connection;
 
+/// Length of a segment at which the quotas are first checked. The interval then doubles, up to the second value.
+const FIRST_QUOTA_CHECK_BYTES: u64 = 4 << 20;
+const QUOTA_CHECK_INTERVAL_BYTES: u64 = 64 << 20;
+
 /// Writes one segment: encodes rows and streams their cells to the target nodes.
 ///
 /// Rows are numbered from 0 within the segment. Before the seal they may be written in any order and rewritten. At the
@@ -36,6 +40,8 @@ pub struct SegmentWriter {
     /// Whether the segment was sealed or aborted, so that dropping the writer must not abort it.
     has_ended: bool,
     failed: Option<ClientError>,
+    /// The length of the segment at which the quotas are checked next.
+    quota_check_at: u64,
 }
 
 impl SegmentWriter {
@@ -57,7 +63,17 @@ impl SegmentWriter {
         let unsealed = Arc::new(Mutex::new(unsealed));
         let restorer = tokio::spawn(restorer::run(Arc::clone(&unsealed), transaction.degraded.subscribe()));
         let restorer = AbortOnDropHandle::new(restorer);
-        Self { unsealed, restorer, connection, session, transaction, layout, has_ended: false, failed: None }
+        Self {
+            unsealed,
+            restorer,
+            connection,
+            session,
+            transaction,
+            layout,
+            has_ended: false,
+            failed: None,
+            quota_check_at: FIRST_QUOTA_CHECK_BYTES,
+        }
     }
 
     /// Returns the segment's erasure coding layout.
@@ -86,9 +102,22 @@ impl SegmentWriter {
     pub async fn write_row(&mut self, row: u64, data: Bytes) -> Result<(), ClientError> {
         self.check()?;
         let bytes = data.len();
+        let allowed = self
+            .check_quotas(row.saturating_mul(self.layout.row_size_bytes() as u64).saturating_add(bytes as u64))
+            .await;
+        self.record_error(allowed).await?;
         let result = self.unsealed.lock().await.write_row(row, data).await;
         self.connection.spend(bytes).await;
         self.record_error(result).await
+    }
+
+    /// Checks the quotas at intervals, so that a file that is never committed cannot fill the cluster.
+    async fn check_quotas(&mut self, length_bytes: u64) -> Result<(), ClientError> {
+        if length_bytes < self.quota_check_at || !self.session.has_quotas() {
+            return Ok(());
+        }
+        self.quota_check_at = length_bytes.saturating_add(length_bytes.min(QUOTA_CHECK_INTERVAL_BYTES));
+        self.connection.check_quotas(&self.transaction.key, length_bytes).await
     }
 
     /// Reads back the first `row_length` bytes of a row written before.

@@ -1,0 +1,8 @@
+//! The history of keys: reading past states, restoring former versions, and snapshots.
+
+mod key_view;
+mod snapshots;
+mod versions;
+
+pub use key_view::{HistoryError, KeyView, Point};
+pub use versions::{KeyVersion, VersionPage};

@@ -1,0 +1,71 @@
+//! Quotas on key prefixes.
+
+use std::time::Duration;
+
+use cairn_proto::records::{Key, Usage, saturated};
+use cairn_proto::wire;
+use cairn_proto::wire::get_quotas_request::Target;
+use cairn_proto::wire::quotas_client::QuotasClient;
+use tokio::time::Instant;
+
+use super::error::ClientError;
+use super::master::{Call, CallKind};
+use super::shared::{Client, Connection};
+
+const READ: &str = "read the quotas";
+/// Timeout of the check during a write. It is short, because the write can continue without the masters.
+const CHECK_DEADLINE: Duration = Duration::from_secs(1);
+
+impl Client {
+    /// Sets the limits for the keys under `prefix`, or removes the quota if `limits` is `None`. Returns whether the
+    /// quota existed. A new quota applies once it is [`wire::Quota::counted`]. Needs an administrator.
+    pub async fn set_quota(&self, prefix: &str, limits: Option<wire::QuotaLimits>) -> Result<bool, ClientError> {
+        const OPERATION: &str = "change the quota";
+        self.connection.require_history(OPERATION).await?;
+        let request = |id| wire::SetQuotaRequest { request: Some(id), prefix: prefix.to_owned(), limits };
+        let response = self.connection.mutate(OPERATION, QuotasClient::SET_QUOTA, request).await?;
+        self.connection.open_segments.observe_index(response.applied_index);
+        Ok(response.existed)
+    }
+
+    /// Lists the quotas whose prefixes this client may list.
+    pub async fn quotas(&self) -> Result<Vec<wire::Quota>, ClientError> {
+        self.connection.require_history(READ).await?;
+        let request = wire::ListQuotasRequest { min_applied_index: self.observed_index() };
+        Ok(self.connection.overview(READ, QuotasClient::LIST_QUOTAS, request).await?.quotas)
+    }
+
+    /// Returns the quotas that apply to all keys under `prefix`, shortest prefix first.
+    pub async fn quotas_over(&self, prefix: &str) -> Result<Vec<wire::Quota>, ClientError> {
+        let connection = &self.connection;
+        if !connection.sessions.current(connection.deadline()).await?.serves_history() {
+            return Ok(Vec::new());
+        }
+        let request = connection.quotas_request(Target::Prefix(prefix.to_owned()));
+        Ok(connection.overview(READ, QuotasClient::GET_QUOTAS, request).await?.quotas)
+    }
+}
+
+impl Connection {
+    fn quotas_request(&self, target: Target) -> wire::GetQuotasRequest {
+        wire::GetQuotasRequest { target: Some(target), min_applied_index: self.open_segments.applied_index() }
+    }
+
+    /// Fails if a file of `size_bytes` under `key` would exceed a quota. Passes if the masters do not respond, because
+    /// the commit checks again.
+    pub(crate) async fn check_quotas(&self, key: &Key, size_bytes: u64) -> Result<(), ClientError> {
+        let call = Call { what: READ, deadline: Instant::now() + CHECK_DEADLINE, kind: CallKind::Idempotent };
+        match self.masters.call(call, QuotasClient::GET_QUOTAS, self.quotas_request(Target::Key(key.to_string()))).await
+        {
+            Ok(response) => {
+                let growth = Usage { bytes: saturated(size_bytes) - saturated(response.key_bytes), keys: 0 };
+                let checked = response.quotas.iter().try_for_each(|quota| quota.check(growth));
+                checked.map_err(|refusal| ClientError::from_refusal(READ, refusal))
+            }
+            Err(error) => {
+                tracing::debug!(error = %error.into_client_error(READ), "continuing the write without a quota check");
+                Ok(())
+            }
+        }
+    }
+}
