@@ -18,6 +18,7 @@ mod mount;
 mod node;
 mod output;
 mod packaging;
+mod point;
 mod security;
 mod service;
 mod sparse_file;
@@ -73,6 +74,20 @@ enum Command {
     Rm(data::RmArguments),
     /// Rename a key
     Mv(data::MvArguments),
+    /// Bring deleted files back from the history; existing keys are never changed
+    Undelete(data::UndeleteArguments),
+    /// List the current and former versions of a key, newest first
+    Versions(data::VersionsArguments),
+    /// Make a former version of a key current again; the replaced file stays in the history
+    Revert(data::RevertArguments),
+    /// Create, list or delete named states of all files
+    Snapshot(admin::SnapshotArguments),
+    /// Show the number and size of the files under a prefix
+    Du(data::DuArguments),
+    /// Limit the size and number of the files under a prefix
+    Quota(admin::QuotaArguments),
+    /// Rewrite stored files in another layout; run it again to resume
+    Recode(data::RecodeArguments),
     /// Print changes to keys until interrupted
     Watch(data::WatchArguments),
     /// Back up files and key-value entries to a directory, or restore a backup
@@ -192,6 +207,13 @@ impl Command {
             Self::Stat(arguments) => arguments.subject(),
             Self::Rm(_) => "rm".to_owned(),
             Self::Mv(arguments) => arguments.subject(),
+            Self::Undelete(arguments) => arguments.subject(),
+            Self::Versions(arguments) => arguments.subject(),
+            Self::Revert(arguments) => arguments.subject(),
+            Self::Snapshot(arguments) => arguments.subject(),
+            Self::Quota(arguments) => arguments.subject(),
+            Self::Recode(arguments) => arguments.subject(),
+            Self::Du(_) => "du".to_owned(),
             Self::Kv(arguments) => arguments.subject(),
             Self::Watch(arguments) => arguments.subject(),
             Self::Backup(arguments) => arguments.subject(),
@@ -239,6 +261,13 @@ impl Command {
             Self::Stat(arguments) => arguments.run().await,
             Self::Rm(arguments) => arguments.run().await,
             Self::Mv(arguments) => arguments.run().await,
+            Self::Undelete(arguments) => arguments.run().await,
+            Self::Versions(arguments) => arguments.run().await,
+            Self::Revert(arguments) => arguments.run().await,
+            Self::Snapshot(arguments) => arguments.run().await,
+            Self::Quota(arguments) => arguments.run().await,
+            Self::Recode(arguments) => arguments.run().await,
+            Self::Du(arguments) => arguments.run().await,
             Self::Kv(arguments) => arguments.run().await,
             Self::Watch(arguments) => arguments.run().await,
             Self::Backup(arguments) => arguments.run().await,
@@ -389,6 +418,11 @@ mod tests {
             "cairn orphans adopt",
             "cairn orphans adopt --all a",
             "cairn mv a",
+            "cairn ls --deleted --at 10m",
+            "cairn ls --since 10m",
+            "cairn revert a",
+            "cairn rm --yes a",
+            "cairn quota set a/",
             "cairn watch a b",
             "cairn dev --layout 4",
             "cairn dev --nodes many",

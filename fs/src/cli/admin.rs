@@ -2,12 +2,17 @@
 
 mod disk_space;
 mod health;
+mod history_status;
+mod quota;
 mod ready;
 mod recovery;
 mod settings;
+mod snapshot;
 mod status;
 
 pub(crate) use health::{Health, Level, ProblemKind, Requirement};
+pub(crate) use quota::QuotaArguments;
 pub(crate) use ready::ReadyArguments;
 pub(crate) use settings::SettingsArguments;
+pub(crate) use snapshot::SnapshotArguments;
 pub(crate) use status::{ClusterStatus, MasterLine, OlderStateLine, status};

@@ -18,8 +18,9 @@ use clap::Args;
 use crate::cli::cluster::ClusterArguments;
 use crate::cli::monitoring::{HttpServer, MountMonitor};
 use crate::cli::output::{ExitStatus, Failure, console};
+use crate::cli::point::AtArguments;
 use crate::cli::service::{LogArguments, StopSignals, prepare_process, systemd};
-use crate::client::{Client, ClientOptions};
+use crate::client::{Client, ClientOptions, Point};
 use crate::filesystem::ClientStore;
 use crate::fuse::{Mount, MountOptions, mounted_at};
 use background::READY_PREFIX;
@@ -40,7 +41,8 @@ const CLAIM_ATTEMPTS: usize = 3;
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  \
     cairn mount /mnt/blobs --daemon\n  \
-    cairn mount /mnt/photos --prefix photos/ -o ro,allow_other")]
+    cairn mount /mnt/photos --prefix photos/ -o ro,allow_other\n  \
+    cairn mount /mnt/before --at 10m")]
 pub(crate) struct MountArguments {
     /// Mount point
     path: PathBuf,
@@ -48,14 +50,17 @@ pub(crate) struct MountArguments {
     /// Comma-separated mount options: `allow_other`, `ro`, `noexec`, `uid=ID`, `gid=ID`, `umask=MODE`, `layout=N+M`,
     /// `cache_size=SIZE` (read cache), `write_memory=SIZE` (write buffers), `bandwidth=SIZE` (per second),
     /// `on_killed_writer=commit|abort` (for a file whose writer is killed before closing it), `xattrs` (show blob
-    /// metadata as extended attributes), `access_key=FILE`, `prefix=PREFIX`, `http=HOST:PORT` (metrics and health),
-    /// `public_http` (allow a non-loopback HTTP address). Generic fstab options are accepted and ignored
+    /// metadata as extended attributes), `access_key=FILE`, `prefix=PREFIX`, `at=POINT`, `http=HOST:PORT` (metrics and
+    /// health), `public_http` (allow a non-loopback HTTP address). Generic fstab options are accepted and ignored
     #[arg(short, value_name = "OPTIONS", value_delimiter = ',')]
     options: Vec<MountOption>,
 
     /// Mount only the keys with this prefix, and strip it: with `photos/`, the key `photos/a.jpg` is the file `a.jpg`
     #[arg(long, value_name = "PREFIX", default_value = "", hide_default_value = true)]
     prefix: Prefix,
+
+    #[command(flatten)]
+    at: AtArguments,
 
     /// Exit once the mount is ready, and leave it running in the background
     #[arg(long)]
@@ -99,7 +104,7 @@ impl MountArguments {
         self.log.install()?;
         let signals = StopSignals::listen()?;
         let is_public = self.options.contains(&MountOption::PublicHttp);
-        let (client, options) = self.client_and_mount_options(path)?;
+        let (client, mut options) = self.client_and_mount_options(path)?;
         let http = HttpServer::start(
             self.options.iter().rev().find_map(MountOption::http),
             is_public,
@@ -109,7 +114,9 @@ impl MountArguments {
         let client = Client::connect(client).await?;
         let cluster = self.cluster().resolved_arguments()?;
         let prefix = self.options.iter().rev().find_map(MountOption::prefix).unwrap_or(&self.prefix);
-        let store = ClientStore::new(client.clone(), prefix.as_str());
+        let point = self.options.iter().rev().find_map(MountOption::point).or(self.at.point());
+        options.read_only |= point.is_some();
+        let store = store_at(&client, point, prefix.as_str()).await?;
         let mounted = Mount::new(store, options, path).await;
         let mount = mounted.map_err(MountFailure::from)?;
         if let Some(http) = &http {
@@ -152,6 +159,15 @@ impl MountArguments {
         }
         Ok((client, mount))
     }
+}
+
+/// Returns the store for the keys under `prefix`. A past state is held in a temporary snapshot, so that it neither
+/// expires nor is thinned out while it is mounted.
+async fn store_at(client: &Client, point: Option<&Point>, prefix: &str) -> Result<ClientStore, Failure> {
+    let Some(point) = point else { return Ok(ClientStore::new(client.clone(), prefix)) };
+    client.keep_open_files();
+    let view = client.view_at(point).await?;
+    Ok(ClientStore::of_view(view.hold(prefix).await?.unwrap_or(view), prefix))
 }
 
 /// Claims the mount point by binding its control socket. Waits for a previous mount that is shutting down.

@@ -10,7 +10,7 @@ mod table;
 
 pub(crate) use exit_status::ExitStatus;
 pub(crate) use failure::{Failure, InvalidLogFilter, UnknownNode};
-pub(crate) use format::{duration, locality, master_state, node_state, plural, size, sort_by_name};
+pub(crate) use format::{duration, locality, master_state, node_state, plural, precise_time, size, sort_by_name};
 pub(crate) use progress::Progress;
 pub(crate) use quoting::{escape, quote};
 pub(crate) use table::{number, plain_table};

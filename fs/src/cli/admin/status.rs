@@ -7,6 +7,7 @@ use cairn_proto::wire::{
 use serde::Serialize;
 
 use super::disk_space::{shortage, warnings};
+use super::history_status::HistoryLine;
 use super::recovery::recovery_warnings;
 use super::{Health, ProblemKind};
 use crate::cli::cluster::QueryArguments;
@@ -44,6 +45,9 @@ pub(crate) struct ClusterStatus {
     /// Warnings about the masters' disks and unfinished recoveries.
     warnings: Vec<String>,
     health: Health,
+    /// Omitted if the elected master is too old to keep a history.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    history: Option<HistoryLine>,
 }
 
 #[derive(Debug, Serialize)]
@@ -119,6 +123,7 @@ impl From<GetStatusResponse> for ClusterStatus {
             cluster: ClusterId::from_wire(&status.cluster).map_or_else(|error| error.to_string(), |id| id.to_string()),
             layout: status.default_layout.map(layout_text),
             health: Health::of(&status),
+            history: status.history.map(HistoryLine::from),
             shortage: shortage(&status),
             warnings: warnings(&status.masters).into_iter().chain(recovery_warnings(&status)).collect(),
             redundancy: none.chain(counts).chain([("lost".to_owned(), status.lost_blobs)]).collect(),
@@ -232,9 +237,12 @@ impl ClusterStatus {
     fn text(&self) -> String {
         let layout = self.layout.as_deref().unwrap_or("unknown");
         let older = self.older_state.iter().flat_map(|older| [older.text(), String::new()]);
-        let lines = [
+        let summary = [
             format!("Cluster {}   layout {layout}   {}", self.cluster, self.health.level().name()),
             format!("{}, {} stored, {} free", plural(self.keys, "key"), size(self.stored_bytes), size(self.free_bytes)),
+        ];
+        let summary = summary.into_iter().chain(self.history.as_ref().map(HistoryLine::text));
+        let lines = [
             String::new(),
             self.master_table(),
             String::new(),
@@ -244,7 +252,7 @@ impl ClusterStatus {
         ];
         let problems = self.health.messages().map(|line| format!("Attention: {line}"));
         let after = self.domain_lines().chain(self.setting_mismatch_lines()).chain(self.lost_lines()).chain(problems);
-        older.chain(lines).chain(after).collect::<Vec<_>>().join("\n")
+        older.chain(summary).chain(lines).chain(after).collect::<Vec<_>>().join("\n")
     }
 
     /// Returns one line per locality level that describes the impact of losing a failure domain.

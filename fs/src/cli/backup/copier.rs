@@ -1,7 +1,8 @@
 //! Copying of the selected files into a backup directory.
 //!
-//! A [`KeySnapshot`] determines the keys of the backup. A file that is renamed afterwards is found by its blob id or
-//! file number, and saved under its key in the snapshot.
+//! The files are read from a temporary snapshot. If the masters grant none, a [`KeySnapshot`] determines the keys of
+//! the backup, and each file is saved as it is at its turn. A file that is renamed before then is found by its blob id
+//! or file number, and saved under its key in the listing.
 
 use std::io::{self, Write};
 use std::path::Path;
@@ -15,7 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use super::directory::BackupDirectory;
 use super::fingerprint::CopyError;
-use super::key_snapshot::{KeySnapshot, ListedEntry};
+use super::key_snapshot::{KeySnapshot, LIST_PAGE_SIZE, ListedEntry};
 use super::list_format::Unsaved;
 use super::report::affects_every_key;
 use super::saved_file::SavedFile;
@@ -23,7 +24,7 @@ use super::scope::Scope;
 use super::sorter::{SortedRecords, Sorter};
 use crate::cli::output::{Failure, console};
 use crate::cli::sparse_file::append_hole;
-use crate::client::{Client, ClientError, FoundBlob};
+use crate::client::{Client, ClientError, FoundBlob, KeyView};
 
 /// Number of files saved concurrently. Copying small files is dominated by request latency.
 const CONCURRENT_FILES: usize = 16;
@@ -73,6 +74,47 @@ impl Copier<'_> {
         &self,
         mut record: impl FnMut(CopyOutcome) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
+        let snapshot = match self.client.view().hold(self.scope.start()).await {
+            // The access key may list more than it may read.
+            Err(ClientError::AccessDenied { .. }) => None,
+            held => held?,
+        };
+        let Some(snapshot) = snapshot else { return self.save_current(record).await };
+        self.save_snapshot(&snapshot, &mut record).await?;
+        if snapshot.release().await? {
+            return Ok(());
+        }
+        let why = "the temporary snapshot expired with the session, so files may be missing; run the backup again";
+        record(CopyOutcome::Unsaved(Unsaved { key: None, why: why.to_owned() }))
+    }
+
+    async fn save_snapshot(
+        &self,
+        snapshot: &KeyView,
+        record: &mut impl FnMut(CopyOutcome) -> Result<(), Failure>,
+    ) -> Result<(), Failure> {
+        let save = async |key: Key| {
+            let saved = async {
+                let found = snapshot.look_up(&key).await?;
+                self.save(key.as_str(), found.ok_or_else(|| ClientError::KeyNotFound { key: key.to_string() })?).await
+            };
+            saved.await.or_else(|failure| unsaved(key.to_string(), failure))
+        };
+        let (pattern, mut after) = (self.scope.pattern(), None);
+        loop {
+            let page = snapshot.list(&pattern, after.as_ref(), LIST_PAGE_SIZE).await?;
+            let mut outcomes = stream::iter(page.keys).map(|(key, _)| save(key)).buffer_unordered(CONCURRENT_FILES);
+            while let Some(outcome) = outcomes.try_next().await? {
+                record(outcome)?;
+            }
+            after = page.continue_after;
+            if after.is_none() {
+                return Ok(());
+            }
+        }
+    }
+
+    async fn save_current(&self, mut record: impl FnMut(CopyOutcome) -> Result<(), Failure>) -> Result<(), Failure> {
         let job = |(key, entry): (String, ListedEntry)| CopyJob { key: key.clone(), source: Some((key, entry)) };
         let mut moved = self.run(self.snapshot().await?.map(|listed| listed.map(job)), &mut record).await?;
         for _ in 0..MAX_SEARCH_ROUNDS {
@@ -125,12 +167,7 @@ impl Copier<'_> {
                 (None, None) => CopyAttempt::Deleted,
             })
         };
-        match attempt.await {
-            Err(Failure::Client(error)) if !affects_every_key(&error) => {
-                Ok(CopyAttempt::Finished(CopyOutcome::Unsaved(Unsaved { key: Some(job.key), why: error.to_string() })))
-            }
-            attempt => attempt,
-        }
+        attempt.await.or_else(|failure| unsaved(job.key, failure).map(CopyAttempt::Finished))
     }
 
     async fn find(&self, job: &CopyJob) -> Result<Option<FoundBlob>, ClientError> {
@@ -188,6 +225,16 @@ impl Copier<'_> {
         }
         let published = tokio::task::spawn_blocking(move || draft.as_file().sync_data().and_then(|()| draft.publish()));
         published.await.unwrap_or_else(|error| Err(error.into())).map_err(Failure::file("write", path))
+    }
+}
+
+/// Turns a failure that concerns only `key` into an outcome, so that the backup continues.
+fn unsaved(key: String, failure: Failure) -> Result<CopyOutcome, Failure> {
+    match failure {
+        Failure::Client(error) if !affects_every_key(&error) => {
+            Ok(CopyOutcome::Unsaved(Unsaved { key: Some(key), why: error.to_string() }))
+        }
+        failure => Err(failure),
     }
 }
 

@@ -2,12 +2,9 @@
 
 use std::fmt;
 
-use cairn_proto::records::{InvalidKey, Key};
+use cairn_proto::records::{InvalidKey, Key, escape_pattern, prefix_pattern};
 use clap::Args;
 use serde::{Deserialize, Serialize};
-
-/// Characters that must be escaped in a glob pattern.
-const PATTERN_CHARACTERS: [char; 7] = ['*', '?', '[', ']', '{', '}', '\\'];
 
 /// A set of keys: all keys, a prefix or a single key. It applies to both files and key-value entries.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -71,13 +68,7 @@ impl Scope {
 
     /// Returns the glob pattern for listing and watching the scope.
     pub(super) fn pattern(&self) -> String {
-        let mut pattern = String::new();
-        for character in self.start().chars() {
-            pattern.extend(PATTERN_CHARACTERS.contains(&character).then_some('\\'));
-            pattern.push(character);
-        }
-        pattern.extend(matches!(self, Self::Prefix(_)).then_some('*'));
-        pattern
+        if let Self::Key(key) = self { escape_pattern(key) } else { prefix_pattern(self.start()) }
     }
 }
 

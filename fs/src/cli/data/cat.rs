@@ -6,7 +6,8 @@ use clap::Args;
 use super::get::find;
 use crate::cli::cluster::ClusterArguments;
 use crate::cli::output::{ExitStatus, Failure, console};
-use crate::client::Client;
+use crate::cli::point::AtArguments;
+use crate::client::KeyView;
 
 /// Number of bytes per read request.
 const READ_BYTES: u64 = 1 << 20;
@@ -30,6 +31,9 @@ pub(crate) struct CatArguments {
     length: Option<ByteSize>,
 
     #[command(flatten)]
+    at: AtArguments,
+
+    #[command(flatten)]
     cluster: ClusterArguments,
 }
 
@@ -40,26 +44,25 @@ impl CatArguments {
     }
 
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
-        let client = self.cluster.connect("cat").await?;
+        self.cluster.with_client("cat", async |client| self.copy_all(&self.at.view(client).await?).await).await
+    }
+
+    async fn copy_all(&self, view: &KeyView) -> Result<ExitStatus, Failure> {
         let mut status = ExitStatus::Done;
         for text in &self.keys {
-            match self.copy(&client, text).await {
+            match self.copy(view, text).await {
                 Ok(()) => {}
                 Err(failure) if failure.is_closed_pipe() => return Err(failure),
-                Err(failure) => {
-                    console::message(failure.report(&format!("cat {}", console::name_in_message(text))));
-                    status = failure.exit_status();
-                }
+                Err(failure) => status = failure.print_for("cat", text),
             }
         }
-        client.close().await;
         console::flush()?;
         Ok(status)
     }
 
-    async fn copy(&self, client: &Client, text: &str) -> Result<(), Failure> {
+    async fn copy(&self, view: &KeyView, text: &str) -> Result<(), Failure> {
         let key = Key::try_from(text)?;
-        let reader = client.reader(find(client, &key).await?);
+        let reader = view.client().reader(find(view, &key).await?);
         let length = self.length.map_or(u64::MAX, |length| length.as_u64());
         let (mut at, end) = range(reader.size_bytes(), self.offset.as_u64(), length);
         while at < end {

@@ -7,17 +7,23 @@ use clap::Args;
 use super::get_target::GetTarget;
 use crate::cli::cluster::CopyArguments;
 use crate::cli::output::{ExitStatus, Failure, Progress, console};
-use crate::client::{Client, ClientError, FoundBlob};
+use crate::cli::point::AtArguments;
+use crate::client::{ClientError, FoundBlob, KeyView};
 
 /// Arguments of `cairn get`.
 #[derive(Debug, Args)]
-#[command(after_help = "Examples:\n  cairn get photo.jpg\n  cairn get photos/a.jpg /tmp/copy.jpg")]
+#[command(
+    after_help = "Examples:\n  cairn get photo.jpg\n  cairn get photos/a.jpg /tmp/copy.jpg\n  cairn get notes.txt --at 2h"
+)]
 pub(crate) struct GetArguments {
     /// Key to read
     key: String,
 
     /// Destination file or directory; `-` for standard output [default: the last component of the key]
     file: Option<PathBuf>,
+
+    #[command(flatten)]
+    at: AtArguments,
 
     #[command(flatten)]
     copying: CopyArguments,
@@ -31,14 +37,17 @@ impl GetArguments {
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
         let key = Key::try_from(self.key)?;
         let path = target_path(&key, self.file)?;
-        self.copying.cluster().with_client("get", async |client| fetch(client, &key, &path).await).await?;
+        self.copying
+            .cluster()
+            .with_client("get", async |client| fetch(&self.at.view(client).await?, &key, &path).await)
+            .await?;
         Ok(ExitStatus::Done)
     }
 }
 
 /// Looks up the blob of a key. Fails with `KeyNotFound` if the key does not exist.
-pub(crate) async fn find(client: &Client, key: &Key) -> Result<Arc<FoundBlob>, Failure> {
-    let found = client.look_up(key).await?;
+pub(crate) async fn find(view: &KeyView, key: &Key) -> Result<Arc<FoundBlob>, Failure> {
+    let found = view.look_up(key).await?;
     Ok(Arc::new(found.ok_or_else(|| ClientError::KeyNotFound { key: key.to_string() })?))
 }
 
@@ -54,11 +63,11 @@ fn target_path(key: &Key, given: Option<PathBuf>) -> Result<PathBuf, Failure> {
     Ok(directory.join(name.ok_or_else(|| Failure::NoFileName(PathBuf::from(key.as_str())))?))
 }
 
-async fn fetch(client: &Client, key: &Key, path: &Path) -> Result<(), Failure> {
-    let blob = find(client, key).await?;
+async fn fetch(view: &KeyView, key: &Key, path: &Path) -> Result<(), Failure> {
+    let blob = find(view, key).await?;
     let mut progress = Progress::new(key.as_str(), Some(blob.blob().size_bytes));
     let mut target = GetTarget::create(path, &blob.entry().attributes)?;
-    let reader = client.reader(blob);
+    let reader = view.client().reader(blob);
     let mut rows = reader.verified_rows();
     loop {
         progress.skip(target.skip_hole(&mut rows)?);

@@ -5,9 +5,11 @@ use cairn_proto::records::{Attributes, Key, KeyEntry};
 use clap::Args;
 use serde::Serialize;
 
+use super::deleted_files::{DeletedFiles, nothing_deleted};
 use crate::cli::cluster::ClusterArguments;
-use crate::cli::output::{ExitStatus, Failure, console};
-use crate::client::{Client, ClientError};
+use crate::cli::output::{ExitStatus, Failure, console, precise_time};
+use crate::cli::point::{AtArguments, parse_point};
+use crate::client::{Client, ClientError, Point};
 
 /// Number of keys per list request.
 const LIST_PAGE_SIZE: u32 = 1000;
@@ -15,7 +17,10 @@ const LIST_PAGE_SIZE: u32 = 1000;
 /// Arguments of `cairn ls`.
 #[derive(Debug, Args)]
 #[command(disable_help_flag = true)]
-#[command(after_help = "Examples:\n  cairn ls\n  cairn ls -l -h 'photos/*'")]
+#[command(
+    after_help = "Examples:\n  cairn ls\n  cairn ls -l -h 'photos/*'\n  cairn ls --at 10m\n  cairn ls --deleted --since 1h"
+)]
+#[allow(clippy::struct_excessive_bools, reason = "the flags are independent options")]
 pub(crate) struct LsArguments {
     /// Glob pattern matched against the whole key (`*`, `?`, `[..]`, `{a,b}`) [default: all keys]
     pattern: Option<String>,
@@ -27,6 +32,17 @@ pub(crate) struct LsArguments {
     /// With -l, show human-readable sizes
     #[arg(short)]
     human: bool,
+
+    #[command(flatten)]
+    at: AtArguments,
+
+    /// List the deleted files that `cairn undelete` would bring back; with -l, show the time of the deletion
+    #[arg(long, conflicts_with = "at")]
+    deleted: bool,
+
+    /// With --deleted, only the files that were deleted after POINT; see --at
+    #[arg(long, value_name = "POINT", value_parser = parse_point, requires = "deleted")]
+    since: Option<Point>,
 
     /// Print one JSON object per line
     #[arg(long)]
@@ -47,6 +63,8 @@ struct ListedKey<'a> {
     size: u64,
     mtime: String,
     uuid: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    deleted_at: Option<String>,
 }
 
 impl LsArguments {
@@ -63,30 +81,57 @@ impl LsArguments {
 
     async fn list(&self, client: &Client) -> Result<(), Failure> {
         let pattern = self.pattern.as_deref().unwrap_or_default();
-        let (mut after, mut found) = (None, false);
-        loop {
-            let page = client.list(pattern, after.as_ref(), LIST_PAGE_SIZE).await?;
-            found |= !page.keys.is_empty();
-            for (key, entry) in &page.keys {
-                self.print(key, entry)?;
-            }
-            after = page.continue_after;
-            if after.is_none() {
-                break;
-            }
-        }
+        let found = if self.deleted {
+            self.list_deleted(client, pattern).await?
+        } else {
+            self.list_keys(client, pattern).await?
+        };
         console::flush()?;
         match &self.pattern {
+            Some(_) if !found && self.deleted => Err(nothing_deleted(client).await),
             Some(pattern) if !found => Err(ClientError::KeyNotFound { key: pattern.clone() }.into()),
             _ => Ok(()),
         }
     }
 
-    fn print(&self, key: &Key, entry: &KeyEntry) -> Result<(), Failure> {
+    /// Prints the matching keys. Returns false if there are none.
+    async fn list_keys(&self, client: &Client, pattern: &str) -> Result<bool, Failure> {
+        let (view, mut after, mut found) = (self.at.view(client).await?, None, false);
+        loop {
+            let page = view.list(pattern, after.as_ref(), LIST_PAGE_SIZE).await?;
+            found |= !page.keys.is_empty();
+            for (key, stamped) in &page.keys {
+                self.print(key, &stamped.entry, None)?;
+            }
+            after = page.continue_after;
+            if after.is_none() {
+                return Ok(found);
+            }
+        }
+    }
+
+    /// Prints the matching deleted keys. Returns false if there are none.
+    async fn list_deleted(&self, client: &Client, pattern: &str) -> Result<bool, Failure> {
+        let (mut deleted, mut found) = (DeletedFiles::new(client, pattern, self.since.as_ref()).await?, false);
+        while let Some(page) = deleted.next_page().await? {
+            found |= !page.is_empty();
+            for version in page {
+                self.print(&version.key, &version.entry.entry, version.ended_at_ms.map(precise_time))?;
+            }
+        }
+        Ok(found)
+    }
+
+    fn print(&self, key: &Key, entry: &KeyEntry, deleted_at: Option<String>) -> Result<(), Failure> {
         if self.json {
-            console::json(&ListedKey::new(key, entry))
+            console::json(&ListedKey { deleted_at, ..ListedKey::new(key, entry) })
         } else if self.long {
-            console::line(long_line(key, entry, self.human))
+            console::line(long_line(
+                key,
+                entry,
+                &deleted_at.unwrap_or_else(|| short_mtime(&entry.attributes)),
+                self.human,
+            ))
         } else {
             console::line(console::name(key.as_str()))
         }
@@ -100,20 +145,24 @@ impl<'a> ListedKey<'a> {
             size: entry.size_bytes,
             mtime: mtime(&entry.attributes),
             uuid: entry.blob.to_string(),
+            deleted_at: None,
         }
     }
 }
 
-fn long_line(key: &Key, entry: &KeyEntry, human: bool) -> String {
+fn long_line(key: &Key, entry: &KeyEntry, time: &str, human: bool) -> String {
     let attributes = &entry.attributes;
     let size =
         if human { ByteSize::b(entry.size_bytes).display().iec().to_string() } else { entry.size_bytes.to_string() };
-    let (mode, time) = (mode_text(attributes.mode), mtime(attributes));
-    // The long listing omits fractions of a second.
-    let time =
-        time.split_once('.').map_or(time.as_str(), |(seconds, _)| seconds).trim_end_matches('Z').replace('T', " ");
+    let mode = mode_text(attributes.mode);
     let key = console::name(key.as_str());
     format!("{mode} {:>5} {:>5} {size:>12} {time} {key}", attributes.uid, attributes.gid)
+}
+
+/// Formats the modification time in UTC, without fractions of a second.
+fn short_mtime(attributes: &Attributes) -> String {
+    let time = mtime(attributes);
+    time.split_once('.').map_or(time.as_str(), |(seconds, _)| seconds).trim_end_matches('Z').replace('T', " ")
 }
 
 /// Formats the modification time as RFC 3339 in UTC.
@@ -155,7 +204,7 @@ fn mode_text(mode: u32) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{ListedKey, long_line, mode_text, mtime};
+    use super::{ListedKey, long_line, mode_text, mtime, short_mtime};
     use cairn_proto::ids::BlobId;
     use cairn_proto::records::{Attributes, Key, KeyEntry};
 
@@ -185,8 +234,11 @@ mod tests {
     #[test]
     fn long_listing_has_the_columns_of_ls() {
         let (key, entry) = entry();
-        assert_eq!(long_line(&key, &entry, false), "-rw-r--r--  1000   100        12345 2023-11-14 22:13:20 a b");
-        assert!(long_line(&key, &entry, true).contains(" 12.1 KiB "));
+        assert_eq!(
+            long_line(&key, &entry, &short_mtime(&entry.attributes), false),
+            "-rw-r--r--  1000   100        12345 2023-11-14 22:13:20 a b"
+        );
+        assert!(long_line(&key, &entry, &short_mtime(&entry.attributes), true).contains(" 12.1 KiB "));
     }
 
     #[test]

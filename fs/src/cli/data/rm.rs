@@ -1,13 +1,18 @@
 use cairn_proto::records::Key;
 use clap::Args;
+use futures_util::{StreamExt, stream};
 
+use super::purge::purge;
 use crate::cli::cluster::ClusterArguments;
-use crate::cli::output::{ExitStatus, Failure, console};
-use crate::client::{ClientError, NameChange, NameChangeKind};
+use crate::cli::output::{ExitStatus, Failure};
+use crate::client::{Client, ClientError, NameChange, NameChangeKind};
+
+/// Number of keys purged concurrently.
+const CONCURRENT_PURGES: usize = 16;
 
 /// Arguments of `cairn rm`.
 #[derive(Debug, Args)]
-#[command(after_help = "Example:\n  cairn rm photo.jpg notes.txt")]
+#[command(after_help = "Examples:\n  cairn rm photo.jpg notes.txt\n  cairn rm --purge --yes passwords.txt")]
 pub(crate) struct RmArguments {
     /// Keys to delete
     #[arg(required = true)]
@@ -16,6 +21,14 @@ pub(crate) struct RmArguments {
     /// Ignore keys that do not exist
     #[arg(short)]
     force: bool,
+
+    /// Also delete the keys' history permanently, except what snapshots hold; needs an administrator
+    #[arg(long)]
+    purge: bool,
+
+    /// Confirm --purge; without this option, it only shows what it would delete
+    #[arg(long, requires = "purge")]
+    yes: bool,
 
     #[command(flatten)]
     cluster: ClusterArguments,
@@ -26,25 +39,30 @@ impl RmArguments {
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
         let client = self.cluster.connect("rm").await?;
         let keys: Vec<_> = self.keys.iter().map(|text| Key::try_from(text.as_str())).collect();
-        let deletions = keys.iter().flatten().map(|key| NameChange {
-            kind: NameChangeKind::Delete(key.clone()),
-            file: 0,
-            serial: 0,
-        });
-        let mut deleted = client.change_names(&deletions.collect::<Vec<_>>()).await.into_iter();
+        let mut results = self.remove(&client, keys.iter().flatten()).await.into_iter();
         let mut status = ExitStatus::Done;
         for (text, key) in self.keys.iter().zip(keys) {
-            let failure = match key.map(|_| deleted.next()) {
-                Err(error) => Failure::from(error),
-                Ok(Some(Err(error))) if !(self.force && matches!(error, ClientError::KeyNotFound { .. })) => {
-                    error.into()
-                }
-                Ok(_) => continue,
-            };
-            console::message(failure.report(&format!("rm {}", console::name_in_message(text))));
-            status = failure.exit_status();
+            match key.map_err(Failure::from).and_then(|_| results.next().unwrap_or(Ok(()))) {
+                Err(Failure::Client(ClientError::KeyNotFound { .. })) if self.force => {}
+                Err(failure) => status = failure.print_for("rm", text),
+                Ok(()) => {}
+            }
         }
         client.close().await;
         Ok(status)
+    }
+
+    /// Returns the result for each key, in order.
+    async fn remove(&self, client: &Client, keys: impl Iterator<Item = &Key>) -> Vec<Result<(), Failure>> {
+        if self.purge {
+            return stream::iter(keys)
+                .map(|key| purge(client, key, self.yes))
+                .buffered(CONCURRENT_PURGES)
+                .collect()
+                .await;
+        }
+        let deletion = |key: &Key| NameChange { kind: NameChangeKind::Delete(key.clone()), file: 0, serial: 0 };
+        let results = client.change_names(&keys.map(deletion).collect::<Vec<_>>()).await;
+        results.into_iter().map(|result| Ok(result?)).collect()
     }
 }

@@ -80,7 +80,7 @@ impl StatArguments {
 
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
         let key = Key::try_from(self.key.as_str())?;
-        let fetch = async |client: &Client| find(client, &key).await.map(|blob| BlobStatus::of(&key, &blob));
+        let fetch = async |client: &Client| find(&client.view(), &key).await.map(|blob| BlobStatus::of(&key, &blob));
         let status = self.cluster.with_client("stat", fetch).await?;
         console::print_result(self.json, &status, || status.text())
     }

@@ -61,6 +61,9 @@ fn add_blob_metrics(snapshot: &MetricsSnapshot, status: &GetStatusResponse) {
     snapshot.gauge("cairn_keys", "Number of keys", status.keys);
     snapshot.gauge("cairn_stored_bytes", "Bytes of user data stored", status.stored_bytes);
     snapshot.gauge("cairn_free_bytes", "Free space for user data in the default layout", status.free_bytes);
+    let history = status.history.unwrap_or_default();
+    snapshot.gauge("cairn_history_versions", "Number of former versions of keys", history.versions);
+    snapshot.gauge("cairn_history_bytes", "Bytes of user data that only former versions use", history.held_bytes);
     snapshot.gauge("cairn_capacity_bytes", "Total capacity for user data in the default layout", status.total_bytes);
 }
 

@@ -6,7 +6,8 @@ use cairn_codec::Layout;
 use cairn_proto::{RateLimit, values};
 
 use super::prefix::Prefix;
-use crate::client::ClientOptions;
+use crate::cli::point::parse_point;
+use crate::client::{ClientOptions, Point};
 use crate::filesystem::KilledWriter;
 use crate::fuse::MountOptions;
 
@@ -78,6 +79,8 @@ pub(crate) enum MountOption {
     AccessKey(PathBuf),
     /// Key prefix that the mount is restricted to.
     Prefix(Prefix),
+    /// Past state to mount, read-only.
+    At(Point),
     /// Address of the HTTP endpoint for metrics and health.
     Http(String),
     /// Allows a non-loopback HTTP address. `insecure` is an alias.
@@ -93,7 +96,7 @@ pub(crate) enum InvalidOption {
     #[error(
         "unknown mount option {0:?}; valid options are allow_other, ro, noexec, uid=ID, gid=ID, umask=MODE, \
          layout=N+M, cache_size=SIZE, write_memory=SIZE, bandwidth=SIZE, on_killed_writer=commit|abort, \
-         xattrs, access_key=FILE, prefix=PREFIX, http=HOST:PORT, public_http, and generic fstab options"
+         xattrs, access_key=FILE, prefix=PREFIX, at=POINT, http=HOST:PORT, public_http, and generic fstab options"
     )]
     Unknown(String),
     /// The option's value is invalid.
@@ -117,7 +120,7 @@ impl MountOption {
             Self::Uid(uid) => mount.shown.uid = Some(*uid),
             Self::Gid(gid) => mount.shown.gid = Some(*gid),
             Self::Umask(umask) => mount.shown.umask = Some(*umask),
-            Self::AccessKey(_) | Self::Prefix(_) | Self::Http(_) | Self::PublicHttp | Self::Ignored => {}
+            Self::AccessKey(_) | Self::Prefix(_) | Self::At(_) | Self::Http(_) | Self::PublicHttp | Self::Ignored => {}
         }
     }
 
@@ -133,6 +136,14 @@ impl MountOption {
     pub(super) fn prefix(&self) -> Option<&Prefix> {
         match self {
             Self::Prefix(prefix) => Some(prefix),
+            _ => None,
+        }
+    }
+
+    /// Returns the point if this is the `at` option.
+    pub(super) fn point(&self) -> Option<&Point> {
+        match self {
+            Self::At(point) => Some(point),
             _ => None,
         }
     }
@@ -169,6 +180,7 @@ impl FromStr for MountOption {
             Some(("bandwidth", value)) => with_option_name("bandwidth", values::bandwidth(value)).map(Self::Bandwidth),
             Some(("access_key", value)) => Ok(Self::AccessKey(value.into())),
             Some(("prefix", value)) => with_option_name("prefix", value.parse()).map(Self::Prefix),
+            Some(("at", value)) => with_option_name("at", parse_point(value)).map(Self::At),
             Some(("http", value)) => with_option_name("http", values::listen_address(value)).map(Self::Http),
             Some(("uid", value)) => with_option_name("uid", value.trim().parse()).map(Self::Uid),
             Some(("gid", value)) => with_option_name("gid", value.trim().parse()).map(Self::Gid),

@@ -3,12 +3,14 @@ use std::path::PathBuf;
 
 use cairn_proto::security::{AuthorityError, CredentialsError, redact};
 
+use super::console;
 use super::exit_status::ExitStatus;
+use super::format::precise_time;
 use crate::cli::config_file::{ConfigFileError, NoMasters};
 use crate::cli::dev::failure::DevFailure;
 use crate::cli::monitoring::HttpError;
 use crate::cli::mount::failure::MountFailure;
-use crate::client::ClientError;
+use crate::client::{ClientError, HistoryError};
 
 /// The error type of all commands.
 #[derive(Debug, thiserror::Error)]
@@ -88,6 +90,15 @@ pub(crate) enum Failure {
     /// A node name or id matches no node, or more than one.
     #[error(transparent)]
     UnknownNode(#[from] UnknownNode),
+    /// A snapshot, a quota or a part of the history does not exist. The message includes the next step.
+    #[error("{0}")]
+    NotFound(String),
+    /// A snapshot or a key exists. The message includes the next step.
+    #[error("{0}")]
+    Exists(String),
+    /// An irreversible change was not confirmed. The message says what it would destroy.
+    #[error("{0}; nothing was changed; repeat this command with --yes")]
+    Unconfirmed(String),
     /// The cluster did not become ready.
     #[error("not ready: {0}")]
     NotReady(String),
@@ -122,6 +133,17 @@ pub(crate) enum UnknownNode {
     },
 }
 
+impl From<HistoryError> for Failure {
+    fn from(error: HistoryError) -> Self {
+        Self::NotFound(match error {
+            HistoryError::Client(error) => return Self::Client(error),
+            HistoryError::NoSnapshot(_) => format!("{error} (cairn snapshot list)"),
+            HistoryError::Off => format!("{error} (cairn settings set --history 1d)"),
+            HistoryError::TooEarly { oldest_ms } => format!("{error}; it begins at {}", precise_time(oldest_ms)),
+        })
+    }
+}
+
 impl Failure {
     /// Returns the exit code for this error.
     pub(crate) fn exit_status(&self) -> ExitStatus {
@@ -136,11 +158,14 @@ impl Failure {
             | Self::Key(_)
             | Self::NoFileName(_)
             | Self::NoKeyForStandardInput
+            | Self::Unconfirmed(_)
             | Self::UnknownNode(UnknownNode::Several { .. })
             | Self::Logging(_) => ExitStatus::Usage,
-            Self::NoValue(_) | Self::UnknownAccessKey(_) | Self::UnknownNode(UnknownNode::None { .. }) => {
-                ExitStatus::NotFound
-            }
+            Self::Exists(_) => ExitStatus::Exists,
+            Self::NotFound(_)
+            | Self::NoValue(_)
+            | Self::UnknownAccessKey(_)
+            | Self::UnknownNode(UnknownNode::None { .. }) => ExitStatus::NotFound,
             Self::NotReady(_) => ExitStatus::NotReady,
             Self::Mount(error) => error.exit_status(),
             Self::Dev(error) => error.exit_status(),
@@ -184,6 +209,12 @@ impl Failure {
         move |source| Self::File { action, path, source }
     }
 
+    /// Prints the error of `command` for one of several keys, and returns its exit code.
+    pub(crate) fn print_for(&self, command: &str, key: &str) -> ExitStatus {
+        console::message(self.report(&format!("{command} {}", console::name_in_message(key))));
+        self.exit_status()
+    }
+
     /// Formats the error for the user, with the next step and with private keys redacted.
     pub(crate) fn report(&self, subject: &str) -> String {
         let line = match self.next_step() {
@@ -192,7 +223,16 @@ impl Failure {
         };
         // These errors quote keys and file names, which may look like base64 and must not be redacted for that. Other
         // errors may quote settings that hold a secret.
-        let names_data = matches!(self, Self::Client(_) | Self::Key(_) | Self::NoValue(_) | Self::File { .. });
+        let names_data = matches!(
+            self,
+            Self::Client(_)
+                | Self::Key(_)
+                | Self::NoValue(_)
+                | Self::File { .. }
+                | Self::NotFound(_)
+                | Self::Exists(_)
+                | Self::Unconfirmed(_)
+        );
         if names_data && !line.contains("PRIVATE KEY-----") { line } else { redact(&line) }
     }
 }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use bytesize::ByteSize;
 use cairn_proto::wire::{Label, MasterState, NodeState};
+use chrono::{DateTime, SecondsFormat, Utc};
 
 /// Sorts items by name in natural order, so that `node-2` comes before `node-10`.
 pub(crate) fn sort_by_name<T>(lines: impl Iterator<Item = T>, name: impl Fn(&T) -> &str) -> Vec<T> {
@@ -52,6 +53,13 @@ pub(crate) fn size(bytes: u64) -> String {
 /// Formats a duration, as in `1m 30s`.
 pub(crate) fn duration(seconds: u64) -> String {
     humantime::format_duration(Duration::from_secs(seconds)).to_string()
+}
+
+/// Formats milliseconds since 1970 as RFC 3339 in UTC, which `--at` accepts.
+pub(crate) fn precise_time(unix_ms: u64) -> String {
+    let time =
+        DateTime::from_timestamp_millis(i64::try_from(unix_ms).unwrap_or(i64::MAX)).unwrap_or(DateTime::<Utc>::MAX_UTC);
+    time.to_rfc3339_opts(SecondsFormat::Millis, true)
 }
 
 /// Returns the name of a master state, for both text and JSON output.

@@ -43,7 +43,7 @@ impl Progress {
         self.show_after_delay();
     }
 
-    /// Advances the bar over a hole.
+    /// Advances the bar over bytes that need no transfer.
     pub(crate) fn skip(&mut self, bytes: u64) {
         self.bar.inc(bytes);
     }

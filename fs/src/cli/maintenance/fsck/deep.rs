@@ -1,12 +1,14 @@
 //! `cairn fsck --deep`: verifies every chunk of every blob, then reads the whole blob as `cairn get` does.
+//! Of former versions it verifies the chunks, each once per key, because versions may share most of their data.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 
 use cairn_proto::records::{Key, Segment};
 
 use super::report::{Problem, Report};
 use crate::cli::output::{Failure, Progress};
-use crate::client::{ChunkFault, Client, ClientError, FoundBlob};
+use crate::client::{ChunkFault, Client, ClientError, FoundBlob, HistoryError, Point};
 
 /// Number of keys per list request.
 const KEYS_PER_PAGE: u32 = 1_000;
@@ -24,9 +26,74 @@ pub(super) async fn verify_all_blobs(client: &Client, report: &mut Report) -> Re
         }
         match page.continue_after {
             Some(next) => after = Some(next),
-            None => return Ok(()),
+            None => return verify_history(client, report).await,
         }
     }
+}
+
+/// Verifies the chunks of all former versions.
+async fn verify_history(client: &Client, report: &mut Report) -> Result<(), Failure> {
+    let (mut after, mut has_more) = (None, client.status().await?.history.is_some());
+    while has_more {
+        let page = client.keys_with_history(after.as_ref()).await?;
+        for newest in &page.versions {
+            verify_versions(client, &newest.key, report).await?;
+        }
+        (has_more, after) = (page.continue_after.is_some(), page.continue_after);
+    }
+    Ok(())
+}
+
+async fn verify_versions(client: &Client, key: &Key, report: &mut Report) -> Result<(), Failure> {
+    let mut verified = HashSet::new();
+    for version in client.versions(key).await? {
+        let point = Point::Index(version.since_index);
+        let Some(found) = look_up_version(client, key, &point).await? else { continue };
+        let unverified = found.segments().iter().filter(|segment| verified.insert(segment.id));
+        let unverified: Vec<&Segment> = unverified.collect();
+        if version.ended_at_ms.is_none() {
+            continue;
+        }
+        let problems = check_chunks(client, key, &found, unverified).await?;
+        if !problems.is_empty() && is_same(look_up_version(client, key, &point).await?.as_ref(), &found) {
+            for problem in problems {
+                report.add(Problem {
+                    detail: format!("former version {}: {}", version.since_index, problem.detail),
+                    ..problem
+                });
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Returns `None` if the version has expired.
+async fn look_up_version(client: &Client, key: &Key, point: &Point) -> Result<Option<FoundBlob>, Failure> {
+    let view = match client.view_at(point).await {
+        Err(HistoryError::Off) => return Ok(None),
+        view => view?,
+    };
+    match view.look_up(key).await {
+        Err(ClientError::Refused { .. }) => Ok(None),
+        found => Ok(found?),
+    }
+}
+
+async fn check_chunks(
+    client: &Client,
+    key: &Key,
+    found: &FoundBlob,
+    segments: impl IntoIterator<Item = &Segment>,
+) -> Result<Vec<Problem>, ClientError> {
+    let mut problems = Vec::new();
+    for segment in segments {
+        for chunk in (0..segment.chunks.len()).filter(|chunk| segment.chunks[*chunk].place.is_some()) {
+            if let Err(fault) = client.check_chunk(found, segment, chunk).await? {
+                problems.push(chunk_problem(key, found, segment, chunk, fault));
+            }
+        }
+    }
+    Ok(problems)
 }
 
 /// Verifies one blob and returns its problems. Returns none if the blob was deleted or replaced during the check.
@@ -37,23 +104,19 @@ async fn verify_blob(
     progress: &mut Progress,
 ) -> Result<Vec<Problem>, Failure> {
     let Some(found) = client.look_up(key).await?.map(Arc::new) else { return Ok(Vec::new()) };
-    let mut problems = Vec::new();
     // Check the chunks first: reading the blob can trigger a repair, which would hide the damage from the report.
-    for segment in found.segments() {
-        for chunk in (0..segment.chunks.len()).filter(|chunk| segment.chunks[*chunk].place.is_some()) {
-            match client.check_chunk(&found, segment, chunk).await? {
-                Ok(_) => {}
-                Err(fault) => problems.push(chunk_problem(key, &found, segment, chunk, fault)),
-            }
-        }
-    }
+    let mut problems = check_chunks(client, key, &found, found.segments()).await?;
     match read_rows(client, &found, progress).await {
         Ok(()) => report.count_read(found.blob().size_bytes),
         Err(error @ ClientError::Corrupt { .. }) => problems.push(blob_problem("corrupt", key, &found, &error)),
         Err(error @ ClientError::TooFewChunks { .. }) => problems.push(blob_problem("unreadable", key, &found, &error)),
         Err(error) => return Err(error.into()),
     }
-    if problems.is_empty() || is_unchanged(client, key, &found).await? { Ok(problems) } else { Ok(Vec::new()) }
+    if problems.is_empty() || is_same(client.look_up(key).await?.as_ref(), &found) {
+        Ok(problems)
+    } else {
+        Ok(Vec::new())
+    }
 }
 
 async fn read_rows(client: &Client, found: &Arc<FoundBlob>, progress: &mut Progress) -> Result<(), ClientError> {
@@ -66,10 +129,9 @@ async fn read_rows(client: &Client, found: &Arc<FoundBlob>, progress: &mut Progr
     }
 }
 
-/// Returns whether `key` still refers to the same blob with the same chunk locations.
-async fn is_unchanged(client: &Client, key: &Key, found: &FoundBlob) -> Result<bool, ClientError> {
-    let now = client.look_up(key).await?;
-    Ok(now.is_some_and(|now| now.blob().id == found.blob().id && now.segments() == found.segments()))
+/// Returns whether a new lookup found the same blob with the same chunk locations.
+fn is_same(now: Option<&FoundBlob>, found: &FoundBlob) -> bool {
+    now.is_some_and(|now| now.blob().id == found.blob().id && now.segments() == found.segments())
 }
 
 fn blob_problem(kind: &'static str, key: &Key, found: &FoundBlob, error: &ClientError) -> Problem {
