@@ -37,6 +37,8 @@ pub struct Scale {
     pub small_files: u64,
     /// Duration for which the elected master is paused. Must exceed its lease plus the lease buffer.
     pub stop_master: Duration,
+    /// Number of times that a cluster is filled and emptied with the history on.
+    pub fillings: u64,
 }
 
 const MIB: u64 = 1 << 20;
@@ -59,6 +61,7 @@ pub const QUICK: Scale = Scale {
     master_kills: 2,
     small_files: 1_000,
     stop_master: Duration::from_secs(7),
+    fillings: 4,
 };
 /// The full scale, which checks the documented figures.
 pub const FULL: Scale = Scale {
@@ -78,6 +81,7 @@ pub const FULL: Scale = Scale {
     master_kills: 50,
     small_files: 10_000,
     stop_master: Duration::from_secs(30),
+    fillings: 10,
 };
 
 impl Scale {

@@ -6,7 +6,7 @@ use crate::{ClusterOptions, CommandOutput, DevCluster, Machine, Mount, fuse, too
 
 /// Definitions that every script gets. `here` and `there` are the two mounts, and the script runs in `here`.
 const PRELUDE: &str = r#"
-import errno, fcntl, os, signal, subprocess, sys, threading, time
+import contextlib, errno, fcntl, json, os, signal, subprocess, sys, tempfile, threading, time
 here, there, cairn = sys.argv[1:4]
 here_pid = int(sys.argv[4])
 os.chdir(here)
@@ -47,6 +47,24 @@ def in_thread(call, *arguments):
     from concurrent.futures import ThreadPoolExecutor
     with ThreadPoolExecutor(1) as pool:
         return pool.submit(call, *arguments).result()
+
+def run(*arguments, code=0):
+    """Runs the program, checks its exit code, and returns both of its outputs."""
+    result = subprocess.run([cairn, *arguments], capture_output=True, text=True)
+    assert result.returncode == code, result
+    return result.stdout + result.stderr
+
+@contextlib.contextmanager
+def mounted(*options):
+    """Mounts the cluster once more."""
+    path = tempfile.mkdtemp(dir=os.path.dirname(here))
+    process = subprocess.Popen([cairn, "mount", path, *options], stdout=subprocess.PIPE)
+    try:
+        assert process.stdout.readline(), "the mount failed"
+        yield path
+    finally:
+        process.terminate()
+        process.wait()
 
 def put(key, data):
     """Commits a file without a write session on either mount."""

@@ -1,9 +1,13 @@
 //! Fault injection for a [`DevCluster`]: killing, pausing and restarting daemons.
 
+use std::path::PathBuf;
+
 use nix::sys::signal::Signal;
+use serde::Serialize;
 
 use super::{DevCluster, REJOIN_DEADLINE};
 use crate::command_output::CommandOutput;
+use crate::foreground_daemon::ForegroundDaemon;
 use crate::fuse;
 use crate::watchdog::processes_of;
 
@@ -59,4 +63,38 @@ impl DevCluster {
         }
         self.wait_nodes(REJOIN_DEADLINE, "active", &self.node_names());
     }
+
+    /// Restarts all nodes as child processes of the test, with a storage limit.
+    ///
+    /// # Panics
+    /// Panics if a node does not become active.
+    #[must_use]
+    #[track_caller]
+    pub fn restart_nodes_with_limit(&self, limit: &str) -> Vec<ForegroundDaemon> {
+        let (names, directory) = (self.node_names(), self.scratch_dir("limited"));
+        let restart = |name: &String| {
+            let masters = self.masters().split(',').collect();
+            let config = LimitedNode { name, dir: self.data(name), listen: self.address(name), masters, limit };
+            self.dev_kill(name).expect_success();
+            let file = directory.join(format!("{name}.toml"));
+            let text = toml::to_string(&config).expect("the configuration has only strings");
+            std::fs::write(&file, text).expect("failed to write to the test directory");
+            ForegroundDaemon::start(
+                &["node", "--config", &file.to_string_lossy()],
+                &directory.join(format!("{name}.log")),
+            )
+        };
+        let nodes = names.iter().map(restart).collect();
+        self.wait_nodes(REJOIN_DEADLINE, "active", &names);
+        nodes
+    }
+}
+
+#[derive(Serialize)]
+struct LimitedNode<'texts> {
+    name: &'texts str,
+    dir: PathBuf,
+    listen: String,
+    masters: Vec<&'texts str>,
+    limit: &'texts str,
 }

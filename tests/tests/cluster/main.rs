@@ -10,6 +10,7 @@ mod commands;
 mod compatibility;
 mod durability;
 mod harness;
+mod history;
 mod masters;
 mod mount;
 mod network;

@@ -1,12 +1,8 @@
 //! Goal: full nodes refuse writes early with `ENOSPC`, and stored files stay intact.
 
-use std::fs;
-use std::path::PathBuf;
 use std::time::Duration;
 
-use serde::Serialize;
-
-use cairn_tests::{ClusterOptions, DevCluster, ForegroundDaemon, Machine, fuse, tools, wait, workload};
+use cairn_tests::{ClusterOptions, DevCluster, Machine, fuse, tools, wait, workload};
 
 /// Storage limit of each node.
 const LIMIT: &str = "96MiB";
@@ -15,26 +11,6 @@ const OVERSIZED_BYTES: u64 = 400 << 20;
 /// Time allowed for aborted writes to be collected and their space to be reported as free.
 const FREE_SPACE_DEADLINE: Duration = Duration::from_mins(1);
 
-#[derive(Serialize)]
-struct NodeConfig<'texts> {
-    name: &'texts str,
-    dir: PathBuf,
-    listen: String,
-    masters: Vec<&'texts str>,
-    limit: &'texts str,
-}
-
-/// Restarts a node as a child process of the test, with a storage limit.
-fn restart_with_limit(cluster: &DevCluster, name: &str) -> ForegroundDaemon {
-    let masters = cluster.masters().split(',').collect();
-    let config = NodeConfig { name, dir: cluster.data(name), listen: cluster.address(name), masters, limit: LIMIT };
-    cluster.dev_kill(name).expect_success();
-    let directory = cluster.scratch_dir("limited");
-    let file = directory.join(format!("{name}.toml"));
-    fs::write(&file, toml::to_string(&config).unwrap()).unwrap();
-    ForegroundDaemon::start(&["node", "--config", file.to_str().unwrap()], &directory.join(format!("{name}.log")))
-}
-
 #[test]
 fn full_nodes_refuse_with_enospc_and_lose_nothing() {
     if !fuse::is_usable() {
@@ -42,9 +18,7 @@ fn full_nodes_refuse_with_enospc_and_lose_nothing() {
     }
     let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small().mounted());
-    let names = cluster.node_names();
-    let _nodes: Vec<_> = names.iter().map(|name| restart_with_limit(&cluster, name)).collect();
-    cluster.wait_nodes(FREE_SPACE_DEADLINE, "active", &names);
+    let _nodes = cluster.restart_nodes_with_limit(LIMIT);
     let limit = cluster.status().node("node-1").limit_bytes;
     assert_eq!(limit, 96 << 20, "the node should report its configured limit");
 

@@ -1,0 +1,8 @@
+//! Former versions, snapshots, quotas and recoding.
+
+mod maintenance;
+mod quotas;
+mod recode;
+mod rights;
+mod space;
+mod undo;

@@ -1,0 +1,82 @@
+//! Goal: recoding changes only the layout of a file, whatever programs do with it meanwhile.
+
+use cairn_tests::TwoMounts;
+
+const LAYOUTS: &str = r#"
+def layout(key):
+    return json.loads(run("stat", key, "--json"))["layout"]
+
+def recode(pattern, *options):
+    return json.loads(run("recode", pattern, "--json", *options))
+"#;
+
+#[test]
+fn s73_recoded_files_keep_their_contents_attributes_and_open_handles() {
+    let Some(mounts) = TwoMounts::start() else { return };
+    let script = r#"
+files = {"empty": b"", "inline": b"tiny", "read": os.urandom(3 << 20), "edited": os.urandom(1 << 20), "log": b"a" * 200000}
+for name, data in files.items():
+    write(name, data)
+shell("truncate -s 1G sparse; echo end >> sparse; chmod 640 *; touch -d 2001-02-03 *; sync .")
+def identity(name):
+    status = os.stat(f"{there}/{name}")
+    return status.st_ino, status.st_mode, status.st_mtime_ns, status.st_size
+until(lambda: all(identity(name)[2] < 10**18 for name in os.listdir(here)))
+before = {name: identity(name) for name in os.listdir(here)}
+
+reader, editor, appender = open("read", "rb", 0), open("edited", "r+b", 0), open("log", "ab", 0)
+head = reader.read(1000)
+appender.write(b"before")
+assert recode("*", "--layout", "1+2")["recoded_files"] == 5
+assert {layout(name) for name in before if name != "empty"} == {"1+2"}
+assert {name: identity(name) for name in before} == before and os.stat("sparse").st_blocks < 1000
+
+editor.seek(500000), editor.write(b"changed"), editor.close()
+appender.write(b"after"), appender.close()
+assert head + reader.read() == files["read"]
+files["edited"] = files["edited"][:500000] + b"changed" + files["edited"][500007:]
+files["log"] += b"beforeafter"
+assert {name: stored(name) for name in files} == files
+
+recode("*", "--layout", "1+2")
+assert recode("*", "--layout", "1+2")["skipped_files"] == 6
+assert {name: stored(name) for name in files} == files
+run("recode", "*", "--layout", "6+3", code=5), run("recode", "none*", code=3), run("fsck", "--deep")
+"#;
+    mounts.run(&format!("{LAYOUTS}{script}"));
+}
+
+#[test]
+fn s73_no_write_is_lost_while_a_file_is_recoded_back_and_forth() {
+    let Some(mounts) = TwoMounts::start() else { return };
+    let script = r#"
+from concurrent.futures import ThreadPoolExecutor
+expected = {"edited": bytearray(os.urandom(400000)), "log": bytearray(os.urandom(200000))}
+for name, data in expected.items():
+    write(name, data)
+
+def recode_repeatedly():
+    recoded = 0
+    while recoded < 12:
+        for chunks in ["1+2", "2+1"]:
+            # A file that keeps changing is reported as failed, which is allowed here.
+            result = subprocess.run([cairn, "recode", "*", "--json", "--layout", chunks], capture_output=True)
+            recoded += json.loads(result.stdout)["recoded_files"]
+
+with ThreadPoolExecutor(1) as pool:
+    recoding, step = pool.submit(recode_repeatedly), 0
+    while not recoding.done():
+        step += 1
+        data, offset = os.urandom(100), step * 7919 % 399000
+        with open("edited", "r+b") as file:
+            file.seek(offset), file.write(data)
+            assert stored("edited") == expected["edited"]
+        expected["edited"][offset:offset + 100] = data
+        write("log", data, "ab")
+        expected["log"] += data
+        assert stored("log") == expected["log"]
+    recoding.result()
+assert {name: stored(name) for name in expected} == expected
+"#;
+    mounts.run(&format!("{LAYOUTS}{script}"));
+}
