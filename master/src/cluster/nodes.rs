@@ -12,6 +12,7 @@ mod heartbeat_schedule;
 mod intent;
 mod join_decision;
 mod joined_nodes;
+mod lost_data;
 mod manager;
 mod member;
 mod membership;

@@ -60,6 +60,12 @@ impl KeyClient {
         client
     }
 
+    /// Elects a new master, whose jobs have not run yet.
+    pub(crate) async fn elect_again(self) -> Self {
+        let world = self.world.elect_again().await;
+        Self { jobs: RefCell::new(Some((world.leader.history_upkeep(), world.leader.collection()))), world, ..self }
+    }
+
     pub(crate) fn now_ms(&self) -> u64 {
         self.clock.unix_ms()
     }

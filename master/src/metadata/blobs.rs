@@ -32,5 +32,6 @@ pub(crate) use look_up::{LookupScope, LookupTarget, look_up};
 pub(crate) use manager::Blobs;
 pub(crate) use pages::{check_page_list, summarize_page};
 pub use pattern::Pattern;
+pub(crate) use purge::drop_versions;
 pub(crate) use rename::{RenameRequest, plan_rename};
 pub(crate) use set_attributes::plan_set_attributes;

@@ -1,6 +1,8 @@
 //! The managers, in-memory state and jobs of the elected master. They are created at each election and dropped when the
 //! lease ends.
 
+mod status;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,9 +17,9 @@ use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 
 use crate::clock::Clock;
-use crate::cluster::cluster_settings::{SettingsManager, contradictions};
+use crate::cluster::cluster_settings::SettingsManager;
 use crate::cluster::nodes::{NodeClient, NodeCommands, NodeTiming, Nodes, SegmentTokens};
-use crate::cluster::scheduler::{Score, placeable_bytes};
+use crate::cluster::scheduler::Score;
 use crate::cluster::sessions::{ReadReport, Sessions};
 use crate::cluster::status::CensusCache;
 use crate::cluster::transactions::{
@@ -30,14 +32,14 @@ use crate::maintenance::fsck::FsckRunner;
 use crate::maintenance::jobs::{GarbageCollection, HistoryUpkeep, OrphanSweep, Rebalancing, Repair, RepairSettings};
 use crate::metadata::access::{AccessKeys, own_prefixes, rights};
 use crate::metadata::blobs::Blobs;
-use crate::metadata::history::{HistoryManager, oldest_time};
+use crate::metadata::history::HistoryManager;
 use crate::metadata::kv::KeyValueManager;
 use crate::metadata::quotas::QuotaManager;
 use crate::metadata::watch::Watchers;
 use crate::state::State;
 use crate::state::failure::{Failure, StateError};
 use crate::state::format::{allows_pages, update_allowed_format};
-use crate::state::history::{history_period, update_recording};
+use crate::state::history::update_recording;
 use crate::state::key_rules::KeyRules;
 use crate::state::ledger::Ledger;
 use crate::state::lineage::RollbackGuard;
@@ -50,8 +52,6 @@ use crate::store::{Epoch, Store};
 const EXPIRY_INTERVAL: Duration = Duration::from_millis(250);
 /// Interval between checks of the state formats that the masters support.
 const FORMAT_CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// Number of heartbeat intervals after an election within which a live client is expected to report its open writes.
-const REPORT_WAIT_HEARTBEATS: u32 = 5;
 
 /// The validated settings of the elected master's components.
 #[derive(Debug, Clone)]
@@ -234,13 +234,14 @@ impl LeaderState {
     /// Starts node polling and the background jobs, which run until `stop` is cancelled.
     pub(crate) fn start(self: &Arc<Self>, stop: &CancellationToken) -> JoinSet<()> {
         let mut tasks = JoinSet::new();
+        // First, because the heartbeats report its state.
+        tasks.spawn(self.history_upkeep().run(stop.clone()));
         tasks.spawn(Arc::clone(&self.guard).keep_records(stop.clone()));
         tasks.spawn(Arc::clone(&self.nodes).run_heartbeats(stop.clone()));
         tasks.spawn(Arc::clone(self.nodes.commands().tokens()).run_key_rotation(stop.clone()));
         tasks.spawn(self.access_keys.clone().disable_expired(stop.clone()));
         tasks.spawn(Arc::clone(&self.nodes).run_record_updates(stop.clone()));
         tasks.spawn(self.collection().run(stop.clone()));
-        tasks.spawn(self.history_upkeep().run(stop.clone()));
         tasks.spawn(self.quotas.clone().run_counts(stop.clone()));
         tasks.spawn(Arc::clone(&self.reconstruction).run(stop.clone()));
         tasks.spawn(Arc::clone(&self.rebalancing).run(stop.clone()));
@@ -301,7 +302,12 @@ impl LeaderState {
 
     /// Creates the job that expires and thins the history.
     pub(crate) fn history_upkeep(&self) -> HistoryUpkeep {
-        HistoryUpkeep::new(self.ledger.clone(), Arc::clone(&self.clock), Arc::clone(&self.nodes))
+        HistoryUpkeep::new(
+            self.ledger.clone(),
+            Arc::clone(&self.clock),
+            Arc::clone(&self.nodes),
+            Arc::clone(&self.reconstruction),
+        )
     }
 
     /// Returns the repair job.
@@ -513,76 +519,5 @@ impl LeaderState {
     #[cfg(test)]
     pub(crate) fn transactions(&self) -> &TransactionTable {
         &self.transactions
-    }
-
-    /// Returns the cluster status. The caller fills in the list of masters.
-    pub(crate) async fn status(&self) -> Result<wire::GetStatusResponse, Failure> {
-        let census = self.census.census().await?;
-        let view = self.ledger.view()?;
-        let state = State(view.as_ref());
-        let (cluster, period) = (state.cluster_settings()?, history_period(&state)?.unwrap_or_default());
-        let layout = &cluster.layout;
-        let (free, limits) = self.nodes.free_space_and_limits();
-        let total_bytes = placeable_bytes(&limits, layout);
-        let history = wire::HistoryStatus {
-            period_ms: whole_ms(period),
-            oldest_ms: oldest_time(&state)?,
-            versions: census.history.versions,
-            lost_versions: census.lost_versions,
-            held_bytes: census.history.held_bytes,
-            reclaimable_bytes: census.history.reclaimable_bytes,
-            snapshots: census.history.snapshots,
-        };
-        let settings = wire::ClusterSettings { history_ms: Some(history.period_ms), ..cluster.into() };
-        let (writable, unwritable) = self.nodes.candidates();
-        let (sessions, now) = (self.sessions.table(), self.clock.now());
-        // Count unreported sessions first, so that a session that reports in between appears in at least one count.
-        let unreported = sessions.count_awaited(now, self.settings.session_heartbeat * REPORT_WAIT_HEARTBEATS);
-        let writes = RedundancyCheck::new(&self.nodes, &self.transactions).count(|id| sessions.is_silent(id, now));
-        // Read this flag before the pending repairs: once it is false, their count is complete.
-        let counting_repairs = self.reconstruction.is_backlog_provisional();
-        let review = self.nodes.review_status(&State(self.ledger.view()?.as_ref()))?;
-        Ok(wire::GetStatusResponse {
-            cluster: self.cluster.to_wire(),
-            masters: Vec::new(),
-            nodes: self.nodes.infos(),
-            redundancy: census
-                .redundancy
-                .into_iter()
-                .map(|(spare_chunks, blobs)| wire::RedundancyCount { spare_chunks, blobs })
-                .collect(),
-            lost_blobs: census.lost_blobs,
-            lost_keys: census.lost_keys,
-            domain_levels: census
-                .levels
-                .into_iter()
-                .filter(|(level, _)| level.domains > 1)
-                .map(|(level, endangered_blobs)| wire::DomainLevel {
-                    label: level.label,
-                    domains: level.domains as u64,
-                    endangered_blobs,
-                })
-                .collect(),
-            keys: census.keys,
-            stored_bytes: census.stored_bytes,
-            free_bytes: (placeable_bytes(&free, layout) + history.reclaimable_bytes).min(total_bytes),
-            total_bytes,
-            pending_repairs: census.pending_repairs.max(self.reconstruction.pending()),
-            sessions: self.sessions.table().len() as u64,
-            open_transactions: self.transactions.len() as u64,
-            default_layout: Some(wire_layout(layout)),
-            older_state: self.guard.older(),
-            setting_contradictions: contradictions(&self.settings.cluster, &settings),
-            shortage: self.ledger.shortage().unwrap_or_default(),
-            writable_nodes: writable.iter().filter(|node| node.free_bytes > 0).count() as u64,
-            unwritable_nodes: unwritable,
-            restoring_writes: writes.restoring,
-            degraded_writes: writes.stuck,
-            unreported_sessions: unreported as u64,
-            comparing_nodes: review.comparing,
-            unreviewed_nodes: review.unreviewed,
-            counting_repairs,
-            history: Some(history),
-        })
     }
 }

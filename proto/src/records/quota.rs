@@ -48,7 +48,8 @@ impl wire::Quota {
         let why = if let Some(limit) = exceeded(self.used_keys, change.keys, limits.keys) {
             format!("the limit is {limit} keys, and {} exist", self.used_keys)
         } else if let Some(limit) = exceeded(self.used_bytes, change.bytes, limits.bytes) {
-            format!("the limit is {}, and {} are used", size(limit), size(self.used_bytes))
+            let (used, needed) = (size(self.used_bytes), size(change.bytes.unsigned_abs()));
+            format!("the limit is {}, {used} are used, and {needed} more are needed", size(limit))
         } else {
             return Ok(());
         };

@@ -78,6 +78,8 @@ pub(super) fn plan_adoption(
         plan_earlier_segment(session, earlier, &commit.key, context)?;
     }
     KeyChanges::collect(session, context.now_ms, |session, key_changes| {
+        // The files were within their quota when they were written, and a refusal would lose them.
+        key_changes.ignore_quota_limits();
         let mut displaced_to = String::new();
         let stamped = State(session).stamped_entry(&commit.key)?;
         let current = stamped.map(|stamped| State(session).blob(stamped.entry.blob)).transpose()?.flatten();

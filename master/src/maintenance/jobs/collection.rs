@@ -16,8 +16,10 @@ use crate::clock::Clock;
 use crate::cluster::nodes::Nodes;
 use crate::cluster::sessions::Sessions;
 use crate::state::failure::{Failure, StateError};
+use crate::state::history::Horizon;
 use crate::state::keys;
 use crate::state::ledger::Ledger;
+use crate::state::settings_record::whole_ms;
 use crate::state::{State, damaged, decode_deleted};
 use crate::store::StoreSession;
 
@@ -138,6 +140,11 @@ impl GarbageCollection {
     fn expired_deletions(&mut self) -> Result<Vec<Deletion>, StateError> {
         let view = self.ledger.view()?;
         let period = State(view.as_ref()).cluster_settings()?.collection_grace;
+        // An election restarts the tracker, but must not delay the space that the history has given up for a writer.
+        let horizon = Horizon::read(&State(view.as_ref()))?;
+        if horizon.at_ms.saturating_add(whole_ms(period)) <= self.clock.unix_ms() {
+            self.grace.expire_through(horizon.index);
+        }
         let past = self.grace.advance(self.clock.now(), view.applied_index(), period);
         let page = State(view.as_ref()).page(keys::DELETED, &self.deleted_from, DELETIONS_PER_ROUND)?;
         let mut deleted = Vec::new();

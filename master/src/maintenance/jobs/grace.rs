@@ -15,6 +15,11 @@ pub(crate) struct GraceTracker {
 }
 
 impl GraceTracker {
+    /// Records that the grace period of all indexes up to `index` is known to be over.
+    pub(crate) fn expire_through(&mut self, index: u64) {
+        self.expired_index = self.expired_index.max(index);
+    }
+
     /// Records the index applied at `now`, and returns the highest index whose grace period has expired. A change of
     /// `period` applies to every index that has not expired yet.
     pub(crate) fn advance(&mut self, now: Instant, applied_index: u64, period: Duration) -> u64 {
@@ -22,7 +27,7 @@ impl GraceTracker {
             if now.saturating_duration_since(at) < period {
                 break;
             }
-            self.expired_index = index;
+            self.expire_through(index);
             self.samples.pop_front();
         }
         let spacing = period / SAMPLES_PER_PERIOD;

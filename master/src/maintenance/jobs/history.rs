@@ -1,6 +1,7 @@
 //! The job that keeps the history within its period and the free space, and thins out files that change often.
 
 mod expiry;
+mod lost;
 mod space;
 #[cfg(test)]
 mod tests;
@@ -15,9 +16,11 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use expiry::{SweepLimit, Swept, plan_sweep};
+use lost::LostVersions;
 use space::{Pacing, Shortfall};
 use thinning::{VERSIONS_KEPT_WHOLE, plan_thinning};
 
+use super::Repair;
 use crate::clock::Clock;
 use crate::cluster::nodes::Nodes;
 use crate::state::failure::{Failure, StateError};
@@ -31,8 +34,8 @@ use crate::store::StoreSession;
 const ROUND_INTERVAL: Duration = Duration::from_millis(500);
 /// Maximum number of commands of one kind in a round.
 const COMMANDS_PER_ROUND: usize = 256;
-/// Maximum number of timeline records whose keys are thinned in a round.
-const THINNED_RECORDS_PER_ROUND: usize = 65_536;
+/// Number of changes after which a round examines no more keys for thinning.
+const THINNED_CHANGES_PER_ROUND: usize = 65_536;
 /// A version may be dropped for space this long before its grace period ends, so that its chunks are deleted no later
 /// than without history.
 const GRACE_LEAD: Duration = Duration::from_secs(2);
@@ -45,8 +48,9 @@ pub(crate) struct HistoryUpkeep {
     clock: Arc<dyn Clock>,
     nodes: Arc<Nodes>,
     pacing: Pacing,
-    /// The last time at which a sweep released data.
-    released_at: Option<Instant>,
+    lost: LostVersions,
+    /// The last time at which a sweep released data. That of an earlier master counts as the time of the election.
+    released_at: Instant,
     /// The log index up to which changed keys have been thinned. A key that an election lets the job miss is thinned
     /// at its next change.
     thinned_index: Option<u64>,
@@ -54,8 +58,11 @@ pub(crate) struct HistoryUpkeep {
 
 impl HistoryUpkeep {
     /// Creates the job for a newly elected master.
-    pub(crate) fn new(ledger: Ledger, clock: Arc<dyn Clock>, nodes: Arc<Nodes>) -> Self {
-        Self { ledger, clock, nodes, pacing: Pacing::default(), released_at: None, thinned_index: None }
+    pub(crate) fn new(ledger: Ledger, clock: Arc<dyn Clock>, nodes: Arc<Nodes>, repair: Arc<Repair>) -> Self {
+        // Writers that are waiting for the previous master must keep waiting until the first round has decided.
+        nodes.commands().reclaim().set_possible(true);
+        let lost = LostVersions::new(ledger.clone(), Arc::clone(&clock), Arc::clone(&nodes), repair);
+        Self { ledger, released_at: clock.now(), clock, nodes, pacing: Pacing::default(), lost, thinned_index: None }
     }
 
     /// Runs the job until `stop` is cancelled.
@@ -83,7 +90,8 @@ impl HistoryUpkeep {
         let before_ms = if period.is_zero() { u64::MAX } else { self.clock.unix_ms().saturating_sub(whole_ms(period)) };
         self.sweep(SweepLimit { before_ms, bytes: u64::MAX }).await?;
         self.free_space().await?;
-        self.thin().await
+        self.thin().await?;
+        self.lost.round().await
     }
 
     /// Deletes the temporary snapshots of sessions that have ended.
@@ -108,7 +116,7 @@ impl HistoryUpkeep {
             total = Swept { records: total.records + swept.records, bytes: total.bytes.saturating_add(swept.bytes) };
         }
         if total.bytes > 0 {
-            self.released_at = Some(self.clock.now());
+            self.released_at = self.clock.now();
         }
         Ok(total)
     }
@@ -137,8 +145,9 @@ impl HistoryUpkeep {
         }
         let view = self.ledger.view()?;
         let state = State(view.as_ref());
-        let oldest = state.timeline(Horizon::read(&state)?.swept_index, 1)?.pop();
-        let is_deleting = self.released_at.is_some_and(|at| self.clock.now() < at + DELETION_WAIT);
+        let swept_index = Horizon::read(&state)?.swept_index;
+        let oldest = state.next_in_timeline(swept_index)?;
+        let is_deleting = swept_index > 0 && self.clock.now() < self.released_at + DELETION_WAIT;
         self.nodes
             .commands()
             .reclaim()
@@ -149,7 +158,7 @@ impl HistoryUpkeep {
     /// Thins the versions of the keys that have changed since the last round.
     async fn thin(&mut self) -> Result<(), Failure> {
         let after = *self.thinned_index.get_or_insert(self.ledger.view()?.applied_index());
-        if State(self.ledger.view()?.as_ref()).timeline(after, 1)?.is_empty() {
+        if State(self.ledger.view()?.as_ref()).next_in_timeline(after)?.is_none() {
             return Ok(());
         }
         let (crowded, through) = self.ledger.scan(0, move |state| Ok(crowded_keys(state, after)?)).await?;
@@ -187,7 +196,7 @@ fn is_collecting(state: &State<'_>) -> Result<bool, StateError> {
 
 /// Returns the keys that changed after log index `after` and have versions to thin, and the last index examined.
 fn crowded_keys(state: &State<'_>, after: u64) -> Result<(Vec<String>, u64), StateError> {
-    let records = state.timeline(after, THINNED_RECORDS_PER_ROUND)?;
+    let records = state.timeline_batch(after, THINNED_CHANGES_PER_ROUND)?;
     let through = records.last().map_or(after, |(index, _)| *index);
     let mut crowded = Vec::new();
     for key in records.into_iter().flat_map(|(_, record)| record.ended).collect::<BTreeSet<_>>() {

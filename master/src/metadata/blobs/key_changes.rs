@@ -45,6 +45,7 @@ pub(crate) struct KeyChanges {
     /// The affected quotas by prefix, each with the change of its usage.
     quotas: BTreeMap<String, (wire::Quota, Usage)>,
     removals: Vec<RemovedBlob>,
+    ignores_limits: bool,
 }
 
 impl KeyChanges {
@@ -60,6 +61,11 @@ impl KeyChanges {
         let result = plan(session, &mut changes)?;
         changes.finish(session)?;
         Ok(result)
+    }
+
+    /// Lets the following changes exceed the quotas. Their usage is still counted.
+    pub(crate) fn ignore_quota_limits(&mut self) {
+        self.ignores_limits = true;
     }
 
     /// Returns the blobs marked deleted so far.
@@ -110,6 +116,7 @@ impl KeyChanges {
             let change = Usage::of(update.new.as_ref()).minus(Usage::of(update.old.as_ref()));
             // A condition on the counters would serialize all commands under a quota. The additions enforce the limits.
             for quota in State(session.view()).quotas_over(&self.rules, update.key.as_str())? {
+                let quota = wire::Quota { limits: quota.limits.filter(|_| !self.ignores_limits), ..quota };
                 let (_, sum) = affected.entry(quota.prefix.clone()).or_insert((quota, Usage::default()));
                 *sum = sum.plus(change);
             }
@@ -168,9 +175,8 @@ impl KeyChanges {
             };
             let blob = self.blobs.get_mut(&entry.entry.blob).expect("`apply` has read the blob of each old entry");
             blob.versions += 1;
-            let is_moved = self.changed.iter().any(|(other, change)| {
-                other != key && change.after.is_some_and(|after| after.entry.blob == entry.entry.blob)
-            });
+            let is_moved =
+                blob.blob.state == BlobState::Live && after.is_none_or(|after| after.entry.blob != blob.blob.id);
             let end = version_end(&entry, after.as_ref(), is_moved);
             Version { key: key.clone(), entry, since, until: 0, ended_at_ms: at_ms, end, is_moved }.write(session);
             timeline.ended.push(key.to_string());

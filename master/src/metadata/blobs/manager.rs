@@ -210,7 +210,10 @@ impl Blobs {
         let context = self.commit_context(id, origin, Vec::new()).await?;
         let plan = |session: &mut StoreSession, key_changes: &mut KeyChanges| {
             self.ledger.check_free_space()?;
-            plan_restore(session, &request, &context, key_changes)
+            // The check reads a view, so that repairs of the segments do not conflict with the command.
+            let view = self.ledger.view()?;
+            let is_lost = |blob: &_| self.nodes.has_lost_data(&State(view.as_ref()), blob);
+            plan_restore(session, &request, &context, is_lost, key_changes)
         };
         self.change_keys(id, plan).await
     }

@@ -1,12 +1,12 @@
 //! Drops the history of one key.
 //!
-//! A file that was renamed has versions with the same blob under its other keys. They are dropped too, because the
-//! data would otherwise stay readable.
+//! A file that was renamed has versions under its earlier keys. They are dropped too, because the data would otherwise
+//! stay readable.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use cairn_proto::ids::BlobId;
-use cairn_proto::records::{BlobState, Key};
+use cairn_proto::records::{BlobState, Key, KeyEntry};
 use cairn_proto::wire;
 
 use crate::state::failure::{Failure, StateError};
@@ -24,6 +24,24 @@ const NAMED_SNAPSHOTS_LIMIT: usize = 16;
 pub(super) async fn purge_versions(ledger: &Ledger, key: &Key) -> Result<wire::PurgeResponse, Failure> {
     let purged_key = key.clone();
     let versions = ledger.scan(0, move |state| Ok(versions_to_purge(state, &purged_key)?)).await?;
+    let mut purged = drop_versions(ledger, &versions).await?;
+    let view = ledger.view()?;
+    let current = State(view.as_ref()).entry(key)?.map(|found| found.record.blob);
+    let mut held_by_blob: HashMap<BlobId, u64> = HashMap::new();
+    for version in &versions {
+        let is_held = State(view.as_ref()).version_since(version.key.as_str(), version.since)?.is_some();
+        *held_by_blob.entry(version.entry.entry.blob).or_default() += u64::from(is_held);
+    }
+    for (id, held) in held_by_blob.into_iter().filter(|(id, _)| current != Some(*id)) {
+        let Some(found) = State(view.as_ref()).blob(id)? else { continue };
+        let has_other_key = found.record.blob.state == BlobState::Live || found.record.versions > held;
+        purged.renamed_blobs += u64::from(has_other_key);
+    }
+    Ok(purged)
+}
+
+/// Drops those of `versions` that still exist and that no snapshot holds.
+pub(crate) async fn drop_versions(ledger: &Ledger, versions: &[Version]) -> Result<wire::PurgeResponse, Failure> {
     let (mut purged, mut holders) = (wire::PurgeResponse::default(), BTreeSet::new());
     for batch in versions.chunks(VERSIONS_PER_COMMAND) {
         let done = ledger.transact(|session| Ok(plan_batch(session, batch)?)).await?;
@@ -32,36 +50,29 @@ pub(super) async fn purge_versions(ledger: &Ledger, key: &Key) -> Result<wire::P
         purged.applied_index = done.index;
         holders.extend(done.result.holders);
     }
-    let view = ledger.view()?;
-    let current = State(view.as_ref()).entry(key)?.map(|found| found.record.blob);
-    for id in versions.iter().map(|version| version.entry.entry.blob).collect::<BTreeSet<_>>() {
-        let is_live = State(view.as_ref()).blob(id)?.is_some_and(|found| found.record.blob.state == BlobState::Live);
-        purged.renamed_blobs += u64::from(is_live && current != Some(id));
-    }
     Ok(wire::PurgeResponse { snapshots: holders.into_iter().take(NAMED_SNAPSHOTS_LIMIT).collect(), ..purged })
 }
 
-/// Returns the versions of `key`, preceded by the versions of the same blobs under other keys. In this order, a purge
-/// that was interrupted still finds the rest.
+/// Returns the versions of `key`, and those that its files had under earlier keys. They are in the order in which they
+/// began, so a purge that was interrupted still finds the rest.
 fn versions_to_purge(state: &State<'_>, key: &Key) -> Result<Vec<Version>, StateError> {
-    let own = state.versions(key.as_str(), u64::MAX, usize::MAX)?;
-    let mut blobs_by_key: HashMap<String, BTreeSet<BlobId>> = HashMap::new();
-    for blob in own.iter().map(|version| version.entry.entry.blob).collect::<BTreeSet<_>>() {
+    let mut pending = state.versions(key.as_str(), u64::MAX, usize::MAX)?;
+    let (mut versions, mut followed) = (BTreeMap::new(), HashSet::new());
+    while let Some(version) = pending.pop() {
+        let KeyEntry { blob, file, .. } = version.entry.entry;
         state.each(&keys::moves(blob), |at, found| {
-            let other = std::str::from_utf8(&found.record).map_err(|error| damaged(at, &error))?;
-            blobs_by_key.entry(other.to_owned()).or_default().insert(blob);
+            let invalid = || damaged(at, &"the record names no version");
+            let since = at.last_chunk().copied().map(u64::from_be_bytes).ok_or_else(invalid)?;
+            if since < version.since && followed.insert((blob, since)) {
+                let earlier = std::str::from_utf8(&found.record).map_err(|_| invalid())?;
+                let all = state.versions(earlier, since, usize::MAX)?.into_iter();
+                pending.extend(all.filter(|earlier| earlier.entry.entry.file == file));
+            }
             Ok(())
         })?;
+        versions.insert((version.since, version.key.clone()), version);
     }
-    blobs_by_key.remove(key.as_str());
-    let mut versions = Vec::new();
-    for (other, blobs) in blobs_by_key {
-        // Oldest first, because only the newest version of a blob under that key has a `moved/` record.
-        let all = state.versions(&other, u64::MAX, usize::MAX)?.into_iter().rev();
-        versions.extend(all.filter(|version| blobs.contains(&version.entry.entry.blob)));
-    }
-    versions.extend(own);
-    Ok(versions)
+    Ok(versions.into_values().collect())
 }
 
 #[derive(Debug, Default)]

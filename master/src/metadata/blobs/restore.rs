@@ -5,7 +5,8 @@ use cairn_proto::records::{Key, Precondition};
 use cairn_proto::{Refusal, wire};
 
 use super::{CommitContext, CommitRequest, KeyChanges, plan_commit};
-use crate::state::failure::Failure;
+use crate::state::blob_record::BlobRecord;
+use crate::state::failure::{Failure, StateError};
 use crate::state::overwrite::Overwrite;
 use crate::state::{State, damaged, keys};
 use crate::store::StoreSession;
@@ -36,6 +37,7 @@ pub(super) fn plan_restore(
     session: &mut StoreSession,
     request: &RestoreRequest,
     context: &CommitContext,
+    is_lost: impl FnOnce(&BlobRecord) -> Result<bool, StateError>,
     key_changes: &mut KeyChanges,
 ) -> Result<wire::CommitBlobResponse, Failure> {
     let (state, key) = (State(session), &request.key);
@@ -46,6 +48,10 @@ pub(super) fn plan_restore(
         state.entry_at(key, request.at_index)?.ok_or_else(|| Refusal::KeyNotFound { key: key.to_string() })?.entry;
     let missing = || damaged(&keys::key(key), &format!("a version points at blob {}, which is missing", old.blob));
     let source = state.blob(old.blob)?.ok_or_else(|| Failure::State(missing().into()))?.record;
+    if is_lost(&source)? {
+        let why = "the data of that version is lost; choose another one (cairn versions), or restore a backup";
+        return Err(Refusal::NodeRefused { why: why.to_owned() }.into());
+    }
     let commit = CommitRequest {
         key: key.clone(),
         precondition: request.precondition,

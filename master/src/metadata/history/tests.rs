@@ -230,3 +230,20 @@ async fn history_is_refused_until_every_master_supports_it() {
     assert!(has_history_format(&State(&session)).unwrap());
     plan_use_of_history(&mut session, &[Some(3), None]).expect("a master that is down cannot be an older one");
 }
+
+#[tokio::test(start_paused = true)]
+async fn purge_covers_earlier_keys_of_the_file_and_reports_later_ones() {
+    let client = KeyClient::new(DAY).await;
+    client.put("draft").await.unwrap();
+    client.change([KeyClient::delete("draft")]).await;
+    for (from, to) in [("draft", "edited"), ("edited", "secret"), ("secret", "later")] {
+        client.put(from).await.unwrap();
+        client.put(from).await.unwrap();
+        client.change([KeyClient::rename(from, to)]).await;
+    }
+    client.change([KeyClient::delete("later")]).await;
+    assert_eq!(client.purge("secret").await.renamed_blobs, 1);
+    for (key, left) in [("draft", 1), ("edited", 0), ("secret", 0), ("later", 1)] {
+        assert_eq!(client.versions(key).await.len(), left, "{key}");
+    }
+}

@@ -2,8 +2,8 @@ use crate::state::failure::StateError;
 use crate::state::{State, damaged, decode, encode, keys};
 use crate::store::StoreSession;
 
-/// Maximum number of commands that are searched for one that overtook another. Far fewer are ever in flight.
-const OVERTAKING_LIMIT: usize = 16_384;
+/// Number of records read at a time. It is small, because one record may list hundreds of keys.
+const RECORDS_PER_PAGE: usize = 16;
 
 /// A command that changed keys. The timeline maps times to log indexes, and is the queue of versions to expire.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
@@ -34,8 +34,35 @@ impl TimelineRecord {
 }
 
 impl State<'_> {
-    /// Returns up to `limit` timeline records after log index `after`, with their indexes.
-    pub(crate) fn timeline(&self, after: u64, limit: usize) -> Result<Vec<(u64, TimelineRecord)>, StateError> {
+    /// Returns the first timeline record after log index `after`, with its index.
+    pub(crate) fn next_in_timeline(&self, after: u64) -> Result<Option<(u64, TimelineRecord)>, StateError> {
+        Ok(self.timeline(after, 1)?.pop())
+    }
+
+    /// Returns the timeline records after log index `after`, as many as reach `limit` together with their keys.
+    pub(crate) fn timeline_batch(
+        &self,
+        mut after: u64,
+        limit: usize,
+    ) -> Result<Vec<(u64, TimelineRecord)>, StateError> {
+        let (mut records, mut size) = (Vec::new(), 0);
+        loop {
+            let page = self.timeline(after, RECORDS_PER_PAGE)?;
+            let is_last = page.len() < RECORDS_PER_PAGE;
+            for (index, record) in page {
+                (after, size) = (index, size + record.ended.len().max(1));
+                records.push((index, record));
+                if size >= limit {
+                    return Ok(records);
+                }
+            }
+            if is_last {
+                return Ok(records);
+            }
+        }
+    }
+
+    fn timeline(self, after: u64, limit: usize) -> Result<Vec<(u64, TimelineRecord)>, StateError> {
         let mut records = Vec::new();
         for (at, stored) in self.page(keys::TIMELINE, &keys::timeline(after + 1), limit)? {
             let index = keys::parse_number(keys::TIMELINE, &at).ok_or_else(|| damaged(&at, &"invalid log index"))?;
@@ -50,7 +77,7 @@ impl State<'_> {
         let (mut low, mut high, mut planned_on) = (oldest, self.0.applied_index(), oldest);
         while low < high {
             let middle = low + (high - low) / 2;
-            match self.timeline(middle, 1)?.pop() {
+            match self.next_in_timeline(middle)? {
                 Some((index, record)) if index <= high && record.at_ms <= at_ms => {
                     (low, planned_on) = (index, record.planned_on.max(oldest));
                 }
@@ -58,9 +85,13 @@ impl State<'_> {
             }
         }
         // Concurrent commands may enter the log in another order than they were planned.
-        let concurrent = usize::try_from(low - planned_on).unwrap_or(usize::MAX).min(OVERTAKING_LIMIT);
-        let later = self.timeline(planned_on, concurrent)?.into_iter().find(|(_, record)| record.at_ms > at_ms);
-        Ok(later.map_or(low, |(index, _)| low.min(index - 1)))
+        while let Some((index, record)) = self.next_in_timeline(planned_on)?.filter(|(index, _)| *index < low) {
+            if record.at_ms > at_ms {
+                return Ok(index - 1);
+            }
+            planned_on = index;
+        }
+        Ok(low)
     }
 }
 

@@ -7,8 +7,6 @@ use crate::state::history::{Horizon, Snapshots, TimelineRecord};
 use crate::state::{State, keys};
 use crate::store::StoreSession;
 
-/// Maximum number of timeline records that one command examines.
-const RECORDS_PER_COMMAND: usize = 256;
 /// Number of versions at which a command accepts no further timeline record. One record has at most 513.
 const VERSIONS_PER_COMMAND: usize = 256;
 
@@ -34,12 +32,14 @@ pub(super) struct Swept {
 pub(super) fn plan_sweep(session: &mut StoreSession, limit: SweepLimit) -> Result<Swept, StateError> {
     let (mut horizon, mut swept) = (Horizon::read(&State(session))?, Swept::default());
     let is_due = |record: &TimelineRecord| record.at_ms <= limit.before_ms;
-    if limit.bytes == 0 || !State(session).timeline(horizon.swept_index, 1)?.iter().any(|(_, first)| is_due(first)) {
+    if limit.bytes == 0
+        || State(session).next_in_timeline(horizon.swept_index)?.is_none_or(|(_, first)| !is_due(&first))
+    {
         return Ok(swept);
     }
-    let (snapshots, mut versions) = (Snapshots::read(&State(session))?, 0);
-    for (index, record) in State(session).timeline(horizon.swept_index, RECORDS_PER_COMMAND)? {
-        if !is_due(&record) || swept.bytes >= limit.bytes || versions >= VERSIONS_PER_COMMAND {
+    let snapshots = Snapshots::read(&State(session))?;
+    for (index, record) in State(session.view()).timeline_batch(horizon.swept_index, VERSIONS_PER_COMMAND)? {
+        if !is_due(&record) || swept.bytes >= limit.bytes {
             break;
         }
         let mut held = Vec::new();
@@ -55,7 +55,7 @@ pub(super) fn plan_sweep(session: &mut StoreSession, limit: SweepLimit) -> Resul
                 Err(error) => return Err(error),
             }
         }
-        (versions, swept.records) = (versions + record.ended.len(), swept.records + 1);
+        swept.records += 1;
         horizon =
             Horizon { index: horizon.index.max(index), at_ms: horizon.at_ms.max(record.at_ms), swept_index: index };
         if held.is_empty() {

@@ -67,6 +67,18 @@ async fn writer_waits_on_a_full_cluster_only_while_history_can_yield() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn election_neither_fails_a_waiting_writer_nor_restarts_the_grace_period_of_old_versions() {
+    let client = KeyClient::new(DAY).await;
+    deleted_files(&client, 1).await;
+    client.settle().await;
+    set_free_bytes(&client, 0);
+    let client = client.elect_again().await;
+    assert!(matches!(refusal(client.put("a").await), Refusal::NotReady { .. }));
+    client.pass(Duration::from_millis(500)).await;
+    assert_eq!(client.world.count(keys::SEGMENTS), 0);
+}
+
+#[tokio::test(start_paused = true)]
 async fn full_masters_drop_the_history() {
     let client = KeyClient::new(DAY).await;
     deleted_files(&client, 3).await;
