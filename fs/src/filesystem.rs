@@ -40,6 +40,7 @@ mod row_budget;
 mod row_map;
 mod session;
 mod session_table;
+mod space;
 #[cfg(test)]
 mod tests;
 
@@ -63,6 +64,7 @@ pub use progress::StoreActivity;
 #[cfg(test)]
 pub(crate) use progress::Transfer;
 pub(crate) use progress::Transfers;
+pub(crate) use space::Space;
 
 /// The former name of [`Invalidation`].
 #[deprecated(note = "renamed to `Invalidation`")]

@@ -31,18 +31,6 @@ pub struct Capacity {
     pub keys: u64,
 }
 
-impl Capacity {
-    /// Returns the capacity of `quota` if that is smaller or has less free space. The used bytes are then those of its
-    /// keys.
-    pub(super) fn within(self, quota: &wire::Quota) -> Self {
-        let Some(limit) = quota.active_limits().bytes else { return self };
-        let (left, keys) = (limit.saturating_sub(quota.used_bytes), quota.used_keys);
-        let free_bytes = left.min(self.free_bytes);
-        let is_tighter = left < self.free_bytes || limit < self.total_bytes;
-        if is_tighter { Self { total_bytes: limit.min(quota.used_bytes + free_bytes), free_bytes, keys } } else { self }
-    }
-}
-
 /// A summary of the nodes that store a blob's chunks.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Placement {
@@ -77,6 +65,10 @@ pub trait BlobStore: Send + Sync + 'static {
         _earlier: &Self::Blob,
     ) -> impl Future<Output = Result<Option<Self::Blob>, ClientError>> + Send {
         self.open(key)
+    }
+    /// Opens the blob of `entry` although its key has changed. Returns `None` if the store no longer has it.
+    fn open_former(&self, _entry: KeyEntry) -> impl Future<Output = Result<Option<Self::Blob>, ClientError>> + Send {
+        ready(Ok(None))
     }
     /// Returns true if a commit may have holes or more than 64 extents. Valid once a transaction has been opened.
     fn allows_extent_pages(&self) -> bool {
@@ -133,6 +125,10 @@ pub trait BlobStore: Send + Sync + 'static {
     }
     /// Returns the cluster's total and free space.
     fn capacity(&self) -> impl Future<Output = Result<Capacity, ClientError>> + Send;
+    /// Returns the quotas that apply to all of the store's keys.
+    fn quotas(&self) -> impl Future<Output = Result<Vec<wire::Quota>, ClientError>> + Send {
+        ready(Ok(Vec::new()))
+    }
     /// Loads the stored attributes of the directory.
     fn directory(&self) -> impl Future<Output = Result<DirectoryAttributes, ClientError>> + Send;
     /// Stores the attributes of the directory durably.

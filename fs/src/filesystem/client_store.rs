@@ -11,6 +11,7 @@ use cairn_proto::records::{
     Attributes, Chunk, Extent, Key, KeyChange, KeyEntry, Segment, StampedEntry, prefix_pattern,
 };
 use cairn_proto::security::Right;
+use cairn_proto::wire;
 use tokio::time::Instant;
 
 use super::DirectoryAttributes;
@@ -134,6 +135,10 @@ impl BlobStore for ClientStore {
         Ok(self.client.look_up_after(&self.prefixed(key)?, &earlier.reader).await?.map(|found| self.blob_of(found)))
     }
 
+    async fn open_former(&self, entry: KeyEntry) -> Result<Option<ClientBlob>, ClientError> {
+        Ok(self.client.look_up_blob(entry).await?.map(|found| self.blob_of(found)))
+    }
+
     fn allows_extent_pages(&self) -> bool {
         self.client.allows_extent_pages()
     }
@@ -203,10 +208,13 @@ impl BlobStore for ClientStore {
 
     async fn capacity(&self) -> Result<Capacity, ClientError> {
         let status = self.client.status().await?;
-        let cluster = Capacity { total_bytes: status.total_bytes, free_bytes: status.free_bytes, keys: status.keys };
+        Ok(Capacity { total_bytes: status.total_bytes, free_bytes: status.free_bytes, keys: status.keys })
+    }
+
+    async fn quotas(&self) -> Result<Vec<wire::Quota>, ClientError> {
         match self.client.quotas_over(&self.prefix).await {
-            Err(ClientError::AccessDenied { .. }) => Ok(cluster),
-            quotas => Ok(quotas?.iter().fold(cluster, Capacity::within)),
+            Err(ClientError::AccessDenied { .. }) => Ok(Vec::new()),
+            quotas => quotas,
         }
     }
 

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use cairn_codec::{Digest, Layout, row_digest};
 use cairn_proto::ids::BlobId;
-use cairn_proto::records::{EXTENTS_LIMIT, Extent, ExtentPage, Key, PAGED_EXTENTS_LIMIT, Segment};
+use cairn_proto::records::{EXTENTS_LIMIT, Extent, ExtentPage, Key, KeyEntry, PAGED_EXTENTS_LIMIT, Segment};
 use tokio::time::Instant;
 
 use super::FsError;
@@ -97,8 +97,8 @@ pub(super) struct Contents<S: BlobStore> {
     source: Option<Arc<S::Blob>>,
     /// The previous `source` if it has extent pages, which the next `source` need not fetch again.
     earlier_source: Option<Arc<S::Blob>>,
-    /// The blob of the last commit.
-    committed: Option<BlobId>,
+    /// The entry of the last commit.
+    committed: Option<KeyEntry>,
 }
 
 impl<S: BlobStore> Contents<S> {
@@ -132,7 +132,7 @@ impl<S: BlobStore> Contents<S> {
     /// Creates the contents of a committed blob. They are readable, and [`Contents::adopt`] adds a segment for writing.
     pub(super) fn from_blob(store: Arc<S>, budget: Arc<RowBudget>, blob: Arc<S::Blob>) -> Self {
         let mut contents = Self::without_segment(store, budget, blob.layout().unwrap_or_default());
-        contents.committed = Some(blob.entry().blob);
+        contents.committed = Some(blob.entry());
         contents.set_source(blob);
         contents
     }
@@ -278,16 +278,16 @@ impl<S: BlobStore> Contents<S> {
 
     /// Returns the ID of the blob that contains the previously sealed rows.
     pub(super) fn source(&self) -> Option<BlobId> {
-        self.source.as_ref().map(|blob| blob.entry().blob).or(self.committed)
+        self.source.as_ref().map(|blob| blob.entry()).or(self.committed).map(|entry| entry.blob)
     }
 
-    /// Records that the rows which [`Contents::seal`] made durable were committed as `blob`.
-    pub(super) fn mark_committed(&mut self, blob: BlobId, sealed: Option<&Segment>) {
+    /// Records that the rows which [`Contents::seal`] made durable were committed as `entry`.
+    pub(super) fn mark_committed(&mut self, entry: KeyEntry, sealed: Option<&Segment>) {
         if let Some(sealed) = sealed {
             self.rows.seal(sealed.id);
             (self.segment, self.next_open_row, self.partial) = (None, 0, None);
         }
-        self.committed = Some(blob);
+        self.committed = Some(entry);
         if let Some(source) = self.source.take() {
             self.earlier_source = ExtentPage::are_needed_for(&source.extents()).then_some(source);
         }
@@ -300,7 +300,11 @@ impl<S: BlobStore> Contents<S> {
             Some(earlier) => self.store.open_after(&target.key, &earlier).await?,
             None => self.store.open(&target.key).await?,
         };
-        let blob = blob.filter(|blob| blob.entry().blob == committed);
+        let blob = match blob {
+            // The masters accept a commit that is based on the blob from which the current one was recoded.
+            Some(current) if current.entry().is_recoding_of(&committed) => self.store.open_former(committed).await?,
+            current => current.filter(|blob| blob.entry().blob == committed.blob),
+        };
         self.source = Some(Arc::new(blob.ok_or_else(|| replaced_error(&target.key))?));
         Ok(self.source.clone())
     }

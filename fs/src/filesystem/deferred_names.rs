@@ -15,6 +15,7 @@ use std::time::Duration;
 use cairn_codec::Layout;
 use cairn_proto::records::{Attributes, Key, KeyEntry, Segment, StampedEntry};
 use cairn_proto::security::Right;
+use cairn_proto::wire;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout};
@@ -206,6 +207,10 @@ impl<S: NameStore> BlobStore for DeferredNames<S> {
         }
     }
 
+    async fn open_former(&self, entry: KeyEntry) -> Result<Option<S::Blob>, ClientError> {
+        self.store.open_former(entry).await
+    }
+
     fn allows_extent_pages(&self) -> bool {
         self.store.allows_extent_pages()
     }
@@ -350,6 +355,10 @@ impl<S: NameStore> BlobStore for DeferredNames<S> {
 
     async fn capacity(&self) -> Result<Capacity, ClientError> {
         self.store.capacity().await
+    }
+
+    async fn quotas(&self) -> Result<Vec<wire::Quota>, ClientError> {
+        self.store.quotas().await
     }
 
     async fn directory(&self) -> Result<DirectoryAttributes, ClientError> {

@@ -30,6 +30,7 @@ use super::recent_lookups::RecentLookups;
 use super::repeated_opens::RepeatedOpens;
 use super::row_budget::RowBudget;
 use super::session_table::SessionTable;
+use super::space::Space;
 
 pub use directory::OpenedDirectory;
 pub use file_io::{CopyRange, Drained, LostFile};
@@ -110,6 +111,11 @@ impl<S: BlobStore> FileSystem<S> {
                 Ok(capacity)
             }
         }
+    }
+
+    /// Returns the figures of `statfs`. The usage of quotas is not cached, so that it follows each change.
+    pub(crate) async fn space(&self) -> Result<Space, FsError> {
+        Ok(Space::of(self.capacity().await?, &self.store.quotas().await?))
     }
 
     /// Returns the number of inodes in the inode table.

@@ -193,6 +193,16 @@ impl<S: BlobStore> WriteSession<S> {
         Inode::of_file(entry.file) == Ok(self.shown_inode)
     }
 
+    /// Returns true if `entry` is the last commit in another layout.
+    pub(super) fn was_recoded_to(&self, entry: &KeyEntry) -> bool {
+        self.snapshot.lock().stored.is_some_and(|stored| entry.is_recoding_of(&stored))
+    }
+
+    /// Opens the last commit in the background, so that the masters do not collect the rows that later commits reuse.
+    pub(super) fn keep_last_commit(self: Arc<Self>) {
+        tokio::spawn(async move { self.lock().await.keep_last_commit().await });
+    }
+
     /// Returns the key under which the next commit stores the file.
     pub(super) fn key(&self) -> Key {
         self.snapshot.lock().key.clone()

@@ -32,7 +32,7 @@ use crate::filesystem::{
 use file_io::WriteRequest;
 use handshake::negotiate;
 use locks::LockRequest;
-use replies::{errno, listing_flags, open_flags, reply_attributes, reply_capacity, reply_empty};
+use replies::{errno, listing_flags, open_flags, reply_attributes, reply_empty, reply_space};
 
 pub(super) use locks::LockWaits;
 
@@ -352,8 +352,8 @@ impl<S: BlobStore> Filesystem for Adapter<S> {
 
     fn statfs(&self, _request: &Request, inode: INodeNo, reply: ReplyStatfs) {
         let files = self.files.clone();
-        let operation = async move { files.capacity().await };
-        self.runner.run(Self::on_inode("statfs", inode), operation, move |found| reply_capacity(found, reply));
+        let operation = async move { files.space().await };
+        self.runner.run(Self::on_inode("statfs", inode), operation, move |found| reply_space(found, reply));
     }
 
     fn setxattr(&self, _: &Request, _: INodeNo, _: &OsStr, _: &[u8], _: i32, _: u32, reply: ReplyEmpty) {

@@ -144,6 +144,12 @@ impl KeyEntry {
         self.file == earlier.file && (self.grown_since..=self.serial).contains(&earlier.serial)
     }
 
+    /// Returns true if this version has the bytes of `earlier` in another blob, as after a change of the layout.
+    #[must_use]
+    pub fn is_recoding_of(&self, earlier: &Self) -> bool {
+        self.blob != earlier.blob && self.size_bytes == earlier.size_bytes && self.begins_with(earlier)
+    }
+
     /// Returns the newer of two entries. `other` must be a prefix of `self`, or the same blob with newer attributes.
     #[must_use]
     pub fn later(self, other: Self) -> Self {

@@ -163,7 +163,7 @@ impl<S: BlobStore> FileSystem<S> {
         if session.key() != *key {
             return Err(FsError::LookAgain);
         }
-        state.keep_readable_after_unlink().await;
+        state.keep_last_commit().await;
         if state.is_in_store() {
             match while_caller_waits(self.store.delete(key)).await {
                 // Another client deleted the key first, which has the same result.
@@ -209,7 +209,7 @@ impl<S: BlobStore> FileSystem<S> {
         let moved = moved.as_ref().filter(|session| !session.has_ended() && !session.has_failed());
         let mut moved_state = moved_state.filter(|_| moved.is_some());
         if let Some(state) = &mut replaced_state {
-            state.keep_readable_after_unlink().await;
+            state.keep_last_commit().await;
         }
         if let (Some(session), Some(state)) = (moved, &mut moved_state) {
             // The masters can only rename what is committed, and the new name must never show older bytes.

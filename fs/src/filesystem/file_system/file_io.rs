@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cairn_proto::records::Key;
+use cairn_proto::records::{Key, Usage, saturated};
 use futures_util::{StreamExt, stream};
 
 use super::FileSystem;
@@ -308,7 +308,7 @@ impl<S: BlobStore> FileSystem<S> {
         if state.is_clean() { state.pin_last_commit().await } else { Ok(None) }
     }
 
-    /// Implements `fallocate`: checks that the cluster has free space for the range, and extends the file to cover it
+    /// Implements `fallocate`: checks that the cluster and the quotas have space for the range, and extends the file to cover it
     /// unless `keeps_size` is set.
     ///
     /// Nodes do not reserve space before data arrives. Any part of the range that is unwritten at the next commit
@@ -319,6 +319,10 @@ impl<S: BlobStore> FileSystem<S> {
         let end = offset.saturating_add(length);
         let missing = end.saturating_sub(session.file_attributes().size_bytes);
         if missing > 0 {
+            let growth = Usage { bytes: saturated(missing), keys: 0 };
+            for quota in self.store.quotas().await? {
+                quota.check(growth).map_err(|refusal| ClientError::from_refusal("reserve space", refusal))?;
+            }
             let free = self.capacity().await?.free_bytes;
             if missing > free {
                 let why = format!("the file must grow by {missing} B, but the cluster has only {free} B of free space");

@@ -199,6 +199,8 @@ impl<S: BlobStore> FileSystem<S> {
             WatchEvent::Changes { changes, .. } => self.apply_remote_changes(&changes).await,
             WatchEvent::HistoryLost { applied_index } => {
                 tracing::info!(applied_index, "watch missed some changes; invalidating all cached names");
+                // Any of these files may have been recoded meanwhile.
+                self.sessions.live().into_iter().for_each(WriteSession::keep_last_commit);
                 self.handle_watch_gap().await;
             }
             WatchEvent::CutOff => {
@@ -222,6 +224,11 @@ impl<S: BlobStore> FileSystem<S> {
                 self.kernel.names_changed();
             } else {
                 self.kernel.entry_changed();
+            }
+            if let KeyEvent::Replaced(entry) = &change.event
+                && let Some(session) = self.sessions.bound(&change.key).filter(|open| open.was_recoded_to(entry))
+            {
+                session.keep_last_commit();
             }
             for what in self.invalidations_for(change) {
                 self.invalidate(what).await;

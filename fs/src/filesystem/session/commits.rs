@@ -60,8 +60,8 @@ impl<S: BlobStore> SessionState<S> {
         // The source blob can be omitted if it is the blob that the key already points to.
         let source = self.contents.source().filter(|blob| self.target.precondition != Precondition::Blob(*blob));
         let change = FileChange { number: self.new_file, appends, source };
-        match self.store.commit(commit, change).await {
-            Ok(entry) => self.set_stored(StampedEntry::committed(entry, Some(self.stored_changed))),
+        let entry = match self.store.commit(commit, change).await {
+            Ok(entry) => entry,
             Err(error) => {
                 // A segment that stayed readable is aborted with the contents.
                 if let Some(sealed) = sealed.as_ref().filter(|_| !self.contents.has_segment()) {
@@ -69,10 +69,11 @@ impl<S: BlobStore> SessionState<S> {
                 }
                 return Err(error.into());
             }
-        }
+        };
+        self.set_stored(StampedEntry::committed(entry, Some(self.stored_changed)));
         self.has_overwritten |= !appends;
         self.unchanged_bytes = self.contents.size_bytes();
-        self.contents.mark_committed(blob, sealed.as_ref());
+        self.contents.mark_committed(entry, sealed.as_ref());
         self.committed = Some(blob);
         (self.target.precondition, self.target.only_appends) = (Precondition::Blob(blob), true);
         self.shadows = false;
@@ -132,13 +133,13 @@ impl<S: BlobStore> SessionState<S> {
         self.contents.pin_source_blob(&self.target).await
     }
 
-    /// Keeps the last commit readable for open handles before its key is deleted or replaced.
-    pub(crate) async fn keep_readable_after_unlink(&mut self) {
+    /// Keeps the last commit readable for open handles when no key points to it any more.
+    pub(crate) async fn keep_last_commit(&mut self) {
         if self.check().is_ok()
             && let Err(error) = self.contents.pin_source_blob(&self.target).await
         {
             // Later reads of sealed rows will fail with their own error.
-            tracing::debug!(key = %self.target.key, %error, "cannot keep the blob of an unlinked file open");
+            tracing::debug!(key = %self.target.key, %error, "cannot keep the last commit of a file open");
         }
     }
 

@@ -6,7 +6,7 @@ use fuser::{
     Errno, FileAttr, FileType, FopenFlags, Generation, INodeNo, ReplyAttr, ReplyEmpty, ReplyEntry, ReplyStatfs,
 };
 
-use crate::filesystem::{Capacity, FileAttributes, FsError, Inode, OpenedDirectory, Pages};
+use crate::filesystem::{FileAttributes, FsError, Inode, OpenedDirectory, Pages, Space};
 
 /// Kernel cache timeout for the name and attributes of a committed file without a watch. Files that are being written
 /// are never cached.
@@ -110,14 +110,15 @@ fn modified(file: &FileAttributes) -> SystemTime {
     seconds.and_then(|seconds| seconds.checked_add(nanoseconds)).unwrap_or(UNIX_EPOCH)
 }
 
-pub(super) fn reply_capacity(capacity: Result<Capacity, FsError>, reply: ReplyStatfs) {
-    match capacity {
-        Ok(capacity) => {
-            let total = capacity.total_bytes / u64::from(STATFS_BLOCK_BYTES);
-            let free = capacity.free_bytes / u64::from(STATFS_BLOCK_BYTES);
-            // Only free space limits the number of files, so report one free file per free block.
-            let files = capacity.keys.saturating_add(free);
-            reply.statfs(total, free, free, files, free, STATFS_BLOCK_BYTES, 255, STATFS_BLOCK_BYTES);
+pub(super) fn reply_space(space: Result<Space, FsError>, reply: ReplyStatfs) {
+    match space {
+        Ok(space) => {
+            let [total, unused, available] = [space.total_bytes, space.unused_bytes, space.available_bytes]
+                .map(|bytes| bytes / u64::from(STATFS_BLOCK_BYTES));
+            // Without a quota, only free space limits the number of files, so report one free file per free block.
+            let free_files = space.available_keys.unwrap_or(available);
+            let files = space.keys.saturating_add(free_files);
+            reply.statfs(total, unused, available, files, free_files, STATFS_BLOCK_BYTES, 255, STATFS_BLOCK_BYTES);
         }
         Err(error) => reply.error(errno(&error)),
     }

@@ -80,3 +80,29 @@ assert {name: stored(name) for name in expected} == expected
 "#;
     mounts.run(&format!("{LAYOUTS}{script}"));
 }
+
+#[test]
+fn s73_synced_writer_continues_after_its_file_is_recoded() {
+    let Some(mounts) = TwoMounts::start() else { return };
+    let script = r#"
+run("settings", "set", "--history", "off")
+expected = {name: bytearray(os.urandom(3 << 20)) for name in ["at once", "later"]}
+files = {name: open(name, "w+b", 0) for name in expected}
+write("closed", os.urandom(3 << 20))
+for name, file in files.items():
+    file.write(expected[name]), os.fsync(file)
+
+def edit(name):
+    os.pwrite(files[name].fileno(), b"changed", 50), os.fsync(files[name])
+    expected[name][50:57] = b"changed"
+    assert stored(name) == expected[name]
+
+assert recode("[al]*", "--layout", "1+2")["recoded_files"] == 2
+edit("at once")
+# Blobs are collected in the order of their deletion, so the old blob of "later" is due before this one.
+run("rm", "closed")
+until(lambda: json.loads(run("fsck", "--json"))["deleted_blobs"] == 1)
+edit("later")
+"#;
+    mounts.run(&format!("{LAYOUTS}{script}"));
+}
