@@ -1,14 +1,15 @@
 //! The option `--at`, which names a point in the history.
 
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use cairn_proto::records::check_snapshot_name;
+use cairn_proto::records::{Key, check_snapshot_name};
 use cairn_proto::values;
 use chrono::{DateTime, Local, NaiveDate, NaiveDateTime, NaiveTime, TimeZone};
 use clap::Args;
 
 use crate::cli::output::Failure;
-use crate::client::{Client, KeyView, Point};
+use crate::client::{Client, ClientError, FoundBlob, KeyView, Point};
 
 /// The prefix of a point that is the number of a version, as `cairn versions` shows it.
 pub(crate) const VERSION_PREFIX: &str = "version:";
@@ -35,6 +36,23 @@ impl AtArguments {
             None => client.view(),
         })
     }
+
+    /// Looks up the blob of `key` in `view`, which is the result of [`Self::view`].
+    pub(crate) async fn find(&self, view: &KeyView, key: &Key) -> Result<Arc<FoundBlob>, Failure> {
+        let found = view.look_up(key).await?;
+        check_version(view.client(), key, self.point()).await?;
+        Ok(Arc::new(found.ok_or_else(|| ClientError::KeyNotFound { key: key.to_string() })?))
+    }
+}
+
+/// Fails if `point` is a version number and `key` has no such version. The state at that log index may then show another
+/// version of the key, because the requested one was thinned out.
+pub(crate) async fn check_version(client: &Client, key: &Key, point: Option<&Point>) -> Result<(), Failure> {
+    let Some(Point::Index(index)) = point else { return Ok(()) };
+    if client.versions(key).await?.iter().any(|version| version.since_index == *index) {
+        return Ok(());
+    }
+    Err(Failure::NotFound(format!("the history of this key has no {VERSION_PREFIX}{index} (cairn versions)")))
 }
 
 /// Parses a point. A time without a zone is local.

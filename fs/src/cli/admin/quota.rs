@@ -92,6 +92,11 @@ impl QuotaArguments {
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
         match self.command {
             QuotaCommand::Set(SetArguments { prefix, bytes, keys, query }) => {
+                if prefix.contains('*') {
+                    console::message(
+                        "cairn: quota set: a prefix is no pattern, so this quota covers only keys with a literal *",
+                    );
+                }
                 let limits = QuotaLimits { bytes: bytes.map(|size| size.as_u64()), keys };
                 query
                     .query_and_print("quota set", async |client| set(client, &prefix, limits).await, QuotaList::text)

@@ -3,7 +3,6 @@ use cairn_proto::records::Key;
 use cairn_proto::values;
 use clap::Args;
 
-use super::get::find;
 use crate::cli::cluster::ClusterArguments;
 use crate::cli::output::{ExitStatus, Failure, console};
 use crate::cli::point::AtArguments;
@@ -62,7 +61,7 @@ impl CatArguments {
 
     async fn copy(&self, view: &KeyView, text: &str) -> Result<(), Failure> {
         let key = Key::try_from(text)?;
-        let reader = view.client().reader(find(view, &key).await?);
+        let reader = view.client().reader(self.at.find(view, &key).await?);
         let length = self.length.map_or(u64::MAX, |length| length.as_u64());
         let (mut at, end) = range(reader.size_bytes(), self.offset.as_u64(), length);
         while at < end {

@@ -43,7 +43,9 @@ impl<'a> DeletedFiles<'a> {
 pub(super) async fn nothing_deleted(client: &Client) -> Failure {
     match client.cluster_settings().await {
         Ok(settings) if settings.history_ms() == 0 => HistoryError::Off.into(),
-        Ok(_) => Failure::NotFound("no deleted file matches (cairn ls --deleted)".to_owned()),
+        Ok(_) => Failure::NotFound(
+            r"no deleted file matches; write \ before each * ? [ { in a name (cairn ls --deleted)".to_owned(),
+        ),
         Err(error) => error.into(),
     }
 }

@@ -1,5 +1,4 @@
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 use cairn_proto::records::Key;
 use clap::Args;
@@ -8,7 +7,7 @@ use super::get_target::GetTarget;
 use crate::cli::cluster::CopyArguments;
 use crate::cli::output::{ExitStatus, Failure, Progress, console};
 use crate::cli::point::AtArguments;
-use crate::client::{ClientError, FoundBlob, KeyView};
+use crate::client::Client;
 
 /// Arguments of `cairn get`.
 #[derive(Debug, Args)]
@@ -37,18 +36,9 @@ impl GetArguments {
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
         let key = Key::try_from(self.key)?;
         let path = target_path(&key, self.file)?;
-        self.copying
-            .cluster()
-            .with_client("get", async |client| fetch(&self.at.view(client).await?, &key, &path).await)
-            .await?;
+        self.copying.cluster().with_client("get", async |client| fetch(client, &self.at, &key, &path).await).await?;
         Ok(ExitStatus::Done)
     }
-}
-
-/// Looks up the blob of a key. Fails with `KeyNotFound` if the key does not exist.
-pub(crate) async fn find(view: &KeyView, key: &Key) -> Result<Arc<FoundBlob>, Failure> {
-    let found = view.look_up(key).await?;
-    Ok(Arc::new(found.ok_or_else(|| ClientError::KeyNotFound { key: key.to_string() })?))
 }
 
 /// Returns the destination path. If `given` is a directory or `None`, the file is named after the last component of the
@@ -63,11 +53,11 @@ fn target_path(key: &Key, given: Option<PathBuf>) -> Result<PathBuf, Failure> {
     Ok(directory.join(name.ok_or_else(|| Failure::NoFileName(PathBuf::from(key.as_str())))?))
 }
 
-async fn fetch(view: &KeyView, key: &Key, path: &Path) -> Result<(), Failure> {
-    let blob = find(view, key).await?;
+async fn fetch(client: &Client, at: &AtArguments, key: &Key, path: &Path) -> Result<(), Failure> {
+    let blob = at.find(&at.view(client).await?, key).await?;
     let mut progress = Progress::new(key.as_str(), Some(blob.blob().size_bytes));
     let mut target = GetTarget::create(path, &blob.entry().attributes)?;
-    let reader = view.client().reader(blob);
+    let reader = client.reader(blob);
     let mut rows = reader.verified_rows();
     loop {
         progress.skip(target.skip_hole(&mut rows)?);

@@ -19,30 +19,19 @@ pub(super) async fn purge(client: &Client, key: &Key, is_confirmed: bool) -> Res
     if !purged.deleted && purged.dropped_versions + purged.held_versions == 0 {
         return Err(not_found());
     }
-    for remainder in remainders(&purged) {
-        console::message(format_args!("cairn: rm {}: {remainder}", console::name_in_message(key.as_str())));
+    if purged.renamed_blobs > 0 {
+        let key = console::name_in_message(key.as_str());
+        console::message(format_args!("cairn: rm {key}: the file was renamed; to delete it, also purge its new key"));
     }
-    Ok(())
+    if purged.held_versions > 0 { Err(Failure::Incomplete(describe_held(&purged))) } else { Ok(()) }
 }
 
-/// Describes the data that the purge could not delete.
-fn remainders(purged: &PurgeResponse) -> impl Iterator<Item = String> {
-    let held = (purged.held_versions > 0).then(|| {
-        let holder = |name: &String| {
-            if name.is_empty() {
-                "a running backup or a mount with --at".to_owned()
-            } else {
-                format!("snapshot {name}")
-            }
-        };
-        let holders: Vec<String> = purged.snapshots.iter().map(holder).collect();
-        format!(
-            "{} still held by {}; purge again after deleting that",
-            plural(purged.held_versions, "version"),
-            holders.join(", ")
-        )
-    });
-    let renamed =
-        (purged.renamed_blobs > 0).then(|| "the file was renamed, and still exists under its new key".to_owned());
-    held.into_iter().chain(renamed)
+/// Describes the versions that the purge could not delete.
+fn describe_held(purged: &PurgeResponse) -> String {
+    let holder = |name: &String| {
+        if name.is_empty() { "a running backup or a mount with --at".to_owned() } else { format!("snapshot {name}") }
+    };
+    let holders: Vec<String> = purged.snapshots.iter().map(holder).collect();
+    let next = if purged.snapshots.iter().all(String::is_empty) { "it has ended" } else { "no snapshot holds them" };
+    format!("{} still held by {}; purge again once {next}", plural(purged.held_versions, "version"), holders.join(", "))
 }

@@ -46,8 +46,10 @@ pub(crate) struct RecodeArguments {
 struct RecodeReport {
     recoded_files: u64,
     recoded_bytes: u64,
-    /// Files that already had the layout, have no data, or were deleted meanwhile.
+    /// Files that already had the layout, or have no data.
     skipped_files: u64,
+    /// Files that were deleted or renamed after they were listed.
+    vanished_files: u64,
     failed_files: u64,
 }
 
@@ -81,7 +83,8 @@ impl RecodeArguments {
                         report.recoded_files += 1;
                         report.recoded_bytes += size_bytes;
                     }
-                    Ok(Recoded::Unchanged) | Err(ClientError::KeyNotFound { .. }) => report.skipped_files += 1,
+                    Ok(Recoded::Unchanged) => report.skipped_files += 1,
+                    Err(ClientError::KeyNotFound { .. }) => report.vanished_files += 1,
                     Err(error) if stops_all_files(&error) => return Err(error.into()),
                     Err(error) => {
                         status = Failure::from(error).print_for("recode", key.as_str());
@@ -148,6 +151,8 @@ impl RecodeReport {
         let done = format!("{} ({}) recoded to {layout}", plural(self.recoded_files, "file"), size(self.recoded_bytes));
         let skipped = (self.skipped_files > 0).then(|| format!("{} needed no change", self.skipped_files));
         let failed = (self.failed_files > 0).then(|| format!("{} failed; run the command again", self.failed_files));
-        [Some(done), skipped, failed].into_iter().flatten().collect::<Vec<_>>().join("; ")
+        let vanished =
+            (self.vanished_files > 0).then(|| format!("{} were deleted or renamed meanwhile", self.vanished_files));
+        [Some(done), skipped, vanished, failed].into_iter().flatten().collect::<Vec<_>>().join("; ")
     }
 }

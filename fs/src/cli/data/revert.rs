@@ -5,7 +5,7 @@ use serde::Serialize;
 
 use crate::cli::cluster::ClusterArguments;
 use crate::cli::output::{ExitStatus, Failure, console, size};
-use crate::cli::point::{POINT_FORMS, VERSION_PREFIX, parse_point};
+use crate::cli::point::{POINT_FORMS, VERSION_PREFIX, check_version, parse_point};
 use crate::client::{Client, Point, Precondition};
 
 /// Arguments of `cairn revert`.
@@ -56,7 +56,9 @@ impl RevertArguments {
     async fn revert(&self, client: &Client, key: &Key) -> Result<RevertReport, Failure> {
         let view = client.view_at(&self.at).await?;
         let absent = || Failure::NotFound("the key did not exist at that point (cairn versions)".to_owned());
-        let (wanted, at_index) = view.entry(key).await?.zip(view.index()).ok_or_else(absent)?;
+        let wanted = view.entry(key).await?;
+        check_version(client, key, Some(&self.at)).await?;
+        let (wanted, at_index) = wanted.zip(view.index()).ok_or_else(absent)?;
         let current = client.versions(key).await?.into_iter().find(|version| version.end == VersionEnd::Current);
         let report = |entry: KeyEntry, changed, replaced| RevertReport {
             key: key.to_string(),
@@ -72,6 +74,7 @@ impl RevertArguments {
         if entry == wanted.entry {
             return Ok(report(entry, false, None));
         }
+        client.check_replace(key, "revert the file").await?;
         let is_kept = !current.snapshots.is_empty() || client.cluster_settings().await?.history_ms() > 0;
         if !is_kept && !self.yes {
             let why = format!("the history is off, so the current file ({}) would be lost", size(entry.size_bytes));

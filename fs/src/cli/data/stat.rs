@@ -8,11 +8,10 @@ use cairn_proto::records::{Extent, Key};
 use clap::Args;
 use serde::Serialize;
 
-use super::get::find;
 use super::ls::mtime;
 use crate::cli::cluster::ClusterArguments;
 use crate::cli::output::{ExitStatus, Failure, console, number, plain_table, plural};
-use crate::client::{Client, FoundBlob};
+use crate::client::{Client, ClientError, FoundBlob};
 use chunk_status::{ChunkStatus, chunks_of, spare};
 
 /// Arguments of `cairn stat`.
@@ -80,7 +79,10 @@ impl StatArguments {
 
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
         let key = Key::try_from(self.key.as_str())?;
-        let fetch = async |client: &Client| find(&client.view(), &key).await.map(|blob| BlobStatus::of(&key, &blob));
+        let fetch = async |client: &Client| {
+            let found = client.look_up(&key).await?.ok_or_else(|| ClientError::KeyNotFound { key: key.to_string() })?;
+            Ok::<_, Failure>(BlobStatus::of(&key, &found))
+        };
         let status = self.cluster.with_client("stat", fetch).await?;
         console::print_result(self.json, &status, || status.text())
     }

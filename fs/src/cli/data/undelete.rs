@@ -6,7 +6,7 @@ use super::deleted_files::{DeletedFiles, nothing_deleted};
 use crate::cli::cluster::ClusterArguments;
 use crate::cli::output::{ExitStatus, Failure, Progress, console, plural, size};
 use crate::cli::point::parse_point;
-use crate::client::{Client, Point, Precondition};
+use crate::client::{Client, ClientError, Point, Precondition};
 
 /// Number of files restored concurrently.
 const CONCURRENT_FILES: usize = 32;
@@ -36,6 +36,8 @@ pub(crate) struct UndeleteArguments {
 struct UndeleteReport {
     restored_files: u64,
     restored_bytes: u64,
+    /// Keys that were created or restored by another client after they were listed.
+    existing_files: u64,
     failed_files: u64,
 }
 
@@ -65,6 +67,7 @@ impl UndeleteArguments {
                         report.restored_bytes += entry.size_bytes;
                         progress.set(report.restored_files);
                     }
+                    Err(ClientError::KeyExists { .. }) => report.existing_files += 1,
                     Err(error) if error.is_no_answer() => return Err(error.into()),
                     Err(error) => {
                         status = Failure::from(error).print_for("undelete", key.as_str());
@@ -74,11 +77,10 @@ impl UndeleteArguments {
             }
         }
         drop(progress);
-        if report.restored_files + report.failed_files == 0 {
+        if report.restored_files + report.existing_files + report.failed_files == 0 {
             return Err(self.explain_no_match(client).await?);
         }
-        let text = || format!("{} restored ({})", plural(report.restored_files, "file"), size(report.restored_bytes));
-        console::print_result(self.json, &report, text).map(|_| status)
+        console::print_result(self.json, &report, || report.text()).map(|_| status)
     }
 
     async fn explain_no_match(&self, client: &Client) -> Result<Failure, Failure> {
@@ -89,5 +91,15 @@ impl UndeleteArguments {
             return Ok(Failure::Exists(why.to_owned()));
         }
         Ok(nothing_deleted(client).await)
+    }
+}
+
+impl UndeleteReport {
+    fn text(&self) -> String {
+        let restored = format!("{} restored ({})", plural(self.restored_files, "file"), size(self.restored_bytes));
+        match self.existing_files {
+            0 => restored,
+            existing => format!("{restored}; {existing} had returned meanwhile and were left unchanged"),
+        }
     }
 }

@@ -99,6 +99,9 @@ pub(crate) enum Failure {
     /// An irreversible change was not confirmed. The message says what it would destroy.
     #[error("{0}; nothing was changed; repeat this command with --yes")]
     Unconfirmed(String),
+    /// A part of the work must wait for another change. The message includes the next step.
+    #[error("{0}")]
+    Incomplete(String),
     /// The cluster did not become ready.
     #[error("not ready: {0}")]
     NotReady(String),
@@ -166,7 +169,7 @@ impl Failure {
             | Self::NoValue(_)
             | Self::UnknownAccessKey(_)
             | Self::UnknownNode(UnknownNode::None { .. }) => ExitStatus::NotFound,
-            Self::NotReady(_) => ExitStatus::NotReady,
+            Self::NotReady(_) | Self::Incomplete(_) => ExitStatus::NotReady,
             Self::Mount(error) => error.exit_status(),
             Self::Dev(error) => error.exit_status(),
             Self::File { .. }
@@ -231,6 +234,7 @@ impl Failure {
                 | Self::File { .. }
                 | Self::NotFound(_)
                 | Self::Exists(_)
+                | Self::Incomplete(_)
                 | Self::Unconfirmed(_)
         );
         if names_data && !line.contains("PRIVATE KEY-----") { line } else { redact(&line) }

@@ -14,4 +14,15 @@ impl Client {
         let why = format!("the access key may not {right} {key:?}; use an access key created with --{right}");
         Err(ClientError::AccessDenied { what: "change the file", why })
     }
+
+    /// Fails if this client may not replace the file under `key`, with the reason why it cannot do `what`. The masters
+    /// would only answer that the key exists.
+    pub(crate) async fn check_replace(&self, key: &Key, what: &'static str) -> Result<(), ClientError> {
+        self.check_rights(key, &[Right::Write, Right::Delete]).await?;
+        if self.is_write_once().await? {
+            let why = "the setting overwrite = worm forbids replacing stored files".to_owned();
+            return Err(ClientError::Refused { what, why });
+        }
+        Ok(())
+    }
 }

@@ -35,10 +35,7 @@ impl Client {
         if found.layout().is_none_or(|old| (old.data(), old.code()) == (layout.data(), layout.code())) {
             return Ok(Recoded::Unchanged);
         }
-        if self.is_write_once().await? {
-            let why = "the setting overwrite = worm forbids replacing stored files".to_owned();
-            return Err(ClientError::Refused { what: OPERATION, why });
-        }
+        self.check_replace(key, OPERATION).await?;
         let mut writer = self.writer(key.clone(), Precondition::Blob(found.blob().id), Some(layout));
         if let Err(error) = self.copy_rows(&found, &mut writer, progress).await {
             writer.abort().await;

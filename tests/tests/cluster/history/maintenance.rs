@@ -1,8 +1,10 @@
-//! Goal: repair and drain protect former versions like current files.
+//! Goal: repair and drain protect former versions like current files, and only a permanent loss drops one.
 
+use std::fs;
 use std::time::Duration;
 
 use cairn_tests::{ClusterOptions, DevCluster, Machine, tools, wait, workload};
+use serde_json::Value;
 
 const DEADLINE: Duration = Duration::from_mins(2);
 
@@ -34,4 +36,36 @@ fn versions_survive_the_replacement_of_more_nodes_than_the_layout_tolerates() {
     for file in &files {
         tools::assert_get_matches(&cluster, file);
     }
+}
+
+#[test]
+fn version_outlasts_an_outage_but_not_the_loss_of_its_nodes() {
+    let _machine = Machine::shared();
+    let cluster = DevCluster::start(ClusterOptions::small());
+    let file = workload::random_file(&cluster.scratch_dir("source"), "file", 300_000, 1);
+    cluster.run(&["put", file.path.to_str().unwrap()]).expect_success();
+    cluster.run(&["settings", "set", "--repair-grace", "1s", "--collection-grace", "1s"]).expect_success();
+    cluster.run(&["rm", "file"]).expect_success();
+    let history = || cluster.run(&["status", "--json"]).expect_success().json::<Value>()["history"].clone();
+    let lost = ["node-1", "node-2"];
+    for name in lost {
+        cluster.kill(name);
+    }
+    wait::until_true("the version is reported as unreadable", DEADLINE, || history()["lost_versions"] == 1);
+    cluster.restart_daemons(&lost);
+    cluster.run(&["cat", "file", "--at", &first_version(&cluster)]).expect_success();
+
+    for name in lost {
+        cluster.kill(name);
+        fs::remove_dir_all(cluster.data(name).join("db")).unwrap();
+    }
+    cluster.restart_daemons(&lost);
+    wait::until_true("the lost version is dropped", DEADLINE, || history()["versions"] == 0);
+    cluster.wait_clean(DEADLINE);
+    assert!(cluster.log("master-1").contains("dropped a former version whose data is lost"));
+}
+
+fn first_version(cluster: &DevCluster) -> String {
+    let versions: Vec<Value> = cluster.run(&["versions", "file", "--json"]).expect_success().json_lines();
+    versions[0]["at"].as_str().unwrap().to_owned()
 }

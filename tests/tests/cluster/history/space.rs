@@ -39,12 +39,13 @@ fn cluster_is_filled_and_emptied_repeatedly_without_a_refused_write() {
     cluster.run(&["settings", "set", "--collection-grace", &format!("{}ms", GRACE.as_millis())]).expect_success();
     let (source, mount) = (cluster.scratch_dir("source"), cluster.mount_path());
     for (round, size_bytes) in (0..Scale::from_environment().fillings).zip(FILE_BYTES.into_iter().cycle()) {
-        let file = workload::random_file(&source, "file", size_bytes, round);
+        let file = workload::random_file(&source, &round.to_string(), size_bytes, round);
         for number in 0..FILL_BYTES / size_bytes {
             fs::copy(&file.path, mount.join(format!("{round}-{number}"))).unwrap();
         }
         tools::copy(&mount.join(format!("{round}-0")), &source.join("back")).expect_success();
         assert!(fs::read(source.join("back")).unwrap() == fs::read(&file.path).unwrap());
+        fs::remove_file(&file.path).unwrap();
         empty(&mount);
         let emptied = wait::until("the history counts as free space", DEADLINE, || {
             Some(status(&cluster)).filter(|status| status["free_bytes"].as_u64() > Some(FILL_BYTES))

@@ -74,6 +74,7 @@ assert "exists" in run("undelete", "notes", code=4)
 assert "begins at" in run("ls", "--at", "1h", code=3)
 run("ls", "--at", "unknown", code=3), run("ls", "--at", "2999-01-01", code=2), run("undelete", "other*", code=3)
 run("revert", "renamed", "--at", first, code=3)
+assert "cairn versions" in run("cat", "renamed", "--at", versions[0]["at"], code=3)
 
 inode = os.stat("notes").st_ino
 replaced = json.loads(run("revert", "notes", "--at", "two-lines", "--json"))["replaced"]
@@ -81,8 +82,8 @@ until(lambda: read("notes") == read(f"{there}/notes") == b"one\ntwo\n")
 assert os.stat("notes").st_ino == inode and run("cat", "notes", "--at", replaced) == "new\n"
 
 assert "--yes" in run("rm", "--purge", "notes", code=2) and stored("notes")
-output = run("rm", "--purge", "--yes", "notes")
-assert "snapshot two-lines" in output and "still exists under its new key" in output, output
+output = run("rm", "--purge", "--yes", "notes", code=5)
+assert "snapshot two-lines" in output and "also purge its new key" in output, output
 run("cat", "notes", "--at", first, code=3)
 assert run("cat", "notes", "--at", "two-lines") == "one\ntwo\n"
 run("snapshot", "delete", "two-lines", code=2), run("snapshot", "delete", "two-lines", "--yes")

@@ -163,7 +163,7 @@ fn name_and_next_step(kind: FsckProblemKind) -> (&'static str, &'static str) {
         FsckProblemKind::Orphan => ("orphan", "none; during a recovery: cairn orphans list"),
         FsckProblemKind::UnreachableNode => ("unreachable", "restart the node"),
         FsckProblemKind::LostSegment => {
-            ("lost", "start the missing nodes; if all are up, run cairn backup restore or cairn rm --purge")
+            ("lost", "start the missing nodes; if all are up, run cairn backup restore or cairn rm")
         }
         FsckProblemKind::Hole => ("hole", "cairn heal status"),
         FsckProblemKind::WrongUses => ("uses", REPORT_BUG),
