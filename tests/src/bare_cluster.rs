@@ -28,6 +28,9 @@ const LOG_TAIL_LINES: usize = 25;
 /// Raft log limits that cause several purges between two faults.
 const SHORT_LOGS: &str = "[log]\nkeep_entries = 200\nsnapshot_every_entries = 150\n";
 
+/// Lets garbage collection free the files that a test deletes. Must precede all tables.
+const NO_HISTORY: &str = "history = \"off\"\n";
+
 /// Timeouts that let sessions expire and garbage collection run several times in one test.
 const SHORT_TIMEOUTS: &str = "[timing]\nsession_timeout = \"3s\"\ncollection_grace = \"500ms\"\n";
 
@@ -145,6 +148,9 @@ impl BareCluster {
         let data = self.data(&name);
         let mut config = format!("id = {id}\nname = {name:?}\ndir = {:?}\nlisten = {listen:?}\n", path_str(&data));
         writeln!(config, "layout = {layout:?}").expect("writing to a string cannot fail");
+        if self.short_timeouts {
+            config.push_str(NO_HISTORY);
+        }
         if self.short_logs {
             config.push_str(SHORT_LOGS);
         }

@@ -64,6 +64,17 @@ impl DevCluster {
         Self::start_in(&parent, options)
     }
 
+    /// Turns the history off, for a test that waits until deleted data is collected.
+    ///
+    /// # Panics
+    /// Panics if the command fails.
+    #[must_use]
+    #[track_caller]
+    pub fn without_history(self) -> Self {
+        self.run(&["settings", "set", "--history", "off"]).expect_success();
+        self
+    }
+
     /// Starts a cluster in a new subdirectory of the existing directory `parent`.
     ///
     /// # Panics

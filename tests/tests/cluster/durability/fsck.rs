@@ -71,7 +71,7 @@ fn fsck_under_load_reports_only_the_unreachable_node() {
 #[test]
 fn rolled_back_node_is_repaired_and_swept() {
     let _machine = Machine::shared();
-    let cluster = DevCluster::start(ClusterOptions::one_master());
+    let cluster = DevCluster::start(ClusterOptions::one_master()).without_history();
     let kept = put_files(&cluster, "kept", 4);
     let deleted = put_files(&cluster, "deleted", 4);
     // Stop the node so that the copy is consistent.

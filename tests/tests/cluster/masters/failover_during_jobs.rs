@@ -50,7 +50,7 @@ fn has_full_redundancy(cluster: &DevCluster) -> bool {
 #[ignore = "full size"]
 fn failover_during_repair_loses_and_leaks_nothing() {
     let _machine = Machine::exclusive_at_full_size();
-    let cluster = DevCluster::start(ClusterOptions::default().nodes(7));
+    let cluster = DevCluster::start(ClusterOptions::default().nodes(7)).without_history();
     let files = put_files(&cluster);
     let load = Churn::start(cluster.addresses(), WRITERS, LOAD_BYTES);
     for kill in 0..Scale::from_environment().master_kills {

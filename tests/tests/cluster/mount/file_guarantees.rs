@@ -46,7 +46,7 @@ fn deleted_file_stays_readable_until_closed() {
     }
     let _machine = Machine::shared();
     let rounds = if Scale::from_environment() == FULL { 10 } else { 1 };
-    let cluster = DevCluster::start(ClusterOptions::small().mounted());
+    let cluster = DevCluster::start(ClusterOptions::small().mounted()).without_history();
     let (source, mount, other) = (cluster.scratch_dir("source"), cluster.mount_path(), cluster.mount("other"));
     let empty_bytes = cluster.stored_bytes();
     let held = random_file(&source, "held", LARGE_BYTES, 1);

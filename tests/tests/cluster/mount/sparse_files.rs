@@ -99,7 +99,7 @@ fn s24_scattered_synced_writes_keep_the_original_rows_and_free_overwritten_ones(
         return;
     }
     let _machine = Machine::shared();
-    let cluster = DevCluster::start(ClusterOptions::small().mounted());
+    let cluster = DevCluster::start(ClusterOptions::small().mounted()).without_history();
     let mut bytes = random_bytes(1, 2 * WRITES * ROW_BYTES);
     let path = cluster.mount_path().join("database");
     std::fs::write(&path, &bytes).unwrap();

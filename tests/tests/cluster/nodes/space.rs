@@ -78,7 +78,7 @@ fn recorded_bytes(cluster: &DevCluster, keys: &[String]) -> BTreeMap<String, u64
 #[test]
 fn used_bytes_follow_the_chunks_and_the_disk_after_deletions() {
     let _machine = Machine::exclusive_at_full_size();
-    let cluster = DevCluster::start(ClusterOptions::one_master());
+    let cluster = DevCluster::start(ClusterOptions::one_master()).without_history();
     let source = cluster.scratch_dir("source");
     let mut names = Vec::new();
     for number in 0..12 {

@@ -46,7 +46,7 @@ fn data_and_copy_paths(cluster: &DevCluster) -> Vec<(PathBuf, PathBuf)> {
 #[test]
 fn rolled_back_masters_delete_nothing_until_accepted() {
     let _machine = Machine::shared();
-    let cluster = DevCluster::start(ClusterOptions::default().nodes(7));
+    let cluster = DevCluster::start(ClusterOptions::default().nodes(7)).without_history();
     let older = put_files(&cluster, "older");
     let deleted = put_files(&cluster, "deleted");
     cluster.dev_stop().expect_success();
