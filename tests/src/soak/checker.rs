@@ -1,5 +1,6 @@
 //! The checker that validates a history against `fs/SEMANTICS.md`. It performs no I/O.
 
+mod comparisons;
 mod exclusion;
 mod logs;
 #[cfg(test)]
@@ -22,6 +23,8 @@ pub(super) struct Verdict {
     pub(super) checked_reads: usize,
     /// Number of reads that match no version but are exempt, because the handle may see a file while it changes (S9).
     pub(super) unchecked_reads: usize,
+    /// Number of states that were compared with their records, by kind.
+    pub(super) comparisons: BTreeMap<&'static str, usize>,
     /// Number of permitted call failures, keyed by the fault or limit that permits them.
     pub(super) permitted_failures: BTreeMap<&'static str, usize>,
 }
@@ -50,6 +53,7 @@ pub(super) fn check_history(events: &[Event]) -> Verdict {
             }
             Event::Lock(lock) => locks.push(lock),
             Event::Race(race) => verdict.findings.extend(exclusion::check_race(race)),
+            Event::Comparison(comparison) => comparisons::check(comparison, &timeline, &mut verdict),
             Event::Failure(failure) if exclusion::is_permitted_stale_lock_read(failure, events) => {
                 *verdict.permitted_failures.entry("lock-beside-pinned-reader").or_default() += 1;
             }

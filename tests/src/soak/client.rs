@@ -24,7 +24,7 @@ use crate::status::ListedKey;
 const COMMAND_TIMEOUT: Duration = Duration::from_mins(4);
 /// Size of the range of write ids that each process owns.
 const IDS_PER_PROCESS: usize = 10_000_000;
-const EXIT_NOT_FOUND: i32 = 3;
+pub(super) const EXIT_NOT_FOUND: i32 = 3;
 
 /// The result of a recorded call. Errors are already in the history, so the caller only needs to abort its operation.
 pub(super) type Recorded<T = ()> = Result<T, ErrorCode>;
@@ -224,7 +224,7 @@ impl Target {
     }
 
     /// Runs `cairn`, and records a failure unless it exits with 0 or one of `expected_codes`.
-    fn command(&self, arguments: &[&str], expected_codes: &[i32]) -> Recorded<CommandOutput> {
+    pub(super) fn command(&self, arguments: &[&str], expected_codes: &[i32]) -> Recorded<CommandOutput> {
         let start = self.now();
         let finished = self.client.run(arguments);
         let code = finished.code().unwrap_or(-1);

@@ -1,5 +1,6 @@
 //! The events that a soak run records in its history, which are the checker's only input.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
 use nix::errno::Errno;
@@ -53,6 +54,7 @@ pub(super) enum Event {
     Listing(Listing),
     Lock(Lock),
     Race(Race),
+    Comparison(Comparison),
     Failure(Failure),
     Fault(Fault),
 }
@@ -185,6 +187,64 @@ pub(super) struct Race {
     pub(super) winners: usize,
     /// Number of attempts that failed for a reason other than losing the race.
     pub(super) errors: usize,
+}
+
+/// The expected and the observed state of all keys under a prefix that only one worker changes.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct Comparison {
+    pub(super) kind: ComparisonKind,
+    pub(super) prefix: String,
+    /// The argument of `--at`, or `None` for the present.
+    pub(super) point: Option<String>,
+    /// For [`ComparisonKind::Synced`], the span includes the changes.
+    pub(super) span: Span,
+    pub(super) expected: GroupState,
+    pub(super) seen: GroupState,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum ComparisonKind {
+    /// The present, after changes on this mount and an `fsync` of its directory.
+    Synced(Place),
+    Time,
+    Snapshot,
+    /// The present, after `cairn undelete`.
+    Undelete,
+}
+
+impl ComparisonKind {
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Self::Synced(_) => "synced",
+            Self::Time => "time",
+            Self::Snapshot => "snapshot",
+            Self::Undelete => "undelete",
+        }
+    }
+}
+
+/// The results of `cairn ls -l` and `cairn cat` for the keys under a prefix. Absent keys have no entries.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct GroupState {
+    pub(super) listed: Vec<ListedFile>,
+    pub(super) contents: BTreeMap<String, Content>,
+}
+
+impl fmt::Display for GroupState {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let line = |ListedFile { key, length, mode }: &ListedFile| format!("{key}: {length} bytes, mode {mode:o}");
+        let listed: Vec<String> = self.listed.iter().map(line).collect();
+        let contents: Vec<String> = self.contents.iter().map(|(key, content)| format!("{key}: {content}")).collect();
+        write!(formatter, "listing [{}], contents [{}]", listed.join("; "), contents.join("; "))
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct ListedFile {
+    pub(super) key: String,
+    pub(super) length: usize,
+    /// The permission bits.
+    pub(super) mode: u32,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

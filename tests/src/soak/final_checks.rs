@@ -27,6 +27,17 @@ struct Fsck {
     pending_repairs: u64,
 }
 
+/// The output of `cairn snapshot list --json`.
+#[derive(Debug, Deserialize)]
+struct SnapshotList {
+    snapshots: Vec<ListedSnapshot>,
+}
+
+#[derive(Debug, Deserialize)]
+struct ListedSnapshot {
+    name: String,
+}
+
 /// Records the final reads in the history, and returns the findings of the other checks.
 pub(super) fn run(testbed: &Testbed, client: &Client) -> Vec<Finding> {
     let mut findings = Vec::new();
@@ -43,8 +54,9 @@ pub(super) fn run(testbed: &Testbed, client: &Client) -> Vec<Finding> {
         check_fsck(testbed, &["--deep"]).map(drop)
     });
     let _: Recorded = delete_everything(client);
+    drop_history(testbed);
     // Keep the mounts running: space must be reclaimed without unmounting.
-    check(FindingKind::LeakedSpace, "empty nodes after all keys were deleted", &|| {
+    check(FindingKind::LeakedSpace, "empty nodes after all keys, versions and snapshots were deleted", &|| {
         poll(RECOVERY_TIMEOUT, || check_empty(testbed))
     });
     findings
@@ -75,6 +87,14 @@ fn delete_everything(client: &Client) -> Recorded {
     }
     sync_directories(client);
     client.list(Place::CommandLine).map(drop)
+}
+
+/// Turns the history off before it deletes the snapshots, so that expiry must return to the versions that they hold.
+fn drop_history(testbed: &Testbed) {
+    testbed.command(&["settings", "set", "--history", "off"]);
+    for snapshot in testbed.query::<SnapshotList>(&["snapshot", "list"]).snapshots {
+        testbed.command(&["snapshot", "delete", &snapshot.name, "--yes"]);
+    }
 }
 
 fn check_fsck(testbed: &Testbed, options: &[&str]) -> Result<Fsck, String> {

@@ -20,6 +20,10 @@ pub(super) enum FindingKind {
     MisplacedRecord,
     WrongLength,
     WrongListing,
+    /// A time or a snapshot shows another state than the one that was recorded then.
+    WrongPastState,
+    /// `cairn undelete` did not restore exactly the deleted files.
+    WrongUndelete,
     LockNotExclusive,
     RaceWithoutSingleWinner,
     /// A call failed although the cluster must tolerate the active faults.

@@ -6,6 +6,7 @@
 
 mod locks;
 mod long_lived;
+mod past_states;
 mod private;
 mod races;
 mod readers;
@@ -31,6 +32,12 @@ const fn on_one_mount(name: &'static str, weight: u32, run: fn(&mut Worker) -> R
 const fn on_both_mounts(name: &'static str, weight: u32, run: fn(&mut Worker) -> Recorded) -> Operation {
     Operation { name, weight, needs_both_mounts: true, run }
 }
+
+const RECORD_STATE: Operation = on_one_mount("record-state", 8, past_states::record);
+const UNDELETE: Operation = on_one_mount("undelete", 2, past_states::undelete);
+
+/// The operations with which every worker begins, so that even a short run on a slow machine compares past states.
+pub(super) const FIRST_OPERATIONS: &[Operation] = &[RECORD_STATE, UNDELETE];
 
 pub(super) const OPERATIONS: &[Operation] = &[
     on_one_mount("overwrite", 4, private::overwrite),
@@ -58,6 +65,10 @@ pub(super) const OPERATIONS: &[Operation] = &[
     on_one_mount("read", 6, readers::read),
     on_one_mount("long-lived-writer", 4, long_lived::write),
     on_one_mount("long-lived-reader", 4, long_lived::read),
+    RECORD_STATE,
+    on_one_mount("compare-past-state", 4, past_states::compare),
+    UNDELETE,
+    on_one_mount("thin-out", 1, past_states::thin_out),
     on_both_mounts("open-together", 14, readers::open_together),
     on_both_mounts("fstat-between-reads", 6, readers::fstat_between_reads),
     on_both_mounts("rename-race", 4, races::rename),

@@ -2,9 +2,14 @@
 
 use super::client::{Client, Recorded};
 use super::event::{Access, ChangeKind, Outcome, Place};
+use super::file_group::{FileGroup, GroupFile};
+use super::point::Point;
 use super::reader;
 use super::worker::CELL_BYTES;
 use super::writer::{self, Writer};
+
+/// The mode of a temporary file, which `cairn put` copies.
+const PUT_MODE: u32 = 0o600;
 
 /// Stores `bytes` without recording the change.
 fn tamper(client: &Client, key: &str, bytes: &[u8]) {
@@ -36,9 +41,25 @@ pub(super) fn plant(client: &Client) -> Recorded {
     log.write(&client.new_bytes(100), 100)?;
     tamper(client, "planted-duplicate", &log.close()?.repeat(2));
 
+    plant_wrong_past_states(client)?;
+
     write("planted-loss")?;
     client.run(&["rm", "planted-loss"]).expect_success();
     reader::read(client, Place::CommandLine, "planted-loss")?;
     // The file is missing, so the rename fails although no fault is active.
     client.rename(Place::CommandLine, "planted-loss", "planted-target", &[], false).map(drop)
+}
+
+/// Gives a file other contents only while a time and a snapshot are recorded, so that its present state is right.
+fn plant_wrong_past_states(client: &Client) -> Recorded {
+    for (prefix, is_snapshot) in [("planted-time-", false), ("planted-snapshot-", true)] {
+        let (mut group, bytes) = (FileGroup::new(prefix.to_owned()), client.new_bytes(CELL_BYTES));
+        let [key, ..] = group.keys();
+        group.insert(key.clone(), GroupFile { bytes: bytes.clone(), mode: PUT_MODE });
+        tamper(client, &key, &client.new_bytes(CELL_BYTES));
+        let point = if is_snapshot { Point::snapshot(client, &group)? } else { Point::now(&group) };
+        client.put(&key, &bytes)?;
+        point.finish(client)?;
+    }
+    Ok(())
 }

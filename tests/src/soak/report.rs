@@ -67,7 +67,7 @@ fn counts<Name: fmt::Display>(counts: &BTreeMap<Name, usize>) -> String {
 
 impl fmt::Display for Report {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Verdict { findings, checked_reads, unchecked_reads, permitted_failures } = &self.verdict;
+        let Verdict { findings, checked_reads, unchecked_reads, comparisons, permitted_failures } = &self.verdict;
         writeln!(out, "{}", self.title)?;
         let (mut faults, mut kinds) = (BTreeMap::new(), BTreeMap::new());
         for fault in &self.faults {
@@ -86,6 +86,7 @@ impl fmt::Display for Report {
             out,
             "reads: {checked_reads} checked, {unchecked_reads} exempt because the handle follows a changing file"
         )?;
+        writeln!(out, "states compared: {}", counts(comparisons))?;
         writeln!(out, "call failures permitted by a fault: {}", counts(permitted_failures))?;
         write!(out, "findings: {}", counts(&kinds))?;
         if !self.passed() {

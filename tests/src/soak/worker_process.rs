@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::client::{Client, Environment, Recorded};
 use super::event::{Event, Place};
-use super::operations::OPERATIONS;
+use super::operations::{FIRST_OPERATIONS, OPERATIONS};
 use super::worker::Worker;
 use super::worker_state::State;
 use crate::wait;
@@ -42,13 +42,16 @@ pub fn run_worker(configuration: &str) {
     };
     let operations: Vec<_> =
         OPERATIONS.iter().filter(|operation| worker.uses_both_mounts() || !operation.needs_both_mounts).collect();
+    let mut first_operations = FIRST_OPERATIONS.iter();
     while !input.is_finished() {
-        let operation = operations.choose_weighted(&mut worker.random, |operation| operation.weight);
-        let operation = operation.expect("the weights are positive");
+        let operation = first_operations.next().unwrap_or_else(|| {
+            let chosen = operations.choose_weighted(&mut worker.random, |operation| operation.weight);
+            chosen.expect("the weights are positive")
+        });
         worker.client.record(&Event::Operation { name: operation.name.to_owned(), start: worker.client.clock().now() });
         // The checker decides later whether a failure was permitted.
         let _: Recorded = (operation.run)(&mut worker);
         wait::pause(Duration::from_millis(worker.random.random_range(PAUSE_MILLIS)));
     }
-    worker.state.finish();
+    worker.state.finish(&worker.client);
 }

@@ -1,7 +1,9 @@
 use std::collections::VecDeque;
 
-use super::client::Recorded;
+use super::client::{Client, Recorded};
 use super::clock::Time;
+use super::file_group::FileGroup;
+use super::point::Point;
 use super::reader::Reader;
 use super::writer::Writer;
 
@@ -18,12 +20,20 @@ pub(super) struct State {
     /// The keys of the latest listing.
     pub(super) listed: Vec<String>,
     pub(super) handles: Handles,
+    /// The files whose states the worker currently records.
+    pub(super) group: Option<FileGroup>,
+    /// The recorded states of this and earlier groups.
+    pub(super) points: Vec<Point>,
 }
 
 impl State {
-    /// Reads and commits the files that are still open.
-    pub(super) fn finish(self) {
+    /// Reads and commits the files that are still open, and compares the remaining points.
+    pub(super) fn finish(self, client: &Client) {
         self.handles.finish();
+        for point in self.points {
+            // Any error is already recorded in the history.
+            let _: Recorded = point.compare(client);
+        }
     }
 }
 

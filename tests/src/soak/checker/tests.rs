@@ -9,13 +9,13 @@ use crate::soak::event::ChangeKind::{Append, ContendedUnlink, Records, Replace, 
 use crate::soak::event::Outcome::{Done, Failed, Unknown};
 use crate::soak::event::Place::{CommandLine, MountA, MountB};
 use crate::soak::event::{
-    Access, Change, ChangeKind, ErrorCode, Event, Failure, Fault, Listing, Lock, Observation, Outcome, Place, Race,
-    Read,
+    Access, Change, ChangeKind, Comparison, ComparisonKind, ErrorCode, Event, Failure, Fault, GroupState, ListedFile,
+    Listing, Lock, Observation, Outcome, Place, Race, Read,
 };
 use crate::soak::fault_plan::FaultKind;
 use crate::soak::finding::FindingKind::{
     self, DuplicateRecord, FailedOperation, FailedWriteVisible, Fragment, LockNotExclusive, LostWrite, MisplacedRecord,
-    MixedRead, RaceWithoutSingleWinner, StaleRead, SwitchedVersion, WrongListing,
+    MixedRead, RaceWithoutSingleWinner, StaleRead, SwitchedVersion, WrongListing, WrongPastState, WrongUndelete,
 };
 
 const KEY: &str = "key";
@@ -231,4 +231,45 @@ fn locking_reader_may_get_estale_only_with_a_pinned_reader() {
     assert_findings(&history, &[], &[FailedOperation]);
     assert_findings(&history, &[read(MountA, (10, 20), &[1])], &[FailedOperation]);
     assert_findings(&history, &[read(MountA, (10, 60), &[1])], &[]);
+}
+
+/// Returns the state of one file that consists of the write `id`.
+fn group_state(id: usize, length: usize, mode: u32) -> GroupState {
+    let listed = vec![ListedFile { key: KEY.to_owned(), length, mode }];
+    GroupState { listed, contents: [(KEY.to_owned(), Content::describe(&generate(id, length)))].into() }
+}
+
+fn comparison(kind: ComparisonKind, seen: GroupState) -> [Event; 1] {
+    let (prefix, span, expected) = (KEY.to_owned(), span((30, 31)), group_state(1, 1000, 0o644));
+    [Event::Comparison(Comparison { kind, prefix, point: None, span, expected, seen })]
+}
+
+#[test]
+fn past_and_undeleted_states_must_be_exact_during_any_fault() {
+    let (outage, exact) = ([fault(FaultKind::LoseMajority, "", (20, 60))], group_state(1, 1000, 0o644));
+    let wrong = [
+        group_state(2, 1000, 0o644),
+        group_state(1, 999, 0o644),
+        group_state(1, 1000, 0o600),
+        GroupState { listed: Vec::new(), ..exact.clone() },
+        GroupState { listed: exact.listed.clone(), ..GroupState::default() },
+    ];
+    for (kind, finding) in [
+        (ComparisonKind::Time, WrongPastState),
+        (ComparisonKind::Snapshot, WrongPastState),
+        (ComparisonKind::Undelete, WrongUndelete),
+    ] {
+        assert_findings(&outage, &comparison(kind, exact.clone()), &[]);
+        for seen in &wrong {
+            assert_findings(&outage, &comparison(kind, seen.clone()), &[finding]);
+        }
+    }
+}
+
+#[test]
+fn synced_state_may_differ_only_if_the_mount_can_have_lost_changes() {
+    let differs = comparison(ComparisonKind::Synced(MountA), GroupState::default());
+    assert_findings(&[fault(FaultKind::KillMount, "mount-a", (20, 60))], &differs, &[]);
+    assert_findings(&[fault(FaultKind::KillMount, "mount-b", (20, 60))], &differs, &[LostWrite]);
+    assert_findings(&[fault(FaultKind::KillMaster, "master-1", (20, 60))], &differs, &[LostWrite]);
 }

@@ -63,6 +63,18 @@ impl<'a> Timeline<'a> {
         (!outage && !self.mount_ended(place, pending)).then_some(barrier.end)
     }
 
+    /// Returns true if the mount may have lost its queue or its session during `span`. A directory `fsync` can then
+    /// succeed although a change was lost, because only the first caller receives the error (S65).
+    pub(super) fn may_lose_deferred_changes(&self, place: Place, span: Span) -> bool {
+        let ends_session = |fault: &&Fault| {
+            matches!(fault.kind, FaultKind::LoseMajority | FaultKind::MachineStall)
+                && fault.span.with_end(fault.span.end + OUTAGE_GRACE_PERIOD).overlaps(span)
+        };
+        self.mount_ended(place, span)
+            || self.mount_had_fault(FaultKind::StopMount, place, span)
+            || self.faults.iter().any(ends_session)
+    }
+
     /// Returns true if the mount's process was killed or restarted during `span`.
     pub(super) fn mount_ended(&self, place: Place, span: Span) -> bool {
         self.mount_had_fault(FaultKind::KillMount, place, span) || self.mount_restarted(place, span)

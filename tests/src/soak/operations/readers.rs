@@ -6,6 +6,7 @@ use rand::seq::IndexedRandom;
 
 use super::run_simultaneously;
 use crate::soak::client::Recorded;
+use crate::soak::file_group::GROUP_PREFIX;
 use crate::soak::reader::{self, Reader};
 use crate::soak::worker::{CELL_BYTES, INLINE_BYTES, ROW_BYTES, Worker};
 use crate::soak::writer;
@@ -23,6 +24,8 @@ pub(super) fn list(worker: &mut Worker) -> Recorded {
     worker.state.listed = worker.client.list(place)?;
     // Other readers would refresh the stale cached pages that the remote-key operations test.
     worker.state.listed.retain(|key| !key.starts_with(REMOTE_PREFIX));
+    // The files of a group are both renamed and overwritten, so a handle could follow one to another key (S9).
+    worker.state.listed.retain(|key| !key.starts_with(GROUP_PREFIX));
     Ok(())
 }
 

@@ -21,7 +21,10 @@ fn one_minute_soak_has_no_findings() {
     }
     let _machine = Machine::shared();
     let seed = std::env::var("CAIRN_SEED").unwrap_or_else(|_| "1".to_owned());
-    soak(&["--minutes", "1", "--seed", &seed]).expect_success();
+    let report = soak(&["--minutes", "1", "--seed", &seed]).expect_success().text();
+    // The line names only the kinds that occurred.
+    let compared = report.lines().find(|line| line.starts_with("states compared:")).unwrap();
+    assert!(["time", "snapshot", "undelete"].iter().all(|kind| compared.contains(kind)), "{compared}");
 }
 
 #[test]
@@ -39,6 +42,8 @@ fn planted_faults_are_found() {
         "Fragment: planted-fragment",
         "FailedWriteVisible: planted-failed",
         "DuplicateRecord: planted-duplicate",
+        "WrongPastState: planted-time",
+        "WrongPastState: planted-snapshot",
         "LostWrite: planted-loss",
         "WrongListing: planted-loss",
         "FailedOperation: planted-loss",
