@@ -6,10 +6,13 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use cairn_fs::client::{Client, ClientOptions};
 use cairn_tests::binary::profile_directory;
 use cairn_tests::private_network::in_private_network;
+use cairn_tests::status::ListedKey;
 use cairn_tests::tools::BULK_DEADLINE;
 use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, CommandOutput, DevCluster, Machine, fuse, wait};
+use serde_json::Value;
 
 #[test]
 fn stopped_format_1_cluster_is_readable() {
@@ -46,7 +49,7 @@ fn format_2_master_backup_verifies_and_restores() {
         fs::write(&backup, run(Command::new("xz").arg("-dc").arg(file("formats/2/masters", "backup.xz"))).stdout)
             .unwrap();
         let backup = backup.to_str().unwrap();
-        let verified: serde_json::Value = cluster.run(&["master", "verify", backup, "--json"]).expect_success().json();
+        let verified: Value = cluster.run(&["master", "verify", backup, "--json"]).expect_success().json();
         assert_eq!(verified["files"], files);
 
         for name in cluster.master_names() {
@@ -101,7 +104,52 @@ fn check_sample(format: u32, name: &str) {
         assert_eq!(fs::read(mount.join("tiny.txt")).unwrap(), b"another");
         assert_eq!(fs::read(mount.join("new")).unwrap().len(), 9_000_001);
         cluster.run(&["fsck"]).expect_success();
+
+        assert_history_is_unused(&cluster);
+        assert_old_file_can_be_undeleted(&cluster);
     });
+}
+
+/// Checks that neither the upgrade nor a backup starts the history, whose first use would prevent a downgrade.
+fn assert_history_is_unused(cluster: &DevCluster) {
+    let backup = cluster.scratch_dir("backup").join("files");
+    cluster.run(&["backup", "create", backup.to_str().unwrap()]).expect_success();
+    let history = history_status(cluster);
+    assert!(history["period_ms"] == 0 && history["versions"] == 0 && history["oldest"].is_null(), "{history}");
+    assert!(!grants_temporary_snapshot(cluster), "the cluster has used the history");
+}
+
+fn assert_old_file_can_be_undeleted(cluster: &DevCluster) {
+    cluster.run(&["settings", "set", "--history", "1h"]).expect_success();
+    wait::until_true("the history starts", COMMAND_DEADLINE, || history_status(cluster)["oldest"].is_string());
+    assert!(grants_temporary_snapshot(cluster));
+
+    let listed = cluster.run(&["ls", "--json"]).expect_success().json_lines::<ListedKey>();
+    let key = listed.into_iter().filter(|file| file.key != "new").max_by_key(|file| file.size).unwrap().key;
+    let listing = || cluster.run(&["ls", "-l"]).expect_success().text();
+    let contents = || cluster.run(&["cat", &key]).expect_success().stdout;
+    let (old_listing, old_contents) = (listing(), contents());
+    cluster.run(&["rm", &key]).expect_success();
+    assert_ne!(listing(), old_listing);
+    cluster.run(&["undelete", "*"]).expect_success();
+    assert_eq!(listing(), old_listing);
+    assert!(contents() == old_contents, "{key} has the wrong contents");
+    cluster.run(&["fsck", "--deep"]).expect_success();
+}
+
+fn history_status(cluster: &DevCluster) -> Value {
+    cluster.run(&["status", "--json"]).expect_success().json::<Value>()["history"].take()
+}
+
+/// Requests a temporary snapshot. The masters grant one only if the cluster has used the history or a snapshot before.
+fn grants_temporary_snapshot(cluster: &DevCluster) -> bool {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    runtime.block_on(async {
+        let client = Client::connect(ClientOptions::new(cluster.addresses(), "test")).await.unwrap();
+        let is_granted = client.view().hold("").await.unwrap().is_some();
+        client.close().await;
+        is_granted
+    })
 }
 
 fn assert_matches_sample(mount: &Path, sample: &str, format: u32) {

@@ -18,6 +18,10 @@ const MASTER: &str = "master-1";
 const NODE_LIMIT: &str = "64MiB";
 const SHORT_GRACES: &str = "session_timeout = '3s'\ncollection_grace = '500ms'\nrepair_grace = '1s'";
 
+/// Values of the setting `history`. Only without a history are the chunks of deleted files collected during a test.
+pub(super) const HISTORY_ON: &str = "1d";
+pub(super) const HISTORY_OFF: &str = "off";
+
 pub(super) struct Fixture {
     cluster: BareCluster,
     /// Names of the running nodes.
@@ -26,9 +30,10 @@ pub(super) struct Fixture {
 }
 
 impl Fixture {
-    pub(super) fn start(layout: &str, nodes: usize) -> Self {
+    pub(super) fn start(layout: &str, nodes: usize, history: &str) -> Self {
         let cluster = BareCluster::with_masters(1, layout, DaemonMode::Cairn);
         cluster.configure(MASTER, "timing", SHORT_GRACES.parse::<toml::Table>().unwrap());
+        cluster.configure(MASTER, "history", history);
         let mut fixture = Self { cluster, running: Vec::new(), added: 0 };
         fixture.start_master();
         (0..nodes).for_each(|_| fixture.add_node());

@@ -13,7 +13,7 @@ use rand::seq::{IndexedRandom, SliceRandom};
 use rand::{RngExt, SeedableRng};
 use serde_json::Value;
 
-use super::fixture::{DEADLINE, Fixture};
+use super::fixture::{DEADLINE, Fixture, HISTORY_OFF, HISTORY_ON};
 
 const DEFAULT_SEEDS: Range<u64> = 0..2;
 const CONCURRENT_SEEDS: usize = 3;
@@ -44,6 +44,7 @@ struct Run {
     fixture: Fixture,
     rng: StdRng,
     chunks: usize,
+    history: &'static str,
     files: BTreeMap<String, File>,
     /// Nodes that never return.
     gone: Vec<String>,
@@ -73,8 +74,11 @@ fn run(seed: u64) -> String {
     let mut rng = StdRng::seed_from_u64(seed);
     let (layout, chunks) = *LAYOUTS.choose(&mut rng).unwrap();
     let backup_at = rng.random_range(0..STEPS - 4);
-    let fixture = Fixture::start(layout, chunks);
-    let mut run = Run { fixture, rng, chunks, files: BTreeMap::new(), gone: Vec::new(), given_up: BTreeSet::new() };
+    // Alternating lets any two consecutive seeds cover both settings.
+    let history = if seed.is_multiple_of(2) { HISTORY_OFF } else { HISTORY_ON };
+    let fixture = Fixture::start(layout, chunks, history);
+    let mut run =
+        Run { fixture, rng, chunks, history, files: BTreeMap::new(), gone: Vec::new(), given_up: BTreeSet::new() };
     (0..FIRST_WRITES).for_each(|number| run.write(format!("file-{number}")));
     for step in 0..STEPS {
         if step == backup_at {
@@ -85,7 +89,11 @@ fn run(seed: u64) -> String {
     let late = run.lose_master();
     run.recover(late);
     let checked = run.check();
-    format!("{layout}, {} nodes gone, {checked} files read, {} given up", run.gone.len(), run.given_up.len())
+    format!(
+        "{layout}, history {history}, {} nodes gone, {checked} files read, {} given up",
+        run.gone.len(),
+        run.given_up.len()
+    )
 }
 
 impl Run {
@@ -222,6 +230,7 @@ impl Run {
         for key in listed().iter().map(|entry| entry["key"].as_str().unwrap()) {
             match self.fixture.read(key) {
                 Ok(bytes) => drop(contents.insert(key.to_owned(), bytes)),
+                Err(failed) if self.history == HISTORY_ON => panic!("the history did not keep {key}: {failed}"),
                 // The file was deleted or overwritten after the backup. Otherwise the check below reports it as lost.
                 Err(_) => drop(self.fixture.run(&["rm", key]).expect_success()),
             }
