@@ -20,7 +20,7 @@ QUICK := $(WORKSPACE) --profile quick --no-default-features --features cairn-nod
 export RUST_TEST_THREADS ?= $(shell echo $$((2 * $$(nproc) + 2)))
 
 .DEFAULT_GOAL := help
-.PHONY: help setup build install deb quick-build bench-build demo test test-all sim soak recovery fuzz verify bench bench-peers bench-files bench-amplification bench-kv bench-keys bench-repair fmt fix
+.PHONY: help setup build install deb quick-build bench-build demo test test-all sim soak recovery fuzz verify bench bench-peers bench-files bench-amplification bench-kv bench-keys bench-history bench-repair fmt fix
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-19s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -94,6 +94,9 @@ bench-kv: bench-build ## benchmark the key-value service against etcd (installs 
 
 bench-keys: bench-build ## benchmark listings and requests with up to a million keys (needs root)
 	$(PROGRAMS)/cairn-bench keys $(BENCH)
+
+bench-history: bench-build ## benchmark snapshots, listings of a past state and the cost of the history, with a million keys
+	$(PROGRAMS)/cairn-bench history $(BENCH)
 
 bench-repair: bench-build ## benchmark repair after wiping three nodes, one at a time
 	$(PROGRAMS)/cairn-bench repair $(BENCH)

@@ -1,8 +1,9 @@
-//! Benchmarks of mounts, the key-value service, repair, heartbeats, and large numbers of keys and tables.
+//! Benchmarks of mounts, the key-value service, repair, heartbeats, the history, and large numbers of keys and tables.
 
 mod comparison;
 mod cpu_time;
 mod heartbeats;
+mod history;
 mod keys;
 mod kv;
 mod latencies;
@@ -20,6 +21,7 @@ pub use comparison::{RoundError, Suite, SyncProof, SyncProofs, System, SystemErr
 pub use comparison::{clean_up_when_stdin_closes, compare, run_in_directory};
 pub use heartbeats::{HeartbeatsError, HeartbeatsOptions, HeartbeatsReport, HeartbeatsResult};
 pub use heartbeats::{SimulationError, measure_heartbeats, simulate_nodes};
+pub use history::{HistoryBenchError, HistoryOptions, HistoryReport, measure_history};
 pub use keys::{KeysError, KeysOptions, KeysReport, KeysResult, RequestResults, create_keys, measure_keys};
 pub use kv::{KvError, KvOptions, KvReport, Measurement, compare_kv};
 pub use memory_mount::serve_memory_mount;

@@ -1,7 +1,7 @@
 //! The key-count benchmark, which creates many keys and lists them through a mount.
 
-mod concurrent;
-mod create;
+pub(super) mod concurrent;
+pub(super) mod create;
 mod report;
 mod requests;
 

@@ -16,7 +16,11 @@ const REQUESTS_PER_CLIENT: usize = 64;
 ///
 /// # Panics
 /// If the Tokio runtime cannot be created.
-pub(super) fn for_each<F, Fut>(masters: &[String], numbers: Range<u32>, work: F) -> Result<Duration, ClientError>
+pub(in crate::bench) fn for_each<F, Fut>(
+    masters: &[String],
+    numbers: Range<u32>,
+    work: F,
+) -> Result<Duration, ClientError>
 where
     F: Fn(Client, u32) -> Fut + Clone + Send + 'static,
     Fut: Future<Output = Result<(), ClientError>> + Send,

@@ -14,13 +14,13 @@ pub fn create_keys(masters: &[String], numbers: Range<u32>) -> Result<(), Client
 }
 
 /// Creates the file for `number` with the given contents.
-pub(super) async fn create_file(client: Client, number: u32, bytes: &[u8]) -> Result<(), ClientError> {
+pub(in crate::bench) async fn create_file(client: Client, number: u32, bytes: &[u8]) -> Result<(), ClientError> {
     let attributes = Attributes { mode: 0o644, ..Attributes::default() };
     let mut writer = client.writer(key(number), Precondition::Absent, None);
     writer.write(bytes).await?;
     writer.commit(attributes).await.map(drop)
 }
 
-pub(super) fn key(number: u32) -> Key {
+pub(in crate::bench) fn key(number: u32) -> Key {
     Key::try_from(format!("key-{number:08}")).expect("the generated key is valid")
 }

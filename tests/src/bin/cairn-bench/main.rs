@@ -1,6 +1,7 @@
 //! `cairn-bench`: the command line of the benchmarks, which `DESIGN.md` describes.
 
 mod heartbeats;
+mod history;
 mod keys;
 mod kv;
 mod output;
@@ -11,12 +12,13 @@ use std::io::{self, Write};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use cairn_tests::bench::{HeartbeatsError, KeysError, KvError, RepairError};
+use cairn_tests::bench::{HeartbeatsError, HistoryBenchError, KeysError, KvError, RepairError};
 use cairn_tests::bench::{RoundError, SimulationError, SystemError, TablesError, TablesOptions};
 use cairn_tests::bench::{clean_up_when_stdin_closes, measure_tables, serve_memory_mount};
 use clap::{Parser, Subcommand};
 
 use heartbeats::{HeartbeatsArguments, SimulatedNodesArguments};
+use history::HistoryArguments;
 use keys::KeysArguments;
 use kv::KvArguments;
 use repair::RepairArguments;
@@ -53,6 +55,8 @@ enum Command {
     Kv(KvArguments),
     /// Measure creates, listings and lookups in a cluster with many keys
     Keys(KeysArguments),
+    /// Measure snapshots, listings of a past state, and creates and deletes with the history off and on
+    History(HistoryArguments),
     /// Measure repair after nodes lose their data
     Repair(RepairArguments),
     /// Measure the load that the heartbeats of many nodes put on a master
@@ -85,6 +89,8 @@ enum BenchError {
     #[error(transparent)]
     Keys(#[from] KeysError),
     #[error(transparent)]
+    History(#[from] HistoryBenchError),
+    #[error(transparent)]
     Repair(#[from] RepairError),
     #[error(transparent)]
     Heartbeats(#[from] HeartbeatsError),
@@ -104,6 +110,7 @@ fn main() -> ExitCode {
         Command::MemoryMount { dir } => serve_memory_mount(&dir).map_err(BenchError::from),
         Command::Kv(arguments) => arguments.run(),
         Command::Keys(arguments) => arguments.run(),
+        Command::History(arguments) => arguments.run(),
         Command::Repair(arguments) => arguments.run(),
         Command::Heartbeats(arguments) => arguments.run(),
         Command::SimulatedNodes(arguments) => arguments.run(),
