@@ -128,7 +128,9 @@ impl StateDatabase {
     /// Creates a checkpoint in `dir`, which must not exist. This flushes the memtables, so the checkpointed state also
     /// becomes durable in this database.
     pub(crate) fn checkpoint(&self, dir: &Path) -> Result<(), ReadError> {
-        Checkpoint::new(self.db()).and_then(|checkpoint| checkpoint.create_checkpoint(dir)).map_err(database_error)
+        // The flush fails with the error of an earlier compaction, which may have found damage.
+        let created = Checkpoint::new(self.db()).and_then(|checkpoint| checkpoint.create_checkpoint(dir));
+        created.map_err(damage_or_database_error)
     }
 
     /// Calls [`Database::compact`] on the state database.
@@ -226,4 +228,11 @@ pub(super) fn database_error(error: rocksdb::Error) -> ReadError {
     let is_disk_full = is_disk_full(&error);
     let why = error.into_string();
     if is_disk_full { ReadError::DiskFull { why } } else { ReadError::Database { why } }
+}
+
+pub(super) fn damage_or_database_error(error: rocksdb::Error) -> ReadError {
+    match error.kind() {
+        rocksdb::ErrorKind::Corruption => ReadError::Damaged { what: error.into_string() },
+        _ => database_error(error),
+    }
 }
