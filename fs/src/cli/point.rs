@@ -1,7 +1,6 @@
 //! The option `--at`, which names a point in the history.
 
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
 
 use cairn_proto::records::{Key, check_snapshot_name};
 use cairn_proto::values;
@@ -66,11 +65,9 @@ fn parse_in_zone<Zone: TimeZone>(text: &str, now: &DateTime<Zone>) -> Result<Poi
         return number.parse().ok().filter(|index| *index > 0).map(Point::Index).ok_or_else(invalid);
     }
     if let Some(seconds) = text.strip_prefix('@') {
-        let since_1970 = seconds.parse().ok().and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
-        return since_1970
-            .and_then(|span| SystemTime::UNIX_EPOCH.checked_add(span))
-            .map(Point::Time)
-            .ok_or_else(invalid);
+        // A float would round some times to the previous millisecond.
+        let since_1970 = DateTime::parse_from_str(&format!("{seconds} +0000"), "%s%.f %z").ok();
+        return since_1970.map(|time| Point::Time(time.into())).ok_or_else(invalid);
     }
     if check_snapshot_name(text).is_ok() {
         return Ok(Point::Snapshot(text.to_owned()));
@@ -107,7 +104,9 @@ fn parse_local(text: &str, today: NaiveDate) -> Option<NaiveDateTime> {
 
 #[cfg(test)]
 mod tests {
-    use super::{DateTime, Duration, Point, SystemTime, parse_in_zone};
+    use std::time::{Duration, SystemTime};
+
+    use super::{DateTime, Point, parse_in_zone};
 
     /// 2026-01-31T12:00:00Z
     const NOON: u64 = 1_769_860_800;
@@ -130,6 +129,7 @@ mod tests {
         for text in ["2026-01-31T12:00:00,250000000+00:00", "2026-01-31 14:00:00.25", "@1769860800.25"] {
             assert_eq!(parse(text), Ok(at(NOON, 250)), "{text}");
         }
+        assert_eq!(parse("@1769860800.123"), Ok(at(NOON, 123)));
         assert_eq!(parse("2026-01-31"), Ok(at(NOON - 14 * 3600, 0)));
     }
 
