@@ -1,4 +1,4 @@
 //! Compatibility with the data and daemons of earlier releases.
 
-mod earlier_formats;
+pub(crate) mod earlier_formats;
 mod mixed_versions;

@@ -75,7 +75,7 @@ impl Copier<'_> {
         mut record: impl FnMut(CopyOutcome) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
         let snapshot = match self.client.view().hold(self.scope.start()).await {
-            // The access key may list more than it may read.
+            // The right to read one key is not enough for a snapshot.
             Err(ClientError::AccessDenied { .. }) => None,
             held => held?,
         };

@@ -37,7 +37,7 @@ pub(super) fn measure(
     cluster.run(&["settings", "set", "--collection-grace", COLLECTION_GRACE]).expect_success();
     let (masters, mut next) = (cluster.addresses(), options.keys);
     // Both are indexed by whether the history is on.
-    let (mut creates, mut deletes) = ([Vec::new(), Vec::new()], [Vec::new(), Vec::new()]);
+    let (mut create_rates, mut delete_rates) = ([Vec::new(), Vec::new()], [Vec::new(), Vec::new()]);
     for round in 1..=options.rounds {
         // The order alternates, so that a drift of the machine's speed favours neither setting.
         for is_on in [round.is_multiple_of(2), !round.is_multiple_of(2)] {
@@ -60,11 +60,11 @@ pub(super) fn measure(
             progress(format_args!(
                 "round {round}, history {setting:3}: {created:6.0} creates/s, {deleted:6.0} deletes/s"
             ));
-            creates[usize::from(is_on)].push(created);
-            deletes[usize::from(is_on)].push(deleted);
+            create_rates[usize::from(is_on)].push(created);
+            delete_rates[usize::from(is_on)].push(deleted);
         }
     }
-    Ok([("creates", creates), ("deletes", deletes)].map(|(operation, [off, on])| RateResult {
+    Ok([("creates", create_rates), ("deletes", delete_rates)].map(|(operation, [off, on])| RateResult {
         operation,
         history_off: spread(&off),
         history_on: spread(&on),

@@ -42,7 +42,7 @@ fn format_2_master_backup_verifies_and_restores() {
     }
     let _machine = Machine::shared();
     in_private_network(|| {
-        let cluster = start("formats/2/stopped", ClusterOptions::default().devices(2));
+        let cluster = start_sample("formats/2/stopped", ClusterOptions::default().devices(2));
         let sums = file("formats/2/masters", "sha256");
         let files = fs::read_to_string(&sums).unwrap().lines().count();
         let backup = cluster.scratch_dir("backup").join("masters");
@@ -65,7 +65,8 @@ fn format_2_master_backup_verifies_and_restores() {
     });
 }
 
-fn start(sample: &str, options: ClusterOptions) -> DevCluster {
+/// Starts an archived cluster. Its masters have fixed ports, so the caller must be in a private network.
+pub(crate) fn start_sample(sample: &str, options: ClusterOptions) -> DevCluster {
     let parent = profile_directory().join("clusters");
     fs::create_dir_all(&parent).unwrap();
     DevCluster::start_with_data(&parent, options.nodes(7), |dir| {
@@ -82,9 +83,8 @@ fn check_sample(format: u32, name: &str) {
         return;
     }
     let _machine = Machine::shared();
-    // The sample's masters have fixed ports.
     in_private_network(|| {
-        let cluster = start(sample, ClusterOptions::default().devices(devices).mounted());
+        let cluster = start_sample(sample, ClusterOptions::default().devices(devices).mounted());
         let mount = cluster.mount_path();
         assert_matches_sample(&mount, sample, format);
 

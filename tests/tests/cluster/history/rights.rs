@@ -43,7 +43,8 @@ fn history_needs_the_rights_of_the_key_and_destroying_it_an_administrator() {
             assert!(refused.stderr.contains("access key"), "{line}: {refused}");
         }
     }
-    assert_eq!(run(&adder, "revert a/kept --at s").code(), Some(1), "replacing a file needs the right to delete it");
+    let refused = run(&adder, "revert a/kept --at s").expect_code(1);
+    assert!(refused.stderr.contains("may not delete"), "{refused}");
     run(&adder, "undelete a/*").expect_success();
     run(&owner, "revert a/kept --at s").expect_success();
     let quotas = run(&owner, "quota list").expect_success().text();

@@ -74,7 +74,11 @@ impl Fixture {
     }
 
     pub(super) fn start(options: ClusterOptions) -> Self {
-        let (cluster, runtime) = (DevCluster::start(options), Runtime::new().unwrap());
+        Self::of(DevCluster::start(options))
+    }
+
+    pub(super) fn of(cluster: DevCluster) -> Self {
+        let runtime = Runtime::new().unwrap();
         let administrator = Some(cluster.credentials("administrator")).filter(|file| file.exists());
         let protection = administrator.map(|file| Protection::new(&Credentials::read(&file).unwrap(), false).unwrap());
         let options = ClientOptions { protection, ..ClientOptions::new(cluster.addresses(), "test") };

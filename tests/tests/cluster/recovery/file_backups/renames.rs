@@ -2,10 +2,13 @@
 
 use std::thread;
 
-use cairn_tests::{COMMAND_DEADLINE, Machine};
+use cairn_tests::private_network::in_private_network;
+use cairn_tests::status::ListedKey;
+use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, Machine};
 use nix::sys::signal::Signal;
 
 use super::fixture::{Contents, Fixture, large};
+use crate::compatibility::earlier_formats::start_sample;
 
 /// More keys than one page of a listing has.
 const FILLER_FILES: u64 = 1010;
@@ -13,6 +16,8 @@ const FILLER_FILES: u64 = 1010;
 const SLOW_FILES: u64 = 24;
 /// Backups made while a file is renamed back and forth.
 const RACING_BACKUPS: usize = 2;
+/// The files that change during a backup. Each contains its name.
+const CHANGED_FILES: [&str; 4] = ["z-renamed", "z-rewritten", "z-replaced", "z-deleted"];
 
 #[track_caller]
 fn assert_saved_once(saved: &Contents, bytes: &str) {
@@ -20,13 +25,11 @@ fn assert_saved_once(saved: &Contents, bytes: &str) {
     assert_eq!(keys.len(), 1, "{bytes:?} is saved under {keys:?}");
 }
 
-#[test]
-fn file_renamed_to_an_earlier_key_during_a_backup_is_saved() {
-    let _machine = Machine::shared();
-    let fixture = Fixture::small();
+/// Backs up while files are renamed, and returns what the first, paused run has saved.
+fn back_up_during_renames(fixture: &Fixture) -> Contents {
     fixture.put_all(&(0..SLOW_FILES).map(|number| (format!("b-{number}"), large(number))).collect());
     fixture.put_all(&(0..FILLER_FILES).map(|number| (format!("m-{number}"), Vec::new())).collect());
-    for name in ["z-renamed", "z-rewritten", "z-replaced", "z-deleted"] {
+    for name in CHANGED_FILES {
         fixture.put(name, name.as_bytes());
     }
     let mut run = fixture.spawn("create", &["--keep", "1", "--bandwidth", "4MB"]);
@@ -41,10 +44,6 @@ fn file_renamed_to_an_earlier_key_during_a_backup_is_saved() {
     run.process().signal(Signal::SIGCONT);
     assert!(run.wait_for_exit(COMMAND_DEADLINE).success(), "{}", run.read_log());
     let saved = fixture.saved_contents();
-    for bytes in ["z-renamed", "rewritten", "replacement"] {
-        assert_saved_once(&saved, bytes);
-    }
-    assert_eq!(saved.len() as u64, SLOW_FILES + FILLER_FILES + 3);
 
     for _ in 0..RACING_BACKUPS {
         thread::scope(|scope| {
@@ -56,4 +55,33 @@ fn file_renamed_to_an_earlier_key_during_a_backup_is_saved() {
         });
         assert_saved_once(&fixture.saved_contents(), "z-renamed");
     }
+    saved
+}
+
+#[test]
+fn backup_saves_the_files_as_they_were_at_its_start() {
+    let _machine = Machine::shared();
+    let saved = back_up_during_renames(&Fixture::small());
+    for name in CHANGED_FILES {
+        assert_eq!(saved[name], name.as_bytes());
+    }
+    assert_eq!(saved.len() as u64, SLOW_FILES + FILLER_FILES + 4);
+}
+
+#[test]
+fn backup_of_an_upgraded_cluster_saves_a_file_that_is_renamed_to_an_earlier_key() {
+    let _machine = Machine::shared();
+    in_private_network(|| {
+        // Such a cluster grants no temporary snapshot.
+        let fixture = Fixture::of(start_sample("formats/1/stopped", ClusterOptions::default()));
+        let old_files = fixture.cluster.run(&["ls", "--json"]).expect_success().json_lines::<ListedKey>();
+        for file in old_files {
+            fixture.remove(&file.key);
+        }
+        let saved = back_up_during_renames(&fixture);
+        for bytes in ["z-renamed", "rewritten", "replacement"] {
+            assert_saved_once(&saved, bytes);
+        }
+        assert_eq!(saved.len() as u64, SLOW_FILES + FILLER_FILES + 3);
+    });
 }
