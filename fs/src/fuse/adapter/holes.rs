@@ -5,13 +5,12 @@ use nix::libc::{FALLOC_FL_KEEP_SIZE, FALLOC_FL_PUNCH_HOLE, FALLOC_FL_ZERO_RANGE,
 
 use super::Adapter;
 use super::replies::errno;
-use crate::client::ClientError;
-use crate::filesystem::{BlobStore, FsError, SeekTarget};
+use crate::filesystem::{BlobStore, SeekTarget};
 
 /// Handlers for `fallocate` and `lseek`.
 impl<S: BlobStore> Adapter<S> {
-    /// Reserves or zeroes a range. Programs try a mode or a size and fall back to writing, so neither EOPNOTSUPP nor a
-    /// lack of space fails the write session.
+    /// Reserves or zeroes a range. Programs try the modes and fall back to writing, so EOPNOTSUPP does not fail the
+    /// file.
     pub(super) fn allocate(
         &self,
         (inode, handle): (INodeNo, FileHandle),
@@ -29,22 +28,14 @@ impl<S: BlobStore> Adapter<S> {
         let (files, keeps_size) = (self.files.clone(), mode & FALLOC_FL_KEEP_SIZE != 0);
         let operation = async move {
             if zeroes {
-                let is_punched = files.punch(handle.0, range, keeps_size).await?;
-                return Ok(if is_punched { Ok(()) } else { Err(Errno::EOPNOTSUPP) });
+                return files.punch(handle.0, range, keeps_size).await;
             }
-            match files.reserve(handle.0, range.start, range.end - range.start, keeps_size).await {
-                Err(error @ FsError::Store(ClientError::NoSpace { .. })) => {
-                    tracing::warn!(inode = inode.0, reason = %error, "cannot reserve space");
-                    Ok(Err(errno(&error)))
-                }
-                reserved => reserved.map(Ok),
-            }
+            files.reserve(handle.0, range.start, range.end - range.start, keeps_size).await.map(|()| true)
         };
-        self.run_for_writer((Self::on_inode("fallocate", inode), handle), operation, move |done| {
-            match done.unwrap_or_else(|error| Err(errno(&error))) {
-                Ok(()) => reply.ok(),
-                Err(code) => reply.error(code),
-            }
+        self.run_for_writer((Self::on_inode("fallocate", inode), handle), operation, move |done| match done {
+            Ok(true) => reply.ok(),
+            Ok(false) => reply.error(Errno::EOPNOTSUPP),
+            Err(error) => reply.error(errno(&error)),
         });
     }
 

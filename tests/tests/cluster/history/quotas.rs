@@ -14,10 +14,9 @@ with mounted("--prefix", "team-") as team:
     size = os.statvfs(team)
     assert (size.f_blocks * size.f_frsize, size.f_bavail * size.f_frsize) == (10 * MIB, 9 * MIB), size
 
-    with open(f"{team}/old", "r+b", 0) as file:
-        file.write(b"kept")
-        fails_with(errno.EDQUOT, os.posix_fallocate, file.fileno(), 0, 11 * MIB)
-    assert read(f"{team}/old").startswith(b"kept")
+    reserving = os.open(f"{team}/old", os.O_WRONLY)
+    fails_with(errno.EDQUOT, os.posix_fallocate, reserving, 0, 11 * MIB)
+    fails_with(errno.EDQUOT, os.close, reserving)
     fails_with(errno.EDQUOT, write, f"{team}/small-excess", bytes(9 * MIB + 1))
     endless = os.open(f"{team}/endless", os.O_WRONLY | os.O_CREAT)
     fails_with(errno.EDQUOT, lambda: [os.write(endless, bytes(MIB)) for _ in range(100)])
