@@ -93,10 +93,9 @@ pub(crate) const COMMAND_LIMIT_BYTES: usize = 8 << 20;
 /// Format version, stored as the first byte of every record.
 pub const RECORD_FORMAT: u8 = 1;
 
-/// The newest state format that this program supports. Format 2 adds paged blobs, and format 3 history and quotas. The
-/// first byte of the value at [`CLUSTER_KEY`] is the format of the state, so a master that does not support it refuses
-/// to start.
-pub const STATE_FORMAT: u8 = 3;
+/// The newest state format that this program supports. `state/format` describes the formats. The first byte of the
+/// value at [`CLUSTER_KEY`] is the format of the state, so a master that does not support it refuses to start.
+pub const STATE_FORMAT: u8 = 4;
 
 /// The interface through which a master's managers read and change the replicated state.
 #[async_trait]

@@ -38,7 +38,7 @@ use crate::metadata::quotas::QuotaManager;
 use crate::metadata::watch::Watchers;
 use crate::state::State;
 use crate::state::failure::{Failure, StateError};
-use crate::state::format::{allows_pages, update_allowed_format};
+use crate::state::format::{allows_file_tree, allows_pages, update_allowed_format};
 use crate::state::history::update_recording;
 use crate::state::key_rules::KeyRules;
 use crate::state::ledger::Ledger;
@@ -388,6 +388,7 @@ impl LeaderState {
             own_prefixes: own_prefixes(&state, opener)?,
             rights: rights(&state, opener)?,
             allows_pages: allows_pages(&state)?,
+            allows_file_tree: allows_file_tree(&state)?,
             serves_history: true,
             has_quotas: !KeyRules::read(&state)?.quota_lengths.is_empty(),
         })
@@ -414,6 +415,7 @@ impl LeaderState {
             masters: Vec::new(),
             rights: None,
             allows_pages: allows_pages(&State(view.as_ref()))?,
+            allows_file_tree: allows_file_tree(&State(view.as_ref()))?,
             serves_history: true,
             has_quotas: !KeyRules::read(&State(view.as_ref()))?.quota_lengths.is_empty(),
             degraded: RedundancyCheck::new(&self.nodes, &self.transactions).of_session(session),

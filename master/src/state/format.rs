@@ -1,4 +1,5 @@
-//! Transitions between state formats. Format 2 adds paged blobs, and format 3 history and quotas.
+//! Transitions between state formats. Format 2 adds paged blobs, format 3 history and quotas, and format 4 the
+//! features of file trees: directory commands, symbolic links, extended attributes and locks.
 //!
 //! An older master would delete data that newer records still use. So a feature is *allowed* once every master has
 //! reported support for it, and its first use raises the format of the state, which older masters refuse. Until then,
@@ -16,33 +17,57 @@ use crate::store::{CLUSTER_KEY, StoreSession};
 const PAGED_FORMAT: u8 = 2;
 /// The state format that has history and quotas.
 const HISTORY_FORMAT: u8 = 3;
+/// The state format that has directory commands, symbolic links, extended attributes and locks.
+const TREE_FORMAT: u8 = 4;
 
 /// Returns whether clients may commit paged blobs.
 pub(crate) fn allows_pages(state: &State<'_>) -> Result<bool, StateError> {
     state.exists(keys::ALLOWS_PAGES)
 }
 
-/// Allows or forbids paged blobs, according to the state formats that the masters have reported.
+/// Returns whether clients may use the features of format 4.
+pub(crate) fn allows_file_tree(state: &State<'_>) -> Result<bool, StateError> {
+    state.exists(keys::ALLOWS_FILE_TREE)
+}
+
+/// Allows or forbids paged blobs and the features of format 4, according to the formats that the masters have reported.
 pub(crate) async fn update_allowed_format(ledger: &Ledger) -> Result<(), Failure> {
     let formats = ledger.member_formats();
     let plan = |session: &mut StoreSession| {
-        let state = State(session);
-        let is_allowed = allows_pages(&state)?;
-        match (is_allowed, decide_allowed(is_allowed, stored_cluster(&state)?.0, &formats)) {
-            (false, true) => session.put(keys::ALLOWS_PAGES, Bytes::new()),
-            (true, false) => session.delete(keys::ALLOWS_PAGES),
-            _ => {}
+        for (marker, needed) in [(keys::ALLOWS_PAGES, PAGED_FORMAT), (keys::ALLOWS_FILE_TREE, TREE_FORMAT)] {
+            let state = State(session);
+            let is_allowed = state.exists(marker)?;
+            match (is_allowed, decide_allowed(needed, is_allowed, stored_cluster(&state)?.0, &formats)) {
+                (false, true) => session.put(marker, Bytes::new()),
+                (true, false) => session.delete(marker),
+                _ => {}
+            }
         }
         Ok(())
     };
     ledger.transact(plan).await.map(drop)
 }
 
-/// Decides whether paged blobs are allowed. A master that has not reported since the election changes nothing, so that
-/// its failure does not affect writers.
-fn decide_allowed(is_allowed: bool, state_format: u8, member_formats: &[Option<u32>]) -> bool {
-    let supports = |format: &Option<u32>| format.map_or(is_allowed, |format| format >= PAGED_FORMAT.into());
-    state_format >= PAGED_FORMAT || member_formats.iter().all(supports)
+/// Decides whether the features of the format `needed` are allowed. A master that has not reported since the election
+/// changes nothing, so that its failure does not affect writers.
+fn decide_allowed(needed: u8, is_allowed: bool, state_format: u8, member_formats: &[Option<u32>]) -> bool {
+    let supports = |format: &Option<u32>| format.map_or(is_allowed, |format| format >= needed.into());
+    state_format >= needed || member_formats.iter().all(supports)
+}
+
+/// Plans the use of a feature of format 4: raises the format of the state, or fails if it is not allowed. `feature` is
+/// a plural noun for the error message.
+pub(crate) fn plan_use_of_file_tree(session: &mut StoreSession, feature: &str) -> Result<(), Failure> {
+    let (format, cluster) = stored_cluster(&State(session))?;
+    if format >= TREE_FORMAT {
+        return Ok(());
+    }
+    if !allows_file_tree(&State(session))? {
+        let why = format!("{feature} need support from all masters; start and upgrade them");
+        return Err(Refusal::GroupRefused { why }.into());
+    }
+    session.put(CLUSTER_KEY, [&[TREE_FORMAT], cluster.as_ref()].concat());
+    Ok(())
 }
 
 /// Plans the use of paged blobs by a commit: raises the format of the state, or fails if they are not allowed.
@@ -96,15 +121,15 @@ mod tests {
 
     #[test]
     fn pages_are_allowed_only_after_every_master_has_reported_support() {
-        assert!(decide_allowed(false, 1, &[Some(2), Some(2), Some(3)]));
-        assert!(!decide_allowed(false, 1, &[Some(2), Some(2), None]));
-        assert!(!decide_allowed(false, 1, &[Some(2), Some(2), Some(0)]));
+        assert!(decide_allowed(2, false, 1, &[Some(2), Some(2), Some(3)]));
+        assert!(!decide_allowed(2, false, 1, &[Some(2), Some(2), None]));
+        assert!(!decide_allowed(2, false, 1, &[Some(2), Some(2), Some(0)]));
     }
 
     #[test]
     fn only_a_downgrade_before_the_first_paged_blob_forbids_pages_again() {
-        assert!(decide_allowed(true, 1, &[Some(2), Some(2), None]));
-        assert!(!decide_allowed(true, 1, &[Some(2), Some(2), Some(0)]));
-        assert!(decide_allowed(true, 2, &[Some(2), Some(2), Some(0)]));
+        assert!(decide_allowed(2, true, 1, &[Some(2), Some(2), None]));
+        assert!(!decide_allowed(2, true, 1, &[Some(2), Some(2), Some(0)]));
+        assert!(decide_allowed(2, true, 2, &[Some(2), Some(2), Some(0)]));
     }
 }

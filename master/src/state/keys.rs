@@ -18,6 +18,8 @@ pub const PAGE_USES: &[u8] = b"page-uses/";
 pub const UNUSED_PAGES: &[u8] = b"unused-page/";
 /// `allows-pages`: a marker that all masters support paged blobs.
 pub const ALLOWS_PAGES: &[u8] = b"allows-pages";
+/// `allows-file-tree`: a marker that all masters support state format 4.
+pub const ALLOWS_FILE_TREE: &[u8] = b"allows-file-tree";
 /// `session/<index>`: a live session; the index is that of the command that registered it.
 pub const SESSIONS: &[u8] = b"session/";
 /// `node/<node>`: a storage node.

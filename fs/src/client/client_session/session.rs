@@ -31,6 +31,7 @@ pub(crate) struct ClientSession {
     write_once: AtomicBool,
     serves_history: AtomicBool,
     has_quotas: AtomicBool,
+    allows_file_tree: AtomicBool,
     /// Key prefixes on which the client had all rights when the session was opened.
     own_prefixes: Vec<String>,
     /// The client's grants; `None` if its access is unrestricted.
@@ -56,6 +57,7 @@ impl ClientSession {
             write_once: AtomicBool::new(response.write_once),
             serves_history: AtomicBool::new(response.serves_history),
             has_quotas: AtomicBool::new(response.has_quotas),
+            allows_file_tree: AtomicBool::new(response.allows_file_tree),
             own_prefixes: response.own_prefixes.clone(),
             rights: Mutex::new(response.rights.clone()),
             requests: RequestSlots::new(id),
@@ -94,6 +96,11 @@ impl ClientSession {
         self.has_quotas.load(Ordering::Relaxed)
     }
 
+    /// Returns whether all masters support directory commands, symbolic links, extended attributes and locks.
+    pub(crate) fn allows_file_tree(&self) -> bool {
+        self.allows_file_tree.load(Ordering::Relaxed)
+    }
+
     pub(crate) fn owns(&self, key: &Key) -> bool {
         self.own_prefixes.iter().any(|prefix| key.as_str().starts_with(prefix))
     }
@@ -111,6 +118,7 @@ impl ClientSession {
         self.rights.lock().clone_from(&response.rights);
         self.serves_history.store(response.serves_history, Ordering::Relaxed);
         self.has_quotas.store(response.has_quotas, Ordering::Relaxed);
+        self.allows_file_tree.store(response.allows_file_tree, Ordering::Relaxed);
         if let Some(write_once) = response.write_once {
             self.write_once.store(write_once, Ordering::Relaxed);
         }
