@@ -94,3 +94,5 @@ pub mod client;
 pub mod filesystem;
 #[cfg(feature = "fuse")]
 pub mod fuse;
+#[cfg(feature = "fuse")]
+mod tree_names;
