@@ -17,6 +17,7 @@ mod extended_attributes;
 pub(crate) mod fake_store;
 #[cfg(test)]
 mod fake_watch;
+mod features;
 mod file_name;
 mod file_system;
 mod handle_table;
@@ -52,6 +53,7 @@ pub use deferred_names::DeferredNames;
 pub use directory_attributes::DirectoryAttributes;
 pub use error::FsError;
 pub use extended_attributes::NAMES as EXTENDED_ATTRIBUTES;
+pub use features::{LockScope, MountFeatures};
 pub use file_system::{CopyRange, CreatedFile, Drained, FileSystem, LostFile, OpenedDirectory, OpenedFile, SeekTarget};
 pub use inode::Inode;
 pub use kernel_cache::{Invalidation, NameCache};

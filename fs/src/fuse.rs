@@ -61,6 +61,7 @@ use kernel_notifier::KernelNotifier;
 use mount_point::MountPoint;
 use request_runner::RequestRunner;
 
+pub use crate::filesystem::{LockScope, MountFeatures};
 pub use error::MountError;
 pub(crate) use mount_point::clear_stale;
 #[cfg(feature = "cli")]
@@ -106,9 +107,19 @@ impl<S: MountSource> Mount<S> {
     /// `store` is usually a [`Client`](crate::client::Client), which mounts all keys, or a
     /// [`ClientStore`](crate::filesystem::ClientStore), which mounts the keys under a prefix.
     pub async fn new(store: S, options: MountOptions, path: &Path) -> Result<Self, MountError> {
+        Self::with_features(store, options, MountFeatures::default(), path).await
+    }
+
+    /// Works like [`Mount::new`], with optional features such as directories.
+    pub async fn with_features(
+        store: S,
+        options: MountOptions,
+        features: MountFeatures,
+        path: &Path,
+    ) -> Result<Self, MountError> {
         let store = store.into_store();
         let deadline = Deadline::new(options.deadline, store.activity());
-        let files = Arc::new(FileSystem::new(DeferredNames::new(store), options.files.clone()));
+        let files = Arc::new(FileSystem::with_features(DeferredNames::new(store), options.files.clone(), features));
         files
             .load_directory_attributes()
             .await

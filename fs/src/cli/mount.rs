@@ -41,17 +41,20 @@ const CLAIM_ATTEMPTS: usize = 3;
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  \
     cairn mount /mnt/blobs --daemon\n  \
+    cairn mount /mnt/trees -o directories\n  \
     cairn mount /mnt/photos --prefix photos/ -o ro,allow_other\n  \
     cairn mount /mnt/before --at 10m")]
 pub(crate) struct MountArguments {
     /// Mount point
     path: PathBuf,
 
-    /// Comma-separated mount options: `allow_other`, `ro`, `noexec`, `uid=ID`, `gid=ID`, `umask=MODE`, `layout=N+M`,
-    /// `cache_size=SIZE` (read cache), `write_memory=SIZE` (write buffers), `bandwidth=SIZE` (per second),
-    /// `on_killed_writer=commit|abort` (for a file whose writer is killed before closing it), `xattrs` (show blob
-    /// metadata as extended attributes), `access_key=FILE`, `prefix=PREFIX`, `at=POINT`, `http=HOST:PORT` (metrics and
-    /// health), `public_http` (allow a non-loopback HTTP address). Generic fstab options are accepted and ignored
+    /// Comma-separated mount options: `directories` (show the key `a/b/c` as a path), `allow_other`, `ro`, `noexec`,
+    /// `uid=ID`, `gid=ID`, `umask=MODE`, `layout=N+M`, `cache_size=SIZE` (read cache), `write_memory=SIZE` (write
+    /// buffers), `bandwidth=SIZE` (per second), `on_killed_writer=commit|abort` (for a file whose writer is killed
+    /// before closing it), `locks=cluster|local` (whether other mounts see file locks), `user_xattr` and `nouser_xattr`
+    /// (store extended attributes; on with `directories` or `xattrs`), `xattrs` (show blob metadata as extended
+    /// attributes), `access_key=FILE`, `prefix=PREFIX`, `at=POINT`, `http=HOST:PORT` (metrics and health),
+    /// `public_http` (allow a non-loopback HTTP address). Generic fstab options are accepted and ignored
     #[arg(short, value_name = "OPTIONS", value_delimiter = ',')]
     options: Vec<MountOption>,
 
@@ -117,7 +120,7 @@ impl MountArguments {
         let point = self.options.iter().rev().find_map(MountOption::point).or(self.at.point());
         options.read_only |= point.is_some();
         let store = store_at(&client, point, prefix.as_str()).await?;
-        let mounted = Mount::new(store, options, path).await;
+        let mounted = Mount::with_features(store, options, MountOption::features(&self.options), path).await;
         let mount = mounted.map_err(MountFailure::from)?;
         if let Some(http) = &http {
             http.started(MountMonitor::new(client.clone()));

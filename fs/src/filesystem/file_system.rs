@@ -20,6 +20,7 @@ use crate::client::ClientError;
 
 use super::FsError;
 use super::blob_store::{BlobStore, Capacity};
+use super::features::MountFeatures;
 use super::handle_table::HandleTable;
 use super::inode_table::InodeTable;
 use super::kernel_cache::{KernelCache, NameCache};
@@ -44,6 +45,7 @@ const CAPACITY_TTL: Duration = Duration::from_secs(1);
 pub struct FileSystem<S: BlobStore> {
     store: Arc<S>,
     options: FileSystemOptions,
+    features: MountFeatures,
     inodes: Arc<InodeTable<S>>,
     handles: HandleTable<S>,
     sessions: Arc<SessionTable<S>>,
@@ -67,6 +69,11 @@ pub struct FileSystem<S: BlobStore> {
 impl<S: BlobStore> FileSystem<S> {
     /// Creates a file system on top of `store`. Must be called within a Tokio runtime.
     pub fn new(store: S, options: FileSystemOptions) -> Self {
+        Self::with_features(store, options, MountFeatures::default())
+    }
+
+    /// Works like [`FileSystem::new`], with optional features.
+    pub fn with_features(store: S, options: FileSystemOptions, features: MountFeatures) -> Self {
         let kernel = Arc::new(KernelCache::new(options.inode_limit));
         let sessions = Arc::new(SessionTable::new(Arc::clone(&kernel)));
         let budget = Arc::new(RowBudget::new(options.row_memory_bytes));
@@ -77,6 +84,7 @@ impl<S: BlobStore> FileSystem<S> {
             store: Arc::new(store),
             inodes: Arc::new(InodeTable::new(options.inode_limit)),
             options,
+            features,
             handles: HandleTable::new(),
             _memory_reclaimer: AbortOnDropHandle::new(tokio::spawn(sessions.clone().reclaim_memory(budget.clone()))),
             _lookup_expiry: AbortOnDropHandle::new(tokio::spawn(recent.clone().expire())),
@@ -93,6 +101,11 @@ impl<S: BlobStore> FileSystem<S> {
             lost_files: Mutex::new(Vec::new()),
             kernel,
         }
+    }
+
+    /// Returns the optional features of this file system.
+    pub const fn features(&self) -> MountFeatures {
+        self.features
     }
 
     /// Registers the kernel cache that receives invalidations. Calls after the first are ignored.

@@ -9,7 +9,7 @@ use super::prefix::Prefix;
 use crate::cli::point::parse_point;
 use crate::client::{ClientOptions, Point};
 use crate::filesystem::KilledWriter;
-use crate::fuse::MountOptions;
+use crate::fuse::{LockScope, MountFeatures, MountOptions};
 
 /// Generic mount and fstab options that are accepted and ignored. In order, they cover:
 /// - who may mount, and when;
@@ -63,6 +63,12 @@ pub(crate) enum MountOption {
     OnKilledWriter(KilledWriter),
     /// Exposes blob metadata as extended attributes.
     Xattrs,
+    /// Shows keys as paths.
+    Directories,
+    /// Whether programs can store extended attributes.
+    UserXattr(bool),
+    /// Scope of file locks.
+    Locks(LockScope),
     /// Whether the mount is read-only.
     ReadOnly(bool),
     /// Whether executing files is forbidden.
@@ -94,8 +100,9 @@ pub(crate) enum MountOption {
 pub(crate) enum InvalidOption {
     /// The option is unknown.
     #[error(
-        "unknown mount option {0:?}; valid options are allow_other, ro, noexec, uid=ID, gid=ID, umask=MODE, \
-         layout=N+M, cache_size=SIZE, write_memory=SIZE, bandwidth=SIZE, on_killed_writer=commit|abort, \
+        "unknown mount option {0:?}; valid options are directories, allow_other, ro, noexec, uid=ID, gid=ID, \
+         umask=MODE, layout=N+M, cache_size=SIZE, write_memory=SIZE, bandwidth=SIZE, \
+         on_killed_writer=commit|abort, locks=cluster|local, user_xattr, nouser_xattr, \
          xattrs, access_key=FILE, prefix=PREFIX, at=POINT, http=HOST:PORT, public_http, and generic fstab options"
     )]
     Unknown(String),
@@ -120,8 +127,31 @@ impl MountOption {
             Self::Uid(uid) => mount.shown.uid = Some(*uid),
             Self::Gid(gid) => mount.shown.gid = Some(*gid),
             Self::Umask(umask) => mount.shown.umask = Some(*umask),
-            Self::AccessKey(_) | Self::Prefix(_) | Self::At(_) | Self::Http(_) | Self::PublicHttp | Self::Ignored => {}
+            Self::AccessKey(_)
+            | Self::Prefix(_)
+            | Self::At(_)
+            | Self::Http(_)
+            | Self::PublicHttp
+            | Self::Ignored
+            | Self::Directories
+            | Self::UserXattr(_)
+            | Self::Locks(_) => {}
         }
+    }
+
+    /// Returns the features that `options` select. `directories` and `xattrs` imply `user_xattr`.
+    pub(super) fn features(options: &[Self]) -> MountFeatures {
+        let directories = options.contains(&Self::Directories);
+        let user_attributes = directories || options.contains(&Self::Xattrs);
+        let mut features = MountFeatures { directories, user_attributes, locks: LockScope::default() };
+        for option in options {
+            match option {
+                Self::UserXattr(is_wanted) => features.user_attributes = *is_wanted,
+                Self::Locks(scope) => features.locks = *scope,
+                _ => {}
+            }
+        }
+        features
     }
 
     /// Returns the path if this is the `access_key` option.
@@ -170,6 +200,8 @@ impl FromStr for MountOption {
             None if word == "allow_other" => Ok(Self::AllowOther),
             None if ["public_http", "insecure"].contains(&word) => Ok(Self::PublicHttp),
             None if word == "xattrs" => Ok(Self::Xattrs),
+            None if word == "directories" => Ok(Self::Directories),
+            None if ["user_xattr", "nouser_xattr"].contains(&word) => Ok(Self::UserXattr(word == "user_xattr")),
             None if ["ro", "rw"].contains(&word) => Ok(Self::ReadOnly(word == "ro")),
             None if ["noexec", "exec"].contains(&word) => Ok(Self::NoExec(word == "noexec")),
             Some(("layout", value)) => with_option_name("layout", value.parse()).map(Self::Layout),
@@ -189,6 +221,11 @@ impl FromStr for MountOption {
                 "commit" => Ok(Self::OnKilledWriter(KilledWriter::Commits)),
                 "abort" => Ok(Self::OnKilledWriter(KilledWriter::Aborts)),
                 _ => Err(invalid("on_killed_writer", format!("expected commit or abort, not {value:?}"))),
+            },
+            Some(("locks", value)) => match values::choice(value).as_str() {
+                "cluster" => Ok(Self::Locks(LockScope::Cluster)),
+                "local" => Ok(Self::Locks(LockScope::Local)),
+                _ => Err(invalid("locks", format!("expected cluster or local, not {value:?}"))),
             },
             _ => Err(InvalidOption::Unknown(word.to_owned())),
         }
@@ -216,7 +253,7 @@ fn saturating_usize(size: ByteSize) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use super::{ClientOptions, InvalidOption, KilledWriter, MountOption, MountOptions};
+    use super::{ClientOptions, InvalidOption, KilledWriter, LockScope, MountOption, MountOptions};
     use bytesize::ByteSize;
     use std::path::Path;
 
@@ -248,6 +285,19 @@ mod tests {
         ] {
             assert_eq!(typed.parse::<MountOption>().unwrap(), canonical.parse::<MountOption>().unwrap());
         }
+    }
+
+    #[test]
+    fn directories_imply_user_attributes_unless_they_are_turned_off() {
+        let features = |words: &str| {
+            let options: Vec<MountOption> = words.split(',').map(|word| word.parse().unwrap()).collect();
+            let features = MountOption::features(&options);
+            (features.directories, features.user_attributes, features.locks)
+        };
+        assert_eq!(features("ro"), (false, false, LockScope::Cluster));
+        assert_eq!(features("directories"), (true, true, LockScope::Cluster));
+        assert_eq!(features("nouser_xattr,directories,locks=local"), (true, false, LockScope::Local));
+        assert_eq!(features("xattrs"), (false, true, LockScope::Cluster));
     }
 
     #[test]
