@@ -7,6 +7,7 @@ mod backoff;
 mod blobs;
 mod client_session;
 mod coding;
+mod directories;
 mod error;
 mod history;
 mod keys;
@@ -33,8 +34,11 @@ pub use blobs::{AsyncBlobReader, AsyncBlobWriter, Blobs, KeyStream, PutOptions};
 pub use bytes::Bytes;
 pub use cairn_codec::Layout;
 pub use cairn_proto::ids::BlobId;
-pub use cairn_proto::records::{Attributes, Key, KeyChange, KeyEntry, KeyEvent, Precondition};
+pub use cairn_proto::records::{
+    Attributes, DIRECTORY_RENAME_LIMIT, DIRECTORY_TOUCHES_LIMIT, Key, KeyChange, KeyEntry, KeyEvent, Precondition,
+};
 pub use cairn_proto::security::{Credentials, Protection};
+pub use directories::{DirectoryChange, DirectoryPage, DirectoryTouch, FoundDirectory, FoundName};
 pub use error::ClientError;
 pub use history::{HistoryError, KeyVersion, KeyView, Point, VersionPage};
 pub use keys::{

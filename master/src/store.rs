@@ -56,7 +56,7 @@ pub use state::change_history::{ChangeHistory, ChangePage, HistoryLost};
 pub use state::state_store::StateError;
 pub use unpacked_backup::UnpackError;
 pub use versioned::Versioned;
-pub use view::View;
+pub use view::{Cursor, View};
 
 pub(crate) use apply::encode_lease;
 pub(crate) use cancellable::run_cancellable;
@@ -89,6 +89,12 @@ pub const WATCHED_PREFIX: &[u8] = b"key/";
 
 /// Maximum total size of the keys and values in one command.
 pub(crate) const COMMAND_LIMIT_BYTES: usize = 8 << 20;
+
+/// The same limit for a command with a condition on a prefix, such as the rename of a directory.
+pub(crate) const PREFIX_COMMAND_LIMIT_BYTES: usize = 24 << 20;
+
+/// Maximum size of a message between masters. It fits the largest command with its framing, after a replication batch.
+pub(crate) const RAFT_MESSAGE_LIMIT_BYTES: usize = 32 << 20;
 
 /// Format version, stored as the first byte of every record.
 pub const RECORD_FORMAT: u8 = 1;

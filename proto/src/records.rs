@@ -2,6 +2,7 @@
 
 mod blob;
 mod change_time;
+mod directory;
 mod extent_page;
 mod inline_data;
 mod key;
@@ -16,6 +17,7 @@ mod stamped_entry;
 
 pub use blob::{Blob, BlobState, EXTENTS_LIMIT, Extent};
 pub use change_time::ChangeTime;
+pub use directory::{DELIMITER, DIRECTORY_RENAME_LIMIT, DIRECTORY_TOUCHES_LIMIT};
 pub use extent_page::{
     ExtentPage, HOLES_LIMIT_BYTES, PAGE_EXTENTS_LIMIT, PAGED_EXTENTS_LIMIT, PAGES_LIMIT, open_id_of_paged_blob,
 };

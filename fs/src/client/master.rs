@@ -7,4 +7,4 @@ mod master_ring;
 mod outage;
 
 pub(crate) use call::{Call, CallError, CallKind, UnansweredLimits};
-pub(crate) use master_client::MasterClient;
+pub(crate) use master_client::{MasterClient, UNSUPPORTED};

@@ -32,6 +32,7 @@ use crate::maintenance::fsck::FsckRunner;
 use crate::maintenance::jobs::{GarbageCollection, HistoryUpkeep, OrphanSweep, Rebalancing, Repair, RepairSettings};
 use crate::metadata::access::{AccessKeys, own_prefixes, rights};
 use crate::metadata::blobs::Blobs;
+use crate::metadata::directories::Directories;
 use crate::metadata::history::HistoryManager;
 use crate::metadata::kv::KeyValueManager;
 use crate::metadata::quotas::QuotaManager;
@@ -102,6 +103,7 @@ pub(crate) struct LeaderState {
     cluster_settings: SettingsManager,
     access_keys: AccessKeys,
     blobs: Blobs,
+    directories: Directories,
     history: HistoryManager,
     quotas: QuotaManager,
     adoption: Adoption,
@@ -184,6 +186,7 @@ impl LeaderState {
                 Arc::clone(&transactions),
                 Arc::clone(&nodes),
             ),
+            directories: Directories::new(ledger.clone(), Arc::clone(&clock)),
             history: HistoryManager::new(ledger.clone(), Arc::clone(&clock)),
             quotas: QuotaManager::new(ledger.clone()),
             adoption: Adoption::new(ledger.clone(), Arc::clone(&clock), Arc::clone(&serials), Arc::clone(&nodes)),
@@ -474,6 +477,11 @@ impl LeaderState {
     /// Returns the manager of keys and blobs.
     pub(crate) fn blobs(&self) -> &Blobs {
         &self.blobs
+    }
+
+    /// Returns the manager of directories.
+    pub(crate) fn directories(&self) -> &Directories {
+        &self.directories
     }
 
     /// Returns the manager of the history and its snapshots.

@@ -5,6 +5,7 @@ mod access;
 mod admin;
 mod command_log;
 mod detach_on_drop;
+mod directories;
 mod history;
 mod kv;
 mod metadata;
@@ -17,6 +18,7 @@ mod settings;
 
 pub(crate) use access::AccessService;
 pub(crate) use admin::AdminService;
+pub(crate) use directories::DirectoryService;
 pub(crate) use history::HistoryService;
 pub(crate) use kv::KeyValueService;
 pub(crate) use metadata::MetadataService;

@@ -1,6 +1,7 @@
 //! Access to the replicated store for one election. Every command carries the election's lease epoch.
 
 mod exactly_once;
+mod prefix_reservation;
 mod request_id;
 #[cfg(test)]
 mod tests;
@@ -9,6 +10,7 @@ pub(crate) use exactly_once::Reply;
 pub(crate) use request_id::RequestId;
 
 use std::collections::HashMap;
+use std::future::ready;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -20,6 +22,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
+use self::prefix_reservation::PrefixReservations;
 use crate::state::State;
 use crate::state::failure::Failure;
 use crate::store::{
@@ -40,6 +43,7 @@ pub struct Ledger {
     store: Arc<dyn Store>,
     epoch: Epoch,
     queue: CommandQueue,
+    reservations: Arc<PrefixReservations>,
     /// The highest log index committed through this ledger.
     latest_index: Arc<AtomicU64>,
     /// The highest `lowest_unanswered` sequence number that each session has sent.
@@ -55,11 +59,32 @@ pub struct TransactResult<T> {
     pub result: T,
 }
 
+/// The result of one run of a plan.
+struct Planned<T> {
+    result: T,
+    /// The log index of the view on which the plan ran.
+    read_at: u64,
+    /// The command with its claims, or `None` if the plan wrote nothing.
+    command: Option<(Command, Claims)>,
+}
+
+impl<T> Planned<T> {
+    fn run(view: Box<dyn View>, plan: impl FnOnce(&mut StoreSession) -> Result<T, Failure>) -> Result<Self, Failure> {
+        let mut session = StoreSession::new(view);
+        let (result, read_at) = (plan(&mut session)?, session.view().applied_index());
+        let command = session.has_writes().then(|| session.into_command()).map(|command| {
+            let claims = Claims::of(&command);
+            (command, claims)
+        });
+        Ok(Self { result, read_at, command })
+    }
+}
+
 impl Ledger {
     /// Creates a ledger for the election with lease epoch `epoch`.
     pub fn new(store: Arc<dyn Store>, epoch: Epoch) -> Self {
         let (queue, latest_index, acknowledged_below) = (CommandQueue::default(), Arc::default(), Arc::default());
-        Self { store, epoch, queue, latest_index, acknowledged_below }
+        Self { store, epoch, queue, reservations: Arc::default(), latest_index, acknowledged_below }
     }
 
     /// Returns the lease epoch.
@@ -104,7 +129,7 @@ impl Ledger {
     ) -> Result<T, Failure> {
         let view = self.view_at(min_applied_index).await?;
         let result = tokio::task::spawn_blocking(move || read(&State(view.as_ref()))).await;
-        result.map_err(|_| Refusal::NotReady { why: "this master is stopping".to_owned() })?
+        result.map_err(|_| stopping())?
     }
 
     /// Returns a linearizable view. Unlike [`Self::view_at`], this does not rely on clocks: a majority confirms the
@@ -142,15 +167,26 @@ impl Ledger {
         &self,
         mut plan: impl FnMut(&mut StoreSession) -> Result<T, Failure>,
     ) -> Result<TransactResult<T>, Failure> {
+        self.transact_planned(false, |view| ready(Planned::run(view, &mut plan))).await
+    }
+
+    /// Implements [`Self::transact`]. Unless the caller `has_reservation`, its command waits while it has a key under a
+    /// reserved prefix.
+    async fn transact_planned<T, F: Future<Output = Result<Planned<T>, Failure>>>(
+        &self,
+        has_reservation: bool,
+        mut plan: impl FnMut(Box<dyn View>) -> F,
+    ) -> Result<TransactResult<T>, Failure> {
         let mut turn: Option<KeyLockGuard> = None;
         for _ in 0..MAX_PLAN_ATTEMPTS {
-            let mut session = StoreSession::new(self.store.view()?);
-            let (result, read_at) = (plan(&mut session)?, session.view().applied_index());
-            if !session.has_writes() {
-                return Ok(TransactResult { index: read_at, result });
+            let Planned { result, read_at, command } = plan(self.store.view()?).await?;
+            let Some((command, claims)) = command else { return Ok(TransactResult { index: read_at, result }) };
+            if !has_reservation && let Some(released) = self.reservations.blocking(&claims) {
+                // The holder of the reservation may be waiting for these keys.
+                drop(turn.take());
+                released.await;
+                continue;
             }
-            let command = session.into_command();
-            let claims = Claims::of(&command);
             if turn.as_ref().is_none_or(|turn| !turn.covers(&claims)) {
                 // Release the reserved keys first: waiting for keys while holding others could deadlock.
                 drop(turn.take());
@@ -219,4 +255,8 @@ impl Ledger {
             }
         }
     }
+}
+
+fn stopping() -> Refusal {
+    Refusal::NotReady { why: "this master is stopping".to_owned() }
 }

@@ -17,6 +17,9 @@ pub trait AppliedState {
     /// Returns the value and version of a key.
     fn get(&self, key: &[u8]) -> Result<Option<Versioned>, ReadError>;
 
+    /// Returns the keys and versions of the first `limit` records under `prefix`, in key order.
+    fn versions_under(&self, prefix: &[u8], limit: usize) -> Result<Vec<(Bytes, u64)>, ReadError>;
+
     /// Returns the epoch of the stored lease, if any.
     fn epoch(&self) -> Result<Option<Epoch>, ReadError> {
         let Some(stored) = self.get(LEASE_KEY)? else { return Ok(None) };
@@ -134,15 +137,21 @@ pub fn decode_counter(stored: Option<&Versioned>) -> i64 {
 }
 
 fn condition_holds(overlay: &Overlay<'_>, key: &[u8], expected: &Expected) -> Result<bool, ReadError> {
-    let stored = overlay.get(key)?;
-    Ok(match (stored, expected) {
-        (None, Expected::Absent) | (Some(_), Expected::Present) => true,
-        (Some(stored), Expected::Version(version)) => stored.version == *version,
-        (Some(stored), Expected::Value(value)) => stored.value == *value,
-        (stored, Expected::AtMostBytes(limit)) => {
-            stored.is_none_or(|stored| u64::try_from(stored.value.len()).is_ok_and(|length| length <= *limit))
+    let stored = || overlay.get(key);
+    Ok(match expected {
+        Expected::Absent => stored()?.is_none(),
+        Expected::Present => stored()?.is_some(),
+        Expected::Version(version) => stored()?.is_some_and(|stored| stored.version == *version),
+        Expected::Value(value) => stored()?.is_some_and(|stored| stored.value == *value),
+        Expected::AtMostBytes(limit) => {
+            stored()?.is_none_or(|stored| u64::try_from(stored.value.len()).is_ok_and(|length| length <= *limit))
         }
-        (None, _) | (Some(_), Expected::Absent) => false,
+        // Records that were not written since the view were all in it. So an equal number means the same records.
+        Expected::PrefixUnchanged { records, since } => {
+            let records = usize::try_from(*records).unwrap_or(usize::MAX);
+            let found = overlay.versions_under(key, records.saturating_add(1))?;
+            found.len() == records && found.iter().all(|(_, version)| version <= since)
+        }
     })
 }
 

@@ -188,6 +188,11 @@ impl AppliedState for Contents {
     fn get(&self, key: &[u8]) -> Result<Option<Versioned>, ReadError> {
         Ok(BTreeMap::get(self, key).cloned())
     }
+
+    fn versions_under(&self, prefix: &[u8], limit: usize) -> Result<Vec<(Bytes, u64)>, ReadError> {
+        let under = self.range(Bytes::copy_from_slice(prefix)..).take_while(|(key, _)| key.starts_with(prefix));
+        Ok(under.take(limit).map(|(key, stored)| (key.clone(), stored.version)).collect())
+    }
 }
 
 struct MemoryView {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use cairn_proto::transport::MessageStream;
 use cairn_proto::wire::raft_server::{Raft, RaftServer};
 use cairn_proto::wire::snapshot_piece::Piece;
-use cairn_proto::{BULK_MESSAGE_LIMIT_BYTES, Refusal, wire};
+use cairn_proto::{Refusal, wire};
 use futures_util::{Stream, StreamExt};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
@@ -40,7 +40,7 @@ impl RaftService {
 
     /// Wraps the service in its gRPC server type, with the larger size limit for bulk messages.
     pub fn into_server(self) -> RaftServer<Self> {
-        RaftServer::new(self).message_limit(BULK_MESSAGE_LIMIT_BYTES)
+        RaftServer::new(self).message_limit(crate::store::RAFT_MESSAGE_LIMIT_BYTES)
     }
 
     async fn receive(&self, pieces: &mut MessageStream<wire::SnapshotPiece>) -> Result<ReceivedSnapshot, Status> {

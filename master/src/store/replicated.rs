@@ -15,8 +15,8 @@ use super::disk::identity::Identity;
 use super::raft::Peers;
 use super::state::state_store::StateStore;
 use super::{
-    COMMAND_LIMIT_BYTES, ChangeHistory, Command, CommitError, Committed, Epoch, Group, Introduction, LeaderStatus,
-    LeaseOptions, LogSize, MemberStatus, Operation, RaftProgress, ReadError, Store, View,
+    ChangeHistory, Command, CommitError, Committed, Epoch, Group, Introduction, LeaderStatus, LeaseOptions, LogSize,
+    MemberStatus, Operation, RaftProgress, ReadError, Store, View,
 };
 
 /// Commit timeout, after which the outcome is reported as unknown.
@@ -204,9 +204,9 @@ impl ReplicatedStore {
 impl Store for ReplicatedStore {
     async fn commit(&self, epoch: Epoch, command: Command) -> Result<Committed, CommitError> {
         let size_bytes: usize = command.operations().iter().map(Operation::size_bytes).sum();
-        if size_bytes > COMMAND_LIMIT_BYTES {
-            let why =
-                format!("the command's size ({size_bytes} bytes) exceeds the limit of {COMMAND_LIMIT_BYTES} bytes");
+        let limit_bytes = Operation::limit_bytes(command.operations());
+        if size_bytes > limit_bytes {
+            let why = format!("the command's size ({size_bytes} bytes) exceeds the limit of {limit_bytes} bytes");
             return Err(CommitError::Unavailable { why });
         }
         let committing = async {

@@ -23,6 +23,8 @@ pub struct StoreSession {
     /// The version of each key that was read, or `None` if the key was absent.
     read: Mutex<BTreeMap<Bytes, Option<u64>>>,
     conditions: Vec<(Bytes, Expected)>,
+    /// The prefixes whose records must be unchanged. The keys under them need no conditions of their own.
+    prefixes: Vec<Bytes>,
     writes: BTreeMap<Bytes, Write>,
     writes_at_index: Vec<(Bytes, Bytes)>,
     additions: Command,
@@ -42,6 +44,7 @@ impl StoreSession {
             view,
             read: Mutex::default(),
             conditions: Vec::new(),
+            prefixes: Vec::new(),
             writes: BTreeMap::new(),
             writes_at_index: Vec::new(),
             additions: Command::new(),
@@ -94,7 +97,7 @@ impl StoreSession {
 
     /// Returns the version that `key` had before the session's writes, and makes it a commit condition.
     pub fn committed_version(&self, key: &[u8]) -> Result<Option<u64>, ReadError> {
-        let known = self.read.lock().get(key).copied();
+        let known = self.read.lock().get(key).copied().or_else(|| self.is_under_prefix(key).then_some(None));
         known.map_or_else(|| Ok(self.read(key)?.map(|found| found.version)), Ok)
     }
 
@@ -103,8 +106,39 @@ impl StoreSession {
         self.conditions.push((key.into(), expected));
     }
 
-    /// Discards all writes and explicit conditions. Keys that were read remain conditions.
+    /// Requires that no record under `prefix` is created, changed or deleted before the commit. `records` must be all
+    /// records that the view has under it. The state must have format 4.
+    pub fn require_prefix(&mut self, prefix: Bytes, records: impl ExactSizeIterator<Item = (Bytes, u64)>) {
+        let expected = Expected::PrefixUnchanged { records: records.len() as u64, since: self.view.applied_index() };
+        self.read.get_mut().extend(records.map(|(key, version)| (key, Some(version))));
+        self.require(prefix.clone(), expected);
+        self.prefixes.push(prefix);
+    }
+
+    fn is_under_prefix(&self, key: &[u8]) -> bool {
+        self.prefixes.iter().any(|prefix| key.starts_with(prefix))
+    }
+
+    /// Forgets the reads of keys under the required prefixes.
+    fn drop_prefix_reads(&mut self) {
+        for prefix in self.prefixes.drain(..) {
+            self.read.get_mut().retain(|key, _| !key.starts_with(&prefix));
+        }
+    }
+
+    /// Returns the combined size of the keys and values of the buffered writes, except for additions to counters.
+    pub fn written_bytes(&self) -> usize {
+        let written = self.writes.iter().map(|(key, write)| match write {
+            Write::Put(value) | Write::Append(value) => key.len() + value.len(),
+            Write::Delete => key.len(),
+        });
+        written.chain(self.writes_at_index.iter().map(|(prefix, value)| prefix.len() + value.len())).sum()
+    }
+
+    /// Discards all writes and explicit conditions. Keys that were read remain conditions, except for those under a
+    /// required prefix.
     pub fn discard(&mut self) {
+        self.drop_prefix_reads();
         self.conditions.clear();
         self.writes.clear();
         self.writes_at_index.clear();
@@ -117,7 +151,8 @@ impl StoreSession {
     }
 
     /// Builds the command: conditions first, then one write per key.
-    pub fn into_command(self) -> Command {
+    pub fn into_command(mut self) -> Command {
+        self.drop_prefix_reads();
         let mut read = self.read.into_inner();
         let mut command = Command::new();
         for (key, expected) in self.conditions {

@@ -22,6 +22,9 @@ use crate::wire::{
     ListSnapshotsRequest, ListVersionsRequest, PurgeRequest, ResolvePointRequest, RestoreVersionRequest,
     SetQuotaRequest,
 };
+use crate::wire::{
+    FindNameRequest, ListDirectoryRequest, RemoveDirectoryRequest, RenameDirectoryRequest, TouchDirectoriesRequest,
+};
 use crate::wire::{get_chunk_request, get_quotas_request, look_up_request, name_change};
 
 /// The role that the sender of a request must have.
@@ -68,6 +71,11 @@ impl<'a> Needs<'a> {
     /// Returns the requirements for listing former versions of the keys that begin with `start`.
     fn to_read_history(start: &'a str) -> Self {
         Self::keys([(Right::List, start), (Right::Read, start)])
+    }
+
+    /// Returns the requirements for listing the keys that begin with `start`, at log index `at_index` or now if it is 0.
+    fn to_list(start: &'a str, at_index: u64) -> Self {
+        if at_index == 0 { Self::keys([(Right::List, start)]) } else { Self::to_read_history(start) }
     }
 
     fn in_session(self, session: u64) -> Self {
@@ -186,6 +194,19 @@ needs! {
         Needs::keys([(Right::Read, from), (Right::Delete, from), (Right::Write, to)]).in_request_session(it.request.as_ref())
     };
     ChangeNamesRequest: |it| Needs::keys(rights_for_changes(&it.changes)).in_request_session(it.request.as_ref());
+    // The service omits the file of the same name if the sender may not look it up.
+    FindNameRequest: |it| Needs::to_list(&it.marker, it.at_index);
+    ListDirectoryRequest: |it| Needs::to_list(&it.prefix, it.at_index);
+    RemoveDirectoryRequest: |it| Needs::keys([(Right::Delete, it.marker.as_str())]).in_request_session(it.request.as_ref());
+    // The service checks the right to replace a marker separately.
+    RenameDirectoryRequest: |it| {
+        let (from, to) = (it.from.as_str(), it.to.as_str());
+        Needs::keys([(Right::Read, from), (Right::Delete, from), (Right::Write, to)]).in_request_session(it.request.as_ref())
+    };
+    TouchDirectoriesRequest: |it| {
+        let keys: Vec<_> = it.touches.iter().map(|touch| (Right::Write, touch.marker.as_str())).collect();
+        Needs::keys(keys).in_request_session(it.request.as_ref())
+    };
     ListVersionsRequest: |it| Needs::keys([(Right::Read, it.key.as_str())]);
     ListDeletedRequest: |it| Needs::to_read_history(it.list.as_ref().map_or("", |list| literal_start(&list.pattern)));
     // The service checks the right to overwrite an existing key separately.
@@ -215,8 +236,7 @@ needs! {
 
 impl AuthorizedRequest for ListRequest {
     fn needs(&self) -> Needs<'_> {
-        let start = literal_start(&self.pattern);
-        if self.at_index == 0 { Needs::keys([(Right::List, start)]) } else { Needs::to_read_history(start) }
+        Needs::to_list(literal_start(&self.pattern), self.at_index)
     }
 
     fn is_connection_probe(&self) -> bool {

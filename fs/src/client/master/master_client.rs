@@ -11,7 +11,7 @@ use cairn_proto::{Refusal, WireRefusal};
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout, timeout_at};
-use tonic::{Response, Status};
+use tonic::{Code, Response, Status};
 
 use super::call::{AttemptFailure, Call, CallError, CallKind, UnansweredLimits};
 use super::call_history::CallHistory;
@@ -34,6 +34,10 @@ const OVERVIEW_TIMEOUT: Duration = Duration::from_secs(9);
 const OUTAGE_TIMEOUT_DIVISOR: u32 = 6;
 /// Timeout for resolving a host name.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(2);
+/// The start of the gRPC paths of the directory calls, which older masters do not serve.
+const DIRECTORY_CALLS: &str = "/cairn.v1.Directories/";
+/// The reason with which such a call then fails.
+pub(crate) const UNSUPPORTED: &str = "the elected master does not support directories; upgrade all masters";
 
 /// Outcome of one attempt of a call.
 enum Attempt<T> {
@@ -277,7 +281,13 @@ impl MasterClient {
 }
 
 async fn send(channel: DirectChannel, path: &'static str, request: AnyMessage) -> Result<Response<Bytes>, Status> {
-    RpcClient::new(channel).send(path, request).await
+    RpcClient::new(channel).send(path, request).await.map_err(|status| match status.code() {
+        // Without a refusal, the call would be retried until its deadline.
+        Code::Unimplemented if path.starts_with(DIRECTORY_CALLS) => {
+            Refusal::GroupRefused { why: UNSUPPORTED.to_owned() }.into()
+        }
+        _ => status,
+    })
 }
 
 fn read<A: WireMessage>(response: Bytes) -> Result<A, ClientError> {

@@ -95,6 +95,20 @@ impl KeyCache {
         self.state.lock().change(key, LastChange { index, blob: None });
     }
 
+    /// Records that the command at `index` may have changed any key under `prefixes`. `None` means an unknown index.
+    pub(crate) fn mark_prefixes_changed(&self, prefixes: &[&str], index: Option<u64>) {
+        let mut state = self.state.lock();
+        let stale_through = index.map_or(state.highest_index, |index| index.saturating_sub(1));
+        // Older responses may still arrive, for keys that are not cached yet.
+        state.evicted_index = state.evicted_index.max(stale_through);
+        let is_affected = |key: &Key| prefixes.iter().any(|prefix| key.as_str().starts_with(prefix));
+        let stale = state.known.iter().filter(|(key, known)| known.index <= stale_through && is_affected(key));
+        for key in stale.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
+            state.known.pop(&key);
+            state.known_bytes -= size(&key);
+        }
+    }
+
     /// Drops the cached entry of `key`, which may be stale.
     pub(crate) fn invalidate(&self, key: &Key) {
         let mut state = self.state.lock();

@@ -69,7 +69,7 @@ impl KeyChanges {
     }
 
     /// Returns the blobs marked deleted so far.
-    pub(super) fn removals(&self) -> &[RemovedBlob] {
+    pub(crate) fn removals(&self) -> &[RemovedBlob] {
         &self.removals
     }
 

@@ -1,14 +1,16 @@
 //! Exactly-once execution of client mutations. The command that applies a mutation also stores its response.
 
 use std::cmp::Ordering;
+use std::sync::Arc;
 
+use bytes::Bytes;
 use cairn_proto::Refusal;
 use cairn_proto::ids::SessionId;
 use fail::fail_point;
 use prost::Message;
 use tonic::{Code, Status};
 
-use super::{Ledger, RequestId};
+use super::{Ledger, Planned, RequestId, TransactResult, stopping};
 use crate::state::failure::Failure;
 use crate::state::keys;
 use crate::state::records::{Outcome, RefusalRecord, SlotRecord};
@@ -42,15 +44,26 @@ impl Ledger {
     ) -> Result<R, Failure> {
         self.check_not_acknowledged(id)?;
         let done = self.transact(|session| self.plan_request(id, session, &mut plan)).await?;
-        fail_point!("request-carried-out");
-        match done.result {
-            PlannedResponse::Replayed(reply) => Ok(reply?),
-            PlannedResponse::New(outcome) => {
-                let mut reply = outcome?;
-                reply.set_applied_index(done.index);
-                Ok(reply)
-            }
-        }
+        response(done)
+    }
+
+    /// Like [`Self::transact_once`], for a plan that scans. It runs on the blocking thread pool, so that it does not
+    /// delay Raft. Meanwhile, other commands on keys under the `reserved` prefixes wait.
+    pub async fn transact_once_scanning<R: Reply + 'static>(
+        &self,
+        id: RequestId,
+        reserved: Vec<Bytes>,
+        plan: impl Fn(&mut StoreSession) -> Result<R, Failure> + Send + Sync + 'static,
+    ) -> Result<R, Failure> {
+        let reservation = if reserved.is_empty() { None } else { Some(self.reservations.reserve(reserved).await) };
+        self.check_not_acknowledged(id)?;
+        let plan = Arc::new(plan);
+        let done = self.transact_planned(reservation.is_some(), |view| {
+            let (ledger, plan) = (self.clone(), Arc::clone(&plan));
+            let run = move || Planned::run(view, |session| ledger.plan_request(id, session, &mut &*plan));
+            async { tokio::task::spawn_blocking(run).await.map_err(|_| stopping())? }
+        });
+        response(done.await?)
     }
 
     /// Drops the in-memory request tracking of an ended session.
@@ -103,6 +116,19 @@ impl Ledger {
         session.require(registration, Expected::Present);
         session.put(keys::slot(id.client, id.sequence), encode(&record));
         Ok(PlannedResponse::New(outcome))
+    }
+}
+
+/// Returns the response to a request whose command, if it needed one, is committed.
+fn response<R: Reply>(done: TransactResult<PlannedResponse<R>>) -> Result<R, Failure> {
+    fail_point!("request-carried-out");
+    match done.result {
+        PlannedResponse::Replayed(reply) => Ok(reply?),
+        PlannedResponse::New(outcome) => {
+            let mut reply = outcome?;
+            reply.set_applied_index(done.index);
+            Ok(reply)
+        }
     }
 }
 
@@ -167,6 +193,7 @@ replies!(
     SetAttributesResponse,
     RenameResponse,
     ChangeNamesResponse,
+    DirectoryChangeResponse,
     PutValueResponse,
     AppendValueResponse,
     ChangeSettingsResponse,

@@ -49,6 +49,20 @@ impl AppliedState for Overlay<'_> {
         }
     }
 
+    fn versions_under(&self, prefix: &[u8], limit: usize) -> Result<Vec<(Bytes, u64)>, ReadError> {
+        let own = || self.writes.range(Bytes::copy_from_slice(prefix)..).take_while(|(key, _)| key.starts_with(prefix));
+        let deleted = own().filter(|(_, written)| written.is_none()).count();
+        let mut found: BTreeMap<_, _> =
+            self.base.versions_under(prefix, limit.saturating_add(deleted))?.into_iter().collect();
+        for (key, written) in own() {
+            match written {
+                Some(written) => found.insert(key.clone(), written.version),
+                None => found.remove(key),
+            };
+        }
+        Ok(found.into_iter().take(limit).collect())
+    }
+
     /// Caches the base epoch, because every command reads it and it rarely changes.
     fn epoch(&self) -> Result<Option<Epoch>, ReadError> {
         if let Some(written) = self.writes.get(LEASE_KEY) {

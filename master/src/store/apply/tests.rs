@@ -14,6 +14,11 @@ impl AppliedState for Model {
     fn get(&self, key: &[u8]) -> Result<Option<Versioned>, ReadError> {
         Ok(self.0.get(key).cloned())
     }
+
+    fn versions_under(&self, prefix: &[u8], limit: usize) -> Result<Vec<(Bytes, u64)>, ReadError> {
+        let under = self.0.range(Bytes::copy_from_slice(prefix)..).take_while(|(key, _)| key.starts_with(prefix));
+        Ok(under.take(limit).map(|(key, stored)| (key.clone(), stored.version)).collect())
+    }
 }
 
 impl Model {
@@ -87,6 +92,10 @@ impl Model {
             Expected::Version(version) => stored.is_some_and(|stored| stored.version == *version),
             Expected::Value(value) => stored.is_some_and(|stored| stored.value == value),
             Expected::AtMostBytes(limit) => stored.is_none_or(|stored| stored.value.len() as u64 <= *limit),
+            Expected::PrefixUnchanged { records, since } => {
+                let under = || self.0.iter().filter(|(other, _)| other.starts_with(key));
+                under().count() as u64 == *records && under().all(|(_, stored)| stored.version <= *since)
+            }
         }
     }
 }
@@ -110,6 +119,7 @@ fn conditions() -> impl Strategy<Value = Expected> {
         (2_u64..20).prop_map(Expected::Version),
         values().prop_map(Expected::Value),
         (0_u64..3).prop_map(Expected::AtMostBytes),
+        (0_u64..3, 2_u64..20).prop_map(|(records, since)| Expected::PrefixUnchanged { records, since }),
     ]
 }
 

@@ -1,5 +1,7 @@
 use bytes::Bytes;
 
+use crate::store::{COMMAND_LIMIT_BYTES, PREFIX_COMMAND_LIMIT_BYTES};
+
 /// A precondition on a key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Expected {
@@ -13,6 +15,13 @@ pub enum Expected {
     Value(Bytes),
     /// The key does not exist, or its value is at most this many bytes long.
     AtMostBytes(u64),
+    /// The key is a prefix, and the records under it are those of an earlier view. Needs state format 4.
+    PrefixUnchanged {
+        /// The number of records under the prefix in that view.
+        records: u64,
+        /// The view's log index. No record under the prefix may have been written later.
+        since: u64,
+    },
 }
 
 /// One operation of a command. It sees the writes of the preceding operations.
@@ -72,6 +81,12 @@ pub enum Operation {
 }
 
 impl Operation {
+    /// Returns the size limit of a command. Only masters that support conditions on prefixes accept the larger one.
+    pub(crate) fn limit_bytes(operations: &[Self]) -> usize {
+        let is_on_prefix = |one: &Self| matches!(one, Self::If { expected: Expected::PrefixUnchanged { .. }, .. });
+        if operations.iter().any(is_on_prefix) { PREFIX_COMMAND_LIMIT_BYTES } else { COMMAND_LIMIT_BYTES }
+    }
+
     /// Returns the combined size of the key and value.
     pub(crate) fn size_bytes(&self) -> usize {
         match self {

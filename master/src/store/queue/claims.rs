@@ -54,6 +54,11 @@ impl Claims {
         claims
     }
 
+    /// Returns true if a claimed key begins with `prefix`.
+    pub fn has_key_under(&self, prefix: &Bytes) -> bool {
+        self.modes.range::<Bytes, _>(prefix..).next().is_some_and(|(key, _)| key.starts_with(prefix))
+    }
+
     /// Returns true if these claims include all of `others`.
     pub(super) fn cover(&self, others: &Self) -> bool {
         others

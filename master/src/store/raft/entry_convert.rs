@@ -109,6 +109,9 @@ fn expected_to_wire(expected: Expected) -> wire::Expected {
         Expected::Version(version) => State::Version(version),
         Expected::Value(value) => State::Value(value),
         Expected::AtMostBytes(limit) => State::AtMostBytes(limit),
+        Expected::PrefixUnchanged { records, since } => {
+            State::PrefixUnchanged(wire::PrefixUnchanged { records, since })
+        }
     };
     wire::Expected { state: Some(state) }
 }
@@ -120,6 +123,9 @@ fn expected_from_wire(expected: Option<wire::Expected>) -> Result<Expected, Inva
         Some(State::Version(version)) => Ok(Expected::Version(version)),
         Some(State::Value(value)) => Ok(Expected::Value(value)),
         Some(State::AtMostBytes(limit)) => Ok(Expected::AtMostBytes(limit)),
+        Some(State::PrefixUnchanged(wire::PrefixUnchanged { records, since })) => {
+            Ok(Expected::PrefixUnchanged { records, since })
+        }
         Some(State::Absent(false) | State::Present(false)) | None => Err(InvalidMessage::missing("expected state")),
     }
 }

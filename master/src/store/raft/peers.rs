@@ -5,7 +5,7 @@ use std::time::Duration;
 use cairn_proto::ids::{ClusterId, MasterId};
 use cairn_proto::transport::{Connector, DirectChannel, InvalidAddress, Liveness, channel};
 use cairn_proto::wire::raft_client::RaftClient;
-use cairn_proto::{BULK_MESSAGE_LIMIT_BYTES, Refusal, wire};
+use cairn_proto::{Refusal, wire};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tonic::Status;
@@ -246,7 +246,7 @@ impl Peers {
             }
         };
         let channel = channels.entry((target, class)).or_insert(cached).channel.clone();
-        Ok(RaftClient::new(channel).message_limit(BULK_MESSAGE_LIMIT_BYTES))
+        Ok(RaftClient::new(channel).message_limit(crate::store::RAFT_MESSAGE_LIMIT_BYTES))
     }
 }
 

@@ -14,7 +14,7 @@ use tokio::time::timeout;
 use tonic::async_trait;
 
 use super::super::apply::is_conditional_lease_write;
-use super::super::{COMMAND_LIMIT_BYTES, Command, CommitError, Committed, Epoch, Operation, Proposal};
+use super::super::{Command, CommitError, Committed, Epoch, Operation, Proposal};
 use super::entry_convert::{encode_proposal, proposal_from_wire, proposal_to_wire};
 use super::group::Group;
 use super::peers::TrafficClass;
@@ -110,7 +110,7 @@ fn check(proposal: &Proposal) -> Result<(), InvalidMessage> {
         return Err(InvalidMessage::new("a forwarded command must be numbered or write the lease"));
     }
     let size_bytes: usize = proposal.operations.iter().map(Operation::size_bytes).sum();
-    if size_bytes > COMMAND_LIMIT_BYTES {
+    if size_bytes > Operation::limit_bytes(&proposal.operations) {
         return Err(InvalidMessage::new(format!("the forwarded command is too large ({size_bytes} bytes)")));
     }
     Ok(())

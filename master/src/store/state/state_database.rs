@@ -6,7 +6,7 @@ use bytes::Bytes;
 use cairn_proto::wire;
 use prost::Message;
 use rocksdb::checkpoint::Checkpoint;
-use rocksdb::{DB, Options, WriteBatch};
+use rocksdb::{DB, Options, PrefixRange, ReadOptions, WriteBatch};
 use tokio::sync::watch;
 
 use super::value_cache::ValueCache;
@@ -177,6 +177,22 @@ impl AppliedState for StateDatabase {
             self.value_cache.cache_read(key, &found);
             Ok(Some(found))
         })
+    }
+
+    fn versions_under(&self, prefix: &[u8], limit: usize) -> Result<Vec<(Bytes, u64)>, ReadError> {
+        let mut options = ReadOptions::default();
+        options.set_iterate_range(PrefixRange(data_key(prefix)));
+        let mut items = self.db().raw_iterator_opt(options);
+        items.seek(data_key(prefix));
+        let mut found = Vec::new();
+        while found.len() < limit
+            && let Some(([_, key @ ..], stored)) = items.item()
+        {
+            found.push((Bytes::copy_from_slice(key), Versioned::decode(Bytes::copy_from_slice(stored))?.version));
+            items.next();
+        }
+        items.status().map_err(database_error)?;
+        Ok(found)
     }
 }
 

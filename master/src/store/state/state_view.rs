@@ -2,10 +2,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
-use rocksdb::{DB, ReadOptions, SnapshotWithThreadMode};
+use rocksdb::{DB, DBRawIterator, ReadOptions, SnapshotWithThreadMode};
 
 use super::state_database::{POSITION_KEY, StateDatabase, data_key, database_error, decode_position, index_of};
-use crate::store::{ReadError, Versioned, View};
+use crate::store::{Cursor, ReadError, Versioned, View};
 
 /// A point-in-time view of the state. Clones share one RocksDB snapshot.
 #[derive(Clone)]
@@ -76,5 +76,43 @@ impl View for StateView {
         let mut page = Bytes::from(page);
         let record = |(key, stored)| Ok((page.split_to(key), Versioned::decode(page.split_to(stored))?));
         lengths.into_iter().map(record).collect()
+    }
+
+    fn cursor(&self, end: Bytes) -> Box<dyn Cursor + '_> {
+        let mut options = ReadOptions::default();
+        options.set_iterate_upper_bound(data_key(&end));
+        Box::new(StateCursor { items: self.taken.snapshot.raw_iterator_opt(options), stopping: &self.taken.stopping })
+    }
+}
+
+/// A cursor that uses one RocksDB iterator for all its seeks.
+struct StateCursor<'a> {
+    items: DBRawIterator<'a>,
+    stopping: &'a AtomicBool,
+}
+
+impl StateCursor<'_> {
+    fn current(&self) -> Result<Option<(Bytes, Versioned)>, ReadError> {
+        if self.stopping.load(Ordering::Relaxed) {
+            return Err(ReadError::Stopping);
+        }
+        let Some(([_, key @ ..], stored)) = self.items.item() else {
+            return self.items.status().map(|()| None).map_err(database_error);
+        };
+        Ok(Some((Bytes::copy_from_slice(key), Versioned::decode(Bytes::copy_from_slice(stored))?)))
+    }
+}
+
+impl Cursor for StateCursor<'_> {
+    fn seek(&mut self, start: &[u8]) -> Result<Option<(Bytes, Versioned)>, ReadError> {
+        self.items.seek(data_key(start));
+        self.current()
+    }
+
+    fn advance(&mut self) -> Result<Option<(Bytes, Versioned)>, ReadError> {
+        if self.items.valid() {
+            self.items.next();
+        }
+        self.current()
     }
 }

@@ -53,6 +53,8 @@ const CALLS: [(Audience, &[&str]); 8] = [
             "Metadata/LookUp",
             "Metadata/ChangeNames",
             "Metadata/GetStatus",
+            // A request without markers needs no rights.
+            "Directories/TouchDirectories",
             "History/ResolvePoint",
             "History/ListSnapshots",
             // A request without a name means the session's temporary snapshot.
@@ -70,6 +72,10 @@ const CALLS: [(Audience, &[&str]); 8] = [
             "Metadata/Delete",
             "Metadata/SetAttributes",
             "Metadata/Rename",
+            "Directories/FindName",
+            "Directories/ListDirectory",
+            "Directories/RemoveDirectory",
+            "Directories/RenameDirectory",
             "History/ListVersions",
             "History/ListDeleted",
             "History/RestoreVersion",

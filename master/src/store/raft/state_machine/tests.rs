@@ -196,6 +196,7 @@ fn expected() -> impl Strategy<Value = Expected> {
         Just(Expected::Present),
         (1_u64..30).prop_map(Expected::Version),
         (0_u64..6).prop_map(Expected::AtMostBytes),
+        (0_u64..3, 2_u64..20).prop_map(|(records, since)| Expected::PrefixUnchanged { records, since }),
     ]
 }
 

@@ -1,0 +1,9 @@
+//! The keys as a tree, with the delimiter `/`. The directory `a/b/` exists if any key begins with `a/b/`. Its optional
+//! marker is the key `a/b/` itself, an empty blob that holds the directory's attributes.
+
+mod changes;
+mod listing;
+mod support;
+
+pub use changes::{DirectoryChange, DirectoryTouch};
+pub use listing::{DirectoryPage, FoundDirectory, FoundName};

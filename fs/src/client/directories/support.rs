@@ -1,0 +1,27 @@
+//! Recognises an elected master that is too old for the directory calls.
+
+use cairn_proto::wire;
+
+use crate::client::error::ClientError;
+use crate::client::master::UNSUPPORTED;
+use crate::client::shared::Connection;
+
+impl Connection {
+    /// Runs a directory call. An older master refuses it even if it is not elected, so after such a refusal the call is
+    /// repeated once at the elected master.
+    pub(super) async fn call_directories<T, F>(&self, call: impl Fn() -> F) -> Result<T, ClientError>
+    where
+        F: Future<Output = Result<T, ClientError>>,
+    {
+        match call().await {
+            Err(ClientError::Refused { why, .. }) if why == UNSUPPORTED => {
+                // Only the elected master responds to this request, whatever the client's rights are.
+                let request = wire::GetStatusRequest::default();
+                self.overview("find the elected master", wire::metadata_client::MetadataClient::GET_STATUS, request)
+                    .await?;
+                call().await
+            }
+            result => result,
+        }
+    }
+}

@@ -1,0 +1,12 @@
+//! The keys as a tree. The directory `a/b/` exists if any key begins with `a/b/`, and its optional marker is the key
+//! `a/b/` itself.
+
+mod key_walk;
+mod list;
+mod manager;
+mod marker;
+mod remove;
+mod rename;
+mod touch;
+
+pub(crate) use manager::Directories;

@@ -1,0 +1,110 @@
+//! Visits the keys under a prefix in order, in the present or at a log index, and skips subdirectories with one seek.
+
+use bytes::Bytes;
+use cairn_proto::wire;
+
+use crate::state::failure::StateError;
+use crate::state::history::Version;
+use crate::state::{State, Stored, damaged, decode_entry, decode_key, keys};
+use crate::store::{Cursor, Versioned};
+
+/// A cursor that moves only forward, and only when its next record is needed.
+struct LazyCursor<'a> {
+    cursor: Box<dyn Cursor + 'a>,
+    /// The record at the cursor, or `None` at the end. Meaningless before the first seek.
+    current: Option<(Bytes, Versioned)>,
+    is_started: bool,
+}
+
+impl<'a> LazyCursor<'a> {
+    fn new(state: State<'a>, records: &[u8], prefix: &str) -> Self {
+        let end = keys::end_of(&[records, prefix.as_bytes()].concat());
+        Self { cursor: state.0.cursor(end), current: None, is_started: false }
+    }
+
+    /// Returns the first record at or after `start`.
+    fn at(&mut self, start: &[u8]) -> Result<Option<&(Bytes, Versioned)>, StateError> {
+        match &self.current {
+            None if self.is_started => {}
+            Some((at, _)) if at.as_ref() >= start => {}
+            Some((at, _)) if start.strip_suffix(&[0]) == Some(at) => self.current = self.cursor.advance()?,
+            _ => (self.current, self.is_started) = (self.cursor.seek(start)?, true),
+        }
+        Ok(self.current.as_ref())
+    }
+}
+
+/// A key that a walk has visited.
+pub(super) struct VisitedKey {
+    pub key: String,
+    /// The key's entry, or `None` if the key existed only at other times.
+    pub entry: Option<wire::KeyEntry>,
+}
+
+/// A walk over the keys under a prefix.
+pub(super) struct KeyWalk<'a> {
+    entries: LazyCursor<'a>,
+    /// The log index of a past state, and a cursor over the former versions.
+    past: Option<(u64, LazyCursor<'a>)>,
+    /// The next key is the first that does not sort before this.
+    position: Bytes,
+}
+
+impl<'a> KeyWalk<'a> {
+    /// Starts at the first key with `prefix`. The caller checks that the state at `at_index` is readable.
+    pub(super) fn new(state: State<'a>, prefix: &str, at_index: Option<u64>) -> Self {
+        Self {
+            entries: LazyCursor::new(state, keys::KEYS, prefix),
+            past: at_index.map(|index| (index, LazyCursor::new(state, keys::HISTORY, prefix))),
+            position: Bytes::copy_from_slice(prefix.as_bytes()),
+        }
+    }
+
+    /// Skips all keys up to and including `key`.
+    pub(super) fn skip_key(&mut self, key: &str) {
+        self.position = keys::successor(key.as_bytes()).max(self.position.clone());
+    }
+
+    /// Skips all keys up to and including the last one in `directory`, which must not be empty.
+    pub(super) fn skip_directory(&mut self, directory: &str) {
+        self.position = keys::end_of(directory.as_bytes()).max(self.position.clone());
+    }
+
+    /// Visits the next key that exists now or, for a past state, has a former version.
+    pub(super) fn visit(&mut self) -> Result<Option<VisitedKey>, StateError> {
+        let current = self.entries.at(&[keys::KEYS, &self.position].concat())?;
+        let current = current.map(|(at, stored)| decode_key(at).map(|key| (key, at, stored))).transpose()?;
+        let former = match &mut self.past {
+            Some((_, versions)) => next_former_key(versions, &self.position)?,
+            None => None,
+        };
+        let Some(key) = current.map(|(key, ..)| key).into_iter().chain(former).min().map(str::to_owned) else {
+            return Ok(None);
+        };
+        let index = self.past.as_ref().map_or(u64::MAX, |(index, _)| *index);
+        let entry = match (current.filter(|(own, _, stored)| *own == key && stored.version <= index), &mut self.past) {
+            (Some((_, at, stored)), _) => Some(decode_entry(at, &stored.value)?),
+            (None, Some((_, versions))) => former_entry(versions, &key, index)?,
+            (None, None) => None,
+        };
+        self.position = keys::successor(key.as_bytes());
+        Ok(Some(VisitedKey { key, entry }))
+    }
+}
+
+/// Returns the first key at or after `position` that has a former version.
+fn next_former_key<'a>(versions: &'a mut LazyCursor<'_>, position: &[u8]) -> Result<Option<&'a str>, StateError> {
+    // A position that ends in NUL follows a key. The records of that key's versions continue with NUL too.
+    let start = [keys::HISTORY, position].concat();
+    let start = if position.ends_with(&[0]) { keys::end_of(&start) } else { start.into() };
+    let Some((at, _)) = versions.at(&start)? else { return Ok(None) };
+    Ok(Some(keys::parse_version(at).ok_or_else(|| damaged(at, &"the record's key names no version"))?.0))
+}
+
+/// Returns the entry of the former version of `key` that was current at log `index`.
+fn former_entry(versions: &mut LazyCursor<'_>, key: &str, index: u64) -> Result<Option<wire::KeyEntry>, StateError> {
+    let found = versions.at(&keys::version(key, index))?.filter(|(at, _)| at.starts_with(&keys::versions(key)));
+    let Some((at, stored)) = found else { return Ok(None) };
+    let version = Version::decode(at, &Stored { version: stored.version, record: stored.value.clone() })?;
+    Ok((index < version.until).then(|| version.entry.into()))
+}

@@ -1,0 +1,120 @@
+//! Lookups and listings of directories. Their cost follows the entries shown, not the keys in subdirectories.
+
+use cairn_proto::records::{DELIMITER, KEY_LIMIT_BYTES, Key};
+use cairn_proto::{Refusal, wire};
+use prost::Message;
+
+use super::key_walk::{KeyWalk, VisitedKey};
+use super::marker::Marker;
+use crate::state::failure::Failure;
+use crate::state::{State, keys};
+
+/// Maximum number of keys and directories in one response.
+const ENTRIES_LIMIT: usize = 10_000;
+/// Maximum size of one response, well below the gRPC message limit.
+const RESPONSE_LIMIT_BYTES: usize = 2 << 20;
+/// Number of visited keys at which a page of a past state ends. A subdirectory is always searched until a key of that
+/// state is found, because the next page starts after it.
+const VISITS_LIMIT: usize = 200_000;
+
+/// Returns the subdirectory of `prefix` that contains `key`, or `None` if there is none.
+fn subdirectory<'a>(prefix: &str, key: &'a str) -> Option<&'a str> {
+    key.strip_prefix(prefix)?.find(DELIMITER).map(|position| &key[..=prefix.len() + position])
+}
+
+/// Lists one page of the keys and subdirectories under a prefix.
+pub(super) fn list_directory(
+    state: &State<'_>,
+    request: &wire::ListDirectoryRequest,
+) -> Result<wire::ListDirectoryResponse, Failure> {
+    let (prefix, after) = (request.prefix.as_str(), request.start_after.as_str());
+    if prefix.len().max(after.len()) > KEY_LIMIT_BYTES || prefix.contains('\0') || after.contains('\0') {
+        let why = format!("the prefix and start_after must have at most {KEY_LIMIT_BYTES} bytes, and no NUL");
+        return Err(Refusal::InvalidKey { why }.into());
+    }
+    let limit = usize::try_from(request.limit).ok().filter(|limit| (1..ENTRIES_LIMIT).contains(limit));
+    let limit = limit.unwrap_or(ENTRIES_LIMIT);
+    let mut walk = open_walk(state, prefix, request.at_index)?;
+    match subdirectory(prefix, after) {
+        Some(directory) => walk.skip_directory(directory),
+        None => walk.skip_key(after),
+    }
+    let mut page = wire::ListDirectoryResponse { applied_index: state.0.applied_index(), ..Default::default() };
+    let (mut last, mut size_bytes, mut visits) = (String::new(), 0, 0);
+    while let Some(VisitedKey { key, entry }) = walk.visit()? {
+        let directory = subdirectory(prefix, &key);
+        let name = directory.unwrap_or(&key);
+        if name != last {
+            let count = page.keys.len() + page.directories.len();
+            if count >= limit || size_bytes >= RESPONSE_LIMIT_BYTES || visits >= VISITS_LIMIT {
+                page.continue_after = last;
+                break;
+            }
+            name.clone_into(&mut last);
+        }
+        visits += 1;
+        let Some(entry) = entry else { continue };
+        size_bytes += name.len() + entry.encoded_len();
+        if let Some(directory) = directory {
+            walk.skip_directory(directory);
+            page.directories.push(listed_directory(directory, &key, entry));
+        } else {
+            page.keys.push(wire::ListedKey { key, entry: Some(entry) });
+        }
+    }
+    Ok(page)
+}
+
+/// Looks up a directory and, if `includes_file` is set, the file of the same name.
+pub(super) fn find_name(
+    state: &State<'_>,
+    marker: &Marker,
+    at_index: u64,
+    includes_file: bool,
+) -> Result<wire::FindNameResponse, Failure> {
+    let directory = find_directory(state, marker, at_index)?;
+    let file = match marker.file_key().filter(|_| includes_file) {
+        Some(key) => find_file(state, &key, at_index)?,
+        None => None,
+    };
+    Ok(wire::FindNameResponse { file, directory, applied_index: state.0.applied_index() })
+}
+
+fn find_directory(state: &State<'_>, marker: &Marker, at_index: u64) -> Result<Option<wire::ListedDirectory>, Failure> {
+    let prefix = marker.as_str();
+    // The value cache usually has the marker, which saves an iterator.
+    if at_index == 0
+        && let Some(found) = state.message(&keys::key(marker.key()))?
+    {
+        return Ok(Some(listed_directory(prefix, prefix, found.record)));
+    }
+    let mut walk = open_walk(state, prefix, at_index)?;
+    while let Some(VisitedKey { key, entry }) = walk.visit()? {
+        if let Some(entry) = entry {
+            return Ok(Some(listed_directory(prefix, &key, entry)));
+        }
+    }
+    Ok(None)
+}
+
+fn find_file(state: &State<'_>, key: &Key, at_index: u64) -> Result<Option<wire::KeyEntry>, Failure> {
+    if at_index == 0 {
+        return Ok(state.stamped_entry(key)?.map(Into::into));
+    }
+    match state.entry_at(key, at_index) {
+        // The directory was readable, so a snapshot holds exactly its prefix. The file is not part of that snapshot.
+        Err(Failure::Refused(Refusal::HistoryLost { .. })) => Ok(None),
+        found => Ok(found?.map(Into::into)),
+    }
+}
+
+fn open_walk<'a>(state: &State<'a>, prefix: &str, at_index: u64) -> Result<KeyWalk<'a>, Failure> {
+    let at_index = Some(at_index).filter(|index| *index != 0);
+    at_index.map(|index| state.check_readable(prefix, index)).transpose()?;
+    Ok(KeyWalk::new(*state, prefix, at_index))
+}
+
+/// Describes `directory` by its first key. A marker sorts before all other keys of its directory.
+fn listed_directory(directory: &str, first_key: &str, entry: wire::KeyEntry) -> wire::ListedDirectory {
+    wire::ListedDirectory { prefix: directory.to_owned(), marker: (first_key == directory).then_some(entry) }
+}

@@ -1,0 +1,138 @@
+use std::sync::Arc;
+
+use bytes::Bytes;
+use cairn_proto::records::ChangeTime;
+use cairn_proto::security::Requester;
+use cairn_proto::wire::{self, DirectoryChangeResponse, DirectoryOutcome};
+use parking_lot::Mutex;
+
+use super::list::{find_name, list_directory};
+use super::marker::Marker;
+use super::remove::plan_remove;
+use super::rename::DirectoryRename;
+use super::touch::Touch;
+use crate::clock::Clock;
+use crate::metadata::access::log_removals;
+use crate::metadata::blobs::KeyChanges;
+use crate::state::failure::Failure;
+use crate::state::format::plan_use_of_file_tree;
+use crate::state::keys;
+use crate::state::ledger::{Ledger, RequestId};
+use crate::store::{PREFIX_COMMAND_LIMIT_BYTES, StoreSession};
+
+/// Maximum size of the records that one rename writes. The rest of the command is left for its conditions, the counters
+/// of quotas and the stored response.
+const WRITES_LIMIT_BYTES: usize = PREFIX_COMMAND_LIMIT_BYTES - (4 << 20);
+
+/// Handles requests that read or change directories.
+#[derive(Clone)]
+pub(crate) struct Directories {
+    ledger: Ledger,
+    clock: Arc<dyn Clock>,
+}
+
+impl Directories {
+    /// Creates the directory manager for one election.
+    pub(crate) fn new(ledger: Ledger, clock: Arc<dyn Clock>) -> Self {
+        Self { ledger, clock }
+    }
+
+    /// Looks up a directory and, if `includes_file` is set, the file of the same name.
+    pub(crate) async fn find_name(
+        &self,
+        request: wire::FindNameRequest,
+        includes_file: bool,
+    ) -> Result<wire::FindNameResponse, Failure> {
+        let (marker, at_index) = (Marker::try_from(request.marker.as_str())?, request.at_index);
+        self.ledger
+            .scan(request.min_applied_index, move |state| find_name(state, &marker, at_index, includes_file))
+            .await
+    }
+
+    /// Lists one page of a directory.
+    pub(crate) async fn list(
+        &self,
+        request: wire::ListDirectoryRequest,
+    ) -> Result<wire::ListDirectoryResponse, Failure> {
+        self.ledger.scan(request.min_applied_index, move |state| list_directory(state, &request)).await
+    }
+
+    /// Deletes the marker of an empty directory. The audit trail attributes the deletion to `by`.
+    pub(crate) async fn remove(
+        &self,
+        by: &Requester,
+        request: wire::RemoveDirectoryRequest,
+    ) -> Result<DirectoryChangeResponse, Failure> {
+        let id = RequestId::try_from(request.request)?;
+        let marker = Marker::try_from(request.marker.as_str())?;
+        self.change(id, by, Vec::new(), move |session, key_changes| plan_remove(session, &marker, key_changes)).await
+    }
+
+    /// Renames a directory in one command. The audit trail attributes the deletion of a replaced marker to `by`.
+    pub(crate) async fn rename(
+        &self,
+        by: &Requester,
+        request: wire::RenameDirectoryRequest,
+    ) -> Result<DirectoryChangeResponse, Failure> {
+        let id = RequestId::try_from(request.request)?;
+        let rename = DirectoryRename::try_from(&request)?;
+        let reserved = vec![keys::key(rename.from.key()), keys::key(rename.to.key())];
+        let Self { ledger, clock } = self.clone();
+        let plan = move |session: &mut StoreSession, key_changes: &mut KeyChanges| {
+            if rename.is_longer() {
+                ledger.check_free_space()?;
+            }
+            rename.plan(session, ChangeTime::at(clock.unix_ms()), key_changes)
+        };
+        self.change(id, by, reserved, plan).await
+    }
+
+    /// Advances the times of markers in one command.
+    pub(crate) async fn touch(
+        &self,
+        request: wire::TouchDirectoriesRequest,
+    ) -> Result<DirectoryChangeResponse, Failure> {
+        let id = RequestId::try_from(request.request)?;
+        let touches = Touch::parse_all(&request.touches)?;
+        let plan = |session: &mut StoreSession| {
+            KeyChanges::collect(session, self.clock.unix_ms(), |session, key_changes| {
+                touches.iter().try_for_each(|touch| touch.plan(session, key_changes))
+            })?;
+            Ok(response(DirectoryOutcome::Done))
+        };
+        self.ledger.transact_once(id, plan).await
+    }
+
+    /// Runs a plan with conditions on prefixes exactly once. Any outcome but `Done` changes nothing.
+    async fn change(
+        &self,
+        id: RequestId,
+        by: &Requester,
+        reserved: Vec<Bytes>,
+        plan: impl Fn(&mut StoreSession, &mut KeyChanges) -> Result<DirectoryOutcome, Failure> + Send + Sync + 'static,
+    ) -> Result<DirectoryChangeResponse, Failure> {
+        let removals = Arc::new(Mutex::new(Vec::new()));
+        let (clock, planned_removals) = (Arc::clone(&self.clock), Arc::clone(&removals));
+        let plan_command = move |session: &mut StoreSession| {
+            planned_removals.lock().clear();
+            let (outcome, removed) = KeyChanges::collect(session, clock.unix_ms(), |session, key_changes| {
+                Ok((plan(session, key_changes)?, key_changes.removals().to_vec()))
+            })?;
+            let fits = session.written_bytes() <= WRITES_LIMIT_BYTES;
+            if outcome != DirectoryOutcome::Done || !fits {
+                session.discard();
+                return Ok(response(if fits { outcome } else { DirectoryOutcome::TooLarge }));
+            }
+            plan_use_of_file_tree(session, "removals and renames of directories")?;
+            *planned_removals.lock() = removed;
+            Ok(response(outcome))
+        };
+        let reply = self.ledger.transact_once_scanning(id, reserved, plan_command).await;
+        log_removals(&self.ledger, by, &removals.lock(), reply.is_ok());
+        reply
+    }
+}
+
+fn response(outcome: DirectoryOutcome) -> DirectoryChangeResponse {
+    DirectoryChangeResponse { outcome: outcome.into(), applied_index: 0 }
+}

@@ -1,0 +1,96 @@
+use cairn_proto::records::{ChangeTime, DIRECTORY_RENAME_LIMIT, Key, StampedEntry};
+use cairn_proto::wire::DirectoryOutcome;
+use cairn_proto::{Refusal, wire};
+
+use super::marker::{Marker, Occupancy};
+use crate::metadata::access::RemovalCause;
+use crate::metadata::blobs::{KeyChanges, KeyUpdate};
+use crate::state::failure::{Failure, StateError};
+use crate::state::overwrite::Overwrite;
+use crate::state::{State, decode_key, decode_stamped_entry, keys};
+use crate::store::StoreSession;
+
+/// A request to rename a directory.
+#[derive(Debug, Clone)]
+pub(super) struct DirectoryRename {
+    pub from: Marker,
+    pub to: Marker,
+    /// Whether to fail if the target directory exists.
+    no_replace: bool,
+}
+
+impl TryFrom<&wire::RenameDirectoryRequest> for DirectoryRename {
+    type Error = Refusal;
+
+    fn try_from(request: &wire::RenameDirectoryRequest) -> Result<Self, Refusal> {
+        let (from, to) = (request.from.as_str(), request.to.as_str());
+        let checked = Self { from: from.try_into()?, to: to.try_into()?, no_replace: request.no_replace };
+        if from != to && to.starts_with(from) {
+            return Err(Refusal::InvalidRequest { why: format!("cannot move the directory {from:?} into itself") });
+        }
+        Ok(checked)
+    }
+}
+
+impl DirectoryRename {
+    /// Returns whether the new keys are longer than the old keys.
+    pub(super) fn is_longer(&self) -> bool {
+        self.to.as_str().len() > self.from.as_str().len()
+    }
+
+    /// Plans the rename of every key in the directory, and raises the marker's change time to at least `now`.
+    pub(super) fn plan(
+        &self,
+        session: &mut StoreSession,
+        now: ChangeTime,
+        key_changes: &mut KeyChanges,
+    ) -> Result<DirectoryOutcome, Failure> {
+        let records = self.from.scan(session, DIRECTORY_RENAME_LIMIT + 1)?;
+        if records.is_empty() {
+            return Err(self.from.not_found().into());
+        }
+        if self.from == self.to {
+            return if self.no_replace { Err(exists(self.to.key())) } else { Ok(DirectoryOutcome::Done) };
+        }
+        if let Some(file) = self.to.file_key()
+            && State(session).exists(&keys::key(&file))?
+        {
+            return Err(exists(&file));
+        }
+        let replaced = match self.to.occupancy(session)? {
+            Occupancy::Absent => None,
+            _ if self.no_replace => return Err(exists(self.to.key())),
+            Occupancy::Occupied => return Ok(DirectoryOutcome::NotEmpty),
+            Occupancy::Empty(marker) if State(session).cluster_settings()?.overwrite == Overwrite::Replace => {
+                Some(marker)
+            }
+            Occupancy::Empty(_) => return Err(exists(self.to.key())),
+        };
+        if records.len() > DIRECTORY_RENAME_LIMIT {
+            return Ok(DirectoryOutcome::TooLarge);
+        }
+        self.from.require(session, &records);
+        // The old marker goes first, so that the quotas count the room that it leaves.
+        if replaced.is_some() {
+            let removal = KeyUpdate { key: self.to.key(), old: replaced, new: None };
+            key_changes.apply(session, &[removal], RemovalCause::Rename)?;
+        }
+        for (at, stored) in &records {
+            let from = Key::try_from(decode_key(at).map_err(StateError::from)?).map_err(Refusal::from)?;
+            let name = &from.as_str()[self.from.as_str().len()..];
+            let to = Key::try_from([self.to.as_str(), name].concat()).map_err(Refusal::from)?;
+            let old = decode_stamped_entry(at, &stored.record).map_err(StateError::from)?;
+            let new = if name.is_empty() { StampedEntry { changed: now.after(old.changed), ..old } } else { old };
+            let updates = [
+                KeyUpdate { key: &to, old: None, new: Some(new) },
+                KeyUpdate { key: &from, old: Some(old), new: None },
+            ];
+            key_changes.apply(session, &updates, RemovalCause::Rename)?;
+        }
+        Ok(DirectoryOutcome::Done)
+    }
+}
+
+fn exists(key: &Key) -> Failure {
+    Refusal::KeyExists { key: key.to_string() }.into()
+}

@@ -1,0 +1,81 @@
+use std::sync::Arc;
+
+use cairn_proto::records::DELIMITER;
+use cairn_proto::security::{Requester, Right};
+use cairn_proto::wire;
+use cairn_proto::wire::directories_server::{Directories, DirectoriesServer};
+use prost::Message;
+use tonic::{Request, Response, Status, async_trait};
+
+use super::request_gate::RequestGate;
+use super::sender::{has_right, overwrite_audit};
+use crate::server::leader_state::LeaderState;
+use crate::server::leadership::Leadership;
+
+/// The gRPC service for the keys as a tree of directories.
+pub(crate) struct DirectoryService(RequestGate);
+
+impl DirectoryService {
+    /// Creates the service. Requests succeed only while this master is elected.
+    pub(crate) fn new(leadership: Arc<Leadership>) -> Self {
+        Self(RequestGate::new(leadership))
+    }
+
+    /// Wraps the service in its gRPC server type.
+    pub(crate) fn into_server(self) -> DirectoriesServer<Self> {
+        DirectoriesServer::new(self)
+    }
+}
+
+type RpcResult<T> = Result<Response<T>, Status>;
+
+#[async_trait]
+impl Directories for DirectoryService {
+    async fn find_name(&self, request: Request<wire::FindNameRequest>) -> RpcResult<wire::FindNameResponse> {
+        let wire::FindNameRequest { marker, at_index, .. } = request.get_ref();
+        let right = if *at_index == 0 { Right::List } else { Right::Read };
+        let includes_file = marker.strip_suffix(DELIMITER).is_some_and(|file| has_right(&request, right, file));
+        self.0
+            .read(|leader| async move { leader.directories().find_name(request.into_inner(), includes_file).await })
+            .await
+    }
+
+    async fn list_directory(
+        &self,
+        request: Request<wire::ListDirectoryRequest>,
+    ) -> RpcResult<wire::ListDirectoryResponse> {
+        self.0.read(|leader| async move { leader.directories().list(request.into_inner()).await }).await
+    }
+
+    async fn remove_directory(
+        &self,
+        request: Request<wire::RemoveDirectoryRequest>,
+    ) -> RpcResult<wire::DirectoryChangeResponse> {
+        let (by, request) = (Requester::of(&request), request.into_inner());
+        self.0.change(|leader| async move { leader.directories().remove(&by, request).await }).await
+    }
+
+    async fn rename_directory(
+        &self,
+        request: Request<wire::RenameDirectoryRequest>,
+    ) -> RpcResult<wire::DirectoryChangeResponse> {
+        let may_replace = has_right(&request, Right::Delete, &request.get_ref().to);
+        let audit = overwrite_audit(&request, "RenameDirectory", !may_replace && !request.get_ref().no_replace);
+        let (by, mut request) = (Requester::of(&request), request.into_inner());
+        request.no_replace |= !may_replace;
+        let rename = |leader: Arc<LeaderState>| async move {
+            leader.directories().rename(&by, request).await.inspect_err(audit)
+        };
+        self.0.change(rename).await
+    }
+
+    async fn touch_directories(
+        &self,
+        request: Request<wire::TouchDirectoriesRequest>,
+    ) -> RpcResult<wire::DirectoryChangeResponse> {
+        let request = request.into_inner();
+        self.0
+            .change_with(request.encoded_len(), |leader| async move { leader.directories().touch(request).await })
+            .await
+    }
+}
