@@ -1,5 +1,5 @@
-//! A file system that shows the blobs of a store as one flat directory. It is independent of FUSE and runs without a
-//! mount. `SEMANTICS.md` specifies each operation, and `DESIGN.md` describes the implementation.
+//! A file system that shows the blobs of a store as one flat directory or as a tree. It is independent of FUSE and
+//! runs without a mount. `SEMANTICS.md` specifies each operation, and `DESIGN.md` describes the implementation.
 
 mod attributes;
 mod blob_store;
@@ -9,7 +9,9 @@ mod contents;
 mod current_row;
 mod deferred_names;
 mod directory_attributes;
+mod directory_path;
 mod directory_reader;
+mod directory_table;
 mod errno;
 mod error;
 mod extended_attributes;
@@ -42,8 +44,10 @@ mod row_map;
 mod session;
 mod session_table;
 mod space;
+mod subtree_locks;
 #[cfg(test)]
 mod tests;
+mod touch_sender;
 
 pub use attributes::{AttributeChange, FileAttributes};
 pub use blob_store::{BlobStore, Capacity, NameStore, OpenBlob, OpenSegment, Placement, StoreWatch};

@@ -120,10 +120,9 @@ impl<S: MountSource> Mount<S> {
         let store = store.into_store();
         let deadline = Deadline::new(options.deadline, store.activity());
         let files = Arc::new(FileSystem::with_features(DeferredNames::new(store), options.files.clone(), features));
-        files
-            .load_directory_attributes()
-            .await
-            .map_err(|source| MountError::Store { path: path.to_path_buf(), source })?;
+        let store_error = |source| MountError::Store { path: path.to_path_buf(), source };
+        files.check_features().await.map_err(store_error)?;
+        files.load_directory_attributes().await.map_err(store_error)?;
         let (ended_sender, ended) = watch::channel(false);
         let adapter = Adapter {
             files: files.clone(),

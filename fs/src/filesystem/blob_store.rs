@@ -8,13 +8,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use cairn_codec::{Digest, Layout};
 use cairn_proto::ids::SegmentId;
-use cairn_proto::records::{Attributes, Extent, Key, KeyEntry, Segment, StampedEntry};
+use cairn_proto::records::{Attributes, Extent, KEY_LIMIT_BYTES, Key, KeyEntry, Segment, StampedEntry};
 use cairn_proto::security::Right;
 use cairn_proto::wire;
 
 use super::{DirectoryAttributes, StoreActivity};
 use crate::client::{
-    BlobCommit, ClientError, FileChange, ListPage, NameChange, Precondition, StampedChange, StampedPage, WatchEvent,
+    BlobCommit, ClientError, DirectoryChange, DirectoryPage, DirectoryTouch, FileChange, FoundName, ListPage,
+    NameChange, Precondition, StampedChange, StampedPage, WatchEvent,
 };
 
 /// The rights that a commit needs if its key exists.
@@ -168,6 +169,50 @@ pub trait BlobStore: Send + Sync + 'static {
     ) -> impl Future<Output = Result<StampedEntry, ClientError>> + Send {
         async move { Ok(self.set_attributes(key, &current.entry, attributes).await?.into()) }
     }
+
+    /// Returns the maximum length of the store's keys.
+    fn key_limit_bytes(&self) -> usize {
+        KEY_LIMIT_BYTES
+    }
+    /// Fails unless the store implements the following directory methods.
+    fn check_directories(&self) -> impl Future<Output = Result<(), ClientError>> + Send {
+        no_directories()
+    }
+    /// Finds the directory with this marker key, and the file whose key is the marker without its final `/`.
+    fn find_name(&self, _marker: &Key) -> impl Future<Output = Result<FoundName, ClientError>> + Send {
+        no_directories()
+    }
+    /// Lists up to `limit` keys and subdirectories directly below `prefix`, after `start_after`.
+    fn list_directory(
+        &self,
+        _prefix: &str,
+        _start_after: Option<&Key>,
+        _limit: u32,
+    ) -> impl Future<Output = Result<DirectoryPage, ClientError>> + Send {
+        no_directories()
+    }
+    /// Deletes a marker if its directory is empty.
+    fn remove_directory(&self, _marker: &Key) -> impl Future<Output = Result<DirectoryChange, ClientError>> + Send {
+        no_directories()
+    }
+    /// Atomically renames all keys that start with the marker `from`. An empty directory `to` is replaced unless
+    /// `no_replace`.
+    fn rename_directory(
+        &self,
+        _from: &Key,
+        _to: &Key,
+        _no_replace: bool,
+    ) -> impl Future<Output = Result<DirectoryChange, ClientError>> + Send {
+        no_directories()
+    }
+    /// Sets the modification times of markers that have not changed since those times.
+    fn touch_directories(&self, _touches: &[DirectoryTouch]) -> impl Future<Output = Result<(), ClientError>> + Send {
+        no_directories()
+    }
+}
+
+fn no_directories<T: Send>() -> impl Future<Output = Result<T, ClientError>> + Send {
+    ready(Err(ClientError::Refused { what: "use directories", why: "the store does not support them".to_owned() }))
 }
 
 /// A store that can apply a batch of deletions, renames and attribute changes in one command.

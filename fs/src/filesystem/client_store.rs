@@ -8,7 +8,7 @@ use bytes::Bytes;
 use cairn_codec::{Digest, Layout};
 use cairn_proto::ids::SegmentId;
 use cairn_proto::records::{
-    Attributes, Chunk, Extent, Key, KeyChange, KeyEntry, Segment, StampedEntry, prefix_pattern,
+    Attributes, Chunk, Extent, KEY_LIMIT_BYTES, Key, KeyChange, KeyEntry, Segment, StampedEntry, prefix_pattern,
 };
 use cairn_proto::security::Right;
 use cairn_proto::wire;
@@ -18,8 +18,9 @@ use super::DirectoryAttributes;
 use super::blob_store::{BlobStore, Capacity, NameStore, OpenBlob, OpenSegment, Placement, REPLACE_RIGHTS, StoreWatch};
 use super::progress::{StoreActivity, Transfer};
 use crate::client::{
-    BlobCommit, BlobReader, Client, ClientError, FileChange, FoundBlob, KeyView, KeyWatch, ListPage, NameChange,
-    Precondition, SegmentWriter, StampedChange, StampedPage, WatchEvent,
+    BlobCommit, BlobReader, Client, ClientError, DirectoryChange, DirectoryPage, DirectoryTouch, FileChange, FoundBlob,
+    FoundName, KeyView, KeyWatch, ListPage, NameChange, Precondition, SegmentWriter, StampedChange, StampedPage,
+    WatchEvent,
 };
 
 /// The key under which the key-value service stores the directory's attributes.
@@ -83,6 +84,11 @@ impl ClientStore {
             return Some(key.clone());
         }
         key.as_str().strip_prefix(&*self.prefix).and_then(|name| name.try_into().ok())
+    }
+
+    /// Strips the prefix from listed keys, and omits a key of which no name remains.
+    fn without_prefix<T>(&self, listed: Vec<(Key, T)>) -> Vec<(Key, T)> {
+        listed.into_iter().filter_map(|(key, value)| Some((self.strip_prefix(&key)?, value))).collect()
     }
 
     /// Returns a glob pattern that matches the keys under the prefix.
@@ -161,9 +167,8 @@ impl BlobStore for ClientStore {
         if self.prefix.is_empty() {
             return Ok(page);
         }
-        let keys = page.keys.into_iter().filter_map(|(key, entry)| Some((self.strip_prefix(&key)?, entry)));
         Ok(StampedPage {
-            keys: keys.collect(),
+            keys: self.without_prefix(page.keys),
             continue_after: page.continue_after.and_then(|key| self.strip_prefix(&key)),
         })
     }
@@ -263,6 +268,48 @@ impl BlobStore for ClientStore {
         attributes: Attributes,
     ) -> Result<StampedEntry, ClientError> {
         self.client.set_attributes_stamped(&self.prefixed(key)?, current.entry.blob, attributes).await
+    }
+
+    fn key_limit_bytes(&self) -> usize {
+        KEY_LIMIT_BYTES.saturating_sub(self.prefix.len())
+    }
+
+    async fn check_directories(&self) -> Result<(), ClientError> {
+        self.client.check_directories().await
+    }
+
+    async fn find_name(&self, marker: &Key) -> Result<FoundName, ClientError> {
+        self.view.find_name(&self.prefixed(marker)?).await
+    }
+
+    async fn list_directory(
+        &self,
+        prefix: &str,
+        start_after: Option<&Key>,
+        limit: u32,
+    ) -> Result<DirectoryPage, ClientError> {
+        let start_after = start_after.map(|name| self.prefixed(name)).transpose()?;
+        let page = self.view.list_directory(&format!("{}{prefix}", self.prefix), start_after.as_ref(), limit).await?;
+        Ok(DirectoryPage {
+            keys: self.without_prefix(page.keys),
+            directories: self.without_prefix(page.directories),
+            continue_after: page.continue_after.and_then(|key| self.strip_prefix(&key)),
+        })
+    }
+
+    async fn remove_directory(&self, marker: &Key) -> Result<DirectoryChange, ClientError> {
+        self.client.remove_directory(&self.prefixed(marker)?).await
+    }
+
+    async fn rename_directory(&self, from: &Key, to: &Key, no_replace: bool) -> Result<DirectoryChange, ClientError> {
+        self.client.rename_directory(&self.prefixed(from)?, &self.prefixed(to)?, no_replace).await
+    }
+
+    async fn touch_directories(&self, touches: &[DirectoryTouch]) -> Result<(), ClientError> {
+        let full = |touch: &DirectoryTouch| {
+            Ok(DirectoryTouch { marker: self.prefixed(&touch.marker)?, file: touch.file, time: touch.time })
+        };
+        self.client.touch_directories(&touches.iter().map(full).collect::<Result<Vec<_>, ClientError>>()?).await
     }
 }
 

@@ -25,7 +25,10 @@ use super::DirectoryAttributes;
 use super::attributes::next_change_time;
 use super::blob_store::{BlobStore, Capacity, NameStore, OpenBlob};
 use super::progress::StoreActivity;
-use crate::client::{BlobCommit, ClientError, FileChange, ListPage, Precondition, StampedPage};
+use crate::client::{
+    BlobCommit, ClientError, DirectoryChange, DirectoryPage, DirectoryTouch, FileChange, FoundName, ListPage,
+    Precondition, StampedPage,
+};
 use change::{DeferredChange, DeferredState};
 use queue::{MAX_QUEUE_AGE, Queue};
 use watch::DeferringWatch;
@@ -77,6 +80,15 @@ impl<S: NameStore> DeferredNames<S> {
     /// Waits until all queued changes are settled. Fails after [`ORDERING_TIMEOUT`].
     async fn wait_for_all_changes(&self) -> Result<(), ClientError> {
         with_ordering_timeout(self.pending.wait_for_all()).await
+    }
+
+    /// Waits briefly for the queued changes. During an outage the listing then fails within seconds, while the changes
+    /// keep waiting.
+    async fn wait_before_listing(&self) {
+        if timeout(MAX_QUEUE_AGE, self.pending.wait_for_all()).await.is_err() {
+            tracing::debug!("listing without waiting for deferred changes");
+            self.pending.queue.lock().invalidate_when_settled();
+        }
     }
 }
 
@@ -228,11 +240,7 @@ impl<S: NameStore> BlobStore for DeferredNames<S> {
     }
 
     async fn list_stamped(&self, start_after: Option<&Key>, limit: u32) -> Result<StampedPage, ClientError> {
-        if timeout(MAX_QUEUE_AGE, self.pending.wait_for_all()).await.is_err() {
-            // During an outage the listing fails within seconds, while the changes keep waiting.
-            tracing::debug!("listing without waiting for deferred changes");
-            self.pending.queue.lock().invalidate_when_settled();
-        }
+        self.wait_before_listing().await;
         self.store.list_stamped(start_after, limit).await
     }
 
@@ -379,5 +387,55 @@ impl<S: NameStore> BlobStore for DeferredNames<S> {
 
     fn activity(&self) -> Option<Arc<dyn StoreActivity>> {
         self.store.activity()
+    }
+
+    fn key_limit_bytes(&self) -> usize {
+        self.store.key_limit_bytes()
+    }
+
+    async fn check_directories(&self) -> Result<(), ClientError> {
+        self.store.check_directories().await
+    }
+
+    async fn find_name(&self, marker: &Key) -> Result<FoundName, ClientError> {
+        // Read before the request, because a change may be settled while an older response is in flight.
+        let file = marker.as_str().strip_suffix('/').and_then(|file| Key::try_from(file).ok());
+        let file = file.and_then(|file| self.pending.deferred_state(&file));
+        let deferred = self.pending.deferred_state(marker);
+        let mut found = self.store.find_name(marker).await?;
+        found.file = file.map_or(found.file, DeferredState::entry);
+        if let Some((directory, deferred)) = found.directory.as_mut().zip(deferred) {
+            directory.marker = deferred.entry();
+        }
+        Ok(found)
+    }
+
+    async fn list_directory(
+        &self,
+        prefix: &str,
+        start_after: Option<&Key>,
+        limit: u32,
+    ) -> Result<DirectoryPage, ClientError> {
+        self.wait_before_listing().await;
+        self.store.list_directory(prefix, start_after, limit).await
+    }
+
+    async fn remove_directory(&self, marker: &Key) -> Result<DirectoryChange, ClientError> {
+        self.wait_for_all_changes().await?;
+        self.store.remove_directory(marker).await
+    }
+
+    async fn rename_directory(&self, from: &Key, to: &Key, no_replace: bool) -> Result<DirectoryChange, ClientError> {
+        self.wait_for_all_changes().await?;
+        let renamed = self.store.rename_directory(from, to, no_replace).await?;
+        if renamed == DirectoryChange::Done {
+            self.pending.queue.lock().failures.rename_directory(from, to);
+        }
+        Ok(renamed)
+    }
+
+    async fn touch_directories(&self, touches: &[DirectoryTouch]) -> Result<(), ClientError> {
+        self.wait_for_all_changes().await?;
+        self.store.touch_directories(touches).await
     }
 }

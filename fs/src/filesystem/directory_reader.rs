@@ -2,14 +2,14 @@ use std::sync::Arc;
 
 use tokio::sync::Mutex as AsyncMutex;
 
-use super::FsError;
 use super::blob_store::BlobStore;
 use super::kernel_cache::{ListingCachePolicy, ListingStats};
-use super::listing::{DOT_ENTRIES, DirectoryEntry, Listing};
-use super::session_table::SessionTable;
+use super::listing::{DOT_ENTRIES, DirectoryEntry, Listing, ListingScope};
+use super::{FsError, Inode};
 
 /// The state of an open directory handle.
 pub(super) struct DirectoryReader<S: BlobStore> {
+    directory: Inode,
     listing: ListingCachePolicy,
     state: AsyncMutex<ListingState<S>>,
 }
@@ -20,11 +20,16 @@ struct ListingState<S: BlobStore> {
 }
 
 impl<S: BlobStore> DirectoryReader<S> {
-    pub(super) fn new(listing: ListingCachePolicy) -> Self {
+    pub(super) fn new(directory: Inode, listing: ListingCachePolicy) -> Self {
         Self {
+            directory,
             listing,
             state: AsyncMutex::new(ListingState { entries: Listing::new(), read: ListingStats::default() }),
         }
+    }
+
+    pub(super) const fn directory(&self) -> Inode {
+        self.directory
     }
 
     /// Returns how this handle may use the kernel's listing cache.
@@ -36,14 +41,13 @@ impl<S: BlobStore> DirectoryReader<S> {
     /// and the statistics of the listing.
     pub(super) async fn read(
         &self,
-        store: &Arc<S>,
-        sessions: &SessionTable<S>,
+        scope: &ListingScope<'_, S>,
         position: u64,
         with_attributes: bool,
     ) -> Result<(Vec<Arc<DirectoryEntry<S>>>, Option<ListingStats>), FsError> {
         tracing::trace!(position, with_attributes, "reading directory entries");
         let mut state = self.state.lock().await;
-        let entries = state.entries.read(store, sessions, position).await?;
+        let entries = state.entries.read(scope, position).await?;
         if position == 0 {
             state.read = ListingStats::default();
         }

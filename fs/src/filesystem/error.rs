@@ -26,8 +26,8 @@ pub enum FsError {
         /// The reason why the name is invalid.
         why: String,
     },
-    /// The operation would create something other than a regular file.
-    #[error("cannot create {what}: the directory is flat and holds only regular files")]
+    /// The operation would create a kind of file that the mount does not support.
+    #[error("cannot create {what}")]
     NotPermitted {
         /// The kind of file that was requested.
         what: &'static str,

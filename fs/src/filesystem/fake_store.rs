@@ -1,5 +1,7 @@
 //! An in-memory store for tests. It enforces the same rules as a cluster and supports fault injection.
 
+mod directories;
+
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
@@ -15,7 +17,8 @@ use super::DirectoryAttributes;
 use super::blob_store::{BlobStore, Capacity, NameStore, OpenBlob, OpenSegment, Placement};
 use super::fake_watch::{FakeWatch, FakeWatches};
 use crate::client::{
-    BlobCommit, ClientError, FileChange, ListPage, NameChange, NameChangeKind, Precondition, WatchEvent,
+    BlobCommit, ClientError, DirectoryChange, DirectoryPage, DirectoryTouch, FileChange, FoundName, ListPage,
+    NameChange, NameChangeKind, Precondition, WatchEvent,
 };
 
 /// A store call that tests can count, pause or fail.
@@ -489,6 +492,31 @@ impl BlobStore for FakeStore {
 
     fn made_change(&self, index: u64) -> bool {
         self.0.lock().watches.own_changes.contains(&index)
+    }
+
+    async fn find_name(&self, marker: &Key) -> Result<FoundName, ClientError> {
+        self.call(Call::Entry).await.map(|()| self.0.lock().find_name(marker))
+    }
+
+    async fn list_directory(
+        &self,
+        prefix: &str,
+        after: Option<&Key>,
+        limit: u32,
+    ) -> Result<DirectoryPage, ClientError> {
+        self.call(Call::List).await.map(|()| self.0.lock().list_directory(prefix, after, limit))
+    }
+
+    async fn remove_directory(&self, marker: &Key) -> Result<DirectoryChange, ClientError> {
+        self.call(Call::Delete).await.and_then(|()| self.0.lock().remove_directory(marker))
+    }
+
+    async fn rename_directory(&self, from: &Key, to: &Key, no_replace: bool) -> Result<DirectoryChange, ClientError> {
+        self.call(Call::Rename).await.and_then(|()| self.0.lock().rename_directory(from, to, no_replace))
+    }
+
+    async fn touch_directories(&self, touches: &[DirectoryTouch]) -> Result<(), ClientError> {
+        self.call(Call::SetAttributes).await.map(|()| self.0.lock().touch_directories(touches))
     }
 }
 

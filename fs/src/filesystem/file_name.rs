@@ -1,21 +1,23 @@
-//! Conversion between keys and file names.
+//! Conversion between keys and the file names of a flat mount.
 
 use std::ffi::OsStr;
 
 use cairn_proto::records::Key;
 
 use super::FsError;
-
-/// The maximum length of a file name.
-pub(super) const NAME_LIMIT_BYTES: usize = 255;
+use crate::tree_names::NAME_LIMIT_BYTES;
 
 /// Converts a file name from the kernel to the key with the same text.
 pub(super) fn key_of(name: &OsStr) -> Result<Key, FsError> {
+    Key::try_from(text_of(name)?).map_err(|error| FsError::InvalidName { why: error.to_string() })
+}
+
+/// Checks the length and the encoding of a file name from the kernel.
+pub(super) fn text_of(name: &OsStr) -> Result<&str, FsError> {
     if name.len() > NAME_LIMIT_BYTES {
         return Err(FsError::NameTooLong { length_bytes: name.len(), limit_bytes: NAME_LIMIT_BYTES });
     }
-    let text = name.to_str().ok_or(FsError::NameNotUtf8)?;
-    Key::try_from(text).map_err(|error| FsError::InvalidName { why: error.to_string() })
+    name.to_str().ok_or(FsError::NameNotUtf8)
 }
 
 /// Returns the file name for `key`, escaped if necessary, or `None` if the name would be too long.

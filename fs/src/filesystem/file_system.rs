@@ -2,11 +2,14 @@
 
 mod attributes;
 mod directory;
+mod directory_rename;
 mod file_io;
 mod holes;
 mod invalidation;
 mod locks;
+mod names;
 mod open;
+mod subdirectories;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -20,6 +23,7 @@ use crate::client::ClientError;
 
 use super::FsError;
 use super::blob_store::{BlobStore, Capacity};
+use super::directory_table::DirectoryTable;
 use super::features::MountFeatures;
 use super::handle_table::HandleTable;
 use super::inode_table::InodeTable;
@@ -32,6 +36,8 @@ use super::repeated_opens::RepeatedOpens;
 use super::row_budget::RowBudget;
 use super::session_table::SessionTable;
 use super::space::Space;
+use super::subtree_locks::SubtreeLocks;
+use super::touch_sender::TouchSender;
 
 pub use directory::OpenedDirectory;
 pub use file_io::{CopyRange, Drained, LostFile};
@@ -41,12 +47,16 @@ pub use open::{CreatedFile, OpenedFile};
 /// Lifetime of the cached capacity of the cluster.
 const CAPACITY_TTL: Duration = Duration::from_secs(1);
 
-/// A flat directory of blobs. All operations may run concurrently. Operations on the same write session are serialized.
+/// The blobs of a store as files. All operations may run concurrently. Operations on the same write session are
+/// serialized.
 pub struct FileSystem<S: BlobStore> {
     store: Arc<S>,
     options: FileSystemOptions,
     features: MountFeatures,
     inodes: Arc<InodeTable<S>>,
+    directories: Arc<DirectoryTable>,
+    touches: Arc<TouchSender<S>>,
+    subtrees: SubtreeLocks,
     handles: HandleTable<S>,
     sessions: Arc<SessionTable<S>>,
     budget: Arc<RowBudget>,
@@ -64,6 +74,7 @@ pub struct FileSystem<S: BlobStore> {
     released: Notify,
     _memory_reclaimer: AbortOnDropHandle<()>,
     _lookup_expiry: AbortOnDropHandle<()>,
+    _touch_sender: AbortOnDropHandle<()>,
 }
 
 impl<S: BlobStore> FileSystem<S> {
@@ -80,8 +91,14 @@ impl<S: BlobStore> FileSystem<S> {
         let recent = Arc::new(RecentLookups::new());
         let directory =
             Attributes { mode: options.directory_mode, uid: options.uid, gid: options.gid, ..Attributes::default() };
+        let (store, directories) = (Arc::new(store), Arc::new(DirectoryTable::new(options.inode_limit)));
+        let touches = Arc::new(TouchSender::new(Arc::clone(&store), Arc::clone(&directories)));
         Self {
-            store: Arc::new(store),
+            store,
+            directories,
+            _touch_sender: AbortOnDropHandle::new(tokio::spawn(touches.clone().run())),
+            touches,
+            subtrees: SubtreeLocks::default(),
             inodes: Arc::new(InodeTable::new(options.inode_limit)),
             options,
             features,
@@ -131,9 +148,9 @@ impl<S: BlobStore> FileSystem<S> {
         Ok(Space::of(self.capacity().await?, &self.store.quotas().await?))
     }
 
-    /// Returns the number of inodes in the inode table.
+    /// Returns the number of files and subdirectories that the kernel knows.
     pub fn inode_count(&self) -> usize {
-        self.inodes.count()
+        self.inodes.count() + self.directories.count()
     }
 
     /// Returns the entry of `key` from the cache, or fetches it from the store.
@@ -141,12 +158,6 @@ impl<S: BlobStore> FileSystem<S> {
         match self.store.known_stamped_entry(key) {
             Some(known) => Ok(Some(known)),
             None => self.store.stamped_entry(key).await,
-        }
-    }
-
-    fn forget_name(&self, key: &Key) {
-        if let (Some(cache), Some(name)) = (self.kernel.kernel(), super::file_name::name_of(key)) {
-            cache.forget_name(&name);
         }
     }
 

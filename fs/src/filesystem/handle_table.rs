@@ -28,7 +28,7 @@ pub(super) enum Handle<S: BlobStore> {
     /// A writable file handle.
     Writer(Writer<S>),
     /// A directory handle.
-    Directory(DirectoryReader<S>),
+    Directory(Box<DirectoryReader<S>>),
 }
 
 /// A writable handle.

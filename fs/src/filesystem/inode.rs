@@ -1,4 +1,4 @@
-//! Inode numbers. The directory, stored files and mount-local inodes use disjoint ranges.
+//! Inode numbers. Directories, stored files and mount-local inodes use disjoint ranges.
 
 use std::fmt;
 
@@ -6,7 +6,11 @@ use super::FsError;
 
 /// The bit that marks an inode number as local to this mount.
 const MOUNT_LOCAL_BIT: u64 = 1 << 63;
-/// The offset added to a file number, so that no file gets inode 0 (invalid) or 1 (the directory).
+/// The bit that marks an inode number as that of a subdirectory.
+const DIRECTORY_BIT: u64 = 1 << 62;
+/// The bit that marks a subdirectory's inode number as derived from its path.
+const PATH_BIT: u64 = 1 << 61;
+/// The offset added to a file number, so that no file gets inode 0 (invalid) or 1 (the root directory).
 const FILE_OFFSET: u64 = 16;
 
 /// An inode number.
@@ -32,9 +36,24 @@ impl Inode {
     pub fn of_file(number: u64) -> Result<Self, FsError> {
         number
             .checked_add(FILE_OFFSET)
-            .filter(|inode| inode & MOUNT_LOCAL_BIT == 0)
+            .filter(|inode| *inode < PATH_BIT)
             .map(Self)
             .ok_or_else(|| FsError::Internal { why: format!("file number {number} is too large for an inode number") })
+    }
+
+    /// Returns the inode of the directory whose marker has this file number.
+    pub(super) const fn of_marker(number: u64) -> Self {
+        Self(DIRECTORY_BIT | (number % PATH_BIT))
+    }
+
+    /// Returns the inode of a directory without a marker, from a hash of its path.
+    pub(super) const fn of_path_hash(hash: u64) -> Self {
+        Self(DIRECTORY_BIT | PATH_BIT | (hash % PATH_BIT))
+    }
+
+    /// Returns true for the root directory and its subdirectories.
+    pub const fn is_directory(self) -> bool {
+        self.0 == Self::ROOT.0 || self.0 & DIRECTORY_BIT != 0
     }
 
     /// Returns an inode that is local to this mount.
@@ -66,9 +85,11 @@ mod tests {
     #[test]
     fn inode_ranges_do_not_overlap() {
         let smallest = Inode::of_file(0).unwrap();
-        let largest = Inode::of_file((1 << 63) - 17).unwrap();
+        let largest = Inode::of_file((1 << 61) - 17).unwrap();
         assert!(Inode::ROOT < smallest);
-        assert!(largest < Inode::mount_local(0));
-        assert!(Inode::of_file((1 << 63) - 16).is_err());
+        assert!(largest < Inode::of_marker(0) && Inode::of_marker(u64::MAX) < Inode::of_path_hash(0));
+        assert!(Inode::of_path_hash(u64::MAX) < Inode::mount_local(0));
+        assert!(Inode::of_marker(7).is_directory() && !largest.is_directory() && !Inode::mount_local(7).is_directory());
+        assert!(Inode::of_file((1 << 61) - 16).is_err());
     }
 }

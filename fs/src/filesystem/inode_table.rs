@@ -10,7 +10,7 @@ mod readers;
 mod record;
 mod sessions;
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;
 
 use cairn_proto::records::{ChangeTime, Key, KeyEntry, StampedEntry};
@@ -36,7 +36,7 @@ pub(super) struct InodeTable<S: BlobStore> {
 struct InodeRecords<S: BlobStore> {
     by_inode: HashMap<Inode, InodeRecord<S>>,
     /// The inode that each key last resolved to.
-    by_key: HashMap<Key, Inode>,
+    by_key: BTreeMap<Key, Inode>,
     /// The additional inodes of each file, indexed by the file's home inode.
     extra_inodes: HashMap<Inode, Vec<Inode>>,
     /// The inodes in insertion order. May still contain inodes that have been removed.
@@ -48,7 +48,7 @@ impl<S: BlobStore> InodeTable<S> {
     pub(super) fn new(limit: usize) -> Self {
         let nodes = InodeRecords {
             by_inode: HashMap::new(),
-            by_key: HashMap::new(),
+            by_key: BTreeMap::new(),
             extra_inodes: HashMap::new(),
             order: VecDeque::new(),
             next_local_number: 0,
@@ -189,6 +189,20 @@ impl<S: BlobStore> InodeTable<S> {
         if let Some(inode) = nodes.by_key.get(from).copied() {
             nodes.set_key(inode, to);
         }
+    }
+
+    /// Records that this mount has renamed the keys that start with `from`. `moved` returns the new key of each. Returns
+    /// the new keys, each with its inode and whether a handle has that open.
+    pub(super) fn rename_below(&self, from: &Key, moved: impl Fn(&Key) -> Option<Key>) -> Vec<(Key, Inode, bool)> {
+        let mut nodes = self.nodes.lock();
+        let below = nodes.by_key.range(from..).take_while(|(key, _)| key.as_str().starts_with(from.as_str()));
+        let renamed: Vec<_> = below
+            .filter_map(|(key, inode)| Some((moved(key)?, *inode, nodes.by_inode.get(inode)?.pages.has_handles())))
+            .collect();
+        for (key, inode, _) in &renamed {
+            nodes.set_key(*inode, key);
+        }
+        renamed
     }
 
     /// Subtracts lookups that the kernel has forgotten.

@@ -3,7 +3,7 @@
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fmt;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
@@ -21,20 +21,41 @@ const LISTING_TTL: Duration = Duration::from_mins(5);
 const REQUESTS_WITH_ATTRIBUTES: u64 = 10;
 
 /// An item to invalidate in the kernel's caches.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Invalidation {
-    /// The directory entry with this name.
+    /// The entry with this name in the root directory.
     Name(String),
+    /// The entry with this name in a subdirectory.
+    NameIn(Inode, String),
+    /// The entry of a subdirectory in its parent. It expires but stays in place, because programs may be inside it.
+    DirectoryName(Inode, String),
     /// The attributes of an inode.
     Attributes(Inode),
-    /// The listing of the directory.
+    /// The listing of the root directory.
     Listing,
+    /// The listing of a subdirectory.
+    ListingOf(Inode),
+}
+
+impl Invalidation {
+    /// Returns the invalidation of the entry `name` in the directory `parent`.
+    pub(super) fn name(parent: Inode, name: String) -> Self {
+        if parent == Inode::ROOT { Self::Name(name) } else { Self::NameIn(parent, name) }
+    }
+
+    fn listing(directory: Inode) -> Self {
+        if directory == Inode::ROOT { Self::Listing } else { Self::ListingOf(directory) }
+    }
 }
 
 impl fmt::Display for Invalidation {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Name(name) => write!(formatter, "name {name:?}"),
+            Self::NameIn(parent, name) | Self::DirectoryName(parent, name) => {
+                write!(formatter, "name {name:?} in inode {parent}")
+            }
+            Self::ListingOf(directory) => write!(formatter, "listing of inode {directory}"),
             Self::Attributes(inode) => write!(formatter, "attributes of inode {inode}"),
             Self::Listing => formatter.write_str("directory listing"),
         }
@@ -45,6 +66,9 @@ impl fmt::Display for Invalidation {
 pub trait NameCache: Send + Sync {
     /// Invalidates the directory entry `name` without blocking. The invalidation may be dropped under load.
     fn forget_name(&self, name: &str);
+
+    /// Works like [`NameCache::forget_name`], for an entry of the subdirectory `parent`.
+    fn forget_name_in(&self, _parent: Inode, _name: &str) {}
 
     /// Queues an invalidation, and waits if the queue is full.
     fn forget(&self, what: Invalidation) -> BoxFuture<'_, ()>;
@@ -68,6 +92,7 @@ pub(super) struct ListingCachePolicy {
     pub(super) caches: bool,
     /// Whether the previously cached listing is still valid.
     pub(super) keeps: bool,
+    directory: Inode,
     generation: u64,
 }
 
@@ -82,7 +107,7 @@ pub(super) struct ListingStats {
     pub(super) without_attributes: u64,
 }
 
-/// Tracks changes to the directory in order to decide what the kernel may cache.
+/// Tracks changes to the directories in order to decide what the kernel may cache.
 pub(super) struct KernelCache {
     inode_limit: usize,
     state: Mutex<DirectoryState>,
@@ -97,14 +122,14 @@ struct DirectoryState {
     stamp: u64,
     /// Incremented whenever a name is added or removed.
     generation: u64,
-    kept: Option<CachedListing>,
-    /// The number of directory handles whose listing may be cached, by the generation in which they were opened.
-    readers: BTreeMap<u64, usize>,
+    /// The listings of this generation, by directory. There are at most as many as the inode limit.
+    kept: HashMap<Inode, CachedListing>,
+    /// The number of handles whose listing may be cached, by directory and the generation in which they were opened.
+    readers: BTreeMap<(Inode, u64), usize>,
 }
 
-/// The listing in the kernel's cache. It is only reused if it was read to its end.
+/// A listing in the kernel's cache. It is only reused if it was read to its end.
 struct CachedListing {
-    generation: u64,
     since: Instant,
     is_worth_keeping: bool,
 }
@@ -169,26 +194,30 @@ impl KernelCache {
 
     /// Registers a new directory handle and decides how it may use the listing cache. Listings are not cached while
     /// files `are_written` on this mount, because a failed file disappears without an event.
-    pub(super) fn begin_listing(&self, now: Instant, are_written: bool) -> ListingCachePolicy {
+    pub(super) fn begin_listing(&self, directory: Inode, now: Instant, are_written: bool) -> ListingCachePolicy {
         let mut state = self.state.lock();
         let generation = state.generation;
-        let has_older_reader = state.readers.range(..generation).next().is_some();
+        let has_older_reader = state.readers.range((directory, 0)..(directory, generation)).next().is_some();
         // An older handle may still fill the kernel's cache with an outdated listing.
         let caches = *self.is_watched.borrow() && !are_written && !has_older_reader;
-        let keeps = caches && state.kept.as_ref().is_some_and(|kept| kept.is_valid(generation, now));
+        let keeps = caches && state.kept.get(&directory).is_some_and(|kept| kept.is_valid(now));
         if caches {
-            *state.readers.entry(generation).or_default() += 1;
+            *state.readers.entry((directory, generation)).or_default() += 1;
         }
         if !keeps {
-            state.kept = caches.then_some(CachedListing { generation, since: now, is_worth_keeping: false });
+            state.kept.remove(&directory);
+            if caches && state.kept.len() <= self.inode_limit {
+                state.kept.insert(directory, CachedListing { since: now, is_worth_keeping: false });
+            }
         }
-        ListingCachePolicy { caches, keeps, generation }
+        ListingCachePolicy { caches, keeps, directory, generation }
     }
 
-    /// Records that a handle has read the directory to its end.
+    /// Records that a handle has read its directory to the end.
     pub(super) fn listing_read(&self, listing: ListingCachePolicy, read: ListingStats) {
         let mut state = self.state.lock();
-        if let Some(kept) = state.kept.as_mut().filter(|kept| listing.caches && kept.generation == listing.generation) {
+        let is_current = listing.caches && state.generation == listing.generation;
+        if let Some(kept) = state.kept.get_mut(&listing.directory).filter(|_| is_current) {
             kept.is_worth_keeping = is_worth_keeping(read, self.inode_limit);
         }
     }
@@ -198,18 +227,19 @@ impl KernelCache {
         if !listing.caches {
             return;
         }
-        let mut state = self.state.lock();
-        if let Some(readers) = state.readers.get_mut(&listing.generation) {
+        let (mut state, opened) = (self.state.lock(), (listing.directory, listing.generation));
+        if let Some(readers) = state.readers.get_mut(&opened) {
             *readers -= 1;
             if *readers == 0 {
-                state.readers.remove(&listing.generation);
+                state.readers.remove(&opened);
             }
         }
     }
 
-    /// Returns true if a caching directory handle is open, which could rewind and read the cached listing.
-    pub(super) fn has_readers(&self) -> bool {
-        !self.state.lock().readers.is_empty()
+    /// Returns the listings that have a caching handle open, which could rewind and read them from the cache.
+    pub(super) fn open_listings(&self) -> Vec<Invalidation> {
+        let directories: BTreeSet<Inode> = self.state.lock().readers.keys().map(|(directory, _)| *directory).collect();
+        directories.into_iter().map(Invalidation::listing).collect()
     }
 }
 
@@ -217,12 +247,15 @@ impl DirectoryState {
     fn names_changed(&mut self) {
         self.stamp += 1;
         self.generation += 1;
+        if !self.kept.is_empty() {
+            self.kept = HashMap::new();
+        }
     }
 }
 
 impl CachedListing {
-    fn is_valid(&self, generation: u64, now: Instant) -> bool {
-        self.is_worth_keeping && self.generation == generation && now.duration_since(self.since) < LISTING_TTL
+    fn is_valid(&self, now: Instant) -> bool {
+        self.is_worth_keeping && now.duration_since(self.since) < LISTING_TTL
     }
 }
 

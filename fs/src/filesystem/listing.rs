@@ -1,21 +1,23 @@
 //! The directory listing of one handle, fetched page by page.
 
+mod scope;
+
 use std::sync::Arc;
 
 use cairn_proto::records::Key;
 
-use super::FsError;
 use super::attributes::FileAttributes;
 use super::blob_store::BlobStore;
-use super::file_name::{is_escaped, name_of};
+use super::directory_path::DirectoryPath;
+use super::directory_table::DirectoryStamp;
 use super::inode_table::InodeFile;
 use super::kernel_cache::ChangeStamp;
 use super::listing_prefetch::PrefetchedPage;
-use super::session_table::SessionTable;
-use crate::client::StampedPage;
+use super::{FsError, Inode};
+use crate::client::{DirectoryPage, FoundDirectory};
 
-/// The number of keys fetched per request.
-const PAGE_KEYS: u32 = 1000;
+pub(super) use scope::ListingScope;
+
 /// The number of positions taken by `.` and `..`, which are listed first.
 pub(super) const DOT_ENTRIES: u64 = 2;
 
@@ -25,36 +27,59 @@ pub struct DirectoryEntry<S: BlobStore> {
     pub next_position: u64,
     /// The file name.
     pub name: String,
-    /// The file's attributes.
+    /// The file's attributes. For a subdirectory, only the inode is set until the entry is counted.
     pub file: FileAttributes,
-    /// The version to record in the inode table when the kernel receives the entry. `None` for `.` and `..`.
-    pub(super) node: Option<InodeFile<S>>,
-    /// The directory's change counter from before the entry was fetched.
-    pub(super) stamp: ChangeStamp,
+    pub(super) object: ListedObject<S>,
+    /// The listed directory, and its path when the entry was fetched.
+    pub(super) parent: (Inode, DirectoryPath),
+    /// The change counter from before the entry was fetched, or `None` if the name must not be cached for long.
+    pub(super) stamp: Option<ChangeStamp>,
+}
+
+/// The object to record when the kernel receives a listed entry.
+pub(super) enum ListedObject<S: BlobStore> {
+    /// `.` or `..`, whose lookups the kernel does not count.
+    Dot,
+    File(InodeFile<S>),
+    Directory {
+        marker: Key,
+        found: FoundDirectory,
+        stamp: DirectoryStamp,
+    },
 }
 
 impl<S: BlobStore> DirectoryEntry<S> {
-    /// Returns true for a file, and false for `.` and `..`.
+    /// Returns true for a file, and false for a directory, including `.` and `..`.
     #[must_use]
     pub const fn is_file(&self) -> bool {
-        self.node.is_some()
+        matches!(self.object, ListedObject::File(_))
+    }
+
+    /// Returns true for `.` and `..`.
+    #[must_use]
+    pub const fn is_dot(&self) -> bool {
+        matches!(self.object, ListedObject::Dot)
     }
 }
 
 /// One page of a directory listing, in key order.
-struct DirectoryPage<S: BlobStore> {
+struct EntryPage<S: BlobStore> {
     first_position: u64,
     entries: Vec<Arc<DirectoryEntry<S>>>,
-    continue_after: Option<Key>,
+    continue_after: Option<Cursor>,
 }
+
+/// The last key of a page without the path of its directory, so that it stays valid if the directory is renamed.
+#[derive(Debug, Clone)]
+struct Cursor(String);
 
 /// The listing of one directory handle. Positions count entries of this listing, so they are not valid for other
 /// handles.
 pub(super) struct Listing<S: BlobStore> {
-    /// The first position and the `start_after` key of each page fetched so far.
-    starts: Vec<(u64, Option<Key>)>,
-    page: Option<DirectoryPage<S>>,
-    prefetched: Option<PrefetchedPage>,
+    /// The first position and the start of each page fetched so far.
+    starts: Vec<(u64, Option<Cursor>)>,
+    page: Option<EntryPage<S>>,
+    prefetched: Option<(PrefetchedPage, DirectoryStamp)>,
 }
 
 impl<S: BlobStore> Listing<S> {
@@ -65,8 +90,7 @@ impl<S: BlobStore> Listing<S> {
     /// Returns the entries from `position` to the end of their page, or none at the end of the directory.
     pub(super) async fn read(
         &mut self,
-        store: &Arc<S>,
-        sessions: &SessionTable<S>,
+        scope: &ListingScope<'_, S>,
         position: u64,
     ) -> Result<Vec<Arc<DirectoryEntry<S>>>, FsError> {
         let position = position.max(DOT_ENTRIES);
@@ -76,7 +100,7 @@ impl<S: BlobStore> Listing<S> {
         }
         let mut page = match self.page.take() {
             Some(page) if page.first_position <= position => page,
-            _ => self.fetch_around(store, sessions, position).await?,
+            _ => self.fetch_around(scope, position).await?,
         };
         loop {
             let skipped = usize::try_from(position - page.first_position).unwrap_or(usize::MAX);
@@ -90,101 +114,81 @@ impl<S: BlobStore> Listing<S> {
                 self.page = Some(page);
                 return Ok(Vec::new());
             };
-            page = self.fetch(store, sessions, end, Some(after)).await?;
+            page = self.fetch(scope, end, Some(after)).await?;
         }
     }
 
-    async fn fetch_around(
-        &mut self,
-        store: &Arc<S>,
-        sessions: &SessionTable<S>,
-        position: u64,
-    ) -> Result<DirectoryPage<S>, FsError> {
+    async fn fetch_around(&mut self, scope: &ListingScope<'_, S>, position: u64) -> Result<EntryPage<S>, FsError> {
         let behind = self.starts.partition_point(|(start, _)| *start <= position);
         self.starts.truncate(behind);
         let (start, after) = self.starts.pop().unwrap_or((DOT_ENTRIES, None));
-        self.fetch(store, sessions, start, after).await
+        self.fetch(scope, start, after).await
     }
 
     async fn fetch(
         &mut self,
-        store: &Arc<S>,
-        sessions: &SessionTable<S>,
+        scope: &ListingScope<'_, S>,
         first_position: u64,
-        after: Option<Key>,
-    ) -> Result<DirectoryPage<S>, FsError> {
-        let (listed, stamp) = self.list(store, sessions, after.as_ref()).await?;
-        let mut files = Vec::with_capacity(listed.keys.len());
-        for (key, stamped) in listed.keys {
-            let node = InodeFile::Committed { key: key.clone(), entry: stamped.entry };
-            files.push((key, (FileAttributes::from_stamped(&stamped)?, node)));
-        }
-        for (key, session) in sessions.between(after.as_ref(), listed.continue_after.as_ref()) {
-            let file = (session.file_attributes(), InodeFile::Session(session));
-            match files.binary_search_by(|(listed, _)| listed.cmp(&key)) {
-                Ok(at) => files[at].1 = file,
-                Err(at) => files.insert(at, (key, file)),
-            }
-        }
-        let mut entries = Vec::with_capacity(files.len());
-        let mut next_position = first_position;
-        for (key, (file, node)) in files {
-            if let Some(name) = shown_name(store.as_ref(), sessions, &key).await? {
-                next_position += 1;
-                entries.push(Arc::new(DirectoryEntry { next_position, name, file, node: Some(node), stamp }));
-            }
-        }
-        self.starts.push((first_position, after));
-        Ok(DirectoryPage { first_position, entries, continue_after: listed.continue_after })
+        cursor: Option<Cursor>,
+    ) -> Result<EntryPage<S>, FsError> {
+        let after = cursor.as_ref().map(|Cursor(rest)| Key::try_from(format!("{}{rest}", scope.path)));
+        let after = after.transpose().map_err(|error| FsError::InvalidName { why: error.to_string() })?;
+        let (listed, stamps) = self.list(scope, after.as_ref()).await?;
+        let rest = |key: &Key| Cursor(key.as_str()[scope.path.as_str().len()..].to_owned());
+        let continue_after = listed.continue_after.as_ref().map(rest);
+        let entries = scope.entries(listed, after.as_ref(), first_position, stamps).await?;
+        self.starts.push((first_position, cursor));
+        Ok(EntryPage { first_position, entries, continue_after })
     }
 
-    /// Returns the page of committed keys after `after`, with the change counter from before the request. Also starts
+    /// Returns the page of committed keys after `after`, with the change counters from before the request. Also starts
     /// prefetching the next page.
     async fn list(
         &mut self,
-        store: &Arc<S>,
-        sessions: &SessionTable<S>,
+        scope: &ListingScope<'_, S>,
         after: Option<&Key>,
-    ) -> Result<(StampedPage, ChangeStamp), FsError> {
+    ) -> Result<(DirectoryPage, (ChangeStamp, DirectoryStamp)), FsError> {
         let prefetched = match (self.prefetched.take(), after) {
-            (Some(prefetched), Some(after)) => prefetched.take(after, || sessions.stamp()).await,
+            (Some((prefetched, of_directories)), Some(after)) => {
+                let page = prefetched.take(after, || scope.stamps().0).await;
+                page.map(|(page, stamp)| (page, (stamp, of_directories)))
+            }
             _ => None,
         };
-        let (listed, stamp) = if let Some(found) = prefetched {
+        let (listed, stamps) = if let Some(found) = prefetched {
             found
         } else {
-            let stamp = sessions.stamp();
-            (store.list_stamped(after, PAGE_KEYS).await?, stamp)
+            let stamps = scope.stamps();
+            (scope.page_after(after.cloned()).await?, stamps)
         };
         if let Some(after) = listed.continue_after.clone() {
-            self.prefetched = Some(PrefetchedPage::start(store, after, PAGE_KEYS, sessions.stamp()));
+            let (stamp, of_directories) = scope.stamps();
+            let fetch = scope.page_after(Some(after.clone()));
+            self.prefetched = Some((PrefetchedPage::start(after, stamp, fetch), of_directories));
             // A spawned task does not run until this thread yields. The prefetch should be sent before this page is
             // processed.
             tokio::task::yield_now().await;
         }
-        Ok((listed, stamp))
+        Ok((listed, stamps))
     }
-}
-
-/// Returns the file name of `key`, or `None` if the name is too long or is taken by another key.
-async fn shown_name<S: BlobStore>(store: &S, sessions: &SessionTable<S>, key: &Key) -> Result<Option<String>, FsError> {
-    let Some(name) = name_of(key) else { return Ok(None) };
-    if !is_escaped(key) {
-        return Ok(Some(name));
-    }
-    let Ok(rival) = Key::try_from(name.as_str()) else { return Ok(None) };
-    let is_taken = sessions.bound(&rival).is_some() || store.entry(&rival).await?.is_some();
-    Ok((!is_taken).then_some(name))
 }
 
 /// Returns the entries `.` and `..` that are at or after `position`.
 pub(super) fn dots<S: BlobStore>(
     directory: FileAttributes,
-    stamp: ChangeStamp,
+    parent: Inode,
     position: u64,
 ) -> Vec<Arc<DirectoryEntry<S>>> {
-    let dot = |(next_position, name): (u64, &str)| {
-        Arc::new(DirectoryEntry { next_position, name: name.to_owned(), file: directory, node: None, stamp })
+    let dot = |(next_position, name, inode): (u64, &str, Inode)| {
+        Arc::new(DirectoryEntry {
+            next_position,
+            name: name.to_owned(),
+            file: FileAttributes { inode, shown_inode: inode, ..directory },
+            object: ListedObject::Dot,
+            parent: (directory.inode, DirectoryPath::default()),
+            stamp: None,
+        })
     };
-    [(1, "."), (DOT_ENTRIES, "..")].into_iter().filter(|(next, _)| *next > position).map(dot).collect()
+    let dots = [(1, ".", directory.inode), (DOT_ENTRIES, "..", parent)];
+    dots.into_iter().filter(|(next, ..)| *next > position).map(dot).collect()
 }

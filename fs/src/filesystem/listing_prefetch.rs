@@ -1,12 +1,10 @@
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use cairn_proto::records::Key;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::blob_store::BlobStore;
 use super::kernel_cache::ChangeStamp;
-use crate::client::{ClientError, StampedPage};
+use crate::client::{ClientError, DirectoryPage};
 
 /// The age after which a prefetched page is fetched again. It equals the cache timeout of names without a watch.
 const PREFETCH_TTL: Duration = Duration::from_secs(1);
@@ -16,15 +14,17 @@ pub(super) struct PrefetchedPage {
     after: Key,
     stamp: ChangeStamp,
     asked_at: Instant,
-    listed: AbortOnDropHandle<Result<StampedPage, ClientError>>,
+    listed: AbortOnDropHandle<Result<DirectoryPage, ClientError>>,
 }
 
 impl PrefetchedPage {
-    /// Starts fetching up to `limit` keys after `after`. `stamp` is the directory's change counter from before this
-    /// call.
-    pub(super) fn start<S: BlobStore>(store: &Arc<S>, after: Key, limit: u32, stamp: ChangeStamp) -> Self {
-        let (store, behind) = (Arc::clone(store), after.clone());
-        let listed = tokio::spawn(async move { store.list_stamped(Some(&behind), limit).await });
+    /// Starts `fetch`, which requests the page after `after`. `stamp` is the change counter from before this call.
+    pub(super) fn start(
+        after: Key,
+        stamp: ChangeStamp,
+        fetch: impl Future<Output = Result<DirectoryPage, ClientError>> + Send + 'static,
+    ) -> Self {
+        let listed = tokio::spawn(fetch);
         Self { after, stamp, asked_at: Instant::now(), listed: AbortOnDropHandle::new(listed) }
     }
 
@@ -34,7 +34,7 @@ impl PrefetchedPage {
         self,
         after: &Key,
         now: impl FnOnce() -> ChangeStamp,
-    ) -> Option<(StampedPage, ChangeStamp)> {
+    ) -> Option<(DirectoryPage, ChangeStamp)> {
         if *after != self.after || self.asked_at.elapsed() > PREFETCH_TTL {
             return None;
         }

@@ -118,6 +118,13 @@ impl<S: BlobStore> SessionTable<S> {
         sound.map(|(key, session)| (key.clone(), session.clone())).collect()
     }
 
+    /// Returns the sessions whose keys start with `marker`.
+    pub(super) fn below(&self, marker: &Key) -> Vec<Arc<WriteSession<S>>> {
+        let sessions = self.sessions.lock();
+        let below = sessions.by_key.range(marker..).take_while(|(key, _)| key.as_str().starts_with(marker.as_str()));
+        below.map(|(_, session)| session.clone()).filter(|session| !session.has_failed()).collect()
+    }
+
     /// Evicts the buffered rows of idle files while writers wait for memory. Runs until dropped.
     pub(super) async fn reclaim_memory(self: Arc<Self>, budget: Arc<RowBudget>) {
         loop {

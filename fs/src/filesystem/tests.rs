@@ -13,5 +13,8 @@ mod other_mounts;
 mod readers;
 mod sessions;
 mod timeouts;
+mod tree;
+mod tree_kernel;
+mod tree_model;
 mod watch_events;
 mod write_once;

@@ -175,12 +175,13 @@ impl<S: BlobStore> Filesystem for Adapter<S> {
         owner: Owner,
         reply: ReplyEntry,
     ) {
-        let owner = self.files.owner_for_new_file(owner.uid, owner.gid);
+        let owner = self.files.owner_in(Inode::from_raw(parent.0), owner.uid, owner.gid);
         self.make_file(parent, name, mode, owner, reply);
     }
 
-    fn mkdir(&self, _: &Request, _: INodeNo, _: &OsStr, _: u32, _: u32, _: Owner, reply: ReplyEntry) {
-        reply.error(errno(&FsError::NotPermitted { what: "a directory" }));
+    fn mkdir(&self, _: &Request, parent: INodeNo, name: &OsStr, mode: u32, _: u32, owner: Owner, reply: ReplyEntry) {
+        let owner = self.files.owner_in(Inode::from_raw(parent.0), owner.uid, owner.gid);
+        self.make_directory(parent, name, mode, owner, reply);
     }
 
     fn symlink(&self, _: &Request, _: INodeNo, _: &OsStr, _: &Path, _: Owner, reply: ReplyEntry) {
@@ -191,8 +192,8 @@ impl<S: BlobStore> Filesystem for Adapter<S> {
         reply.error(errno(&FsError::NotPermitted { what: "a hard link" }));
     }
 
-    fn rmdir(&self, _: &Request, _: INodeNo, _: &OsStr, reply: ReplyEmpty) {
-        reply.error(errno(&FsError::NotDirectory));
+    fn rmdir(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
+        self.remove_directory(parent, name, reply);
     }
 
     fn readlink(&self, _: &Request, _: INodeNo, reply: ReplyData) {
@@ -244,7 +245,7 @@ impl<S: BlobStore> Filesystem for Adapter<S> {
         owner: Owner,
         reply: ReplyCreate,
     ) {
-        let owner = self.files.owner_for_new_file(owner.uid, owner.gid);
+        let owner = self.files.owner_in(Inode::from_raw(parent.0), owner.uid, owner.gid);
         self.create_file(
             parent,
             name,
@@ -325,8 +326,8 @@ impl<S: BlobStore> Filesystem for Adapter<S> {
         self.run_empty(Self::on_inode("release", inode), operation, reply);
     }
 
-    fn opendir(&self, _request: &Request, _inode: INodeNo, _flags: OpenFlags, reply: ReplyOpen) {
-        let opened = self.files.open_directory();
+    fn opendir(&self, _request: &Request, inode: INodeNo, _flags: OpenFlags, reply: ReplyOpen) {
+        let opened = self.files.open_directory_at(Inode::from_raw(inode.0));
         reply.opened(FileHandle(opened.handle), listing_flags(&opened));
     }
 

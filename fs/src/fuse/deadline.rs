@@ -41,7 +41,7 @@ impl OutagePolicy {
     fn of(operation: &str) -> Self {
         match operation {
             "lookup" | "open" | "create" | "readdir" | "readdirplus" => Self::FailAsUnreachable,
-            "mknod" | "unlink" | "rename" | "setattr" | "fsyncdir" => Self::FailAsTimeout,
+            "mknod" | "mkdir" | "rmdir" | "unlink" | "rename" | "setattr" | "fsyncdir" => Self::FailAsTimeout,
             _ => Self::FullTimeout,
         }
     }

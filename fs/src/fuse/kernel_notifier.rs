@@ -41,6 +41,12 @@ impl KernelNotifier {
         while let Some(invalidation) = queue.blocking_recv() {
             let sent = match &invalidation {
                 Invalidation::Name(name) => notifier.inval_entry(root, OsStr::new(name)),
+                Invalidation::NameIn(parent, name) => notifier.inval_entry(INodeNo(parent.raw()), OsStr::new(name)),
+                // Before Linux 6.2 this fails, and the name expires within a second.
+                Invalidation::DirectoryName(parent, name) => {
+                    notifier.expire_entry(INodeNo(parent.raw()), OsStr::new(name))
+                }
+                Invalidation::ListingOf(directory) => notifier.inval_inode(INodeNo(directory.raw()), 0, TO_THE_END),
                 Invalidation::Attributes(inode) => {
                     notifier.inval_inode(INodeNo(inode.raw()), ATTRIBUTES_ONLY, TO_THE_END)
                 }
@@ -51,14 +57,22 @@ impl KernelNotifier {
             }
         }
     }
+
+    fn queue_if_possible(&self, what: Invalidation) {
+        if let Err(refused) = self.queue.try_send(what) {
+            let invalidation = refused.into_inner();
+            tracing::trace!(%invalidation, "invalidation queue is full; the name stays cached until it expires");
+        }
+    }
 }
 
 impl NameCache for KernelNotifier {
     fn forget_name(&self, name: &str) {
-        // If the queue is full, the name stays cached until its timeout expires.
-        if self.queue.try_send(Invalidation::Name(name.to_owned())).is_err() {
-            tracing::trace!(name, "invalidation queue is full; the name stays cached until it expires");
-        }
+        self.queue_if_possible(Invalidation::Name(name.to_owned()));
+    }
+
+    fn forget_name_in(&self, parent: Inode, name: &str) {
+        self.queue_if_possible(Invalidation::NameIn(parent, name.to_owned()));
     }
 
     fn forget(&self, what: Invalidation) -> BoxFuture<'_, ()> {

@@ -4,7 +4,18 @@ use cairn_proto::wire;
 
 use crate::client::error::ClientError;
 use crate::client::master::UNSUPPORTED;
-use crate::client::shared::Connection;
+use crate::client::shared::{Client, Connection};
+
+impl Client {
+    /// Fails with [`ClientError::Refused`] unless all masters support directories.
+    pub async fn check_directories(&self) -> Result<(), ClientError> {
+        if self.connection.allows_file_tree().await? {
+            return Ok(());
+        }
+        let why = "they need support from all masters; start and upgrade the masters".to_owned();
+        Err(ClientError::Refused { what: "use directories", why })
+    }
+}
 
 impl Connection {
     /// Runs a directory call. An older master refuses it even if it is not elected, so after such a refusal the call is

@@ -11,6 +11,16 @@ pub(super) enum DeferredState {
     Removed,
 }
 
+impl DeferredState {
+    /// Returns the key's entry, or `None` if the key does not exist.
+    pub(super) fn entry(self) -> Option<StampedEntry> {
+        match self {
+            Self::Entry(entry) => Some(entry),
+            Self::Removed => None,
+        }
+    }
+}
+
 /// A deletion or attribute change that was acknowledged before the masters applied it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct DeferredChange {

@@ -62,6 +62,15 @@ impl Failures {
         }
     }
 
+    /// Moves the unreported failures of the keys that start with `from` to the same keys below `to`.
+    pub(super) fn rename_directory(&mut self, from: &Key, to: &Key) {
+        for failure in &mut self.latest {
+            if let Some(rest) = failure.report_to.as_ref().and_then(|key| key.as_str().strip_prefix(from.as_str())) {
+                failure.report_to = Key::try_from(format!("{to}{rest}")).ok();
+            }
+        }
+    }
+
     /// Lists the recorded failures, oldest first.
     pub(super) fn list(&self) -> impl Iterator<Item = (Key, ClientError)> {
         let describe = |failure: &Failure| failure.change.describe_failure(failure.error.to_string());

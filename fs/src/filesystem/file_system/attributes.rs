@@ -13,6 +13,7 @@ use crate::filesystem::caller::{check_caller, while_caller_waits};
 use crate::filesystem::handle_table::Handle;
 use crate::filesystem::inode_table::{InodeFile, SwitchCause};
 use crate::filesystem::session::{SessionGuard, WriteSession};
+use crate::filesystem::subtree_locks::Turn;
 use crate::filesystem::{FsError, Inode, extended_attributes};
 
 /// The caller ID of an internal open. It never matches a thread that is repeating an open.
@@ -22,8 +23,9 @@ impl<S: BlobStore> FileSystem<S> {
     /// Returns the attributes of `inode` for `caller`, which is a thread ID or 0. If the key now points to another
     /// file, or a reader is pinned to an overwritten version, the last known attributes are returned.
     pub async fn attributes(&self, inode: Inode, caller: u32) -> Result<FileAttributes, FsError> {
-        if inode == Inode::ROOT {
-            return Ok(self.directory());
+        let _held = self.hold_inode(inode, Turn::AfterRenames).await?;
+        if inode.is_directory() {
+            return Ok(self.shown(inode, &self.current_directory(inode).await?));
         }
         let stamp = self.kernel.stamp();
         let refreshed = self.refresh(inode, SwitchCause::Access).await?;
@@ -60,10 +62,12 @@ impl<S: BlobStore> FileSystem<S> {
         }
     }
 
-    /// Changes the attributes or the size of a file, or the attributes of the directory.
+    /// Changes the attributes or the size of a file, or the attributes of a directory.
     pub async fn change(&self, inode: Inode, change: AttributeChange) -> Result<FileAttributes, FsError> {
-        if inode == Inode::ROOT {
-            return self.change_directory(&change).await;
+        // A truncation blocks writeback, for which an earlier request may be waiting.
+        let _held = self.hold_inode(inode, Turn::BeforeRenames).await?;
+        if inode.is_directory() {
+            return self.change_directory(inode, &change).await;
         }
         let handle = change.handle.and_then(|handle| self.handles.get(handle).ok());
         let node = match handle.as_deref() {
@@ -84,7 +88,7 @@ impl<S: BlobStore> FileSystem<S> {
 
     /// Returns an extended attribute of the file's last commit.
     pub async fn extended_attribute(&self, inode: Inode, name: &str) -> Result<String, FsError> {
-        if inode == Inode::ROOT || !extended_attributes::NAMES.contains(&name) {
+        if inode.is_directory() || !extended_attributes::NAMES.contains(&name) {
             return Err(FsError::NoAttribute);
         }
         let last_commit = match self.inodes.get(inode).ok_or(FsError::LookAgain)? {
@@ -168,7 +172,7 @@ impl<S: BlobStore> FileSystem<S> {
     }
 
     /// Changes the attributes of a committed file, and retries if a new version is committed concurrently.
-    async fn set_attributes(
+    pub(super) async fn set_attributes(
         &self,
         key: &Key,
         mut current: StampedEntry,

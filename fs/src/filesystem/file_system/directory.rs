@@ -1,27 +1,30 @@
-//! Operations on the directory: lookup, listing, unlink, rename, and the directory's own attributes.
+//! Operations on the entries of a directory (lookup, listing, unlink, rename), and the root's own attributes.
 
 use std::ffi::OsStr;
 use std::sync::Arc;
 use std::time::Instant;
 
-use cairn_proto::records::{Attributes, ChangeTime, Key, StampedEntry};
+use cairn_proto::records::{Attributes, Key, StampedEntry};
 use cairn_proto::security::Right;
 use nix::libc::S_ISGID;
 
 use super::FileSystem;
-use crate::client::ClientError;
+use super::names::NamedKeys;
+use super::subdirectories::NamedObject;
+use crate::client::{ClientError, DirectoryChange};
 use crate::filesystem::attributes::{AttributeChange, FileAttributes};
 use crate::filesystem::blob_store::{BlobStore, OpenBlob};
 use crate::filesystem::caller::{check_caller, while_caller_waits};
+use crate::filesystem::directory_path::DirectoryPath;
 use crate::filesystem::directory_reader::DirectoryReader;
-use crate::filesystem::file_name::{escaped_key, key_of};
 use crate::filesystem::handle_table::Handle;
 use crate::filesystem::inode_table::InodeFile;
-use crate::filesystem::listing::{DirectoryEntry, dots};
+use crate::filesystem::listing::{DirectoryEntry, ListedObject, ListingScope, dots};
 use crate::filesystem::session::{SessionGuard, WriteSession};
+use crate::filesystem::subtree_locks::Turn;
 use crate::filesystem::{FsError, Inode};
 
-/// The result of opening the directory.
+/// The result of opening a directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct OpenedDirectory {
     /// The directory handle.
@@ -39,13 +42,28 @@ enum FoundFile<S: BlobStore> {
 }
 
 impl<S: BlobStore> FileSystem<S> {
-    /// Looks up `name` for `caller`, which is a thread ID or 0. Increments the inode's lookup count, which
-    /// [`FileSystem::forget`] decrements.
+    /// Works like [`FileSystem::lookup_in`], in the root directory.
     pub async fn lookup(&self, name: &OsStr, caller: u32) -> Result<FileAttributes, FsError> {
-        let name = key_of(name)?;
-        self.renew_expected_open(&name, caller).await?;
+        self.lookup_in(Inode::ROOT, name, caller).await
+    }
+
+    /// Looks up `name` in `parent` for `caller`, which is a thread ID or 0. Increments the inode's lookup count, which
+    /// [`FileSystem::forget`] decrements.
+    pub async fn lookup_in(&self, parent: Inode, name: &OsStr, caller: u32) -> Result<FileAttributes, FsError> {
+        let held = self.hold_names(&[(parent, name)]).await?;
+        let keys = match self.keys_of(parent, name).await {
+            Err(FsError::InvalidName { .. }) if self.features.directories => return Err(FsError::NotFound),
+            keys => keys?,
+        };
+        if let Some(key) = &keys.file {
+            self.renew_expected_open(key, caller).await?;
+        }
         let stamp = self.kernel.stamp();
-        let (file, blob) = self.lookup_and_count(&name).await?;
+        let (file, blob) = self.lookup_and_count(&keys).await?;
+        drop(held);
+        if file.inode.is_directory() {
+            return check_caller().map(|()| file).inspect_err(|_| self.forget(file.inode, 1));
+        }
         self.drop_stale_pages_in_use(file.inode).await;
         check_caller().inspect_err(|_| self.inodes.forget(file.inode, 1))?;
         if !file.is_committed {
@@ -54,16 +72,27 @@ impl<S: BlobStore> FileSystem<S> {
         self.limit_inodes();
         self.recent.add(caller, file.inode, blob, tokio::time::Instant::now());
         // Checked after the lookup is counted, so that a watch that disconnects now finds the inode in the table.
-        Ok(FileAttributes { is_watched: self.kernel.is_unchanged_since(stamp), ..file })
+        Ok(FileAttributes { is_watched: self.kernel.is_unchanged_since(stamp) && !keys.is_shadowed, ..file })
     }
 
-    /// Finds the file under `name` and increments the lookup count of its inode. Also returns the file's blob if it was
-    /// opened.
-    async fn lookup_and_count(&self, name: &Key) -> Result<(FileAttributes, Option<Arc<S::Blob>>), FsError> {
-        if let Some(session) = self.sessions.bound(name) {
+    /// Finds the file or directory with `keys` and increments the lookup count of its inode. Also returns a file's blob
+    /// if it was opened.
+    async fn lookup_and_count(&self, keys: &NamedKeys) -> Result<(FileAttributes, Option<Arc<S::Blob>>), FsError> {
+        if let Some(session) = keys.file.as_ref().and_then(|key| self.sessions.bound(key)) {
             return Ok((self.inodes.count_session(&session)?, None));
         }
-        let (mut found, blob) = self.find(name).await?;
+        let fetched = match &keys.marker {
+            Some(marker) => match self.find_directory_or_file(marker).await? {
+                NamedObject::Directory(directory) => return Ok((directory, None)),
+                NamedObject::File(file) => Some(file),
+            },
+            None => None,
+        };
+        let name = keys.file.as_ref().ok_or(FsError::NotFound)?;
+        let (mut found, blob) = match fetched {
+            Some(file) => (file.map(|stamped| FoundFile::Committed(name.clone(), stamped)), None),
+            None => self.find(name).await?,
+        };
         let mut blob = blob.map(Arc::new);
         // The second iteration has a blob, so the loop runs at most twice.
         loop {
@@ -83,33 +112,54 @@ impl<S: BlobStore> FileSystem<S> {
 
     /// Decrements the lookup count of `inode` by `lookups`.
     pub fn forget(&self, inode: Inode, lookups: u64) {
-        self.inodes.forget(inode, lookups);
+        if inode.is_directory() { self.directories.forget(inode, lookups) } else { self.inodes.forget(inode, lookups) }
     }
 
     /// Increments the lookup count of a listed entry, and returns its latest known attributes.
     pub fn count_listed_entry(&self, entry: &DirectoryEntry<S>) -> Result<FileAttributes, FsError> {
-        match &entry.node {
-            Some(InodeFile::Session(session)) => self.inodes.count_listed_session(session),
-            Some(InodeFile::Committed { key, entry: found }) => {
-                let file = self.inodes.count_listed(key, *found)?;
+        match &entry.object {
+            ListedObject::File(InodeFile::Session(session)) => self.inodes.count_listed_session(session),
+            ListedObject::File(InodeFile::Committed { key, entry: found }) => {
+                let file = self.inodes.count_listed(&self.listed_key(entry, key)?, *found)?;
                 // An uncached reply may repeat an older version than the listed one.
                 let listed =
                     StampedEntry { entry: *found, changed: entry.file.changed, hole_bytes: entry.file.hole_bytes };
                 let file = if file.is_committed { self.inodes.with_stamp(file, &listed) } else { file };
                 self.limit_inodes();
                 Ok(FileAttributes {
-                    is_watched: file.is_committed && self.kernel.is_unchanged_since(entry.stamp),
+                    is_watched: file.is_committed
+                        && entry.stamp.is_some_and(|stamp| self.kernel.is_unchanged_since(stamp)),
                     ..file
                 })
             }
-            None => Ok(entry.file),
+            ListedObject::Directory { marker, found, stamp } => {
+                let path = DirectoryPath::of_marker(&self.listed_key(entry, marker)?);
+                let (inode, record) = self.directories.count_found(&path, *found, *stamp);
+                self.limit_directories();
+                Ok(self.shown(inode, &record))
+            }
+            ListedObject::Dot => Ok(entry.file),
         }
     }
 
-    /// Opens the directory.
+    /// Returns the current form of a listed key, whose directory may have been renamed since it was fetched.
+    fn listed_key(&self, entry: &DirectoryEntry<S>, key: &Key) -> Result<Key, FsError> {
+        let (directory, listed_under) = &entry.parent;
+        if *directory == Inode::ROOT {
+            return Ok(key.clone());
+        }
+        self.checked_key(&listed_under.moved(key.as_str(), &self.directories.get(*directory)?.path))
+    }
+
+    /// Opens the root directory.
     pub fn open_directory(&self) -> OpenedDirectory {
-        let listing = self.kernel.begin_listing(Instant::now(), self.sessions.has_live());
-        let handle = self.handles.add(Handle::Directory(DirectoryReader::new(listing)));
+        self.open_directory_at(Inode::ROOT)
+    }
+
+    /// Opens a directory.
+    pub fn open_directory_at(&self, inode: Inode) -> OpenedDirectory {
+        let listing = self.kernel.begin_listing(inode, Instant::now(), self.sessions.has_live());
+        let handle = self.handles.add(Handle::Directory(Box::new(DirectoryReader::new(inode, listing))));
         OpenedDirectory { handle, caches: listing.caches, keeps: listing.keeps }
     }
 
@@ -123,8 +173,19 @@ impl<S: BlobStore> FileSystem<S> {
     ) -> Result<Vec<Arc<DirectoryEntry<S>>>, FsError> {
         let handle = self.handles.get(handle)?;
         let Handle::Directory(reader) = handle.as_ref() else { return Err(FsError::NotDirectory) };
-        let mut entries = dots(self.directory(), self.kernel.stamp(), position);
-        let (files, read) = reader.read(&self.store, &self.sessions, position, with_attributes).await?;
+        let inode = reader.directory();
+        let _held = self.hold_inode(inode, Turn::AfterRenames).await?;
+        let path = self.directories.path(inode)?;
+        let parent = path.split().and_then(|(parent, _)| self.directories.inode_at(parent)).unwrap_or(Inode::ROOT);
+        let mut entries = dots(self.known_directory(inode)?, parent, position);
+        let scope = ListingScope {
+            store: &self.store,
+            sessions: &self.sessions,
+            directories: self.features.directories.then_some(&self.directories),
+            inode,
+            path,
+        };
+        let (files, read) = reader.read(&scope, position, with_attributes).await?;
         if let Some(read) = read {
             self.kernel.listing_read(reader.listing(), read);
         }
@@ -132,7 +193,7 @@ impl<S: BlobStore> FileSystem<S> {
         Ok(entries)
     }
 
-    /// Closes the directory.
+    /// Closes a directory.
     pub fn release_directory(&self, handle: u64) -> Result<(), FsError> {
         let handle = self.handles.remove(handle)?;
         let Handle::Directory(reader) = handle.as_ref() else { return Err(FsError::NotDirectory) };
@@ -140,19 +201,34 @@ impl<S: BlobStore> FileSystem<S> {
         Ok(())
     }
 
-    /// Waits until all acknowledged deletions and attribute changes are durable.
+    /// Waits until all acknowledged deletions and attribute changes are durable, and stores the modification times of
+    /// directories.
     pub async fn sync_names(&self) -> Result<(), FsError> {
-        while_caller_waits(self.store.sync_names()).await
+        while_caller_waits(self.store.sync_names()).await?;
+        while_caller_waits(self.touches.flush()).await
+    }
+
+    /// Works like [`FileSystem::unlink_in`], in the root directory.
+    pub async fn unlink(&self, name: &OsStr) -> Result<(), FsError> {
+        self.unlink_in(Inode::ROOT, name).await
     }
 
     /// Deletes a file. If the file is being written, its handles keep working, but it is never committed again.
-    pub async fn unlink(&self, name: &OsStr) -> Result<(), FsError> {
-        let key = self.resolve_name(key_of(name)?).await?;
-        let _name = self.name_locks.lock(&key).await;
-        if let Some(session) = self.sessions.bound(&key) {
-            return self.unlink_session(&key, &session).await;
+    pub async fn unlink_in(&self, parent: Inode, name: &OsStr) -> Result<(), FsError> {
+        let _held = self.hold_names(&[(parent, name)]).await?;
+        let keys = self.keys_of(parent, name).await?;
+        let key = self.existing_key(&keys).await?;
+        self.keep_directory(parent).await?;
+        self.unlink_key(&key).await?;
+        self.file_removed(parent, &keys).await
+    }
+
+    async fn unlink_key(&self, key: &Key) -> Result<(), FsError> {
+        let _name = self.name_locks.lock(key).await;
+        if let Some(session) = self.sessions.bound(key) {
+            return self.unlink_session(key, &session).await;
         }
-        let deleted = while_caller_waits(self.store.delete(&key)).await.map_err(map_key_error);
+        let deleted = while_caller_waits(self.store.delete(key)).await.map_err(map_key_error);
         // Also after a failure: the response may have been lost.
         self.kernel.names_changed();
         deleted
@@ -180,10 +256,38 @@ impl<S: BlobStore> FileSystem<S> {
         self.sessions.unbind(key, session);
     }
 
-    /// Renames a file, atomically replacing what is under `to` unless `no_replace`. Returns once the masters have
-    /// applied it. A file that is being written is committed first, and its later commits use the new name.
+    /// Renames a file in the root directory. See [`FileSystem::rename_in`].
     pub async fn rename(&self, from: &OsStr, to: &OsStr, no_replace: bool) -> Result<(), FsError> {
-        let (from, to) = (self.resolve_name(key_of(from)?).await?, self.resolve_name(key_of(to)?).await?);
+        self.rename_file((Inode::ROOT, from), (Inode::ROOT, to), no_replace).await
+    }
+
+    /// Renames a file or a directory, atomically replacing what is under `to` unless `no_replace`. Returns once the
+    /// masters have applied it. A file that is being written is committed first, and its later commits use the new name.
+    pub async fn rename_in(
+        &self,
+        from: (Inode, &OsStr),
+        to: (Inode, &OsStr),
+        no_replace: bool,
+    ) -> Result<DirectoryChange, FsError> {
+        match self.rename_directory(from, to, no_replace).await? {
+            Some(renamed) => Ok(renamed),
+            None => self.rename_file(from, to, no_replace).await.map(|()| DirectoryChange::Done),
+        }
+    }
+
+    async fn rename_file(&self, from: (Inode, &OsStr), to: (Inode, &OsStr), no_replace: bool) -> Result<(), FsError> {
+        let _held = self.hold_names(&[from, to]).await?;
+        let (source, target) = (self.keys_of(from.0, from.1).await?, self.keys_of(to.0, to.1).await?);
+        let (old, new) = (self.existing_key(&source).await?, self.existing_key(&target).await?);
+        if from.0 != to.0 {
+            self.keep_directory(from.0).await?;
+        }
+        self.rename_key(old, new, no_replace).await?;
+        self.touch(to.0);
+        self.file_removed(from.0, &source).await
+    }
+
+    async fn rename_key(&self, from: Key, to: Key, no_replace: bool) -> Result<(), FsError> {
         if from == to {
             return if no_replace { Err(FsError::Exists) } else { Ok(()) };
         }
@@ -258,17 +362,6 @@ impl<S: BlobStore> FileSystem<S> {
         }
     }
 
-    /// Resolves a file name to its key: the key with the same text if it exists, otherwise the key whose escaped form
-    /// is `name`.
-    async fn resolve_name(&self, name: Key) -> Result<Key, FsError> {
-        let Some(key) = escaped_key(&name) else { return Ok(name) };
-        if self.sessions.bound(&name).is_some() || self.store.entry(&name).await?.is_some() {
-            return Ok(name);
-        }
-        let is_shown = self.sessions.bound(&key).is_some() || self.store.entry(&key).await?.is_some();
-        Ok(if is_shown { key } else { name })
-    }
-
     /// Finds the file under `name`, trying the key with the same text first and then the unescaped key. Also returns
     /// the blob if it was fetched because an open is likely to follow.
     async fn find(&self, name: &Key) -> Result<(Option<FoundFile<S>>, Option<S::Blob>), FsError> {
@@ -281,27 +374,21 @@ impl<S: BlobStore> FileSystem<S> {
         } else if let Some(entry) = self.entry(name).await? {
             return Ok((Some(committed(name, entry)), None));
         }
-        let Some(key) = escaped_key(name) else { return Ok((None, None)) };
+        let Some(key) = self.escaped_key(name) else { return Ok((None, None)) };
         if let Some(session) = self.sessions.bound(&key) {
             return Ok((Some(FoundFile::Session(session)), None));
         }
         Ok((self.entry(&key).await?.map(|entry| committed(&key, entry)), None))
     }
 
-    /// Returns the attributes of the directory.
+    /// Returns the attributes of the root directory.
     pub fn directory(&self) -> FileAttributes {
-        let attributes = *self.directory.lock();
-        FileAttributes {
-            inode: Inode::ROOT,
-            shown_inode: Inode::ROOT,
-            size_bytes: 0,
-            hole_bytes: 0,
-            attributes,
-            changed: ChangeTime::default(),
-            has_name: true,
-            is_committed: true,
-            is_watched: false,
-        }
+        self.known_directory(Inode::ROOT).expect("the root is never forgotten")
+    }
+
+    /// Fails if directories are enabled but the store does not support them.
+    pub async fn check_features(&self) -> Result<(), FsError> {
+        if self.features.directories { Ok(self.store.check_directories().await?) } else { Ok(()) }
     }
 
     /// Loads the directory attributes that earlier mounts have stored.
@@ -312,10 +399,17 @@ impl<S: BlobStore> FileSystem<S> {
         Ok(())
     }
 
-    /// Changes the directory's attributes for this mount and all later mounts.
-    pub(super) async fn change_directory(&self, change: &AttributeChange) -> Result<FileAttributes, FsError> {
+    /// Changes the attributes of a directory. Those of the root apply to this mount and all later mounts.
+    pub(super) async fn change_directory(
+        &self,
+        inode: Inode,
+        change: &AttributeChange,
+    ) -> Result<FileAttributes, FsError> {
         if change.size_bytes.is_some() {
             return Err(FsError::IsDirectory);
+        }
+        if inode != Inode::ROOT {
+            return self.change_subdirectory(inode, change).await;
         }
         {
             let _turn = self.directory_update_lock.lock().await;
@@ -323,16 +417,24 @@ impl<S: BlobStore> FileSystem<S> {
             self.store.set_directory(changed).await?;
             *self.directory.lock() = changed.with_defaults(self.default_directory_attributes());
         }
+        if change.mtime.is_some() {
+            self.directories.untouch(Inode::ROOT);
+        }
         Ok(self.directory())
     }
 
-    /// Returns the owner and group for a file created by `uid` and `gid`, honoring a set-group-ID directory.
+    /// Works like [`FileSystem::owner_in`], in the root directory.
     pub fn owner_for_new_file(&self, uid: u32, gid: u32) -> (u32, u32) {
-        let directory = *self.directory.lock();
-        (uid, if directory.mode & S_ISGID == 0 { gid } else { directory.gid })
+        self.owner_in(Inode::ROOT, uid, gid)
     }
 
-    fn default_directory_attributes(&self) -> Attributes {
+    /// Returns the owner and group for an entry that `uid` and `gid` create in `parent`, which may be set-group-ID.
+    pub fn owner_in(&self, parent: Inode, uid: u32, gid: u32) -> (u32, u32) {
+        let directory = self.known_directory(parent).ok().map(|directory| directory.attributes);
+        (uid, directory.filter(|directory| directory.mode & S_ISGID != 0).map_or(gid, |directory| directory.gid))
+    }
+
+    pub(super) fn default_directory_attributes(&self) -> Attributes {
         let options = &self.options;
         Attributes { mode: options.directory_mode, uid: options.uid, gid: options.gid, ..Attributes::default() }
     }

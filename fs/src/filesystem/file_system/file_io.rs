@@ -403,6 +403,7 @@ impl<S: BlobStore> FileSystem<S> {
     /// Waits a limited time for deferred changes. Returns [`FileSystem::lost_files`], followed by the deletions and
     /// attribute changes that failed or are still unconfirmed.
     pub async fn losses(&self) -> Vec<LostFile> {
+        self.touches.flush_within(DEFERRED_CHANGES_TIMEOUT / 2).await;
         let changes = self.store.lost_changes(DEFERRED_CHANGES_TIMEOUT).await;
         let mut lost = self.lost_files();
         for change in changes.into_iter().map(|(key, error)| LostFile { key, error: error.into() }) {

@@ -1,6 +1,7 @@
 //! Keeps the kernel's caches consistent: applies watch events, moves inodes to new versions of their files, and drops
 //! stale pages.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,7 +10,6 @@ use cairn_proto::records::{Key, KeyChange, KeyEvent, StampedEntry};
 use super::FileSystem;
 use crate::client::WatchEvent;
 use crate::filesystem::blob_store::{BlobStore, OpenBlob, StoreWatch};
-use crate::filesystem::file_name::{escaped_key, name_of};
 use crate::filesystem::inode_table::{InodeFile, SwitchCause, VersionSwitch};
 use crate::filesystem::kernel_cache::Invalidation;
 use crate::filesystem::session::{SessionGuard, WriteSession};
@@ -216,7 +216,7 @@ impl<S: BlobStore> FileSystem<S> {
     }
 
     async fn apply_remote_changes(&self, changes: &[KeyChange]) {
-        let mut listing_changed = false;
+        let (mut listing_changed, mut of_directories) = (false, HashSet::new());
         for change in changes.iter().filter(|change| !self.store.made_change(change.index)) {
             listing_changed |= change.event.changes_listing();
             // First make the responses in flight uncacheable, then invalidate what is already cached.
@@ -230,12 +230,16 @@ impl<S: BlobStore> FileSystem<S> {
             {
                 session.keep_last_commit();
             }
+            if self.features.directories {
+                of_directories.extend(self.outdate_directories(change));
+            }
             for what in self.invalidations_for(change) {
                 self.invalidate(what).await;
             }
         }
-        if listing_changed && self.kernel.has_readers() {
-            self.invalidate(Invalidation::Listing).await;
+        let listings = if listing_changed { self.kernel.open_listings() } else { Vec::new() };
+        for what in of_directories.into_iter().chain(listings) {
+            self.invalidate(what).await;
         }
     }
 
@@ -244,7 +248,7 @@ impl<S: BlobStore> FileSystem<S> {
     fn invalidations_for(&self, change: &KeyChange) -> Vec<Invalidation> {
         let inode = self.inodes.inode_for_key(&change.key);
         let attributes = || inode.map(Invalidation::Attributes).into_iter();
-        let name = || name_of(&change.key).map(Invalidation::Name);
+        let name = || self.name_invalidation(&change.key);
         let written = self.sessions.bound(&change.key);
         match &change.event {
             KeyEvent::Attributes(entry) => {
@@ -252,7 +256,7 @@ impl<S: BlobStore> FileSystem<S> {
                 inode.map(Invalidation::Attributes).into_iter().collect()
             }
             // The kernel does not cache missing names, but an escaped key may have been shown under this name.
-            KeyEvent::Created(_) => escaped_key(&change.key).and_then(|_| name()).into_iter().collect(),
+            KeyEvent::Created(_) => self.escaped_key(&change.key).and_then(|_| name()).into_iter().collect(),
             // A file with a write session on this mount keeps its name as long as the key still points to that file.
             KeyEvent::Replaced(entry) if written.as_ref().is_some_and(|session| session.is_of_file(entry)) => {
                 attributes().collect()
@@ -265,16 +269,17 @@ impl<S: BlobStore> FileSystem<S> {
     /// Handles a gap in the watch: switches to short cache timeouts and invalidates everything that is cached.
     async fn handle_watch_gap(&self) {
         self.kernel.set_watched(false);
+        self.directories.outdate_all();
         let keys: Vec<Key> = self.inodes.keys();
-        for name in keys.iter().filter_map(name_of) {
-            self.invalidate(Invalidation::Name(name)).await;
+        for name in keys.iter().filter_map(|key| self.name_invalidation(key)) {
+            self.invalidate(name).await;
         }
         // A descriptor needs no name, and would keep its cached length.
         for inode in self.inodes.with_readers() {
             self.invalidate(Invalidation::Attributes(inode)).await;
         }
-        if self.kernel.has_readers() {
-            self.invalidate(Invalidation::Listing).await;
+        for listing in self.kernel.open_listings() {
+            self.invalidate(listing).await;
         }
     }
 

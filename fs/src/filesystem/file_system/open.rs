@@ -18,13 +18,13 @@ use crate::filesystem::attributes::{FileAttributes, new_attributes};
 use crate::filesystem::blob_store::{BlobStore, OpenBlob, OpenSegment, REPLACE_RIGHTS};
 use crate::filesystem::caller::{check_caller, while_caller_waits};
 use crate::filesystem::contents::{CommitTarget, Contents};
-use crate::filesystem::file_name::key_of;
 use crate::filesystem::handle_table::{Handle, Writer};
 use crate::filesystem::inode_table::{InodeFile, VersionSwitch};
 use crate::filesystem::kernel_cache::Invalidation;
 use crate::filesystem::reader::Reader;
 use crate::filesystem::repeated_opens::REPEATED_OPEN_TIMEOUT;
 use crate::filesystem::session::{SessionParams, WriteSession};
+use crate::filesystem::subtree_locks::Turn;
 use crate::filesystem::{FsError, Inode, OpenMode, Pages};
 
 /// The result of opening a file.
@@ -59,9 +59,10 @@ pub(super) struct StartedSession<S: BlobStore> {
 impl<S: BlobStore> FileSystem<S> {
     /// Opens a file by its inode.
     pub async fn open(&self, inode: Inode, mode: OpenMode) -> Result<OpenedFile, FsError> {
-        if inode == Inode::ROOT {
+        if inode.is_directory() {
             return Err(FsError::IsDirectory);
         }
+        let _held = self.hold_inode(inode, Turn::AfterRenames).await?;
         let is_repeated = self.repeated_opens.remove(mode.caller);
         let (key, opened) = match self.current_inode_file(inode).await.ok_or(FsError::LookAgain)? {
             InodeFile::Session(session) if mode.changes() => {
@@ -95,7 +96,7 @@ impl<S: BlobStore> FileSystem<S> {
         }
     }
 
-    /// Creates a file under `name` and opens it for writing.
+    /// Works like [`FileSystem::create_in`], in the root directory.
     pub async fn create(
         &self,
         name: &OsStr,
@@ -103,7 +104,19 @@ impl<S: BlobStore> FileSystem<S> {
         owner: (u32, u32),
         mode: OpenMode,
     ) -> Result<CreatedFile, FsError> {
-        let key = key_of(name)?;
+        self.create_in((Inode::ROOT, name), permissions, owner, mode).await
+    }
+
+    /// Creates the file `name` in `parent` and opens it for writing.
+    pub async fn create_in(
+        &self,
+        (parent, name): (Inode, &OsStr),
+        permissions: u32,
+        owner: (u32, u32),
+        mode: OpenMode,
+    ) -> Result<CreatedFile, FsError> {
+        let _held = self.hold_names(&[(parent, name)]).await?;
+        let key = self.keys_of(parent, name).await?.file()?;
         self.repeated_opens.remove(mode.caller);
         let session = match self.sessions.bound(&key) {
             Some(_) if mode.is_exclusive => return Err(FsError::Exists),
@@ -115,19 +128,30 @@ impl<S: BlobStore> FileSystem<S> {
         };
         let opened = self.open_session(&session, None, OpenMode { writes: true, ..mode }).await?;
         let file = self.inodes.count_session(&session)?;
+        self.touch(parent);
         self.limit_inodes();
         Ok(CreatedFile { file, opened })
     }
 
-    /// Creates an empty file under `name` and commits it.
+    /// Works like [`FileSystem::make_file_in`], in the root directory.
     pub async fn make_file(
         &self,
         name: &OsStr,
         permissions: u32,
         owner: (u32, u32),
     ) -> Result<FileAttributes, FsError> {
+        self.make_file_in((Inode::ROOT, name), permissions, owner).await
+    }
+
+    /// Creates an empty file with this parent and name, and commits it.
+    pub async fn make_file_in(
+        &self,
+        entry: (Inode, &OsStr),
+        permissions: u32,
+        owner: (u32, u32),
+    ) -> Result<FileAttributes, FsError> {
         let mode = OpenMode { writes: true, is_exclusive: true, ..OpenMode::default() };
-        let created = self.create(name, permissions, owner, mode).await?;
+        let created = self.create_in(entry, permissions, owner, mode).await?;
         let synced = self.sync(created.opened.handle).await;
         self.release(created.opened.handle).await?;
         synced?;

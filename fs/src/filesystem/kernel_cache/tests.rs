@@ -1,6 +1,6 @@
 use std::time::Instant;
 
-use super::{KernelCache, LISTING_TTL, ListingCachePolicy, ListingStats, is_worth_keeping};
+use super::{Inode, KernelCache, LISTING_TTL, ListingCachePolicy, ListingStats, is_worth_keeping};
 
 const LIMIT: usize = 1000;
 
@@ -19,7 +19,7 @@ fn plain_ls(entries: u64) -> ListingStats {
 }
 
 fn list(cache: &KernelCache, now: Instant, read: ListingStats) -> ListingCachePolicy {
-    let listing = cache.begin_listing(now, false);
+    let listing = cache.begin_listing(Inode::ROOT, now, false);
     if !listing.keeps {
         cache.listing_read(listing, read);
     }
@@ -55,41 +55,41 @@ fn listings_are_not_cached_without_a_watch() {
 #[test]
 fn partial_listing_is_not_reused() {
     let (cache, now) = (watched_cache(), Instant::now());
-    let listing = cache.begin_listing(now, false);
+    let listing = cache.begin_listing(Inode::ROOT, now, false);
     cache.end_listing(listing);
-    assert!(!cache.begin_listing(now, false).keeps);
+    assert!(!cache.begin_listing(Inode::ROOT, now, false).keeps);
 }
 
 #[test]
 fn listing_read_during_a_name_change_is_not_cached() {
     let (cache, now) = (watched_cache(), Instant::now());
-    let old = cache.begin_listing(now, false);
+    let old = cache.begin_listing(Inode::ROOT, now, false);
     cache.names_changed();
-    let new = cache.begin_listing(now, false);
+    let new = cache.begin_listing(Inode::ROOT, now, false);
     assert!(!new.caches, "the older handle may still fill the kernel's cache");
     cache.listing_read(new, ls_l(5));
     cache.end_listing(new);
     cache.listing_read(old, ls_l(5));
-    assert!(cache.has_readers());
+    assert!(!cache.open_listings().is_empty());
     cache.end_listing(old);
-    assert!(!cache.has_readers());
-    let third = cache.begin_listing(now, false);
+    assert!(cache.open_listings().is_empty());
+    let third = cache.begin_listing(Inode::ROOT, now, false);
     assert!(third.caches && !third.keeps);
 }
 
 #[test]
 fn concurrent_readers_share_cached_listing() {
     let (cache, now) = (watched_cache(), Instant::now());
-    let first = cache.begin_listing(now, false);
+    let first = cache.begin_listing(Inode::ROOT, now, false);
     cache.listing_read(first, ls_l(5));
-    assert!(cache.begin_listing(now, false).keeps);
+    assert!(cache.begin_listing(Inode::ROOT, now, false).keeps);
 }
 
 #[test]
 fn listings_are_not_cached_while_files_are_written() {
     let (cache, now) = (watched_cache(), Instant::now());
     list(&cache, now, ls_l(5));
-    assert!(!cache.begin_listing(now, true).caches);
+    assert!(!cache.begin_listing(Inode::ROOT, now, true).caches);
 }
 
 #[test]

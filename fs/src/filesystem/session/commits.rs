@@ -159,6 +159,11 @@ impl<S: BlobStore> SessionState<S> {
         self.committed.is_some() || self.shadows
     }
 
+    /// Returns true if the masters reserve the key for this session until its first commit.
+    pub(crate) fn reserves_key(&self) -> bool {
+        self.target.precondition == Precondition::Absent
+    }
+
     /// Records the file's current entry in the store.
     pub(super) fn set_stored(&mut self, stored: StampedEntry) {
         (self.stored, self.stored_changed, self.changed) = (Some(stored.entry), stored.changed, stored.changed);

@@ -326,12 +326,12 @@ impl Run {
 }
 
 /// Returns the number of test cases: 300, or 10,000 if `CAIRN_FULL=1` is set.
-fn cases() -> u32 {
+pub(super) fn cases() -> u32 {
     if std::env::var_os("CAIRN_FULL").is_some_and(|value| value == "1") { 10_000 } else { 300 }
 }
 
 /// Creates the runtime that stands in for a mount's process.
-fn runtime() -> Runtime {
+pub(super) fn runtime() -> Runtime {
     tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap()
 }
 

@@ -43,7 +43,7 @@ impl<S: BlobStore> Adapter<S> {
                     let inode = INodeNo(file.inode.raw());
                     let is_full = reply.add(inode, entry.next_position, &entry.name, &ttl, &attr, Generation(0));
                     if is_full || counted.is_err() {
-                        known.forget(file.inode, u64::from(entry.is_file() && counted.is_ok()));
+                        known.forget(file.inode, u64::from(!entry.is_dot() && counted.is_ok()));
                         break;
                     }
                 }

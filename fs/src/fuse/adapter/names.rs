@@ -3,19 +3,17 @@ use std::ffi::OsStr;
 use fuser::{FileHandle, Generation, INodeNo, RenameFlags, ReplyCreate, ReplyEmpty, ReplyEntry};
 
 use super::Adapter;
-use super::replies::{attributes, errno, open_flags, reply_entry, time_to_live};
+use super::replies::{attributes, errno, open_flags, reply_directory_change, reply_entry, time_to_live};
 use crate::filesystem::{BlobStore, FsError, Inode, OpenMode};
 use crate::fuse::request_runner::RequestLabel;
 
-/// Handlers for looking up, creating, deleting and renaming files.
+/// Handlers for looking up, creating, deleting and renaming files and directories.
 impl<S: BlobStore> Adapter<S> {
     pub(super) fn lookup_name(&self, caller: u32, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
         let (files, name, shown) = (self.files.clone(), name.to_owned(), self.shown);
         let subject = Self::on_name("lookup", &name);
-        let operation = async move {
-            check_parent(parent)?;
-            files.lookup(&name, caller).await.map(|file| shown.apply_to(file))
-        };
+        let operation =
+            async move { files.lookup_in(inode(parent), &name, caller).await.map(|file| shown.apply_to(file)) };
         self.runner.run(subject, operation, move |found| reply_entry(found, reply));
     }
 
@@ -23,13 +21,35 @@ impl<S: BlobStore> Adapter<S> {
         let (files, name, shown) = (self.files.clone(), name.to_owned(), self.shown);
         let subject = Self::on_name("mknod", &name);
         let operation = async move {
-            check_parent(parent)?;
             if mode & nix::libc::S_IFMT != nix::libc::S_IFREG {
                 return Err(FsError::NotPermitted { what: "a special file" });
             }
-            files.make_file(&name, mode, owner).await.map(|file| shown.apply_to(file))
+            files.make_file_in((inode(parent), &name), mode, owner).await.map(|file| shown.apply_to(file))
         };
         self.runner.run(subject, operation, move |made| reply_entry(made, reply));
+    }
+
+    pub(super) fn make_directory(
+        &self,
+        parent: INodeNo,
+        name: &OsStr,
+        mode: u32,
+        owner: (u32, u32),
+        reply: ReplyEntry,
+    ) {
+        let (files, name, shown) = (self.files.clone(), name.to_owned(), self.shown);
+        let subject = Self::on_name("mkdir", &name);
+        let operation = async move {
+            files.make_directory(inode(parent), &name, mode, owner).await.map(|file| shown.apply_to(file))
+        };
+        self.runner.run(subject, operation, move |made| reply_entry(made, reply));
+    }
+
+    pub(super) fn remove_directory(&self, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
+        let (files, name) = (self.files.clone(), name.to_owned());
+        let subject = Self::on_name("rmdir", &name);
+        let operation = async move { files.remove_directory(inode(parent), &name).await };
+        self.runner.run(subject, operation, move |removed| reply_directory_change(removed, reply));
     }
 
     pub(super) fn create_file(
@@ -42,10 +62,7 @@ impl<S: BlobStore> Adapter<S> {
     ) {
         let (files, name) = (self.files.clone(), name.to_owned());
         let (subject, shown) = (Self::on_name("create", &name), self.shown);
-        let operation = async move {
-            check_parent(parent)?;
-            files.create(&name, mode, owner, mode_of_open).await
-        };
+        let operation = async move { files.create_in((inode(parent), &name), mode, owner, mode_of_open).await };
         let writers_by_handle = self.writers_by_handle.clone();
         self.runner.run(subject, operation, move |created| match created {
             Ok(created) => {
@@ -65,10 +82,7 @@ impl<S: BlobStore> Adapter<S> {
     pub(super) fn remove_name(&self, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
         let (files, name) = (self.files.clone(), name.to_owned());
         let subject = Self::on_name("unlink", &name);
-        let operation = async move {
-            check_parent(parent)?;
-            files.unlink(&name).await
-        };
+        let operation = async move { files.unlink_in(inode(parent), &name).await };
         self.run_empty(subject, operation, reply);
     }
 
@@ -82,17 +96,15 @@ impl<S: BlobStore> Adapter<S> {
         let (files, from, to) = (self.files.clone(), name.to_owned(), new_name.to_owned());
         let subject = RequestLabel { operation: "rename", on: format!("{} to {}", from.display(), to.display()) };
         let operation = async move {
-            check_parent(parent)?;
-            check_parent(new_parent)?;
             if !RenameFlags::RENAME_NOREPLACE.contains(flags) {
                 return Err(FsError::InvalidArgument { why: "exchanging two names is not supported" });
             }
-            files.rename(&from, &to, !flags.is_empty()).await
+            files.rename_in((inode(parent), &from), (inode(new_parent), &to), !flags.is_empty()).await
         };
-        self.run_empty(subject, operation, reply);
+        self.runner.run(subject, operation, move |renamed| reply_directory_change(renamed, reply));
     }
 }
 
-fn check_parent(parent: INodeNo) -> Result<(), FsError> {
-    if parent.0 == Inode::ROOT.raw() { Ok(()) } else { Err(FsError::NotDirectory) }
+const fn inode(number: INodeNo) -> Inode {
+    Inode::from_raw(number.0)
 }

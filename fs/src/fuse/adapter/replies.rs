@@ -6,6 +6,7 @@ use fuser::{
     Errno, FileAttr, FileType, FopenFlags, Generation, INodeNo, ReplyAttr, ReplyEmpty, ReplyEntry, ReplyStatfs,
 };
 
+use crate::client::DirectoryChange;
 use crate::filesystem::{FileAttributes, FsError, Inode, OpenedDirectory, Pages, Space};
 
 /// Kernel cache timeout for the name and attributes of a committed file without a watch. Files that are being written
@@ -47,6 +48,16 @@ pub(super) fn reply_empty(result: Result<(), FsError>, reply: ReplyEmpty) {
     }
 }
 
+pub(super) fn reply_directory_change(result: Result<DirectoryChange, FsError>, reply: ReplyEmpty) {
+    match result {
+        Ok(DirectoryChange::Done) => reply.ok(),
+        Ok(DirectoryChange::NotEmpty) => reply.error(Errno::ENOTEMPTY),
+        // `mv` then copies the tree and deletes the source.
+        Ok(DirectoryChange::TooLarge) => reply.error(Errno::EXDEV),
+        Err(error) => reply.error(errno(&error)),
+    }
+}
+
 pub(super) fn reply_entry(found: Result<FileAttributes, FsError>, reply: ReplyEntry) {
     match found {
         Ok(file) => reply.entry(&time_to_live(&file), &attributes(&file), Generation(0)),
@@ -76,12 +87,12 @@ pub(super) const fn time_to_live(file: &FileAttributes) -> Duration {
 }
 
 pub(super) fn kind(file: &FileAttributes) -> FileType {
-    if file.inode == Inode::ROOT { FileType::Directory } else { FileType::RegularFile }
+    if file.inode.is_directory() { FileType::Directory } else { FileType::RegularFile }
 }
 
 pub(super) fn attributes(file: &FileAttributes) -> FileAttr {
     let modified = modified(file);
-    // The directory has no change time of its own.
+    // The root directory has no change time of its own.
     let changed = if file.inode == Inode::ROOT { modified } else { UNIX_EPOCH + Duration::from_nanos(file.changed.0) };
     FileAttr {
         ino: INodeNo(file.inode.raw()),
