@@ -5,6 +5,7 @@ mod bad_names;
 mod change_times;
 mod cross_mount_copies;
 mod deferred_changes;
+mod directories;
 mod file_guarantees;
 mod followed_files;
 mod fstab;
