@@ -37,10 +37,12 @@ pub use cairn_proto::ids::BlobId;
 pub use cairn_proto::records::{
     Attributes, DIRECTORY_RENAME_LIMIT, DIRECTORY_TOUCHES_LIMIT, Key, KeyChange, KeyEntry, KeyEvent, Precondition,
 };
+pub use cairn_proto::records::{UserAttributeChange, UserAttributeFault, UserAttributeName, UserAttributes};
 pub use cairn_proto::security::{Credentials, Protection};
 pub use directories::{DirectoryChange, DirectoryPage, DirectoryTouch, FoundDirectory, FoundName};
 pub use error::ClientError;
 pub use history::{HistoryError, KeyVersion, KeyView, Point, VersionPage};
+pub use keys::UserAttributeError;
 pub use keys::{
     KeyWatch, ListPage, NAME_CHANGES_LIMIT, NameChange, NameChangeKind, StampedChange, StampedPage, WatchEvent,
 };

@@ -15,6 +15,7 @@ mod reader;
 pub(crate) mod records;
 pub(crate) mod serials;
 pub(crate) mod settings_record;
+mod user_attributes;
 
 pub(crate) use reader::{
     State, Stored, damaged, decode, decode_blob, decode_deleted, decode_entry, decode_key, decode_segment,

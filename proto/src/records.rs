@@ -14,6 +14,7 @@ mod quota;
 mod segment;
 mod snapshot_name;
 mod stamped_entry;
+mod user_attributes;
 
 pub use blob::{Blob, BlobState, EXTENTS_LIMIT, Extent};
 pub use change_time::ChangeTime;
@@ -22,7 +23,10 @@ pub use extent_page::{
     ExtentPage, HOLES_LIMIT_BYTES, PAGE_EXTENTS_LIMIT, PAGED_EXTENTS_LIMIT, PAGES_LIMIT, open_id_of_paged_blob,
 };
 pub use inline_data::{INLINE_DATA_LIMIT_BYTES, InlineData};
-pub use key::{Attributes, InvalidKey, KEY_LIMIT_BYTES, Key, KeyEntry, escape_pattern, literal_start, prefix_pattern};
+pub use key::{
+    Attributes, InvalidKey, KEY_LIMIT_BYTES, Key, KeyEntry, LINK_TARGET_LIMIT_BYTES, escape_pattern, literal_start,
+    prefix_pattern,
+};
 pub use key_change::{KeyChange, KeyEvent};
 pub use layout::{checked_layout, wire_layout};
 pub use node::{NODE_LIST_LIMIT, NODE_TEXT_LIMIT_BYTES, Node};
@@ -31,6 +35,10 @@ pub use quota::{Usage, saturated};
 pub use segment::{Chunk, ChunkPlace, Segment};
 pub use snapshot_name::check_snapshot_name;
 pub use stamped_entry::StampedEntry;
+pub use user_attributes::{
+    USER_ATTRIBUTE_NAME_LIMIT_BYTES, USER_ATTRIBUTE_PREFIX, USER_ATTRIBUTES_LIMIT_BYTES, UserAttributeChange,
+    UserAttributeFault, UserAttributeName, UserAttributes,
+};
 
 use crate::Refusal;
 

@@ -40,7 +40,9 @@ impl FileAttributes {
     }
 
     /// Returns the attributes of a committed file.
-    pub(super) fn from_stamped(StampedEntry { entry, changed, hole_bytes }: &StampedEntry) -> Result<Self, FsError> {
+    pub(super) fn from_stamped(
+        StampedEntry { entry, changed, hole_bytes, .. }: &StampedEntry,
+    ) -> Result<Self, FsError> {
         let inode = Inode::of_file(entry.file)?;
         Ok(Self {
             inode,
@@ -79,7 +81,7 @@ impl AttributeChange {
         self.mode.is_some() || self.uid.is_some() || self.gid.is_some() || self.mtime.is_some()
     }
 
-    /// Returns `attributes` with this change applied.
+    /// Returns `attributes` with this change applied. The file type never changes.
     pub(super) fn apply_to(&self, attributes: Attributes) -> Attributes {
         let changes_owner = self.uid.is_some() || self.gid.is_some();
         let kept = if changes_owner { without_privileges(attributes) } else { attributes };
@@ -89,7 +91,7 @@ impl AttributeChange {
             gid: self.gid.unwrap_or(attributes.gid),
             ..attributes
         };
-        self.mtime.map_or(changed, |time| with_mtime(changed, time))
+        self.mtime.map_or(changed, |time| with_mtime(changed, time)).with_type_of(&attributes)
     }
 }
 

@@ -20,6 +20,7 @@ mod set_attributes;
 mod sources;
 #[cfg(test)]
 mod tests;
+mod user_attributes;
 
 pub(crate) use change_names::{NameChange, plan_change_names};
 pub(crate) use commit::{CommitContext, CommitPermissions, plan_commit, plan_unused_segment};

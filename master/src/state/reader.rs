@@ -233,9 +233,9 @@ pub(crate) fn decode_blob(key: &[u8], value: &[u8]) -> Result<BlobRecord, Damage
     decode_validated::<wire::Blob, _>(key, value)
 }
 
-/// Decodes a key entry.
+/// Decodes a key entry without its extended attributes, because listings and watches do not need the read right.
 pub(crate) fn decode_entry(key: &[u8], value: &[u8]) -> Result<wire::KeyEntry, DamagedRecord> {
-    decode(key, value)
+    Ok(wire::KeyEntry { user_attributes: Bytes::new(), ..decode(key, value)? })
 }
 
 /// Decodes and validates a key entry.

@@ -5,6 +5,15 @@ use crate::{Refusal, wire};
 
 /// Maximum key length in bytes.
 pub const KEY_LIMIT_BYTES: usize = 1024;
+/// Maximum length of the target of a symbolic link, as on Linux.
+pub const LINK_TARGET_LIMIT_BYTES: usize = 4095;
+
+/// The permission bits of a mode.
+const PERMISSION_BITS: u32 = 0o7777;
+/// The file type bits of a mode (`S_IFMT`).
+const TYPE_BITS: u32 = 0o170_000;
+/// The file type of a symbolic link (`S_IFLNK`).
+const SYMLINK_TYPE: u32 = 0o120_000;
 
 /// Error returned for a string that is not a valid key.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -77,7 +86,7 @@ impl From<InvalidKey> for Refusal {
 /// File attributes, which can be changed without writing a new blob.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Attributes {
-    /// Permission bits (the low 12 bits of the mode).
+    /// Permission bits (the low 12 bits of the mode), with `S_IFLNK` if the blob is a symbolic link.
     pub mode: u32,
     /// User id of the owner.
     pub uid: u32,
@@ -89,6 +98,32 @@ pub struct Attributes {
     pub mtime_nanoseconds: u32,
 }
 
+impl Attributes {
+    /// Returns these attributes for a symbolic link. A blob that is committed with them is a link to its contents.
+    #[must_use]
+    pub const fn into_symlink(self) -> Self {
+        Self { mode: SYMLINK_TYPE | 0o777, ..self }
+    }
+
+    /// Returns whether the blob is a symbolic link.
+    #[must_use]
+    pub const fn is_symlink(&self) -> bool {
+        self.mode & TYPE_BITS == SYMLINK_TYPE
+    }
+
+    /// Returns the mode without the file type.
+    #[must_use]
+    pub const fn permissions(&self) -> u32 {
+        self.mode & PERMISSION_BITS
+    }
+
+    /// Returns these attributes with the file type of `other`. The type belongs to the blob, so changes must keep it.
+    #[must_use]
+    pub const fn with_type_of(self, other: &Self) -> Self {
+        Self { mode: self.permissions() | if other.is_symlink() { SYMLINK_TYPE } else { 0 }, ..self }
+    }
+}
+
 impl TryFrom<wire::Attributes> for Attributes {
     type Error = Refusal;
 
@@ -98,13 +133,15 @@ impl TryFrom<wire::Attributes> for Attributes {
                 why: "the nanosecond part of mtime must be below 1000000000".to_owned(),
             });
         }
-        Ok(Self {
-            mode: attributes.mode & 0o7777,
+        let unchecked = Self {
+            mode: attributes.mode,
             uid: attributes.uid,
             gid: attributes.gid,
             mtime_seconds: attributes.mtime_seconds,
             mtime_nanoseconds: attributes.mtime_nanoseconds,
-        })
+        };
+        // Drops every file type except that of a link.
+        Ok(unchecked.with_type_of(&unchecked))
     }
 }
 
@@ -183,6 +220,8 @@ impl From<KeyEntry> for wire::KeyEntry {
             grown_since: if entry.grown_since == entry.serial { 0 } else { entry.grown_since },
             changed_at_ns: 0,
             hole_bytes: 0,
+            has_user_attributes: false,
+            user_attributes: bytes::Bytes::new(),
         }
     }
 }
@@ -223,6 +262,12 @@ mod tests {
         assert_eq!(Key::try_from("a\0b"), Err(InvalidKey::Nul));
         assert!(Key::try_from("k".repeat(KEY_LIMIT_BYTES)).is_ok());
         assert_eq!(Key::try_from("k".repeat(KEY_LIMIT_BYTES + 1)), Err(InvalidKey::TooLong(KEY_LIMIT_BYTES + 1)));
+    }
+
+    #[test]
+    fn only_the_file_type_of_a_link_is_kept() {
+        let mode = |mode| Attributes::try_from(wire::Attributes { mode, ..Default::default() }).unwrap().mode;
+        assert_eq!([0o120_777, 0o100_644, 0o040_755, 0o160_600].map(mode), [0o120_777, 0o644, 0o755, 0o600]);
     }
 
     fn entry(serial: u64, file: u64, grown_since: u64) -> KeyEntry {

@@ -10,13 +10,17 @@ pub struct StampedEntry {
     pub changed: ChangeTime,
     /// The part of the file's size that is in holes.
     pub hole_bytes: u64,
+    /// Whether the file has extended attributes.
+    pub has_user_attributes: bool,
 }
 
 impl StampedEntry {
-    /// Creates the entry for a new commit without holes. `previous` is the change time of the entry that it replaces.
+    /// Creates the entry for a new commit without holes or extended attributes. `previous` is the change time of the
+    /// entry that it replaces.
     #[must_use]
     pub fn committed(entry: KeyEntry, previous: Option<ChangeTime>) -> Self {
-        Self { entry, changed: ChangeTime::of_blob(entry.blob).after(previous.unwrap_or_default()), hole_bytes: 0 }
+        let changed = ChangeTime::of_blob(entry.blob).after(previous.unwrap_or_default());
+        Self { entry, changed, hole_bytes: 0, has_user_attributes: false }
     }
 
     /// Returns the size of the file without its holes.
@@ -37,10 +41,10 @@ impl TryFrom<wire::KeyEntry> for StampedEntry {
     type Error = Refusal;
 
     fn try_from(entry: wire::KeyEntry) -> Result<Self, Refusal> {
-        let (changed_at_ns, hole_bytes) = (entry.changed_at_ns, entry.hole_bytes);
+        let wire::KeyEntry { changed_at_ns, hole_bytes, has_user_attributes, .. } = entry;
         let implied = Self::from(KeyEntry::try_from(entry)?);
         let changed = if changed_at_ns == 0 { implied.changed } else { ChangeTime(changed_at_ns) };
-        Ok(Self { changed, hole_bytes, ..implied })
+        Ok(Self { changed, hole_bytes, has_user_attributes, ..implied })
     }
 }
 
@@ -48,7 +52,8 @@ impl From<StampedEntry> for wire::KeyEntry {
     fn from(stamped: StampedEntry) -> Self {
         let is_implied = stamped.changed == StampedEntry::from(stamped.entry).changed;
         let changed_at_ns = if is_implied { 0 } else { stamped.changed.0 };
-        Self { changed_at_ns, hole_bytes: stamped.hole_bytes, ..stamped.entry.into() }
+        let StampedEntry { hole_bytes, has_user_attributes, .. } = stamped;
+        Self { changed_at_ns, hole_bytes, has_user_attributes, ..stamped.entry.into() }
     }
 }
 

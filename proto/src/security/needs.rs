@@ -18,12 +18,13 @@ use crate::wire::{
     StartScrubsRequest, TransactionId, TransferElectedRequest, TransferLeaderRequest, VoteRequest, WatchRequest,
 };
 use crate::wire::{
+    ChangeUserAttributesRequest, FindNameRequest, ListDirectoryRequest, RemoveDirectoryRequest, RenameDirectoryRequest,
+    TouchDirectoriesRequest,
+};
+use crate::wire::{
     CreateSnapshotRequest, DeleteSnapshotRequest, GetQuotasRequest, ListDeletedRequest, ListQuotasRequest,
     ListSnapshotsRequest, ListVersionsRequest, PurgeRequest, ResolvePointRequest, RestoreVersionRequest,
     SetQuotaRequest,
-};
-use crate::wire::{
-    FindNameRequest, ListDirectoryRequest, RemoveDirectoryRequest, RenameDirectoryRequest, TouchDirectoriesRequest,
 };
 use crate::wire::{get_chunk_request, get_quotas_request, look_up_request, name_change};
 
@@ -177,7 +178,7 @@ needs! {
         Needs { blobs, ..needs }.in_request_session(it.request.as_ref())
     };
     LookUpRequest: |it| match &it.target {
-        Some(look_up_request::Target::Key(key)) if it.entry_only && it.at_index == 0 => {
+        Some(look_up_request::Target::Key(key)) if it.entry_only && it.at_index == 0 && !it.with_user_attributes => {
             Needs::keys([(Right::List, key.as_str())])
         }
         Some(look_up_request::Target::Key(key)) => Needs::keys([(Right::Read, key.as_str())]),
@@ -189,6 +190,9 @@ needs! {
     WatchRequest: |it| Needs::keys([(Right::List, literal_start(&it.pattern))]);
     DeleteRequest: |it| Needs::keys([(Right::Delete, it.key.as_str())]).in_request_session(it.request.as_ref());
     SetAttributesRequest: |it| Needs::keys([(Right::Write, it.key.as_str())]).in_request_session(it.request.as_ref());
+    ChangeUserAttributesRequest: |it| {
+        Needs::keys([(Right::Write, it.key.as_str())]).in_request_session(it.request.as_ref())
+    };
     RenameRequest: |it| {
         let (from, to) = (it.from.as_str(), it.to.as_str());
         Needs::keys([(Right::Read, from), (Right::Delete, from), (Right::Write, to)]).in_request_session(it.request.as_ref())
@@ -267,6 +271,15 @@ mod tests {
     fn list_needs_right_on_pattern_prefix() {
         let list = ListRequest { pattern: "photos/2026-*".to_owned(), ..ListRequest::default() };
         assert_eq!(list.needs().keys, [(Right::List, "photos/2026-")]);
+    }
+
+    #[test]
+    fn lookup_of_extended_attributes_needs_the_read_right() {
+        let target = Some(crate::wire::look_up_request::Target::Key("a".to_owned()));
+        let entry = crate::wire::LookUpRequest { target, entry_only: true, ..Default::default() };
+        assert_eq!(entry.needs().keys, [(Right::List, "a")]);
+        let values = crate::wire::LookUpRequest { with_user_attributes: true, ..entry };
+        assert_eq!(values.needs().keys, [(Right::Read, "a")]);
     }
 
     #[test]

@@ -1,6 +1,6 @@
 use std::time::{Duration, SystemTime};
 
-use cairn_proto::records::{Key, StampedEntry};
+use cairn_proto::records::{Key, StampedEntry, UserAttributes};
 use cairn_proto::wire;
 use cairn_proto::wire::history_client::HistoryClient;
 use cairn_proto::wire::resolve_point_request::Point as WirePoint;
@@ -99,6 +99,11 @@ impl KeyView {
         let Some(index) = self.index else { return self.client.stamped_entry(key).await };
         let response = self.client.connection.look_up_entry(key, index).await?;
         response.map(|response| Ok(checked_entry(key.as_str(), response.entry)?.1)).transpose()
+    }
+
+    /// Like [`Client::user_attributes`].
+    pub async fn user_attributes(&self, key: &Key) -> Result<Option<(StampedEntry, UserAttributes)>, ClientError> {
+        self.client.connection.user_attributes(key, self.index.unwrap_or(0)).await
     }
 
     /// Like [`Client::look_up`].

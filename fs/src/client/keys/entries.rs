@@ -231,7 +231,7 @@ impl Connection {
     }
 
     /// Checks and caches the entry of `key` in a response.
-    fn cache_entry(
+    pub(super) fn cache_entry(
         &self,
         key: &Key,
         applied_index: u64,

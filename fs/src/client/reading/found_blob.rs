@@ -6,7 +6,7 @@ use bytes::Bytes;
 use cairn_codec::Layout;
 use cairn_proto::ids::{NodeId, PageId, SegmentId};
 use cairn_proto::records::{
-    Blob, Chunk, Extent, ExtentPage, KeyEntry, Node, Segment, StampedEntry, open_id_of_paged_blob,
+    Blob, Chunk, Extent, ExtentPage, KeyEntry, Node, Segment, StampedEntry, UserAttributes, open_id_of_paged_blob,
 };
 use cairn_proto::wire;
 
@@ -23,6 +23,7 @@ const PEER: &str = "master";
 #[derive(Debug)]
 pub struct FoundBlob {
     stamped: StampedEntry,
+    user_attributes: UserAttributes,
     blob: Blob,
     layout: Option<Layout>,
     segments: Vec<Segment>,
@@ -71,6 +72,11 @@ impl FoundBlob {
     /// Returns [`Self::entry`] with the file's change time.
     pub fn stamped_entry(&self) -> StampedEntry {
         self.stamped
+    }
+
+    /// Returns the file's extended attributes at the time of the lookup.
+    pub fn user_attributes(&self) -> &UserAttributes {
+        &self.user_attributes
     }
 
     /// Returns the blob's metadata record, with all its extents.
@@ -123,12 +129,14 @@ impl FoundBlob {
     /// Validates the last response of a lookup with the metadata of all its responses. `known` supplies the entry if
     /// the blob was looked up by id.
     pub(super) fn from_wire(
-        response: wire::LookUpResponse,
+        mut response: wire::LookUpResponse,
         fetched: FetchedMetadata,
         known: Option<StampedEntry>,
         registry: &Arc<OpenSegments>,
     ) -> Result<Self, ClientError> {
         let broken = |error: cairn_proto::Refusal| ClientError::protocol(PEER, error);
+        let user_attributes = response.entry.as_mut().map(UserAttributes::take_from).transpose();
+        let user_attributes = user_attributes.map_err(broken)?.unwrap_or_default();
         let stamped = response.entry.map(StampedEntry::try_from).transpose().map_err(broken)?.or(known);
         let stamped = stamped.ok_or_else(|| ClientError::protocol(PEER, "the lookup response has no entry"))?;
         let mut blob = response.blob.ok_or_else(|| ClientError::protocol(PEER, "the lookup response has no blob"))?;
@@ -156,7 +164,7 @@ impl FoundBlob {
         registry.add(&ids);
         let open = OpenSegmentsGuard { registry: Arc::clone(registry), segments: ids };
         let data = Extent::data_ranges(&blob.extents);
-        Ok(Self { stamped, blob, layout, segments, nodes, tokens, starts, pages, data, _open: open })
+        Ok(Self { stamped, user_attributes, blob, layout, segments, nodes, tokens, starts, pages, data, _open: open })
     }
 
     /// Returns the metadata that a lookup of a later version need not fetch again.

@@ -458,6 +458,13 @@ impl Metadata for Service {
         Ok(Response::new(wire::DeleteResponse { applied_index: state.index }))
     }
 
+    async fn change_user_attributes(
+        &self,
+        _request: Request<wire::ChangeUserAttributesRequest>,
+    ) -> Result<Response<wire::ChangeUserAttributesResponse>, Status> {
+        Err(Status::unimplemented("not needed by these tests"))
+    }
+
     async fn set_attributes(
         &self,
         _request: Request<wire::SetAttributesRequest>,

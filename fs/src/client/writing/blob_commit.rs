@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use cairn_codec::Digest;
 use cairn_proto::ids::{BlobId, TransactionId};
-use cairn_proto::records::{Attributes, Extent, ExtentPage, Key, KeyEntry, Precondition, Segment};
+use cairn_proto::records::{Attributes, Extent, ExtentPage, Key, KeyEntry, Precondition, Segment, UserAttributes};
 use cairn_proto::wire::metadata_client::MetadataClient;
 use cairn_proto::{Refusal, wire};
 use prost::Message;
@@ -103,7 +103,17 @@ impl Client {
         commit: BlobCommit,
         file: FileChange,
     ) -> Result<(KeyEntry, Vec<Result<(), ClientError>>), ClientError> {
-        self.connection.commit(changes, commit, file, Origin::Written).await
+        self.connection.commit(changes, commit, file, Origin::Written, None).await
+    }
+
+    /// Like [`Client::commit_file`], and replaces the file's extended attributes in the same command.
+    pub async fn commit_with_user_attributes(
+        &self,
+        commit: BlobCommit,
+        file: FileChange,
+        user_attributes: &UserAttributes,
+    ) -> Result<KeyEntry, ClientError> {
+        Ok(self.connection.commit(&[], commit, file, Origin::Written, Some(user_attributes)).await?.0)
     }
 
     /// Aborts a sealed segment that will not be committed, so that its chunks are deleted.
@@ -113,23 +123,45 @@ impl Client {
 }
 
 impl Connection {
-    /// Commits a blob.
+    /// Commits a blob. Without `user_attributes`, an overwritten file keeps its extended attributes.
     pub(super) async fn commit(
         &self,
         changes: &[NameChange],
         commit: BlobCommit,
         file: FileChange,
         origin: Origin<'_>,
+        user_attributes: Option<&UserAttributes>,
     ) -> Result<(KeyEntry, Vec<Result<(), ClientError>>), ClientError> {
+        self.check_support(&commit, user_attributes).await?;
         let before = changes.iter().map(NameChange::to_wire).collect();
         let pages = self.pages_to_send(&commit, file).await?;
         let parts = if let Origin::Composed(parts) = origin { parts } else { &[] };
         let (parts, recodes) = (parts.iter().map(|id| id.to_wire()).collect(), origin == Origin::Recoded);
         let request = wire::CommitBlobRequest { before, pages, parts, recodes, ..commit_request(&commit, file) };
+        let request = wire::CommitBlobRequest { user_attributes: user_attributes.map(Into::into), ..request };
         let response = self.send_commit(&commit, request).await;
         let response = self.invalidate_on_error(&[&commit.key], response)?;
         let results = self.changed_names(changes, response.before, response.applied_index);
         Ok((self.changed_to(&commit.key, response.applied_index, response.entry)?, results))
+    }
+
+    /// Fails if a master would store a link as a file, or drop the extended attributes. After an error, the commit's
+    /// transaction has ended.
+    async fn check_support(
+        &self,
+        commit: &BlobCommit,
+        user_attributes: Option<&UserAttributes>,
+    ) -> Result<(), ClientError> {
+        let feature = match user_attributes {
+            _ if commit.attributes.is_symlink() => "symbolic links",
+            Some(attributes) if !attributes.is_empty() => "extended attributes",
+            _ => return Ok(()),
+        };
+        let supported = self.require_support_for("commit the blob", feature).await;
+        if let (Err(_), Some(sealed)) = (&supported, &commit.sealed) {
+            self.discard(sealed.transaction).await;
+        }
+        supported
     }
 
     /// Returns the commit's pages, without the extents of those that the blob it is based on already has. After an

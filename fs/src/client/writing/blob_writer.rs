@@ -1,7 +1,9 @@
 use bytes::{Bytes, BytesMut};
 use cairn_codec::{Digest, HashedRow, Layout};
 use cairn_proto::ids::BlobId;
-use cairn_proto::records::{Attributes, Extent, HOLES_LIMIT_BYTES, Key, KeyEntry, PAGED_EXTENTS_LIMIT, Precondition};
+use cairn_proto::records::{
+    Attributes, Extent, HOLES_LIMIT_BYTES, Key, KeyEntry, PAGED_EXTENTS_LIMIT, Precondition, UserAttributes,
+};
 
 use super::blob_commit::{BlobCommit, FileChange, Origin};
 use super::compose::Part;
@@ -31,6 +33,7 @@ pub struct BlobWriter {
     digest: Digest,
     /// See [`Part::digest_at`].
     digest_at: Option<(u64, Digest)>,
+    user_attributes: Option<UserAttributes>,
 }
 
 impl Client {
@@ -62,6 +65,7 @@ impl BlobWriter {
             size_bytes: 0,
             digest: Digest::ZERO,
             digest_at: None,
+            user_attributes: None,
         }
     }
 
@@ -124,6 +128,11 @@ impl BlobWriter {
         }
     }
 
+    /// Makes the commit replace the file's extended attributes. By default an overwritten file keeps them.
+    pub fn set_user_attributes(&mut self, user_attributes: UserAttributes) {
+        self.user_attributes = Some(user_attributes);
+    }
+
     /// Returns the number of bytes written so far.
     pub fn size_bytes(&self) -> u64 {
         self.size_bytes
@@ -160,7 +169,8 @@ impl BlobWriter {
         if let Some(segment) = segment {
             commit.sealed = Some(segment.seal_for(&commit).await?);
         }
-        Ok(self.client.connection.commit(&[], commit, FileChange::default(), origin).await?.0)
+        let user_attributes = self.user_attributes.as_ref();
+        Ok(self.client.connection.commit(&[], commit, FileChange::default(), origin, user_attributes).await?.0)
     }
 
     /// Like [`Self::commit`], and describes the blob for [`Client::compose`].

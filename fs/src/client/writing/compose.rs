@@ -81,7 +81,7 @@ impl Client {
         };
         // `found` protects the parts from garbage collection until the commit has ended.
         let blobs: Vec<BlobId> = found.iter().map(|part| part.blob().id).collect();
-        Ok(self.connection.commit(&[], commit, FileChange::default(), Origin::Composed(&blobs)).await?.0)
+        Ok(self.connection.commit(&[], commit, FileChange::default(), Origin::Composed(&blobs), None).await?.0)
     }
 
     async fn find_part(&self, part: &Part) -> Result<Arc<FoundBlob>, ClientError> {

@@ -91,7 +91,7 @@ mod tests {
     fn stamped(file: u64, mode: u32, changed: u64) -> StampedEntry {
         let (blob, attributes) = (BlobId::generate(), Attributes { mode, ..Attributes::default() });
         let entry = KeyEntry { blob, serial: 1, size_bytes: 0, attributes, file, grown_since: 1 };
-        StampedEntry { entry, changed: ChangeTime(changed), hole_bytes: 0 }
+        StampedEntry { changed: ChangeTime(changed), ..entry.into() }
     }
 
     #[test]

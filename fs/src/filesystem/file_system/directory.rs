@@ -123,7 +123,7 @@ impl<S: BlobStore> FileSystem<S> {
                 let file = self.inodes.count_listed(&self.listed_key(entry, key)?, *found)?;
                 // An uncached reply may repeat an older version than the listed one.
                 let listed =
-                    StampedEntry { entry: *found, changed: entry.file.changed, hole_bytes: entry.file.hole_bytes };
+                    StampedEntry { changed: entry.file.changed, hole_bytes: entry.file.hole_bytes, ..(*found).into() };
                 let file = if file.is_committed { self.inodes.with_stamp(file, &listed) } else { file };
                 self.limit_inodes();
                 Ok(FileAttributes {

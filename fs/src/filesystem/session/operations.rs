@@ -161,7 +161,7 @@ impl<S: BlobStore> SessionState<S> {
         let attributes = change.apply_to(self.attributes);
         let is_committed = self.committed.is_some() && !self.is_dirty && !self.is_unlinked;
         if let Some(entry) = self.stored.filter(|_| is_committed) {
-            let current = StampedEntry { entry, changed: self.stored_changed, hole_bytes: self.hole_bytes() };
+            let current = StampedEntry { changed: self.stored_changed, hole_bytes: self.hole_bytes(), ..entry.into() };
             let new =
                 while_caller_waits(self.store.set_attributes_stamped(&self.target.key, &current, attributes)).await?;
             self.set_stored(new);

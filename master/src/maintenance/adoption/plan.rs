@@ -87,6 +87,8 @@ pub(super) fn plan_adoption(
             let (segments, current) = (current.segments(&State(session))?, current.blob);
             match Conflict::of(&commit, &current, &segments, file.unreadable == Some(current.id)) {
                 Conflict::Superseded => {
+                    // Nodes do not store extended attributes, and an overwrite keeps them.
+                    commit.user_attributes = Some(State(session).user_attributes(&commit.key)?);
                     let removal = KeyUpdate { key: &commit.key, old: stamped, new: None };
                     key_changes.apply(session, &[removal], RemovalCause::Overwrite)?;
                 }

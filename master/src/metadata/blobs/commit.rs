@@ -3,7 +3,7 @@ use std::collections::HashMap;
 use cairn_codec::Layout;
 use cairn_proto::ids::{BlobId, SegmentId, SessionId};
 use cairn_proto::records::{
-    Blob, BlobState, ChunkPlace, KeyEntry, Precondition, Segment, StampedEntry, checked_layout,
+    Blob, BlobState, ChunkPlace, KeyEntry, Precondition, Segment, StampedEntry, UserAttributes, checked_layout,
 };
 use cairn_proto::{Refusal, wire};
 
@@ -15,6 +15,7 @@ use super::{CommitRequest, KeyChanges, KeyUpdate};
 use crate::metadata::access::RemovalCause;
 use crate::state::blob_record::BlobRecord;
 use crate::state::failure::Failure;
+use crate::state::format::plan_use_of_file_tree;
 use crate::state::garbage::garbage_record;
 use crate::state::keys;
 use crate::state::overwrite::Overwrite;
@@ -87,21 +88,58 @@ pub(crate) fn plan_commit(
     let recoded_from = recoded.map(|old| recoding_lineage(&State(session), request, &old)).transpose()?;
     let hole_bytes = record_data(session, request, context)?;
     let continues = (request.appends || request.recodes) && matches!(precondition, Precondition::Blob(_));
-    let (file, grown_since) = file_identity(request, entry.as_ref(), continues, context.serial)?;
+    let attributes = recoded.map_or(request.attributes, |old| old.attributes);
+    // The kernel cannot change the type of an inode, and caches the targets of links.
+    let starts_file =
+        entry.is_some_and(|old| !request.recodes && (old.attributes.is_symlink() || attributes.is_symlink()));
+    if starts_file && request.appends {
+        return Err(invalid("cannot append: the old or the new blob is a symbolic link".to_owned()).into());
+    }
+    if attributes.is_symlink() {
+        plan_use_of_file_tree(session, "symbolic links")?;
+    }
+    let (file, grown_since) = if starts_file {
+        (context.serial, context.serial)
+    } else {
+        file_identity(request, entry.as_ref(), continues, context.serial)?
+    };
     let new = KeyEntry {
         blob: request.blob,
         serial: context.serial,
         size_bytes: request.size_bytes,
-        attributes: recoded.map_or(request.attributes, |old| old.attributes),
+        attributes,
         file,
         grown_since,
     };
-    let new = StampedEntry { hole_bytes, ..StampedEntry::committed(new, replaced.map(|replaced| replaced.changed)) };
+    let user_attributes = plan_user_attributes(session, request, replaced.filter(|_| !starts_file))?;
+    let has_user_attributes = !user_attributes.is_empty();
+    let new = StampedEntry {
+        hole_bytes,
+        has_user_attributes,
+        ..StampedEntry::committed(new, replaced.map(|replaced| replaced.changed))
+    };
     let cause = if request.appends { RemovalCause::Append } else { RemovalCause::Overwrite };
-    key_changes.apply(session, &[KeyUpdate { key: &request.key, old: replaced, new: Some(new) }], cause)?;
+    let update = KeyUpdate { key: &request.key, old: replaced, new: Some(new) };
+    key_changes.apply_with_user_attributes(session, &[update], &[user_attributes], cause)?;
     let record = blob_of(request, context, recoded_from.unwrap_or_default());
     session.put(keys::blob(request.blob), encode(&wire::Blob::from(&record)));
     Ok(wire::CommitBlobResponse { entry: Some(new.into()), ..wire::CommitBlobResponse::default() })
+}
+
+/// Returns the extended attributes of the new entry. `kept` is the current entry if the commit continues its file.
+fn plan_user_attributes(
+    session: &mut StoreSession,
+    request: &CommitRequest,
+    kept: Option<StampedEntry>,
+) -> Result<UserAttributes, Failure> {
+    match &request.user_attributes {
+        Some(attributes) if !attributes.is_empty() => {
+            plan_use_of_file_tree(session, "extended attributes")?;
+            Ok(attributes.clone())
+        }
+        None if kept.is_some_and(|kept| kept.has_user_attributes) => Ok(State(session).user_attributes(&request.key)?),
+        _ => Ok(UserAttributes::default()),
+    }
 }
 
 /// Returns the blobs with the same contents as the recoded blob of `old`, beginning with that blob.

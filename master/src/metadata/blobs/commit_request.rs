@@ -3,8 +3,8 @@ use std::collections::BTreeMap;
 use cairn_codec::Layout;
 use cairn_proto::ids::{BlobId, PageId, SegmentId};
 use cairn_proto::records::{
-    Attributes, EXTENTS_LIMIT, Extent, ExtentPage, Key, PAGED_EXTENTS_LIMIT, PAGES_LIMIT, Precondition, Segment,
-    checked_layout,
+    Attributes, EXTENTS_LIMIT, Extent, ExtentPage, Key, LINK_TARGET_LIMIT_BYTES, PAGED_EXTENTS_LIMIT, PAGES_LIMIT,
+    Precondition, Segment, UserAttributes, checked_layout,
 };
 use cairn_proto::{Refusal, wire};
 
@@ -33,6 +33,8 @@ pub(crate) struct CommitRequest {
     pub digest: [u8; 32],
     /// The file's attributes.
     pub attributes: Attributes,
+    /// The file's new extended attributes. With `None`, an overwritten file keeps its own.
+    pub user_attributes: Option<UserAttributes>,
     /// The signal that killed the writing process, or 0 if none.
     pub writer_killed_by_signal: u32,
     /// The file number to use if the key is new. 0 selects the blob's serial.
@@ -104,6 +106,10 @@ impl TryFrom<wire::CommitBlobRequest> for CommitRequest {
         let digest = <[u8; 32]>::try_from(request.digest.as_ref())
             .map_err(|_| invalid(format!("invalid digest length {}: expected 32 bytes", request.digest.len())))?;
         let attributes = request.attributes.ok_or_else(|| invalid("attributes are missing".to_owned()))?;
+        let attributes = Attributes::try_from(attributes)?;
+        if attributes.is_symlink() && !(1..=LINK_TARGET_LIMIT_BYTES as u64).contains(&request.size_bytes) {
+            return Err(invalid(format!("the target of a link must have 1 to {LINK_TARGET_LIMIT_BYTES} bytes")));
+        }
         let sealed = match request.sealed {
             Some(segment) => {
                 let segment = Segment::try_from(segment)?;
@@ -127,7 +133,8 @@ impl TryFrom<wire::CommitBlobRequest> for CommitRequest {
             sealed,
             size_bytes: request.size_bytes,
             digest,
-            attributes: attributes.try_into()?,
+            attributes,
+            user_attributes: request.user_attributes.map(UserAttributes::try_from).transpose()?,
             writer_killed_by_signal: request.writer_killed_by_signal,
             file: request.file,
             appends: request.appends,

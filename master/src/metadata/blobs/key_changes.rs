@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
 use cairn_proto::ids::BlobId;
-use cairn_proto::records::{BlobState, Key, StampedEntry, Usage};
+use cairn_proto::records::{BlobState, Key, StampedEntry, Usage, UserAttributes};
 use cairn_proto::wire::{self, VersionEnd};
 
+use super::user_attributes::inherited_user_attributes;
 use crate::metadata::access::{RemovalCause, RemovedBlob};
 use crate::state::blob_record::BlobRecord;
 use crate::state::failure::{Failure, StateError};
@@ -74,12 +75,28 @@ impl KeyChanges {
     }
 
     /// Applies all `updates`, or fails and changes nothing. A blob that loses its key is marked deleted, for `cause`.
+    ///
+    /// A new entry with `has_user_attributes` gets the extended attributes of the old entry in `updates` that has the
+    /// same blob, or else of its own key. So both ends of a rename must be in one call.
     pub(crate) fn apply(
         &mut self,
         session: &mut StoreSession,
         updates: &[KeyUpdate<'_>],
         cause: RemovalCause,
     ) -> Result<(), Failure> {
+        let user_attributes = inherited_user_attributes(&State(session), updates)?;
+        self.apply_with_user_attributes(session, updates, &user_attributes, cause)
+    }
+
+    /// Works like [`KeyChanges::apply`], with the extended attributes of each update's new entry.
+    pub(super) fn apply_with_user_attributes(
+        &mut self,
+        session: &mut StoreSession,
+        updates: &[KeyUpdate<'_>],
+        user_attributes: &[UserAttributes],
+        cause: RemovalCause,
+    ) -> Result<(), Failure> {
+        assert_eq!(updates.len(), user_attributes.len(), "each update has one set of attributes");
         let usage = self.checked_usage(session, updates)?;
         let keeps_key = |blob| updates.iter().any(|update| update.new.is_some_and(|new| new.entry.blob == blob));
         let old_blobs = || updates.iter().filter_map(|update| Some((update.key, update.old?.entry.blob)));
@@ -93,9 +110,9 @@ impl KeyChanges {
             self.live_blob(session, key, blob)?.blob.state = BlobState::Deleted { index: 0, at_ms };
             self.removals.push(RemovedBlob { key: key.clone(), blob, cause });
         }
-        for &KeyUpdate { key, old, new } in updates {
+        for (&KeyUpdate { key, old, new }, user_attributes) in updates.iter().zip(user_attributes) {
             match new {
-                Some(entry) => session.put(keys::key(key), encode(&wire::KeyEntry::from(entry))),
+                Some(entry) => session.put(keys::key(key), encode(&user_attributes.attach_to(entry.into()))),
                 None => session.delete(keys::key(key)),
             }
             self.changed.entry(key.clone()).or_insert(NetChange { before: old, after: new }).after = new;
@@ -178,7 +195,11 @@ impl KeyChanges {
             let is_moved =
                 blob.blob.state == BlobState::Live && after.is_none_or(|after| after.entry.blob != blob.blob.id);
             let end = version_end(&entry, after.as_ref(), is_moved);
-            Version { key: key.clone(), entry, since, until: 0, ended_at_ms: at_ms, end, is_moved }.write(session);
+            // The view does not have the session's writes.
+            let former = entry.has_user_attributes.then(|| State(session.view()).user_attributes(key));
+            let user_attributes = former.transpose()?.unwrap_or_default();
+            Version { key: key.clone(), entry, user_attributes, since, until: 0, ended_at_ms: at_ms, end, is_moved }
+                .write(session);
             timeline.ended.push(key.to_string());
         }
         session.put_at_index(keys::TIMELINE, encode(&timeline));

@@ -1,7 +1,7 @@
 use std::collections::HashSet;
 
 use cairn_proto::ids::{BlobId, NodeId, PageId, SegmentId};
-use cairn_proto::records::{Extent, ExtentPage, Key, PAGES_LIMIT, Segment, StampedEntry};
+use cairn_proto::records::{Extent, ExtentPage, Key, PAGES_LIMIT, Segment, StampedEntry, UserAttributes};
 use cairn_proto::{Refusal, wire};
 
 use crate::state::blob_record::BlobRecord;
@@ -34,6 +34,17 @@ impl TryFrom<wire::LookUpRequest> for LookupTarget {
             Some(wire::look_up_request::Target::Key(key)) => Ok(Self::KeyAt(key.try_into()?, request.at_index)),
             Some(wire::look_up_request::Target::Blob(id)) => Ok(Self::Blob(BlobId::from_wire(&id)?)),
             None => Err(Refusal::InvalidRequest { why: "the lookup specifies neither a key nor a blob".to_owned() }),
+        }
+    }
+}
+
+impl LookupTarget {
+    /// Returns the extended attributes of the key's entry. A blob has none of its own.
+    pub(crate) fn user_attributes(&self, state: &State<'_>) -> Result<UserAttributes, StateError> {
+        match self {
+            Self::Key(key) => state.user_attributes(key),
+            Self::KeyAt(key, index) => state.user_attributes_at(key, *index),
+            Self::Blob(_) => Ok(UserAttributes::default()),
         }
     }
 }

@@ -10,6 +10,7 @@ use super::change_names::required_attributes;
 use super::commit::find_existing_commit;
 use super::purge::purge_versions;
 use super::restore::{RestoreRequest, plan_restore};
+use super::user_attributes::{UserAttributesRequest, plan_change_user_attributes};
 use super::{
     CommitContext, CommitPermissions, CommitRequest, KeyChanges, ListRequest, LookupScope, LookupTarget, NameChange,
     RenameRequest, list, list_deleted, look_up, plan_change_names, plan_commit, plan_delete, plan_rename,
@@ -199,6 +200,20 @@ impl Blobs {
         .await
     }
 
+    /// Changes the extended attributes of a key.
+    pub(crate) async fn change_user_attributes(
+        &self,
+        request: wire::ChangeUserAttributesRequest,
+    ) -> Result<wire::ChangeUserAttributesResponse, Failure> {
+        let id = RequestId::try_from(request.request)?;
+        let request = UserAttributesRequest::try_from(request)?;
+        let now = ChangeTime::at(self.clock.unix_ms());
+        self.change_keys(id, |session, key_changes| {
+            plan_change_user_attributes(session, &request, self.ledger.check_free_space(), now, key_changes)
+        })
+        .await
+    }
+
     /// Makes a former version of a key current again, within the sender's permissions.
     pub(crate) async fn restore(
         &self,
@@ -238,9 +253,18 @@ impl Blobs {
     pub(crate) async fn look_up(&self, request: wire::LookUpRequest) -> Result<wire::LookUpResponse, Failure> {
         let (scope, entry_only) = (LookupScope::try_from(&request)?, request.entry_only);
         let view = self.ledger.view_at(request.min_applied_index).await?;
-        let found = look_up(&State(view.as_ref()), &LookupTarget::try_from(request)?, entry_only, scope)?;
+        // Both kinds of lookup need the read right.
+        let reads_user_attributes = !entry_only || request.with_user_attributes;
+        let (state, target) = (State(view.as_ref()), LookupTarget::try_from(request)?);
+        let found = look_up(&state, &target, entry_only, scope)?;
+        let entry = match found.entry {
+            Some(entry) if entry.has_user_attributes && reads_user_attributes => {
+                Some(target.user_attributes(&state)?.attach_to(entry.into()))
+            }
+            entry => entry.map(wire::KeyEntry::from),
+        };
         Ok(wire::LookUpResponse {
-            entry: found.entry.map(wire::KeyEntry::from),
+            entry,
             blob: found.blob.as_ref().map(wire::Blob::from),
             pages: found.pages.iter().map(wire::ExtentPage::from).collect(),
             segments: found.segments.iter().map(wire::Segment::from).collect(),

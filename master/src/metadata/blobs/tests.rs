@@ -2,6 +2,7 @@
 
 mod change_names;
 mod full_disks;
+mod links_and_attributes;
 mod pages;
 mod write_once;
 

@@ -55,7 +55,7 @@ pub(super) fn list_versions(
     let current = state.message::<wire::KeyEntry>(&keys::key(key))?.filter(|_| before.is_none());
     let current = current.map(|found| wire::KeyVersion {
         key: key.to_string(),
-        entry: Some(found.record),
+        entry: Some(wire::KeyEntry { user_attributes: bytes::Bytes::new(), ..found.record }),
         since_index: found.version,
         ..wire::KeyVersion::default()
     });

@@ -151,6 +151,16 @@ impl Metadata for MetadataService {
         self.gate.change(|leader| async move { leader.blobs().set_attributes(request.into_inner()).await }).await
     }
 
+    async fn change_user_attributes(
+        &self,
+        request: Request<wire::ChangeUserAttributesRequest>,
+    ) -> RpcResult<wire::ChangeUserAttributesResponse> {
+        let request = request.into_inner();
+        let size_bytes = request.encoded_len();
+        let change = |leader: Arc<LeaderState>| async move { leader.blobs().change_user_attributes(request).await };
+        self.gate.change_with(size_bytes, change).await
+    }
+
     async fn rename(&self, request: Request<wire::RenameRequest>) -> RpcResult<wire::RenameResponse> {
         let may_replace = has_right(&request, Right::Delete, &request.get_ref().to);
         let audit = overwrite_audit(&request, "Rename", !may_replace && !request.get_ref().no_replace);

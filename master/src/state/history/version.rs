@@ -1,5 +1,5 @@
 use bytes::Bytes;
-use cairn_proto::records::{BlobState, Key, StampedEntry};
+use cairn_proto::records::{BlobState, Key, StampedEntry, UserAttributes};
 use cairn_proto::wire::{self, VersionEnd};
 
 use crate::state::blob_record::BlobRecord;
@@ -13,6 +13,7 @@ use crate::store::{StoreSession, View};
 pub(crate) struct Version {
     pub key: Key,
     pub entry: StampedEntry,
+    pub user_attributes: UserAttributes,
     /// The log index at which the entry became current.
     pub since: u64,
     /// The log index at which it ended. The command that ends it writes 0, and readers use the record's version.
@@ -42,7 +43,8 @@ impl Version {
     /// Decodes the record at store key `at`.
     pub(crate) fn decode(at: &[u8], stored: &Stored<Bytes>) -> Result<Self, DamagedRecord> {
         let (key, since) = keys::parse_version(at).ok_or_else(|| damaged(at, &"the record's key names no version"))?;
-        let record: VersionRecord = decode(at, &stored.record)?;
+        let mut record: VersionRecord = decode(at, &stored.record)?;
+        let mut entry = record.entry.take().unwrap_or_default();
         Ok(Self {
             key: key.try_into().map_err(|error| damaged(at, &error))?,
             since,
@@ -50,7 +52,8 @@ impl Version {
             ended_at_ms: record.ended_at_ms,
             end: record.end(),
             is_moved: record.is_moved,
-            entry: record.entry.unwrap_or_default().try_into().map_err(|error| damaged(at, &error))?,
+            user_attributes: UserAttributes::take_from(&mut entry).map_err(|error| damaged(at, &error))?,
+            entry: entry.try_into().map_err(|error| damaged(at, &error))?,
         })
     }
 
@@ -62,8 +65,8 @@ impl Version {
     /// Writes the version's records. The caller counts a new version in its blob.
     pub(crate) fn write(&self, session: &mut StoreSession) {
         let Self { until, ended_at_ms, is_moved, .. } = *self;
-        let record =
-            VersionRecord { entry: Some(self.entry.into()), until, ended_at_ms, end: self.end.into(), is_moved };
+        let entry = Some(self.user_attributes.attach_to(self.entry.into()));
+        let record = VersionRecord { entry, until, ended_at_ms, end: self.end.into(), is_moved };
         session.put(self.store_key(), encode(&record));
         if is_moved {
             session.put(keys::moved(self.entry.entry.blob, self.since), self.key.to_string());

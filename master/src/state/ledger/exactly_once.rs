@@ -191,6 +191,7 @@ replies!(
     CommitBlobResponse,
     DeleteResponse,
     SetAttributesResponse,
+    ChangeUserAttributesResponse,
     RenameResponse,
     ChangeNamesResponse,
     DirectoryChangeResponse,

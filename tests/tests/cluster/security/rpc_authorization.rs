@@ -71,6 +71,7 @@ const CALLS: [(Audience, &[&str]); 8] = [
             "Metadata/Watch",
             "Metadata/Delete",
             "Metadata/SetAttributes",
+            "Metadata/ChangeUserAttributes",
             "Metadata/Rename",
             "Directories/FindName",
             "Directories/ListDirectory",

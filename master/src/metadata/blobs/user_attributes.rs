@@ -1,0 +1,88 @@
+//! Changes of extended attributes, and their inheritance by a key's next entry.
+
+use std::collections::HashMap;
+
+use cairn_proto::records::{ChangeTime, Key, StampedEntry, UserAttributeChange, UserAttributeFault, UserAttributes};
+use cairn_proto::wire::UserAttributeOutcome;
+use cairn_proto::{Refusal, wire};
+
+use super::{KeyChanges, KeyUpdate};
+use crate::metadata::access::RemovalCause;
+use crate::state::failure::{Failure, StateError};
+use crate::state::format::plan_use_of_file_tree;
+use crate::state::{State, damaged, keys};
+use crate::store::StoreSession;
+
+/// A request to change the extended attributes of a key.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct UserAttributesRequest {
+    key: Key,
+    /// The file number that the key must have, or 0 for any.
+    file: u64,
+    change: UserAttributeChange,
+}
+
+impl TryFrom<wire::ChangeUserAttributesRequest> for UserAttributesRequest {
+    type Error = Refusal;
+
+    fn try_from(request: wire::ChangeUserAttributesRequest) -> Result<Self, Refusal> {
+        Ok(Self { key: request.key.try_into()?, file: request.file, change: request.change.try_into()? })
+    }
+}
+
+/// Plans a change of extended attributes, and raises the change time to at least `now`. If `free_space` is an error, a
+/// change that makes the attributes larger is refused with that error.
+pub(super) fn plan_change_user_attributes(
+    session: &mut StoreSession,
+    UserAttributesRequest { key, file, change }: &UserAttributesRequest,
+    free_space: Result<(), Refusal>,
+    now: ChangeTime,
+    key_changes: &mut KeyChanges,
+) -> Result<wire::ChangeUserAttributesResponse, Failure> {
+    let old = State(session).stamped_entry(key)?.ok_or_else(|| Refusal::KeyNotFound { key: key.to_string() })?;
+    if ![0, old.entry.file].contains(file) {
+        return Err(Refusal::KeyChanged { key: key.to_string() }.into());
+    }
+    let response = |outcome: UserAttributeOutcome, entry| wire::ChangeUserAttributesResponse {
+        outcome: outcome.into(),
+        entry,
+        applied_index: 0,
+    };
+    let before = State(session).user_attributes(key)?;
+    let after = match before.with_change(change) {
+        Ok(after) => after,
+        Err(UserAttributeFault::Exists) => return Ok(response(UserAttributeOutcome::Exists, None)),
+        Err(UserAttributeFault::Missing) => return Ok(response(UserAttributeOutcome::Missing, None)),
+        Err(UserAttributeFault::TooLarge) => return Ok(response(UserAttributeOutcome::TooLarge, None)),
+    };
+    if after.size_bytes() > before.size_bytes() {
+        free_space?;
+        plan_use_of_file_tree(session, "extended attributes")?;
+    }
+    let new = StampedEntry { changed: now.after(old.changed), has_user_attributes: !after.is_empty(), ..old };
+    let update = KeyUpdate { key, old: Some(old), new: Some(new) };
+    key_changes.apply_with_user_attributes(session, &[update], &[after], RemovalCause::Overwrite)?;
+    Ok(response(UserAttributeOutcome::Applied, Some(new.into())))
+}
+
+/// Returns the extended attributes for the new entry of each update, as [`KeyChanges::apply`] specifies. Fails if an
+/// entry claims attributes that have no source, so that they are never dropped silently.
+pub(super) fn inherited_user_attributes(
+    state: &State<'_>,
+    updates: &[KeyUpdate<'_>],
+) -> Result<Vec<UserAttributes>, StateError> {
+    let sources: HashMap<_, _> = updates
+        .iter()
+        .filter_map(|update| Some((update.old.filter(|old| old.has_user_attributes)?.entry.blob, update.key)))
+        .collect();
+    let inherit = |update: &KeyUpdate<'_>| {
+        let Some(new) = update.new.filter(|new| new.has_user_attributes) else { return Ok(UserAttributes::default()) };
+        let source = sources.get(&new.entry.blob).unwrap_or(&update.key);
+        let attributes = state.user_attributes(source)?;
+        if attributes.is_empty() {
+            return Err(damaged(&keys::key(source), &"the entry's extended attributes are missing").into());
+        }
+        Ok(attributes)
+    };
+    updates.iter().map(inherit).collect()
+}
