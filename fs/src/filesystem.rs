@@ -48,6 +48,7 @@ mod subtree_locks;
 #[cfg(test)]
 mod tests;
 mod touch_sender;
+mod user_attribute_cache;
 
 pub use attributes::{AttributeChange, FileAttributes};
 pub use blob_store::{BlobStore, Capacity, NameStore, OpenBlob, OpenSegment, Placement, StoreWatch};

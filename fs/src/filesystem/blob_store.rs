@@ -8,14 +8,16 @@ use std::time::Duration;
 use bytes::Bytes;
 use cairn_codec::{Digest, Layout};
 use cairn_proto::ids::SegmentId;
-use cairn_proto::records::{Attributes, Extent, KEY_LIMIT_BYTES, Key, KeyEntry, Segment, StampedEntry};
+use cairn_proto::records::{
+    Attributes, Extent, KEY_LIMIT_BYTES, Key, KeyEntry, Segment, StampedEntry, UserAttributeChange, UserAttributes,
+};
 use cairn_proto::security::Right;
 use cairn_proto::wire;
 
 use super::{DirectoryAttributes, StoreActivity};
 use crate::client::{
     BlobCommit, ClientError, DirectoryChange, DirectoryPage, DirectoryTouch, FileChange, FoundName, ListPage,
-    NameChange, Precondition, StampedChange, StampedPage, WatchEvent,
+    NameChange, Precondition, StampedChange, StampedPage, UserAttributeError, WatchEvent,
 };
 
 /// The rights that a commit needs if its key exists.
@@ -209,6 +211,52 @@ pub trait BlobStore: Send + Sync + 'static {
     fn touch_directories(&self, _touches: &[DirectoryTouch]) -> impl Future<Output = Result<(), ClientError>> + Send {
         no_directories()
     }
+
+    /// Returns true if the store can keep symbolic links and extended attributes. The defaults of the following methods
+    /// are those of a store that cannot.
+    fn allows_links_and_user_attributes(&self) -> impl Future<Output = Result<bool, ClientError>> + Send {
+        ready(Ok(false))
+    }
+    /// Fetches the current entry of `key` with its extended attributes.
+    fn user_attributes(
+        &self,
+        key: &Key,
+    ) -> impl Future<Output = Result<Option<(StampedEntry, UserAttributes)>, ClientError>> + Send {
+        async move { Ok(self.stamped_entry(key).await?.map(|entry| (entry, UserAttributes::default()))) }
+    }
+    /// Changes the extended attributes of a key that must still have the file number `file`, and returns its new entry.
+    fn change_user_attributes(
+        &self,
+        _key: &Key,
+        _file: u64,
+        _change: &UserAttributeChange,
+    ) -> impl Future<Output = Result<StampedEntry, UserAttributeError>> + Send {
+        ready(Err(no_user_attributes().into()))
+    }
+    /// Works like [`BlobStore::commit`], and replaces the file's extended attributes in the same command.
+    fn commit_with_user_attributes(
+        &self,
+        _commit: BlobCommit,
+        _file: FileChange,
+        _user_attributes: &UserAttributes,
+    ) -> impl Future<Output = Result<KeyEntry, ClientError>> + Send {
+        ready(Err(no_user_attributes()))
+    }
+    /// Loads the extended attributes of the root directory.
+    fn root_user_attributes(&self) -> impl Future<Output = Result<UserAttributes, ClientError>> + Send {
+        ready(Ok(UserAttributes::default()))
+    }
+    /// Stores the extended attributes of the root directory durably.
+    fn set_root_user_attributes(
+        &self,
+        _user_attributes: &UserAttributes,
+    ) -> impl Future<Output = Result<(), ClientError>> + Send {
+        ready(Err(no_user_attributes()))
+    }
+}
+
+fn no_user_attributes() -> ClientError {
+    ClientError::Refused { what: "store extended attributes", why: "the store does not support them".to_owned() }
 }
 
 fn no_directories<T: Send>() -> impl Future<Output = Result<T, ClientError>> + Send {

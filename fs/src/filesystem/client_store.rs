@@ -8,7 +8,8 @@ use bytes::Bytes;
 use cairn_codec::{Digest, Layout};
 use cairn_proto::ids::SegmentId;
 use cairn_proto::records::{
-    Attributes, Chunk, Extent, KEY_LIMIT_BYTES, Key, KeyChange, KeyEntry, Segment, StampedEntry, prefix_pattern,
+    Attributes, Chunk, Extent, KEY_LIMIT_BYTES, Key, KeyChange, KeyEntry, Segment, StampedEntry, UserAttributeChange,
+    UserAttributes, prefix_pattern,
 };
 use cairn_proto::security::Right;
 use cairn_proto::wire;
@@ -20,11 +21,13 @@ use super::progress::{StoreActivity, Transfer};
 use crate::client::{
     BlobCommit, BlobReader, Client, ClientError, DirectoryChange, DirectoryPage, DirectoryTouch, FileChange, FoundBlob,
     FoundName, KeyView, KeyWatch, ListPage, NameChange, Precondition, SegmentWriter, StampedChange, StampedPage,
-    WatchEvent,
+    UserAttributeError, WatchEvent,
 };
 
 /// The key under which the key-value service stores the directory's attributes.
 const DIRECTORY_KEY: &str = "cairn/directory";
+/// The key of the directory's extended attributes. Older mounts would drop them from the value at [`DIRECTORY_KEY`].
+const ROOT_USER_ATTRIBUTES_KEY: &str = "cairn/directory-xattrs";
 
 /// A store that exposes the cluster's keys under a prefix, with the prefix removed. The prefix may be empty.
 #[derive(Debug, Clone)]
@@ -101,6 +104,10 @@ impl ClientStore {
         // With a very long prefix the key would exceed the length limit, so the prefix itself is used.
         Key::try_from(key)
             .unwrap_or_else(|_| Key::try_from(&*self.prefix).expect("the prefix is validated before mounting"))
+    }
+
+    fn root_user_attributes_key(&self) -> Result<Key, ClientError> {
+        self.prefixed(&ROOT_USER_ATTRIBUTES_KEY.try_into()?)
     }
 
     fn blob_of(&self, found: FoundBlob) -> ClientBlob {
@@ -310,6 +317,46 @@ impl BlobStore for ClientStore {
             Ok(DirectoryTouch { marker: self.prefixed(&touch.marker)?, file: touch.file, time: touch.time })
         };
         self.client.touch_directories(&touches.iter().map(full).collect::<Result<Vec<_>, ClientError>>()?).await
+    }
+
+    async fn allows_links_and_user_attributes(&self) -> Result<bool, ClientError> {
+        self.client.allows_links_and_user_attributes().await
+    }
+
+    async fn user_attributes(&self, key: &Key) -> Result<Option<(StampedEntry, UserAttributes)>, ClientError> {
+        self.view.user_attributes(&self.prefixed(key)?).await
+    }
+
+    async fn change_user_attributes(
+        &self,
+        key: &Key,
+        file: u64,
+        change: &UserAttributeChange,
+    ) -> Result<StampedEntry, UserAttributeError> {
+        self.client.change_user_attributes(&self.prefixed(key)?, file, change).await
+    }
+
+    async fn commit_with_user_attributes(
+        &self,
+        commit: BlobCommit,
+        file: FileChange,
+        user_attributes: &UserAttributes,
+    ) -> Result<KeyEntry, ClientError> {
+        self.client.commit_with_user_attributes(self.prefixed_commit(&commit)?, file, user_attributes).await
+    }
+
+    async fn root_user_attributes(&self) -> Result<UserAttributes, ClientError> {
+        // A prefix that is too long for the key cannot have stored any.
+        let Ok(key) = self.root_user_attributes_key() else { return Ok(UserAttributes::default()) };
+        let stored = self.client.get_value(&key).await?.unwrap_or_default();
+        UserAttributes::decode(&stored).map_err(|_| ClientError::Refused {
+            what: "read the directory's extended attributes",
+            why: format!("the value of {:?} is damaged; replace it with an empty one (cairn kv put)", key.as_str()),
+        })
+    }
+
+    async fn set_root_user_attributes(&self, user_attributes: &UserAttributes) -> Result<(), ClientError> {
+        self.client.put_value(&self.root_user_attributes_key()?, user_attributes.encode()).await
     }
 }
 

@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use cairn_codec::Layout;
-use cairn_proto::records::{Attributes, Key, KeyEntry, Segment, StampedEntry};
+use cairn_proto::records::{Attributes, Key, KeyEntry, Segment, StampedEntry, UserAttributeChange, UserAttributes};
 use cairn_proto::security::Right;
 use cairn_proto::wire;
 use parking_lot::Mutex;
@@ -27,7 +27,7 @@ use super::blob_store::{BlobStore, Capacity, NameStore, OpenBlob};
 use super::progress::StoreActivity;
 use crate::client::{
     BlobCommit, ClientError, DirectoryChange, DirectoryPage, DirectoryTouch, FileChange, FoundName, ListPage,
-    Precondition, StampedPage,
+    Precondition, StampedPage, UserAttributeError,
 };
 use change::{DeferredChange, DeferredState};
 use queue::{MAX_QUEUE_AGE, Queue};
@@ -330,12 +330,58 @@ impl<S: NameStore> BlobStore for DeferredNames<S> {
         let new = StampedEntry {
             entry: KeyEntry { attributes, ..current.entry },
             changed: next_change_time(previous),
+            // A write session does not know the flag. Setting it needlessly only costs a request.
+            has_user_attributes: current.has_user_attributes
+                || self.known_stamped_entry(key).is_none_or(|known| known.has_user_attributes),
             ..*current
         };
         self.pending
             .push(DeferredChange { key: key.clone(), target: current.entry, result: DeferredState::Entry(new) })
             .await;
         Ok(new)
+    }
+
+    async fn allows_links_and_user_attributes(&self) -> Result<bool, ClientError> {
+        self.store.allows_links_and_user_attributes().await
+    }
+
+    async fn user_attributes(&self, key: &Key) -> Result<Option<(StampedEntry, UserAttributes)>, ClientError> {
+        // Deferred attribute changes do not affect extended attributes.
+        match self.pending.deferred_state(key) {
+            Some(DeferredState::Removed) => Ok(None),
+            _ => self.store.user_attributes(key).await,
+        }
+    }
+
+    async fn change_user_attributes(
+        &self,
+        key: &Key,
+        file: u64,
+        change: &UserAttributeChange,
+    ) -> Result<StampedEntry, UserAttributeError> {
+        self.wait_for_all_changes().await?;
+        self.store.change_user_attributes(key, file, change).await
+    }
+
+    async fn commit_with_user_attributes(
+        &self,
+        commit: BlobCommit,
+        file: FileChange,
+        user_attributes: &UserAttributes,
+    ) -> Result<KeyEntry, ClientError> {
+        self.wait_for_all_changes().await?;
+        let key = commit.key.clone();
+        let committed = self.store.commit_with_user_attributes(commit, file, user_attributes).await?;
+        self.pending.queue.lock().failures.take_for_key(&key);
+        Ok(committed)
+    }
+
+    async fn root_user_attributes(&self) -> Result<UserAttributes, ClientError> {
+        self.store.root_user_attributes().await
+    }
+
+    async fn set_root_user_attributes(&self, user_attributes: &UserAttributes) -> Result<(), ClientError> {
+        self.store.set_root_user_attributes(user_attributes).await
     }
 
     async fn sync_names(&self) -> Result<(), ClientError> {

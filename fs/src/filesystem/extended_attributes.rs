@@ -10,6 +10,11 @@ const LAYOUT: &str = "user.cairn.layout";
 const NODES: &str = "user.cairn.nodes";
 const HEALTH: &str = "user.cairn.health";
 
+/// Returns the names of a blob's attributes. A blob without stored data has no layout.
+pub(super) fn names(has_data: bool) -> Vec<&'static str> {
+    NAMES.into_iter().filter(|name| has_data || *name != LAYOUT).collect()
+}
+
 /// Returns the value of the attribute `name`, or `None` if the blob has no such attribute.
 pub(super) fn value(name: &str, blob: &impl OpenBlob) -> Option<String> {
     match name {

@@ -10,6 +10,8 @@ mod locks;
 mod names;
 mod open;
 mod subdirectories;
+mod symlinks;
+mod user_attributes;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -38,6 +40,7 @@ use super::session_table::SessionTable;
 use super::space::Space;
 use super::subtree_locks::SubtreeLocks;
 use super::touch_sender::TouchSender;
+use super::user_attribute_cache::UserAttributeCache;
 
 pub use directory::OpenedDirectory;
 pub use file_io::{CopyRange, Drained, LostFile};
@@ -67,6 +70,7 @@ pub struct FileSystem<S: BlobStore> {
     lost_files: Mutex<Vec<LostFile>>,
     kernel: Arc<KernelCache>,
     recent: Arc<RecentLookups<S::Blob>>,
+    user_attribute_cache: UserAttributeCache,
     name_locks: NameLocks,
     repeated_opens: RepeatedOpens,
     locks: Mutex<LockTable>,
@@ -106,6 +110,7 @@ impl<S: BlobStore> FileSystem<S> {
             _memory_reclaimer: AbortOnDropHandle::new(tokio::spawn(sessions.clone().reclaim_memory(budget.clone()))),
             _lookup_expiry: AbortOnDropHandle::new(tokio::spawn(recent.clone().expire())),
             recent,
+            user_attribute_cache: UserAttributeCache::new(),
             name_locks: NameLocks::default(),
             repeated_opens: RepeatedOpens::default(),
             locks: Mutex::default(),

@@ -5,11 +5,12 @@ mod commits;
 mod handle_counts;
 mod operations;
 mod rebase;
+mod user_attributes;
 
 use std::sync::{Arc, OnceLock};
 
 use cairn_proto::ids::BlobId;
-use cairn_proto::records::{Attributes, ChangeTime, Key, KeyEntry};
+use cairn_proto::records::{Attributes, ChangeTime, Key, KeyEntry, UserAttributes};
 use parking_lot::Mutex;
 use tokio::sync::{Mutex as AsyncMutex, MutexGuard};
 
@@ -74,6 +75,8 @@ pub(super) struct SessionState<S: BlobStore> {
     contents: Contents<S>,
     target: CommitTarget,
     attributes: Attributes,
+    /// The extended attributes that the next commit stores, if they were changed since the last one.
+    user_attributes: Option<UserAttributes>,
     /// The blob that the contents are based on: the last commit, or the blob that the session started from.
     committed: Option<BlobId>,
     /// The key's entry in the store as far as the session knows: its last commit, or the entry that it found at open.
@@ -150,6 +153,7 @@ impl<S: BlobStore> WriteSession<S> {
             contents,
             target: CommitTarget { key, precondition, only_appends: precondition != Precondition::Absent && !shadows },
             attributes,
+            user_attributes: None,
             committed,
             shadows,
             is_dirty: committed.is_none(),

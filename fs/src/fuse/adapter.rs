@@ -8,6 +8,7 @@ mod listing;
 mod locks;
 mod names;
 mod replies;
+mod symlinks;
 
 use std::ffi::OsStr;
 use std::io;
@@ -184,8 +185,9 @@ impl<S: BlobStore> Filesystem for Adapter<S> {
         self.make_directory(parent, name, mode, owner, reply);
     }
 
-    fn symlink(&self, _: &Request, _: INodeNo, _: &OsStr, _: &Path, _: Owner, reply: ReplyEntry) {
-        reply.error(errno(&FsError::NotPermitted { what: "a symbolic link" }));
+    fn symlink(&self, _: &Request, parent: INodeNo, name: &OsStr, target: &Path, owner: Owner, reply: ReplyEntry) {
+        let owner = self.files.owner_in(Inode::from_raw(parent.0), owner.uid, owner.gid);
+        self.make_symlink(parent, name, target, owner, reply);
     }
 
     fn link(&self, _: &Request, _: INodeNo, _: INodeNo, _: &OsStr, reply: ReplyEntry) {
@@ -196,8 +198,8 @@ impl<S: BlobStore> Filesystem for Adapter<S> {
         self.remove_directory(parent, name, reply);
     }
 
-    fn readlink(&self, _: &Request, _: INodeNo, reply: ReplyData) {
-        reply.error(Errno::EINVAL);
+    fn readlink(&self, _: &Request, inode: INodeNo, reply: ReplyData) {
+        self.read_symlink(inode, reply);
     }
 
     fn unlink(&self, _request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
@@ -357,8 +359,8 @@ impl<S: BlobStore> Filesystem for Adapter<S> {
         self.runner.run(Self::on_inode("statfs", inode), operation, move |found| reply_space(found, reply));
     }
 
-    fn setxattr(&self, _: &Request, _: INodeNo, _: &OsStr, _: &[u8], _: i32, _: u32, reply: ReplyEmpty) {
-        reply.error(errno(&FsError::Unsupported { what: "setting an extended attribute" }));
+    fn setxattr(&self, _: &Request, inode: INodeNo, name: &OsStr, value: &[u8], flags: i32, _: u32, reply: ReplyEmpty) {
+        self.set_extended_attribute(inode, name, value, flags, reply);
     }
 
     fn getxattr(&self, _: &Request, inode: INodeNo, name: &OsStr, size: u32, reply: ReplyXattr) {
@@ -369,8 +371,8 @@ impl<S: BlobStore> Filesystem for Adapter<S> {
         self.extended_attribute_names(inode, size, reply);
     }
 
-    fn removexattr(&self, _: &Request, _: INodeNo, _: &OsStr, reply: ReplyEmpty) {
-        reply.error(errno(&FsError::Unsupported { what: "removing an extended attribute" }));
+    fn removexattr(&self, _: &Request, inode: INodeNo, name: &OsStr, reply: ReplyEmpty) {
+        self.remove_extended_attribute(inode, name, reply);
     }
 
     fn fallocate(

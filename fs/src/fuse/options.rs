@@ -22,7 +22,9 @@ impl ShownAttributes {
     pub(super) fn apply_to(self, mut file: FileAttributes) -> FileAttributes {
         file.attributes.uid = self.uid.unwrap_or(file.attributes.uid);
         file.attributes.gid = self.gid.unwrap_or(file.attributes.gid);
-        file.attributes.mode = self.umask.map_or(file.attributes.mode, |umask| 0o777 & !umask);
+        // The permissions of a link have no effect, and its mode includes its type.
+        let umask = self.umask.filter(|_| !file.attributes.is_symlink());
+        file.attributes.mode = umask.map_or(file.attributes.mode, |umask| 0o777 & !umask);
         file
     }
 }
@@ -33,8 +35,8 @@ impl ShownAttributes {
 pub struct MountOptions {
     /// Whether other users may access the mount, subject to file permissions.
     pub allow_other: bool,
-    /// Whether to expose the `user.cairn.*` extended attributes. This makes the kernel send an extra attribute request
-    /// with every write.
+    /// Whether to expose the `user.cairn.*` extended attributes. This makes the kernel request `security.capability`
+    /// before it writes to a file.
     pub shows_extended_attributes: bool,
     /// Timeout of a request that makes no progress.
     pub deadline: Duration,

@@ -12,6 +12,7 @@ use cairn_proto::records::{Attributes, ChangeTime, Key, KeyEntry, StampedEntry};
 use tokio::time::Instant;
 
 use super::file_io::end_session;
+use super::symlinks::check_not_symlink;
 use super::{FileSystem, stale_if_key_changed};
 use crate::client::{ClientError, Precondition};
 use crate::filesystem::attributes::{FileAttributes, new_attributes};
@@ -433,6 +434,7 @@ impl<S: BlobStore> FileSystem<S> {
             return Ok(joined);
         }
         let StampedEntry { entry, changed, .. } = self.store.stamped_entry(key).await?.ok_or(FsError::LookAgain)?;
+        check_not_symlink(&entry)?;
         self.store.check_rights(key, REPLACE_RIGHTS).await?;
         let segment = self.begin(key, Precondition::None, self.options.layout).await?;
         let opening = SessionParams {
@@ -464,6 +466,7 @@ impl<S: BlobStore> FileSystem<S> {
         }
         let blob = Arc::new(self.store.open(key).await?.ok_or(FsError::LookAgain)?);
         let StampedEntry { entry, changed, .. } = blob.stamped_entry();
+        check_not_symlink(&entry)?;
         let precondition = Precondition::Blob(entry.blob);
         let mut contents = Contents::from_blob(self.store.clone(), self.budget.clone(), blob.clone());
         if writes {

@@ -60,7 +60,11 @@ impl<S: BlobStore> SessionState<S> {
         // The source blob can be omitted if it is the blob that the key already points to.
         let source = self.contents.source().filter(|blob| self.target.precondition != Precondition::Blob(*blob));
         let change = FileChange { number: self.new_file, appends, source };
-        let entry = match self.store.commit(commit, change).await {
+        let committed = match &self.user_attributes {
+            Some(user_attributes) => self.store.commit_with_user_attributes(commit, change, user_attributes).await,
+            None => self.store.commit(commit, change).await,
+        };
+        let entry = match committed {
             Ok(entry) => entry,
             Err(error) => {
                 // A segment that stayed readable is aborted with the contents.
@@ -77,6 +81,7 @@ impl<S: BlobStore> SessionState<S> {
         self.committed = Some(blob);
         (self.target.precondition, self.target.only_appends) = (Precondition::Blob(blob), true);
         self.shadows = false;
+        self.user_attributes = None;
         self.is_dirty = false;
         Ok(())
     }

@@ -87,6 +87,9 @@ pub(super) const fn time_to_live(file: &FileAttributes) -> Duration {
 }
 
 pub(super) fn kind(file: &FileAttributes) -> FileType {
+    if file.attributes.is_symlink() {
+        return FileType::Symlink;
+    }
     if file.inode.is_directory() { FileType::Directory } else { FileType::RegularFile }
 }
 

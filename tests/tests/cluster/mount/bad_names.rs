@@ -33,7 +33,7 @@ fn mount_rejects_unsupported_operations() {
     assert_errno(fs::remove_file(mount.join("missing")), Errno::ENOENT);
     assert_errno(fs::rename(mount.join("missing"), mount.join("other")), Errno::ENOENT);
     assert_errno(fs::create_dir(mount.join("folder")), Errno::EPERM);
-    assert_errno(symlink("file", mount.join("symbolic")), Errno::EPERM);
+    assert_errno(symlink("elsewhere", &file), Errno::EEXIST);
     assert_errno(fs::hard_link(&file, mount.join("hard")), Errno::EPERM);
     let fifo = mknod(&mount.join("fifo"), SFlag::S_IFIFO, Mode::S_IRUSR, 0);
     assert_eq!(fifo, Err(Errno::EPERM));
