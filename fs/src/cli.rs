@@ -10,6 +10,7 @@ mod debug;
 mod dev;
 #[cfg(test)]
 mod help_examples;
+mod hex;
 mod leading_options;
 mod maintenance;
 mod master;

@@ -3,12 +3,11 @@
 //! Format 1, written by release 7cf1506, has only file lines. Format 2 begins with a [`Header`] and ends with the
 //! checksum of all earlier lines. These numbers are independent of the cluster's data format.
 
-use std::fmt::Write;
-
 use serde::{Deserialize, Serialize};
 
 use super::saved_file::SavedFile;
 use super::scope::Scope;
+use crate::cli::hex::{from_hex, to_hex};
 
 /// The list format version that new backups use.
 pub(super) const FORMAT: u32 = 2;
@@ -69,18 +68,12 @@ impl Record {
 
 impl SavedValue {
     pub(super) fn new(key: String, value: &[u8]) -> Self {
-        let mut hex = String::with_capacity(2 * value.len());
-        for byte in value {
-            write!(hex, "{byte:02x}").expect("writing to a string cannot fail");
-        }
-        Self { key, hex }
+        Self { key, hex: to_hex(value) }
     }
 
     /// Decodes the value. Fails with the reason if it is not hexadecimal.
     pub(super) fn bytes(&self) -> Result<Vec<u8>, String> {
-        let byte = |start| u8::from_str_radix(self.hex.get(start..start + 2)?, 16).ok();
-        let bytes: Option<Vec<u8>> = (0..self.hex.len()).step_by(2).map(byte).collect();
-        bytes.ok_or_else(|| format!("the value of {:?} is not hexadecimal", self.key))
+        from_hex(&self.hex).ok_or_else(|| format!("the value of {:?} is not hexadecimal", self.key))
     }
 }
 

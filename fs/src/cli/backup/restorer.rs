@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use cairn_codec::Layout;
-use cairn_proto::records::Key;
+use cairn_proto::records::{Key, UserAttributeChange, UserAttributes};
 use tokio::fs::File;
 
 use super::directory::BackupDirectory;
@@ -12,7 +12,7 @@ use super::list_format::SavedValue;
 use super::saved_file::SavedFile;
 use crate::cli::output::Failure;
 use crate::cli::sparse_file::{HoleCursor, Piece};
-use crate::client::{BlobWriter, Client, ClientError, FoundBlob, Precondition};
+use crate::client::{BlobWriter, Client, ClientError, FoundBlob, Precondition, UserAttributeError};
 
 pub(super) struct Restorer<'a> {
     pub(super) client: &'a Client,
@@ -92,8 +92,26 @@ impl Restorer<'_> {
             Action::Replace => self.upload(key, file, Precondition::Blob(found.entry().blob)).await,
             Action::SetAttributes => {
                 self.client.set_attributes(&key, found.entry().blob, file.attributes()).await?;
+                self.set_user_attributes(&key, file, &found).await?;
                 Ok(RestoreOutcome::StoredFile { size: file.size, lost_layout: false })
             }
+        }
+    }
+
+    fn user_attributes(&self, file: &SavedFile) -> Result<UserAttributes, Failure> {
+        file.user_attributes().map_err(|why| self.directory.failure(why))
+    }
+
+    async fn set_user_attributes(&self, key: &Key, file: &SavedFile, found: &FoundBlob) -> Result<(), Failure> {
+        let saved = self.user_attributes(file)?;
+        if saved == *found.user_attributes() {
+            return Ok(());
+        }
+        let change = UserAttributeChange::ReplaceAll(saved);
+        match self.client.change_user_attributes(key, found.entry().file, &change).await {
+            Ok(_) => Ok(()),
+            Err(UserAttributeError::Client(error)) => Err(error.into()),
+            Err(UserAttributeError::Fault(fault)) => Err(self.directory.failure(fault.to_string())),
         }
     }
 
@@ -110,10 +128,13 @@ impl Restorer<'_> {
     }
 
     async fn compare(&self, file: &SavedFile, found: &FoundBlob) -> Result<Comparison, Failure> {
-        let same_bytes = self.has_same_bytes(file, found).await?;
+        // Only a commit changes the type, so a link and a file never count as having the same contents.
+        let same_type = found.entry().attributes.is_symlink() == file.attributes().is_symlink();
+        let same_bytes = self.has_same_bytes(file, found).await? && same_type;
         Ok(Comparison {
             same_bytes,
-            same_attributes: found.entry().attributes == file.attributes(),
+            same_attributes: found.entry().attributes == file.attributes()
+                && *found.user_attributes() == self.user_attributes(file)?,
             is_readable: same_bytes && self.has_enough_chunks(found).await?,
         })
     }
@@ -163,6 +184,7 @@ impl Restorer<'_> {
         // Opening with `Absent` would reserve the key, so a killed restore would block the next restore until its
         // session expires.
         let mut writer = self.client.writer(key, Precondition::None, layout);
+        writer.set_user_attributes(self.user_attributes(file)?);
         if let Err(failure) = self.write_verified(file, &mut writer).await {
             writer.abort().await;
             return Err(failure);

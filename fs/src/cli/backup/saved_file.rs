@@ -2,10 +2,12 @@
 
 use cairn_codec::{InvalidLayout, Layout};
 use cairn_proto::ids::BlobId;
-use cairn_proto::records::{Attributes, Key, wire_layout};
+use cairn_proto::records::{Attributes, Key, LINK_TARGET_LIMIT_BYTES, UserAttributes, wire_layout};
+use cairn_proto::wire;
 use serde::{Deserialize, Serialize};
 
 use super::fingerprint::Fingerprint;
+use crate::cli::hex::{from_hex, to_hex};
 use crate::client::FoundBlob;
 
 /// The metadata of one file in a backup.
@@ -25,6 +27,18 @@ pub(super) struct SavedFile {
     /// The file's layout. `None` for an empty file, and in format 1 lists.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     layout: Option<SavedLayout>,
+    /// A field of its own, so that an older release refuses the line instead of restoring a regular file.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    symlink: bool,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    xattrs: Vec<SavedAttribute>,
+}
+
+/// An extended attribute. Neither its name nor its value need be text.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+struct SavedAttribute {
+    name_hex: String,
+    hex: String,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -45,11 +59,14 @@ impl SavedFile {
             cell_bytes: layout.cell_size_bytes,
             stripe_bytes: layout.stripe_size_bytes,
         });
+        let xattrs = found.user_attributes().iter();
+        let xattrs =
+            xattrs.map(|(name, value)| SavedAttribute { name_hex: to_hex(name.as_bytes()), hex: to_hex(value) });
         Self {
             key: key.to_owned(),
             uuid: found.blob().id.to_string(),
             size,
-            mode: attributes.mode,
+            mode: attributes.permissions(),
             uid: attributes.uid,
             gid: attributes.gid,
             mtime_s: attributes.mtime_seconds,
@@ -57,6 +74,8 @@ impl SavedFile {
             digest,
             row_bytes,
             layout,
+            symlink: attributes.is_symlink(),
+            xattrs: xattrs.collect(),
         }
     }
 
@@ -64,19 +83,33 @@ impl SavedFile {
     pub(super) fn validate(&self) -> Result<(), String> {
         Key::check(&self.key).map_err(|error| error.to_string())?;
         self.uuid.parse::<BlobId>().map_err(|error| format!("invalid blob id: {error}"))?;
-        Attributes::try_from(cairn_proto::wire::Attributes::from(self.attributes()))
-            .map_err(|error| error.to_string())?;
+        Attributes::try_from(wire::Attributes::from(self.attributes())).map_err(|error| error.to_string())?;
+        if self.symlink && !(1..=LINK_TARGET_LIMIT_BYTES as u64).contains(&self.size) {
+            return Err(format!("the target of a link must have 1 to {LINK_TARGET_LIMIT_BYTES} bytes"));
+        }
+        self.user_attributes()?;
         self.layout().map(drop).map_err(|error| error.to_string())
     }
 
     pub(super) fn attributes(&self) -> Attributes {
-        Attributes {
+        let attributes = Attributes {
             mode: self.mode,
             uid: self.uid,
             gid: self.gid,
             mtime_seconds: self.mtime_s,
             mtime_nanoseconds: self.mtime_ns,
-        }
+        };
+        attributes.with_type_of(&if self.symlink { attributes.into_symlink() } else { Attributes::default() })
+    }
+
+    /// Decodes the extended attributes. Fails with the reason if they are invalid.
+    pub(super) fn user_attributes(&self) -> Result<UserAttributes, String> {
+        let decode = |saved: &SavedAttribute| {
+            Some(wire::UserAttribute { name: from_hex(&saved.name_hex)?.into(), value: from_hex(&saved.hex)?.into() })
+        };
+        let attributes: Option<_> = self.xattrs.iter().map(decode).collect();
+        let attributes = attributes.ok_or("an extended attribute is not hexadecimal")?;
+        UserAttributes::try_from(wire::UserAttributes { attributes }).map_err(|error| error.to_string())
     }
 
     pub(super) fn layout(&self) -> Result<Option<Layout>, InvalidLayout> {
@@ -106,6 +139,8 @@ impl SavedFile {
             digest: String::new(),
             row_bytes: 16,
             layout: None,
+            symlink: false,
+            xattrs: Vec::new(),
         }
     }
 }

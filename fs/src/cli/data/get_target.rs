@@ -31,10 +31,15 @@ pub(crate) struct RegularTarget {
 }
 
 impl GetTarget {
-    /// Opens the target; `-` is standard output.
+    /// Opens the target; `-` is standard output, the only target for a symbolic link.
     pub(crate) fn create(path: &Path, attributes: &Attributes) -> Result<Self, Failure> {
         if path == Path::new("-") {
             return Ok(Self::Stdout);
+        }
+        // A regular file would hide the type, and a later download would write through a link.
+        if attributes.is_symlink() {
+            let why = "the key is a symbolic link; show its target with cairn stat, or copy it from a mount";
+            return Err(Failure::file("create", path)(io::Error::other(why)));
         }
         match std::fs::metadata(path) {
             Ok(metadata) if !metadata.is_file() => {

@@ -63,6 +63,8 @@ struct ListedKey<'a> {
     size: u64,
     mtime: String,
     uuid: String,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    symlink: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     deleted_at: Option<String>,
 }
@@ -145,6 +147,7 @@ impl<'a> ListedKey<'a> {
             size: entry.size_bytes,
             mtime: mtime(&entry.attributes),
             uuid: entry.blob.to_string(),
+            symlink: entry.attributes.is_symlink(),
             deleted_at: None,
         }
     }
@@ -186,7 +189,7 @@ const LAST_SECOND: i64 = 253_402_300_799;
 const CYCLE_YEARS: i64 = 400;
 const CYCLE_SECONDS: i64 = 146_097 * 86_400;
 
-/// Formats a mode like `ls -l`, for example `-rw-r--r--`. The type is always `-`, because every key is a regular file.
+/// Formats a mode like `ls -l`, for example `-rw-r--r--`.
 fn mode_text(mode: u32) -> String {
     let class = |shift: u32, special: u32, mark: char| {
         let bits = mode >> shift;
@@ -199,7 +202,8 @@ fn mode_text(mode: u32) -> String {
         [if bits & 4 != 0 { 'r' } else { '-' }, if bits & 2 != 0 { 'w' } else { '-' }, execute]
     };
     let classes = [class(6, 0o4000, 's'), class(3, 0o2000, 's'), class(0, 0o1000, 't')];
-    std::iter::once('-').chain(classes.into_iter().flatten()).collect()
+    let kind = if (Attributes { mode, ..Attributes::default() }).is_symlink() { 'l' } else { '-' };
+    std::iter::once(kind).chain(classes.into_iter().flatten()).collect()
 }
 
 #[cfg(test)]
@@ -246,6 +250,7 @@ mod tests {
         assert_eq!(mode_text(0o755), "-rwxr-xr-x");
         assert_eq!(mode_text(0o6711), "-rws--s--x");
         assert_eq!(mode_text(0o1640), "-rw-r----T");
+        assert_eq!(mode_text(0o120_777), "lrwxrwxrwx");
         assert_eq!(mode_text(0), "----------");
     }
 

@@ -1,4 +1,4 @@
-use cairn_proto::records::{Key, KeyEntry};
+use cairn_proto::records::{Key, KeyEntry, UserAttributes};
 use cairn_proto::wire::VersionEnd;
 use clap::Args;
 use serde::Serialize;
@@ -71,7 +71,10 @@ impl RevertArguments {
             return Ok(report(client.restore(key, at_index, Precondition::Absent).await?, true, None));
         };
         let entry = current.entry.entry;
-        if entry == wanted.entry {
+        let attributes = |found: Option<(_, UserAttributes)>| found.map(|(_, attributes)| attributes);
+        if entry == wanted.entry
+            && attributes(client.user_attributes(key).await?) == attributes(view.user_attributes(key).await?)
+        {
             return Ok(report(entry, false, None));
         }
         client.check_replace(key, "revert the file").await?;

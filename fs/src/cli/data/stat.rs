@@ -1,15 +1,17 @@
 mod chunk_status;
 
 use std::collections::HashSet;
+use std::sync::Arc;
 
 use cairn_codec::Digest;
 use cairn_proto::ids::SegmentId;
-use cairn_proto::records::{Extent, Key};
+use cairn_proto::records::{Extent, Key, LINK_TARGET_LIMIT_BYTES};
 use clap::Args;
 use serde::Serialize;
 
 use super::ls::mtime;
 use crate::cli::cluster::ClusterArguments;
+use crate::cli::hex::to_hex;
 use crate::cli::output::{ExitStatus, Failure, console, number, plain_table, plural};
 use crate::client::{Client, ClientError, FoundBlob};
 use chunk_status::{ChunkStatus, chunks_of, spare};
@@ -49,6 +51,21 @@ struct BlobStatus {
     spare: Option<i64>,
     extents: Vec<ExtentStatus>,
     chunks: Vec<ChunkStatus>,
+    /// The target if the key is a symbolic link. Bytes that are not UTF-8 are replaced.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    link_target: Option<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    xattrs: Vec<AttributeStatus>,
+}
+
+/// An extended attribute.
+#[derive(Debug, Serialize)]
+struct AttributeStatus {
+    /// The name. Bytes that are not UTF-8 are replaced.
+    name: String,
+    /// The value if it is UTF-8.
+    value: Option<String>,
+    hex: String,
 }
 
 #[derive(Debug, Serialize)]
@@ -81,7 +98,12 @@ impl StatArguments {
         let key = Key::try_from(self.key.as_str())?;
         let fetch = async |client: &Client| {
             let found = client.look_up(&key).await?.ok_or_else(|| ClientError::KeyNotFound { key: key.to_string() })?;
-            Ok::<_, Failure>(BlobStatus::of(&key, &found))
+            let mut status = BlobStatus::of(&key, &found);
+            if found.entry().attributes.is_symlink() {
+                let target = client.reader(Arc::new(found)).read(0, LINK_TARGET_LIMIT_BYTES).await?;
+                status.link_target = Some(String::from_utf8_lossy(&target).into_owned());
+            }
+            Ok::<_, Failure>(status)
         };
         let status = self.cluster.with_client("stat", fetch).await?;
         console::print_result(self.json, &status, || status.text())
@@ -96,6 +118,11 @@ impl BlobStatus {
         let inline: HashSet<SegmentId> = inline.map(|segment| segment.id).collect();
         let on_nodes = found.segments().iter().filter(|segment| segment.contents.is_none());
         let chunks: Vec<Vec<ChunkStatus>> = on_nodes.map(|segment| chunks_of(found, segment)).collect();
+        let xattrs = found.user_attributes().iter().map(|(name, value)| AttributeStatus {
+            name: String::from_utf8_lossy(name.as_bytes()).into_owned(),
+            value: str::from_utf8(value).ok().map(str::to_owned),
+            hex: to_hex(value),
+        });
         Self {
             key: key.to_string(),
             uuid: blob.id.to_string(),
@@ -105,7 +132,7 @@ impl BlobStatus {
             layout: layout.map(|layout| format!("{}+{}", layout.data(), layout.code())),
             cell_size: layout.map(cairn_codec::Layout::cell_size_bytes),
             stripe_size: layout.map(cairn_codec::Layout::stripe_size_bytes),
-            mode: format!("{:04o}", attributes.mode),
+            mode: format!("{:04o}", attributes.permissions()),
             mtime: mtime(&attributes),
             serial: blob.serial,
             writer_killed_by_signal: Some(blob.writer_killed_by_signal).filter(|signal| *signal > 0),
@@ -122,6 +149,8 @@ impl BlobStatus {
                 })
                 .collect(),
             chunks: chunks.into_iter().flatten().collect(),
+            link_target: None,
+            xattrs: xattrs.collect(),
         }
     }
 
@@ -139,6 +168,11 @@ impl BlobStatus {
             format!("Layout   {layout}"),
             format!("Extents  {}", self.extents.len()),
         ];
+        lines.extend(self.link_target.iter().map(|target| format!("Link to  {}", console::name(target))));
+        lines.extend(self.xattrs.iter().map(|AttributeStatus { name, value, hex }| {
+            let value = value.as_ref().map_or_else(|| format!("0x{hex}"), |text| format!("{text:?}"));
+            format!("Xattr    {}={value}", console::name(name))
+        }));
         lines.extend((self.hole_size > 0).then(|| format!("Holes    {} bytes, not stored", self.hole_size)));
         let inline_extents = self.extents.iter().filter(|extent| extent.kept_by == ExtentLocation::Masters).count();
         if inline_extents > 0 {
@@ -225,6 +259,8 @@ mod tests {
                 state: ChunkState::Down,
                 size: 10,
             }],
+            link_target: None,
+            xattrs: Vec::new(),
         };
         assert_eq!(
             serde_json::to_string(&status).unwrap(),
