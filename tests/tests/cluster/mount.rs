@@ -11,6 +11,7 @@ mod followed_files;
 mod fstab;
 mod killed_mount;
 mod late_responses;
+mod links_and_attributes;
 mod locks;
 mod one_version;
 mod open_files;
