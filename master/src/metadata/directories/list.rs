@@ -6,8 +6,8 @@ use prost::Message;
 
 use super::key_walk::{KeyWalk, VisitedKey};
 use super::marker::Marker;
+use crate::state::State;
 use crate::state::failure::Failure;
-use crate::state::{State, keys};
 
 /// Maximum number of keys and directories in one response.
 const ENTRIES_LIMIT: usize = 10_000;
@@ -84,9 +84,9 @@ fn find_directory(state: &State<'_>, marker: &Marker, at_index: u64) -> Result<O
     let prefix = marker.as_str();
     // The value cache usually has the marker, which saves an iterator.
     if at_index == 0
-        && let Some(found) = state.message(&keys::key(marker.key()))?
+        && let Some(found) = state.stamped_entry(marker.key())?
     {
-        return Ok(Some(listed_directory(prefix, prefix, found.record)));
+        return Ok(Some(listed_directory(prefix, prefix, found.into())));
     }
     let mut walk = open_walk(state, prefix, at_index)?;
     while let Some(VisitedKey { key, entry }) = walk.visit()? {
