@@ -81,10 +81,14 @@ pub enum Operation {
 }
 
 impl Operation {
+    /// Returns whether this is a condition on all records under a prefix.
+    pub(crate) fn is_on_prefix(&self) -> bool {
+        matches!(self, Self::If { expected: Expected::PrefixUnchanged { .. }, .. })
+    }
+
     /// Returns the size limit of a command. Only masters that support conditions on prefixes accept the larger one.
     pub(crate) fn limit_bytes(operations: &[Self]) -> usize {
-        let is_on_prefix = |one: &Self| matches!(one, Self::If { expected: Expected::PrefixUnchanged { .. }, .. });
-        if operations.iter().any(is_on_prefix) { PREFIX_COMMAND_LIMIT_BYTES } else { COMMAND_LIMIT_BYTES }
+        if operations.iter().any(Self::is_on_prefix) { PREFIX_COMMAND_LIMIT_BYTES } else { COMMAND_LIMIT_BYTES }
     }
 
     /// Returns the combined size of the key and value.

@@ -11,8 +11,8 @@ use parking_lot::Mutex;
 use tokio::task::spawn_blocking;
 use uuid::Uuid;
 
-use super::super::apply::{Applied, Overlay, apply};
-use super::super::{Change, KnownMasters, Outcome, Proposal, ReadError, RecentCommands};
+use super::super::apply::{Applied, Overlay, Write, apply};
+use super::super::{Change, KnownMasters, Operation, Outcome, Proposal, ReadError, RecentCommands};
 use super::rpc_convert::{snapshot_meta_from_wire, snapshot_meta_to_wire};
 use super::snapshot::SnapshotFiles;
 use super::{DiskFullRetry, Entry, LogId, SnapshotMeta, StoredMembership, Types};
@@ -39,7 +39,7 @@ pub(crate) struct StateMachine {
 }
 
 /// The Raft metadata stored with the state: log position, membership and deduplication table.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 struct AppliedMetadata {
     position: SnapshotMeta,
     masters: KnownMasters,
@@ -95,10 +95,25 @@ impl StateMachine {
         })
     }
 
-    /// Applies a batch on the calling task, because an unsynced memtable write is cheaper than a thread handoff. After
-    /// an error, nothing more is applied.
+    /// Applies a batch. Unless it is slow, that happens on the calling task, because an unsynced memtable write is
+    /// cheaper than a thread handoff. After an error, nothing more is applied.
     async fn apply_batch(&mut self, batch: Vec<ApplyItem>) -> io::Result<()> {
-        apply_batch(&self.store, &mut self.progress, &self.full_disk, batch).await.map_err(io::Error::other)
+        if batch.iter().any(|(entry, _)| is_slow(entry)) {
+            let (store, mut progress, full_disk) =
+                (Arc::clone(&self.store), self.progress.clone(), self.full_disk.clone());
+            let apply = move || {
+                let mut pending = PendingBatch::new(&store, &mut progress, batch)?;
+                full_disk.retry(|| pending.write(&store, &progress))?;
+                pending.respond();
+                Ok::<_, ReadError>(progress)
+            };
+            self.progress = spawn_blocking(apply).await?.map_err(io::Error::other)?;
+            return Ok(());
+        }
+        let mut pending = PendingBatch::new(&self.store, &mut self.progress, batch).map_err(io::Error::other)?;
+        self.full_disk.retry_async(|| pending.write(&self.store, &self.progress)).await.map_err(io::Error::other)?;
+        pending.respond();
+        Ok(())
     }
 }
 
@@ -157,34 +172,46 @@ impl AppliedMetadata {
     }
 }
 
-/// Writes a batch's data, log position and membership atomically, then responds to the proposers.
-async fn apply_batch(
-    store: &StateStore,
-    progress: &mut AppliedMetadata,
-    full_disk: &DiskFullRetry,
-    items: Vec<ApplyItem>,
-) -> Result<(), ReadError> {
-    let mut responses = Vec::with_capacity(items.len());
-    let (writes, mut changes, numbered) = {
-        let database = store.current();
+/// The effects of a batch that are not stored yet, and the responses that wait for that.
+struct PendingBatch {
+    writes: Vec<Write>,
+    changes: Vec<Change>,
+    numbered: bool,
+    responses: Vec<(Outcome, Option<ApplyResponder<Types>>)>,
+}
+
+impl PendingBatch {
+    fn new(store: &StateStore, progress: &mut AppliedMetadata, items: Vec<ApplyItem>) -> Result<Self, ReadError> {
+        let (database, mut responses) = (store.current(), Vec::with_capacity(items.len()));
         let mut batch = ApplyBatch { overlay: Overlay::new(&*database), changes: Vec::new(), numbered: false };
         for (entry, responder) in items {
-            let outcome = progress.apply(&mut batch, &entry)?;
-            responses.push((outcome, responder));
+            responses.push((progress.apply(&mut batch, &entry)?, responder));
         }
-        (batch.overlay.into_writes(), batch.changes, batch.numbered)
-    };
-    let position = snapshot_meta_to_wire(&progress.position, String::new());
-    let recent = numbered.then_some(&progress.recent);
-    let write = || store.write(&writes, &mut changes, &position, &progress.masters, recent);
-    full_disk.retry_async(write).await?;
-    fail_point!("command-applied");
-    for (outcome, responder) in responses {
-        if let Some(responder) = responder {
-            responder.send(outcome);
+        Ok(Self { writes: batch.overlay.into_writes(), changes: batch.changes, numbered: batch.numbered, responses })
+    }
+
+    /// Writes the data, the log position and the membership atomically. May be repeated after an error.
+    fn write(&mut self, store: &StateStore, progress: &AppliedMetadata) -> Result<(), ReadError> {
+        let position = snapshot_meta_to_wire(&progress.position, String::new());
+        let recent = self.numbered.then_some(&progress.recent);
+        store.write(&self.writes, &mut self.changes, &position, &progress.masters, recent)
+    }
+
+    /// Responds to the proposers.
+    fn respond(self) {
+        fail_point!("command-applied");
+        for (outcome, responder) in self.responses {
+            if let Some(responder) = responder {
+                responder.send(outcome);
+            }
         }
     }
-    Ok(())
+}
+
+/// Returns whether applying an entry may take long enough to delay heartbeats. A condition on a prefix scans it.
+fn is_slow(entry: &Entry) -> bool {
+    let EntryPayload::Normal(command) = &entry.payload else { return false };
+    command.proposal().operations.iter().any(Operation::is_on_prefix)
 }
 
 impl RaftStateMachine<Types> for StateMachine {
