@@ -1,6 +1,6 @@
 //! Checks of the former versions and of the usage of quotas.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use bytes::Bytes;
 use cairn_proto::ids::BlobId;
@@ -10,29 +10,43 @@ use super::keys_and_blobs::{CheckedPage, RECORDS_PER_PAGE};
 use super::problem::Problem;
 use crate::state::failure::StateError;
 use crate::state::history::{TimelineRecord, Version};
-use crate::state::{State, Stored, decode_blob, keys};
+use crate::state::{State, decode_blob, keys};
 
 /// Checks that each version has a blob that counts it, and a place in the timeline, without which it never expires.
 pub(super) fn check_versions(state: &State<'_>, start: &[u8]) -> Result<CheckedPage, StateError> {
     let page = state.page(keys::HISTORY, start, RECORDS_PER_PAGE)?;
     let mut checked = CheckedPage::of(&page);
+    let mut versions = Vec::new();
     for (at, found) in &page {
-        let outcome = check_version(state, at, found).map(|problem| checked.problems.extend(problem));
+        let outcome = Version::decode(at, found).map(|version| versions.push(version));
+        checked.record_damage(outcome.map_err(StateError::from))?;
+    }
+    // One timeline record may list thousands of keys, so it is decoded once for all its versions in the page.
+    versions.sort_by_key(|version| version.until);
+    for group in versions.chunk_by(|one, other| one.until == other.until) {
+        let outcome = check_group(state, group, &mut checked);
         checked.record_damage(outcome)?;
     }
     Ok(checked)
 }
 
-fn check_version(state: &State<'_>, at: &[u8], found: &Stored<Bytes>) -> Result<Option<Problem>, StateError> {
-    let version = Version::decode(at, found)?;
+/// Checks versions that ended with the same command.
+fn check_group(state: &State<'_>, group: &[Version], checked: &mut CheckedPage) -> Result<(), StateError> {
+    let timeline = state.message::<TimelineRecord>(&keys::timeline(group[0].until))?;
+    let ended: HashSet<String> = timeline.into_iter().flat_map(|found| found.record.ended).collect();
+    for version in group {
+        let outcome = check_version(state, version, &ended).map(|problem| checked.problems.extend(problem));
+        checked.record_damage(outcome)?;
+    }
+    Ok(())
+}
+
+fn check_version(state: &State<'_>, version: &Version, ended: &HashSet<String>) -> Result<Option<Problem>, StateError> {
     let (key, blob) = (version.key.to_string(), version.entry.entry.blob);
-    let ended = state.message::<TimelineRecord>(&keys::timeline(version.until))?.map(|found| found.record.ended);
     let fault = match state.blob(blob)? {
         None => "points at a blob without a record",
         Some(found) if found.record.versions == 0 => "points at a blob that counts no versions",
-        Some(_) if !ended.is_some_and(|ended| ended.contains(&key)) => {
-            "is missing from the timeline and will not expire"
-        }
+        Some(_) if !ended.contains(&key) => "is missing from the timeline and will not expire",
         Some(_) => return Ok(None),
     };
     let why = format!("former version {} {fault}", version.since);

@@ -7,8 +7,14 @@ use crate::state::history::{Horizon, Snapshots, TimelineRecord};
 use crate::state::{State, keys};
 use crate::store::StoreSession;
 
-/// Number of versions at which a command accepts no further timeline record. One record has at most 513.
+/// Number of versions at which a command accepts no further timeline record.
 const VERSIONS_PER_COMMAND: usize = 256;
+/// Maximum number of one record's versions that a command drops. Only the rename of a directory ends more.
+const DROPS_PER_RECORD: usize = 1024;
+/// Size of a command's writes at which it stops within a record. The rest of that record must fit in the command too.
+const WRITES_LIMIT_BYTES: usize = 1 << 20;
+/// Number of drops between two checks of that size.
+const DROPS_PER_SIZE_CHECK: usize = 32;
 
 /// The point at which a sweep stops.
 #[derive(Debug, Clone, Copy)]
@@ -42,8 +48,10 @@ pub(super) fn plan_sweep(session: &mut StoreSession, limit: SweepLimit) -> Resul
         if !is_due(&record) || swept.bytes >= limit.bytes {
             break;
         }
-        let mut held = Vec::new();
-        for key in &record.ended {
+        let (mut held, mut remaining) = (Vec::new(), record.ended.iter());
+        while !is_full(session, record.ended.len() - remaining.len() - held.len())
+            && let Some(key) = remaining.next()
+        {
             match expire(session, &snapshots, key, index) {
                 Ok(Some(bytes)) => swept.bytes = swept.bytes.saturating_add(bytes),
                 Ok(None) => held.push(key.clone()),
@@ -56,16 +64,29 @@ pub(super) fn plan_sweep(session: &mut StoreSession, limit: SweepLimit) -> Resul
             }
         }
         swept.records += 1;
-        horizon =
-            Horizon { index: horizon.index.max(index), at_ms: horizon.at_ms.max(record.at_ms), swept_index: index };
+        let is_complete = remaining.len() == 0;
+        let swept_index = if is_complete { index } else { horizon.swept_index };
+        horizon = Horizon { index: horizon.index.max(index), at_ms: horizon.at_ms.max(record.at_ms), swept_index };
+        held.extend(remaining.cloned());
         if held.is_empty() {
             session.delete(keys::timeline(index));
         } else if held.len() < record.ended.len() {
             TimelineRecord { ended: held, ..record }.rewrite(session, index);
         }
+        if !is_complete {
+            break;
+        }
     }
     horizon.write(session);
     Ok(swept)
+}
+
+/// Returns whether the command must leave the rest of a record, of which it has dropped `dropped` versions.
+fn is_full(session: &StoreSession, dropped: usize) -> bool {
+    dropped >= DROPS_PER_RECORD
+        || (dropped > 0
+            && dropped.is_multiple_of(DROPS_PER_SIZE_CHECK)
+            && session.written_bytes() >= WRITES_LIMIT_BYTES)
 }
 
 /// Drops the version of `key` that ended at log `index`, if there is one, and returns the bytes released. Returns

@@ -10,8 +10,8 @@ use cairn_proto::wire::VersionEnd;
 use crate::state::failure::StateError;
 use crate::state::history::{Snapshots, TimelineRecord, Version};
 use crate::state::settings_record::whole_ms;
-use crate::state::{State, keys};
-use crate::store::StoreSession;
+use crate::state::{State, decode, keys};
+use crate::store::{StoreSession, View};
 
 /// The number of newest versions of a key that are never thinned.
 pub(super) const VERSIONS_KEPT_WHOLE: usize = 32;
@@ -25,6 +25,8 @@ const OLDEST_TICK: Duration = Duration::from_hours(24);
 const EXAMINED_LIMIT: usize = 4096;
 /// Maximum number of versions that one command drops.
 const DROPS_PER_COMMAND: usize = 256;
+/// Maximum size of a timeline record that thinning rewrites, so that all rewrites fit in one command.
+const REWRITTEN_LIMIT_BYTES: usize = 16 << 10;
 
 /// Returns whether a version that was current from `start_ms` until just before `end_ms` is kept at `now_ms`.
 fn spans_tick(start_ms: u64, end_ms: u64, now_ms: u64) -> bool {
@@ -75,8 +77,12 @@ fn extend(session: &mut StoreSession, kept: Version, dropped: &Version) -> Resul
 
 /// Records in the timeline that no version of `key` ends at log `index` any more.
 fn remove_end(session: &mut StoreSession, key: &str, index: u64, creates: bool) -> Result<(), StateError> {
-    let Some(found) = State(session).message::<TimelineRecord>(&keys::timeline(index))? else { return Ok(()) };
-    let mut record = found.record;
+    let at = keys::timeline(index);
+    // A larger record, such as that of a directory's rename, keeps the key. Expiry ignores a key without a version.
+    let Some(found) = session.get(&at)?.filter(|found| found.value.len() <= REWRITTEN_LIMIT_BYTES) else {
+        return Ok(());
+    };
+    let mut record: TimelineRecord = decode(&at, &found.value)?;
     record.ended.retain(|other| other != key);
     record.creates |= creates;
     record.rewrite(session, index);
