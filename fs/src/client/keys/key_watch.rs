@@ -20,6 +20,8 @@ const OPERATION: &str = "watch keys";
 const IDLE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Timeout of one attempt to open the watch stream.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(5);
+/// Maximum number of changes in a response that arrives in parts. The masters retain no more.
+const JOINED_CHANGES_LIMIT: usize = 65_536;
 
 /// An event from a [`KeyWatch`].
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -53,6 +55,8 @@ pub struct KeyWatch {
     connection: Arc<Connection>,
     pattern: String,
     messages: Option<MessageStream<wire::WatchResponse>>,
+    /// The changes from the parts of a response whose last part has not arrived on `messages` yet.
+    parts: Vec<wire::KeyChange>,
     has_started: bool,
     /// Log index up to which all changes were reported; `None` before the watch starts or restarts.
     position: Option<u64>,
@@ -73,6 +77,7 @@ impl Client {
             connection: Arc::clone(&self.connection),
             pattern: pattern.to_owned(),
             messages: None,
+            parts: Vec::new(),
             has_started: false,
             position: None,
             is_disconnected: false,
@@ -127,11 +132,24 @@ impl KeyWatch {
         loop {
             let messages = match &mut self.messages {
                 Some(messages) => messages,
-                none => none.insert(open(&self.connection, &self.pattern, self.position).await?),
+                none => {
+                    self.parts.clear();
+                    none.insert(open(&self.connection, &self.pattern, self.position).await?)
+                }
             };
             let received = timeout(IDLE_TIMEOUT, messages.message()).await;
-            if let Ok(Ok(Some(message))) = received {
-                return self.take(message);
+            if let Ok(Ok(Some(mut message))) = received {
+                self.parts.append(&mut message.changes);
+                if !message.continues {
+                    let changes = std::mem::take(&mut self.parts);
+                    return self.take(wire::WatchResponse { changes, ..message });
+                }
+                if self.parts.len() > JOINED_CHANGES_LIMIT {
+                    self.messages = None;
+                    return Err(ClientError::protocol("master", "a response of the watch has too many parts"));
+                }
+                self.received_at = Instant::now();
+                continue;
             }
             self.messages = None;
             if let Ok(Err(status)) = received {
@@ -212,7 +230,7 @@ async fn open(
     pattern: &str,
     after_index: Option<u64>,
 ) -> Result<MessageStream<wire::WatchResponse>, ClientError> {
-    let request = wire::WatchRequest { pattern: pattern.to_owned(), after_index };
+    let request = wire::WatchRequest { pattern: pattern.to_owned(), after_index, joins_parts: true };
     loop {
         let call = Call { what: OPERATION, deadline: Instant::now() + OPEN_TIMEOUT, kind: CallKind::Idempotent };
         let response = connection.masters.call_by(call, |channel| {

@@ -23,7 +23,7 @@ fn change(index: u64, name: &str, kind: ChangeKind) -> wire::KeyChange {
 }
 
 fn message(applied_index: u64, changes: Vec<wire::KeyChange>) -> wire::WatchResponse {
-    wire::WatchResponse { changes, applied_index }
+    wire::WatchResponse { changes, applied_index, continues: false }
 }
 
 fn created(index: u64, name: &str) -> wire::WatchResponse {
@@ -211,4 +211,16 @@ async fn every_page_of_a_listing_is_cached() {
         }
     };
     tokio::time::timeout(Duration::from_mins(1), cached).await.expect("the first page is cached");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn parts_of_a_response_are_joined_unless_the_stream_ends_between_them() {
+    let cluster = FakeCluster::start(small_layout()).await;
+    let part = |name| wire::WatchResponse { continues: true, applied_index: 0, ..created(12, name) };
+    let not_ready = StreamEnd::Refusal(Refusal::NotReady { why: "stopping".to_owned() });
+    script_watch(&cluster.master, vec![message(11, vec![]), part("a")], not_ready);
+    script_watch(&cluster.master, vec![part("a"), part("b"), message(12, vec![])], StreamEnd::Silence);
+    let mut watch = cluster.client().await.watch("");
+    assert_eq!(watch.next().await, Ok(WatchEvent::Begun { applied_index: 11 }));
+    assert_eq!(changes_in(watch.next().await.unwrap()), (vec![(12, "a".to_owned()), (12, "b".to_owned())], 12));
 }

@@ -14,7 +14,7 @@ use crate::state::keys;
 use crate::store::{Command, Epoch, LeaderStatus, Store};
 
 fn watch(world: &TestCluster, pattern: &str, after_index: Option<u64>) -> Watcher {
-    let request = wire::WatchRequest { pattern: pattern.to_owned(), after_index };
+    let request = wire::WatchRequest { pattern: pattern.to_owned(), after_index, joins_parts: false };
     world.leader.watchers().admit(WatchRequest::try_from(request).unwrap()).unwrap()
 }
 
@@ -111,7 +111,7 @@ async fn only_matching_keys_are_delivered() {
     rename(&world, session.0, 5, "photo-1", "gone").await;
     let all = catch_up(&world, &mut watcher).await;
     assert_eq!(changes_of(&all), [("photo-1", Created), ("photo-2", Created), ("photo-1", Removed)]);
-    let malformed = wire::WatchRequest { pattern: "[a".to_owned(), after_index: None };
+    let malformed = wire::WatchRequest { pattern: "[a".to_owned(), ..Default::default() };
     assert!(matches!(WatchRequest::try_from(malformed), Err(Refusal::InvalidRequest { .. })));
 }
 

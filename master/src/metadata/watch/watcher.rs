@@ -1,7 +1,9 @@
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cairn_proto::{Refusal, wire};
+use cairn_proto::{MESSAGE_LIMIT_BYTES, Refusal, wire};
+use prost::Message;
 use tokio::sync::{OwnedSemaphorePermit, watch};
 use tokio::time::{Instant, sleep_until};
 
@@ -17,13 +19,15 @@ use crate::store::{ChangeHistory, ChangePage, HistoryLost, LeaderStatus};
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum number of changes scanned for one message.
 const PAGE_CHANGES: usize = 512;
+/// Number of changes in each part of a response that exceeds the message limit.
+const PART_CHANGES: usize = 2048;
 /// Minimum interval between messages with changes, so that frequent changes are batched.
 const BATCH_INTERVAL: Duration = Duration::from_millis(10);
 
 /// A cursor into the change history for one watch.
 ///
-/// A watcher reads on demand and buffers nothing. So a slow watcher delays no other request, but fails with
-/// `HistoryLost` once the history at its position is dropped.
+/// A watcher reads on demand and buffers at most one response. So a slow watcher delays no other request, but fails
+/// with `HistoryLost` once the history at its position is dropped.
 pub(crate) struct Watcher {
     ledger: Ledger,
     clock: Arc<dyn Clock>,
@@ -31,6 +35,9 @@ pub(crate) struct Watcher {
     noticed: watch::Receiver<u64>,
     leader_status: watch::Receiver<LeaderStatus>,
     pattern: Pattern,
+    joins_parts: bool,
+    /// The unsent parts of the current response.
+    parts: VecDeque<wire::WatchResponse>,
     /// The log index up to which all changes were scanned.
     position: u64,
     progress_at: Instant,
@@ -55,6 +62,8 @@ impl Watcher {
             ledger,
             clock,
             pattern: request.pattern,
+            joins_parts: request.joins_parts,
+            parts: VecDeque::new(),
             progress_at: now,
             next_read_at: now,
             _permit: permit,
@@ -65,18 +74,20 @@ impl Watcher {
     /// or if unread changes were dropped from the history.
     pub(crate) async fn next(&mut self) -> Result<wire::WatchResponse, Failure> {
         loop {
+            if let Some(part) = self.parts.pop_front() {
+                return Ok(part);
+            }
             sleep_until(self.next_read_at).await;
             self.noticed.mark_unchanged();
             let page = self.history.after(self.position, PAGE_CHANGES).map_err(lost)?;
             // Check the lease after reading: if it is still valid, no other master can have committed a change.
             self.ledger.require_leader(self.clock.now())?;
-            if let Some(message) = self.message(&page)? {
-                return Ok(message);
-            }
-            if page.is_cut {
-                tokio::task::yield_now().await;
-            } else {
-                self.wait_for_change().await;
+            match self.message(&page)? {
+                Some(message) if message.encoded_len() <= MESSAGE_LIMIT_BYTES => return Ok(message),
+                Some(message) if self.joins_parts => self.parts = split(&message),
+                Some(message) => return Err(lost(HistoryLost { lost: message.applied_index }).into()),
+                None if page.is_cut => tokio::task::yield_now().await,
+                None => self.wait_for_change().await,
             }
         }
     }
@@ -95,7 +106,7 @@ impl Watcher {
         if !changes.is_empty() && !page.is_cut {
             self.next_read_at = now + BATCH_INTERVAL;
         }
-        Ok(Some(wire::WatchResponse { changes, applied_index: self.position }))
+        Ok(Some(wire::WatchResponse { changes, applied_index: self.position, continues: false }))
     }
 
     /// Waits until any key changes, the election status changes, or a progress message is due.
@@ -108,6 +119,13 @@ impl Watcher {
             () = sleep_until(due) => {}
         }
     }
+}
+
+/// Splits a response into parts that fit the message limit. The last part has only the log index.
+fn split(message: &wire::WatchResponse) -> VecDeque<wire::WatchResponse> {
+    let part = |changes: &[_]| wire::WatchResponse { changes: changes.to_vec(), applied_index: 0, continues: true };
+    let last = wire::WatchResponse { applied_index: message.applied_index, ..Default::default() };
+    message.changes.chunks(PART_CHANGES).map(part).chain([last]).collect()
 }
 
 fn lost(lost: HistoryLost) -> Refusal {

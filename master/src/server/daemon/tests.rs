@@ -310,7 +310,7 @@ async fn watch_streams_changes_and_ends_with_a_redirect() {
     let client = MetadataClient::new(channel(&master).await);
     let watch = || {
         let mut client = client.clone();
-        async move { client.watch(wire::WatchRequest { pattern: "a*".into(), after_index: None }).await }
+        async move { client.watch(wire::WatchRequest { pattern: "a*".into(), ..Default::default() }).await }
     };
     let mut messages = retry_until_ready(watch).await.into_inner();
     let begin = messages.message().await.unwrap().unwrap();
