@@ -26,11 +26,11 @@ impl Connection {
     {
         match call().await {
             Err(ClientError::Refused { why, .. }) if why == UNSUPPORTED => {
-                // Only the elected master responds to this request, whatever the client's rights are.
-                let request = wire::GetStatusRequest::default();
-                self.overview("find the elected master", wire::metadata_client::MetadataClient::GET_STATUS, request)
-                    .await?;
-                call().await
+                // Only the elected master accepts or denies a listing.
+                match self.list_page(wire::ListRequest { limit: 1, ..Default::default() }).await {
+                    Ok(_) | Err(ClientError::AccessDenied { .. }) => call().await,
+                    Err(error) => Err(error),
+                }
             }
             result => result,
         }
