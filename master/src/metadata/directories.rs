@@ -7,6 +7,8 @@ mod manager;
 mod marker;
 mod remove;
 mod rename;
+#[cfg(test)]
+mod tests;
 mod touch;
 
 pub(crate) use manager::Directories;

@@ -3,6 +3,7 @@
 mod cluster_settings;
 mod command_line;
 mod config_check;
+mod directories;
 mod key_values;
 mod library;
 mod option_formats;

@@ -253,3 +253,14 @@ async fn explicit_layout_overrides_the_default() {
     segment.abort().await;
     assert_eq!(cluster.master.state.lock().aborted.len(), 1);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn master_without_directory_calls_causes_a_clear_error() {
+    let cluster = FakeCluster::start(small_layout()).await;
+    let client = cluster.client().await;
+    let listed = client.view().list_directory("", None, 1).await.map(drop);
+    for result in [listed, client.remove_directory(&key("a/")).await.map(drop)] {
+        let error = result.unwrap_err();
+        assert!(matches!(&error, ClientError::Refused { why, .. } if why.contains("upgrade all masters")), "{error}");
+    }
+}

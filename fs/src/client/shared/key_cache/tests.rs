@@ -141,3 +141,18 @@ fn listing_does_not_evict_cached_keys() {
     assert_eq!((known.get(&first.0), known.get(&last.0)), (Some(first.1), None));
     assert_eq!(known.get(&key("used")), Some(used));
 }
+
+#[test]
+fn change_of_a_prefix_drops_its_keys_and_rejects_older_responses() {
+    for index in [Some(13), None] {
+        let (known, first) = (watched_cache(), entry());
+        for name in ["a", "a/", "a/x"] {
+            known.insert(&key(name), 12, first);
+        }
+        known.mark_prefixes_changed(&["a/"], index);
+        known.insert(&key("a/late"), 12, first);
+        assert_eq!(["a", "a/", "a/x", "a/late"].map(|name| known.get(&key(name))), [Some(first), None, None, None]);
+        known.insert(&key("a/x"), 13, first);
+        assert_eq!(known.get(&key("a/x")), Some(first));
+    }
+}

@@ -1,0 +1,84 @@
+//! Renames at the limits, and the jobs that later read their records.
+
+use std::time::Duration;
+
+use cairn_proto::ids::BlobId;
+use cairn_proto::records::{DIRECTORY_RENAME_LIMIT, Key};
+use cairn_proto::wire::DirectoryOutcome::{Done, TooLarge};
+use cairn_proto::{MESSAGE_LIMIT_BYTES, Refusal, wire};
+use prost::Message;
+
+use super::{DAY, create, ledger, rename, with_keys};
+use crate::fakes::{KeyClient, refusal};
+use crate::metadata::watch::WatchRequest;
+use crate::state::{State, encode, keys};
+use crate::store::Command;
+
+/// Fills `a/` with `count` empty files whose keys have `key_bytes` bytes. One command is faster than a commit each.
+async fn filled(period: Duration, count: usize, key_bytes: usize) -> KeyClient {
+    let client = with_keys(period, &[]).await;
+    let name = |number: usize| format!("a/{number:0width$}", width = key_bytes - 2);
+    let (ledger, entry) = (ledger(&client), create(&client, &name(0)).await);
+    let blob = State(ledger.view().unwrap().as_ref()).blob(BlobId::from_wire(&entry.blob).unwrap()).unwrap();
+    let (blob, mut command) = (wire::Blob::from(&blob.unwrap().record), Command::new());
+    for key in (1..count).map(name) {
+        let id = BlobId::generate();
+        let entry = wire::KeyEntry { blob: id.to_wire(), ..entry.clone() };
+        command.put(keys::key(&Key::try_from(key.as_str()).unwrap()), encode(&entry));
+        command.put(keys::blob(id), encode(&wire::Blob { id: id.to_wire(), key, ..blob.clone() }));
+    }
+    ledger.commit(command).await.unwrap();
+    client
+}
+
+#[tokio::test(start_paused = true)]
+async fn largest_rename_with_long_paths_is_watched_checked_and_expired() {
+    let client = filled(Duration::from_mins(1), DIRECTORY_RENAME_LIMIT, 200).await;
+    let watch = |joins_parts| {
+        let request = WatchRequest::try_from(wire::WatchRequest { joins_parts, ..Default::default() }).unwrap();
+        client.world.leader.watchers().admit(request).unwrap()
+    };
+    let (mut joining, mut older) = (watch(true), watch(false));
+    assert_eq!(rename(&client, "a/", "b/").await.unwrap(), Done);
+    assert!(matches!(refusal(older.next().await), Refusal::HistoryLost { .. }));
+    let mut changes = 0;
+    loop {
+        let part = joining.next().await.unwrap();
+        assert!(part.encoded_len() <= MESSAGE_LIMIT_BYTES);
+        changes += part.changes.len();
+        if !part.continues {
+            assert_eq!((changes, part.applied_index), (2 * DIRECTORY_RENAME_LIMIT, client.index()));
+            break;
+        }
+    }
+    assert_eq!(client.fsck().await, []);
+
+    create(&client, "b/one-more").await;
+    assert_eq!(rename(&client, "b/", "c/").await.unwrap(), TooLarge);
+    let counts = || [keys::HISTORY, keys::MOVED, b"key/b/"].map(|prefix| client.world.count(prefix));
+    assert_eq!(counts(), [DIRECTORY_RENAME_LIMIT, DIRECTORY_RENAME_LIMIT, DIRECTORY_RENAME_LIMIT + 1]);
+    let index = client.index();
+    client.pass(Duration::from_mins(2)).await;
+    assert_eq!((counts(), client.world.count(keys::TIMELINE)), ([0, 0, DIRECTORY_RENAME_LIMIT + 1], 0));
+    assert!(client.index() > index + 10, "expiry needs many small commands");
+}
+
+#[tokio::test(start_paused = true)]
+async fn rename_whose_records_exceed_a_command_is_too_large() {
+    let client = filled(DAY, 4000, 1000).await;
+    assert_eq!(rename(&client, "a/", "b/").await.unwrap(), TooLarge);
+    assert_eq!([b"key/a/".as_slice(), b"key/b/", keys::HISTORY].map(|prefix| client.world.count(prefix)), [4000, 0, 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn keys_that_are_renamed_often_are_thinned_and_expire() {
+    let client = filled(Duration::from_mins(5), 20, 1000).await;
+    for _ in 0..40 {
+        assert_eq!([rename(&client, "a/", "b/").await.unwrap(), rename(&client, "b/", "a/").await.unwrap()], [Done; 2]);
+    }
+    client.pass(Duration::from_secs(1)).await;
+    assert!(client.world.count(keys::HISTORY) < 80 * 20);
+    assert_eq!(client.fsck().await, []);
+    client.pass(Duration::from_mins(6)).await;
+    assert_eq!([keys::HISTORY, keys::MOVED, keys::TIMELINE].map(|prefix| client.world.count(prefix)), [0; 3]);
+}

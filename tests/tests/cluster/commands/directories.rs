@@ -1,0 +1,102 @@
+//! Goal: the library's directory calls are atomic on real masters, and the largest rename causes no election.
+
+use std::time::Instant;
+
+use cairn_fs::client::{
+    Client, ClientOptions, DIRECTORY_RENAME_LIMIT, DirectoryChange, DirectoryTouch, FoundDirectory, Key, KeyWatch,
+    WatchEvent,
+};
+use cairn_proto::records::ChangeTime;
+use cairn_proto::wire::GetLeaderRequest;
+use cairn_proto::wire::metadata_client::MetadataClient;
+use cairn_tests::{ClusterOptions, DevCluster, Machine};
+use futures_util::{StreamExt, stream};
+
+fn key(text: &str) -> Key {
+    Key::try_from(text).unwrap()
+}
+
+async fn connect(cluster: &DevCluster) -> Client {
+    Client::connect(ClientOptions::new(cluster.addresses(), "test")).await.unwrap()
+}
+
+/// Returns the epoch of the elected master's lease, which every election raises.
+async fn epoch(address: &str) -> u64 {
+    use cairn_proto::transport::{DirectChannel, Liveness, TcpConnector};
+    let channel = DirectChannel::new(std::sync::Arc::new(TcpConnector), address, Liveness::STANDARD).unwrap();
+    MetadataClient::new(channel).get_leader(GetLeaderRequest {}).await.unwrap().into_inner().lease.unwrap().epoch
+}
+
+async fn started_watch(client: &Client) -> KeyWatch {
+    let mut watch = client.watch("");
+    assert!(matches!(watch.next().await.unwrap(), WatchEvent::Begun { .. }));
+    watch
+}
+
+#[test]
+fn largest_directory_is_renamed_in_one_watched_command_without_an_election() {
+    let _machine = Machine::exclusive();
+    let cluster = DevCluster::start(ClusterOptions::default().nodes(1).layout("1+0"));
+    let elected = cluster.address(&cluster.elected());
+    tokio::runtime::Runtime::new().unwrap().block_on(async {
+        let client = connect(&cluster).await;
+        let (blobs, view) = (client.blobs(), client.view());
+        let name = |number: usize| format!("old/{}/{number:0150}", number % 10);
+        let names = (1..DIRECTORY_RENAME_LIMIT).map(name).chain(["old/".to_owned()]);
+        stream::iter(names).for_each_concurrent(64, async |name| drop(blobs.put(&name, "").await.unwrap())).await;
+
+        let mut watch = started_watch(&client).await;
+        let file = key(&name(1));
+        assert_eq!(view.find_name(&key(&format!("{file}/"))).await.unwrap().file, client.known_stamped_entry(&file));
+        assert!(client.known_entry(&file).is_some());
+        let (before, started) = (epoch(&elected).await, Instant::now());
+        assert_eq!(client.rename_directory(&key("old/"), &key("new/"), true).await, Ok(DirectoryChange::Done));
+        println!("renamed {DIRECTORY_RENAME_LIMIT} keys in {:?}", started.elapsed());
+        assert_eq!(client.known_entry(&file), None);
+        let changes = loop {
+            match watch.next().await.unwrap() {
+                WatchEvent::Changes { changes, .. } if !changes.is_empty() => break changes,
+                event => assert!(!matches!(event, WatchEvent::HistoryLost { .. })),
+            }
+        };
+        assert_eq!(changes.len(), 2 * DIRECTORY_RENAME_LIMIT);
+        assert!(changes.iter().all(|change| change.index == changes[0].index) && client.made_change(changes[0].index));
+
+        assert_eq!(view.find_name(&key("old/")).await.unwrap().directory, None);
+        let page = view.list_directory("new/", None, 100).await.unwrap();
+        assert_eq!((page.keys.len(), page.directories.len(), page.continue_after), (1, 10, None));
+        assert_eq!(page.directories[0], (key("new/0/"), FoundDirectory::default()));
+        let (marker, entry) = page.keys[0].clone();
+        let time = ChangeTime(entry.changed.0 + 1);
+        client
+            .touch_directories(&[DirectoryTouch { marker: marker.clone(), file: entry.entry.file, time }])
+            .await
+            .unwrap();
+        assert_eq!(client.known_entry(&marker), None);
+        assert_eq!(view.find_name(&marker).await.unwrap().directory.unwrap().marker.unwrap().changed, time);
+
+        blobs.put("new/one-more", "").await.unwrap();
+        assert_eq!(client.rename_directory(&marker, &key("old/"), true).await, Ok(DirectoryChange::TooLarge));
+        assert_eq!(client.remove_directory(&marker).await, Ok(DirectoryChange::NotEmpty));
+        rename_while_a_writer_creates_keys(&client, &connect(&cluster).await).await;
+        assert_eq!(epoch(&elected).await, before);
+    });
+    cluster.run(&["fsck"]).expect_success();
+}
+
+/// Each key must end up in exactly one of the two directories, and the writer must not starve the rename.
+async fn rename_while_a_writer_creates_keys(client: &Client, writer: &Client) {
+    let (renamed, created) = (std::cell::Cell::new(false), std::cell::Cell::new(0));
+    let write = async |task: usize| {
+        while !renamed.get() {
+            writer.blobs().put(&format!("new/0/late-{task}-{}", created.replace(created.get() + 1)), "").await.unwrap();
+        }
+    };
+    let rename = async {
+        assert_eq!(client.rename_directory(&key("new/0/"), &key("moved/"), true).await, Ok(DirectoryChange::Done));
+        renamed.set(true);
+    };
+    tokio::join!(stream::iter(0..8).for_each_concurrent(None, &write), rename);
+    assert_eq!(client.blobs().list("*/late-*").count().await, created.get());
+    assert_eq!(client.list("new/0/0*", None, 1).await.unwrap().keys, []);
+}
