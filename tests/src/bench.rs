@@ -22,6 +22,7 @@ pub use comparison::{clean_up_when_stdin_closes, compare, run_in_directory};
 pub use heartbeats::{HeartbeatsError, HeartbeatsOptions, HeartbeatsReport, HeartbeatsResult};
 pub use heartbeats::{SimulationError, measure_heartbeats, simulate_nodes};
 pub use history::{HistoryBenchError, HistoryOptions, HistoryReport, measure_history};
+pub use keys::{DirectoryResult, measure_directory};
 pub use keys::{KeysError, KeysOptions, KeysReport, KeysResult, RequestResults, create_keys, measure_keys};
 pub use kv::{KvError, KvOptions, KvReport, Measurement, compare_kv};
 pub use memory_mount::serve_memory_mount;

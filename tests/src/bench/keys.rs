@@ -2,6 +2,7 @@
 
 pub(super) mod concurrent;
 pub(super) mod create;
+mod directory;
 mod report;
 mod requests;
 
@@ -15,6 +16,7 @@ use crate::binary::profile_directory;
 use crate::resident_memory::{current_bytes, peak_bytes};
 use crate::{ClusterOptions, DevCluster, Mount};
 pub use create::create_keys;
+pub use directory::{DirectoryResult, measure_directory};
 pub use report::KeysReport;
 pub use requests::RequestResults;
 use requests::Requests;

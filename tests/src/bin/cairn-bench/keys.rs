@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use cairn_tests::bench::{KeysOptions, KeysResult, measure_keys};
+use cairn_tests::bench::{KeysOptions, KeysResult, measure_directory, measure_keys};
 use clap::Args;
 
 use crate::BenchError;
@@ -19,16 +19,23 @@ pub(crate) struct KeysArguments {
     /// Number of commits per round; each round also makes four times as many lookups
     #[arg(long, default_value_t = 4000)]
     requests: u32,
-    /// Directory for bench-keys.md and bench-keys.json [default: `bench` next to this executable]
+    /// Also time the listing of 10 subdirectories with this many keys below them, against none
+    #[arg(long, value_name = "KEYS")]
+    keys_below: Option<u32>,
+    /// Directory for the results, such as bench-keys.md and bench-keys.json [default: `bench` next to this executable]
     #[arg(long)]
     output: Option<PathBuf>,
 }
 
 impl KeysArguments {
     pub(crate) fn run(self) -> Result<(), BenchError> {
-        let Self { keys, rounds, requests, output } = self;
+        let Self { keys, rounds, requests, keys_below, output } = self;
         let report = measure_keys(&KeysOptions { keys, rounds, requests }, &mut show_keys)?;
-        Ok(publish(output, &report.markdown(), |directory| report.write(directory))?)
+        publish(output.clone(), &report.markdown(), |directory| report.write(directory))?;
+        if let Some(result) = keys_below.map(measure_directory).transpose()? {
+            publish(output, &result.markdown(), |directory| result.write(directory))?;
+        }
+        Ok(())
     }
 }
 
