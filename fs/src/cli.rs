@@ -61,9 +61,9 @@ enum Command {
     Mount(mount::MountArguments),
     /// Unmount a directory and wait until pending writes are stored
     Umount(mount::UmountArguments),
-    /// Upload a file atomically
+    /// Upload a file atomically, or a directory tree
     Put(data::PutArguments),
-    /// Download a blob to a file and verify its digest
+    /// Download a blob to a file and verify its digest, or download a directory tree
     Get(data::GetArguments),
     /// Write blobs, or a byte range of each, to standard output
     Cat(data::CatArguments),
@@ -73,7 +73,7 @@ enum Command {
     Stat(data::StatArguments),
     /// Delete keys
     Rm(data::RmArguments),
-    /// Rename a key
+    /// Rename a key or a directory
     Mv(data::MvArguments),
     /// Bring deleted files back from the history; existing keys are never changed
     Undelete(data::UndeleteArguments),

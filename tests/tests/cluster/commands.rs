@@ -7,4 +7,5 @@ mod directories;
 mod key_values;
 mod library;
 mod option_formats;
+mod trees;
 mod watch;

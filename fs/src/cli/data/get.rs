@@ -1,18 +1,20 @@
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use cairn_proto::records::Key;
 use clap::Args;
 
 use super::get_target::GetTarget;
+use super::get_tree::TreeDownload;
 use crate::cli::cluster::CopyArguments;
 use crate::cli::output::{ExitStatus, Failure, Progress, console};
 use crate::cli::point::AtArguments;
-use crate::client::Client;
+use crate::client::{Client, FoundBlob};
 
 /// Arguments of `cairn get`.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Examples:\n  cairn get photo.jpg\n  cairn get photos/a.jpg /tmp/copy.jpg\n  cairn get notes.txt --at 2h"
+    after_help = "Examples:\n  cairn get photo.jpg\n  cairn get photos/a.jpg /tmp/copy.jpg\n  cairn get notes.txt --at 2h\n  cairn get -r www ./site"
 )]
 pub(crate) struct GetArguments {
     /// Key to read
@@ -20,6 +22,11 @@ pub(crate) struct GetArguments {
 
     /// Destination file or directory; `-` for standard output [default: the last component of the key]
     file: Option<PathBuf>,
+
+    /// Download the keys under KEY/ into the directory FILE, with modes, times, links and user.* attributes; an empty KEY
+    /// means all keys
+    #[arg(short, long)]
+    recursive: bool,
 
     #[command(flatten)]
     at: AtArguments,
@@ -34,6 +41,11 @@ impl GetArguments {
     }
 
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
+        if self.recursive {
+            let download = TreeDownload::new(&self.key, self.file)?;
+            let run = async |client: &Client| download.run(&self.at.view(client).await?).await;
+            return Ok(self.copying.cluster().with_client("get", run).await?.finish("get"));
+        }
         let key = Key::try_from(self.key)?;
         let path = target_path(&key, self.file)?;
         self.copying.cluster().with_client("get", async |client| fetch(client, &self.at, &key, &path).await).await?;
@@ -56,7 +68,17 @@ fn target_path(key: &Key, given: Option<PathBuf>) -> Result<PathBuf, Failure> {
 async fn fetch(client: &Client, at: &AtArguments, key: &Key, path: &Path) -> Result<(), Failure> {
     let blob = at.find(&at.view(client).await?, key).await?;
     let mut progress = Progress::new(key.as_str(), Some(blob.blob().size_bytes));
-    let mut target = GetTarget::create(path, &blob.entry().attributes)?;
+    let target = GetTarget::create(path, &blob.entry().attributes)?;
+    download(client, blob, target, &mut progress).await
+}
+
+/// Writes the verified contents of `blob` to `target`, and completes the target.
+pub(super) async fn download(
+    client: &Client,
+    blob: Arc<FoundBlob>,
+    mut target: GetTarget,
+    progress: &mut Progress,
+) -> Result<(), Failure> {
     let reader = client.reader(blob);
     let mut rows = reader.verified_rows();
     loop {

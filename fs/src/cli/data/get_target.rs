@@ -92,9 +92,15 @@ impl GetTarget {
 }
 
 impl RegularTarget {
-    fn create(path: PathBuf, attributes: &Attributes) -> Result<Self, Failure> {
+    /// Starts a file that will replace whatever is at `path`. A symbolic link there is replaced, not followed.
+    pub(super) fn create(path: PathBuf, attributes: &Attributes) -> Result<Self, Failure> {
         let file = AtomicFile::create(&path);
         Ok(Self { file: file.map_err(Failure::file("create", path.clone()))?, path, attributes: *attributes })
+    }
+
+    /// Returns the file, which has no name yet.
+    pub(super) fn as_file(&self) -> &File {
+        self.file.as_file()
     }
 
     fn finish(self) -> Result<(), Failure> {
@@ -108,7 +114,8 @@ impl RegularTarget {
     }
 }
 
-fn modified(attributes: &Attributes) -> SystemTime {
+/// Returns the modification time, or the start of 1970 if the system cannot represent it.
+pub(super) fn modified(attributes: &Attributes) -> SystemTime {
     let nanoseconds = Duration::from_nanos(attributes.mtime_nanoseconds.into());
     let seconds = Duration::from_secs(attributes.mtime_seconds.unsigned_abs());
     let epoch = SystemTime::UNIX_EPOCH;

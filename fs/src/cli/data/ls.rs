@@ -1,7 +1,7 @@
 use std::time::{Duration, SystemTime};
 
 use bytesize::ByteSize;
-use cairn_proto::records::{Attributes, Key, KeyEntry};
+use cairn_proto::records::{Attributes, DELIMITER, Key, KeyEntry};
 use clap::Args;
 use serde::Serialize;
 
@@ -9,7 +9,7 @@ use super::deleted_files::{DeletedFiles, nothing_deleted};
 use crate::cli::cluster::ClusterArguments;
 use crate::cli::output::{ExitStatus, Failure, console, precise_time};
 use crate::cli::point::{AtArguments, parse_point};
-use crate::client::{Client, ClientError, Point};
+use crate::client::{Client, ClientError, FoundDirectory, Point};
 
 /// Number of keys per list request.
 const LIST_PAGE_SIZE: u32 = 1000;
@@ -18,12 +18,16 @@ const LIST_PAGE_SIZE: u32 = 1000;
 #[derive(Debug, Args)]
 #[command(disable_help_flag = true)]
 #[command(
-    after_help = "Examples:\n  cairn ls\n  cairn ls -l -h 'photos/*'\n  cairn ls --at 10m\n  cairn ls --deleted --since 1h"
+    after_help = "Examples:\n  cairn ls\n  cairn ls -l -h 'photos/*'\n  cairn ls -d photos/\n  cairn ls --at 10m\n  cairn ls --deleted --since 1h"
 )]
 #[allow(clippy::struct_excessive_bools, reason = "the flags are independent options")]
 pub(crate) struct LsArguments {
     /// Glob pattern matched against the whole key (`*`, `?`, `[..]`, `{a,b}`) [default: all keys]
     pattern: Option<String>,
+
+    /// Treat PATTERN as a literal prefix, and show each subdirectory as one line instead of its keys
+    #[arg(short, long, conflicts_with = "deleted")]
+    directory: bool,
 
     /// Also show mode, owner, group, size and modification time
     #[arg(short)]
@@ -69,6 +73,17 @@ struct ListedKey<'a> {
     deleted_at: Option<String>,
 }
 
+/// The line of `ls -d --json` for a subdirectory. It has a time and a blob id only if its marker exists.
+#[derive(Debug, Serialize)]
+struct ListedDirectory<'a> {
+    key: &'a str,
+    directory: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    mtime: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    uuid: Option<String>,
+}
+
 impl LsArguments {
     pub(crate) fn subject(&self) -> String {
         self.pattern
@@ -85,6 +100,8 @@ impl LsArguments {
         let pattern = self.pattern.as_deref().unwrap_or_default();
         let found = if self.deleted {
             self.list_deleted(client, pattern).await?
+        } else if self.directory {
+            self.list_directory(client, pattern).await?
         } else {
             self.list_keys(client, pattern).await?
         };
@@ -109,6 +126,42 @@ impl LsArguments {
             if after.is_none() {
                 return Ok(found);
             }
+        }
+    }
+
+    /// Prints the keys and subdirectories under `prefix` in one order. Returns false if there are none.
+    async fn list_directory(&self, client: &Client, prefix: &str) -> Result<bool, Failure> {
+        let (view, mut after, mut found) = (self.at.view(client).await?, None, false);
+        loop {
+            let page = view.list_directory(prefix, after.as_ref(), LIST_PAGE_SIZE).await?;
+            found |= !page.keys.is_empty() || !page.directories.is_empty();
+            let mut directories = page.directories.iter().peekable();
+            for (key, stamped) in &page.keys {
+                while let Some((name, directory)) = directories.next_if(|(name, _)| name < key) {
+                    self.print_directory(name, directory)?;
+                }
+                // The directory's own marker is not one of its entries, unless it has data.
+                if !key.as_str().ends_with(DELIMITER) || stamped.entry.size_bytes > 0 {
+                    self.print(key, &stamped.entry, None)?;
+                }
+            }
+            directories.try_for_each(|(name, directory)| self.print_directory(name, directory))?;
+            after = page.continue_after;
+            if after.is_none() {
+                return Ok(found);
+            }
+        }
+    }
+
+    fn print_directory(&self, key: &Key, directory: &FoundDirectory) -> Result<(), Failure> {
+        let marker = directory.marker.map(|marker| marker.entry);
+        if self.json {
+            let (mtime, uuid) = marker.map(|marker| (mtime(&marker.attributes), marker.blob.to_string())).unzip();
+            console::json(&ListedDirectory { key: key.as_str(), directory: true, mtime, uuid })
+        } else if self.long {
+            console::line(long_directory_line(key, marker.as_ref(), self.human))
+        } else {
+            console::line(console::name(key.as_str()))
         }
     }
 
@@ -160,6 +213,14 @@ fn long_line(key: &Key, entry: &KeyEntry, time: &str, human: bool) -> String {
     let mode = mode_text(attributes.mode);
     let key = console::name(key.as_str());
     format!("{mode} {:>5} {:>5} {size:>12} {time} {key}", attributes.uid, attributes.gid)
+}
+
+/// Formats a subdirectory in the columns of [`long_line`]. Without a marker, it has no attributes to show.
+fn long_directory_line(key: &Key, marker: Option<&KeyEntry>, human: bool) -> String {
+    match marker {
+        Some(marker) => format!("d{}", &long_line(key, marker, &short_mtime(&marker.attributes), human)[1..]),
+        None => format!("d????????? {0:>5} {0:>5} {0:>12} {0:>10} {0:>8} {1}", "-", console::name(key.as_str())),
+    }
 }
 
 /// Formats the modification time in UTC, without fractions of a second.

@@ -1,19 +1,24 @@
 use cairn_proto::records::Key;
 use clap::Args;
 
+use super::tree_copy::directory_prefix;
 use crate::cli::cluster::ClusterArguments;
 use crate::cli::output::{ExitStatus, Failure, console};
-use crate::client::Client;
+use crate::client::{Client, DirectoryChange};
 
 /// Arguments of `cairn mv`.
 #[derive(Debug, Args)]
-#[command(after_help = "Example:\n  cairn mv draft.txt final.txt")]
+#[command(after_help = "Examples:\n  cairn mv draft.txt final.txt\n  cairn mv -r photos/new photos/2026")]
 pub(crate) struct MvArguments {
     /// Key to rename
     old: String,
 
     /// New key; replaced atomically if it exists
     new: String,
+
+    /// Rename the directory OLD/ to NEW/ with all its keys, atomically; NEW/ must be absent or empty
+    #[arg(short, long)]
+    recursive: bool,
 
     /// Fail if the new key exists
     #[arg(short = 'n')]
@@ -29,9 +34,24 @@ impl MvArguments {
     }
 
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
+        if self.recursive {
+            return self.rename_directory().await;
+        }
         let (old, new) = (Key::try_from(self.old)?, Key::try_from(self.new)?);
         let rename = async |client: &Client| client.rename(&old, &new, self.no_replace).await;
         self.cluster.with_client("mv", rename).await?;
         Ok(ExitStatus::Done)
+    }
+
+    async fn rename_directory(&self) -> Result<ExitStatus, Failure> {
+        let (old, new) = (Key::try_from(directory_prefix(&self.old))?, Key::try_from(directory_prefix(&self.new))?);
+        let rename = async |client: &Client| client.rename_directory(&old, &new, self.no_replace).await;
+        match self.cluster.with_client("mv", rename).await? {
+            DirectoryChange::Done => Ok(ExitStatus::Done),
+            DirectoryChange::NotEmpty => {
+                Err(Failure::Exists(format!("the directory {:?} is not empty; choose another name", new.as_str())))
+            }
+            DirectoryChange::TooLarge => Err(Failure::DirectoryTooLarge),
+        }
     }
 }

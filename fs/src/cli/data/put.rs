@@ -1,11 +1,12 @@
 use std::path::{Path, PathBuf};
 
 use cairn_codec::Layout;
-use cairn_proto::records::{Key, KeyEntry};
+use cairn_proto::records::{Key, KeyEntry, UserAttributes};
 use clap::Args;
 use serde::Serialize;
 
 use super::put_source::PutSource;
+use super::put_tree::TreeUpload;
 use crate::cli::cluster::CopyArguments;
 use crate::cli::output::{ExitStatus, Failure, Progress, console};
 use crate::cli::sparse_file::Piece;
@@ -13,10 +14,12 @@ use crate::client::{BlobWriter, Client, ClientError, Precondition};
 
 /// Size of the buffer for reading the source.
 const READ_BYTES: usize = 1 << 20;
+/// Size of that buffer for a small file, which may still grow or report a wrong size.
+const MIN_READ_BYTES: usize = 16 << 10;
 
 /// Arguments of `cairn put`.
 #[derive(Debug, Args)]
-#[command(after_help = "Examples:\n  cairn put photo.jpg\n  cairn put - notes < notes.txt")]
+#[command(after_help = "Examples:\n  cairn put photo.jpg\n  cairn put - notes < notes.txt\n  cairn put -r ./site www")]
 pub(crate) struct PutArguments {
     /// File to upload; `-` for standard input
     file: PathBuf,
@@ -24,11 +27,16 @@ pub(crate) struct PutArguments {
     /// Destination key [default: the file's name]
     key: Option<String>,
 
+    /// Upload the contents of the directory FILE under KEY/, with modes, times, links and user.* attributes; an empty KEY
+    /// means the top level
+    #[arg(short, long)]
+    recursive: bool,
+
     /// Number of data and code chunks [default: the cluster's layout]
     #[arg(long, value_name = "N+M")]
     layout: Option<Layout>,
 
-    /// Print the key, blob id and size as JSON
+    /// Print the key, blob id and size as JSON; with -r, the totals
     #[arg(long)]
     json: bool,
 
@@ -37,10 +45,12 @@ pub(crate) struct PutArguments {
 }
 
 /// The client, key and layout of an upload.
-struct Destination<'a> {
-    client: &'a Client,
-    key: &'a Key,
-    layout: Option<Layout>,
+pub(super) struct Destination<'a> {
+    pub(super) client: &'a Client,
+    pub(super) key: &'a Key,
+    pub(super) layout: Option<Layout>,
+    /// The file's extended attributes. With `None`, an overwritten file keeps its own.
+    pub(super) user_attributes: Option<UserAttributes>,
 }
 
 /// The output of `put --json`.
@@ -57,11 +67,19 @@ impl PutArguments {
     }
 
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
+        if self.recursive {
+            let upload = TreeUpload::new(&self.file, self.key.as_deref(), self.layout)?;
+            let report = self.copying.cluster().with_client("put", async |client| upload.run(client).await).await?;
+            if self.json {
+                console::json(&report)?;
+            }
+            return Ok(report.finish("put"));
+        }
         let key = key(&self.file, self.key.as_deref())?;
         let mut source = PutSource::open(&self.file).await?;
         let client = self.copying.cluster().connect("put").await?;
         let mut progress = Progress::new(key.as_str(), source.size_bytes());
-        let to = Destination { client: &client, key: &key, layout: self.layout };
+        let to = Destination { client: &client, key: &key, layout: self.layout, user_attributes: None };
         let stored = to.store(&mut source, &mut progress).await;
         drop(progress);
         client.close().await;
@@ -95,7 +113,7 @@ fn key(file: &Path, given: Option<&str>) -> Result<Key, Failure> {
 impl Destination<'_> {
     /// Uploads the source. If the target nodes or the session are lost, retries once, provided that the source is
     /// seekable.
-    async fn store(&self, source: &mut PutSource, progress: &mut Progress) -> Result<KeyEntry, Failure> {
+    pub(super) async fn store(&self, source: &mut PutSource, progress: &mut Progress) -> Result<KeyEntry, Failure> {
         match self.store_once(source, progress).await {
             Err(Failure::Client(error)) if can_retry_upload(&error) && source.can_restart() => {
                 let key = console::name_in_message(self.key.as_str());
@@ -110,6 +128,9 @@ impl Destination<'_> {
 
     async fn store_once(&self, source: &mut PutSource, progress: &mut Progress) -> Result<KeyEntry, Failure> {
         let mut writer = self.client.writer(self.key.clone(), Precondition::None, self.layout);
+        if let Some(user_attributes) = &self.user_attributes {
+            writer.set_user_attributes(user_attributes.clone());
+        }
         match copy(source, &mut writer, progress).await {
             Ok(()) => Ok(writer.commit(source.attributes()).await?),
             Err(failure) => {
@@ -126,7 +147,8 @@ fn can_retry_upload(error: &ClientError) -> bool {
 }
 
 async fn copy(source: &mut PutSource, writer: &mut BlobWriter, progress: &mut Progress) -> Result<(), Failure> {
-    let mut buffer = vec![0; READ_BYTES];
+    let size_bytes = source.size_bytes().and_then(|size| usize::try_from(size).ok()).unwrap_or(READ_BYTES);
+    let mut buffer = vec![0; size_bytes.clamp(MIN_READ_BYTES, READ_BYTES)];
     loop {
         match source.read(&mut buffer).await? {
             Piece::Data(length) => {

@@ -88,7 +88,8 @@ impl PutSource {
     }
 }
 
-fn file_attributes(metadata: &std::fs::Metadata) -> Attributes {
+/// Returns the mode, owner and modification time of a local file.
+pub(super) fn file_attributes(metadata: &std::fs::Metadata) -> Attributes {
     Attributes {
         mode: metadata.mode() & 0o7777,
         uid: metadata.uid(),

@@ -136,7 +136,7 @@ async fn recode_file(
 }
 
 /// Returns whether the next file would fail for the same reason.
-fn stops_all_files(error: &ClientError) -> bool {
+pub(super) fn stops_all_files(error: &ClientError) -> bool {
     let is_full = matches!(error, ClientError::NoSpace { .. }) && !error.is_quota_exceeded();
     is_full
         || error.is_no_answer()

@@ -102,6 +102,13 @@ pub(crate) enum Failure {
     /// A part of the work must wait for another change. The message includes the next step.
     #[error("{0}")]
     Incomplete(String),
+    /// A directory has too many keys for an atomic rename.
+    #[error(
+        "the directory is too large for one atomic rename (at most {} keys, fewer if they are very long); nothing was \
+         changed; rename its subdirectories one at a time",
+        crate::client::DIRECTORY_RENAME_LIMIT
+    )]
+    DirectoryTooLarge,
     /// The cluster did not become ready.
     #[error("not ready: {0}")]
     NotReady(String),
@@ -174,6 +181,7 @@ impl Failure {
             Self::Dev(error) => error.exit_status(),
             Self::File { .. }
             | Self::Backup { .. }
+            | Self::DirectoryTooLarge
             | Self::Input(_)
             | Self::Output(_)
             | Self::Processor(_)

@@ -13,6 +13,8 @@ pub(crate) struct Progress {
     bar: ProgressBar,
     started: Instant,
     may_show: bool,
+    /// Whether this is a handle to the bar of a larger operation.
+    is_part: bool,
 }
 
 impl Progress {
@@ -20,7 +22,7 @@ impl Progress {
     pub(crate) fn new(subject: &str, total: Option<u64>) -> Self {
         let bar = ProgressBar::with_draw_target(total, ProgressDrawTarget::hidden()).with_style(style(total.is_some()));
         bar.set_message(console::name_in_message(subject).into_owned());
-        Self { bar, started: Instant::now(), may_show: console::can_draw_progress() }
+        Self { bar, started: Instant::now(), may_show: console::can_draw_progress(), is_part: false }
     }
 
     /// Creates a counter for an unknown number of items.
@@ -28,7 +30,18 @@ impl Progress {
         let bar = ProgressBar::with_draw_target(None, ProgressDrawTarget::hidden());
         let style = ProgressStyle::with_template("{pos} {msg}").expect("the template is a constant");
         let bar = bar.with_style(style).with_message(subject.to_owned());
-        Self { bar, started: Instant::now(), may_show: console::can_draw_progress() }
+        Self { bar, started: Instant::now(), may_show: console::can_draw_progress(), is_part: false }
+    }
+
+    /// Returns a handle through which one of several concurrent transfers advances this bar.
+    pub(crate) fn part(&self) -> Self {
+        Self { bar: self.bar.clone(), started: self.started, may_show: self.may_show, is_part: true }
+    }
+
+    /// Replaces the text before the bar.
+    pub(crate) fn set_subject(&mut self, subject: String) {
+        self.bar.set_message(subject);
+        self.show_after_delay();
     }
 
     /// Sets the number of completed bytes or items.
@@ -55,15 +68,19 @@ impl Progress {
         }
     }
 
-    /// Resets the progress to zero.
+    /// Resets the progress to zero. A part leaves the bar as it is, so that bytes count again when they are resent.
     pub(crate) fn restart(&mut self) {
-        self.bar.reset();
+        if !self.is_part {
+            self.bar.reset();
+        }
     }
 }
 
 impl Drop for Progress {
     fn drop(&mut self) {
-        self.bar.finish_and_clear();
+        if !self.is_part {
+            self.bar.finish_and_clear();
+        }
     }
 }
 
