@@ -157,6 +157,9 @@ impl DevCluster {
         if self.options.secure {
             command.arg("--secure");
         }
+        if self.options.directories {
+            command.arg("--directories");
+        }
         if self.options.mounted {
             fs::create_dir_all(self.mount_path()).expect("failed to write to the test directory");
             command.arg("--mount").arg(self.mount_path());

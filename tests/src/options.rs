@@ -7,12 +7,14 @@ use crate::watchdog::MAX_LIFETIME;
 /// The configuration of a [`DevCluster`](crate::DevCluster). The default matches `cairn dev`, without a mount.
 #[derive(Debug, Clone)]
 #[must_use]
+#[allow(clippy::struct_excessive_bools, reason = "each is a flag of `cairn dev`")]
 pub struct ClusterOptions {
     pub(crate) masters: usize,
     pub(crate) nodes: usize,
     pub(crate) devices: usize,
     pub(crate) layout: String,
     pub(crate) mounted: bool,
+    pub(crate) directories: bool,
     pub(crate) write_once: bool,
     pub(crate) secure: bool,
     pub(crate) max_lifetime: Duration,
@@ -27,6 +29,7 @@ impl Default for ClusterOptions {
             devices: 1,
             layout,
             mounted: false,
+            directories: false,
             write_once: false,
             secure: false,
             max_lifetime: MAX_LIFETIME,
@@ -91,5 +94,11 @@ impl ClusterOptions {
     pub fn mounted(mut self) -> Self {
         self.mounted = true;
         self
+    }
+
+    /// Makes `cairn dev` mount the cluster with directories.
+    pub fn mounted_with_directories(mut self) -> Self {
+        self.directories = true;
+        self.mounted()
     }
 }

@@ -27,7 +27,8 @@ use up::UpArguments;
 
 /// Arguments of `cairn dev`.
 #[derive(Debug, Args)]
-#[command(after_help = "Examples:\n  cairn dev --mount ./blobs\n  cairn dev --daemon --layout 6+3\n  cairn dev stop")]
+#[command(after_help = "Examples:\n  cairn dev --mount ./blobs\n  cairn dev --mount ./files --directories\n  \
+                        cairn dev --daemon --layout 6+3\n  cairn dev stop")]
 pub(crate) struct DevArguments {
     /// Directory for the cluster's configuration, data and logs
     #[arg(long, global = true, value_name = "DIR", default_value = "./cairn-dev")]

@@ -3,6 +3,7 @@
 mod cluster_settings;
 mod command_line;
 mod config_check;
+mod dev_directories;
 mod directories;
 mod key_values;
 mod library;

@@ -76,6 +76,9 @@ pub(crate) fn daemons(directory: &ClusterDirectory, settings: &DevSettings) -> V
 
 fn mount_options(directory: &ClusterDirectory, settings: &DevSettings, http: &str) -> Vec<OsString> {
     let mut options = vec!["-o".into(), format!("http={http}").into()];
+    if settings.directories {
+        options.extend(["-o".into(), "directories".into()]);
+    }
     // Otherwise an access key from the user's own configuration could apply.
     options.extend(["--config".into(), directory.client_config().into()]);
     if settings.secure {

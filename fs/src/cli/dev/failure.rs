@@ -29,6 +29,9 @@ pub(crate) enum DevFailure {
     /// The cluster is already mounted at a different path.
     #[error("the cluster is already mounted at {}", .0.display())]
     MountedElsewhere(PathBuf),
+    /// The running mount would have to be restarted to turn directories on or off.
+    #[error("cannot turn directories on or off while the cluster is mounted at {}", .0.display())]
+    MountedWithOtherView(PathBuf),
     /// The cluster has no daemon with the given name.
     #[error("unknown daemon {name:?}; the cluster has {known}")]
     UnknownDaemon {
@@ -79,6 +82,7 @@ impl DevFailure {
             | Self::Busy { .. }
             | Self::NotRunning(_)
             | Self::MountedElsewhere(_)
+            | Self::MountedWithOtherView(_)
             | Self::Process { .. }
             | Self::ExitedEarly { .. }
             | Self::StopTimeout(_) => ExitStatus::Failed,
@@ -91,7 +95,7 @@ impl DevFailure {
             Self::Port(PortError::InUse { .. }) => Some("choose other ports with --base-port P"),
             Self::NotClusterDirectory(_) => Some("choose a new directory with --dir DIR"),
             Self::NoCluster(_) => Some("start one with: cairn dev --dir DIR"),
-            Self::Busy { .. } | Self::MountedElsewhere(_) => Some("stop it with: cairn dev stop --dir DIR"),
+            Self::Busy { .. } | Self::MountedElsewhere(_) | Self::MountedWithOtherView(_) => Some("stop it with: cairn dev stop --dir DIR"),
             Self::NotRunning(_) | Self::StartTimeout { .. } => Some("cairn dev status"),
             _ => None,
         }

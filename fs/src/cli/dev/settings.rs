@@ -44,6 +44,9 @@ pub(crate) struct DevSettings {
     /// The mount point, if the cluster has a mount.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) mount: Option<PathBuf>,
+    /// Whether the mount shows keys as paths. It is omitted if false, so that earlier releases can read the file.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) directories: bool,
 }
 
 /// The policy for writes to an existing key.
@@ -78,6 +81,7 @@ pub(crate) struct RequestedSettings {
     pub(crate) overwrite: Option<OverwritePolicy>,
     pub(crate) secure: bool,
     pub(crate) mount: Option<PathBuf>,
+    pub(crate) directories: Option<bool>,
 }
 
 /// An error in the settings requested for a dev cluster.
@@ -141,12 +145,13 @@ impl RequestedSettings {
             overwrite: self.overwrite.unwrap_or_default(),
             secure: self.secure,
             mount: self.mount,
+            directories: self.directories.unwrap_or(false),
         };
         settings.check(&layout)?;
         Ok(settings)
     }
 
-    /// Applies the request to an existing cluster. Only the mount point can change, and nodes can be added.
+    /// Applies the request to an existing cluster. Only the mount can change, and nodes can be added.
     ///
     /// Layout, cell size and overwrite policy are compared with their values at creation, ignoring any later `cairn
     /// settings set`, so that the same command line always restarts the cluster.
@@ -178,7 +183,9 @@ impl RequestedSettings {
             return Err(SettingsError::FewerNodes { existing: existing.nodes, requested: nodes });
         }
         check_count("nodes", nodes, MAX_NODES)?;
-        Ok(DevSettings { nodes, mount: self.mount.or_else(|| existing.mount.clone()), ..existing.clone() })
+        let mount = self.mount.or_else(|| existing.mount.clone());
+        let directories = self.directories.unwrap_or(existing.directories);
+        Ok(DevSettings { nodes, mount, directories, ..existing.clone() })
     }
 
     fn full_layout(&self) -> Result<Layout, SettingsError> {
@@ -362,8 +369,25 @@ mod tests {
     }
 
     #[test]
+    fn directories_are_kept_until_turned_off() {
+        let request = |directories| RequestedSettings { directories, ..RequestedSettings::default() };
+        let on = request(Some(true)).apply(&existing()).unwrap();
+        assert!(on.directories);
+        assert_eq!(request(Some(true)).create(7000).unwrap(), on);
+        assert_eq!(request(None).apply(&on).unwrap(), on);
+        assert_eq!(request(Some(false)).apply(&on).unwrap(), existing());
+    }
+
+    #[test]
+    fn flat_cluster_has_the_settings_of_earlier_releases() {
+        let text = toml::to_string(&existing()).unwrap();
+        assert!(!text.contains("directories"), "{text}");
+        assert_eq!(toml::from_str::<DevSettings>(&text).unwrap(), existing());
+    }
+
+    #[test]
     fn settings_round_trip_through_toml() {
-        let settings = DevSettings { mount: Some("/mnt/blobs".into()), ..existing() };
+        let settings = DevSettings { mount: Some("/mnt/blobs".into()), directories: true, ..existing() };
         assert_eq!(toml::from_str::<DevSettings>(&toml::to_string(&settings).unwrap()).unwrap(), settings);
     }
 }

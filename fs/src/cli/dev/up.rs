@@ -25,6 +25,7 @@ const START_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Options of `cairn dev` without a subcommand.
 #[derive(Debug, Args)]
+#[allow(clippy::struct_excessive_bools, reason = "each is a command-line flag")]
 pub(crate) struct UpArguments {
     /// Number of masters, at most 9; fixed when the cluster is created [default: 3]
     #[arg(long, value_name = "COUNT")]
@@ -62,6 +63,14 @@ pub(crate) struct UpArguments {
     #[arg(long, value_name = "PATH")]
     mount: Option<PathBuf>,
 
+    /// Show the key a/b/c as a path in the mount, like `cairn mount -o directories`; kept for later starts
+    #[arg(long, overrides_with = "no_directories")]
+    directories: bool,
+
+    /// Show all keys in one flat directory again
+    #[arg(long)]
+    no_directories: bool,
+
     /// Exit once the cluster is ready, and leave it running in the background
     #[arg(long)]
     daemon: bool,
@@ -80,6 +89,7 @@ impl UpArguments {
             overwrite: self.overwrite,
             secure: self.secure,
             mount: self.mount.map(absolute).transpose()?,
+            directories: (self.directories || self.no_directories).then_some(self.directories),
         })
     }
 }
@@ -131,7 +141,7 @@ fn prepare_cluster(
     let (settings, ports) = match directory.settings()? {
         Some(existing) => {
             let settings = requested.apply(&existing).map_err(DevFailure::from)?;
-            refuse_to_move_mount(directory, &existing, &settings)?;
+            refuse_to_change_running_mount(directory, &existing, &settings)?;
             let idle = stopped_daemon_ports(directory, &settings)?;
             (settings, PortReservation::reserve_again(idle).map_err(DevFailure::from)?)
         }
@@ -148,9 +158,9 @@ fn prepare_cluster(
     Ok((settings, ports))
 }
 
-/// Fails if the mount point changes while the mount is running. The mount's process is identified by its path, so it
-/// could no longer be found.
-fn refuse_to_move_mount(
+/// Fails if the mount's settings change while it is running. The mount's process is identified by its path, so it
+/// could no longer be found, and it reads its options only at startup.
+fn refuse_to_change_running_mount(
     directory: &ClusterDirectory,
     existing: &DevSettings,
     settings: &DevSettings,
@@ -158,7 +168,13 @@ fn refuse_to_move_mount(
     let (Some(now), Some(then)) = (&settings.mount, &existing.mount) else { return Ok(()) };
     let mount = daemons(directory, existing).into_iter().find(|daemon| daemon.kind == DaemonKind::Mount);
     let is_running = mount.map(|mount| mount.process(directory)).transpose()?.flatten().is_some();
-    if now != then && is_running { Err(DevFailure::MountedElsewhere(then.clone())) } else { Ok(()) }
+    if is_running && now != then {
+        return Err(DevFailure::MountedElsewhere(then.clone()));
+    }
+    if is_running && settings.directories != existing.directories {
+        return Err(DevFailure::MountedWithOtherView(then.clone()));
+    }
+    Ok(())
 }
 
 /// Creates the mount point. Succeeds if a stale mount covers the directory.
@@ -282,8 +298,14 @@ fn startup_summary(
     let dir = dir_option(directory, here);
     let masters = settings.master_addresses().join(",");
     let mut lines = vec![String::new()];
-    if let Some(mount) = &settings.mount {
-        lines.push(format!(" Mounted    {}", mount.display()));
+    match (&settings.mount, settings.directories) {
+        (Some(mount), true) => lines.push(format!(" Mounted    {} (with directories)", mount.display())),
+        (Some(mount), false) => {
+            lines.push(format!(" Mounted    {}", mount.display()));
+            lines.push("            as one flat directory; start with --directories to allow mkdir".to_owned());
+        }
+        (None, true) => lines.push(" Mounted    nowhere; --directories needs --mount PATH".to_owned()),
+        (None, false) => {}
     }
     lines.push(format!(" Masters    {masters}"));
     lines.push(format!(" Status     http://127.0.0.1:{}", settings.master_http_port(1)));
@@ -295,6 +317,9 @@ fn startup_summary(
         }
     }
     lines.push(match &settings.mount {
+        Some(mount) if settings.directories => {
+            format!(" Try        cp -r photos {}/ && cairn ls photos/", mount.display())
+        }
         Some(mount) => format!(" Try        cp photo.jpg {}/ && cairn stat photo.jpg", mount.display()),
         None => " Try        cairn put photo.jpg && cairn stat photo.jpg".to_owned(),
     });
@@ -357,5 +382,18 @@ mod tests {
         let text = startup_summary(&directory, &settings, false, here);
         assert!(text.contains(" Mounted    /mnt/blobs\n") && text.contains("cp photo.jpg /mnt/blobs/"), "{text}");
         assert!(text.contains("cairn dev stop stops everything; data stays in /srv/cairn-dev"), "{text}");
+    }
+
+    #[test]
+    fn hints_fit_the_view_of_the_mount() {
+        let summary = |mount: Option<&str>, directories| {
+            let (mount, directories) = (mount.map(Into::into), Some(directories));
+            let settings = RequestedSettings { mount, directories, ..RequestedSettings::default() }.create(7000);
+            startup_summary(&ClusterDirectory::at(Path::new("/d")).unwrap(), &settings.unwrap(), true, None)
+        };
+        assert!(summary(Some("/m"), false).contains("start with --directories"));
+        assert!(summary(Some("/m"), true).contains("cp -r photos /m/ && cairn ls photos/"));
+        assert!(summary(None, true).contains("--directories needs --mount PATH"));
+        assert!(!summary(None, false).contains("directories"));
     }
 }
