@@ -20,7 +20,7 @@ QUICK := $(WORKSPACE) --profile quick --no-default-features --features cairn-nod
 export RUST_TEST_THREADS ?= $(shell echo $$((2 * $$(nproc) + 2)))
 
 .DEFAULT_GOAL := help
-.PHONY: help setup build install deb quick-build bench-build demo test test-all sim soak recovery fuzz verify bench bench-peers bench-files bench-amplification bench-kv bench-keys bench-history bench-repair fmt fix
+.PHONY: help setup build install deb quick-build bench-build demo test test-all sim soak recovery fuzz verify bench bench-peers bench-files bench-trees bench-amplification bench-kv bench-keys bench-history bench-repair fmt fix
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-19s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -85,6 +85,9 @@ bench-peers: bench-build ## benchmark a mount against GlusterFS, MooseFS and the
 
 bench-files: bench-build ## benchmark files of 16 KiB to 8 MiB against four peers (12 minutes; installs missing peers; needs root); CAIRN=FILE measures another binary
 	$(OTHER_PROGRAM) $(PROGRAMS)/cairn-bench run --suite file-sizes --peers gluster,moosefs,seaweedfs,minio --no-baselines --rounds 2 --minutes 13 $(BENCH)
+
+bench-trees: bench-build ## benchmark unpacking and walking a source tree against four peers (4 minutes; installs missing peers; needs root); CAIRN=FILE measures another binary
+	$(OTHER_PROGRAM) $(PROGRAMS)/cairn-bench run --suite trees --peers gluster,moosefs,seaweedfs,minio --no-baselines --minutes 4 $(BENCH)
 
 bench-amplification: bench-build ## measure the write amplification of 2 MiB files, a recording and scattered writes (needs root); CAIRN=FILE measures another binary
 	$(OTHER_PROGRAM) $(PROGRAMS)/cairn-bench run --suite amplification --no-baselines $(BENCH)

@@ -29,6 +29,7 @@ mod system_under_test;
 mod table_text;
 mod targets;
 mod test_data;
+mod tree_workload;
 mod verdicts;
 mod work_directory;
 mod workload_size;
@@ -172,8 +173,12 @@ impl<'options> Comparison<'options> {
             ));
             return Ok(());
         }
-        for system in plan::order(&self.systems, round) {
-            self.measure_system(system, round, &steps, on_result)?;
+        // Cairn is mounted with directories only for the rows that need them, so those get a system of their own.
+        let (tree_steps, flat_steps): (Vec<Row>, Vec<Row>) = steps.iter().partition(|row| row.needs_directories());
+        for steps in [flat_steps, tree_steps].iter().filter(|steps| !steps.is_empty()) {
+            for system in plan::order(&self.systems, round) {
+                self.measure_system(system, round, steps, on_result)?;
+            }
         }
         self.longest_round = self.longest_round.max(begun.elapsed());
         Ok(())
@@ -187,7 +192,7 @@ impl<'options> Comparison<'options> {
         steps: &[Row],
         on_result: &mut dyn FnMut(&RowResult),
     ) -> Result<(), RoundError> {
-        let mut subject = self.start_system(system)?;
+        let mut subject = self.start_system(system, steps)?;
         let mut round = Round::new(subject.as_mut(), number, self.options.amount, &self.data, self.device.as_ref());
         let mut record = |figure| {
             on_result(&figure);
@@ -198,6 +203,7 @@ impl<'options> Comparison<'options> {
         // Trace just before the restart, so that the traced writes affect no row.
         if number == 0
             && system != System::Memory
+            && self.proofs.of(system).next().is_none()
             && self.options.rows.iter().any(|row| row.synced_file_bytes().is_some())
         {
             round.subject().prepare_writes(Durability::Fsync)?;
@@ -208,12 +214,14 @@ impl<'options> Comparison<'options> {
         round.run(cold, &mut record)
     }
 
-    fn start_system(&self, system: System) -> Result<Box<dyn SystemUnderTest>, SystemError> {
+    fn start_system(&self, system: System, steps: &[Row]) -> Result<Box<dyn SystemUnderTest>, SystemError> {
         let work_directory = self.work_directory.directory();
         Ok(match system {
             System::Disk => Box::new(DiskBaseline::new_in(work_directory)?),
             System::Memory => Box::new(MemoryBaseline::mount(work_directory)?),
-            System::Cairn => Box::new(CairnCluster::start(work_directory)),
+            System::Cairn => {
+                Box::new(CairnCluster::start(work_directory, steps.iter().any(|row| row.needs_directories())))
+            }
             System::Gluster | System::MooseFs | System::SeaweedFs | System::JuiceFsOnMinio => {
                 Box::new(Peer::start(PeerScript::new(system, work_directory))?)
             }

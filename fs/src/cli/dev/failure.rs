@@ -95,7 +95,9 @@ impl DevFailure {
             Self::Port(PortError::InUse { .. }) => Some("choose other ports with --base-port P"),
             Self::NotClusterDirectory(_) => Some("choose a new directory with --dir DIR"),
             Self::NoCluster(_) => Some("start one with: cairn dev --dir DIR"),
-            Self::Busy { .. } | Self::MountedElsewhere(_) | Self::MountedWithOtherView(_) => Some("stop it with: cairn dev stop --dir DIR"),
+            Self::Busy { .. } | Self::MountedElsewhere(_) | Self::MountedWithOtherView(_) => {
+                Some("stop it with: cairn dev stop --dir DIR")
+            }
             Self::NotRunning(_) | Self::StartTimeout { .. } => Some("cairn dev status"),
             _ => None,
         }

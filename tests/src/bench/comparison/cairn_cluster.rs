@@ -17,8 +17,10 @@ pub(super) struct CairnCluster(DevCluster);
 
 impl CairnCluster {
     /// Starts a new cluster with its data under `directory`.
-    pub(super) fn start(directory: &Path) -> Self {
-        Self(DevCluster::start_in(directory, ClusterOptions::default().mounted()))
+    pub(super) fn start(directory: &Path, with_directories: bool) -> Self {
+        let options = ClusterOptions::default();
+        let options = if with_directories { options.mounted_with_directories() } else { options.mounted() };
+        Self(DevCluster::start_in(directory, options))
     }
 
     fn restart(&self) -> Result<(), SystemError> {

@@ -109,6 +109,9 @@ mod tests {
                 Row::ScatterLarge,
                 Row::WriteHuge,
                 Row::Rsync,
+                Row::UnpackTree,
+                Row::UnpackTreeSynced,
+                Row::WalkTree,
                 Row::ReadTwoLost
             ]
         );

@@ -39,7 +39,7 @@ impl Report {
 
     fn head(&self) -> String {
         let WorkloadSize { big_mib, huge_mib, stream_mib, small_files, set_mib, set_files, .. } = self.amount;
-        let WorkloadSize { scatter_mib: (small_mib, large_mib), scattered_writes, .. } = self.amount;
+        let WorkloadSize { scatter_mib: (small_mib, large_mib), scattered_writes, tree_files, .. } = self.amount;
         let seconds = |row| self.amount.time_limit(row).as_secs_f64();
         let mut text = format!(
             "{}\n\nCells show the median across rounds, some with (lowest..highest). Ratios are medians of the \
@@ -51,7 +51,7 @@ impl Report {
              {set_mib} MiB and {set_files} files; the rows with these or with empty files stop after {} s, except \
              for the write of 8 MiB files by 8 threads. The bulk row writes {huge_mib} MiB, and {scattered_writes} \
              scattered writes change files of {small_mib} and {large_mib} MiB; these rows and the recording stop \
-             after {} s.\n",
+             after {} s. A tree has {tree_files} files.\n",
             self.machine.line(),
             seconds(Row::Write),
             seconds(Row::WriteHuge),

@@ -18,6 +18,7 @@ use super::rsync_workload::RsyncWorkload;
 use super::size_class::{self, SizeClass};
 use super::system_under_test::SystemUnderTest;
 use super::test_data::TestData;
+use super::tree_workload::{TreeArchives, UnpackedTree};
 use super::workload_size::{STREAMS, WorkloadSize};
 
 /// Number of threads in the multi-threaded small-file rows.
@@ -31,6 +32,7 @@ const RANDOM_SMALL_READ_BYTES: usize = 4 << 10;
 enum RowInput {
     Nothing,
     Copy(RsyncWorkload),
+    Archives(TreeArchives),
     Random(RandomReads),
     Buffers(ReadBuffers),
 }
@@ -50,6 +52,8 @@ enum Verification {
     Set(Contents),
     /// Files that `rsync` copied.
     Copied,
+    /// A tree that `tar` unpacked. The archives are kept, so that their removal is not timed.
+    Unpacked(TreeArchives),
 }
 
 impl RowOutput {
@@ -72,6 +76,8 @@ pub(super) struct Round<'subject> {
     read_cold: u64,
     /// Number of files that `rsync` copied.
     copied: u64,
+    /// The tree of each row that unpacked one.
+    trees: BTreeMap<Row, UnpackedTree>,
     /// Whether a row has written since the system's write buffers were last flushed.
     has_buffered_writes: bool,
 }
@@ -120,6 +126,7 @@ impl<'subject> Round<'subject> {
             sets,
             read_cold: 0,
             copied: 0,
+            trees: BTreeMap::new(),
             has_buffered_writes: false,
         }
     }
@@ -201,6 +208,7 @@ impl<'subject> Round<'subject> {
         match row.unit() {
             Unit::Mib => amount,
             Unit::Files if row == Row::CreateEmptyThreads => 0,
+            Unit::Files if row.needs_directories() => self.trees.get(&row).map_or(0, UnpackedTree::bytes),
             Unit::Files | Unit::Sent => amount * SMALL_FILE_BYTES as u64,
             Unit::Stored => amount * self.sets.medium.length(),
         }
@@ -210,6 +218,9 @@ impl<'subject> Round<'subject> {
         let random = |length, count| RowInput::Random(RandomReads::prepare(length, count));
         Ok(match row {
             Row::Rsync => RowInput::Copy(RsyncWorkload::prepare(self.data, self.amount.copied_files)?),
+            Row::UnpackTree | Row::UnpackTreeSynced => {
+                RowInput::Archives(TreeArchives::prepare(self.data, self.amount.tree_files)?)
+            }
             Row::ReadRandom => random(RANDOM_READ_BYTES, self.amount.random_reads),
             Row::ReadRandomSmall => random(RANDOM_SMALL_READ_BYTES, self.amount.random_small_reads),
             Row::ScatterSmall | Row::ScatterLarge => {
@@ -227,6 +238,13 @@ impl<'subject> Round<'subject> {
             (RowInput::Copy(tree), ..) => {
                 self.copied = tree.copy(&self.directory, deadline)?;
                 Ok(RowOutput { amount: self.copied, verification: Verification::Copied })
+            }
+            (RowInput::Archives(archives), ..) => {
+                let durability = if row == Row::UnpackTreeSynced { Durability::Fsync } else { Durability::CloseOnly };
+                let tree = archives.unpack(&self.directory.join(row.id()), durability, deadline)?;
+                let amount = tree.file_count();
+                self.trees.insert(row, tree);
+                Ok(RowOutput { amount, verification: Verification::Unpacked(archives) })
             }
             (RowInput::Random(reads), ..) => self.read_randomly(row, reads, deadline),
             (RowInput::Buffers(buffers), ..) => self.read_files(row, &buffers, deadline),
@@ -308,6 +326,7 @@ impl<'subject> Round<'subject> {
             Row::ListNames => list(&self.directory, false, known(), deadline),
             Row::ListStat => list(&self.directory, true, known(), deadline),
             Row::StatStorm => stat_storm(&[&sets.synced, &sets.synced_threads], self.amount.stats, THREADS, deadline),
+            Row::WalkTree => self.trees[&Row::UnpackTree].walk(deadline),
             _ => unreachable!("{row:?} has prepared input or another unit"),
         }
     }
@@ -345,6 +364,7 @@ impl<'subject> Round<'subject> {
             Verification::Random(reads) => big_file(&self.directory, Row::Write, 0).check_reads(self.data, reads),
             Verification::Set(contents) => self.read_set(row).expect("the row read a set").0.check(self.data, contents),
             Verification::Copied => RsyncWorkload::check(self.data, &self.directory, self.copied),
+            Verification::Unpacked(archives) => archives.check(&self.trees[&row]),
         }
     }
 
@@ -368,7 +388,7 @@ impl<'subject> Round<'subject> {
         for path in big.into_iter().chain(streams).chain(small).chain(copied).filter(|path| path.exists()) {
             fs::remove_file(&path).map_err(RoundError::at(&path))?;
         }
-        Ok(())
+        self.trees.values().try_for_each(UnpackedTree::remove)
     }
 }
 

@@ -37,6 +37,8 @@ pub enum Row {
     WriteStreams,
     WriteHuge,
     Rsync,
+    UnpackTree,
+    UnpackTreeSynced,
     Create,
     CreateThreads,
     CreateSynced,
@@ -70,6 +72,7 @@ pub enum Row {
     ListNames,
     ListStat,
     StatStorm,
+    WalkTree,
     ReadTwoLost,
 }
 
@@ -134,6 +137,8 @@ impl Row {
             Self::WriteStreams => "write 4 streams, synced",
             Self::WriteHuge => "write huge file, synced, once",
             Self::Rsync => "rsync files of up to 9 kB",
+            Self::UnpackTree => "unpack a tree with tar",
+            Self::UnpackTreeSynced => "unpack a tree with tar, synced",
             Self::Create => "create 4 KiB, 1 thread",
             Self::CreateThreads => "create 4 KiB, 16 threads",
             Self::CreateSynced => "create 4 KiB, synced, 1 thread",
@@ -159,6 +164,7 @@ impl Row {
             Self::ListNames => "list names",
             Self::ListStat => "list with stat",
             Self::StatStorm => "stat storm, 16 threads",
+            Self::WalkTree => "walk a tree cold, with stat",
             Self::ReadTwoLost => "read cold, two nodes dead",
         }
     }
@@ -202,6 +208,7 @@ impl Row {
             Self::ReadWarm | Self::ReadTwoLost => &[Self::WriteSynced, Self::ReadCold],
             Self::ReadStreams => &[Self::WriteStreams],
             Self::ReadRandom | Self::ReadRandomSmall => &[Self::Write],
+            Self::WalkTree => &[Self::UnpackTree],
             Self::ReadSmall => &[Self::CreateSynced],
             Self::ReadSmallThreads => &[Self::CreateSyncedThreads],
             Self::ListNames | Self::ListStat | Self::StatStorm => &[Self::CreateSynced, Self::CreateSyncedThreads],
@@ -220,7 +227,8 @@ impl Row {
             | Self::WriteHuge
             | Self::Record
             | Self::ScatterSmall
-            | Self::ScatterLarge => Some(1 << 20),
+            | Self::ScatterLarge
+            | Self::UnpackTreeSynced => Some(1 << 20),
             Self::CreateSynced | Self::CreateSyncedThreads => Some(4096),
             _ => SizeClass::of(self).filter(|class| class.write == self).map(|class| class.file_bytes as u64),
         }
@@ -229,6 +237,11 @@ impl Row {
     /// Returns true if the row writes user data, so that write amplification can be reported.
     pub(super) fn writes(self) -> bool {
         self < Self::Delete
+    }
+
+    /// Returns true if the row uses subdirectories.
+    pub(super) fn needs_directories(self) -> bool {
+        matches!(self, Self::UnpackTree | Self::UnpackTreeSynced | Self::WalkTree)
     }
 
     /// Returns true if the row runs only in the first round.

@@ -7,12 +7,14 @@ use super::workload_size::WorkloadSize;
 /// A named selection of rows, with the workload size that it runs at.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Suite {
-    /// All rows except those of `amplification`
+    /// All rows except those of `amplification` and `trees`
     Standard,
     /// Files of 16 KiB to 8 MiB, one large file, random reads and empty files, with a shorter workload
     FileSizes,
     /// 8 GiB of 2 MiB files, a recording with frequent syncs, and scattered writes; meant for Cairn alone
     Amplification,
+    /// Unpacking and walking a source tree; Cairn is mounted with `-o directories`
+    Trees,
 }
 
 impl Suite {
@@ -24,7 +26,7 @@ impl Suite {
     /// Returns the size and time limits of the suite's rows.
     pub fn workload_size(self) -> WorkloadSize {
         match self {
-            Self::Standard | Self::Amplification => WorkloadSize::FULL,
+            Self::Standard | Self::Amplification | Self::Trees => WorkloadSize::FULL,
             Self::FileSizes => WorkloadSize::SHORT,
         }
     }
@@ -34,9 +36,10 @@ impl Suite {
         let reference =
             matches!(row, Row::WriteSynced | Row::ReadRandom | Row::ReadRandomSmall | Row::CreateEmptyThreads);
         match self {
-            Self::Standard => !amplification,
+            Self::Standard => !amplification && !row.needs_directories(),
             Self::FileSizes => !amplification && (reference || SizeClass::of(row).is_some()),
             Self::Amplification => amplification,
+            Self::Trees => row.needs_directories(),
         }
     }
 }
@@ -46,8 +49,8 @@ mod tests {
     use super::{Row, Suite};
 
     #[test]
-    fn standard_and_amplification_suites_partition_the_rows() {
-        let mut rows = [Suite::Standard.rows(), Suite::Amplification.rows()].concat();
+    fn standard_amplification_and_tree_suites_partition_the_rows() {
+        let mut rows = [Suite::Standard.rows(), Suite::Amplification.rows(), Suite::Trees.rows()].concat();
         rows.sort_unstable();
         assert_eq!(rows, Row::all());
     }

@@ -69,7 +69,7 @@ impl System {
             Row::MediumStored | Row::Write2mBulk | Row::WriteHuge | Row::Rsync | Row::ReadTwoLost => {
                 self != Self::Memory
             }
-            _ => true,
+            _ => self != Self::Memory || !row.needs_directories(),
         }
     }
 

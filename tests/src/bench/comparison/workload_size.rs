@@ -22,6 +22,8 @@ pub struct WorkloadSize {
     pub small_files: u32,
     /// Number of files that `rsync` copies.
     pub copied_files: u32,
+    /// Number of files in the tree that `tar` unpacks.
+    pub tree_files: u32,
     /// Number of 300 KiB files.
     pub medium_files: u32,
     /// Maximum total size of each set of files of 16 KiB to 8 MiB.
@@ -58,6 +60,7 @@ impl WorkloadSize {
         stream_mib: 512,
         small_files: 10_000,
         copied_files: 1000,
+        tree_files: 3000,
         medium_files: 500,
         set_mib: 512,
         set_files: 2000,
@@ -88,6 +91,7 @@ impl WorkloadSize {
         stream_mib: 16,
         small_files: 400,
         copied_files: 200,
+        tree_files: 200,
         medium_files: 50,
         set_mib: 16,
         set_files: 50,

@@ -55,6 +55,7 @@ const TINY_WORKLOAD: WorkloadSize = WorkloadSize {
     stream_mib: 1,
     small_files: 20,
     copied_files: 3,
+    tree_files: 3,
     medium_files: 2,
     set_mib: 8,
     set_files: 2,
