@@ -1,4 +1,4 @@
-//! The soak test: a black-box check of real daemons, two kernel mounts and the command line under faults.
+//! The soak test: a black-box check of real daemons, kernel mounts and the command line under faults.
 //!
 //! Worker processes run operations and record a history. The main process injects faults. After the run, pure functions
 //! check the history against `fs/SEMANTICS.md`. `tests/DESIGN.md` describes the rules.
@@ -15,6 +15,7 @@ mod final_checks;
 mod finding;
 mod history;
 mod operations;
+mod owned_tree;
 mod planted_bugs;
 mod point;
 mod reader;
@@ -23,6 +24,8 @@ mod run;
 mod slow_links;
 mod stalls;
 mod testbed;
+mod tree;
+mod tree_client;
 mod worker;
 mod worker_process;
 mod worker_state;

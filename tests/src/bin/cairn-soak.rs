@@ -8,7 +8,7 @@ use std::time::Duration;
 use cairn_tests::soak::{self, SoakOptions};
 use clap::Parser;
 
-/// Check a cluster and two mounts under injected faults. Exits with 1 if any check fails.
+/// Check a cluster and its mounts under injected faults. Exits with 1 if any check fails.
 ///
 /// Tests the `cairn` binary next to this executable, or the one in `CAIRN_PROGRAM`.
 #[derive(Debug, Parser)]

@@ -6,6 +6,7 @@ mod logs;
 #[cfg(test)]
 mod tests;
 mod timeline;
+mod trees;
 mod versions;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -58,10 +59,15 @@ pub(super) fn check_history(events: &[Event]) -> Verdict {
                 *verdict.permitted_failures.entry("lock-beside-pinned-reader").or_default() += 1;
             }
             Event::Failure(failure) => check_failure(failure, &timeline, &mut verdict),
-            Event::Operation { .. } | Event::Barrier { .. } | Event::Fault(_) => {}
+            Event::Operation { .. }
+            | Event::Barrier { .. }
+            | Event::Fault(_)
+            | Event::TreeChange(_)
+            | Event::TreeObservation(_) => {}
         }
     }
     verdict.findings.extend(exclusion::check_locks(locks, &timeline));
+    trees::check(events, &timeline, &mut verdict);
     for (key, KeyHistory { changes, reads }) in keys {
         let lifetime = lifetime(&changes);
         let as_read = |(listing, keys): &(&Listing, BTreeSet<&str>)| {

@@ -14,8 +14,11 @@ use serde::{Deserialize, Serialize};
 
 use super::clock::{Clock, Time};
 use super::content::{self, Content};
-use super::event::{Access, Change, ChangeKind, ErrorCode, Event, Failure, Listing, Observation, Outcome, Place, Read};
+use super::event::{
+    Access, Change, ChangeKind, ErrorCode, Event, Failure, Listing, Observation, Outcome, Place, Read, View,
+};
 use super::history::Recorder;
+use super::tree::TREE_PREFIX;
 use crate::binary::cairn_binary;
 use crate::command_output::CommandOutput;
 use crate::status::ListedKey;
@@ -43,12 +46,18 @@ pub(super) struct Client {
     environment: Environment,
     recorder: Arc<Recorder>,
     next_id: Arc<AtomicUsize>,
+    view: View,
 }
 
 impl Client {
     pub(super) fn new(environment: Environment, process: usize) -> Self {
         let recorder = Arc::new(Recorder::create(&environment.directory, process));
-        Self { environment, recorder, next_id: Arc::new(AtomicUsize::new(process * IDS_PER_PROCESS)) }
+        Self { environment, recorder, next_id: Arc::new(AtomicUsize::new(process * IDS_PER_PROCESS)), view: View::Flat }
+    }
+
+    /// Returns a client whose targets are on the mounts with directories.
+    pub(super) fn with_directories(&self) -> Self {
+        Self { view: View::Directories, ..self.clone() }
     }
 
     pub(super) fn clock(&self) -> Clock {
@@ -74,7 +83,8 @@ impl Client {
         let opened = self.clock().now();
         let mut target = Target { client: self.clone(), place, key: key.to_owned(), access, opened, mount: None };
         if place != Place::CommandLine {
-            target.mount = Some(target.call("open the mount", || open_mount(&self.environment.directory, place))?);
+            let name = self.view.mount_name(place);
+            target.mount = Some(target.call("open the mount", || open_mount(&self.environment.directory, &name))?);
         }
         Ok(target)
     }
@@ -89,14 +99,17 @@ impl Client {
         Ok(())
     }
 
+    /// Lists all keys except those of the trees, which have their own checker.
     pub(super) fn list(&self, place: Place) -> Recorded<Vec<String>> {
         let target = self.target(place, "", Access::Read)?;
-        let keys: Vec<String> = if place == Place::CommandLine {
+        let mut keys: Vec<String> = if place == Place::CommandLine {
             target.command(&["ls", "--json"], &[])?.json_lines::<ListedKey>().into_iter().map(|line| line.key).collect()
         } else {
             let name = |entry: io::Result<fs::DirEntry>| Ok(entry?.file_name().to_string_lossy().into_owned());
             target.call("readdir", || fs::read_dir(target.path())?.map(name).collect())?
         };
+        // A flat mount escapes the slash.
+        keys.retain(|key| !key.starts_with(TREE_PREFIX.trim_end_matches('/')));
         self.record(&Event::Listing(Listing { place, span: self.clock().since(target.opened), keys: keys.clone() }));
         Ok(keys)
     }
@@ -178,8 +191,8 @@ impl Client {
 
 /// Opens the root directory of a mount. During a restart the mount point is a plain directory, so all calls go through
 /// this descriptor to avoid accessing it.
-fn open_mount(directory: &Path, mount: Place) -> io::Result<File> {
-    let root = File::options().read(true).custom_flags(libc::O_PATH).open(directory.join(mount.name()))?;
+fn open_mount(directory: &Path, name: &str) -> io::Result<File> {
+    let root = File::options().read(true).custom_flags(libc::O_PATH).open(directory.join(name))?;
     if root.metadata()?.dev() == fs::metadata(directory)?.dev() {
         return Err(io::Error::from_raw_os_error(libc::ENOTCONN));
     }

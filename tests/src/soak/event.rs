@@ -9,8 +9,9 @@ use serde::{Deserialize, Serialize};
 use super::clock::{Span, Time};
 use super::content::Content;
 use super::fault_plan::FaultKind;
+use super::tree::{TreeChange, TreeObservation};
 
-/// The interface through which a call reaches the cluster.
+/// The interface through which a call reaches the cluster. A mount stands for one process of each [`View`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Place {
     MountA,
@@ -27,6 +28,25 @@ impl Place {
             Self::MountA => "mount-a",
             Self::MountB => "mount-b",
             Self::CommandLine => "command-line",
+        }
+    }
+}
+
+/// The way in which a mount shows keys.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum View {
+    Flat,
+    Directories,
+}
+
+impl View {
+    pub(super) const ALL: [Self; 2] = [Self::Flat, Self::Directories];
+
+    /// Returns the name of the mount point and the log of `mount` in this view.
+    pub(super) fn mount_name(self, mount: Place) -> String {
+        match self {
+            Self::Flat => mount.name().to_owned(),
+            Self::Directories => format!("{mount}-directories"),
         }
     }
 }
@@ -55,6 +75,8 @@ pub(super) enum Event {
     Lock(Lock),
     Race(Race),
     Comparison(Comparison),
+    TreeChange(TreeChange),
+    TreeObservation(TreeObservation),
     Failure(Failure),
     Fault(Fault),
 }

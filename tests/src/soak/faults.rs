@@ -97,15 +97,18 @@ impl Injection {
     }
 
     fn disturb_mount(&self, testbed: &mut Testbed, mount: Place) {
-        let process = testbed.mount_process(mount);
+        let processes = testbed.mount_processes(mount);
+        let signal = |signal| processes.iter().for_each(|process| process.signal(signal));
         if self.kind == FaultKind::StopMount {
-            process.signal(Signal::SIGSTOP);
+            signal(Signal::SIGSTOP);
             wait::pause(self.duration);
-            process.signal(Signal::SIGCONT);
+            signal(Signal::SIGCONT);
             return;
         }
-        process.signal(if self.kind == FaultKind::KillMount { Signal::SIGKILL } else { Signal::SIGTERM });
-        process.wait_for_exit(RECOVERY_TIMEOUT);
+        signal(if self.kind == FaultKind::KillMount { Signal::SIGKILL } else { Signal::SIGTERM });
+        for process in processes {
+            process.wait_for_exit(RECOVERY_TIMEOUT);
+        }
         wait::pause(self.duration);
         testbed.remount(mount);
     }

@@ -1,13 +1,18 @@
 //! The checks that run after the load: the final state of every key, `fsck --deep`, and space reclamation.
 
+use std::collections::BTreeSet;
+use std::{fs, thread};
+
 use serde::Deserialize;
 
 use super::checker::CATCH_UP_LIMIT;
 use super::client::{Client, Recorded};
-use super::event::Place;
+use super::event::{Access, Place};
 use super::finding::{Finding, FindingKind};
 use super::reader;
 use super::testbed::{RECOVERY_TIMEOUT, Testbed, poll};
+use super::tree::split;
+use super::tree_client::TreeClient;
 use crate::disk_usage::allocated_bytes;
 use crate::status::ListedNode;
 use crate::{CommandOutput, wait};
@@ -48,12 +53,22 @@ pub(super) fn run(testbed: &Testbed, client: &Client) -> Vec<Finding> {
         }
     };
     // Errors are already in the history. Continue, so that one error does not hide others.
-    let _: Recorded = read_everything(client);
+    let roots = thread::scope(|scope| {
+        let roots = scope.spawn(|| observe_trees(client));
+        let _: Recorded = read_everything(client);
+        roots.join().expect("the observation of the trees panicked")
+    });
     check(FindingKind::FsckProblem, "no problem and no pending repair in `fsck --deep`", &|| {
         poll(RECOVERY_TIMEOUT, || check_fsck(testbed, &[]))?;
         check_fsck(testbed, &["--deep"]).map(drop)
     });
-    let _: Recorded = delete_everything(client);
+    thread::scope(|scope| {
+        for mount in Place::MOUNTS {
+            let roots = &roots;
+            scope.spawn(move || remove_trees(client, mount, roots));
+        }
+        let _: Recorded = delete_everything(client);
+    });
     drop_history(testbed);
     // Keep the mounts running: space must be reclaimed without unmounting.
     check(FindingKind::LeakedSpace, "empty nodes after all keys, versions and snapshots were deleted", &|| {
@@ -87,6 +102,23 @@ fn delete_everything(client: &Client) -> Recorded {
     }
     sync_directories(client);
     client.list(Place::CommandLine).map(drop)
+}
+
+/// Observes all trees once the mounts must show their final states, and returns their roots.
+fn observe_trees(client: &Client) -> BTreeSet<String> {
+    let trees = TreeClient::new(client, String::new());
+    wait::pause(CATCH_UP_LIMIT);
+    let paths = Place::ALL.into_iter().flat_map(|place| trees.observe(place)).flatten();
+    paths.filter(|path| split(path).0.is_empty()).collect()
+}
+
+/// Removes trees through `mount`. Each mount has its own share of them.
+fn remove_trees(client: &Client, mount: Place, roots: &BTreeSet<String>) -> Recorded {
+    for root in roots.iter().skip(mount as usize).step_by(Place::MOUNTS.len()) {
+        let target = client.with_directories().target(mount, root, Access::Write)?;
+        target.call("rm -r", || fs::remove_dir_all(target.path()))?;
+    }
+    Ok(())
 }
 
 /// Turns the history off before it deletes the snapshots, so that expiry must return to the versions that they hold.

@@ -24,6 +24,13 @@ pub(super) enum FindingKind {
     WrongPastState,
     /// `cairn undelete` did not restore exactly the deleted files.
     WrongUndelete,
+    /// A tree shows a state that its steps cannot have produced.
+    WrongTree,
+    /// Both names of a renamed directory have files.
+    SplitRename,
+    RemovedNonEmptyDirectory,
+    /// A call in a tree returned a result that the tree's state does not allow.
+    ImpossibleTreeStep,
     LockNotExclusive,
     RaceWithoutSingleWinner,
     /// A call failed although the cluster must tolerate the active faults.

@@ -11,11 +11,13 @@ mod private;
 mod races;
 mod readers;
 mod shared;
+mod trees;
 
 use std::thread;
 
 use super::client::{Client, Recorded};
 use super::worker::Worker;
+pub(super) use trees::Trees;
 
 pub(super) struct Operation {
     pub(super) name: &'static str,
@@ -73,6 +75,20 @@ pub(super) const OPERATIONS: &[Operation] = &[
     on_both_mounts("fstat-between-reads", 6, readers::fstat_between_reads),
     on_both_mounts("rename-race", 4, races::rename),
     on_both_mounts("create-race", 3, races::create_exclusively),
+];
+
+/// The operations on the mounts with directories. A worker begins by running each once.
+pub(super) const TREE_OPERATIONS: &[Operation] = &[
+    on_both_mounts("tree-rename-open-files", 5, trees::rename_with_open_files),
+    on_both_mounts("tree-rmdir-non-empty", 2, trees::remove_non_empty),
+    on_both_mounts("tree-mkdir-race", 1, trees::race_to_make_directory),
+    on_both_mounts("tree-rename-race", 1, trees::race_to_rename),
+    on_both_mounts("tree-rename", 4, trees::rename),
+    on_both_mounts("tree-mkdir", 3, trees::make_directory),
+    on_both_mounts("tree-write", 5, trees::write),
+    on_both_mounts("tree-delete", 2, trees::delete),
+    on_both_mounts("tree-remove", 2, trees::remove_recursively),
+    on_both_mounts("tree-observe", 4, trees::observe_finished),
 ];
 
 /// Creates the keys that operations expect to exist.

@@ -3,8 +3,10 @@
 use super::client::{Client, Recorded};
 use super::event::{Access, ChangeKind, Outcome, Place};
 use super::file_group::{FileGroup, GroupFile};
+use super::owned_tree::OwnedTree;
 use super::point::Point;
 use super::reader;
+use super::tree::{Step, TREE_PREFIX};
 use super::worker::CELL_BYTES;
 use super::writer::{self, Writer};
 
@@ -42,12 +44,27 @@ pub(super) fn plant(client: &Client) -> Recorded {
     tamper(client, "planted-duplicate", &log.close()?.repeat(2));
 
     plant_wrong_past_states(client)?;
+    plant_split_rename(client)?;
 
     write("planted-loss")?;
     client.run(&["rm", "planted-loss"]).expect_success();
     reader::read(client, Place::CommandLine, "planted-loss")?;
     // The file is missing, so the rename fails although no fault is active.
     client.rename(Place::CommandLine, "planted-loss", "planted-target", &[], false).map(drop)
+}
+
+/// Moves only one of the two files of a directory whose rename has an unknown outcome.
+fn plant_split_rename(client: &Client) -> Recorded {
+    let mut tree = OwnedTree::create(client, Place::MountA, "planted-split")?;
+    let [from, to] = ["old/", "new/"].map(|name| format!("{}{name}", tree.client.root));
+    tree.take(&Step::MakeDirectory(from.clone()))?;
+    for name in ["stays", "moves"] {
+        tree.write(&format!("{from}{name}"), &client.new_bytes(100))?;
+    }
+    let [old_key, new_key] = [&from, &to].map(|directory| format!("{TREE_PREFIX}{directory}moves"));
+    tree.client.record(tree.home, client.clock().now(), Step::Rename { from, to }, Outcome::Unknown);
+    client.run(&["mv", &old_key, &new_key]).expect_success();
+    Ok(())
 }
 
 /// Gives a file other contents only while a time and a snapshot are recorded, so that its present state is right.

@@ -1,4 +1,4 @@
-//! The cluster and the two mounts of a run.
+//! The cluster and the mounts of a run.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use serde::de::DeserializeOwned;
 
-use super::event::Place;
+use super::event::{Place, View};
 use super::slow_links::SlowLinks;
+use super::tree::TREE_PREFIX;
 use crate::watchdog::named_processes_of;
 use crate::{ClusterOptions, CommandOutput, DevCluster, Mount, Process, fuse, wait};
 
@@ -19,8 +20,8 @@ pub(super) const RECOVERY_TIMEOUT: Duration = Duration::from_mins(3);
 const POLL_PAUSE: Duration = Duration::from_millis(400);
 
 pub(super) struct Testbed {
-    /// The mounts, indexed by [`Place`]. Declared first so that they are dropped before the cluster.
-    mounts: [Option<Mount>; 2],
+    /// The mounts, indexed by [`Place`], one for each [`View`]. Declared first so that they are dropped before the cluster.
+    mounts: [Vec<Mount>; 2],
     pub(super) cluster: DevCluster,
     pub(super) links: Option<SlowLinks>,
     directory: PathBuf,
@@ -29,22 +30,29 @@ pub(super) struct Testbed {
 impl Testbed {
     pub(super) fn start(directory: &Path, duration: Duration, links: Option<SlowLinks>) -> Self {
         let cluster = DevCluster::start_in(directory, ClusterOptions::default().nodes(NODES).extend_lifetime(duration));
-        let mut testbed = Self { mounts: [None, None], cluster, links, directory: directory.to_owned() };
+        let mut testbed = Self { mounts: [Vec::new(), Vec::new()], cluster, links, directory: directory.to_owned() };
         for mount in Place::MOUNTS {
             testbed.remount(mount);
         }
         testbed
     }
 
-    /// Starts a mount process, replacing the previous one.
+    /// Starts the processes of a mount, replacing the previous ones.
     pub(super) fn remount(&mut self, mount: Place) {
-        let (path, log) = (self.directory.join(mount.name()), self.directory.join(format!("{mount}.log")));
-        self.mounts[mount as usize] = None;
-        self.mounts[mount as usize] = Some(Mount::start(&path, self.cluster.masters(), &[], &log));
+        self.mounts[mount as usize].clear();
+        for view in View::ALL {
+            let path = self.directory.join(view.mount_name(mount));
+            let options: &[&str] = match view {
+                View::Flat => &[],
+                View::Directories => &["-o", "directories", "--prefix", TREE_PREFIX],
+            };
+            let started = Mount::start(&path, self.cluster.masters(), options, &path.with_extension("log"));
+            self.mounts[mount as usize].push(started);
+        }
     }
 
-    pub(super) fn mount_process(&self, mount: Place) -> Process {
-        self.mounts[mount as usize].as_ref().expect("the mount was started").process()
+    pub(super) fn mount_processes(&self, mount: Place) -> Vec<Process> {
+        self.mounts[mount as usize].iter().map(Mount::process).collect()
     }
 
     /// Returns the names of the daemons and mounts that are not running.
@@ -52,9 +60,10 @@ impl Testbed {
         let running = named_processes_of(&self.cluster.dir());
         let mut names = [self.cluster.master_names(), self.cluster.node_names()].concat();
         names.retain(|name| !running.iter().any(|(other, _)| other == name));
-        let has_ended =
-            |mount: &Place| !self.mounts[*mount as usize].as_ref().is_some_and(|mount| mount.process().is_alive());
-        names.extend(Place::MOUNTS.into_iter().filter(has_ended).map(|mount| mount.name().to_owned()));
+        for mount in Place::MOUNTS {
+            let processes = View::ALL.into_iter().zip(self.mount_processes(mount));
+            names.extend(processes.filter(|(_, process)| !process.is_alive()).map(|(view, _)| view.mount_name(mount)));
+        }
         names
     }
 
@@ -98,7 +107,9 @@ pub(super) fn kill_interrupted_run(directory: &Path) {
         }
     }
     for mount in Place::MOUNTS {
-        fuse::detach(&directory.join(mount.name()));
+        for view in View::ALL {
+            fuse::detach(&directory.join(view.mount_name(mount)));
+        }
     }
 }
 

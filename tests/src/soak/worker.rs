@@ -10,7 +10,8 @@ use super::worker_state::State;
 use super::{reader, writer};
 
 pub(super) const WORKERS_PER_MOUNT: usize = 3;
-pub(super) const WORKERS: usize = 2 * WORKERS_PER_MOUNT;
+/// Number of workers. Each mount has one more, which works on trees.
+pub(super) const WORKERS: usize = 2 * (WORKERS_PER_MOUNT + 1);
 
 /// The largest file that the masters store inline.
 pub(super) const INLINE_BYTES: usize = 4 << 10;
@@ -32,7 +33,12 @@ impl Worker {
     /// Returns true if this worker uses both mounts. Other workers use one, so they keep running while the other mount
     /// is stopped.
     pub(super) fn uses_both_mounts(&self) -> bool {
-        self.slot == 0
+        self.slot == 0 || self.works_on_trees()
+    }
+
+    /// Returns true if this worker uses the mounts with directories.
+    pub(super) fn works_on_trees(&self) -> bool {
+        self.slot == WORKERS_PER_MOUNT
     }
 
     pub(super) fn new_key(&self, prefix: &str) -> String {

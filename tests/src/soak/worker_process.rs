@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::client::{Client, Environment, Recorded};
 use super::event::{Event, Place};
-use super::operations::{FIRST_OPERATIONS, OPERATIONS};
+use super::operations::{FIRST_OPERATIONS, OPERATIONS, TREE_OPERATIONS};
 use super::worker::Worker;
 use super::worker_state::State;
 use crate::wait;
@@ -40,9 +40,11 @@ pub fn run_worker(configuration: &str) {
         slot: (number - 1) / 2,
         state: State::default(),
     };
+    let (first_operations, operations) =
+        if worker.works_on_trees() { (TREE_OPERATIONS, TREE_OPERATIONS) } else { (FIRST_OPERATIONS, OPERATIONS) };
     let operations: Vec<_> =
-        OPERATIONS.iter().filter(|operation| worker.uses_both_mounts() || !operation.needs_both_mounts).collect();
-    let mut first_operations = FIRST_OPERATIONS.iter();
+        operations.iter().filter(|operation| worker.uses_both_mounts() || !operation.needs_both_mounts).collect();
+    let mut first_operations = first_operations.iter();
     while !input.is_finished() {
         let operation = first_operations.next().unwrap_or_else(|| {
             let chosen = operations.choose_weighted(&mut worker.random, |operation| operation.weight);

@@ -3,6 +3,7 @@ use std::collections::VecDeque;
 use super::client::{Client, Recorded};
 use super::clock::Time;
 use super::file_group::FileGroup;
+use super::operations::Trees;
 use super::point::Point;
 use super::reader::Reader;
 use super::writer::Writer;
@@ -24,6 +25,7 @@ pub(super) struct State {
     pub(super) group: Option<FileGroup>,
     /// The recorded states of this and earlier groups.
     pub(super) points: Vec<Point>,
+    pub(super) trees: Trees,
 }
 
 impl State {

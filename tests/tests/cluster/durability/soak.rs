@@ -24,7 +24,7 @@ fn one_minute_soak_has_no_findings() {
     let report = soak(&["--minutes", "1", "--seed", &seed]).expect_success().text();
     // The line names only the kinds that occurred.
     let compared = report.lines().find(|line| line.starts_with("states compared:")).unwrap();
-    assert!(["time", "snapshot", "undelete"].iter().all(|kind| compared.contains(kind)), "{compared}");
+    assert!(["time", "snapshot", "undelete", " tree"].iter().all(|kind| compared.contains(kind)), "{compared}");
 }
 
 #[test]
@@ -44,6 +44,7 @@ fn planted_faults_are_found() {
         "DuplicateRecord: planted-duplicate",
         "WrongPastState: planted-time",
         "WrongPastState: planted-snapshot",
+        "SplitRename: planted-split",
         "LostWrite: planted-loss",
         "WrongListing: planted-loss",
         "FailedOperation: planted-loss",
