@@ -11,6 +11,10 @@ pub struct Scale {
     pub repaired_bytes: u64,
     /// Number of files in a generated tree.
     pub tree_files: usize,
+    /// Number of ordinary files in the tree that `cp`, `rsync` and `tar` copy to a mount with directories.
+    pub copied_tree_files: usize,
+    /// Whether a virtual environment of Python gets pip, which has about 1,500 files.
+    pub installs_pip: bool,
     /// Size of each of the four files that are written concurrently.
     pub parallel_file_bytes: u64,
     /// Number of files that one mount has open at the same time.
@@ -48,6 +52,8 @@ pub const QUICK: Scale = Scale {
     big_file_bytes: 128 * MIB,
     repaired_bytes: 64 * MIB,
     tree_files: 100,
+    copied_tree_files: 200,
+    installs_pip: false,
     parallel_file_bytes: 32 * MIB,
     open_files: 150,
     iterations: 1,
@@ -68,6 +74,8 @@ pub const FULL: Scale = Scale {
     big_file_bytes: 1024 * MIB,
     repaired_bytes: 5 * 1024 * MIB,
     tree_files: 1000,
+    copied_tree_files: 10_000,
+    installs_pip: true,
     parallel_file_bytes: 2048 * MIB,
     open_files: 1000,
     iterations: 3,

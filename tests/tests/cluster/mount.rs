@@ -22,6 +22,8 @@ mod request_deadline;
 mod shell;
 mod sparse_files;
 mod stable_listing;
+mod tree_copies;
+mod tree_programs;
 mod visibility;
 mod write_once;
 mod writer_promises;
