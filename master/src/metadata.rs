@@ -5,5 +5,6 @@ pub(crate) mod blobs;
 pub(crate) mod directories;
 pub(crate) mod history;
 pub(crate) mod kv;
+pub(crate) mod locks;
 pub(crate) mod quotas;
 pub(crate) mod watch;

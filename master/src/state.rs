@@ -9,6 +9,7 @@ pub(crate) mod key_rules;
 pub mod keys;
 pub(crate) mod ledger;
 pub(crate) mod lineage;
+pub(crate) mod locks;
 pub(crate) mod overwrite;
 pub(crate) mod quota;
 mod reader;

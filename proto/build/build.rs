@@ -14,6 +14,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
             "directories",
             "history",
             "kv",
+            "lock",
             "metadata",
             "node",
             "node_admin",

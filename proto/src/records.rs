@@ -8,6 +8,7 @@ mod inline_data;
 mod key;
 mod key_change;
 mod layout;
+mod lock_set;
 mod node;
 mod precondition;
 mod quota;
@@ -29,6 +30,7 @@ pub use key::{
 };
 pub use key_change::{KeyChange, KeyEvent};
 pub use layout::{checked_layout, wire_layout};
+pub use lock_set::LockSet;
 pub use node::{NODE_LIST_LIMIT, NODE_TEXT_LIMIT_BYTES, Node};
 pub use precondition::Precondition;
 pub use quota::{Usage, saturated};

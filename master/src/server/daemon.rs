@@ -26,8 +26,8 @@ use crate::server::group_status::Group;
 use crate::server::leader_state::{Dependencies, Settings};
 use crate::server::leadership::Leadership;
 use crate::server::service::{
-    AccessService, AdminService, DirectoryService, HistoryService, KeyValueService, MetadataService, NodeAdminService,
-    QuotaService, RegistryService, SettingsService,
+    AccessService, AdminService, DirectoryService, HistoryService, KeyValueService, LockService, MetadataService,
+    NodeAdminService, QuotaService, RegistryService, SettingsService,
 };
 use crate::state::lineage::mark_state_older;
 use crate::store::{
@@ -346,6 +346,7 @@ pub(crate) fn services(leadership: &Arc<Leadership>, group: Arc<dyn Group>) -> S
         .with(DirectoryService::new(Arc::clone(leadership)).into_server())
         .with(HistoryService::new(Arc::clone(leadership)).into_server())
         .with(QuotaService::new(Arc::clone(leadership)).into_server())
+        .with(LockService::new(Arc::clone(leadership)).into_server())
         .with(KeyValueService::new(Arc::clone(leadership)).into_server())
         .with(SettingsService::new(Arc::clone(leadership)).into_server())
         .with(AccessService::new(Arc::clone(leadership)).into_server())

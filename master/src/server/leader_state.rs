@@ -35,6 +35,7 @@ use crate::metadata::blobs::Blobs;
 use crate::metadata::directories::Directories;
 use crate::metadata::history::HistoryManager;
 use crate::metadata::kv::KeyValueManager;
+use crate::metadata::locks::LockManager;
 use crate::metadata::quotas::QuotaManager;
 use crate::metadata::watch::Watchers;
 use crate::state::State;
@@ -108,6 +109,7 @@ pub(crate) struct LeaderState {
     quotas: QuotaManager,
     adoption: Adoption,
     values: KeyValueManager,
+    locks: LockManager,
     watchers: Watchers,
     opener: TransactionOpener,
     aborter: TransactionAborter,
@@ -191,6 +193,7 @@ impl LeaderState {
             quotas: QuotaManager::new(ledger.clone()),
             adoption: Adoption::new(ledger.clone(), Arc::clone(&clock), Arc::clone(&serials), Arc::clone(&nodes)),
             values: KeyValueManager::new(ledger.clone()),
+            locks: LockManager::new(ledger.clone()),
             watchers: Watchers::new(ledger.clone(), Arc::clone(&clock)),
             opener: TransactionOpener::new(
                 ledger.clone(),
@@ -421,6 +424,7 @@ impl LeaderState {
             allows_file_tree: allows_file_tree(&State(view.as_ref()))?,
             serves_history: true,
             has_quotas: !KeyRules::read(&State(view.as_ref()))?.quota_lengths.is_empty(),
+            cluster_epoch: self.guard.cluster_epoch(),
             degraded: RedundancyCheck::new(&self.nodes, &self.transactions).of_session(session),
         })
     }
@@ -441,6 +445,7 @@ impl LeaderState {
         self.transactions.remove_session(session);
         self.nodes.admissions().forget(session);
         self.ledger.forget(session);
+        self.locks.wake_waiters();
     }
 
     /// Opens a transaction.
@@ -513,6 +518,11 @@ impl LeaderState {
     /// Returns the manager of the key-value service.
     pub(crate) fn values(&self) -> &KeyValueManager {
         &self.values
+    }
+
+    /// Returns the manager of file locks.
+    pub(crate) fn locks(&self) -> &LockManager {
+        &self.locks
     }
 
     /// Returns the manager of key watchers.

@@ -80,6 +80,9 @@ const QUOTA_KEYS: &[u8] = b"quota-keys/";
 const PAGE_EXTENTS: &[u8] = b"page-extents/";
 const ABORTED: &[u8] = b"aborted/";
 const CLIENTS: &[u8] = b"client/";
+const LOCKS: &[u8] = b"lock/";
+const LOCKED_FILES: &[u8] = b"locked-file/";
+const LOCKED_RANGES: &[u8] = b"locked-ranges/";
 
 /// Number of response slots per session, and thus the maximum number of mutations that a client has in flight.
 pub const SLOTS_PER_CLIENT: u64 = 64;
@@ -254,6 +257,26 @@ pub fn aborted_prefix(session: SessionId) -> Bytes {
 /// Returns `aborted/<session>/<segment>`, the key of the marker that prevents the segment from being committed.
 pub fn aborted(session: SessionId, segment: SegmentId) -> Bytes {
     with_prefix(&aborted_prefix(session), segment.as_bytes())
+}
+
+/// Returns `lock/<file>`, the key of the locks on the file with this number.
+pub fn locks(file: u64) -> Bytes {
+    with_prefix(LOCKS, &file.to_be_bytes())
+}
+
+/// Returns the prefix of the markers of the files that a session has locked.
+pub fn locked_files(session: SessionId) -> Bytes {
+    with_prefix(LOCKED_FILES, &session.0.to_be_bytes())
+}
+
+/// Returns `locked-file/<session><file>`, the key of the marker that a session has locked a file.
+pub fn locked_file(session: SessionId, file: u64) -> Bytes {
+    with_prefix(&locked_files(session), &file.to_be_bytes())
+}
+
+/// Returns `locked-ranges/<session>`, the counter of the ranges that a session has locked.
+pub fn locked_ranges(session: SessionId) -> Bytes {
+    with_prefix(LOCKED_RANGES, &session.0.to_be_bytes())
 }
 
 /// Returns `client/<session>/<slot>`, the key that stores the response to request `sequence`.

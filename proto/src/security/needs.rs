@@ -17,6 +17,7 @@ use crate::wire::{
     SetNodeIntentRequest, SetRebalanceRequest, SnapshotPiece, StartHealingRequest, StartScrubRequest,
     StartScrubsRequest, TransactionId, TransferElectedRequest, TransferLeaderRequest, VoteRequest, WatchRequest,
 };
+use crate::wire::{AcquireLockRequest, ListLocksRequest, LockTarget, RangeLock, ReleaseLocksRequest, TestLockRequest};
 use crate::wire::{
     ChangeUserAttributesRequest, FindNameRequest, ListDirectoryRequest, RemoveDirectoryRequest, RenameDirectoryRequest,
     TouchDirectoriesRequest,
@@ -232,6 +233,18 @@ needs! {
         Some(get_quotas_request::Target::Prefix(prefix)) => Needs::keys([(Right::List, prefix.as_str())]),
         None => Needs::of(Role::Client),
     };
+    AcquireLockRequest: |it| {
+        let watched = it.watch.as_ref().map(|watch| (Right::List, watch.prefix.as_str()));
+        let keys: Vec<_> = [right_for_lock(it.target.as_ref(), it.lock.as_ref())].into_iter().chain(watched).collect();
+        Needs::keys(keys).in_request_session(it.request.as_ref())
+    };
+    ReleaseLocksRequest: |it| Needs::of(Role::Client).in_request_session(it.request.as_ref());
+    TestLockRequest: |it| {
+        // A reader may test for any lock, as with `F_GETLK`.
+        let right = if it.target.as_ref().is_some_and(|target| target.as_writer) { Right::Write } else { Right::Read };
+        Needs::keys([(right, it.target.as_ref().map_or("", |target| &target.key))]).in_session(it.session)
+    };
+    ListLocksRequest: |it| Needs::keys([(Right::Read, it.key.as_str())]);
     GetValueRequest: |it| Needs::keys([(Right::Read, it.key.as_str())]);
     ListValuesRequest: |it| Needs::keys([(Right::List, it.prefix.as_str()), (Right::Read, it.prefix.as_str())]);
     PutValueRequest: |it| Needs::keys([(Right::Write, it.key.as_str())]).in_request_session(it.request.as_ref());
@@ -246,6 +259,23 @@ impl AuthorizedRequest for ListRequest {
     fn is_connection_probe(&self) -> bool {
         *self == Self { limit: 1, ..Self::default() }
     }
+}
+
+impl Right {
+    /// Returns the right that acquiring `lock` needs. As on a local disk, `flock` works with either right.
+    #[must_use]
+    pub fn to_lock(target: Option<&LockTarget>, lock: Option<&RangeLock>) -> Self {
+        let as_writer = target.is_some_and(|target| target.as_writer);
+        if lock.is_some_and(|lock| if lock.flock { as_writer } else { lock.exclusive }) {
+            Self::Write
+        } else {
+            Self::Read
+        }
+    }
+}
+
+fn right_for_lock<'a>(target: Option<&'a LockTarget>, lock: Option<&RangeLock>) -> (Right, &'a str) {
+    (Right::to_lock(target, lock), target.map_or("", |target| &target.key))
 }
 
 fn rights_for_changes(changes: &[NameChange]) -> Vec<(Right, &str)> {

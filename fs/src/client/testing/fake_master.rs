@@ -283,6 +283,7 @@ impl Metadata for Service {
             write_once: Some(state.write_once),
             masters: Vec::new(),
             rights: None,
+            cluster_epoch: 0,
             degraded,
         }))
     }

@@ -10,6 +10,7 @@ use crate::cluster::nodes::{NodeCommandError, Nodes};
 use crate::state::failure::{Failure, StateError};
 use crate::state::keys;
 use crate::state::ledger::Ledger;
+use crate::state::locks::delete_locks_of;
 use crate::state::{State, Stored, damaged};
 use crate::store::Command;
 
@@ -200,6 +201,7 @@ fn unrecorded_segments(
 
 /// Deletes the remaining records of a session that every node has revoked.
 async fn delete_session_records(ledger: &Ledger, session: SessionId) -> Result<(), Failure> {
+    delete_locks_of(ledger, session).await?;
     let prefix = keys::aborted_prefix(session);
     loop {
         let marks = {

@@ -188,6 +188,8 @@ macro_rules! replies {
 }
 
 replies!(
+    AcquireLockResponse,
+    ReleaseLocksResponse,
     CommitBlobResponse,
     DeleteResponse,
     SetAttributesResponse,

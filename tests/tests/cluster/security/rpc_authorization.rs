@@ -61,6 +61,7 @@ const CALLS: [(Audience, &[&str]); 8] = [
             "History/DeleteSnapshot",
             "Quotas/ListQuotas",
             "Quotas/GetQuotas",
+            "Locks/ReleaseLocks",
         ],
     ),
     (
@@ -85,6 +86,9 @@ const CALLS: [(Audience, &[&str]); 8] = [
             "KeyValue/List",
             "KeyValue/Put",
             "KeyValue/Append",
+            "Locks/AcquireLock",
+            "Locks/TestLock",
+            "Locks/ListLocks",
         ],
     ),
     (

@@ -1,0 +1,9 @@
+//! Advisory file locks, held by client sessions.
+
+mod decision;
+mod manager;
+#[cfg(test)]
+mod tests;
+mod unreported;
+
+pub(crate) use manager::LockManager;
