@@ -11,6 +11,7 @@ mod directories;
 mod error;
 mod history;
 mod keys;
+mod locks;
 mod master;
 mod node;
 mod options;
@@ -50,3 +51,8 @@ pub use options::ClientOptions;
 pub use reading::{BlobReader, ChunkState, FoundBlob, VerifiedRows};
 pub use shared::Client;
 pub use writing::{BlobCommit, BlobWriter, FileChange, Part, Recoded, SegmentWriter};
+#[cfg(feature = "fuse")]
+pub(crate) use {
+    client_session::{LockLease, locks_lost},
+    locks::{Acquired, ReleaseError},
+};

@@ -5,6 +5,7 @@ mod attributes;
 mod blob_store;
 mod caller;
 mod client_store;
+mod cluster_locks;
 mod contents;
 mod current_row;
 mod deferred_names;
@@ -15,6 +16,8 @@ mod directory_table;
 mod errno;
 mod error;
 mod extended_attributes;
+#[cfg(test)]
+mod fake_locks;
 #[cfg(test)]
 pub(crate) mod fake_store;
 #[cfg(test)]
@@ -30,6 +33,7 @@ mod kernel_pages;
 mod killed_writer;
 mod listing;
 mod listing_prefetch;
+mod lock_service;
 mod lock_table;
 mod merge_plan;
 mod name_locks;
@@ -49,6 +53,7 @@ mod subtree_locks;
 mod tests;
 mod touch_sender;
 mod user_attribute_cache;
+mod watch_progress;
 
 pub use attributes::{AttributeChange, FileAttributes};
 pub use blob_store::{BlobStore, Capacity, NameStore, OpenBlob, OpenSegment, Placement, StoreWatch};
@@ -60,10 +65,12 @@ pub use error::FsError;
 pub use extended_attributes::NAMES as EXTENDED_ATTRIBUTES;
 pub use features::{LockScope, MountFeatures};
 pub use file_system::{CopyRange, CreatedFile, Drained, FileSystem, LostFile, OpenedDirectory, OpenedFile, SeekTarget};
+pub(crate) use file_system::{LockFailure, Unlock};
 pub use inode::Inode;
 pub use kernel_cache::{Invalidation, NameCache};
 pub use kernel_pages::Pages;
 pub use listing::DirectoryEntry;
+pub use lock_service::SharedLocks;
 pub(crate) use lock_table::{Lock, LockError, LockFamily, LockKind, LockOwner, LockRange};
 pub use open_mode::OpenMode;
 pub use options::{FileSystemOptions, KilledWriter};

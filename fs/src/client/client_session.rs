@@ -1,6 +1,7 @@
 //! The client's session with the masters, and the state that its heartbeats report.
 
 mod aborts;
+mod lock_fence;
 mod open_segments;
 mod open_transaction;
 mod prepared_writes;
@@ -8,6 +9,8 @@ mod request_slots;
 mod session;
 mod session_manager;
 
+#[cfg(feature = "fuse")]
+pub(crate) use lock_fence::{LockLease, locks_lost};
 pub(crate) use open_segments::OpenSegments;
 pub(crate) use open_transaction::{NodeReport, OpenTransaction};
 pub(crate) use prepared_writes::PreparedWrite;

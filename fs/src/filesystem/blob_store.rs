@@ -14,7 +14,7 @@ use cairn_proto::records::{
 use cairn_proto::security::Right;
 use cairn_proto::wire;
 
-use super::{DirectoryAttributes, StoreActivity};
+use super::{DirectoryAttributes, SharedLocks, StoreActivity};
 use crate::client::{
     BlobCommit, ClientError, DirectoryChange, DirectoryPage, DirectoryTouch, FileChange, FoundName, ListPage,
     NameChange, Precondition, StampedChange, StampedPage, UserAttributeError, WatchEvent,
@@ -117,6 +117,14 @@ pub trait BlobStore: Send + Sync + 'static {
     /// failure has not been reported yet.
     fn sync_names(&self) -> impl Future<Output = Result<(), ClientError>> + Send {
         ready(Ok(()))
+    }
+    /// Waits until all acknowledged deletions and attribute changes are applied or have failed.
+    fn settle_names(&self) -> impl Future<Output = ()> + Send {
+        ready(())
+    }
+    /// Returns the access to locks that other mounts see. Without it, locks apply only within one mount.
+    fn shared_locks(&self) -> Option<SharedLocks> {
+        None
     }
     /// Waits until the acknowledged attribute changes of `key` are durable. Fails once if one of them was lost.
     fn sync_key(&self, _key: &Key) -> impl Future<Output = Result<(), ClientError>> + Send {

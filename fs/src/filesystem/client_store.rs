@@ -1,5 +1,7 @@
 //! The [`BlobStore`] implementation that is backed by a cluster client.
 
+mod locks;
+
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
@@ -17,6 +19,7 @@ use tokio::time::Instant;
 
 use super::DirectoryAttributes;
 use super::blob_store::{BlobStore, Capacity, NameStore, OpenBlob, OpenSegment, Placement, REPLACE_RIGHTS, StoreWatch};
+use super::lock_service::SharedLocks;
 use super::progress::{StoreActivity, Transfer};
 use crate::client::{
     BlobCommit, BlobReader, Client, ClientError, DirectoryChange, DirectoryPage, DirectoryTouch, FileChange, FoundBlob,
@@ -186,6 +189,7 @@ impl BlobStore for ClientStore {
         precondition: Precondition,
         layout: Option<Layout>,
     ) -> Result<ClientSegment, ClientError> {
+        self.client.check_locks("write the file")?;
         // The masters check the right to replace only at the commit, and do not see the key of a prepared transaction.
         let replaces = matches!(precondition, Precondition::Blob(_));
         self.check_rights(key, if replaces { REPLACE_RIGHTS } else { &[Right::Write] }).await?;
@@ -250,6 +254,10 @@ impl BlobStore for ClientStore {
             index => WatchSource::Past(index),
         };
         ClientWatch { source, store: self.clone() }
+    }
+
+    fn shared_locks(&self) -> Option<SharedLocks> {
+        self.view.index().is_none().then(|| SharedLocks(Arc::new(self.clone())))
     }
 
     fn made_change(&self, index: u64) -> bool {
@@ -393,6 +401,8 @@ impl NameStore for ClientStore {
 
     async fn owns(&self, keys: &[&Key]) -> bool {
         match keys.iter().map(|key| self.prefixed(key)).collect::<Result<Vec<_>, _>>() {
+            // After the loss of a lock, the change must fail while its caller waits.
+            Ok(_) if self.client.check_locks("defer the change").is_err() => false,
             Ok(keys) => self.client.owns(&keys.iter().collect::<Vec<_>>()).await,
             Err(_) => false,
         }

@@ -24,6 +24,7 @@ use tokio_util::task::AbortOnDropHandle;
 use super::DirectoryAttributes;
 use super::attributes::next_change_time;
 use super::blob_store::{BlobStore, Capacity, NameStore, OpenBlob};
+use super::lock_service::SharedLocks;
 use super::progress::StoreActivity;
 use crate::client::{
     BlobCommit, ClientError, DirectoryChange, DirectoryPage, DirectoryTouch, FileChange, FoundName, ListPage,
@@ -387,6 +388,14 @@ impl<S: NameStore> BlobStore for DeferredNames<S> {
     async fn sync_names(&self) -> Result<(), ClientError> {
         self.pending.wait_for_all().await;
         self.pending.queue.lock().failures.take_for_directory().map_or(Ok(()), Err)
+    }
+
+    async fn settle_names(&self) {
+        self.pending.wait_for_all().await;
+    }
+
+    fn shared_locks(&self) -> Option<SharedLocks> {
+        self.store.shared_locks()
     }
 
     async fn sync_key(&self, key: &Key) -> Result<(), ClientError> {

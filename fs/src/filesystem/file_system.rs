@@ -1,6 +1,9 @@
 //! The [`FileSystem`] type. Its operations are grouped by topic in the submodules.
 
 mod attributes;
+mod catch_up;
+mod cluster_lock;
+mod cluster_unlock;
 mod directory;
 mod directory_rename;
 mod file_io;
@@ -25,8 +28,9 @@ use crate::client::ClientError;
 
 use super::FsError;
 use super::blob_store::{BlobStore, Capacity};
+use super::cluster_locks::ClusterLocks;
 use super::directory_table::DirectoryTable;
-use super::features::MountFeatures;
+use super::features::{LockScope, MountFeatures};
 use super::handle_table::HandleTable;
 use super::inode_table::InodeTable;
 use super::kernel_cache::{KernelCache, NameCache};
@@ -42,6 +46,8 @@ use super::subtree_locks::SubtreeLocks;
 use super::touch_sender::TouchSender;
 use super::user_attribute_cache::UserAttributeCache;
 
+pub(crate) use cluster_lock::LockFailure;
+pub(crate) use cluster_unlock::Unlock;
 pub use directory::OpenedDirectory;
 pub use file_io::{CopyRange, Drained, LostFile};
 pub use holes::SeekTarget;
@@ -76,6 +82,8 @@ pub struct FileSystem<S: BlobStore> {
     locks: Mutex<LockTable>,
     /// Notified when a lock or a pinned reader is released. Lock requests wait for both.
     released: Notify,
+    /// Used instead of `locks` if locks hold across mounts.
+    cluster_locks: Option<Arc<ClusterLocks<S>>>,
     _memory_reclaimer: AbortOnDropHandle<()>,
     _lookup_expiry: AbortOnDropHandle<()>,
     _touch_sender: AbortOnDropHandle<()>,
@@ -97,7 +105,9 @@ impl<S: BlobStore> FileSystem<S> {
             Attributes { mode: options.directory_mode, uid: options.uid, gid: options.gid, ..Attributes::default() };
         let (store, directories) = (Arc::new(store), Arc::new(DirectoryTable::new(options.inode_limit)));
         let touches = Arc::new(TouchSender::new(Arc::clone(&store), Arc::clone(&directories)));
+        let shared = store.shared_locks().filter(|_| features.locks == LockScope::Cluster);
         Self {
+            cluster_locks: shared.map(|shared| Arc::new(ClusterLocks::new(shared.0, store.clone(), sessions.clone()))),
             store,
             directories,
             _touch_sender: AbortOnDropHandle::new(tokio::spawn(touches.clone().run())),

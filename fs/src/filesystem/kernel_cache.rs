@@ -77,6 +77,11 @@ pub trait NameCache: Send + Sync {
     /// dropped them.
     fn drop_pages(&self, inode: Inode, from: u64) -> BoxFuture<'_, ()>;
 
+    /// Completes when the kernel has applied all invalidations that were queued before the call.
+    fn flush(&self) -> BoxFuture<'_, ()> {
+        Box::pin(std::future::ready(()))
+    }
+
     /// Raises the kernel's length of `inode` to at least `size_bytes`.
     fn extend(&self, _inode: Inode, _size_bytes: u64) {}
 }

@@ -5,6 +5,7 @@ mod tests;
 
 use std::collections::{HashMap, HashSet};
 
+use cairn_proto::wire::RangeLock;
 use nix::errno::Errno;
 
 use super::Inode;
@@ -99,7 +100,7 @@ impl LockError {
 impl LockRange {
     pub(crate) const WHOLE_FILE: Self = Self { first: 0, last: u64::MAX };
 
-    const fn overlaps(self, other: Self) -> bool {
+    pub(super) const fn overlaps(self, other: Self) -> bool {
         self.first <= other.last && other.first <= self.last
     }
 
@@ -116,6 +117,25 @@ impl LockRange {
 }
 
 impl Lock {
+    /// Returns the lock as the masters see it.
+    pub(super) fn to_wire(self) -> RangeLock {
+        let (flock, exclusive) = (self.owner.family == LockFamily::Flock, self.kind == LockKind::Exclusive);
+        RangeLock { flock, exclusive, first: self.range.first, last: self.range.last }
+    }
+
+    /// Describes `held`, a lock of another mount that conflicts with this request. Its process is unknown.
+    pub(super) fn held_elsewhere(self, held: RangeLock) -> Self {
+        let kind = if held.exclusive { LockKind::Exclusive } else { LockKind::Shared };
+        // The kernel refuses a reply with an offset beyond `i64::MAX`.
+        let range = LockRange { first: held.first, last: held.last.min(u64::MAX >> 1) };
+        Self { kind, range, pid: 0, ..self }
+    }
+
+    /// Returns true if this request turns a part of `held`, a lock of the same owner, into a shared one.
+    pub(super) fn downgrades(&self, held: &Self) -> bool {
+        self.kind == LockKind::Shared && held.kind == LockKind::Exclusive && self.range.overlaps(held.range)
+    }
+
     fn conflicts_with(&self, other: &Self) -> bool {
         self.owner.family == other.owner.family
             && self.owner != other.owner
@@ -128,6 +148,10 @@ impl LockTable {
     /// Returns the locks on `file` that conflict with `request`.
     pub(super) fn conflicts(&self, file: Inode, request: &Lock) -> impl Iterator<Item = &Lock> {
         self.locks(file).iter().filter(move |held| held.conflicts_with(request))
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.files.is_empty()
     }
 
     pub(super) fn is_locked(&self, file: Inode) -> bool {
@@ -171,6 +195,11 @@ impl LockTable {
     /// Releases all locks of `owner` on `file`. Returns true if there were any.
     pub(super) fn release_owner(&mut self, file: Inode, owner: LockOwner) -> bool {
         self.retain(file, |held| held.owner != owner)
+    }
+
+    /// Releases all locks on `file`.
+    pub(super) fn release_file(&mut self, file: Inode) {
+        self.retain(file, |_| false);
     }
 
     /// Records that a descriptor of `handle` was closed.
@@ -222,7 +251,7 @@ impl LockTable {
         false
     }
 
-    fn locks(&self, file: Inode) -> &[Lock] {
+    pub(super) fn locks(&self, file: Inode) -> &[Lock] {
         self.files.get(&file).map_or(&[], Vec::as_slice)
     }
 

@@ -3,6 +3,7 @@
 
 mod commits;
 mod handle_counts;
+mod locking;
 mod operations;
 mod rebase;
 mod user_attributes;

@@ -1,5 +1,6 @@
 //! Translates FUSE requests into file system operations.
 
+mod cluster_locks;
 mod extended_attributes;
 mod file_io;
 mod handshake;
@@ -290,6 +291,9 @@ impl<S: BlobStore> Filesystem for Adapter<S> {
     }
 
     fn flush(&self, request: &Request, inode: INodeNo, handle: FileHandle, process: LockOwner, reply: ReplyEmpty) {
+        if self.files.note_close_in_cluster(handle.0, process.0) {
+            return self.flush_and_unlock((inode, handle), (request.pid(), process.0), reply);
+        }
         let files = self.files.clone();
         // Locks are released after the commit, so that the next holder sees the committed data.
         let respond = move |flushed| {

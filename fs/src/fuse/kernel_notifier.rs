@@ -5,6 +5,7 @@ use fuser::{INodeNo, Notifier};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use tokio::sync::mpsc::{Receiver, Sender, channel};
+use tokio::sync::oneshot;
 
 use super::MountError;
 use crate::filesystem::{Inode, Invalidation, NameCache};
@@ -16,10 +17,17 @@ const ATTRIBUTES_ONLY: i64 = -1;
 /// The length that extends an invalidation to the end of the file.
 const TO_THE_END: i64 = 0;
 
+/// An item in the queue of the invalidation thread.
+enum Job {
+    Invalidate(Invalidation),
+    /// Dropped when all earlier jobs are done.
+    Flush(oneshot::Receiver<()>),
+}
+
 /// Sends cache invalidations to the kernel. The kernel takes the directory's lock to invalidate a name, so this runs on
 /// a dedicated thread that no request waits for.
 pub(super) struct KernelNotifier {
-    queue: Sender<Invalidation>,
+    queue: Sender<Job>,
     notifier: Notifier,
 }
 
@@ -36,9 +44,16 @@ impl KernelNotifier {
         Ok(Self { queue, notifier })
     }
 
-    fn work(notifier: &Notifier, mut queue: Receiver<Invalidation>) {
+    fn work(notifier: &Notifier, mut queue: Receiver<Job>) {
         let root = INodeNo(Inode::ROOT.raw());
-        while let Some(invalidation) = queue.blocking_recv() {
+        while let Some(job) = queue.blocking_recv() {
+            let invalidation = match job {
+                Job::Invalidate(invalidation) => invalidation,
+                Job::Flush(done) => {
+                    drop(done);
+                    continue;
+                }
+            };
             let sent = match &invalidation {
                 Invalidation::Name(name) => notifier.inval_entry(root, OsStr::new(name)),
                 Invalidation::NameIn(parent, name) => notifier.inval_entry(INodeNo(parent.raw()), OsStr::new(name)),
@@ -59,9 +74,8 @@ impl KernelNotifier {
     }
 
     fn queue_if_possible(&self, what: Invalidation) {
-        if let Err(refused) = self.queue.try_send(what) {
-            let invalidation = refused.into_inner();
-            tracing::trace!(%invalidation, "invalidation queue is full; the name stays cached until it expires");
+        if self.queue.try_send(Job::Invalidate(what)).is_err() {
+            tracing::trace!("invalidation queue is full; a name stays cached until it expires");
         }
     }
 }
@@ -77,8 +91,18 @@ impl NameCache for KernelNotifier {
 
     fn forget(&self, what: Invalidation) -> BoxFuture<'_, ()> {
         async move {
-            if self.queue.send(what).await.is_err() {
+            if self.queue.send(Job::Invalidate(what)).await.is_err() {
                 tracing::debug!("dropping an invalidation because the mount has ended");
+            }
+        }
+        .boxed()
+    }
+
+    fn flush(&self) -> BoxFuture<'_, ()> {
+        async move {
+            let (mut done, waiting) = oneshot::channel::<()>();
+            if self.queue.send(Job::Flush(waiting)).await.is_ok() {
+                done.closed().await;
             }
         }
         .boxed()

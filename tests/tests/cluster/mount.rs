@@ -3,6 +3,7 @@
 mod admin_tools;
 mod bad_names;
 mod change_times;
+mod cluster_locks;
 mod cross_mount_copies;
 mod deferred_changes;
 mod directories;

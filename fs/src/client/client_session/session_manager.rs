@@ -10,6 +10,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
+use super::lock_fence::LockFence;
 use super::open_segments::OpenSegments;
 use super::session::ClientSession;
 use crate::client::error::ClientError;
@@ -40,6 +41,7 @@ struct ManagerState {
     keeps_open_files: AtomicBool,
     /// Whether the masters accept paged blobs, as of their last response.
     allows_pages: AtomicBool,
+    lock_fence: LockFence,
     latest_id: watch::Sender<Option<SessionId>>,
     current: tokio::sync::Mutex<Option<Arc<ClientSession>>>,
     stop: CancellationToken,
@@ -61,6 +63,7 @@ impl SessionManager {
             purpose,
             keeps_open_files: AtomicBool::new(false),
             allows_pages: AtomicBool::new(false),
+            lock_fence: LockFence::default(),
             latest_id: watch::Sender::default(),
             current: tokio::sync::Mutex::default(),
             stop,
@@ -86,6 +89,26 @@ impl SessionManager {
     /// Returns the current session, opening one if there is none or it has expired.
     pub(crate) async fn current(&self, deadline: Instant) -> Result<Arc<ClientSession>, ClientError> {
         self.shared.current(deadline).await
+    }
+
+    /// Works like [`Self::current`], but fails while programs rely on locks of an earlier session.
+    pub(crate) async fn current_for_change(
+        &self,
+        what: &'static str,
+        deadline: Instant,
+    ) -> Result<Arc<ClientSession>, ClientError> {
+        let session = self.current(deadline).await?;
+        self.lock_fence().check(what).map(|()| session)
+    }
+
+    pub(crate) fn lock_fence(&self) -> &LockFence {
+        &self.shared.lock_fence
+    }
+
+    /// Ends `session` if it holds locks from before `cluster_epoch`.
+    #[cfg(feature = "fuse")]
+    pub(crate) async fn end_if_locks_are_outdated(&self, session: &ClientSession, cluster_epoch: u64) {
+        self.shared.end_if_locks_are_outdated(session, cluster_epoch).await;
     }
 
     /// Returns the session of `transaction`. Fails with [`ClientError::SessionLost`] if that session has expired.
@@ -189,6 +212,21 @@ impl ManagerState {
         None
     }
 
+    async fn end_if_locks_are_outdated(&self, session: &ClientSession, cluster_epoch: u64) {
+        const OPERATION: &str = "close the session";
+        if !self.lock_fence.is_outdated(session, cluster_epoch) {
+            return;
+        }
+        tracing::warn!(session = %session.id(), "the masters were restored, which ends all locks; closing the session");
+        session.mark_expired();
+        let call = Call { what: OPERATION, deadline: Instant::now() + CLOSE_DEADLINE, kind: CallKind::Mutation };
+        let request = wire::CloseSessionRequest { session: session.id().0 };
+        if let Err(error) = self.masters.call(call, MetadataClient::CLOSE_SESSION, request).await {
+            let error = error.into_client_error(OPERATION);
+            tracing::warn!(session = %session.id(), %error, "cannot close the session; it will time out");
+        }
+    }
+
     async fn beat(&self, session: &ClientSession) {
         let (segments, as_of_index) = self.open_segments.report();
         let mut request = wire::HeartbeatRequest {
@@ -211,6 +249,7 @@ impl ManagerState {
                 if let Err(error) = session.follow(&response) {
                     tracing::warn!(session = %session.id(), %error, "the heartbeat response contains invalid cluster settings");
                 }
+                self.end_if_locks_are_outdated(session, response.cluster_epoch).await;
                 // Stop retrying when the next heartbeat is due.
                 session.aborts().retry_queued(&self.masters, Instant::now() + session.heartbeat_interval()).await;
             }

@@ -45,7 +45,7 @@ impl Connection {
     /// Sends a batch in the current client session, and again in a new one if no attempt can have been applied.
     async fn send_batch(&self, changes: Vec<wire::NameChange>) -> Result<wire::ChangeNamesResponse, ClientError> {
         loop {
-            let session = self.sessions.current(self.deadline()).await?;
+            let session = self.sessions.current_for_change(OPERATION, self.deadline()).await?;
             let slot = session.requests().take().await;
             let mut may_be_applied = false;
             loop {

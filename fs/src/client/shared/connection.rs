@@ -170,7 +170,7 @@ impl Connection {
     {
         let call = Call { what, deadline: self.deadline(), kind: CallKind::Mutation };
         loop {
-            let session = self.sessions.current(call.deadline).await?;
+            let session = self.sessions.current_for_change(what, call.deadline).await?;
             let slot = session.requests().take_before(call.deadline, what).await?;
             match self.masters.call(call, method, request(slot.id())).await {
                 Err(CallError::Refused { refusal: cairn_proto::Refusal::SessionExpired { .. }, maybe_ran: false })

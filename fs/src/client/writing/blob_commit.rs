@@ -223,6 +223,7 @@ impl Connection {
     ) -> Result<wire::CommitBlobResponse, ClientError> {
         const OPERATION: &str = "commit the blob";
         let call = Call { what: OPERATION, deadline: self.deadline(), kind: CallKind::Mutation };
+        self.sessions.lock_fence().check(OPERATION)?;
         let slot = session.requests().take_before(call.deadline, OPERATION).await?;
         let request = wire::CommitBlobRequest { request: Some(slot.id()), ..request };
         let response = self.masters.call(call, MetadataClient::COMMIT_BLOB, request).await;

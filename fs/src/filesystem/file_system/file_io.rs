@@ -238,7 +238,7 @@ impl<S: BlobStore> FileSystem<S> {
 
     /// Returns the session that writes the file of `inode`. Ignores a session that no writer has opened yet, because it
     /// has nothing to commit.
-    fn session_to_sync(&self, inode: Inode) -> Option<Arc<WriteSession<S>>> {
+    pub(super) fn session_to_sync(&self, inode: Inode) -> Option<Arc<WriteSession<S>>> {
         let session = match self.inodes.get(inode)? {
             InodeFile::Session(session) => session,
             InodeFile::Committed { key, .. } => self.session_of_file(inode, &key)?,
@@ -246,7 +246,7 @@ impl<S: BlobStore> FileSystem<S> {
         session.was_opened().then_some(session)
     }
 
-    async fn unlock_after_commit(&self, session: &Arc<WriteSession<S>>, mut state: SessionGuard<'_, S>) {
+    pub(super) async fn unlock_after_commit(&self, session: &Arc<WriteSession<S>>, mut state: SessionGuard<'_, S>) {
         let outdated = self.publish(session, &mut state, None);
         // Pinned readers must keep the appended bytes even if the key is later replaced or deleted.
         if let (_, true) = self.inodes.readers_of(session) {
@@ -359,6 +359,7 @@ impl<S: BlobStore> FileSystem<S> {
             }
             Handle::Directory(_) => return Err(FsError::IsDirectory),
         }
+        self.release_cluster_locks(handle, &released).await;
         Ok(())
     }
 
@@ -397,7 +398,11 @@ impl<S: BlobStore> FileSystem<S> {
         let draining: Vec<_> = self.sessions.live().into_iter().map(|session| self.drain_session(session)).collect();
         let outcomes: Vec<bool> = stream::iter(draining).buffer_unordered(CONCURRENT_COMMITS_LIMIT).collect().await;
         let committed = outcomes.into_iter().filter(|is_committed| *is_committed).count();
-        Drained { committed, lost: self.losses().await }
+        let lost = self.losses().await;
+        if let Some(locks) = &self.cluster_locks {
+            locks.release_all().await;
+        }
+        Drained { committed, lost }
     }
 
     /// Waits a limited time for deferred changes. Returns [`FileSystem::lost_files`], followed by the deletions and

@@ -177,10 +177,14 @@ impl<S: BlobStore> FileSystem<S> {
         let mut watch = self.store.watch();
         loop {
             match watch.next().await {
-                Ok(event) => self.apply_watch_event(event).await,
+                Ok(event) => {
+                    self.apply_watch_event(&event).await;
+                    self.record_watch_progress(Some(&event));
+                }
                 Err(error) => {
                     tracing::warn!(%error, "watch failed; retrying, and caching names for only 1 s until it succeeds");
                     self.handle_watch_gap().await;
+                    self.record_watch_progress(None);
                     tokio::time::sleep(WATCH_RETRY_DELAY).await;
                 }
             }
@@ -193,10 +197,10 @@ impl<S: BlobStore> FileSystem<S> {
         self.kernel.wait_for_watch().await;
     }
 
-    async fn apply_watch_event(&self, event: WatchEvent) {
+    async fn apply_watch_event(&self, event: &WatchEvent) {
         match event {
             WatchEvent::Begun { .. } => {}
-            WatchEvent::Changes { changes, .. } => self.apply_remote_changes(&changes).await,
+            WatchEvent::Changes { changes, .. } => self.apply_remote_changes(changes).await,
             WatchEvent::HistoryLost { applied_index } => {
                 tracing::info!(applied_index, "watch missed some changes; invalidating all cached names");
                 // Any of these files may have been recoded meanwhile.
@@ -267,7 +271,7 @@ impl<S: BlobStore> FileSystem<S> {
     }
 
     /// Handles a gap in the watch: switches to short cache timeouts and invalidates everything that is cached.
-    async fn handle_watch_gap(&self) {
+    pub(super) async fn handle_watch_gap(&self) {
         self.kernel.set_watched(false);
         self.directories.outdate_all();
         let keys: Vec<Key> = self.inodes.keys();

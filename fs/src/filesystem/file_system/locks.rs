@@ -1,5 +1,5 @@
-//! File locks. A lock belongs to the file and not to one of its inodes. Acquiring a lock moves the handle to the
-//! current version of the file.
+//! File locks within one mount. A lock belongs to the file and not to one of its inodes. Acquiring a lock moves the
+//! handle to the current version of the file.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +18,7 @@ use crate::filesystem::{FsError, Inode, Lock, LockError, LockFamily, LockOwner, 
 
 /// Maximum time that a non-blocking request waits for a holder that has closed a descriptor. The kernel reports the
 /// last close of a handle only after `close` has returned.
-const RELEASE_WAIT: Duration = Duration::from_millis(250);
+pub(super) const RELEASE_WAIT: Duration = Duration::from_millis(250);
 /// Maximum time that a blocking request waits for pinned readers to leave its inode. Readers that are about to lock
 /// need far less.
 const PINNED_READERS_WAIT: Duration = Duration::from_secs(2);
@@ -47,15 +47,7 @@ impl<S: BlobStore> FileSystem<S> {
             Handle::Directory(_) => return Err(LockError::BadHandle),
         };
         let file = self.inodes.home(inode);
-        self.inodes.mark_locked(inode);
-        if let Some(reader) = reader {
-            // Unpin before waiting, so that waiters do not keep the lock holder on an old version.
-            let was_pinned = reader.is_pinned();
-            reader.unpin();
-            if was_pinned {
-                self.released.notify_waiters();
-            }
-        }
+        self.prepare_for_lock(inode, &handle);
         let earlier = self.acquire(file, request, waits, &interrupted).await?;
         // Later locks of the same owner must not change the version in the middle of its transaction.
         if earlier == EarlierLocks::OfOwner {
@@ -74,6 +66,18 @@ impl<S: BlobStore> FileSystem<S> {
         };
         let moved = interrupted.run_until_cancelled(moving).await.unwrap_or(Err(LockError::Interrupted));
         moved.inspect_err(|_| self.release_owner(file, request.owner))
+    }
+
+    /// Unpins a reader before it waits, so that waiters do not keep the lock holder on an old version.
+    pub(super) fn prepare_for_lock(&self, inode: Inode, handle: &Handle<S>) {
+        self.inodes.mark_locked(inode);
+        if let Handle::Reader { reader, .. } = handle {
+            let was_pinned = reader.is_pinned();
+            reader.unpin();
+            if was_pinned {
+                self.released.notify_waiters();
+            }
+        }
     }
 
     /// Releases the locks of `owner` in `range`.
@@ -150,7 +154,7 @@ impl<S: BlobStore> FileSystem<S> {
     }
 
     /// Moves the file's write session to a version that another mount has committed, unless it has uncommitted changes.
-    async fn reload_idle_session(&self, inode: Inode) {
+    pub(super) async fn reload_idle_session(&self, inode: Inode) {
         let session = match self.inodes.get(inode) {
             Some(InodeFile::Session(session)) => Some(session),
             Some(InodeFile::Committed { key, .. }) => self.session_of_file(inode, &key),
@@ -182,7 +186,12 @@ impl<S: BlobStore> FileSystem<S> {
     ///
     /// That is impossible while other readers are pinned to the pages of an older version. A non-blocking request then
     /// fails. A blocking one keeps the lock, so that it still excludes, and its reads fail with ESTALE.
-    async fn move_reader(&self, inode: Inode, reader: &Reader<S::Blob>, waits: bool) -> Result<(), LockError> {
+    pub(super) async fn move_reader(
+        &self,
+        inode: Inode,
+        reader: &Reader<S::Blob>,
+        waits: bool,
+    ) -> Result<(), LockError> {
         let deadline = Instant::now() + if waits { PINNED_READERS_WAIT } else { RELEASE_WAIT };
         let reason = loop {
             let (released, is_last_attempt) = (self.released.notified(), Instant::now() >= deadline);

@@ -364,7 +364,12 @@ impl<S: BlobStore> FileSystem<S> {
         check_caller()?;
         // The session's failure concerns only its earlier handles. The name no longer refers to this session.
         state.check().map_err(|_| FsError::LookAgain)?;
-        state.open_segment(self.options.layout, mode).await.map_err(stale_if_key_changed)?;
+        match state.open_segment(self.options.layout, mode).await {
+            // The caller's lock will move the session to the current version.
+            Err(FsError::Store(ClientError::KeyChanged { .. } | ClientError::KeyNotFound { .. }))
+                if self.is_shared_by_locks(inode) => {}
+            opened => opened.map_err(stale_if_key_changed)?,
+        }
         check_caller()?;
         session.mark_opened();
         if mode.truncates {

@@ -135,6 +135,12 @@ impl<S: BlobStore> InodeTable<S> {
         }
     }
 
+    /// Returns true if a lock was requested through any inode of the file.
+    pub(crate) fn was_locked(&self, inode: Inode) -> bool {
+        let nodes = self.nodes.lock();
+        nodes.family(inode).iter().any(|member| nodes.by_inode[member].was_locked)
+    }
+
     /// Returns true if `fstat` by the thread `caller` must report the number of `inode` instead of the file's number.
     pub(crate) fn is_renumbered_for(&self, inode: Inode, caller: u32) -> bool {
         let nodes = self.nodes.lock();

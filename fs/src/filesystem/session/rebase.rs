@@ -82,7 +82,7 @@ impl<S: BlobStore> SessionState<S> {
     }
 
     /// Replaces the contents with those of `blob`, which becomes the last commit. Returns the old contents.
-    fn reset_to_blob(&mut self, blob: Arc<S::Blob>) -> Contents<S> {
+    pub(super) fn reset_to_blob(&mut self, blob: Arc<S::Blob>) -> Contents<S> {
         let entry = blob.entry();
         let kept = self.stored.filter(|old| self.committed == Some(old.blob) && entry.begins_with(old));
         self.add_change(ContentChange {

@@ -29,7 +29,7 @@ pub(in crate::fuse) struct LockWaits(Mutex<HashMap<RequestId, CancellationToken>
 
 impl LockRequest {
     /// Returns the requested lock, or `None` for an unlock request.
-    fn lock(self) -> Option<Lock> {
+    pub(super) fn lock(self) -> Option<Lock> {
         let kind = match self.operation {
             F_RDLCK => LockKind::Shared,
             F_WRLCK => LockKind::Exclusive,
@@ -40,6 +40,16 @@ impl LockRequest {
 }
 
 impl LockWaits {
+    /// Returns the token that an interrupt of `request` cancels. Call this before the request's handler returns: fuser
+    /// repeats an interrupt that arrived earlier at that point.
+    pub(super) fn register(&self, request: RequestId) -> CancellationToken {
+        self.0.lock().entry(request).or_default().clone()
+    }
+
+    pub(super) fn unregister(&self, request: RequestId) {
+        self.0.lock().remove(&request);
+    }
+
     /// Interrupts a waiting lock request. Has no effect on other kinds of request.
     pub(super) fn interrupt(&self, request: RequestId) {
         if let Some(interrupted) = self.0.lock().get(&request) {
@@ -50,34 +60,42 @@ impl LockWaits {
 
 impl<S: BlobStore> Adapter<S> {
     pub(super) fn set_lock(&self, id: RequestId, request: LockRequest, waits: bool, reply: ReplyEmpty) {
+        if self.files.shares_locks() {
+            return self.set_cluster_lock(id, request, waits, reply);
+        }
         let Some(lock) = request.lock() else {
             let inode = Inode::from_raw(request.inode.0);
             return respond(self.files.unlock_range(inode, request.owner, request.range), reply);
         };
-        let (files, lock_waits, interrupted) =
-            (self.files.clone(), Arc::clone(&self.lock_waits), CancellationToken::new());
-        // Registered before the handler returns: fuser repeats an interrupt that arrived earlier at that point.
-        lock_waits.0.lock().insert(id, interrupted.clone());
+        let (files, lock_waits) = (self.files.clone(), Arc::clone(&self.lock_waits));
+        let interrupted = lock_waits.register(id);
         self.runner.run_without_deadline(async move {
             let locked = files.lock(lock, waits, interrupted).await;
-            lock_waits.0.lock().remove(&id);
+            lock_waits.unregister(id);
             respond(locked, reply);
         });
     }
 
     pub(super) fn get_lock(&self, request: LockRequest, reply: ReplyLock) {
         let inode = Inode::from_raw(request.inode.0);
-        match request.lock().and_then(|lock| self.files.conflicting_lock(inode, &lock)) {
-            Some(held) => {
-                let operation = if held.kind == LockKind::Shared { F_RDLCK } else { F_WRLCK };
-                reply.locked(held.range.first, held.range.last, operation, held.pid);
-            }
-            None => reply.locked(request.range.first, request.range.last, F_UNLCK, 0),
+        match request.lock() {
+            Some(lock) if self.files.shares_locks() => self.get_cluster_lock(request, lock, reply),
+            lock => reply_conflict(request, lock.and_then(|lock| self.files.conflicting_lock(inode, &lock)), reply),
         }
     }
 }
 
-fn respond(result: Result<(), LockError>, reply: ReplyEmpty) {
+pub(super) fn reply_conflict(request: LockRequest, conflict: Option<Lock>, reply: ReplyLock) {
+    match conflict {
+        Some(held) => {
+            let operation = if held.kind == LockKind::Shared { F_RDLCK } else { F_WRLCK };
+            reply.locked(held.range.first, held.range.last, operation, held.pid);
+        }
+        None => reply.locked(request.range.first, request.range.last, F_UNLCK, 0),
+    }
+}
+
+pub(super) fn respond(result: Result<(), LockError>, reply: ReplyEmpty) {
     match result {
         Ok(()) => reply.ok(),
         Err(error) => {

@@ -151,9 +151,9 @@ fn s53_acknowledged_sqlite_rows_survive_a_killed_mount() {
 }
 
 #[test]
-fn s53_conflicting_sqlite_commit_from_another_mount_fails() {
+fn s81_conflicting_sqlite_commit_from_a_mount_with_local_locks_fails() {
     let Some((_machine, cluster)) = cluster(&["sqlite3"]) else { return };
-    let (mount, second) = (cluster.mount_path(), cluster.mount("second"));
+    let (mount, second) = (cluster.mount_path(), cluster.mount_with("second", &["-o", "locks=local"]));
     run_script("sqlite3 db 'create table t(a)'", &mount);
     let between = format!(".shell sqlite3 '{}/db' 'insert into t values(2)' && echo inserted", second.path().display());
     let script = r#"printf '%s\n' 'begin;' 'insert into t values(1);' "$BETWEEN" 'commit;' | sqlite3 -bail db"#;
