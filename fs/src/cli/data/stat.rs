@@ -1,4 +1,5 @@
 mod chunk_status;
+mod lock_status;
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -15,6 +16,7 @@ use crate::cli::hex::to_hex;
 use crate::cli::output::{ExitStatus, Failure, console, number, plain_table, plural};
 use crate::client::{Client, ClientError, FoundBlob};
 use chunk_status::{ChunkStatus, chunks_of, spare};
+use lock_status::LockStatus;
 
 /// Arguments of `cairn stat`.
 #[derive(Debug, Args)]
@@ -56,6 +58,8 @@ struct BlobStatus {
     link_target: Option<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     xattrs: Vec<AttributeStatus>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    locks: Vec<LockStatus>,
 }
 
 /// An extended attribute.
@@ -98,7 +102,8 @@ impl StatArguments {
         let key = Key::try_from(self.key.as_str())?;
         let fetch = async |client: &Client| {
             let found = client.look_up(&key).await?.ok_or_else(|| ClientError::KeyNotFound { key: key.to_string() })?;
-            let mut status = BlobStatus::of(&key, &found);
+            let locks = client.lock_holders(&key).await?.into_iter().map(LockStatus::from).collect();
+            let mut status = BlobStatus { locks, ..BlobStatus::of(&key, &found) };
             if found.entry().attributes.is_symlink() {
                 let target = client.reader(Arc::new(found)).read(0, LINK_TARGET_LIMIT_BYTES).await?;
                 status.link_target = Some(String::from_utf8_lossy(&target).into_owned());
@@ -151,6 +156,7 @@ impl BlobStatus {
             chunks: chunks.into_iter().flatten().collect(),
             link_target: None,
             xattrs: xattrs.collect(),
+            locks: Vec::new(),
         }
     }
 
@@ -183,6 +189,7 @@ impl BlobStatus {
         }
         lines.extend(self.spare.map(spare_line));
         lines.extend(self.writer_killed_by_signal.map(|signal| format!("Writer   was killed by signal {signal}")));
+        lines.extend(self.locks.iter().map(LockStatus::line));
         if !self.chunks.is_empty() {
             lines.push(self.chunk_table());
         }
@@ -232,6 +239,7 @@ mod tests {
         let status = BlobStatus {
             key: "k".to_owned(),
             uuid: "u".to_owned(),
+            locks: Vec::new(),
             size: 9,
             hole_size: 0,
             digest: "d".to_owned(),
