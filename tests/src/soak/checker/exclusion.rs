@@ -1,4 +1,4 @@
-//! Checks of mutual exclusion: locks within a mount, and races between mounts.
+//! Checks of mutual exclusion: locks and races, within a mount and between mounts.
 
 use nix::libc;
 
@@ -12,8 +12,7 @@ pub(super) fn check_locks(mut locks: Vec<&Lock>, timeline: &Timeline) -> Vec<Fin
     let mut findings = Vec::new();
     for (index, first) in locks.iter().enumerate() {
         for second in locks[index + 1..].iter().take_while(|second| second.span.start < first.span.end) {
-            let conflict =
-                first.key == second.key && first.place == second.place && (first.exclusive || second.exclusive);
+            let conflict = first.key == second.key && (first.exclusive || second.exclusive);
             // Locks are released when their mount exits.
             if conflict && !timeline.mount_ended(first.place, first.span) {
                 let expected = format!("no other holder during {} (S52)", first.span);

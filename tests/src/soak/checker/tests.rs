@@ -168,10 +168,11 @@ fn a_listing_has_exactly_the_existing_keys_in_order() {
 }
 
 #[test]
-fn locks_are_exclusive_per_mount_and_races_have_one_winner() {
+fn locks_are_exclusive_across_mounts_and_races_have_one_winner() {
     let lock = |place, times, exclusive| Event::Lock(Lock { key: KEY.to_owned(), place, span: span(times), exclusive });
     assert_findings(&[lock(MountA, (1, 5), true)], &[lock(MountA, (2, 3), false)], &[LockNotExclusive]);
-    assert_findings(&[lock(MountA, (1, 5), true)], &[lock(MountB, (2, 3), true), lock(MountA, (6, 7), true)], &[]);
+    assert_findings(&[lock(MountA, (1, 5), true)], &[lock(MountB, (2, 3), true)], &[LockNotExclusive]);
+    assert_findings(&[lock(MountA, (1, 5), true)], &[lock(MountB, (6, 7), true)], &[]);
     assert_findings(&[lock(MountA, (1, 5), false)], &[lock(MountA, (2, 3), false)], &[]);
     let race = |winners, errors| Event::Race(Race { key: KEY.to_owned(), span: span((1, 2)), winners, errors });
     assert_findings(&[], &[race(1, 0), race(0, 1)], &[]);

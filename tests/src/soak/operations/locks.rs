@@ -1,4 +1,4 @@
-//! Read-modify-write under a lock, on files that all workers of one mount share.
+//! Read-modify-write under a lock, on files that the workers of both mounts share.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -10,7 +10,7 @@ use rand::RngExt;
 
 use crate::soak::client::{Client, Recorded, Target};
 use crate::soak::content::Content;
-use crate::soak::event::{Access, ChangeKind, Event, Lock, Observation, Outcome, Place};
+use crate::soak::event::{Access, ChangeKind, Event, Lock, Observation, Outcome};
 use crate::soak::worker::Worker;
 use crate::wait;
 
@@ -18,29 +18,26 @@ use crate::wait;
 const LOCK_HOLD_TIME: Duration = Duration::from_millis(150);
 /// File size. It is less than a page, so that one `pwrite` replaces the contents atomically.
 const RECORD_BYTES: usize = 4000;
-
-fn key(kind: &str, mount: Place) -> String {
-    format!("{kind}-{mount}")
-}
+const FLOCK_KEY: &str = "flock";
+const FCNTL_KEY: &str = "fcntl";
 
 pub(super) fn prepare(client: &Client) -> Recorded {
-    let keys = Place::MOUNTS.into_iter().flat_map(|mount| [key("flock", mount), key("fcntl", mount)]);
-    keys.into_iter().try_for_each(|key| client.put(&key, &client.new_bytes(RECORD_BYTES)))
+    [FLOCK_KEY, FCNTL_KEY].into_iter().try_for_each(|key| client.put(key, &client.new_bytes(RECORD_BYTES)))
 }
 
 /// Locks a read-only handle and overwrites the file through another one, as `flock FILE sh -c '... >FILE'` does.
 pub(super) fn flock(worker: &mut Worker) -> Recorded {
-    let (key, exclusive) = (key("flock", worker.home), worker.random.random_bool(0.8));
-    let target = worker.client.target(worker.home, &key, Access::Read)?;
+    let exclusive = worker.random.random_bool(0.8);
+    let target = worker.client.target(worker.home, FLOCK_KEY, Access::Read)?;
     let file = target.call("open", || File::open(target.path()))?;
     target.call("flock", || if exclusive { file.lock() } else { file.lock_shared() })?;
-    while_locked(&target, &file, exclusive, || worker.write(worker.home, &key).map(drop))
+    while_locked(&target, &file, exclusive, || worker.write(worker.home, FLOCK_KEY).map(drop))
 }
 
 /// Takes a write lock and changes the file in place, or takes a read lock on a read-only handle, as databases do.
 pub(super) fn fcntl(worker: &mut Worker) -> Recorded {
     let exclusive = worker.random.random_bool(0.7);
-    let target = worker.client.target(worker.home, &key("fcntl", worker.home), Access::Write)?;
+    let target = worker.client.target(worker.home, FCNTL_KEY, Access::Write)?;
     let file = target.call("open", || File::options().read(true).write(exclusive).open(target.path()))?;
     target.call("fcntl", || lock_whole_file(&file, exclusive))?;
     while_locked(&target, &file, exclusive, || {
