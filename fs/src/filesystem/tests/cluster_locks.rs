@@ -32,7 +32,7 @@ fn two_mounts() -> ([Kernel; 2], watch::Sender<FakeLockState>) {
 }
 
 /// Returns an open file description lock on the whole file.
-const fn request(handle: u64, kind: LockKind) -> Lock {
+pub(super) const fn request(handle: u64, kind: LockKind) -> Lock {
     let owner = LockOwner { family: LockFamily::Fcntl, id: handle };
     Lock { owner, kind, range: LockRange::WHOLE_FILE, pid: 1, handle }
 }

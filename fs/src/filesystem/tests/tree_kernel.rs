@@ -7,12 +7,16 @@ use std::sync::Arc;
 use bytes::Bytes;
 use cairn_codec::Layout;
 use parking_lot::Mutex;
+use tokio::sync::watch;
 
+use super::cluster_locks::request;
 use super::kernel::{CALLER, CELL_BYTES, READ, TRUNCATE};
 use crate::client::{DirectoryChange, WatchEvent};
+use crate::filesystem::fake_locks::FakeLocks;
 use crate::filesystem::fake_store::FakeStore;
 use crate::filesystem::{
-    DeferredNames, FileAttributes, FileSystem, FileSystemOptions, FsError, Inode, MountFeatures, OpenMode,
+    DeferredNames, FileAttributes, FileSystem, FileSystemOptions, FsError, Inode, LockError, LockFailure, LockKind,
+    MountFeatures, OpenMode, Unlock,
 };
 
 /// A simulated mount with directories. Like the kernel, it keeps every inode that it has looked up.
@@ -20,6 +24,7 @@ use crate::filesystem::{
 pub(super) struct TreeKernel {
     pub(super) files: Arc<FileSystem<DeferredNames<FakeStore>>>,
     pub(super) store: FakeStore,
+    locks: FakeLocks,
     lookups: Arc<Mutex<Vec<Inode>>>,
 }
 
@@ -29,10 +34,20 @@ impl TreeKernel {
     }
 
     pub(super) fn on(store: FakeStore) -> Self {
+        Self::with_locks(store, FakeLocks { state: watch::Sender::default(), mount: 0 })
+    }
+
+    /// Creates another mount of the same store and locks.
+    pub(super) fn other_mount(&self) -> Self {
+        Self::with_locks(self.store.clone(), FakeLocks { mount: self.locks.mount + 1, ..self.locks.clone() })
+    }
+
+    fn with_locks(store: FakeStore, locks: FakeLocks) -> Self {
         let features = MountFeatures { directories: true, ..MountFeatures::default() };
         let files =
             FileSystem::with_features(DeferredNames::new(store.clone()), FileSystemOptions::default(), features);
-        Self { files: Arc::new(files), store, lookups: Arc::default() }
+        let files = Arc::new(files.with_lock_service(Arc::new(locks.clone())));
+        Self { files, store, locks, lookups: Arc::default() }
     }
 
     /// Connects the watch, so that directories are cached and deletions are deferred from now on.
@@ -125,6 +140,18 @@ impl TreeKernel {
     pub(super) async fn close(&self, handle: u64) -> Result<(), FsError> {
         let flushed = self.files.flush(handle, 0).await;
         self.files.release(handle).await.and(flushed)
+    }
+
+    /// Locks the whole file exclusively, without waiting. Returns false if another holder prevents that.
+    pub(super) async fn try_lock(&self, handle: u64) -> Result<bool, LockFailure> {
+        match self.files.lock_in_cluster(request(handle, LockKind::Exclusive), false).await {
+            Err(LockFailure::Refused(LockError::Conflict)) => Ok(false),
+            granted => Ok(granted?.wait().await.map(|()| true)?),
+        }
+    }
+
+    pub(super) async fn unlock(&self, handle: u64) -> Result<(), LockFailure> {
+        self.files.unlock_in_cluster(handle, Unlock::at_close(handle)).await
     }
 
     pub(super) async fn put(&self, path: &str, data: &[u8]) -> Result<(), FsError> {

@@ -1,7 +1,7 @@
 //! Property tests that compare random operations on a tree with a model.
 //!
 //! Files stay open and locked while their directories are renamed. After every operation, this mount must show what was
-//! written, and a new mount must show exactly the last commits.
+//! written, and a new mount must show exactly the last commits and locks.
 
 use std::collections::BTreeMap;
 
@@ -21,6 +21,8 @@ enum Step {
     Open(String),
     Append(usize, u8),
     Close(usize),
+    /// Locks an open file, or unlocks it if it is locked.
+    ToggleLock(usize),
     Rename(usize, String),
     ForgetInodes,
 }
@@ -28,7 +30,7 @@ enum Step {
 #[derive(Debug, Clone)]
 enum Node {
     Directory,
-    File { here: Vec<u8>, committed: Option<Vec<u8>>, handle: Option<u64> },
+    File { here: Vec<u8>, committed: Option<Vec<u8>>, handle: Option<u64>, is_locked: bool },
 }
 
 fn step() -> impl Strategy<Value = Step> {
@@ -41,6 +43,7 @@ fn step() -> impl Strategy<Value = Step> {
         3 => any::<(usize, u8)>().prop_map(|(index, byte)| Step::Append(index, byte)),
         1 => any::<usize>().prop_map(Step::Close),
         6 => (any::<usize>(), path()).prop_map(|(index, to)| Step::Rename(index, to)),
+        3 => any::<usize>().prop_map(Step::ToggleLock),
         1 => Just(Step::ForgetInodes),
     ]
 }
@@ -71,7 +74,7 @@ impl Run {
                 self.tree.entry(path).or_insert(Node::Directory);
             }
             Step::Open(path) if self.has_parent(&path) => {
-                let new = Node::File { here: Vec::new(), committed: None, handle: None };
+                let new = Node::File { here: Vec::new(), committed: None, handle: None, is_locked: false };
                 if let Node::File { handle: closed @ None, .. } = self.tree.entry(path.clone()).or_insert(new) {
                     *closed = Some(self.kernel.open(&path, WRITE).await?);
                 }
@@ -86,6 +89,7 @@ impl Run {
                 }
             }
             Step::Close(index) => self.close(index).await?,
+            Step::ToggleLock(index) => self.toggle_lock(index).await?,
             Step::Rename(index, to) => self.rename(index, to).await?,
             Step::ForgetInodes => self.kernel.forget_all(),
         }
@@ -94,12 +98,27 @@ impl Run {
 
     async fn close(&mut self, index: usize) -> Result<(), TestCaseError> {
         let node = self.select(index).and_then(|path| self.tree.get_mut(&path));
-        if let Some(Node::File { here, committed, handle }) = node
+        if let Some(Node::File { here, committed, handle, is_locked }) = node
             && let Some(handle) = handle.take()
         {
             self.kernel.close(handle).await?;
+            (*committed, *is_locked) = (Some(here.clone()), false);
+        }
+        Ok(())
+    }
+
+    async fn toggle_lock(&mut self, index: usize) -> Result<(), TestCaseError> {
+        let node = self.select(index).and_then(|path| self.tree.get_mut(&path));
+        let Some(Node::File { here, committed, handle: Some(handle), is_locked }) = node else { return Ok(()) };
+        if *is_locked {
+            self.kernel.unlock(*handle).await?;
+        } else {
+            prop_assert_eq!(self.kernel.try_lock(*handle).await, Ok(true));
+        }
+        if *is_locked || committed.is_none() {
             *committed = Some(here.clone());
         }
+        *is_locked = !*is_locked;
         Ok(())
     }
 
@@ -166,7 +185,15 @@ impl Run {
             elsewhere.extend(committed.map(|contents| (path.clone(), contents)));
         }
         prop_assert_eq!(self.kernel.walk().await?, here);
-        prop_assert_eq!(TreeKernel::on(self.kernel.store.clone()).walk().await?, elsewhere);
+        let other = self.kernel.other_mount();
+        prop_assert_eq!(other.walk().await?, elsewhere);
+        for (path, node) in &self.tree {
+            if let Node::File { committed: Some(_), is_locked, .. } = node {
+                let handle = other.open(path, WRITE).await?;
+                prop_assert_eq!(other.try_lock(handle).await, Ok(!is_locked), "lock of {}", path);
+                other.close(handle).await?;
+            }
+        }
         Ok(())
     }
 }
@@ -183,6 +210,7 @@ async fn run(steps: Vec<Step>, is_watched: bool) -> Result<(), TestCaseError> {
             run.check().await?;
         }
     }
+    run.check().await?;
     for index in 0..run.tree.len() {
         run.close(index).await?;
     }
