@@ -196,11 +196,12 @@ impl DirectoryTable {
         Some(inode)
     }
 
-    /// Marks all directories as outdated.
-    pub(super) fn outdate_all(&self) {
+    /// Marks all directories as outdated, and returns those that have a path.
+    pub(super) fn outdate_all(&self) -> Vec<(DirectoryPath, Inode)> {
         let mut records = self.records.lock();
         let now = records.advance();
         records.by_inode.values_mut().for_each(|record| record.outdated_at = now);
+        records.below("")
     }
 
     /// Sets the modification time of a directory to the time that `next` gives for its last change.

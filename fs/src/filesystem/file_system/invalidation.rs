@@ -273,7 +273,11 @@ impl<S: BlobStore> FileSystem<S> {
     /// Handles a gap in the watch: switches to short cache timeouts and invalidates everything that is cached.
     pub(super) async fn handle_watch_gap(&self) {
         self.kernel.set_watched(false);
-        self.directories.outdate_all();
+        for (path, inode) in self.directories.outdate_all().into_iter().filter(|(_, inode)| *inode != Inode::ROOT) {
+            for what in self.directory_invalidations(path.as_str(), inode) {
+                self.invalidate(what).await;
+            }
+        }
         let keys: Vec<Key> = self.inodes.keys();
         for name in keys.iter().filter_map(|key| self.name_invalidation(key)) {
             self.invalidate(name).await;

@@ -14,6 +14,7 @@ use crate::filesystem::handle_table::Handle;
 use crate::filesystem::inode_table::{InodeFile, SwitchCause};
 use crate::filesystem::reader::Reader;
 use crate::filesystem::session::WriteSession;
+use crate::filesystem::subtree_locks::Turn;
 use crate::filesystem::{FsError, Inode, Lock, LockError, LockFamily, LockOwner, LockRange};
 
 /// Maximum time that a non-blocking request waits for a holder that has closed a descriptor. The kernel reports the
@@ -195,7 +196,7 @@ impl<S: BlobStore> FileSystem<S> {
         let deadline = Instant::now() + if waits { PINNED_READERS_WAIT } else { RELEASE_WAIT };
         let reason = loop {
             let (released, is_last_attempt) = (self.released.notified(), Instant::now() >= deadline);
-            match self.refresh(inode, SwitchCause::Lock).await {
+            match self.refresh_for_lock(inode).await {
                 Ok(RefreshOutcome::Current | RefreshOutcome::Nameless) => break None,
                 Ok(RefreshOutcome::LastCommit) if self.has_nothing_uncommitted(inode) => break None,
                 Ok(RefreshOutcome::LastCommit | RefreshOutcome::Overwritten) => {}
@@ -220,6 +221,12 @@ impl<S: BlobStore> FileSystem<S> {
         }
         self.inodes.mark_reader_stale(inode, reader);
         Ok(())
+    }
+
+    async fn refresh_for_lock(&self, inode: Inode) -> Result<RefreshOutcome, FsError> {
+        // During the rename of its directory, the file would seem to be deleted and keep its old version.
+        let _held = self.hold_inode(inode, Turn::AfterRenames).await?;
+        self.refresh(inode, SwitchCause::Lock).await
     }
 
     fn has_nothing_uncommitted(&self, inode: Inode) -> bool {

@@ -230,6 +230,12 @@ impl<S: BlobStore> FileSystem<S> {
         Ok(self.shown(inode, &self.directories.get(inode)?))
     }
 
+    /// Returns the invalidations that make the kernel request a subdirectory again.
+    pub(super) fn directory_invalidations(&self, path: &str, inode: Inode) -> Vec<Invalidation> {
+        let name = self.entry_of_directory(path).map(|(parent, name)| Invalidation::DirectoryName(parent, name));
+        name.into_iter().chain([Invalidation::Attributes(inode)]).collect()
+    }
+
     /// Applies another client's change to the directories above its key, and returns the required invalidations.
     pub(super) fn outdate_directories(&self, change: &KeyChange) -> Vec<Invalidation> {
         let (key, mut outdated) = (change.key.as_str(), Vec::new());
@@ -241,10 +247,7 @@ impl<S: BlobStore> FileSystem<S> {
                 _ => record.state != DirectoryState::Stored,
             };
             if let Some(inode) = self.directories.outdate(path, is_affected) {
-                outdated.push(Invalidation::Attributes(inode));
-                outdated.extend(
-                    self.entry_of_directory(path).map(|(parent, name)| Invalidation::DirectoryName(parent, name)),
-                );
+                outdated.extend(self.directory_invalidations(path, inode));
             }
             // A new directory takes the name of a file.
             let file =
