@@ -145,6 +145,9 @@ impl<S: BlobStore> SessionState<S> {
             self.touch();
             // Dropping the open segment aborts it in the background.
             drop(self.contents.drop_all());
+        } else if self.shadows {
+            // The session began empty, but with the attributes of the file that it replaces.
+            self.touch();
         }
     }
 

@@ -495,3 +495,12 @@ async fn session_expires_if_open_is_not_repeated() {
     assert_eq!(kernel.cat("f").await.unwrap(), b"old");
     assert_eq!(kernel.store.open_segments(), 0);
 }
+
+#[tokio::test]
+async fn s37_truncation_at_open_sets_the_modification_time() {
+    let kernel = Kernel::new();
+    kernel.store.put("old", b"data");
+    assert_eq!(kernel.store.attributes("old").unwrap().mtime_seconds, 0);
+    kernel.close(kernel.open("old", TRUNCATE).await.unwrap()).await.unwrap();
+    assert!(kernel.store.attributes("old").unwrap().mtime_seconds > 0);
+}
