@@ -8,9 +8,11 @@ mod record;
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
+use std::num::NonZeroUsize;
 use std::ops::Bound;
 
-use cairn_proto::records::{ChangeTime, StampedEntry};
+use cairn_proto::records::{ChangeTime, Key, StampedEntry};
+use lru::LruCache;
 use parking_lot::Mutex;
 
 use super::directory_path::DirectoryPath;
@@ -18,6 +20,9 @@ use super::{FsError, Inode};
 use crate::client::{DirectoryTouch, FoundDirectory};
 
 pub(super) use record::{DEFAULT_OWNER, DirectoryRecord, DirectoryState};
+
+/// The number of files that keep the name that they had beside a directory after that directory is gone.
+const SHADOWED_LIMIT: NonZeroUsize = NonZeroUsize::new(4096).unwrap();
 
 /// The number of the table's changes at the time of a request to the store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
@@ -27,6 +32,8 @@ pub(super) struct DirectoryStamp(u64);
 pub(super) struct DirectoryTable {
     limit: usize,
     records: Mutex<Records>,
+    /// The files that were shown beside a directory with the same component.
+    shadowed: Mutex<LruCache<Key, ()>>,
 }
 
 #[derive(Default)]
@@ -47,7 +54,7 @@ impl DirectoryTable {
         let root = DirectoryRecord { lookups: 1, ..DirectoryRecord::new(DirectoryPath::default(), records.now) };
         records.by_path.insert(root.path.clone(), Inode::ROOT);
         records.by_inode.insert(Inode::ROOT, root);
-        Self { limit, records: Mutex::new(records) }
+        Self { limit, records: Mutex::new(records), shadowed: Mutex::new(LruCache::new(SHADOWED_LIMIT)) }
     }
 
     /// Returns the stamp to pass along with the response to a request that is sent after this call.
@@ -232,6 +239,16 @@ impl DirectoryTable {
             records.remove_if_unused(inode);
         }
         touches
+    }
+
+    /// Records that the file `key` is shown beside a directory with the same component.
+    pub(super) fn note_shadowed(&self, key: &Key) {
+        self.shadowed.lock().put(key.clone(), ());
+    }
+
+    /// Returns true if [`DirectoryTable::note_shadowed`] has recently recorded `key`.
+    pub(super) fn was_shadowed(&self, key: &Key) -> bool {
+        self.shadowed.lock().contains(key)
     }
 
     /// Subtracts lookups that the kernel has forgotten.

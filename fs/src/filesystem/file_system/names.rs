@@ -61,8 +61,12 @@ impl<S: BlobStore> FileSystem<S> {
             let file = file?;
             let is_shown = if component.is_empty() {
                 self.entry(&file).await?.is_some_and(|marker| marker.entry.size_bytes > 0)
+            } else if self.store.find_name(&marker?).await?.directory.is_some() {
+                self.directories.note_shadowed(&file);
+                true
             } else {
-                self.store.find_name(&marker?).await?.directory.is_some()
+                // `rm -r *` removes the directory first.
+                self.directories.was_shadowed(&file)
             };
             let keys = NamedKeys { file: Some(file), marker: None, is_shadowed: true };
             return if is_shown { Ok(keys) } else { Err(reserved_name()) };

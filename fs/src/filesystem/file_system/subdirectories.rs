@@ -189,7 +189,10 @@ impl<S: BlobStore> FileSystem<S> {
     /// Records that the file with `keys` has left `parent`. If it was the directory's own marker, writes a new one.
     pub(super) async fn file_removed(&self, parent: Inode, keys: &NamedKeys) -> Result<(), FsError> {
         self.touch(parent);
-        if keys.is_shadowed && keys.file.as_ref().is_some_and(|key| key.as_str().ends_with('/')) {
+        let Some(key) = keys.file.as_ref().filter(|_| keys.is_shadowed) else { return Ok(()) };
+        // If the directory with its name is gone, the kernel may also know the file by that name.
+        self.forget_name(key);
+        if key.as_str().ends_with('/') {
             self.directories.clear_marker(parent);
             self.keep_directory(parent).await?;
         }

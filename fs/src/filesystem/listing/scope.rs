@@ -108,9 +108,7 @@ impl<S: BlobStore> ListingScope<'_, S> {
         file: &FileAttributes,
         page: &DirectoryPage,
     ) -> Result<Option<(String, bool)>, FsError> {
-        if self.directories.is_none() {
-            return Ok(self.flat_name(key).await?.map(|name| (name, false)));
-        }
+        let Some(table) = self.directories else { return Ok(self.flat_name(key).await?.map(|name| (name, false))) };
         let rest = &key.as_str()[self.path.as_str().len()..];
         if let Some(component) = rest.strip_suffix('/') {
             return Ok(Some((tree_names::name_of(component).into(), false)));
@@ -119,6 +117,9 @@ impl<S: BlobStore> ListingScope<'_, S> {
             return Ok((file.size_bytes > 0).then(|| (tree_names::shadowed_name_of(rest), true)));
         }
         let is_shadowed = self.has_directory(key, page).await?;
+        if is_shadowed {
+            table.note_shadowed(key);
+        }
         Ok(Some((
             if is_shadowed { tree_names::shadowed_name_of(rest) } else { tree_names::name_of(rest).into() },
             is_shadowed,

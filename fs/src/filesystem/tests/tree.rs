@@ -106,8 +106,14 @@ async fn s84_keys_without_a_path_have_their_documented_names() {
         ("d%file%key", b"d%file"),
     ];
     assert_eq!(files, expected);
+    for path in ["a/%file", "a/%key/b"] {
+        kernel.unlink(path).await.unwrap();
+    }
+    assert_eq!([kernel.rmdir("a/%key").await, kernel.rmdir("a").await], [DONE, DONE]);
+    assert_eq!(kernel.unlink("a%file").await, Ok(()), "a listed name stays valid");
+    kernel.mkdir("a").await.unwrap();
     assert_eq!(kernel.put("new%file", b"1").await.unwrap_err().errno(), Errno::EINVAL);
-    assert_eq!(kernel.put("a/%key/%key", b"1").await.unwrap_err().errno(), Errno::EINVAL);
+    assert_eq!(kernel.put("a/%key", b"1").await.unwrap_err().errno(), Errno::EINVAL);
 }
 
 proptest! {

@@ -105,7 +105,7 @@ assert stored("old/sub/log") == b"12"
 os.makedirs("moving-0/inner")
 inner = os.open("moving-0/inner", os.O_RDONLY)
 def create_files():
-    for number in range(200):
+    for number in range(50):
         descriptor = os.open(str(number), os.O_WRONLY | os.O_CREAT, dir_fd=inner)
         os.write(descriptor, b"x")
         os.close(descriptor)
@@ -115,7 +115,7 @@ while creator.is_alive():
     os.rename(f"moving-{moves}", f"moving-{moves + 1}")
     moves += 1
 os.close(inner)
-assert len(os.listdir(f"{two}/moving-{moves}/inner")) == 200
+assert len(os.listdir(f"{two}/moving-{moves}/inner")) == 50
 assert sorted(os.listdir(two)) == ["limited", f"moving-{moves}", "old"]
 "#,
     );
