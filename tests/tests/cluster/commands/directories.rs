@@ -42,10 +42,14 @@ fn largest_directory_is_renamed_in_one_watched_command_without_an_election() {
         let client = connect(&cluster).await;
         let (blobs, view) = (client.blobs(), client.view());
         let name = |number: usize| format!("old/{}/{number:0150}", number % 10);
-        let names = (1..DIRECTORY_RENAME_LIMIT).map(name).chain(["old/".to_owned()]);
-        stream::iter(names).for_each_concurrent(64, async |name| drop(blobs.put(&name, "").await.unwrap())).await;
+        let names = (1..DIRECTORY_RENAME_LIMIT).map(name);
+        stream::iter(names)
+            .for_each_concurrent(64, async |name| assert_eq!(blobs.put(&name, "").await.unwrap().size_bytes, 0))
+            .await;
 
         let mut watch = started_watch(&client).await;
+        // The cache accepts only responses that are newer than the start of the watch.
+        blobs.put("old/", "").await.unwrap();
         let file = key(&name(1));
         assert_eq!(view.find_name(&key(&format!("{file}/"))).await.unwrap().file, client.known_stamped_entry(&file));
         assert!(client.known_entry(&file).is_some());
@@ -55,10 +59,11 @@ fn largest_directory_is_renamed_in_one_watched_command_without_an_election() {
         assert_eq!(client.known_entry(&file), None);
         let changes = loop {
             match watch.next().await.unwrap() {
-                WatchEvent::Changes { changes, .. } if !changes.is_empty() => break changes,
+                WatchEvent::Changes { changes, .. } if changes.len() > 1 => break changes,
                 event => assert!(!matches!(event, WatchEvent::HistoryLost { .. })),
             }
         };
+        let changes = &changes[changes.iter().position(|change| change.key.as_str() == "new/").unwrap()..];
         assert_eq!(changes.len(), 2 * DIRECTORY_RENAME_LIMIT);
         assert!(changes.iter().all(|change| change.index == changes[0].index) && client.made_change(changes[0].index));
 

@@ -179,7 +179,7 @@ fn directory_commands_need_the_rights_of_both_ends() {
         let refused = run(line).expect_code(1);
         assert!(refused.stderr.contains("may not"), "{line}: {refused}");
     }
-    run("mv -r team/a drop/empty").expect_code(4);
+    assert!(run("mv -r team/a drop/empty").expect_code(4).stderr.contains("drop/empty/"));
     tokio::runtime::Runtime::new().unwrap().block_on(async {
         let mut options = ClientOptions::new(cluster.addresses(), "test");
         options.protection = Some(Protection::new(&Credentials::read(file.as_ref()).unwrap(), false).unwrap());
