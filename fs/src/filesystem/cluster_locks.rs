@@ -59,6 +59,8 @@ pub(super) struct ClusterLocks<S: BlobStore> {
     pub(super) by_handle: Mutex<HashMap<u64, LockedFile>>,
     pub(super) progress: WatchProgress,
     held: Mutex<HashMap<Inode, Arc<AsyncMutex<Held>>>>,
+    /// The locks that were already held when their file moved to a newer version, by file.
+    outdated: Mutex<HashMap<Inode, LockSet>>,
     waiting_requests: Semaphore,
     has_warned: AtomicBool,
 }
@@ -85,6 +87,7 @@ impl<S: BlobStore> ClusterLocks<S> {
             by_handle: Mutex::default(),
             progress: WatchProgress::default(),
             held: Mutex::default(),
+            outdated: Mutex::default(),
             waiting_requests: Semaphore::new(WAITING_REQUESTS_LIMIT),
             has_warned: AtomicBool::new(false),
         }
@@ -106,6 +109,26 @@ impl<S: BlobStore> ClusterLocks<S> {
         let held = Arc::clone(self.held.lock().entry(id).or_default());
         turn.guard = Some(held.lock_owned().await);
         turn
+    }
+
+    /// Records that a file moves to a newer version under the locks that programs hold on it now.
+    pub(super) fn mark_outdated(&self, id: Inode) {
+        let mut outdated = self.outdated.lock();
+        let used = self.used_ranges(id);
+        if !used.is_empty() {
+            outdated.insert(id, used);
+        }
+    }
+
+    /// Returns true if `request` only upgrades bytes that were already locked when the file moved.
+    pub(super) fn upgrades_outdated(&self, id: Inode, request: Lock) -> bool {
+        let lock = request.to_wire();
+        let contains = |held: &LockSet| held.covers(RangeLock { exclusive: false, ..lock });
+        lock.exclusive && !self.used_ranges(id).covers(lock) && self.outdated.lock().get(&id).is_some_and(contains)
+    }
+
+    fn used_ranges(&self, id: Inode) -> LockSet {
+        self.table.lock().locks(id).iter().copied().map(Lock::to_wire).collect()
     }
 
     /// Waits until no other mount holds a lock that conflicts with `lock`.
@@ -163,7 +186,11 @@ impl Held {
 impl<S: BlobStore> Turn<S> {
     /// Starts to release the ranges that no program holds any more. The turn ends when the masters have responded.
     pub(super) fn release_surplus(self) -> PendingRelease {
-        let used: LockSet = self.locks.table.lock().locks(self.id).iter().copied().map(Lock::to_wire).collect();
+        let mut outdated = self.locks.outdated.lock();
+        let used = self.locks.used_ranges(self.id);
+        let still_outdated = outdated.remove(&self.id).map(|ranges| ranges.intersection(&used));
+        outdated.extend(still_outdated.filter(|ranges| !ranges.is_empty()).map(|ranges| (self.id, ranges)));
+        drop(outdated);
         let keep = self.ranges.intersection(&used);
         PendingRelease((keep != self.ranges || self.check().is_err()).then(|| tokio::spawn(self.reduce_to(keep))))
     }

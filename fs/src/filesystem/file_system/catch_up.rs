@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use super::FileSystem;
 use crate::client::{ClientError, WatchEvent};
-use crate::filesystem::FsError;
 use crate::filesystem::blob_store::BlobStore;
 use crate::filesystem::caller::while_caller_waits;
 use crate::filesystem::session::WriteSession;
 use crate::filesystem::watch_progress::WatchProgress;
+use crate::filesystem::{FsError, Inode};
 
 impl<S: BlobStore> FileSystem<S> {
     /// Records a result of the watch whose invalidations have been queued.
@@ -81,7 +81,14 @@ impl<S: BlobStore> FileSystem<S> {
             return Ok(true);
         }
         let mut state = session.lock().await;
+        let before = state.final_entry().map(|(entry, _)| entry);
         let followed = if session.has_ended() { Ok(true) } else { state.follow_key().await };
+        if let Some(old) = before.filter(|old| state.final_entry().is_some_and(|(new, _)| new.blob != old.blob))
+            && state.final_entry().is_some_and(|(new, _)| !new.is_recoding_of(&old))
+            && let (Some(locks), Ok(id)) = (&self.cluster_locks, Inode::of_file(old.file))
+        {
+            locks.mark_outdated(id);
+        }
         if followed == Ok(false) {
             self.sessions.unbind(&session.key(), session);
         }

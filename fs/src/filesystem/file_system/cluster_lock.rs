@@ -168,6 +168,10 @@ impl<S: BlobStore> FileSystem<S> {
             }
             self.drop_stale_pages_in_use(inode).await;
         }
+        if locks.upgrades_outdated(file.id, request) {
+            // The program would write what it derived from the former version, and the commit would not notice.
+            return Err(FsError::Replaced { key: self.file_of_handle(handle)?.key().to_string() }.into());
+        }
         if file.number.is_some() && own.iter().any(|held| request.downgrades(held)) {
             self.commit_locked_file(handle).await?;
         }

@@ -158,6 +158,24 @@ async fn s78_lock_file_shows_other_files_that_are_open_for_writing() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn s78_shared_lock_cannot_be_upgraded_after_a_write_that_ignored_it() {
+    let ([here, _], _) = two_mounts();
+    here.store.put("db", b"old");
+    let handle = here.open("db", WRITE).await.unwrap();
+    let byte = |kind, at| Lock { range: LockRange { first: at, last: at }, ..request(handle, kind) };
+    take(&here, byte(LockKind::Shared, 0), false).await.unwrap();
+    here.store.put("db", b"new");
+    take(&here, byte(LockKind::Exclusive, 1), false).await.unwrap();
+    assert_eq!(here.read(handle).await.unwrap(), b"new");
+    let upgraded = take(&here, byte(LockKind::Exclusive, 0), false).await;
+    assert!(matches!(upgraded, Err(LockFailure::Failed(error)) if error.errno() == Errno::ESTALE));
+    unlock(&here, handle).await.unwrap();
+    for kind in [LockKind::Shared, LockKind::Exclusive] {
+        take(&here, byte(kind, 0), false).await.unwrap();
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn s60_abandoned_request_leaves_no_lock_and_a_delayed_release_completes() {
     let ([here, there], state) = two_mounts();
     here.store.put("f", b"data");
