@@ -5,6 +5,7 @@ use std::sync::Arc;
 use cairn_proto::records::KeyEntry;
 
 use super::{BlobStore, ClientError, FsError, Precondition, SessionState, WriteSession};
+use crate::filesystem::blob_store::OpenBlob;
 
 /// The maximum number of attempts to create a key. An attempt fails only if another client creates and deletes it.
 const CREATE_ATTEMPTS: usize = 16;
@@ -42,9 +43,12 @@ impl<S: BlobStore> SessionState<S> {
                 committed => return committed,
             }
             if let Some(blob) = self.store.open(&self.target.key).await? {
+                if blob.entry().attributes.is_symlink() {
+                    break;
+                }
                 self.reset_to_blob(Arc::new(blob));
                 self.is_dirty = false;
-                return Ok(());
+                return self.store_pending_user_attributes().await;
             }
         }
         Err(FsError::Replaced { key: self.target.key.to_string() })

@@ -1,8 +1,9 @@
 //! Extended attributes that wait for a session's next commit.
 
-use cairn_proto::records::{StampedEntry, UserAttributes};
+use cairn_proto::records::{StampedEntry, UserAttributeChange, UserAttributes};
 
-use super::{BlobStore, SessionState, next_change_time};
+use super::{BlobStore, FsError, SessionState, next_change_time};
+use crate::client::UserAttributeError;
 
 impl<S: BlobStore> SessionState<S> {
     /// Returns the extended attributes that the next commit will store, if they were changed.
@@ -17,6 +18,17 @@ impl<S: BlobStore> SessionState<S> {
         self.user_attributes = Some(user_attributes);
         self.changed = next_change_time(self.stored_changed);
         self.commits_if_empty = true;
+    }
+
+    /// Stores the pending attributes of a session that became clean without a commit.
+    pub(super) async fn store_pending_user_attributes(&mut self) -> Result<(), FsError> {
+        let Some((pending, (key, file))) = self.user_attributes.take().zip(self.last_commit()) else { return Ok(()) };
+        match self.store.change_user_attributes(&key, file, &UserAttributeChange::ReplaceAll(pending)).await {
+            Ok(changed) => self.note_user_attribute_change(&changed),
+            Err(UserAttributeError::Client(error)) => return Err(error.into()),
+            Err(UserAttributeError::Fault(fault)) => return Err(FsError::Internal { why: fault.to_string() }),
+        }
+        Ok(())
     }
 
     /// Takes the change time from `changed`, the file's entry after its stored attributes were changed.

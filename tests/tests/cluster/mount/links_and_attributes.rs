@@ -62,6 +62,13 @@ run("rm", "moved")
 run("undelete", "moved")
 assert status("moved")["link_target"] == "new"
 
+# A lock does not join a link that took the name of a new file.
+handle = os.open("raced", os.O_RDWR | os.O_CREAT)
+os.symlink("new", f"{there}/raced")
+fails_with(errno.ESTALE, fcntl.flock, handle, fcntl.LOCK_EX)
+fails_with(errno.ESTALE, os.close, handle)
+assert status("raced")["link_target"] == "new"
+
 # Appends are not reapplied on a link that replaced their file.
 handle = os.open("file", os.O_WRONLY | os.O_APPEND)
 os.write(handle, b"more")
@@ -120,6 +127,13 @@ with mounted("-o", "user_xattr") as one, mounted("-o", "user_xattr") as other:
             os.setxattr(file.fileno(), "user.n", b"2")
             assert attributes(f"{one}/{key}") == {"user.n": b"2"} and stored(key) is None
         assert stored_attributes(key) == {"user.n": b"2"}
+
+    # A lock joins the file that another mount created first, without a commit.
+    with open(f"{one}/raced", "wb") as file:
+        os.setxattr(file.fileno(), "user.n", b"3")
+        write(f"{other}/raced", b"first")
+        fcntl.flock(file, fcntl.LOCK_EX)
+        assert (stored("raced"), stored_attributes("raced")) == (b"first", {"user.n": b"3"})
 
     run("snapshot", "create", "with-one")
     os.setxattr(a, "user.a", b"later")
