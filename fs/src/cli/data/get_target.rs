@@ -38,7 +38,8 @@ impl GetTarget {
         }
         // A regular file would hide the type, and a later download would write through a link.
         if attributes.is_symlink() {
-            let why = "the key is a symbolic link; show its target with cairn stat, or copy it from a mount";
+            let why =
+                "the key is a symbolic link; show its target with cairn stat, or download its directory with get -r";
             return Err(Failure::file("create", path)(io::Error::other(why)));
         }
         match std::fs::metadata(path) {
