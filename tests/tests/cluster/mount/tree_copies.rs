@@ -36,9 +36,10 @@ for number in range(int(sys.argv[1])):
         links.append((os.path.relpath(random.choice(files), directory), f"{directory}/l{number}"))
 add_file("large", 700_000)
 
-# `a-b` and `a.b` sort before the keys below `a/`, and `a0` directly after them.
+# `a-b` and `a.b` sort before the keys below `a/`, and `a0` directly after them. Names that end in `%key`,
+# `%file` or `%long` are reserved (S84).
 names = ["a", "a-b", "a.b", "a0", " ", "-n", "...", "new\nline", "back\\slash", "*?[x]", "größe", "日本", "%", "a%2Fb",
-         "a%key", "a%file", "a%long", "%key", "%file", "n" * 255]
+         "a%keys", "%file.txt", "a%long%", "n" * 255]
 add_directory("odd-files"), add_directory("odd-directories")
 for name in names:
     add_file(f"odd-files/{name}", 10)
@@ -138,6 +139,10 @@ fn cp_rsync_and_tar_copy_a_tree_exactly() {
         println!("{program}: {} entries copied in {copying:.1?}, read in {reading:.1?}", expected.lines().count());
     }
     assert_eq!(run(r#"rsync -aX --itemize-changes "$source/" rsync"#).text(), "", "nothing is left to copy");
+
+    let script = "export LC_ALL=C; echo > a%key; echo > a%long; mkdir a%file";
+    let reserved = tools::shell(script, &cluster.mount_path(), COPY_DEADLINE);
+    assert_eq!(reserved.stderr.matches("Invalid argument").count(), 3, "{reserved}");
 
     let removed = run("[ $(id -u) = 0 ] || chmod -R u+w .; rm -rf cp rsync tar; sync .");
     println!("rm: three copies removed in {:.1?}", removed.elapsed);
