@@ -206,12 +206,13 @@ pub trait BlobStore: Send + Sync + 'static {
         no_directories()
     }
     /// Atomically renames all keys that start with the marker `from`. An empty directory `to` is replaced unless
-    /// `no_replace`.
+    /// `no_replace`. The marker of the parent of `to` must have the number `parent_file`, if that is given.
     fn rename_directory(
         &self,
         _from: &Key,
         _to: &Key,
         _no_replace: bool,
+        _parent_file: Option<u64>,
     ) -> impl Future<Output = Result<DirectoryChange, ClientError>> + Send {
         no_directories()
     }

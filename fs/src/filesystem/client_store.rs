@@ -316,8 +316,14 @@ impl BlobStore for ClientStore {
         self.client.remove_directory(&self.prefixed(marker)?).await
     }
 
-    async fn rename_directory(&self, from: &Key, to: &Key, no_replace: bool) -> Result<DirectoryChange, ClientError> {
-        self.client.rename_directory(&self.prefixed(from)?, &self.prefixed(to)?, no_replace).await
+    async fn rename_directory(
+        &self,
+        from: &Key,
+        to: &Key,
+        no_replace: bool,
+        parent_file: Option<u64>,
+    ) -> Result<DirectoryChange, ClientError> {
+        self.client.rename_directory_into(&self.prefixed(from)?, &self.prefixed(to)?, no_replace, parent_file).await
     }
 
     async fn touch_directories(&self, touches: &[DirectoryTouch]) -> Result<(), ClientError> {

@@ -480,9 +480,15 @@ impl<S: NameStore> BlobStore for DeferredNames<S> {
         self.store.remove_directory(marker).await
     }
 
-    async fn rename_directory(&self, from: &Key, to: &Key, no_replace: bool) -> Result<DirectoryChange, ClientError> {
+    async fn rename_directory(
+        &self,
+        from: &Key,
+        to: &Key,
+        no_replace: bool,
+        parent_file: Option<u64>,
+    ) -> Result<DirectoryChange, ClientError> {
         self.wait_for_all_changes().await?;
-        let renamed = self.store.rename_directory(from, to, no_replace).await?;
+        let renamed = self.store.rename_directory(from, to, no_replace, parent_file).await?;
         if renamed == DirectoryChange::Done {
             self.pending.queue.lock().failures.rename_directory(from, to);
         }

@@ -511,7 +511,13 @@ impl BlobStore for FakeStore {
         self.call(Call::Delete).await.and_then(|()| self.0.lock().remove_directory(marker))
     }
 
-    async fn rename_directory(&self, from: &Key, to: &Key, no_replace: bool) -> Result<DirectoryChange, ClientError> {
+    async fn rename_directory(
+        &self,
+        from: &Key,
+        to: &Key,
+        no_replace: bool,
+        _parent_file: Option<u64>,
+    ) -> Result<DirectoryChange, ClientError> {
         self.call(Call::Rename).await.and_then(|()| self.0.lock().rename_directory(from, to, no_replace))
     }
 

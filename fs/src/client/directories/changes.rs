@@ -57,12 +57,25 @@ impl Client {
         to: &Key,
         no_replace: bool,
     ) -> Result<DirectoryChange, ClientError> {
+        self.rename_directory_into(from, to, no_replace, None).await
+    }
+
+    /// Works like [`Client::rename_directory`]. With `parent_file`, fails with [`ClientError::KeyChanged`] unless the
+    /// marker of the parent of `to` has that file number.
+    pub async fn rename_directory_into(
+        &self,
+        from: &Key,
+        to: &Key,
+        no_replace: bool,
+        parent_file: Option<u64>,
+    ) -> Result<DirectoryChange, ClientError> {
         let connection = &self.connection;
         let request = |id| wire::RenameDirectoryRequest {
             request: Some(id),
             from: from.to_string(),
             to: to.to_string(),
             no_replace,
+            parent_file: parent_file.unwrap_or_default(),
         };
         let rename = || connection.mutate("rename the directory", DirectoriesClient::RENAME_DIRECTORY, request);
         let response = connection.call_directories(rename).await;

@@ -134,7 +134,10 @@ impl<S: BlobStore> FileSystem<S> {
         to: &Key,
         no_replace: bool,
     ) -> Result<DirectoryChange, FsError> {
-        let rename = || while_caller_waits(self.store.rename_directory(from, to, no_replace));
+        let target = DirectoryPath::of_marker(to);
+        let parent = target.split().map_or("", |(parent, _)| parent);
+        let parent_file = self.directories.at(parent).and_then(|(_, record)| Some(record.marker?.entry.file));
+        let rename = || while_caller_waits(self.store.rename_directory(from, to, no_replace, parent_file));
         let mut renamed = rename().await;
         let is_missing = matches!(renamed, Err(FsError::Store(ClientError::KeyNotFound { .. })));
         if is_missing && self.directories.get(inode)?.marker.is_none() && !self.sessions.below(from).is_empty() {
@@ -145,6 +148,10 @@ impl<S: BlobStore> FileSystem<S> {
         renamed.map_err(|error| match error {
             FsError::Store(ClientError::KeyNotFound { .. }) => FsError::NotFound,
             FsError::Store(ClientError::KeyExists { .. }) => FsError::Exists,
+            FsError::Store(ClientError::KeyChanged { .. }) => {
+                self.directories.outdate(parent, |_| true);
+                FsError::LookAgain
+            }
             FsError::Store(ClientError::InvalidKey { .. }) => {
                 let limit_bytes = self.store.key_limit_bytes();
                 FsError::NameTooLong { length_bytes: limit_bytes + 1, limit_bytes }

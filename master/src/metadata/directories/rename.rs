@@ -17,6 +17,8 @@ pub(super) struct DirectoryRename {
     pub to: Marker,
     /// Whether to fail if the target directory exists.
     no_replace: bool,
+    /// The file number that the marker of the target's parent must have, or 0.
+    parent_file: u64,
 }
 
 impl TryFrom<&wire::RenameDirectoryRequest> for DirectoryRename {
@@ -24,7 +26,12 @@ impl TryFrom<&wire::RenameDirectoryRequest> for DirectoryRename {
 
     fn try_from(request: &wire::RenameDirectoryRequest) -> Result<Self, Refusal> {
         let (from, to) = (request.from.as_str(), request.to.as_str());
-        let checked = Self { from: from.try_into()?, to: to.try_into()?, no_replace: request.no_replace };
+        let checked = Self {
+            from: from.try_into()?,
+            to: to.try_into()?,
+            no_replace: request.no_replace,
+            parent_file: request.parent_file,
+        };
         if from != to && to.starts_with(from) {
             return Err(Refusal::InvalidRequest { why: format!("cannot move the directory {from:?} into itself") });
         }
@@ -52,6 +59,7 @@ impl DirectoryRename {
         if self.from == self.to {
             return if self.no_replace { Err(exists(self.to.key())) } else { Ok(DirectoryOutcome::Done) };
         }
+        self.check_parent(&State(session))?;
         if let Some(file) = self.to.file_key()
             && State(session).exists(&keys::key(&file))?
         {
@@ -88,6 +96,19 @@ impl DirectoryRename {
             key_changes.apply(session, &updates, RemovalCause::Rename)?;
         }
         Ok(DirectoryOutcome::Done)
+    }
+
+    /// Fails if the directory that is to receive the target has been removed or renamed.
+    fn check_parent(&self, state: &State<'_>) -> Result<(), Failure> {
+        if self.parent_file == 0 {
+            return Ok(());
+        }
+        let parent = self.to.parent();
+        let found = parent.as_ref().map(|parent| state.stamped_entry(parent)).transpose()?.flatten();
+        if found.is_some_and(|marker| marker.entry.file == self.parent_file) {
+            return Ok(());
+        }
+        Err(Refusal::KeyChanged { key: parent.as_ref().unwrap_or(self.to.key()).to_string() }.into())
     }
 }
 

@@ -50,7 +50,12 @@ async fn create(client: &KeyClient, key: &str) -> wire::KeyEntry {
 }
 
 fn rename_request(client: &KeyClient, from: &str, to: &str) -> wire::RenameDirectoryRequest {
-    wire::RenameDirectoryRequest { request: client.id(), from: from.to_owned(), to: to.to_owned(), no_replace: false }
+    wire::RenameDirectoryRequest {
+        request: client.id(),
+        from: from.to_owned(),
+        to: to.to_owned(),
+        ..Default::default()
+    }
 }
 
 async fn send(client: &KeyClient, request: wire::RenameDirectoryRequest) -> Result<DirectoryOutcome, Failure> {

@@ -57,6 +57,19 @@ async fn rename_moves_the_entries_once_and_keeps_the_history() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn two_directories_cannot_move_into_each_other() {
+    let client = with_keys(DAY, &["a/", "b/"]).await;
+    let before = client.list(0).await.unwrap();
+    let into = |from, to, parent: &str| wire::RenameDirectoryRequest {
+        parent_file: stamped(&before[parent]).entry.file,
+        ..rename_request(&client, from, to)
+    };
+    assert_eq!(send(&client, into("a/", "b/a/", "b/")).await.unwrap(), Done);
+    assert!(matches!(refusal(send(&client, into("b/", "a/b/", "a/")).await), Refusal::KeyChanged { .. }));
+    assert_eq!(names(&client).await, ["b/", "b/a/"]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn refused_rename_changes_nothing() {
     let long = format!("a/b/{}", "x".repeat(KEY_LIMIT_BYTES - 4));
     let client = with_keys(DAY, &["a/", "a/b/", &long, "empty/", "file", "full/x"]).await;
