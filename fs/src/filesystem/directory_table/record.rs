@@ -65,9 +65,8 @@ impl DirectoryRecord {
 
     /// Returns true if `found` shows that the directory is gone or that its path belongs to another one.
     pub(super) fn is_replaced_by(&self, found: Option<FoundDirectory>) -> bool {
-        self.marker.is_some_and(|own| {
-            found.is_none_or(|found| found.marker.is_some_and(|marker| marker.entry.file != own.entry.file))
-        })
+        let now = found.and_then(|found| found.marker).map(|marker| marker.entry.file);
+        self.marker.is_some_and(|own| now != Some(own.entry.file))
     }
 
     pub(super) fn update(&mut self, found: Option<FoundDirectory>, stamp: DirectoryStamp) {

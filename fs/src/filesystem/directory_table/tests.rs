@@ -28,6 +28,14 @@ fn late_response_does_not_detach_a_directory_that_this_mount_created() {
 }
 
 #[test]
+fn directory_that_lost_its_marker_is_detached_although_its_path_has_keys() {
+    let table = DirectoryTable::new(10);
+    let (inode, _) = table.count_found(&path("a/"), marked(1), table.stamp());
+    table.apply(&path("a/"), Some(FoundDirectory::default()), table.stamp());
+    assert_eq!(table.path(inode), Err(FsError::LookAgain));
+}
+
+#[test]
 fn response_from_before_a_reported_change_is_not_verified() {
     let table = DirectoryTable::new(10);
     let early = table.stamp();
