@@ -131,10 +131,14 @@ impl Restorer<'_> {
         // Only a commit changes the type, so a link and a file never count as having the same contents.
         let same_type = found.entry().attributes.is_symlink() == file.attributes().is_symlink();
         let same_bytes = self.has_same_bytes(file, found).await? && same_type;
+        let (existing, mut saved) = (found.entry().attributes, file.attributes());
+        // Deleting a file changes the time of its directory, which must not make the file's restore report a conflict.
+        if !self.overwrite && file.key.ends_with('/') && file.size == 0 {
+            (saved.mtime_seconds, saved.mtime_nanoseconds) = (existing.mtime_seconds, existing.mtime_nanoseconds);
+        }
         Ok(Comparison {
             same_bytes,
-            same_attributes: found.entry().attributes == file.attributes()
-                && *found.user_attributes() == self.user_attributes(file)?,
+            same_attributes: existing == saved && *found.user_attributes() == self.user_attributes(file)?,
             is_readable: same_bytes && self.has_enough_chunks(found).await?,
         })
     }

@@ -50,6 +50,13 @@ assert [read(path) for path in ["a%file", "a/%key/c", "a/..%key"]] == [b"file", 
 assert read(next(name for name in os.listdir() if name.endswith("%long"))) == b"k" * 300
 fails_with(errno.ENAMETOOLONG, os.makedirs, "/".join(["d" * 250] * 5))
 
+backup = tempfile.mkdtemp(dir=os.path.dirname(here))
+run("backup", "create", backup)
+os.unlink("made/new")
+shell("sync made")
+run("backup", "restore", backup)
+assert stored("made/new") == b""
+
 run("snapshot", "create", "before")
 shell("rm -r -- *")
 assert os.listdir(two) == [] and os.listdir(here) == []
