@@ -23,8 +23,8 @@ pub(crate) struct GetArguments {
     /// Destination file or directory; `-` for standard output [default: the last component of the key]
     file: Option<PathBuf>,
 
-    /// Download the keys under KEY/ into the directory FILE, with modes, times, links and user.* attributes; an empty KEY
-    /// means all keys
+    /// Download the keys under KEY/ into the directory FILE, with permissions, times, links and user.* attributes, but
+    /// not owners; an empty KEY means all keys
     #[arg(short, long)]
     recursive: bool,
 

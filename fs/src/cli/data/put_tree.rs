@@ -28,7 +28,7 @@ impl TreeUpload {
     pub(super) fn new(root: &Path, given: Option<&str>, layout: Option<Layout>) -> Result<Self, Failure> {
         fs::read_dir(root).map_err(Failure::file("list", root))?;
         let prefix = if let Some(given) = given {
-            directory_prefix(given)
+            given_prefix(given)
         } else {
             let real = root.canonicalize().map_err(Failure::file("resolve", root))?;
             let name = root.file_name().or(real.file_name()).and_then(|name| name.to_str());
@@ -52,6 +52,11 @@ impl TreeUpload {
         copy.run(stream::iter(walk).map(&upload)).await?;
         Ok(copy.into_report())
     }
+}
+
+/// Returns the prefix for a destination that the user typed. As in a local path, `.` is the top level.
+fn given_prefix(given: &str) -> String {
+    directory_prefix(given).trim_start_matches("./").to_owned()
 }
 
 /// A depth-first walk that follows no link except the root. It yields each path with its key and metadata.
@@ -169,5 +174,15 @@ impl Uploader<'_> {
             Err(UserAttributeError::Client(error)) => Err(error.into()),
             Err(UserAttributeError::Fault(fault)) => Err(ClientError::InvalidRequest { why: fault.to_string() }.into()),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::given_prefix;
+
+    #[test]
+    fn dot_is_the_top_level() {
+        assert_eq!([".", "./", "./a", "a/", ".a", ""].map(given_prefix), ["", "", "a/", "a/", ".a/", ""]);
     }
 }
