@@ -119,8 +119,8 @@ impl TreeClient {
         let target = self.target(place, "", Access::Read)?;
         let mut entries = BTreeMap::new();
         if place == Place::CommandLine {
-            let prefix = format!("{TREE_PREFIX}{}", self.root);
-            for ListedKey { key, size, .. } in target.command(&["ls", "--json", &prefix], &[])?.json_lines() {
+            let pattern = format!("{TREE_PREFIX}{}*", self.root);
+            for ListedKey { key, size, .. } in target.command(&["ls", "--json", &pattern], &[])?.json_lines() {
                 let path = key.strip_prefix(TREE_PREFIX).unwrap_or(&key).to_owned();
                 entries.insert(path, Observation::Length(usize::try_from(size).ok()));
             }
