@@ -144,7 +144,7 @@ impl Connection {
                 Ok(response) => return Err(ReleaseError::Limit(response.exceeded_limit)),
                 Err(Unanswered::SessionEnded) => return Err(ReleaseError::Lost),
                 Err(Unanswered::Failed { error, .. }) => {
-                    tracing::warn!(file, %error, "cannot release a lock; retrying")
+                    tracing::warn!(file, %error, "cannot release a lock; retrying");
                 }
             }
             sleep(RETRY_PAUSE).await;

@@ -102,8 +102,8 @@ impl KeyCache {
         // Older responses may still arrive, for keys that are not cached yet.
         state.evicted_index = state.evicted_index.max(stale_through);
         let is_affected = |key: &Key| prefixes.iter().any(|prefix| key.as_str().starts_with(prefix));
-        let stale = state.known.iter().filter(|(key, known)| known.index <= stale_through && is_affected(key));
-        for key in stale.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
+        let affected = state.known.iter().filter(|(key, known)| known.index <= stale_through && is_affected(key));
+        for key in affected.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
             state.known.pop(&key);
             state.known_bytes -= size(&key);
         }

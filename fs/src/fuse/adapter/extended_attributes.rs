@@ -2,7 +2,7 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 
 use bytes::Bytes;
-use cairn_proto::records::{USER_ATTRIBUTE_PREFIX, UserAttributeChange, UserAttributeName};
+use cairn_proto::records::{USER_ATTRIBUTE_PREFIX, UserAttributeChange, UserAttributeName, UserAttributes};
 use fuser::{Errno, INodeNo, ReplyEmpty, ReplyXattr};
 use nix::libc::{XATTR_CREATE, XATTR_REPLACE};
 use tokio::time::Instant;
@@ -60,7 +60,7 @@ impl<S: BlobStore> Adapter<S> {
         let lists_computed = self.shows_extended_attributes && !features.directories;
         let operation = async move {
             let stored = if features.user_attributes { Some(files.user_attributes(file).await?) } else { None };
-            let stored = stored.iter().flat_map(|all| all.iter()).map(|(name, _)| name.as_bytes());
+            let stored = stored.iter().flat_map(UserAttributes::iter).map(|(name, _)| name.as_bytes());
             let computed = if lists_computed { files.computed_attribute_names(file) } else { Vec::new() };
             let names =
                 computed.into_iter().map(str::as_bytes).chain(stored.filter(|name| computed_name(name).is_none()));

@@ -206,11 +206,11 @@ async fn touch_advances_only_older_markers_of_the_same_file() {
     let time_ns = touches[3].time_ns;
     send(touches).await.unwrap();
     let mut after = client.list(0).await.unwrap();
-    let touched = stamped(&after.insert("touched/".to_owned(), before["touched/"].clone()).unwrap());
+    let changed = stamped(&after.insert("touched/".to_owned(), before["touched/"].clone()).unwrap());
     assert_eq!(after, before);
-    let attributes = touched.entry.attributes;
+    let attributes = changed.entry.attributes;
     let mtime_ns = attributes.mtime_seconds.unsigned_abs() * 1_000_000_000 + u64::from(attributes.mtime_nanoseconds);
-    assert_eq!((touched.changed.0, mtime_ns, attributes.mode), (time_ns, time_ns, 0o750));
+    assert_eq!((changed.changed.0, mtime_ns, attributes.mode), (time_ns, time_ns, 0o750));
     let too_many = vec![touch("touched/", 0, 9); DIRECTORY_TOUCHES_LIMIT + 1];
     assert!(matches!(refusal(send(too_many).await), Refusal::InvalidRequest { .. }));
 }
