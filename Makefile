@@ -14,7 +14,7 @@ PREFIX ?= /usr/local
 OTHER_PROGRAM := $(if $(CAIRN),CAIRN_PROGRAM=$(abspath $(CAIRN)))
 
 # The demo, tests and lints use a profile that compiles quickly (see Cargo.toml).
-QUICK := $(WORKSPACE) --profile quick --no-default-features --features cairn-node/failpoints
+QUICK := $(WORKSPACE) --profile quick --no-default-features --features cairn-node/failpoints,cairn-fs/s3
 
 # Cluster tests mostly wait for heartbeats, elections and grace periods, so run more tests than there are CPUs.
 export RUST_TEST_THREADS ?= $(shell echo $$((2 * $$(nproc) + 2)))
