@@ -1,4 +1,3 @@
-use cairn_proto::records::literal_start;
 use globset::{GlobBuilder, GlobMatcher};
 
 /// Maximum length of a pattern.
@@ -37,6 +36,10 @@ impl Pattern {
         if text.is_empty() || text == "*" {
             return Ok(Self { literal_prefix: String::new(), matcher: None });
         }
+        let (literal_prefix, rest) = split_literal_prefix(text);
+        if rest == "*" {
+            return Ok(Self { literal_prefix, matcher: None });
+        }
         let depth = nesting_depth(text);
         if depth > NESTING_LIMIT {
             return Err(InvalidPattern::TooDeep(depth));
@@ -46,7 +49,7 @@ impl Pattern {
             .backslash_escape(true)
             .build()
             .map_err(|error| InvalidPattern::Malformed(error.to_string()))?;
-        Ok(Self { literal_prefix: literal_start(text).to_owned(), matcher: Some(glob.compile_matcher()) })
+        Ok(Self { literal_prefix, matcher: Some(glob.compile_matcher()) })
     }
 
     /// Returns a prefix that all matching keys share.
@@ -56,8 +59,21 @@ impl Pattern {
 
     /// Returns whether `key` matches the pattern.
     pub fn matches(&self, key: &str) -> bool {
-        self.matcher.as_ref().is_none_or(|matcher| matcher.is_match(key))
+        self.matcher.as_ref().map_or_else(|| key.starts_with(&self.literal_prefix), |matcher| matcher.is_match(key))
     }
+}
+
+/// Splits a pattern before its first wildcard, and removes the escapes from the first part.
+fn split_literal_prefix(pattern: &str) -> (String, &str) {
+    let (mut prefix, mut characters) = (String::new(), pattern.char_indices());
+    while let Some((position, character)) = characters.next() {
+        match character {
+            '*' | '?' | '[' | '{' | '}' => return (prefix, &pattern[position..]),
+            '\\' => prefix.extend(characters.next().map(|(_, escaped)| escaped)),
+            _ => prefix.push(character),
+        }
+    }
+    (prefix, "")
 }
 
 /// Returns the deepest nesting of the braces that are neither escaped nor in a character class.
@@ -112,9 +128,9 @@ mod tests {
     }
 
     #[test]
-    fn the_literal_prefix_ends_at_the_first_special_character() {
+    fn the_literal_prefix_ends_at_the_first_wildcard() {
         assert_eq!(Pattern::new("photos/2026-*.jpg").unwrap().literal_prefix(), "photos/2026-");
-        assert_eq!(Pattern::new("a\\*b").unwrap().literal_prefix(), "a");
+        assert_eq!(Pattern::new("a\\*b?").unwrap().literal_prefix(), "a*b");
     }
 
     #[test]
