@@ -36,7 +36,7 @@ pub use bytes::Bytes;
 pub use cairn_codec::Layout;
 pub use cairn_proto::ids::BlobId;
 pub use cairn_proto::records::{
-    Attributes, DIRECTORY_RENAME_LIMIT, DIRECTORY_TOUCHES_LIMIT, Key, KeyChange, KeyEntry, KeyEvent, Precondition,
+    Attributes, DIRECTORY_RENAME_LIMIT, DIRECTORY_TOUCHES_LIMIT, ETag, Key, KeyChange, KeyEntry, KeyEvent, Precondition,
 };
 pub use cairn_proto::records::{UserAttributeChange, UserAttributeFault, UserAttributeName, UserAttributes};
 pub use cairn_proto::security::{Credentials, Protection};
@@ -51,6 +51,8 @@ pub use options::ClientOptions;
 pub use reading::{BlobReader, ChunkState, FoundBlob, VerifiedRows};
 pub use shared::Client;
 pub use writing::{BlobCommit, BlobWriter, FileChange, Part, Recoded, SegmentWriter};
+#[cfg(feature = "s3")]
+pub(crate) use writing::{CommitOptions, CommitTarget, Composition, OffsetDigests};
 #[cfg(feature = "fuse")]
 pub(crate) use {
     client_session::{LockLease, locks_lost},

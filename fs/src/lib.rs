@@ -80,11 +80,12 @@
 //! |---|---|---|
 //! | `fuse` | yes | the modules `fuse` and `filesystem`, which mount a cluster; depends on fuser |
 //! | `cli` | yes | the `cairn` program with its daemons; depends on RocksDB, openraft and clap, and implies `fuse` |
+//! | `s3` | yes | the S3 gateway of the `cairn` program; depends on s3s, and implies `cli` |
 //! | `jemalloc` | yes | jemalloc as the allocator of the `cairn` program |
 //!
 //! The library runs on Linux and needs a C compiler for its Reed-Solomon kernel, which on x86-64 requires AVX2.
 
-#![cfg_attr(not(feature = "cli"), allow(dead_code, reason = "some private client calls serve only the program"))]
+#![cfg_attr(not(feature = "s3"), allow(dead_code, reason = "some private client calls serve only the program"))]
 
 pub mod cache;
 #[cfg(feature = "cli")]

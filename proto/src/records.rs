@@ -3,6 +3,7 @@
 mod blob;
 mod change_time;
 mod directory;
+mod etag;
 mod extent_page;
 mod inline_data;
 mod key;
@@ -20,13 +21,14 @@ mod user_attributes;
 pub use blob::{Blob, BlobState, EXTENTS_LIMIT, Extent};
 pub use change_time::ChangeTime;
 pub use directory::{DELIMITER, DIRECTORY_RENAME_LIMIT, DIRECTORY_TOUCHES_LIMIT};
+pub use etag::ETag;
 pub use extent_page::{
     ExtentPage, HOLES_LIMIT_BYTES, PAGE_EXTENTS_LIMIT, PAGED_EXTENTS_LIMIT, PAGES_LIMIT, open_id_of_paged_blob,
 };
 pub use inline_data::{INLINE_DATA_LIMIT_BYTES, InlineData};
 pub use key::{
-    Attributes, InvalidKey, KEY_LIMIT_BYTES, Key, KeyEntry, LINK_TARGET_LIMIT_BYTES, escape_pattern, literal_start,
-    prefix_pattern,
+    Attributes, DEFAULT_OWNER, InvalidKey, KEY_LIMIT_BYTES, Key, KeyEntry, LINK_TARGET_LIMIT_BYTES, escape_pattern,
+    literal_start, prefix_pattern,
 };
 pub use key_change::{KeyChange, KeyEvent};
 pub use layout::{checked_layout, wire_layout};

@@ -44,6 +44,13 @@ impl Client {
         let request = connection.quotas_request(Target::Prefix(prefix.to_owned()));
         Ok(connection.overview(READ, QuotasClient::GET_QUOTAS, request).await?.quotas)
     }
+
+    /// Fails if a file of `size_bytes` under `key` would exceed a quota. Sends no request if the cluster has no quotas.
+    pub(crate) async fn check_quotas(&self, key: &Key, size_bytes: u64) -> Result<(), ClientError> {
+        let connection = &self.connection;
+        let has_quotas = connection.sessions.current(connection.deadline()).await?.has_quotas();
+        if has_quotas { connection.check_quotas(key, size_bytes).await } else { Ok(()) }
+    }
 }
 
 impl Connection {

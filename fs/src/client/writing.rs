@@ -3,7 +3,9 @@
 mod blob_commit;
 mod blob_writer;
 mod commit_pages;
+mod commit_target;
 mod compose;
+mod offset_digests;
 mod outgoing_stream;
 mod recode;
 mod restorer;
@@ -19,6 +21,10 @@ mod used_nodes;
 
 pub use blob_commit::{BlobCommit, FileChange};
 pub use blob_writer::BlobWriter;
+#[cfg(feature = "s3")]
+pub(crate) use commit_target::{CommitOptions, CommitTarget};
 pub use compose::Part;
 pub use recode::Recoded;
 pub use segment_writer::SegmentWriter;
+#[cfg(feature = "s3")]
+pub(crate) use {compose::Composition, offset_digests::OffsetDigests};

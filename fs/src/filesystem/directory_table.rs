@@ -19,7 +19,7 @@ use super::directory_path::DirectoryPath;
 use super::{FsError, Inode};
 use crate::client::{DirectoryTouch, FoundDirectory};
 
-pub(super) use record::{DEFAULT_OWNER, DirectoryRecord, DirectoryState};
+pub(super) use record::{DirectoryRecord, DirectoryState};
 
 /// The number of files that keep the name that they had beside a directory after that directory is gone.
 const SHADOWED_LIMIT: NonZeroUsize = NonZeroUsize::new(4096).unwrap();

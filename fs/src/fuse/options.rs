@@ -1,5 +1,8 @@
 use std::time::Duration;
 
+use cairn_proto::records::DEFAULT_OWNER;
+use nix::unistd::{getgid, getuid};
+
 use crate::filesystem::{FileAttributes, FileSystemOptions};
 
 /// Default of [`MountOptions::deadline`].
@@ -18,10 +21,11 @@ pub struct ShownAttributes {
 }
 
 impl ShownAttributes {
-    /// Returns `file` with the overrides applied.
+    /// Returns `file` with the overrides applied. A file without an owner belongs to the user who runs the mount.
     pub(super) fn apply_to(self, mut file: FileAttributes) -> FileAttributes {
-        file.attributes.uid = self.uid.unwrap_or(file.attributes.uid);
-        file.attributes.gid = self.gid.unwrap_or(file.attributes.gid);
+        let stored = |id| Some(id).filter(|id| *id != DEFAULT_OWNER);
+        file.attributes.uid = self.uid.or(stored(file.attributes.uid)).unwrap_or_else(|| getuid().as_raw());
+        file.attributes.gid = self.gid.or(stored(file.attributes.gid)).unwrap_or_else(|| getgid().as_raw());
         // The permissions of a link have no effect, and its mode includes its type.
         let umask = self.umask.filter(|_| !file.attributes.is_symlink());
         file.attributes.mode = umask.map_or(file.attributes.mode, |umask| 0o777 & !umask);

@@ -2,10 +2,11 @@
 
 mod deletion_log;
 mod keys;
+mod s3_secrets;
 mod validity;
 
 pub(crate) use deletion_log::{RemovalCause, RemovedBlob, log_removals};
-pub(crate) use keys::access_key_record;
 pub(crate) use keys::{AccessKeys, own_prefixes, rights};
-pub(crate) use validity::check_valid;
+pub(crate) use s3_secrets::check_s3_key;
 pub use validity::format_time;
+pub(crate) use validity::{access_key_record, check_valid};

@@ -1,5 +1,5 @@
 //! Transitions between state formats. Format 2 adds paged blobs, format 3 history and quotas, and format 4 the
-//! features of file trees: directory commands, symbolic links, extended attributes and locks.
+//! features of file trees: directory commands, symbolic links, extended attributes and locks. Format 5 adds S3 objects.
 //!
 //! An older master would delete data that newer records still use. So a feature is *allowed* once every master has
 //! reported support for it, and its first use raises the format of the state, which older masters refuse. Until then,
@@ -19,6 +19,8 @@ const PAGED_FORMAT: u8 = 2;
 const HISTORY_FORMAT: u8 = 3;
 /// The state format that has directory commands, symbolic links, extended attributes and locks.
 const TREE_FORMAT: u8 = 4;
+/// The state format that has S3 secrets, ETags and the conditions of a gateway's commits.
+const OBJECTS_FORMAT: u8 = 5;
 
 /// Returns whether clients may commit paged blobs.
 pub(crate) fn allows_pages(state: &State<'_>) -> Result<bool, StateError> {
@@ -30,11 +32,15 @@ pub(crate) fn allows_file_tree(state: &State<'_>) -> Result<bool, StateError> {
     state.exists(keys::ALLOWS_FILE_TREE)
 }
 
-/// Allows or forbids paged blobs and the features of format 4, according to the formats that the masters have reported.
+/// Allows or forbids the features of formats 2, 4 and 5, according to the formats that the masters have reported.
 pub(crate) async fn update_allowed_format(ledger: &Ledger) -> Result<(), Failure> {
     let formats = ledger.member_formats();
     let plan = |session: &mut StoreSession| {
-        for (marker, needed) in [(keys::ALLOWS_PAGES, PAGED_FORMAT), (keys::ALLOWS_FILE_TREE, TREE_FORMAT)] {
+        for (marker, needed) in [
+            (keys::ALLOWS_PAGES, PAGED_FORMAT),
+            (keys::ALLOWS_FILE_TREE, TREE_FORMAT),
+            (keys::ALLOWS_OBJECTS, OBJECTS_FORMAT),
+        ] {
             let state = State(session);
             let is_allowed = state.exists(marker)?;
             match (is_allowed, decide_allowed(needed, is_allowed, stored_cluster(&state)?.0, &formats)) {
@@ -58,15 +64,24 @@ fn decide_allowed(needed: u8, is_allowed: bool, state_format: u8, member_formats
 /// Plans the use of a feature of format 4: raises the format of the state, or fails if it is not allowed. `feature` is
 /// a plural noun for the error message.
 pub(crate) fn plan_use_of_file_tree(session: &mut StoreSession, feature: &str) -> Result<(), Failure> {
+    plan_use(session, TREE_FORMAT, keys::ALLOWS_FILE_TREE, feature)
+}
+
+/// Plans the use of format 5. A gateway serves no request without an S3 secret, so the first secret raises the format.
+pub(crate) fn plan_use_of_objects(session: &mut StoreSession) -> Result<(), Failure> {
+    plan_use(session, OBJECTS_FORMAT, keys::ALLOWS_OBJECTS, "S3 secrets")
+}
+
+fn plan_use(session: &mut StoreSession, needed: u8, marker: &[u8], feature: &str) -> Result<(), Failure> {
     let (format, cluster) = stored_cluster(&State(session))?;
-    if format >= TREE_FORMAT {
+    if format >= needed {
         return Ok(());
     }
-    if !allows_file_tree(&State(session))? {
+    if !State(session).exists(marker)? {
         let why = format!("{feature} need support from all masters; start and upgrade them");
         return Err(Refusal::GroupRefused { why }.into());
     }
-    session.put(CLUSTER_KEY, [&[TREE_FORMAT], cluster.as_ref()].concat());
+    session.put(CLUSTER_KEY, [&[needed], cluster.as_ref()].concat());
     Ok(())
 }
 

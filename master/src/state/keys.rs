@@ -20,6 +20,8 @@ pub const UNUSED_PAGES: &[u8] = b"unused-page/";
 pub const ALLOWS_PAGES: &[u8] = b"allows-pages";
 /// `allows-file-tree`: a marker that all masters support state format 4.
 pub const ALLOWS_FILE_TREE: &[u8] = b"allows-file-tree";
+/// `allows-objects`: a marker that all masters support state format 5.
+pub const ALLOWS_OBJECTS: &[u8] = b"allows-objects";
 /// `session/<index>`: a live session; the index is that of the command that registered it.
 pub const SESSIONS: &[u8] = b"session/";
 /// `node/<node>`: a storage node.
@@ -57,6 +59,8 @@ pub const REVIEWED_NODES: &[u8] = b"reviewed-nodes";
 pub const TOKEN_KEYS: &[u8] = b"token-keys";
 /// `access-key/<id>`: an access key and its rights.
 pub const ACCESS_KEYS: &[u8] = b"access-key/";
+/// `s3-secret/<id>`: the S3 secret of an access key.
+pub const S3_SECRETS: &[u8] = b"s3-secret/";
 
 /// `key-rules`: whether changes of keys are recorded in the history, and the lengths of the quotas' prefixes.
 pub const KEY_RULES: &[u8] = b"key-rules";
@@ -222,6 +226,11 @@ pub fn node(id: NodeId) -> Bytes {
 /// Returns the store key of an access key record.
 pub fn access_key(id: AccessKeyId) -> Bytes {
     with_prefix(ACCESS_KEYS, id.as_bytes())
+}
+
+/// Returns the store key of an access key's S3 secret.
+pub fn s3_secret(id: AccessKeyId) -> Bytes {
+    with_prefix(S3_SECRETS, id.as_bytes())
 }
 
 /// Returns the store key of a node's event log.

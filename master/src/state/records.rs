@@ -216,6 +216,14 @@ pub(crate) struct ElectionRecord {
     pub found_index: u64,
 }
 
+/// The S3 secret of an access key. Signatures are symmetric, so a hash of it would not do.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(crate) struct S3SecretRecord {
+    /// The secret.
+    #[prost(string, tag = "1")]
+    pub secret: String,
+}
+
 /// A single counter, as stored under `serial` and `cluster_epoch`.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub(crate) struct NumberRecord {

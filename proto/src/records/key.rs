@@ -7,6 +7,8 @@ use crate::{Refusal, wire};
 pub const KEY_LIMIT_BYTES: usize = 1024;
 /// Maximum length of the target of a symbolic link, as on Linux.
 pub const LINK_TARGET_LIMIT_BYTES: usize = 4095;
+/// The user and group ID of a file that leaves its owner to each mount. No user or group can have it.
+pub const DEFAULT_OWNER: u32 = u32::MAX;
 
 /// The permission bits of a mode.
 const PERMISSION_BITS: u32 = 0o7777;
@@ -220,6 +222,7 @@ impl From<KeyEntry> for wire::KeyEntry {
             grown_since: if entry.grown_since == entry.serial { 0 } else { entry.grown_since },
             changed_at_ns: 0,
             hole_bytes: 0,
+            etag: None,
             has_user_attributes: false,
             user_attributes: bytes::Bytes::new(),
         }

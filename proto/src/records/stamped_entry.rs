@@ -1,4 +1,4 @@
-use super::{ChangeTime, KeyEntry};
+use super::{ChangeTime, ETag, KeyEntry};
 use crate::{Refusal, wire};
 
 /// The entry of a key together with the file's change time and the size of its holes.
@@ -12,6 +12,8 @@ pub struct StampedEntry {
     pub hole_bytes: u64,
     /// Whether the file has extended attributes.
     pub has_user_attributes: bool,
+    /// The ETag that was committed with the contents, if any.
+    pub etag: Option<ETag>,
 }
 
 impl StampedEntry {
@@ -20,7 +22,7 @@ impl StampedEntry {
     #[must_use]
     pub fn committed(entry: KeyEntry, previous: Option<ChangeTime>) -> Self {
         let changed = ChangeTime::of_blob(entry.blob).after(previous.unwrap_or_default());
-        Self { entry, changed, hole_bytes: 0, has_user_attributes: false }
+        Self { entry, changed, hole_bytes: 0, has_user_attributes: false, etag: None }
     }
 
     /// Returns the size of the file without its holes.
@@ -40,11 +42,12 @@ impl From<KeyEntry> for StampedEntry {
 impl TryFrom<wire::KeyEntry> for StampedEntry {
     type Error = Refusal;
 
-    fn try_from(entry: wire::KeyEntry) -> Result<Self, Refusal> {
+    fn try_from(mut entry: wire::KeyEntry) -> Result<Self, Refusal> {
+        let etag = entry.etag.take().map(ETag::try_from).transpose()?;
         let wire::KeyEntry { changed_at_ns, hole_bytes, has_user_attributes, .. } = entry;
         let implied = Self::from(KeyEntry::try_from(entry)?);
         let changed = if changed_at_ns == 0 { implied.changed } else { ChangeTime(changed_at_ns) };
-        Ok(Self { changed, hole_bytes, has_user_attributes, ..implied })
+        Ok(Self { changed, hole_bytes, has_user_attributes, etag, ..implied })
     }
 }
 
@@ -52,8 +55,8 @@ impl From<StampedEntry> for wire::KeyEntry {
     fn from(stamped: StampedEntry) -> Self {
         let is_implied = stamped.changed == StampedEntry::from(stamped.entry).changed;
         let changed_at_ns = if is_implied { 0 } else { stamped.changed.0 };
-        let StampedEntry { hole_bytes, has_user_attributes, .. } = stamped;
-        Self { changed_at_ns, hole_bytes, has_user_attributes, ..stamped.entry.into() }
+        let StampedEntry { hole_bytes, has_user_attributes, etag, .. } = stamped;
+        Self { changed_at_ns, hole_bytes, has_user_attributes, etag: etag.map(Into::into), ..stamped.entry.into() }
     }
 }
 

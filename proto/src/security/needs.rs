@@ -27,6 +27,7 @@ use crate::wire::{
     ListSnapshotsRequest, ListVersionsRequest, PurgeRequest, ResolvePointRequest, RestoreVersionRequest,
     SetQuotaRequest,
 };
+use crate::wire::{GetS3SecretRequest, SetS3SecretRequest};
 use crate::wire::{get_chunk_request, get_quotas_request, look_up_request, name_change};
 
 /// The role that the sender of a request must have.
@@ -142,7 +143,7 @@ require_role!(Administrator:
     PlanRemovalRequest, RemoveNodeRequest, GetRebalanceRequest, SetRebalanceRequest,
     AcceptOlderStateRequest, ListOrphansRequest, AdoptOrphanRequest,
     GetHealStatusRequest, StartHealingRequest, FsckRequest, GetScrubStatusRequest, StartScrubsRequest,
-    ListAccessKeysRequest, PutAccessKeyRequest,
+    ListAccessKeysRequest, PutAccessKeyRequest, SetS3SecretRequest, GetS3SecretRequest,
 );
 require_role!(Node: JoinRequest, LeaveRequest, LocateRequest);
 require_role!(Master:
@@ -172,7 +173,8 @@ needs! {
     AbortTransactionRequest: |it| Needs::of(Role::Client).in_transaction_session(it.transaction.as_ref());
     // The service checks the right to overwrite an existing key separately.
     CommitBlobRequest: |it| {
-        let needs = Needs::keys([rights_for_changes(&it.before), vec![(Right::Write, it.key.as_str())]].concat());
+        let required = it.required_keys.iter().map(|key| (Right::List, key.as_str())).collect();
+        let needs = Needs::keys([rights_for_changes(&it.before), vec![(Right::Write, it.key.as_str())], required].concat());
         // The service refuses a request with more parts.
         let sources = it.parts.iter().take(PAGED_EXTENTS_LIMIT).chain([&it.source]);
         let blobs = sources.filter_map(|id| BlobId::from_wire(id).ok()).collect();

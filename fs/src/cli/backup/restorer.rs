@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use cairn_codec::Layout;
-use cairn_proto::records::{Key, UserAttributeChange, UserAttributes};
+use cairn_proto::records::{ETag, Key, UserAttributeChange, UserAttributes};
 use tokio::fs::File;
 
 use super::directory::BackupDirectory;
@@ -102,6 +102,10 @@ impl Restorer<'_> {
         file.user_attributes().map_err(|why| self.directory.failure(why))
     }
 
+    fn etag(&self, file: &SavedFile) -> Result<Option<ETag>, Failure> {
+        file.etag().map_err(|why| self.directory.failure(why))
+    }
+
     async fn set_user_attributes(&self, key: &Key, file: &SavedFile, found: &FoundBlob) -> Result<(), Failure> {
         let saved = self.user_attributes(file)?;
         if saved == *found.user_attributes() {
@@ -128,9 +132,10 @@ impl Restorer<'_> {
     }
 
     async fn compare(&self, file: &SavedFile, found: &FoundBlob) -> Result<Comparison, Failure> {
-        // Only a commit changes the type, so a link and a file never count as having the same contents.
+        // Only a commit changes the type or sets an ETag, so a difference in either counts as other contents.
         let same_type = found.entry().attributes.is_symlink() == file.attributes().is_symlink();
-        let same_bytes = self.has_same_bytes(file, found).await? && same_type;
+        let has_etag = self.etag(file)?.is_none_or(|saved| found.stamped_entry().etag == Some(saved));
+        let same_bytes = self.has_same_bytes(file, found).await? && same_type && has_etag;
         let (existing, mut saved) = (found.entry().attributes, file.attributes());
         // Deleting a file changes the time of its directory, which must not make the file's restore report a conflict.
         if !self.overwrite && file.key.ends_with('/') && file.size == 0 {
@@ -189,6 +194,9 @@ impl Restorer<'_> {
         // session expires.
         let mut writer = self.client.writer(key, Precondition::None, layout);
         writer.set_user_attributes(self.user_attributes(file)?);
+        if let Some(etag) = self.etag(file)? {
+            writer.set_etag(etag);
+        }
         if let Err(failure) = self.write_verified(file, &mut writer).await {
             writer.abort().await;
             return Err(failure);

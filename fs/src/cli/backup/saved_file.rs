@@ -2,7 +2,7 @@
 
 use cairn_codec::{InvalidLayout, Layout};
 use cairn_proto::ids::BlobId;
-use cairn_proto::records::{Attributes, Key, LINK_TARGET_LIMIT_BYTES, UserAttributes, wire_layout};
+use cairn_proto::records::{Attributes, ETag, Key, LINK_TARGET_LIMIT_BYTES, UserAttributes, wire_layout};
 use cairn_proto::wire;
 use serde::{Deserialize, Serialize};
 
@@ -32,6 +32,8 @@ pub(super) struct SavedFile {
     symlink: bool,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     xattrs: Vec<SavedAttribute>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    etag: Option<String>,
 }
 
 /// An extended attribute. Neither its name nor its value need be text.
@@ -76,6 +78,7 @@ impl SavedFile {
             layout,
             symlink: attributes.is_symlink(),
             xattrs: xattrs.collect(),
+            etag: found.stamped_entry().etag.map(|etag| etag.to_string()),
         }
     }
 
@@ -88,6 +91,7 @@ impl SavedFile {
             return Err(format!("the target of a link must have 1 to {LINK_TARGET_LIMIT_BYTES} bytes"));
         }
         self.user_attributes()?;
+        self.etag()?;
         self.layout().map(drop).map_err(|error| error.to_string())
     }
 
@@ -110,6 +114,11 @@ impl SavedFile {
         let attributes: Option<_> = self.xattrs.iter().map(decode).collect();
         let attributes = attributes.ok_or("an extended attribute is not hexadecimal")?;
         UserAttributes::try_from(wire::UserAttributes { attributes }).map_err(|error| error.to_string())
+    }
+
+    /// Decodes the ETag of a file that was written through S3. Fails with the reason if it is invalid.
+    pub(super) fn etag(&self) -> Result<Option<ETag>, String> {
+        self.etag.as_deref().map(str::parse::<ETag>).transpose().map_err(|error| error.to_string())
     }
 
     pub(super) fn layout(&self) -> Result<Option<Layout>, InvalidLayout> {
@@ -141,6 +150,7 @@ impl SavedFile {
             layout: None,
             symlink: false,
             xattrs: Vec::new(),
+            etag: None,
         }
     }
 }

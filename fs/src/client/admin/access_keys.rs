@@ -1,5 +1,6 @@
 //! Listing and updating access keys.
 
+use cairn_proto::ids::AccessKeyId;
 use cairn_proto::security::Peer;
 use cairn_proto::wire;
 use cairn_proto::wire::access_client::AccessClient;
@@ -45,5 +46,22 @@ impl Client {
         let request = wire::PutAccessKeyRequest { key: Some(key) };
         self.connection.send_idempotent("change the access key", AccessClient::PUT_ACCESS_KEY, request).await?;
         Ok(())
+    }
+
+    /// Gives an access key an S3 secret of 16 to 128 printable ASCII characters, or removes its secret. Gateways apply
+    /// the change to their next request. Fails with [`ClientError::Refused`] unless all masters support S3.
+    pub async fn set_s3_secret(&self, id: AccessKeyId, secret: Option<&str>) -> Result<(), ClientError> {
+        if secret == Some("") {
+            return Err(ClientError::InvalidRequest { why: "an S3 secret must not be empty".to_owned() });
+        }
+        let request = wire::SetS3SecretRequest { id: id.to_wire(), secret: secret.unwrap_or_default().to_owned() };
+        self.connection.send_idempotent("change the S3 secret", AccessClient::SET_S3_SECRET, request).await?;
+        Ok(())
+    }
+
+    /// Returns an access key with its S3 secret.
+    pub(crate) async fn s3_secret(&self, id: AccessKeyId) -> Result<wire::GetS3SecretResponse, ClientError> {
+        let request = wire::GetS3SecretRequest { id: id.to_wire() };
+        self.connection.send_idempotent("look up the access key", AccessClient::GET_S3_SECRET, request).await
     }
 }

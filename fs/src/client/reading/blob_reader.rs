@@ -57,6 +57,11 @@ impl Client {
     pub fn reader(&self, blob: Arc<FoundBlob>) -> BlobReader {
         BlobReader::new(Arc::clone(&self.connection), blob)
     }
+
+    /// Like [`Client::reader`], for a caller that reads nothing at or after `end`. Read-ahead stops there.
+    pub(crate) fn reader_until(&self, blob: Arc<FoundBlob>, end: u64) -> BlobReader {
+        BlobReader { ahead: Mutex::new(ReadAhead::new(end)), ..self.reader(blob) }
+    }
 }
 
 impl BlobReader {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_codec::Digest;
-use cairn_proto::ids::{BlobId, TransactionId};
+use cairn_proto::ids::{AccessKeyId, BlobId, TransactionId};
 use cairn_proto::records::{Attributes, Extent, ExtentPage, Key, KeyEntry, Precondition, Segment, UserAttributes};
 use cairn_proto::wire::metadata_client::MetadataClient;
 use cairn_proto::{Refusal, wire};
@@ -13,6 +13,7 @@ use prost::Message;
 use tokio::time::Instant;
 
 use super::commit_pages::{FEW_PAGES, pages_for_masters, pages_for_nodes};
+use super::commit_target::CommitOptions;
 use crate::client::client_session::ClientSession;
 use crate::client::error::ClientError;
 use crate::client::keys::NameChange;
@@ -103,7 +104,8 @@ impl Client {
         commit: BlobCommit,
         file: FileChange,
     ) -> Result<(KeyEntry, Vec<Result<(), ClientError>>), ClientError> {
-        self.connection.commit(changes, commit, file, Origin::Written, None).await
+        let options = CommitOptions { before: changes.to_vec(), ..CommitOptions::default() };
+        self.connection.commit(commit, file, Origin::Written, &options).await
     }
 
     /// Like [`Client::commit_file`], and replaces the file's extended attributes in the same command.
@@ -113,7 +115,8 @@ impl Client {
         file: FileChange,
         user_attributes: &UserAttributes,
     ) -> Result<KeyEntry, ClientError> {
-        Ok(self.connection.commit(&[], commit, file, Origin::Written, Some(user_attributes)).await?.0)
+        let options = CommitOptions { user_attributes: Some(user_attributes.clone()), ..CommitOptions::default() };
+        Ok(self.connection.commit(commit, file, Origin::Written, &options).await?.0)
     }
 
     /// Aborts a sealed segment that will not be committed, so that its chunks are deleted.
@@ -123,22 +126,31 @@ impl Client {
 }
 
 impl Connection {
-    /// Commits a blob. Without `user_attributes`, an overwritten file keeps its extended attributes.
+    /// Commits a blob. Returns its entry and the result of each change in `options`.
     pub(super) async fn commit(
         &self,
-        changes: &[NameChange],
         commit: BlobCommit,
         file: FileChange,
         origin: Origin<'_>,
-        user_attributes: Option<&UserAttributes>,
+        options: &CommitOptions,
     ) -> Result<(KeyEntry, Vec<Result<(), ClientError>>), ClientError> {
+        let (changes, user_attributes) = (&options.before, options.user_attributes.as_ref());
         self.check_support(&commit, user_attributes).await?;
         let before = changes.iter().map(NameChange::to_wire).collect();
         let pages = self.pages_to_send(&commit, file).await?;
         let parts = if let Origin::Composed(parts) = origin { parts } else { &[] };
         let (parts, recodes) = (parts.iter().map(|id| id.to_wire()).collect(), origin == Origin::Recoded);
-        let request = wire::CommitBlobRequest { before, pages, parts, recodes, ..commit_request(&commit, file) };
-        let request = wire::CommitBlobRequest { user_attributes: user_attributes.map(Into::into), ..request };
+        let request = wire::CommitBlobRequest {
+            before,
+            pages,
+            parts,
+            recodes,
+            user_attributes: user_attributes.map(Into::into),
+            etag: options.etag.map(Into::into),
+            required_keys: options.required_keys.iter().map(Key::to_string).collect(),
+            on_behalf_of: options.on_behalf_of.map(AccessKeyId::to_wire).unwrap_or_default(),
+            ..commit_request(&commit, file)
+        };
         let response = self.send_commit(&commit, request).await;
         let response = self.invalidate_on_error(&[&commit.key], response)?;
         let results = self.changed_names(changes, response.before, response.applied_index);

@@ -2,11 +2,13 @@ use bytes::{Bytes, BytesMut};
 use cairn_codec::{Digest, HashedRow, Layout};
 use cairn_proto::ids::BlobId;
 use cairn_proto::records::{
-    Attributes, Extent, HOLES_LIMIT_BYTES, Key, KeyEntry, PAGED_EXTENTS_LIMIT, Precondition, UserAttributes,
+    Attributes, ETag, Extent, HOLES_LIMIT_BYTES, Key, KeyEntry, PAGED_EXTENTS_LIMIT, Precondition, UserAttributes,
 };
 
 use super::blob_commit::{BlobCommit, FileChange, Origin};
+use super::commit_target::{CommitOptions, CommitTarget};
 use super::compose::Part;
+use super::offset_digests::OffsetDigests;
 use super::segment_writer::SegmentWriter;
 use crate::client::error::ClientError;
 use crate::client::shared::Client;
@@ -31,9 +33,8 @@ pub struct BlobWriter {
     sent_rows: u64,
     size_bytes: u64,
     digest: Digest,
-    /// See [`Part::digest_at`].
-    digest_at: Option<(u64, Digest)>,
-    user_attributes: Option<UserAttributes>,
+    offset_digests: OffsetDigests,
+    options: CommitOptions,
 }
 
 impl Client {
@@ -45,7 +46,7 @@ impl Client {
     /// Like [`Client::writer`], for a blob that [`Client::compose`] is expected to place at `offset` in a larger one.
     /// Finish it with [`BlobWriter::commit_part`].
     pub fn part_writer(&self, key: Key, precondition: Precondition, layout: Option<Layout>, offset: u64) -> BlobWriter {
-        BlobWriter { digest_at: Some((offset, Digest::ZERO)), ..self.writer(key, precondition, layout) }
+        self.writer(key, precondition, layout).for_offsets([offset])
     }
 }
 
@@ -64,9 +65,14 @@ impl BlobWriter {
             sent_rows: 0,
             size_bytes: 0,
             digest: Digest::ZERO,
-            digest_at: None,
-            user_attributes: None,
+            offset_digests: OffsetDigests::default(),
+            options: CommitOptions::default(),
         }
+    }
+
+    /// Makes a new writer also compute the blob's digest at each of `offsets`.
+    pub(crate) fn for_offsets(self, offsets: impl IntoIterator<Item = u64>) -> Self {
+        Self { offset_digests: OffsetDigests::new(offsets), ..self }
     }
 
     /// Appends bytes to the blob. After an error, the caller must abort the write.
@@ -130,7 +136,12 @@ impl BlobWriter {
 
     /// Makes the commit replace the file's extended attributes. By default an overwritten file keeps them.
     pub fn set_user_attributes(&mut self, user_attributes: UserAttributes) {
-        self.user_attributes = Some(user_attributes);
+        self.options.user_attributes = Some(user_attributes);
+    }
+
+    /// Makes the commit store the ETag that S3 clients see. It must identify the written contents.
+    pub fn set_etag(&mut self, etag: ETag) {
+        self.options.etag = Some(etag);
     }
 
     /// Returns the number of bytes written so far.
@@ -169,15 +180,25 @@ impl BlobWriter {
         if let Some(segment) = segment {
             commit.sealed = Some(segment.seal_for(&commit).await?);
         }
-        let user_attributes = self.user_attributes.as_ref();
-        Ok(self.client.connection.commit(&[], commit, FileChange::default(), origin, user_attributes).await?.0)
+        Ok(self.client.connection.commit(commit, FileChange::default(), origin, &self.options).await?.0)
     }
 
     /// Like [`Self::commit`], and describes the blob for [`Client::compose`].
     pub async fn commit_part(mut self, attributes: Attributes) -> Result<Part, ClientError> {
-        self.send_last_row().await?;
-        let (key, digest_at) = (self.key.clone(), self.digest_at);
+        let (key, digest_at) = (self.key.clone(), self.finish_part().await?.0.pop());
         Ok(Part { key, blob: self.commit(attributes).await?.blob, digest_at })
+    }
+
+    /// Sends the last row, and returns the digests for [`Self::for_offsets`]. Only a commit or an abort may follow.
+    pub(crate) async fn finish_part(&mut self) -> Result<OffsetDigests, ClientError> {
+        self.send_last_row().await?;
+        Ok(std::mem::take(&mut self.offset_digests))
+    }
+
+    /// Like [`Self::commit`], with `target` instead of the writer's own key, precondition and options.
+    pub(crate) async fn commit_to(self, target: CommitTarget) -> Result<KeyEntry, ClientError> {
+        let CommitTarget { key, precondition, attributes, options } = target;
+        Self { key, precondition, options, ..self }.commit(attributes).await
     }
 
     /// Like [`Self::commit`], with `precondition` instead of the writer's own.
@@ -219,9 +240,7 @@ impl BlobWriter {
         writer.write_row(first_row, row).await?;
         let (segment, row_size) = (writer.segment(), writer.layout().row_size_bytes() as u64);
         self.digest.add(&hashed.digest_at(self.rows));
-        if let Some((offset, digest)) = &mut self.digest_at {
-            digest.add(&hashed.digest_at(*offset / row_size + self.rows));
-        }
+        self.offset_digests.add_row(&hashed, self.rows, row_size);
         self.sent_rows += 1;
         self.add_extent(Extent { segment, first_row, rows: 1, length_bytes });
         Ok(())

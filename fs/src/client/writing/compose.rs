@@ -1,5 +1,6 @@
 //! Assembles a blob from committed parts without copying their data.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use cairn_codec::{Digest, Layout, row_digest};
@@ -8,6 +9,7 @@ use cairn_proto::records::{Attributes, Extent, Key, KeyEntry, PAGED_EXTENTS_LIMI
 use futures_util::{StreamExt, TryStreamExt, stream};
 
 use super::blob_commit::{BlobCommit, FileChange, Origin};
+use super::commit_target::{CommitOptions, CommitTarget};
 use crate::client::error::ClientError;
 use crate::client::reading::FoundBlob;
 use crate::client::shared::Client;
@@ -32,6 +34,32 @@ impl Part {
     /// Describes any committed blob as a part. [`super::BlobWriter::commit_part`] returns a part that need not be read.
     pub const fn new(key: Key, blob: BlobId) -> Self {
         Self { key, blob, digest_at: None }
+    }
+}
+
+/// The contents of a future blob that consists of the extents of existing ones.
+#[derive(Debug)]
+pub(crate) struct Composition {
+    extents: Vec<Extent>,
+    size_bytes: u64,
+    digest: Digest,
+    /// Protects the extents from garbage collection until the commit has ended.
+    sources: Vec<Arc<FoundBlob>>,
+}
+
+impl Composition {
+    /// Returns the contents of a copy of `source`.
+    pub(crate) fn of_blob(source: Arc<FoundBlob>) -> Self {
+        let blob = source.blob();
+        let (extents, size_bytes, digest) = (blob.extents.clone(), blob.size_bytes, Digest::from_bytes(blob.digest));
+        Self { extents, size_bytes, digest, sources: vec![source] }
+    }
+
+    /// Returns the contents of a copy of `range`, which must consist of whole rows in `layout`, the layout of `source`.
+    /// `digest` covers those rows, numbered from 0.
+    pub(crate) fn of_rows(source: Arc<FoundBlob>, layout: &Layout, range: &Range<u64>, digest: Digest) -> Self {
+        let extents = slice(&source.blob().extents, layout, range);
+        Self { extents, size_bytes: range.end - range.start, digest, sources: vec![source] }
     }
 }
 
@@ -61,27 +89,47 @@ impl Client {
             check_count("extents", extent_count)?;
             found.push(part);
         }
-        let (extents, offsets) = concatenate(parts, &found)?;
+        let target = CommitTarget { key, precondition, attributes, options: CommitOptions::default() };
+        self.commit_composition(self.concatenation(parts, &found).await?, target).await
+    }
+
+    /// Returns the concatenation of `parts`, whose blobs are `found`. Fails with [`ClientError::InvalidRequest`] if
+    /// they do not meet the conditions of [`Self::compose`].
+    pub(crate) async fn concatenation(
+        &self,
+        parts: &[Part],
+        found: &[Arc<FoundBlob>],
+    ) -> Result<Composition, ClientError> {
+        check_count("extents", found.iter().map(|part| part.blob().extents.len()).sum())?;
+        let (extents, offsets) = concatenate(parts, found)?;
         let digest_of = |index: usize| self.digest_of_part(&parts[index], &found[index], offsets[index]);
         let mut digests = stream::iter(0..parts.len()).map(digest_of).buffer_unordered(CONCURRENT_PARTS);
         let mut digest = Digest::ZERO;
         while let Some(summand) = digests.try_next().await? {
             digest.add(&summand);
         }
+        Ok(Composition { extents, size_bytes: offsets[parts.len()], digest, sources: found.to_vec() })
+    }
+
+    /// Commits a blob that shares all its chunks with other blobs.
+    pub(crate) async fn commit_composition(
+        &self,
+        Composition { extents, size_bytes, digest, sources }: Composition,
+        CommitTarget { key, precondition, attributes, options }: CommitTarget,
+    ) -> Result<KeyEntry, ClientError> {
         let commit = BlobCommit {
             key,
             precondition,
             blob: BlobId::generate(),
             extents,
             sealed: None,
-            size_bytes: offsets[parts.len()],
+            size_bytes,
             digest,
             attributes,
             writer_killed_by_signal: 0,
         };
-        // `found` protects the parts from garbage collection until the commit has ended.
-        let blobs: Vec<BlobId> = found.iter().map(|part| part.blob().id).collect();
-        Ok(self.connection.commit(&[], commit, FileChange::default(), Origin::Composed(&blobs), None).await?.0)
+        let blobs: Vec<BlobId> = sources.iter().map(|source| source.blob().id).collect();
+        Ok(self.connection.commit(commit, FileChange::default(), Origin::Composed(&blobs), &options).await?.0)
     }
 
     async fn find_part(&self, part: &Part) -> Result<Arc<FoundBlob>, ClientError> {
@@ -135,6 +183,21 @@ fn concatenate(parts: &[Part], found: &[Arc<FoundBlob>]) -> Result<(Vec<Extent>,
     Ok((extents, offsets))
 }
 
+/// Returns the extents of `range`, which starts at a row. A range that is one hole has none.
+fn slice(extents: &[Extent], layout: &Layout, range: &Range<u64>) -> Vec<Extent> {
+    let (mut sliced, mut offset) = (Vec::new(), 0);
+    for extent in extents {
+        let (start, end) = (range.start.max(offset), range.end.min(offset + extent.length_bytes));
+        if start < end {
+            let skipped_rows = if extent.is_hole() { 0 } else { layout.row_count(start - offset) };
+            let (first_row, length_bytes) = (extent.first_row + skipped_rows, end - start);
+            sliced.push(Extent { first_row, rows: layout.row_count(length_bytes), length_bytes, ..*extent });
+        }
+        offset += extent.length_bytes;
+    }
+    if sliced.iter().all(Extent::is_hole) { Vec::new() } else { sliced }
+}
+
 fn check_fit(key: &Key, own: Option<&Layout>, layout: &Layout, offset: u64) -> Result<(), ClientError> {
     let (key, row_size) = (key.as_str(), layout.row_size_bytes());
     if own.is_some_and(|own| own != layout) {
@@ -159,4 +222,25 @@ fn check_count(what: &str, count: usize) -> Result<(), ClientError> {
 
 fn invalid(why: &str) -> ClientError {
     ClientError::InvalidRequest { why: format!("cannot compose the blob: {why}") }
+}
+
+#[cfg(test)]
+mod tests {
+    use cairn_codec::Layout;
+    use cairn_proto::ids::SegmentId;
+    use cairn_proto::records::Extent;
+
+    use super::slice;
+
+    #[test]
+    fn slice_cuts_extents_at_rows() {
+        let (row, segment) = (Layout::DEFAULT.row_size_bytes() as u64, SegmentId::generate());
+        let data = |first_row, rows, length_bytes| Extent { segment, first_row, rows, length_bytes };
+        let extents = [data(5, 3, 3 * row), Extent::hole(2, 2 * row), data(0, 2, row + 1)];
+        let sliced = |range| slice(&extents, &Layout::DEFAULT, &range);
+        assert_eq!(sliced(0..6 * row + 1), extents);
+        assert_eq!(sliced(row..4 * row), [data(6, 2, 2 * row), Extent::hole(1, row)]);
+        assert_eq!(sliced(6 * row..6 * row + 1), [data(1, 1, 1)]);
+        assert_eq!(sliced(3 * row..5 * row), []);
+    }
 }

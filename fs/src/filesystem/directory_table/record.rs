@@ -1,12 +1,9 @@
-use cairn_proto::records::{Attributes, ChangeTime, StampedEntry};
+use cairn_proto::records::{Attributes, ChangeTime, DEFAULT_OWNER, StampedEntry};
 
 use super::DirectoryStamp;
 use crate::client::{DirectoryTouch, FoundDirectory};
 use crate::filesystem::directory_path::DirectoryPath;
 use crate::filesystem::{FileAttributes, Inode};
-
-/// The user and group ID of a marker that leaves the owner to each mount. No user or group can have it.
-pub(crate) const DEFAULT_OWNER: u32 = u32::MAX;
 
 const NANOSECONDS_PER_SECOND: u64 = 1_000_000_000;
 

@@ -4,7 +4,7 @@ use std::ffi::OsStr;
 
 use cairn_codec::Digest;
 use cairn_proto::ids::BlobId;
-use cairn_proto::records::{Attributes, Key, KeyChange, KeyEvent, StampedEntry};
+use cairn_proto::records::{Attributes, DEFAULT_OWNER, Key, KeyChange, KeyEvent, StampedEntry};
 use nix::libc::S_ISGID;
 
 use super::FileSystem;
@@ -14,7 +14,7 @@ use crate::filesystem::attributes::{AttributeChange, FileAttributes, new_attribu
 use crate::filesystem::blob_store::BlobStore;
 use crate::filesystem::caller::{check_caller, while_caller_waits};
 use crate::filesystem::directory_path::{DirectoryPath, paths_above};
-use crate::filesystem::directory_table::{DEFAULT_OWNER, DirectoryRecord, DirectoryState};
+use crate::filesystem::directory_table::{DirectoryRecord, DirectoryState};
 use crate::filesystem::kernel_cache::Invalidation;
 use crate::filesystem::{FsError, Inode};
 

@@ -11,7 +11,8 @@ use cairn_proto::{Refusal, wire};
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
-use super::validity::{EXPIRY_LIMIT_MS, format_time, is_permanent_administrator};
+use super::s3_secrets::{find_secret, ids_with_secret, plan_set_secret};
+use super::validity::{EXPIRY_LIMIT_MS, access_key_record, format_time, is_permanent_administrator};
 use crate::clock::Clock;
 use crate::cluster::nodes::SegmentTokens;
 use crate::state::failure::{Failure, StateError};
@@ -52,7 +53,24 @@ impl AccessKeys {
         Ok(wire::ListAccessKeysResponse {
             keys: all_access_keys(&State(view.as_ref()))?,
             now_ms: self.clock.unix_ms().max(1),
+            ids_with_s3_secret: ids_with_secret(&State(view.as_ref()))?,
         })
+    }
+
+    /// Sets or removes the S3 secret of an access key durably.
+    pub(crate) async fn set_s3_secret(
+        &self,
+        request: wire::SetS3SecretRequest,
+    ) -> Result<wire::SetS3SecretResponse, Failure> {
+        let id = AccessKeyId::from_wire(&request.id).map_err(Refusal::from)?;
+        self.ledger.transact(|session| plan_set_secret(session, id, &request.secret)).await?;
+        Ok(wire::SetS3SecretResponse {})
+    }
+
+    /// Returns an access key with its S3 secret.
+    pub(crate) fn s3_secret(&self, request: &wire::GetS3SecretRequest) -> Result<wire::GetS3SecretResponse, Failure> {
+        let id = AccessKeyId::from_wire(&request.id).map_err(Refusal::from)?;
+        Ok(find_secret(&State(self.ledger.view()?.as_ref()), id, self.clock.unix_ms())?)
     }
 
     /// Stores an access key durably. Updating an existing access key revokes all segment tokens, because its holder may
@@ -108,12 +126,6 @@ impl AccessKeys {
         let next_ms = valid.iter().filter_map(wire::AccessKey::expiry_ms).min().unwrap_or(u64::MAX);
         Ok(Duration::from_millis(next_ms.saturating_sub(self.clock.unix_ms())).min(MAX_EXPIRY_SCAN_INTERVAL))
     }
-}
-
-/// Returns the record of an access key. The initial administrator gets a default record if none is stored.
-pub(crate) fn access_key_record(state: &State<'_>, id: AccessKeyId) -> Result<Option<wire::AccessKey>, StateError> {
-    let stored = state.message::<wire::AccessKey>(&keys::access_key(id))?.map(|found| found.record);
-    Ok(stored.or_else(|| (id == Peer::ADMINISTRATOR_KEY).then(wire::AccessKey::of_initial_administrator)))
 }
 
 /// Stores `key`. Returns true if the access key already existed.

@@ -1,13 +1,23 @@
-//! Decides whether an access key is valid at a given time.
+//! Reads an access key, and decides whether it is valid at a given time.
 
 use std::time::{Duration, UNIX_EPOCH};
 
 use cairn_proto::Refusal;
 use cairn_proto::ids::AccessKeyId;
+use cairn_proto::security::Peer;
 use cairn_proto::wire::AccessKey;
+
+use crate::state::failure::StateError;
+use crate::state::{State, keys};
 
 /// The last second of the year 9999, the latest time that RFC 3339 can express.
 pub(super) const EXPIRY_LIMIT_MS: u64 = 253_402_300_799_000;
+
+/// Returns the record of an access key. The initial administrator gets a default record if none is stored.
+pub(crate) fn access_key_record(state: &State<'_>, id: AccessKeyId) -> Result<Option<AccessKey>, StateError> {
+    let stored = state.message::<AccessKey>(&keys::access_key(id))?.map(|found| found.record);
+    Ok(stored.or_else(|| (id == Peer::ADMINISTRATOR_KEY).then(AccessKey::of_initial_administrator)))
+}
 
 /// Fails with `NotAuthenticated` if `key` is disabled, or has expired at `now_ms`.
 pub(crate) fn check_valid(id: AccessKeyId, key: &AccessKey, now_ms: u64) -> Result<(), Refusal> {

@@ -12,7 +12,7 @@ use super::pages::add_page_uses;
 use super::seal::check_sealed;
 use super::sources::check_sources;
 use super::{CommitRequest, KeyChanges, KeyUpdate};
-use crate::metadata::access::RemovalCause;
+use crate::metadata::access::{RemovalCause, check_s3_key};
 use crate::state::blob_record::BlobRecord;
 use crate::state::failure::Failure;
 use crate::state::format::plan_use_of_file_tree;
@@ -57,6 +57,20 @@ impl Default for CommitPermissions {
     fn default() -> Self {
         Self { requires_source: false, may_replace: true }
     }
+}
+
+/// Fails unless the request's required keys exist and its access key is valid. Call it before the command's other
+/// changes, which may delete a required key.
+pub(super) fn check_requirements(state: &State<'_>, request: &CommitRequest, now_ms: u64) -> Result<(), Failure> {
+    if let Some(id) = request.on_behalf_of {
+        check_s3_key(state, id, now_ms)?;
+    }
+    for key in &request.required_keys {
+        if !state.exists(&keys::key(key))? {
+            return Err(Refusal::KeyNotFound { key: key.to_string() }.into());
+        }
+    }
+    Ok(())
 }
 
 /// Plans a commit: records the blob and its sealed segment, and points the key at the blob.
@@ -116,6 +130,7 @@ pub(crate) fn plan_commit(
     let new = StampedEntry {
         hole_bytes,
         has_user_attributes,
+        etag: if request.recodes { replaced.and_then(|replaced| replaced.etag) } else { request.etag },
         ..StampedEntry::committed(new, replaced.map(|replaced| replaced.changed))
     };
     let cause = if request.appends { RemovalCause::Append } else { RemovalCause::Overwrite };
@@ -278,7 +293,8 @@ fn blob_of(request: &CommitRequest, context: &CommitContext, recoded_from: Vec<B
         state: BlobState::Live,
         created_at_ms: context.now_ms,
         writer_killed_by_signal: request.writer_killed_by_signal,
-        session: context.client,
+        // Under `worm` a session may replace its own blobs, but the clients of a gateway share one session.
+        session: if request.on_behalf_of.is_some() { SessionId(0) } else { context.client },
     };
     BlobRecord { blob, pages: request.pages.clone(), versions: 0, recoded_from }
 }

@@ -1,12 +1,15 @@
 use std::collections::BTreeMap;
 
 use cairn_codec::Layout;
-use cairn_proto::ids::{BlobId, PageId, SegmentId};
+use cairn_proto::ids::{AccessKeyId, BlobId, PageId, SegmentId};
 use cairn_proto::records::{
-    Attributes, EXTENTS_LIMIT, Extent, ExtentPage, Key, LINK_TARGET_LIMIT_BYTES, PAGED_EXTENTS_LIMIT, PAGES_LIMIT,
-    Precondition, Segment, UserAttributes, checked_layout,
+    Attributes, ETag, EXTENTS_LIMIT, Extent, ExtentPage, Key, LINK_TARGET_LIMIT_BYTES, PAGED_EXTENTS_LIMIT,
+    PAGES_LIMIT, Precondition, Segment, UserAttributes, checked_layout,
 };
 use cairn_proto::{Refusal, wire};
+
+/// Maximum number of other keys that a commit may require.
+const REQUIRED_KEYS_LIMIT: usize = 4;
 
 /// A commit request that has passed all checks that need no state.
 #[derive(Debug, Clone, PartialEq)]
@@ -45,6 +48,12 @@ pub(crate) struct CommitRequest {
     pub recodes: bool,
     /// The blobs that contain the reused segments. Not needed if the key's current blob contains them.
     pub sources: Vec<BlobId>,
+    /// The ETag of the new contents.
+    pub etag: Option<ETag>,
+    /// The keys that must exist before the command.
+    pub required_keys: Vec<Key>,
+    /// The access key for which a gateway commits.
+    pub on_behalf_of: Option<AccessKeyId>,
 }
 
 impl CommitRequest {
@@ -83,6 +92,7 @@ impl TryFrom<wire::CommitBlobRequest> for CommitRequest {
             ("extent pages", request.pages.len(), PAGES_LIMIT),
             ("extents", request.pages.iter().map(|page| page.extents.len()).sum(), PAGED_EXTENTS_LIMIT),
             ("parts", request.parts.len(), PAGED_EXTENTS_LIMIT),
+            ("required keys", request.required_keys.len(), REQUIRED_KEYS_LIMIT),
         ] {
             if count > limit {
                 return Err(invalid(format!("too many {what}: {count}; the limit is {limit}")));
@@ -140,6 +150,9 @@ impl TryFrom<wire::CommitBlobRequest> for CommitRequest {
             appends: request.appends,
             recodes: request.recodes,
             sources,
+            etag: request.etag.map(ETag::try_from).transpose()?,
+            required_keys: request.required_keys.into_iter().map(Key::try_from).collect::<Result<_, _>>()?,
+            on_behalf_of: AccessKeyId::from_wire_opt(&request.on_behalf_of)?,
         })
     }
 }

@@ -7,7 +7,7 @@ use cairn_proto::security::Requester;
 use cairn_proto::{Refusal, wire};
 
 use super::change_names::required_attributes;
-use super::commit::find_existing_commit;
+use super::commit::{check_requirements, find_existing_commit};
 use super::purge::purge_versions;
 use super::restore::{RestoreRequest, plan_restore};
 use super::user_attributes::{UserAttributesRequest, plan_change_user_attributes};
@@ -93,6 +93,7 @@ impl Blobs {
         let context = self.commit_context(id, origin, self.assigned_places(&request)).await?;
         let plan = |session: &mut StoreSession, key_changes: &mut KeyChanges| {
             self.ledger.check_free_space()?;
+            check_requirements(&State(session), &request, context.now_ms)?;
             let made = plan_change_names(session, &before, &Ok(()), ChangeTime::at(context.now_ms), key_changes)?;
             let reply = plan_commit(session, &request, &context, key_changes)?;
             Ok(wire::CommitBlobResponse { before: Some(made).filter(|_| !before.is_empty()), ..reply })

@@ -1,7 +1,7 @@
 use std::collections::BTreeMap;
 
 use cairn_proto::ids::{BlobId, SessionId};
-use cairn_proto::records::{Key, Precondition};
+use cairn_proto::records::{Key, Precondition, StampedEntry};
 use cairn_proto::{Refusal, wire};
 
 use super::{CommitContext, CommitRequest, KeyChanges, plan_commit};
@@ -44,8 +44,8 @@ pub(super) fn plan_restore(
     if state.cluster_settings()?.overwrite == Overwrite::Worm && state.exists(&keys::key(key))? {
         return Err(Refusal::KeyExists { key: key.to_string() }.into());
     }
-    let old =
-        state.entry_at(key, request.at_index)?.ok_or_else(|| Refusal::KeyNotFound { key: key.to_string() })?.entry;
+    let StampedEntry { entry: old, etag, .. } =
+        state.entry_at(key, request.at_index)?.ok_or_else(|| Refusal::KeyNotFound { key: key.to_string() })?;
     let missing = || damaged(&keys::key(key), &format!("a version points at blob {}, which is missing", old.blob));
     let source = state.blob(old.blob)?.ok_or_else(|| Failure::State(missing().into()))?.record;
     if is_lost(&source)? {
@@ -70,6 +70,9 @@ pub(super) fn plan_restore(
         appends: false,
         recodes: false,
         sources: vec![old.blob],
+        etag,
+        required_keys: Vec::new(),
+        on_behalf_of: None,
     };
     // Under `worm`, the session that committed a blob may replace it. A restore must not grant that.
     plan_commit(session, &commit, &CommitContext { client: SessionId(0), ..context.clone() }, key_changes)

@@ -49,11 +49,25 @@ impl Access for AccessService {
         };
         self.0.change(put).await
     }
+
+    async fn set_s3_secret(&self, request: Request<wire::SetS3SecretRequest>) -> RpcResult<wire::SetS3SecretResponse> {
+        let (caller, request) = (Caller::of(&request), request.into_inner());
+        let set = |leader: Arc<LeaderState>| async move {
+            let command = if request.secret.is_empty() { "remove S3 secret" } else { "set S3 secret" };
+            caller.log_command(command, describe_id(&request.id));
+            leader.access_keys().set_s3_secret(request).await
+        };
+        self.0.change(set).await
+    }
+
+    async fn get_s3_secret(&self, request: Request<wire::GetS3SecretRequest>) -> RpcResult<wire::GetS3SecretResponse> {
+        self.0.read(|leader: Arc<LeaderState>| async move { leader.access_keys().s3_secret(request.get_ref()) }).await
+    }
 }
 
 /// Describes an access key and its rights for the audit trail.
 fn describe(key: &wire::AccessKey) -> String {
-    let id = AccessKeyId::from_wire(&key.id).map_or_else(|_| "invalid id".to_owned(), |id| id.to_string());
+    let id = describe_id(&key.id);
     let grants: Vec<String> = key.grants.iter().map(describe_grant).collect();
     let rights = if key.administrator { "administrator".to_owned() } else { format!("[{}]", grants.join("; ")) };
     let expiry = match key.expires_at_ms {
@@ -62,6 +76,10 @@ fn describe(key: &wire::AccessKey) -> String {
         Some(at_ms) => format!(", expires at {}", format_time(at_ms)),
     };
     format!("{} ({id}): {rights}{expiry}", key.name)
+}
+
+fn describe_id(id: &[u8]) -> String {
+    AccessKeyId::from_wire(id).map_or_else(|_| "invalid id".to_owned(), |id| id.to_string())
 }
 
 /// Formats a grant as its rights and prefix, for example `read,list 'photos/'`.

@@ -103,6 +103,8 @@ const CALLS: [(Audience, &[&str]); 8] = [
             "Quotas/SetQuota",
             "Access/ListAccessKeys",
             "Access/PutAccessKey",
+            "Access/SetS3Secret",
+            "Access/GetS3Secret",
             "Admin/AddMaster",
             "Admin/RemoveMaster",
             "Admin/TransferElected",

@@ -1,0 +1,68 @@
+//! The S3 secrets of access keys. They have records of their own, so that no listing returns them and no update of an
+//! access key erases them.
+
+use std::ops::RangeInclusive;
+
+use cairn_proto::ids::AccessKeyId;
+use cairn_proto::{Refusal, wire};
+
+use super::validity::{access_key_record, check_valid};
+use crate::state::failure::{Failure, StateError};
+use crate::state::format::plan_use_of_objects;
+use crate::state::records::S3SecretRecord;
+use crate::state::{State, encode, keys};
+use crate::store::StoreSession;
+
+/// The allowed lengths of a secret.
+const SECRET_BYTES: RangeInclusive<usize> = 16..=128;
+
+/// Stores the secret of an access key, or removes it if `secret` is empty.
+pub(super) fn plan_set_secret(session: &mut StoreSession, id: AccessKeyId, secret: &str) -> Result<(), Failure> {
+    if access_key_record(&State(session), id)?.is_none() {
+        return Err(Refusal::InvalidRequest { why: format!("unknown access key {id}") }.into());
+    }
+    if secret.is_empty() {
+        session.delete(keys::s3_secret(id));
+        return Ok(());
+    }
+    if !SECRET_BYTES.contains(&secret.len()) || !secret.bytes().all(|byte| byte.is_ascii_graphic()) {
+        let (least, most) = SECRET_BYTES.into_inner();
+        let why = format!("an S3 secret must have {least} to {most} printable ASCII characters");
+        return Err(Refusal::InvalidRequest { why }.into());
+    }
+    plan_use_of_objects(session)?;
+    session.put(keys::s3_secret(id), encode(&S3SecretRecord { secret: secret.to_owned() }));
+    Ok(())
+}
+
+/// Returns an access key with its secret, or an empty response if it does not exist or has no secret.
+pub(super) fn find_secret(
+    state: &State<'_>,
+    id: AccessKeyId,
+    now_ms: u64,
+) -> Result<wire::GetS3SecretResponse, StateError> {
+    let stored = state.message::<S3SecretRecord>(&keys::s3_secret(id))?;
+    let Some((stored, key)) = stored.zip(access_key_record(state, id)?) else {
+        return Ok(wire::GetS3SecretResponse::default());
+    };
+    let is_valid = check_valid(id, &key, now_ms).is_ok();
+    Ok(wire::GetS3SecretResponse { key: Some(key), secret: stored.record.secret, is_valid })
+}
+
+/// Returns the ids of the access keys that have a secret.
+pub(super) fn ids_with_secret(state: &State<'_>) -> Result<Vec<bytes::Bytes>, StateError> {
+    let mut ids = Vec::new();
+    state.each(keys::S3_SECRETS, |at, _| {
+        ids.push(bytes::Bytes::copy_from_slice(&at[keys::S3_SECRETS.len()..]));
+        Ok(())
+    })?;
+    Ok(ids)
+}
+
+/// Fails unless the access key `id` is valid at `now_ms` and has a secret.
+pub(crate) fn check_s3_key(state: &State<'_>, id: AccessKeyId, now_ms: u64) -> Result<(), Failure> {
+    match access_key_record(state, id)? {
+        Some(key) if state.exists(&keys::s3_secret(id))? => Ok(check_valid(id, &key, now_ms)?),
+        _ => Err(Refusal::NotAuthenticated { why: format!("access key {id} has no S3 secret") }.into()),
+    }
+}
