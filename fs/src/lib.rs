@@ -95,5 +95,7 @@ pub mod client;
 pub mod filesystem;
 #[cfg(feature = "fuse")]
 pub mod fuse;
+#[cfg(feature = "s3")]
+mod s3;
 #[cfg(feature = "fuse")]
 mod tree_names;

@@ -42,7 +42,7 @@ pub use peer::Peer;
 pub use pem_file::{SecretFileError, write_secret};
 pub use protection::Protection;
 pub use redaction::redact;
-use refusal_log::RefusalLog;
+pub use refusal_log::RefusalLog;
 pub use rejection::Rejection;
 pub use requester::{AUDIT_TARGET, Requester};
 pub(crate) use requester::{RemoteAddress, truncate_for_log};

@@ -55,10 +55,12 @@ impl Window {
 
 /// A server's rate-limited audit log of refusals.
 #[derive(Debug)]
-pub(super) struct RefusalLog(Mutex<Window>);
+pub struct RefusalLog(Mutex<Window>);
 
 impl RefusalLog {
-    pub(super) fn new() -> Arc<Self> {
+    /// Creates a log, and registers its metrics.
+    #[must_use]
+    pub fn new() -> Arc<Self> {
         // Export the counters at zero, so that an alert on their increase sees the first refusal.
         LazyLock::force(&REFUSALS);
         LazyLock::force(&SUPPRESSED);
@@ -72,7 +74,8 @@ impl RefusalLog {
         }
     }
 
-    pub(super) fn request_refused(self: &Arc<Self>, by: &Requester, call: &str, why: &str) {
+    /// Logs that `call` was refused, unless its source has used up its budget. Needs a Tokio runtime.
+    pub fn request_refused(self: &Arc<Self>, by: &Requester, call: &str, why: &str) {
         if self.count(by) {
             let (identity, address, by, why) = (by.identity(), by.address(), by.agent(), truncate_for_log(why));
             tracing::info!(target: AUDIT_TARGET, identity, address, by, call, why, "a request was refused");

@@ -32,6 +32,12 @@ impl Requester {
         Self { peer, address, agent: None }
     }
 
+    /// Returns the sender of an HTTP request with the `User-Agent` header `agent`.
+    #[must_use]
+    pub const fn over_http(peer: Peer, address: SocketAddr, agent: Option<HeaderValue>) -> Self {
+        Self { peer, address: Some(address), agent }
+    }
+
     /// Returns the name in the sender's verified certificate, or `anonymous`.
     #[must_use]
     pub fn identity(&self) -> String {

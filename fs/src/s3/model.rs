@@ -1,0 +1,11 @@
+//! The gateway's data and decisions, without I/O.
+
+pub(super) mod body_check;
+pub(super) mod checksum;
+pub(super) mod conditions;
+pub(super) mod names;
+pub(super) mod object;
+pub(super) mod page_format;
+pub(super) mod part_sizes;
+pub(super) mod properties;
+pub(super) mod stored_headers;

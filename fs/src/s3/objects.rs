@@ -1,0 +1,7 @@
+//! The operations on objects.
+
+pub(super) mod copy;
+pub(super) mod delete;
+pub(super) mod list;
+pub(super) mod read;
+pub(super) mod write;

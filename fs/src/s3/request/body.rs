@@ -1,0 +1,93 @@
+//! Limits a request's body before `s3s` reads it.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::{TryStreamExt, stream};
+use http::Method;
+use http::request::Parts;
+use http_body::{Body as _, Frame};
+use http_body_util::{BodyExt, StreamBody};
+use hyper::body::Incoming;
+use parking_lot::Mutex;
+use s3s::{Body, S3Error, S3Result, s3_error};
+
+use super::aws_chunks::ChunkLimiter;
+use super::query::Parameters;
+use crate::s3::model::body_check::BodyCheck;
+
+/// The error that ended a body. `s3s` reports all of them alike, so the gateway responds with this one instead.
+#[derive(Debug, Clone, Default)]
+pub(in crate::s3) struct BodyFault(Arc<Mutex<Option<S3Error>>>);
+
+impl BodyFault {
+    pub(in crate::s3) fn take(&self) -> Option<S3Error> {
+        self.0.lock().take()
+    }
+}
+
+struct GuardedBody {
+    incoming: Incoming,
+    timeout: Duration,
+    chunks: Option<ChunkLimiter>,
+    check: Option<Box<BodyCheck>>,
+}
+
+/// Returns the body for `s3s`. It fails if the client pauses for `timeout`, and then stores the cause in `fault`.
+pub(in crate::s3) fn guard_body(
+    head: &Parts,
+    parameters: &Parameters,
+    incoming: Incoming,
+    timeout: Duration,
+    fault: BodyFault,
+) -> S3Result<Body> {
+    let header = |name| head.headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
+    if head.method == Method::POST && header("content-type").to_ascii_lowercase().contains("multipart/form-data") {
+        // `s3s` would read the whole form into memory.
+        return Err(s3_error!(NotImplemented, "uploads by HTML forms are not supported"));
+    }
+    let chunks = header("x-amz-content-sha256").starts_with("STREAMING-").then(ChunkLimiter::default);
+    if incoming.is_end_stream() && chunks.is_none() {
+        return Ok(Body::empty());
+    }
+    // `s3s` parses the list of DeleteObjects without verifying it, and a damaged list would name the wrong objects.
+    let is_deletion_list = head.method == Method::POST && parameters.get("delete").is_some();
+    if is_deletion_list && chunks.is_some() {
+        return Err(s3_error!(NotImplemented, "DeleteObjects does not support an aws-chunked body"));
+    }
+    let check = is_deletion_list.then(|| BodyCheck::new(&head.headers, None).map(Box::new)).transpose()?;
+    let pieces = stream::try_unfold(GuardedBody { incoming, timeout, chunks, check }, |mut body| async move {
+        let frames =
+            |pieces: Vec<Bytes>| stream::iter(pieces.into_iter().map(|piece| S3Result::<_>::Ok(Frame::data(piece))));
+        S3Result::<_>::Ok(body.next().await?.map(|pieces| (frames(pieces), body)))
+    });
+    let frames = pieces.try_flatten().map_err(move |error: S3Error| {
+        *fault.0.lock() = Some(error);
+        io::Error::other("the body was refused")
+    });
+    Ok(Body::http_body_unsync(StreamBody::new(frames)))
+}
+
+impl GuardedBody {
+    async fn next(&mut self) -> S3Result<Option<Vec<Bytes>>> {
+        let timeout = humantime::format_duration(self.timeout);
+        let frame = tokio::time::timeout(self.timeout, self.incoming.frame()).await;
+        let frame = frame.map_err(|_| s3_error!(RequestTimeout, "the client sent no data for {timeout}"))?;
+        let frame = frame.transpose().map_err(|_| s3_error!(IncompleteBody, "the body ended early"))?;
+        let Some(frame) = frame else {
+            self.chunks.as_ref().map_or(Ok(()), ChunkLimiter::finish)?;
+            self.check.take().map(|check| check.finish(None)).transpose()?;
+            return Ok(None);
+        };
+        let data = frame.into_data().unwrap_or_default();
+        if let Some(check) = &mut self.check {
+            check.update(&data);
+        }
+        match &mut self.chunks {
+            Some(chunks) => chunks.push(data).map(Some),
+            None => Ok(Some(vec![data])),
+        }
+    }
+}

@@ -1,0 +1,106 @@
+//! Refuses requests whose signature does not cover all that they ask for.
+//!
+//! `s3s` 0.14 obeys every header, so anyone could turn a presigned PUT into a copy by adding `x-amz-copy-source`.
+
+use http::header::AUTHORIZATION;
+use http::{HeaderMap, HeaderName, HeaderValue};
+use s3s::{S3Result, s3_error};
+
+use super::query::Parameters;
+use crate::s3::model::stored_headers::METADATA_PREFIX;
+
+/// Headers that some clients do not sign. They only describe how the body is sent and checked.
+const EXEMPT_HEADERS: [&str; 4] =
+    ["x-amz-content-sha256", "x-amz-decoded-content-length", "x-amz-trailer", "x-amz-checksum-algorithm"];
+/// The parameter of a presigned URL of signature version 2. boto3 creates those by default.
+const VERSION_2_SIGNATURE: &str = "Signature";
+
+/// Fails unless the signature, which `s3s` has verified, covers every `x-amz-*` header.
+pub(in crate::s3) fn check_signed_headers(headers: &HeaderMap, parameters: &Parameters) -> S3Result {
+    let signed = signed_headers(headers, parameters)?;
+    for (name, value) in headers.iter().filter(|(name, _)| name.as_str().starts_with("x-amz-")) {
+        // `s3s` omits such a header when it computes the signature.
+        if std::str::from_utf8(value.as_bytes()).is_err() {
+            return Err(s3_error!(InvalidArgument, "the value of the header {name} is not UTF-8"));
+        }
+        let is_signed = signed.is_none_or(|signed| signed.split(';').any(|one| one == name.as_str()));
+        if !is_signed && !EXEMPT_HEADERS.contains(&name.as_str()) {
+            return Err(s3_error!(AccessDenied, "the signature does not cover the header {name}"));
+        }
+    }
+    Ok(())
+}
+
+/// Returns the list of signed headers, or `None` if the signature covers all `x-amz-*` headers.
+fn signed_headers<'a>(headers: &'a HeaderMap, parameters: &'a Parameters) -> S3Result<Option<&'a str>> {
+    let has = |name| parameters.get(name).is_some();
+    match (headers.get(AUTHORIZATION), has(VERSION_2_SIGNATURE), has("X-Amz-Signature")) {
+        (None, true, false) if headers.get("x-amz-content-sha256").is_some_and(|hash| hash != "UNSIGNED-PAYLOAD") => {
+            Err(s3_error!(NotImplemented, "x-amz-content-sha256 needs signature version 4"))
+        }
+        (None, true, false) => Ok(None),
+        (None, false, true) => Ok(Some(parameters.get("X-Amz-SignedHeaders").unwrap_or_default())),
+        (Some(value), false, false) => {
+            // `s3s` does not check the time of a version 2 header, so such a request could be replayed forever.
+            let fields = value.to_str().ok().and_then(|value| value.strip_prefix("AWS4-HMAC-SHA256 "));
+            let fields =
+                fields.ok_or_else(|| s3_error!(NotImplemented, "sign the request with signature version 4"))?;
+            match fields.split("SignedHeaders=").collect::<Vec<_>>()[..] {
+                [_, rest] => Ok(rest.split(',').next()),
+                _ => Err(s3_error!(AuthorizationHeaderMalformed, "the header must have one list of signed headers")),
+            }
+        }
+        _ => Err(s3_error!(InvalidArgument, "the request must have exactly one signature")),
+    }
+}
+
+/// Returns `headers` with the user metadata that some SDKs move into the query of a presigned URL.
+pub(in crate::s3) fn with_signed_metadata(mut headers: HeaderMap, parameters: &Parameters) -> S3Result<HeaderMap> {
+    // Version 2 does not sign these parameters.
+    if parameters.get(VERSION_2_SIGNATURE).is_some() {
+        return Ok(headers);
+    }
+    for (name, value) in parameters.iter().filter(|(name, _)| name.to_ascii_lowercase().starts_with(METADATA_PREFIX)) {
+        let header = HeaderName::try_from(name).ok().zip(HeaderValue::from_bytes(value.as_bytes()).ok());
+        let (name, value) = header.ok_or_else(|| s3_error!(InvalidArgument, "{name:?} is not a valid header"))?;
+        headers.insert(name, value);
+    }
+    Ok(headers)
+}
+
+#[cfg(test)]
+mod tests {
+    use http::{HeaderMap, HeaderValue};
+
+    use super::{Parameters, check_signed_headers};
+
+    fn code(uri: &str, authorization: Option<&str>, added: &'static str, value: &[u8]) -> Option<String> {
+        let mut headers = HeaderMap::new();
+        headers.insert(added, HeaderValue::from_bytes(value).unwrap());
+        headers.extend(authorization.map(|value| (http::header::AUTHORIZATION, value.parse().unwrap())));
+        let checked = check_signed_headers(&headers, &Parameters::of(&uri.parse().unwrap()));
+        checked.err().map(|error| error.code().as_str().to_owned())
+    }
+
+    #[test]
+    fn an_added_header_is_refused() {
+        let header = Some("AWS4-HMAC-SHA256 Credential=a, SignedHeaders=host;x-amz-meta-a, Signature=b");
+        let presigned = "/b/k?X-Amz-Signature=b&X-Amz-SignedHeaders=host%3Bx-amz-meta-a";
+        for (uri, authorization) in [("/b/k", header), (presigned, None)] {
+            assert_eq!(code(uri, authorization, "x-amz-meta-a", b"1"), None);
+            assert_eq!(code(uri, authorization, "x-amz-content-sha256", b"1"), None);
+            assert_eq!(code(uri, authorization, "x-amz-copy-source", b"b/secret").unwrap(), "AccessDenied");
+            assert_eq!(code(uri, authorization, "x-amz-meta-a", b"\xff").unwrap(), "InvalidArgument");
+        }
+    }
+
+    #[test]
+    fn a_second_list_of_signed_headers_is_refused() {
+        let forged = "SignedHeaders=x-amz-copy-source, Credential=a, SignedHeaders=host, Signature=b";
+        for authorization in [forged.to_owned(), format!("AWS4-HMAC-SHA256 {forged}")] {
+            assert!(code("/b/k", Some(&authorization), "x-amz-copy-source", b"b/secret").is_some());
+        }
+        let header = Some("AWS4-HMAC-SHA256 Credential=a, SignedHeaders=x-amz-copy-source, Signature=b");
+        assert!(code("/b/k?X-Amz-Signature=b&X-Amz-SignedHeaders=host", header, "x-amz-copy-source", b"b/s").is_some());
+    }
+}

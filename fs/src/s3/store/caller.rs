@@ -1,0 +1,83 @@
+//! The access key that signed a request, and its rights.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use cairn_proto::ids::AccessKeyId;
+use cairn_proto::security::{Right, is_granted};
+use cairn_proto::wire::AccessKey;
+use s3s::auth::SecretKey;
+use s3s::{S3Result, s3_error};
+
+use crate::client::{Client, ClientError};
+
+/// An access key as the elected master had it when a request arrived.
+#[derive(Debug, Clone)]
+pub(in crate::s3) struct Caller {
+    pub id: AccessKeyId,
+    key: Arc<AccessKey>,
+    is_valid: bool,
+}
+
+impl Caller {
+    /// Looks up the access key that a request from `remote` names. Nothing is cached, so that changes apply at once.
+    pub(in crate::s3) async fn find(client: &Client, id: &str, remote: SocketAddr) -> S3Result<(Self, SecretKey)> {
+        let unknown = || s3_error!(InvalidAccessKeyId, "the access key does not exist, or has no S3 secret");
+        let id: AccessKeyId = id.parse().map_err(|_| unknown())?;
+        // The sender is not authenticated yet, so only the log gets the cause, which names the masters.
+        let unavailable = |error: ClientError| {
+            tracing::debug!(%error, %remote, "cannot look up an access key");
+            s3_error!(ServiceUnavailable, "the gateway cannot verify access keys now; see its health check")
+        };
+        let found = client.s3_secret(id).await.map_err(unavailable)?;
+        let key = Arc::new(found.key.ok_or_else(unknown)?);
+        Ok((Self { id, key, is_valid: found.is_valid }, found.secret.into()))
+    }
+
+    pub(in crate::s3) fn name(&self) -> &str {
+        &self.key.name
+    }
+
+    /// Fails if the access key is disabled or has expired.
+    pub(in crate::s3) fn require_valid(&self) -> S3Result {
+        if self.is_valid {
+            return Ok(());
+        }
+        Err(s3_error!(AccessDenied, "access key {:?} is disabled or has expired", self.key.name))
+    }
+
+    /// Fails if the access key has become invalid since the request arrived. Passes if the masters do not respond,
+    /// because a mount also keeps reading then.
+    pub(in crate::s3) async fn revalidate(&self, client: &Client) -> S3Result {
+        match client.s3_secret(self.id).await {
+            Ok(found) => Self { is_valid: found.is_valid, ..self.clone() }.require_valid(),
+            Err(error) if error.is_retryable() => Ok(()),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// Returns whether the caller has `right` on all keys that begin with `start`.
+    pub(in crate::s3) fn may(&self, right: Right, start: &str) -> bool {
+        self.key.administrator || is_granted(&self.key.grants, right, start)
+    }
+
+    pub(in crate::s3) fn require(&self, right: Right, start: &str) -> S3Result {
+        if self.may(right, start) {
+            return Ok(());
+        }
+        Err(s3_error!(AccessDenied, "access key {:?} may not {} {start:?}", self.key.name, right.name()))
+    }
+
+    /// Returns whether the caller has a grant on any key in the bucket with `marker`.
+    pub(in crate::s3) fn sees(&self, marker: &str) -> bool {
+        let mut prefixes = self.key.grants.iter().map(|grant| grant.prefix.as_str());
+        self.key.administrator || prefixes.any(|prefix| prefix.starts_with(marker) || marker.starts_with(prefix))
+    }
+
+    pub(in crate::s3) fn require_to_see(&self, marker: &str) -> S3Result {
+        if self.sees(marker) {
+            return Ok(());
+        }
+        Err(s3_error!(AccessDenied, "access key {:?} has no rights in {marker:?}", self.key.name))
+    }
+}

@@ -1,0 +1,143 @@
+//! Checks a write before its data is received, and commits it under the same conditions.
+
+use std::time::SystemTime;
+
+use cairn_proto::security::Right;
+use s3s::{S3Error, S3Result, s3_error};
+
+use super::caller::Caller;
+use super::shared::Store;
+use crate::client::{
+    Attributes, BlobWriter, ClientError, CommitOptions, CommitTarget, Composition, ETag, Key, KeyEntry, Precondition,
+    UserAttributes,
+};
+use crate::s3::error::{no_such_bucket, no_such_upload, precondition_failed};
+use crate::s3::model::conditions::WriteCondition;
+use crate::s3::model::names::{ObjectName, UPLOADS};
+use crate::s3::model::object::new_attributes;
+
+/// The data of a new blob.
+pub(in crate::s3) enum Contents {
+    Written(Box<BlobWriter>),
+    Shared(Composition),
+}
+
+/// A commit whose contents are still missing. The masters check all its conditions in one command.
+#[derive(Debug, Clone)]
+pub(in crate::s3) struct WritePlan {
+    key: Key,
+    /// The marker of the bucket.
+    marker: Key,
+    precondition: Precondition,
+    options: CommitOptions,
+    /// The file's attributes, if they are not those of a new object.
+    attributes: Option<Attributes>,
+    has_condition: bool,
+    /// The reason why an existing object cannot be replaced.
+    replacement_denied: Option<&'static str>,
+}
+
+impl WritePlan {
+    /// Plans the creation of `key`, which belongs to the bucket with `marker`, without checking the caller's rights.
+    pub(in crate::s3) fn internal(caller: &Caller, marker: &Key, key: Key) -> Self {
+        let required_keys = if key == *marker { Vec::new() } else { vec![marker.clone()] };
+        Self {
+            key,
+            marker: marker.clone(),
+            precondition: Precondition::Absent,
+            options: CommitOptions { required_keys, on_behalf_of: Some(caller.id), ..CommitOptions::default() },
+            attributes: None,
+            has_condition: false,
+            replacement_denied: None,
+        }
+    }
+
+    /// Plans the write of an object. Fails now if the commit would fail now, so that no data is sent in vain.
+    pub(in crate::s3) async fn object(
+        store: &Store,
+        caller: &Caller,
+        name: &ObjectName,
+        condition: &WriteCondition,
+    ) -> S3Result<Self> {
+        caller.require(Right::Write, name.key.as_str())?;
+        let replacement_denied = if !caller.may(Right::Delete, name.key.as_str()) {
+            Some("the object exists, and replacing it needs the delete right")
+        } else if store.client.is_write_once().await? {
+            Some("the object exists, and the setting overwrite = worm forbids replacing it")
+        } else {
+            None
+        };
+        let has_condition = *condition != WriteCondition::None;
+        let needs_entry = has_condition || replacement_denied.is_some();
+        let find = async { Ok(if needs_entry { store.client.stamped_entry(&name.key).await? } else { None }) };
+        let current = store.in_bucket(&name.marker, find).await?;
+        condition.check(current.as_ref())?;
+        if let Some(why) = replacement_denied.filter(|_| current.is_some()) {
+            return Err(s3_error!(AccessDenied, "{why}"));
+        }
+        let mut plan =
+            Self { has_condition, replacement_denied, ..Self::internal(caller, &name.marker, name.key.clone()) };
+        plan.precondition = match (condition, current) {
+            (WriteCondition::Matches(_), Some(current)) => Precondition::Blob(current.entry.blob),
+            (WriteCondition::Absent, _) => Precondition::Absent,
+            _ if replacement_denied.is_some() => Precondition::Absent,
+            _ => Precondition::None,
+        };
+        Ok(if *condition == WriteCondition::Exists { plan.requiring(name.key.clone()) } else { plan })
+    }
+
+    /// Makes the commit fail unless `key` exists.
+    pub(in crate::s3) fn requiring(mut self, key: Key) -> Self {
+        self.options.required_keys.push(key);
+        self
+    }
+
+    /// Makes the commit first delete `key`, if it exists.
+    pub(in crate::s3) fn deleting(mut self, key: Key) -> Self {
+        self.options.before.push(Store::deletion(key));
+        self
+    }
+
+    /// Makes the commit replace only the version `current`, and give the file `attributes`.
+    pub(in crate::s3) fn updating(mut self, current: &KeyEntry, attributes: Attributes) -> Self {
+        if self.precondition == Precondition::None {
+            self.precondition = Precondition::Blob(current.blob);
+        }
+        Self { attributes: Some(attributes), ..self }
+    }
+
+    /// Commits `contents`. An error other than a 5xx means that nothing has changed.
+    pub(in crate::s3) async fn commit(
+        &self,
+        store: &Store,
+        contents: Contents,
+        etag: Option<ETag>,
+        user_attributes: UserAttributes,
+    ) -> S3Result<KeyEntry> {
+        let target = CommitTarget {
+            key: self.key.clone(),
+            precondition: self.precondition,
+            attributes: self.attributes.unwrap_or_else(|| new_attributes(&self.key, SystemTime::now())),
+            options: CommitOptions { etag, user_attributes: Some(user_attributes), ..self.options.clone() },
+        };
+        let committed = match contents {
+            Contents::Written(writer) => writer.commit_to(target).await,
+            Contents::Shared(composition) => store.client.commit_composition(composition, target).await,
+        };
+        committed.map_err(|error| self.explain(error))
+    }
+
+    /// Converts an error of this write.
+    pub(in crate::s3) fn explain(&self, error: ClientError) -> S3Error {
+        match (&error, self.replacement_denied) {
+            (ClientError::KeyNotFound { key }, _) if key == self.marker.as_str() => no_such_bucket(),
+            (ClientError::KeyNotFound { key }, _) if key.starts_with(UPLOADS) => no_such_upload(),
+            (ClientError::KeyExists { .. } | ClientError::KeyChanged { .. }, _) if self.has_condition => {
+                precondition_failed()
+            }
+            (ClientError::KeyExists { .. }, Some(why)) => s3_error!(AccessDenied, "{why}"),
+            (ClientError::NotAuthenticated { why, .. }, _) => s3_error!(AccessDenied, "{why}"),
+            _ => error.into(),
+        }
+    }
+}
