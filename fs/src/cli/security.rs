@@ -5,6 +5,7 @@ mod credentials_directory;
 mod expiry;
 mod handshake_check;
 mod keys;
+mod s3_secret;
 mod trust;
 
 use std::path::PathBuf;
@@ -15,6 +16,8 @@ use crate::cli::output::{ExitStatus, Failure, console};
 use create::{CreateArguments, RotateArguments};
 pub(crate) use credentials_directory::CredentialsDirectory;
 use keys::{ChangeArguments, EnableArguments, ListArguments};
+pub(crate) use s3_secret::S3Credentials;
+use s3_secret::S3SecretArguments;
 use trust::{CertificateArguments, TrustArguments};
 
 /// Arguments of `cairn security`.
@@ -103,6 +106,8 @@ enum KeyCommand {
     Create(CreateArguments),
     /// Create a new access key with the same permissions; the old access key stays valid until it is disabled
     Rotate(RotateArguments),
+    /// Give an access key a new S3 secret and print it once; the previous secret stops working immediately
+    S3Secret(S3SecretArguments),
     /// List access keys and their permissions
     List(ListArguments),
     /// Disable an access key, so that requests made with it are refused
@@ -117,6 +122,7 @@ impl KeyArguments {
         match &self.command {
             KeyCommand::Create(create) => format!("key create {}", create.name()),
             KeyCommand::Rotate(rotate) => format!("key rotate {}", rotate.name()),
+            KeyCommand::S3Secret(secret) => format!("key s3-secret {}", secret.name()),
             KeyCommand::List(_) => "key list".to_owned(),
             KeyCommand::Disable(change) => format!("key disable {}", change.name()),
             KeyCommand::Enable(change) => format!("key enable {}", change.name()),
@@ -127,6 +133,7 @@ impl KeyArguments {
         match self.command {
             KeyCommand::Create(create) => create.run().await,
             KeyCommand::Rotate(rotate) => rotate.run().await,
+            KeyCommand::S3Secret(secret) => secret.run().await,
             KeyCommand::List(list) => list.run().await,
             KeyCommand::Disable(change) => change.disable().await,
             KeyCommand::Enable(change) => change.run().await,

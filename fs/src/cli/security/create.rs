@@ -1,23 +1,27 @@
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use cairn_proto::ids::AccessKeyId;
 use cairn_proto::security::{Authority, Peer, write_secret};
 use cairn_proto::wire::{AccessKey, Grant};
 use clap::Args;
+use serde::Serialize;
 
 use super::expiry::Expiry;
 use super::handshake_check::check_accepted;
 use super::keys::find;
+use super::s3_secret::S3Credentials;
 use crate::cli::cluster::ClusterArguments;
 use crate::cli::output::{ExitStatus, Failure, console};
 use crate::client::{Client, ClientError, ClientOptions};
 
+const DEFAULT_AUTHORITY: &str = "./cairn-security/authority.pem";
+
 /// Options for signing and saving a new access key.
 #[derive(Debug, Args)]
 struct SecretArguments {
-    /// Certificate authority file, written by `cairn security init`
-    #[arg(long, value_name = "FILE", default_value = "./cairn-security/authority.pem")]
-    authority: PathBuf,
+    /// Certificate authority file, written by `cairn security init` [default: ./cairn-security/authority.pem]
+    #[arg(long, value_name = "FILE")]
+    authority: Option<PathBuf>,
 
     /// File for the new access key [default: NAME.pem]
     #[arg(long, short, value_name = "FILE")]
@@ -28,6 +32,14 @@ struct SecretArguments {
     #[arg(long, value_name = "WHEN")]
     expires: Option<Expiry>,
 
+    /// Give the new access key an S3 secret and print it once; write a certificate only with --authority or --output
+    #[arg(long)]
+    s3: bool,
+
+    /// Print the result as JSON
+    #[arg(long)]
+    json: bool,
+
     #[command(flatten)]
     cluster: ClusterArguments,
 }
@@ -36,6 +48,7 @@ struct SecretArguments {
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  \
     cairn key create web --read photos/ --list photos/\n  \
+    cairn key create backups --all backups/ --s3\n  \
     cairn key create alice --administrator --expires 90d")]
 pub(crate) struct CreateArguments {
     /// Name of the new access key
@@ -50,7 +63,7 @@ pub(crate) struct CreateArguments {
 
 /// Arguments of `cairn key rotate`.
 #[derive(Debug, Args)]
-#[command(after_help = "Example:\n  cairn key rotate web --output web-new.pem")]
+#[command(after_help = "Examples:\n  cairn key rotate web --output web-new.pem\n  cairn key rotate backups --s3")]
 pub(crate) struct RotateArguments {
     /// Name or id of the access key
     name: String,
@@ -139,6 +152,11 @@ impl RotateArguments {
                     "administrator.cairn cannot be rotated; run cairn key create NAME --administrator, then disable it";
                 return Err(Failure::Security(why.to_owned()));
             }
+            if !self.secret.s3 && client.access_key_listing().await?.ids_with_s3_secret.contains(&key.id) {
+                console::message(
+                    "cairn: warning: the old access key has an S3 secret; the new one gets one only with --s3",
+                );
+            }
             Ok(key)
         };
         self.secret.issue("key rotate", template).await
@@ -159,7 +177,7 @@ impl SecretArguments {
         outcome
     }
 
-    /// Writes the secret to disk, then registers the access key with the masters.
+    /// Writes the certificate to disk, registers the access key with the masters, and then gives it its S3 secret.
     async fn record(
         &self,
         client: &Client,
@@ -167,20 +185,25 @@ impl SecretArguments {
         template: AccessKey,
     ) -> Result<ExitStatus, Failure> {
         let id = AccessKeyId::generate();
-        let secret = Authority::read(&self.authority)?.issue(Peer::Key(id))?;
-        check_accepted(options, &secret, &self.authority).await?;
+        let certificate = self.sign_certificate(options, id).await?;
         let expires_at_ms = match self.expires {
             Some(expiry) => Some(expiry.resolve(client).await?),
             None => template.expires_at_ms,
         };
-        let path = self.output.clone().unwrap_or_else(|| format!("{}.pem", template.name).into());
-        write_secret(&path, &secret).map_err(Failure::file("write", &path))?;
-        let was_disabled = template.disabled;
+        let mut file = None;
+        if let Some(certificate) = certificate {
+            let path = self.output.clone().unwrap_or_else(|| format!("{}.pem", template.name).into());
+            write_secret(&path, &certificate).map_err(Failure::file("write", &path))?;
+            file = Some(path);
+        }
+        let (name, was_disabled) = (template.name.clone(), template.disabled);
         let recorded =
             client.put_access_key(AccessKey { id: id.to_wire(), disabled: false, expires_at_ms, ..template }).await;
-        if matches!(recorded, Err(ClientError::InvalidRequest { .. } | ClientError::AccessDenied { .. })) {
+        if let (Some(path), Err(ClientError::InvalidRequest { .. } | ClientError::AccessDenied { .. })) =
+            (&file, &recorded)
+        {
             // Remove the unusable file, which would make a corrected command fail.
-            std::fs::remove_file(&path).map_err(Failure::file("remove", &path))?;
+            std::fs::remove_file(path).map_err(Failure::file("remove", path))?;
         }
         recorded?;
         if was_disabled {
@@ -189,8 +212,51 @@ impl SecretArguments {
                  key disable {id}"
             ));
         }
-        console::line(format_args!("{id}  {}", path.display()))?;
-        Ok(ExitStatus::Done)
+        let explain = |_: &Failure| {
+            console::message(format_args!(
+                "cairn: the access key was created, but setting its S3 secret failed; retry with: cairn key s3-secret {id}"
+            ));
+        };
+        let s3 = if self.s3 { Some(S3Credentials::issue(client, id).await.inspect_err(explain)?) } else { None };
+        let file = file.map(|path| path.display().to_string());
+        CreatedKey { id: id.to_string(), name, file, s3 }.print(self.json)
+    }
+
+    /// Returns a certificate with its private key, or `None` if the access key is only for S3.
+    async fn sign_certificate(&self, options: &ClientOptions, id: AccessKeyId) -> Result<Option<String>, Failure> {
+        if self.s3 && self.authority.is_none() && self.output.is_none() {
+            return Ok(None);
+        }
+        let authority = self.authority.as_deref().unwrap_or(Path::new(DEFAULT_AUTHORITY));
+        let certificate = Authority::read(authority)?.issue(Peer::Key(id))?;
+        check_accepted(options, &certificate, authority).await?;
+        Ok(Some(certificate))
+    }
+}
+
+/// The output of `cairn key create` and `cairn key rotate`.
+#[derive(Serialize)]
+struct CreatedKey {
+    id: String,
+    name: String,
+    /// The file with the certificate; null if none was written.
+    file: Option<String>,
+    #[serde(flatten)]
+    s3: Option<S3Credentials>,
+}
+
+impl CreatedKey {
+    fn print(&self, json: bool) -> Result<ExitStatus, Failure> {
+        console::print_result(json, self, || match (&self.s3, &self.file) {
+            (None, file) => format!("{}  {}", self.id, file.as_deref().unwrap_or_default()),
+            // Standard output holds only the assignments, so that a shell can read it.
+            (Some(s3), file) => {
+                if let Some(file) = file {
+                    console::message(format_args!("cairn: wrote the certificate to {file}"));
+                }
+                s3.variables().join("\n")
+            }
+        })
     }
 }
 

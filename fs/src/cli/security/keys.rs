@@ -1,6 +1,6 @@
 use cairn_master::format_time;
 use cairn_proto::ids::AccessKeyId;
-use cairn_proto::wire::{AccessKey, Grant};
+use cairn_proto::wire::{AccessKey, Grant, ListAccessKeysResponse};
 use clap::Args;
 use serde::Serialize;
 
@@ -45,6 +45,7 @@ pub(crate) struct EnableArguments {
 
 /// An access key in the output of `cairn key list --json`.
 #[derive(Debug, Serialize)]
+#[allow(clippy::struct_excessive_bools, reason = "each is a field of the JSON output")]
 struct KeyLine {
     id: String,
     name: String,
@@ -55,10 +56,11 @@ struct KeyLine {
     /// Expiry in milliseconds since the Unix epoch; null if the access key never expires.
     expires_at_ms: Option<u64>,
     expired: bool,
+    has_s3_secret: bool,
 }
 
 impl KeyLine {
-    fn at(key: &AccessKey, now_ms: u64) -> Self {
+    fn of(key: &AccessKey, listing: &ListAccessKeysResponse) -> Self {
         Self {
             id: id_text(key),
             name: key.name.clone(),
@@ -66,7 +68,8 @@ impl KeyLine {
             administrator: key.administrator,
             disabled: key.disabled,
             expires_at_ms: key.expiry_ms(),
-            expired: key.is_expired(now_ms),
+            expired: key.is_expired(listing.now_ms),
+            has_s3_secret: listing.ids_with_s3_secret.contains(&key.id),
         }
     }
 }
@@ -93,12 +96,12 @@ fn quote_prefix(grant: &str) -> String {
 impl ListArguments {
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
         let listing = self.cluster.with_client("key list", async |client| client.access_key_listing().await).await?;
-        let lines: Vec<KeyLine> = listing.keys.iter().map(|key| KeyLine::at(key, listing.now_ms)).collect();
+        let lines: Vec<KeyLine> = listing.keys.iter().map(|key| KeyLine::of(key, &listing)).collect();
         if self.json {
             lines.iter().try_for_each(console::json)?;
             return Ok(ExitStatus::Done);
         }
-        let mut table = plain_table(&["NAME", "PERMISSIONS", "STATE", "ID", "EXPIRES"]);
+        let mut table = plain_table(&["NAME", "PERMISSIONS", "STATE", "ID", "EXPIRES", "S3"]);
         for line in lines {
             let may = if line.administrator {
                 "everything".to_owned()
@@ -111,7 +114,8 @@ impl ListArguments {
                 (false, false) => "enabled",
             };
             let expires = line.expires_at_ms.map_or_else(|| "never".to_owned(), format_time);
-            table.add_row([console::name(&line.name).into_owned(), may, state.to_owned(), line.id, expires]);
+            let s3 = if line.has_s3_secret { "yes" } else { "no" }.to_owned();
+            table.add_row([console::name(&line.name).into_owned(), may, state.to_owned(), line.id, expires, s3]);
         }
         console::line(table.trim_fmt())?;
         Ok(ExitStatus::Done)
@@ -179,7 +183,7 @@ pub(super) async fn find(client: &Client, name: &str) -> Result<AccessKey, Failu
 #[cfg(test)]
 mod tests {
     use cairn_proto::ids::AccessKeyId;
-    use cairn_proto::wire::{AccessKey, Grant};
+    use cairn_proto::wire::{AccessKey, Grant, ListAccessKeysResponse};
 
     use super::KeyLine;
 
@@ -192,12 +196,13 @@ mod tests {
             grants: vec![grant, Grant { write: true, ..Grant::default() }],
             ..AccessKey::default()
         };
+        let listing = ListAccessKeysResponse { ids_with_s3_secret: vec![key.id.clone()], ..Default::default() };
         assert_eq!(
-            serde_json::to_string(&KeyLine::at(&key, 1)).unwrap(),
+            serde_json::to_string(&KeyLine::of(&key, &listing)).unwrap(),
             concat!(
                 r#"{"id":"01010101-0101-0101-0101-010101010101","name":"web","#,
                 r#""grants":["read,list photos/","write every key"],"administrator":false,"disabled":false,"#,
-                r#""expires_at_ms":null,"expired":false}"#
+                r#""expires_at_ms":null,"expired":false,"has_s3_secret":true}"#
             )
         );
     }
