@@ -20,6 +20,7 @@ mod node;
 mod output;
 mod packaging;
 mod point;
+mod s3;
 mod security;
 mod service;
 mod sparse_file;
@@ -57,6 +58,11 @@ enum Command {
     Master(master::MasterArguments),
     /// Run a storage node, or manage the cluster's nodes
     Node(node::NodeArguments),
+    /// Run an S3 gateway
+    ///
+    /// The object KEY in BUCKET is the file BUCKET/KEY. Gateways store nothing themselves, so several can run side by
+    /// side. S3 clients need an access key with an S3 secret; see `cairn key create --s3`.
+    S3(s3::S3Arguments),
     /// Mount the cluster as a directory, with one file per key
     Mount(mount::MountArguments),
     /// Unmount a directory and wait until pending writes are stored
@@ -198,6 +204,7 @@ impl Command {
             Self::Dev(arguments) => arguments.subject(),
             Self::Master(arguments) => arguments.subject(),
             Self::Node(arguments) => arguments.subject(),
+            Self::S3(arguments) => arguments.subject(),
             Self::Mount(arguments) => arguments.subject(),
             Self::Umount(arguments) => arguments.subject(),
             Self::MountGuard(_) => "mount-guard".to_owned(),
@@ -237,7 +244,7 @@ impl Command {
     /// Returns true if the command runs a daemon, which sets up its own logging.
     fn is_daemon(&self) -> bool {
         match self {
-            Self::Mount(_) => true,
+            Self::Mount(_) | Self::S3(_) => true,
             Self::Master(arguments) => arguments.is_daemon(),
             Self::Node(arguments) => arguments.is_daemon(),
             _ => false,
@@ -252,6 +259,7 @@ impl Command {
             Self::Dev(arguments) => arguments.run().await,
             Self::Master(arguments) => arguments.run().await,
             Self::Node(arguments) => arguments.run().await,
+            Self::S3(arguments) => arguments.run().await,
             Self::Mount(arguments) => arguments.run().await,
             Self::Umount(arguments) => arguments.run().await,
             Self::MountGuard(arguments) => arguments.run().await,
@@ -386,6 +394,12 @@ mod tests {
             "cairn security distrust --authority /a /k --json",
             "cairn settings set --log-deletions on",
             "cairn dev --secure",
+            "cairn dev --s3 --secure --mount /m --daemon",
+            "cairn s3 --config /f --insecure --http 127.0.0.1:9104 --log-format json",
+            "cairn config reference s3",
+            "cairn key create web --all web/ --s3 --json",
+            "cairn key rotate web --s3",
+            "cairn key s3-secret web --remove",
             "cairn settings",
             "cairn settings --json --masters a:1",
             "cairn settings set --layout 6+3 --overwrite worm --json",
@@ -408,6 +422,8 @@ mod tests {
             "cairn master add",
             "cairn master remove three",
             "cairn node",
+            "cairn s3",
+            "cairn key create web --s3",
             "cairn node drain",
             "cairn node maintenance node-3",
             "cairn node maintenance node-3 --for ever",

@@ -10,7 +10,27 @@ use clap::{Args, Subcommand, ValueEnum};
 
 use crate::cli::config_file::{self, ClientConfigFile};
 use crate::cli::output::{ExitStatus, Failure, console};
+#[cfg(feature = "s3")]
+use crate::cli::s3::GatewayConfig;
 use reference::reference;
+
+/// The settings of an S3 gateway that a client's file does not have.
+const GATEWAY_SETTINGS: [&str; 14] = [
+    "listen",
+    "tls_certificate",
+    "tls_key",
+    "insecure",
+    "http",
+    "public_http",
+    "region",
+    "domains",
+    "max_connections",
+    "client_timeout",
+    "upload_expiry",
+    "write_memory",
+    "read_memory",
+    "cache_size",
+];
 
 /// Arguments of `cairn config`.
 #[derive(Debug, Args)]
@@ -22,13 +42,13 @@ pub(crate) struct ConfigArguments {
 
 #[derive(Debug, Subcommand)]
 enum ConfigCommand {
-    /// Check that a master, node or client configuration file is valid on this host
+    /// Check that a master, node, S3 gateway or client configuration file is valid on this host
     #[command(after_help = "Example:\n  cairn config check /etc/cairn/cairn.toml")]
     Check {
         /// Configuration file to check
         file: PathBuf,
     },
-    /// Print every master or node setting with its description and default
+    /// Print every setting of a daemon with its description and default
     #[command(after_help = "Examples:\n  cairn config reference master\n  cairn config reference node > node.toml")]
     Reference {
         /// Daemon whose settings to print
@@ -42,6 +62,7 @@ enum ConfigCommand {
 enum Daemon {
     Master,
     Node,
+    S3,
 }
 
 /// The kind of process that a configuration file is for.
@@ -49,6 +70,7 @@ enum Daemon {
 enum ConfigKind {
     Master,
     Node,
+    Gateway,
     Client,
 }
 
@@ -67,6 +89,10 @@ impl ConfigArguments {
                 let text = match daemon {
                     Daemon::Master => reference::<cairn_master::Config>("master"),
                     Daemon::Node => reference::<cairn_node::Config>("node"),
+                    #[cfg(feature = "s3")]
+                    Daemon::S3 => reference::<GatewayConfig>("s3"),
+                    #[cfg(not(feature = "s3"))]
+                    Daemon::S3 => return Err(Failure::BuiltWithoutS3),
                 };
                 console::line(text.trim_end())?;
                 return Ok(ExitStatus::Done);
@@ -76,6 +102,7 @@ impl ConfigArguments {
         let kind = match kind {
             ConfigKind::Master => "a master",
             ConfigKind::Node => "a node",
+            ConfigKind::Gateway => "an S3 gateway",
             ConfigKind::Client => "clients",
         };
         console::line(format_args!("{} is valid for {kind}", file.display()))?;
@@ -90,6 +117,10 @@ async fn check(path: &Path) -> Result<ConfigKind, Failure> {
     match kind {
         ConfigKind::Master => preflight::master(&config_file::load_daemon(path, "master")?).await?,
         ConfigKind::Node => preflight::node(&config_file::load_daemon(path, "node")?).await?,
+        #[cfg(feature = "s3")]
+        ConfigKind::Gateway => preflight::gateway(&GatewayConfig::load(path)?).await?,
+        #[cfg(not(feature = "s3"))]
+        ConfigKind::Gateway => return Err(Failure::BuiltWithoutS3),
         ConfigKind::Client => {
             if let Some(file) = ClientConfigFile::parse(path, &text)?.access_key {
                 Protection::new(&Credentials::read(&file)?, false)?;
@@ -99,13 +130,16 @@ async fn check(path: &Path) -> Result<ConfigKind, Failure> {
     Ok(kind)
 }
 
-/// Infers the kind of configuration file from its keys: only masters have an id, and only daemons have a directory.
+/// Infers the kind of configuration file from its keys: only masters have an id, and only masters and nodes have a
+/// name and a directory.
 fn detect_kind(file: &toml::Table) -> ConfigKind {
     let has = |names: &[&str]| names.iter().any(|name| file.contains_key(*name));
     if has(&["id", "members", "join"]) {
         ConfigKind::Master
-    } else if has(&["name", "dir", "listen"]) {
+    } else if has(&["name", "dir"]) {
         ConfigKind::Node
+    } else if has(&GATEWAY_SETTINGS) {
+        ConfigKind::Gateway
     } else {
         ConfigKind::Client
     }
@@ -131,6 +165,17 @@ mod tests {
         assert_eq!(check_text(MASTER).await.unwrap(), ConfigKind::Master);
         assert_eq!(check_text(NODE).await.unwrap(), ConfigKind::Node);
         assert_eq!(check_text("masters = ['a:1']").await.unwrap(), ConfigKind::Client);
+    }
+
+    #[cfg(feature = "s3")]
+    #[tokio::test]
+    async fn config_check_detects_gateway_files_by_any_of_their_own_settings() {
+        assert_eq!(check_text("masters = ['a:1']\nregion = 'eu'").await.unwrap(), ConfigKind::Gateway);
+        check_text("masters = ['a:1']\nlisten = '127.0.0.1:1'\nhttp = '127.0.0.1:1'").await.unwrap_err();
+        let settings = super::config_file::schema::settings_of::<super::GatewayConfig>();
+        let mut names: Vec<String> = settings.iter().map(|setting| setting.path.join(".")).collect();
+        names.retain(|name| !["masters", "access_key", "locality"].contains(&name.as_str()));
+        assert_eq!(names, super::GATEWAY_SETTINGS);
     }
 
     #[tokio::test]

@@ -61,7 +61,7 @@ pub(crate) fn load<T: DeserializeOwned>(path: &Path) -> Result<T, ConfigFileErro
     parse(path, &read(path)?)
 }
 
-/// Loads the configuration of a daemon (`master` or `node`). Environment variables override the file.
+/// Loads the configuration of a daemon (`master`, `node` or `s3`). Environment variables override the file.
 pub(crate) fn load_daemon<T: DeserializeOwned + JsonSchema>(path: &Path, daemon: &str) -> Result<T, ConfigFileError> {
     let text = read(path)?;
     let mut file: toml::Table = parse(path, &text)?;

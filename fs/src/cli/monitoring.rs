@@ -2,6 +2,8 @@
 
 mod cluster_metrics;
 mod cluster_view;
+#[cfg(feature = "s3")]
+mod gateway;
 mod handlers;
 mod http_caller;
 mod master;
@@ -14,6 +16,8 @@ mod server;
 mod socket_owner;
 mod throughput;
 
+#[cfg(feature = "s3")]
+pub(crate) use gateway::GatewayMonitor;
 pub(crate) use master::MasterMonitor;
 pub(crate) use mount::MountMonitor;
 pub(crate) use node::NodeMonitor;

@@ -35,6 +35,18 @@ pub(crate) async fn node(config: &cairn_node::Config) -> Result<(), Failure> {
     devices.try_for_each(|device| check_directory(&device.dir))
 }
 
+/// Fails if an S3 gateway cannot start with `config` on this host.
+#[cfg(feature = "s3")]
+pub(crate) async fn gateway(config: &crate::cli::s3::GatewayConfig) -> Result<(), Failure> {
+    use crate::cli::s3::GatewayError;
+
+    config.check().map_err(GatewayError::from)?;
+    config.client_options()?;
+    config.tls()?;
+    check_local(&[config.listen]).map_err(|source| GatewayError::Listen { address: config.listen, source })?;
+    Ok(check_http(config.http.as_deref(), config.public_http || config.insecure, config.listen).await?)
+}
+
 async fn check_http(http: Option<&str>, is_public: bool, listen: SocketAddr) -> Result<(), HttpError> {
     let Some(http) = http else { return Ok(()) };
     let failed = |source| HttpError::Listen { http: http.to_owned(), source };

@@ -86,4 +86,15 @@ mod tests {
             toml::from_str(&format!("{head}{master}")).unwrap_or_else(|error| panic!("{error}\n{master}"));
         config.check().unwrap();
     }
+
+    #[cfg(feature = "s3")]
+    #[test]
+    fn gateway_reference_defaults_are_valid_configuration() {
+        use crate::cli::s3::GatewayConfig;
+
+        let text = reference::<GatewayConfig>("s3");
+        assert!(text.contains("# CAIRN_S3_CLIENT_TIMEOUT\n#client_timeout = \"30s\"\n"), "{text}");
+        let config: GatewayConfig = toml::from_str(&format!("masters = 'a:1'\n{}", with_defaults(&text))).unwrap();
+        config.check().unwrap();
+    }
 }

@@ -78,6 +78,16 @@ pub(crate) enum Failure {
     /// A node exited with an error.
     #[error(transparent)]
     Node(#[from] cairn_node::RunError),
+    /// An S3 gateway could not start.
+    #[cfg(feature = "s3")]
+    #[error(transparent)]
+    Gateway(#[from] crate::cli::s3::GatewayError),
+    /// The command needs the cargo feature `s3`.
+    #[error(
+        "this build of cairn has no S3 gateway; install the package, run `make build`, or add the cargo feature \
+         cairn-fs/s3"
+    )]
+    BuiltWithoutS3,
     /// A daemon's HTTP endpoint could not be started.
     #[error(transparent)]
     Http(#[from] HttpError),
@@ -162,6 +172,7 @@ impl Failure {
             Self::NoMasters(_) => ExitStatus::Unreachable,
             Self::ConfigFile(_)
             | Self::NoConfig
+            | Self::BuiltWithoutS3
             | Self::Credentials(_)
             | Self::Authority(_)
             | Self::Security(_)
@@ -179,6 +190,8 @@ impl Failure {
             Self::NotReady(_) | Self::Incomplete(_) => ExitStatus::NotReady,
             Self::Mount(error) => error.exit_status(),
             Self::Dev(error) => error.exit_status(),
+            #[cfg(feature = "s3")]
+            Self::Gateway(error) => error.exit_status(),
             Self::File { .. }
             | Self::Backup { .. }
             | Self::DirectoryTooLarge

@@ -5,7 +5,10 @@ use cairn_proto::security::AUDIT_TARGET;
 use clap::{Args, ValueEnum};
 use parking_lot::Mutex;
 use tracing_subscriber::EnvFilter;
+use tracing_subscriber::filter::filter_fn;
+use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::reload::Handle;
+use tracing_subscriber::util::SubscriberInitExt;
 
 use super::log_fields::EscapedFields;
 use crate::cli::output::{Failure, InvalidLogFilter};
@@ -53,12 +56,12 @@ impl LogArguments {
             LogFormat::Text => {
                 let lines = lines.fmt_fields(EscapedFields).with_ansi(use_color()).with_filter_reloading();
                 self.save_reload_handle(lines.reload_handle());
-                lines.init();
+                lines.finish().with(filter_fn(may_be_logged)).init();
             }
             LogFormat::Json => {
                 let lines = lines.json().with_filter_reloading();
                 self.save_reload_handle(lines.reload_handle());
-                lines.init();
+                lines.finish().with(filter_fn(may_be_logged)).init();
             }
         }
         Ok(())
@@ -68,6 +71,12 @@ impl LogArguments {
         let change = Box::new(move |filter| handle.reload(filter).is_ok());
         LOG_FILTER.get_or_init(|| ReloadableFilter { current: Mutex::new(self.log.clone()), change });
     }
+}
+
+/// Returns false for the crate `s3s`, whatever the log filter says. That crate logs whole requests with their
+/// signatures at debug level, and every mistake of a client as an error.
+fn may_be_logged(metadata: &tracing::Metadata<'_>) -> bool {
+    !metadata.target().starts_with("s3s")
 }
 
 /// Returns the current log filter, or `None` if logging is not installed.
