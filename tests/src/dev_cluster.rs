@@ -3,6 +3,7 @@
 mod faults;
 mod inspection;
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
@@ -157,6 +158,9 @@ impl DevCluster {
         if self.options.secure {
             command.arg("--secure");
         }
+        if self.options.s3 {
+            command.arg("--s3");
+        }
         if self.options.directories {
             command.arg("--directories");
         }
@@ -198,6 +202,18 @@ impl DevCluster {
     #[must_use]
     pub fn credentials(&self, name: &str) -> PathBuf {
         self.dir().join("security").join(format!("{name}.pem"))
+    }
+
+    /// Returns the variables in `s3.env` by name.
+    ///
+    /// # Panics
+    /// Panics if the cluster has never had an S3 gateway.
+    #[must_use]
+    #[track_caller]
+    pub fn s3_environment(&self) -> BTreeMap<String, String> {
+        let text = fs::read_to_string(self.dir().join("s3.env")).expect("failed to read s3.env");
+        let variables = text.lines().filter_map(|line| line.strip_prefix("export ")?.split_once('='));
+        variables.map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
     }
 
     /// Returns a daemon's data directory.

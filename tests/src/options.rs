@@ -17,6 +17,7 @@ pub struct ClusterOptions {
     pub(crate) directories: bool,
     pub(crate) write_once: bool,
     pub(crate) secure: bool,
+    pub(crate) s3: bool,
     pub(crate) max_lifetime: Duration,
 }
 
@@ -32,6 +33,7 @@ impl Default for ClusterOptions {
             directories: false,
             write_once: false,
             secure: false,
+            s3: false,
             max_lifetime: MAX_LIFETIME,
         }
     }
@@ -81,6 +83,12 @@ impl ClusterOptions {
     /// Enables encrypted connections and access keys.
     pub fn secure(mut self) -> Self {
         self.secure = true;
+        self
+    }
+
+    /// Makes `cairn dev` run an S3 gateway.
+    pub fn s3(mut self) -> Self {
+        self.s3 = true;
         self
     }
 

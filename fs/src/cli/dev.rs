@@ -9,6 +9,7 @@ mod observer;
 mod ports;
 mod process;
 mod readiness;
+mod s3_access;
 pub(crate) mod settings;
 mod start;
 mod startup_display;
@@ -28,7 +29,7 @@ use up::UpArguments;
 /// Arguments of `cairn dev`.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  cairn dev --mount ./blobs\n  cairn dev --mount ./files --directories\n  \
-                        cairn dev --daemon --layout 6+3\n  cairn dev stop")]
+                        cairn dev --s3\n  cairn dev --daemon --layout 6+3\n  cairn dev stop")]
 pub(crate) struct DevArguments {
     /// Directory for the cluster's configuration, data and logs
     #[arg(long, global = true, value_name = "DIR", default_value = "./cairn-dev")]
@@ -43,7 +44,7 @@ pub(crate) struct DevArguments {
 
 #[derive(Debug, Subcommand)]
 enum DevCommand {
-    /// Stop the cluster gracefully: first the mount, then the nodes, then the masters
+    /// Stop the cluster gracefully: first the mount and the S3 gateway, then the nodes, then the masters
     #[command(after_help = "Examples:\n  cairn dev stop\n  cairn dev stop --dir /tmp/cluster")]
     Stop,
     /// Show the state of each daemon
@@ -58,13 +59,13 @@ enum DevCommand {
     /// This does not simulate a power failure: unsynced writes survive in the page cache.
     #[command(after_help = "Example:\n  cairn dev kill node-3")]
     Kill {
-        /// Daemon name, such as `master-1`, `node-3` or `mount`
+        /// Daemon name, such as `master-1`, `node-3`, `mount` or `s3`
         name: String,
     },
     /// Start one stopped or killed daemon
     #[command(after_help = "Example:\n  cairn dev start node-3")]
     Start {
-        /// Daemon name, such as `master-1`, `node-3` or `mount`
+        /// Daemon name, such as `master-1`, `node-3`, `mount` or `s3`
         name: String,
     },
 }

@@ -16,6 +16,14 @@ pub(crate) enum DaemonKind {
     Master,
     Node,
     Mount,
+    Gateway,
+}
+
+impl DaemonKind {
+    /// Returns true for the daemons that use the cluster and store nothing.
+    pub(crate) fn is_client(self) -> bool {
+        matches!(self, Self::Mount | Self::Gateway)
+    }
 }
 
 /// Options that limit each master to one thread. All daemons share one machine, so more threads would only compete.
@@ -25,7 +33,7 @@ const MASTER_THREADS: [&str; 2] = ["--threads", "1"];
 #[derive(Debug, Clone)]
 pub(crate) struct Daemon {
     pub(crate) kind: DaemonKind,
-    /// The daemon's name, such as `master-1`, `node-3` or `mount`.
+    /// The daemon's name, such as `master-1`, `node-3`, `mount` or `s3`.
     pub(crate) name: String,
     /// The listen address, or the mount point.
     pub(crate) address: String,
@@ -45,7 +53,7 @@ pub(crate) struct StartedDaemon {
     pub(crate) log_start: u64,
 }
 
-/// Returns all daemons of a cluster in display order: masters, nodes, mount.
+/// Returns all daemons of a cluster in display order: masters, nodes, mount, S3 gateway.
 pub(crate) fn daemons(directory: &ClusterDirectory, settings: &DevSettings) -> Vec<Daemon> {
     let configured = |kind, verb: &str, number: u16, port: u16, http: String| {
         let name = format!("{verb}-{number}");
@@ -71,7 +79,15 @@ pub(crate) fn daemons(directory: &ClusterDirectory, settings: &DevSettings) -> V
         arguments: vec!["mount".into(), path.into(), "--masters".into(), settings.master_addresses().join(",").into()],
         options: mount_options(directory, settings, &mount_http),
     });
-    masters.chain(nodes).chain(mount).collect()
+    let gateway = settings.s3.then(|| Daemon {
+        kind: DaemonKind::Gateway,
+        name: "s3".to_owned(),
+        address: format!("127.0.0.1:{}", settings.s3_port()),
+        http: format!("127.0.0.2:{}", settings.s3_port()),
+        arguments: vec!["s3".into(), "--config".into(), directory.daemon_config("s3").into()],
+        options: Vec::new(),
+    });
+    masters.chain(nodes).chain(mount).chain(gateway).collect()
 }
 
 fn mount_options(directory: &ClusterDirectory, settings: &DevSettings, http: &str) -> Vec<OsString> {

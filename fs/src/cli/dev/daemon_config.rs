@@ -62,6 +62,15 @@ struct NodeConfig<'a> {
 }
 
 #[derive(Serialize)]
+struct GatewayConfig<'a> {
+    listen: &'a str,
+    http: &'a str,
+    masters: Vec<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    access_key: Option<PathBuf>,
+}
+
+#[derive(Serialize)]
 struct Device {
     name: String,
     dir: PathBuf,
@@ -74,7 +83,7 @@ pub(crate) fn node_limit_bytes(free_bytes: u64, data_bytes: u64, nodes: u16) -> 
     (free_bytes + data_bytes) / (u64::from(nodes) + 1)
 }
 
-/// Writes the configuration files of all masters and nodes.
+/// Writes the configuration files of the masters, the nodes and the S3 gateway.
 pub(crate) fn write(
     directory: &ClusterDirectory,
     settings: &DevSettings,
@@ -88,7 +97,19 @@ pub(crate) fn write(
     for daemon in daemons.iter().filter(|daemon| daemon.kind == DaemonKind::Node) {
         replace_file(&directory.daemon_config(&daemon.name), &node(directory, settings, daemon, limit_bytes))?;
     }
+    for daemon in daemons.iter().filter(|daemon| daemon.kind == DaemonKind::Gateway) {
+        replace_file(&directory.daemon_config(&daemon.name), &gateway(directory, settings, daemon))?;
+    }
     Ok(())
+}
+
+fn gateway(directory: &ClusterDirectory, settings: &DevSettings, daemon: &Daemon) -> String {
+    text(&GatewayConfig {
+        listen: &daemon.address,
+        http: &daemon.http,
+        masters: settings.master_addresses(),
+        access_key: settings.secure.then(|| directory.credentials().administrator()),
+    })
 }
 
 fn master(directory: &ClusterDirectory, settings: &DevSettings, daemon: &Daemon, id: u16) -> String {

@@ -42,6 +42,11 @@ impl ClusterDirectory {
         self.root.join("cairn.toml")
     }
 
+    /// Returns the path of the file with the environment variables for S3 clients.
+    pub(crate) fn s3_environment(&self) -> PathBuf {
+        self.root.join("s3.env")
+    }
+
     /// Returns the credentials directory of a secure cluster.
     pub(crate) fn credentials(&self) -> CredentialsDirectory {
         CredentialsDirectory::at(self.root.join("security"))

@@ -32,6 +32,9 @@ pub(crate) enum DevFailure {
     /// The running mount would have to be restarted to turn directories on or off.
     #[error("cannot turn directories on or off while the cluster is mounted at {}", .0.display())]
     MountedWithOtherView(PathBuf),
+    /// `--no-s3` would leave a gateway running that `cairn dev stop` no longer finds.
+    #[error("cannot turn S3 off while the cluster's gateway is running")]
+    GatewayRunning,
     /// The cluster has no daemon with the given name.
     #[error("unknown daemon {name:?}; the cluster has {known}")]
     UnknownDaemon {
@@ -83,6 +86,7 @@ impl DevFailure {
             | Self::NotRunning(_)
             | Self::MountedElsewhere(_)
             | Self::MountedWithOtherView(_)
+            | Self::GatewayRunning
             | Self::Process { .. }
             | Self::ExitedEarly { .. }
             | Self::StopTimeout(_) => ExitStatus::Failed,
@@ -95,7 +99,7 @@ impl DevFailure {
             Self::Port(PortError::InUse { .. }) => Some("choose other ports with --base-port P"),
             Self::NotClusterDirectory(_) => Some("choose a new directory with --dir DIR"),
             Self::NoCluster(_) => Some("start one with: cairn dev --dir DIR"),
-            Self::Busy { .. } | Self::MountedElsewhere(_) | Self::MountedWithOtherView(_) => {
+            Self::Busy { .. } | Self::MountedElsewhere(_) | Self::MountedWithOtherView(_) | Self::GatewayRunning => {
                 Some("stop it with: cairn dev stop --dir DIR")
             }
             Self::NotRunning(_) | Self::StartTimeout { .. } => Some("cairn dev status"),

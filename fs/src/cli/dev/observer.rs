@@ -112,7 +112,7 @@ impl ClusterSnapshot {
                 Some(node) => node.service_state,
                 None => self.removed_nodes.contains(&daemon.name).then_some(ServiceState::Removed),
             },
-            DaemonKind::Mount => Some(ServiceState::Ready),
+            DaemonKind::Mount | DaemonKind::Gateway => Some(ServiceState::Ready),
         }
     }
 
@@ -208,7 +208,7 @@ async fn is_removed(client: &Client, node: NodeId) -> bool {
 pub(crate) async fn is_serving(directory: &ClusterDirectory, daemon: &Daemon) -> bool {
     match daemon.kind {
         DaemonKind::Master => accepts_connections(daemon).await && responds_to_get_leader(directory, daemon).await,
-        DaemonKind::Node => accepts_connections(daemon).await,
+        DaemonKind::Node | DaemonKind::Gateway => accepts_connections(daemon).await,
         DaemonKind::Mount => is_mounted(Path::new(&daemon.address)),
     }
 }

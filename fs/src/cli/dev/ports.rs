@@ -6,7 +6,7 @@ use std::os::unix::net::{self as unix, UnixDatagram};
 use cairn_proto::transport::ReservedAddress;
 
 /// Size of a cluster's port range. With base port P, masters use P+1 to P+9 and nodes use P+11 to P+90. The mount
-/// serves HTTP on P+10, and masters on P+91 to P+99.
+/// serves HTTP on P+10, and masters on P+91 to P+99. The S3 gateway uses P.
 pub(crate) const PORTS_PER_CLUSTER: u16 = 100;
 /// The first base port to try in the search for free ports.
 pub(crate) const FIRST_BASE_PORT: u16 = 7000;

@@ -110,7 +110,7 @@ async fn removed_daemon<'a>(daemons: &'a [Daemon], end: &DaemonExit, observer: &
     let is_removed = match daemon.kind {
         DaemonKind::Master => observer.is_master_removed(&daemon.name).await,
         DaemonKind::Node => matches!(observer.poll().await.service_state(daemon), Some(ServiceState::Removed)),
-        DaemonKind::Mount => false,
+        DaemonKind::Mount | DaemonKind::Gateway => false,
     };
     is_removed.then_some(daemon)
 }
@@ -121,7 +121,7 @@ fn rejoin_hint(directory: &ClusterDirectory, daemon: &Daemon) -> String {
         DaemonKind::Node => {
             format!("permanently; to add it as a new node, delete {}", directory.data(&daemon.name).display())
         }
-        DaemonKind::Master | DaemonKind::Mount => String::new(),
+        DaemonKind::Master | DaemonKind::Mount | DaemonKind::Gateway => String::new(),
     }
 }
 

@@ -22,7 +22,7 @@ pub(crate) const MAX_NODES: u16 = 80;
 #[serde(deny_unknown_fields)]
 pub(crate) struct DevSettings {
     /// Start of the cluster's port range, P. Masters listen from P+1 and nodes from P+11. The mount serves HTTP on
-    /// P+10, and masters from P+91.
+    /// P+10, and masters from P+91. The S3 gateway listens on P.
     pub(crate) base_port: u16,
     /// Number of masters.
     pub(crate) masters: u16,
@@ -47,6 +47,9 @@ pub(crate) struct DevSettings {
     /// Whether the mount shows keys as paths. It is omitted if false, so that earlier releases can read the file.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) directories: bool,
+    /// Whether the cluster has an S3 gateway. It is omitted if false, like `directories`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) s3: bool,
 }
 
 /// The policy for writes to an existing key.
@@ -82,6 +85,7 @@ pub(crate) struct RequestedSettings {
     pub(crate) secure: bool,
     pub(crate) mount: Option<PathBuf>,
     pub(crate) directories: Option<bool>,
+    pub(crate) s3: Option<bool>,
 }
 
 /// An error in the settings requested for a dev cluster.
@@ -129,6 +133,9 @@ pub(crate) enum SettingsError {
     /// The cluster's port range would extend past 65535.
     #[error("base port {0} is too high: the cluster needs the next 100 ports; choose a lower --base-port")]
     BasePort(u16),
+    /// The S3 gateway would listen on a port that the kernel picks.
+    #[error("the S3 gateway listens on the base port, which cannot be 0; choose another --base-port")]
+    GatewayPort,
 }
 
 impl RequestedSettings {
@@ -146,12 +153,13 @@ impl RequestedSettings {
             secure: self.secure,
             mount: self.mount,
             directories: self.directories.unwrap_or(false),
+            s3: self.s3.unwrap_or(false),
         };
         settings.check(&layout)?;
         Ok(settings)
     }
 
-    /// Applies the request to an existing cluster. Only the mount can change, and nodes can be added.
+    /// Applies the request to an existing cluster. Only the mount and the S3 gateway can change, and nodes can be added.
     ///
     /// Layout, cell size and overwrite policy are compared with their values at creation, ignoring any later `cairn
     /// settings set`, so that the same command line always restarts the cluster.
@@ -185,7 +193,10 @@ impl RequestedSettings {
         check_count("nodes", nodes, MAX_NODES)?;
         let mount = self.mount.or_else(|| existing.mount.clone());
         let directories = self.directories.unwrap_or(existing.directories);
-        Ok(DevSettings { nodes, mount, directories, ..existing.clone() })
+        let s3 = self.s3.unwrap_or(existing.s3);
+        let settings = DevSettings { nodes, mount, directories, s3, ..existing.clone() };
+        settings.check_gateway_port()?;
+        Ok(settings)
     }
 
     fn full_layout(&self) -> Result<Layout, SettingsError> {
@@ -212,10 +223,25 @@ impl DevSettings {
                 nodes: self.nodes,
             });
         }
+        self.check_gateway_port()?;
         match self.base_port.checked_add(super::ports::PORTS_PER_CLUSTER) {
             Some(_) => Ok(()),
             None => Err(SettingsError::BasePort(self.base_port)),
         }
+    }
+
+    fn check_gateway_port(&self) -> Result<(), SettingsError> {
+        if self.s3 && self.s3_port() == 0 { Err(SettingsError::GatewayPort) } else { Ok(()) }
+    }
+
+    /// Returns the port of the S3 gateway: the only one in the cluster's range that no other daemon can use.
+    pub(crate) fn s3_port(&self) -> u16 {
+        self.base_port
+    }
+
+    /// Returns the URL of the S3 gateway.
+    pub(crate) fn s3_endpoint(&self) -> String {
+        format!("http://127.0.0.1:{}", self.s3_port())
     }
 
     /// Returns the port of master `number`, counted from 1.
@@ -379,9 +405,19 @@ mod tests {
     }
 
     #[test]
+    fn gateway_is_kept_until_turned_off() {
+        let request = |s3| RequestedSettings { s3, ..RequestedSettings::default() };
+        let on = request(Some(true)).apply(&existing()).unwrap();
+        assert_eq!(on, DevSettings { s3: true, ..existing() });
+        assert_eq!(request(None).apply(&on).unwrap(), on);
+        assert_eq!(request(Some(false)).apply(&on).unwrap(), existing());
+        assert_eq!(request(Some(true)).create(0), Err(SettingsError::GatewayPort));
+    }
+
+    #[test]
     fn flat_cluster_has_the_settings_of_earlier_releases() {
         let text = toml::to_string(&existing()).unwrap();
-        assert!(!text.contains("directories"), "{text}");
+        assert!(!text.contains("directories") && !text.contains("s3"), "{text}");
         assert_eq!(toml::from_str::<DevSettings>(&text).unwrap(), existing());
     }
 

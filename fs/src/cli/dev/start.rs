@@ -10,8 +10,8 @@ use crate::cli::output::{ExitStatus, Failure, console};
 /// Timeout for a daemon to become ready.
 const START_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Starts one daemon, unless it is running, and waits until it is ready. A master is ready once it responds, because an
-/// election also depends on the other masters.
+/// Starts one daemon, unless it is running, and waits until it is ready. A master or gateway is ready once it responds,
+/// because an election depends on other daemons.
 pub(crate) async fn run(directory: &ClusterDirectory, name: &str) -> Result<ExitStatus, Failure> {
     let settings = directory.existing_settings()?;
     let daemons = daemons(directory, &settings);
@@ -25,7 +25,9 @@ pub(crate) async fn run(directory: &ClusterDirectory, name: &str) -> Result<Exit
     let this = std::slice::from_ref(daemon);
     let mut display = StartupDisplay::new(this);
     let ready = match daemon.kind {
-        DaemonKind::Master => wait_until_serving(directory, daemon, &mut supervisor, &mut display, START_TIMEOUT).await,
+        DaemonKind::Master | DaemonKind::Gateway => {
+            wait_until_serving(directory, daemon, &mut supervisor, &mut display, START_TIMEOUT).await
+        }
         DaemonKind::Node | DaemonKind::Mount => {
             wait_ready(directory, &settings, this, &mut supervisor, &mut display, START_TIMEOUT).await
         }

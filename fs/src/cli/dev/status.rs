@@ -11,6 +11,9 @@ use crate::cli::output::{ExitStatus, Failure, console, plain_table};
 #[derive(Debug, Serialize)]
 struct DevStatus {
     daemons: Vec<DaemonStatus>,
+    /// The URL of the S3 gateway, if the cluster has one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    s3_endpoint: Option<String>,
 }
 
 #[derive(Debug, Serialize)]
@@ -72,6 +75,10 @@ pub(crate) async fn run(directory: &ClusterDirectory, json: bool) -> Result<Exit
         console::json(&status)?;
     } else {
         console::line(status.table().trim_fmt())?;
+        if let Some(endpoint) = &status.s3_endpoint {
+            let file = directory.s3_environment();
+            console::line(format_args!("\nS3 endpoint: {endpoint} (credentials in {})", file.display()))?;
+        }
     }
     Ok(ExitStatus::Done)
 }
@@ -82,7 +89,7 @@ async fn poll(directory: &ClusterDirectory, settings: &DevSettings) -> Result<De
     for daemon in daemons(directory, settings) {
         statuses.push(daemon_status(directory, daemon, &snapshot).await?);
     }
-    Ok(DevStatus { daemons: statuses })
+    Ok(DevStatus { daemons: statuses, s3_endpoint: settings.s3.then(|| settings.s3_endpoint()) })
 }
 
 async fn daemon_status(
@@ -131,6 +138,7 @@ mod tests {
                 daemon("master-1", Some(12), "127.0.0.1:7001", DaemonState::InCluster(ServiceState::Ready)),
                 daemon("node-1", None, "127.0.0.1:7011", DaemonState::Dead),
             ],
+            s3_endpoint: None,
         };
         assert_eq!(
             serde_json::to_string(&status).unwrap(),

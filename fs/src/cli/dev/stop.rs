@@ -11,7 +11,7 @@ use super::process::Process;
 use super::settings::DevSettings;
 use crate::cli::output::{ExitStatus, Failure, console};
 
-/// Timeout for the graceful shutdown of a master or node.
+/// Timeout for the graceful shutdown of a master, node or S3 gateway.
 const DAEMON_STOP_TIMEOUT: Duration = Duration::from_secs(15);
 /// Timeout for a mount to finish its pending writes and exit.
 const MOUNT_STOP_TIMEOUT: Duration = Duration::from_mins(1);
@@ -31,11 +31,11 @@ pub(crate) async fn run(directory: &ClusterDirectory) -> Result<ExitStatus, Fail
     stop_all(directory, &daemons(directory, &settings)).await
 }
 
-/// Stops all running daemons. The mount stops first, so that it can finish its writes. The nodes stop next, while they
-/// can still notify the masters.
+/// Stops all running daemons. The gateway and the mount stop first, so that they can finish their writes. The nodes
+/// stop next, while they can still notify the masters.
 pub(crate) async fn stop_all(directory: &ClusterDirectory, daemons: &[Daemon]) -> Result<ExitStatus, Failure> {
     let mut killed = Vec::new();
-    for kind in [DaemonKind::Mount, DaemonKind::Node, DaemonKind::Master] {
+    for kind in [DaemonKind::Gateway, DaemonKind::Mount, DaemonKind::Node, DaemonKind::Master] {
         let of_kind = daemons.iter().filter(|daemon| daemon.kind == kind);
         let stopped = try_join_all(of_kind.map(|daemon| stop(directory, daemon))).await?;
         killed.extend(stopped.into_iter().flatten());

@@ -15,9 +15,9 @@ use super::readiness::wait_ready;
 use super::settings::{DevSettings, OverwritePolicy, RequestedSettings};
 use super::startup_display::StartupDisplay;
 use super::supervisor::Supervisor;
-use super::{daemon_config, stop};
+use super::{daemon_config, s3_access, stop};
 use crate::cli::mount::is_stale_mount;
-use crate::cli::output::{ExitStatus, Failure, console};
+use crate::cli::output::{ExitStatus, Failure, console, quote};
 use crate::cli::service::StopSignals;
 
 /// Timeout for the daemons to become ready.
@@ -51,7 +51,7 @@ pub(crate) struct UpArguments {
     #[arg(long, value_enum, value_name = "POLICY", ignore_case = true)]
     overwrite: Option<OverwritePolicy>,
 
-    /// Base port: masters listen from P+1, nodes from P+11 [default: 7000, or the next free range of 100 ports]
+    /// Base port: the S3 gateway listens on P, masters from P+1, nodes from P+11 [default: 7000, or the next free range of 100 ports]
     #[arg(long, value_name = "P")]
     base_port: Option<u16>,
 
@@ -70,6 +70,14 @@ pub(crate) struct UpArguments {
     /// Show all keys in one flat directory again
     #[arg(long)]
     no_directories: bool,
+
+    /// Run an S3 gateway, and write its address and an access key to DIR/s3.env; kept for later starts
+    #[arg(long, overrides_with = "no_s3")]
+    s3: bool,
+
+    /// Stop running an S3 gateway with this cluster
+    #[arg(long)]
+    no_s3: bool,
 
     /// Exit once the cluster is ready, and leave it running in the background
     #[arg(long)]
@@ -90,6 +98,7 @@ impl UpArguments {
             secure: self.secure,
             mount: self.mount.map(absolute).transpose()?,
             directories: (self.directories || self.no_directories).then_some(self.directories),
+            s3: (self.s3 || self.no_s3).then_some(self.s3),
         })
     }
 }
@@ -99,7 +108,13 @@ impl UpArguments {
 pub(crate) async fn run(directory: &ClusterDirectory, arguments: UpArguments) -> Result<ExitStatus, Failure> {
     let in_foreground = !arguments.daemon;
     let mut signals = StopSignals::listen()?;
-    directory.settings()?;
+    let had_gateway = directory.settings()?.is_some_and(|settings| settings.s3);
+    if !cfg!(feature = "s3") && (arguments.s3 || (had_gateway && !arguments.no_s3)) {
+        if had_gateway {
+            console::message("cairn: this cluster has an S3 gateway; to start it without one, add --no-s3");
+        }
+        return Err(Failure::BuiltWithoutS3);
+    }
     let _lock = directory.lock()?;
     let (settings, ports) = prepare_cluster(directory, arguments.requested()?)?;
     let daemons = daemons(directory, &settings);
@@ -115,7 +130,7 @@ pub(crate) async fn run(directory: &ClusterDirectory, arguments: UpArguments) ->
         ready = started => {
             if let Err(failure) = ready {
                 stop::stop_all(directory, &daemons).await?;
-                return Err(failure.into());
+                return Err(failure);
             }
         }
         () = signals.next() => {
@@ -142,6 +157,7 @@ fn prepare_cluster(
         Some(existing) => {
             let settings = requested.apply(&existing).map_err(DevFailure::from)?;
             refuse_to_change_running_mount(directory, &existing, &settings)?;
+            refuse_to_forget_running_gateway(directory, &existing, &settings)?;
             let idle = stopped_daemon_ports(directory, &settings)?;
             (settings, PortReservation::reserve_again(idle).map_err(DevFailure::from)?)
         }
@@ -177,6 +193,17 @@ fn refuse_to_change_running_mount(
     Ok(())
 }
 
+fn refuse_to_forget_running_gateway(
+    directory: &ClusterDirectory,
+    existing: &DevSettings,
+    settings: &DevSettings,
+) -> Result<(), DevFailure> {
+    match daemons(directory, existing).iter().find(|daemon| daemon.kind == DaemonKind::Gateway) {
+        Some(gateway) if !settings.s3 && gateway.process(directory)?.is_some() => Err(DevFailure::GatewayRunning),
+        _ => Ok(()),
+    }
+}
+
 /// Creates the mount point. Succeeds if a stale mount covers the directory.
 fn create_mount_point(path: &Path) -> Result<(), DevFailure> {
     match std::fs::create_dir_all(path) {
@@ -198,9 +225,11 @@ fn reserve_new_ports(requested: &RequestedSettings) -> Result<(DevSettings, Port
     Ok((DevSettings { base_port, ..draft }, ports))
 }
 
+/// Returns the port of each daemon except the mount, in the order of [`daemons`].
 fn all_ports(settings: &DevSettings) -> Vec<u16> {
     let masters = (1..=settings.masters).map(|number| settings.master_port(number));
-    masters.chain((1..=settings.nodes).map(|number| settings.node_port(number))).collect()
+    let nodes = (1..=settings.nodes).map(|number| settings.node_port(number));
+    masters.chain(nodes).chain(settings.s3.then(|| settings.s3_port())).collect()
 }
 
 /// Returns the dedicated HTTP ports of the masters and the mount.
@@ -211,7 +240,8 @@ fn http_ports(settings: &DevSettings) -> impl Iterator<Item = u16> {
 /// Returns the ports of the daemons that are not running.
 fn stopped_daemon_ports(directory: &ClusterDirectory, settings: &DevSettings) -> Result<Vec<u16>, DevFailure> {
     let mut idle = Vec::new();
-    for (daemon, port) in daemons(directory, settings).iter().zip(all_ports(settings)) {
+    let listening = daemons(directory, settings).into_iter().filter(|daemon| daemon.kind != DaemonKind::Mount);
+    for (daemon, port) in listening.zip(all_ports(settings)) {
         if daemon.process(directory)?.is_none() {
             idle.push(port);
         }
@@ -227,7 +257,7 @@ fn configure(directory: &ClusterDirectory, settings: &DevSettings, daemons: &[Da
     daemon_config::write(directory, settings, daemons, limit_bytes)
 }
 
-/// Starts all daemons. The mount starts last, because scripts write as soon as the mount appears, which needs the
+/// Starts all daemons. The mount and `s3.env` come last, because scripts write as soon as they appear, which needs the
 /// nodes.
 async fn start_all(
     directory: &ClusterDirectory,
@@ -235,12 +265,14 @@ async fn start_all(
     daemons: &[Daemon],
     supervisor: &mut Supervisor,
     display: &mut StartupDisplay,
-) -> Result<(), DevFailure> {
-    let (servers, mount) = daemons.split_at(daemons.partition_point(|daemon| daemon.kind != DaemonKind::Mount));
+) -> Result<(), Failure> {
+    let (servers, clients) = daemons.split_at(daemons.partition_point(|daemon| !daemon.kind.is_client()));
     start_missing(directory, servers, supervisor)?;
     wait_ready(directory, settings, servers, supervisor, display, START_TIMEOUT).await?;
-    start_missing(directory, mount, supervisor)?;
-    wait_ready(directory, settings, daemons, supervisor, display, START_TIMEOUT).await
+    let new_credentials = if settings.s3 { s3_access::issue_if_missing(directory, settings).await? } else { None };
+    start_missing(directory, clients, supervisor)?;
+    wait_ready(directory, settings, daemons, supervisor, display, START_TIMEOUT).await?;
+    Ok(new_credentials.map_or(Ok(()), |credentials| s3_access::save(directory, settings, &credentials))?)
 }
 
 fn start_missing(
@@ -309,6 +341,11 @@ fn startup_summary(
     }
     lines.push(format!(" Masters    {masters}"));
     lines.push(format!(" Status     http://127.0.0.1:{}", settings.master_http_port(1)));
+    if settings.s3 {
+        lines.push(format!(" S3         {}", settings.s3_endpoint()));
+        lines.push(format!("            source {}", quote(&directory.s3_environment().to_string_lossy())));
+        lines.push("            aws s3 mb s3://photos && aws s3 cp photo.jpg s3://photos/".to_owned());
+    }
     if !dir.is_empty() {
         lines.push(format!(" Connect    export CAIRN_MASTERS={masters}"));
         if settings.secure {
@@ -345,7 +382,7 @@ mod tests {
 
     #[test]
     fn daemons_are_listed_with_their_ports() {
-        let settings = RequestedSettings::default().create(7100).unwrap();
+        let settings = RequestedSettings { s3: Some(true), ..RequestedSettings::default() }.create(7100).unwrap();
         let daemons = daemons(&ClusterDirectory::at(Path::new("/d")).unwrap(), &settings);
         let ports = all_ports(&settings);
         assert_eq!(ports.len(), daemons.len());
@@ -360,6 +397,7 @@ mod tests {
         let settings = request.create(7100).unwrap();
         let ports: BTreeSet<u16> = all_ports(&settings).into_iter().chain(http_ports(&settings)).collect();
         assert_eq!((ports.len(), ports.first(), ports.last()), (9 + 80 + 9 + 1, Some(&7101), Some(&7199)));
+        assert!(!ports.contains(&settings.s3_port()) && (7100..7200).contains(&settings.s3_port()));
     }
 
     #[test]
