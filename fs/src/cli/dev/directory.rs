@@ -60,6 +60,11 @@ impl ClusterDirectory {
         self.root.join("data").join(name)
     }
 
+    /// Returns the path of the file in which a master records that it was removed from its group.
+    pub(crate) fn removal_marker(&self, name: &str) -> PathBuf {
+        self.data(name).join("removed")
+    }
+
     pub(crate) fn logs(&self) -> PathBuf {
         self.root.join("log")
     }

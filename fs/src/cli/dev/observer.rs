@@ -163,8 +163,8 @@ impl Observer {
         snapshot
     }
 
-    /// Returns true if the named master is no longer a member. This needs no elected master: a removed master exits
-    /// after other members notify it, and those members can list the membership.
+    /// Returns true if the named master is no longer a member. This needs no elected master, but returns false if no
+    /// master responds.
     pub(crate) async fn is_master_removed(&self, name: &str) -> bool {
         let listed = async { Client::open(self.options()).await?.masters().await };
         listed.await.is_ok_and(|masters| masters.iter().all(|master| master.name != name))

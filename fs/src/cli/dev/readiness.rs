@@ -31,7 +31,7 @@ pub(crate) async fn wait_ready(
             tokio::select! {
                 end = supervisor.next_exit() => {
                     let end = end?;
-                    match removed_daemon(daemons, &end, &mut observer).await {
+                    match removed_daemon(directory, daemons, &end, &mut observer).await {
                         Some(daemon) => {
                             display.mark_finished(daemon, ServiceState::Removed, &rejoin_hint(directory, daemon));
                         }
@@ -105,10 +105,18 @@ async fn poll(
 }
 
 /// Returns the daemon that exited, if it did so because it was removed from the cluster.
-async fn removed_daemon<'a>(daemons: &'a [Daemon], end: &DaemonExit, observer: &mut Observer) -> Option<&'a Daemon> {
+async fn removed_daemon<'a>(
+    directory: &ClusterDirectory,
+    daemons: &'a [Daemon],
+    end: &DaemonExit,
+    observer: &mut Observer,
+) -> Option<&'a Daemon> {
     let daemon = daemons.iter().find(|daemon| daemon.name == end.name)?;
     let is_removed = match daemon.kind {
-        DaemonKind::Master => observer.is_master_removed(&daemon.name).await,
+        // A master with a removal marker exits immediately, often before any other master can list the members.
+        DaemonKind::Master => {
+            directory.removal_marker(&daemon.name).exists() || observer.is_master_removed(&daemon.name).await
+        }
         DaemonKind::Node => matches!(observer.poll().await.service_state(daemon), Some(ServiceState::Removed)),
         DaemonKind::Mount | DaemonKind::Gateway => false,
     };

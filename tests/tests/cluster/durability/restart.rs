@@ -3,7 +3,9 @@
 use std::fs;
 
 use cairn_tests::status::ListedNode;
-use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, DevCluster, Machine, Process, fuse, tools, wait, workload};
+use cairn_tests::{
+    COMMAND_DEADLINE, ClusterOptions, DevCluster, ForegroundDaemon, Machine, Process, fuse, tools, wait, workload,
+};
 
 #[test]
 fn files_survive_killing_all_daemons() {
@@ -132,6 +134,27 @@ fn cluster_restarts_with_drained_and_removed_daemons() {
     cluster.restart();
     let again = cluster.dev_kill("node-2").expect_success();
     assert!(cluster.dev_start("node-2").expect_success().stderr.contains("draining"), "{again}");
+    assert_removal_is_reported_while_no_master_responds(&cluster, &removed);
+}
+
+/// A master that has recorded its removal exits at its next start, before the other masters need to be running.
+fn assert_removal_is_reported_while_no_master_responds(cluster: &DevCluster, removed: &str) {
+    wait::until_true("the removed master has recorded its removal and exited", COMMAND_DEADLINE, || {
+        cluster.data(removed).join("removed").exists()
+            && cluster.daemons().iter().any(|daemon| daemon.name == removed && daemon.pid.is_none())
+    });
+    let members: Vec<String> = cluster.master_names().into_iter().filter(|name| name != removed).collect();
+    for name in &members {
+        cluster.freeze(name);
+    }
+    let log = cluster.scratch_dir("test-logs").join("dev.log");
+    let mut dev = ForegroundDaemon::start(&["dev", "--daemon", "--dir", cluster.dir().to_str().unwrap()], &log);
+    wait::until_true("dev reports the removed master", COMMAND_DEADLINE, || dev.read_log().contains(removed));
+    assert!(dev.read_log().contains(&format!(" {removed:10} removed")), "{}", dev.read_log());
+    for name in &members {
+        cluster.thaw(name);
+    }
+    assert!(dev.wait_for_exit(COMMAND_DEADLINE).success(), "{}", dev.read_log());
 }
 
 #[test]
