@@ -1,6 +1,6 @@
 # Prometheus alert rules for conditions that need an operator. Routine repairs, elections and restarts do not alert.
-# Scrape the `http` address of every master, node and mount as one job per cluster, and list this file under
-# `rule_files`.
+# Scrape the `http` address of every master, node, mount and S3 gateway as one job per cluster, and list this file
+# under `rule_files`.
 #
 # Only the elected master exports the cluster's metrics, so their `instance` changes at each election. The rules
 # aggregate by job and look back two minutes, so that an election does not reset their timers.
@@ -171,3 +171,22 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Unrepaired damaged chunks on {{ $labels.instance }}: {{ $value }}"
+
+      - alert: CairnS3RequestsFail
+        # 501 is the response to a feature that Cairn lacks, which some clients probe routinely.
+        expr: >-
+          sum by (job, instance) (rate(cairn_s3_requests_total{status=~"5..",status!="501"}[5m]))
+          / sum by (job, instance) (rate(cairn_s3_requests_total[5m])) > 0.05
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} fails {{ $value | humanizePercentage }} of its S3 requests"
+          description: "Check the gateway's `/readyz` and log, and run `cairn status`."
+
+      - alert: CairnS3RefusesConnections
+        expr: rate(cairn_s3_refused_connections_total[5m]) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} keeps refusing S3 connections"
+          description: "Raise `max_connections` in the gateway's configuration, or add a gateway."

@@ -153,3 +153,23 @@ tests:
         eval_time: 30m
         exp_samples:
           - {labels: '{alertname="CairnTargetDown"}', value: 1}
+
+  - name: S3 gateways alert on lasting failures, but not on client errors or a short burst
+    interval: 1m
+    input_series:
+      - {series: 'cairn_s3_requests_total{job="cairn",instance="g1",operation="GetObject",status="200"}', values: '0+90x30'}
+      - {series: 'cairn_s3_requests_total{job="cairn",instance="g1",operation="PutObject",status="503"}', values: '0+10x30'}
+      - {series: 'cairn_s3_requests_total{job="cairn",instance="g2",operation="GetObject",status="404"}', values: '0+50x30'}
+      - {series: 'cairn_s3_requests_total{job="cairn",instance="g2",operation="Unknown",status="501"}', values: '0+50x30'}
+      - {series: 'cairn_s3_requests_total{job="cairn",instance="g2",operation="PutObject",status="503"}', values: '0x5 500x25'}
+      - {series: 'cairn_s3_refused_connections_total{job="cairn",instance="g1"}', values: '0x5 500x25'}
+      - {series: 'cairn_s3_refused_connections_total{job="cairn",instance="g2"}', values: '0+3x30'}
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing",alertname=~"CairnS3.+"})
+        eval_time: 10m
+        exp_samples: []
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing",alertname=~"CairnS3.+"})
+        eval_time: 25m
+        exp_samples:
+          - {labels: '{alertname="CairnS3RequestsFail",instance="g1"}', value: 1}
+          - {labels: '{alertname="CairnS3RefusesConnections",instance="g2"}', value: 1}

@@ -54,6 +54,30 @@ fn commented_settings_of_packaged_configurations_are_valid() {
     assert_eq!(client.locality, node.locality);
 }
 
+#[cfg(feature = "s3")]
+#[test]
+fn packaged_gateway_configuration_is_valid_and_used_by_its_unit() {
+    use crate::cli::s3::GatewayConfig;
+
+    let example = include_str!("../../../package/s3.toml");
+    let gateway: GatewayConfig = parsed(example);
+    gateway.check().unwrap();
+    assert_eq!(gateway.masters, parsed::<ClientConfigFile>(CLIENT).masters);
+    let complete: GatewayConfig = parsed(&with_all_settings(example));
+    complete.check().unwrap();
+    assert!(complete.tls_key.is_some() && complete.access_key.is_some() && complete.http.is_some());
+    assert_unit_starts_example(include_str!("../../../package/cairn-s3@.service"), example);
+}
+
+#[track_caller]
+fn assert_unit_starts_example(unit: &str, example: &str) {
+    let line = setting(unit, "ExecStart");
+    let started = Arguments::try_parse_from(line.split(' ')).unwrap();
+    assert!(started.command.is_daemon(), "{line}");
+    let config = line.rsplit(' ').next().unwrap();
+    assert!(example.lines().next().unwrap().contains(config), "the example's first line must name {config}");
+}
+
 /// Returns the value of a systemd unit setting, with `%i` expanded to instance 1.
 fn setting(unit: &str, name: &str) -> String {
     let value = unit.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix('='));
@@ -65,11 +89,7 @@ fn systemd_units_use_the_packaged_configurations() {
     let master: cairn_master::Config = parsed(MASTER);
     let node: cairn_node::Config = parsed(NODE);
     for (unit, example, dir) in [(MASTER_UNIT, MASTER, master.dir), (NODE_UNIT, NODE, node.dir)] {
-        let line = setting(unit, "ExecStart");
-        let started = Arguments::try_parse_from(line.split(' ')).unwrap();
-        assert!(started.command.is_daemon(), "{line}");
-        let config = line.rsplit(' ').next().unwrap();
-        assert!(example.lines().next().unwrap().contains(config), "the example's first line must name {config}");
+        assert_unit_starts_example(unit, example);
         assert!(dir.starts_with(Path::new("/var/lib").join(setting(unit, "StateDirectory"))), "{}", dir.display());
     }
 }

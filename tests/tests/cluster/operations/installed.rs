@@ -40,13 +40,14 @@ fn install_includes_manual_completions_units_and_examples() {
         "share/fish/vendor_completions.d/cairn.fish",
         "share/zsh/site-functions/_cairn",
         "share/doc/cairn/examples/master.toml",
+        "share/doc/cairn/examples/s3.toml",
         "share/doc/cairn/examples/alerts.yml",
         "share/doc/cairn/examples/dashboard.json",
         "lib/sysusers.d/cairn.conf",
     ] {
         assert!(fs::metadata(prefix.join(file)).is_ok_and(|file| file.len() > 0), "{file}");
     }
-    for daemon in ["master", "node"] {
+    for daemon in ["master", "node", "s3"] {
         let unit = fs::read_to_string(prefix.join(format!("lib/systemd/system/cairn-{daemon}@.service"))).unwrap();
         assert!(unit.contains(&format!("ExecStart=/opt/cairn/bin/cairn {daemon} --config")), "{unit}");
     }
@@ -74,17 +75,19 @@ fn example_daemons_notify_systemd_when_ready() {
     let manager = UnixDatagram::bind(directory.path().join("notify")).unwrap();
     manager.set_read_timeout(Some(START_DEADLINE)).unwrap();
     let (master, node) = (ReservedAddress::on_loopback().unwrap(), ReservedAddress::on_loopback().unwrap());
+    let gateway = ReservedAddress::on_loopback().unwrap();
     let start = |kind: &str, address: SocketAddr| {
         let config = example(&format!("{kind}.toml"))
             .replace("/var/lib/cairn", directory.path().to_str().unwrap())
             .replace("127.0.0.1:7001", &master.address().to_string())
-            .replace("127.0.0.1:7011", &node.address().to_string());
+            .replace("127.0.0.1:7011", &node.address().to_string())
+            .replace("127.0.0.1:9000", &gateway.address().to_string());
         let (daemon, received) = start_service(&manager, directory.path(), kind, &config);
         assert_eq!(received, "READY=1\n");
         TcpStream::connect(address).unwrap_or_else(|error| panic!("{kind} cannot be reached: {error}"));
         daemon
     };
-    let _daemons = [start("master", master.address()), start("node", node.address())];
+    let _daemons = [start("master", master.address()), start("node", node.address()), start("s3", gateway.address())];
 
     wait::until_true("the node is active", START_DEADLINE, || {
         let mut status = Command::new(cairn_binary());

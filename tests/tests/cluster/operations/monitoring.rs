@@ -129,7 +129,7 @@ fn expressions(dashboard: &Value) -> Vec<&str> {
 #[test]
 fn dashboard_and_alerts_use_only_exported_metrics() {
     let _machine = Machine::shared();
-    let options = ClusterOptions::small();
+    let options = ClusterOptions::small().s3();
     let is_mounted = fuse::is_usable();
     let cluster = DevCluster::start(if is_mounted { options.mounted() } else { options });
     let file = workload::random_file(&cluster.scratch_dir("source"), "file", 1_000_000, 1);
@@ -138,6 +138,7 @@ fn dashboard_and_alerts_use_only_exported_metrics() {
     } else {
         cluster.run(&["put", file.path.to_str().unwrap()]).expect_success();
     }
+    assert_eq!(http::get(&cluster.address("s3"), "/").unwrap().status, 403);
     let texts: Vec<String> = cluster.daemons().iter().map(|daemon| get_body(daemon, "/metrics")).collect();
     let mut exported = BTreeSet::new();
     for line in texts.iter().flat_map(|text| text.lines()).filter(|line| !line.starts_with('#')) {
