@@ -15,9 +15,10 @@ use crate::wait;
 /// A stand-in for systemd that starts and stops the package's units and waits for their readiness notification.
 const SYSTEMCTL: &str = include_str!("simulated_machines/systemctl.py");
 /// The package's unit files, which the `systemctl` stand-in reads.
-const UNITS: [(&str, &str); 2] = [
+const UNITS: [(&str, &str); 3] = [
     ("cairn-master@.service", include_str!("../../fs/package/cairn-master@.service")),
     ("cairn-node@.service", include_str!("../../fs/package/cairn-node@.service")),
+    ("cairn-s3@.service", include_str!("../../fs/package/cairn-s3@.service")),
 ];
 /// A stub for `apt`. The harness has already installed the package's files.
 const APT: &str = "#!/bin/sh\nexit 0\n";

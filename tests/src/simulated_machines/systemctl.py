@@ -73,7 +73,8 @@ def prepare_state_directory(settings, user):
 
 def spawn(unit, settings, notify):
     user = pwd.getpwnam(settings["User"])
-    prepare_state_directory(settings, user)
+    if "StateDirectory" in settings:
+        prepare_state_directory(settings, user)
     with file_of(unit, "log").open("ab") as log:
         return subprocess.Popen(
             settings["ExecStart"].replace("/usr/bin/", "/usr/local/sbin/").split(),
