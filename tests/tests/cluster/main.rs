@@ -17,5 +17,6 @@ mod network;
 mod nodes;
 mod operations;
 mod recovery;
+mod s3_daemon;
 mod security;
 mod timing;
