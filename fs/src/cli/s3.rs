@@ -71,7 +71,7 @@ impl S3Arguments {
         config.public_http |= self.public_http;
         config.http = self.http.or(config.http);
         self.log.install()?;
-        daemon::run(&config, StopSignals::listen()?.first()).await?;
+        Box::pin(daemon::run(&config, StopSignals::listen()?.first())).await?;
         Ok(ExitStatus::Done)
     }
 

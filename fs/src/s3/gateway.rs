@@ -16,7 +16,7 @@ use super::error::payload_mismatch;
 use super::exchange::{DOCUMENT_LIMIT_BYTES, Exchange, SMALL_DOCUMENT_BYTES};
 use super::request::{BodyFault, Domains, Parameters, guard_body};
 use super::response::{document_of, element, error_response, finish};
-use super::store::{GatewayOptions, Store, with_permit};
+use super::store::{Caller, GatewayOptions, Store, with_permit};
 use super::uploads;
 use crate::client::{Client, ClientError};
 
@@ -65,7 +65,7 @@ impl Gateway {
             let peer = exchange.caller().map_or(Peer::Stranger, |caller| Peer::Key(caller.id));
             self.refusals.request_refused(&Requester::over_http(peer, remote, agent), operation, why.unwrap_or(code));
         }
-        let (key, took) = (exchange.caller().map(|caller| caller.name()), started.elapsed());
+        let (key, took) = (exchange.caller().map(Caller::name), started.elapsed());
         if matches!(status, StatusCode::INTERNAL_SERVER_ERROR | StatusCode::INSUFFICIENT_STORAGE) {
             tracing::warn!(id, operation, code, why, "an S3 request failed");
         }

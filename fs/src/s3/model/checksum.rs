@@ -148,7 +148,9 @@ impl Checksum {
     }
 
     pub(in crate::s3) fn write_to(&self, fields: ChecksumFields<'_>) {
-        *fields[self.algorithm as usize] = Some(self.to_string());
+        for (algorithm, field) in Algorithm::ALL.into_iter().zip(fields) {
+            *field = (algorithm == self.algorithm).then(|| self.to_string());
+        }
     }
 
     /// Adds the checksum and its type to the headers of a response.

@@ -11,7 +11,7 @@ use crate::s3::store::{Query, Store};
 
 /// Limits of the interval between sweeps, which is a quarter of the expiry.
 const SHORTEST_INTERVAL: Duration = Duration::from_secs(1);
-const LONGEST_INTERVAL: Duration = Duration::from_secs(3600);
+const LONGEST_INTERVAL: Duration = Duration::from_hours(1);
 /// Number of uploads that are listed at a time.
 const PAGE_LIMIT: usize = 1000;
 

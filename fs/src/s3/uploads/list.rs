@@ -11,6 +11,7 @@ use s3s::{S3Request, S3Response, S3Result, s3_error};
 
 use super::part_record::PartRecord;
 use super::upload::{Upload, list_parts};
+use crate::client::UserAttributes;
 use crate::s3::model::checksum::checksum_fields;
 use crate::s3::model::names::{ID_SEPARATOR, ID_SUFFIX_BYTES, PARTS_LIMIT, UploadId, bucket_marker, uploads_of};
 use crate::s3::model::object::{etag_of, last_modified, owner, signed, to_s3_etag};
@@ -63,7 +64,7 @@ async fn describe_part(
     has_checksum: bool,
 ) -> S3Result<Part> {
     let found = if has_checksum { store.client.user_attributes(&id.part(number)).await? } else { None };
-    let (file, attributes) = found.unwrap_or((listed, Default::default()));
+    let (file, attributes) = found.unwrap_or((listed, UserAttributes::default()));
     let mut part = Part {
         part_number: Some(number.into()),
         e_tag: Some(to_s3_etag(etag_of(&file))),
