@@ -3,9 +3,9 @@ use std::sync::Arc;
 
 use cairn_proto::ids::AccessKeyId;
 use cairn_proto::security::{Peer, RefusalLog, Requester};
-use http::header::USER_AGENT;
+use http::header::{CONNECTION, EXPECT, USER_AGENT};
 use http::request::Parts;
-use http::{Request, Response, StatusCode};
+use http::{HeaderValue, Request, Response, StatusCode};
 use hyper::body::Incoming;
 use s3s::config::{S3Config, StaticConfigProvider};
 use s3s::service::S3ServiceBuilder;
@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use super::error::payload_mismatch;
 use super::exchange::{DOCUMENT_LIMIT_BYTES, Exchange, SMALL_DOCUMENT_BYTES};
-use super::request::{BodyFault, Domains, Parameters, guard_body};
+use super::request::{BodyState, Domains, Parameters, guard_body};
 use super::response::{document_of, element, error_response, finish};
 use super::store::{Caller, GatewayOptions, Store, with_permit};
 use super::uploads;
@@ -56,8 +56,14 @@ impl Gateway {
         let (method, path) = (head.method.clone(), head.uri.path().to_owned());
         let agent = head.headers.get(USER_AGENT).cloned();
         let exchange = Exchange::new(self.store.clone(), remote, Parameters::of(&head.uri));
-        let response = finish(self.respond(&exchange, head, body).await.unwrap_or_else(error_response), &id);
+        let (expects_continue, body_state) = (head.headers.contains_key(EXPECT), Arc::new(BodyState::default()));
+        let response = self.respond(&exchange, head, body, &body_state).await;
+        let response = finish(response.unwrap_or_else(error_response), &id);
         let mut response = self.charge_document(response).unwrap_or_else(|error| finish(error_response(error), &id));
+        if expects_continue && !body_state.was_read() {
+            // After a response without `100 Continue`, botocore uses its status for the next upload on the connection.
+            response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+        }
         let (operation, status) = (exchange.operation().unwrap_or(OTHER_OPERATION), response.status());
         let error = document_of(&response).filter(|_| !status.is_success()).unwrap_or_default();
         let [code, why] = ["Code", "Message"].map(|name| element(&error, name));
@@ -75,14 +81,20 @@ impl Gateway {
         response
     }
 
-    async fn respond(&self, exchange: &Exchange, head: Parts, body: Incoming) -> S3Result<Response<Body>> {
+    async fn respond(
+        &self,
+        exchange: &Exchange,
+        head: Parts,
+        body: Incoming,
+        body_state: &Arc<BodyState>,
+    ) -> S3Result<Response<Body>> {
         let target_bytes = head.uri.path_and_query().map_or(0, |target| target.as_str().len());
         let header_bytes: usize = head.headers.iter().map(|(name, value)| name.as_str().len() + value.len()).sum();
         if target_bytes + header_bytes > HEAD_LIMIT_BYTES {
             return Err(s3_error!(RequestHeaderSectionTooLarge, "the URL and the headers may have at most 16 KiB"));
         }
-        let fault = BodyFault::default();
-        let body = guard_body(&head, exchange.parameters(), body, self.store.options.client_timeout, fault.clone())?;
+        let body =
+            guard_body(&head, exchange.parameters(), body, self.store.options.client_timeout, Arc::clone(body_state))?;
         // The callbacks of `s3s` do not identify their request, so each request gets a service of its own.
         let mut service = S3ServiceBuilder::new(exchange.clone());
         service.set_auth(exchange.clone());
@@ -91,7 +103,7 @@ impl Gateway {
         service.set_config(self.config.clone());
         let response = service.build().call(Request::from_parts(head, body)).await;
         let response = response.map_err(|error| s3_error!(InternalError, "cannot write the response: {error:?}"))?;
-        if let Some(error) = fault.take() {
+        if let Some(error) = body_state.take_fault() {
             return Err(error);
         }
         // Between the admission and the operation, `s3s` only reads the XML body and verifies its hash.

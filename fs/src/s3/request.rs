@@ -7,7 +7,7 @@ mod host;
 mod query;
 mod signature;
 
-pub(super) use body::{BodyFault, guard_body};
+pub(super) use body::{BodyState, guard_body};
 pub(super) use features::{check_features, known_operation};
 pub(super) use host::Domains;
 pub(super) use query::Parameters;

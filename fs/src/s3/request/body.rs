@@ -2,6 +2,7 @@
 
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -18,30 +19,40 @@ use super::aws_chunks::ChunkLimiter;
 use super::query::Parameters;
 use crate::s3::model::body_check::BodyCheck;
 
-/// The error that ended a body. `s3s` reports all of them alike, so the gateway responds with this one instead.
-#[derive(Debug, Clone, Default)]
-pub(in crate::s3) struct BodyFault(Arc<Mutex<Option<S3Error>>>);
+/// What has happened to a request's body.
+#[derive(Debug, Default)]
+pub(in crate::s3) struct BodyState {
+    was_read: AtomicBool,
+    fault: Mutex<Option<S3Error>>,
+}
 
-impl BodyFault {
-    pub(in crate::s3) fn take(&self) -> Option<S3Error> {
-        self.0.lock().take()
+impl BodyState {
+    /// Returns whether the body was asked for, which makes hyper send `100 Continue`.
+    pub(in crate::s3) fn was_read(&self) -> bool {
+        self.was_read.load(Ordering::Relaxed)
+    }
+
+    /// Returns the error that ended the body. `s3s` reports all of them alike.
+    pub(in crate::s3) fn take_fault(&self) -> Option<S3Error> {
+        self.fault.lock().take()
     }
 }
 
 struct GuardedBody {
     incoming: Incoming,
+    state: Arc<BodyState>,
     timeout: Duration,
     chunks: Option<ChunkLimiter>,
     check: Option<Box<BodyCheck>>,
 }
 
-/// Returns the body for `s3s`. It fails if the client pauses for `timeout`, and then stores the cause in `fault`.
+/// Returns the body for `s3s`. It fails if the client pauses for `timeout`, and then stores the cause in `state`.
 pub(in crate::s3) fn guard_body(
     head: &Parts,
     parameters: &Parameters,
     incoming: Incoming,
     timeout: Duration,
-    fault: BodyFault,
+    state: Arc<BodyState>,
 ) -> S3Result<Body> {
     let header = |name| head.headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
     if head.method == Method::POST && header("content-type").to_ascii_lowercase().contains("multipart/form-data") {
@@ -58,13 +69,14 @@ pub(in crate::s3) fn guard_body(
         return Err(s3_error!(NotImplemented, "DeleteObjects does not support an aws-chunked body"));
     }
     let check = is_deletion_list.then(|| BodyCheck::new(&head.headers, None).map(Box::new)).transpose()?;
-    let pieces = stream::try_unfold(GuardedBody { incoming, timeout, chunks, check }, |mut body| async move {
+    let body = GuardedBody { incoming, state: Arc::clone(&state), timeout, chunks, check };
+    let pieces = stream::try_unfold(body, |mut body| async move {
         let frames =
             |pieces: Vec<Bytes>| stream::iter(pieces.into_iter().map(|piece| S3Result::<_>::Ok(Frame::data(piece))));
         S3Result::<_>::Ok(body.next().await?.map(|pieces| (frames(pieces), body)))
     });
     let frames = pieces.try_flatten().map_err(move |error: S3Error| {
-        *fault.0.lock() = Some(error);
+        *state.fault.lock() = Some(error);
         io::Error::other("the body was refused")
     });
     Ok(Body::http_body_unsync(StreamBody::new(frames)))
@@ -72,6 +84,7 @@ pub(in crate::s3) fn guard_body(
 
 impl GuardedBody {
     async fn next(&mut self) -> S3Result<Option<Vec<Bytes>>> {
+        self.state.was_read.store(true, Ordering::Relaxed);
         let timeout = humantime::format_duration(self.timeout);
         let frame = tokio::time::timeout(self.timeout, self.incoming.frame()).await;
         let frame = frame.map_err(|_| s3_error!(RequestTimeout, "the client sent no data for {timeout}"))?;
