@@ -3,6 +3,7 @@
 mod change_names;
 mod full_disks;
 mod links_and_attributes;
+mod objects;
 mod pages;
 mod write_once;
 
