@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use super::error::payload_mismatch;
 use super::exchange::{DOCUMENT_LIMIT_BYTES, Exchange, SMALL_DOCUMENT_BYTES};
-use super::request::{BodyState, Domains, Parameters, guard_body};
+use super::request::{BodyState, Domains, Parameters, add_signing_time, guard_body};
 use super::response::{document_of, element, error_response, finish};
 use super::store::{Caller, GatewayOptions, Store, with_permit};
 use super::uploads;
@@ -84,7 +84,7 @@ impl Gateway {
     async fn respond(
         &self,
         exchange: &Exchange,
-        head: Parts,
+        mut head: Parts,
         body: Incoming,
         body_state: &Arc<BodyState>,
     ) -> S3Result<Response<Body>> {
@@ -95,6 +95,7 @@ impl Gateway {
         }
         let body =
             guard_body(&head, exchange.parameters(), body, self.store.options.client_timeout, Arc::clone(body_state))?;
+        add_signing_time(&mut head.headers);
         // The callbacks of `s3s` do not identify their request, so each request gets a service of its own.
         let mut service = S3ServiceBuilder::new(exchange.clone());
         service.set_auth(exchange.clone());

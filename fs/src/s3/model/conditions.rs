@@ -49,6 +49,8 @@ pub(in crate::s3) enum WriteCondition {
     Exists,
     /// `If-Match` with ETags.
     Matches(HeaderValue),
+    /// `If-None-Match` with ETags.
+    Differs(HeaderValue),
 }
 
 impl WriteCondition {
@@ -58,7 +60,8 @@ impl WriteCondition {
             (None, Some(tags)) if tags == "*" => Ok(Self::Absent),
             (Some(tags), None) if tags == "*" => Ok(Self::Exists),
             (Some(tags), None) => Ok(Self::Matches(tags.clone())),
-            _ => Err(s3_error!(NotImplemented, "a write supports either If-Match, or If-None-Match with the value *")),
+            (None, Some(tags)) => Ok(Self::Differs(tags.clone())),
+            (Some(_), Some(_)) => Err(s3_error!(NotImplemented, "a write cannot have both If-Match and If-None-Match")),
         }
     }
 
@@ -68,6 +71,7 @@ impl WriteCondition {
             (Self::Exists | Self::Matches(_), None) => Err(no_such_key()),
             (Self::Absent, Some(_)) => Err(precondition_failed()),
             (Self::Matches(tags), Some(file)) if !lists(tags, etag_of(file)) => Err(precondition_failed()),
+            (Self::Differs(tags), Some(file)) if lists(tags, etag_of(file)) => Err(precondition_failed()),
             _ => Ok(()),
         }
     }

@@ -1,12 +1,14 @@
 //! The parameters that all listings share.
 
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use percent_encoding::{AsciiSet, CONTROLS, NON_ALPHANUMERIC, utf8_percent_encode};
 use s3s::dto::{CommonPrefix, EncodingType};
 use s3s::{S3Result, s3_error};
 
 /// Maximum and default number of entries in a page, as in S3.
 const PAGE_LIMIT: u16 = 1000;
 const ENCODED_BYTES: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~').remove(b'/');
+/// The ASCII bytes that a decoder would change or XML cannot hold.
+const AMBIGUOUS_BYTES: &AsciiSet = &CONTROLS.remove(b'\t').remove(b'\n').remove(b'\r').add(b'%').add(b'+');
 
 /// The size of a page, and the encoding of its names.
 #[derive(Debug, Clone, Copy)]
@@ -27,6 +29,11 @@ impl PageFormat {
 
     pub(in crate::s3) fn encode(self, name: &str) -> String {
         if self.encodes { utf8_percent_encode(name, ENCODED_BYTES).to_string() } else { name.to_owned() }
+    }
+
+    /// Encodes as little as possible of a name that some clients decode and others do not.
+    pub(in crate::s3) fn encode_sparingly(self, name: &str) -> String {
+        if self.encodes { utf8_percent_encode(name, AMBIGUOUS_BYTES).to_string() } else { name.to_owned() }
     }
 
     /// Encodes a name that the response omits if it is empty.

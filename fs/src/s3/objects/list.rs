@@ -26,7 +26,8 @@ pub(in crate::s3) async fn version_1(
     let query = query(format, [&input.prefix, &input.delimiter, &input.marker]);
     let page = list(store, caller, &input.bucket, query).await?;
     Ok(S3Response::new(ListObjectsOutput {
-        prefix: Some(format.encode(query.prefix)),
+        // botocore decodes every other name of this listing.
+        prefix: Some(format.encode_sparingly(query.prefix)),
         delimiter: format.encode_some(query.delimiter),
         marker: Some(format.encode(query.after)),
         max_keys: Some(format.limit.into()),

@@ -7,7 +7,7 @@ use cairn_proto::security::Right;
 use http::header::{
     ACCEPT_RANGES, CACHE_CONTROL, CONTENT_LENGTH, CONTENT_RANGE, CONTENT_TYPE, ETAG, EXPIRES, LAST_MODIFIED,
 };
-use http::{HeaderMap, HeaderValue, StatusCode};
+use http::{HeaderMap, HeaderValue};
 use s3s::dto::{
     self, GetObjectInput, GetObjectOutput, GetObjectTaggingInput, GetObjectTaggingOutput, HeadObjectInput,
     HeadObjectOutput, TimestampFormat,
@@ -15,7 +15,7 @@ use s3s::dto::{
 use s3s::{S3Error, S3Request, S3Response, S3Result, s3_error};
 
 use crate::client::UserAttributes;
-use crate::s3::error::{custom, no_such_key, precondition_failed};
+use crate::s3::error::{no_such_key, precondition_failed};
 use crate::s3::model::conditions::{Verdict, allows_range, check_read};
 use crate::s3::model::names::{ObjectName, part_number};
 use crate::s3::model::object::{etag_of, last_modified, properties_of};
@@ -143,8 +143,7 @@ fn describe<T>(
 /// Returns the bytes of part `number` of an object with `count` parts. Any other object is one part.
 fn range_of_part(number: u16, count: u16, sizes: &PartSizes, size: u64) -> S3Result<Range<u64>> {
     if number > count.max(1) {
-        let message = format!("the object has no part {number}");
-        return Err(custom("InvalidPartNumber", StatusCode::RANGE_NOT_SATISFIABLE, message));
+        return Err(s3_error!(InvalidPart, "the object has no part {number}"));
     }
     let range = if count <= 1 { Some(0..size) } else { sizes.range_of(number).filter(|range| range.end <= size) };
     range.ok_or_else(|| s3_error!(NotImplemented, "the sizes of this object's parts are not stored; request a range"))

@@ -2,18 +2,32 @@
 //!
 //! `s3s` 0.14 obeys every header, so anyone could turn a presigned PUT into a copy by adding `x-amz-copy-source`.
 
-use http::header::AUTHORIZATION;
+use chrono::DateTime;
+use http::header::{AUTHORIZATION, DATE};
 use http::{HeaderMap, HeaderName, HeaderValue};
 use s3s::{S3Result, s3_error};
 
 use super::query::Parameters;
 use crate::s3::model::stored_headers::METADATA_PREFIX;
 
-/// Headers that some clients do not sign. They only describe how the body is sent and checked.
-const EXEMPT_HEADERS: [&str; 4] =
-    ["x-amz-content-sha256", "x-amz-decoded-content-length", "x-amz-trailer", "x-amz-checksum-algorithm"];
+/// Headers that some clients do not list as signed. The first is always part of the signed text, and the others only
+/// describe how the body is sent and checked.
+const EXEMPT_HEADERS: [&str; 5] =
+    [AMZ_DATE, "x-amz-content-sha256", "x-amz-decoded-content-length", "x-amz-trailer", "x-amz-checksum-algorithm"];
+const AMZ_DATE: &str = "x-amz-date";
 /// The parameter of a presigned URL of signature version 2. boto3 creates those by default.
 const VERSION_2_SIGNATURE: &str = "Signature";
+
+/// Derives `x-amz-date` from `Date`. A signature may use either header, but `s3s` reads only the first.
+pub(in crate::s3) fn add_signing_time(headers: &mut HeaderMap) {
+    if headers.contains_key(AUTHORIZATION)
+        && !headers.contains_key(AMZ_DATE)
+        && let Some(date) = headers.get(DATE).and_then(|date| DateTime::parse_from_rfc2822(date.to_str().ok()?).ok())
+        && let Ok(time) = date.to_utc().format("%Y%m%dT%H%M%SZ").to_string().try_into()
+    {
+        headers.insert(AMZ_DATE, time);
+    }
+}
 
 /// Fails unless the signature, which `s3s` has verified, covers every `x-amz-*` header.
 pub(in crate::s3) fn check_signed_headers(headers: &HeaderMap, parameters: &Parameters) -> S3Result {
@@ -72,7 +86,7 @@ pub(in crate::s3) fn with_signed_metadata(mut headers: HeaderMap, parameters: &P
 mod tests {
     use http::{HeaderMap, HeaderValue};
 
-    use super::{Parameters, check_signed_headers};
+    use super::{Parameters, add_signing_time, check_signed_headers};
 
     fn code(uri: &str, authorization: Option<&str>, added: &'static str, value: &[u8]) -> Option<String> {
         let mut headers = HeaderMap::new();
@@ -92,6 +106,15 @@ mod tests {
             assert_eq!(code(uri, authorization, "x-amz-copy-source", b"b/secret").unwrap(), "AccessDenied");
             assert_eq!(code(uri, authorization, "x-amz-meta-a", b"\xff").unwrap(), "InvalidArgument");
         }
+    }
+
+    #[test]
+    fn the_date_header_can_give_the_signing_time() {
+        let sent = [("authorization", "AWS4-HMAC-SHA256"), ("date", "Sun, 27 Dec 2026 05:11:06 -0000")];
+        let mut headers: HeaderMap =
+            sent.iter().map(|(name, text)| (name.parse().unwrap(), text.parse().unwrap())).collect();
+        add_signing_time(&mut headers);
+        assert_eq!(headers["x-amz-date"], "20261227T051106Z");
     }
 
     #[test]

@@ -32,7 +32,8 @@ pub(in crate::s3) struct WritePlan {
     options: CommitOptions,
     /// The file's attributes, if they are not those of a new object.
     attributes: Option<Attributes>,
-    has_condition: bool,
+    /// Whether a concurrent change of the key makes the request's condition false.
+    conflict_fails_condition: bool,
     /// The reason why an existing object cannot be replaced.
     replacement_denied: Option<&'static str>,
 }
@@ -47,7 +48,7 @@ impl WritePlan {
             precondition: Precondition::Absent,
             options: CommitOptions { required_keys, on_behalf_of: Some(caller.id), ..CommitOptions::default() },
             attributes: None,
-            has_condition: false,
+            conflict_fails_condition: false,
             replacement_denied: None,
         }
     }
@@ -67,19 +68,24 @@ impl WritePlan {
         } else {
             None
         };
-        let has_condition = *condition != WriteCondition::None;
-        let needs_entry = has_condition || replacement_denied.is_some();
+        let conflict_fails_condition = matches!(condition, WriteCondition::Absent | WriteCondition::Matches(_));
+        let needs_entry = *condition != WriteCondition::None || replacement_denied.is_some();
         let find = async { Ok(if needs_entry { store.client.stamped_entry(&name.key).await? } else { None }) };
         let current = store.in_bucket(&name.marker, find).await?;
         condition.check(current.as_ref())?;
         if let Some(why) = replacement_denied.filter(|_| current.is_some()) {
             return Err(s3_error!(AccessDenied, "{why}"));
         }
-        let mut plan =
-            Self { has_condition, replacement_denied, ..Self::internal(caller, &name.marker, name.key.clone()) };
+        let mut plan = Self {
+            conflict_fails_condition,
+            replacement_denied,
+            ..Self::internal(caller, &name.marker, name.key.clone())
+        };
         plan.precondition = match (condition, current) {
-            (WriteCondition::Matches(_), Some(current)) => Precondition::Blob(current.entry.blob),
-            (WriteCondition::Absent, _) => Precondition::Absent,
+            (WriteCondition::Matches(_) | WriteCondition::Differs(_), Some(current)) => {
+                Precondition::Blob(current.entry.blob)
+            }
+            (WriteCondition::Absent | WriteCondition::Differs(_), _) => Precondition::Absent,
             _ if replacement_denied.is_some() => Precondition::Absent,
             _ => Precondition::None,
         };
@@ -132,7 +138,7 @@ impl WritePlan {
         match (&error, self.replacement_denied) {
             (ClientError::KeyNotFound { key }, _) if key == self.marker.as_str() => no_such_bucket(),
             (ClientError::KeyNotFound { key }, _) if key.starts_with(UPLOADS) => no_such_upload(),
-            (ClientError::KeyExists { .. } | ClientError::KeyChanged { .. }, _) if self.has_condition => {
+            (ClientError::KeyExists { .. } | ClientError::KeyChanged { .. }, _) if self.conflict_fails_condition => {
                 precondition_failed()
             }
             (ClientError::KeyExists { .. }, Some(why)) => s3_error!(AccessDenied, "{why}"),
