@@ -14,55 +14,61 @@ PREFIX ?= /usr/local
 OTHER_PROGRAM := $(if $(CAIRN),CAIRN_PROGRAM=$(abspath $(CAIRN)))
 
 # The demo, tests and lints use a profile that compiles quickly (see Cargo.toml).
-QUICK := $(WORKSPACE) --profile quick --no-default-features --features cairn-node/failpoints,cairn-fs/s3
+QUICK_WITHOUT_S3 := $(WORKSPACE) --profile quick --no-default-features --features cairn-node/failpoints
+QUICK := $(QUICK_WITHOUT_S3),cairn-fs/s3
 
 # Cluster tests mostly wait for heartbeats, elections and grace periods, so run more tests than there are CPUs.
 export RUST_TEST_THREADS ?= $(shell echo $$((2 * $$(nproc) + 2)))
 
 .DEFAULT_GOAL := help
-.PHONY: help setup build install deb quick-build bench-build demo test test-all sim soak recovery fuzz verify bench bench-peers bench-files bench-trees bench-amplification bench-kv bench-keys bench-history bench-repair fmt fix
+.PHONY: help setup setup-build setup-package setup-load build install deb quick-build bench-build demo test test-all sim soak recovery fuzz verify bench bench-peers bench-files bench-trees bench-amplification bench-kv bench-keys bench-history bench-repair bench-s3 fmt fix
 
 help: ## list the targets
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-19s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "  make %-19s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 setup: ## install missing build and test dependencies (Debian, Ubuntu)
-	@.setup/install
+	@.setup/install test
 
-build: setup ## build the optimized `cairn` binary
+setup-build setup-package setup-load:
+	@.setup/install $(@:setup-%=%)
+
+build: setup-build ## build the optimized `cairn` binary
 	$(CARGO) build --release $(WORKSPACE) --bin cairn
 
 install: ## install the binary from `make build`, manual pages, completions and systemd units: PREFIX=/usr/local, DESTDIR
 	@PREFIX="$(PREFIX)" DESTDIR="$(DESTDIR)" .package/install $(PROGRAMS)/cairn
 
-deb: build ## build a Debian package in ~/.cache/cairn/target/debian
+deb: setup-package build ## build a Debian package in ~/.cache/cairn/target/debian
 	@.package/deb $(PROGRAMS)/cairn
 
-quick-build: setup
+quick-build: setup-build ## build `cairn` with the S3 gateway in the quick profile, in ~/.cache/cairn/target/quick
 	$(CARGO) build $(QUICK) --bin cairn
 
-bench-build: setup ## build `cairn-bench`; its --help lists the benchmarks
+bench-build: setup-load ## build `cairn-bench`; its --help lists the benchmarks
 	$(CARGO) build --release $(WORKSPACE) --bin cairn --bin cairn-bench
 
-demo: quick-build ## start a local cluster, copy a file in and out, kill two nodes and read it again
+# The demo omits the S3 gateway, whose dependencies take minutes to compile.
+demo: setup-build ## start a local cluster, copy a file in and out, kill two nodes and read it again
+	$(CARGO) build $(QUICK_WITHOUT_S3) --bin cairn
 	@.demo/run $(CARGO_TARGET_DIR)/quick/cairn
 
-test: quick-build ## run all tests, or a subset: TESTS='--test cluster dead_nodes'; CAIRN_NO_FUSE=1 skips tests that mount
+test: setup quick-build ## run all tests, or a subset: TESTS='--test cluster dead_nodes'; CAIRN_NO_FUSE=1 skips tests that mount
 	$(CARGO) test $(QUICK) $(TESTS)
 
-test-all: quick-build ## run all tests at full size; needs 40 GiB of disk
+test-all: setup quick-build ## run all tests at full size; needs 40 GiB of disk
 	CAIRN_FULL=1 CAIRN_SEEDS=200 $(CARGO) test $(QUICK) -- --include-ignored
 
-sim: setup ## run masters in simulated time under seeded faults: SEEDS=1000, or SEEDS=17..18 for one seed
+sim: setup-build ## run masters in simulated time under seeded faults: SEEDS=1000, or SEEDS=17..18 for one seed
 	CAIRN_SEEDS=$(or $(SEEDS),1000) $(CARGO) test $(QUICK) --test simulation -- --nocapture
 
-soak: setup ## run the soak test on a cluster with two mounts: MINUTES=6 SEED=1; CAIRN=FILE tests another binary
+soak: setup-load ## run the soak test on a cluster with two mounts: MINUTES=6 SEED=1; CAIRN=FILE tests another binary
 	$(CARGO) build $(QUICK) --bin cairn --bin cairn-soak
 	$(OTHER_PROGRAM) $(CARGO_TARGET_DIR)/quick/cairn-soak --minutes $(or $(MINUTES),6) --seed $(or $(SEED),1) $(SOAK)
 
-recovery: quick-build ## test restores of the masters after seeded workloads: SEEDS=50, or SEEDS=17..18 for one seed
+recovery: setup-load quick-build ## test restores of the masters after seeded workloads: SEEDS=50, or SEEDS=17..18 for one seed
 	CAIRN_RECOVERY_SEEDS=$(or $(SEEDS),50) $(CARGO) test $(QUICK) --test cluster master_restore::seeded -- --nocapture
 
-fuzz: setup ## fuzz the parsers with libFuzzer, one minute each: SECONDS=60 TARGETS='journal key_pattern'
+fuzz: setup-build ## fuzz the parsers with libFuzzer, one minute each: SECONDS=60 TARGETS='journal key_pattern'
 	.setup/rocksdb tests/fuzz/run $(or $(SECONDS),60) $(TARGETS)
 
 verify: setup ## run the CI checks: formatting, lints, documentation, the library-only build and the tests
@@ -104,8 +110,11 @@ bench-history: bench-build ## benchmark snapshots, listings of a past state and 
 bench-repair: bench-build ## benchmark repair after wiping three nodes, one at a time
 	$(PROGRAMS)/cairn-bench repair $(BENCH)
 
+bench-s3: bench-build ## benchmark PUT and GET through the S3 gateway against MinIO (installs MinIO with micromamba)
+	$(PROGRAMS)/cairn-bench s3 $(BENCH)
+
 fmt: ## format the source code
 	cargo fmt --all
 
-fix: setup fmt ## format the source code and apply clippy's automatic fixes
+fix: setup-build fmt ## format the source code and apply clippy's automatic fixes
 	$(CARGO) clippy $(QUICK) --all-targets --fix --allow-dirty --allow-staged
