@@ -17,6 +17,7 @@ mod network;
 mod nodes;
 mod operations;
 mod recovery;
+mod s3;
 mod s3_daemon;
 mod security;
 mod timing;

@@ -1,0 +1,56 @@
+//! The S3 gateway with real clients. The checks are Python `unittest` modules in `s3/scripts`.
+
+mod extra_gateway;
+mod script_runner;
+
+use cairn_tests::{ClusterOptions, Machine, fuse};
+
+use extra_gateway::ExtraGateway;
+use script_runner::ScriptRunner;
+
+#[test]
+fn real_clients_round_trip_over_http_and_https() {
+    let _machine = Machine::shared();
+    ScriptRunner::start(ClusterOptions::one_master()).run(&["round_trips", "backup_programs"]);
+}
+
+#[test]
+fn requests_get_the_responses_of_s3() {
+    let _machine = Machine::shared();
+    ScriptRunner::start(ClusterOptions::small()).run(&["listings", "objects", "signatures", "bodies", "refusals"]);
+}
+
+#[test]
+fn uploads_become_ordinary_files_or_expire() {
+    let _machine = Machine::shared();
+    let runner = ScriptRunner::start(ClusterOptions::one_master());
+    let options = ["--prefix", "mounted/", "-o", "directories"];
+    let mount = fuse::is_usable().then(|| runner.cluster.mount_with(script_runner::MOUNT, &options));
+    let mut scripts = vec!["multipart", "maintenance"];
+    scripts.extend(mount.as_ref().map(|_| "mounted"));
+    runner.run(&scripts);
+
+    // Expiry comes last, because this gateway deletes the uploads of all gateways.
+    runner.run(&["upload_expiry.UploadExpiry.abandon"]);
+    let _expiring = ExtraGateway::start(&runner.cluster, "expiring", "upload_expiry = '1s'");
+    runner.run(&["upload_expiry.UploadExpiry.wait_for_expiry"]);
+}
+
+#[test]
+fn rights_quotas_and_worm_apply() {
+    let _machine = Machine::shared();
+    ScriptRunner::start(ClusterOptions::small().secure()).run(&["rights"]);
+}
+
+#[test]
+fn killed_daemons_lose_no_acknowledged_upload() {
+    let _machine = Machine::shared();
+    ScriptRunner::start(ClusterOptions::small().masters(3).nodes(4)).run(&["crashes"]);
+}
+
+#[test]
+#[ignore = "full size"]
+fn upload_of_10000_parts_reads_right() {
+    let _machine = Machine::exclusive();
+    ScriptRunner::start(ClusterOptions::one_master()).run(&["most_parts"]);
+}
