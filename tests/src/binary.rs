@@ -1,6 +1,9 @@
 //! Paths of the binaries under test.
 
 use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use crate::{COMMAND_DEADLINE, CommandOutput};
 
 /// Returns the cargo profile directory of the running test or benchmark, such as `target/release`.
 ///
@@ -36,6 +39,12 @@ pub fn subject_binary() -> PathBuf {
 #[must_use]
 pub fn cairn_binary() -> PathBuf {
     std::env::var_os("CAIRN_PROGRAM").map_or_else(|| built_binary("cairn"), PathBuf::from)
+}
+
+/// Returns true if the `cairn` binary has the S3 gateway. Earlier releases and builds without the feature `s3` do not.
+#[must_use]
+pub fn has_gateway() -> bool {
+    CommandOutput::run(Command::new(cairn_binary()).args(["config", "reference", "s3"]), COMMAND_DEADLINE).succeeded()
 }
 
 fn built_binary(name: &str) -> PathBuf {

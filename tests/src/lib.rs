@@ -26,6 +26,7 @@ pub mod process;
 pub mod recording_client;
 pub mod resident_memory;
 pub mod response_log;
+pub mod s3_client;
 pub mod sample;
 pub mod scale;
 pub mod simulated_machines;

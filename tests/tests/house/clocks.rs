@@ -6,14 +6,17 @@ use crate::SourceTree;
 /// The forbidden call, split so that this file does not match it.
 const WALL_CLOCK: &str = concat!("SystemTime::", "now");
 
-/// Paths that may read the wall clock, for displayed times, file modification times and certificate dates.
-const ALLOWED_PATHS: [&str; 6] = [
+/// Paths that may read the wall clock, for displayed times, file modification times, certificates, signatures and
+/// comparisons with the times of `strace`.
+const ALLOWED_PATHS: [&str; 8] = [
     "fs/src/client/blobs/put_options.rs",
     "master/src/clock.rs",
     "fs/src/fuse/adapter.rs",
     "fs/src/filesystem/attributes.rs",
     "fs/src/cli/",
     "proto/src/security/authority.rs",
+    "tests/src/bench/comparison/s3/durability.rs",
+    "tests/src/s3_client/signature.rs",
 ];
 
 fn wall_clock_reads(tree: &SourceTree) -> Vec<String> {
