@@ -1,4 +1,4 @@
-//! The soak test: a black-box check of real daemons, kernel mounts and the command line under faults.
+//! The soak test: a black-box check of real daemons, kernel mounts, the command line and S3 under faults.
 //!
 //! Worker processes run operations and record a history. The main process injects faults. After the run, pure functions
 //! check the history against `fs/SEMANTICS.md`. `tests/DESIGN.md` describes the rules.
@@ -13,6 +13,7 @@ mod faults;
 mod file_group;
 mod final_checks;
 mod finding;
+mod gateway;
 mod history;
 mod operations;
 mod owned_tree;

@@ -79,7 +79,7 @@ pub(super) fn check_history(events: &[Event]) -> Verdict {
                 opened: span.end,
                 seen: Observation::Listed(is_listed),
             };
-            (is_listed || lifetime.overlaps(*span)).then(read)
+            (is_listed || (key.starts_with(&listing.prefix) && lifetime.overlaps(*span))).then(read)
         };
         let listed: Vec<Read> = listings.iter().filter_map(as_read).collect();
         let mut reads: Vec<&Read> = reads.into_iter().chain(&listed).collect();

@@ -1,4 +1,4 @@
-//! A client for mounts and the command line that records each result in the history.
+//! A client for mounts, the command line and the gateway that records each result in the history.
 
 use std::fs::{self, File};
 use std::io;
@@ -17,6 +17,7 @@ use super::content::{self, Content};
 use super::event::{
     Access, Change, ChangeKind, ErrorCode, Event, Failure, Listing, Observation, Outcome, Place, Read, View,
 };
+use super::gateway::{self, Connections, Gateway};
 use super::history::Recorder;
 use super::tree::TREE_PREFIX;
 use crate::binary::cairn_binary;
@@ -27,6 +28,8 @@ use crate::status::ListedKey;
 const COMMAND_TIMEOUT: Duration = Duration::from_mins(4);
 /// Size of the range of write ids that each process owns.
 const IDS_PER_PROCESS: usize = 10_000_000;
+/// The text that a flat mount shows for a slash in a key (S31).
+const ESCAPED_SLASH: &str = "%2F";
 pub(super) const EXIT_NOT_FOUND: i32 = 3;
 
 /// The result of a recorded call. Errors are already in the history, so the caller only needs to abort its operation.
@@ -38,6 +41,8 @@ pub(super) struct Environment {
     /// The directory that holds the mount points and the history files.
     pub(super) directory: PathBuf,
     pub(super) masters: String,
+    /// The file with the gateway's address and credentials, or `None` if the run has no gateway.
+    pub(super) s3_env: Option<PathBuf>,
     pub(super) clock: Clock,
 }
 
@@ -47,12 +52,20 @@ pub(super) struct Client {
     recorder: Arc<Recorder>,
     next_id: Arc<AtomicUsize>,
     view: View,
+    connections: Option<Arc<Connections>>,
 }
 
 impl Client {
     pub(super) fn new(environment: Environment, process: usize) -> Self {
         let recorder = Arc::new(Recorder::create(&environment.directory, process));
-        Self { environment, recorder, next_id: Arc::new(AtomicUsize::new(process * IDS_PER_PROCESS)), view: View::Flat }
+        let next_id = Arc::new(AtomicUsize::new(process * IDS_PER_PROCESS));
+        let connections = environment.s3_env.as_deref().map(|file| Arc::new(Connections::new(file)));
+        Self { environment, recorder, next_id, view: View::Flat, connections }
+    }
+
+    /// Returns the client for S3 requests, or `None` if the run has no gateway.
+    pub(super) fn gateway(&self) -> Option<Gateway> {
+        Some(Gateway::new(self.clone(), self.connections.clone()?))
     }
 
     /// Returns a client whose targets are on the mounts with directories.
@@ -82,7 +95,7 @@ impl Client {
     pub(super) fn target(&self, place: Place, key: &str, access: Access) -> Recorded<Target> {
         let opened = self.clock().now();
         let mut target = Target { client: self.clone(), place, key: key.to_owned(), access, opened, mount: None };
-        if place != Place::CommandLine {
+        if place.is_mount() {
             let name = self.view.mount_name(place);
             target.mount = Some(target.call("open the mount", || open_mount(&self.environment.directory, &name))?);
         }
@@ -99,18 +112,18 @@ impl Client {
         Ok(())
     }
 
-    /// Lists all keys except those of the trees, which have their own checker.
+    /// Lists all keys except those of the trees, which have their own checker, and the gateway's own.
     pub(super) fn list(&self, place: Place) -> Recorded<Vec<String>> {
         let target = self.target(place, "", Access::Read)?;
         let mut keys: Vec<String> = if place == Place::CommandLine {
             target.command(&["ls", "--json"], &[])?.json_lines::<ListedKey>().into_iter().map(|line| line.key).collect()
         } else {
-            let name = |entry: io::Result<fs::DirEntry>| Ok(entry?.file_name().to_string_lossy().into_owned());
+            let name =
+                |entry: io::Result<fs::DirEntry>| Ok(entry?.file_name().to_string_lossy().replace(ESCAPED_SLASH, "/"));
             target.call("readdir", || fs::read_dir(target.path())?.map(name).collect())?
         };
-        // A flat mount escapes the slash.
-        keys.retain(|key| !key.starts_with(TREE_PREFIX.trim_end_matches('/')));
-        self.record(&Event::Listing(Listing { place, span: self.clock().since(target.opened), keys: keys.clone() }));
+        keys.retain(|key| !key.starts_with(TREE_PREFIX) && !gateway::is_internal_key(key));
+        target.record_listing(&keys);
         Ok(keys)
     }
 
@@ -207,7 +220,7 @@ pub(super) fn ignore_errno<T>(errno: i32, result: io::Result<T>) -> io::Result<O
     }
 }
 
-/// A key accessed through one mount or the command line, for one operation or the lifetime of a handle.
+/// A key accessed through one place, for one operation or the lifetime of a handle.
 #[derive(Debug)]
 pub(super) struct Target {
     pub(super) client: Client,
@@ -221,7 +234,8 @@ pub(super) struct Target {
 impl Target {
     pub(super) fn path(&self) -> PathBuf {
         let mount = self.mount.as_ref().expect("only keys on mounts have paths");
-        format!("/proc/self/fd/{}/{}", mount.as_raw_fd(), self.key).into()
+        let name = if self.client.view == View::Flat { &self.key.replace('/', ESCAPED_SLASH) } else { &self.key };
+        format!("/proc/self/fd/{}/{name}", mount.as_raw_fd()).into()
     }
 
     pub(super) fn now(&self) -> Time {
@@ -247,7 +261,7 @@ impl Target {
         Err(self.record_failure(start, arguments[0], ErrorCode::Exit(code), finished.stderr.trim().to_owned()))
     }
 
-    fn record_failure(&self, start: Time, call: &str, code: ErrorCode, message: String) -> ErrorCode {
+    pub(super) fn record_failure(&self, start: Time, call: &str, code: ErrorCode, message: String) -> ErrorCode {
         let Self { place, opened, access, .. } = *self;
         let (key, span, call) = (self.key.clone(), self.client.clock().since(start), call.to_owned());
         self.client.record(&Event::Failure(Failure { key, place, span, opened, access, call, code, message }));
@@ -263,6 +277,12 @@ impl Target {
 
     pub(super) fn record_barrier(&self, start: Time) {
         self.client.record(&Event::Barrier { place: self.place, span: self.client.clock().since(start) });
+    }
+
+    /// Records the result of listing the keys that begin with the target's key.
+    pub(super) fn record_listing(&self, keys: &[String]) {
+        let (prefix, span) = (self.key.clone(), self.client.clock().since(self.opened));
+        self.client.record(&Event::Listing(Listing { place: self.place, span, prefix, keys: keys.to_vec() }));
     }
 
     /// Records the observation made by a single call.

@@ -5,6 +5,7 @@
 //! them.
 
 use std::fmt;
+use std::ops::Range;
 use std::sync::LazyLock;
 
 use serde::{Deserialize, Serialize};
@@ -135,6 +136,27 @@ impl Content {
         self.0.iter().map(|run| run.length).sum()
     }
 
+    /// Describes the bytes in `range`. Returns `None` if some are unlabelled, because those cannot be generated again.
+    pub(super) fn slice(&self, range: Range<usize>) -> Option<Self> {
+        let (mut bytes, mut position) = (Vec::new(), 0);
+        for run in &self.0 {
+            let [start, end] = [range.start, range.end].map(|bound| bound.saturating_sub(position).min(run.length));
+            position += run.length;
+            match run.source {
+                _ if start >= end => {}
+                Source::Write { id, offset } => {
+                    let skipped = start % LINE_BYTES;
+                    let offsets = (offset + start - skipped..offset + end).step_by(LINE_BYTES);
+                    let lines = offsets.map(|offset| line(id, offset)).collect::<Vec<_>>().concat();
+                    bytes.extend_from_slice(&lines[skipped..][..end - start]);
+                }
+                Source::Zeros => bytes.resize(bytes.len() + end - start, 0),
+                Source::Unlabelled { .. } => return None,
+            }
+        }
+        Some(Self::describe(&bytes))
+    }
+
     /// Returns true if these contents are a prefix of `other`. Ignores the last `HEADER_BYTES`, because a truncated
     /// header cannot be identified.
     pub(super) fn is_prefix_of(&self, other: &Self) -> bool {
@@ -172,6 +194,17 @@ mod tests {
         let bytes = [generate(7, 1024), generate(8, 515), vec![0; 9], generate(9, 2000)[1024..].to_vec()].concat();
         let text = Content::describe(&bytes).to_string();
         assert_eq!(text, "2524 bytes (w7[0..1024], w8[0..515], 9 zeros, w9[1024..2000])");
+    }
+
+    #[test]
+    fn slice_describes_the_bytes_of_any_range() {
+        let bytes = [generate(7, 1030), vec![0; 9], generate(9, 2000)[1024..].to_vec()].concat();
+        let whole = Content::describe(&bytes);
+        for start in (0..bytes.len()).step_by(103) {
+            for end in (start..bytes.len()).step_by(257).chain([bytes.len()]) {
+                assert_eq!(whole.slice(start..end), Some(Content::describe(&bytes[start..end])), "{start}..{end}");
+            }
+        }
     }
 
     #[test]

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::ops::Range;
 
 use nix::errno::Errno;
 use serde::{Deserialize, Serialize};
@@ -17,20 +18,32 @@ pub(super) enum Place {
     MountA,
     MountB,
     CommandLine,
+    Gateway,
 }
 
 impl Place {
     pub(super) const MOUNTS: [Self; 2] = [Self::MountA, Self::MountB];
-    pub(super) const ALL: [Self; 3] = [Self::MountA, Self::MountB, Self::CommandLine];
+    /// The places that reach every key. The gateway reaches only the keys in its bucket.
+    pub(super) const WITH_ALL_KEYS: [Self; 3] = [Self::MountA, Self::MountB, Self::CommandLine];
+    pub(super) const ALL: [Self; 4] = [Self::MountA, Self::MountB, Self::CommandLine, Self::Gateway];
+
+    /// Returns true for the places that have caches and write sessions.
+    pub(super) fn is_mount(self) -> bool {
+        matches!(self, Self::MountA | Self::MountB)
+    }
 
     pub(super) fn name(self) -> &'static str {
         match self {
             Self::MountA => "mount-a",
             Self::MountB => "mount-b",
             Self::CommandLine => "command-line",
+            Self::Gateway => "gateway",
         }
     }
 }
+
+/// A time for each place, indexed by [`Place`].
+pub(super) type PlaceTimes = [Time; Place::ALL.len()];
 
 /// The way in which a mount shows keys.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -129,9 +142,13 @@ impl Outcome {
     pub(super) fn of_commit<T>(result: &Result<T, ErrorCode>) -> Self {
         match result {
             Ok(_) => Self::Done,
-            Err(ErrorCode::Errno(libc::ETIMEDOUT | libc::ENOTCONN | libc::ECONNABORTED) | ErrorCode::Exit(1)) => {
-                Self::Unknown
-            }
+            Err(
+                ErrorCode::Errno(libc::ETIMEDOUT | libc::ENOTCONN | libc::ECONNABORTED)
+                | ErrorCode::Exit(1)
+                | ErrorCode::Status(500..)
+                | ErrorCode::BrokenConnection
+                | ErrorCode::InvalidResponse,
+            ) => Self::Unknown,
             Err(_) => Self::Failed,
         }
     }
@@ -156,11 +173,28 @@ pub(super) enum Observation {
     Length(Option<usize>),
     /// Whether a listing contained the key.
     Listed(bool),
+    /// The result of reading a range of an object that exists; `None` if the object ends before the range.
+    Range(Range<usize>, Option<Part>),
+}
+
+/// The response to a ranged read.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Part {
+    pub(super) object_length: usize,
+    pub(super) content: Content,
+}
+
+impl Part {
+    /// Returns true if this is the `range` of an object that consists of the first `object_length` bytes of `whole`.
+    pub(super) fn is_range_of(&self, range: &Range<usize>, whole: &Content) -> bool {
+        let returned = range.start..range.end.min(self.object_length);
+        self.object_length <= whole.length() && whole.slice(returned).as_ref() == Some(&self.content)
+    }
 }
 
 impl Observation {
     pub(super) fn exists(&self) -> bool {
-        matches!(self, Self::Content(Some(_)) | Self::Length(Some(_)) | Self::Listed(true))
+        matches!(self, Self::Content(Some(_)) | Self::Length(Some(_)) | Self::Listed(true) | Self::Range(..))
     }
 
     pub(super) fn matches(&self, version: Option<&Content>) -> bool {
@@ -168,6 +202,9 @@ impl Observation {
             Self::Content(content) => content.as_ref() == version,
             Self::Length(length) => *length == version.map(Content::length),
             Self::Listed(listed) => *listed == version.is_some(),
+            Self::Range(range, None) => version.is_some_and(|version| version.length() <= range.start),
+            Self::Range(range, Some(part)) => version
+                .is_some_and(|version| version.length() == part.object_length && part.is_range_of(range, version)),
         }
     }
 }
@@ -181,6 +218,10 @@ impl fmt::Display for Observation {
             Self::Length(None) => formatter.write_str("no file at lookup"),
             Self::Listed(true) => formatter.write_str("the key in a listing"),
             Self::Listed(false) => formatter.write_str("a listing without the key"),
+            Self::Range(range, None) => write!(formatter, "an object that ends before {}", range.start),
+            Self::Range(range, Some(Part { object_length, content })) => {
+                write!(formatter, "{content} as the range {range:?} of {object_length} bytes")
+            }
         }
     }
 }
@@ -189,6 +230,8 @@ impl fmt::Display for Observation {
 pub(super) struct Listing {
     pub(super) place: Place,
     pub(super) span: Span,
+    /// The listing covers only the keys that begin with this text.
+    pub(super) prefix: String,
     pub(super) keys: Vec<String>,
 }
 
@@ -201,7 +244,7 @@ pub(super) struct Lock {
     pub(super) exclusive: bool,
 }
 
-/// Simultaneous attempts on both mounts, of which exactly one must succeed.
+/// Simultaneous attempts, on both mounts or through the gateway, of which exactly one must succeed.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct Race {
     pub(super) key: String,
@@ -274,6 +317,13 @@ pub(super) enum ErrorCode {
     Errno(i32),
     /// The exit code of a command, or -1 if it was killed by a signal.
     Exit(i32),
+    /// The HTTP status of the gateway's response.
+    Status(u16),
+    /// The gateway accepted no connection, so the request was not sent.
+    NoConnection,
+    BrokenConnection,
+    /// The gateway's response violates the protocol.
+    InvalidResponse,
 }
 
 impl fmt::Display for ErrorCode {
@@ -281,6 +331,10 @@ impl fmt::Display for ErrorCode {
         match self {
             Self::Errno(errno) => write!(formatter, "{:?}", Errno::from_raw(*errno)),
             Self::Exit(code) => write!(formatter, "exit code {code}"),
+            Self::Status(status) => write!(formatter, "status {status}"),
+            Self::NoConnection => formatter.write_str("no connection"),
+            Self::BrokenConnection => formatter.write_str("a broken connection"),
+            Self::InvalidResponse => formatter.write_str("an invalid response"),
         }
     }
 }
@@ -291,7 +345,7 @@ pub(super) enum Access {
     Write,
 }
 
-/// A system call or command that returned an error.
+/// A system call, command or S3 request that returned an error.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct Failure {
     pub(super) key: String,

@@ -25,13 +25,15 @@ pub(super) enum FaultKind {
     KillMount,
     StopMount,
     RestartMount,
+    KillGateway,
+    RestartGateway,
     /// The machine's scheduler or disk made no progress for seconds. This fault is only observed, never injected.
     MachineStall,
 }
 
 /// The possible durations of each injected fault kind, in seconds. In a dev cluster, a session expires after 10 s and
 /// repair begins after 15 s. The longest client timeout is 30 s.
-const DURATIONS: [(FaultKind, &[u64]); 16] = [
+const DURATIONS: [(FaultKind, &[u64]); 18] = [
     (FaultKind::KillNode, &[1, 8, 25]),
     (FaultKind::StopNode, &[2, 8, 25]),
     (FaultKind::KillTwoNodes, &[6]),
@@ -48,11 +50,17 @@ const DURATIONS: [(FaultKind, &[u64]); 16] = [
     (FaultKind::KillMount, &[1]),
     (FaultKind::StopMount, &[15, 35]),
     (FaultKind::RestartMount, &[0]),
+    (FaultKind::KillGateway, &[1, 6]),
+    (FaultKind::RestartGateway, &[0]),
 ];
 
 impl FaultKind {
     pub(super) fn injected() -> impl Iterator<Item = Self> {
         DURATIONS.iter().map(|(kind, _)| *kind)
+    }
+
+    pub(super) fn affects_gateway(self) -> bool {
+        matches!(self, Self::KillGateway | Self::RestartGateway)
     }
 
     pub(super) fn name(self) -> &'static str {
@@ -73,6 +81,8 @@ impl FaultKind {
             Self::KillMount => "kill-mount",
             Self::StopMount => "stop-mount",
             Self::RestartMount => "restart-mount",
+            Self::KillGateway => "kill-gateway",
+            Self::RestartGateway => "restart-gateway",
             Self::MachineStall => "machine-stall",
         }
     }

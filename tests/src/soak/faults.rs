@@ -14,7 +14,7 @@ use serde::Deserialize;
 
 use super::event::Place;
 use super::fault_plan::{FaultKind, PlannedFault};
-use super::testbed::{RECOVERY_TIMEOUT, Testbed, await_recovery};
+use super::testbed::{GATEWAY, RECOVERY_TIMEOUT, Testbed, await_recovery};
 use super::worker::ROW_BYTES;
 use crate::status::{ClusterStatus, ListedNode};
 use crate::wait;
@@ -50,7 +50,12 @@ impl Injection {
             FaultKind::LoseMajority => (0, 2),
             FaultKind::RestartMasters => (0, masters.len()),
             FaultKind::KillNodeAndMaster => (1, 1),
-            FaultKind::KillMount | FaultKind::StopMount | FaultKind::RestartMount | FaultKind::MachineStall => (0, 0),
+            FaultKind::KillMount
+            | FaultKind::StopMount
+            | FaultKind::RestartMount
+            | FaultKind::KillGateway
+            | FaultKind::RestartGateway
+            | FaultKind::MachineStall => (0, 0),
         };
         nodes.shuffle(&mut random);
         masters.shuffle(&mut random);
@@ -60,7 +65,8 @@ impl Injection {
         }
         nodes.truncate(node_count);
         masters.truncate(master_count);
-        let mount = (node_count + master_count == 0).then(|| Place::MOUNTS[random.random_range(0..2)]);
+        let mount = (node_count + master_count == 0 && !kind.affects_gateway())
+            .then(|| Place::MOUNTS[random.random_range(0..2)]);
         if kind == FaultKind::KillTwoNodes {
             await_full_redundancy(testbed);
         }
@@ -72,7 +78,7 @@ impl Injection {
     }
 
     fn daemons(&self) -> Vec<String> {
-        [&self.nodes[..], &self.masters].concat()
+        if self.kind.affects_gateway() { vec![GATEWAY.to_owned()] } else { [&self.nodes[..], &self.masters].concat() }
     }
 
     pub(super) fn run(mut self, testbed: &mut Testbed) {
@@ -81,7 +87,9 @@ impl Injection {
             (_, Some(mount)) => self.disturb_mount(testbed, mount),
             (FaultKind::StopNode | FaultKind::StopMaster, _) => stop(testbed, &daemons, self.duration),
             (FaultKind::LoseMajority, _) if self.random.random() => stop(testbed, &daemons, self.duration),
-            (FaultKind::RestartNodes | FaultKind::RestartMasters, _) => restart_in_turn(testbed, &daemons),
+            (FaultKind::RestartNodes | FaultKind::RestartMasters | FaultKind::RestartGateway, _) => {
+                restart_in_turn(testbed, &daemons);
+            }
             (FaultKind::WipeNode, _) => wipe(testbed, &daemons[0]),
             (FaultKind::DrainNode, _) => drain(testbed, &daemons[0], self.duration),
             (FaultKind::FlipBytes, _) => flip_bytes(testbed, &daemons[0], &mut self.random),

@@ -9,6 +9,7 @@ use super::checker::CATCH_UP_LIMIT;
 use super::client::{Client, Recorded};
 use super::event::{Access, Place};
 use super::finding::{Finding, FindingKind};
+use super::gateway::MAX_PAGE_KEYS;
 use super::reader;
 use super::testbed::{RECOVERY_TIMEOUT, Testbed, poll};
 use super::tree::split;
@@ -86,6 +87,7 @@ fn sync_directories(client: &Client) {
 fn read_everything(client: &Client) -> Recorded {
     sync_directories(client);
     let catch_up_deadline = client.clock().now() + CATCH_UP_LIMIT;
+    let _: Recorded = read_objects(client);
     for place in [Place::CommandLine, Place::MountA, Place::MountB] {
         for key in client.list(place)? {
             let _: Recorded = reader::read(client, place, &key);
@@ -96,19 +98,28 @@ fn read_everything(client: &Client) -> Recorded {
     Ok(())
 }
 
+fn read_objects(client: &Client) -> Recorded {
+    let Some(gateway) = client.gateway() else { return Ok(()) };
+    for key in gateway.list(MAX_PAGE_KEYS)? {
+        let _: Recorded = gateway.get(&key);
+    }
+    Ok(())
+}
+
 fn delete_everything(client: &Client) -> Recorded {
-    for (key, place) in client.list(Place::CommandLine)?.iter().zip(Place::ALL.into_iter().cycle()) {
+    for (key, place) in client.list(Place::CommandLine)?.iter().zip(Place::WITH_ALL_KEYS.into_iter().cycle()) {
         let _: Recorded = client.delete(place, key, false);
     }
     sync_directories(client);
-    client.list(Place::CommandLine).map(drop)
+    client.list(Place::CommandLine)?;
+    client.gateway().map_or(Ok(()), |gateway| gateway.delete_bucket())
 }
 
 /// Observes all trees once the mounts must show their final states, and returns their roots.
 fn observe_trees(client: &Client) -> BTreeSet<String> {
     let trees = TreeClient::new(client, String::new());
     wait::pause(CATCH_UP_LIMIT);
-    let paths = Place::ALL.into_iter().flat_map(|place| trees.observe(place)).flatten();
+    let paths = Place::WITH_ALL_KEYS.into_iter().flat_map(|place| trees.observe(place)).flatten();
     paths.filter(|path| split(path).0.is_empty()).collect()
 }
 

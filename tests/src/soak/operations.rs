@@ -6,12 +6,15 @@
 
 mod locks;
 mod long_lived;
+mod objects;
 mod past_states;
+
 mod private;
 mod races;
 mod readers;
 mod shared;
 mod trees;
+mod uploads;
 
 use std::thread;
 
@@ -33,6 +36,10 @@ const fn on_one_mount(name: &'static str, weight: u32, run: fn(&mut Worker) -> R
 
 const fn on_both_mounts(name: &'static str, weight: u32, run: fn(&mut Worker) -> Recorded) -> Operation {
     Operation { name, weight, needs_both_mounts: true, run }
+}
+
+const fn through_gateway(name: &'static str, weight: u32, run: fn(&mut Worker) -> Recorded) -> Operation {
+    on_one_mount(name, weight, run)
 }
 
 const RECORD_STATE: Operation = on_one_mount("record-state", 8, past_states::record);
@@ -58,6 +65,7 @@ pub(super) const OPERATIONS: &[Operation] = &[
     on_one_mount("shared-rename", 3, shared::rename_over),
     on_one_mount("shared-delete", 1, shared::delete),
     on_one_mount("shared-read", 6, shared::read),
+    on_one_mount("object-read", 5, objects::read_on_mount),
     on_one_mount("log-append", 8, shared::append_to_log),
     on_one_mount("log-read", 4, shared::read_log),
     on_one_mount("flock", 5, locks::flock),
@@ -91,8 +99,24 @@ pub(super) const TREE_OPERATIONS: &[Operation] = &[
     on_both_mounts("tree-observe", 4, trees::observe_finished),
 ];
 
+/// The operations of the S3 workers. A worker begins by running each once.
+pub(super) const S3_OPERATIONS: &[Operation] = &[
+    through_gateway("s3-shared-put", 8, objects::overwrite_shared),
+    through_gateway("s3-put", 6, objects::overwrite),
+    through_gateway("s3-copy", 4, objects::copy),
+    through_gateway("s3-multipart", 1, uploads::upload_large_object),
+    through_gateway("s3-create-race", 2, uploads::race_to_create),
+    through_gateway("s3-replace-race", 2, uploads::race_to_replace),
+    through_gateway("s3-shared-get", 12, objects::read_shared),
+    through_gateway("s3-list", 3, objects::list),
+    through_gateway("s3-abort", 1, uploads::abort),
+    through_gateway("s3-delete", 2, objects::delete),
+    through_gateway("s3-shared-delete", 1, objects::delete_shared),
+];
+
 /// Creates the keys that operations expect to exist.
 pub(super) fn prepare(client: &Client) -> Recorded {
+    client.gateway().map_or(Ok(()), |gateway| gateway.create_bucket())?;
     shared::prepare(client)?;
     locks::prepare(client)
 }

@@ -3,6 +3,7 @@
 use super::client::{Client, Recorded};
 use super::event::{Access, ChangeKind, Outcome, Place};
 use super::file_group::{FileGroup, GroupFile};
+use super::gateway::{Gateway, object_key};
 use super::owned_tree::OwnedTree;
 use super::point::Point;
 use super::reader;
@@ -45,12 +46,40 @@ pub(super) fn plant(client: &Client) -> Recorded {
 
     plant_wrong_past_states(client)?;
     plant_split_rename(client)?;
+    client.gateway().map_or(Ok(()), |gateway| plant_wrong_objects(client, &gateway))?;
 
     write("planted-loss")?;
     client.run(&["rm", "planted-loss"]).expect_success();
     reader::read(client, Place::CommandLine, "planted-loss")?;
     // The file is missing, so the rename fails although no fault is active.
     client.rename(Place::CommandLine, "planted-loss", "planted-target", &[], false).map(drop)
+}
+
+/// Makes the gateway return a replaced version, a mix of two versions, a wrong range, and no object at all.
+fn plant_wrong_objects(client: &Client, gateway: &Gateway) -> Recorded {
+    let [stale, mix, range, loss] =
+        ["stale", "mix", "range", "loss"].map(|name| object_key(&format!("planted-{name}")));
+    let put = |key: &str| {
+        let bytes = client.new_bytes(2 * CELL_BYTES);
+        gateway.put(key, &bytes).map(|_| bytes)
+    };
+
+    let old = put(&stale)?;
+    put(&stale)?;
+    tamper(client, &stale, &old);
+
+    let (old, new) = (put(&mix)?, put(&mix)?);
+    tamper(client, &mix, &[&old[..CELL_BYTES], &new[CELL_BYTES..]].concat());
+
+    // Only the ranged read sees the swapped halves.
+    let bytes = put(&range)?;
+    tamper(client, &range, &[&bytes[CELL_BYTES..], &bytes[..CELL_BYTES]].concat());
+    gateway.get_range(&range, 100..1000)?;
+    tamper(client, &range, &bytes);
+
+    put(&loss)?;
+    client.run(&["rm", &loss]).expect_success();
+    gateway.get(&loss)
 }
 
 /// Moves only one of the two files of a directory whose rename has an unknown outcome.

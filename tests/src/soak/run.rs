@@ -18,7 +18,7 @@ use super::finding::{Finding, FindingKind};
 use super::report::Report;
 use super::slow_links::SlowLinks;
 use super::testbed::{self, RECOVERY_TIMEOUT, Testbed};
-use super::worker::WORKERS;
+use super::worker::{S3_WORKERS, WORKERS};
 use super::worker_process::WorkerConfiguration;
 use super::{final_checks, history, operations, planted_bugs, stalls};
 use crate::binary::{cairn_binary, profile_directory};
@@ -94,12 +94,18 @@ fn clean_up_on_signal(directory: PathBuf) {
 fn run_in(directory: &Path, options: &SoakOptions, mut kinds: Vec<FaultKind>, links: Option<SlowLinks>) -> Report {
     kinds.retain(|kind| *kind != FaultKind::SlowLinks || links.is_some());
     let mut testbed = Testbed::start(directory, options.duration, links);
+    let s3_env = testbed.s3_env.clone();
+    kinds.retain(|kind| !kind.affects_gateway() || s3_env.is_some());
+    let worker_count = if s3_env.is_some() { WORKERS + S3_WORKERS } else { WORKERS };
     // Record the start time, because the daemons' logs use wall clock time.
     let date = CommandOutput::run(Command::new("date").args(["-u", "+%FT%T.%3NZ"]), COMMAND_DEADLINE).text();
-    let title =
+    let mut title =
         format!("seed {}, binary {}, started at {} (time 0)", options.seed, cairn_binary().display(), date.trim());
+    if s3_env.is_none() {
+        title.push_str("\nno S3 workers and no gateway faults: this binary has no S3 gateway");
+    }
     let masters = testbed.cluster.masters().to_owned();
-    let environment = Environment { directory: directory.to_owned(), masters, clock: Clock::start() };
+    let environment = Environment { directory: directory.to_owned(), masters, s3_env, clock: Clock::start() };
     let client = Client::new(environment.clone(), 0);
     let (mut findings, stop) = (Vec::new(), AtomicBool::new(false));
     thread::scope(|scope| {
@@ -111,7 +117,7 @@ fn run_in(directory: &Path, options: &SoakOptions, mut kinds: Vec<FaultKind>, li
             let _: Recorded = planted_bugs::plant(&client);
         }
         let workers: Vec<Child> =
-            (1..=WORKERS).map(|number| start_worker(&environment, number, options.seed)).collect();
+            (1..=worker_count).map(|number| start_worker(&environment, number, options.seed)).collect();
         let end = client.clock().now() + options.duration;
         let recovery = inject_faults(&mut testbed, &client, options.seed, &kinds, end);
         findings.extend(recovery.err());
@@ -133,7 +139,7 @@ fn run_in(directory: &Path, options: &SoakOptions, mut kinds: Vec<FaultKind>, li
         ));
     }
     drop(testbed);
-    let events: Vec<Event> = (0..=WORKERS).flat_map(|process| history::load(directory, process)).collect();
+    let events: Vec<Event> = (0..=worker_count).flat_map(|process| history::load(directory, process)).collect();
     Report::new(title, &events, findings, directory.to_owned())
 }
 

@@ -9,11 +9,14 @@ use serde::de::DeserializeOwned;
 use super::event::{Place, View};
 use super::slow_links::SlowLinks;
 use super::tree::TREE_PREFIX;
+use crate::binary::has_gateway;
 use crate::watchdog::named_processes_of;
 use crate::{ClusterOptions, CommandOutput, DevCluster, Mount, Process, fuse, wait};
 
 /// Number of nodes: one more than layout 4+2 needs, so that a node can be drained or replaced.
 const NODES: usize = 7;
+/// The name of the gateway in `cairn dev`.
+pub(super) const GATEWAY: &str = "s3";
 /// Timeout for each recovery step. A step takes seconds on an idle machine.
 pub(super) const RECOVERY_TIMEOUT: Duration = Duration::from_mins(3);
 /// Pause between polls, each of which runs a command.
@@ -24,13 +27,18 @@ pub(super) struct Testbed {
     mounts: [Vec<Mount>; 2],
     pub(super) cluster: DevCluster,
     pub(super) links: Option<SlowLinks>,
+    /// The file with the gateway's address and credentials, or `None` if the binary has no gateway.
+    pub(super) s3_env: Option<PathBuf>,
     directory: PathBuf,
 }
 
 impl Testbed {
     pub(super) fn start(directory: &Path, duration: Duration, links: Option<SlowLinks>) -> Self {
-        let cluster = DevCluster::start_in(directory, ClusterOptions::default().nodes(NODES).extend_lifetime(duration));
-        let mut testbed = Self { mounts: [Vec::new(), Vec::new()], cluster, links, directory: directory.to_owned() };
+        let (options, has_gateway) = (ClusterOptions::default().nodes(NODES).extend_lifetime(duration), has_gateway());
+        let cluster = DevCluster::start_in(directory, if has_gateway { options.s3() } else { options });
+        let s3_env = has_gateway.then(|| cluster.dir().join("s3.env"));
+        let mut testbed =
+            Self { mounts: [Vec::new(), Vec::new()], cluster, links, s3_env, directory: directory.to_owned() };
         for mount in Place::MOUNTS {
             testbed.remount(mount);
         }
@@ -59,6 +67,7 @@ impl Testbed {
     pub(super) fn exited_daemons(&self) -> Vec<String> {
         let running = named_processes_of(&self.cluster.dir());
         let mut names = [self.cluster.master_names(), self.cluster.node_names()].concat();
+        names.extend(self.s3_env.is_some().then(|| GATEWAY.to_owned()));
         names.retain(|name| !running.iter().any(|(other, _)| other == name));
         for mount in Place::MOUNTS {
             let processes = View::ALL.into_iter().zip(self.mount_processes(mount));
@@ -67,7 +76,7 @@ impl Testbed {
         names
     }
 
-    /// Starts a master or node. Retries, because `cairn dev start` times out after 30 s.
+    /// Starts a master, a node or the gateway. Retries, because `cairn dev start` times out after 30 s.
     pub(super) fn start_daemon(&self, name: &str) {
         retry(|| self.cluster.dev_start(name));
     }

@@ -10,8 +10,10 @@ use super::worker_state::State;
 use super::{reader, writer};
 
 pub(super) const WORKERS_PER_MOUNT: usize = 3;
-/// Number of workers. Each mount has one more, which works on trees.
+/// Number of workers on the mounts. Each mount has one more, which works on trees.
 pub(super) const WORKERS: usize = 2 * (WORKERS_PER_MOUNT + 1);
+/// Number of further workers, which send S3 requests if the run has a gateway.
+pub(super) const S3_WORKERS: usize = 2;
 
 /// The largest file that the masters store inline.
 pub(super) const INLINE_BYTES: usize = 4 << 10;
@@ -21,7 +23,7 @@ pub(super) const ROW_BYTES: usize = 4 * CELL_BYTES;
 pub(super) struct Worker {
     pub(super) client: Client,
     pub(super) random: StdRng,
-    /// The mount through which this worker changes its own files.
+    /// The mount or the gateway through which this worker changes its own files.
     pub(super) home: Place,
     pub(super) other_mount: Place,
     /// The worker's index among the workers of its mount.

@@ -11,8 +11,8 @@ use serde::{Deserialize, Serialize};
 
 use super::client::{Client, Environment, Recorded};
 use super::event::{Event, Place};
-use super::operations::{FIRST_OPERATIONS, OPERATIONS, TREE_OPERATIONS};
-use super::worker::Worker;
+use super::operations::{FIRST_OPERATIONS, OPERATIONS, S3_OPERATIONS, TREE_OPERATIONS};
+use super::worker::{WORKERS, Worker};
 use super::worker_state::State;
 use crate::wait;
 
@@ -22,7 +22,7 @@ const PAUSE_MILLIS: std::ops::Range<u64> = 100..500;
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct WorkerConfiguration {
     pub(super) environment: Environment,
-    /// The worker number, from 1 to `WORKERS`. The main process has number 0.
+    /// The worker number, from 1 to `WORKERS + S3_WORKERS`. The main process has number 0.
     pub(super) number: usize,
     pub(super) seed: u64,
 }
@@ -35,13 +35,18 @@ pub fn run_worker(configuration: &str) {
     let mut worker = Worker {
         client: Client::new(environment, number),
         random: StdRng::seed_from_u64(seed.wrapping_mul(1000).wrapping_add(number as u64)),
-        home: Place::MOUNTS[number % 2],
+        home: if number > WORKERS { Place::Gateway } else { Place::MOUNTS[number % 2] },
         other_mount: Place::MOUNTS[1 - number % 2],
         slot: (number - 1) / 2,
         state: State::default(),
     };
-    let (first_operations, operations) =
-        if worker.works_on_trees() { (TREE_OPERATIONS, TREE_OPERATIONS) } else { (FIRST_OPERATIONS, OPERATIONS) };
+    let (first_operations, operations) = if worker.home == Place::Gateway {
+        (S3_OPERATIONS, S3_OPERATIONS)
+    } else if worker.works_on_trees() {
+        (TREE_OPERATIONS, TREE_OPERATIONS)
+    } else {
+        (FIRST_OPERATIONS, OPERATIONS)
+    };
     let operations: Vec<_> =
         operations.iter().filter(|operation| worker.uses_both_mounts() || !operation.needs_both_mounts).collect();
     let mut first_operations = first_operations.iter();

@@ -11,7 +11,7 @@ use super::writer::Writer;
 /// The state that a worker keeps between operations.
 #[derive(Default)]
 pub(super) struct State {
-    /// Private files that are changed in place.
+    /// Private files that are changed in place, or the private objects of an S3 worker.
     pub(super) edited: Vec<PrivateFile>,
     /// Private files that are renamed. They are never appended to, since a reader of the old name would follow.
     pub(super) renamed: Vec<PrivateFile>,

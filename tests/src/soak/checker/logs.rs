@@ -7,7 +7,7 @@ use super::timeline::Timeline;
 use super::{Verdict, read_finding};
 use crate::soak::clock::Time;
 use crate::soak::content::{Content, Run, Source};
-use crate::soak::event::{Change, ChangeKind, Observation, Outcome, Place, Read};
+use crate::soak::event::{Change, ChangeKind, Observation, Outcome, Place, PlaceTimes, Read};
 use crate::soak::finding::{Finding, FindingKind};
 
 /// The records that one handle appended.
@@ -17,7 +17,7 @@ struct Batch<'a> {
     /// Whether another handle of the write session, or a shutdown, may have committed part of the batch.
     may_be_split: bool,
     /// The time from which each [`Place`] must return the batch.
-    visible_by: [Time; 3],
+    visible_by: PlaceTimes,
     /// The time until which readers on the batch's mount may see it uncommitted.
     uncommitted_until: Time,
 }

@@ -1,5 +1,7 @@
 //! Tests of the checker on small single-key histories. Times are in seconds.
 
+mod gateway;
+
 use std::time::Duration;
 
 use super::check_history;
@@ -156,6 +158,7 @@ fn log_records_appear_once_and_commits_are_contiguous() {
 fn a_listing_has_exactly_the_existing_keys_in_order() {
     let listing = |keys: &[&str]| {
         [Event::Listing(Listing {
+            prefix: String::new(),
             place: MountB,
             span: span((30, 31)),
             keys: keys.iter().map(|key| (*key).to_owned()).collect(),

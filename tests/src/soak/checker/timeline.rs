@@ -41,7 +41,7 @@ impl<'a> Timeline<'a> {
 
     /// Returns the time by which `place` has caught up with everything that happened until `time`.
     pub(super) fn catch_up_deadline(&self, place: Place, time: Time) -> Time {
-        if place == Place::CommandLine {
+        if !place.is_mount() {
             return time;
         }
         let mut limit = time + CATCH_UP_LIMIT;
@@ -95,7 +95,7 @@ impl<'a> Timeline<'a> {
         // Every handle of a failed write session returns its error (S21).
         let shares_session = |writer: &&Failure| {
             (writer.place, writer.code, &writer.key) == (failure.place, failure.code, &failure.key)
-                && failure.place != Place::CommandLine
+                && failure.place.is_mount()
                 && writer.in_use().overlaps(failure.in_use())
         };
         direct(failure).or_else(|| self.write_failures.iter().copied().filter(shares_session).find_map(direct))
@@ -121,10 +121,16 @@ fn permits_failure(fault: &Fault, failure: &Failure) -> bool {
     let is_target = fault.target == failure.place.name();
     let during_call = fault.span.with_end(fault.span.end + OUTAGE_GRACE_PERIOD).overlaps(failure.span);
     let while_open = fault.span.overlaps(failure.in_use());
-    let timed_out =
-        matches!(failure.code, ErrorCode::Errno(libc::ETIMEDOUT | libc::EHOSTUNREACH) | ErrorCode::Exit(1 | 5 | 6));
-    let lacks_chunks = matches!(failure.code, ErrorCode::Errno(libc::EIO | libc::ESTALE));
+    let timed_out = matches!(
+        failure.code,
+        ErrorCode::Errno(libc::ETIMEDOUT | libc::EHOSTUNREACH) | ErrorCode::Exit(1 | 5 | 6) | ErrorCode::Status(503)
+    );
+    // Once the gateway has sent a status, it can report an error only by closing the connection.
+    let lacks_chunks = matches!(failure.code, ErrorCode::Errno(libc::EIO | libc::ESTALE))
+        || (failure.code, failure.access) == (ErrorCode::BrokenConnection, Access::Read);
+    let lost_gateway = matches!(failure.code, ErrorCode::NoConnection | ErrorCode::BrokenConnection);
     match fault.kind {
+        FaultKind::KillGateway | FaultKind::RestartGateway => lost_gateway && while_open,
         FaultKind::KillMount | FaultKind::RestartMount => is_target && while_open,
         FaultKind::LoseMajority | FaultKind::MachineStall => during_call && (timed_out || lacks_chunks),
         // Writes tolerate the loss of M - 1 nodes, and reads the loss of M.

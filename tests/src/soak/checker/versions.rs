@@ -6,7 +6,7 @@ use super::timeline::Timeline;
 use super::{Verdict, read_finding};
 use crate::soak::clock::{Span, Time};
 use crate::soak::content::Content;
-use crate::soak::event::{Change, ChangeKind, Observation, Outcome, Place, Read};
+use crate::soak::event::{Change, ChangeKind, Observation, Outcome, Place, PlaceTimes, Read};
 use crate::soak::finding::{Finding, FindingKind};
 
 /// Maximum number of permitted versions printed in a finding.
@@ -18,11 +18,11 @@ struct Version<'a> {
     /// The latest time at which the change can take effect.
     applied_by: Time,
     /// The time from which each place must not return older versions.
-    visible_by: [Time; 3],
+    visible_by: PlaceTimes,
     /// The time at which each place first returned this version. It must not return an older one afterwards.
-    first_read: [Time; 3],
+    first_read: PlaceTimes,
     /// The time until which the change may affect open handles at each place.
-    active_until: [Time; 3],
+    active_until: PlaceTimes,
     /// The interval from the start of the change until its write session has definitely ended.
     session: Span,
     /// Whether the mount may have committed a partly written file during shutdown (S43).
@@ -51,8 +51,8 @@ impl<'a> Version<'a> {
         Self {
             change,
             applied_by: durable_by.unwrap_or(Time::NEVER),
-            visible_by: if is_certain { active_until } else { [Time::NEVER; 3] },
-            first_read: [Time::NEVER; 3],
+            visible_by: if is_certain { active_until } else { [Time::NEVER; Place::ALL.len()] },
+            first_read: [Time::NEVER; Place::ALL.len()],
             active_until,
             session,
             may_be_partial,
@@ -70,7 +70,7 @@ impl<'a> Version<'a> {
     }
 
     fn is_local_to(&self, read: &Read) -> bool {
-        self.change.place == read.place && read.place != Place::CommandLine
+        self.change.place == read.place && read.place.is_mount()
     }
 
     fn can_produce(&self, seen: &Observation) -> bool {
@@ -81,6 +81,9 @@ impl<'a> Version<'a> {
         match (seen, &self.change.content) {
             (Observation::Content(Some(part)), Some(whole)) => part.is_prefix_of(whole),
             (Observation::Length(Some(length)), Some(whole)) => *length <= whole.length(),
+            (Observation::Range(range, part), Some(whole)) => {
+                part.as_ref().is_none_or(|part| part.is_range_of(range, whole))
+            }
             _ => false,
         }
     }
@@ -97,7 +100,7 @@ pub(super) fn check(changes: &[&Change], reads: &[&Read], timeline: &Timeline, v
         outcome: Outcome::Done,
     };
     let mut versions: Vec<Version> = changes.iter().map(|change| Version::new(change, timeline)).collect();
-    versions.push(Version { active_until: [Time::START; 3], ..Version::new(&initial, timeline) });
+    versions.push(Version { active_until: [Time::START; Place::ALL.len()], ..Version::new(&initial, timeline) });
     versions.sort_by_key(|version| version.change.span.start);
     for read in reads {
         let begun = &versions[..versions.partition_point(|version| version.change.span.start <= read.span.end)];
@@ -126,7 +129,7 @@ pub(super) fn check(changes: &[&Change], reads: &[&Read], timeline: &Timeline, v
 /// Returns the indexes of the versions that the read may return.
 fn permitted(versions: &[Version], read: &Read) -> Vec<usize> {
     // For each place, the start of its latest change that the read must see.
-    let mut latest = [Time::START; 3];
+    let mut latest = [Time::START; Place::ALL.len()];
     for version in versions.iter().filter(|version| version.is_visible_to(read)) {
         latest[version.change.place as usize] = version.change.span.start;
     }
@@ -161,7 +164,7 @@ fn follows_local_append(versions: &[Version], permitted: &[usize], read: &Read) 
 
 /// Returns true if the read may see the file as it currently is (S7, S9), and the file was changing.
 fn may_see_changes(versions: &[Version], permitted: &[usize], read: &Read) -> bool {
-    if read.place == Place::CommandLine || !read.seen.exists() {
+    if !read.place.is_mount() || !read.seen.exists() {
         return false;
     }
     let active = || versions.iter().filter(|version| version.is_active_during(read));
@@ -180,7 +183,7 @@ fn finding(versions: &[Version], permitted: &[usize], read: &Read) -> Finding {
     let partial = versions.iter().rfind(|version| version.begins_with(&read.seen));
     let (kind, origin) = match (&read.seen, exact.or(partial)) {
         (Observation::Listed(_), _) => (FindingKind::WrongListing, None),
-        (Observation::Length(Some(_)), _) => (FindingKind::WrongLength, exact),
+        (Observation::Length(Some(_)) | Observation::Range(_, None), _) => (FindingKind::WrongLength, exact),
         (Observation::Content(None) | Observation::Length(None), _) => (FindingKind::LostWrite, None),
         (_, None) => (FindingKind::MixedRead, None),
         (_, Some(origin)) if origin.change.outcome == Outcome::Failed => {

@@ -3,6 +3,7 @@
 use std::process::Command;
 use std::time::Duration;
 
+use cairn_tests::binary::has_gateway;
 use cairn_tests::{CommandOutput, Machine, fuse};
 
 /// Longer than the soak test's own limits, so that it reports a hang itself.
@@ -12,6 +13,11 @@ fn soak(arguments: &[&str]) -> CommandOutput {
     let finished = CommandOutput::run(Command::new(env!("CARGO_BIN_EXE_cairn-soak")).args(arguments), DEADLINE);
     println!("{}", finished.text());
     finished
+}
+
+/// Returns true unless `CAIRN_PROGRAM` selects a binary without the gateway.
+fn expects_s3_workers() -> bool {
+    std::env::var_os("CAIRN_PROGRAM").is_none() || has_gateway()
 }
 
 #[test]
@@ -25,6 +31,7 @@ fn one_minute_soak_has_no_findings() {
     // The line names only the kinds that occurred.
     let compared = report.lines().find(|line| line.starts_with("states compared:")).unwrap();
     assert!(["time", "snapshot", "undelete", " tree"].iter().all(|kind| compared.contains(kind)), "{compared}");
+    assert!(report.contains(if expects_s3_workers() { "s3-multipart" } else { "no S3 workers" }));
 }
 
 #[test]
@@ -51,6 +58,15 @@ fn planted_faults_are_found() {
     ] {
         assert!(report.contains(&format!("FINDING {finding}")), "{finding} is missing");
     }
-    assert!(report.lines().filter(|line| line.starts_with("FINDING")).all(|line| line.contains(": planted-")));
+    for finding in [
+        "StaleRead: soak/planted-stale",
+        "MixedRead: soak/planted-mix",
+        "MixedRead: soak/planted-range",
+        "LostWrite: soak/planted-loss",
+        "WrongListing: soak/planted-loss",
+    ] {
+        assert_eq!(report.contains(&format!("FINDING {finding} on gateway")), expects_s3_workers(), "{finding}");
+    }
+    assert!(report.lines().filter(|line| line.starts_with("FINDING")).all(|line| line.contains("planted-")));
     std::fs::remove_dir_all(directory).unwrap();
 }
