@@ -1,4 +1,4 @@
-//! Benchmarks of mounts, the key-value service, repair, heartbeats, the history, and large numbers of keys and tables.
+//! Benchmarks of mounts, S3, the key-value service, repair, heartbeats, the history, and many keys and tables.
 
 mod comparison;
 mod cpu_time;
@@ -18,6 +18,7 @@ pub use comparison::{
     ComparisonOptions, Machine, Report, ResourceUsage, Row, RowResult, RowResults, Unit, WorkloadSize,
 };
 pub use comparison::{RoundError, Suite, SyncProof, SyncProofs, System, SystemError, Verdict};
+pub use comparison::{S3Measurement, S3Options, S3Report, S3Row, S3System, compare_s3};
 pub use comparison::{clean_up_when_stdin_closes, compare, run_in_directory};
 pub use heartbeats::{HeartbeatsError, HeartbeatsOptions, HeartbeatsReport, HeartbeatsResult};
 pub use heartbeats::{SimulationError, measure_heartbeats, simulate_nodes};

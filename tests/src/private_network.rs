@@ -1,8 +1,11 @@
 //! A private network namespace, for clusters that use fixed ports.
 
+use std::fs::File;
+use std::os::fd::AsRawFd;
+use std::path::Path;
 use std::process::Command;
-use std::thread;
 use std::time::Duration;
+use std::{io, thread};
 
 use nix::errno::Errno;
 use nix::unistd::Uid;
@@ -35,6 +38,19 @@ pub fn in_private_network(test: impl FnOnce() + Send) {
     if let Err(panic) = thread::scope(|scope| scope.spawn(in_this_thread).join()) {
         std::panic::resume_unwind(panic);
     }
+}
+
+/// Runs `work` in the existing network namespace `file`. Threads that `work` starts inherit the namespace.
+pub(crate) fn in_existing_network<T: Send>(file: &Path, work: impl FnOnce() -> T + Send) -> io::Result<T> {
+    let namespace = File::open(file)?;
+    let in_this_thread = || {
+        #[allow(unsafe_code)]
+        // SAFETY: `setns` takes only integers and accesses no memory. It moves this thread to the namespace.
+        let result = unsafe { libc::setns(namespace.as_raw_fd(), libc::CLONE_NEWNET) };
+        Errno::result(result)?;
+        Ok(work())
+    };
+    thread::scope(|scope| scope.spawn(in_this_thread).join()).unwrap_or_else(|panic| std::panic::resume_unwind(panic))
 }
 
 #[cfg(test)]

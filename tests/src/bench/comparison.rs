@@ -1,4 +1,5 @@
-//! The mount benchmark, which runs the same workload on several file systems in turn.
+//! The mount benchmark, which runs the same workload on several file systems in turn, and the S3 benchmark, which
+//! shares its peers, sync traces and working directory.
 
 mod big_file;
 mod cairn_cluster;
@@ -17,6 +18,7 @@ mod round;
 mod round_error;
 mod row;
 mod rsync_workload;
+mod s3;
 mod size_class;
 mod suite;
 mod summary;
@@ -44,12 +46,13 @@ pub use figures::{RowResult, RowResults};
 use io_counters::BlockDevice;
 pub use machine::Machine;
 use memory_baseline::MemoryBaseline;
-use peer::{Peer, PeerScript};
+use peer::Peer;
 pub use report::Report;
 use round::Round;
 pub use round_error::RoundError;
 use row::Phase;
 pub use row::{Row, Unit};
+pub use s3::{S3Measurement, S3Options, S3Report, S3Row, S3System, compare_s3};
 pub use suite::Suite;
 pub use sync_proof::{SyncProof, SyncProofs};
 use sync_trace::trace_syncs;
@@ -223,7 +226,7 @@ impl<'options> Comparison<'options> {
                 Box::new(CairnCluster::start(work_directory, steps.iter().any(|row| row.needs_directories())))
             }
             System::Gluster | System::MooseFs | System::SeaweedFs | System::JuiceFsOnMinio => {
-                Box::new(Peer::start(PeerScript::new(system, work_directory))?)
+                Box::new(Peer::start(system, work_directory)?)
             }
         })
     }

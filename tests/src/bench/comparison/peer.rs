@@ -19,31 +19,53 @@ use crate::process::Process;
 const SCRIPT_TIMEOUT: Duration = Duration::from_mins(10);
 
 // The scripts are embedded so that the binary also works outside the checkout.
-const SCRIPTS: [(&str, &str); 5] = [
+const SCRIPTS: [(&str, &str); 7] = [
     ("namespace.sh", include_str!("../../../bench/peers/namespace.sh")),
     ("gluster.sh", include_str!("../../../bench/peers/gluster.sh")),
     ("moosefs.sh", include_str!("../../../bench/peers/moosefs.sh")),
     ("seaweedfs.sh", include_str!("../../../bench/peers/seaweedfs.sh")),
     ("juicefs-on-minio.sh", include_str!("../../../bench/peers/juicefs-on-minio.sh")),
+    ("minio-server.sh", include_str!("../../../bench/peers/minio-server.sh")),
+    ("minio.sh", include_str!("../../../bench/peers/minio.sh")),
 ];
 
 /// A peer's control script and data directory.
 #[derive(Debug, Clone)]
 pub(super) struct PeerScript {
-    system: System,
+    name: String,
     directory: PathBuf,
 }
 
 impl PeerScript {
     /// Creates the script handle for `system`, whose data directory is under `work_directory`.
     pub(super) fn new(system: System, work_directory: &Path) -> Self {
-        Self { system, directory: work_directory.join(system.to_string()) }
+        Self::named(&system.to_string(), work_directory)
+    }
+
+    /// Creates the handle for the script `name.sh`.
+    pub(super) fn named(name: &str, work_directory: &Path) -> Self {
+        Self { name: name.to_owned(), directory: work_directory.join(name) }
+    }
+
+    /// Returns the peer's running processes.
+    pub(super) fn daemons(&self) -> Result<Vec<Daemon>, SystemError> {
+        let text = self.run("processes")?;
+        text.lines()
+            .map(|line| daemon(line).ok_or_else(|| SystemError::failed("invalid line in the process list", &line)))
+            .collect()
+    }
+
+    /// Stops the peer and removes its data. Prints any error, because callers are destructors.
+    pub(super) fn shut_down(&self) {
+        if let Err(error) = self.run("down") {
+            fuse::notice(&format!("cannot shut down {}: {error}", self.name));
+        }
     }
 
     /// Runs one action of the script and returns its output.
     pub(super) fn run(&self, action: &str) -> Result<String, SystemError> {
         let scripts = self.directory.with_extension("scripts");
-        let script = scripts.join(format!("{}.sh", self.system));
+        let script = scripts.join(format!("{}.sh", self.name));
         let write = || {
             fs::create_dir_all(&scripts)?;
             SCRIPTS.iter().try_for_each(|(name, text)| fs::write(scripts.join(name), text))
@@ -61,53 +83,53 @@ impl PeerScript {
 
 /// A running peer cluster, which is shut down on drop.
 #[derive(Debug)]
-pub(super) struct Peer(PeerScript);
+pub(super) struct Peer {
+    system: System,
+    script: PeerScript,
+}
 
 impl Peer {
     /// Starts an empty cluster.
-    pub(super) fn start(script: PeerScript) -> Result<Self, SystemError> {
-        let peer = Self(script);
-        peer.0.run("up")?;
+    pub(super) fn start(system: System, work_directory: &Path) -> Result<Self, SystemError> {
+        let peer = Self { system, script: PeerScript::new(system, work_directory) };
+        peer.script.run("up")?;
         Ok(peer)
     }
 }
 
 impl SystemUnderTest for Peer {
     fn system(&self) -> System {
-        self.0.system
+        self.system
     }
 
     fn directory(&self) -> PathBuf {
-        self.0.directory.join("mnt")
+        self.script.directory.join("mnt")
     }
 
     fn daemons(&self) -> Result<Vec<Daemon>, SystemError> {
-        let text = self.0.run("processes")?;
-        text.lines()
-            .map(|line| daemon(line).ok_or_else(|| SystemError::failed("invalid line in the process list", &line)))
-            .collect()
+        self.script.daemons()
     }
 
     fn prepare_writes(&mut self, durability: Durability) -> Result<(), SystemError> {
-        if self.0.system.needs_sync_attribute() {
-            self.0.run(if durability == Durability::Fsync { "synced-writes" } else { "unsynced-writes" })?;
+        if self.system.needs_sync_attribute() {
+            self.script.run(if durability == Durability::Fsync { "synced-writes" } else { "unsynced-writes" })?;
         }
         Ok(())
     }
 
     fn restart_and_drop_caches(&mut self) -> Result<(), SystemError> {
-        self.0.run("restart")?;
+        self.script.run("restart")?;
         drop_page_cache()
     }
 
     fn kill_two_nodes(&mut self) -> Result<bool, SystemError> {
-        self.0.run("lose")?;
+        self.script.run("lose")?;
         Ok(true)
     }
 
     /// Returns the disk usage of the data directory, excluding the mount point inside it.
     fn stored_bytes(&self) -> u64 {
-        let entries = fs::read_dir(&self.0.directory).into_iter().flatten().flatten();
+        let entries = fs::read_dir(&self.script.directory).into_iter().flatten().flatten();
         let kept = entries.map(|entry| entry.path()).filter(|path| *path != self.directory());
         kept.map(|path| allocated_bytes(&path)).sum()
     }
@@ -122,9 +144,7 @@ fn daemon(line: &str) -> Option<Daemon> {
 
 impl Drop for Peer {
     fn drop(&mut self) {
-        if let Err(error) = self.0.run("down") {
-            fuse::notice(&format!("cannot shut down {}: {error}", self.0.system));
-        }
+        self.script.shut_down();
     }
 }
 

@@ -43,19 +43,41 @@ pub(super) fn trace_syncs(subject: &dyn SystemUnderTest, work_directory: &Path) 
 
 fn trace_one(subject: &dyn SystemUnderTest, work_directory: &Path, bytes: u64) -> Result<SyncProof, SystemError> {
     let output = work_directory.join(format!("trace-{}-{bytes}", subject.system()));
-    fs::create_dir_all(&output).map_err(|error| SystemError::failed(output.display().to_string(), &error))?;
     let daemons = subject.daemons()?;
-    let tracer = Tracer::start(&daemons, &output)?;
-    let mut threads = daemon_names_by_thread(&daemons);
     let file = subject.directory().join(format!("trace-{bytes}"));
-    let writer = write_traced(&file, bytes, &output)?;
-    threads.extend(daemon_names_by_thread(&daemons));
-    drop(tracer);
+    let (writer, traces) = trace_daemons(&daemons, &output, || write_traced(&file, bytes, &output))?;
     let window = fsync_window(&writer);
     let all = daemons.iter().map(|daemon| daemon.name.clone()).collect();
-    let synced = window.map(|window| daemons_synced_in(subject.system(), &output, &threads, window));
+    let synced = window.map(|window| daemons_synced_in(subject.system(), &traces, window));
     let synced = synced.transpose()?.unwrap_or_default();
     Ok(SyncProof::new(subject.system(), bytes, &all, &synced, window.is_some()))
+}
+
+/// Traces `daemons` while `work` runs, with files in `output`. Returns the result of `work` and each daemon's trace.
+pub(super) fn trace_daemons<T>(
+    daemons: &[Daemon],
+    output: &Path,
+    work: impl FnOnce() -> Result<T, SystemError>,
+) -> Result<(T, BTreeMap<String, String>), SystemError> {
+    fs::create_dir_all(output).map_err(|error| SystemError::failed(output.display().to_string(), &error))?;
+    let tracer = Tracer::start(daemons, output)?;
+    let mut threads = daemon_names_by_thread(daemons);
+    let result = work()?;
+    threads.extend(daemon_names_by_thread(daemons));
+    drop(tracer);
+    // Join the traces of a daemon's threads, because one thread may open a file and another may write it.
+    let mut by_daemon = BTreeMap::<String, String>::new();
+    for (thread, name) in threads {
+        let path = output.join(format!("daemon.{thread}"));
+        let trace = match fs::read_to_string(&path) {
+            Ok(trace) => trace,
+            // A thread that `strace` never attached to has no file.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
+            Err(error) => return Err(SystemError::failed(path.display().to_string(), &error)),
+        };
+        by_daemon.entry(name).or_default().extend([&trace, "\n"]);
+    }
+    Ok((result, by_daemon))
 }
 
 /// An `strace` process attached to all daemons. It detaches on drop.
@@ -153,25 +175,12 @@ fn fsync_window(writer: &str) -> Option<(f64, f64)> {
 /// Returns the names of the daemons that completed a sync or a synchronous write within `window`.
 fn daemons_synced_in(
     system: System,
-    output: &Path,
-    threads: &BTreeMap<String, String>,
+    traces: &BTreeMap<String, String>,
     window: (f64, f64),
 ) -> Result<BTreeSet<String>, SystemError> {
-    // Join the traces of a daemon's threads, because one thread may open a file and another may write it.
-    let mut traces = BTreeMap::<&String, String>::new();
-    for (thread, name) in threads {
-        let path = output.join(format!("daemon.{thread}"));
-        let trace = match fs::read_to_string(&path) {
-            Ok(trace) => trace,
-            // A thread that `strace` never attached to has no file.
-            Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
-            Err(error) => return Err(SystemError::failed(path.display().to_string(), &error)),
-        };
-        traces.entry(name).or_default().extend([&trace, "\n"]);
-    }
     let mut synced = BTreeSet::new();
     for (name, trace) in traces {
-        let calls = calls_within(&trace, window);
+        let calls = calls_within(trace, window);
         if has_sync(&calls) || (system.needs_sync_attribute() && writes_with_sync_attribute(&calls)?) {
             synced.insert(name.clone());
         }
@@ -179,12 +188,12 @@ fn daemons_synced_in(
     Ok(synced)
 }
 
-fn calls_within(trace: &str, (begun_s, ended_s): (f64, f64)) -> Vec<&str> {
+pub(super) fn calls_within(trace: &str, (begun_s, ended_s): (f64, f64)) -> Vec<&str> {
     let calls = trace.lines().filter_map(parse);
     calls.filter(|call| call.begun_s >= begun_s && call.ended_s <= ended_s).map(|call| call.text).collect()
 }
 
-fn has_sync(calls: &[&str]) -> bool {
+pub(super) fn has_sync(calls: &[&str]) -> bool {
     calls.iter().copied().any(is_sync) || writes_with_sync_flag(calls)
 }
 

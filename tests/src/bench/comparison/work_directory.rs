@@ -11,6 +11,7 @@ use nix::sys::statvfs::statvfs;
 
 use super::memory_baseline::MemoryBaseline;
 use super::peer::PeerScript;
+use super::s3::S3System;
 use super::system::System;
 use super::system_error::SystemError;
 use crate::binary::{cairn_binary, profile_directory};
@@ -103,9 +104,9 @@ fn clean_up(directory: &Path) -> Result<(), SystemError> {
             }
         }
     }
-    for peer in System::PEERS {
-        if directory.join(peer.to_string()).is_dir() {
-            PeerScript::new(peer, directory).run("down")?;
+    for peer in System::PEERS.iter().map(System::to_string).chain([S3System::Minio.to_string()]) {
+        if directory.join(&peer).is_dir() {
+            PeerScript::named(&peer, directory).run("down")?;
         }
     }
     fs::remove_dir_all(directory).map_err(failed)

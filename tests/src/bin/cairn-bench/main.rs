@@ -7,6 +7,7 @@ mod kv;
 mod output;
 mod repair;
 mod rounds;
+mod s3;
 
 use std::io::{self, Write};
 use std::path::PathBuf;
@@ -23,6 +24,7 @@ use keys::KeysArguments;
 use kv::KvArguments;
 use repair::RepairArguments;
 use rounds::{RunArguments, WorkArguments};
+use s3::S3Arguments;
 
 /// Benchmark Cairn and compare it with other systems
 #[derive(Debug, Parser)]
@@ -51,6 +53,10 @@ enum Command {
         /// The mount point
         dir: PathBuf,
     },
+    /// Compare PUT and GET through Cairn's S3 gateway with MinIO; needs root
+    ///
+    /// Set `CAIRN_PROGRAM` to the absolute path of another `cairn` binary to measure that binary.
+    S3(S3Arguments),
     /// Measure the key-value service, optionally compared with etcd
     Kv(KvArguments),
     /// Measure creates, listings and lookups in a cluster with many keys
@@ -108,6 +114,7 @@ fn main() -> ExitCode {
         Command::Run(arguments) => arguments.run(),
         Command::Clear { dir } => clean_up_when_stdin_closes(&dir).map_err(BenchError::from),
         Command::MemoryMount { dir } => serve_memory_mount(&dir).map_err(BenchError::from),
+        Command::S3(arguments) => arguments.run(),
         Command::Kv(arguments) => arguments.run(),
         Command::Keys(arguments) => arguments.run(),
         Command::History(arguments) => arguments.run(),

@@ -1,0 +1,41 @@
+#!/usr/bin/env bash
+# Runs MinIO for the S3 benchmark: one server with six drives and erasure coding 4+2.
+#
+#   minio.sh install         install MinIO if it is missing (needs micromamba)
+#   minio.sh version         print the version
+#   minio.sh up DIR          start an empty server, and write its address and credentials to DIR/s3.env
+#   minio.sh processes DIR   print `name pid` for each process
+#   minio.sh down DIR        stop all processes and remove the data, even after a partial start
+#
+# Clients must join the network namespace /run/netns/cairn-bench-minio. Needs root.
+set -euo pipefail
+
+action=${1:?missing action: install, version, up, processes or down}
+peer=minio
+address=127.0.0.1
+# shellcheck source=namespace.sh
+source "$(dirname "$0")/namespace.sh"
+# shellcheck source=minio-server.sh
+source "$(dirname "$0")/minio-server.sh"
+if [ "$action" != install ] && [ "$action" != version ]; then directory=$(realpath -m -- "${2:?missing directory}"); fi
+
+install() { install_minio; }
+
+version() { echo "minio $(minio_version)"; }
+
+up() {
+  make_namespace
+  start_minio
+  printf 'export %s\n' "AWS_ENDPOINT_URL=$endpoint" "AWS_ACCESS_KEY_ID=$user" "AWS_SECRET_ACCESS_KEY=$password" \
+    AWS_REGION=us-east-1 > "$directory/s3.env"
+}
+
+name_of() { echo minio; }
+
+down() {
+  end_action
+  delete_network
+  rm -rf "$directory"/drive-* "$directory/minio" "$directory/s3.env" "$directory"/*.log
+}
+
+run_action
