@@ -5,7 +5,7 @@ use bytes::Bytes;
 use cairn_codec::Layout;
 use cairn_proto::Refusal;
 use cairn_proto::records::INLINE_DATA_LIMIT_BYTES;
-use futures_util::future::try_join_all;
+use futures_util::future::{join_all, try_join_all};
 
 use super::{TEST_TIMEOUT, small_layout, wait_until};
 use crate::client::testing::{FakeCluster, FakeNode, MasterFault, NodeFault, bytes, find, holes, key, put, read_all};
@@ -171,6 +171,28 @@ async fn slow_seals_lose_neither_file_nor_chunk() {
     try_join_all(files.iter().map(|(name, content)| put(&client, name, content))).await.unwrap();
     for (name, _) in files {
         assert_eq!(holes(&find(&client, name).await.segments()[0]), [0; 0], "{name}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn slow_writers_that_hold_all_streams_do_not_starve_another() {
+    const STREAMS_PER_NODE: usize = 32;
+    let layout = Layout::new(1, 0, 4096, 1 << 20).unwrap();
+    let cluster = FakeCluster::start(layout).await;
+    let (client, row) = (cluster.client().await, bytes(layout.row_size_bytes()));
+    let write_forever = async |number: usize| {
+        let mut writer = client.writer(key(&format!("slow {number}")), Precondition::None, None);
+        while writer.write(&row).await.is_ok() {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    };
+    let late = async {
+        wait_until("all streams", || cluster.nodes[0].requests().len() >= STREAMS_PER_NODE).await;
+        tokio::time::timeout(TEST_TIMEOUT, put(&client, "late", &bytes(1 << 20))).await
+    };
+    tokio::select! {
+        _ = join_all((0..STREAMS_PER_NODE).map(write_forever)) => panic!("the slow writers failed"),
+        stored = late => assert_eq!(stored.expect("the write got no stream").unwrap().size_bytes, 1 << 20),
     }
 }
 

@@ -25,6 +25,8 @@ const HELD_BYTES: usize = 512 << 10;
 const LINGER: Duration = Duration::from_millis(50);
 /// A stream is closed after this much idle time, so that idle files hold no streams.
 const IDLE: Duration = Duration::from_millis(100);
+/// While all streams to a node are in use, each is closed at this age, so that long writes do not starve other files.
+const TURN: Duration = Duration::from_secs(1);
 /// Time for which a seal is retried after a connection error. The node may already have applied it.
 const SEAL_RETRY_PERIOD: Duration = Duration::from_secs(3);
 /// A seal request with more cell bytes than this uses the bulk connection.
@@ -68,6 +70,7 @@ struct OpenStream {
     messages: mpsc::Sender<OutgoingMessage>,
     response: AbortOnDropHandle<Result<Response<wire::PutChunkResponse>, Status>>,
     sent_cells: u64,
+    opened: Instant,
     _slot: OwnedSemaphorePermit,
 }
 
@@ -131,12 +134,20 @@ impl TargetSender {
             }
             if self.stream.is_some() && !self.pending.is_empty() {
                 self.send_message().await?;
+                if self.has_had_its_turn() {
+                    self.end_stream().await?;
+                }
             } else if self.pending_bytes >= HELD_BYTES {
                 self.open_stream().await?;
             } else if !self.wait().await? {
                 return Ok(());
             }
         }
+    }
+
+    fn has_had_its_turn(&self) -> bool {
+        let is_old = self.stream.as_ref().is_some_and(|stream| stream.opened.elapsed() >= TURN);
+        is_old && self.target.connections.write_streams.available_permits() == 0
     }
 
     /// Waits for a command, or for the linger or idle timeout. Returns false if the writer was dropped.
@@ -213,7 +224,7 @@ impl TargetSender {
         let mut client = self.target.connections.bulk_writes();
         let response = tokio::spawn(async move { client.put_chunk(OutgoingStream::new(outgoing)).await });
         let response = AbortOnDropHandle::new(response);
-        self.stream = Some(OpenStream { messages, response, sent_cells: 0, _slot: slot });
+        self.stream = Some(OpenStream { messages, response, sent_cells: 0, opened: Instant::now(), _slot: slot });
         self.idle_since = Instant::now();
         Ok(())
     }
@@ -252,7 +263,7 @@ impl TargetSender {
 
     async fn end_stream(&mut self) -> Result<(), TargetFailure> {
         let Some(stream) = self.stream.take() else { return Ok(()) };
-        let OpenStream { messages, response, sent_cells, _slot } = stream;
+        let OpenStream { messages, response, sent_cells, _slot, .. } = stream;
         drop(messages);
         match self.target.connections.unless_gone(response).await? {
             Ok(Ok(response)) if response.get_ref().attempt != self.target.chunk.attempt => {
