@@ -7,6 +7,6 @@ mod validity;
 
 pub(crate) use deletion_log::{RemovalCause, RemovedBlob, log_removals};
 pub(crate) use keys::{AccessKeys, own_prefixes, rights};
-pub(crate) use s3_secrets::check_s3_key;
+pub(crate) use s3_secrets::check_s3_signer;
 pub use validity::format_time;
 pub(crate) use validity::{access_key_record, check_valid};

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_codec::Digest;
-use cairn_proto::ids::{AccessKeyId, BlobId, TransactionId};
+use cairn_proto::ids::{BlobId, TransactionId};
 use cairn_proto::records::{Attributes, Extent, ExtentPage, Key, KeyEntry, Precondition, Segment, UserAttributes};
 use cairn_proto::wire::metadata_client::MetadataClient;
 use cairn_proto::{Refusal, wire};
@@ -148,7 +148,7 @@ impl Connection {
             user_attributes: user_attributes.map(Into::into),
             etag: options.etag.map(Into::into),
             required_keys: options.required_keys.iter().map(Key::to_string).collect(),
-            on_behalf_of: options.on_behalf_of.map(AccessKeyId::to_wire).unwrap_or_default(),
+            on_behalf_of: options.on_behalf_of.clone(),
             ..commit_request(&commit, file)
         };
         let response = self.send_commit(&commit, request).await;

@@ -1,7 +1,7 @@
 //! The arguments of a commit that do not depend on the blob's contents.
 
-use cairn_proto::ids::AccessKeyId;
 use cairn_proto::records::{Attributes, ETag, Key, Precondition, UserAttributes};
+use cairn_proto::wire::S3Signer;
 
 use crate::client::keys::NameChange;
 
@@ -24,6 +24,6 @@ pub(crate) struct CommitOptions {
     pub etag: Option<ETag>,
     /// Keys that must exist before the command. Otherwise it fails with `KeyNotFound`.
     pub required_keys: Vec<Key>,
-    /// An access key that must be valid and have an S3 secret. Otherwise the command fails with `NotAuthenticated`.
-    pub on_behalf_of: Option<AccessKeyId>,
+    /// An access key that must be valid and keep its S3 secret. Otherwise the command fails with `NotAuthenticated`.
+    pub on_behalf_of: Option<S3Signer>,
 }

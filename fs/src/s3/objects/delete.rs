@@ -27,6 +27,7 @@ pub(in crate::s3) async fn delete_one(
     let precondition = match WriteCondition::of_request(&request.headers)? {
         WriteCondition::None => Precondition::None,
         condition => {
+            caller.require_for(&condition, &name.key)?;
             let Some(current) = store.client.stamped_entry(&name.key).await? else {
                 return Ok(S3Response::new(DeleteObjectOutput::default()));
             };

@@ -5,11 +5,12 @@ use std::sync::Arc;
 
 use cairn_proto::ids::AccessKeyId;
 use cairn_proto::security::{Right, is_granted};
-use cairn_proto::wire::AccessKey;
+use cairn_proto::wire::{AccessKey, S3Signer};
 use s3s::auth::SecretKey;
 use s3s::{S3Result, s3_error};
 
-use crate::client::{Client, ClientError};
+use crate::client::{Client, ClientError, Key};
+use crate::s3::model::conditions::WriteCondition;
 
 /// An access key as the elected master had it when a request arrived.
 #[derive(Debug, Clone)]
@@ -17,6 +18,7 @@ pub(in crate::s3) struct Caller {
     pub id: AccessKeyId,
     key: Arc<AccessKey>,
     is_valid: bool,
+    secret_version: u64,
 }
 
 impl Caller {
@@ -31,11 +33,15 @@ impl Caller {
         };
         let found = client.s3_secret(id).await.map_err(unavailable)?;
         let key = Arc::new(found.key.ok_or_else(unknown)?);
-        Ok((Self { id, key, is_valid: found.is_valid }, found.secret.into()))
+        Ok((Self { id, key, is_valid: found.is_valid, secret_version: found.secret_version }, found.secret.into()))
     }
 
     pub(in crate::s3) fn name(&self) -> &str {
         &self.key.name
+    }
+
+    pub(super) fn signer(&self) -> S3Signer {
+        S3Signer { key_id: self.id.to_wire(), secret_version: self.secret_version }
     }
 
     /// Fails if the access key is disabled or has expired.
@@ -50,6 +56,9 @@ impl Caller {
     /// because a mount also keeps reading then.
     pub(in crate::s3) async fn revalidate(&self, client: &Client) -> S3Result {
         match client.s3_secret(self.id).await {
+            Ok(found) if found.secret_version != self.secret_version => {
+                Err(s3_error!(AccessDenied, "the S3 secret of access key {:?} was replaced or removed", self.key.name))
+            }
             Ok(found) => Self { is_valid: found.is_valid, ..self.clone() }.require_valid(),
             Err(error) if error.is_retryable() => Ok(()),
             Err(error) => Err(error.into()),
@@ -66,6 +75,16 @@ impl Caller {
             return Ok(());
         }
         Err(s3_error!(AccessDenied, "access key {:?} may not {} {start:?}", self.key.name, right.name()))
+    }
+
+    /// Fails if `condition` would let the caller test guesses of an ETag that it may not see.
+    pub(in crate::s3) fn require_for(&self, condition: &WriteCondition, key: &Key) -> S3Result {
+        let names_etags = matches!(condition, WriteCondition::Matches(_) | WriteCondition::Differs(_));
+        if names_etags && !self.may(Right::List, key.as_str()) {
+            self.require(Right::Read, key.as_str())
+        } else {
+            Ok(())
+        }
     }
 
     /// Returns whether the caller has a grant on any key in the bucket with `marker`.

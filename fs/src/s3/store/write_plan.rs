@@ -46,7 +46,7 @@ impl WritePlan {
             key,
             marker: marker.clone(),
             precondition: Precondition::Absent,
-            options: CommitOptions { required_keys, on_behalf_of: Some(caller.id), ..CommitOptions::default() },
+            options: CommitOptions { required_keys, on_behalf_of: Some(caller.signer()), ..CommitOptions::default() },
             attributes: None,
             conflict_fails_condition: false,
             replacement_denied: None,
@@ -61,6 +61,7 @@ impl WritePlan {
         condition: &WriteCondition,
     ) -> S3Result<Self> {
         caller.require(Right::Write, name.key.as_str())?;
+        caller.require_for(condition, &name.key)?;
         let replacement_denied = if !caller.may(Right::Delete, name.key.as_str()) {
             Some("the object exists, and replacing it needs the delete right")
         } else if store.client.is_write_once().await? {

@@ -46,7 +46,12 @@ pub(super) fn find_secret(
         return Ok(wire::GetS3SecretResponse::default());
     };
     let is_valid = check_valid(id, &key, now_ms).is_ok();
-    Ok(wire::GetS3SecretResponse { key: Some(key), secret: stored.record.secret, is_valid })
+    Ok(wire::GetS3SecretResponse {
+        key: Some(key),
+        secret: stored.record.secret,
+        is_valid,
+        secret_version: stored.version,
+    })
 }
 
 /// Returns the ids of the access keys that have a secret.
@@ -59,10 +64,13 @@ pub(super) fn ids_with_secret(state: &State<'_>) -> Result<Vec<bytes::Bytes>, St
     Ok(ids)
 }
 
-/// Fails unless the access key `id` is valid at `now_ms` and has a secret.
-pub(crate) fn check_s3_key(state: &State<'_>, id: AccessKeyId, now_ms: u64) -> Result<(), Failure> {
-    match access_key_record(state, id)? {
-        Some(key) if state.exists(&keys::s3_secret(id))? => Ok(check_valid(id, &key, now_ms)?),
-        _ => Err(Refusal::NotAuthenticated { why: format!("access key {id} has no S3 secret") }.into()),
-    }
+/// Fails unless the signer's access key is valid at `now_ms` and still has the same secret.
+pub(crate) fn check_s3_signer(state: &State<'_>, signer: &wire::S3Signer, now_ms: u64) -> Result<(), Failure> {
+    let id = AccessKeyId::from_wire(&signer.key_id).map_err(Refusal::from)?;
+    let found = find_secret(state, id, now_ms)?;
+    let Some(key) = found.key.filter(|_| found.secret_version == signer.secret_version) else {
+        let why = format!("the S3 secret of access key {id} was replaced or removed");
+        return Err(Refusal::NotAuthenticated { why }.into());
+    };
+    Ok(check_valid(id, &key, now_ms)?)
 }

@@ -12,7 +12,7 @@ use super::pages::add_page_uses;
 use super::seal::check_sealed;
 use super::sources::check_sources;
 use super::{CommitRequest, KeyChanges, KeyUpdate};
-use crate::metadata::access::{RemovalCause, check_s3_key};
+use crate::metadata::access::{RemovalCause, check_s3_signer};
 use crate::state::blob_record::BlobRecord;
 use crate::state::failure::Failure;
 use crate::state::format::plan_use_of_file_tree;
@@ -62,8 +62,8 @@ impl Default for CommitPermissions {
 /// Fails unless the request's required keys exist and its access key is valid. Call it before the command's other
 /// changes, which may delete a required key.
 pub(super) fn check_requirements(state: &State<'_>, request: &CommitRequest, now_ms: u64) -> Result<(), Failure> {
-    if let Some(id) = request.on_behalf_of {
-        check_s3_key(state, id, now_ms)?;
+    if let Some(signer) = &request.on_behalf_of {
+        check_s3_signer(state, signer, now_ms)?;
     }
     for key in &request.required_keys {
         if !state.exists(&keys::key(key))? {

@@ -1,7 +1,7 @@
 use std::collections::BTreeMap;
 
 use cairn_codec::Layout;
-use cairn_proto::ids::{AccessKeyId, BlobId, PageId, SegmentId};
+use cairn_proto::ids::{BlobId, PageId, SegmentId};
 use cairn_proto::records::{
     Attributes, ETag, EXTENTS_LIMIT, Extent, ExtentPage, Key, LINK_TARGET_LIMIT_BYTES, PAGED_EXTENTS_LIMIT,
     PAGES_LIMIT, Precondition, Segment, UserAttributes, checked_layout,
@@ -52,8 +52,8 @@ pub(crate) struct CommitRequest {
     pub etag: Option<ETag>,
     /// The keys that must exist before the command.
     pub required_keys: Vec<Key>,
-    /// The access key for which a gateway commits.
-    pub on_behalf_of: Option<AccessKeyId>,
+    /// The caller for whom a gateway commits.
+    pub on_behalf_of: Option<wire::S3Signer>,
 }
 
 impl CommitRequest {
@@ -152,7 +152,7 @@ impl TryFrom<wire::CommitBlobRequest> for CommitRequest {
             sources,
             etag: request.etag.map(ETag::try_from).transpose()?,
             required_keys: request.required_keys.into_iter().map(Key::try_from).collect::<Result<_, _>>()?,
-            on_behalf_of: AccessKeyId::from_wire_opt(&request.on_behalf_of)?,
+            on_behalf_of: request.on_behalf_of,
         })
     }
 }

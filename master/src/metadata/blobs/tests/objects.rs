@@ -71,16 +71,25 @@ async fn only_one_commit_can_consume_a_required_key() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn commit_needs_the_access_key_to_be_valid_and_to_have_a_secret() {
+async fn commit_needs_a_valid_access_key_with_the_same_secret() {
     let client = KeyClient::new(DAY).await;
     let key = new_key(&client).await;
-    let put = async |name| commit(&client, name, |request| request.on_behalf_of = key.id.clone()).await;
-    assert!(matches!(refusal(put("a").await), Refusal::NotAuthenticated { .. }));
-    set_secret(&client, &key, "0123456789abcdef").await.unwrap();
-    put("b").await.unwrap();
+    let put = async |name, secret_version| {
+        let signer = wire::S3Signer { key_id: key.id.clone(), secret_version };
+        commit(&client, name, |request| request.on_behalf_of = Some(signer)).await
+    };
+    let set = async |secret| {
+        set_secret(&client, &key, secret).await.unwrap();
+        let request = wire::GetS3SecretRequest { id: key.id.clone() };
+        client.world.leader.access_keys().s3_secret(&request).unwrap().secret_version
+    };
+    assert!(matches!(refusal(put("a", 0).await), Refusal::NotAuthenticated { .. }));
+    let (replaced, current) = (set("0123456789abcdef").await, set("fedcba9876543210").await);
+    assert!(matches!(refusal(put("a", replaced).await), Refusal::NotAuthenticated { .. }));
+    put("b", current).await.unwrap();
     assert_eq!(client.world.look_up("b").await.unwrap().blob.unwrap().session, 0, "`worm` would allow a second commit");
     client.world.leader.access_keys().put(wire::AccessKey { disabled: true, ..key.clone() }).await.unwrap();
-    assert!(matches!(refusal(put("c").await), Refusal::NotAuthenticated { .. }));
+    assert!(matches!(refusal(put("c", current).await), Refusal::NotAuthenticated { .. }));
 }
 
 #[tokio::test(start_paused = true)]
