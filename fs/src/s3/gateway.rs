@@ -14,8 +14,10 @@ use tokio::time::Instant;
 
 use super::error::payload_mismatch;
 use super::exchange::{DOCUMENT_LIMIT_BYTES, Exchange, SMALL_DOCUMENT_BYTES};
-use super::request::{BodyState, Domains, Parameters, add_signing_time, guard_body};
-use super::response::{document_of, element, error_response, finish};
+use super::request::{
+    BodyState, Domains, Parameters, add_signing_time, guard_body, has_invalid_region, remove_ignored_headers,
+};
+use super::response::{document_of, element, error_response, finish, wrong_region};
 use super::store::{Caller, GatewayOptions, Store, with_permit};
 use super::uploads;
 use crate::client::{Client, ClientError};
@@ -92,6 +94,12 @@ impl Gateway {
         let header_bytes: usize = head.headers.iter().map(|(name, value)| name.as_str().len() + value.len()).sum();
         if target_bytes + header_bytes > HEAD_LIMIT_BYTES {
             return Err(s3_error!(RequestHeaderSectionTooLarge, "the URL and the headers may have at most 16 KiB"));
+        }
+        if has_invalid_region(&head.headers) {
+            return Ok(wrong_region(&self.store.options.region));
+        }
+        if head.method.is_safe() {
+            remove_ignored_headers(&mut head.headers, exchange.parameters());
         }
         let body =
             guard_body(&head, exchange.parameters(), body, self.store.options.client_timeout, Arc::clone(body_state))?;

@@ -11,4 +11,6 @@ pub(super) use body::{BodyState, guard_body};
 pub(super) use features::{check_features, known_operation};
 pub(super) use host::Domains;
 pub(super) use query::Parameters;
-pub(super) use signature::{add_signing_time, check_signed_headers, with_signed_metadata};
+pub(super) use signature::{
+    add_signing_time, check_signed_headers, has_invalid_region, remove_ignored_headers, with_signed_metadata,
+};

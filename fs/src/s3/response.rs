@@ -3,7 +3,15 @@
 use bytes::Bytes;
 use http::header::{CONTENT_RANGE, CONTENT_TYPE};
 use http::{HeaderValue, Response, StatusCode};
-use s3s::{Body, S3Error};
+use s3s::{Body, S3Error, s3_error};
+
+/// Messages for the errors that `s3s` returns without one.
+const MISSING_MESSAGES: [(&str, &str); 4] = [
+    ("InvalidBucketName", "a bucket name has 3 to 63 lower-case letters, digits, dots and hyphens"),
+    ("InvalidURI", "the URL is not valid percent-encoded UTF-8"),
+    ("KeyTooLongError", "the bucket and the key together may have at most 1023 bytes"),
+    ("SignatureDoesNotMatch", "the signature is wrong; check the secret, and that no proxy changes signed headers"),
+];
 
 pub(super) fn error_response(error: S3Error) -> Response<Body> {
     let status = error.status_code().unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
@@ -12,6 +20,20 @@ pub(super) fn error_response(error: S3Error) -> Response<Body> {
         *bare.status_mut() = status;
         bare
     })
+}
+
+/// Returns the error after which clients sign their request again for `region`.
+pub(super) fn wrong_region(region: &str) -> Response<Body> {
+    let response = error_response(s3_error!(AuthorizationHeaderMalformed, "sign the request for the region {region}"));
+    response.map(|body| with_element(body.bytes().unwrap_or_default(), "Region", region).into())
+}
+
+/// Appends an element to an error. Other documents stay as they are. `text` must need no escaping.
+fn with_element(document: Bytes, name: &str, text: &str) -> Bytes {
+    match document.strip_suffix(b"</Error>") {
+        Some(start) => [start, format!("<{name}>{text}</{name}></Error>").as_bytes()].concat().into(),
+        None => document,
+    }
 }
 
 /// Returns the XML document of a response. The contents of an object have a length header instead.
@@ -35,8 +57,12 @@ pub(super) fn finish(mut response: Response<Body>, id: &str) -> Response<Body> {
         *response.status_mut() = StatusCode::PARTIAL_CONTENT;
     }
     if let Some(mut document) = document_of(&response) {
-        if let Some(start) = document.strip_suffix(b"</Error>") {
-            document = [start, format!("<RequestId>{id}</RequestId></Error>").as_bytes()].concat().into();
+        if !response.status().is_success() {
+            let bare_code = element(&document, "Code").filter(|_| element(&document, "Message").is_none());
+            if let Some((_, message)) = MISSING_MESSAGES.iter().find(|(code, _)| Some(*code) == bare_code) {
+                document = with_element(document, "Message", message);
+            }
+            document = with_element(document, "RequestId", id);
         }
         *response.body_mut() = escape_controls(document).into();
     }
@@ -73,5 +99,7 @@ mod tests {
         assert_eq!(response.headers()["x-amz-request-id"], "17");
         let texts = ["Code", "Message", "RequestId"].map(|name| element(&document, name).unwrap());
         assert_eq!(texts, ["NoSuchKey", "a&#x1;&lt;", "17"]);
+        let document = document_of(&finish(error_response(s3_error!(SignatureDoesNotMatch)), "17")).unwrap();
+        assert!(element(&document, "Message").unwrap().contains("check the secret"));
     }
 }

@@ -22,7 +22,7 @@ pub(in crate::s3) fn check_read(headers: &HeaderMap, prefix: &str, etag: ETag, m
     let header = |name| headers.get(format!("{prefix}{name}"));
     let is_modified_since = |name| Some(*modified > parse_date(header(name)?)?);
     let has_changed = header("if-match").map(|tags| !lists(tags, etag));
-    let is_new = header("if-none-match").map(|tags| !lists(tags, etag));
+    let is_new = header("if-none-match").map(|tags| !lists_weakly(tags, etag));
     if has_changed.or_else(|| is_modified_since("if-unmodified-since")) == Some(true) {
         Verdict::Failed
     } else if is_new.or_else(|| is_modified_since("if-modified-since")) == Some(false) {
@@ -71,7 +71,7 @@ impl WriteCondition {
             (Self::Exists | Self::Matches(_), None) => Err(no_such_key()),
             (Self::Absent, Some(_)) => Err(precondition_failed()),
             (Self::Matches(tags), Some(file)) if !lists(tags, etag_of(file)) => Err(precondition_failed()),
-            (Self::Differs(tags), Some(file)) if lists(tags, etag_of(file)) => Err(precondition_failed()),
+            (Self::Differs(tags), Some(file)) if lists_weakly(tags, etag_of(file)) => Err(precondition_failed()),
             _ => Ok(()),
         }
     }
@@ -79,8 +79,18 @@ impl WriteCondition {
 
 /// Returns whether a list of ETags includes `etag`. As in S3, the quotes are optional.
 fn lists(tags: &HeaderValue, etag: ETag) -> bool {
+    lists_after("", tags, etag)
+}
+
+/// Like [`lists`], and also accepts the weak form of `etag`, which a compressing proxy creates.
+fn lists_weakly(tags: &HeaderValue, etag: ETag) -> bool {
+    lists(tags, etag) || lists_after("W/", tags, etag)
+}
+
+fn lists_after(mark: &str, tags: &HeaderValue, etag: ETag) -> bool {
     let (tags, etag) = (tags.to_str().unwrap_or_default(), etag.to_string());
-    tags == "*" || tags.split(',').any(|tag| tag.trim().trim_start_matches("W/").trim_matches('"') == etag)
+    let mut listed = tags.split(',').filter_map(|tag| tag.trim().strip_prefix(mark));
+    tags == "*" || listed.any(|tag| tag.trim_matches('"') == etag)
 }
 
 fn parse_date(value: &HeaderValue) -> Option<Timestamp> {
@@ -99,8 +109,11 @@ mod tests {
     #[test]
     fn an_etag_condition_overrides_the_date_beside_it() {
         let (same, other) = (format!("\"x\", \"{}\"", "0".repeat(32)), "\"x\"");
+        let weak = format!("W/\"{}\"", "0".repeat(32));
         let (before, at) = ("Thu, 01 Jan 1970 00:00:09 GMT", "Thu, 01 Jan 1970 00:00:10 GMT");
-        let cases: [(&[(&str, &str)], _); 8] = [
+        let cases: [(&[(&str, &str)], _); 10] = [
+            (&[("if-match", &weak)], Failed),
+            (&[("if-none-match", &weak)], NotModified),
             (&[], Proceed),
             (&[("if-match", other), ("if-none-match", &same)], Failed),
             (&[("if-match", &same), ("if-unmodified-since", before)], Proceed),

@@ -71,6 +71,9 @@ const HEADERS: [(&str, &str); 27] = [
     ("user-agent", "*"),
 ];
 
+/// Standard headers that would change the meaning of a write. `curl -C` resumes an upload with the first.
+const UNSUPPORTED_ON_WRITES: [&str; 3] = ["content-range", "if-modified-since", "if-unmodified-since"];
+
 /// Returns the name of `operation` if it is supported.
 pub(in crate::s3) fn known_operation(operation: &str) -> Option<&'static str> {
     OPERATIONS.iter().map(|(name, _)| *name).find(|name| *name == operation)
@@ -81,7 +84,13 @@ pub(in crate::s3) fn check_features(operation: &str, headers: &HeaderMap, parame
     let Some((_, own_parameters)) = OPERATIONS.iter().find(|(name, _)| *name == operation) else {
         return Err(s3_error!(NotImplemented, "the operation {operation} is not supported"));
     };
+    let is_write = !["Get", "Head", "List"].iter().any(|verb| operation.starts_with(verb));
     for (name, value) in headers {
+        let is_stray = name.as_str().starts_with("x-amz-copy-source") && !operation.contains("Copy")
+            || name == "x-amz-copy-source-range" && operation == "CopyObject";
+        if is_write && (is_stray || UNSUPPORTED_ON_WRITES.contains(&name.as_str())) {
+            return Err(s3_error!(NotImplemented, "{operation} does not support the header {name}"));
+        }
         check_header(name.as_str(), &String::from_utf8_lossy(value.as_bytes()))?;
     }
     for (name, value) in parameters.iter() {
@@ -134,6 +143,9 @@ mod tests {
     fn unknown_features_are_never_ignored() {
         assert!(is_supported("PutObject", "/b/k?x-id=PutObject&X-Amz-Date=1", &[("x-amz-acl", "private")]));
         assert!(is_supported("GetObject", "/b/k?cache=1&versionId=null", &[]));
+        for name in ["content-range", "if-unmodified-since", "x-amz-copy-source-range"] {
+            assert!(!is_supported("PutObject", "/b/k", &[(name, "1")]), "{name}");
+        }
         assert!(!is_supported("PutBucketAcl", "/b?acl", &[]));
         assert!(!is_supported("DeleteBucket", "/b?metadataConfiguration", &[]));
         assert!(!is_supported("DeleteObject", "/b/k?versionId=3", &[]));

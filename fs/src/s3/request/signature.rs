@@ -5,6 +5,8 @@
 use chrono::DateTime;
 use http::header::{AUTHORIZATION, DATE};
 use http::{HeaderMap, HeaderName, HeaderValue};
+use s3s::dto::{Range, Timestamp, TimestampFormat};
+use s3s::region::Region;
 use s3s::{S3Result, s3_error};
 
 use super::query::Parameters;
@@ -17,6 +19,28 @@ const EXEMPT_HEADERS: [&str; 5] =
 const AMZ_DATE: &str = "x-amz-date";
 /// The parameter of a presigned URL of signature version 2. boto3 creates those by default.
 const VERSION_2_SIGNATURE: &str = "Signature";
+/// Maximum lifetime of a presigned URL of signature version 4, as in S3.
+const PRESIGNED_LIMIT_SECONDS: u64 = 7 * 24 * 3600;
+
+/// Returns whether a request is signed for a region that `s3s` refuses, such as the default `US` of s3cmd.
+pub(in crate::s3) fn has_invalid_region(headers: &HeaderMap) -> bool {
+    let region = || headers.get(AUTHORIZATION)?.to_str().ok()?.split_once("Credential=")?.1.split('/').nth(2);
+    region().is_some_and(|region| !region.is_empty() && Region::new(region.into()).is_err())
+}
+
+/// Removes the unsigned ranges and dates that HTTP tells a server to ignore. `s3s` would refuse the request.
+pub(in crate::s3) fn remove_ignored_headers(headers: &mut HeaderMap, parameters: &Parameters) {
+    let Ok(signed) = signed_headers(headers, parameters).map(|signed| signed.unwrap_or_default().to_owned()) else {
+        return;
+    };
+    for name in ["range", "if-modified-since", "if-unmodified-since"] {
+        let Some(text) = headers.get(name).map(|value| value.to_str().unwrap_or_default()) else { continue };
+        let is_valid = Range::parse(text).is_ok() || Timestamp::parse(TimestampFormat::HttpDate, text).is_ok();
+        if !is_valid && !signed.split(';').any(|one| one == name) {
+            headers.remove(name);
+        }
+    }
+}
 
 /// Derives `x-amz-date` from `Date`. A signature may use either header, but `s3s` reads only the first.
 pub(in crate::s3) fn add_signing_time(headers: &mut HeaderMap) {
@@ -48,11 +72,15 @@ pub(in crate::s3) fn check_signed_headers(headers: &HeaderMap, parameters: &Para
 /// Returns the list of signed headers, or `None` if the signature covers all `x-amz-*` headers.
 fn signed_headers<'a>(headers: &'a HeaderMap, parameters: &'a Parameters) -> S3Result<Option<&'a str>> {
     let has = |name| parameters.get(name).is_some();
+    let lifetime = parameters.get("X-Amz-Expires").and_then(|seconds| seconds.parse::<u64>().ok());
     match (headers.get(AUTHORIZATION), has(VERSION_2_SIGNATURE), has("X-Amz-Signature")) {
         (None, true, false) if headers.get("x-amz-content-sha256").is_some_and(|hash| hash != "UNSIGNED-PAYLOAD") => {
             Err(s3_error!(NotImplemented, "x-amz-content-sha256 needs signature version 4"))
         }
         (None, true, false) => Ok(None),
+        (None, false, true) if lifetime.is_some_and(|seconds| seconds > PRESIGNED_LIMIT_SECONDS) => {
+            Err(s3_error!(AccessDenied, "X-Amz-Expires may be at most {PRESIGNED_LIMIT_SECONDS} seconds"))
+        }
         (None, false, true) => Ok(Some(parameters.get("X-Amz-SignedHeaders").unwrap_or_default())),
         (Some(value), false, false) => {
             // `s3s` does not check the time of a version 2 header, so such a request could be replayed forever.
@@ -86,7 +114,7 @@ pub(in crate::s3) fn with_signed_metadata(mut headers: HeaderMap, parameters: &P
 mod tests {
     use http::{HeaderMap, HeaderValue};
 
-    use super::{Parameters, add_signing_time, check_signed_headers};
+    use super::{Parameters, add_signing_time, check_signed_headers, has_invalid_region, remove_ignored_headers};
 
     fn code(uri: &str, authorization: Option<&str>, added: &'static str, value: &[u8]) -> Option<String> {
         let mut headers = HeaderMap::new();
@@ -115,6 +143,32 @@ mod tests {
             sent.iter().map(|(name, text)| (name.parse().unwrap(), text.parse().unwrap())).collect();
         add_signing_time(&mut headers);
         assert_eq!(headers["x-amz-date"], "20261227T051106Z");
+    }
+
+    #[test]
+    fn a_presigned_url_lasts_at_most_a_week() {
+        let lasting = |seconds| code(&format!("/b/k?X-Amz-Signature=b&X-Amz-Expires={seconds}"), None, "host", b"a");
+        assert_eq!([lasting(604_800), lasting(604_801)], [None, Some("AccessDenied".to_owned())]);
+    }
+
+    #[test]
+    fn only_unsigned_invalid_ranges_are_removed() {
+        let is_kept = |signed, range: &str| {
+            let mut headers = HeaderMap::from_iter([(http::header::RANGE, range.parse().unwrap())]);
+            let uri = format!("/b/k?X-Amz-Signature=b&X-Amz-SignedHeaders={signed}").parse().unwrap();
+            remove_ignored_headers(&mut headers, &Parameters::of(&uri));
+            !headers.is_empty()
+        };
+        assert!(is_kept("host", "bytes=0-1") && is_kept("range", "bytes=0-1,3-4") && !is_kept("host", "bytes=0-1,3-4"));
+    }
+
+    #[test]
+    fn the_default_region_of_s3cmd_is_recognized() {
+        let is_invalid = |region| {
+            let value = format!("AWS4-HMAC-SHA256 Credential=a/20260101/{region}/s3/aws4_request,SignedHeaders=host");
+            has_invalid_region(&HeaderMap::from_iter([(http::header::AUTHORIZATION, value.parse().unwrap())]))
+        };
+        assert!(is_invalid("US") && !is_invalid("eu-west-1") && !is_invalid(""));
     }
 
     #[test]
