@@ -112,7 +112,9 @@ fn delete_everything(client: &Client) -> Recorded {
     }
     sync_directories(client);
     client.list(Place::CommandLine)?;
-    client.gateway().map_or(Ok(()), |gateway| gateway.delete_bucket())
+    let Some(gateway) = client.gateway() else { return Ok(()) };
+    gateway.delete_bucket()?;
+    gateway.delete_orphaned_parts()
 }
 
 /// Observes all trees once the mounts must show their final states, and returns their roots.

@@ -6,10 +6,11 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use super::client::{Client, Recorded, Target};
+use super::client::{Client, EXIT_NOT_FOUND, Recorded, Target};
 use super::content::Content;
 use super::event::{Access, ChangeKind, ErrorCode, Observation, Outcome, Part, Place};
 use crate::s3_client::{Condition, ObjectPart, PayloadSigning, S3Client, S3Endpoint, S3Error, Upload};
+use crate::status::ListedKey;
 
 const BUCKET: &str = "soak";
 /// The prefix under which the gateway stores open uploads.
@@ -69,6 +70,17 @@ impl Gateway {
             self.write_without_change(BUCKET, "AbortMultipartUpload", |s3| s3.abort_upload(&upload))?;
         }
         self.write_without_change(BUCKET, "DeleteBucket", |s3| s3.delete_bucket(BUCKET))
+    }
+
+    /// Deletes the parts that remain until they expire if a fault hits the gateway just after an upload has ended.
+    pub(super) fn delete_orphaned_parts(&self) -> Recorded {
+        let target = self.client.target(Place::CommandLine, UPLOADS_PREFIX, Access::Write)?;
+        for ListedKey { key, .. } in
+            target.command(&["ls", "--json", &format!("{UPLOADS_PREFIX}*")], &[EXIT_NOT_FOUND])?.json_lines()
+        {
+            target.command(&["rm", &key], &[])?;
+        }
+        Ok(())
     }
 
     /// Writes an object, and returns its `ETag`.
