@@ -8,12 +8,14 @@ const WALL_CLOCK: &str = concat!("SystemTime::", "now");
 
 /// Paths that may read the wall clock, for displayed times, file modification times, certificates, signatures and
 /// comparisons with the times of `strace`.
-const ALLOWED_PATHS: [&str; 8] = [
+const ALLOWED_PATHS: [&str; 10] = [
     "fs/src/client/blobs/put_options.rs",
     "master/src/clock.rs",
     "fs/src/fuse/adapter.rs",
     "fs/src/filesystem/attributes.rs",
     "fs/src/cli/",
+    "fs/src/s3/objects/copy.rs",
+    "fs/src/s3/store/write_plan.rs",
     "proto/src/security/authority.rs",
     "tests/src/bench/comparison/s3/durability.rs",
     "tests/src/s3_client/signature.rs",
