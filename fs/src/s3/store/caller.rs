@@ -29,7 +29,10 @@ impl Caller {
         // The sender is not authenticated yet, so only the log gets the cause, which names the masters.
         let unavailable = |error: ClientError| {
             tracing::debug!(%error, %remote, "cannot look up an access key");
-            s3_error!(ServiceUnavailable, "the gateway cannot verify access keys now; see its health check")
+            s3_error!(
+                ServiceUnavailable,
+                "the gateway gets no response from an elected master; try again, or see its /readyz"
+            )
         };
         let found = client.s3_secret(id).await.map_err(unavailable)?;
         let key = Arc::new(found.key.ok_or_else(unknown)?);
