@@ -160,7 +160,7 @@ tests:
       - {series: 'cairn_s3_requests_total{job="cairn",instance="g1",operation="GetObject",status="200"}', values: '0+90x30'}
       - {series: 'cairn_s3_requests_total{job="cairn",instance="g1",operation="PutObject",status="503"}', values: '0+10x30'}
       - {series: 'cairn_s3_requests_total{job="cairn",instance="g2",operation="GetObject",status="404"}', values: '0+50x30'}
-      - {series: 'cairn_s3_requests_total{job="cairn",instance="g2",operation="Unknown",status="501"}', values: '0+50x30'}
+      - {series: 'cairn_s3_requests_total{job="cairn",instance="g2",operation="Other",status="501"}', values: '0+50x30'}
       - {series: 'cairn_s3_requests_total{job="cairn",instance="g2",operation="PutObject",status="503"}', values: '0x5 500x25'}
       - {series: 'cairn_s3_refused_connections_total{job="cairn",instance="g1"}', values: '0x5 500x25'}
       - {series: 'cairn_s3_refused_connections_total{job="cairn",instance="g2"}', values: '0+3x30'}

@@ -14,7 +14,7 @@ use crate::s3::OperationName;
 /// Histogram buckets in seconds, from a lookup to the upload of a large object.
 const BUCKETS_S: [f64; 12] = [0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 1.0, 5.0, 30.0, 300.0];
 /// The labels of a request whose client disconnected before the response. nginx uses the same status.
-const ABANDONED: [&str; 2] = ["Unknown", "499"];
+const ABANDONED: [&str; 2] = ["Other", "499"];
 
 /// The metrics of this process's gateway.
 pub(super) static METRICS: LazyLock<Metrics> =
