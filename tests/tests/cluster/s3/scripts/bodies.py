@@ -85,7 +85,7 @@ class Bodies(BucketTest):
     def test_changed_signed_chunk(self):
         def send(request, data):
             body = chunked(request, len(data)).sign(SIGNED_CHUNKS).signed_chunks(split(data))
-            return request.send(body.replace(data[-16:], bytes(16)))
+            return request.send(body.replace(data[-20:-4], bytes(16)))
 
         self.check_refused(send, 403, "SignatureDoesNotMatch")
 

@@ -40,7 +40,11 @@ class Mounted(BucketTest):
         (MOUNT / "files").mkdir()
         for size in [0, 10, MIB + 1]:
             key = f"files/{size}"
-            (MOUNT / key).write_bytes(content(size))
+            with (MOUNT / key).open("wb", buffering=0) as file:
+                file.write(content(size))
+                if size == 0:
+                    # `close` returns before an empty file is committed (S17).
+                    os.fsync(file.fileno())
             tag = self.head(key)["ETag"]
             self.assertRegex(tag, FILE_ETAG)
             self.assertEqual(self.s3.list_objects_v2(Bucket=self.bucket, Prefix=key)["Contents"][0]["ETag"], tag)

@@ -67,12 +67,16 @@ class Unsupported(BucketTest):
 
 class Limits(BucketTest):
     def test_key_length(self):
-        longest = "k" * (1024 - len(f"{self.bucket}/"))
-        self.upload(longest).put_all([b"data"]).complete()
-        for write in [self.put, self.upload]:
+        # The limits include the bucket. The keys of an upload's parts contain the object's key, so its limit is lower.
+        longest_put, longest_upload = ("k" * (limit - len(f"{self.bucket}/")) for limit in [1024, 979])
+        self.put(longest_put)
+        upload = self.upload(longest_upload)
+        upload.put(10_000, b"data")
+        upload.complete()
+        for write, longest in [(self.put, longest_put), (self.upload, longest_upload)]:
             with self.subTest(write.__name__), self.refused(400, "KeyTooLongError"):
                 write(longest + "k")
-        self.assertEqual(self.keys(), [longest])
+        self.assertEqual(self.keys(), [longest_upload, longest_put])
 
     def test_metadata_size(self):
         self.put("fits", Metadata={"a": "v" * 2000})
