@@ -35,6 +35,7 @@ DEV_DIR = Path(os.environ["TEST_DEV_DIR"])
 # Timeout for one request, command or awaited condition on a busy machine.
 DEADLINE_S = 300
 PROBE_INTERVAL_S = 0.05
+EXIT_NOT_FOUND = 3
 
 
 class AccessKey(NamedTuple):
@@ -68,16 +69,21 @@ def client(endpoint=HTTP, key=DEV_KEY, signature_version=None):
     )
 
 
-def run(*command, **environment):
-    """Runs a command and returns its standard output. Fails with all its output unless it exits with 0."""
+def run(*command, exit_codes=(0,), **environment):
+    """Runs a command and returns its standard output. Fails with all its output on an unexpected exit code."""
     command = [str(word) for word in command]
     done = subprocess.run(command, env=os.environ | environment, capture_output=True, text=True, timeout=DEADLINE_S)
-    assert done.returncode == 0, f"{command} exited with {done.returncode}\n{done.stdout}\n{done.stderr}"
+    assert done.returncode in exit_codes, f"{command} exited with {done.returncode}\n{done.stdout}\n{done.stderr}"
     return done.stdout
 
 
 def cairn(*arguments):
     return run(os.environ["TEST_CAIRN"], *arguments)
+
+
+def stored_upload_keys():
+    """Returns the keys that hold open multipart uploads."""
+    return run(os.environ["TEST_CAIRN"], "ls", ".s3/*", exit_codes=(0, EXIT_NOT_FOUND)).splitlines()
 
 
 def wait_until(what, holds):

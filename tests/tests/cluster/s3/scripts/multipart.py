@@ -3,10 +3,7 @@
 import json
 
 from fixture import HTTPS, MIB, PART, BucketTest, cairn, client, content, etag, multipart_etag, node_written_bytes
-
-
-def stored_upload_keys():
-    return cairn("ls", ".s3/*").splitlines()
+from fixture import stored_upload_keys
 
 
 class Multipart(BucketTest):

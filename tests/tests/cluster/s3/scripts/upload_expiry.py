@@ -1,6 +1,6 @@
 """Abandoned uploads expire. A gateway with a short `upload_expiry` starts between the two steps."""
 
-from fixture import BucketTest, cairn, content, wait_until
+from fixture import BucketTest, content, stored_upload_keys, wait_until
 
 
 class UploadExpiry(BucketTest):
@@ -15,9 +15,9 @@ class UploadExpiry(BucketTest):
         self.upload("completed").put_all([content(100_000)]).complete()
         self.upload("abandoned").put_all([content(100_000)])
         self.assertEqual(self.listed_uploads(), ["abandoned"])
-        self.assertNotEqual(cairn("ls", ".s3/*"), "")
+        self.assertNotEqual(stored_upload_keys(), [])
 
     def wait_for_expiry(self):
-        wait_until("all keys of uploads are deleted", lambda: cairn("ls", ".s3/*") == "")
+        wait_until("all keys of uploads are deleted", lambda: not stored_upload_keys())
         self.assertEqual((self.listed_uploads(), self.keys()), ([], ["completed"]))
         self.assert_object("completed", content(100_000))
