@@ -38,6 +38,8 @@ const RESOLVE_TIMEOUT: Duration = Duration::from_secs(2);
 const DIRECTORY_CALLS: &str = "/cairn.v1.Directories/";
 /// The reason with which such a call then fails.
 pub(crate) const UNSUPPORTED: &str = "the elected master does not support directories; upgrade all masters";
+/// The end of the gRPC paths of the calls for S3, which need support from every master.
+const S3_CALLS: &str = "S3Secret";
 
 /// Outcome of one attempt of a call.
 enum Attempt<T> {
@@ -285,6 +287,9 @@ async fn send(channel: DirectChannel, path: &'static str, request: AnyMessage) -
         // Without a refusal, the call would be retried until its deadline.
         Code::Unimplemented if path.starts_with(DIRECTORY_CALLS) => {
             Refusal::GroupRefused { why: UNSUPPORTED.to_owned() }.into()
+        }
+        Code::Unimplemented if path.ends_with(S3_CALLS) => {
+            Refusal::GroupRefused { why: "a master does not support S3; upgrade all masters".to_owned() }.into()
         }
         _ => status,
     })

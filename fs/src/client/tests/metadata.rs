@@ -2,7 +2,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use cairn_codec::{Digest, Layout};
-use cairn_proto::ids::BlobId;
+use cairn_proto::ids::{AccessKeyId, BlobId};
 use cairn_proto::records::{Attributes, Extent, Segment};
 
 use super::{small_layout, wait_until};
@@ -260,6 +260,16 @@ async fn master_without_directory_calls_causes_a_clear_error() {
     let client = cluster.client().await;
     let listed = client.view().list_directory("", None, 1).await.map(drop);
     for result in [listed, client.remove_directory(&key("a/")).await.map(drop)] {
+        let error = result.unwrap_err();
+        assert!(matches!(&error, ClientError::Refused { why, .. } if why.contains("upgrade all masters")), "{error}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn master_without_s3_calls_causes_a_clear_error() {
+    let cluster = FakeCluster::start(small_layout()).await;
+    let (client, id) = (cluster.client().await, AccessKeyId::generate());
+    for result in [client.set_s3_secret(id, None).await, client.s3_secret(id).await.map(drop)] {
         let error = result.unwrap_err();
         assert!(matches!(&error, ClientError::Refused { why, .. } if why.contains("upgrade all masters")), "{error}");
     }
