@@ -8,6 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::{TryStreamExt, stream};
 use http::Method;
+use http::header::CONTENT_TYPE;
 use http::request::Parts;
 use http_body::{Body as _, Frame};
 use http_body_util::{BodyExt, StreamBody};
@@ -54,12 +55,12 @@ pub(in crate::s3) fn guard_body(
     timeout: Duration,
     state: Arc<BodyState>,
 ) -> S3Result<Body> {
-    let header = |name| head.headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
-    if head.method == Method::POST && header("content-type").to_ascii_lowercase().contains("multipart/form-data") {
+    if is_form(head) {
         // `s3s` would read the whole form into memory.
         return Err(s3_error!(NotImplemented, "uploads by HTML forms are not supported"));
     }
-    let chunks = header("x-amz-content-sha256").starts_with("STREAMING-").then(ChunkLimiter::default);
+    let payload = head.headers.get("x-amz-content-sha256");
+    let chunks = payload.is_some_and(|kind| kind.as_bytes().starts_with(b"STREAMING-")).then(ChunkLimiter::default);
     if incoming.is_end_stream() && chunks.is_none() {
         return Ok(Body::empty());
     }
@@ -82,6 +83,12 @@ pub(in crate::s3) fn guard_body(
     Ok(Body::http_body_unsync(StreamBody::new(frames)))
 }
 
+/// Returns whether the request posts an HTML form. `s3s` also accepts a content type that is not ASCII.
+fn is_form(head: &Parts) -> bool {
+    let kind = head.headers.get(CONTENT_TYPE).map(|kind| String::from_utf8_lossy(kind.as_bytes()).to_ascii_lowercase());
+    head.method == Method::POST && kind.is_some_and(|kind| kind.contains("multipart/form-data"))
+}
+
 impl GuardedBody {
     async fn next(&mut self) -> S3Result<Option<Vec<Bytes>>> {
         self.state.was_read.store(true, Ordering::Relaxed);
@@ -102,5 +109,22 @@ impl GuardedBody {
             Some(chunks) => chunks.push(data).map(Some),
             None => Ok(Some(vec![data])),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use http::Request;
+
+    use super::is_form;
+
+    #[test]
+    fn a_form_is_recognized_whatever_its_parameters() {
+        let posts_form = |kind: &str| {
+            is_form(&Request::post("/bucket").header("content-type", kind.as_bytes()).body(()).unwrap().into_parts().0)
+        };
+        assert!(posts_form("Multipart/Form-Data; boundary=b"));
+        assert!(posts_form("multipart/form-data; boundary=b; name=\"\u{e9}\""));
+        assert!(!posts_form("application/xml"));
     }
 }
