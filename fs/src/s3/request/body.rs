@@ -20,7 +20,7 @@ use super::aws_chunks::ChunkLimiter;
 use super::query::Parameters;
 use crate::s3::model::body_check::BodyCheck;
 
-/// What has happened to a request's body.
+/// The read state and the error of a request's body.
 #[derive(Debug, Default)]
 pub(in crate::s3) struct BodyState {
     was_read: AtomicBool,
@@ -28,7 +28,7 @@ pub(in crate::s3) struct BodyState {
 }
 
 impl BodyState {
-    /// Returns whether the body was asked for, which makes hyper send `100 Continue`.
+    /// Returns whether the body was polled, which makes hyper send `100 Continue`.
     pub(in crate::s3) fn was_read(&self) -> bool {
         self.was_read.load(Ordering::Relaxed)
     }
