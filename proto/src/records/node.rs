@@ -67,7 +67,7 @@ impl From<&Node> for wire::NodeInfo {
             intended_state: node.intended_state.into(),
             maintenance: node.maintenance,
             drained_from_bytes: node.drained_from_bytes,
-            program: String::new(),
+            ..Self::default()
         }
     }
 }

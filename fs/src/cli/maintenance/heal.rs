@@ -260,6 +260,7 @@ mod tests {
             awaited: 1,
             awaited_s: Some(90),
             unreadable: 1,
+            poorly_spread: 0,
             items: vec![HealItem {
                 segment: SegmentId::from_bytes([1; 16]).to_wire(),
                 chunk_index: 2,

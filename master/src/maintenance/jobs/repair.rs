@@ -130,6 +130,7 @@ impl Repair {
             items: items.into_iter().map(wire::HealItem::from).collect(),
             awaited: queue.awaited(),
             unreadable: queue.unreadable() as u64,
+            poorly_spread: 0,
             awaited_s: remaining_grace.filter(|_| queue.awaited() > 0).map(|remaining_grace| remaining_grace.as_secs()),
         }
     }

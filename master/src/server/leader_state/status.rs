@@ -85,6 +85,7 @@ impl LeaderState {
             unreviewed_nodes: review.unreviewed,
             counting_repairs,
             history: Some(history),
+            poorly_spread_segments: 0,
         })
     }
 }
