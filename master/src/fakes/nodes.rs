@@ -280,7 +280,11 @@ impl NodeClient for FakeNodes {
                 None => listed(*id, node.sealed[id], 0, &wire::Chunk::default()),
             };
             let limit = limit.min(2) as usize;
-            wire::ListBlobsResponse { chunks: rest.iter().take(limit).map(chunk).collect(), more: rest.len() > limit }
+            wire::ListBlobsResponse {
+                chunks: rest.iter().take(limit).map(chunk).collect(),
+                more: rest.len() > limit,
+                partial: false,
+            }
         };
         self.call(address, &request.order.unwrap_or_default(), list).await
     }

@@ -127,7 +127,7 @@ impl NodeControl for ControlService {
         let page = page.map_err(|error| Status::internal(error.to_string()))?.map_err(Refusal::from)?;
         let with_commits = request.with_commits;
         let chunks = page.chunks.into_iter().map(|chunk| to_listed_chunk(chunk, with_commits)).collect();
-        Ok(Response::new(wire::ListBlobsResponse { chunks, more: page.more }))
+        Ok(Response::new(wire::ListBlobsResponse { chunks, more: page.more, partial: false }))
     }
 }
 
