@@ -5,6 +5,7 @@ mod capacity;
 mod domains;
 mod placement;
 mod spread;
+mod topology;
 mod transfer;
 
 pub(crate) use candidate::Candidate;
@@ -12,4 +13,5 @@ pub use candidate::Score;
 pub(crate) use capacity::placeable_bytes;
 pub(crate) use domains::{first_level_at_risk, preserves_spread};
 pub(crate) use placement::{Placement, PlacementError, place, place_additional_chunk};
+pub(crate) use topology::{Topology, better_spread, improves_spread};
 pub(crate) use transfer::plan_transfer;

@@ -13,6 +13,7 @@ use tokio::sync::{Mutex, watch};
 
 use super::events::EventLog;
 use super::health::NodeTiming;
+use super::host::host_of;
 use super::joined_nodes::JoinedNodes;
 use super::{
     AbsentChunks, Admissions, DamagedChunk, Member, NodeCommandError, NodeCommands, NodeTable, PlaceState, PlaceStates,
@@ -170,6 +171,11 @@ impl Nodes {
         (candidates, missing)
     }
 
+    /// Marks a node as slow with the given evidence, or clears the mark.
+    pub fn set_slow(&self, id: NodeId, evidence: Option<String>) {
+        self.table.update(id, |member| member.slow = evidence);
+    }
+
     /// Returns the reason why a node receives no new chunks, if any.
     pub fn why_unwritable(&self, member: &Member) -> Option<String> {
         member.health.unwritable_reason(member.state(self.clock.now(), &self.timing))
@@ -189,7 +195,10 @@ impl Nodes {
     /// Returns the information of all nodes that are not removed.
     pub fn infos(&self) -> Vec<wire::NodeInfo> {
         let now = self.clock.now();
-        self.pick_registered(|member| member.info(self.transactions.reserved_bytes(member.node.id), now, &self.timing))
+        self.pick_registered(|member| wire::NodeInfo {
+            host: host_of(&member.node),
+            ..member.info(self.transactions.reserved_bytes(member.node.id), now, &self.timing)
+        })
     }
 
     /// Returns all nodes, including removed ones, with their current states.

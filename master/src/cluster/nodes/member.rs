@@ -8,6 +8,7 @@ use tokio::time::Instant;
 use super::device_space::{DeviceSpace, reserve};
 use super::events::Conditions;
 use super::health::{Health, NodeTiming};
+use super::host::{HOST_LABEL, host_of, labelled_host};
 use crate::cluster::scheduler::Candidate;
 
 /// A node that refuses writes and has less free space than this counts as full. Nodes refuse writes before their last
@@ -23,6 +24,8 @@ pub struct Member {
     pub health: Health,
     /// The end of the node's maintenance, on this master's monotonic clock.
     pub maintenance_ends: Option<Instant>,
+    /// The evidence that the node is much slower than its peers.
+    pub slow: Option<String>,
     /// The conditions last compared with the node's event log, and the time of that comparison.
     pub(super) logged_conditions: Option<(Conditions, Instant)>,
 }
@@ -31,7 +34,7 @@ impl Member {
     /// Creates a member from its record. `now` and `unix_ms` are the current monotonic and wall-clock times.
     pub fn new(node: Node, health: Health, now: Instant, unix_ms: u64) -> Self {
         let maintenance_ends = node.maintenance.map(|maintenance| now + remaining_maintenance(&maintenance, unix_ms));
-        Self { node, health, maintenance_ends, logged_conditions: None }
+        Self { node, health, maintenance_ends, slow: None, logged_conditions: None }
     }
 
     /// Returns the node's current state.
@@ -64,7 +67,7 @@ impl Member {
         }
         reserve(&mut node.devices, reserved_bytes);
         let program = self.health.stats().map(|stats| stats.program.clone()).unwrap_or_default();
-        wire::NodeInfo { program, ..wire::NodeInfo::from(&node) }
+        wire::NodeInfo { program, slow: self.slow.clone().unwrap_or_default(), ..wire::NodeInfo::from(&node) }
     }
 
     /// Returns the node as a placement candidate, or the reason why it cannot receive new chunks.
@@ -76,7 +79,14 @@ impl Member {
             Some(why) => return Err(why),
         };
         let (node, limit_bytes) = (self.node.id, room.limit_bytes);
-        Ok(Candidate { node, free_bytes, largest_free_bytes, limit_bytes, locality: self.locality() })
+        Ok(Candidate {
+            node,
+            free_bytes,
+            largest_free_bytes,
+            limit_bytes,
+            locality: self.locality(),
+            avoided: self.slow.is_some(),
+        })
     }
 
     /// Formats the node's name and the reason why it is unwritable, for use in a refusal.
@@ -87,12 +97,13 @@ impl Member {
     /// Returns the node as a candidate without free space, so that placement can account for its failure domains.
     pub fn existing_holder(&self) -> Candidate {
         let (node, locality) = (self.node.id, self.locality());
-        Candidate { node, free_bytes: 0, largest_free_bytes: 0, limit_bytes: 0, locality }
+        Candidate { node, free_bytes: 0, largest_free_bytes: 0, limit_bytes: 0, locality, avoided: false }
     }
 
-    /// Returns the node's locality labels, widest failure domain first.
+    /// Returns the node's failure domains, widest first: its labels, and then its host unless a label names it.
     pub fn locality(&self) -> Vec<(String, String)> {
-        self.node.locality.iter().map(|label| (label.key.clone(), label.value.clone())).collect()
+        let host = labelled_host(&self.node).is_none().then(|| (HOST_LABEL.to_owned(), host_of(&self.node)));
+        self.node.locality.iter().map(|label| (label.key.clone(), label.value.clone())).chain(host).collect()
     }
 
     /// Returns true if the node is active and refuses writes only because it lacks free space.

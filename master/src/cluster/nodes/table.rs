@@ -35,6 +35,7 @@ impl NodeTable {
         let maintenance_ends = counted.and_then(|known| known.maintenance_ends);
         let mut member = Member::new(node, health, now, unix_ms);
         member.maintenance_ends = maintenance_ends.or(member.maintenance_ends);
+        member.slow = known.and_then(|known| known.slow.clone());
         members.insert(member.node.id, member);
     }
 
@@ -42,7 +43,7 @@ impl NodeTable {
     pub fn apply_intent(&self, node: Node, now: Instant, unix_ms: u64) {
         self.update(node.id, |member| {
             let node = Node { boot: member.node.boot, state: member.node.state, ..node };
-            *member = Member::new(node, member.health.clone(), now, unix_ms);
+            *member = Member { slow: member.slow.take(), ..Member::new(node, member.health.clone(), now, unix_ms) };
         });
         self.intents.fetch_add(1, Ordering::SeqCst);
     }

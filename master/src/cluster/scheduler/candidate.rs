@@ -15,12 +15,20 @@ pub struct Candidate {
     pub limit_bytes: u64,
     /// Locality labels, widest failure domain first.
     pub locality: Vec<(String, String)>,
+    /// Whether the node is slow, so that it is chosen only if the spread over failure domains needs it.
+    pub avoided: bool,
 }
 
 impl Candidate {
     /// Returns true if a chunk of `bytes` fits on one of the node's devices.
     pub fn fits_chunk(&self, bytes: u64) -> bool {
         self.largest_free_bytes >= bytes
+    }
+
+    /// Returns the labels that identify the node's failure domain at `level`, where 0 is the widest. Nodes that lack a
+    /// level's label share one domain.
+    pub(super) fn domain(&self, level: usize) -> &[(String, String)] {
+        &self.locality[..self.locality.len().min(level + 1)]
     }
 
     /// Subtracts a planned chunk from the free space.
@@ -71,7 +79,7 @@ mod tests {
 
     fn with_free(free_bytes: u64) -> Candidate {
         let (node, largest_free_bytes) = (NodeId::generate(), free_bytes);
-        Candidate { node, free_bytes, largest_free_bytes, limit_bytes: 1000, locality: Vec::new() }
+        Candidate { node, free_bytes, largest_free_bytes, limit_bytes: 1000, locality: Vec::new(), avoided: false }
     }
 
     #[test]

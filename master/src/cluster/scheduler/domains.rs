@@ -2,20 +2,69 @@ use std::collections::BTreeMap;
 
 use super::candidate::Candidate;
 
-/// Counts the nodes in each failure domain, for each level. Nodes that lack a level's label share one domain.
+/// Counts the nodes in each failure domain, for each level.
 fn shares(nodes: &[&Candidate], depth: usize) -> Vec<Vec<usize>> {
     let of_level = |level: usize| {
         let mut shares: BTreeMap<&[(String, String)], usize> = BTreeMap::new();
         for node in nodes {
-            *shares.entry(&node.locality[..level.min(node.locality.len())]).or_default() += 1;
+            *shares.entry(node.domain(level)).or_default() += 1;
         }
         shares.into_values().collect()
     };
-    (1..=depth).map(of_level).collect()
+    (0..depth).map(of_level).collect()
 }
 
-fn depth(nodes: &[&Candidate]) -> usize {
+/// Returns the number of levels of failure domains.
+pub(super) fn depth(nodes: &[&Candidate]) -> usize {
     nodes.iter().map(|node| node.locality.len()).max().unwrap_or(0)
+}
+
+/// The number of whole domains that a segment can lose, for each level.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Tolerance(Vec<usize>);
+
+impl Tolerance {
+    /// Computes the tolerance of a segment with `code` code chunks and one chunk on each of `holders`.
+    pub(super) fn of(holders: &[&Candidate], depth: usize, code: usize) -> Self {
+        let of_level = |mut shares: Vec<usize>| {
+            shares.sort_unstable();
+            let spare = shares.into_iter().rev().scan(code, |spare, share| {
+                *spare = spare.checked_sub(share)?;
+                Some(())
+            });
+            spare.count()
+        };
+        Self(shares(holders, depth).into_iter().map(of_level).collect())
+    }
+
+    /// Returns true if this tolerance is at least `goal` at every level.
+    pub(super) fn reaches(&self, goal: &Self) -> bool {
+        self.0.iter().zip(&goal.0).all(|(own, goal)| own >= goal)
+    }
+}
+
+/// The cost of adding a chunk of a segment to a node. Lower is better.
+///
+/// Surviving the loss of a domain comes before evenness. Otherwise two racks would each get half of the chunks, even if
+/// that overloads the only host of one rack.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Crowding {
+    /// For each level, whether the node's domain would hold more chunks than the segment can lose.
+    overloads: Vec<bool>,
+    /// For each level, the segment's other chunks in the node's domain.
+    loads: Vec<usize>,
+}
+
+impl Crowding {
+    pub(super) fn new(loads: Vec<usize>, code: usize) -> Self {
+        Self { overloads: loads.iter().map(|load| *load >= code).collect(), loads }
+    }
+
+    /// Computes the cost of `node` for a segment whose other chunks are on `others`.
+    pub(super) fn of(node: &Candidate, others: &[&Candidate], depth: usize, code: usize) -> Self {
+        let load = |level| others.iter().filter(|other| other.domain(level) == node.domain(level)).count();
+        Self::new((0..depth).map(load).collect(), code)
+    }
 }
 
 /// Returns the widest level at which losing one domain costs at most `spare` chunks with the nodes `before`, but more
@@ -46,7 +95,14 @@ mod tests {
     fn at(datacenter: &str, rack: &str) -> Candidate {
         let label = |key: &str, value: &str| (key.to_owned(), value.to_owned());
         let locality = vec![label("dc", datacenter), label("rack", rack)];
-        Candidate { node: NodeId::generate(), free_bytes: 0, largest_free_bytes: 0, limit_bytes: 0, locality }
+        Candidate {
+            node: NodeId::generate(),
+            free_bytes: 0,
+            largest_free_bytes: 0,
+            limit_bytes: 0,
+            locality,
+            avoided: false,
+        }
     }
 
     #[test]

@@ -5,7 +5,8 @@ use rand::Rng;
 use rand::seq::SliceRandom;
 
 use super::candidate::{Candidate, Score};
-use super::spread::choose;
+use super::domains::{Tolerance, depth};
+use super::spread::{choose, ranked};
 
 /// The node of each chunk, in chunk order; `None` is a hole.
 pub(crate) type Placement = Vec<Option<NodeId>>;
@@ -72,32 +73,43 @@ pub(crate) fn place<R: Rng + ?Sized>(
     if candidates.len() < needed {
         return Err(PlacementError::TooFewNodes { needed, serving: candidates.len(), missing: missing.to_vec() });
     }
-    let with_space: Vec<&Candidate> = candidates.iter().filter(|candidate| candidate.fits_chunk(room_bytes)).collect();
+    let with_space = ranked(candidates.iter().filter(|candidate| candidate.fits_chunk(room_bytes)), score, random);
     if with_space.len() < needed {
         return Err(PlacementError::NoSpace { needed, with_free_space: with_space.len() });
     }
-    let mut nodes: Vec<NodeId> = choose(&[], &with_space, layout.chunks().min(with_space.len()), score, random)
-        .into_iter()
-        .map(|candidate| candidate.node)
-        .collect();
+    let mut nodes: Vec<NodeId> =
+        choose_avoiding(&with_space, layout).into_iter().map(|candidate| candidate.node).collect();
     nodes.shuffle(random);
     let holes = layout.chunks() - nodes.len();
     Ok(chunks_with_holes(layout, holes).map(|hole| if hole { None } else { nodes.pop() }).collect())
 }
 
-/// Chooses a node for one more chunk of a segment whose other chunks are on the `kept` nodes. `candidates` must not
-/// include those nodes.
+/// Chooses the nodes of a segment. Leaves out the avoided nodes unless that costs a chunk or tolerance.
+fn choose_avoiding<'a>(candidates: &[&'a Candidate], layout: &Layout) -> Vec<&'a Candidate> {
+    let best = choose(&[], candidates, layout.chunks(), layout.code());
+    if !best.iter().any(|node| node.avoided) {
+        return best;
+    }
+    let fast: Vec<&Candidate> = candidates.iter().copied().filter(|node| !node.avoided).collect();
+    let fast = choose(&[], &fast, layout.chunks(), layout.code());
+    let tolerance = |nodes: &[&Candidate]| Tolerance::of(nodes, depth(candidates), layout.code());
+    if fast.len() == best.len() && tolerance(&fast).reaches(&tolerance(&best)) { fast } else { best }
+}
+
+/// Chooses a node for one more chunk of a segment with `code` code chunks, whose other chunks are on the `kept` nodes.
+/// `candidates` must not include those nodes.
 pub(crate) fn place_additional_chunk<R: Rng + ?Sized>(
     kept: &[Candidate],
     candidates: &[Candidate],
     missing: &[String],
+    code: usize,
     room_bytes: u64,
     score: Score,
     random: &mut R,
 ) -> Result<NodeId, PlacementError> {
     let kept: Vec<&Candidate> = kept.iter().collect();
-    let with_space: Vec<&Candidate> = candidates.iter().filter(|candidate| candidate.fits_chunk(room_bytes)).collect();
-    choose(&kept, &with_space, 1, score, random).first().map(|chosen| chosen.node).ok_or_else(|| {
+    let with_space = ranked(candidates.iter().filter(|candidate| candidate.fits_chunk(room_bytes)), score, random);
+    choose(&kept, &with_space, 1, code).first().map(|chosen| chosen.node).ok_or_else(|| {
         if candidates.is_empty() {
             PlacementError::TooFewNodes { needed: 1, serving: 0, missing: missing.to_vec() }
         } else {
@@ -142,6 +154,7 @@ mod tests {
                 largest_free_bytes: free_bytes,
                 limit_bytes: 1 << 30,
                 locality: Vec::new(),
+                avoided: false,
             })
             .collect()
     }

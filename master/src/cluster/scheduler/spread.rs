@@ -4,36 +4,44 @@ use rand::Rng;
 use rand::seq::SliceRandom;
 
 use super::candidate::{Candidate, Score};
+use super::domains::{Crowding, depth};
 
-/// Chooses `count` candidates, spread as evenly as possible over the widest failure domains, then over the next level,
-/// and so on. The `kept` nodes count as already chosen. Ties are broken by score, then randomly.
-///
-/// Greedily choosing the node with the least-loaded domains is optimal, because domains are nested and a domain's cost
-/// grows with each node chosen from it.
-pub(super) fn choose<'a, R: Rng + ?Sized>(
-    kept: &[&'a Candidate],
-    candidates: &[&'a Candidate],
-    count: usize,
+/// Returns the candidates in order of preference: fast nodes first, then by score, then randomly.
+pub(super) fn ranked<'a, R: Rng + ?Sized>(
+    candidates: impl IntoIterator<Item = &'a Candidate>,
     score: Score,
     random: &mut R,
 ) -> Vec<&'a Candidate> {
+    let mut ranked: Vec<&Candidate> = candidates.into_iter().collect();
+    ranked.shuffle(random);
+    ranked.sort_by_key(|candidate| (candidate.avoided, score.rank(candidate)));
+    ranked
+}
+
+/// Chooses up to `count` candidates with the least [`Crowding`] for a segment with `code` code chunks. The `kept` nodes
+/// count as already chosen. Earlier candidates win ties.
+///
+/// A greedy choice is optimal, because domains are nested and a domain's cost grows with each node chosen from it.
+pub(super) fn choose<'a>(
+    kept: &[&'a Candidate],
+    candidates: &[&'a Candidate],
+    count: usize,
+    code: usize,
+) -> Vec<&'a Candidate> {
     let all: Vec<&Candidate> = kept.iter().chain(candidates).copied().collect();
-    let depth = all.iter().map(|candidate| candidate.locality.len()).max().unwrap_or(0);
-    let mut all: Vec<(Vec<usize>, &Candidate)> = with_domains(&all, depth);
+    let mut all: Vec<(Vec<usize>, &Candidate)> = with_domains(&all, depth(&all));
     let mut left = all.split_off(kept.len());
     let mut taken_from: HashMap<usize, usize> = HashMap::new();
     for domain in all.into_iter().flat_map(|(domains, _)| domains) {
         *taken_from.entry(domain).or_default() += 1;
     }
-    left.shuffle(random);
-    left.sort_by_key(|(_, candidate)| score.rank(candidate));
     let mut chosen = Vec::with_capacity(count);
     while chosen.len() < count && !left.is_empty() {
         let loads = |domains: &[usize]| -> Vec<usize> {
             domains.iter().map(|domain| taken_from.get(domain).copied().unwrap_or(0)).collect()
         };
         let next = (0..left.len())
-            .min_by_key(|&index| loads(&left[index].0))
+            .min_by_key(|&index| Crowding::new(loads(&left[index].0), code))
             .expect("the loop condition ensures that a candidate is left");
         let (domains, candidate) = left.remove(next);
         for domain in domains {
@@ -44,19 +52,17 @@ pub(super) fn choose<'a, R: Rng + ?Sized>(
     chosen
 }
 
-/// Pairs each candidate with the ids of its failure domains, widest first. Nodes that lack a level's label share one
-/// domain.
+/// Pairs each candidate with the ids of its failure domains, widest first.
 fn with_domains<'a>(candidates: &[&'a Candidate], depth: usize) -> Vec<(Vec<usize>, &'a Candidate)> {
     type Prefix<'a> = &'a [(String, String)];
     let mut numbers: HashMap<(usize, Prefix<'a>), usize> = HashMap::new();
     candidates
         .iter()
         .map(|&candidate| {
-            let domains = (1..=depth)
+            let domains = (0..depth)
                 .map(|level| {
-                    let prefix = &candidate.locality[..level.min(candidate.locality.len())];
                     let next = numbers.len();
-                    *numbers.entry((level, prefix)).or_insert(next)
+                    *numbers.entry((level, candidate.domain(level))).or_insert(next)
                 })
                 .collect();
             (domains, candidate)
@@ -66,7 +72,7 @@ fn with_domains<'a>(candidates: &[&'a Candidate], depth: usize) -> Vec<(Vec<usiz
 
 #[cfg(test)]
 mod tests {
-    use super::{Candidate, Score, choose};
+    use super::{Candidate, Score, choose, ranked};
     use cairn_proto::ids::NodeId;
     use proptest::prelude::{Strategy, any, prop_assert_eq, proptest};
     use rand::SeedableRng;
@@ -106,6 +112,7 @@ mod tests {
                     locality: [("datacenter", datacenter), ("rack", rack), ("switch", switch)]
                         .map(|(key, value)| (key.to_owned(), value.to_string()))
                         .to_vec(),
+                    avoided: false,
                 })
                 .collect()
         })
@@ -117,7 +124,7 @@ mod tests {
             let candidates: Vec<&Candidate> = nodes.iter().collect();
             let count = wanted.min(candidates.len());
             let score = [Score::BestFit, Score::WorstFit, Score::Hybrid][usize::try_from(score).unwrap()];
-            let chosen = choose(&[], &candidates, count, score, &mut StdRng::seed_from_u64(seed));
+            let chosen = choose(&[], &ranked(&nodes, score, &mut StdRng::seed_from_u64(seed)), count, 0);
             let distinct: HashSet<_> = chosen.iter().map(|candidate| candidate.node).collect();
             prop_assert_eq!(distinct.len(), count);
             let best = every_choice(&candidates, count).iter().map(|choice| unevenness(choice, 3)).min().unwrap();
@@ -128,7 +135,8 @@ mod tests {
         fn spread_of_additional_chunk_is_optimal(nodes in cluster(), split in 0usize..9, seed in any::<u64>()) {
             let (kept, others) = nodes.split_at(split.min(nodes.len() - 1));
             let (kept, others): (Vec<&Candidate>, Vec<&Candidate>) = (kept.iter().collect(), others.iter().collect());
-            let chosen = choose(&kept, &others, 1, Score::Hybrid, &mut StdRng::seed_from_u64(seed));
+            let others = ranked(others, Score::Hybrid, &mut StdRng::seed_from_u64(seed));
+            let chosen = choose(&kept, &others, 1, 0);
             let with = |other: &[&Candidate]| -> Vec<usize> {
                 unevenness(&kept.iter().chain(other).copied().collect::<Vec<_>>(), 3)
             };
@@ -146,12 +154,12 @@ mod tests {
                 largest_free_bytes: 9,
                 limit_bytes: 10,
                 locality: Vec::new(),
+                avoided: false,
             })
             .collect();
-        let candidates: Vec<&Candidate> = nodes.iter().collect();
         let mut random = StdRng::seed_from_u64(7);
         let used: HashSet<NodeId> = (0..64)
-            .flat_map(|_| choose(&[], &candidates, 3, Score::Hybrid, &mut random))
+            .flat_map(|_| choose(&[], &ranked(&nodes, Score::Hybrid, &mut random), 3, 1))
             .map(|candidate| candidate.node)
             .collect();
         assert_eq!(used.len(), 8);

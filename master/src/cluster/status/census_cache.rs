@@ -11,7 +11,7 @@ use tokio::time::{Instant, timeout};
 use super::Domains;
 use super::census::{Census, compute_census};
 use crate::clock::Clock;
-use crate::cluster::nodes::Nodes;
+use crate::cluster::nodes::{HOST_LABEL, Nodes, labelled_host};
 use crate::state::State;
 use crate::state::failure::Failure;
 use crate::state::ledger::Ledger;
@@ -113,8 +113,13 @@ impl CensusCache {
     /// Returns the failure domains of all nodes that are neither dead nor removed.
     fn domains(&self) -> Domains {
         let members = self.nodes.members_with_state();
-        let counted = members.into_iter().filter(|(_, state)| !matches!(state, NodeState::Dead | NodeState::Removed));
-        Domains::of(counted.map(|(member, _)| (member.place(), member.locality())))
+        let counted = members.iter().filter(|(_, state)| !matches!(state, NodeState::Dead | NodeState::Removed));
+        let mut domains = Domains::of(counted.map(|(member, _)| (member.place(), member.locality())));
+        // Otherwise one host that is labelled as several racks would count as several hosts.
+        if members.iter().all(|(member, _)| labelled_host(&member.node).is_none()) {
+            domains.drop_redundant_level(HOST_LABEL);
+        }
+        domains
     }
 }
 

@@ -6,9 +6,6 @@ use cairn_proto::records::{ChunkPlace, Segment};
 /// A node's locality labels, widest failure domain first.
 pub(crate) type Locality = Vec<(String, String)>;
 
-/// The identity of a failure domain: its label prefix, plus the node id if the node has no label for the level.
-type DomainKey<'a> = (Option<NodeId>, &'a [(String, String)]);
-
 /// The failure domains of the nodes whose chunks are available.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Domains {
@@ -26,19 +23,17 @@ pub(crate) struct Level {
 }
 
 impl Domains {
-    /// Builds the domains from each node's current place and locality. A domain is a prefix of the labels. A node forms
-    /// a domain of its own at each level for which it has no label.
+    /// Builds the domains from each node's current place and locality. A domain is a prefix of the labels.
     pub(crate) fn of(nodes: impl IntoIterator<Item = (ChunkPlace, Locality)>) -> Self {
         let nodes: Vec<(ChunkPlace, Locality)> = nodes.into_iter().collect();
         let depth = nodes.iter().map(|(_, locality)| locality.len()).max().unwrap_or(0);
-        let mut known: Vec<HashMap<DomainKey<'_>, usize>> = vec![HashMap::new(); depth];
+        let mut known: Vec<HashMap<&[(String, String)], usize>> = vec![HashMap::new(); depth];
         let mut places = HashMap::new();
         for (place, locality) in &nodes {
             let domain = |(level, known): (usize, &mut HashMap<_, usize>)| {
                 let prefix = &locality[..locality.len().min(level + 1)];
-                let own = Some(place.node).filter(|_| locality.len() <= level);
                 let next = known.len();
-                *known.entry((own, prefix)).or_insert(next)
+                *known.entry(prefix).or_insert(next)
             };
             let domains = known.iter_mut().enumerate().map(domain).collect();
             places.insert(place.node, (place.incarnation, domains));
@@ -51,6 +46,16 @@ impl Domains {
         };
         let levels = known.iter().enumerate().map(level).collect();
         Self { nodes: places, levels }
+    }
+
+    /// Drops the innermost level if it is `label` and divides no domain of the level above.
+    pub(crate) fn drop_redundant_level(&mut self, label: &str) {
+        if let [.., above, last] = self.levels.as_slice()
+            && last.label == label
+            && last.domains == above.domains
+        {
+            self.levels.pop();
+        }
     }
 
     /// Returns the levels, widest first.

@@ -307,9 +307,9 @@ impl TransactionOpener {
         let kept = self.nodes.existing_holders(request.kept.iter().copied());
         let room = self.table.get(request.open.id).map_or(0, |open| open.reserved_bytes());
         let random = &mut rand::rng();
-        place_additional_chunk(&kept, &wanted, &missing, room, self.score, random)
-            .or_else(|_| place_additional_chunk(&kept, &empty, &missing, room, self.score, random))
-            .or_else(|_| place_additional_chunk(&kept, &candidates, &missing, room, self.score, random))
+        place_additional_chunk(&kept, &wanted, &missing, 0, room, self.score, random)
+            .or_else(|_| place_additional_chunk(&kept, &empty, &missing, 0, room, self.score, random))
+            .or_else(|_| place_additional_chunk(&kept, &candidates, &missing, 0, room, self.score, random))
             .map_err(Refusal::from)
     }
 }

@@ -129,13 +129,15 @@ impl<R: Rng> DrainPlanner<R> {
             self.segments_without_target.insert(segment.id);
             return;
         }
-        let placed = place_additional_chunk(&others, &free, &[], chunk.length_bytes, Score::WorstFit, &mut self.random);
+        let code = segment.layout.code as usize;
+        let placed =
+            place_additional_chunk(&others, &free, &[], code, chunk.length_bytes, Score::WorstFit, &mut self.random);
         let Ok(target) = placed else {
             add_chunk(&mut self.without_space, chunk.length_bytes);
             return;
         };
         add_chunk(self.targets.entry(target).or_default(), chunk.length_bytes);
-        self.check_spread(&others, target, segment.layout.code as usize);
+        self.check_spread(&others, target, code);
         for node in self.writable.iter_mut().filter(|node| node.node == target) {
             node.fill(chunk.length_bytes);
         }
@@ -238,7 +240,7 @@ mod tests {
     fn node(number: u8, free_bytes: u64, datacenter: Option<&str>) -> Candidate {
         let locality = datacenter.map(|name| ("dc".to_owned(), name.to_owned())).into_iter().collect();
         let (node, largest_free_bytes) = (place(number).node, free_bytes);
-        Candidate { node, free_bytes, largest_free_bytes, limit_bytes: 100, locality }
+        Candidate { node, free_bytes, largest_free_bytes, limit_bytes: 100, locality, avoided: false }
     }
 
     fn blob_of(segment: &Segment, state: BlobState) -> Blob {

@@ -190,7 +190,7 @@ mod tests {
             let (node, limit_bytes) = (place(number).node, *limit_bytes);
             let free_bytes = limit_bytes.saturating_sub(held_bytes);
             let largest_free_bytes = free_bytes;
-            let candidate = Candidate { node, free_bytes, largest_free_bytes, limit_bytes, locality };
+            let candidate = Candidate { node, free_bytes, largest_free_bytes, limit_bytes, locality, avoided: false };
             NodeFill { place: place(number), held_bytes, candidate }
         }))
     }

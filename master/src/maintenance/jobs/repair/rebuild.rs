@@ -237,8 +237,16 @@ impl Repair {
         let present = places.filter(|place| self.place_state(*place) == PlaceState::Present);
         let kept = self.nodes.existing_holders(present.map(|place| place.node));
         let room = segment.chunks[chunk].length_bytes;
-        let node =
-            place_additional_chunk(&kept, &candidates, &missing, room, self.settings.score, &mut rand::rng()).ok()?;
+        let node = place_additional_chunk(
+            &kept,
+            &candidates,
+            &missing,
+            segment.layout.code as usize,
+            room,
+            self.settings.score,
+            &mut rand::rng(),
+        )
+        .ok()?;
         self.nodes.table().get(node).map(|member| member.place())
     }
 
