@@ -20,11 +20,12 @@ mod membership;
 mod place_state;
 mod segment_tokens;
 mod space_reclaim;
+mod spread_check;
 mod table;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use absent_chunks::AbsentChunks;
+pub(crate) use absent_chunks::{Absence, AbsentChunks};
 pub(crate) use admissions::Admissions;
 pub(crate) use client::NodeClient;
 pub(crate) use commands::{ALL_SESSIONS, NodeCommandError, NodeCommands};

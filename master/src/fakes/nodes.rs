@@ -28,6 +28,8 @@ pub(crate) struct FakeNode {
     pub(crate) revoked: BTreeSet<SessionId>,
     /// Sealed segments and their sessions.
     pub(crate) sealed: BTreeMap<SegmentId, SessionId>,
+    /// The sealed segments on an offline device. If there are none, every device is online.
+    pub(crate) offline: BTreeMap<SegmentId, SessionId>,
     /// Listing details for sealed chunks. Chunks without an entry are listed with default values.
     pub(crate) listed: BTreeMap<SegmentId, wire::ListedChunk>,
     pub(crate) admit_requests: usize,
@@ -70,6 +72,7 @@ impl FakeNodes {
             admitted: BTreeSet::new(),
             revoked: BTreeSet::new(),
             sealed: BTreeMap::new(),
+            offline: BTreeMap::new(),
             listed: BTreeMap::new(),
             admit_requests: 0,
             fail_rebuilds: false,
@@ -199,6 +202,7 @@ fn info(address: &str, node: &FakeNode) -> wire::NodeInfo {
             used_bytes: node.used_bytes,
             reserved_bytes: 0,
         }],
+        offline_devices: (!node.offline.is_empty()).then(wire::OfflineDevice::default).into_iter().collect(),
         state: wire::NodeState::Active.into(),
         ..wire::NodeInfo::default()
     }
@@ -283,7 +287,7 @@ impl NodeClient for FakeNodes {
             wire::ListBlobsResponse {
                 chunks: rest.iter().take(limit).map(chunk).collect(),
                 more: rest.len() > limit,
-                partial: false,
+                partial: !node.offline.is_empty(),
             }
         };
         self.call(address, &request.order.unwrap_or_default(), list).await

@@ -115,6 +115,7 @@ impl Adoption {
             plan_adoption(session, &file, &CommitContext { now_ms: self.clock.unix_ms(), ..context.clone() })
         };
         let adopted = self.ledger.transact(plan).await?.result;
+        self.nodes.count_relocation();
         tracing::info!(key = adopted.key, %segment, displaced_to = adopted.displaced_to, "adopted an orphaned file");
         Ok(adopted)
     }
@@ -212,7 +213,10 @@ impl Adoption {
                 found.add(place, chunk, commit);
             }
             page.continue_after = page.continue_after.into_iter().chain(end.filter(|_| list.more)).min();
-            page.listed.push(node);
+            // A node with an offline device counts as unresponsive, because it may have more chunks.
+            if !list.partial {
+                page.listed.push(node);
+            }
         }
         if let Some(through) = page.continue_after {
             page.segments.retain(|segment, _| *segment <= through);

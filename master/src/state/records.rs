@@ -140,7 +140,7 @@ pub(crate) struct RepairRecord {
     /// The index of the chunk that is being rebuilt at `target`.
     #[prost(uint32, tag = "4")]
     pub target_chunk: u32,
-    /// Whether the chunk is healthy and is moved only for rebalancing.
+    /// Whether the chunk is healthy and is moved only for rebalancing or a better spread.
     #[prost(bool, tag = "5")]
     pub is_rebalanced: bool,
 }

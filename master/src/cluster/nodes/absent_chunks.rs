@@ -1,6 +1,6 @@
 //! Tracks absent chunks: chunks that are recorded on a responsive node but missing there.
 //!
-//! The orphan sweep and `fsck` find them, and the repair job rebuilds them in place. The table is held only in memory,
+//! The orphan sweep and `fsck` find them, and the repair job rebuilds them. The table is held only in memory,
 //! so after an election the next comparison has to find them again.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,63 +14,82 @@ use super::DamagedChunk;
 /// Maximum number of segments in the table. Nodes with further absent chunks are swept again later.
 const SEGMENTS_LIMIT: usize = 65_536;
 
+/// The certainty with which a chunk is absent.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Absence {
+    /// None of the node's devices has the chunk.
+    Confirmed,
+    /// The chunk may be on an offline device, and may return with it.
+    DeviceOffline,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct AbsentChunk {
+    place: ChunkPlace,
+    chunk: usize,
+    absence: Absence,
+}
+
 /// A bounded set of the chunks known to be absent.
 #[derive(Debug, Clone, Default)]
 pub struct AbsentChunks {
-    segments: BTreeMap<SegmentId, Vec<(ChunkPlace, usize)>>,
+    segments: BTreeMap<SegmentId, Vec<AbsentChunk>>,
     /// Nodes that may have absent chunks that are not in the table.
-    overflowed_nodes: BTreeSet<NodeId>,
+    nodes_to_sweep: BTreeSet<NodeId>,
 }
 
 impl AbsentChunks {
     /// Adds a chunk. Returns false if the chunk was already known or the table is full.
-    pub fn add(&mut self, place: ChunkPlace, damaged: DamagedChunk) -> bool {
+    pub fn add(&mut self, place: ChunkPlace, damaged: DamagedChunk, absence: Absence) -> bool {
         if self.segments.len() >= SEGMENTS_LIMIT && !self.segments.contains_key(&damaged.segment) {
-            self.overflowed_nodes.insert(place.node);
+            self.nodes_to_sweep.insert(place.node);
             return false;
         }
         let chunks = self.segments.entry(damaged.segment).or_default();
-        let is_new = chunks.iter().all(|(at, chunk)| (*at, *chunk) != (place, damaged.chunk));
+        let is_new = chunks.iter().all(|known| (known.place, known.chunk) != (place, damaged.chunk));
         if is_new {
-            chunks.push((place, damaged.chunk));
+            chunks.push(AbsentChunk { place, chunk: damaged.chunk, absence });
         }
         is_new
     }
 
-    /// Takes the nodes whose absent chunks were not tracked. Returns none until the table is less than half full.
-    pub fn take_overflowed_nodes(&mut self) -> BTreeSet<NodeId> {
+    /// Takes the nodes whose absent chunks are not tracked. Returns none until the table is less than half full.
+    pub(super) fn take_nodes_to_sweep(&mut self) -> BTreeSet<NodeId> {
         if self.segments.len() < SEGMENTS_LIMIT / 2 {
-            std::mem::take(&mut self.overflowed_nodes)
+            std::mem::take(&mut self.nodes_to_sweep)
         } else {
             BTreeSet::new()
         }
     }
 
-    /// Returns true if no chunk is known to be absent.
+    /// Returns true if no chunk is known to be absent, and no node waits for a sweep.
     pub fn is_empty(&self) -> bool {
-        self.segments.is_empty()
+        self.segments.is_empty() && self.nodes_to_sweep.is_empty()
     }
 
     /// Returns the absent chunks of the segments in a range.
     pub fn damaged_chunks(&self, segments: impl RangeBounds<SegmentId>) -> Vec<(ChunkPlace, DamagedChunk)> {
-        let of = |(segment, chunks): (&SegmentId, &Vec<(ChunkPlace, usize)>)| {
-            let segment = *segment;
-            let damaged = move |(place, chunk): &(ChunkPlace, usize)| (*place, DamagedChunk { segment, chunk: *chunk });
-            chunks.iter().map(damaged).collect::<Vec<_>>()
-        };
-        self.segments.range(segments).flat_map(of).collect()
+        let chunks = self.segments.range(segments).flat_map(|(&segment, chunks)| {
+            chunks.iter().map(move |known| (known.place, DamagedChunk { segment, chunk: known.chunk }))
+        });
+        chunks.collect()
     }
 
     /// Returns true if the segment's chunk at `place` is known to be absent.
     pub fn has(&self, segment: SegmentId, place: ChunkPlace) -> bool {
-        self.segments.get(&segment).is_some_and(|chunks| chunks.iter().any(|(at, _)| *at == place))
+        self.absence(segment, place).is_some()
     }
 
-    /// Removes a chunk that was rebuilt at `place`. Returns true if the chunk was in the table.
+    /// Returns the kind of absence of the segment's chunk at `place`, if it is absent.
+    pub fn absence(&self, segment: SegmentId, place: ChunkPlace) -> Option<Absence> {
+        self.segments.get(&segment)?.iter().find(|known| known.place == place).map(|known| known.absence)
+    }
+
+    /// Removes a chunk that was absent from `place` and has been rebuilt. Returns true if it was in the table.
     pub fn mark_rebuilt(&mut self, segment: SegmentId, place: ChunkPlace) -> bool {
         let Some(chunks) = self.segments.get_mut(&segment) else { return false };
         let before = chunks.len();
-        chunks.retain(|(at, _)| *at != place);
+        chunks.retain(|known| known.place != place);
         let was_absent = chunks.len() < before;
         if chunks.is_empty() {
             self.segments.remove(&segment);
@@ -83,11 +102,22 @@ impl AbsentChunks {
         self.segments.remove(&segment);
     }
 
-    /// Removes the entries of places that are gone. If such a node returns, it is swept again.
-    pub fn remove_places(&mut self, is_gone: impl Fn(ChunkPlace) -> bool) {
+    /// Replaces a node's entries with a new sweep, because one of its devices has failed or returned.
+    pub(super) fn devices_changed(&mut self, node: NodeId) {
+        self.remove_outdated(|place, _| place.node == node);
+        self.request_sweep(node);
+    }
+
+    /// Records that the node may have absent chunks that are not in the table.
+    pub fn request_sweep(&mut self, node: NodeId) {
+        self.nodes_to_sweep.insert(node);
+    }
+
+    /// Removes the outdated entries. Their nodes are swept again when they respond.
+    pub fn remove_outdated(&mut self, is_outdated: impl Fn(ChunkPlace, Absence) -> bool) {
         self.segments.retain(|_, chunks| {
-            let gone = chunks.extract_if(.., |(place, _)| is_gone(*place));
-            self.overflowed_nodes.extend(gone.map(|(place, _)| place.node));
+            let outdated = chunks.extract_if(.., |known| is_outdated(known.place, known.absence));
+            self.nodes_to_sweep.extend(outdated.map(|known| known.place.node));
             !chunks.is_empty()
         });
     }
@@ -98,6 +128,7 @@ mod tests {
     use cairn_proto::ids::{IncarnationId, NodeId, SegmentId};
     use cairn_proto::records::ChunkPlace;
 
+    use super::Absence::Confirmed;
     use super::{AbsentChunks, SEGMENTS_LIMIT};
     use crate::cluster::nodes::DamagedChunk;
 
@@ -110,7 +141,11 @@ mod tests {
         let mut absent = AbsentChunks::default();
         let segment = SegmentId::generate();
         let (first, second) = (DamagedChunk { segment, chunk: 1 }, DamagedChunk { segment, chunk: 4 });
-        assert!(absent.add(place(1), first) && !absent.add(place(1), first) && absent.add(place(2), second));
+        assert!(
+            absent.add(place(1), first, Confirmed)
+                && !absent.add(place(1), first, Confirmed)
+                && absent.add(place(2), second, Confirmed)
+        );
         assert_eq!(absent.damaged_chunks(..), [(place(1), first), (place(2), second)]);
         assert!(absent.mark_rebuilt(segment, place(1)) && !absent.mark_rebuilt(segment, place(1)));
         assert!(!absent.has(segment, place(1)) && absent.has(segment, place(2)));
@@ -123,16 +158,19 @@ mod tests {
         let mut absent = AbsentChunks::default();
         let damaged = |segment| DamagedChunk { segment, chunk: 0 };
         let known = SegmentId::generate();
-        assert!(absent.add(place(1), damaged(known)));
+        assert!(absent.add(place(1), damaged(known), Confirmed));
         for _ in 1..SEGMENTS_LIMIT {
-            assert!(absent.add(place(1), damaged(SegmentId::generate())));
+            assert!(absent.add(place(1), damaged(SegmentId::generate()), Confirmed));
         }
-        assert!(!absent.add(place(3), damaged(SegmentId::generate())));
-        assert!(absent.add(place(2), damaged(known)), "a full table should accept chunks of a known segment");
-        assert!(absent.take_overflowed_nodes().is_empty(), "the table is still full");
-        absent.remove_places(|at| at == place(1));
+        assert!(!absent.add(place(3), damaged(SegmentId::generate()), Confirmed));
+        assert!(
+            absent.add(place(2), damaged(known), Confirmed),
+            "a full table should accept chunks of a known segment"
+        );
+        assert!(absent.take_nodes_to_sweep().is_empty(), "the table is still full");
+        absent.remove_outdated(|at, _| at == place(1));
         assert_eq!(absent.damaged_chunks(..), [(place(2), damaged(known))]);
-        assert!(absent.take_overflowed_nodes().into_iter().eq([place(1).node, place(3).node]));
-        assert!(absent.take_overflowed_nodes().is_empty());
+        assert!(absent.take_nodes_to_sweep().into_iter().eq([place(1).node, place(3).node]));
+        assert!(absent.take_nodes_to_sweep().is_empty());
     }
 }

@@ -28,6 +28,8 @@ pub struct Health {
     stopping: bool,
     /// The node's latest stats, or `None` before its first response.
     stats: Option<Stats>,
+    /// The time since which the node has reported at least one offline device.
+    device_offline_since: Option<Instant>,
 }
 
 /// The stats that a node reports in a heartbeat response.
@@ -37,6 +39,8 @@ pub struct Stats {
     pub program: String,
     /// The node's storage devices.
     pub devices: Vec<Device>,
+    /// The devices that have failed. They are not in `devices`.
+    pub offline_devices: Vec<wire::OfflineDevice>,
     /// The reason why the node refuses writes. Empty if it accepts writes.
     pub refusing_writes: String,
     /// The stats that every heartbeat response includes.
@@ -71,7 +75,7 @@ pub struct DamagedChunk {
 impl Health {
     /// Creates the health of a node that has not responded yet. Its timeouts start at `now`.
     pub fn new(now: Instant) -> Self {
-        Self { last_response: now, failing: false, stopping: false, stats: None }
+        Self { last_response: now, failing: false, stopping: false, stats: None, device_offline_since: None }
     }
 
     /// Restarts the timeouts when the same process joins again, and keeps its stats.
@@ -84,7 +88,20 @@ impl Health {
     pub fn record_response(&mut self, now: Instant, stats: Stats) {
         self.last_response = now;
         self.failing = false;
+        self.device_offline_since =
+            self.device_offline_since.or(Some(now)).filter(|_| !stats.offline_devices.is_empty());
         self.stats = Some(stats);
+    }
+
+    /// Returns the offline devices in the node's latest stats.
+    pub fn offline_devices(&self) -> &[wire::OfflineDevice] {
+        self.stats.as_ref().map_or(&[], |stats| &stats.offline_devices)
+    }
+
+    /// Returns how much longer to wait for the node's offline devices, or `None` if it has none. They share one period,
+    /// because the master does not know which device has which chunk.
+    pub fn remaining_device_grace(&self, grace: Duration, now: Instant) -> Option<Duration> {
+        self.device_offline_since.map(|since| grace.saturating_sub(now.saturating_duration_since(since)))
     }
 
     /// Records a heartbeat response that omits the stats that are unchanged since `version`. Ignores the response if
@@ -205,6 +222,7 @@ mod tests {
         Stats {
             program: String::new(),
             devices: Vec::new(),
+            offline_devices: Vec::new(),
             refusing_writes,
             volatile,
             damaged_chunks: Arc::default(),

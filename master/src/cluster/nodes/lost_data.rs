@@ -2,14 +2,14 @@
 
 use cairn_proto::records::{Chunk, Segment};
 
-use super::Nodes;
+use super::{Absence, Nodes};
 use crate::state::State;
 use crate::state::blob_record::BlobRecord;
 use crate::state::failure::StateError;
 
 impl Nodes {
     /// Returns whether a segment of `blob` has too many chunks that can never return: their nodes are removed or wiped,
-    /// or have confirmed that they lack them. A dead node does not count, however long it has been away.
+    /// or have confirmed that they lack them. A dead node or device does not count, however long it has been away.
     pub fn has_lost_data(&self, state: &State<'_>, blob: &BlobRecord) -> Result<bool, StateError> {
         for id in blob.segments(state)? {
             if state.segment(id)?.is_some_and(|found| self.is_lost(&found.record)) {
@@ -24,7 +24,9 @@ impl Nodes {
             chunk.cells == 0
                 || chunk.place.is_some_and(|place| {
                     let is_current = self.table().look(place.node, |member| member.place() == place) == Some(true);
-                    is_current && self.is_registered(place.node) && !self.absent_chunks().has(segment.id, place)
+                    is_current
+                        && self.is_registered(place.node)
+                        && self.absent_chunks().absence(segment.id, place) != Some(Absence::Confirmed)
                 })
         };
         segment.contents.is_none() && segment.chunks.iter().filter(may_exist).count() < segment.layout.data as usize

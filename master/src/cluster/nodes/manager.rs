@@ -1,11 +1,11 @@
 use std::cmp::Reverse;
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use cairn_proto::ids::{BootId, NodeId, SegmentId, SessionId, TransactionId};
-use cairn_proto::records::{ChunkPlace, Node};
+use cairn_proto::records::{ChunkPlace, Node, Segment};
 use cairn_proto::wire::{NodeEvent, NodeState};
 use cairn_proto::{Refusal, wire};
 use parking_lot::MutexGuard;
@@ -15,8 +15,10 @@ use super::events::EventLog;
 use super::health::NodeTiming;
 use super::host::host_of;
 use super::joined_nodes::JoinedNodes;
+use super::spread_check::SpreadCheck;
 use super::{
-    AbsentChunks, Admissions, DamagedChunk, Member, NodeCommandError, NodeCommands, NodeTable, PlaceState, PlaceStates,
+    Absence, AbsentChunks, Admissions, DamagedChunk, Member, NodeCommandError, NodeCommands, NodeTable, PlaceState,
+    PlaceStates,
 };
 use crate::clock::Clock;
 use crate::cluster::scheduler::Candidate;
@@ -52,11 +54,13 @@ pub struct Nodes {
     admissions: Admissions,
     absent_chunks: parking_lot::Mutex<AbsentChunks>,
     /// For each node, the boot whose inventory the orphan sweep has compared with the records, or failed to list.
-    compared: parking_lot::Mutex<HashMap<NodeId, BootId>>,
+    /// `None` if the node must be compared again.
+    compared: parking_lot::Mutex<HashMap<NodeId, Option<BootId>>>,
     /// The boot id of each node at the time of the election.
     boots_at_election: HashMap<NodeId, BootId>,
-    /// Number of segments whose places were corrected outside the repair job. A change triggers a new repair survey.
+    /// Number of segments whose places changed unseen by the repair job. A change triggers a new repair survey.
     relocations: AtomicU64,
+    spread_check: SpreadCheck,
     /// Serializes changes to node records.
     pub(super) record_lock: Mutex<()>,
 }
@@ -110,6 +114,7 @@ impl Nodes {
             compared: parking_lot::Mutex::default(),
             boots_at_election,
             relocations: AtomicU64::new(0),
+            spread_check: SpreadCheck::default(),
             record_lock: Mutex::new(()),
         }
     }
@@ -124,12 +129,23 @@ impl Nodes {
         self.absent_chunks.lock()
     }
 
-    /// Counts a segment whose recorded places were corrected.
+    pub(crate) fn spread_check(&self) -> &SpreadCheck {
+        &self.spread_check
+    }
+
+    /// Passes a newly committed segment to the repair job if it is poorly spread.
+    pub fn check_spread(&self, segment: &Segment) {
+        if !self.spread_check.check(segment) {
+            self.count_relocation();
+        }
+    }
+
+    /// Counts a segment whose recorded places changed unseen by the repair job.
     pub fn count_relocation(&self) {
         self.relocations.fetch_add(1, Ordering::SeqCst);
     }
 
-    /// Returns the number of segments whose places were corrected since the election.
+    /// Returns the number of relocations counted since the election.
     pub fn relocations(&self) -> u64 {
         self.relocations.load(Ordering::SeqCst)
     }
@@ -183,7 +199,7 @@ impl Nodes {
 
     /// Returns `nodes` as candidates without free space, so that placement can account for their failure domains.
     pub fn existing_holders(&self, nodes: impl IntoIterator<Item = NodeId>) -> Vec<Candidate> {
-        nodes.into_iter().filter_map(|node| self.table.get(node)).map(|member| member.existing_holder()).collect()
+        nodes.into_iter().filter_map(|node| self.table.look(node, Member::existing_holder)).collect()
     }
 
     /// Returns a node's information for clients and operators.
@@ -310,7 +326,7 @@ impl Nodes {
     pub fn place_state(&self, place: ChunkPlace, grace: Duration) -> PlaceState {
         let look = |member: &Member| {
             let place_state = self.own_place_state(member, grace);
-            let is_away = place_state == PlaceState::Away;
+            let is_away = place_state.is_awaited();
             (member.place() == place).then(|| (place_state, is_away.then(|| NodeIdentity::of(member))))
         };
         match self.table.look(place.node, look).flatten() {
@@ -320,6 +336,24 @@ impl Nodes {
         }
     }
 
+    /// Returns the state of the segment's chunk at `place`. A chunk on an offline device is like one on a dead node.
+    pub fn chunk_state(&self, segment: SegmentId, place: ChunkPlace, grace: Duration) -> PlaceState {
+        let is_offline = self.absent_chunks().absence(segment, place) == Some(Absence::DeviceOffline);
+        match self.place_state(place, grace) {
+            PlaceState::Present if is_offline => {
+                let state = self.table.look(place.node, |member| self.offline_device_state(member, grace));
+                // A listing can show the failure before a heartbeat does.
+                state.flatten().unwrap_or(PlaceState::Away)
+            }
+            state => state,
+        }
+    }
+
+    fn offline_device_state(&self, member: &Member, grace: Duration) -> Option<PlaceState> {
+        let remaining = member.health.remaining_device_grace(grace, self.clock.now())?;
+        Some(if remaining.is_zero() { PlaceState::Gone } else { PlaceState::Away })
+    }
+
     /// Returns the state of a node's current place, without checking whether another node has replaced it.
     fn own_place_state(&self, member: &Member, grace: Duration) -> PlaceState {
         let now = self.clock.now();
@@ -327,6 +361,7 @@ impl Nodes {
             NodeState::Removed => PlaceState::Gone,
             NodeState::Dead if member.intended(now) == NodeState::Draining => PlaceState::Gone,
             NodeState::Dead if self.remaining_grace(member, grace).is_zero() => PlaceState::Gone,
+            NodeState::Dead if member.intended(now) == NodeState::Maintenance => PlaceState::Stopped,
             NodeState::Dead => PlaceState::Away,
             _ if member.intended(now) == NodeState::Draining => PlaceState::Leaving,
             _ => PlaceState::Present,
@@ -356,7 +391,7 @@ impl Nodes {
         let intents = self.table.intents();
         let looked_at: Vec<_> = self.table.filter_map(|member| {
             let place_state = self.own_place_state(member, grace);
-            Some((member.place(), place_state, (place_state == PlaceState::Away).then(|| NodeIdentity::of(member))))
+            Some((member.place(), place_state, place_state.is_awaited().then(|| NodeIdentity::of(member))))
         });
         let is_any_away = looked_at.iter().any(|(_, _, seat)| seat.is_some());
         let taken = if is_any_away { self.live_identities() } else { HashSet::new() };
@@ -364,14 +399,22 @@ impl Nodes {
             let is_replaced = seat.is_some_and(|seat| taken.contains(&seat));
             (place, if is_replaced { PlaceState::Gone } else { place_state })
         });
-        PlaceStates { places: places.collect(), intents }
+        let places: Vec<_> = places.collect();
+        let present = places.iter().filter(|(_, place_state)| *place_state == PlaceState::Present);
+        let domains = self.existing_holders(present.map(|(place, _)| place.node));
+        let offline_devices =
+            self.table.filter_map(|member| Some((member.place(), self.offline_device_state(member, grace)?)));
+        PlaceStates { places, offline_devices, domains, intents }
     }
 
-    /// Returns the time until the grace period of the first dead node expires, if any node is away.
+    /// Returns the time until the first grace period of a dead node or an offline device expires.
     pub fn shortest_remaining_grace(&self, grace: Duration) -> Option<Duration> {
-        let is_away = |member: &Member| self.own_place_state(member, grace) == PlaceState::Away;
-        let remaining_grace: Vec<Duration> =
-            self.table.filter_map(|member| is_away(member).then(|| self.remaining_grace(member, grace)));
+        let remaining_grace: Vec<Duration> = self.table.filter_map(|member| {
+            if self.own_place_state(member, grace).is_awaited() {
+                return Some(self.remaining_grace(member, grace));
+            }
+            member.health.remaining_device_grace(grace, self.clock.now()).filter(|remaining| !remaining.is_zero())
+        });
         remaining_grace.into_iter().min()
     }
 
@@ -401,7 +444,7 @@ impl Nodes {
 
     /// Records that the orphan sweep has finished with the current boot of `node`.
     pub fn mark_compared(&self, node: &Node) {
-        self.compared.lock().insert(node.id, node.boot);
+        self.compared.lock().insert(node.id, Some(node.boot));
     }
 
     /// Marks all nodes as not compared, because the orphan sweep is restarting.
@@ -409,14 +452,22 @@ impl Nodes {
         self.compared.lock().clear();
     }
 
-    /// Returns true if a node has restarted since the election and its inventory has not been compared yet. Such a node
-    /// may have lost chunks.
-    pub fn has_uncompared_restart(&self) -> bool {
-        let answering = self.responsive_nodes();
-        let compared = self.compared.lock();
-        answering.iter().any(|node| {
-            ![&self.boots_at_election, &*compared].iter().any(|boots| boots.get(&node.id) == Some(&node.boot))
-        })
+    /// Returns the nodes that may have untracked absent chunks, and marks them as not compared.
+    pub fn take_nodes_to_sweep(&self) -> BTreeSet<NodeId> {
+        let mut absent = self.absent_chunks();
+        let nodes = absent.take_nodes_to_sweep();
+        self.compared.lock().extend(nodes.iter().map(|node| (*node, None)));
+        nodes
+    }
+
+    /// Returns true if a chunk is absent, or if a node has not been compared with the records since it restarted or a
+    /// device failed or returned.
+    pub fn may_lack_chunks(&self) -> bool {
+        let responsive = self.responsive_nodes();
+        // Hold both locks, because the sweep moves a node's evidence from each table to the other.
+        let (absent, compared) = (self.absent_chunks(), self.compared.lock());
+        let compared_boot = |id| compared.get(id).copied().unwrap_or_else(|| self.boots_at_election.get(id).copied());
+        !absent.is_empty() || responsive.iter().any(|node| compared_boot(&node.id) != Some(node.boot))
     }
 
     /// Returns the progress of a recovery, or an empty status if no recovery is in progress.
@@ -424,7 +475,7 @@ impl Nodes {
         let is_older = self.orders.guard().is_older();
         let pending = if is_older { self.expected_nodes() } else { self.unreviewed(state)? };
         let is_comparing =
-            |node: &Node| self.is_responsive(node.id) && self.compared.lock().get(&node.id) != Some(&node.boot);
+            |node: &Node| self.is_responsive(node.id) && self.compared.lock().get(&node.id) != Some(&Some(node.boot));
         let (comparing, others): (Vec<_>, Vec<_>) = pending.into_iter().partition(is_comparing);
         let mut unreviewed: Vec<String> = others.into_iter().filter(|_| !is_older).map(|node| node.name).collect();
         unreviewed.sort_unstable();

@@ -67,7 +67,12 @@ impl Member {
         }
         reserve(&mut node.devices, reserved_bytes);
         let program = self.health.stats().map(|stats| stats.program.clone()).unwrap_or_default();
-        wire::NodeInfo { program, slow: self.slow.clone().unwrap_or_default(), ..wire::NodeInfo::from(&node) }
+        wire::NodeInfo {
+            program,
+            offline_devices: self.health.offline_devices().to_vec(),
+            slow: self.slow.clone().unwrap_or_default(),
+            ..wire::NodeInfo::from(&node)
+        }
     }
 
     /// Returns the node as a placement candidate, or the reason why it cannot receive new chunks.

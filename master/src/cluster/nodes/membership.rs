@@ -264,6 +264,13 @@ impl Nodes {
             Err(_) => {}
         }
         let reply = response.map_err(|error| error.to_string()).and_then(|response| validate_reply(&node, response));
+        if let Ok(HeartbeatReply::Full(_, stats)) = &reply
+            && device_names(&stats.offline_devices) != device_names(health.offline_devices())
+        {
+            let offline = device_names(&stats.offline_devices);
+            tracing::warn!(node = %node.name, ?offline, "a device of a node failed or returned");
+            self.absent_chunks().devices_changed(id);
+        }
         let now = self.clock.now();
         match reply {
             Ok(reply) => self.table.update(id, |member| {
@@ -396,6 +403,10 @@ async fn sleep_until_due(at: Option<Instant>) {
     }
 }
 
+fn device_names(devices: &[wire::OfflineDevice]) -> Vec<&str> {
+    devices.iter().map(|device| device.name.as_str()).collect()
+}
+
 fn apply_reply(member: &mut Member, reply: HeartbeatReply, now: Instant) {
     match reply {
         HeartbeatReply::Full(boot, stats) => {
@@ -425,8 +436,11 @@ fn validate_reply(node: &Node, response: wire::GetStatsResponse) -> Result<Heart
         Some(DamagedChunk { segment, chunk: damaged.chunk_index as usize })
     };
     let damaged_chunks = response.damaged.into_iter().take(DAMAGED_CHUNKS_LIMIT).filter_map(damaged).collect();
-    let (program, devices) = (info.program, info.devices);
-    Ok(HeartbeatReply::Full(boot, Stats { program, devices, refusing_writes, volatile, damaged_chunks, version }))
+    let wire::NodeInfo { program, devices, offline_devices, .. } = info;
+    Ok(HeartbeatReply::Full(
+        boot,
+        Stats { program, devices, offline_devices, refusing_writes, volatile, damaged_chunks, version },
+    ))
 }
 
 /// Returns true if the node's conditions have not been logged since the election, or have changed and

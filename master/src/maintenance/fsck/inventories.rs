@@ -4,7 +4,7 @@ use cairn_proto::wire::NodeState;
 use futures_util::future::join_all;
 
 use super::paged_list::{HasSegmentId, PagedList};
-use crate::cluster::nodes::{NodeCommands, Nodes};
+use crate::cluster::nodes::{Absence, NodeCommands, Nodes};
 use crate::maintenance::inventory::{ListedChunk, cursor_before, list_page, list_range};
 
 /// Number of chunks per listing request. At most one page per node is buffered.
@@ -74,7 +74,12 @@ impl Inventories {
     }
 
     /// Lists a node's chunks of the segments `first` to `last` again. Returns `None` if the node does not respond.
-    pub(super) async fn list_again(&self, node: &Node, first: SegmentId, last: SegmentId) -> Option<Vec<ListedChunk>> {
+    pub(super) async fn list_again(
+        &self,
+        node: &Node,
+        first: SegmentId,
+        last: SegmentId,
+    ) -> Option<(Vec<ListedChunk>, Absence)> {
         list_range(&self.orders, node, cursor_before(first), Some(last), CHUNKS_PER_PAGE).await.ok()
     }
 }

@@ -13,7 +13,7 @@ use super::paged_list::{HasSegmentId, PagedList, bound};
 use super::problem::Problem;
 use super::reporter::Reporter;
 use super::uses::UseCounts;
-use crate::cluster::nodes::{DamagedChunk, PlaceState};
+use crate::cluster::nodes::{Absence, DamagedChunk, PlaceState};
 use crate::maintenance::inventory::{ListedChunk, classify_chunk};
 use crate::maintenance::jobs::Repair;
 use crate::state::failure::StateError;
@@ -53,7 +53,7 @@ impl HasSegmentId for Segment {
 type UseScan = fn(&mut UseCounts, &State<'_>, &[u8]) -> Result<Option<Bytes>, StateError>;
 
 /// The results of a second listing, by location and segment. Nodes that did not respond are absent.
-type SecondListing = HashMap<ChunkPlace, HashMap<SegmentId, ListedChunk>>;
+type SecondListing = HashMap<ChunkPlace, (HashMap<SegmentId, ListedChunk>, Absence)>;
 
 impl<'a> SegmentPass<'a> {
     pub(super) fn new(
@@ -183,12 +183,13 @@ impl<'a> SegmentPass<'a> {
             // The node stopped responding after the first listing, so the mismatch cannot be confirmed.
             return Ok(None);
         }
-        let again = again.flatten().and_then(|listed| listed.get(&mismatch.segment));
+        let absence = again.flatten().map(|(_, absence)| *absence);
+        let again = again.flatten().and_then(|(listed, _)| listed.get(&mismatch.segment));
         let segment = state.segment(mismatch.segment)?.map(|found| found.record);
         let place_state = mismatch.place.map(|place| (self.place_state)(place));
         let claim = mismatch.place.zip(again).map(|(place, chunk)| classify_chunk(state, place, chunk)).transpose()?;
         let confirmed = confirm(mismatch, segment.as_ref(), again, place_state, claim);
-        self.queue_repair(mismatch, confirmed.as_ref().map(|(kind, _)| *kind), place_state);
+        self.queue_repair(mismatch, confirmed.as_ref().map(|(kind, _)| *kind), absence);
         Ok(confirmed.map(|(kind, detail)| Problem {
             chunk: mismatch.chunk.or_else(|| again.map(|listed| listed.chunk_index as usize)),
             node: mismatch.place.map(|place| self.name(place)),
@@ -196,13 +197,13 @@ impl<'a> SegmentPass<'a> {
         }))
     }
 
-    /// Queues a repair in place if the chunk is missing from a responding node.
-    fn queue_repair(&self, mismatch: &Mismatch, kind: Option<FsckProblemKind>, place_state: Option<PlaceState>) {
+    /// Queues a repair if the chunk is missing from a responding node.
+    fn queue_repair(&self, mismatch: &Mismatch, kind: Option<FsckProblemKind>, absence: Option<Absence>) {
         if kind == Some(FsckProblemKind::MissingChunk)
-            && place_state.is_some_and(PlaceState::is_readable)
-            && let (Some(place), Some(chunk)) = (mismatch.place, mismatch.chunk)
+            && let (Some(place), Some(chunk), Some(absence)) = (mismatch.place, mismatch.chunk, absence)
+            && (self.place_state)(place).is_readable()
         {
-            self.reconstruction.report_absent(place, DamagedChunk { segment: mismatch.segment, chunk });
+            self.reconstruction.report_absent(place, DamagedChunk { segment: mismatch.segment, chunk }, absence);
         }
     }
 
@@ -219,8 +220,8 @@ impl<'a> SegmentPass<'a> {
             let here = mismatches.iter().filter(|mismatch| mismatch.place == Some(place));
             let ids = || here.clone().map(|mismatch| mismatch.segment);
             let (Some(first), Some(last)) = (ids().min(), ids().max()) else { continue };
-            if let Some(listed) = self.inventories.list_again(&inventory.node, first, last).await {
-                again.insert(place, listed.into_iter().map(|chunk| (chunk.segment, chunk)).collect());
+            if let Some((listed, absence)) = self.inventories.list_again(&inventory.node, first, last).await {
+                again.insert(place, (listed.into_iter().map(|chunk| (chunk.segment, chunk)).collect(), absence));
             }
         }
         again

@@ -3,7 +3,7 @@ use cairn_proto::ids::SegmentId;
 use cairn_proto::records::Node;
 
 use super::ListedChunk;
-use crate::cluster::nodes::{ALL_SESSIONS, NodeCommandError, NodeCommands};
+use crate::cluster::nodes::{ALL_SESSIONS, Absence, NodeCommandError, NodeCommands};
 
 /// An error in listing a node's chunks.
 #[derive(Debug, thiserror::Error)]
@@ -26,6 +26,8 @@ pub(crate) struct ListedPage {
     pub chunks: Vec<ListedChunk>,
     /// Cursor for the next page, or `None` at the end of the inventory.
     pub continue_after: Option<SegmentId>,
+    /// The certainty with which a chunk that is not listed is absent.
+    pub absence: Absence,
 }
 
 /// Lists at most `limit` of a node's chunks, starting after the segment `start_after`.
@@ -43,27 +45,31 @@ pub(crate) async fn list_page(
     if !rises || (page.more && last.is_none()) {
         return Err(ListError::OutOfOrder);
     }
-    Ok(ListedPage { continue_after: last.filter(|_| page.more), chunks })
+    let absence = if page.partial { Absence::DeviceOffline } else { Absence::Confirmed };
+    Ok(ListedPage { continue_after: last.filter(|_| page.more), chunks, absence })
 }
 
 /// Lists a node's chunks after the segment `start_after`, up to and including `through` if given. Requests `limit`
-/// chunks per page.
+/// chunks per page. Also returns the certainty with which other chunks are absent.
 pub(crate) async fn list_range(
     orders: &NodeCommands,
     node: &Node,
     start_after: Option<SegmentId>,
     through: Option<SegmentId>,
     limit: u32,
-) -> Result<Vec<ListedChunk>, ListError> {
+) -> Result<(Vec<ListedChunk>, Absence), ListError> {
     let is_wanted = |chunk: &ListedChunk| through.is_none_or(|last| chunk.segment <= last);
-    let (mut listed, mut after) = (Vec::new(), start_after);
+    let (mut listed, mut after, mut absence) = (Vec::new(), start_after, Absence::Confirmed);
     loop {
         let page = list_page(orders, node, after, limit).await?;
         let wanted = page.chunks.iter().filter(|chunk| is_wanted(chunk)).count();
         listed.extend_from_slice(&page.chunks[..wanted]);
+        if page.absence == Absence::DeviceOffline {
+            absence = page.absence;
+        }
         after = page.continue_after;
         if wanted < page.chunks.len() || after.is_none() || (after >= through && through.is_some()) {
-            return Ok(listed);
+            return Ok((listed, absence));
         }
     }
 }

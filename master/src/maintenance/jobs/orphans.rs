@@ -29,7 +29,7 @@ use sweep_plan::{SweepPass, SweepPlan};
 
 use super::Repair;
 use crate::clock::Clock;
-use crate::cluster::nodes::Nodes;
+use crate::cluster::nodes::{Absence, Nodes};
 use crate::maintenance::inventory::{Claim, ListedChunk, ListedPage, classify_chunk, list_page};
 use crate::state::failure::{Failure, StateError};
 use crate::state::garbage::add_garbage;
@@ -62,7 +62,7 @@ pub(crate) struct OrphanSweep {
     was_older: bool,
     /// Whether an orphan was retained because of an unreviewed node.
     has_retained: bool,
-    /// Nodes whose current pass has found a chunk that may be adopted.
+    /// Nodes whose current pass has found a chunk that may be adopted, or has missed a device.
     with_adoptable: HashSet<NodeId>,
 }
 
@@ -70,6 +70,8 @@ pub(crate) struct OrphanSweep {
 struct NodeChunks {
     node: Node,
     chunks: Vec<ListedChunk>,
+    /// Whether an offline device may hold further chunks.
+    is_partial: bool,
 }
 
 /// The segment ids covered by one round. `after` is exclusive, `through` is inclusive, and `None` is unbounded.
@@ -190,9 +192,7 @@ impl OrphanSweep {
 
     /// Sweeps one range of segments on all nodes of the current pass. Returns false if no node is due.
     pub(crate) async fn round(&mut self) -> Result<bool, Failure> {
-        // These nodes had more absent chunks than the table could hold, and the table has capacity again.
-        let overflowed_nodes = self.nodes.absent_chunks().take_overflowed_nodes();
-        for node in overflowed_nodes {
+        for node in self.nodes.take_nodes_to_sweep() {
             self.plan.make_due(node);
         }
         self.follow_recovery()?;
@@ -208,7 +208,7 @@ impl OrphanSweep {
             if range.after.is_none() {
                 self.with_adoptable.remove(&listed.node.id);
             }
-            if found.has_unknown {
+            if found.has_unknown || listed.is_partial {
                 self.with_adoptable.insert(listed.node.id);
             }
             if !found.orphans.is_empty() {
@@ -259,9 +259,9 @@ impl OrphanSweep {
         let (range, mut listed) = (SegmentRange { after, through }, Vec::new());
         for (node, page) in nodes.into_iter().zip(pages) {
             match page {
-                Ok(ListedPage { mut chunks, .. }) => {
+                Ok(ListedPage { mut chunks, absence, .. }) => {
                     chunks.retain(|chunk| !range.ends_before(chunk.segment));
-                    listed.push(NodeChunks { node, chunks });
+                    listed.push(NodeChunks { node, chunks, is_partial: absence == Absence::DeviceOffline });
                 }
                 Err(error) => {
                     tracing::warn!(node = %node.name, %error, "cannot list a node's chunks; postponing its sweep");

@@ -1,4 +1,5 @@
-//! The repair job, which rebuilds missing and damaged chunks and moves chunks off draining nodes.
+//! The repair job, which rebuilds missing and damaged chunks, moves chunks off draining nodes, and restores the spread
+//! over failure domains.
 
 mod damage;
 mod plan;
@@ -10,12 +11,13 @@ mod survey;
 #[cfg(test)]
 mod tests;
 
+use std::collections::HashSet;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cairn_proto::ids::SegmentId;
+use cairn_proto::ids::{NodeId, SegmentId};
 use cairn_proto::wire;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
@@ -23,7 +25,7 @@ use tokio::task::JoinSet;
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 
-use damage::Damage;
+use damage::{Damage, Work};
 pub(super) use plan::ChunkMove;
 use queue::RepairQueue;
 use status::{RebuildProgress, RepairStatus};
@@ -69,6 +71,8 @@ pub struct Repair {
     queue: Mutex<RepairQueue>,
     status: RepairStatus,
     last_survey: Mutex<LastSurvey>,
+    /// The nodes that were writable in the last scan. The lock also serializes scans and surveys.
+    scanned_targets: tokio::sync::Mutex<HashSet<NodeId>>,
     /// Wakes the job before the next round is due.
     wanted: Notify,
     /// Signals that a node's state may have changed, so that rebuilds in flight check whether they are still needed.
@@ -87,7 +91,20 @@ impl Repair {
         let grace = Mutex::new(grace);
         let (queue, status, last_survey) = (Mutex::default(), RepairStatus::default(), Mutex::default());
         let (wanted, nodes_changed) = (Notify::new(), watch::Sender::new(()));
-        Self { ledger, clock, nodes, settings, grace, queue, status, last_survey, wanted, nodes_changed }
+        let scanned_targets = tokio::sync::Mutex::default();
+        Self {
+            ledger,
+            clock,
+            nodes,
+            settings,
+            grace,
+            queue,
+            status,
+            last_survey,
+            scanned_targets,
+            wanted,
+            nodes_changed,
+        }
     }
 
     /// Returns the time to wait for a dead node before rebuilding its chunks.
@@ -105,7 +122,7 @@ impl Repair {
     /// Returns the number of segments with a missing chunk: being repaired, queued, or waiting for a node to return.
     pub fn pending(&self) -> u64 {
         let queue = self.queue.lock();
-        queue.pending() as u64 + queue.awaited()
+        queue.count(Work::Repair) + queue.awaited()
     }
 
     /// Returns the repair backlog and progress.
@@ -118,9 +135,9 @@ impl Repair {
         let remaining_grace = self.nodes.shortest_remaining_grace(self.grace());
         let queue = self.queue.lock();
         wire::GetHealStatusResponse {
-            pending: queue.pending() as u64 + queue.awaited(),
+            pending: queue.count(Work::Repair) + queue.awaited(),
             pending_bytes: queue.due_bytes() + remaining_bytes(false),
-            moving: queue.moves() as u64,
+            moving: queue.count(Work::Move),
             moving_bytes: queue.leaving_bytes() + remaining_bytes(true),
             rate_bytes_per_s: self.status.bytes_per_second(self.clock.now()),
             rebuilt_chunks,
@@ -130,7 +147,7 @@ impl Repair {
             items: items.into_iter().map(wire::HealItem::from).collect(),
             awaited: queue.awaited(),
             unreadable: queue.unreadable() as u64,
-            poorly_spread: 0,
+            poorly_spread: queue.count(Work::Spread) + self.nodes.spread_check().count() as u64,
             awaited_s: remaining_grace.filter(|_| queue.awaited() > 0).map(|remaining_grace| remaining_grace.as_secs()),
         }
     }
@@ -164,6 +181,7 @@ impl Repair {
 
     /// Surveys all segments now, which also makes postponed repairs due again.
     pub async fn start_now(&self) -> Result<(), Failure> {
+        let _scanning = self.scanned_targets.lock().await;
         self.survey(self.current_place_states()?).await?;
         self.wanted.notify_one();
         Ok(())
@@ -205,13 +223,28 @@ impl Repair {
     /// Queues the segments that need a repair or a move. Surveys all segments if a survey is due, then checks one page
     /// of repair records at `records_from` and the known damaged chunks.
     async fn scan(&self, records_from: &mut Bytes) -> Result<(), Failure> {
+        let mut scanned_targets = self.scanned_targets.lock().await;
+        let targets: HashSet<NodeId> = self.nodes.candidates().0.iter().map(|candidate| candidate.node).collect();
+        if !targets.is_subset(&scanned_targets) {
+            self.queue.lock().end_delays(self.clock.now());
+        }
+        *scanned_targets = targets;
         let place_states = self.current_place_states()?;
         if self.survey_is_due(&place_states) {
             self.survey(place_states).await?;
         }
         *records_from = self.queue_recorded_repairs(records_from)?;
         self.queue_damaged_chunks()?;
+        self.queue_poorly_spread_commits();
         Ok(())
+    }
+
+    fn queue_poorly_spread_commits(&self) {
+        // The lock keeps a report from missing the segments between the two lists.
+        let (mut queue, now) = (self.queue.lock(), self.clock.now());
+        for segment in self.nodes.spread_check().take() {
+            queue.postpone(segment, &Damage { is_poorly_spread: true, ..Damage::default() }, now);
+        }
     }
 
     /// Queues the segments of one page of repair records, and returns the cursor for the next page.

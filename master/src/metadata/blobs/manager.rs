@@ -98,7 +98,12 @@ impl Blobs {
             let reply = plan_commit(session, &request, &context, key_changes)?;
             Ok(wire::CommitBlobResponse { before: Some(made).filter(|_| !before.is_empty()), ..reply })
         };
-        match self.change_keys(id, plan).await {
+        let committed = self.change_keys(id, plan).await;
+        // A commit that timed out may have applied too.
+        if let Some((sealed, _)) = &request.sealed {
+            self.nodes.check_spread(sealed);
+        }
+        match committed {
             Ok(reply) => {
                 self.close_transactions(id.client, &request);
                 Ok(reply)

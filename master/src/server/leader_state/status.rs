@@ -41,13 +41,15 @@ impl LeaderState {
         // Count unreported sessions first, so that a session that reports in between appears in at least one count.
         let unreported = sessions.count_awaited(now, self.settings.session_heartbeat * REPORT_WAIT_HEARTBEATS);
         let writes = RedundancyCheck::new(&self.nodes, &self.transactions).count(|id| sessions.is_silent(id, now));
-        // Read this flag before the pending repairs: once it is false, their count is complete.
+        // Read the nodes, then this flag, then the backlog: if the flag is false, the backlog is complete for the nodes.
+        let nodes = self.nodes.infos();
         let counting_repairs = self.reconstruction.is_backlog_provisional();
+        let backlog = self.reconstruction.report();
         let review = self.nodes.review_status(&State(self.ledger.view()?.as_ref()))?;
         Ok(wire::GetStatusResponse {
             cluster: self.cluster.to_wire(),
             masters: Vec::new(),
-            nodes: self.nodes.infos(),
+            nodes,
             redundancy: census
                 .redundancy
                 .into_iter()
@@ -69,7 +71,7 @@ impl LeaderState {
             stored_bytes: census.stored_bytes,
             free_bytes: (placeable_bytes(&free, layout) + history.reclaimable_bytes).min(total_bytes),
             total_bytes,
-            pending_repairs: census.pending_repairs.max(self.reconstruction.pending()),
+            pending_repairs: census.pending_repairs.max(backlog.pending),
             sessions: self.sessions.table().len() as u64,
             open_transactions: self.transactions.len() as u64,
             default_layout: Some(wire_layout(layout)),
@@ -85,7 +87,7 @@ impl LeaderState {
             unreviewed_nodes: review.unreviewed,
             counting_repairs,
             history: Some(history),
-            poorly_spread_segments: 0,
+            poorly_spread_segments: backlog.poorly_spread,
         })
     }
 }

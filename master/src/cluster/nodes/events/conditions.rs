@@ -13,7 +13,9 @@ pub(in crate::cluster::nodes) struct Conditions {
 impl Conditions {
     /// Extracts the conditions from a node's latest stats.
     pub(in crate::cluster::nodes) fn of(stats: &Stats) -> Self {
-        let is_damaged = stats.volatile.scrub.unrepaired_chunks > 0 || !stats.volatile.scrub.damaged_records.is_empty();
+        let is_damaged = stats.volatile.scrub.unrepaired_chunks > 0
+            || !stats.volatile.scrub.damaged_records.is_empty()
+            || !stats.offline_devices.is_empty();
         Self { is_damaged, refuses_writes: !stats.refusing_writes.is_empty() }
     }
 
@@ -21,7 +23,9 @@ impl Conditions {
     pub(in crate::cluster::nodes) fn unlogged_events(self, stats: &Stats, log: &EventLog) -> Vec<PendingEvent> {
         let damage = || {
             let records = &stats.volatile.scrub.damaged_records;
-            if records.is_empty() {
+            if let Some(device) = stats.offline_devices.first() {
+                format!("device {} is offline: {}", device.name, device.cause)
+            } else if records.is_empty() {
                 format!("chunks with missing or corrupt cells: {}", stats.volatile.scrub.unrepaired_chunks)
             } else {
                 records.clone()

@@ -38,14 +38,15 @@ impl OrphanSweep {
 
     async fn confirm_absent(&self, node: &Node, place: ChunkPlace, range: SegmentRange, suspected: Vec<DamagedChunk>) {
         match list_range(self.nodes.commands(), node, range.after, range.through, CHUNKS_PER_ROUND).await {
-            Ok(again) => {
+            Ok((again, absence)) => {
                 let again = ids(&again);
                 for damaged in suspected.into_iter().filter(|damaged| !again.contains(&damaged.segment)) {
-                    self.repair.report_absent(place, damaged);
+                    self.repair.report_absent(place, damaged, absence);
                 }
             }
             Err(error) => {
-                tracing::warn!(node = %node.name, %error, "cannot confirm absent chunks; will retry in a later sweep");
+                tracing::warn!(node = %node.name, %error, "cannot confirm absent chunks; sweeping the node again");
+                self.nodes.absent_chunks().request_sweep(node.id);
             }
         }
     }

@@ -92,6 +92,7 @@ impl Balance {
     pub(super) fn choose(&self, segment: &Segment) -> Option<ChunkMove> {
         let named: Vec<ChunkPlace> = segment.chunks.iter().filter_map(|chunk| chunk.place).collect();
         let with_cells = segment.chunks.iter().enumerate().filter(|(_, chunk)| chunk.cells > 0);
+        let stored: Vec<ChunkPlace> = with_cells.clone().filter_map(|(_, chunk)| chunk.place).collect();
         let mut sources: Vec<(usize, &NodeFill, u64)> =
             with_cells.filter_map(|(index, chunk)| Some((index, self.at(chunk.place?)?, chunk.length_bytes))).collect();
         sources.sort_by_key(|(_, source, _)| std::cmp::Reverse(source.fill()));
@@ -100,7 +101,7 @@ impl Balance {
         targets.sort_by_key(|target| target.fill());
         let pairs = sources.iter().flat_map(|source| targets.iter().map(move |target| (source, *target)));
         let mut suitable = pairs.filter(|((_, source, length), target)| {
-            improves_balance(source, target, *length) && self.keeps_spread(&named, source.place, target)
+            improves_balance(source, target, *length) && self.keeps_spread(&stored, source.place, target)
         });
         suitable.next().map(|((chunk, source, length_bytes), target)| ChunkMove {
             chunk: *chunk,
@@ -127,8 +128,8 @@ impl Balance {
 
     /// Returns true if the move does not worsen the spread over failure domains. Returns false if another chunk is on a
     /// node outside this balance, because that node's locality is unknown here.
-    fn keeps_spread(&self, named: &[ChunkPlace], from: ChunkPlace, target: &NodeFill) -> bool {
-        let others = named.iter().filter(|place| **place != from);
+    fn keeps_spread(&self, stored: &[ChunkPlace], from: ChunkPlace, target: &NodeFill) -> bool {
+        let others = stored.iter().filter(|place| **place != from);
         let others: Option<Vec<&Candidate>> =
             others.map(|place| self.0.get(&place.node).map(|node| &node.candidate)).collect();
         let (Some(others), Some(source)) = (others, self.at(from)) else { return false };

@@ -1,9 +1,23 @@
 use cairn_proto::records::{Chunk, ChunkPlace, Segment};
 
 use crate::cluster::nodes::PlaceState;
+use crate::cluster::scheduler::Topology;
 
 /// With this many spare chunks or fewer, a repair does not wait for a dead node to return.
 const URGENT_SPARE: i64 = 0;
+
+/// The kinds of work for a segment, most urgent first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Work {
+    /// A chunk is missing or damaged.
+    Repair,
+    /// A chunk moves off a draining or fuller node.
+    Move,
+    /// A chunk moves to another failure domain. This ranks below a drain, because it can wait indefinitely for space.
+    Spread,
+    /// A chunk is on an offline device that may return.
+    Wait,
+}
 
 /// The chunks of a segment that have to be rebuilt or moved.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -14,20 +28,24 @@ pub(super) struct Damage {
     pub(super) due: Vec<usize>,
     /// Total size of the chunks in `due`.
     pub(super) due_bytes: u64,
-    /// Indexes of the readable chunks on draining nodes, in ascending order.
+    /// Indexes of the readable chunks to move, in ascending order.
     pub(super) leaving: Vec<usize>,
     /// Total size of the chunks in `leaving`.
     pub(super) leaving_bytes: u64,
     /// Whether an empty chunk is recorded on a draining node.
     pub(super) has_empty_chunk_to_unassign: bool,
+    /// Whether the segment only needs a better spread over failure domains.
+    pub(super) is_poorly_spread: bool,
+    /// Whether the segment only waits for an offline device.
+    pub(super) awaits_device: bool,
 }
 
 impl Damage {
     /// Assesses a segment. Returns `None` if no chunk is missing or on a draining node.
     ///
     /// A missing chunk is due if it has no node or its place is gone. A chunk on a dead node that may return is due
-    /// only if the segment has no spare chunk, because most nodes do return. So `due` can be empty although chunks are
-    /// missing.
+    /// only if the segment has no spare chunk, because most nodes do return. A chunk on a stopped node waits even
+    /// then, as long as the segment is readable. So `due` can be empty although chunks are missing.
     pub(super) fn of(segment: &Segment, place_state: impl Fn(ChunkPlace) -> PlaceState) -> Option<Self> {
         let place_states: Vec<Option<PlaceState>> = segment
             .chunks
@@ -44,13 +62,47 @@ impl Damage {
         let spare = i64::try_from(there).unwrap_or(i64::MAX) - i64::from(segment.layout.data);
         let is_due = |place_state: Option<PlaceState>| match place_state {
             None | Some(PlaceState::Present | PlaceState::Leaving) => false,
+            Some(PlaceState::Stopped) => spare < 0,
             Some(PlaceState::Away) => spare <= URGENT_SPARE,
             Some(PlaceState::Gone) => true,
         };
         let due: Vec<usize> = (0..place_states.len()).filter(|chunk| is_due(place_states[*chunk])).collect();
         let bytes = |chunks: &[usize]| chunks.iter().map(|chunk| segment.chunks[*chunk].length_bytes).sum();
         let (due_bytes, leaving_bytes) = (bytes(&due), bytes(&leaving));
-        Some(Self { spare, due, due_bytes, leaving, leaving_bytes, has_empty_chunk_to_unassign })
+        Some(Self { spare, due, due_bytes, leaving, leaving_bytes, has_empty_chunk_to_unassign, ..Self::default() })
+    }
+
+    /// Like [`Self::of`], but also assesses the spread of a segment that needs no other work.
+    pub(super) fn with_spread(
+        segment: &Segment,
+        place_state: impl Fn(ChunkPlace) -> PlaceState,
+        topology: &Topology,
+    ) -> Option<Self> {
+        let damage = Self::of(segment, place_state);
+        if damage.as_ref().is_some_and(Self::has_work) {
+            return damage;
+        }
+        let Some(chunk) = topology.crowded_chunk(segment) else { return damage };
+        Some(Self {
+            spare: damage.map_or(i64::from(segment.layout.code), |damage| damage.spare),
+            leaving: vec![chunk],
+            leaving_bytes: segment.chunks[chunk].length_bytes,
+            is_poorly_spread: true,
+            ..Self::default()
+        })
+    }
+
+    /// Returns the most urgent kind of work.
+    pub(super) fn work(&self) -> Work {
+        if self.awaits_device {
+            Work::Wait
+        } else if self.is_poorly_spread {
+            Work::Spread
+        } else if self.is_move() {
+            Work::Move
+        } else {
+            Work::Repair
+        }
     }
 
     /// Returns true if there is work to do, other than waiting for a node to return.
@@ -70,8 +122,8 @@ impl Damage {
         (self.spare >= 0 && self.due.contains(&chunk)) || self.leaving.contains(&chunk)
     }
 
-    /// Returns true if the only work is for a drain, which is not urgent.
-    pub(super) fn is_move(&self) -> bool {
+    /// Returns true if the only work is to move chunks.
+    fn is_move(&self) -> bool {
         self.due.is_empty() && (!self.leaving.is_empty() || self.has_empty_chunk_to_unassign)
     }
 }

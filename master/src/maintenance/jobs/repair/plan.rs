@@ -8,6 +8,7 @@ use cairn_proto::wire::{self, NodeState};
 use super::Damage;
 use super::damage::empty_chunks_on_draining_nodes;
 use crate::cluster::nodes::PlaceState;
+use crate::cluster::scheduler::Topology;
 use crate::maintenance::inventory::started_rebuild;
 use crate::state::failure::{Failure, StateError};
 use crate::state::garbage::{add_garbage, place_record, read_garbage_places};
@@ -80,6 +81,7 @@ pub(super) fn plan_rebuild(
     session: &mut StoreSession,
     id: SegmentId,
     place_state: impl Fn(ChunkPlace) -> PlaceState,
+    topology: &Topology,
     choose: impl Fn(&Segment, usize, &[ChunkPlace]) -> Option<ChunkPlace>,
     now_ms: u64,
 ) -> Result<RepairPlan, Failure> {
@@ -89,7 +91,7 @@ pub(super) fn plan_rebuild(
     let mut segment = found.record;
     let started_rebuild = started_rebuild(&key, record.as_ref())?;
     unassign_empty_chunks(session, &mut segment, &place_state)?;
-    let Some(damage) = Damage::of(&segment, &place_state).filter(Damage::has_work) else {
+    let Some(damage) = Damage::with_spread(&segment, &place_state, topology).filter(Damage::has_work) else {
         abort_repair(session, id, record.is_some(), started_rebuild.map(|(_, place)| place))?;
         return Ok(RepairPlan::Nothing);
     };
@@ -104,13 +106,17 @@ pub(super) fn plan_rebuild(
     let named: Vec<ChunkPlace> = segment.chunks.iter().filter_map(|chunk| chunk.place).collect();
     let to_clear = read_garbage_places(&State(session), id)?.into_iter().chain(started_rebuild.map(|(_, place)| place));
     let excluded: Vec<ChunkPlace> = named.iter().copied().chain(to_clear).collect();
+    add_garbage(session, id, started_rebuild.map(|(_, place)| place))?;
     let Some(target) = choose(&segment, chunk, &excluded) else {
+        if started_rebuild.is_some() {
+            reset_record(session, id, Some(&damage), record.as_ref());
+        }
         let can_be_cleared = choose(&segment, chunk, &named).is_some();
         return Ok(if can_be_cleared { RepairPlan::WaitForGarbage(damage) } else { RepairPlan::WaitForNodes(damage) });
     };
-    add_garbage(session, id, started_rebuild.map(|(_, place)| place))?;
     let noticed_at_ms = record.map_or(now_ms, |record| record.noticed_at_ms);
-    put_record(session, id, &damage.due, noticed_at_ms, Some((chunk, target)));
+    let record = repair_record(&damage.due, noticed_at_ms, Some((chunk, target)));
+    session.put(key, encode(&RepairRecord { is_rebalanced: damage.is_poorly_spread, ..record }));
     Ok(RepairPlan::Rebuild(Box::new(Rebuild { segment, chunk, target, damage })))
 }
 
@@ -236,19 +242,9 @@ fn reset_record(session: &mut StoreSession, id: SegmentId, damage: Option<&Damag
         None => session.delete(keys::repair(id)),
         Some(damage) => {
             let noticed_at_ms = before.map_or(0, |record| record.noticed_at_ms);
-            put_record(session, id, &damage.due, noticed_at_ms, None);
+            session.put(keys::repair(id), encode(&repair_record(&damage.due, noticed_at_ms, None)));
         }
     }
-}
-
-fn put_record(
-    session: &mut StoreSession,
-    id: SegmentId,
-    missing: &[usize],
-    noticed_at_ms: u64,
-    started_rebuild: Option<(usize, ChunkPlace)>,
-) {
-    session.put(keys::repair(id), encode(&repair_record(missing, noticed_at_ms, started_rebuild)));
 }
 
 fn repair_record(missing: &[usize], noticed_at_ms: u64, started_rebuild: Option<(usize, ChunkPlace)>) -> RepairRecord {

@@ -3,9 +3,9 @@ use std::collections::{BTreeSet, HashMap};
 use cairn_proto::ids::SegmentId;
 use tokio::time::Instant;
 
-use super::Damage;
+use super::{Damage, Work};
 
-/// Maximum number of queued segments. After an overflow, a new survey runs once the queue is empty.
+/// Maximum number of queued segments. After an overflow, a new survey finds the rest.
 const QUEUE_LIMIT: usize = 100_000;
 
 /// Segments waiting for repair, most endangered first, followed by segments that only have chunks to move. At most one
@@ -14,17 +14,19 @@ const QUEUE_LIMIT: usize = 100_000;
 pub(super) struct RepairQueue {
     order: BTreeSet<(Urgency, SegmentId)>,
     waiting: HashMap<SegmentId, QueuedRepair>,
-    /// Segments in flight. The value is true for a move.
-    in_flight: HashMap<SegmentId, bool>,
+    in_flight: HashMap<SegmentId, Work>,
+    /// Segments that were pushed while in flight. Their attempt may have been planned before the cause of the push.
+    pushed_again: HashMap<SegmentId, QueuedRepair>,
     /// Number of segments that need a repair only if a dead node does not return.
     awaited: u64,
-    overflowed: bool,
+    /// The most urgent work that was dropped because the queue was full.
+    dropped: Option<Work>,
 }
 
 /// The sort key of the queue. Lower values are repaired first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Urgency {
-    is_move: bool,
+    work: Work,
     spare: i64,
 }
 
@@ -38,45 +40,63 @@ struct QueuedRepair {
 
 impl QueuedRepair {
     fn new(damage: &Damage, not_before: Instant) -> Self {
-        let urgency = Urgency { is_move: damage.is_move(), spare: damage.spare };
+        let urgency = Urgency { work: damage.work(), spare: damage.spare };
         Self { urgency, due_bytes: damage.due_bytes, leaving_bytes: damage.leaving_bytes, not_before }
     }
 }
 
 impl RepairQueue {
-    /// Queues a segment or updates its urgency. A postponed segment keeps its delay. A segment in flight is ignored,
-    /// because it is checked again when its repair ends.
+    /// Queues a segment or updates its urgency. A postponed segment keeps its delay. A segment in flight is queued
+    /// when its attempt ends.
     pub(super) fn push(&mut self, segment: SegmentId, damage: &Damage, now: Instant) {
-        if self.in_flight.contains_key(&segment) {
+        if let Some(work) = self.in_flight.get_mut(&segment) {
+            *work = damage.work();
+            self.pushed_again.insert(segment, QueuedRepair::new(damage, now));
             return;
         }
         let not_before = self.remove(segment).map_or(now, |waiting| waiting.not_before);
         self.insert(segment, QueuedRepair::new(damage, not_before));
     }
 
-    /// Queues a segment that must not be retried before `not_before`.
+    /// Queues a segment that must not be retried before `not_before`, unless it is already queued.
     pub(super) fn postpone(&mut self, segment: SegmentId, damage: &Damage, not_before: Instant) {
-        self.remove(segment);
-        self.insert(segment, QueuedRepair::new(damage, not_before));
+        if !self.has(segment) {
+            self.insert(segment, QueuedRepair::new(damage, not_before));
+        }
+    }
+
+    /// Ends the delays of all postponed segments.
+    pub(super) fn end_delays(&mut self, now: Instant) {
+        for waiting in self.waiting.values_mut() {
+            waiting.not_before = now;
+        }
+    }
+
+    /// Makes a queued or in-flight segment due for a repair now, because it has new damage.
+    pub(super) fn reassess(&mut self, segment: SegmentId, now: Instant) {
+        if self.has(segment) {
+            self.remove(segment);
+            self.push(segment, &Damage::default(), now);
+        }
     }
 
     /// Takes the most endangered segment that is ready. Skips moves if `moves_limit` moves are already in flight.
     pub(super) fn take(&mut self, now: Instant, moves_limit: usize) -> Option<SegmentId> {
-        let may_move = self.in_flight.values().filter(|is_move| **is_move).count() < moves_limit;
+        let may_move = self.in_flight.values().filter(|work| **work != Work::Repair).count() < moves_limit;
         let is_ready = |segment: &SegmentId| self.waiting[segment].not_before <= now;
-        let mut allowed = self.order.iter().take_while(|(urgency, _)| may_move || !urgency.is_move);
+        let mut allowed = self.order.iter().take_while(|(urgency, _)| may_move || urgency.work == Work::Repair);
         let (urgency, segment) = *allowed.find(|(_, segment)| is_ready(segment))?;
         self.remove(segment);
-        self.in_flight.insert(segment, urgency.is_move);
+        self.in_flight.insert(segment, urgency.work);
         Some(segment)
     }
 
     /// Marks a segment as in flight for a rebalancing move. Returns false if the segment is already queued or in
     /// flight.
     pub(super) fn claim(&mut self, segment: SegmentId) -> bool {
-        let is_free = !self.has(segment) && !self.in_flight.contains_key(&segment);
+        let is_free = !self.has(segment);
         if is_free {
-            self.in_flight.insert(segment, true);
+            self.in_flight.insert(segment, Work::Move);
         }
         is_free
     }
@@ -84,6 +104,9 @@ impl RepairQueue {
     /// Marks a segment as no longer in flight.
     pub(super) fn done(&mut self, segment: SegmentId) {
         self.in_flight.remove(&segment);
+        if let Some(pushed) = self.pushed_again.remove(&segment) {
+            self.insert(segment, pushed);
+        }
     }
 
     /// Drops all queued segments before a survey's results are added. `awaited` is the number of segments that only
@@ -92,35 +115,40 @@ impl RepairQueue {
         *self = Self { in_flight: std::mem::take(&mut self.in_flight), awaited, ..Self::default() };
     }
 
-    /// Returns the number of segments that only wait for a node to return, as of the last survey.
+    /// Returns the number of segments that only wait for a node or a device to return.
     pub(super) fn awaited(&self) -> u64 {
-        self.awaited
+        self.awaited + self.count(Work::Wait)
     }
 
     /// Returns true if segments were dropped because the queue was full.
     pub(super) fn overflowed(&self) -> bool {
-        self.overflowed
+        self.dropped.is_some()
     }
 
-    /// Returns true if the segment is queued.
+    /// Returns true if a dropped segment needs more urgent work than every queued one.
+    pub(super) fn needs_refill(&self) -> bool {
+        self.dropped.is_some_and(|dropped| !self.has_queued(dropped))
+    }
+
+    /// Returns true if a queued segment needs `work` or more urgent work.
+    fn has_queued(&self, work: Work) -> bool {
+        self.order.first().is_some_and(|(urgency, _)| urgency.work <= work)
+    }
+
+    /// Returns true if the segment is queued or in flight.
     pub(super) fn has(&self, segment: SegmentId) -> bool {
-        self.waiting.contains_key(&segment)
+        self.waiting.contains_key(&segment) || self.in_flight.contains_key(&segment)
     }
 
-    /// Returns the number of queued and in-flight segments, excluding moves.
-    pub(super) fn pending(&self) -> usize {
-        self.waiting.len() + self.in_flight.len() - self.moves()
+    /// Returns the number of queued and in-flight segments that need `work`.
+    pub(super) fn count(&self, work: Work) -> u64 {
+        let all = self.waiting.values().map(|waiting| &waiting.urgency.work).chain(self.in_flight.values());
+        all.filter(|needed| **needed == work).count() as u64
     }
 
     /// Returns the number of queued segments with too few chunks left for a rebuild.
     pub(super) fn unreadable(&self) -> usize {
-        self.waiting.values().filter(|waiting| !waiting.urgency.is_move && waiting.urgency.spare < 0).count()
-    }
-
-    /// Returns the number of queued and in-flight segments that only need a chunk moved.
-    pub(super) fn moves(&self) -> usize {
-        let waiting = self.waiting.values().filter(|waiting| waiting.urgency.is_move).count();
-        waiting + self.in_flight.values().filter(|is_move| **is_move).count()
+        self.order.iter().take_while(|(urgency, _)| urgency.work == Work::Repair && urgency.spare < 0).count()
     }
 
     /// Returns the bytes to rebuild for all queued segments.
@@ -139,24 +167,19 @@ impl RepairQueue {
         (self.in_flight.len() + ready).clamp(1, slots)
     }
 
-    /// Returns true if no segment is queued.
-    pub(super) fn is_empty(&self) -> bool {
-        self.waiting.is_empty()
-    }
-
-    /// Returns true if no segment is queued or in flight.
+    /// Returns true if no segment is in flight, or queued for a repair or a drain.
     pub(super) fn is_idle(&self) -> bool {
-        self.waiting.is_empty() && self.in_flight.is_empty()
+        !self.has_queued(Work::Move) && self.in_flight.is_empty()
     }
 
     fn insert(&mut self, segment: SegmentId, waiting: QueuedRepair) {
         self.order.insert((waiting.urgency, segment));
         self.waiting.insert(segment, waiting);
         if self.waiting.len() > QUEUE_LIMIT
-            && let Some((_, safest)) = self.order.pop_last()
+            && let Some((Urgency { work, .. }, safest)) = self.order.pop_last()
         {
             self.waiting.remove(&safest);
-            self.overflowed = true;
+            self.dropped = Some(self.dropped.map_or(work, |dropped| dropped.min(work)));
         }
     }
 
@@ -174,7 +197,7 @@ mod tests {
     use cairn_proto::ids::SegmentId;
     use tokio::time::Instant;
 
-    use super::{Damage, QUEUE_LIMIT, RepairQueue};
+    use super::{Damage, QUEUE_LIMIT, RepairQueue, Work};
 
     fn damage(spare: i64) -> Damage {
         Damage { spare, due: vec![0], due_bytes: 100, ..Damage::default() }
@@ -191,14 +214,14 @@ mod tests {
         queue.push(first, &to_move(0), now);
         queue.push(second, &to_move(2), now);
         queue.push(missing, &damage(1), now);
-        assert_eq!((queue.pending(), queue.moves(), queue.leaving_bytes()), (1, 2, 20));
+        assert_eq!((queue.count(Work::Repair), queue.count(Work::Move), queue.leaving_bytes()), (1, 2, 20));
         let taken: Vec<_> = std::iter::from_fn(|| queue.take(now, 1)).collect();
         assert_eq!(taken, [missing, first]);
         queue.push(late, &damage(1), now);
         assert_eq!(queue.take(now, 1), Some(late));
         queue.done(first);
         assert_eq!(queue.take(now, 1), Some(second));
-        assert!(queue.is_empty() && !queue.is_idle());
+        assert!(queue.waiting.is_empty() && !queue.is_idle());
     }
 
     #[test]
@@ -209,14 +232,13 @@ mod tests {
         queue.push(endangered, &damage(1), now);
         queue.push(endangered, &damage(0), now);
         queue.push(lost, &damage(-1), now);
-        assert_eq!((queue.pending(), queue.due_bytes()), (3, 300));
+        assert_eq!((queue.count(Work::Repair), queue.due_bytes()), (3, 300));
         let taken: Vec<_> = std::iter::from_fn(|| queue.take(now, 1)).collect();
         assert_eq!(taken, [lost, endangered, safe]);
-        assert_eq!((queue.is_empty(), queue.pending()), (true, 3));
+        assert_eq!((queue.waiting.is_empty(), queue.count(Work::Repair)), (true, 3));
         queue.push(safe, &damage(0), now);
         assert_eq!(queue.take(now, 1), None, "a segment in flight must not be taken twice");
         queue.done(safe);
-        queue.push(safe, &damage(0), now);
         assert_eq!(queue.take(now, 1), Some(safe));
     }
 
@@ -257,8 +279,11 @@ mod tests {
         assert!(!queue.overflowed());
         let endangered = SegmentId::generate();
         queue.push(endangered, &damage(0), now);
-        assert_eq!((queue.pending(), queue.overflowed(), queue.take(now, 1)), (QUEUE_LIMIT, true, Some(endangered)));
+        assert_eq!(
+            (queue.count(Work::Repair), queue.overflowed(), queue.take(now, 1)),
+            (QUEUE_LIMIT as u64, true, Some(endangered))
+        );
         queue.clear(7);
-        assert!(queue.is_empty() && !queue.overflowed() && queue.awaited() == 7);
+        assert!(queue.waiting.is_empty() && !queue.overflowed() && queue.awaited() == 7);
     }
 }

@@ -17,8 +17,8 @@ use rand::seq::SliceRandom;
 
 use super::plan::{ChunkMove, Rebuild, RepairPlan, plan_abort, plan_completion, plan_move, plan_rebuild};
 use super::{Damage, RebuildProgress, Repair};
-use crate::cluster::nodes::{DamagedChunk, Member, PlaceState};
-use crate::cluster::scheduler::place_additional_chunk;
+use crate::cluster::nodes::{Absence, DamagedChunk, Member, PlaceState};
+use crate::cluster::scheduler::{improves_spread, place_additional_chunk};
 use crate::maintenance::inventory::stored_commit;
 use crate::state::State;
 use crate::state::failure::{Failure, StateError};
@@ -67,23 +67,34 @@ impl Repair {
         let plan = |session: &mut StoreSession| {
             let choose =
                 |segment: &Segment, chunk: usize, excluded: &[ChunkPlace]| self.choose_target(segment, chunk, excluded);
-            plan_rebuild(session, id, |place| self.place_state(place), choose, now_ms)
+            let topology = self.nodes.spread_check().topology();
+            plan_rebuild(session, id, |place| self.chunk_state(id, place), &topology, choose, now_ms)
         };
         let planned = self.ledger.transact(plan).await?;
         match planned.result {
-            RepairPlan::Nothing => Ok(self.repair_in_place(id).await?.unwrap_or(Requeue::Never)),
+            RepairPlan::Nothing => Ok(self.repair_in_place(id, &[]).await?.unwrap_or_else(|| self.wait_for_device(id))),
             RepairPlan::WaitForNodes(damage) => {
-                let in_place = self.repair_in_place(id).await?;
+                let in_place = self.repair_in_place(id, &damage.due).await?;
                 Ok(in_place.unwrap_or(Requeue::Later(damage, RETRY_WITHOUT_NODES_AFTER)))
             }
             RepairPlan::WaitForGarbage(damage) => {
-                Ok(self.repair_in_place(id).await?.unwrap_or(Requeue::Later(damage, RETRY_AFTER)))
+                Ok(self.repair_in_place(id, &damage.due).await?.unwrap_or(Requeue::Later(damage, RETRY_AFTER)))
             }
             RepairPlan::Rebuild(rebuild) => Ok(match self.execute(&rebuild, planned.index).await? {
                 // Check the segment again, because more chunks may be missing.
                 RebuildOutcome::Completed | RebuildOutcome::Cancelled => Requeue::Soon(rebuild.remaining_damage()),
                 RebuildOutcome::Failed => Requeue::Later(rebuild.damage, RETRY_AFTER),
             }),
+        }
+    }
+
+    /// Keeps a segment queued while it has a chunk on an offline device, so that each round need not read it again.
+    fn wait_for_device(&self, id: SegmentId) -> Requeue {
+        let absent = self.damaged_chunks(id..=id, |place| self.place_state(place));
+        if absent.iter().any(|(place, _)| self.chunk_state(id, *place).is_awaited()) {
+            Requeue::Later(Damage { awaits_device: true, ..Damage::default() }, RETRY_WITHOUT_NODES_AFTER)
+        } else {
+            Requeue::Never
         }
     }
 
@@ -105,10 +116,13 @@ impl Repair {
             Ok(read_bytes) => {
                 fail_point!("chunk-rebuilt");
                 let plan =
-                    |session: &mut StoreSession| plan_completion(session, rebuild, |place| self.place_state(place));
+                    |session: &mut StoreSession| plan_completion(session, rebuild, |place| self.chunk_state(id, place));
                 let length_bytes = rebuild.segment.chunks[chunk].length_bytes;
                 if self.ledger.transact(plan).await?.result {
                     fail_point!("chunk-repointed");
+                    if let Some(old) = rebuild.segment.chunks[chunk].place {
+                        self.nodes.absent_chunks().mark_rebuilt(id, old);
+                    }
                     if rebuild.is_move() {
                         self.status.count_move();
                     } else {
@@ -129,7 +143,7 @@ impl Repair {
     async fn wait_for_return(&self, rebuild: &Rebuild) {
         let mut changes = self.nodes_changed.subscribe();
         let place = rebuild.segment.chunks[rebuild.chunk].place.filter(|_| !rebuild.is_move());
-        let is_back = || place.is_some_and(|place| self.place_state(place) == PlaceState::Present);
+        let is_back = || place.is_some_and(|place| self.chunk_state(rebuild.segment.id, place) == PlaceState::Present);
         while !is_back() {
             if changes.changed().await.is_err() {
                 std::future::pending::<()>().await;
@@ -202,7 +216,7 @@ impl Repair {
     }
 
     /// Returns the readable chunks and their nodes, in order of preference: the chunk itself if it is being moved, then
-    /// nodes near the target. Ties are broken randomly to spread the read load.
+    /// fast nodes near the target. Ties are broken randomly to spread the read load.
     fn sources(&self, rebuild: &Rebuild) -> Vec<(usize, Node)> {
         let target = self.nodes.table().get(rebuild.target.node).map(|member| member.locality()).unwrap_or_default();
         let mut sources: Vec<(usize, Member)> = (rebuild.segment.chunks.iter().enumerate())
@@ -217,7 +231,9 @@ impl Repair {
             let pairs = member.locality();
             pairs.iter().zip(&target).take_while(|(own, wanted)| own == wanted).count()
         };
-        sources.sort_by_key(|(chunk, member)| (*chunk != rebuild.chunk, std::cmp::Reverse(shared(member))));
+        sources.sort_by_key(|(chunk, member)| {
+            (*chunk != rebuild.chunk, member.slow.is_some(), std::cmp::Reverse(shared(member)))
+        });
         sources.into_iter().map(|(index, member)| (index, member.node)).collect()
     }
 
@@ -225,7 +241,12 @@ impl Repair {
         self.nodes.place_state(place, self.grace())
     }
 
-    /// Chooses a target node for a chunk, spreading the segment over failure domains.
+    fn chunk_state(&self, segment: SegmentId, place: ChunkPlace) -> PlaceState {
+        self.nodes.chunk_state(segment, place, self.grace())
+    }
+
+    /// Chooses a target node for a chunk, spreading the segment over failure domains. A chunk that could stay where
+    /// it is gets only a target that improves the spread.
     fn choose_target(&self, segment: &Segment, chunk: usize, excluded: &[ChunkPlace]) -> Option<ChunkPlace> {
         // A node with a new incarnation no longer has a chunk of the segment, so it is eligible again.
         let is_current =
@@ -233,20 +254,20 @@ impl Repair {
         let excluded: HashSet<NodeId> = excluded.iter().filter(is_current).map(|place| place.node).collect();
         let (mut candidates, missing) = self.nodes.candidates();
         candidates.retain(|candidate| !excluded.contains(&candidate.node));
-        let places = segment.chunks.iter().filter_map(|chunk| chunk.place);
-        let present = places.filter(|place| self.place_state(*place) == PlaceState::Present);
-        let kept = self.nodes.existing_holders(present.map(|place| place.node));
+        let others = segment.chunks.iter().enumerate().filter(|(index, other)| *index != chunk && other.cells > 0);
+        let stays = |place: &ChunkPlace| !matches!(self.place_state(*place), PlaceState::Leaving | PlaceState::Gone);
+        let kept = others.filter_map(|(_, other)| other.place).filter(stays);
+        let (kept, code) = (self.nodes.existing_holders(kept.map(|place| place.node)), segment.layout.code as usize);
+        if let Some(place) = segment.chunks[chunk].place
+            && self.chunk_state(segment.id, place) == PlaceState::Present
+        {
+            let from = self.nodes.existing_holders([place.node]).pop()?;
+            candidates.retain(|to| improves_spread(&kept, &from, to, code));
+        }
         let room = segment.chunks[chunk].length_bytes;
-        let node = place_additional_chunk(
-            &kept,
-            &candidates,
-            &missing,
-            segment.layout.code as usize,
-            room,
-            self.settings.score,
-            &mut rand::rng(),
-        )
-        .ok()?;
+        let node =
+            place_additional_chunk(&kept, &candidates, &missing, code, room, self.settings.score, &mut rand::rng())
+                .ok()?;
         self.nodes.table().get(node).map(|member| member.place())
     }
 
@@ -282,11 +303,14 @@ impl Repair {
         }
     }
 
-    /// Schedules a repair in place for a chunk that is recorded on a responsive node but absent there.
-    pub fn report_absent(&self, place: ChunkPlace, damaged: DamagedChunk) {
-        if self.nodes.absent_chunks().add(place, damaged) {
+    /// Schedules a repair for a chunk that is recorded on a responsive node but absent there.
+    pub fn report_absent(&self, place: ChunkPlace, damaged: DamagedChunk, absence: Absence) {
+        if self.nodes.absent_chunks().add(place, damaged, absence) {
             let (segment, chunk, node) = (damaged.segment, damaged.chunk, place.node);
-            tracing::error!(%segment, chunk, %node, "a recorded chunk is absent from its node; scheduling a repair");
+            if absence == Absence::Confirmed {
+                tracing::error!(%segment, chunk, %node, "a recorded chunk is absent from its node; scheduling a repair");
+            }
+            self.queue.lock().reassess(segment, self.clock.now());
             self.wanted.notify_one();
         }
     }
@@ -306,9 +330,14 @@ impl Repair {
 
     /// Queues the segments that have a damaged or absent chunk.
     pub(super) fn queue_damaged_chunks(&self) -> Result<(), StateError> {
-        let places: HashMap<_, _> = self.nodes.place_states(self.grace()).places.into_iter().collect();
+        let states = self.nodes.place_states(self.grace());
+        let places: HashMap<_, _> = states.places.into_iter().collect();
+        let offline_devices: HashMap<_, _> = states.offline_devices.into_iter().collect();
         let place_state = |place: ChunkPlace| places.get(&place).copied().unwrap_or(PlaceState::Gone);
-        self.nodes.absent_chunks().remove_places(|place| place_state(place) == PlaceState::Gone);
+        self.nodes.absent_chunks().remove_outdated(|place, absence| {
+            let has_returned = absence == Absence::DeviceOffline && !offline_devices.contains_key(&place);
+            has_returned || place_state(place) == PlaceState::Gone
+        });
         let mut segments: HashMap<SegmentId, Vec<(ChunkPlace, DamagedChunk)>> = HashMap::new();
         for (place, damaged) in self.damaged_chunks(.., place_state) {
             segments.entry(damaged.segment).or_default().push((place, damaged));
@@ -334,14 +363,19 @@ impl Repair {
     }
 
     /// Repairs one damaged or absent chunk of the segment in place. Returns `None` if the segment has no such chunk.
-    async fn repair_in_place(&self, id: SegmentId) -> Result<Option<Requeue>, Failure> {
+    /// A chunk on an offline device counts only if it is `due`.
+    async fn repair_in_place(&self, id: SegmentId, due: &[usize]) -> Result<Option<Requeue>, Failure> {
         let (found, read_at) = {
             let view = self.ledger.view()?;
             (State(view.as_ref()).segment(id)?, view.applied_index())
         };
         let Some(segment) = found.map(|found| found.record) else { return Ok(None) };
         let damaged_chunks = self.damaged_chunks(id..=id, |place| self.place_state(place));
-        let Some(chunk) = recorded_damage(&segment, &damaged_chunks).next() else { return Ok(None) };
+        let is_due = |chunk: &usize| {
+            due.contains(chunk)
+                || segment.chunks[*chunk].place.is_some_and(|place| !self.chunk_state(id, place).is_awaited())
+        };
+        let Some(chunk) = recorded_damage(&segment, &damaged_chunks).find(is_due) else { return Ok(None) };
         let Some(target) = segment.chunks[chunk].place else { return Ok(None) };
         let damage = self.damage(&segment, &damaged_chunks);
         let rebuild = Rebuild { segment, chunk, target, damage: damage.clone() };

@@ -1,4 +1,5 @@
 use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_proto::Refusal;
@@ -8,6 +9,7 @@ use tokio::time::Instant;
 
 use super::{Damage, Repair};
 use crate::cluster::nodes::{PlaceState, PlaceStates};
+use crate::cluster::scheduler::Topology;
 use crate::state::failure::{Failure, StateError};
 use crate::state::keys;
 use crate::state::{State, decode_segment};
@@ -21,7 +23,7 @@ const PAUSE_FACTOR: u32 = 4;
 /// The inputs and results of the last survey of all segment records.
 #[derive(Debug, Default)]
 pub(super) struct LastSurvey {
-    /// The place states that the survey used, or `None` before the first survey.
+    /// The place states that the survey used, or `None` while its results are outdated.
     place_states: Option<PlaceStates>,
     /// The earliest time to repeat the survey because of draining nodes or relocated segments.
     repeat_at: Option<Instant>,
@@ -63,7 +65,7 @@ impl Repair {
         self.last_survey.lock().unreferenced.retain(|place| !self.nodes.has_open_writes(place.node));
         let (overflowed, is_idle) = {
             let queue = self.queue.lock();
-            (queue.overflowed() && queue.is_empty(), queue.is_idle())
+            (queue.needs_refill(), queue.is_idle())
         };
         let (last_survey, now) = (self.last_survey.lock(), self.clock.now());
         let is_outdated = last_survey.relocations != self.nodes.relocations() && last_survey.may_repeat(now);
@@ -79,9 +81,12 @@ impl Repair {
         // Check before opening the view: a write that is no longer open is either committed in the view or will never
         // be committed.
         unreferenced.retain(|place| !self.nodes.has_open_writes(place.node));
+        self.last_survey.lock().place_states.take_if(|surveyed| *surveyed != place_states);
+        let topology = Arc::new(Topology::new(&place_states.domains));
+        self.nodes.spread_check().set_topology(Arc::clone(&topology));
         let view = self.ledger.view()?;
         let by_place = place_states.places.iter().copied().collect();
-        let looking = tokio::task::spawn_blocking(move || survey_segments(view.as_ref(), &by_place));
+        let looking = tokio::task::spawn_blocking(move || survey_segments(view.as_ref(), &by_place, &topology));
         let found = looking.await.map_err(|error| Refusal::NotReady { why: error.to_string() })??;
         unreferenced.retain(|place| !found.named.contains(place));
         let now = self.clock.now();
@@ -98,13 +103,18 @@ impl Repair {
         Ok(())
     }
 
-    /// Returns true if [`Self::pending`] may still rise because of a node change that has already happened.
+    /// Returns true if the backlog may still rise because of a node change that has already happened.
     pub fn is_backlog_provisional(&self) -> bool {
         let place_states = self.nodes.place_states(self.grace());
-        // The order matters: the sweep records a node's absent chunks before it marks the node as compared.
-        self.nodes.has_uncompared_restart()
-            || !self.nodes.absent_chunks().is_empty()
-            || self.last_survey.lock().place_states.as_ref() != Some(&place_states)
+        if self.nodes.may_lack_chunks() {
+            return true;
+        }
+        let is_surveyed = {
+            let last_survey = self.last_survey.lock();
+            last_survey.place_states.as_ref() == Some(&place_states)
+                && last_survey.relocations == self.nodes.relocations()
+        };
+        !is_surveyed || self.queue.lock().overflowed()
     }
 
     /// Returns true if the last survey found no record that references the draining `place`.
@@ -121,6 +131,7 @@ impl Repair {
 fn survey_segments(
     view: &dyn View,
     place_states: &HashMap<ChunkPlace, PlaceState>,
+    topology: &Topology,
 ) -> Result<SurveyFindings, StateError> {
     let place_state = |place| place_states.get(&place).copied().unwrap_or(PlaceState::Gone);
     let mut found = SurveyFindings { damaged: Vec::new(), awaited: 0, named: HashSet::new() };
@@ -128,7 +139,7 @@ fn survey_segments(
         let segment = decode_segment(key, &stored.record)?;
         let places = segment.chunks.iter().filter_map(|chunk| chunk.place);
         found.named.extend(places.filter(|place| place_state(*place) == PlaceState::Leaving));
-        match Damage::of(&segment, place_state) {
+        match Damage::with_spread(&segment, place_state, topology) {
             Some(damage) if damage.has_work() => found.damaged.push((segment.id, damage)),
             Some(_) => found.awaited += 1,
             None => {}
@@ -154,8 +165,8 @@ mod tests {
     fn survey_repeats_until_draining_node_is_unreferenced() {
         let now = Instant::now();
         let place = ChunkPlace { node: NodeId::generate(), incarnation: IncarnationId::generate() };
-        let [here, leaving] =
-            [Present, Leaving].map(|place_state| PlaceStates { places: vec![(place, place_state)], intents: 0 });
+        let [here, leaving] = [Present, Leaving]
+            .map(|place_state| PlaceStates { places: vec![(place, place_state)], ..PlaceStates::default() });
         assert!(LastSurvey::default().is_due(&here, true, now));
         let later = now + Duration::from_secs(1);
         let mut last_survey =

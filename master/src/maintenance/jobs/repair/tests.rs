@@ -3,6 +3,8 @@
 mod absent;
 mod completion;
 mod grace_period;
+mod offline_devices;
+mod spread;
 
 use std::time::Duration;
 

@@ -6,6 +6,7 @@ use cairn_proto::ids::{IncarnationId, NodeId, SegmentId};
 use cairn_proto::records::ChunkPlace;
 
 use super::{GRACE_EXPIRED, id_of, nodes_of, repair_after, segment_of};
+use crate::cluster::nodes::Absence::Confirmed;
 use crate::cluster::nodes::DamagedChunk;
 use crate::fakes::TestCluster;
 
@@ -30,9 +31,9 @@ async fn reported_absent_chunk_is_rebuilt_in_place() {
     repair_after(&world, Duration::from_secs(1)).await;
     assert_eq!(world.nodes.holders(damaged.segment), 5, "the master has not detected the absent chunk yet");
     let job = world.leader.repair();
-    job.report_absent(place, damaged);
-    job.report_absent(place, DamagedChunk { chunk: 3, ..damaged });
-    job.report_absent(place, DamagedChunk { segment: SegmentId::generate(), chunk: 1 });
+    job.report_absent(place, damaged, Confirmed);
+    job.report_absent(place, DamagedChunk { chunk: 3, ..damaged }, Confirmed);
+    job.report_absent(place, DamagedChunk { segment: SegmentId::generate(), chunk: 1 }, Confirmed);
     repair_after(&world, Duration::from_secs(1)).await;
     assert_eq!((world.nodes.holders(damaged.segment), segment_of(&world, "a").await), (6, before));
     repair_after(&world, Duration::from_secs(1)).await;
@@ -47,7 +48,7 @@ async fn file_with_too_many_absent_chunks_is_reported_lost() {
     world.put(session, 2, "b").await;
     for chunk in 0..3 {
         let (place, damaged) = lose_chunk(&world, "a", chunk).await;
-        world.leader.repair().report_absent(place, damaged);
+        world.leader.repair().report_absent(place, damaged, Confirmed);
     }
     repair_after(&world, Duration::from_secs(10)).await;
     let report = world.leader.repair().report();
@@ -63,7 +64,7 @@ async fn absent_chunk_of_dead_node_is_rebuilt_elsewhere() {
     world.put(session, 1, "a").await;
     let (place, damaged) = lose_chunk(&world, "a", 2).await;
     world.nodes.with(place.node.as_bytes()[0], |node| node.up = false);
-    world.leader.repair().report_absent(place, damaged);
+    world.leader.repair().report_absent(place, damaged, Confirmed);
     repair_after(&world, GRACE_EXPIRED).await;
     let healed = segment_of(&world, "a").await;
     assert!(!nodes_of(&healed).contains(&place.node.as_bytes()[0]), "the chunk should be rebuilt on another node");
@@ -73,7 +74,7 @@ async fn absent_chunk_of_dead_node_is_rebuilt_elsewhere() {
 /// Fills the table of absent chunks with entries for unrecorded segments at `place`.
 fn fill(world: &TestCluster, place: ChunkPlace) {
     let invented = || DamagedChunk { segment: SegmentId::generate(), chunk: 1 };
-    while world.leader.nodes().absent_chunks().add(place, invented()) {}
+    while world.leader.nodes().absent_chunks().add(place, invented(), Confirmed) {}
 }
 
 #[tokio::test(start_paused = true)]
@@ -100,7 +101,7 @@ async fn absent_chunks_of_a_wiped_node_free_their_table_slots() {
     let (place, damaged) = lose_chunk(&world, "a", 2).await;
     fill(&world, ChunkPlace { incarnation: IncarnationId::generate(), ..place });
     repair_after(&world, Duration::from_secs(1)).await;
-    world.leader.repair().report_absent(place, damaged);
+    world.leader.repair().report_absent(place, damaged, Confirmed);
     repair_after(&world, Duration::from_secs(1)).await;
     assert_eq!(world.nodes.holders(damaged.segment), 6);
 }

@@ -8,6 +8,7 @@ use cairn_proto::wire::NodeState;
 
 use super::{id_of, nodes_of, put_with_hole, segment_of};
 use crate::cluster::nodes::PlaceState;
+use crate::cluster::scheduler::Topology;
 use crate::fakes::TestCluster;
 use crate::maintenance::jobs::repair::plan::{ChunkMove, RepairPlan, plan_completion, plan_move, plan_rebuild};
 use crate::state::keys;
@@ -33,7 +34,9 @@ async fn blob_deleted_during_repair_leaves_no_chunks() {
     let used = nodes_of(&segment_of(&world, "a").await);
     let free = (1..=7).find(|number| !used.contains(number)).unwrap();
     let target = place(&world, free);
-    let begun = ledger.transact(|session| plan_rebuild(session, id, here, |_, _, _| Some(target), 1)).await;
+    let begun = ledger
+        .transact(|session| plan_rebuild(session, id, here, &Topology::default(), |_, _, _| Some(target), 1))
+        .await;
     let RepairPlan::Rebuild(rebuild) = begun.unwrap().result else {
         panic!("a segment with a hole should need a rebuild")
     };
