@@ -32,7 +32,7 @@ groups:
       - alert: CairnHealthDegraded
         # The first line excludes problems that have their own rule; the second excludes planned or routine problems.
         expr: >-
-          job_problem:cairn_health_problem:max{problem!~"nodes_down|masters_down|master_disk_low|nearly_full",
+          job_problem:cairn_health_problem:max{problem!~"nodes_down|masters_down|master_disk_low|nearly_full|poor_spread|devices_offline",
           problem!~"nodes_in_maintenance|no_code_chunks|repairs_pending|open_files_restoring"} == 1
         for: 1h
         labels: {severity: warning}
@@ -77,6 +77,14 @@ groups:
         annotations:
           summary: "Files that one more node failure would make unreadable: {{ $value }}"
           description: "The missing chunks have not been rebuilt yet. Run `cairn heal status` to see what blocks the repair."
+
+      - alert: CairnFilesPoorlySpread
+        expr: job_problem:cairn_health_problem:max{problem="poor_spread"} > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Files have too many chunks on one host or in one rack"
+          description: "Do not stop a host until repair has moved them. Run `cairn heal status`, and check that every host has free space."
 
       - alert: CairnNoMasterElected
         expr: max by (job) (cairn_master_elected) == 0 or absent(cairn_master_elected)
@@ -133,6 +141,14 @@ groups:
         annotations:
           summary: "Dead nodes: {{ $value }}"
           description: "Chunks of dead nodes are rebuilt on other nodes. Restart each dead node, or remove it with `cairn node remove`."
+
+      - alert: CairnDeviceOffline
+        expr: job_problem:cairn_health_problem:max{problem="devices_offline"} > 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "A device of a node is offline"
+          description: "Its chunks are rebuilt on other devices. `cairn status` names the device and the cause."
 
       - alert: CairnRepairStuck
         expr: >-

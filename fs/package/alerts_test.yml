@@ -173,3 +173,19 @@ tests:
         exp_samples:
           - {labels: '{alertname="CairnS3RequestsFail",instance="g1"}', value: 1}
           - {labels: '{alertname="CairnS3RefusesConnections",instance="g2"}', value: 1}
+
+  - name: poor spread and offline devices each fire one alert
+    interval: 1m
+    input_series:
+      - {series: 'cairn_health_problem{job="cairn",instance="m1",problem="poor_spread"}', values: '1x70'}
+      - {series: 'cairn_health_problem{job="cairn",instance="m1",problem="devices_offline"}', values: '1x70'}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing",problem!=""})
+        eval_time: 10m
+        exp_samples:
+          - {labels: '{alertname="CairnFilesPoorlySpread"}', value: 1}
+      - expr: count by (alertname) (ALERTS{alertstate="firing",problem!=""})
+        eval_time: 65m
+        exp_samples:
+          - {labels: '{alertname="CairnFilesPoorlySpread"}', value: 1}
+          - {labels: '{alertname="CairnDeviceOffline"}', value: 1}

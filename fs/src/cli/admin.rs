@@ -3,6 +3,7 @@
 mod disk_space;
 mod health;
 mod history_status;
+mod host_tolerance;
 mod quota;
 mod ready;
 mod recovery;

@@ -24,18 +24,11 @@ pub(crate) struct Health {
     /// not count as a problem.
     #[serde(skip)]
     unreported_sessions: u64,
-    /// Whether the masters are still checking a restarted node for missing chunks. This is routine and does not count
-    /// as a problem.
-    #[serde(skip)]
-    counting_repairs: bool,
 }
 
 impl Health {
     pub(crate) fn of(status: &GetStatusResponse) -> Self {
-        Self {
-            counting_repairs: status.counting_repairs,
-            ..Self::new(checks::problems(status), status.unreported_sessions)
-        }
+        Self::new(checks::problems(status), status.unreported_sessions)
     }
 
     /// Returns the health of a cluster whose status request failed with the error `why`.
@@ -46,7 +39,7 @@ impl Health {
     fn new(mut problems: Vec<Problem>, unreported_sessions: u64) -> Self {
         problems.sort_by_key(|problem| Reverse(problem.level));
         let level = problems.first().map_or(Level::Healthy, |problem| problem.level);
-        Self { level, problems, unreported_sessions, counting_repairs: false }
+        Self { level, problems, unreported_sessions }
     }
 
     pub(crate) fn level(&self) -> Level {
@@ -69,8 +62,6 @@ impl Health {
         let count = self.unreported_sessions;
         let unreported = (count > 0 && requirement >= Requirement::OpenFilesRestored)
             .then(|| format!("clients that have not reported their open files since the election: {count}"));
-        let counting = (self.counting_repairs && requirement == Requirement::FullRedundancy)
-            .then(|| "the masters are still checking the nodes for missing chunks".to_owned());
-        worst.map(|(_, message)| message.clone()).or(unreported).or(counting)
+        worst.map(|(_, message)| message.clone()).or(unreported)
     }
 }

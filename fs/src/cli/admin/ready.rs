@@ -4,6 +4,7 @@ use clap::Args;
 use serde::Serialize;
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout_at};
 
+use super::status::settled_status;
 use super::{Health, Level, Requirement};
 use crate::cli::cluster::ClusterArguments;
 use crate::cli::output::{ExitStatus, Failure, console};
@@ -21,8 +22,8 @@ pub(crate) struct ReadyArguments {
     #[arg(long)]
     wait: bool,
 
-    /// Also require full redundancy: every master and node responds, and no chunk is missing. Use this between the
-    /// steps of a rolling restart
+    /// Also require full redundancy: every master and node responds, and no chunk is missing or poorly spread.
+    /// Use this between the steps of a rolling restart
     #[arg(long)]
     redundant: bool,
 
@@ -112,7 +113,7 @@ impl ReadyArguments {
 
     async fn health(&self) -> Result<Health, Failure> {
         let client = self.cluster.connect_within("ready", CHECK_TIMEOUT).await?;
-        let status = client.status().await;
+        let status = if self.wait { client.status().await } else { settled_status(&client).await };
         client.close().await;
         Ok(Health::of(&status?))
     }

@@ -1,19 +1,27 @@
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use cairn_proto::ids::{ClusterId, NodeId};
 use cairn_proto::wire::{
     DomainLevel, GetStatusResponse, Layout, MasterStatus, NodeInfo, OlderState, SettingContradiction,
 };
 use serde::Serialize;
+use tokio::time::{Instant, interval};
 
 use super::disk_space::{shortage, warnings};
 use super::history_status::HistoryLine;
+use super::host_tolerance::host_limitation;
 use super::recovery::recovery_warnings;
 use super::{Health, ProblemKind};
 use crate::cli::cluster::QueryArguments;
 use crate::cli::output::{
     ExitStatus, Failure, console, locality, master_state, node_state, number, plain_table, plural, size, sort_by_name,
 };
+use crate::client::{Client, ClientError};
+
+/// Maximum time to wait for the masters to finish checking the nodes, which is brief in a small cluster.
+const SETTLE_TIMEOUT: Duration = Duration::from_millis(1500);
+const SETTLE_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// JSON output of `cairn status`.
 #[derive(Debug, Serialize)]
@@ -45,6 +53,8 @@ pub(crate) struct ClusterStatus {
     /// Warnings about the masters' disks and unfinished recoveries.
     warnings: Vec<String>,
     health: Health,
+    /// Reason why the loss of a host stops the cluster however the chunks are spread; null if there is none.
+    host_limitation: Option<String>,
     /// Omitted if the elected master is too old to keep a history.
     #[serde(skip_serializing_if = "Option::is_none")]
     history: Option<HistoryLine>,
@@ -107,11 +117,27 @@ struct NodeLine {
     limit_bytes: u64,
     locality: String,
     version: String,
+    /// Empty if the elected master is too old to report it.
+    host: String,
+    slow: bool,
+    offline_devices: Vec<String>,
 }
 
 /// Runs `cairn status`, which prints the elected master's view of the cluster.
 pub(crate) async fn status(arguments: QueryArguments) -> Result<ExitStatus, Failure> {
-    arguments.query_and_print("status", async |client| client.status().await, ClusterStatus::text).await
+    arguments.query_and_print("status", async |client| settled_status(client).await, ClusterStatus::text).await
+}
+
+/// Fetches the status, and waits briefly for a verdict while the redundancy is unknown.
+pub(super) async fn settled_status(client: &Client) -> Result<GetStatusResponse, ClientError> {
+    let (deadline, mut ticks) = (Instant::now() + SETTLE_TIMEOUT, interval(SETTLE_POLL_INTERVAL));
+    loop {
+        ticks.tick().await;
+        let status = client.status().await?;
+        if !Health::of(&status).has(ProblemKind::RedundancyUnknown) || Instant::now() >= deadline {
+            return Ok(status);
+        }
+    }
 }
 
 impl From<GetStatusResponse> for ClusterStatus {
@@ -123,6 +149,7 @@ impl From<GetStatusResponse> for ClusterStatus {
             cluster: ClusterId::from_wire(&status.cluster).map_or_else(|error| error.to_string(), |id| id.to_string()),
             layout: status.default_layout.map(layout_text),
             health: Health::of(&status),
+            host_limitation: host_limitation(&status),
             history: status.history.map(HistoryLine::from),
             shortage: shortage(&status),
             warnings: warnings(&status.masters).into_iter().chain(recovery_warnings(&status)).collect(),
@@ -216,6 +243,9 @@ impl From<NodeInfo> for NodeLine {
             limit_bytes: node.devices.iter().map(|device| device.limit_bytes).sum(),
             locality: locality(&node.locality),
             version: node.program,
+            host: node.host,
+            slow: !node.slow.is_empty(),
+            offline_devices: node.offline_devices.into_iter().map(|device| device.name).collect(),
         }
     }
 }
@@ -251,14 +281,21 @@ impl ClusterStatus {
             self.redundancy_line(),
         ];
         let problems = self.health.messages().map(|line| format!("Attention: {line}"));
-        let after = self.domain_lines().chain(self.setting_mismatch_lines()).chain(self.lost_lines()).chain(problems);
+        let tolerance = self.domain_lines().chain(self.host_limitation.clone());
+        let after = tolerance.chain(self.setting_mismatch_lines()).chain(self.lost_lines()).chain(problems);
         older.chain(summary).chain(lines).chain(after).collect::<Vec<_>>().join("\n")
     }
 
     /// Returns one line per locality level that describes the impact of losing a failure domain.
     fn domain_lines(&self) -> impl Iterator<Item = String> {
         // The counts exclude lost files, and include chunks on nodes that are down but not yet declared dead.
-        let disqualifying = [ProblemKind::FilesLost, ProblemKind::NodesDown, ProblemKind::NodesInMaintenance];
+        let disqualifying = [
+            ProblemKind::FilesLost,
+            ProblemKind::NodesDown,
+            ProblemKind::NodesInMaintenance,
+            ProblemKind::DevicesOffline,
+            ProblemKind::RedundancyUnknown,
+        ];
         let is_certain = !disqualifying.into_iter().any(|kind| self.health.has(kind));
         self.failure_domains.iter().filter_map(move |line| match line.endangered_blobs {
             0 => is_certain
@@ -406,7 +443,8 @@ mod tests {
                 r#""masters":[{"name":"master-1","address":"127.0.0.1:7001","state":"active","elected":true,"raft_leader":true,"#,
                 r#""disk_free_bytes":null,"disk_floor_bytes":null,"version":""}],"#,
                 r#""nodes":[{"name":"node-1","id":"02020202-0202-0202-0202-020202020202","address":"127.0.0.1:7011","#,
-                r#""state":"dead","intended":"active","used_bytes":14,"limit_bytes":200,"locality":"rack=r1","version":""}],"#,
+                r#""state":"dead","intended":"active","used_bytes":14,"limit_bytes":200,"locality":"rack=r1","version":"","#,
+                r#""host":"","slow":false,"offline_devices":[]}],"#,
                 r#""redundancy":{"0":0,"1":3,"2":4,"lost":1},"lost_keys":["a b"],"#,
                 r#""failure_domains":[{"level":"dc","domains":3,"endangered_blobs":2}],"pending_repairs":3,"keys":8,"stored_bytes":0,"free_bytes":0,"#,
                 r#""total_bytes":0,"sessions":0,"open_transactions":0,"older_state":{"node":"node-1","told_index":9,"#,

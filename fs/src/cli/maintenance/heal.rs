@@ -89,6 +89,8 @@ pub(crate) struct HealStatus {
     awaited_s: Option<u64>,
     /// Number of pending segments with too few chunks left to rebuild the rest.
     unreadable: u64,
+    /// Number of complete segments that could be spread better over the failure domains.
+    poorly_spread: u64,
     /// Reason why due repairs cannot start.
     #[serde(skip_serializing_if = "Option::is_none")]
     blocked: Option<String>,
@@ -103,7 +105,7 @@ struct RebuildLine {
     cells: u64,
     total_cells: u64,
     spare_chunks: i64,
-    /// Reason for the rebuild: `missing`, `corrupt` (repair in place) or `moved` (off a draining node).
+    /// Reason for the rebuild: `missing`, `corrupt` (repair in place) or `moved` (still readable).
     reason: &'static str,
 }
 
@@ -130,6 +132,7 @@ impl From<(GetHealStatusResponse, Option<String>)> for HealStatus {
             awaited: response.awaited,
             awaited_s: response.awaited_s,
             unreadable: response.unreadable,
+            poorly_spread: response.poorly_spread,
             blocked,
             items: response.items.into_iter().map(RebuildLine::from).collect(),
         }
@@ -181,6 +184,13 @@ impl HealStatus {
                 "Waiting   {} for a node that may return; repair starts {when}, or immediately with \
                  cairn node drain NODE --yes",
                 plural(self.awaited, "segment")
+            ));
+        }
+        if self.poorly_spread > 0 {
+            lines.push(format!(
+                "Spread    {} with too many chunks in one failure domain; moving them needs writable nodes with free \
+                 space in the others",
+                plural(self.poorly_spread, "segment")
             ));
         }
         if self.unreadable > 0 {
@@ -260,7 +270,7 @@ mod tests {
             awaited: 1,
             awaited_s: Some(90),
             unreadable: 1,
-            poorly_spread: 0,
+            poorly_spread: 5,
             items: vec![HealItem {
                 segment: SegmentId::from_bytes([1; 16]).to_wire(),
                 chunk_index: 2,
@@ -279,7 +289,7 @@ mod tests {
     fn json_fields_are_stable() {
         let expected = concat!(
             r#"{"pending":3,"pending_bytes":314572800,"rate_bytes_per_s":104857600,"eta_s":3,"#,
-            r#""rebuilt_chunks":7,"rebuilt_bytes":70,"read_bytes":280,"moving":2,"moving_bytes":0,"moved_chunks":4,"awaited":1,"awaited_s":90,"unreadable":1,"items":["#,
+            r#""rebuilt_chunks":7,"rebuilt_bytes":70,"read_bytes":280,"moving":2,"moving_bytes":0,"moved_chunks":4,"awaited":1,"awaited_s":90,"unreadable":1,"poorly_spread":5,"items":["#,
             r#"{"segment":"01010101-0101-0101-0101-010101010101","chunk":2,"node":"node-7","cells":10,"total_cells":40,"#,
             r#""spare_chunks":1,"reason":"corrupt"}]}"#
         );
@@ -291,6 +301,7 @@ mod tests {
         let shown = status().text();
         for part in [
             "3 segments",
+            "Spread    5 segments",
             "300.0 MiB",
             "100.0 MiB/s",
             "time left 3s",

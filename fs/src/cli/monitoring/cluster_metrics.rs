@@ -84,5 +84,7 @@ fn add_repair_metrics(snapshot: &MetricsSnapshot, heal: &GetHealStatusResponse) 
         heal.read_bytes,
     );
     snapshot.gauge("cairn_moving_segments", "Number of segments with a chunk on a draining node", heal.moving);
+    let spread = "Number of segments that could be spread better over the failure domains";
+    snapshot.gauge("cairn_poorly_spread_segments", spread, heal.poorly_spread);
     snapshot.counter("cairn_moved_chunks_total", "Chunks moved since the last election", heal.moved_chunks);
 }

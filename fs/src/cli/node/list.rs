@@ -1,3 +1,4 @@
+use std::collections::BTreeMap;
 use std::time::{Duration, UNIX_EPOCH};
 
 use cairn_proto::ids::NodeId;
@@ -55,6 +56,9 @@ struct NodeLine {
     version: String,
     /// Reason why no new chunks are placed on the node; null if the node is writable.
     unwritable: Option<String>,
+    /// The cause of each offline device's failure, by device name; omitted if there is none.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    offline_devices: BTreeMap<String, String>,
 }
 
 /// A storage device of a node.
@@ -106,6 +110,7 @@ impl NodeLine {
             eta_s: status.eta_s,
             maintenance_until_ms: node.maintenance.map(|maintenance| maintenance.until_ms),
             version: node.program,
+            offline_devices: node.offline_devices.into_iter().map(|device| (device.name, device.cause)).collect(),
             unwritable: (!status.unwritable.is_empty()).then_some(status.unwritable),
         })
     }
@@ -152,10 +157,13 @@ fn text(lines: &[NodeLine]) -> String {
             line.progress_text().into(),
         ]);
         // List devices only if there are several; the node's row already describes a single device.
-        for device in line.devices.iter().filter(|_| line.devices.len() > 1) {
+        for device in line.devices.iter().filter(|_| line.devices.len() + line.offline_devices.len() > 1) {
             let mut row = vec![Cell::new(format!("  {}", device.name)), Cell::new(""), Cell::new(""), Cell::new("")];
             row.extend([number(size(device.used_bytes)), number(size(device.limit_bytes))]);
             table.add_row(row);
+        }
+        for name in line.offline_devices.keys() {
+            table.add_row([format!("  {name}").as_str(), "", "offline"]);
         }
     }
     // Explain only active nodes: for the others, the STATE column gives the reason.

@@ -6,7 +6,7 @@ use cairn_proto::ids::NodeId;
 use cairn_proto::wire::{GetStatusResponse, MasterState, NodeInfo, NodeState};
 
 use super::write_capacity::WriteCapacity;
-use super::{Problem, ProblemKind};
+use super::{Problem, ProblemKind, Requirement};
 use crate::cli::admin::disk_space::{low_disk_warnings, outdated_master_warnings, shortage};
 use crate::cli::admin::recovery::recovery_warnings;
 use crate::cli::output::{plural, size, sort_by_name};
@@ -19,7 +19,15 @@ const MAX_LISTED_NAMES: usize = 8;
 pub(super) fn problems(status: &GetStatusResponse) -> Vec<Problem> {
     let recovery = recovery_warnings(status).map(|message| Problem::new(ProblemKind::RecoveryUnfinished, message));
     let found = unreadable_files(status).into_iter().chain(write_problems(status)).chain(daemon_problems(status));
-    found.chain(redundancy_problems(status)).chain(recovery).chain(master_problems(status)).collect()
+    let found = found.chain(hardware_problems(status)).chain(redundancy_problems(status));
+    let mut found: Vec<Problem> = found.chain(recovery).chain(master_problems(status)).collect();
+    if status.counting_repairs
+        && !found.iter().any(|problem| problem.kind.blocks() == Some(Requirement::FullRedundancy))
+    {
+        let message = "the masters are still checking the nodes for missing chunks; wait before you stop a node";
+        found.push(Problem::new(ProblemKind::RedundancyUnknown, message.to_owned()));
+    }
+    found
 }
 
 /// Returns a problem whose message states `count`, or `None` if `count` is zero.
@@ -137,6 +145,32 @@ fn daemon_problems(status: &GetStatusResponse) -> impl Iterator<Item = Problem> 
     .flatten()
 }
 
+/// Returns the problems of nodes that respond but have failed in part.
+fn hardware_problems(status: &GetStatusResponse) -> impl Iterator<Item = Problem> {
+    let (mut offline, mut slow) = (Vec::new(), Vec::new());
+    for node in status.nodes.iter().filter(|node| node.state() != NodeState::Dead) {
+        let devices = node.offline_devices.iter();
+        offline.extend(devices.map(|device| format!("{} of {} ({})", device.name, node.name, device.cause)));
+        slow.extend((!node.slow.is_empty()).then(|| format!("{} ({})", node.name, node.slow)));
+    }
+    [
+        problem_with_names(
+            ProblemKind::DevicesOffline,
+            offline.iter().map(String::as_str),
+            "offline devices",
+            "repair and mount them, or restart their nodes with --without-device",
+        ),
+        problem_with_names(
+            ProblemKind::SlowNodes,
+            slow.iter().map(String::as_str),
+            "slow nodes",
+            "new files avoid them where possible; check their disks and links",
+        ),
+    ]
+    .into_iter()
+    .flatten()
+}
+
 /// Returns the redundancy problems. Having fewer spare chunks than the default layout is not itself a problem, because
 /// a file may use its own layout.
 fn redundancy_problems(status: &GetStatusResponse) -> impl Iterator<Item = Problem> {
@@ -154,6 +188,12 @@ fn redundancy_problems(status: &GetStatusResponse) -> impl Iterator<Item = Probl
             status.pending_repairs,
             "segments with a missing chunk",
             "see cairn heal status",
+        ),
+        problem_with_count(
+            ProblemKind::PoorSpread,
+            status.poorly_spread_segments,
+            "segments with too many chunks in one failure domain",
+            "do not stop a host until they have moved; see cairn heal status",
         ),
         problem_with_count(
             ProblemKind::OpenFilesRestoring,

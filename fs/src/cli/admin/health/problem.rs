@@ -28,7 +28,7 @@ pub(crate) enum Requirement {
     Writes,
     /// Open files have finished rebuilding every lost chunk that can be rebuilt.
     OpenFilesRestored,
-    /// Every daemon is up and no chunk is missing, so it is safe to stop the next daemon.
+    /// Every daemon is up and no chunk is missing or poorly spread, so it is safe to stop the next host.
     FullRedundancy,
 }
 
@@ -54,10 +54,14 @@ pub(crate) enum ProblemKind {
     MasterDiskLow,
     SingleMaster,
     NoCodeChunks,
+    PoorSpread,
+    RedundancyUnknown,
+    DevicesOffline,
+    SlowNodes,
 }
 
 impl ProblemKind {
-    pub(crate) const ALL: [Self; 20] = [
+    pub(crate) const ALL: [Self; 24] = [
         Self::NoMaster,
         Self::OlderState,
         Self::MastersFull,
@@ -78,6 +82,10 @@ impl ProblemKind {
         Self::MasterDiskLow,
         Self::SingleMaster,
         Self::NoCodeChunks,
+        Self::PoorSpread,
+        Self::RedundancyUnknown,
+        Self::DevicesOffline,
+        Self::SlowNodes,
     ];
 
     /// Returns the problem's stable name in JSON and metrics, its severity, and the weakest requirement that it blocks.
@@ -107,6 +115,10 @@ impl ProblemKind {
             Self::MasterDiskLow => ("master_disk_low", Degraded, None),
             Self::SingleMaster => ("single_master", Degraded, None),
             Self::NoCodeChunks => ("no_code_chunks", Degraded, None),
+            Self::PoorSpread => ("poor_spread", Degraded, Some(FullRedundancy)),
+            Self::RedundancyUnknown => ("redundancy_unknown", Degraded, Some(FullRedundancy)),
+            Self::DevicesOffline => ("devices_offline", Degraded, Some(FullRedundancy)),
+            Self::SlowNodes => ("slow_nodes", Degraded, None),
         }
     }
 

@@ -1,6 +1,6 @@
 use cairn_proto::wire::{
-    Device, DiskRoom, GetStatusResponse, Layout, MasterState, MasterStatus, NodeInfo, NodeState, OlderState,
-    RedundancyCount,
+    Device, DiskRoom, GetStatusResponse, Layout, MasterState, MasterStatus, NodeInfo, NodeState, OfflineDevice,
+    OlderState, RedundancyCount,
 };
 
 use super::Requirement::{FullRedundancy, OpenFilesRestored, Writes};
@@ -98,6 +98,10 @@ fn degraded_states_accept_writes() {
             (|status| status.masters[2].lapsed = true, &["master_outdated"], REDUNDANCY),
             (|status| status.masters.truncate(1), &["single_master"], None),
             (|status| status.pending_repairs = 1, &["repairs_pending"], REDUNDANCY),
+            (|status| status.poorly_spread_segments = 1, &["poor_spread"], REDUNDANCY),
+            (|status| status.counting_repairs = true, &["redundancy_unknown"], REDUNDANCY),
+            (|status| status.nodes[0].offline_devices.push(OfflineDevice::default()), &["devices_offline"], REDUNDANCY),
+            (|status| status.nodes[0].slow = "200 ms".to_owned(), &["slow_nodes"], None),
             (|status| status.restoring_writes = 1, &["open_files_restoring"], Some(OpenFilesRestored)),
             (|status| status.degraded_writes = 1, &["open_files_degraded"], REDUNDANCY),
             (|status| status.unreviewed_nodes = vec!["n1".to_owned()], &["recovery_unfinished"], None),
