@@ -71,8 +71,8 @@ pub struct Repair {
     queue: Mutex<RepairQueue>,
     status: RepairStatus,
     last_survey: Mutex<LastSurvey>,
-    /// The nodes that were writable in the last scan. The lock also serializes scans and surveys.
-    scanned_targets: tokio::sync::Mutex<HashSet<NodeId>>,
+    /// The nodes that responded at the last scan. The lock also serializes scans and surveys.
+    scanned_nodes: tokio::sync::Mutex<HashSet<NodeId>>,
     /// Wakes the job before the next round is due.
     wanted: Notify,
     /// Signals that a node's state may have changed, so that rebuilds in flight check whether they are still needed.
@@ -91,20 +91,8 @@ impl Repair {
         let grace = Mutex::new(grace);
         let (queue, status, last_survey) = (Mutex::default(), RepairStatus::default(), Mutex::default());
         let (wanted, nodes_changed) = (Notify::new(), watch::Sender::new(()));
-        let scanned_targets = tokio::sync::Mutex::default();
-        Self {
-            ledger,
-            clock,
-            nodes,
-            settings,
-            grace,
-            queue,
-            status,
-            last_survey,
-            scanned_targets,
-            wanted,
-            nodes_changed,
-        }
+        let scanned_nodes = tokio::sync::Mutex::default();
+        Self { ledger, clock, nodes, settings, grace, queue, status, last_survey, scanned_nodes, wanted, nodes_changed }
     }
 
     /// Returns the time to wait for a dead node before rebuilding its chunks.
@@ -181,7 +169,7 @@ impl Repair {
 
     /// Surveys all segments now, which also makes postponed repairs due again.
     pub async fn start_now(&self) -> Result<(), Failure> {
-        let _scanning = self.scanned_targets.lock().await;
+        let _scanning = self.scanned_nodes.lock().await;
         self.survey(self.current_place_states()?).await?;
         self.wanted.notify_one();
         Ok(())
@@ -223,12 +211,13 @@ impl Repair {
     /// Queues the segments that need a repair or a move. Surveys all segments if a survey is due, then checks one page
     /// of repair records at `records_from` and the known damaged chunks.
     async fn scan(&self, records_from: &mut Bytes) -> Result<(), Failure> {
-        let mut scanned_targets = self.scanned_targets.lock().await;
-        let targets: HashSet<NodeId> = self.nodes.candidates().0.iter().map(|candidate| candidate.node).collect();
-        if !targets.is_subset(&scanned_targets) {
+        let mut scanned_nodes = self.scanned_nodes.lock().await;
+        let responsive: HashSet<NodeId> = self.nodes.responsive_nodes().iter().map(|node| node.id).collect();
+        // A returning node is present before it responds, so a survey may have found no target on it.
+        if !responsive.is_subset(&scanned_nodes) {
             self.queue.lock().end_delays(self.clock.now());
         }
-        *scanned_targets = targets;
+        *scanned_nodes = responsive;
         let place_states = self.current_place_states()?;
         if self.survey_is_due(&place_states) {
             self.survey(place_states).await?;
