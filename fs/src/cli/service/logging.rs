@@ -22,8 +22,8 @@ pub(crate) enum LogFormat {
     Json,
 }
 
-/// Default log filter. `openraft` is limited to warnings because it logs every heartbeat at `info`.
-const DEFAULT_FILTER: &str = "info,openraft=warn";
+/// Default log filter.
+const DEFAULT_FILTER: &str = "info";
 
 /// The current log filter of this process; set when logging is installed.
 static LOG_FILTER: OnceLock<ReloadableFilter> = OnceLock::new();
@@ -98,8 +98,12 @@ pub(crate) fn change_log_levels(text: &str) -> Result<(), InvalidLogFilter> {
     Ok(())
 }
 
+/// Parses a log filter. `openraft` is silent unless the filter names it, because it warns of every failed heartbeat. The
+/// master itself logs unreachable peers and fatal Raft errors.
 fn parse_filter(text: &str) -> Result<EnvFilter, InvalidLogFilter> {
-    EnvFilter::try_new(text).map_err(|source| InvalidLogFilter { filter: text.to_owned(), source })
+    let filter = EnvFilter::try_new(text).map_err(|source| InvalidLogFilter { filter: text.to_owned(), source })?;
+    let silence = "openraft=off".parse().expect("this is a valid directive");
+    Ok(if text.contains("openraft") { filter } else { filter.add_directive(silence) })
 }
 
 /// Installs logging to standard error if `CAIRN_LOG` is set. Used by commands that are not daemons.
