@@ -161,8 +161,8 @@ impl ClusterArguments {
             return Ok(connected?);
         }
         console::message(format_args!(
-            "cairn: {purpose}: no elected master yet at {masters}; retrying for {deadline}, or for {limit} if \
-             no master responds"
+            "cairn: {purpose}: no response from an elected master yet at {masters}; retrying for {deadline}, or for \
+             {limit} if no master responds"
         ));
         Ok(connecting.await?)
     }
