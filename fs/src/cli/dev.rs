@@ -7,7 +7,6 @@ pub(crate) mod failure;
 mod kill;
 mod observer;
 mod ports;
-mod process;
 mod readiness;
 mod s3_access;
 pub(crate) mod settings;

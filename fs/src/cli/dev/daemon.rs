@@ -1,14 +1,12 @@
 use std::ffi::OsString;
 use std::path::PathBuf;
-use std::process::Stdio;
 
-use tokio::process::{Child, Command};
+use tokio::process::Child;
 
 use super::directory::{ClusterDirectory, read_pid_file, replace_file};
 use super::failure::DevFailure;
-use super::process::Process;
 use super::settings::DevSettings;
-use crate::cli::service::open_log;
+use crate::cli::service::{Process, daemon_command, open_log};
 
 /// The role of a daemon in a dev cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -131,15 +129,12 @@ impl Daemon {
         let (log, log_start) = open_log(&log_path).map_err(DevFailure::file("open", log_path.clone()))?;
         let errors = log.try_clone().map_err(DevFailure::file("open", log_path.clone()))?;
         let start = || {
-            // Use a separate process group, so that Ctrl-C reaches only `cairn dev`, which stops the daemons in order.
-            Command::new(std::env::current_exe()?)
+            daemon_command(&std::env::current_exe()?)
                 .args(&self.arguments)
                 .args(&self.options)
                 .current_dir(directory.root())
-                .stdin(Stdio::null())
                 .stdout(log)
                 .stderr(errors)
-                .process_group(0)
                 .spawn()
         };
         let child = start().map_err(DevFailure::process("start", &self.name))?;

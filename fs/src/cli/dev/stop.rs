@@ -2,17 +2,14 @@ use std::time::Duration;
 
 use futures_util::future::try_join_all;
 use nix::sys::signal::Signal;
-use tokio::time::timeout;
 
 use super::daemon::{Daemon, DaemonKind, daemons};
 use super::directory::ClusterDirectory;
 use super::failure::DevFailure;
-use super::process::Process;
 use super::settings::DevSettings;
 use crate::cli::output::{ExitStatus, Failure, console};
+use crate::cli::service::{DAEMON_STOP_TIMEOUT, Process, StopOutcome};
 
-/// Timeout for the graceful shutdown of a master, node or S3 gateway.
-const DAEMON_STOP_TIMEOUT: Duration = Duration::from_secs(15);
 /// Timeout for a mount to finish its pending writes and exit.
 const MOUNT_STOP_TIMEOUT: Duration = Duration::from_mins(1);
 
@@ -50,18 +47,8 @@ async fn stop(directory: &ClusterDirectory, daemon: &Daemon) -> Result<Option<St
         return Ok(None);
     };
     let time_limit = if daemon.kind == DaemonKind::Mount { MOUNT_STOP_TIMEOUT } else { DAEMON_STOP_TIMEOUT };
-    let signal = |signal| process.signal(signal).map_err(DevFailure::process("stop", &daemon.name));
-    signal(Signal::SIGTERM)?;
-    // A process suspended by SIGSTOP handles SIGTERM only after it resumes.
-    signal(Signal::SIGCONT)?;
-    let wait_for = DevFailure::process("wait for", &daemon.name);
-    let killed = if let Ok(wait_for_exit) = timeout(time_limit, process.wait_for_exit()).await {
-        wait_for_exit.map(|()| None)
-    } else {
-        signal(Signal::SIGKILL)?;
-        process.wait_for_exit().await.map(|()| Some(daemon.name.clone()))
-    };
-    let killed = killed.map_err(wait_for)?;
+    let outcome = process.stop(time_limit).await.map_err(DevFailure::process("stop", &daemon.name))?;
+    let killed = (outcome == StopOutcome::Killed).then(|| daemon.name.clone());
     daemon.remove_pid_file(directory)?;
     console::message(format_args!(" {:10} {}", daemon.name, if killed.is_some() { "killed" } else { "stopped" }));
     Ok(killed)

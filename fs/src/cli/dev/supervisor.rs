@@ -7,8 +7,7 @@ use tokio::sync::mpsc;
 use super::daemon::{Daemon, StartedDaemon};
 use super::directory::ClusterDirectory;
 use super::failure::DevFailure;
-use super::process::Process;
-use crate::cli::service::log_tail;
+use crate::cli::service::{Process, log_tail};
 
 /// The exit of a daemon's process.
 #[derive(Debug)]

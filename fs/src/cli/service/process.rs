@@ -1,12 +1,54 @@
+//! Starting, finding and stopping the daemons of `cairn dev` and `cairn server`.
+
 use std::ffi::{OsStr, OsString};
 use std::io;
 use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
+use std::process::Stdio;
+use std::time::Duration;
 
 use nix::sys::signal::Signal;
+use nix::unistd::{getpid, getppid};
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
+use tokio::process::Command;
+use tokio::time::timeout;
+
+/// Timeout for the graceful shutdown of a master, node or S3 gateway.
+pub(crate) const DAEMON_STOP_TIMEOUT: Duration = Duration::from_secs(15);
+/// Timeout for a killed process to exit. A process that waits for a hung disk never does.
+const KILL_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// Returns a command that starts a daemon in its own process group, so that Ctrl-C reaches only the supervisor, which
+/// stops the daemons in order.
+pub(crate) fn daemon_command(program: &Path) -> Command {
+    let mut command = Command::new(program);
+    command.stdin(Stdio::null()).process_group(0).env_remove("NOTIFY_SOCKET");
+    command
+}
+
+/// Makes the kernel kill the command's process when the thread that spawns it exits.
+pub(crate) fn kill_with_parent(command: &mut Command) {
+    let parent = getpid();
+    let request_signal = move || {
+        nix::sys::prctl::set_pdeathsig(Signal::SIGKILL)?;
+        // The parent may have died before the request.
+        if getppid() == parent { Ok(()) } else { Err(io::Error::from_raw_os_error(libc::ESRCH)) }
+    };
+    #[allow(unsafe_code)]
+    // SAFETY: the closure makes two system calls, and neither allocates nor locks.
+    unsafe {
+        command.pre_exec(request_signal);
+    }
+}
+
+/// The result of [`Process::stop`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum StopOutcome {
+    Exited,
+    Killed,
+}
 
 /// A handle to a process, based on a pidfd. Unlike a pid, a pidfd can never refer to a different process.
 #[derive(Debug)]
@@ -58,6 +100,19 @@ impl Process {
                 error => Err(error),
             },
         }
+    }
+
+    /// Sends SIGTERM, and SIGKILL after `time_limit`. Fails if the process survives both.
+    pub(crate) async fn stop(&self, time_limit: Duration) -> io::Result<StopOutcome> {
+        self.signal(Signal::SIGTERM)?;
+        // A process suspended by SIGSTOP handles SIGTERM only after it resumes.
+        self.signal(Signal::SIGCONT)?;
+        if let Ok(exited) = timeout(time_limit, self.wait_for_exit()).await {
+            return exited.map(|()| StopOutcome::Exited);
+        }
+        self.signal(Signal::SIGKILL)?;
+        let stuck = |_| io::Error::other("the process still runs after SIGKILL; check whether its disk hangs");
+        timeout(KILL_TIMEOUT, self.wait_for_exit()).await.map_err(stuck)?.map(|()| StopOutcome::Killed)
     }
 
     /// Waits until the process exits.
