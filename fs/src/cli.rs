@@ -22,6 +22,7 @@ mod packaging;
 mod point;
 mod s3;
 mod security;
+mod server;
 mod service;
 mod sparse_file;
 
@@ -54,6 +55,11 @@ struct Arguments {
 enum Command {
     /// Run a local development cluster
     Dev(dev::DevArguments),
+    /// Run this host's part of a production cluster
+    ///
+    /// Run the same command on every host. It starts one storage node per disk and, on the first three hosts, a master
+    /// with the status page. With fewer than three hosts, only the first has a master. Daemons that exit are restarted.
+    Server(server::ServerArguments),
     /// Run a master, or manage the cluster's masters
     Master(master::MasterArguments),
     /// Run a storage node, or manage the cluster's nodes
@@ -193,7 +199,7 @@ impl Command {
     fn threads(&self) -> Option<NonZeroUsize> {
         match self {
             Self::Master(arguments) => arguments.threads(),
-            Self::MountGuard(_) => Some(NonZeroUsize::MIN),
+            Self::MountGuard(_) | Self::Server(_) => Some(NonZeroUsize::MIN),
             _ => None,
         }
     }
@@ -202,6 +208,7 @@ impl Command {
     fn subject(&self) -> String {
         match self {
             Self::Dev(arguments) => arguments.subject(),
+            Self::Server(arguments) => arguments.subject().to_owned(),
             Self::Master(arguments) => arguments.subject(),
             Self::Node(arguments) => arguments.subject(),
             Self::S3(arguments) => arguments.subject(),
@@ -245,6 +252,7 @@ impl Command {
     fn is_daemon(&self) -> bool {
         match self {
             Self::Mount(_) | Self::S3(_) => true,
+            Self::Server(arguments) => arguments.is_daemon(),
             Self::Master(arguments) => arguments.is_daemon(),
             Self::Node(arguments) => arguments.is_daemon(),
             _ => false,
@@ -257,6 +265,7 @@ impl Command {
         }
         match self {
             Self::Dev(arguments) => arguments.run().await,
+            Self::Server(arguments) => Box::pin(arguments.run()).await,
             Self::Master(arguments) => arguments.run().await,
             Self::Node(arguments) => arguments.run().await,
             Self::S3(arguments) => arguments.run().await,

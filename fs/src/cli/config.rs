@@ -12,6 +12,7 @@ use crate::cli::config_file::{self, ClientConfigFile};
 use crate::cli::output::{ExitStatus, Failure, console};
 #[cfg(feature = "s3")]
 use crate::cli::s3::GatewayConfig;
+use crate::cli::server::{self, ServerConfig};
 use reference::reference;
 
 /// The settings of an S3 gateway that a client's file does not have.
@@ -42,7 +43,7 @@ pub(crate) struct ConfigArguments {
 
 #[derive(Debug, Subcommand)]
 enum ConfigCommand {
-    /// Check that a master, node, S3 gateway or client configuration file is valid on this host
+    /// Check that a server, master, node, S3 gateway or client configuration file is valid on this host
     #[command(after_help = "Example:\n  cairn config check /etc/cairn/cairn.toml")]
     Check {
         /// Configuration file to check
@@ -63,6 +64,7 @@ enum Daemon {
     Master,
     Node,
     S3,
+    Server,
 }
 
 /// The kind of process that a configuration file is for.
@@ -71,6 +73,7 @@ enum ConfigKind {
     Master,
     Node,
     Gateway,
+    Server,
     Client,
 }
 
@@ -88,6 +91,7 @@ impl ConfigArguments {
             ConfigCommand::Reference { daemon } => {
                 let text = match daemon {
                     Daemon::Master => reference::<cairn_master::Config>("master"),
+                    Daemon::Server => reference::<ServerConfig>("server"),
                     Daemon::Node => reference::<cairn_node::Config>("node"),
                     #[cfg(feature = "s3")]
                     Daemon::S3 => reference::<GatewayConfig>("s3"),
@@ -103,6 +107,7 @@ impl ConfigArguments {
             ConfigKind::Master => "a master",
             ConfigKind::Node => "a node",
             ConfigKind::Gateway => "an S3 gateway",
+            ConfigKind::Server => "a server",
             ConfigKind::Client => "clients",
         };
         console::line(format_args!("{} is valid for {kind}", file.display()))?;
@@ -121,6 +126,7 @@ async fn check(path: &Path) -> Result<ConfigKind, Failure> {
         ConfigKind::Gateway => preflight::gateway(&GatewayConfig::load(path)?).await?,
         #[cfg(not(feature = "s3"))]
         ConfigKind::Gateway => return Err(Failure::BuiltWithoutS3),
+        ConfigKind::Server => server::check(ServerConfig::load(Some(path))?).await?,
         ConfigKind::Client => {
             if let Some(file) = ClientConfigFile::parse(path, &text)?.access_key {
                 Protection::new(&Credentials::read(&file)?, false)?;
@@ -130,11 +136,13 @@ async fn check(path: &Path) -> Result<ConfigKind, Failure> {
     Ok(kind)
 }
 
-/// Infers the kind of configuration file from its keys: only masters have an id, and only masters and nodes have a
-/// name and a directory.
+/// Infers the kind of configuration file from its keys: only servers have disks, only masters have an id, and only
+/// masters and nodes have a name and a directory.
 fn detect_kind(file: &toml::Table) -> ConfigKind {
     let has = |names: &[&str]| names.iter().any(|name| file.contains_key(*name));
-    if has(&["id", "members", "join"]) {
+    if has(&["disks", "hosts"]) {
+        ConfigKind::Server
+    } else if has(&["id", "members", "join"]) {
         ConfigKind::Master
     } else if has(&["name", "dir"]) {
         ConfigKind::Node

@@ -78,6 +78,8 @@ fn kind(schema: &Value) -> SettingKind {
         SettingKind::Flag
     } else if is("integer") {
         SettingKind::Number
+    } else if is("object") {
+        SettingKind::Tables
     } else if is("array") {
         let is_table = schema.get("items").is_some_and(|items| items.get("properties").is_some());
         if is_table { SettingKind::Tables } else { SettingKind::List }

@@ -10,6 +10,7 @@ use crate::cli::config_file::{ConfigFileError, NoMasters};
 use crate::cli::dev::failure::DevFailure;
 use crate::cli::monitoring::HttpError;
 use crate::cli::mount::failure::MountFailure;
+use crate::cli::server::failure::ServerFailure;
 use crate::client::{ClientError, HistoryError};
 
 /// The error type of all commands.
@@ -97,6 +98,9 @@ pub(crate) enum Failure {
     /// A `cairn dev` command failed.
     #[error(transparent)]
     Dev(#[from] DevFailure),
+    /// A `cairn server` command failed.
+    #[error(transparent)]
+    Server(#[from] ServerFailure),
     /// A node name or id matches no node, or more than one.
     #[error(transparent)]
     UnknownNode(#[from] UnknownNode),
@@ -190,6 +194,7 @@ impl Failure {
             Self::NotReady(_) | Self::Incomplete(_) => ExitStatus::NotReady,
             Self::Mount(error) => error.exit_status(),
             Self::Dev(error) => error.exit_status(),
+            Self::Server(error) => error.exit_status(),
             #[cfg(feature = "s3")]
             Self::Gateway(error) => error.exit_status(),
             Self::File { .. }

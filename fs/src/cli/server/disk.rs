@@ -1,0 +1,235 @@
+//! The server's access to a disk. Any call may hang, so each runs on its own thread and has a timeout.
+
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+use std::{fmt, fs, io};
+
+use cairn_disk::{create_data_dir, parent_of, replace_file, sync_dir};
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use tokio::sync::{Mutex, oneshot};
+use tokio::time::timeout;
+
+use super::config::MAX_DISKS;
+use super::failure::ServerFailure;
+use super::fstab;
+use super::label::{DiskLabel, FORMAT};
+
+pub(super) const NODE_DIR: &str = "node";
+pub(super) const MASTER_DIR: &str = "master";
+/// Directory for the daemons' generated configuration files.
+pub(super) const RUN_DIR: &str = "run";
+/// Directory for the metadata backups of a cluster's only master.
+pub(super) const BACKUP_DIR: &str = "backups";
+const LABEL_FILE: &str = "cairn-disk.toml";
+/// Marker by which `replace-disk` allows an empty directory to be initialized.
+const REPLACEMENT_FILE: &str = "cairn-replacement";
+/// The entries of a new file system and of an interrupted initialization.
+const ENTRIES_OF_EMPTY_DISK: [&str; 5] = ["lost+found", "cairn-disk.toml.new", REPLACEMENT_FILE, RUN_DIR, BACKUP_DIR];
+/// Timeout of one access. A hung disk delays the start of its host by this much.
+const ACCESS_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The contents of a directory that is listed as a disk.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Contents {
+    Labelled(Box<DiskLabel>),
+    Empty,
+    /// Empty, and marked by `replace-disk`.
+    Replacement,
+    /// The directory does not exist.
+    Absent,
+    Unusable(ServerFailure),
+}
+
+/// A directory that is listed as a disk. No file on it is kept open, so it can be unmounted once its daemons exit.
+#[derive(Debug)]
+pub(super) struct Disk {
+    pub(super) path: PathBuf,
+    /// Held during each access, so that a hung disk blocks at most one thread.
+    busy: Arc<Mutex<()>>,
+}
+
+/// The field that the identity files of nodes and masters share.
+#[derive(Deserialize)]
+struct StoredCluster {
+    cluster: Option<String>,
+}
+
+impl Disk {
+    pub(super) fn at(path: PathBuf) -> Self {
+        Self { path, busy: Arc::default() }
+    }
+
+    /// Runs `work` on the disk's path. `action` is the verb for the error message.
+    pub(super) async fn access<T: Send + 'static>(
+        &self,
+        action: &str,
+        work: impl FnOnce(&Path) -> io::Result<T> + Send + 'static,
+    ) -> Result<T, ServerFailure> {
+        let finished = timeout(ACCESS_TIMEOUT, async {
+            let (busy, path) = (Arc::clone(&self.busy).lock_owned().await, self.path.clone());
+            let (sender, result) = oneshot::channel();
+            // The runtime would wait for a blocking task when the process exits.
+            std::thread::Builder::new().spawn(move || {
+                // The receiver is gone after the timeout.
+                sender.send(work(&path)).ok();
+                drop(busy);
+            })?;
+            result.await.map_err(io::Error::other)?
+        });
+        finished.await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())).map_err(|error| {
+            let step = match error.kind() {
+                io::ErrorKind::PermissionDenied => "check that the disk is mounted and that the server's user owns it",
+                _ => "check the disk",
+            };
+            ServerFailure::Disk(format!("cannot {action} {self}: {error}; {step}"))
+        })
+    }
+
+    pub(super) async fn contents(&self) -> Contents {
+        self.access("read", read_contents).await.unwrap_or_else(Contents::Unusable)
+    }
+
+    /// Creates the directory if it is absent. Its parent must exist.
+    pub(super) async fn create(&self) -> Result<(), ServerFailure> {
+        self.access("create", |path| match fs::create_dir(path) {
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
+            created => created.and_then(|()| sync_dir(parent_of(path))),
+        })
+        .await
+    }
+
+    /// Labels an empty disk durably.
+    pub(super) async fn initialize(&self, label: DiskLabel) -> Result<(), ServerFailure> {
+        self.access("initialize", move |path| {
+            create_data_dir(&path.join(RUN_DIR))?;
+            create_data_dir(&path.join(BACKUP_DIR))?;
+            write_label(path, &label)?;
+            if_exists(fs::remove_file(path.join(REPLACEMENT_FILE))).map(drop)
+        })
+        .await
+    }
+
+    /// Replaces the label durably if it differs. Fails if the disk has none, so an empty mount point stays empty.
+    pub(super) async fn update_label(&self, label: DiskLabel) -> Result<(), ServerFailure> {
+        self.access("update the label of", move |path| {
+            let stored: DiskLabel = read_toml(&path.join(LABEL_FILE))?.ok_or(io::ErrorKind::NotFound)?;
+            if stored == label { Ok(()) } else { write_label(path, &label) }
+        })
+        .await
+    }
+
+    /// Writes the configuration file of the daemon `command`, and returns its path. An unchanged file is not written,
+    /// so that the daemons of a full disk start.
+    pub(super) async fn write_config(&self, command: &'static str, text: String) -> Result<PathBuf, ServerFailure> {
+        self.access("write to", move |path| {
+            let file = path.join(RUN_DIR).join(command).with_extension("toml");
+            if if_exists(fs::read(&file))?.is_none_or(|stored| stored != text.as_bytes()) {
+                // Fails if the disk has vanished.
+                fs::metadata(path.join(LABEL_FILE))?;
+                create_data_dir(parent_of(&file))?;
+                replace_file(&file, text.as_bytes())?;
+            }
+            Ok(file)
+        })
+        .await
+    }
+
+    /// Allows the server to initialize this directory in place of a lost disk. Fails unless it is empty.
+    pub(super) async fn mark_as_replacement(&self) -> Result<(), ServerFailure> {
+        match self.contents().await {
+            Contents::Empty | Contents::Replacement => {
+                self.access("write to", |path| fs::write(path.join(REPLACEMENT_FILE), "").and_then(|()| sync_dir(path)))
+                    .await
+            }
+            Contents::Labelled(label) => Err(ServerFailure::Disk(format!(
+                "{self} still holds disk {} of host {}; mount an empty disk there first",
+                label.number, label.host.name
+            ))),
+            Contents::Absent => {
+                Err(ServerFailure::Disk(format!("{self} does not exist; mount the new disk there first")))
+            }
+            Contents::Unusable(failure) => Err(failure),
+        }
+    }
+
+    /// Returns a value that is equal for directories on one file system, or on partitions of one block device.
+    pub(super) async fn device(&self) -> Result<PathBuf, ServerFailure> {
+        self.access("read", |path| {
+            let number = fs::metadata(path)?.dev();
+            let device = PathBuf::from(format!("/sys/dev/block/{}:{}", libc::major(number), libc::minor(number)));
+            if device.join("partition").exists() { device.join("..").canonicalize() } else { Ok(device) }
+        })
+        .await
+    }
+}
+
+impl fmt::Display for Disk {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.path.display().fmt(formatter)
+    }
+}
+
+fn read_contents(path: &Path) -> io::Result<Contents> {
+    let unusable = |why: String| Ok(Contents::Unusable(ServerFailure::Disk(format!("{} {why}", path.display()))));
+    if let Some(table) = read_toml::<toml::Table>(&path.join(LABEL_FILE))? {
+        if table.get("format").and_then(toml::Value::as_integer) > Some(FORMAT.into()) {
+            return unusable("was labelled by a newer version of Cairn; run that version".to_owned());
+        }
+        let label = table.try_into().ok().filter(|label: &DiskLabel| (1..=MAX_DISKS).contains(&label.number));
+        let Some(mut label) = label else {
+            return unusable(format!("has a damaged {LABEL_FILE}; restore the file, or replace the disk"));
+        };
+        // The daemons store the cluster's id before the server does.
+        for daemon in [NODE_DIR, MASTER_DIR] {
+            if label.host.cluster.is_none() {
+                label.host.cluster = read_identity(path, daemon)?.and_then(|stored: StoredCluster| stored.cluster);
+            }
+        }
+        return Ok(Contents::Labelled(Box::new(label)));
+    }
+    if let Some(point) = fstab::missing_mount(path)? {
+        return unusable(format!(
+            "is missing its disk: {} is in /etc/fstab but is not mounted; mount it",
+            point.display()
+        ));
+    }
+    let Some(entries) = if_exists(fs::read_dir(path))? else { return Ok(Contents::Absent) };
+    for entry in entries {
+        let name = entry?.file_name();
+        if !ENTRIES_OF_EMPTY_DISK.iter().any(|allowed| name == *allowed) {
+            let name = name.display();
+            return unusable(format!(
+                "contains {name} but no {LABEL_FILE}; mount the right disk, or use an empty directory"
+            ));
+        }
+    }
+    Ok(if path.join(REPLACEMENT_FILE).try_exists()? { Contents::Replacement } else { Contents::Empty })
+}
+
+fn write_label(path: &Path, label: &DiskLabel) -> io::Result<()> {
+    replace_file(&path.join(LABEL_FILE), toml::to_string(label).map_err(io::Error::other)?.as_bytes())
+}
+
+/// Reads fields of the identity file in a daemon's directory. Returns `None` if the daemon has never started, and fails
+/// if the whole disk is missing.
+pub(super) fn read_identity<T: DeserializeOwned>(disk: &Path, directory: &str) -> io::Result<Option<T>> {
+    let identity = read_toml(&disk.join(directory).join("identity.toml"))?;
+    fs::metadata(disk.join(LABEL_FILE)).map(|_| identity)
+}
+
+fn read_toml<T: DeserializeOwned>(file: &Path) -> io::Result<Option<T>> {
+    let damaged =
+        |error: toml::de::Error| io::Error::other(format!("{} is damaged: {}", file.display(), error.message()));
+    if_exists(fs::read_to_string(file))?.map(|text| toml::from_str(&text).map_err(damaged)).transpose()
+}
+
+/// Converts a "not found" error to `None`.
+pub(super) fn if_exists<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        result => result.map(Some),
+    }
+}

@@ -1,0 +1,59 @@
+//! The label that the server stores on each disk.
+
+use std::path::PathBuf;
+
+use serde::{Deserialize, Serialize};
+
+use super::host_list::HostList;
+use super::layout::ChunkCounts;
+
+/// Version of the label. Increase it whenever an earlier release could misread the contents.
+pub(super) const FORMAT: u32 = 1;
+/// Number of the disk that holds the master.
+pub(super) const MASTER_DISK: u16 = 1;
+
+/// The contents of `cairn-disk.toml`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct DiskLabel {
+    pub(super) format: u32,
+    /// The disk's number on its host, from 1. It determines the node's name and ports.
+    pub(super) number: u16,
+    pub(super) host: HostRecord,
+}
+
+/// The persistent state of a host. Every disk has a copy, so that any one disk reveals which others are missing.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct HostRecord {
+    /// Incremented with each change. The copy with the highest version is current.
+    pub(super) version: u64,
+    /// The host's entry in `hosts`.
+    pub(super) name: String,
+    pub(super) hosts: HostList,
+    pub(super) base_port: u16,
+    /// The start of the nodes' names. It never changes, because a node cannot be renamed.
+    pub(super) node_prefix: String,
+    /// The cluster's id, once the cluster exists.
+    pub(super) cluster: Option<String>,
+    /// The layout that the server has chosen, unless the operator chose one or this host joined later.
+    pub(super) chosen_layout: Option<ChunkCounts>,
+    /// The highest disk number ever used.
+    pub(super) last_number: u16,
+    pub(super) disks: Vec<KnownDisk>,
+}
+
+/// A disk of the host, and the path at which it was last expected.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct KnownDisk {
+    pub(super) number: u16,
+    pub(super) path: PathBuf,
+}
+
+impl HostRecord {
+    pub(super) fn node_name(&self, disk: u16) -> String {
+        format!("{}{disk}", self.node_prefix)
+    }
+
+    pub(super) fn label(&self, number: u16) -> DiskLabel {
+        DiskLabel { format: FORMAT, number, host: self.clone() }
+    }
+}
