@@ -13,6 +13,8 @@ pub mod disk_usage;
 pub mod file_load;
 pub mod fuse;
 pub mod history;
+pub mod host_cluster;
+pub mod hosts;
 pub mod http;
 pub mod linearizability;
 pub mod network;
