@@ -2,6 +2,7 @@
 
 mod chunks;
 mod control;
+mod probe;
 mod read_stream;
 mod rebuild_request;
 mod refusal;

@@ -14,4 +14,4 @@ pub(crate) use capacity::placeable_bytes;
 pub(crate) use domains::{first_level_at_risk, preserves_spread};
 pub(crate) use placement::{Placement, PlacementError, place, place_additional_chunk};
 pub(crate) use topology::{Topology, better_spread, improves_spread};
-pub(crate) use transfer::plan_transfer;
+pub(crate) use transfer::{datacenter, plan_transfer};

@@ -18,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::clock::Clock;
 use crate::cluster::cluster_settings::SettingsManager;
-use crate::cluster::nodes::{NodeClient, NodeCommands, NodeTiming, Nodes, SegmentTokens};
+use crate::cluster::nodes::{NodeClient, NodeCommands, NodeTiming, Nodes, SegmentTokens, SlownessMonitor};
 use crate::cluster::scheduler::Score;
 use crate::cluster::sessions::{ReadReport, Sessions};
 use crate::cluster::status::CensusCache;
@@ -247,6 +247,8 @@ impl LeaderState {
         tasks.spawn(Arc::clone(self.nodes.commands().tokens()).run_key_rotation(stop.clone()));
         tasks.spawn(self.access_keys.clone().disable_expired(stop.clone()));
         tasks.spawn(Arc::clone(&self.nodes).run_record_updates(stop.clone()));
+        let slowness = SlownessMonitor::new(Arc::clone(&self.nodes), self.settings.datacenter_labels.clone());
+        tasks.spawn(slowness.run(stop.clone()));
         tasks.spawn(self.collection().run(stop.clone()));
         tasks.spawn(self.quotas.clone().run_counts(stop.clone()));
         tasks.spawn(Arc::clone(&self.reconstruction).run(stop.clone()));

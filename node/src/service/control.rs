@@ -42,6 +42,9 @@ impl NodeControl for ControlService {
         let node = &self.node;
         let request = request.into_inner();
         node.check_heartbeat(request.order).await?;
+        if !request.probe.is_empty() {
+            return Ok(Response::new(super::probe::respond(&node.stores, request.probe).await?));
+        }
         node.token_keys.update(request.token_keys);
         node.space_wait.set_reclaims_space(request.reclaims_space);
         let full = node.stats().map_err(Refusal::from)?;

@@ -1,6 +1,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use cairn_proto::ids::{BootId, ClusterId, SegmentId, SessionId};
 use cairn_proto::records::Node;
 use cairn_proto::{WireRefusal, wire};
@@ -108,8 +109,31 @@ impl NodeCommands {
     ) -> Result<wire::GetStatsResponse, NodeCommandError> {
         let state = if known_version == 0 { None } else { self.guard.mark() };
         let order = wire::Order { state, ..self.order(node) };
+        self.request_stats(node, order, known_version, Bytes::new(), deadline).await
+    }
+
+    /// Sends `payload` to a node, which syncs its devices and returns the payload. Returns the duration of the sync,
+    /// or `None` if the node is too old for probes and has treated the request as a heartbeat.
+    pub async fn probe(
+        &self,
+        node: &Node,
+        payload: Bytes,
+        deadline: Duration,
+    ) -> Result<Option<Duration>, NodeCommandError> {
+        let response = self.request_stats(node, self.order(node), 0, payload, deadline).await?;
+        Ok(response.probe.map(|probe| Duration::from_micros(probe.sync_micros)))
+    }
+
+    async fn request_stats(
+        &self,
+        node: &Node,
+        order: wire::Order,
+        known_version: u64,
+        probe: Bytes,
+        deadline: Duration,
+    ) -> Result<wire::GetStatsResponse, NodeCommandError> {
         let (token_keys, reclaims_space) = (self.tokens.verification_keys(), self.reclaim.is_possible());
-        let request = wire::GetStatsRequest { order: Some(order), known_version, token_keys, reclaims_space };
+        let request = wire::GetStatsRequest { order: Some(order), known_version, token_keys, reclaims_space, probe };
         let response = with_timeout(deadline, self.client.get_stats(&node.address, request)).await?;
         if response.wants_space {
             self.reclaim.request_space();

@@ -18,21 +18,30 @@ const CONNECTIONS_LIMIT: usize = 4096;
 /// Timeout between the progress reports of a rebuild. A healthy node reports more often than this.
 const REBUILD_PROGRESS_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The gRPC implementation of [`NodeClient`], with one connection per node.
+/// Connections by node address.
+type Connections = Mutex<HashMap<String, NodeControlClient>>;
+
+/// The gRPC implementation of [`NodeClient`].
 #[derive(Debug)]
 pub(crate) struct GrpcNodeClient {
     connector: Arc<dyn Connector>,
-    connections: Mutex<HashMap<String, NodeControlClient>>,
+    connections: Connections,
+    /// Probes have their own connections, so that heartbeats do not queue behind their payload.
+    probe_connections: Connections,
 }
 
 impl GrpcNodeClient {
     /// Creates a client. Connections are opened on first use.
     pub(crate) fn new(connector: Arc<dyn Connector>) -> Self {
-        Self { connector, connections: Mutex::default() }
+        Self { connector, connections: Mutex::default(), probe_connections: Mutex::default() }
     }
 
     fn client_for(&self, address: &str) -> Result<NodeControlClient, Status> {
-        let mut connections = self.connections.lock();
+        self.client_in(&self.connections, address)
+    }
+
+    fn client_in(&self, connections: &Connections, address: &str) -> Result<NodeControlClient, Status> {
+        let mut connections = connections.lock();
         if let Some(client) = connections.get(address) {
             return Ok(client.clone());
         }
@@ -54,7 +63,8 @@ impl NodeClient for GrpcNodeClient {
         address: &str,
         request: wire::GetStatsRequest,
     ) -> Result<wire::GetStatsResponse, WireRefusal> {
-        Ok(self.client_for(address)?.get_stats(request).await?.into_inner())
+        let connections = if request.probe.is_empty() { &self.connections } else { &self.probe_connections };
+        Ok(self.client_in(connections, address)?.get_stats(request).await?.into_inner())
     }
 
     async fn admit(&self, address: &str, order: wire::Order, session: SessionId) -> Result<BootId, WireRefusal> {

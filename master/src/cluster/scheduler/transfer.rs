@@ -33,7 +33,8 @@ pub(crate) fn plan_transfer(
     datacenters.iter().enumerate().filter_map(relayed).collect()
 }
 
-fn datacenter<'a>(locality: &'a Locality, keys: &[String]) -> Option<&'a Locality> {
+/// Returns the labels that identify the datacenter, if a label has one of `keys`.
+pub(crate) fn datacenter<'a>(locality: &'a Locality, keys: &[String]) -> Option<&'a Locality> {
     let last = locality.iter().position(|(key, _)| keys.contains(key))?;
     Some(&locality[..=last])
 }

@@ -43,8 +43,7 @@ async fn highest_state_mark_survives_restart_and_is_sent_to_a_stale_master() {
     let ask = |order: &wire::Order, state, known_version| wire::GetStatsRequest {
         order: Some(wire::Order { state, ..order.clone() }),
         known_version,
-        token_keys: None,
-        reclaims_space: false,
+        ..wire::GetStatsRequest::default()
     };
     let first = node.control.get_stats(ask(&order, None, 0)).await.unwrap().into_inner();
     assert_eq!(first.told, None);
