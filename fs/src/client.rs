@@ -17,6 +17,7 @@ mod node;
 mod options;
 mod quotas;
 mod reading;
+mod retry_log;
 mod shared;
 #[cfg(test)]
 mod testing;

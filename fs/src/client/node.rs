@@ -1,6 +1,7 @@
 //! Connections to storage nodes, tracking of recent node failures, and chunk read streams.
 
 mod chunk_stream;
+mod failed_nodes;
 mod latency_estimate;
 mod master_contact;
 mod node_pool;
@@ -8,6 +9,7 @@ mod recent_failures;
 mod target;
 
 pub(crate) use chunk_stream::{ChunkFailure, ChunkStream, ExpectedCell, NextCell, ReceivedCell};
+pub(crate) use failed_nodes::FailedNodes;
 pub(crate) use latency_estimate::LatencyEstimate;
 pub(crate) use master_contact::MasterContact;
 pub(crate) use node_pool::{NodeConnections, NodePool};

@@ -4,6 +4,8 @@
 //! commit depends only on replicated records.
 
 mod abort;
+mod avoided_nodes;
+mod chunk_move;
 mod open_request;
 mod opener;
 mod redundancy;

@@ -15,6 +15,7 @@ pub(crate) struct OpenTransaction {
     pub(crate) key: Key,
     /// File number to use if the key is new; 0 if the masters assigned none.
     pub(crate) file: u64,
+    pub(crate) code_chunks: usize,
     pub(crate) exclusive: bool,
     /// Largest number of bytes sent to any one node.
     pub(crate) sent_bytes_per_node: AtomicU64,
@@ -24,15 +25,15 @@ pub(crate) struct OpenTransaction {
     /// Set before the first row is written.
     pub(crate) has_rows: AtomicBool,
     pub(crate) report: Mutex<NodeReport>,
-    /// The restarted and dead nodes of the segment, from the latest heartbeat response; empty if there are none.
+    /// The restarted, dead and crowded nodes of the segment, from the latest heartbeat response.
     pub(crate) degraded: watch::Sender<wire::DegradedSegment>,
 }
 
 /// The nodes of an open segment, as heartbeats report them.
 #[derive(Debug, Default)]
 pub(crate) struct NodeReport {
-    /// Every node that has been sent cells, with its latest boot id and its role.
-    pub(crate) nodes: Vec<(NodeId, Bytes, NodeRole)>,
+    /// Every node that has been sent cells, with its latest boot id, chunk index and role.
+    pub(crate) nodes: Vec<(NodeId, Bytes, usize, NodeRole)>,
     /// Number of chunks in the layout; 0 once lost chunks are no longer restored.
     pub(crate) chunks: usize,
 }
@@ -41,6 +42,7 @@ impl OpenTransaction {
     pub(crate) fn to_wire(&self) -> wire::OpenTransactionState {
         let report = self.report.lock();
         let restored = if report.chunks > 0 { report.nodes.as_slice() } else { &[] };
+        let narrow = |chunks: usize| u32::try_from(chunks).expect("a layout has at most 255 chunks");
         wire::OpenTransactionState {
             transaction: Some(self.id.into()),
             segment: self.segment.to_wire(),
@@ -48,9 +50,11 @@ impl OpenTransaction {
             sent_bytes_per_node: self.sent_bytes_per_node.load(Ordering::Relaxed),
             key: self.key.as_str().to_owned(),
             exclusive: self.exclusive,
-            chunks: u32::try_from(report.chunks).expect("a layout has at most 255 chunks"),
-            boots: restored.iter().map(|(_, boot, _)| boot.clone()).collect(),
+            chunks: narrow(report.chunks),
+            boots: restored.iter().map(|(_, boot, ..)| boot.clone()).collect(),
             roles: restored.iter().map(|(.., role)| (*role).into()).collect(),
+            chunk_indexes: restored.iter().map(|(.., chunk, _)| narrow(*chunk)).collect(),
+            code_chunks: Some(narrow(self.code_chunks)),
         }
     }
 

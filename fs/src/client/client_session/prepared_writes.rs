@@ -30,7 +30,8 @@ pub(crate) struct PreparedWrite {
 /// filled only while files are created in quick succession, and the batch size doubles with each refill.
 #[derive(Debug, Default)]
 pub(crate) struct PreparedWrites {
-    waiting: VecDeque<PreparedWrite>,
+    /// The pooled transactions, oldest first, with the times at which they were requested.
+    waiting: VecDeque<(PreparedWrite, Instant)>,
     /// The layout that the pooled transactions were requested with.
     layout: Option<Layout>,
     opened_at: Option<Instant>,
@@ -50,10 +51,11 @@ impl PreparedWrites {
             self.forget();
             self.layout = layout;
         }
-        let suits = |opened: &PreparedWrite| {
-            opened.targets.iter().flatten().all(|planned| !avoided.contains(&planned.target.node))
+        let suits = |(opened, at): &(PreparedWrite, Instant)| {
+            now.duration_since(*at) < LIFETIME
+                && opened.targets.iter().flatten().all(|planned| !avoided.contains(&planned.target.node))
         };
-        std::iter::from_fn(|| self.waiting.pop_front()).find(suits)
+        std::iter::from_fn(|| self.waiting.pop_front()).find(suits).map(|(opened, _)| opened)
     }
 
     /// Returns the number of transactions to request after a file was opened. Returns 0 if the pool is full enough, a
@@ -74,8 +76,7 @@ impl PreparedWrites {
     pub(crate) fn add(&mut self, opened: Vec<PreparedWrite>, layout: Option<Layout>, now: Instant) {
         self.refill_deadline = None;
         if self.layout == layout {
-            // Older entries now expire with the new ones, slightly after their own lifetime.
-            self.waiting.extend(opened);
+            self.waiting.extend(opened.into_iter().map(|opened| (opened, now)));
             self.waiting.truncate(2 * LARGEST_BATCH);
             self.opened_at = Some(now);
         }
@@ -146,6 +147,14 @@ mod tests {
             ahead.take(Some(Layout::default()), &[], now).is_none(),
             "the transactions were opened for the previous layout"
         );
+    }
+
+    #[test]
+    fn refill_does_not_prolong_older_prepared_writes() {
+        let (mut ahead, now) = (PreparedWrites::default(), Instant::now());
+        ahead.add(opened(2), None, now);
+        ahead.add(Vec::new(), None, now + LIFETIME / 2);
+        assert!(ahead.take(None, &[], now + LIFETIME).is_none());
     }
 
     #[test]

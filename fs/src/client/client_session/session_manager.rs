@@ -16,6 +16,7 @@ use super::session::ClientSession;
 use crate::client::error::ClientError;
 use crate::client::master::{Call, CallError, CallKind, MasterClient};
 use crate::client::node::MasterContact;
+use crate::client::retry_log::RetryLog;
 
 /// Timeout of one heartbeat. A lost heartbeat needs no retry, because the next one repeats its contents.
 const HEARTBEAT_DEADLINE: Duration = Duration::from_secs(5);
@@ -175,10 +176,11 @@ impl ManagerState {
             let interval = session.heartbeat_interval();
             let mut beats = interval_at(Instant::now() + interval, interval);
             beats.set_missed_tick_behavior(MissedTickBehavior::Delay);
+            let mut log = RetryLog::default();
             while !session.is_expired() {
                 tokio::select! {
                     () = self.stop.cancelled() => return,
-                    _ = beats.tick() => self.beat(&session).await,
+                    _ = beats.tick() => self.beat(&session, &mut log).await,
                 }
             }
             match self.replace_lost(&mut beats).await {
@@ -191,6 +193,7 @@ impl ManagerState {
     /// Opens a replacement for an expired session, because readers need heartbeats to protect their segments. Returns
     /// `None` if there are no readers, or if another task has already opened a session.
     async fn replace_lost(&self, pause: &mut Interval) -> Option<Arc<ClientSession>> {
+        let mut log = RetryLog::default();
         while !self.open_segments.is_empty() {
             tokio::select! {
                 () = self.stop.cancelled() => return None,
@@ -206,7 +209,7 @@ impl ManagerState {
                     *current = Some(Arc::clone(&session));
                     return Some(session);
                 }
-                Err(error) => tracing::warn!(%error, "cannot open a new session for the open files; retrying"),
+                Err(error) => log.record_failure("cannot open a new session for the open files", &error),
             }
         }
         None
@@ -227,7 +230,7 @@ impl ManagerState {
         }
     }
 
-    async fn beat(&self, session: &ClientSession) {
+    async fn beat(&self, session: &ClientSession, log: &mut RetryLog) {
         let (segments, as_of_index) = self.open_segments.report();
         let mut request = wire::HeartbeatRequest {
             session: session.id().0,
@@ -241,6 +244,7 @@ impl ManagerState {
         let response = self.masters.call(call, MetadataClient::HEARTBEAT, request);
         match response.await {
             Ok(mut response) => {
+                log.record_success();
                 self.contact.record_response(Instant::now());
                 self.open_segments.observe_index(response.applied_index);
                 self.allows_pages.store(response.allows_pages, Ordering::Relaxed);
@@ -259,7 +263,7 @@ impl ManagerState {
             }
             Err(error) => {
                 let error = error.into_client_error(call.what);
-                tracing::warn!(session = %session.id(), %error, "heartbeat failed; retrying");
+                log.record_failure(format_args!("session {}: heartbeat failed", session.id()), &error);
             }
         }
     }
@@ -275,6 +279,7 @@ fn fit_into_message(request: &mut wire::HeartbeatRequest) {
         }
         let before = transaction.encoded_len();
         (transaction.chunks, transaction.boots, transaction.roles) = (0, Vec::new(), Vec::new());
+        (transaction.chunk_indexes, transaction.code_chunks) = (Vec::new(), None);
         length -= before - transaction.encoded_len();
     }
 }

@@ -11,6 +11,7 @@ use tokio::time::sleep;
 use super::name_changes::{NameChange, OPERATION};
 use crate::client::error::ClientError;
 use crate::client::master::{Call, CallError, CallKind};
+use crate::client::retry_log::RetryLog;
 use crate::client::shared::{Client, Connection};
 
 /// Pause after a call that ended without a response.
@@ -47,6 +48,7 @@ impl Connection {
         loop {
             let session = self.sessions.current_for_change(OPERATION, self.deadline()).await?;
             let slot = session.requests().take().await;
+            let mut log = RetryLog::default();
             let mut may_be_applied = false;
             loop {
                 let call = Call { what: OPERATION, deadline: self.deadline(), kind: CallKind::Mutation };
@@ -66,7 +68,7 @@ impl Connection {
                     return Err(error);
                 }
                 may_be_applied |= matches!(error, ClientError::OutcomeUnknown { .. });
-                tracing::warn!(%error, changes = changes.len(), "cannot send deferred changes to the masters; retrying");
+                log.record_failure("cannot send deferred changes to the masters", &error);
                 sleep(RETRY_PAUSE).await;
             }
         }

@@ -16,6 +16,7 @@ use tokio::time::sleep;
 use crate::client::client_session::{ClientSession, LockLease};
 use crate::client::error::ClientError;
 use crate::client::master::{Call, CallError, CallKind};
+use crate::client::retry_log::RetryLog;
 use crate::client::shared::{Client, Connection};
 
 /// Pause before a failed request is repeated.
@@ -137,6 +138,7 @@ impl Client {
 
 impl Connection {
     async fn release(&self, session: &ClientSession, file: u64, keep: &LockSet) -> Result<(), ReleaseError> {
+        let mut log = RetryLog::default();
         let request = |id| wire::ReleaseLocksRequest { request: Some(id), file, keep: keep.locks().collect() };
         loop {
             match self.settle(session, RELEASE, LocksClient::RELEASE_LOCKS, request).await {
@@ -144,7 +146,7 @@ impl Connection {
                 Ok(response) => return Err(ReleaseError::Limit(response.exceeded_limit)),
                 Err(Unanswered::SessionEnded) => return Err(ReleaseError::Lost),
                 Err(Unanswered::Failed { error, .. }) => {
-                    tracing::warn!(file, %error, "cannot release a lock; retrying");
+                    log.record_failure(format_args!("cannot release a lock on file {file}"), &error);
                 }
             }
             sleep(RETRY_PAUSE).await;
@@ -160,6 +162,7 @@ impl Connection {
         request: impl Fn(wire::RequestId) -> Q,
     ) -> Result<A, Unanswered> {
         let (slot, mut may_be_applied) = (session.requests().take().await, false);
+        let mut log = RetryLog::default();
         while !session.is_expired() {
             let call = Call { what, deadline: self.deadline(), kind: CallKind::Mutation };
             match self.masters.call(call, method, request(slot.id())).await {
@@ -175,7 +178,7 @@ impl Connection {
                     if !may_be_applied || !error.is_no_answer() {
                         return Err(Unanswered::Failed { error, may_be_applied });
                     }
-                    tracing::warn!(%error, "no master has responded to a lock request; retrying");
+                    log.record_failure("no master has responded to a lock request", &error);
                     sleep(RETRY_PAUSE).await;
                 }
             }

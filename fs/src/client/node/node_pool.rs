@@ -2,6 +2,7 @@ use std::num::NonZeroUsize;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use bytes::Bytes;
 use cairn_proto::BULK_MESSAGE_LIMIT_BYTES;
 use cairn_proto::ids::{NodeId, SegmentId};
 use cairn_proto::transport::{Connector, DirectChannel, FailureDetector, Liveness, PeerFailure};
@@ -13,17 +14,20 @@ use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, sleep};
 
+use super::failed_nodes::FailedNodes;
 use super::latency_estimate::LatencyEstimate;
 use super::master_contact::MasterContact;
 use super::recent_failures::RecentFailures;
 use crate::client::error::ClientError;
 
-/// Time for which a failed node is avoided if other nodes are available.
+/// Maximum number of nodes that a request may ask the masters to avoid.
+const AVOIDED_NODES_LIMIT: usize = 255;
+/// Initial time for which a failed node is avoided if other nodes are available.
 const AVOID_NODE: Duration = Duration::from_secs(10);
 /// A node that responds to probes but makes no progress for this long counts as failed. This is shorter than a mount's
 /// request deadline, so that the write has time to continue on another node.
 const STALL_TIMEOUT: Duration = Duration::from_secs(20);
-/// Time for which readers avoid a node after a slow response.
+/// Initial time for which readers avoid a node after a slow response.
 const AVOID_SLOW_NODE: Duration = Duration::from_secs(5);
 /// Time for which readers avoid a chunk that was missing, stale or corrupt.
 const AVOID_CHUNK: Duration = Duration::from_secs(30);
@@ -51,9 +55,9 @@ pub(crate) struct NodePool {
     resend_budget: Arc<Semaphore>,
     pub(crate) master_contact: Arc<MasterContact>,
     /// Nodes that recently failed or dropped a connection.
-    pub(crate) unreachable: RecentFailures<NodeId>,
+    pub(crate) unreachable: FailedNodes,
     /// Nodes that recently responded slowly to a read.
-    pub(crate) slow: RecentFailures<NodeId>,
+    pub(crate) slow: FailedNodes,
     /// Nodes that recently refused a write.
     pub(crate) refusing_writes: RecentFailures<NodeId>,
     /// Chunks, by segment and index, that recently failed to read.
@@ -81,8 +85,8 @@ impl NodePool {
             latency: Arc::default(),
             resend_budget: Arc::new(Semaphore::new(RESEND_BUDGET_BYTES)),
             master_contact: Arc::default(),
-            unreachable: RecentFailures::new(AVOID_NODE),
-            slow: RecentFailures::new(AVOID_SLOW_NODE),
+            unreachable: FailedNodes::new(AVOID_NODE),
+            slow: FailedNodes::new(AVOID_SLOW_NODE),
             refusing_writes: RecentFailures::new(AVOID_NODE),
             bad_chunks: RecentFailures::new(AVOID_CHUNK),
         }
@@ -122,29 +126,26 @@ impl NodePool {
 
     /// Waits until a master or any node responds, which shows that this client is connected.
     pub(crate) async fn wait_connected(&self) {
-        let probe = async |channel: DirectChannel| {
-            while !channel.responds_to_ping().await {
-                sleep(PROBE_PAUSE).await;
-            }
-        };
-        let channels: Vec<DirectChannel> =
-            self.connections.lock().iter().take(PROBED_NODES).map(|(_, node)| node.small.clone()).collect();
-        let mut probes = FuturesUnordered::new();
-        for channel in channels {
-            probes.push(probe(channel));
-        }
+        let mut probes: FuturesUnordered<_> =
+            self.connections.lock().iter().take(PROBED_NODES).map(|(_, node)| node.until_responsive()).collect();
         tokio::select! {
             Some(()) = probes.next() => {}
             () = self.master_contact.next_response() => {}
         }
     }
 
-    /// Returns the nodes that the masters should not place new segments on.
-    pub(crate) fn avoided_for_writing(&self) -> Vec<NodeId> {
+    /// Returns the nodes that the masters should not place new segments on, with the boot ids that failed.
+    pub(crate) fn avoided_for_writing(&self) -> Vec<(NodeId, Bytes)> {
         let now = Instant::now();
         let mut avoided = self.unreachable.all(now);
-        avoided.extend(self.refusing_writes.all(now));
+        avoided.extend(self.refusing_writes.all(now).into_iter().map(|node| (node, Bytes::new())));
+        avoided.truncate(AVOIDED_NODES_LIMIT);
         avoided
+    }
+
+    /// Returns [`Self::avoided_for_writing`] as the fields `avoid_nodes` and `avoid_boots` of a request.
+    pub(crate) fn avoided_on_wire(&self) -> (Vec<Bytes>, Vec<Bytes>) {
+        self.avoided_for_writing().into_iter().map(|(node, boot)| (node.to_wire(), boot)).unzip()
     }
 }
 
@@ -152,6 +153,16 @@ impl NodeConnections {
     /// Awaits `work` without a timeout, and fails only if the failure detector declares the node dead.
     pub(crate) async fn unless_gone<T>(&self, work: impl Future<Output = T>) -> Result<T, PeerFailure> {
         self.vigil.unless_failed(|| self.others(), work).await
+    }
+
+    /// Returns a future that pings the node until it responds.
+    pub(crate) fn until_responsive(&self) -> impl Future<Output = ()> + Send + use<> {
+        let channel = self.small.clone();
+        async move {
+            while !channel.responds_to_ping().await {
+                sleep(PROBE_PAUSE).await;
+            }
+        }
     }
 
     /// Returns the small-request channels of the other nodes, most recently used first.

@@ -55,6 +55,11 @@ impl WriteTarget {
         wire::RelayTarget { node: self.node.to_wire(), target: Some(self.chunk.clone()) }
     }
 
+    /// Records that the node failed, so that later reads and writes avoid it.
+    pub(crate) fn mark_unreachable(&self, nodes: &NodePool) {
+        nodes.unreachable.add(self.node, self.chunk.boot.clone(), self.connections.until_responsive());
+    }
+
     pub(crate) fn place(&self) -> ChunkPlace {
         ChunkPlace { node: self.node, incarnation: self.incarnation }
     }

@@ -19,7 +19,7 @@ use crate::cache::Admission;
 use crate::client::backoff::Backoff;
 use crate::client::coding::{ChunkHealth, GatherStep, RowGather};
 use crate::client::error::ClientError;
-use crate::client::node::{ChunkFailure, ExpectedCell};
+use crate::client::node::{ChunkFailure, ExpectedCell, FailedNodes};
 use crate::client::shared::{Connection, SlotFiller};
 
 /// Slots that a fetch must fill, by blob row.
@@ -236,9 +236,7 @@ impl CellFetch {
 
     fn late(&mut self, rows: &[u64], chunk: usize) {
         let Some(segment) = rows.iter().find_map(|row| Some(self.rows.get(row)?.place.segment)) else { return };
-        if let Some(node) = self.found.chunk_node(segment, chunk) {
-            self.connection.nodes.slow.add(node.id, Instant::now());
-        }
+        self.avoid_node(&self.connection.nodes.slow, segment, chunk);
         self.failures.entry((segment, chunk)).or_insert_with(|| "slow response".to_owned());
         for row in rows {
             if let Some(fetch) = self.rows.get_mut(row) {
@@ -258,7 +256,12 @@ impl CellFetch {
         }
         let node = self.found.chunk_node_name(segment, chunk);
         let id = self.found.segments()[segment].id;
-        tracing::warn!(node, segment = %id, chunk, %failure, "cannot read cells from a node");
+        let (unreachable, holder) = (&self.connection.nodes.unreachable, self.found.chunk_node(segment, chunk));
+        if failure.is_node_failure() && holder.is_some_and(|holder| unreachable.contains(&holder.id, Instant::now())) {
+            tracing::debug!(node, segment = %id, chunk, %failure, "cannot read cells from a node");
+        } else {
+            tracing::warn!(node, segment = %id, chunk, %failure, "cannot read cells from a node");
+        }
         if let ChunkFailure::Refused(Refusal::CellCorrupt { .. }) = &failure {
             // The error refers only to the next cell; the later ones may be intact.
             let rest = rows.split_off(1);
@@ -268,11 +271,20 @@ impl CellFetch {
         }
         self.fail(segment, chunk, &rows, failure.to_string());
         if failure.is_node_failure() {
-            if let Some(node) = self.found.chunk_node(segment, chunk) {
-                self.connection.nodes.unreachable.add(node.id, Instant::now());
-            }
+            self.avoid_node(&self.connection.nodes.unreachable, segment, chunk);
         } else if failure.is_misplaced() {
             self.misplaced(id, chunk);
+        }
+    }
+
+    /// Adds the node of a chunk to `failed`.
+    fn avoid_node(&self, failed: &FailedNodes, segment: usize, chunk: usize) {
+        if let Some(node) = self.found.chunk_node(segment, chunk)
+            // The boot id of an old lookup must not replace the one that a writer has recorded.
+            && !failed.contains(&node.id, Instant::now())
+            && let Ok(connections) = self.connection.nodes.at(&node.address)
+        {
+            failed.add(node.id, node.boot.to_wire(), connections.until_responsive());
         }
     }
 
@@ -394,6 +406,7 @@ fn health(connection: &Connection, found: &FoundBlob, segment: usize, chunk: usi
     let id = found.segments()[segment].id;
     if nodes.unreachable.contains(&node.id, now)
         || nodes.slow.contains(&node.id, now)
+        || found.is_slow(node.id)
         || nodes.bad_chunks.contains(&(id, chunk), now)
     {
         return ChunkHealth::RecentlyFailed;

@@ -1,4 +1,4 @@
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use bytes::Bytes;
 use cairn_proto::ids::{NodeId, PageId, SegmentId};
@@ -12,6 +12,8 @@ pub(super) struct FetchedMetadata {
     pub(super) segments: HashMap<SegmentId, Segment>,
     pub(super) tokens: HashMap<SegmentId, Bytes>,
     pub(super) nodes: HashMap<NodeId, Node>,
+    /// The nodes that the masters have marked as slow.
+    pub(super) slow_nodes: HashSet<NodeId>,
 }
 
 impl FetchedMetadata {
@@ -33,7 +35,9 @@ impl FetchedMetadata {
             self.segments.insert(segment.id, segment);
         }
         for node in response.nodes.drain(..) {
+            let is_slow = !node.slow.is_empty();
             let node = Node::try_from(node)?;
+            self.slow_nodes.extend(is_slow.then_some(node.id));
             self.nodes.insert(node.id, node);
         }
         Ok(())

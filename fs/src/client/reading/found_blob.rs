@@ -1,4 +1,4 @@
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -28,6 +28,7 @@ pub struct FoundBlob {
     layout: Option<Layout>,
     segments: Vec<Segment>,
     nodes: HashMap<NodeId, Node>,
+    slow_nodes: HashSet<NodeId>,
     /// Read token for each segment, required by the nodes of a secured cluster.
     tokens: HashMap<SegmentId, Bytes>,
     /// For each extent, its first row in the blob and its segment's index, which a hole lacks.
@@ -149,7 +150,7 @@ impl FoundBlob {
         if is_paged && page_ids.is_empty() && stamped.hole_bytes != blob.size_bytes && known.is_none() {
             return Err(ClientError::protocol(PEER, format!("blob {} has data but no extents", blob.id)));
         }
-        let FetchedMetadata { pages: page_extents, segments, mut tokens, nodes } = fetched;
+        let FetchedMetadata { pages: page_extents, segments, mut tokens, nodes, slow_nodes } = fetched;
         let mut pages = Vec::with_capacity(page_ids.len());
         for id in page_ids {
             let page = PageId::from_wire(&id).ok().and_then(|id| page_extents.get_key_value(&id));
@@ -164,7 +165,20 @@ impl FoundBlob {
         registry.add(&ids);
         let open = OpenSegmentsGuard { registry: Arc::clone(registry), segments: ids };
         let data = Extent::data_ranges(&blob.extents);
-        Ok(Self { stamped, user_attributes, blob, layout, segments, nodes, tokens, starts, pages, data, _open: open })
+        Ok(Self {
+            stamped,
+            user_attributes,
+            blob,
+            layout,
+            segments,
+            nodes,
+            slow_nodes,
+            tokens,
+            starts,
+            pages,
+            data,
+            _open: open,
+        })
     }
 
     /// Returns the metadata that a lookup of a later version need not fetch again.
@@ -177,6 +191,7 @@ impl FoundBlob {
             segments: self.segments.iter().map(|segment| (segment.id, segment.clone())).collect(),
             tokens: self.tokens.clone(),
             nodes: self.nodes.clone(),
+            slow_nodes: HashSet::new(),
         }
     }
 
@@ -201,6 +216,11 @@ impl FoundBlob {
         let segment = segment.expect("rows in holes are never fetched");
         let row = self.blob.extents[extent].first_row + (row - first);
         RowPlace { segment, row, length: layout.row_length(self.segments[segment].length_bytes, row) }
+    }
+
+    /// Returns whether the masters had marked the node as slow at the time of the lookup.
+    pub(crate) fn is_slow(&self, node: NodeId) -> bool {
+        self.slow_nodes.contains(&node)
     }
 
     /// Returns the node that stores a chunk, if there is one.

@@ -53,6 +53,8 @@ pub(crate) struct FakeMasterState {
     /// Whether heartbeats report degraded segments and failed nodes are reused. Masters of formats 1 and 2 do neither.
     pub(crate) reports_degraded: bool,
     pub(crate) dead_boots: Vec<Bytes>,
+    /// The node whose chunk heartbeats ask the client to move.
+    pub(crate) crowded_node: Bytes,
     pub(crate) write_once: bool,
     /// Read token returned by lookups.
     pub(crate) token: Bytes,
@@ -120,6 +122,7 @@ impl FakeMaster {
             heartbeats: Vec::new(),
             reports_degraded: false,
             dead_boots: Vec::new(),
+            crowded_node: Bytes::new(),
             write_once: false,
             token: Bytes::new(),
             denied: None,
@@ -178,6 +181,7 @@ impl FakeMasterState {
             ended_boots: open.boots.iter().filter(|boot| !is_current(boot)).cloned().collect(),
             dead_boots: self.dead_boots.clone(),
             has_free_node: true,
+            crowded_node: self.crowded_node.clone(),
         })
     }
 

@@ -8,6 +8,8 @@ use super::{small_layout, wait_until};
 use crate::client::testing::{FakeCluster, NodeFault, bytes, holes, key};
 use crate::client::{Precondition, SegmentWriter};
 
+const ROWS: u64 = 100;
+
 async fn start(spares: usize, rows: u64) -> (FakeCluster, SegmentWriter) {
     let cluster = FakeCluster::start_with_spares(small_layout(), spares).await;
     cluster.master.state.lock().reports_degraded = true;
@@ -55,12 +57,36 @@ async fn an_idle_segment_survives_any_number_of_restarts() {
     }
 }
 
-/// The seal compares each node's cells with the writer's digest, so a missed or stale cell becomes a hole.
 #[tokio::test(flavor = "multi_thread")]
 async fn rows_that_change_during_a_rebuild_reach_the_new_node() {
-    const ROWS: u64 = 100;
-    let (cluster, mut segment) = start(0, ROWS).await;
+    let (cluster, segment) = start(0, ROWS).await;
     restart(&cluster, 2);
+    rewrite_until(segment, || holds_chunk(&cluster, 2)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn rows_that_change_during_a_move_reach_the_new_node() {
+    let (cluster, segment) = start(1, ROWS).await;
+    cluster.master.state.lock().crowded_node = cluster.nodes[2].info.id.clone();
+    rewrite_until(segment, || holds_chunk(&cluster, 6) && !holds_chunk(&cluster, 2)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_failed_move_leaves_the_chunk_on_its_node() {
+    let (cluster, segment) = start(1, ROWS).await;
+    cluster.nodes[6].fail(NodeFault::Dead);
+    cluster.master.state.lock().crowded_node = cluster.nodes[2].info.id.clone();
+    let has_failed = || {
+        let state = cluster.master.state.lock();
+        let mut reports = state.heartbeats.iter().flat_map(|beat| &beat.transactions);
+        reports.any(|open| open.roles().nth(6) == Some(NodeRole::Lost))
+    };
+    rewrite_until(segment, has_failed).await;
+}
+
+/// Rewrites and appends rows until `is_done`, and seals the segment. The seal compares each node's cells with the
+/// writer's digest, so a missed or stale cell becomes a hole.
+async fn rewrite_until(mut segment: SegmentWriter, is_done: impl Fn() -> bool) {
     let (mut end, deadline) = (ROWS, tokio::time::Instant::now() + super::TEST_TIMEOUT);
     for version in 1.. {
         segment.write_row(version as u64 * 37 % ROWS, content(version % 1000)).await.unwrap();
@@ -68,7 +94,7 @@ async fn rows_that_change_during_a_rebuild_reach_the_new_node() {
             segment.write_row(end, content(0)).await.unwrap();
             end += 1;
         }
-        if holds_chunk(&cluster, 2) {
+        if is_done() {
             break;
         }
         assert!(tokio::time::Instant::now() < deadline, "the rebuild does not catch up");

@@ -1,4 +1,4 @@
-//! Restores the lost chunks of an open segment in the background, whether or not its writer is active.
+//! Restores the redundancy of an open segment in the background, whether or not its writer is active.
 
 use std::sync::Arc;
 
@@ -7,21 +7,25 @@ use tokio::sync::{Mutex, watch};
 
 use super::unsealed_segment::{ROWS_READ_BACK, UnsealedSegment};
 use crate::client::error::ClientError;
+use crate::client::retry_log::RetryLog;
 
 /// Copies of a row in memory while one cell is rebuilt: as received, assembled, and encoded.
 const ROW_COPIES: usize = 3;
 
 /// Checks the segment after every heartbeat and restores what it can, until the task is aborted.
 pub(super) async fn run(segment: Arc<Mutex<UnsealedSegment>>, mut heartbeats: watch::Receiver<wire::DegradedSegment>) {
+    let mut log = RetryLog::default();
     while heartbeats.changed().await.is_ok() {
         if let Err(error) = restore(&segment, &mut heartbeats).await {
             let id = segment.lock().await.transaction.segment;
-            tracing::warn!(segment = %id, %error, "cannot restore an unsealed chunk; retrying after the next heartbeat");
+            log.record_failure(format_args!("cannot restore an unsealed chunk of segment {id}"), &error);
+        } else {
+            log.record_success();
         }
     }
 }
 
-/// Restores one chunk if one is lost. Releases the segment between steps, so that its writer can continue.
+/// Rebuilds or moves one chunk if needed. Releases the segment between steps, so that its writer can continue.
 async fn restore(
     segment: &Mutex<UnsealedSegment>,
     heartbeats: &mut watch::Receiver<wire::DegradedSegment>,

@@ -98,7 +98,7 @@ impl TargetSender {
             let node = self.target.node;
             tracing::warn!(%node, name = self.target.name, %cause, "node failed during a write");
             if cause.is_node_failure() {
-                self.nodes.unreachable.add(node, Instant::now());
+                self.target.mark_unreachable(&self.nodes);
             } else if cause.is_full() {
                 self.nodes.refusing_writes.add(node, Instant::now());
             }

@@ -57,6 +57,7 @@ impl Connection {
             segment,
             key: key.clone(),
             file,
+            code_chunks: layout.code(),
             exclusive: precondition == Precondition::Absent,
             sent_bytes_per_node: AtomicU64::new(0),
             survives_conflict: AtomicBool::new(false),
@@ -83,7 +84,7 @@ impl Connection {
         }
         let layout = layout.or(self.options.layout);
         let session = self.sessions.current(self.deadline()).await?;
-        let avoided = self.nodes.avoided_for_writing();
+        let avoided: Vec<NodeId> = self.nodes.avoided_for_writing().into_iter().map(|(node, _)| node).collect();
         let (taken, wanted) = {
             let (mut ahead, now) = (session.prepared_writes(), Instant::now());
             (ahead.take(layout, &avoided, now), ahead.count_to_request(now))
@@ -162,12 +163,14 @@ impl Connection {
         layout: Option<Layout>,
         further: u32,
     ) -> wire::OpenTransactionRequest {
+        let (avoid_nodes, avoid_boots) = self.nodes.avoided_on_wire();
         wire::OpenTransactionRequest {
             transaction: Some(id.into()),
             key: key.as_str().to_owned(),
             precondition: precondition.to_wire(),
             layout: layout.map(|layout| wire_layout::to_wire(&layout)),
-            avoid_nodes: self.nodes.avoided_for_writing().into_iter().map(NodeId::to_wire).collect(),
+            avoid_nodes,
+            avoid_boots,
             further,
             locality: self.options.locality.clone(),
         }

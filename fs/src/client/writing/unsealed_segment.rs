@@ -16,6 +16,7 @@ use cairn_proto::wire;
 use futures_util::future::join_all;
 use lru::LruCache;
 use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::Instant;
 
 use self::replacement::{REPLACEMENTS_LIMIT, Replacement};
 use super::blob_commit::BlobCommit;
@@ -44,8 +45,10 @@ pub(crate) struct UnsealedSegment {
     pub(crate) rows: SentRows,
     pub(crate) has_rewritten_rows: bool,
     pub(crate) used_nodes: UsedNodes,
-    /// The lost chunk that is being rebuilt.
+    /// The chunk that is being rebuilt or moved.
     pub(crate) replacement: Option<Replacement>,
+    /// No chunk is moved before this time, because the last move failed.
+    moves_paused_until: Option<Instant>,
     pub(crate) remembered: LruCache<u64, Vec<CellMark>>,
     /// Row 0, held back while it is the only row and small enough to be stored inline.
     pub(crate) unsent: Option<Bytes>,
@@ -56,6 +59,9 @@ impl std::fmt::Debug for UnsealedSegment {
         formatter.debug_struct("UnsealedSegment").field("transaction", &self.transaction).finish_non_exhaustive()
     }
 }
+
+/// The queue space for one cell, for each of the streams that [`UnsealedSegment::streams`] returns.
+type QueuePermits = [Option<OwnedSemaphorePermit>; 2];
 
 /// A chunk that has cells but no live node.
 #[derive(Debug)]
@@ -89,6 +95,7 @@ impl UnsealedSegment {
             has_rewritten_rows: false,
             used_nodes,
             replacement: None,
+            moves_paused_until: None,
             remembered,
             unsent: None,
         };
@@ -173,9 +180,13 @@ impl UnsealedSegment {
 
     /// Rates a chunk as a source of cells.
     fn health(&self, chunk: usize) -> ChunkHealth {
+        let rate = |target: &WriteTarget| {
+            let has_failed = self.connection.nodes.unreachable.contains(&target.node, Instant::now());
+            if has_failed { ChunkHealth::RecentlyFailed } else { ChunkHealth::Good { distance: 0 } }
+        };
         match &self.targets[chunk] {
-            TargetState::Started(_, stream) if stream.failure().is_none() => ChunkHealth::Good { distance: 0 },
-            TargetState::Sealed { .. } => ChunkHealth::Good { distance: 0 },
+            TargetState::Started(target, stream) if stream.failure().is_none() => rate(target),
+            TargetState::Sealed { target, .. } => rate(target),
             // A relayed cell may not have arrived. One that did is current, unless its row was written again.
             TargetState::Relayed { .. } | TargetState::RelayFailed { .. } if !self.has_rewritten_rows => {
                 ChunkHealth::RecentlyFailed
@@ -220,6 +231,7 @@ impl UnsealedSegment {
             None => Vec::new(),
         };
         let data = pad_with_zeros(data, old_length.unwrap_or(0));
+        self.start_streams(data.len());
         let (queue_permits, budget) = self.reserve(row, data.len()).await;
         // There is no await from here to the send, so cancellation cannot leave the totals and the queues inconsistent.
         let cells = encode_row(&self.coder, self.transaction.segment, row, &data);
@@ -249,55 +261,55 @@ impl UnsealedSegment {
         Ok(encode_row(&self.coder, self.transaction.segment, row, &data).iter().map(|cell| cell.mark).collect())
     }
 
+    /// Starts the streams of the chunks that get their first cell from a row of this length.
+    fn start_streams(&mut self, row_length: usize) {
+        for chunk in 0..self.targets.len() {
+            if let TargetState::Unstarted(target) = &self.targets[chunk]
+                && self.coder.layout().cell_length(row_length, chunk) > 0
+            {
+                let nodes = Arc::clone(&self.connection.nodes);
+                let stream = TargetStream::start(target.clone(), self.relays_of(chunk), nodes);
+                self.targets[chunk] = TargetState::Started(target.clone(), stream);
+            }
+        }
+    }
+
     /// Waits for space in the queue of every live target, then in the write budget.
-    async fn reserve(
-        &mut self,
-        row: u64,
-        row_length: usize,
-    ) -> (Vec<Option<OwnedSemaphorePermit>>, OwnedSemaphorePermit) {
+    async fn reserve(&self, row: u64, row_length: usize) -> (Vec<QueuePermits>, OwnedSemaphorePermit) {
         let layout = *self.coder.layout();
         let (mut queue_permits, mut total) = (Vec::new(), 0);
         for chunk in 0..layout.chunks() {
-            let length = layout.cell_length(row_length, chunk);
-            let queue_permit = if length > 0 { self.queue_permit(row, chunk, length).await } else { None };
-            total += if queue_permit.is_some() { length } else { 0 };
-            queue_permits.push(queue_permit);
+            let (length, mut permits) = (layout.cell_length(row_length, chunk), QueuePermits::default());
+            for (permit, stream) in permits.iter_mut().zip(self.streams(row, chunk)) {
+                let Some(stream) = stream.filter(|_| length > 0) else { continue };
+                *permit = stream.reserve(length).await;
+                total += if permit.is_some() { length } else { 0 };
+            }
+            queue_permits.push(permits);
         }
         (queue_permits, self.connection.write_budget.take(total).await)
     }
 
-    async fn queue_permit(&mut self, row: u64, chunk: usize, length: usize) -> Option<OwnedSemaphorePermit> {
-        if let TargetState::Unstarted(target) = &self.targets[chunk] {
-            let nodes = Arc::clone(&self.connection.nodes);
-            let stream = TargetStream::start(target.clone(), self.relays_of(chunk), nodes);
-            self.targets[chunk] = TargetState::Started(target.clone(), stream);
-        }
-        self.stream(row, chunk)?.reserve(length).await
-    }
-
-    /// Returns the stream for a cell. A replacement receives only the rows that its rebuild has already passed.
-    fn stream(&self, row: u64, chunk: usize) -> Option<&TargetStream> {
-        match (&self.replacement, &self.targets[chunk]) {
-            (Some(replacement), _) if replacement.chunk == chunk => {
-                (row < replacement.next_row).then_some(&replacement.stream)
-            }
-            (_, TargetState::Started(_, stream)) => Some(stream),
-            _ => None,
-        }
+    /// Returns the streams for a cell: that of its target, and that of a replacement whose rebuild has passed the row.
+    fn streams(&self, row: u64, chunk: usize) -> [Option<&TargetStream>; 2] {
+        let current = if let TargetState::Started(_, stream) = &self.targets[chunk] { Some(stream) } else { None };
+        let replacement = self.replacement.as_ref().filter(|new| new.chunk == chunk && row < new.next_row);
+        [current, replacement.map(|new| &new.stream)]
     }
 
     fn send(
         &self,
         row: u64,
         cells: Vec<EncodedCell>,
-        mut queue_permits: Vec<Option<OwnedSemaphorePermit>>,
+        mut queue_permits: Vec<QueuePermits>,
         mut budget: OwnedSemaphorePermit,
     ) {
         for cell in cells {
-            let queue_permit = queue_permits[cell.chunk()].take();
-            if let (Some(queue_permit), Some(stream)) = (queue_permit, self.stream(row, cell.chunk())) {
-                let share = budget.split(budget.num_permits().min(cell.mark.length as usize));
-                stream.send(QueuedCell { frame: cell.frame, queue_permit, budget: share });
+            for (permit, stream) in queue_permits[cell.chunk()].iter_mut().zip(self.streams(row, cell.chunk())) {
+                if let (Some(queue_permit), Some(stream)) = (permit.take(), stream) {
+                    let share = budget.split(budget.num_permits().min(cell.mark.length as usize));
+                    stream.send(QueuedCell { frame: cell.frame.clone(), queue_permit, budget: share });
+                }
             }
         }
     }

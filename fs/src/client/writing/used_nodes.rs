@@ -55,19 +55,19 @@ impl UsedNodes {
         self.0.iter().map(|used| used.boot.clone()).collect()
     }
 
-    /// Returns each node with its boot and role. `filling` is the node on which a chunk is being rebuilt.
+    /// Returns each node with its boot, chunk and role. `filling` is the node on which a chunk is being rebuilt.
     pub(crate) fn roles(
         &self,
         targets: &[TargetState],
         filling: Option<NodeId>,
         now: Instant,
-    ) -> Vec<(NodeId, Bytes, NodeRole)> {
+    ) -> Vec<(NodeId, Bytes, usize, NodeRole)> {
         let role = |used: &UsedNode| match targets[used.chunk].live_target() {
             _ if filling == Some(used.node) => NodeRole::Filling,
             Some(holder) if holder.node == used.node => NodeRole::Holds,
             None if used.failed_at.is_none_or(|at| now >= at + REUSE_PAUSE) => NodeRole::Reusable,
             Some(_) | None => NodeRole::Lost,
         };
-        self.0.iter().map(|used| (used.node, used.boot.clone(), role(used))).collect()
+        self.0.iter().map(|used| (used.node, used.boot.clone(), used.chunk, role(used))).collect()
     }
 }

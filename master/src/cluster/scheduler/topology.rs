@@ -39,6 +39,11 @@ impl Topology {
         stored().nth(holder_to_move(&holders, &free, self.depth, code)?).map(|(index, _)| index)
     }
 
+    /// Returns true if chunks on `holders` tolerate as many lost domains as the best placement on these nodes.
+    pub(crate) fn is_well_spread(&self, holders: &[&Candidate], code: usize) -> bool {
+        Tolerance::of(holders, self.depth, code).reaches(&self.goal(holders.len(), code))
+    }
+
     fn goal(&self, chunks: usize, code: usize) -> Tolerance {
         let best = || best_tolerance(&self.nodes.values().collect::<Vec<_>>(), chunks, code);
         self.goals.lock().entry((chunks, code)).or_insert_with(best).clone()

@@ -1,7 +1,9 @@
 use cairn_codec::Layout;
-use cairn_proto::ids::{NodeId, TransactionId};
+use cairn_proto::ids::TransactionId;
 use cairn_proto::records::{Key, Precondition, checked_layout};
 use cairn_proto::{Refusal, wire};
+
+use super::avoided_nodes::AvoidedNodes;
 
 /// Maximum number of nodes that a client may ask to avoid.
 pub(super) const MAX_AVOIDED_NODES: usize = 255;
@@ -22,7 +24,7 @@ pub(crate) struct OpenRequest {
     /// The requested layout, or `None` for the cluster's default.
     pub layout: Option<Layout>,
     /// Nodes on which this client's requests recently failed.
-    pub avoid: Vec<NodeId>,
+    pub avoid: AvoidedNodes,
     /// Number of additional transactions to open in advance, for keys that are not known yet.
     pub further: u32,
     /// The client's locality labels, widest failure domain first.
@@ -48,7 +50,7 @@ impl TryFrom<wire::OpenTransactionRequest> for OpenRequest {
             key: request.key.try_into()?,
             precondition: request.precondition.try_into()?,
             layout: request.layout.as_ref().map(checked_layout).transpose()?,
-            avoid: request.avoid_nodes.iter().map(|id| NodeId::from_wire(id)).collect::<Result<_, _>>()?,
+            avoid: AvoidedNodes::from_wire(&request.avoid_nodes, &request.avoid_boots)?,
             further: request.further,
             locality: request.locality.into_iter().map(|label| (label.key, label.value)).collect(),
         })

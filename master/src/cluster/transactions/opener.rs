@@ -8,6 +8,7 @@ use cairn_proto::records::{ChunkPlace, Key, Precondition, Usage, wire_layout};
 use cairn_proto::{Refusal, wire};
 use futures_util::future::join_all;
 
+use super::chunk_move::move_targets;
 use super::{BeginOutcome, OpenRequest, OpenTransaction, ReplaceRequest, SegmentNodes, TransactionTable};
 use crate::clock::Clock;
 use crate::cluster::nodes::{Member, Nodes};
@@ -222,8 +223,11 @@ impl TransactionOpener {
         missing.extend(
             late.filter_map(|late| self.nodes.table().get(late.node)).map(|late| late.format_unwritable(NOT_ANSWERING)),
         );
-        let wanted: Vec<Candidate> =
-            candidates.iter().filter(|candidate| !request.avoid.contains(&candidate.node)).cloned().collect();
+        let wanted: Vec<Candidate> = candidates
+            .iter()
+            .filter(|candidate| !request.avoid.contains(candidate.node, &self.nodes))
+            .cloned()
+            .collect();
         let room = layout.cell_size_bytes() as u64;
         let random = &mut rand::rng();
         place(&wanted, &missing, layout, room, self.score, random)
@@ -256,6 +260,7 @@ impl TransactionOpener {
             exclusive: false,
             places: at,
             nodes: Some(Arc::new(SegmentNodes::from_targets(&placed.targets)?)),
+            code_chunks: layout.code(),
             sent_bytes: 0,
             cell_size_bytes: layout.cell_size_bytes() as u64,
             response: None,
@@ -264,17 +269,22 @@ impl TransactionOpener {
     }
 
     /// Chooses a replacement node for an open transaction and adds it to the transaction's locations. If the commit
-    /// does not use the node, its chunk becomes garbage.
+    /// does not use the node, its chunk becomes garbage. Returns a node without an id if a move is not possible.
     pub(crate) async fn replace(&self, request: &ReplaceRequest) -> Result<wire::NodeInfo, Failure> {
         let transaction = request.open.id;
         self.nodes.wait_for_first_round().await;
         let boot_of = |node: NodeId| self.nodes.table().look(node, Member::boot);
         let used = request.open.nodes.iter().copied();
         let (reusable, mut failed): (HashSet<NodeId>, HashSet<NodeId>) = used
-            .filter(|node| request.may_have_cells(*node, boot_of(*node)))
+            .filter(|node| !request.moves_chunk && request.may_have_cells(*node, boot_of(*node)))
             .partition(|node| request.is_reusable(*node));
         for _ in 0..MAX_PLACEMENT_ATTEMPTS {
-            let node = self.choose_replacement(request, &failed, &reusable)?;
+            let chosen = if request.moves_chunk {
+                self.choose_move_target(request, &failed)
+            } else {
+                Some(self.choose_replacement(request, &failed, &reusable)?)
+            };
+            let Some(node) = chosen else { return Ok(wire::NodeInfo::default()) };
             let Ok(boot) = self.nodes.admit(transaction.session, node).await else {
                 failed.insert(node);
                 continue;
@@ -290,6 +300,20 @@ impl TransactionOpener {
             .into())
     }
 
+    /// Chooses a node outside `failed` that improves the spread and that the client does not avoid.
+    fn choose_move_target(&self, request: &ReplaceRequest, failed: &HashSet<NodeId>) -> Option<NodeId> {
+        let (open, segment) = (self.table.get(request.open.id)?, request.open.roles.as_ref()?);
+        let mut holders = self.nodes.existing_holders(segment.holders());
+        let moved = holders.iter().position(|holder| !request.kept.contains(&holder.node))?;
+        let (mut candidates, code) = (self.nodes.candidates().0, open.code_chunks);
+        candidates.retain(|found| !failed.contains(&found.node) && !request.avoid.contains(found.node, &self.nodes));
+        let boot_of = |node| self.nodes.table().look(node, Member::boot);
+        let targets: Vec<Candidate> =
+            move_targets(segment, &holders, moved, &candidates, code, boot_of).into_iter().cloned().collect();
+        holders.swap_remove(moved);
+        place_additional_chunk(&holders, &targets, &[], code, open.reserved_bytes(), self.score, &mut rand::rng()).ok()
+    }
+
     /// Chooses a replacement node outside `failed`. Prefers nodes that the client has not asked to avoid, and uses a
     /// `reusable` node only as a last resort.
     fn choose_replacement(
@@ -303,13 +327,14 @@ impl TransactionOpener {
         let empty: Vec<Candidate> =
             candidates.iter().filter(|candidate| !reusable.contains(&candidate.node)).cloned().collect();
         let wanted: Vec<Candidate> =
-            empty.iter().filter(|candidate| !request.avoid.contains(&candidate.node)).cloned().collect();
+            empty.iter().filter(|candidate| !request.avoid.contains(candidate.node, &self.nodes)).cloned().collect();
         let kept = self.nodes.existing_holders(request.kept.iter().copied());
-        let room = self.table.get(request.open.id).map_or(0, |open| open.reserved_bytes());
+        let (code, room) =
+            self.table.get(request.open.id).map_or((0, 0), |open| (open.code_chunks, open.reserved_bytes()));
         let random = &mut rand::rng();
-        place_additional_chunk(&kept, &wanted, &missing, 0, room, self.score, random)
-            .or_else(|_| place_additional_chunk(&kept, &empty, &missing, 0, room, self.score, random))
-            .or_else(|_| place_additional_chunk(&kept, &candidates, &missing, 0, room, self.score, random))
+        place_additional_chunk(&kept, &wanted, &missing, code, room, self.score, random)
+            .or_else(|_| place_additional_chunk(&kept, &empty, &missing, code, room, self.score, random))
+            .or_else(|_| place_additional_chunk(&kept, &candidates, &missing, code, room, self.score, random))
             .map_err(Refusal::from)
     }
 }

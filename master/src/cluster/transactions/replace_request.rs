@@ -3,9 +3,10 @@ use cairn_proto::{Refusal, wire};
 
 use super::TransactionReport;
 use super::abort::NODES_LIMIT;
+use super::avoided_nodes::AvoidedNodes;
 use super::open_request::MAX_AVOIDED_NODES;
 
-/// A request to replace a node that failed during a write.
+/// A request to replace a node that failed during a write, or whose failure domain has too many chunks.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct ReplaceRequest {
     /// The transaction, with every node that the client sent cells to.
@@ -13,7 +14,9 @@ pub(crate) struct ReplaceRequest {
     /// The transaction's nodes that keep their chunks.
     pub kept: Vec<NodeId>,
     /// Nodes on which this client's requests recently failed.
-    pub avoid: Vec<NodeId>,
+    pub avoid: AvoidedNodes,
+    /// Whether the replaced node is intact, so that only a node that improves the spread is wanted.
+    pub moves_chunk: bool,
     /// The boot ids of the nodes when they received cells. Empty for format 1 clients.
     pub boots: Vec<BootId>,
 }
@@ -32,7 +35,8 @@ impl TryFrom<wire::ReplaceTargetRequest> for ReplaceRequest {
         Ok(Self {
             open: open.try_into()?,
             kept: ids(&request.kept_nodes)?,
-            avoid: ids(&request.avoid_nodes)?,
+            avoid: AvoidedNodes::from_wire(&request.avoid_nodes, &request.avoid_boots)?,
+            moves_chunk: request.moves_chunk,
             boots: request.boots.iter().map(|boot| BootId::from_wire(boot)).collect::<Result<_, _>>()?,
         })
     }

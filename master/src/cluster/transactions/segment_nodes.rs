@@ -2,6 +2,9 @@ use cairn_proto::ids::{BootId, NodeId};
 use cairn_proto::wire::{NodeRole, NodeState};
 use cairn_proto::{Refusal, wire};
 
+/// Maximum number of chunks in a layout. It bounds the work that a report can cause.
+const CHUNKS_LIMIT: usize = 255;
+
 /// The nodes of an open segment, from its placement or from the client's latest report.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SegmentNodes {
@@ -14,6 +17,8 @@ struct UsedNode {
     node: NodeId,
     boot: BootId,
     role: NodeRole,
+    /// The chunk that was last sent to the node; `None` if the client cannot move chunks.
+    chunk: Option<usize>,
 }
 
 /// The current state of a node. `boot` is `None` until the node has responded to this master.
@@ -23,13 +28,14 @@ pub(super) struct NodeStatus {
     pub(super) state: NodeState,
 }
 
-/// The failures that affect an open segment.
+/// The reasons why an open segment lacks redundancy, and the possible remedies.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Deficit {
     pub(super) ended_boots: Vec<BootId>,
     pub(super) dead_boots: Vec<BootId>,
     pub(super) has_free_node: bool,
-    pub(super) is_filling: bool,
+    /// The holder whose chunk should move to another failure domain.
+    pub(super) crowded_node: Option<NodeId>,
     /// Whether one of the segment's nodes is suspect. Within seconds, that node will be either active or dead.
     pub(super) has_suspect_node: bool,
 }
@@ -44,18 +50,19 @@ impl SegmentNodes {
             let why = "the transaction's lists of nodes, boot ids and roles differ in length".to_owned();
             return Err(Refusal::InvalidRequest { why });
         }
+        let mut chunks = state.chunk_indexes.iter().map(|chunk| *chunk as usize);
         let used = state.nodes.iter().zip(&state.boots).zip(&state.roles).map(|((node, boot), role)| {
             let role = NodeRole::try_from(*role).unwrap_or(NodeRole::Lost);
-            Ok(UsedNode { node: NodeId::from_wire(node)?, boot: BootId::from_wire(boot)?, role })
+            Ok(UsedNode { node: NodeId::from_wire(node)?, boot: BootId::from_wire(boot)?, role, chunk: chunks.next() })
         });
         Ok(Some(Self { chunks: state.chunks as usize, used: used.collect::<Result<_, Refusal>>()? }))
     }
 
     /// Builds the node list of a newly placed segment. A target without an id is a hole.
     pub(super) fn from_targets(targets: &[wire::NodeInfo]) -> Result<Self, Refusal> {
-        let used = targets.iter().filter(|target| !target.id.is_empty()).map(|target| {
+        let used = targets.iter().enumerate().filter(|(_, target)| !target.id.is_empty()).map(|(chunk, target)| {
             let (node, boot) = (NodeId::from_wire(&target.id)?, BootId::from_wire(&target.boot)?);
-            Ok(UsedNode { node, boot, role: NodeRole::Holds })
+            Ok(UsedNode { node, boot, role: NodeRole::Holds, chunk: Some(chunk) })
         });
         Ok(Self { chunks: targets.len(), used: used.collect::<Result<_, Refusal>>()? })
     }
@@ -63,6 +70,27 @@ impl SegmentNodes {
     /// Returns whether the client can send a lost chunk to this node again.
     pub(super) fn is_reusable(&self, node: NodeId) -> bool {
         self.used.iter().any(|used| used.node == node && used.role == NodeRole::Reusable)
+    }
+
+    /// Returns the nodes that store a chunk.
+    pub(super) fn holders(&self) -> impl Iterator<Item = NodeId> {
+        let holders = self.used.iter().filter(|used| used.role == NodeRole::Holds);
+        holders.map(|used| used.node).take(CHUNKS_LIMIT)
+    }
+
+    /// Returns whether the client is rebuilding or moving a chunk.
+    pub(super) fn is_filling(&self) -> bool {
+        self.used.iter().any(|used| used.role == NodeRole::Filling)
+    }
+
+    /// Returns whether the client can move the chunk of `from` to `to`. Until it restarts, a node that has received
+    /// one chunk of the segment accepts no other.
+    pub(super) fn can_move(&self, from: NodeId, to: NodeId, boot_of: impl Fn(NodeId) -> Option<BootId>) -> bool {
+        let find = |node: NodeId| self.used.iter().find(|used| used.node == node);
+        let Some(chunk) = find(from).and_then(|used| used.chunk) else { return false };
+        find(to).is_none_or(|used| {
+            used.role == NodeRole::Lost && (used.chunk == Some(chunk) || boot_of(to) != Some(used.boot))
+        })
     }
 
     /// Returns `None` if every chunk is on an available node. `writable` lists the nodes with enough free space.
@@ -80,8 +108,7 @@ impl SegmentNodes {
                 NodeRole::Holds | NodeRole::Filling if has_restarted => deficit.ended_boots.push(used.boot),
                 NodeRole::Holds if is_dead => deficit.dead_boots.push(used.boot),
                 NodeRole::Holds => intact += usize::from(state != NodeState::Suspect),
-                NodeRole::Filling => deficit.is_filling = true,
-                NodeRole::Lost | NodeRole::Reusable => {}
+                NodeRole::Filling | NodeRole::Lost | NodeRole::Reusable => {}
             }
             deficit.has_suspect_node |= state == NodeState::Suspect;
             if !has_restarted && used.role != NodeRole::Reusable {

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::SegmentNodes;
-use super::transaction::OpenTransaction;
+use super::transaction::{OpenSegment, OpenTransaction};
 
 /// Maximum number of open transactions per session.
 const TRANSACTIONS_PER_SESSION_LIMIT: usize = 16_384;
@@ -184,11 +184,15 @@ impl TransactionTable {
         }
     }
 
-    /// Lists the transactions of one session, or of all, with their nodes and the space reserved on each.
-    pub fn segment_nodes(&self, session: Option<SessionId>) -> Vec<(TransactionId, Arc<SegmentNodes>, u64)> {
+    /// Lists the restorable segments of one session, or of all.
+    pub fn open_segments(&self, session: Option<SessionId>) -> Vec<OpenSegment> {
         let tables = self.0.lock();
         let open = session.map_or_else(|| tables.open.range(..), |session| tables.open.range(session_range(session)));
-        open.filter_map(|(id, open)| Some((*id, open.nodes.clone()?, open.reserved_bytes()))).collect()
+        let segment = |(id, open): (&TransactionId, &OpenTransaction)| {
+            let (code_chunks, reserved_bytes) = (open.code_chunks, open.reserved_bytes());
+            Some(OpenSegment { id: *id, nodes: open.nodes.clone()?, code_chunks, reserved_bytes })
+        };
+        open.filter_map(segment).collect()
     }
 
     /// Adds a chunk location to a transaction and reserves space there. Returns false if the transaction is not in the
@@ -268,6 +272,7 @@ mod tests {
                 .map(|&node| ChunkPlace { node, incarnation: IncarnationId::from_bytes([1; 16]) })
                 .collect(),
             nodes: None,
+            code_chunks: 0,
             sent_bytes: 0,
             cell_size_bytes: 100,
             response: None,

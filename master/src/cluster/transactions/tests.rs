@@ -161,6 +161,12 @@ async fn avoided_nodes_are_used_only_if_needed() {
     assert!(!nodes_of(&opened).contains(&NodeId::from_bytes([4; 16]).to_wire()));
     let opened = world.leader.open_transaction(request(2, &[1, 2, 3]).try_into().unwrap()).await.unwrap();
     assert_eq!(nodes_of(&opened).len(), 6);
+    // A node is no longer avoided once its boot differs from the one that failed.
+    for (sequence, boot, nodes) in [(3, world.nodes.info(4).boot, 5), (4, vec![99; 16].into(), 6)] {
+        let request = wire::OpenTransactionRequest { avoid_boots: vec![boot], ..request(sequence, &[4]) };
+        let opened = world.leader.open_transaction(request.try_into().unwrap()).await.unwrap();
+        assert_eq!(opened.targets.iter().filter(|target| !target.id.is_empty()).count(), nodes);
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,6 +1,6 @@
 use std::sync::Arc;
 
-use cairn_proto::ids::SegmentId;
+use cairn_proto::ids::{SegmentId, TransactionId};
 use cairn_proto::records::{ChunkPlace, Key};
 use cairn_proto::wire;
 use tokio::time::Instant;
@@ -21,6 +21,8 @@ pub struct OpenTransaction {
     pub places: Vec<ChunkPlace>,
     /// The boot and role of each node. `None` if the client does not restore lost chunks of the segment.
     pub nodes: Option<Arc<SegmentNodes>>,
+    /// Number of code chunks in the layout.
+    pub code_chunks: usize,
     /// Bytes sent to each node.
     pub sent_bytes: u64,
     /// The cell size, which is the minimum reservation on each node.
@@ -30,6 +32,16 @@ pub struct OpenTransaction {
     pub response: Option<wire::OpenTransactionResponse>,
     /// The time at which the transaction was opened or last reported.
     pub last_reported: Instant,
+}
+
+/// The part of an open transaction that determines its redundancy.
+#[derive(Debug)]
+pub struct OpenSegment {
+    pub(super) id: TransactionId,
+    pub(super) nodes: Arc<SegmentNodes>,
+    pub(super) code_chunks: usize,
+    /// The space reserved on each node.
+    pub(super) reserved_bytes: u64,
 }
 
 impl OpenTransaction {

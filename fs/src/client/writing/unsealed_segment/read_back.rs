@@ -81,6 +81,12 @@ async fn fetch(unsealed: &UnsealedSegment, row: u64, length: usize, chunk: usize
     match response.await {
         Ok(Some(cell)) => cell.map(|cell| cell.payload),
         Ok(None) => Err(ChunkFailure::EndedEarly.to_string()),
-        Err(failure) => Err(failure.to_string()),
+        Err(failure) => {
+            if failure.is_node_failure() {
+                // An idle stream does not notice the failure, so every further row would wait for the node again.
+                target.mark_unreachable(&unsealed.connection.nodes);
+            }
+            Err(failure.to_string())
+        }
     }
 }

@@ -1,6 +1,8 @@
 //! Replacement of nodes that fail during a write. The client rebuilds a lost chunk from the remaining ones, on a free
 //! node or on a failed node that is available again. The writer waits for this only while more chunks are missing than
 //! the layout allows; otherwise `restorer` does it in the background.
+//!
+//! A chunk in a crowded failure domain moves in the same way. Its old node receives all cells until the move ends.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,9 +35,11 @@ const ROWS_PER_STEP: usize = 16;
 /// Timeout of the request for a replacement node. It is short because the writer waits for the segment's lock
 /// meanwhile.
 const REQUEST_DEADLINE: Duration = Duration::from_secs(2);
+/// Time for which no chunk of a segment is moved after a replacement has failed.
+const MOVE_PAUSE: Duration = Duration::from_secs(5);
 const OPERATION: &str = "replace a lost node";
 
-/// A lost chunk that is being rebuilt. The lost target stays in place until the new one has all cells, so nothing is
+/// A chunk that is being rebuilt. The old target stays in place until the new one has all cells, so nothing is
 /// read back from a node that is still being filled.
 #[derive(Debug)]
 pub(crate) struct Replacement {
@@ -67,14 +71,14 @@ impl UnsealedSegment {
     async fn start_urgent_replacement(&mut self) -> Result<(), ClientError> {
         let (deadline, mut backoff) = (self.connection.deadline(), Backoff::new());
         loop {
-            let response = self.request_node(None, deadline).await;
+            let response = self.request_node(self.node_request(None), deadline).await;
             if let Err(CallError::Refused { refusal, .. }) = &response
                 && refusal.waits_for_late_nodes()
                 && backoff.wait(deadline).await
             {
                 continue;
             }
-            return self.start_replacement(&response.map_err(|error| error.into_client_error(OPERATION))?);
+            return self.start_replacement(&response.map_err(|error| error.into_client_error(OPERATION))?, None);
         }
     }
 
@@ -85,11 +89,30 @@ impl UnsealedSegment {
         dead: Option<usize>,
         deadline: Instant,
     ) -> Result<(), ClientError> {
-        let node = self.request_node(dead, deadline).await.map_err(|error| error.into_client_error(OPERATION))?;
+        let node = self
+            .request_node(self.node_request(dead), deadline)
+            .await
+            .map_err(|error| error.into_client_error(OPERATION))?;
         if let Some(chunk) = dead {
             self.mark_lost(chunk, TargetFailure::Dead);
         }
-        self.start_replacement(&node)
+        self.start_replacement(&node, None)
+    }
+
+    /// Starts moving the chunk on the node `crowded`, if the masters find a better node that this client can reach.
+    async fn start_move(&mut self, crowded: &[u8], deadline: Instant) -> Result<(), ClientError> {
+        let is_crowded = |state: &TargetState| state.target().is_some_and(|target| target.node.to_wire() == crowded);
+        let Some(chunk) = self.targets.iter().position(is_crowded) else { return Ok(()) };
+        if self.moves_paused_until > Some(Instant::now()) || self.has_missing_chunk() {
+            return Ok(());
+        }
+        let request = wire::ReplaceTargetRequest { moves_chunk: true, ..self.node_request(Some(chunk)) };
+        let node = self.request_node(request, deadline).await.map_err(|error| error.into_client_error(OPERATION))?;
+        if node.id.is_empty() { Ok(()) } else { self.start_replacement(&node, Some(chunk)) }
+    }
+
+    fn has_missing_chunk(&self) -> bool {
+        self.targets.iter().any(|state| state.failure().is_some())
     }
 
     pub(super) fn mark_lost(&mut self, chunk: usize, failure: TargetFailure) {
@@ -100,26 +123,36 @@ impl UnsealedSegment {
         }
     }
 
-    /// Requests a node from the masters, in a failure domain apart from the live chunks other than `replaced`.
-    async fn request_node(&self, replaced: Option<usize>, deadline: Instant) -> Result<wire::NodeInfo, CallError> {
+    /// Builds the request for a node in a failure domain apart from the live chunks other than `replaced`.
+    fn node_request(&self, replaced: Option<usize>) -> wire::ReplaceTargetRequest {
         self.update_report();
         let others = self.targets.iter().enumerate().filter(|(chunk, _)| Some(*chunk) != replaced);
-        let request = wire::ReplaceTargetRequest {
+        let (avoid_nodes, avoid_boots) = self.connection.nodes.avoided_on_wire();
+        wire::ReplaceTargetRequest {
             open: Some(self.transaction.to_wire()),
             kept_nodes: others.filter_map(|(_, state)| Some(state.live_target()?.node.to_wire())).collect(),
-            avoid_nodes: self.connection.nodes.avoided_for_writing().into_iter().map(NodeId::to_wire).collect(),
+            avoid_nodes,
+            avoid_boots,
             boots: self.used_nodes.boots(),
-        };
+            moves_chunk: false,
+        }
+    }
+
+    async fn request_node(
+        &self,
+        request: wire::ReplaceTargetRequest,
+        deadline: Instant,
+    ) -> Result<wire::NodeInfo, CallError> {
         let call = Call { what: OPERATION, deadline, kind: CallKind::Idempotent };
         let response = self.connection.masters.call(call, MetadataClient::REPLACE_TARGET, request).await?;
         Ok(response.target.unwrap_or_default())
     }
 
-    /// Assigns a missing chunk to the node that the masters chose.
-    fn start_replacement(&mut self, node: &wire::NodeInfo) -> Result<(), ClientError> {
+    /// Assigns the chunk `moved`, or else a missing chunk, to the node that the masters chose.
+    fn start_replacement(&mut self, node: &wire::NodeInfo, moved: Option<usize>) -> Result<(), ClientError> {
         let unusable = || ClientError::protocol("master", "the replacement node cannot store any missing chunk");
         let id = NodeId::from_wire(&node.id).map_err(|_| unusable())?;
-        let (chunk, attempt) = self.choose_chunk(id, &node.boot).ok_or_else(unusable)?;
+        let (chunk, attempt) = self.choose_chunk(id, &node.boot, moved).ok_or_else(unusable)?;
         // If the chunk relayed cells, its copies must be marked before the new target hides the loss.
         self.mark_failed_relays();
         let nodes = &self.connection.nodes;
@@ -133,23 +166,23 @@ impl UnsealedSegment {
         Ok(())
     }
 
-    /// Returns the missing chunk to store on `node` and the attempt number to use, or `None` if the node can store
-    /// none.
-    fn choose_chunk(&self, node: NodeId, boot: &[u8]) -> Option<(usize, u32)> {
+    /// Returns the chunk to store on `node` and the attempt number to use, or `None` if the node can store none.
+    fn choose_chunk(&self, node: NodeId, boot: &[u8], moved: Option<usize>) -> Option<(usize, u32)> {
         if self.targets.iter().filter_map(TargetState::live_target).any(|target| target.node == node) {
             return None;
         }
         let used = self.used_nodes.get(node);
-        let is_missing = |chunk: &usize| self.targets[*chunk].failure().is_some();
+        let needs_node =
+            |chunk: &usize| moved.map_or_else(|| self.targets[*chunk].failure().is_some(), |moved| moved == *chunk);
         let has_cells = |chunk: usize| self.tallies[chunk].cells > 0;
         if let Some(used) = used.filter(|used| used.boot == boot) {
             // Cells of the broken stream may still arrive; a higher attempt makes the node refuse them.
             let attempt = used.attempt.checked_add(if has_cells(used.chunk) { ATTEMPTS_PER_SENDER } else { 0 })?;
-            return is_missing(&used.chunk).then_some((used.chunk, attempt));
+            return needs_node(&used.chunk).then_some((used.chunk, attempt));
         }
         // A restarted node gets its own chunk back, which leaves the other lost nodes reusable for theirs.
         let priority = |chunk: &usize| (!has_cells(*chunk), used.is_none_or(|used| used.chunk != *chunk));
-        (0..self.targets.len()).filter(is_missing).min_by_key(priority).map(|chunk| (chunk, 0))
+        (0..self.targets.len()).filter(needs_node).min_by_key(priority).map(|chunk| (chunk, 0))
     }
 
     /// Rebuilds the next rows of the replacement, and ends it when it is complete or its node is lost. Fails if the
@@ -204,11 +237,19 @@ impl UnsealedSegment {
         let Some(Replacement { chunk, target, stream, .. }) = self.replacement.take() else { return };
         if is_stored {
             tracing::info!(segment = %self.transaction.segment, chunk, node = target.name, "restored an unsealed chunk");
+            // The new node relays nothing, so the copies that the old one supplied must be restored.
+            if let Some(old) = self.targets[chunk].live_target().cloned() {
+                self.targets[chunk] = TargetState::Lost { target: old, failure: TargetFailure::NotPlaced };
+            }
+            self.mark_failed_relays();
             let has_cells = self.tallies[chunk].cells > 0;
             self.targets[chunk] =
                 if has_cells { TargetState::Started(target, stream) } else { TargetState::Unstarted(target) };
-        } else if target.chunk.attempt > 0 {
-            self.used_nodes.mark_failed(target.node, Instant::now());
+        } else {
+            self.moves_paused_until = Some(Instant::now() + MOVE_PAUSE);
+            if target.chunk.attempt > 0 {
+                self.used_nodes.mark_failed(target.node, Instant::now());
+            }
         }
         self.update_report();
     }
@@ -228,7 +269,7 @@ impl UnsealedSegment {
         *self.transaction.report.lock() = NodeReport { nodes, chunks };
     }
 
-    /// Marks the chunks of restarted nodes as lost, and starts a replacement if a node is free.
+    /// Marks the chunks of restarted nodes as lost, and starts a replacement or a move if a node is free.
     pub(crate) async fn apply_heartbeat(&mut self, degraded: &wire::DegradedSegment) -> Result<(), ClientError> {
         let has_restarted = |target: &WriteTarget| degraded.ended_boots.contains(&target.chunk.boot);
         for chunk in 0..self.targets.len() {
@@ -241,11 +282,17 @@ impl UnsealedSegment {
         }
         self.mark_failed_relays();
         self.update_report();
-        if !degraded.has_free_node || self.replacement.is_some() || !self.is_restorable() {
+        if self.replacement.is_some() || !self.is_restorable() {
             return Ok(());
         }
         let deadline = Instant::now() + REQUEST_DEADLINE;
-        if self.targets.iter().any(|state| state.failure().is_some()) {
+        if !degraded.crowded_node.is_empty() {
+            return self.start_move(&degraded.crowded_node, deadline).await;
+        }
+        if !degraded.has_free_node {
+            return Ok(());
+        }
+        if self.has_missing_chunk() {
             return self.start_early_replacement(None, deadline).await;
         }
         // Replace a dead node only if the segment is complete, and only one at a time, because several may return

@@ -1,4 +1,4 @@
-//! Tests of open segments that lack a chunk.
+//! Tests of open segments that lack a chunk or are poorly spread.
 
 use std::time::Duration;
 
@@ -37,7 +37,7 @@ async fn node_restart_degrades_a_write_until_the_chunk_is_restored() {
     assert_eq!(restoring_and_degraded(&world).await, (1, 0));
 
     let ended_boots = vec![opened.targets[0].boot.clone()];
-    let expected = wire::DegradedSegment { sequence: 1, ended_boots, dead_boots: Vec::new(), has_free_node: true };
+    let expected = wire::DegradedSegment { sequence: 1, ended_boots, has_free_node: true, ..Default::default() };
     assert_eq!(degraded(&world, session, report(session, &opened, NodeRole::Holds)), [expected]);
     opened.targets[0].boot = boot.to_wire();
     degraded(&world, session, report(session, &opened, NodeRole::Filling));
@@ -71,7 +71,7 @@ async fn a_reusable_node_is_chosen_only_if_no_other_is_free() {
         let open = report(session, &opened, NodeRole::Reusable);
         assert!(degraded(&world, session, open.clone())[0].has_free_node);
         let (kept_nodes, boots) = (open.nodes[1..].to_vec(), open.boots.clone());
-        let request = wire::ReplaceTargetRequest { open: Some(open), kept_nodes, avoid_nodes: Vec::new(), boots };
+        let request = wire::ReplaceTargetRequest { open: Some(open), kept_nodes, boots, ..Default::default() };
         let target = world.leader.replace_target(request.try_into().unwrap()).await.unwrap().target.unwrap();
         assert_eq!(target.id == opened.targets[0].id, is_reused);
     }
@@ -87,4 +87,86 @@ async fn a_new_master_awaits_the_reports_of_sessions_for_a_limited_time() {
     assert_eq!(world.leader.status().await.unwrap().unreported_sessions, 1);
     tokio::time::advance(Duration::from_secs(5)).await;
     assert_eq!(world.leader.status().await.unwrap().unreported_sessions, 0);
+}
+
+/// Opens a segment while the first of three hosts, with nodes 1 to 3, is down, and then lets that host return.
+async fn open_on_two_hosts() -> (TestCluster, SessionId, wire::OpenTransactionState) {
+    let world = TestCluster::new(0).await;
+    for number in 1..=9_u8 {
+        let locality = vec![wire::Label { key: "host".to_owned(), value: number.div_ceil(3).to_string() }];
+        world.leader.nodes().join(None, wire::NodeInfo { locality, ..world.nodes.add(number) }).await.unwrap();
+    }
+    (1..=3).for_each(|number| world.nodes.with(number, |node| node.up = false));
+    world.poll_nodes().await;
+    let session = world.session().await;
+    let opened = world.open(session, 1, "a", false).await.unwrap();
+    assert_eq!(restoring_and_degraded(&world).await, (0, 0));
+    (1..=3).for_each(|number| world.nodes.with(number, |node| node.up = true));
+    world.poll_nodes().await;
+    let open = report(session, &opened, NodeRole::Holds);
+    (world, session, wire::OpenTransactionState { chunk_indexes: (0..6).collect(), code_chunks: Some(2), ..open })
+}
+
+fn add_node(open: &mut wire::OpenTransactionState, node: wire::NodeInfo, chunk: u32, role: NodeRole) {
+    open.nodes.push(node.id);
+    open.boots.push(node.boot);
+    open.chunk_indexes.push(chunk);
+    open.roles.push(role.into());
+}
+
+/// Moves the chunk that the heartbeat response names. Returns the number of its new node, if the master offers one.
+async fn move_chunk(world: &TestCluster, open: &mut wire::OpenTransactionState, avoid: &[u8]) -> Option<u8> {
+    let crowded = degraded(world, SessionId(open.transaction?.session), open.clone()).pop()?.crowded_node;
+    let from = open.nodes.iter().position(|node| *node == crowded)?;
+    let kept = open.nodes.iter().zip(open.roles()).filter(|(node, role)| **node != crowded && *role == NodeRole::Holds);
+    let request = wire::ReplaceTargetRequest {
+        open: Some(open.clone()),
+        kept_nodes: kept.map(|(node, _)| node.clone()).collect(),
+        avoid_nodes: avoid.iter().map(|number| world.nodes.info(*number).id).collect(),
+        moves_chunk: true,
+        ..Default::default()
+    };
+    let target = world.leader.replace_target(request.try_into().unwrap()).await.unwrap().target.unwrap();
+    let (number, chunk) = (*target.id.first()?, open.chunk_indexes[from]);
+    open.roles[from] = NodeRole::Lost.into();
+    add_node(open, target, chunk, NodeRole::Holds);
+    Some(number)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_poorly_spread_write_is_restoring_until_two_chunks_have_moved() {
+    let (world, _, mut open) = open_on_two_hosts().await;
+    assert_eq!(move_chunk(&world, &mut open, &[1, 2, 3]).await, None);
+    for _ in 0..2 {
+        assert!(matches!(move_chunk(&world, &mut open, &[]).await, Some(1..=3)));
+        assert_eq!(restoring_and_degraded(&world).await, (1, 0));
+    }
+    assert_eq!(move_chunk(&world, &mut open, &[]).await, None);
+    assert_eq!(restoring_and_degraded(&world).await, (0, 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_returns_without_a_restart_gets_only_its_own_chunk() {
+    let (world, _, mut open) = open_on_two_hosts().await;
+    (1..=3).for_each(|number| add_node(&mut open, world.nodes.info(number), number.into(), NodeRole::Lost));
+    let number = move_chunk(&world, &mut open, &[]).await.unwrap();
+    assert_eq!(open.chunk_indexes.last(), Some(&number.into()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_poorly_spread_write_of_an_older_client_is_degraded() {
+    let (world, session, open) = open_on_two_hosts().await;
+    degraded(&world, session, wire::OpenTransactionState { chunk_indexes: Vec::new(), code_chunks: None, ..open });
+    assert_eq!(restoring_and_degraded(&world).await, (0, 1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_poorly_spread_prepared_write_counts_until_it_expires() {
+    let (world, session, _) = open_on_two_hosts().await;
+    world.heartbeat(session).unwrap();
+    assert_eq!(restoring_and_degraded(&world).await, (1, 0));
+    tokio::time::advance(Duration::from_secs(5)).await;
+    world.poll_nodes().await;
+    world.heartbeat(session).unwrap();
+    assert_eq!(restoring_and_degraded(&world).await, (0, 0));
 }

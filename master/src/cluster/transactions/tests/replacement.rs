@@ -36,8 +36,8 @@ async fn replace_with_boots(
     let request = wire::ReplaceTargetRequest {
         open: Some(named(session, 1, opened, false)),
         kept_nodes: opened.targets[1..].iter().map(|target| target.id.clone()).collect(),
-        avoid_nodes: Vec::new(),
         boots,
+        ..Default::default()
     };
     world.leader.replace_target(request.try_into().unwrap()).await.map(|response| response.target.unwrap())
 }
