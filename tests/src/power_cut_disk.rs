@@ -1,4 +1,4 @@
-//! A disk that simulates power cuts by discarding unsynced writes.
+//! A disk that simulates power cuts by discarding unsynced writes. It can also fail or hang.
 //!
 //! The disk is an ext4 image on a loop device. A power cut shuts down the file system without flushing its journal,
 //! kills the processes that use it, and remounts it. Data that was only in the page cache is lost; data that reached
@@ -15,7 +15,7 @@ use nix::sys::signal::Signal;
 use nix::unistd::Uid;
 
 use crate::command_output::CommandOutput;
-use crate::fuse::{detach, notice};
+use crate::fuse::{detach, is_mounted, notice};
 use crate::process::Process;
 use crate::wait;
 
@@ -124,7 +124,29 @@ impl PowerCutDisk {
         canary
     }
 
-    fn shut_down(&self) {
+    /// Blocks all writes to the disk until [`Self::thaw`]. A process that waits for the disk cannot be killed.
+    pub fn freeze(&self) {
+        self.fsfreeze("--freeze").expect_success();
+    }
+
+    /// Resumes the writes to a frozen disk.
+    pub fn thaw(&self) {
+        self.fsfreeze("--unfreeze").expect_success();
+    }
+
+    fn fsfreeze(&self, action: &str) -> CommandOutput {
+        self.assert_mounted();
+        CommandOutput::run(Command::new("fsfreeze").arg(action).arg(&self.mount), DEADLINE)
+    }
+
+    /// Keeps a fault from hitting the file system beneath the mount point.
+    fn assert_mounted(&self) {
+        assert!(is_mounted(&self.mount), "{} is not mounted", self.mount.display());
+    }
+
+    /// Discards unsynced writes, and fails all further I/O with `EIO` until the disk is unmounted and mounted again.
+    pub fn shut_down(&self) {
+        self.assert_mounted();
         let root = File::open(&self.mount).expect("failed to open the mount point");
         let how = NO_LOG_FLUSH;
         #[allow(unsafe_code)]
@@ -134,15 +156,16 @@ impl PowerCutDisk {
         assert!(result == 0, "cannot shut {} down: {error}", self.mount.display());
     }
 
-    fn mount(&self) {
+    /// Mounts the disk again.
+    pub fn mount(&self) {
         let mut mount = Command::new("mount");
         CommandOutput::run(mount.args(["-o", "loop"]).arg(&self.image).arg(&self.mount), DEADLINE).expect_success();
     }
 
     /// Unmounts the disk and waits until the loop device is released. A mount namespace created in the meantime can
     /// keep the file system alive, and remounting would then reuse the instance that was shut down.
-    fn unmount(&self) {
-        CommandOutput::run(Command::new("umount").arg(&self.mount), DEADLINE).expect_success();
+    pub fn unmount(&self) {
+        wait::until_true("no process uses the disk", DEADLINE, || nix::mount::umount(&self.mount).is_ok());
         wait::until_true("the loop device is released", DEADLINE, || !self.is_in_use());
     }
 
@@ -158,6 +181,10 @@ impl PowerCutDisk {
 
 impl Drop for PowerCutDisk {
     fn drop(&mut self) {
+        if is_mounted(&self.mount) {
+            // This fails unless the disk is frozen.
+            let _ = self.fsfreeze("--unfreeze");
+        }
         detach(&self.mount);
     }
 }
