@@ -5,8 +5,8 @@ use cairn_proto::ids::{ClusterId, IncarnationId};
 use cairn_proto::{Refusal, wire};
 use tokio::sync::Mutex;
 
-use crate::store::StoreError;
-use crate::stores::Stores;
+use crate::device_set::DeviceSet;
+use crate::store::{Durability, StoreError};
 
 const RECORD: &str = "order-epochs";
 
@@ -29,7 +29,7 @@ pub(crate) struct CommandHeader {
 /// commands from a deposed master are refused even after a restart.
 pub(crate) struct EpochFence {
     highest: Mutex<Epochs>,
-    stores: Arc<Stores>,
+    devices: Arc<DeviceSet>,
 }
 
 impl Epochs {
@@ -91,18 +91,19 @@ impl CommandHeader {
 impl EpochFence {
     /// Loads the highest epochs found on any device. Devices can disagree: a new device has no record, and a crash can
     /// interrupt an update.
-    pub(crate) fn open(stores: Arc<Stores>) -> Result<Self, StoreError> {
-        let kept = stores.system_records(RECORD)?;
+    pub(crate) async fn open(devices: Arc<DeviceSet>) -> Result<Self, StoreError> {
+        let kept = devices.system_records(RECORD).await?;
         let kept: Vec<Epochs> = kept.iter().map(|bytes| Epochs::decode(bytes)).collect::<Result<_, _>>()?;
         let highest = kept.into_iter().max().unwrap_or_default();
-        Ok(Self { highest: Mutex::new(highest), stores })
+        devices.remember_system_record(RECORD, highest.encode());
+        Ok(Self { highest: Mutex::new(highest), devices })
     }
 
     /// Fails if the command's epochs are lower than the highest seen. Persists higher epochs before returning.
     pub(crate) async fn admit(&self, order: &CommandHeader) -> Result<(), Refusal> {
         let mut highest = self.highest.lock().await;
         if order.epochs.exceeds(*highest)? {
-            self.stores.put_system_record_synced(RECORD, order.epochs.encode()).await?;
+            self.devices.put_system_record(RECORD, order.epochs.encode(), Durability::Synced).await?;
             *highest = order.epochs;
         }
         Ok(())

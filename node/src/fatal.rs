@@ -2,10 +2,10 @@ use std::sync::Arc;
 
 use tokio::sync::watch;
 
-/// A signal by which any thread reports a fatal error to the server loop, which then stops the node.
+/// A signal by which any thread reports a fatal error of a store, which then accepts no more writes.
 ///
 /// After a failed sync the kernel may mark the lost pages as clean, so a second sync would succeed without writing
-/// them. Only a new process, which reads the data back from disk, can safely acknowledge writes again.
+/// them. Only a reopened store, whose recovery rewrites the log, can safely acknowledge writes again.
 #[derive(Debug, Clone)]
 pub struct FatalSignal {
     cause: Arc<watch::Sender<Option<String>>>,
@@ -25,13 +25,12 @@ impl FatalSignal {
         Self { cause: Arc::clone(&self.cause), device: Some(device.to_owned()) }
     }
 
-    /// Reports a fatal error, which stops the node. Only the first cause is kept.
+    /// Reports a fatal error. Only the first cause is kept.
     pub fn raise(&self, cause: impl Into<String>) {
         let cause = match &self.device {
             Some(device) => format!("device {device}: {}", cause.into()),
             None => cause.into(),
         };
-        tracing::error!(%cause, "fatal error; stopping the node");
         self.cause.send_if_modified(|first| {
             let is_first = first.is_none();
             first.get_or_insert(cause);

@@ -5,8 +5,8 @@ use cairn_proto::{Refusal, wire};
 use prost::Message;
 use tokio::sync::Mutex;
 
-use crate::store::StoreError;
-use crate::stores::Stores;
+use crate::device_set::DeviceSet;
+use crate::store::{Durability, StoreError};
 
 const RECORD: &str = "told-state";
 const ELECTION_ID_BYTES: usize = 16;
@@ -18,18 +18,21 @@ const ELECTION_ID_BYTES: usize = 16;
 /// therefore never replaced by a mark from an older copy.
 pub(crate) struct LastSeenState {
     latest: Mutex<Option<StateMark>>,
-    stores: Arc<Stores>,
+    devices: Arc<DeviceSet>,
 }
 
 impl LastSeenState {
     /// Loads the newest mark found on any device. A new device has no mark.
-    pub(crate) fn open(stores: Arc<Stores>) -> Result<Self, StoreError> {
-        let kept = stores.system_records(RECORD)?;
+    pub(crate) async fn open(devices: Arc<DeviceSet>) -> Result<Self, StoreError> {
+        let kept = devices.system_records(RECORD).await?;
         let damaged = |error: prost::DecodeError| StoreError::DamagedRecord { why: format!("{RECORD}: {error}") };
         let kept = kept.iter().map(|bytes| StateMark::decode(bytes.as_slice()).map_err(damaged));
         let marks: Vec<StateMark> = kept.collect::<Result<_, _>>()?;
         let latest = marks.into_iter().max_by_key(|mark| (mark.cluster_epoch, mark.lease_epoch, mark.index));
-        Ok(Self { latest: Mutex::new(latest), stores })
+        if let Some(mark) = &latest {
+            devices.remember_system_record(RECORD, mark.encode_to_vec().into());
+        }
+        Ok(Self { latest: Mutex::new(latest), devices })
     }
 
     /// Returns the latest mark.
@@ -49,11 +52,8 @@ impl LastSeenState {
             return Ok(());
         }
         let record = mark.encode_to_vec().into();
-        if is_same_election {
-            self.stores.put_system_record(RECORD, record).await?;
-        } else {
-            self.stores.put_system_record_synced(RECORD, record).await?;
-        }
+        let durability = if is_same_election { Durability::Buffered } else { Durability::Synced };
+        self.devices.put_system_record(RECORD, record, durability).await?;
         *latest = Some(mark);
         Ok(())
     }

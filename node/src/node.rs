@@ -9,8 +9,8 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::admission::Admission;
+use crate::device_set::DeviceSet;
 use crate::epoch_fence::{CommandHeader, EpochFence};
-use crate::fatal::FatalSignal;
 use crate::identity::IdentityError;
 use crate::last_seen_state::LastSeenState;
 use crate::node_directory::NodeDirectory;
@@ -19,15 +19,13 @@ use crate::relay::Relays;
 use crate::scrub::Scrubbers;
 use crate::space_wait::SpaceWaitPolicy;
 use crate::store::{MemoryShares, StoreError};
-use crate::stores::Stores;
 use crate::token_keys::TokenVerifier;
 use crate::traffic::TrafficCounters;
 
 /// The state shared by a node's RPC services and its registration task.
 pub(crate) struct Node {
-    pub(crate) stores: Arc<Stores>,
+    pub(crate) devices: Arc<DeviceSet>,
     pub(crate) admission: Admission,
-    pub(crate) fatal: FatalSignal,
     pub(crate) scrubbers: Arc<Scrubbers>,
     /// Limits the number of concurrent read streams.
     pub(crate) reads: Arc<Semaphore>,
@@ -62,19 +60,18 @@ pub(crate) struct Advertisement {
 }
 
 impl Node {
-    pub(crate) fn new(
+    pub(crate) async fn new(
         directory: NodeDirectory,
-        stores: Arc<Stores>,
+        devices: Arc<DeviceSet>,
         advertisement: Advertisement,
         shares: MemoryShares,
         (relays, peers): (Relays, Peers),
-        (fatal, stop): (FatalSignal, CancellationToken),
+        stop: CancellationToken,
         scrubbers: Arc<Scrubbers>,
     ) -> Result<Self, StoreError> {
         let identity = directory.identity();
         Ok(Self {
             admission: Admission::new(BootId::generate()),
-            fatal,
             background: Arc::clone(scrubbers.background()),
             scrubbers,
             reads: Arc::new(Semaphore::new(shares.read_streams)),
@@ -84,7 +81,7 @@ impl Node {
             rebuilds: Semaphore::new(shares.rebuilds),
             space_wait: SpaceWaitPolicy::new(stop),
             stats_versions: StatsVersions::default(),
-            last_seen_state: LastSeenState::open(Arc::clone(&stores))?,
+            last_seen_state: LastSeenState::open(Arc::clone(&devices)).await?,
             traffic: TrafficCounters::default(),
             token_keys: Arc::default(),
             id: identity.node,
@@ -93,9 +90,9 @@ impl Node {
             address: advertisement.address,
             locality: advertisement.locality,
             directory: Mutex::new(directory),
-            epoch_fence: EpochFence::open(Arc::clone(&stores))?,
+            epoch_fence: EpochFence::open(Arc::clone(&devices)).await?,
             last_heartbeat: watch::Sender::new(Instant::now()),
-            stores,
+            devices,
         })
     }
 
@@ -122,6 +119,7 @@ impl Node {
 
     /// Returns the node's description for the masters.
     pub(crate) fn info(&self) -> Result<wire::NodeInfo, StoreError> {
+        let (devices, offline_devices) = self.devices.report()?;
         let record = records::Node {
             id: self.id,
             incarnation: self.incarnation,
@@ -129,24 +127,24 @@ impl Node {
             name: self.name.clone(),
             address: self.address.clone(),
             locality: self.locality.clone(),
-            devices: self.stores.usage()?,
+            devices,
             state: wire::NodeState::Active,
             intended_state: wire::NodeState::Active,
             maintenance: None,
             drained_from_bytes: 0,
         };
-        Ok(wire::NodeInfo { program: VERSION.to_owned(), ..wire::NodeInfo::from(&record) })
+        Ok(wire::NodeInfo { program: VERSION.to_owned(), offline_devices, ..wire::NodeInfo::from(&record) })
     }
 
     /// Returns the complete statistics for a heartbeat response.
     pub(crate) fn stats(&self) -> Result<wire::GetStatsResponse, StoreError> {
         Ok(wire::GetStatsResponse {
             node: Some(self.info()?),
-            sealed_chunks: self.stores.sealed_chunks(),
-            open_segments: self.stores.open_segments() as u64,
+            sealed_chunks: self.devices.sealed_chunks(),
+            open_segments: self.devices.open_segments() as u64,
             scrub: Some(self.scrubbers.status()),
             damaged: self.scrubbers.damaged(),
-            refusing_writes: self.fatal.cause().or_else(|| self.stores.refuses_writes()).unwrap_or_default(),
+            refusing_writes: self.devices.refuses_writes().unwrap_or_default(),
             traffic: Some(self.traffic.sum()),
             ..wire::GetStatsResponse::default()
         })

@@ -1,17 +1,15 @@
-use std::fs::File;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
-use cairn_disk::create_data_dir;
 use cairn_proto::ids::{ClusterId, DeviceId, IncarnationId};
 
 use crate::device_config::DeviceConfig;
 use crate::devices::{
-    DATABASE_DIR, Device, DeviceError, DeviceOptions, KnownDevice, SelectedDevice, SelectionContext,
-    database_is_absent, entry_names, lock, select_devices,
+    DATABASE_DIR, Device, DeviceError, DeviceOptions, KnownDevice, NODE_LOCK, RegisteredDevice, SelectedDevice,
+    SelectionContext, database_is_absent, entry_names, find_failed, select_devices,
 };
-use crate::identity::{IDENTITY_FILE, IDENTITY_TEMP_FILE, Identity, IdentityError, io_error};
-
-const LOCK_FILE: &str = "LOCK";
+use crate::identity::{IDENTITY_FILE, IDENTITY_TEMP_FILE, Identity, IdentityError};
+use crate::node_lock::NodeLock;
 
 /// The node directory and the node's devices, all locked by this process.
 #[derive(Debug)]
@@ -19,7 +17,16 @@ pub struct NodeDirectory {
     dir: PathBuf,
     identity: Identity,
     devices: Vec<Device>,
-    _lock: File,
+    lock: Arc<NodeLock>,
+}
+
+/// A device of a node that is starting.
+pub(crate) struct StartingDevice {
+    pub(crate) name: String,
+    /// `None` for the implicit device.
+    pub(crate) registered: Option<RegisteredDevice>,
+    /// The locked device, or its fault.
+    pub(crate) locked: Result<Device, DeviceError>,
 }
 
 impl NodeDirectory {
@@ -28,21 +35,59 @@ impl NodeDirectory {
     /// If all databases are gone, the node gets a new incarnation, which tells the masters that its chunks are lost.
     /// The identity is durable on return.
     pub fn open(dir: &Path, name: &str, options: &DeviceOptions<'_>) -> Result<Self, IdentityError> {
-        let empty = is_empty(dir, &options.device_dirs_in(dir))?;
-        let stored = if empty { None } else { Some(Identity::read(dir, name)?) };
+        Self::open_except(dir, name, read_identity(dir, name, options)?, options, &[])
+    }
+
+    /// Opens the directory like [`Self::open`], but tolerates failed disks as long as one known device works. Returns
+    /// the devices separately, in the order of the configuration.
+    pub(crate) fn open_with_failed_devices(
+        dir: &Path,
+        name: &str,
+        options: &DeviceOptions<'_>,
+    ) -> Result<(Self, Vec<StartingDevice>), IdentityError> {
+        let stored = read_identity(dir, name, options)?;
+        let kept = || options.devices.iter().filter(|config| !options.without.contains(&config.name));
+        let known: Vec<_> = kept().filter_map(|config| registered(stored.as_ref()?, config)).collect();
+        let failed = find_failed(&known)?;
+        let failed_names: Vec<String> = failed.iter().map(|(name, _)| name.clone()).collect();
+        let mut directory = Self::open_except(dir, name, stored, options, &failed_names)?;
+        let locked = directory.devices.drain(..).map(|device| (device.name().to_owned(), Ok(device)));
+        let all = locked.chain(failed.into_iter().map(|(name, fault)| (name, Err(fault)))).map(|(name, locked)| {
+            let config = kept().find(|config| config.name == name);
+            StartingDevice {
+                name,
+                registered: config.and_then(|config| registered(&directory.identity, config)),
+                locked,
+            }
+        });
+        let mut devices: Vec<_> = all.collect();
+        devices.sort_by_key(|device| kept().position(|config| config.name == device.name));
+        Ok((directory, devices))
+    }
+
+    /// Opens the directory without accessing the `failed` devices, which stay in the identity file.
+    fn open_except(
+        dir: &Path,
+        name: &str,
+        stored: Option<Identity>,
+        options: &DeviceOptions<'_>,
+        failed: &[String],
+    ) -> Result<Self, IdentityError> {
         if options.uses_implicit_device() && stored.as_ref().is_none_or(|identity| identity.devices.is_empty()) {
             return Self::open_with_implicit_device(dir, name, stored, options.limit_bytes);
         }
+        let skipped = [options.without, failed].concat();
+        let options = &DeviceOptions { without: &skipped, ..*options };
         let resolved = options.resolved(dir)?;
-        let found = options.inspect(dir, &resolved, &[LOCK_FILE, IDENTITY_FILE, IDENTITY_TEMP_FILE])?;
+        let found = options.inspect(dir, &resolved, &[NODE_LOCK, IDENTITY_FILE, IDENTITY_TEMP_FILE])?;
         let selected = select_devices(&context(dir, stored.as_ref(), options)?, &found)?;
-        let lock = lock_node_dir(dir)?;
+        let lock = Arc::new(NodeLock::acquire(dir)?);
         let identity = match stored {
             Some(identity) => identity,
             None => Identity::new(name).save(dir)?,
         };
-        let (identity, devices) = register_devices(identity, dir, &resolved, &selected)?;
-        Ok(Self { dir: dir.to_owned(), identity, devices, _lock: lock })
+        let (identity, devices) = register_devices(identity, dir, &resolved, &selected, failed)?;
+        Ok(Self { dir: dir.to_owned(), identity, devices, lock })
     }
 
     /// Opens a node that stores its chunks directly in the node directory.
@@ -53,18 +98,22 @@ impl NodeDirectory {
         limit_bytes: Option<u64>,
     ) -> Result<Self, IdentityError> {
         let wiped = database_is_absent(&dir.join(DATABASE_DIR))?;
-        let lock = lock_node_dir(dir)?;
+        let lock = Arc::new(NodeLock::acquire(dir)?);
         let identity = match stored {
             Some(identity) if !wiped => identity,
             Some(identity) => Identity { incarnation: IncarnationId::generate(), ..identity }.save(dir)?,
             None => Identity::new(name).save(dir)?,
         };
-        Ok(Self { dir: dir.to_owned(), identity, devices: vec![Device::implicit(dir, limit_bytes)], _lock: lock })
+        Ok(Self { dir: dir.to_owned(), identity, devices: vec![Device::implicit(dir, limit_bytes)], lock })
     }
 
     /// Returns the node's identity.
     pub fn identity(&self) -> &Identity {
         &self.identity
+    }
+
+    pub(crate) fn lock(&self) -> Arc<NodeLock> {
+        Arc::clone(&self.lock)
     }
 
     /// Returns the node's devices.
@@ -86,6 +135,16 @@ impl NodeDirectory {
     }
 }
 
+/// Reads the identity file. Returns `None` before the first start.
+fn read_identity(dir: &Path, name: &str, options: &DeviceOptions<'_>) -> Result<Option<Identity>, IdentityError> {
+    if is_empty(dir, &options.device_dirs_in(dir))? { Ok(None) } else { Identity::read(dir, name).map(Some) }
+}
+
+fn registered(identity: &Identity, config: &DeviceConfig) -> Option<RegisteredDevice> {
+    let known = identity.devices.iter().find(|known| known.name == config.name)?.clone();
+    Some(RegisteredDevice { config: config.clone(), known, node: identity.node })
+}
+
 fn context<'a>(
     dir: &Path,
     stored: Option<&'a Identity>,
@@ -104,13 +163,16 @@ fn register_devices(
     dir: &Path,
     resolved: &[DeviceConfig],
     selected: &[SelectedDevice],
+    failed: &[String],
 ) -> Result<(Identity, Vec<Device>), IdentityError> {
-    let (known, devices): (Vec<KnownDevice>, Vec<Device>) =
+    let (mut known, devices): (Vec<KnownDevice>, Vec<Device>) =
         open_devices(&identity, resolved, selected)?.into_iter().unzip();
+    known.extend(identity.devices.iter().filter(|before| failed.contains(&before.name)).cloned());
+    known.sort_by_key(|known| resolved.iter().position(|config| config.name == known.name));
     for given_up in identity.devices.iter().filter(|before| !known.contains(before)) {
         tracing::warn!(device = given_up.name, "permanently removed a device from the node");
     }
-    let is_wiped = selected.iter().all(|selected| !selected.has_database);
+    let is_wiped = failed.is_empty() && selected.iter().all(|selected| !selected.has_database);
     let incarnation = if is_wiped { IncarnationId::generate() } else { identity.incarnation };
     let changed = Identity { incarnation, devices: known, ..identity.clone() };
     let identity = if changed == identity { identity } else { changed.save(dir)? };
@@ -136,16 +198,10 @@ fn open_devices(
     all.collect()
 }
 
-fn lock_node_dir(dir: &Path) -> Result<File, IdentityError> {
-    create_data_dir(dir).map_err(io_error(dir))?;
-    let path = dir.join(LOCK_FILE);
-    lock(&path).map_err(io_error(&path))?.ok_or_else(|| IdentityError::Locked(dir.to_owned()))
-}
-
 /// Returns true if the directory is empty, ignoring the device directories in `device_dirs` and files left by an
 /// interrupted first start.
 fn is_empty(dir: &Path, device_dirs: &[String]) -> Result<bool, IdentityError> {
-    let nothing = [LOCK_FILE, IDENTITY_TEMP_FILE, "lost+found"];
+    let nothing = [NODE_LOCK, IDENTITY_TEMP_FILE, "lost+found"];
     let is_nothing = |name: &String| nothing.contains(&name.as_str()) || device_dirs.contains(name);
     Ok(entry_names(dir)?.iter().all(is_nothing))
 }

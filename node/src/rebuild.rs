@@ -21,8 +21,8 @@ pub(crate) use peers::Peers;
 pub(crate) use source::Source;
 pub(crate) use throttle::Throttle;
 
+use crate::device_set::DeviceSet;
 use crate::store::{StoreError, Tally, Target, rebuild_transaction};
-use crate::stores::Stores;
 use source::ReadFailure;
 
 /// Number of source bytes in one batch of rows. Two batches are read while the result of the previous batch is stored.
@@ -82,25 +82,25 @@ impl Rebuild {
     /// cells are discarded. Stops early if `progress` has no receivers.
     pub(crate) async fn run(
         self,
-        stores: Arc<Stores>,
+        devices: Arc<DeviceSet>,
         background: &RateLimit,
         progress: watch::Sender<RebuildProgress>,
     ) -> Result<Tally, RebuildError> {
         let (target, expected) = (self.target(), self.expected());
-        if let Some(tally) = stores.sealed(&target, &expected)? {
+        if let Some(tally) = devices.sealed(&target, &expected).await? {
             return Ok(tally);
         }
-        stores.readmit(self.segment);
-        let made = self.write_chunk(&stores, background, &target, &expected, &progress).await;
+        devices.readmit(self.segment);
+        let made = self.write_chunk(&devices, background, &target, &expected, &progress).await;
         if made.is_err() {
-            stores.drop_unsealed(&target).await?;
+            devices.drop_unsealed(&target).await?;
         }
         made
     }
 
     async fn write_chunk(
         &self,
-        stores: &Stores,
+        devices: &DeviceSet,
         background: &RateLimit,
         target: &Target,
         expected: &Tally,
@@ -115,7 +115,7 @@ impl Rebuild {
         while let Some(batch) = next {
             let (frames, read_bytes) = batch?;
             let (cells, made_bytes) = (frames.len() as u64, total_bytes(&frames));
-            let (outcome, following) = join(stores.put(target, frames, || Ok(())), batches.next()).await;
+            let (outcome, following) = join(devices.put(target, frames, || Ok(())), batches.next()).await;
             outcome?;
             next = following;
             done = RebuildProgress { cells: done.cells + cells, read_bytes: done.read_bytes + read_bytes };
@@ -124,7 +124,7 @@ impl Rebuild {
             }
             join(throttle.wait(done.read_bytes), background.spend(made_bytes)).await;
         }
-        Ok(stores.seal(target, Vec::new(), expected, self.commit.clone(), || Ok(())).await?)
+        Ok(devices.seal(target, Vec::new(), expected, self.commit.clone(), || Ok(())).await?)
     }
 
     fn target(&self) -> Target {

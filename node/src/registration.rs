@@ -1,3 +1,4 @@
+use std::collections::{HashMap, HashSet};
 use std::hash::{BuildHasher, Hasher, RandomState};
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,10 +7,12 @@ use cairn_proto::ids::ClusterId;
 use cairn_proto::transport::Connector;
 use cairn_proto::{Refusal, WireRefusal, wire};
 use tokio::time::{sleep, timeout};
+use tonic::Status;
 
 use crate::identity::IdentityError;
 use crate::masters::{MasterChannels, MasterRing};
 use crate::node::Node;
+use crate::store::Durability;
 
 mod backoff;
 
@@ -27,6 +30,10 @@ const JOIN_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Timeout of the leave request during a clean shutdown, including the time to connect.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(2);
+/// Time for which a planned stop is announced. It covers an election, because the host's master may be stopping too.
+const PLANNED_LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
+/// Delay between two announcements of a planned stop.
+const LEAVE_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// The task that keeps a node registered with the masters.
 pub(crate) struct Registration {
@@ -65,14 +72,14 @@ enum JoinOutcome {
 }
 
 impl Registration {
-    pub(crate) fn new(
+    pub(crate) async fn new(
         node: Arc<Node>,
         connector: Arc<dyn Connector>,
         masters: Vec<String>,
         planned_stop: Option<Duration>,
     ) -> Self {
         let mut ring = MasterRing::new(masters);
-        match node.stores.system_records(MASTERS_RECORD) {
+        match node.devices.system_records(MASTERS_RECORD).await {
             Ok(records) => {
                 let texts = records.iter().map(|record| String::from_utf8_lossy(record));
                 ring.learn(texts.flat_map(|text| text.lines().map(str::to_owned).collect::<Vec<_>>()).collect());
@@ -100,18 +107,47 @@ impl Registration {
             boot: self.node.admission.boot().to_wire(),
             maintenance_ms: self.planned_stop.map_or(0, |stop| u64::try_from(stop.as_millis()).unwrap_or(u64::MAX)),
         };
-        let leave = async { MasterChannels::new(&self.connector).connect(&self.ring).await?.leave(request).await };
-        match timeout(LEAVE_TIMEOUT, leave).await {
-            Ok(Ok(_)) => tracing::info!("left the cluster"),
-            Ok(Err(status)) => tracing::info!(%status, "cannot notify the masters of the shutdown"),
+        let limit = if self.planned_stop.is_some() { PLANNED_LEAVE_TIMEOUT } else { LEAVE_TIMEOUT };
+        match timeout(limit, self.send_leave(request)).await {
+            Ok(Ok(())) => tracing::info!("left the cluster"),
+            Ok(Err(error)) => tracing::info!(%error, "cannot notify the masters of the shutdown"),
             Err(_) => tracing::info!("timed out while notifying the masters of the shutdown"),
+        }
+    }
+
+    /// Sends the leave request. For a planned stop, searches for the elected master while any master responds.
+    async fn send_leave(&mut self, request: wire::LeaveRequest) -> Result<(), WireRefusal> {
+        let (mut channels, mut unreachable) = (MasterChannels::new(&self.connector), HashSet::new());
+        loop {
+            let master = self.ring.current().to_owned();
+            let leave = async { channels.connect(&self.ring).await?.leave(request.clone()).await };
+            let left =
+                timeout(LEAVE_TIMEOUT, leave).await.unwrap_or_else(|_| Err(Status::deadline_exceeded("no response")));
+            match left.map_err(WireRefusal::from) {
+                Ok(_) => return Ok(()),
+                Err(error) if self.planned_stop.is_none() => return Err(error),
+                Err(WireRefusal::Refused(refusal)) => {
+                    unreachable.remove(&master);
+                    if let Refusal::NotElected { elected } = refusal {
+                        self.ring.follow(&elected);
+                    } else {
+                        self.ring.advance();
+                    }
+                }
+                Err(error) if self.ring.others().all(|other| unreachable.contains(other)) => return Err(error),
+                Err(_) => {
+                    unreachable.insert(master);
+                    self.ring.advance();
+                }
+            }
+            sleep(LEAVE_RETRY_DELAY).await;
         }
     }
 
     /// Tries each master in turn until the node has joined.
     async fn join(&mut self) -> Result<(), JoinError> {
         let mut backoff = Backoff::new();
-        let mut last_failure = String::new();
+        let mut last_failures = HashMap::new();
         let mut channels = MasterChannels::new(&self.connector);
         loop {
             let master = self.ring.current().to_owned();
@@ -128,9 +164,9 @@ impl Registration {
                     }
                 }
                 JoinOutcome::Failed(why) => {
-                    if why != last_failure {
+                    if last_failures.get(&master) != Some(&why) {
                         tracing::warn!(master, why, "cannot join the cluster; retrying");
-                        last_failure = why;
+                        last_failures.insert(master, why);
                     }
                     self.ring.advance();
                 }
@@ -168,7 +204,8 @@ impl Registration {
             return;
         }
         let text = self.ring.learned().join("\n");
-        if let Err(error) = self.node.stores.put_system_record(MASTERS_RECORD, text.into()).await {
+        if let Err(error) = self.node.devices.put_system_record(MASTERS_RECORD, text.into(), Durability::Buffered).await
+        {
             tracing::warn!(%error, "cannot save the learned master addresses; they will be lost on restart");
         }
     }

@@ -12,6 +12,7 @@ mod scrubbers;
 #[cfg(test)]
 mod tests;
 
+use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -126,12 +127,12 @@ impl Scrubber {
         }
     }
 
-    /// Runs scrub passes and housekeeping until the node stops.
+    /// Runs scrub passes and housekeeping until the store closes.
     async fn run(self: Arc<Self>) {
         join(self.verify(), self.run_housekeeping()).await;
     }
 
-    /// Runs scheduled and requested passes until the node stops.
+    /// Runs scheduled and requested passes until the store closes.
     async fn verify(&self) {
         let mut due = Instant::now();
         while !self.stop.is_cancelled() {
@@ -225,7 +226,7 @@ impl Scrubber {
         }
     }
 
-    /// Periodically removes deleted chunks from the findings and empties retired generations, until the node stops.
+    /// Periodically removes deleted chunks from the findings and empties retired generations, until the store closes.
     /// This runs independently of scrub passes, which can take weeks.
     async fn run_housekeeping(&self) {
         let mut next_migration = Instant::now();
@@ -242,9 +243,12 @@ impl Scrubber {
     }
 
     fn forget_deleted(&self) {
+        // Heartbeats need the lock, so it is not held while the disk is read.
+        let found = self.state.lock().findings.segments();
+        let deleted: HashSet<SegmentId> = found.into_iter().filter(|segment| !self.has_chunk(*segment)).collect();
         let again = {
             let mut state = self.state.lock();
-            state.findings.retain(|segment| self.has_chunk(segment));
+            state.findings.retain(|segment| !deleted.contains(&segment));
             state.findings.wants_another_pass()
         };
         if again {

@@ -9,31 +9,34 @@ use cairn_proto::transport::{self, Services};
 use cairn_proto::wire::chunks_server::ChunksServer;
 use cairn_proto::wire::node_control_server::NodeControlServer;
 use tokio::net::TcpListener;
+use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
 
 use crate::config::{Config, InvalidConfig};
 use crate::connectors::Connectors;
-use crate::devices::{Device, DeviceOptions};
-use crate::fatal::FatalSignal;
+use crate::devices::{DeviceOptions, describe_hang};
 use crate::guard::NodeGuard;
 use crate::identity::IdentityError;
 use crate::metrics::NodeMetricsHandle;
 use crate::node::{Advertisement, Node};
-use crate::node_directory::NodeDirectory;
+use crate::node_directory::{NodeDirectory, StartingDevice};
 use crate::rebuild::Peers;
 use crate::registration::{JoinError, Registration};
 use crate::relay::Relays;
 use crate::scrub::Scrubbers;
 use crate::service::{ChunkService, ControlService};
-use crate::store::{Compression, MemoryShares, Store, StoreError, StoreOptions, WalSyncMode};
-use crate::stores::{DeviceStore, Stores};
+use crate::store::{MemoryShares, StoreError, WalSyncMode};
+use crate::supervisor::Supervisor;
 
 /// Maximum number of streams per connection. A client keeps one stream open for each file that it writes.
 const STREAMS_PER_CONNECTION: u32 = 4_096;
 /// Maximum time that a shutdown waits for in-flight requests. An unresponsive peer would otherwise block it
 /// indefinitely.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(3);
+/// Maximum time to validate and lock the directories at startup.
+const OPEN_DIRECTORY_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// The reason a node failed to start or stopped unexpectedly.
 #[derive(Debug, thiserror::Error)]
@@ -64,7 +67,7 @@ pub enum RunError {
     /// The RPC server stopped unexpectedly.
     #[error("the server failed: {0}")]
     Server(String),
-    /// A fatal storage error occurred, so this process must not acknowledge further writes.
+    /// The node's last device has failed, or the disk of the node directory hangs at startup.
     #[error("the node stopped after a storage error: {0}; check the disk, then restart the node")]
     Disk(String),
 }
@@ -81,14 +84,18 @@ pub async fn run_with(
 
 /// A storage node that is serving requests.
 pub struct RunningNode {
+    supervisor: Supervisor,
+    serving: Serving,
+}
+
+/// The tasks of a node that use its devices.
+struct Serving {
     address: SocketAddr,
-    fatal: FatalSignal,
     vitals: NodeMetricsHandle,
     registration: Registration,
     stop: CancellationToken,
     server: JoinHandle<()>,
-    scrub_task: JoinHandle<()>,
-    release_task: JoinHandle<()>,
+    _duplicate_removal: AbortOnDropHandle<()>,
 }
 
 impl RunningNode {
@@ -100,13 +107,45 @@ impl RunningNode {
 
     async fn start_with(syncing: WalSyncMode, config: Config) -> Result<Self, RunError> {
         config.check()?;
-        let fatal = FatalSignal::new();
-        let shares = MemoryShares::of(config.memory.as_u64());
-        let opened = {
-            let (config, fatal) = (config.clone(), fatal.clone());
-            tokio::task::spawn_blocking(move || open(&config, shares, syncing, &fatal)).await
-        };
-        let (node_dir, stores) = opened.map_err(|error| RunError::Server(error.to_string()))??;
+        let (node_dir, devices) = open_directory(&config).await?;
+        let background = Arc::new(RateLimit::new(config.background_bandwidth.as_u64()));
+        let scrubbers = Arc::new(Scrubbers::new(config.scrub_period, background));
+        let mut supervisor = Supervisor::start(&config, syncing, &node_dir, devices, Arc::clone(&scrubbers))?;
+        match Serving::start(config, node_dir, &mut supervisor, scrubbers).await {
+            Ok(serving) => Ok(Self { supervisor, serving }),
+            Err(error) => {
+                supervisor.stop().await;
+                Err(error)
+            }
+        }
+    }
+
+    /// Returns the address that the node listens on.
+    pub fn address(&self) -> SocketAddr {
+        self.serving.address
+    }
+
+    /// Returns a handle for reading the node's metrics from within this process.
+    pub fn metrics(&self) -> NodeMetricsHandle {
+        self.serving.vitals.clone()
+    }
+
+    /// Keeps the node registered until `shutdown` completes, then waits for in-flight requests.
+    pub async fn run_until(self, shutdown: impl Future<Output = ()>) -> Result<(), RunError> {
+        let ended = self.serving.run_until(&self.supervisor, shutdown).await;
+        self.supervisor.stop().await;
+        ended
+    }
+}
+
+impl Serving {
+    async fn start(
+        config: Config,
+        node_dir: NodeDirectory,
+        supervisor: &mut Supervisor,
+        scrubbers: Arc<Scrubbers>,
+    ) -> Result<Self, RunError> {
+        supervisor.wait_for_stores().await?;
         let listening = |source| RunError::Listen { address: config.listen, source };
         let listener = TcpListener::bind(config.listen).await.map_err(listening)?;
         let address = listener.local_addr().map_err(listening)?;
@@ -120,12 +159,10 @@ impl RunningNode {
         let relays = Relays::new(config.masters.clone(), connectors.clone());
         let peers = Peers::new(Arc::clone(&connectors.nodes));
         let stop = CancellationToken::new();
-        let background = Arc::new(RateLimit::new(config.background_bandwidth.as_u64()));
-        let scrubbers = Arc::new(Scrubbers::new(&stores, config.scrub_period, background, &stop));
-        let idle_stores = Arc::clone(&stores);
-        let signals = (fatal.clone(), stop.clone());
+        let (devices, shares) = (Arc::clone(supervisor.devices()), MemoryShares::of(config.memory.as_u64()));
+        let removal = Arc::clone(&devices).remove_duplicates_when_found(Arc::clone(scrubbers.background()));
         let node =
-            Node::new(node_dir, stores, advertisement, shares, (relays, peers), signals, Arc::clone(&scrubbers))?;
+            Node::new(node_dir, devices, advertisement, shares, (relays, peers), stop.clone(), scrubbers).await?;
         let node = Arc::new(node);
         let (id, incarnation) = (node.id(), node.incarnation());
         tracing::info!(name = config.name, %id, %incarnation, %address, "node started");
@@ -135,26 +172,14 @@ impl RunningNode {
         });
         let server = tokio::spawn(serve(listener, Arc::clone(&node), door, stop.clone()));
         let vitals = NodeMetricsHandle::new(Arc::clone(&node));
-        let registration = Registration::new(node, connectors.masters, config.masters, config.planned_stop);
-        let scrub_task = tokio::spawn(scrubbers.run());
-        let release_task = tokio::spawn(idle_stores.release_idle_until(stop.clone()));
-        Ok(Self { address, fatal, vitals, registration, stop, server, scrub_task, release_task })
+        let registration = Registration::new(node, connectors.masters, config.masters, config.planned_stop).await;
+        let removal = AbortOnDropHandle::new(tokio::spawn(removal));
+        Ok(Self { address, vitals, registration, stop, server, _duplicate_removal: removal })
     }
 
-    /// Returns the address that the node listens on.
-    pub fn address(&self) -> SocketAddr {
-        self.address
-    }
-
-    /// Returns a handle for reading the node's metrics from within this process.
-    pub fn metrics(&self) -> NodeMetricsHandle {
-        self.vitals.clone()
-    }
-
-    /// Keeps the node registered until `shutdown` completes, then waits for in-flight requests.
-    pub async fn run_until(mut self, shutdown: impl Future<Output = ()>) -> Result<(), RunError> {
+    async fn run_until(mut self, supervisor: &Supervisor, shutdown: impl Future<Output = ()>) -> Result<(), RunError> {
         let ended = tokio::select! {
-            cause = self.fatal.raised() => Err(RunError::Disk(cause)),
+            cause = supervisor.devices().all_offline() => Err(RunError::Disk(cause)),
             error = self.registration.run() => Err(error.into()),
             outcome = &mut self.server => return Err(RunError::Server(describe_early_exit(outcome))),
             () = shutdown => Ok(()),
@@ -163,12 +188,6 @@ impl RunningNode {
             self.registration.leave().await;
         }
         self.stop.cancel();
-        if let Err(error) = self.scrub_task.await {
-            tracing::error!(%error, "the scrubber task failed");
-        }
-        if let Err(error) = self.release_task.await {
-            tracing::error!(%error, "the task that releases idle segments failed");
-        }
         match self.server.await {
             Ok(()) => ended,
             outcome => ended.and(Err(RunError::Server(describe_early_exit(outcome)))),
@@ -176,44 +195,22 @@ impl RunningNode {
     }
 }
 
-fn open(
-    config: &Config,
-    shares: MemoryShares,
-    syncing: WalSyncMode,
-    fatal: &FatalSignal,
-) -> Result<(NodeDirectory, Arc<Stores>), RunError> {
-    let places = DeviceOptions {
-        devices: &config.devices,
-        without: &config.without_devices,
-        limit_bytes: config.limit.map(|limit| limit.as_u64()),
+/// Opens the node directory on a thread of its own, which is abandoned if the disk hangs.
+async fn open_directory(config: &Config) -> Result<(NodeDirectory, Vec<StartingDevice>), RunError> {
+    let hung = RunError::Disk(format!("{}: {}", config.dir.display(), describe_hang(OPEN_DIRECTORY_TIMEOUT)));
+    let (config, (sender, opened)) = (config.clone(), oneshot::channel());
+    let open = move || {
+        let options = DeviceOptions {
+            devices: &config.devices,
+            without: &config.without_devices,
+            limit_bytes: config.limit.map(|limit| limit.as_u64()),
+        };
+        // The start may have timed out.
+        let _ = sender.send(NodeDirectory::open_with_failed_devices(&config.dir, &config.name, &options));
     };
-    let node_dir = NodeDirectory::open(&config.dir, &config.name, &places)?;
-    let shares = shares.divided_by(node_dir.devices().len());
-    let open = |device| open_device(&node_dir, device, shares, (config.compression, syncing), fatal);
-    let stores = node_dir.devices().iter().map(open).collect::<Result<_, _>>()?;
-    Ok((node_dir, Arc::new(Stores::new(stores))))
-}
-
-fn open_device(
-    node_dir: &NodeDirectory,
-    device: &Device,
-    shares: MemoryShares,
-    (compression, syncing): (Compression, WalSyncMode),
-    fatal: &FatalSignal,
-) -> Result<DeviceStore, StoreError> {
-    let options = StoreOptions {
-        database: device.database(),
-        staging: device.staging(),
-        owner: format!("{} {}", node_dir.identity().node, node_dir.identity().incarnation),
-        limit_bytes: device.limit_bytes(),
-        shares,
-        table_threshold_bytes: None,
-        compression,
-        syncing,
-    };
-    let fatal = if node_dir.devices().len() > 1 { fatal.for_device(device.name()) } else { fatal.clone() };
-    let store = Arc::new(Store::open(&options, fatal)?);
-    Ok(DeviceStore { device: device.name().to_owned(), store })
+    std::thread::Builder::new().spawn(open).map_err(|error| RunError::Server(error.to_string()))?;
+    let opened = tokio::time::timeout(OPEN_DIRECTORY_TIMEOUT, opened).await.map_err(|_| hung)?;
+    Ok(opened.map_err(|error| RunError::Server(error.to_string()))??)
 }
 
 async fn serve(listener: TcpListener, node: Arc<Node>, door: Option<Acceptor>, stop: CancellationToken) {

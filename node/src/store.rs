@@ -59,6 +59,7 @@ pub use writer::WalSyncMode;
 use crate::fatal::FatalSignal;
 use change::Change;
 use chunk_record::ChunkRecord;
+pub(crate) use database::reserve_background_threads;
 use database::{Database, read_failure};
 use families::LoggedFamily;
 use held_cells::HoldBudget;
@@ -66,13 +67,18 @@ use key::chunks;
 use open_segment::{OpenSegment, SegmentProgress, StoreContext};
 use open_segments::OpenSegments;
 use rebuild_transaction::is_same_writer;
-pub(crate) use rebuild_transaction::rebuild_transaction;
+pub(crate) use rebuild_transaction::{rebuild_transaction, write_order};
 use reclaim::Reclaimer;
+pub(crate) use reservation::MIN_RESERVED_BYTES;
 use space::SpaceTracker;
 use staging::StagingArea;
 use threshold::TableThreshold;
 use verification::DamagedTables;
-use writer::{Durability, Writer};
+pub(crate) use writer::Durability;
+use writer::Writer;
+
+/// Interval between checks whether a closing store is still in use.
+const CLOSE_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The former name of [`ChunkRepair`].
 #[deprecated(note = "renamed to `ChunkRepair`")]
@@ -123,6 +129,7 @@ pub struct Store {
     segments: OpenSegments,
     space: SpaceTracker,
     sealed_chunks: AtomicU64,
+    syncs: AtomicU64,
     last_write_error: Mutex<Option<String>>,
     /// Held while the record of a sealed chunk is changed or deleted.
     record_lock: tokio::sync::Mutex<()>,
@@ -166,6 +173,7 @@ impl Store {
                 fatal,
             }),
             sealed_chunks: AtomicU64::new(recovered.sealed_chunks),
+            syncs: AtomicU64::new(0),
             last_write_error: Mutex::new(None),
             record_lock: tokio::sync::Mutex::default(),
             damaged_tables: Mutex::default(),
@@ -185,7 +193,7 @@ impl Store {
         let segment = self.open_segment(target, may_open)?;
         let mut progress = segment.progress().await;
         segment.require_writing(&progress)?;
-        segment.accept_attempt(&mut progress, target.attempt)?;
+        segment.accept_attempt(target.attempt)?;
         let changes = self.append(&segment, &mut progress, frames).await?;
         self.write_buffered(&segment, &mut progress, changes).await
     }
@@ -216,7 +224,7 @@ impl Store {
             return check_repeated_seal(target, record, expected);
         }
         segment.require_writing(&progress)?;
-        segment.accept_attempt(&mut progress, target.attempt)?;
+        segment.accept_attempt(target.attempt)?;
         let changes = self.append(&segment, &mut progress, frames).await?;
         if progress.tally() != *expected {
             let error = mismatch(&progress.tally(), expected);
@@ -379,6 +387,29 @@ impl Store {
         self.write(vec![change], Durability::Synced).await
     }
 
+    /// Returns the transaction that wrote the segment's sealed chunk in this store, if any.
+    pub(crate) fn sealed_by(&self, segment: SegmentId) -> Result<Option<TransactionId>, StoreError> {
+        Ok(self.record(segment)?.map(|record| record.transaction))
+    }
+
+    /// Returns the latest target of each open segment.
+    pub(crate) fn open_targets(&self) -> Vec<Target> {
+        self.segments.all_open().iter().map(|segment| segment.target()).collect()
+    }
+
+    /// Returns the number of synced writes that have ended.
+    pub(crate) fn syncs(&self) -> u64 {
+        self.syncs.load(Ordering::Relaxed)
+    }
+
+    /// Waits for all other users, including readers of cells, and closes the files on this thread. Otherwise the last
+    /// user would close them, and could hang on the disk.
+    pub(crate) fn close(self: Arc<Self>) {
+        let database = Arc::clone(&self.context.database);
+        drop_last(self);
+        drop_last(database);
+    }
+
     fn admit_write(&self, frames: &[Frame]) -> Result<(), StoreError> {
         let bytes = frames.iter().map(|frame| frame.bytes().len() as u64).sum();
         self.space.admit_write(bytes, self.context.pending_bytes()).inspect_err(|_| self.reclaimer.expedite())
@@ -444,6 +475,7 @@ impl Store {
 
     async fn write(&self, changes: Vec<Change>, durability: Durability) -> Result<(), StoreError> {
         let written = self.writer.write(changes, durability).await;
+        self.syncs.fetch_add(u64::from(durability == Durability::Synced), Ordering::Relaxed);
         *self.last_write_error.lock() = written.as_ref().err().map(ToString::to_string);
         written
     }
@@ -514,6 +546,13 @@ impl Store {
             segments.push(chunks::segment(&key).ok_or_else(why)?);
         }
         Ok(segments)
+    }
+}
+
+fn drop_last<T>(mut shared: Arc<T>) {
+    while let Err(in_use) = Arc::try_unwrap(shared) {
+        shared = in_use;
+        std::thread::park_timeout(CLOSE_POLL_INTERVAL);
     }
 }
 

@@ -8,7 +8,7 @@ use fail::fail_point;
 
 use super::device_file::DeviceFile;
 use super::error::{DeviceError, io_error};
-use super::{DATABASE_DIR, DEVICE_LOCK, IMPLICIT_DEVICE_NAME, STAGING_DIR};
+use super::{DATABASE_DIR, DEVICE_LOCK, IMPLICIT_DEVICE_NAME, NODE_LOCK, Probe, STAGING_DIR};
 use crate::device_config::DeviceConfig;
 
 /// A device directory that is locked by this process.
@@ -18,19 +18,19 @@ pub struct Device {
     dir: PathBuf,
     limit_bytes: Option<u64>,
     /// `None` for the implicit device, which the lock on the node directory protects.
-    _lock: Option<File>,
+    lock: Option<File>,
 }
 
 impl Device {
     /// Returns the implicit device of a node that stores its chunks in the node directory.
     pub(crate) fn implicit(dir: &Path, limit_bytes: Option<u64>) -> Self {
-        Self { name: IMPLICIT_DEVICE_NAME.to_owned(), dir: dir.to_owned(), limit_bytes, _lock: None }
+        Self { name: IMPLICIT_DEVICE_NAME.to_owned(), dir: dir.to_owned(), limit_bytes, lock: None }
     }
 
     pub(crate) fn open(config: &DeviceConfig) -> Result<Self, DeviceError> {
         let lock = lock_device(config)?;
         let limit_bytes = config.limit.map(|limit| limit.as_u64());
-        Ok(Self { name: config.name.clone(), dir: config.dir.clone(), limit_bytes, _lock: Some(lock) })
+        Ok(Self { name: config.name.clone(), dir: config.dir.clone(), limit_bytes, lock: Some(lock) })
     }
 
     /// Initializes a directory as a new device of the given node. The device file is durable on return.
@@ -49,6 +49,10 @@ impl Device {
         tracing::info!(device = config.name, id = %device, dir = %config.dir.display(), "initialized a new device");
         fail_point!("device-formed", |_| Err(io_error(&config.dir)(io::ErrorKind::Interrupted.into())));
         Ok((device, formed))
+    }
+
+    pub(crate) fn probe(&self) -> Result<Probe, DeviceError> {
+        Probe::open(&self.dir, &self.dir.join(if self.lock.is_some() { DEVICE_LOCK } else { NODE_LOCK }))
     }
 
     /// Returns the device's name.

@@ -90,7 +90,10 @@ pub enum DeviceError {
         what: String,
     },
     /// The device belongs to another node.
-    #[error("{dir} is a device of {theirs}, not of this node; check whether the disks of two nodes were swapped")]
+    #[error(
+        "{dir} is a device of {theirs}, not of this node; check whether the disks of two nodes were swapped, and \
+         whether the disk of the node directory is mounted"
+    )]
     WrongNode {
         /// The device directory.
         dir: PathBuf,

@@ -29,7 +29,8 @@ impl DeviceOptions<'_> {
             let limit = self.limit_bytes.map(bytesize::ByteSize::b);
             return Ok(vec![DeviceConfig { name: IMPLICIT_DEVICE_NAME.to_owned(), dir: node_dir.to_owned(), limit }]);
         }
-        let real: Vec<PathBuf> = self.devices.iter().map(|device| real_path(&device.dir)).collect();
+        let real = |device: &DeviceConfig| if self.skips(device) { device.dir.clone() } else { real_path(&device.dir) };
+        let real: Vec<PathBuf> = self.devices.iter().map(real).collect();
         for (number, (device, path)) in self.devices.iter().zip(&real).enumerate() {
             if let Some(other) = real[..number].iter().position(|other| other == path) {
                 let (one, other) = (self.devices[other].name.clone(), device.name.clone());
@@ -65,9 +66,15 @@ impl DeviceOptions<'_> {
             if config.dir == node_dir {
                 ignored.extend(node_files.iter().map(|&name| name.to_owned()));
             }
-            Ok((config.name.clone(), config.dir.clone(), inspect(&config.dir, &ignored)?))
+            let found = if self.skips(config) { DirectoryContents::Empty } else { inspect(&config.dir, &ignored)? };
+            Ok((config.name.clone(), config.dir.clone(), found))
         });
         examined.collect()
+    }
+
+    /// Returns true if the device must not be accessed, because its disk may fail or hang.
+    fn skips(&self, device: &DeviceConfig) -> bool {
+        self.without.contains(&device.name)
     }
 }
 

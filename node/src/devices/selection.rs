@@ -66,7 +66,7 @@ pub(crate) fn select_devices(
 
 impl SelectionContext<'_> {
     /// Validates one directory. Returns its device id (`None` for a new device) and whether it holds a database.
-    fn validate(
+    pub(super) fn validate(
         &self,
         name: &str,
         dir: &Path,

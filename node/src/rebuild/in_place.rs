@@ -4,11 +4,10 @@ use cairn_codec::{Coder, Frame};
 use cairn_proto::RateLimit;
 use futures_util::future::join;
 use tokio::sync::watch;
-use tokio::task::spawn_blocking;
 
 use super::{Rebuild, RebuildError, RebuildProgress, RowBatch, Throttle, total_bytes};
+use crate::device_set::{DeviceSet, OnlineDevice};
 use crate::store::{CellMark, CellStatus, Inspector, Position, StoreError, Tally};
-use crate::stores::Stores;
 
 /// Maximum size of the repaired cells buffered until the whole chunk is inspected. Cells beyond this limit are read and
 /// reconstructed a second time.
@@ -29,6 +28,7 @@ struct RepairBatch {
 
 /// The state of the inspection phase of an in-place repair.
 struct ChunkInspection {
+    device: Arc<OnlineDevice>,
     inspector: Inspector,
     coder: Coder,
     tally: Tally,
@@ -42,18 +42,20 @@ impl Rebuild {
     /// does not have it.
     pub(crate) async fn repair_in_place(
         self,
-        stores: Arc<Stores>,
+        devices: Arc<DeviceSet>,
         background: &RateLimit,
         progress: watch::Sender<RebuildProgress>,
     ) -> Result<Tally, RebuildError> {
-        let expected = self.expected();
-        let Some(store) = stores.find_store(self.segment)?.cloned() else {
-            return self.run(stores, background, progress).await;
+        let (segment, chunk_index, expected) = (self.segment, self.chunk_index, self.expected());
+        let Some(device) = devices.find(segment).await? else {
+            return self.run(devices, background, progress).await;
         };
-        let Some(mut repair) = store.begin_repair(self.segment, self.chunk_index, &expected)? else {
-            return self.run(stores, background, progress).await;
+        let begun = device.run_blocking(move |store| store.begin_repair(segment, chunk_index, &expected)).await?;
+        let Some(mut repair) = begun else {
+            return self.run(devices, background, progress).await;
         };
         let mut inspection = ChunkInspection {
+            device: Arc::clone(&device),
             inspector: repair.inspector().clone(),
             coder: Coder::new(self.layout),
             tally: Tally::EMPTY,
@@ -68,9 +70,11 @@ impl Rebuild {
         for work in works {
             let frames = self.frames_to_write(&inspection, work).await?;
             background.spend(total_bytes(&frames)).await;
-            store.write_repaired_cells(&mut repair, frames).await?;
+            let write = device
+                .run(|store| async move { store.write_repaired_cells(&mut repair, frames).await.map(|()| repair) });
+            repair = write.await?;
         }
-        Ok(store.finish_repair(repair).await?)
+        Ok(device.run(|store| async move { store.finish_repair(repair).await }).await?)
     }
 
     /// Inspects every cell of the chunk and reconstructs the unreadable cells.
@@ -99,7 +103,7 @@ impl Rebuild {
         inspection: &mut ChunkInspection,
         batch: RowBatch,
     ) -> Result<Option<RepairBatch>, RebuildError> {
-        let found = self.inspect_rows(&inspection.inspector, &batch.rows).await?;
+        let found = self.inspect_rows(inspection, &batch.rows).await?;
         inspection.done.cells += found.len() as u64;
         let row_length = batch.row_length;
         let (mut to_move, mut to_reconstruct, mut frames) = (Vec::new(), Vec::new(), Vec::new());
@@ -139,7 +143,7 @@ impl Rebuild {
         if let Some(frames) = work.frames {
             return Ok(frames);
         }
-        let found = self.inspect_rows(&inspection.inspector, &work.to_move).await?;
+        let found = self.inspect_rows(inspection, &work.to_move).await?;
         let moved = found.into_iter().filter_map(|found| match found {
             CellStatus::NeedsMove(frame) => Some(frame),
             CellStatus::Intact(_) | CellStatus::Unreadable => None,
@@ -165,14 +169,13 @@ impl Rebuild {
         self.read(coder, RowBatch { rows: rows.to_vec(), row_length }).await
     }
 
-    async fn inspect_rows(&self, inspector: &Inspector, rows: &[u64]) -> Result<Vec<CellStatus>, RebuildError> {
+    async fn inspect_rows(&self, inspection: &ChunkInspection, rows: &[u64]) -> Result<Vec<CellStatus>, RebuildError> {
         let positions = rows.iter().map(|row| self.layout.position(*row));
         let positions: Vec<Position> =
             positions.map(|position| Position { stripe: position.stripe, row: position.row }).collect();
-        let inspector = inspector.clone();
-        let looked =
-            spawn_blocking(move || positions.into_iter().map(|position| inspector.inspect(position)).collect()).await;
-        looked.map_err(|error| StoreError::ReadFailed { why: error.to_string() }.into())
+        let inspector = inspection.inspector.clone();
+        let statuses = positions.into_iter().map(move |position| inspector.inspect(position));
+        Ok(inspection.device.run_blocking(|_| Ok(statuses.collect())).await?)
     }
 }
 

@@ -39,6 +39,10 @@ impl Findings {
         }
     }
 
+    pub(super) fn segments(&self) -> Vec<SegmentId> {
+        self.chunks.keys().copied().collect()
+    }
+
     /// Removes the chunks for which `is_here` returns false.
     pub(super) fn retain(&mut self, is_here: impl Fn(SegmentId) -> bool) {
         self.chunks.retain(|segment, _| is_here(*segment));

@@ -1,29 +1,44 @@
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_proto::RateLimit;
 use cairn_proto::ids::SegmentId;
 use cairn_proto::wire;
-use futures_util::future::join_all;
+use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 use super::Scrubber;
 use super::findings::MAX_REPORTED_CHUNKS;
-use crate::stores::{DeviceStore, Stores};
+use crate::store::Store;
 
-/// The scrubbers of a node, one per device. They share the scrub period and the background rate limiter.
+/// The scrubbers of a node, one per online device. They share the scrub period and the background rate limiter.
 pub(crate) struct Scrubbers {
-    devices: Vec<(String, Arc<Scrubber>)>,
+    devices: Mutex<BTreeMap<String, Arc<Scrubber>>>,
+    period: Duration,
     background: Arc<RateLimit>,
 }
 
 impl Scrubbers {
-    pub(crate) fn new(stores: &Stores, period: Duration, background: Arc<RateLimit>, stop: &CancellationToken) -> Self {
-        let scrub = |DeviceStore { device, store }: &DeviceStore| {
-            let scrub = Scrubber::new(Arc::clone(store), period, Arc::clone(&background), stop.clone());
-            (device.clone(), Arc::new(scrub))
-        };
-        Self { devices: stores.devices().iter().map(scrub).collect(), background }
+    pub(crate) fn new(period: Duration, background: Arc<RateLimit>) -> Self {
+        Self { devices: Mutex::default(), period, background }
+    }
+
+    /// Adds a scrubber for a device, and returns the task that runs it until `stop` is cancelled.
+    pub(crate) fn add(
+        &self,
+        device: &str,
+        store: Arc<Store>,
+        stop: CancellationToken,
+    ) -> impl Future<Output = ()> + use<> {
+        let scrub = Arc::new(Scrubber::new(store, self.period, Arc::clone(&self.background), stop));
+        self.devices.lock().insert(device.to_owned(), Arc::clone(&scrub));
+        scrub.run()
+    }
+
+    /// Removes the scrubber of an offline device, with its findings.
+    pub(crate) fn remove(&self, device: &str) {
+        self.devices.lock().remove(device);
     }
 
     /// Returns the rate limiter shared by all background work on the node.
@@ -34,40 +49,30 @@ impl Scrubbers {
     /// Requests an immediate pass on every device and splits `bytes_per_second` evenly among the devices. With 0, only
     /// the node's background bandwidth limits the passes.
     pub(crate) fn request_pass(&self, bytes_per_second: u64) {
-        let part = bytes_per_second.div_ceil(self.devices.len().max(1) as u64);
-        self.scrubbers().for_each(|scrub| scrub.request_pass(part));
+        let part = bytes_per_second.div_ceil(self.devices.lock().len().max(1) as u64);
+        self.devices.lock().values().for_each(|scrub| scrub.request_pass(part));
     }
 
     /// Records a damaged chunk with the scrubber of the device that stores it.
-    pub(crate) fn record_damage(&self, segment: SegmentId, chunk_index: u8, why: &str) {
-        if let Some(scrub) = self.scrubbers().find(|scrub| scrub.has_chunk(segment)) {
+    pub(crate) fn record_damage(&self, device: &str, segment: SegmentId, chunk_index: u8, why: &str) {
+        if let Some(scrub) = self.devices.lock().get(device) {
             scrub.record_damage(segment, chunk_index, why);
         }
     }
 
     /// Records that the segment's chunk was repaired.
     pub(crate) fn repaired(&self, segment: SegmentId) {
-        self.scrubbers().for_each(|scrub| scrub.repaired(segment));
+        self.devices.lock().values().for_each(|scrub| scrub.repaired(segment));
     }
 
     /// Returns a bounded list of damaged chunks to report to the master.
     pub(crate) fn damaged(&self) -> Vec<wire::DamagedChunk> {
-        self.scrubbers().flat_map(|scrub| scrub.damaged()).take(MAX_REPORTED_CHUNKS).collect()
+        self.devices.lock().values().flat_map(|scrub| scrub.damaged()).take(MAX_REPORTED_CHUNKS).collect()
     }
 
     /// Returns the combined scrub status of all devices.
     pub(crate) fn status(&self) -> wire::ScrubStatus {
-        let named = |(device, scrub): &(String, Arc<Scrubber>)| (device.clone(), scrub.status());
-        combine(self.devices.iter().map(named).collect())
-    }
-
-    /// Runs all scrubbers until the node stops.
-    pub(crate) async fn run(self: Arc<Self>) {
-        join_all(self.scrubbers().map(|scrub| Arc::clone(scrub).run())).await;
-    }
-
-    fn scrubbers(&self) -> impl Iterator<Item = &Arc<Scrubber>> {
-        self.devices.iter().map(|(_, scrub)| scrub)
+        combine(self.devices.lock().iter().map(|(device, scrub)| (device.clone(), scrub.status())).collect())
     }
 }
 

@@ -16,6 +16,7 @@ use super::relay_request::relay_targets;
 use super::request::{WriteTarget, check_commit, chunk_index, expected_tally, frames, invalid, row_ranges};
 use super::run_detached;
 use crate::admission::not_admitted;
+use crate::device_set::OnlineDevice;
 use crate::node::Node;
 use crate::store::{Cells, StoreError, Tally, Target};
 
@@ -63,9 +64,10 @@ impl Chunks for ChunkService {
             _ => None,
         };
         let purpose = if request.background { ReadPurpose::Background } else { ReadPurpose::Client };
-        let permits = read_permits(&self.node, purpose).await;
-        let cells = readable_cells(&self.node, segment, request).await?;
-        let chunk = ChunkRead { segment, sealed_chunk, cells, ranges };
+        let (device, cells) = readable_cells(&self.node, segment, request).await?;
+        let permits = device.offline.run_until_cancelled(read_permits(&self.node, &device, purpose)).await;
+        let permits = permits.ok_or_else(|| Refusal::from(StoreError::NotFound { segment }))?;
+        let chunk = ChunkRead { device, segment, sealed_chunk, cells, ranges };
         Ok(Response::new(ReadStream::start(&self.node, chunk, purpose, permits).await))
     }
 }
@@ -89,7 +91,7 @@ async fn receive_cells(
         let passed = relaying.share(&frames);
         let put = node
             .space_wait
-            .retry(&session, || node.stores.put(&target, frames.clone(), || require_open(&session, &target)));
+            .retry(&session, || node.devices.put(&target, frames.clone(), may_open(session.clone(), target.segment)));
         let (put, ()) = join(put, relaying.forward(passed)).await;
         put.map_err(|error| write_refusal(&node, error, &session, &target))?;
         fail_point!("cells-stored");
@@ -118,7 +120,7 @@ async fn seal(node: &Node, request: wire::SealBlobRequest) -> Result<wire::SealB
     target.require_incarnation(node)?;
     // A repeated seal succeeds even after a restart or the end of the session. The caller is therefore not necessarily
     // the writer, and gets no read token.
-    if let Some(tally) = node.stores.sealed(&target.target, &expected)? {
+    if let Some(tally) = node.devices.sealed(&target.target, &expected).await? {
         return Ok(wire::SealBlobResponse { chunk: Some(sealed_chunk(node, &tally)), token: Bytes::new() });
     }
     let session = require_writer(node, &target)?;
@@ -132,8 +134,15 @@ async fn seal(node: &Node, request: wire::SealBlobRequest) -> Result<wire::SealB
         relaying.forward(passed).await;
         relaying.finish().await;
     };
-    let may_open = || require_open(&session, &target);
-    let write = || node.stores.seal(&target, frames.clone(), &expected, request.commit.clone(), may_open);
+    let write = || {
+        node.devices.seal(
+            &target,
+            frames.clone(),
+            &expected,
+            request.commit.clone(),
+            may_open(session.clone(), target.segment),
+        )
+    };
     let (sealed, ()) = join(node.space_wait.retry(&session, write), pass_on).await;
     let tally = sealed.map_err(|error| write_refusal(node, error, &session, &target))?;
     node.traffic.wrote(bytes);
@@ -151,8 +160,9 @@ fn require_writer(node: &Node, target: &WriteTarget) -> Result<CancellationToken
     node.admission.require(target.target.transaction.session)
 }
 
-fn require_open(session: &CancellationToken, target: &Target) -> Result<(), StoreError> {
-    if session.is_cancelled() { Err(StoreError::Dropped { segment: target.segment }) } else { Ok(()) }
+/// Returns the check that keeps an ended session from opening a segment.
+fn may_open(session: CancellationToken, segment: SegmentId) -> impl FnOnce() -> Result<(), StoreError> {
+    move || if session.is_cancelled() { Err(StoreError::Dropped { segment }) } else { Ok(()) }
 }
 
 /// Converts a write error to a refusal. If the session has ended, that is reported instead, because it is the root
@@ -177,20 +187,25 @@ pub(super) fn sealed_chunk(node: &Node, tally: &Tally) -> wire::Chunk {
 }
 
 /// Waits for the permits needed to start a read stream. The wait ends only when a permit is free or the client cancels.
-async fn read_permits(node: &Node, purpose: ReadPurpose) -> ReadPermits {
+async fn read_permits(node: &Node, device: &OnlineDevice, purpose: ReadPurpose) -> ReadPermits {
     const NEVER_CLOSED: &str = "the semaphore is never closed";
     // Acquire the background permit first, so that a waiting background read does not hold a permit that clients need.
     let background = match purpose {
         ReadPurpose::Client => None,
         ReadPurpose::Background => Some(Arc::clone(&node.background_reads).acquire_owned().await.expect(NEVER_CLOSED)),
     };
+    let of_device = Arc::clone(&device.reads).acquire_owned().await.expect(NEVER_CLOSED);
     let any = Arc::clone(&node.reads).acquire_owned().await.expect(NEVER_CLOSED);
-    ReadPermits { _any: any, _background: background }
+    ReadPermits { _any: any, _device: of_device, _background: background }
 }
 
 /// Returns the cells that the request may read: a sealed chunk with the requested digest, or the unsealed cells of the
 /// caller's own transaction.
-async fn readable_cells(node: &Arc<Node>, segment: SegmentId, request: wire::GetChunkRequest) -> Result<Cells, Status> {
+async fn readable_cells(
+    node: &Arc<Node>,
+    segment: SegmentId,
+    request: wire::GetChunkRequest,
+) -> Result<(Arc<OnlineDevice>, Cells), Status> {
     let index = chunk_index(request.chunk_index)?;
     match request.version {
         Some(Version::Digest(digest)) => {
@@ -198,7 +213,7 @@ async fn readable_cells(node: &Arc<Node>, segment: SegmentId, request: wire::Get
                 .as_ref()
                 .try_into()
                 .map_err(|_| invalid(format!("the digest has length {}, expected 32", digest.len())))?;
-            Ok(node.stores.sealed_cells(segment, index, &digest).map_err(Refusal::from)?)
+            Ok(node.devices.sealed_cells(segment, index, &digest).await.map_err(Refusal::from)?)
         }
         Some(Version::Unsealed(target)) => {
             let target = WriteTarget::try_from(Some(target))?;
@@ -208,7 +223,7 @@ async fn readable_cells(node: &Arc<Node>, segment: SegmentId, request: wire::Get
             require_writer(node, &target)?;
             let node = Arc::clone(node);
             let last_stripe = request.ranges.iter().map(|range| range.stripe).max().unwrap_or(0);
-            let cells = async move { node.stores.unsealed_cells_through(&target.target, last_stripe).await };
+            let cells = async move { node.devices.unsealed_cells_through(&target.target, last_stripe).await };
             run_detached(async move { Ok(cells.await.map_err(Refusal::from)?) }).await
         }
         None => Err(invalid("the request has no `version` field").into()),

@@ -43,7 +43,7 @@ impl NodeControl for ControlService {
         let request = request.into_inner();
         node.check_heartbeat(request.order).await?;
         if !request.probe.is_empty() {
-            return Ok(Response::new(super::probe::respond(&node.stores, request.probe).await?));
+            return Ok(Response::new(super::probe::respond(&node.devices, request.probe).await?));
         }
         node.token_keys.update(request.token_keys);
         node.space_wait.set_reclaims_space(request.reclaims_space);
@@ -73,7 +73,7 @@ impl NodeControl for ControlService {
         self.node.check_command(request.order).await?;
         self.node.admission.end(session);
         let node = Arc::clone(&self.node);
-        run_detached(async move { Ok(node.stores.drop_session(session).await.map_err(Refusal::from)?) }).await?;
+        run_detached(async move { Ok(node.devices.drop_session(session).await.map_err(Refusal::from)?) }).await?;
         Ok(Response::new(wire::RevokeSessionResponse {}))
     }
 
@@ -86,7 +86,7 @@ impl NodeControl for ControlService {
         let deleted_at = request.order.as_ref().map_or(0, |order| order.record_version);
         self.node.check_command(request.order).await?;
         let node = Arc::clone(&self.node);
-        run_detached(async move { Ok(node.stores.delete(&segments, deleted_at).await.map_err(Refusal::from)?) })
+        run_detached(async move { Ok(node.devices.delete(&segments, deleted_at).await.map_err(Refusal::from)?) })
             .await?;
         Ok(Response::new(wire::DeleteBlobResponse {}))
     }
@@ -125,12 +125,11 @@ impl NodeControl for ControlService {
         self.node.check_list_request(request.order).await?;
         let session = (request.session != 0).then_some(SessionId(request.session));
         let limit = if request.limit == 0 { PAGE_CHUNKS } else { request.limit.min(PAGE_CHUNKS) };
-        let stores = Arc::clone(&self.node.stores);
-        let page = tokio::task::spawn_blocking(move || stores.list(session, start_after, limit as usize)).await;
-        let page = page.map_err(|error| Status::internal(error.to_string()))?.map_err(Refusal::from)?;
+        let (page, partial) =
+            self.node.devices.list(session, start_after, limit as usize).await.map_err(Refusal::from)?;
         let with_commits = request.with_commits;
         let chunks = page.chunks.into_iter().map(|chunk| to_listed_chunk(chunk, with_commits)).collect();
-        Ok(Response::new(wire::ListBlobsResponse { chunks, more: page.more, partial: false }))
+        Ok(Response::new(wire::ListBlobsResponse { chunks, more: page.more, partial }))
     }
 }
 
@@ -192,10 +191,10 @@ async fn run_rebuild(
     // A rebuild that was cancelled while queued stops soon after it gets its permit.
     let _permit = node.rebuilds.acquire().await.map_err(|_| RebuildError::Abandoned)?;
     if !in_place {
-        return rebuild.run(Arc::clone(&node.stores), &node.background, progress).await;
+        return rebuild.run(Arc::clone(&node.devices), &node.background, progress).await;
     }
     let segment = rebuild.segment;
-    let repaired = rebuild.repair_in_place(Arc::clone(&node.stores), &node.background, progress).await;
+    let repaired = rebuild.repair_in_place(Arc::clone(&node.devices), &node.background, progress).await;
     if repaired.is_ok() {
         node.scrubbers.repaired(segment);
     }

@@ -1,21 +1,25 @@
 //! The speed probe, with which the elected master compares the links and disks of its nodes.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_proto::{Refusal, wire};
 use tokio::time::{Instant, timeout};
 
-use crate::stores::Stores;
+use crate::device_set::DeviceSet;
+use crate::store::Durability;
 
 const RECORD: &str = "probe";
 /// Maximum wait for the sync. The response must arrive before the master's timeout, which would blame the link.
 const SYNC_WAIT_LIMIT: Duration = Duration::from_secs(1);
 
 /// Measures a synced write to every device, and returns its duration with the request's payload.
-pub(super) async fn respond(stores: &Stores, echo: Bytes) -> Result<wire::GetStatsResponse, Refusal> {
+pub(super) async fn respond(devices: &Arc<DeviceSet>, echo: Bytes) -> Result<wire::GetStatsResponse, Refusal> {
     let start = Instant::now();
-    if let Ok(written) = timeout(SYNC_WAIT_LIMIT, stores.put_system_record_synced(RECORD, Bytes::new())).await {
+    if let Ok(written) =
+        timeout(SYNC_WAIT_LIMIT, devices.put_system_record(RECORD, Bytes::new(), Durability::Synced)).await
+    {
         written?;
     }
     let sync_micros = u64::try_from(start.elapsed().as_micros()).unwrap_or(u64::MAX);

@@ -12,8 +12,9 @@ use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tonic::Status;
 
 use super::request::RowRange;
+use crate::device_set::OnlineDevice;
 use crate::node::Node;
-use crate::store::{Cells, StoreError};
+use crate::store::{Cells, Store, StoreError};
 
 /// Number of frame bytes after which a message is sent.
 const MESSAGE_BYTES: usize = 512 << 10;
@@ -46,11 +47,13 @@ pub(super) enum ReadPurpose {
 /// The semaphore permits that a read stream holds until it ends.
 pub(super) struct ReadPermits {
     pub(super) _any: OwnedSemaphorePermit,
+    pub(super) _device: OwnedSemaphorePermit,
     pub(super) _background: Option<OwnedSemaphorePermit>,
 }
 
 /// The chunk and row ranges of a read request.
 pub(super) struct ChunkRead {
+    pub(super) device: Arc<OnlineDevice>,
     pub(super) segment: SegmentId,
     /// The chunk index if the chunk is sealed, in which case a missing cell indicates damage.
     pub(super) sealed_chunk: Option<u8>,
@@ -64,11 +67,10 @@ pub(super) struct ReadStream {
     chunk: ChunkRead,
     purpose: ReadPurpose,
     batches: mpsc::Sender<CellBatch>,
-    _permits: ReadPermits,
 }
 
-/// The error returned when the client has disconnected or stalled.
-struct ClientGone;
+/// The error returned when the client has disconnected or stalled, or the device is offline.
+struct Interrupted;
 
 impl ReadStream {
     /// Starts reading on a blocking thread and waits for the first message, so that the headers, data and trailers of a
@@ -80,17 +82,23 @@ impl ReadStream {
         permits: ReadPermits,
     ) -> CellMessages {
         let (batches, received) = mpsc::channel(MESSAGES_AHEAD);
-        let node = Arc::clone(node);
-        let stream = Self { node, chunk, purpose, batches, _permits: permits };
+        let (device, segment) = (Arc::clone(&chunk.device), chunk.segment);
+        let stream = Self { node: Arc::clone(node), chunk, purpose, batches: batches.clone() };
         let runtime = Handle::current();
-        tokio::task::spawn_blocking(move || {
-            // An error only means that the client is gone.
-            let _ = stream.send_all(&runtime);
+        // This task holds the permits, because the thread may never return from a disk that hangs.
+        tokio::spawn(async move {
+            let read = device.run_blocking(move |store| Ok(stream.send_all(store, &runtime))).await;
+            drop(permits);
+            if read.is_err() && device.is_offline() {
+                let end = Some(Err(Refusal::from(StoreError::NotFound { segment }).into()));
+                // An error only means that the client is gone.
+                let _ = batches.send_timeout(CellBatch { cells: Vec::new(), end }, STALL_TIMEOUT).await;
+            }
         });
         messages(received).await
     }
 
-    fn send_all(&self, runtime: &Handle) -> Result<(), ClientGone> {
+    fn send_all(&self, store: &Store, runtime: &Handle) -> Result<(), Interrupted> {
         let mut message = Vec::new();
         let mut bytes = 0;
         for position in self.chunk.ranges.iter().flat_map(|range| range.positions()) {
@@ -101,8 +109,10 @@ impl ReadStream {
             }
             let frame = match self.chunk.cells.read_raw(position) {
                 Ok(Some(frame)) => frame,
-                Ok(None) => return self.refuse(runtime, message, StoreError::NotFound { segment: self.chunk.segment }),
-                Err(error) => return self.refuse(runtime, message, error),
+                Ok(None) => {
+                    return self.refuse(store, runtime, message, StoreError::NotFound { segment: self.chunk.segment });
+                }
+                Err(error) => return self.refuse(store, runtime, message, error),
             };
             bytes += frame.len();
             message.push(frame);
@@ -110,35 +120,46 @@ impl ReadStream {
         self.send(runtime, message, Some(Ok(())))
     }
 
-    fn refuse(&self, runtime: &Handle, read: Vec<Bytes>, error: StoreError) -> Result<(), ClientGone> {
+    fn refuse(&self, store: &Store, runtime: &Handle, read: Vec<Bytes>, error: StoreError) -> Result<(), Interrupted> {
         if let StoreError::CellCorrupt { segment, position, chunk, why } = &error {
             let (stripe, row) = (position.stripe, position.row);
             tracing::error!(node = self.node.name(), %segment, stripe, row, chunk, why, "found a corrupt cell");
         }
-        if let Some(chunk_index) = self.chunk.sealed_chunk {
-            self.node.scrubbers.record_damage(self.chunk.segment, chunk_index, &error.to_string());
+        if let Some(chunk_index) = self.chunk.sealed_chunk
+            && !matches!(store.chunk_index(self.chunk.segment), Ok(None))
+        {
+            self.node.scrubbers.record_damage(
+                &self.chunk.device.name,
+                self.chunk.segment,
+                chunk_index,
+                &error.to_string(),
+            );
         }
         self.send(runtime, read, Some(Err(Refusal::from(error).into())))
     }
 
     /// Sends a batch of cells. The last batch includes the final status in `end`, so that both are written together.
-    fn send(&self, runtime: &Handle, cells: Vec<Bytes>, end: Option<Result<(), Status>>) -> Result<(), ClientGone> {
+    fn send(&self, runtime: &Handle, cells: Vec<Bytes>, end: Option<Result<(), Status>>) -> Result<(), Interrupted> {
         let bytes = cells.iter().map(|cell| cell.len() as u64).sum();
         match self.purpose {
             ReadPurpose::Client => self.node.traffic.read(bytes),
-            ReadPurpose::Background if bytes > 0 => runtime.block_on(self.node.background.spend(bytes)),
+            ReadPurpose::Background if bytes > 0 => self.wait(runtime, self.node.background.spend(bytes))?,
             ReadPurpose::Background => {}
         }
         match self.batches.try_send(CellBatch { cells, end }) {
             Ok(()) => Ok(()),
-            Err(TrySendError::Closed(_)) => Err(ClientGone),
+            Err(TrySendError::Closed(_)) => Err(Interrupted),
             Err(TrySendError::Full(batch)) => self.wait_to_send(runtime, batch),
         }
     }
 
-    fn wait_to_send(&self, runtime: &Handle, batch: CellBatch) -> Result<(), ClientGone> {
-        let sent = runtime.block_on(async { tokio::time::timeout(STALL_TIMEOUT, self.batches.send(batch)).await });
-        sent.map_err(|_| ClientGone)?.map_err(|_| ClientGone)
+    fn wait_to_send(&self, runtime: &Handle, batch: CellBatch) -> Result<(), Interrupted> {
+        self.wait(runtime, self.batches.send_timeout(batch, STALL_TIMEOUT))?.map_err(|_| Interrupted)
+    }
+
+    /// Blocks until `event`. Fails if the device goes offline, so that its store can be closed.
+    fn wait<T>(&self, runtime: &Handle, event: impl Future<Output = T>) -> Result<T, Interrupted> {
+        runtime.block_on(self.chunk.device.offline.run_until_cancelled(event)).ok_or(Interrupted)
     }
 }
 

@@ -183,6 +183,9 @@ impl Database {
     /// Opens a second, read-only instance with the column families of `group`. The primary instance cannot detect a
     /// damaged table index, because it keeps the indexes of open tables in memory.
     pub(crate) fn open_read_only(&self, scratch: &Path, group: &FamilyGroup) -> Result<Rocks, StoreError> {
+        // The bindings create a missing directory, which could be beneath the mount point of a vanished disk.
+        fs::metadata(&self.dir)
+            .map_err(|error| StoreError::ReadFailed { why: format!("{}: {error}", self.dir.display()) })?;
         let options = Settings::read_only(scratch);
         let mut names: Vec<String> = match group {
             FamilyGroup::Logged => {
@@ -321,6 +324,18 @@ impl Database {
         }
         rocks.write_opt(batch, &settings::durable()).map_err(failed)
     }
+}
+
+/// Grows RocksDB's process-wide pools to one flush thread and one compaction thread per store, so that a disk that
+/// hangs cannot occupy them all.
+pub(crate) fn reserve_background_threads(stores: usize) -> Result<(), StoreError> {
+    static THREADS: Mutex<i32> = Mutex::new(1);
+    let mut threads = THREADS.lock();
+    *threads = i32::try_from(stores).unwrap_or(i32::MAX).max(*threads);
+    let mut pools = rocksdb::Env::new().map_err(|error| read_failure(&error))?;
+    pools.set_high_priority_background_threads(*threads);
+    pools.set_low_priority_background_threads(*threads);
+    Ok(())
 }
 
 fn open_error(dir: &Path, why: &dyn std::fmt::Display) -> StoreError {

@@ -1,7 +1,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use cairn_proto::ids::{SegmentId, SessionId};
+use cairn_proto::ids::{SegmentId, SessionId, TransactionId};
 use fail::fail_point;
 use rocksdb::{Direction, IteratorMode, ReadOptions};
 
@@ -44,9 +44,19 @@ impl Store {
             let closed = group.iter().filter_map(|segment| self.segments.close(*segment, deleted_at));
             let closed: Vec<Arc<OpenSegment>> = closed.collect();
             self.drop_closed(&closed).await?;
-            self.delete_sealed(group, deleted_at).await?;
+            self.delete_sealed(group, |writer| !is_rebuilt_after(writer, deleted_at)).await?;
         }
         Ok(())
+    }
+
+    /// Deletes the chunk that `writer` sealed. The caller must have verified an equal chunk on another device.
+    pub(crate) async fn delete_duplicate(&self, segment: SegmentId, writer: TransactionId) -> Result<(), StoreError> {
+        self.delete_sealed(&[segment], |found| found == writer).await
+    }
+
+    /// Returns true if the segment was deleted recently.
+    pub(crate) fn was_deleted(&self, segment: SegmentId) -> bool {
+        self.segments.was_deleted(segment)
     }
 
     /// Discards a session's unsealed segments. The caller must end the session first.
@@ -87,12 +97,16 @@ impl Store {
         self.apply_deletions(to_delete).await
     }
 
-    async fn delete_sealed(&self, segments: &[SegmentId], deleted_at: u64) -> Result<(), StoreError> {
+    async fn delete_sealed(
+        &self,
+        segments: &[SegmentId],
+        is_obsolete: impl Fn(TransactionId) -> bool,
+    ) -> Result<(), StoreError> {
         let _changing = self.record_lock.lock().await;
         let mut to_delete = Vec::new();
         for &segment in segments {
             // Read under the lock, so that only one of two concurrent deletions finds the record.
-            let record = self.record(segment)?.filter(|record| !is_rebuilt_after(record.transaction, deleted_at));
+            let record = self.record(segment)?.filter(|record| is_obsolete(record.transaction));
             if let Some(ChunkRecord { placement, transaction, .. }) = record {
                 to_delete.push(PendingDeletion { segment, placement, sealed_by: Some(transaction.session) });
             }

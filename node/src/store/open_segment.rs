@@ -1,5 +1,6 @@
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -21,7 +22,7 @@ use super::reservation::Reservation;
 use super::staging::{StagingArea, StagingFile};
 use super::table_tasks::TableTasks;
 use super::threshold::TableThreshold;
-use super::{CellMark, Tally};
+use super::{CellMark, Tally, Target};
 use crate::fatal::FatalSignal;
 
 /// Maximum number of changes that a seal adds to the batch of cells.
@@ -67,6 +68,8 @@ pub(crate) struct OpenSegment {
     /// The generation that receives the segment's logged cells.
     pub(crate) generation: u32,
     reservation: Reservation,
+    /// The highest attempt that the writer has used. Readable while a write holds `progress`.
+    attempt: AtomicU32,
     progress: Mutex<SegmentProgress>,
 }
 
@@ -85,8 +88,6 @@ pub(crate) struct SegmentProgress {
     /// The ingestion of the previous table. At most one ingestion per segment is in flight.
     closing: Option<JoinHandle<Result<(), StoreError>>>,
     marker_written: bool,
-    /// The highest attempt that the writer has used.
-    attempt: u32,
 }
 
 enum Phase {
@@ -116,9 +117,16 @@ impl OpenSegment {
             written_at: Instant::now(),
             closing: None,
             marker_written: false,
-            attempt: 0,
         };
-        Self { id, transaction, chunk_index, generation, reservation, progress: Mutex::new(progress) }
+        Self {
+            id,
+            transaction,
+            chunk_index,
+            generation,
+            reservation,
+            attempt: AtomicU32::new(0),
+            progress: Mutex::new(progress),
+        }
     }
 
     pub(crate) async fn progress(&self) -> MutexGuard<'_, SegmentProgress> {
@@ -278,13 +286,18 @@ impl OpenSegment {
         changes
     }
 
-    /// Refuses an attempt that the writer has replaced with a higher one.
-    pub(crate) fn accept_attempt(&self, progress: &mut SegmentProgress, attempt: u32) -> Result<(), StoreError> {
-        if attempt < progress.attempt {
+    /// Refuses an attempt that the writer has replaced with a higher one. The caller must hold `progress`.
+    pub(crate) fn accept_attempt(&self, attempt: u32) -> Result<(), StoreError> {
+        if attempt < self.attempt.fetch_max(attempt, Ordering::Relaxed) {
             return Err(StoreError::StaleAttempt { segment: self.id });
         }
-        progress.attempt = attempt;
         Ok(())
+    }
+
+    /// Returns the target of the latest attempt.
+    pub(crate) fn target(&self) -> Target {
+        let attempt = self.attempt.load(Ordering::Relaxed);
+        Target { segment: self.id, transaction: self.transaction, chunk_index: self.chunk_index, attempt }
     }
 
     /// Fails unless the segment accepts cells.

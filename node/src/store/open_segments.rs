@@ -2,7 +2,7 @@ use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Weak};
 
 use cairn_proto::ids::{SegmentId, SessionId, TransactionId};
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::error::StoreError;
 use super::open_segment::OpenSegment;
@@ -18,6 +18,9 @@ const MAX_DELETED_SEGMENTS: usize = 65_536;
 
 /// The registry of a store's open segments and recently deleted segment ids.
 pub(crate) struct OpenSegments {
+    /// Held while a segment is opened, which can read from disk, and by the changes that must not race with that.
+    opening: Mutex<()>,
+    /// Never held during disk I/O.
     state: Mutex<OpenSegmentTable>,
     reservations: Reservations,
 }
@@ -42,7 +45,7 @@ impl Default for OpenSegments {
     fn default() -> Self {
         let dropped = RecentIds::with_limit(MAX_DELETED_SEGMENTS);
         let table = OpenSegmentTable { open: HashMap::new(), closed: HashMap::new(), dropped, fenced: Vec::new() };
-        Self { state: Mutex::new(table), reservations: Reservations::default() }
+        Self { opening: Mutex::default(), state: Mutex::new(table), reservations: Reservations::default() }
     }
 }
 
@@ -57,6 +60,7 @@ impl OpenSegments {
         generation: impl FnOnce() -> u32,
         may_open: impl FnOnce() -> Result<(), StoreError>,
     ) -> Result<Arc<OpenSegment>, StoreError> {
+        let _opening = self.opening.lock();
         let mut state = self.state.lock();
         if let Some(open) = state.open.get(&segment) {
             return Self::matching(open, transaction, chunk_index);
@@ -67,7 +71,7 @@ impl OpenSegments {
         if state.open.len() + state.closed.len() >= MAX_OPEN_SEGMENTS {
             return Err(StoreError::TooManyOpenSegments { limit: MAX_OPEN_SEGMENTS });
         }
-        may_open()?;
+        MutexGuard::unlocked(&mut state, may_open)?;
         if state.closed.contains_key(&segment) || state.is_fenced(segment) {
             return Err(StoreError::Broken { segment, why: "its previous cells are still being deleted".to_owned() });
         }
@@ -92,6 +96,7 @@ impl OpenSegments {
 
     /// Removes a segment from the registry after it was sealed or its cells were deleted.
     pub(crate) fn forget(&self, segment: SegmentId) {
+        let _opening = self.opening.lock();
         let mut state = self.state.lock();
         state.open.remove(&segment);
         state.closed.remove(&segment);
@@ -105,6 +110,7 @@ impl OpenSegments {
     /// Closes a segment that the master deleted at Raft log index `deleted_at`, and refuses further cells for it.
     /// Returns the segment if it still has cells to delete. A rebuild requested at a later index is not affected.
     pub(crate) fn close(&self, segment: SegmentId, deleted_at: u64) -> Option<Arc<OpenSegment>> {
+        let _opening = self.opening.lock();
         let mut state = self.state.lock();
         if state.open.get(&segment).is_some_and(|open| is_rebuilt_after(open.transaction, deleted_at)) {
             return None;
@@ -116,6 +122,7 @@ impl OpenSegments {
     /// Refuses to open `segments` until the returned guard is dropped.
     pub(crate) fn fence(&self, segments: HashSet<SegmentId>) -> DeletionFence {
         let segments = Arc::new(segments);
+        let _opening = self.opening.lock();
         let mut state = self.state.lock();
         state.fenced.retain(|fence| fence.strong_count() > 0);
         state.fenced.push(Arc::downgrade(&segments));
@@ -130,6 +137,10 @@ impl OpenSegments {
     /// Returns true if any unsealed segment has cells in `generation`.
     pub(crate) fn uses_generation(&self, generation: u32) -> bool {
         self.state.lock().all().any(|open| open.generation == generation)
+    }
+
+    pub(crate) fn was_deleted(&self, segment: SegmentId) -> bool {
+        self.state.lock().dropped.contains(segment)
     }
 
     /// Allows a deleted segment to be opened again.
@@ -147,6 +158,7 @@ impl OpenSegments {
 
     /// Closes and returns all unsealed segments of a session. The caller must end the session first.
     pub(crate) fn close_session(&self, session: SessionId) -> Vec<Arc<OpenSegment>> {
+        let _opening = self.opening.lock();
         let mut state = self.state.lock();
         let of_session = state.all().filter(|open| open.transaction.session == session);
         let segments: Vec<SegmentId> = of_session.map(|open| open.id).collect();

@@ -20,6 +20,11 @@ pub(crate) fn is_rebuilt_after(writer: TransactionId, deleted_at: u64) -> bool {
     writer.session == REBUILD_SESSION && writer.sequence > deleted_at
 }
 
+/// Returns a key that orders the writers of a segment by time: the client, then the rebuilds by their log index.
+pub(crate) fn write_order(writer: TransactionId) -> Option<u64> {
+    (writer.session == REBUILD_SESSION).then_some(writer.sequence)
+}
+
 #[cfg(test)]
 mod tests {
     use cairn_proto::ids::{SessionId, TransactionId};

@@ -3,7 +3,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 /// Minimum and maximum space reserved for an open segment. Between these limits, the reservation equals the bytes
 /// written so far.
-const MIN_RESERVED_BYTES: u64 = 64 << 10;
+pub(crate) const MIN_RESERVED_BYTES: u64 = 64 << 10;
 const MAX_RESERVED_BYTES: u64 = 64 << 20;
 
 /// The total space reserved for further writes to a store's open segments.

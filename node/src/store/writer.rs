@@ -170,8 +170,8 @@ fn write(
     })
 }
 
-/// Handles a compaction that found a damaged block, after which RocksDB refuses all writes. Stops the node and marks
-/// the database, so that the next start does not compact the damaged table.
+/// Handles a compaction that found a damaged block, after which RocksDB refuses all writes. Fails the store and marks
+/// the database, so that the damaged table is not compacted when the store is opened again.
 fn handle_damaged_table(database: &Database, error: &rocksdb::Error, fatal: &FatalSignal) -> StoreError {
     let why = error.to_string();
     if let Err(error) = database.mark_damaged() {
@@ -192,7 +192,7 @@ pub(crate) fn ingestion_failure(database: &Database, error: &rocksdb::Error, fat
     write_failure(error, fatal)
 }
 
-/// Converts a RocksDB write error. An I/O error stops the node, unless it is a full disk, from which RocksDB recovers
+/// Converts a RocksDB write error. An I/O error fails the store, unless it is a full disk, from which RocksDB recovers
 /// by itself.
 pub(crate) fn write_failure(error: &rocksdb::Error, fatal: &FatalSignal) -> StoreError {
     let why = error.to_string();

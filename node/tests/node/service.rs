@@ -3,6 +3,7 @@
 mod cluster;
 mod commands;
 mod devices;
+mod failed_devices;
 mod full_node;
 mod join;
 mod malformed_input;

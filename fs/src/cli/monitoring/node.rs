@@ -49,6 +49,9 @@ fn add_node_metrics(snapshot: &MetricsSnapshot, vitals: &NodeMetrics) {
     of_devices("cairn_device_limit_bytes", "Maximum bytes that the node may store on the device", |device| {
         device.limit_bytes
     });
+    let offline = node.iter().flat_map(|node| &node.offline_devices).map(|device| (&device.name, 0));
+    let states = devices.iter().map(|device| (&device.name, 1)).chain(offline);
+    snapshot.gauges("cairn_device_online", "1 while the node uses the device, 0 while it has failed", "device", states);
     snapshot.gauge("cairn_node_chunks", "Number of sealed chunks, including garbage", *sealed_chunks);
     snapshot.gauge("cairn_node_open_segments", "Number of segments open for writing on this node", *open_segments);
     let refuses = u64::from(!refusing_writes.is_empty());

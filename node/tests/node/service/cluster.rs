@@ -92,6 +92,9 @@ impl Registry for FakeMaster {
     }
 
     async fn leave(&self, request: Request<wire::LeaveRequest>) -> Result<Response<wire::LeaveResponse>, Status> {
+        if let JoinResponse::Refuse(refusal) = self.answer.lock().clone() {
+            return Err(refusal.into());
+        }
         self.leaves.send_modify(|leaves| leaves.push(request.into_inner()));
         Ok(Response::new(wire::LeaveResponse {}))
     }
@@ -169,6 +172,11 @@ impl TestNode {
     pub(crate) async fn stop(self) -> Result<(), RunError> {
         self.stop.send(()).unwrap();
         self.ended.await.unwrap()
+    }
+
+    /// Waits until the node stops by itself, and returns the reason.
+    pub(crate) async fn failure(self) -> RunError {
+        self.ended.await.unwrap().unwrap_err()
     }
 
     pub(crate) fn order(&self) -> wire::Order {

@@ -2,7 +2,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use bytes::Bytes;
-use cairn_node::{Config, DeviceConfig, DeviceError, IdentityError, RunError, RunningNode};
+use cairn_node::{Config, DeviceConfig};
 use cairn_proto::ids::ClusterId;
 use cairn_proto::wire;
 
@@ -12,7 +12,7 @@ use crate::fixtures::{Chunk, SESSION, at, payload};
 const CHUNK_BYTES: usize = 100_000;
 
 /// Returns a configuration with a node directory and two separate device directories.
-fn with_devices(dir: &Path, master: &FakeMaster) -> Config {
+pub(super) fn with_devices(dir: &Path, master: &FakeMaster) -> Config {
     let device = |name: &str| DeviceConfig { name: name.to_owned(), dir: dir.join(name), limit: None };
     let mut config = config(&dir.join("home"), &[master.address.to_string()]);
     config.memory = "96MiB".parse().unwrap();
@@ -20,7 +20,7 @@ fn with_devices(dir: &Path, master: &FakeMaster) -> Config {
     config
 }
 
-async fn sealed_chunks(node: &mut TestNode, count: u64) -> Vec<Chunk> {
+pub(super) async fn sealed_chunks(node: &mut TestNode, count: u64) -> Vec<Chunk> {
     node.admit(SESSION).await.unwrap();
     let mut chunks = Vec::new();
     for sequence in 1..=count {
@@ -32,7 +32,7 @@ async fn sealed_chunks(node: &mut TestNode, count: u64) -> Vec<Chunk> {
     chunks
 }
 
-async fn listed(node: &mut TestNode) -> BTreeSet<Bytes> {
+pub(super) async fn listed(node: &mut TestNode) -> BTreeSet<Bytes> {
     let request = wire::ListBlobsRequest { order: Some(node.order()), ..wire::ListBlobsRequest::default() };
     let page = node.control.list_blobs(request).await.unwrap().into_inner();
     assert!(!page.more && page.chunks.is_sorted_by_key(|chunk| chunk.segment.clone()));
@@ -62,7 +62,7 @@ async fn node_reports_usage_per_device() {
 }
 
 #[tokio::test]
-async fn lost_device_must_be_removed_explicitly() {
+async fn lost_device_is_offline_until_it_is_removed() {
     let dir = tempfile::tempdir().unwrap();
     let master = FakeMaster::start(JoinResponse::Accept(ClusterId::generate())).await;
     let mut node = TestNode::start_with_config(with_devices(dir.path(), &master), &master).await;
@@ -70,13 +70,15 @@ async fn lost_device_must_be_removed_explicitly() {
     node.stop().await.unwrap();
     std::fs::remove_dir_all(dir.path().join("slow")).unwrap();
 
-    let refused = RunningNode::start(with_devices(dir.path(), &master)).await.err();
-    let missing = |error: &RunError| matches!(error, RunError::Identity(IdentityError::Device(DeviceError::Missing { name, .. })) if name == "slow");
-    assert!(refused.as_ref().is_some_and(missing), "{refused:?}");
+    let node = TestNode::start_with_config(with_devices(dir.path(), &master), &master).await;
+    assert!(node.info.offline_devices[0].cause.contains("device slow is missing"), "{:?}", node.info);
+    node.stop().await.unwrap();
+    assert!(!dir.path().join("slow").exists());
 
     let without = Config { without_devices: vec!["slow".to_owned()], ..with_devices(dir.path(), &master) };
     let mut node = TestNode::start_with_config(without, &master).await;
     assert_eq!(node.info.incarnation, incarnation, "the incarnation must not change while a device remains");
+    assert_eq!(node.info.offline_devices, []);
     let left = listed(&mut node).await;
     assert!((3..=17).contains(&left.len()), "{} chunks are left", left.len());
     for chunk in &chunks {

@@ -109,6 +109,18 @@ async fn planned_stop_announces_maintenance_window() {
 }
 
 #[tokio::test]
+async fn planned_stop_reaches_newly_elected_master() {
+    let (dir, accept) = (tempfile::tempdir().unwrap(), JoinResponse::Accept(ClusterId::generate()));
+    let (old, new) = (FakeMaster::start(accept.clone()).await, FakeMaster::start(accept).await);
+    let masters = [old.address.to_string(), new.address.to_string()];
+    let planned = Config { planned_stop: Some(Duration::from_mins(5)), ..config(dir.path(), &masters) };
+    let node = TestNode::start_with_config(planned, &old).await;
+    old.answer(JoinResponse::Refuse(Refusal::NotElected { elected: String::new() }));
+    node.stop().await.unwrap();
+    assert_eq!(new.leaves()[0].maintenance_ms, 300_000);
+}
+
+#[tokio::test]
 async fn second_node_on_same_directory_fails() {
     let dir = tempfile::tempdir().unwrap();
     let node = TestNode::start(dir.path()).await;

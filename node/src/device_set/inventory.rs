@@ -1,8 +1,19 @@
+use std::cmp::Reverse;
 use std::convert::Infallible;
 
-use cairn_proto::ids::SegmentId;
+use cairn_proto::ids::{SegmentId, TransactionId};
 
-use crate::store::{InventoryPage, ListedChunk, StoreError};
+use crate::store::{InventoryPage, ListedChunk, StoreError, write_order};
+
+/// A chunk that two devices store with the same index and digest.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Duplicate {
+    pub(super) segment: SegmentId,
+    /// The indexes of the pages that list the copies.
+    pub(super) latest: usize,
+    pub(super) older: usize,
+    pub(super) older_writer: TransactionId,
+}
 
 /// Calls `list` until it returns a non-empty or final page. A page can be empty if all its chunks were deleted while it
 /// was being read.
@@ -19,16 +30,46 @@ pub(super) fn first_nonempty_page(
 
 /// Merges one page from each device, all with the same start, into a page of at most `limit` chunks. The result ends
 /// with the earliest page that has more chunks, so that no chunk is skipped.
+///
+/// Lists only the latest chunk of a segment. The masters would otherwise delete the segment from this node to remove
+/// the older chunk.
 pub(super) fn merge(pages: Vec<InventoryPage>, limit: usize) -> InventoryPage {
-    let last = |page: &InventoryPage| page.chunks.last().map(|chunk| chunk.segment);
-    let end: Option<SegmentId> = pages.iter().filter(|page| page.more).filter_map(last).min();
-    let mut chunks: Vec<ListedChunk> = pages.into_iter().flat_map(|page| page.chunks).collect();
-    chunks.sort_by_key(|chunk| chunk.segment);
+    let end = common_end(&pages);
+    let mut chunks: Vec<ListedChunk> = pages.into_iter().rev().flat_map(|page| page.chunks).collect();
+    chunks.sort_by_key(latest_first);
+    chunks.dedup_by_key(|chunk| chunk.segment);
     if let Some(end) = end {
         chunks.retain(|chunk| chunk.segment <= end);
     }
     let Ok(page) = InventoryPage::collect(chunks.into_iter().map(Ok::<_, Infallible>), limit, end.is_some());
     page
+}
+
+/// Returns the last segment that all pages cover, or `None` if all pages are final.
+pub(super) fn common_end(pages: &[InventoryPage]) -> Option<SegmentId> {
+    pages.iter().filter(|page| page.more).filter_map(|page| Some(page.chunks.last()?.segment)).min()
+}
+
+/// Finds the chunks that equal the latest chunk of their segment on another page.
+pub(super) fn duplicates(pages: &[InventoryPage]) -> Vec<Duplicate> {
+    let pages = pages.iter().enumerate().rev();
+    let mut chunks: Vec<_> =
+        pages.flat_map(|(index, page)| page.chunks.iter().map(move |chunk| (index, chunk))).collect();
+    chunks.sort_by_key(|(_, chunk)| latest_first(chunk));
+    let mut found = Vec::new();
+    for copies in chunks.chunk_by(|(_, one), (_, other)| one.segment == other.segment) {
+        let (latest, kept) = copies[0];
+        for &(older, chunk) in &copies[1..] {
+            if (chunk.chunk_index, chunk.tally) == (kept.chunk_index, kept.tally) {
+                found.push(Duplicate { segment: chunk.segment, latest, older, older_writer: chunk.transaction });
+            }
+        }
+    }
+    found
+}
+
+fn latest_first(chunk: &ListedChunk) -> (SegmentId, Reverse<Option<u64>>) {
+    (chunk.segment, Reverse(write_order(chunk.transaction)))
 }
 
 #[cfg(test)]

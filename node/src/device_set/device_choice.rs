@@ -9,6 +9,8 @@ pub(super) struct DeviceSpace<'a> {
     /// The used space plus the space reserved for open segments.
     pub(super) taken_bytes: u64,
     pub(super) accepts_writes: bool,
+    /// Whether the disk is late, and may be about to go offline.
+    pub(super) is_stalled: bool,
 }
 
 /// Fixed-point scale for the free fraction of a device.
@@ -25,7 +27,7 @@ impl DeviceSpace<'_> {
 /// Returns the index of the device with the largest fraction of free space; ties go to the first name. A device that
 /// refuses writes is chosen only if all devices refuse, so that the caller gets its error.
 pub(super) fn choose(spaces: &[DeviceSpace<'_>]) -> usize {
-    let rank = |space: &DeviceSpace<'_>| (space.accepts_writes, space.free_fraction());
+    let rank = |space: &DeviceSpace<'_>| (space.accepts_writes, !space.is_stalled, space.free_fraction());
     let order = |index: &usize| (rank(&spaces[*index]), Reverse(spaces[*index].device));
     (0..spaces.len()).max_by_key(order).unwrap_or(0)
 }
@@ -39,14 +41,14 @@ mod tests {
     const NAMES: [&str; 6] = ["a", "b", "c", "d", "e", "f"];
 
     fn space(device: &str, limit_bytes: u64, taken_bytes: u64) -> DeviceSpace<'_> {
-        DeviceSpace { device, limit_bytes, taken_bytes, accepts_writes: true }
+        DeviceSpace { device, limit_bytes, taken_bytes, accepts_writes: true, is_stalled: false }
     }
 
     fn spaces() -> impl Strategy<Value = Vec<DeviceSpace<'static>>> {
         let usage = (1..1_000_000_u64, 0..1_200_000_u64, any::<bool>());
         proptest::collection::vec(usage, 1..=NAMES.len()).prop_map(|usage| {
             let spaces = NAMES.into_iter().zip(usage).map(|(device, (limit_bytes, taken_bytes, accepts_writes))| {
-                DeviceSpace { device, limit_bytes, taken_bytes, accepts_writes }
+                DeviceSpace { device, limit_bytes, taken_bytes, accepts_writes, is_stalled: false }
             });
             spaces.collect()
         })
@@ -64,6 +66,13 @@ mod tests {
         let refusing = |space: DeviceSpace<'static>| DeviceSpace { accepts_writes: false, ..space };
         assert_eq!(choose(&[refusing(space("a", 100, 0)), space("b", 100, 99)]), 1);
         assert_eq!(choose(&[refusing(space("a", 100, 98)), refusing(space("b", 100, 99))]), 0);
+    }
+
+    #[test]
+    fn stalled_device_is_chosen_only_if_the_others_refuse() {
+        let stalled = DeviceSpace { is_stalled: true, ..space("a", 100, 0) };
+        assert_eq!(choose(&[stalled, space("b", 100, 99)]), 1);
+        assert_eq!(choose(&[stalled, DeviceSpace { accepts_writes: false, ..space("b", 100, 0) }]), 0);
     }
 
     proptest! {

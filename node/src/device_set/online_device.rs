@@ -1,0 +1,158 @@
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
+
+use cairn_proto::wire;
+use parking_lot::Mutex;
+use tokio::runtime::Handle;
+use tokio::sync::Semaphore;
+use tokio::task::JoinHandle;
+use tokio_util::sync::CancellationToken;
+
+use crate::devices::Probe;
+use crate::fatal::FatalSignal;
+use crate::store::{Store, StoreError, Usage};
+
+/// The threads that do all disk I/O of one device, so that a disk that hangs blocks no other thread.
+pub(crate) struct DeviceThreads {
+    pub(crate) runtime: Handle,
+    pub(crate) probe: Weak<Probe>,
+    pub(crate) fatal: FatalSignal,
+}
+
+/// A handle to the store of a device, valid until the device goes offline. It does not keep the store open.
+pub(crate) struct OnlineDevice {
+    pub(crate) name: String,
+    /// Cancelled once the device has left its `DeviceSet`.
+    pub(crate) offline: CancellationToken,
+    /// Limits the device's share of the node's read streams.
+    pub(crate) reads: Arc<Semaphore>,
+    /// Held while a system record is written, so that an older value cannot overtake a newer one.
+    pub(crate) system_record_lock: tokio::sync::Mutex<()>,
+    store: Weak<Store>,
+    /// `None` runs operations on the caller's thread.
+    threads: Option<DeviceThreads>,
+    space: Mutex<MeasuredSpace>,
+    is_stalled: AtomicBool,
+}
+
+struct MeasuredSpace {
+    usage: Usage,
+    refusal: Option<String>,
+}
+
+impl OnlineDevice {
+    /// Creates a handle that reports no space until `measure_space` is called.
+    pub(crate) fn new(name: &str, store: &Arc<Store>, threads: Option<DeviceThreads>, read_streams: usize) -> Self {
+        Self {
+            name: name.to_owned(),
+            offline: CancellationToken::new(),
+            reads: Arc::new(Semaphore::new(read_streams)),
+            system_record_lock: tokio::sync::Mutex::default(),
+            store: Arc::downgrade(store),
+            threads,
+            space: Mutex::new(MeasuredSpace { usage: Usage { limit_bytes: 0, used_bytes: 0 }, refusal: None }),
+            is_stalled: AtomicBool::new(false),
+        }
+    }
+
+    /// Runs an asynchronous store operation on the device's threads. Fails as soon as the device goes offline.
+    pub(crate) async fn run<T: Send + 'static, Work: Future<Output = Result<T, StoreError>> + Send + 'static>(
+        self: &Arc<Self>,
+        work: impl FnOnce(Arc<Store>) -> Work,
+    ) -> Result<T, StoreError> {
+        let (device, store) = (Arc::clone(self), self.store()?);
+        let work = work(Arc::clone(&store));
+        let measured = async move {
+            let outcome = work.await;
+            device.measure_space(&store).and(outcome)
+        };
+        match &self.threads {
+            Some(threads) => self.finish(threads, threads.runtime.spawn(measured)).await,
+            None => measured.await,
+        }
+    }
+
+    /// Runs a blocking store operation on the device's threads. Fails as soon as the device goes offline.
+    pub(crate) async fn run_blocking<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Store) -> Result<T, StoreError> + Send + 'static,
+    ) -> Result<T, StoreError> {
+        let store = self.store()?;
+        match &self.threads {
+            Some(threads) => self.finish(threads, threads.runtime.spawn_blocking(move || work(&store))).await,
+            None => work(&store),
+        }
+    }
+
+    /// Calls a store method that never waits for the disk. Returns the default if the store is closed.
+    pub(crate) fn in_memory<T: Default>(&self, call: impl FnOnce(&Store) -> T) -> T {
+        self.store.upgrade().map(|store| call(&store)).unwrap_or_default()
+    }
+
+    /// Updates the results of `usage` and `refuses_writes`. Blocks on disk I/O.
+    pub(crate) fn measure_space(&self, store: &Store) -> Result<(), StoreError> {
+        let measured = MeasuredSpace { usage: store.usage()?, refusal: store.refuses_writes() };
+        *self.space.lock() = measured;
+        Ok(())
+    }
+
+    pub(crate) fn usage(&self) -> wire::Device {
+        let Usage { limit_bytes, used_bytes } = self.space.lock().usage;
+        let reserved_bytes = self.in_memory(Store::reserved_bytes);
+        wire::Device { name: self.name.clone(), limit_bytes, used_bytes, reserved_bytes }
+    }
+
+    pub(crate) fn refuses_writes(&self) -> Option<String> {
+        self.space.lock().refusal.clone()
+    }
+
+    pub(crate) fn is_offline(&self) -> bool {
+        self.offline.is_cancelled()
+    }
+
+    /// Returns true if the disk is late, but not yet considered hung.
+    pub(crate) fn is_stalled(&self) -> bool {
+        self.is_stalled.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_stalled(&self, is_stalled: bool) {
+        self.is_stalled.store(is_stalled, Ordering::Relaxed);
+    }
+
+    fn store(&self) -> Result<Arc<Store>, StoreError> {
+        self.store.upgrade().filter(|_| !self.is_offline()).ok_or_else(|| self.offline_error())
+    }
+
+    /// Waits for a task. After a fatal error, discards its result and returns only when the device is offline, so that
+    /// nothing is acknowledged and the caller's retry goes to another device.
+    async fn finish<T>(
+        &self,
+        threads: &DeviceThreads,
+        task: JoinHandle<Result<T, StoreError>>,
+    ) -> Result<T, StoreError> {
+        let task_failure = |error| StoreError::WriteFailed { why: format!("a store task failed: {error}") };
+        let checked = async {
+            let outcome = task.await.map_err(task_failure)?;
+            if matches!(outcome, Err(StoreError::WriteFailed { .. } | StoreError::ReadFailed { .. }))
+                && let Some(probe) = threads.probe.upgrade()
+                && let Err(error) = threads.runtime.spawn_blocking(move || probe.check()).await.map_err(task_failure)?
+            {
+                threads.fatal.raise(error.to_string());
+            }
+            outcome
+        };
+        if let Some(outcome) = self.offline.run_until_cancelled(checked).await
+            && threads.fatal.cause().is_none()
+        {
+            return outcome;
+        }
+        self.offline.cancelled().await;
+        Err(self.offline_error())
+    }
+
+    fn offline_error(&self) -> StoreError {
+        let cause = self.threads.as_ref().and_then(|threads| threads.fatal.cause());
+        let cause = cause.as_deref().unwrap_or("the node is stopping");
+        StoreError::WriteFailed { why: format!("device {} is offline: {cause}", self.name) }
+    }
+}
