@@ -70,7 +70,7 @@ use rebuild_transaction::is_same_writer;
 pub(crate) use rebuild_transaction::{rebuild_transaction, write_order};
 use reclaim::Reclaimer;
 pub(crate) use reservation::MIN_RESERVED_BYTES;
-use space::SpaceTracker;
+use space::{AdmittedWrite, SpaceTracker};
 use staging::StagingArea;
 use threshold::TableThreshold;
 use verification::DamagedTables;
@@ -189,7 +189,7 @@ impl Store {
         frames: Vec<Frame>,
         may_open: impl FnOnce() -> Result<(), StoreError>,
     ) -> Result<(), StoreError> {
-        self.admit_write(&frames)?;
+        let _admitted = self.admit_write(&frames)?;
         let segment = self.open_segment(target, may_open)?;
         let mut progress = segment.progress().await;
         segment.require_writing(&progress)?;
@@ -208,10 +208,10 @@ impl Store {
         commit: Bytes,
         may_open: impl FnOnce() -> Result<(), StoreError>,
     ) -> Result<Tally, StoreError> {
+        let _admitted = if frames.is_empty() { None } else { Some(self.admit_write(&frames)?) };
         let opened = if frames.is_empty() {
             self.segments.find(target.segment, target.transaction, target.chunk_index)
         } else {
-            self.admit_write(&frames)?;
             self.open_segment(target, may_open).map(Some)
         };
         // Check the record after the open segments, so that a concurrent seal is not missed.
@@ -410,7 +410,7 @@ impl Store {
         drop_last(database);
     }
 
-    fn admit_write(&self, frames: &[Frame]) -> Result<(), StoreError> {
+    fn admit_write(&self, frames: &[Frame]) -> Result<AdmittedWrite<'_>, StoreError> {
         let bytes = frames.iter().map(|frame| frame.bytes().len() as u64).sum();
         self.space.admit_write(bytes, self.context.pending_bytes()).inspect_err(|_| self.reclaimer.expedite())
     }

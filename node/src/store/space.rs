@@ -48,12 +48,31 @@ struct SpaceAccount {
     disk: DiskStats,
     refreshed_at: Instant,
     admitted_bytes: u64,
+    /// Whether `disk` was read during a write that has ended since, and may lack its bytes.
+    is_outdated: bool,
+}
+
+/// A guard for a write that was admitted and has not ended.
+pub(crate) struct AdmittedWrite<'a> {
+    tracker: &'a SpaceTracker,
+    refreshed_at: Instant,
+}
+
+impl Drop for AdmittedWrite<'_> {
+    fn drop(&mut self) {
+        let mut state = self.tracker.state.lock();
+        state.is_outdated |= state.refreshed_at != self.refreshed_at;
+    }
 }
 
 impl SpaceTracker {
     pub(crate) fn open(database: Arc<Database>, limit: Option<u64>, headroom_bytes: u64) -> Result<Self, StoreError> {
-        let state =
-            SpaceAccount { disk: read_disk_stats(&database, 0)?, refreshed_at: Instant::now(), admitted_bytes: 0 };
+        let state = SpaceAccount {
+            disk: read_disk_stats(&database, 0)?,
+            refreshed_at: Instant::now(),
+            admitted_bytes: 0,
+            is_outdated: false,
+        };
         Ok(Self { database, configured_limit: limit, headroom_bytes, state: Mutex::new(state) })
     }
 
@@ -70,12 +89,12 @@ impl SpaceTracker {
     }
 
     /// Accounts for a write of `bytes`, or fails if there is not enough free space.
-    pub(crate) fn admit_write(&self, bytes: u64, staged_bytes: u64) -> Result<(), StoreError> {
+    pub(crate) fn admit_write(&self, bytes: u64, staged_bytes: u64) -> Result<AdmittedWrite<'_>, StoreError> {
         let mut state = self.state.lock();
         self.refresh(&mut state, bytes, staged_bytes)?;
         check_space(&state.disk, self.configured_limit, self.headroom_bytes, state.admitted_bytes + bytes)?;
         state.admitted_bytes += bytes;
-        Ok(())
+        Ok(AdmittedWrite { tracker: self, refreshed_at: state.refreshed_at })
     }
 
     pub(crate) fn usage(&self, staged_bytes: u64) -> Result<Usage, StoreError> {
@@ -88,7 +107,10 @@ impl SpaceTracker {
     fn refresh(&self, state: &mut SpaceAccount, bytes: u64, staged_bytes: u64) -> Result<(), StoreError> {
         if state.refreshed_at.elapsed() >= REFRESH_INTERVAL || state.admitted_bytes + bytes >= REFRESH_AFTER_BYTES {
             let disk = read_disk_stats(&self.database, staged_bytes)?;
-            *state = SpaceAccount { disk, refreshed_at: Instant::now(), admitted_bytes: 0 };
+            *state = SpaceAccount { disk, refreshed_at: Instant::now(), admitted_bytes: 0, is_outdated: false };
+        } else if std::mem::take(&mut state.is_outdated) {
+            // `refreshed_at` stays, because overlapping writes would otherwise outdate the statistics endlessly.
+            (state.disk, state.admitted_bytes) = (read_disk_stats(&self.database, staged_bytes)?, 0);
         }
         Ok(())
     }
