@@ -21,7 +21,7 @@ pub enum ClientError {
         /// The last connection error.
         why: String,
     },
-    /// Masters respond, but none is elected or the elected master is not ready.
+    /// Masters respond, but none is elected, or the elected master is unreachable or not ready.
     #[error("cannot {what} now: {why}")]
     Unavailable {
         /// The operation that failed.

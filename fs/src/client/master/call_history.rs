@@ -17,12 +17,17 @@ pub(crate) struct CallHistory {
     lost_at: Option<String>,
     /// The masters whose latest handshake failed because of a certificate.
     rejections: BTreeMap<String, Rejection>,
+    /// The elected master that each master named in its latest attempt; empty if it knew none.
+    redirects: BTreeMap<String, String>,
+    /// The latest error of each master that gave no result.
+    errors: BTreeMap<String, String>,
 }
 
 impl CallHistory {
     /// Records that the master at `address` is not elected. `elected` is the master that it redirects to, or empty.
     pub(crate) fn not_elected(&mut self, address: &str, elected: &str) {
         self.reached = true;
+        self.redirects.insert(address.to_owned(), elected.to_owned());
         if elected.is_empty() {
             self.not_ready = None;
             self.last = format!("{address} is not elected");
@@ -35,6 +40,8 @@ impl CallHistory {
     pub(crate) fn no_response(&mut self, address: &str, why: &str, maybe_ran: bool, failure: AttemptFailure) {
         self.maybe_ran |= maybe_ran;
         self.last = format!("{address}: {why}");
+        self.redirects.remove(address);
+        self.errors.insert(address.to_owned(), why.to_owned());
         match failure {
             AttemptFailure::Rejected(rejection) => self.rejections.insert(address.to_owned(), rejection),
             _ => self.rejections.remove(address),
@@ -69,11 +76,23 @@ impl CallHistory {
         self.maybe_ran
     }
 
+    /// Describes the fault if a master names an elected master that has not responded to this client.
+    fn unreachable_elected_master(&self) -> Option<String> {
+        let is_silent = |elected: &str| !elected.is_empty() && !self.redirects.contains_key(elected);
+        let (witness, elected) = self.redirects.iter().find(|(_, elected)| is_silent(elected))?;
+        let why = self.errors.get(elected).map_or("no response", String::as_str);
+        Some(format!(
+            "{witness} reports that {elected} is the elected master, but this client cannot reach it ({why}); check \
+             the network and firewalls between this host and {elected}"
+        ))
+    }
+
     /// Builds the error for a call that has timed out. `masters` are the configured addresses.
     pub(crate) fn into_error(self, call: Call, masters: &[String]) -> ClientError {
         let what = call.what;
+        let cause = self.not_ready.clone().or_else(|| self.unreachable_elected_master());
         if call.kind == CallKind::Mutation && self.maybe_ran {
-            return ClientError::OutcomeUnknown { what, why: self.not_ready.unwrap_or(self.last) };
+            return ClientError::OutcomeUnknown { what, why: cause.unwrap_or(self.last) };
         }
         if !self.reached {
             if let Some((master, rejection)) = self.rejections.first_key_value() {
@@ -84,7 +103,7 @@ impl CallHistory {
         let none_elected = || {
             format!("masters respond, but none is elected ({}); a majority of the masters must be running", self.last)
         };
-        ClientError::Unavailable { what, why: self.not_ready.unwrap_or_else(none_elected) }
+        ClientError::Unavailable { what, why: cause.unwrap_or_else(none_elected) }
     }
 }
 
@@ -132,6 +151,18 @@ mod tests {
         history.not_elected("b:1", "");
         let message = message(history, CallKind::Idempotent);
         assert!(message.contains("none is elected (b:1 is not elected); a majority"), "{message}");
+    }
+
+    #[test]
+    fn elected_master_is_unreachable_only_while_another_master_names_it() {
+        for (named, expected) in [("a:1", "cannot reach it (refused)"), ("", "none is elected")] {
+            let mut history = CallHistory::default();
+            history.not_elected("b:1", "a:1");
+            history.no_response("a:1", "refused", false, AttemptFailure::Unresponsive);
+            history.not_elected("b:1", named);
+            let message = message(history, CallKind::Idempotent);
+            assert!(message.contains(expected), "{message}");
+        }
     }
 
     #[test]
