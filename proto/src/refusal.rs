@@ -216,6 +216,19 @@ impl Refusal {
         matches!(self, Self::NoSpace { what } if what.starts_with(QUOTA_EXCEEDED))
     }
 
+    /// Returns whether a daemon would refuse in this way a request that was meant for another daemon.
+    pub(crate) fn may_be_misdirected(&self) -> bool {
+        matches!(
+            self,
+            Self::NotElected { .. }
+                | Self::NotLeading { .. }
+                | Self::ForeignCluster { .. }
+                | Self::WrongIncarnation { .. }
+                | Self::ChunkNotFound { .. }
+                | Self::ChunkStale { .. }
+        )
+    }
+
     /// Encodes the refusal as gRPC status details, for responses that report several refusals.
     #[must_use]
     pub fn into_details(self) -> Bytes {

@@ -4,6 +4,7 @@ mod tests;
 use std::error::Error;
 use std::fmt;
 use std::future::Future;
+use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::{Arc, Weak};
 use std::task::{Context, Poll};
@@ -22,8 +23,8 @@ use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep_until};
 use tokio_util::task::AbortOnDropHandle;
-use tonic::ConnectError;
 use tonic::codegen::Service;
+use tonic::{Code, ConnectError, Status};
 
 use super::body_sender::{Batch, SendError, send};
 use super::endpoint::{CONNECT_DEADLINE, endpoint};
@@ -35,15 +36,19 @@ use super::{
     ByteStream, CONNECTION_WINDOW_BYTES, Connector, FRAME_BYTES, InvalidAddress, Liveness, MAX_RESET_STREAMS,
     RESET_STREAM_DURATION, STREAM_WINDOW_BYTES,
 };
+use crate::Refusal;
 use crate::dial::{CONNECT_STAGGER, with_step_timeout};
 
 type AnyError = Box<dyn Error + Send + Sync>;
 type ClientConnection = Connection<MeteredStream<Box<dyn ByteStream>>, Pieces>;
+type Handshake = Result<(SendRequest<Pieces>, ClientConnection), AnyError>;
 /// The result of a connection attempt; `None` while it is running.
 type Outcome = Option<Result<ConnectionHandle, Arc<dyn Error + Send + Sync>>>;
 
 /// Capacity of a connection's queue of ping requests.
 const PING_QUEUE_CAPACITY: usize = 16;
+/// Minimum interval between connection attempts for [`DirectChannel::resolve_again`].
+const RESOLVE_AGAIN_INTERVAL: Duration = Duration::from_secs(2);
 
 /// A low-overhead HTTP/2 channel to one peer, for calls whose request ends before the response begins.
 ///
@@ -61,6 +66,10 @@ struct ChannelState {
     liveness: Liveness,
     traffic: Arc<Traffic>,
     state: Mutex<ConnectionState>,
+    /// The time at which the last connection attempt ended.
+    attempted_at: Mutex<Option<Instant>>,
+    /// The latest attempt to replace a working connection.
+    replacement: Mutex<Option<AbortOnDropHandle<()>>>,
 }
 
 enum ConnectionState {
@@ -87,7 +96,18 @@ impl DirectChannel {
         let endpoint = endpoint(address, liveness)?;
         let peer = endpoint.uri().authority().expect("an endpoint URI has an authority").clone();
         let (traffic, state) = (Arc::default(), Mutex::new(ConnectionState::Disconnected));
-        Ok(Self { shared: Arc::new(ChannelState { peer, connector, liveness, traffic, state }) })
+        let (attempted_at, replacement) = (Mutex::default(), Mutex::default());
+        let shared = ChannelState { peer, connector, liveness, traffic, state, attempted_at, replacement };
+        Ok(Self { shared: Arc::new(shared) })
+    }
+
+    /// Opens a new connection in the background, because the host name may have resolved to another daemon's address.
+    /// Requests use the old connection until the new one is ready. Does nothing for an IP address, or within 2 s of the
+    /// last attempt.
+    ///
+    /// The channel calls this itself after a refusal that the wrong daemon would send.
+    pub fn resolve_again(&self) {
+        self.shared.resolve_again();
     }
 
     /// Waits for the connection. After 500 ms it also connects to `alternatives`, and fails if one of them connects
@@ -176,11 +196,52 @@ impl ChannelState {
         // A connection that rejects new requests is unusable, so drop it.
         let (response, stream) = sent.inspect_err(|_| self.discard_connection(&probes))?;
         // Ignore stream errors: a peer that refuses a request stops reading it, and its response has the reason.
-        tokio::select! {
+        let response = tokio::select! {
             biased;
-            Err(SendError::Body(status)) = send(first, body, stream) => Err(status.into()),
-            response = response => Ok(response?.map(ReceivedBody)),
+            Err(SendError::Body(status)) = send(first, body, stream) => return Err(status.into()),
+            response = response => response?,
+        };
+        if self.has_host_name() && Status::from_header_map(response.headers()).is_some_and(|it| may_be_misdirected(&it))
+        {
+            self.resolve_again();
         }
+        Ok(response.map(ReceivedBody))
+    }
+
+    fn has_host_name(&self) -> bool {
+        self.peer.as_str().parse::<SocketAddr>().is_err()
+    }
+
+    fn resolve_again(self: &Arc<Self>) {
+        let mut replacement = self.replacement.lock();
+        let is_running = replacement.as_ref().is_some_and(|task| !task.is_finished());
+        let is_due = self.attempted_at.lock().is_some_and(|at| at.elapsed() >= RESOLVE_AGAIN_INTERVAL);
+        if is_due && !is_running && self.has_host_name() {
+            let connecting = connect(Arc::clone(&self.connector), self.peer.clone(), Arc::clone(&self.traffic));
+            let task = tokio::spawn(Self::finish_replacement(Arc::downgrade(self), connecting));
+            *replacement = Some(AbortOnDropHandle::new(task));
+        }
+    }
+
+    /// Awaits a connection attempt and replaces the current connection, which closes after its last request.
+    async fn finish_replacement(channel: Weak<Self>, connecting: impl Future<Output = Handshake>) {
+        let connected = connecting.await;
+        let Some(channel) = channel.upgrade() else { return };
+        match (channel.start_connection(connected), &mut *channel.state.lock()) {
+            (Ok(live), ConnectionState::Connected(current)) => *current = live,
+            // The old connection has failed meanwhile, so the next request resolves the name anyway.
+            (Ok(_), _) => {}
+            (Err(error), _) => tracing::debug!(%error, peer = %channel.peer, "cannot replace a connection"),
+        }
+    }
+
+    /// Records the end of a connection attempt and, if it succeeded, starts the task that drives the connection.
+    fn start_connection(&self, connected: Handshake) -> Result<ConnectionHandle, AnyError> {
+        *self.attempted_at.lock() = Some(Instant::now());
+        let (sender, connection) = connected?;
+        let (probes, asked) = mpsc::channel(PING_QUEUE_CAPACITY);
+        tokio::spawn(drive_connection(connection, asked, self.liveness, Arc::clone(&self.traffic)));
+        Ok(ConnectionHandle { sender, probes })
     }
 
     /// Returns the current connection, or waits for a new one.
@@ -241,26 +302,22 @@ impl ChannelState {
     /// Awaits a connection attempt, stores its result and notifies the waiting callers.
     async fn finish_attempt(
         channel: Weak<Self>,
-        connecting: impl Future<Output = Result<(SendRequest<Pieces>, ClientConnection), AnyError>>,
+        connecting: impl Future<Output = Handshake>,
         report: watch::Sender<Outcome>,
     ) {
         let connected = connecting.await;
         let Some(channel) = channel.upgrade() else { return };
-        let live = connected.map_err(Arc::from).map(|(sender, connection)| {
-            let (probes, asked) = mpsc::channel(PING_QUEUE_CAPACITY);
-            tokio::spawn(drive_connection(connection, asked, channel.liveness, Arc::clone(&channel.traffic)));
-            ConnectionHandle { sender, probes }
-        });
+        let live = channel.start_connection(connected).map_err(Arc::from);
         *channel.state.lock() = live.clone().map_or(ConnectionState::Disconnected, ConnectionState::Connected);
         report.send_replace(Some(live));
     }
 }
 
-async fn connect(
-    connector: Arc<dyn Connector>,
-    peer: Authority,
-    traffic: Arc<Traffic>,
-) -> Result<(SendRequest<Pieces>, ClientConnection), AnyError> {
+fn may_be_misdirected(status: &Status) -> bool {
+    status.code() == Code::Unimplemented || Refusal::from_status(status).is_some_and(|it| it.may_be_misdirected())
+}
+
+async fn connect(connector: Arc<dyn Connector>, peer: Authority, traffic: Arc<Traffic>) -> Handshake {
     let stream = with_step_timeout(CONNECT_DEADLINE, "connecting", connector.dial(peer.as_str())).await?;
     let handshake = Builder::new()
         .initial_window_size(STREAM_WINDOW_BYTES)

@@ -3,7 +3,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_proto::ids::{BootId, SegmentId, SessionId};
-use cairn_proto::transport::{Connector, Liveness, channel};
+use cairn_proto::transport::{Connector, DirectChannel, Liveness};
 use cairn_proto::wire::node_control_client::NodeControlClient;
 use cairn_proto::{WireRefusal, wire};
 use parking_lot::Mutex;
@@ -19,7 +19,7 @@ const CONNECTIONS_LIMIT: usize = 4096;
 const REBUILD_PROGRESS_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Connections by node address.
-type Connections = Mutex<HashMap<String, NodeControlClient>>;
+type Connections = Mutex<HashMap<String, DirectChannel>>;
 
 /// The gRPC implementation of [`NodeClient`].
 #[derive(Debug)]
@@ -37,22 +37,21 @@ impl GrpcNodeClient {
     }
 
     fn client_for(&self, address: &str) -> Result<NodeControlClient, Status> {
-        self.client_in(&self.connections, address)
+        self.channel_in(&self.connections, address).map(NodeControlClient::new)
     }
 
-    fn client_in(&self, connections: &Connections, address: &str) -> Result<NodeControlClient, Status> {
+    fn channel_in(&self, connections: &Connections, address: &str) -> Result<DirectChannel, Status> {
         let mut connections = connections.lock();
-        if let Some(client) = connections.get(address) {
-            return Ok(client.clone());
+        if let Some(channel) = connections.get(address) {
+            return Ok(channel.clone());
         }
         if connections.len() >= CONNECTIONS_LIMIT {
             connections.clear();
         }
-        let channel = channel(&*self.connector, address, Liveness::STANDARD)
+        let channel = DirectChannel::new(Arc::clone(&self.connector), address, Liveness::STANDARD)
             .map_err(|error| Status::invalid_argument(error.to_string()))?;
-        let client = NodeControlClient::new(channel);
-        connections.insert(address.to_owned(), client.clone());
-        Ok(client)
+        connections.insert(address.to_owned(), channel.clone());
+        Ok(channel)
     }
 }
 
@@ -64,7 +63,14 @@ impl NodeClient for GrpcNodeClient {
         request: wire::GetStatsRequest,
     ) -> Result<wire::GetStatsResponse, WireRefusal> {
         let connections = if request.probe.is_empty() { &self.connections } else { &self.probe_connections };
-        Ok(self.client_in(connections, address)?.get_stats(request).await?.into_inner())
+        let channel = self.channel_in(connections, address)?;
+        let addressed = request.order.as_ref().map(|order| order.incarnation.clone());
+        let response = NodeControlClient::new(channel.clone()).get_stats(request).await?.into_inner();
+        // A node does not refuse a heartbeat that was meant for another node.
+        if response.node.as_ref().is_some_and(|node| Some(&node.incarnation) != addressed.as_ref()) {
+            channel.resolve_again();
+        }
+        Ok(response)
     }
 
     async fn admit(&self, address: &str, order: wire::Order, session: SessionId) -> Result<BootId, WireRefusal> {
