@@ -9,6 +9,7 @@ mod force_single_member;
 mod full_disk;
 mod group;
 mod journaled_database;
+mod link_states;
 mod log;
 mod log_compaction;
 mod log_reader;
@@ -36,6 +37,7 @@ mod state_machine;
 #[cfg(test)]
 mod storage_tests;
 mod stored_group;
+mod write_timer;
 
 pub use group::{LogSize, StartError};
 pub use membership::ChangeError;

@@ -106,7 +106,7 @@ impl Group {
         log: LogStore,
         state: StateMachine,
     ) -> Result<(Self, JoinHandle<()>), StartError> {
-        let quorum_gate = Arc::new(QuorumLossGate::default());
+        let quorum_gate = Arc::new(QuorumLossGate::new(log.write_timer()));
         let network = Network::new(me, Arc::clone(&peers), Arc::clone(&quorum_gate));
         let (group, watching) = Self::start_with_network(network, me, limits, peers, log, state).await?;
         quorum_gate.follow(&group.raft);

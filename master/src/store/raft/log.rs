@@ -19,6 +19,7 @@ use super::log_records::{
 use super::log_tail::LogTail;
 use super::log_writer::{Completion, LogWrite, LogWriter};
 use super::no_followers::NoFollowers;
+use super::write_timer::WriteTimer;
 use super::{DiskFullRetry, Entry, LogId, LogTables, Types, Vote};
 
 /// Number of entries deleted per write during a purge.
@@ -34,6 +35,7 @@ pub(crate) struct LogStore {
     writer: LogWriter,
     no_followers: NoFollowers,
     full_disk: DiskFullRetry,
+    timer: WriteTimer,
     writes: u64,
     committed: Option<LogId>,
     committed_is_written: bool,
@@ -54,9 +56,17 @@ impl LogStore {
             journaled.write(vec![leftovers], true, &full_disk)?;
         }
         let tail = Arc::new(Mutex::new(LogTail::new(purged, start, last)));
-        let writer = LogWriter::start(journaled, Arc::clone(&tail), writing, no_followers.clone(), full_disk.clone())?;
+        let timer = WriteTimer::default();
+        let writer = LogWriter::start(
+            journaled,
+            Arc::clone(&tail),
+            writing,
+            no_followers.clone(),
+            full_disk.clone(),
+            timer.clone(),
+        )?;
         let log = LogReader { database, tail, vote: Arc::new(Mutex::new(vote)) };
-        Ok(Self { log, writer, no_followers, full_disk, writes: 0, committed, committed_is_written: true })
+        Ok(Self { log, writer, no_followers, full_disk, timer, writes: 0, committed, committed_is_written: true })
     }
 
     /// Returns true if the log has never had an entry or a vote.
@@ -67,6 +77,11 @@ impl LogStore {
     /// Returns the flag from which the log writer reads whether this master has followers.
     pub(super) fn no_followers(&self) -> NoFollowers {
         self.no_followers.clone()
+    }
+
+    /// Returns the timer of the write in progress.
+    pub(super) fn write_timer(&self) -> WriteTimer {
+        self.timer.clone()
     }
 
     /// Returns the handle that controls write retries on a full disk.

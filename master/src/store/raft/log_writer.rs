@@ -13,6 +13,7 @@ use super::super::LogWriting;
 use super::journaled_database::JournaledDatabase;
 use super::log_tail::LogTail;
 use super::no_followers::NoFollowers;
+use super::write_timer::WriteTimer;
 use super::{DiskFullRetry, Types};
 
 /// Maximum number of queued writes. The Raft core blocks when the queue is full.
@@ -75,11 +76,20 @@ impl LogWriter {
         writing: LogWriting,
         no_followers: NoFollowers,
         full_disk: DiskFullRetry,
+        timer: WriteTimer,
     ) -> io::Result<Self> {
         let synced = writing != LogWriting::Unsynced;
         let full = full_disk.clone();
-        let worker =
-            Worker { log, tail, synced, full_disk: full, written: 0, last_latency: Duration::ZERO, failure: None };
+        let worker = Worker {
+            log,
+            tail,
+            synced,
+            full_disk: full,
+            timer,
+            written: 0,
+            last_latency: Duration::ZERO,
+            failure: None,
+        };
         let worker = Mutex::new(worker);
         if writing == LogWriting::Inline {
             return Ok(Self::Inline(worker));
@@ -172,6 +182,7 @@ pub(super) struct Worker {
     tail: Arc<Mutex<LogTail>>,
     synced: bool,
     full_disk: DiskFullRetry,
+    timer: WriteTimer,
     /// Number of the last completed write.
     written: u64,
     /// Duration of the last group of writes.
@@ -194,6 +205,7 @@ impl Worker {
             waiting.push((write.number, write.done));
         }
         let begun = Instant::now();
+        self.timer.start(begun);
         // Release journal segments only after awaited writes, which are rare and include all purges.
         let awaited = waiting.iter().any(|(_, done)| matches!(done, Completion::Waiting(_)));
         if self.failure.is_none()
@@ -202,6 +214,7 @@ impl Worker {
             tracing::error!(%error, "cannot write the Raft log");
             self.failure = Some(error.to_string());
         }
+        self.timer.stop();
         self.last_latency = begun.elapsed();
         fail_point!("log-synced");
         if let (None, true, Some((number, _))) = (&self.failure, sync, waiting.last()) {

@@ -20,7 +20,8 @@ use tonic::{Code, Status};
 use super::append_stream::AppendStream;
 use super::commit_notices::coalesce_commit_notices;
 use super::convert::{InvalidMessage, vote_to_wire};
-use super::peers::{Peers, TrafficClass};
+use super::link_states::TrafficClass;
+use super::peers::Peers;
 use super::rpc_convert::{
     append_response_from_wire, append_to_wire, snapshot_meta_to_wire, snapshot_response_from_wire, transfer_to_wire,
     vote_request_to_wire, vote_response_from_wire,
@@ -69,7 +70,7 @@ enum CallError {
     Response(#[from] InvalidMessage),
     #[error("cannot read the snapshot: {0}")]
     Snapshot(#[from] io::Error),
-    #[error("this leader has lost its quorum and has paused replication")]
+    #[error("this leader has paused replication, because it has lost its quorum or its disk hangs")]
     Paused,
 }
 
@@ -108,24 +109,26 @@ impl PeerClient {
         deadline: Duration,
         call: impl Future<Output = Result<T, CallError>>,
     ) -> Result<T, RPCError<Types>> {
-        let response = match tokio::time::timeout(deadline, call).await {
-            Err(_) => Err(self.timed_out(action, deadline)),
-            Ok(response) => response.map_err(|error| self.failed(action, deadline, &error)),
-        };
-        response.inspect_err(|_| self.peers.record_failure(self.target, class))
+        let response =
+            tokio::time::timeout(deadline, call).await.map_err(|_| self.timed_out(action, class, deadline))?;
+        let response = response.map_err(|error| self.failed(action, class, deadline, &error))?;
+        self.peers.record_success(self.target, class);
+        Ok(response)
     }
 
-    fn timed_out(&self, action: RPCTypes, timeout: Duration) -> RPCError<Types> {
+    fn timed_out(&self, action: RPCTypes, class: TrafficClass, timeout: Duration) -> RPCError<Types> {
+        self.peers.record_failure(self.target, class, &format_args!("no response within {timeout:?}"));
         RPCError::Timeout(Timeout { action, id: self.me, target: self.target, timeout })
     }
 
-    fn failed(&self, action: RPCTypes, deadline: Duration, error: &CallError) -> RPCError<Types> {
+    fn failed(&self, action: RPCTypes, class: TrafficClass, deadline: Duration, error: &CallError) -> RPCError<Types> {
         if let CallError::Status(status) = error {
-            self.peers.check_for_expulsion(self.target, status);
+            self.peers.check_refusal(self.target, class, status);
             if status.code() == Code::DeadlineExceeded {
-                return self.timed_out(action, deadline);
+                return self.timed_out(action, class, deadline);
             }
         }
+        self.peers.record_failure(self.target, class, error);
         RPCError::Unreachable(Unreachable::new(error))
     }
 
@@ -187,10 +190,8 @@ impl PeerClient {
         vote: &Vote,
         snapshot: Snapshot<CommittedLeader, u64, Peer, Arc<SnapshotFiles>>,
     ) -> Result<SnapshotResponse<Types>, RPCError<Types>> {
-        let failed = |error: &CallError| {
-            self.peers.record_failure(self.target, TrafficClass::Snapshot);
-            self.failed(RPCTypes::InstallSnapshot, STALL_TIMEOUT, error)
-        };
+        let (action, class) = (RPCTypes::InstallSnapshot, TrafficClass::Snapshot);
+        let failed = |error: &CallError| self.failed(action, class, STALL_TIMEOUT, error);
         let (meta, snapshot) = (snapshot.meta, snapshot.snapshot);
         let header = wire::SnapshotHeader {
             header: Some(self.header()),
@@ -200,16 +201,14 @@ impl PeerClient {
         };
         let (stream, progress) = pieces(header, Arc::clone(&snapshot));
         let sending = async {
-            let mut client = self.peers.client(self.target, &self.peer.address, TrafficClass::Snapshot)?;
+            let mut client = self.peers.client(self.target, &self.peer.address, class)?;
             let response = client.install_snapshot(stream).await?;
+            self.peers.record_success(self.target, class);
             Ok(snapshot_response_from_wire(&response.into_inner())?)
         };
         tokio::select! {
             sent = sending => sent.map_err(|error| failed(&error)),
-            limit = wait_for_stall(progress, &snapshot) => {
-                self.peers.record_failure(self.target, TrafficClass::Snapshot);
-                Err(self.timed_out(RPCTypes::InstallSnapshot, limit))
-            }
+            limit = wait_for_stall(progress, &snapshot) => Err(self.timed_out(action, class, limit)),
         }
     }
 }

@@ -1,4 +1,5 @@
 use std::collections::{HashMap, HashSet};
+use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,28 +9,20 @@ use cairn_proto::wire::raft_client::RaftClient;
 use cairn_proto::{Refusal, wire};
 use parking_lot::Mutex;
 use tokio::sync::watch;
-use tonic::Status;
+use tokio::time::Instant;
 use tonic::transport::Channel;
+use tonic::{Code, Status};
 
 use super::super::Member;
 use super::super::introduction::{Introduction, InvalidIntroduction, PeerResponse};
+use super::link_states::{LinkStates, TrafficClass};
 
 /// Timeout of the `Introduce` RPC.
 const INTRODUCE_DEADLINE: Duration = Duration::from_secs(1);
 /// Timeout for name resolution and the TCP and TLS handshakes before an `Introduce` RPC.
 const INTRODUCE_CONNECT_DEADLINE: Duration = Duration::from_secs(3);
-
-/// The class of traffic on a connection. Each class has its own connection, so that a snapshot cannot delay a
-/// heartbeat.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(super) enum TrafficClass {
-    /// Heartbeats, votes, leadership transfers and lease releases.
-    Control,
-    /// Log entries.
-    Replication,
-    /// Snapshot transfers.
-    Snapshot,
-}
+/// Minimum age at which a connection to the wrong daemon is replaced.
+const REDIAL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Connections to the other masters, and their reported status. One connection per master and [`TrafficClass`] is
 /// opened on first use and cached.
@@ -52,14 +45,28 @@ pub(crate) struct Peers {
     moved: Mutex<HashMap<u64, String>>,
     /// The address at which each master last failed to respond.
     failed_addresses: Mutex<HashMap<u64, String>>,
+    links: Mutex<LinkStates>,
 }
 
 struct Cached {
-    address: String,
-    channel: Channel,
+    current: Connection,
     /// The previous address and its channel. Kept because addresses alternate after each timeout, and connecting may
     /// take longer than that.
-    previous: Option<(String, Channel)>,
+    previous: Option<Connection>,
+}
+
+struct Connection {
+    address: String,
+    channel: Channel,
+    created_at: Instant,
+    /// Whether another daemon has responded on this connection.
+    is_misdirected: bool,
+}
+
+impl Connection {
+    fn is_usable_for(&self, address: &str) -> bool {
+        self.address == address && (!self.is_misdirected || self.created_at.elapsed() < REDIAL_INTERVAL)
+    }
 }
 
 /// Error from an `Introduce` RPC.
@@ -97,6 +104,7 @@ impl Peers {
             lapsed: Mutex::default(),
             moved: Mutex::default(),
             failed_addresses: Mutex::default(),
+            links: Mutex::default(),
         }
     }
 
@@ -116,8 +124,14 @@ impl Peers {
         }
     }
 
-    /// Checks an RPC error for a `NotMember` refusal, which permanently expels this master.
-    pub(super) fn check_for_expulsion(&self, target: u64, status: &Status) {
+    /// Acts on an RPC error. A `NotMember` refusal permanently expels this master. A connection on which another daemon
+    /// responds is replaced, which resolves its host name again.
+    pub(super) fn check_refusal(&self, target: u64, class: TrafficClass, status: &Status) {
+        if is_misdirected(status)
+            && let Some(cached) = self.channels.lock().get_mut(&(target, class))
+        {
+            cached.current.is_misdirected = true;
+        }
         if let Some(Refusal::NotMember { why }) = Refusal::from_status(status) {
             let why = format!(
                 "master {target} rejects this master ({why}); its id and data cannot be reused: empty its \
@@ -223,31 +237,62 @@ impl Peers {
         known.find(|address| Some(address) != failed_addresses.as_ref()).unwrap_or_else(|| logged.to_owned())
     }
 
-    /// Records that `target` did not respond at the address of this connection.
-    pub(super) fn record_failure(&self, target: u64, class: TrafficClass) {
-        if let Some(tried) = self.channels.lock().get(&(target, class)) {
-            self.failed_addresses.lock().insert(target, tried.address.clone());
+    /// Records that `target` did not respond at the address of this connection. Logs a lasting failure once.
+    pub(super) fn record_failure(&self, target: u64, class: TrafficClass, error: &dyn Display) {
+        let address = self.channels.lock().get(&(target, class)).map(|tried| tried.current.address.clone());
+        if self.links.lock().record_failure(target, class, Instant::now()) {
+            tracing::warn!(master = target, address, traffic = ?class, %error, "calls to a master fail; retrying");
+        }
+        self.failed_addresses.lock().extend(address.map(|address| (target, address)));
+    }
+
+    /// Records that `target` responded. Logs the end of a failure.
+    pub(super) fn record_success(&self, target: u64, class: TrafficClass) {
+        if self.links.lock().record_success(target, class) {
+            tracing::info!(master = target, traffic = ?class, "calls to a master succeed again");
         }
     }
 
     /// Returns a client on the cached connection to `target` for `class`.
     pub(super) fn client(&self, target: u64, logged: &str, class: TrafficClass) -> Result<RaftClient, InvalidAddress> {
+        Ok(RaftClient::new(self.channel(target, logged, class)?).message_limit(crate::store::RAFT_MESSAGE_LIMIT_BYTES))
+    }
+
+    /// Returns the connection to `member` for small requests.
+    pub(crate) fn control_channel(&self, member: &Member) -> Result<Channel, InvalidAddress> {
+        self.channel(member.id, &member.address, TrafficClass::Control)
+    }
+
+    fn channel(&self, target: u64, logged: &str, class: TrafficClass) -> Result<Channel, InvalidAddress> {
         let address = self.address(target, logged);
         let mut channels = self.channels.lock();
         let cached = match channels.remove(&(target, class)) {
-            Some(cached) if cached.address == address => cached,
+            Some(cached) if cached.current.is_usable_for(&address) => cached,
             other => {
-                let (previous, before) = other.map(|old| ((old.address, old.channel), old.previous)).unzip();
-                let channel = match before.flatten() {
-                    Some((tried, channel)) if tried == address => channel,
-                    _ => channel(&*self.connector, &address, Liveness::MASTERS)?,
+                let (previous, before) = other.map(|old| (old.current, old.previous)).unzip();
+                let current = match before.flatten() {
+                    Some(before) if before.is_usable_for(&address) => before,
+                    _ => self.connect(address)?,
                 };
-                Cached { address, channel, previous }
+                Cached { previous: previous.filter(|previous| previous.address != current.address), current }
             }
         };
-        let channel = channels.entry((target, class)).or_insert(cached).channel.clone();
-        Ok(RaftClient::new(channel).message_limit(crate::store::RAFT_MESSAGE_LIMIT_BYTES))
+        Ok(channels.entry((target, class)).or_insert(cached).current.channel.clone())
     }
+
+    fn connect(&self, address: String) -> Result<Connection, InvalidAddress> {
+        let channel = channel(&*self.connector, &address, Liveness::MASTERS)?;
+        Ok(Connection { address, channel, created_at: Instant::now(), is_misdirected: false })
+    }
+}
+
+/// Returns true if `status` comes from a node, or from a master with another id, disk or cluster than the addressed one.
+fn is_misdirected(status: &Status) -> bool {
+    status.code() == Code::Unimplemented
+        || matches!(
+            Refusal::from_status(status),
+            Some(Refusal::InvalidRequest { .. } | Refusal::WrongDisk { .. } | Refusal::ForeignCluster { .. })
+        )
 }
 
 #[cfg(test)]
@@ -269,7 +314,7 @@ mod tests {
         for expected in ["configured:1", "logged:1", "configured:1"] {
             assert_eq!(peers.address(2, "logged:1"), expected);
             peers.client(2, "logged:1", TrafficClass::Control).unwrap();
-            peers.record_failure(2, TrafficClass::Control);
+            peers.record_failure(2, TrafficClass::Control, &"refused");
         }
         assert_eq!(peers.address(3, "alone:1"), "alone:1");
     }

@@ -17,7 +17,7 @@ use super::super::apply::is_conditional_lease_write;
 use super::super::{Command, CommitError, Committed, Epoch, Operation, Proposal};
 use super::entry_convert::{encode_proposal, proposal_from_wire, proposal_to_wire};
 use super::group::Group;
-use super::peers::TrafficClass;
+use super::link_states::TrafficClass;
 use super::{InvalidMessage, LoggedCommand, RequestError};
 use crate::store::lease::keeper::LeaseStore;
 
@@ -78,7 +78,7 @@ impl Group {
         let request = wire::ProposeRequest { header, command: Some(proposal_to_wire(proposal)) };
         let response = client.map_err(|error| unknown(error.to_string()))?.propose(request).await;
         let response = response.map_err(|status| {
-            self.peers.check_for_expulsion(leader, &status);
+            self.peers.check_refusal(leader, TrafficClass::Control, &status);
             unknown(format!("master {leader}: {status}"))
         })?;
         let Some(WireOutcome::Applied(index)) = response.into_inner().outcome else {

@@ -1,4 +1,5 @@
 use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use openraft::Instant;
@@ -7,6 +8,7 @@ use openraft::metrics::{RaftDataMetrics, RaftServerMetrics};
 use openraft::type_config::alias::WatchReceiverOf;
 
 use super::settings::{ELECTION_TIMEOUT_MAX_MS, QUORUM_LOSS_PROBE_INTERVAL_MS};
+use super::write_timer::WriteTimer;
 use super::{Raft, Types};
 
 /// Time after a leader's last message during which followers refuse to vote for another.
@@ -14,14 +16,15 @@ const FOLLOWER_LEASE: Duration = Duration::from_millis(ELECTION_TIMEOUT_MAX_MS);
 /// Length of each alternating pause and probe phase after quorum loss.
 const PHASE: Duration = Duration::from_millis(QUORUM_LOSS_PROBE_INTERVAL_MS);
 
-/// A gate that pauses replication while the leader gets no responses from a quorum.
+/// A gate that pauses replication while the leader gets no responses from a quorum, or while its own disk hangs.
 ///
 /// Followers that still receive the leader's messages do not elect another, so a leader that can send but not receive
 /// would block the group. openraft pauses heartbeats on the same schedule, but retransmits unacknowledged entries
-/// indefinitely.
-#[derive(Default)]
+/// indefinitely. A leader whose disk hangs would block the group too, because heartbeats need no disk.
 pub(crate) struct QuorumLossGate {
     metrics: OnceLock<Metrics>,
+    log_write: WriteTimer,
+    disk_hung: AtomicBool,
 }
 
 struct Metrics {
@@ -30,6 +33,10 @@ struct Metrics {
 }
 
 impl QuorumLossGate {
+    pub(super) fn new(log_write: WriteTimer) -> Self {
+        Self { metrics: OnceLock::new(), log_write, disk_hung: AtomicBool::new(false) }
+    }
+
     /// Connects the gate to the metrics of a started Raft instance.
     pub(super) fn follow(&self, raft: &Raft) {
         // Called once per group; later calls have no effect.
@@ -40,7 +47,17 @@ impl QuorumLossGate {
     pub(super) fn may_send(&self) -> bool {
         let Some(metrics) = self.metrics.get() else { return true };
         let acked_at = metrics.data.borrow_watched().last_quorum_acked;
-        acked_at.is_none_or(|acked_at| may_send_after(acked_at.elapsed())) || metrics.is_sole_voter()
+        let may_send = !self.disk_hangs() && acked_at.is_none_or(|acked_at| may_send_after(acked_at.elapsed()));
+        may_send || metrics.is_sole_voter()
+    }
+
+    /// Returns true while a log write is overdue, and logs when that begins.
+    fn disk_hangs(&self) -> bool {
+        let hangs = self.log_write.is_overdue(std::time::Instant::now());
+        if !self.disk_hung.swap(hangs, Ordering::Relaxed) && hangs {
+            tracing::warn!("a write to the Raft log hangs, so another master must take over; check this master's disk");
+        }
+        hangs
     }
 }
 
