@@ -6,6 +6,8 @@ pub(crate) mod config;
 pub(crate) mod daemon;
 pub(crate) mod environment;
 pub(crate) mod group_status;
+mod handover;
 pub(crate) mod leader_state;
 pub(crate) mod leadership;
+mod node_probe;
 pub(crate) mod service;

@@ -23,11 +23,13 @@ use crate::server::backups::{BackupContents, BackupSchedule, BackupStatus, backu
 use crate::server::config::{Config, InvalidConfig};
 use crate::server::environment::Environment;
 use crate::server::group_status::Group;
+use crate::server::handover::Handover;
 use crate::server::leader_state::{Dependencies, Settings};
 use crate::server::leadership::Leadership;
+use crate::server::node_probe::NodeProbe;
 use crate::server::service::{
-    AccessService, AdminService, DirectoryService, HistoryService, KeyValueService, LockService, MetadataService,
-    NodeAdminService, QuotaService, RegistryService, SettingsService,
+    AccessService, AdminService, ConnectivityService, DirectoryService, HistoryService, KeyValueService, LockService,
+    MetadataService, NodeAdminService, QuotaService, RegistryService, SettingsService,
 };
 use crate::state::lineage::mark_state_older;
 use crate::store::{
@@ -175,6 +177,7 @@ pub(crate) async fn serve(services: Services, listener: TcpListener, stop: Cance
 pub struct Master {
     store: Arc<ReplicatedStore>,
     leadership: Arc<Leadership>,
+    handover: Handover,
     services: Services,
 }
 
@@ -216,6 +219,7 @@ impl Master {
             OpenError::Removed { .. } | OpenError::Interrupted { .. } => RunError::Marked { dir, error },
             _ => RunError::Open { dir, error },
         })?;
+        let probe = NodeProbe { store: Arc::clone(&store), connector: Arc::clone(&connector) };
         let dependencies = Dependencies {
             store: Arc::clone(&store) as Arc<dyn Store>,
             clock,
@@ -224,12 +228,14 @@ impl Master {
         let leadership = Arc::new(Leadership::new(dependencies, settings));
         let services = services(&leadership, Arc::clone(&store) as Arc<dyn Group>)
             .with(raft.into_server())
+            .with(ConnectivityService::new(store.master_id(), probe.clone()).into_server())
             .with(AdminService::new(Arc::clone(&store)).into_server())
             .with_acceptor(protection.map(|protection| {
                 let guard = AccessGuard::new(Arc::clone(&leadership), protection.takes_plaintext());
                 protection.acceptor(Arc::new(guard))
             }));
-        Ok(Self { store, leadership, services })
+        let handover = Handover { store: Arc::clone(&store), leadership: Arc::clone(&leadership), probe };
+        Ok(Self { store, leadership, handover, services })
     }
 
     /// Returns the replicated store.
@@ -244,12 +250,14 @@ impl Master {
         S: FnOnce(Services, CancellationToken) -> F,
         F: Future<Output = Result<(), RunError>> + Send + 'static,
     {
-        let Self { store, leadership, services } = self;
+        let Self { store, leadership, handover, services } = self;
         let (retire, close) = (CancellationToken::new(), CancellationToken::new());
         let mut serving = tokio::spawn(serve(services, close.clone()));
         let following = tokio::spawn({
             let retire = retire.clone();
-            async move { leadership.follow(retire).await }
+            async move {
+                tokio::join!(leadership.follow(retire.clone()), retire.run_until_cancelled(handover.run()));
+            }
         });
         let ended = tokio::select! {
             () = shutdown => Ok(()),

@@ -4,6 +4,7 @@
 mod access;
 mod admin;
 mod command_log;
+mod connectivity;
 mod detach_on_drop;
 mod directories;
 mod history;
@@ -19,6 +20,7 @@ mod settings;
 
 pub(crate) use access::AccessService;
 pub(crate) use admin::AdminService;
+pub(crate) use connectivity::ConnectivityService;
 pub(crate) use directories::DirectoryService;
 pub(crate) use history::HistoryService;
 pub(crate) use kv::KeyValueService;

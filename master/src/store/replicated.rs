@@ -3,12 +3,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_proto::ids::{ClusterId, MasterId};
+use cairn_proto::transport::InvalidAddress;
 use cairn_proto::wire;
 use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 use tonic::async_trait;
+use tonic::transport::Channel;
 
 use super::disk::directory::StoreDirectory;
 use super::disk::identity::Identity;
@@ -16,7 +18,7 @@ use super::raft::Peers;
 use super::state::state_store::StateStore;
 use super::{
     ChangeHistory, Command, CommitError, Committed, Epoch, Group, Introduction, LeaderStatus, LeaseOptions, LogSize,
-    MemberStatus, Operation, RaftProgress, ReadError, Store, View,
+    Member, MemberStatus, Operation, RaftProgress, ReadError, Store, View,
 };
 
 /// Commit timeout, after which the outcome is reported as unknown.
@@ -161,6 +163,11 @@ impl ReplicatedStore {
                 "cannot lower the directory format; versions that support only format 1 will refuse this directory"
             );
         }
+    }
+
+    /// Returns the connection to another master for small requests.
+    pub(crate) fn channel_to(&self, member: &Member) -> Result<Channel, InvalidAddress> {
+        self.peers.control_channel(member)
     }
 
     pub(super) fn group(&self) -> &Group {

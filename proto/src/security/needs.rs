@@ -27,7 +27,7 @@ use crate::wire::{
     ListSnapshotsRequest, ListVersionsRequest, PurgeRequest, ResolvePointRequest, RestoreVersionRequest,
     SetQuotaRequest,
 };
-use crate::wire::{GetS3SecretRequest, SetS3SecretRequest};
+use crate::wire::{GetS3SecretRequest, ProbeNodesRequest, SetS3SecretRequest};
 use crate::wire::{get_chunk_request, get_quotas_request, look_up_request, name_change};
 
 /// The role that the sender of a request must have.
@@ -149,7 +149,7 @@ require_role!(Node: JoinRequest, LeaveRequest, LocateRequest);
 require_role!(Master:
     AppendEntriesRequest, VoteRequest, SnapshotPiece, TransferLeaderRequest, ProposeRequest, IntroduceRequest,
     GetStatsRequest, CreateBlobRequest, RevokeSessionRequest, DeleteBlobRequest, ListBlobsRequest,
-    RebuildChunkRequest, StartScrubRequest,
+    RebuildChunkRequest, StartScrubRequest, ProbeNodesRequest,
 );
 
 needs! {

@@ -43,7 +43,7 @@ fn describe(full: &MemberStatus) -> String {
 }
 
 #[cfg(test)]
-pub(super) mod tests {
+mod tests {
     use cairn_proto::ids::MasterId;
     use cairn_proto::wire::DiskRoom;
 
@@ -53,7 +53,7 @@ pub(super) mod tests {
     const CONTEXT: ShortageContext = ShortageContext { me: 1, settled: true, refusing: false };
 
     /// Returns an active voter with the given free space and a floor of 64 MiB.
-    pub(crate) fn master(id: u64, free_mib: u64) -> MemberStatus {
+    fn master(id: u64, free_mib: u64) -> MemberStatus {
         let floor_bytes = 64 << 20;
         let room = DiskRoom {
             dir: format!("/data/{id}"),

@@ -14,7 +14,7 @@ use crate::store::RaftService;
 use crate::store::disk::directory::{DirectoryError, StoreDirectory};
 use crate::store::disk::identity::{Identity, IdentityError};
 use crate::store::disk::marker::Marker;
-use crate::store::disk_space::{DiskSpaceMonitor, hand_over_on_low_space, release_start_reserve};
+use crate::store::disk_space::{DiskSpaceMonitor, release_start_reserve};
 use crate::store::lease::Incarnation;
 use crate::store::lease::keeper::{LeaseHolder, LeaseInputs, LeaseKeeper};
 use crate::store::raft::{LogLimits, LogStore, Peers, StartError, StateMachine};
@@ -262,9 +262,7 @@ async fn start(
     let running = RunningTasks { stop_keeper, keeper, tasks, log_closed, directory };
     let lease_options = options.lease;
     let parts = Parts { group, state, leader_status, shortage, lease_options, peers, own, failure, running };
-    let store = Arc::new(ReplicatedStore::new(parts));
-    tokio::spawn(hand_over_on_low_space(Arc::downgrade(&store)));
-    Ok((store, service))
+    Ok((Arc::new(ReplicatedStore::new(parts)), service))
 }
 
 /// Builds this master's introduction from its options and identity, with `grouped` unset.

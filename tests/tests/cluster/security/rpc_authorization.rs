@@ -135,6 +135,7 @@ const CALLS: [(Audience, &[&str]); 8] = [
             "Raft/TransferLeader",
             "Raft/Propose",
             "Raft/Introduce",
+            "Connectivity/ProbeNodes",
         ],
     ),
     (Audience::ClientsOfNodes, &["Chunks/PutChunk", "Chunks/SealBlob", "Chunks/GetChunk"]),

@@ -1,0 +1,147 @@
+//! Transfers leadership to a master that reaches more nodes, or that has free space when this master runs out.
+
+mod decision;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use cairn_proto::ids::NodeId;
+use cairn_proto::late_node;
+use cairn_proto::wire::connectivity_client::ConnectivityClient;
+use cairn_proto::wire::{self, NodeState};
+use futures_util::future::join_all;
+use tokio::time::{sleep, timeout};
+use tonic::Code;
+
+use crate::cluster::nodes::Nodes;
+use crate::server::leadership::Leadership;
+use crate::server::node_probe::{NodeProbe, PROBE_TIMEOUT, PROBED_NODES_LIMIT};
+use crate::store::{MemberRole, MemberState, MemberStatus, ReplicatedStore};
+use decision::{Candidate, Reason, Successor, decide_successor};
+
+/// Interval between checks of the node heartbeats and the masters' free space. A check sends no request.
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// Pause after probes that found no successor. It limits the probes while nodes are down.
+const PROBE_PAUSE: Duration = Duration::from_secs(3);
+/// Pause after a failed transfer, which interrupts service until the next election.
+const FAILED_TRANSFER_PAUSE: Duration = Duration::from_secs(10);
+
+/// The task that hands leadership over to a better master.
+pub(super) struct Handover {
+    pub(super) store: Arc<ReplicatedStore>,
+    pub(super) leadership: Arc<Leadership>,
+    pub(super) probe: NodeProbe,
+}
+
+/// The facts that the elected master knows without sending a request.
+struct Situation {
+    own: MemberStatus,
+    /// The other voters that respond.
+    others: Vec<MemberStatus>,
+    voters: usize,
+    /// The registered nodes or, in a large cluster, a sample that is the same on every master.
+    nodes: Vec<NodeId>,
+    /// Number of `nodes` that respond to heartbeats.
+    responding: usize,
+}
+
+impl Handover {
+    /// Runs until the future is dropped.
+    pub(super) async fn run(self) {
+        loop {
+            sleep(CHECK_INTERVAL).await;
+            if !self.situation().is_some_and(|situation| situation.may_have_successor()) {
+                continue;
+            }
+            match self.confirmed_successor().await {
+                Some(successor) => self.transfer(successor).await,
+                None => sleep(PROBE_PAUSE).await,
+            }
+        }
+    }
+
+    /// Returns `None` unless this master is elected and has polled every node.
+    fn situation(&self) -> Option<Situation> {
+        let leader = self.leadership.leader().ok().filter(|leader| leader.nodes().is_first_round_done())?;
+        let mut others = self.store.members_status();
+        others.retain(|status| status.role == MemberRole::Voter);
+        let voters = others.len();
+        let own = others.remove(others.iter().position(|status| status.disk == self.store.master_id())?);
+        others.retain(|status| status.state == MemberState::Active);
+        let nodes = sample(leader.nodes());
+        let responding = nodes.iter().filter(|id| responds(leader.nodes(), **id)).count();
+        Some(Situation { own, others, voters, nodes, responding })
+    }
+
+    /// Probes twice, because nodes that start or stop during a probe respond to only some masters.
+    async fn confirmed_successor(&self) -> Option<Successor> {
+        let first = self.find_successor().await?;
+        self.find_successor().await.filter(|second| second.reason == first.reason)
+    }
+
+    async fn find_successor(&self) -> Option<Successor> {
+        let Situation { own, others, voters, nodes, responding } = self.situation()?;
+        let others = join_all(others.iter().map(|other| self.probe_from(other, &nodes)));
+        let (reached, others) = tokio::join!(self.probe.count_reachable(&nodes), others);
+        let reached = reached.inspect_err(|error| tracing::warn!(%error, "cannot probe the nodes")).ok()?;
+        let others: Vec<Candidate> = others.into_iter().flatten().collect();
+        decide_successor(&candidate(&own, Some(reached.max(responding))), &others, voters)
+    }
+
+    /// Has another master probe `nodes`. Returns `None` if that master does not respond.
+    async fn probe_from(&self, other: &MemberStatus, nodes: &[NodeId]) -> Option<Candidate> {
+        let mut client = ConnectivityClient::new(self.store.channel_to(&other.member).ok()?);
+        let nodes = nodes.iter().copied().map(NodeId::to_wire).collect();
+        let request = wire::ProbeNodesRequest { target_disk: other.disk.to_wire(), nodes };
+        match timeout(2 * PROBE_TIMEOUT, client.probe_nodes(request)).await {
+            Ok(Ok(response)) => Some(candidate(other, Some(response.into_inner().reached as usize))),
+            Ok(Err(status)) if status.code() == Code::Unimplemented => Some(candidate(other, None)),
+            failure => {
+                tracing::debug!(master = other.member.id, ?failure, "another master did not probe the nodes");
+                None
+            }
+        }
+    }
+
+    async fn transfer(&self, Successor { id, reason }: Successor) {
+        match (self.store.transfer_to(id).await, reason) {
+            (Ok(()), Reason::UnreachableNodes) => tracing::warn!(
+                successor = id,
+                "transferred leadership to a master that reaches more nodes; check this master's network and firewall"
+            ),
+            (Ok(()), Reason::LowSpace) => {
+                tracing::info!(successor = id, "transferred leadership because this master's disk is nearly full");
+            }
+            (Err(error), _) => {
+                tracing::info!(%error, successor = id, ?reason, "cannot transfer leadership");
+                sleep(FAILED_TRANSFER_PAUSE).await;
+            }
+        }
+    }
+}
+
+impl Situation {
+    /// Returns true if this master would hand over, provided that the others reach every node.
+    fn may_have_successor(&self) -> bool {
+        let others: Vec<_> = self.others.iter().map(|other| candidate(other, Some(self.nodes.len()))).collect();
+        decide_successor(&candidate(&self.own, Some(self.responding)), &others, self.voters).is_some()
+    }
+}
+
+fn candidate(status: &MemberStatus, reached: Option<usize>) -> Candidate {
+    Candidate { id: status.member.id, reached, room: status.room.clone().unwrap_or_default() }
+}
+
+fn sample(nodes: &Nodes) -> Vec<NodeId> {
+    let all: Vec<NodeId> =
+        nodes.table().filter_map(|member| (member.node.intended_state != NodeState::Removed).then_some(member.node.id));
+    let step = all.len().div_ceil(PROBED_NODES_LIMIT).max(1);
+    all.into_iter().step_by(step).collect()
+}
+
+/// Returns true if a node responds to heartbeats. Its state does not suffice: a node that can still connect to this
+/// master becomes active whenever it joins again.
+fn responds(nodes: &Nodes, id: NodeId) -> bool {
+    let unwritable = nodes.table().look(id, |member| nodes.why_unwritable(member)).flatten();
+    nodes.is_responsive(id) && unwritable.as_deref() != Some(late_node::NOT_ANSWERING)
+}

@@ -1,0 +1,109 @@
+//! The choice of a successor. One rule covers both reasons for a handover, so that neither undoes the other.
+
+use cairn_proto::wire::DiskRoom;
+
+/// A master is cut off if it misses at least one in this many of the nodes that the best master reaches.
+const CUT_OFF_DIVISOR: usize = 5;
+
+/// A voter that responds.
+#[derive(Debug, Clone)]
+pub(super) struct Candidate {
+    pub(super) id: u64,
+    /// Number of nodes that the master reaches, or `None` if its release cannot probe them.
+    pub(super) reached: Option<usize>,
+    /// The master's disk space; all zero if it has not been reported.
+    pub(super) room: DiskRoom,
+}
+
+/// The master that should take over.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Successor {
+    pub(super) id: u64,
+    pub(super) reason: Reason,
+}
+
+/// The elected master's reason for a handover.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Reason {
+    UnreachableNodes,
+    LowSpace,
+}
+
+/// Returns a successor if the elected master `own` is cut off from nodes, or if its disk is nearly full and a majority
+/// of the `voters` has space. A successor is neither cut off nor full.
+pub(super) fn decide_successor(own: &Candidate, others: &[Candidate], voters: usize) -> Option<Successor> {
+    let best = others.iter().chain([own]).filter(|it| !it.is_full()).filter_map(|it| it.reached).max().unwrap_or(0);
+    let eligible = others.iter().filter(|it| !it.is_full() && !it.is_cut_off(best));
+    if own.is_cut_off(best) {
+        let proven = eligible.filter(|it| it.reached.is_some());
+        let chosen = proven.max_by_key(|it| (it.has_space(), it.reached, it.room.free_bytes))?;
+        return Some(Successor { id: chosen.id, reason: Reason::UnreachableNodes });
+    }
+    let majority_has_space = others.iter().filter(|it| it.has_space()).count() * 2 > voters;
+    if own.room.free_bytes >= own.room.warning_bytes || !majority_has_space {
+        return None;
+    }
+    let chosen = eligible.filter(|it| it.has_space()).max_by_key(|it| it.room.free_bytes)?;
+    Some(Successor { id: chosen.id, reason: Reason::LowSpace })
+}
+
+impl Candidate {
+    fn is_cut_off(&self, best: usize) -> bool {
+        self.reached.is_some_and(|reached| reached < best && (best - reached) * CUT_OFF_DIVISOR >= best)
+    }
+
+    /// Returns true if the master would refuse new metadata.
+    fn is_full(&self) -> bool {
+        self.room.free_bytes < self.room.floor_bytes
+    }
+
+    /// Returns true if free space is well above the warning threshold. The margin prevents handovers between disks that
+    /// fill at the same rate.
+    fn has_space(&self) -> bool {
+        self.room.free_bytes > self.room.warning_bytes.saturating_add(self.room.floor_bytes)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use cairn_proto::wire::DiskRoom;
+    use proptest::collection::vec;
+    use proptest::prelude::proptest;
+
+    use super::{Candidate, decide_successor};
+
+    /// Returns the index of the successor of `elected`. Each master is given as its reached nodes and free space.
+    fn successor(elected: usize, masters: &[(Option<usize>, u64)]) -> Option<usize> {
+        let room = |free_bytes| DiskRoom { dir: String::new(), free_bytes, floor_bytes: 64, warning_bytes: 128 };
+        let mut others: Vec<_> =
+            (0..).zip(masters).map(|(id, &(reached, free))| Candidate { id, reached, room: room(free) }).collect();
+        let own = others.remove(elected);
+        decide_successor(&own, &others, masters.len().max(3)).map(|chosen| chosen.id.try_into().unwrap())
+    }
+
+    #[test]
+    fn handover_requires_a_master_that_reaches_clearly_more_nodes() {
+        for (reached, expected) in [([4, 12, 8], Some(1)), ([8, 8, 12], Some(2)), ([11, 12, 12], None), ([0; 3], None)]
+        {
+            assert_eq!(successor(0, &reached.map(|nodes| (Some(nodes), 500))), expected, "{reached:?}");
+        }
+        assert_eq!(successor(0, &[(Some(0), 500), (None, 500), (Some(12), 63)]), None);
+    }
+
+    #[test]
+    fn handover_requires_low_space_and_majority_with_space() {
+        for (free, expected) in [([128, 500, 500], None), ([127, 500, 501], Some(2)), ([127, 500, 191], None)] {
+            assert_eq!(successor(0, &free.map(|bytes| (None, bytes))), expected, "{free:?}");
+        }
+        assert_eq!(successor(0, &[(Some(6), 127), (Some(6), 500)]), None);
+        assert_eq!(successor(0, &[(Some(6), 127), (Some(6), 500), (Some(2), 900)]), Some(1));
+    }
+
+    proptest! {
+        #[test]
+        fn handovers_end(masters in vec((proptest::option::weighted(0.9, 0_usize..13), 0_u64..400), 3..6)) {
+            let elected = std::iter::successors(Some(0), |elected| successor(*elected, &masters));
+            assert!(elected.take(4).count() < 4);
+        }
+    }
+}
