@@ -61,7 +61,7 @@ test-all: setup quick-build ## run all tests at full size; needs 40 GiB of disk
 sim: setup-build ## run masters in simulated time under seeded faults: SEEDS=1000, or SEEDS=17..18 for one seed
 	CAIRN_SEEDS=$(or $(SEEDS),1000) $(CARGO) test $(QUICK) --test simulation -- --nocapture
 
-soak: setup-load ## run the soak test on a cluster with two mounts: MINUTES=6 SEED=1; CAIRN=FILE tests another binary
+soak: setup-load ## run the soak test on three simulated hosts: MINUTES=6 SEED=1; CAIRN=FILE tests another binary
 	$(CARGO) build $(QUICK) --bin cairn --bin cairn-soak
 	$(OTHER_PROGRAM) $(CARGO_TARGET_DIR)/quick/cairn-soak --minutes $(or $(MINUTES),6) --seed $(or $(SEED),1) $(SOAK)
 

@@ -81,11 +81,28 @@ impl Process {
 
     /// Like [`Self::kill`], but does nothing if the process no longer exists.
     pub fn kill_if_alive(self) {
-        match signal::kill(self.0, Signal::SIGKILL) {
-            Ok(()) => self.wait_for_exit(KILL_DEADLINE),
-            Err(Errno::ESRCH) => {}
-            Err(error) => panic!("cannot kill {}: {error}", self.0),
+        Self::kill_all(&[self]);
+    }
+
+    /// Sends SIGKILL to each process that still exists, and then waits for all to exit.
+    pub(crate) fn kill_all(processes: &[Self]) {
+        for process in processes {
+            match signal::kill(process.0, Signal::SIGKILL) {
+                Ok(()) | Err(Errno::ESRCH) => {}
+                Err(error) => panic!("cannot kill {}: {error}", process.0),
+            }
         }
+        for process in processes {
+            process.wait_for_exit(KILL_DEADLINE);
+        }
+    }
+
+    /// Returns the child processes of all threads.
+    pub fn children(self) -> Vec<Self> {
+        let threads = fs::read_dir(format!("/proc/{}/task", self.0)).into_iter().flatten().flatten();
+        let lists: String =
+            threads.filter_map(|thread| fs::read_to_string(thread.path().join("children")).ok()).collect();
+        lists.split_whitespace().map(|id| Self::new(id.parse().expect("the kernel lists process IDs"))).collect()
     }
 
     /// Waits for the process to exit.

@@ -5,7 +5,7 @@
 use std::process::ExitCode;
 use std::time::Duration;
 
-use cairn_tests::soak::{self, SoakOptions};
+use cairn_tests::soak::{self, ClusterKind, SoakOptions};
 use clap::Parser;
 
 /// Check a cluster and its mounts under injected faults. Exits with 1 if any check fails.
@@ -25,6 +25,10 @@ struct Arguments {
     #[arg(long, value_delimiter = ',', value_name = "KINDS")]
     faults: Option<Vec<String>>,
 
+    /// Cluster to test [default: the first that the user and the binary can run]
+    #[arg(long)]
+    cluster: Option<ClusterKind>,
+
     /// Corrupt some files on purpose, to verify that the checks detect it
     #[arg(long)]
     plant: bool,
@@ -40,12 +44,13 @@ fn minutes(text: &str) -> Result<Duration, String> {
 }
 
 fn main() -> ExitCode {
-    let Arguments { minutes, seed, faults, plant, worker } = Arguments::parse();
+    let Arguments { minutes, seed, faults, cluster, plant, worker } = Arguments::parse();
     if let Some(configuration) = worker {
         soak::run_worker(&configuration);
         return ExitCode::SUCCESS;
     }
-    let report = soak::run(&SoakOptions { duration: minutes, seed, faults, plant });
+    let options = SoakOptions { duration: minutes, seed, faults, plant };
+    let report = cluster.map_or_else(|| soak::run(&options), |cluster| soak::run_on(cluster, &options));
     println!("{report}");
     if report.passed() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }

@@ -2,6 +2,7 @@
 
 mod comparisons;
 mod exclusion;
+mod host_losses;
 mod logs;
 #[cfg(test)]
 mod tests;
@@ -26,6 +27,8 @@ pub(super) struct Verdict {
     pub(super) unchecked_reads: usize,
     /// Number of states that were compared with their records, by kind.
     pub(super) comparisons: BTreeMap<&'static str, usize>,
+    /// Number of files that had to be readable at each loss of a host.
+    pub(super) files_per_host_loss: Vec<usize>,
     /// Number of permitted call failures, keyed by the fault or limit that permits them.
     pub(super) permitted_failures: BTreeMap<&'static str, usize>,
 }
@@ -55,6 +58,10 @@ pub(super) fn check_history(events: &[Event]) -> Verdict {
             Event::Lock(lock) => locks.push(lock),
             Event::Race(race) => verdict.findings.extend(exclusion::check_race(race)),
             Event::Comparison(comparison) => comparisons::check(comparison, &timeline, &mut verdict),
+            Event::HostLoss(loss) => host_losses::check(loss, &mut verdict),
+            Event::Failure(failure) if host_losses::permits(failure, events) => {
+                *verdict.permitted_failures.entry(host_losses::EXEMPTION).or_default() += 1;
+            }
             Event::Failure(failure) if exclusion::is_permitted_stale_lock_read(failure, events) => {
                 *verdict.permitted_failures.entry("lock-beside-pinned-reader").or_default() += 1;
             }

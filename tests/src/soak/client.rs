@@ -41,6 +41,7 @@ pub(super) struct Environment {
     /// The directory that holds the mount points and the history files.
     pub(super) directory: PathBuf,
     pub(super) masters: String,
+    pub(super) access_key: Option<PathBuf>,
     /// The file with the gateway's address and credentials, or `None` if the run has no gateway.
     pub(super) s3_env: Option<PathBuf>,
     pub(super) clock: Clock,
@@ -197,9 +198,15 @@ impl Client {
 
     /// Runs `cairn` without recording anything.
     pub(super) fn run(&self, arguments: &[&str]) -> CommandOutput {
-        let mut command = Command::new(cairn_binary());
-        CommandOutput::run(command.args(arguments).env("CAIRN_MASTERS", &self.environment.masters), COMMAND_TIMEOUT)
+        run_cairn(&self.environment.masters, self.environment.access_key.as_deref(), arguments)
     }
+}
+
+/// Runs `cairn` against the cluster of `masters`.
+pub(super) fn run_cairn(masters: &str, access_key: Option<&Path>, arguments: &[&str]) -> CommandOutput {
+    let mut command = Command::new(cairn_binary());
+    command.env("CAIRN_MASTERS", masters).envs(access_key.map(|file| ("CAIRN_ACCESS_KEY_FILE", file)));
+    CommandOutput::run(command.args(arguments), COMMAND_TIMEOUT)
 }
 
 /// Opens the root directory of a mount. During a restart the mount point is a plain directory, so all calls go through

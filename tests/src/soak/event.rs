@@ -90,6 +90,7 @@ pub(super) enum Event {
     Comparison(Comparison),
     TreeChange(TreeChange),
     TreeObservation(TreeObservation),
+    HostLoss(HostLoss),
     Failure(Failure),
     Fault(Fault),
 }
@@ -366,12 +367,32 @@ impl Failure {
     }
 }
 
+/// The result of reading every file after a `healthy` cluster lost one host.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct HostLoss {
+    pub(super) span: Span,
+    pub(super) files: usize,
+    pub(super) unreadable: Vec<UnreadableFile>,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct UnreadableFile {
+    pub(super) key: String,
+    pub(super) error: String,
+    /// Whether the version may have been committed between the status and the loss.
+    pub(super) raced_with_loss: bool,
+    /// Whether `cairn status` then named the key as lost. Checked only for a version that raced.
+    pub(super) reported_lost: bool,
+}
+
 /// An injected fault. Its span lasts from just before the injection until the cluster has recovered.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct Fault {
     pub(super) kind: FaultKind,
     /// The names of the affected daemons.
     pub(super) target: String,
+    /// Whether the cluster has enough nodes to replace two of a segment's.
+    pub(super) has_spare_nodes: bool,
     pub(super) span: Span,
 }
 

@@ -27,13 +27,21 @@ pub(super) enum FaultKind {
     RestartMount,
     KillGateway,
     RestartGateway,
+    RebootHost,
+    PowerCutHost,
+    LoseHost,
+    OneWayPartition,
+    PartialPartition,
+    FailDisk,
+    HangDisk,
+    SlowNode,
     /// The machine's scheduler or disk made no progress for seconds. This fault is only observed, never injected.
     MachineStall,
 }
 
-/// The possible durations of each injected fault kind, in seconds. In a dev cluster, a session expires after 10 s and
+/// The possible durations of each injected fault kind, in seconds. A session expires after 10 s and
 /// repair begins after 15 s. The longest client timeout is 30 s.
-const DURATIONS: [(FaultKind, &[u64]); 18] = [
+const DURATIONS: [(FaultKind, &[u64]); 26] = [
     (FaultKind::KillNode, &[1, 8, 25]),
     (FaultKind::StopNode, &[2, 8, 25]),
     (FaultKind::KillTwoNodes, &[6]),
@@ -52,7 +60,20 @@ const DURATIONS: [(FaultKind, &[u64]); 18] = [
     (FaultKind::RestartMount, &[0]),
     (FaultKind::KillGateway, &[1, 6]),
     (FaultKind::RestartGateway, &[0]),
+    (FaultKind::RebootHost, &[5, 20]),
+    (FaultKind::PowerCutHost, &[5, 25]),
+    (FaultKind::LoseHost, &[3]),
+    (FaultKind::OneWayPartition, &[8, 25]),
+    (FaultKind::PartialPartition, &[8, 25]),
+    (FaultKind::FailDisk, &[8, 25]),
+    (FaultKind::HangDisk, &[8, 40]),
+    (FaultKind::SlowNode, &[30]),
 ];
+/// Number of groups into which the kinds are divided. Consecutive seeds begin with different groups, so that runs that
+/// are shorter than a round together cover all kinds.
+const GROUPS: u64 = 5;
+/// The probability that `lose-host` follows a fault for which it is optional.
+const HOST_LOSS_PROBABILITY: f64 = 0.25;
 
 impl FaultKind {
     pub(super) fn injected() -> impl Iterator<Item = Self> {
@@ -61,6 +82,22 @@ impl FaultKind {
 
     pub(super) fn affects_gateway(self) -> bool {
         matches!(self, Self::KillGateway | Self::RestartGateway)
+    }
+
+    pub(super) fn affects_mount(self) -> bool {
+        matches!(self, Self::KillMount | Self::StopMount | Self::RestartMount)
+    }
+
+    /// Returns true for the faults of a whole host or of its links.
+    pub(super) fn affects_host(self) -> bool {
+        matches!(
+            self,
+            Self::RebootHost | Self::PowerCutHost | Self::LoseHost | Self::OneWayPartition | Self::PartialPartition
+        )
+    }
+
+    pub(super) fn needs_reference_cluster(self) -> bool {
+        self.affects_host() || matches!(self, Self::FailDisk | Self::HangDisk | Self::SlowNode | Self::SlowLinks)
     }
 
     pub(super) fn name(self) -> &'static str {
@@ -83,6 +120,14 @@ impl FaultKind {
             Self::RestartMount => "restart-mount",
             Self::KillGateway => "kill-gateway",
             Self::RestartGateway => "restart-gateway",
+            Self::RebootHost => "reboot-host",
+            Self::PowerCutHost => "power-cut-host",
+            Self::LoseHost => "lose-host",
+            Self::OneWayPartition => "one-way-partition",
+            Self::PartialPartition => "partial-partition",
+            Self::FailDisk => "fail-disk",
+            Self::HangDisk => "hang-disk",
+            Self::SlowNode => "slow-node",
             Self::MachineStall => "machine-stall",
         }
     }
@@ -97,6 +142,21 @@ pub(super) struct PlannedFault {
     pub(super) duration: Duration,
     /// Seed for choosing the affected daemons.
     pub(super) seed: u64,
+    /// Whether a host is taken away as soon as the cluster is `healthy` again.
+    then_lose_host: bool,
+}
+
+impl PlannedFault {
+    /// Returns the loss of a host that immediately follows this fault.
+    pub(super) fn follow_up(self) -> Option<Self> {
+        self.then_lose_host.then_some(Self {
+            kind: FaultKind::LoseHost,
+            pause: Duration::ZERO,
+            duration: Duration::ZERO,
+            seed: !self.seed,
+            then_lose_host: false,
+        })
+    }
 }
 
 /// Returns an endless sequence of faults, or none if `kinds` is empty. Each kind occurs once before any occurs again.
@@ -104,15 +164,19 @@ pub(super) fn plan(seed: u64, kinds: &[FaultKind]) -> impl Iterator<Item = Plann
     let mut random = StdRng::seed_from_u64(seed);
     let rounds = std::iter::from_fn(move || {
         let mut round = Vec::new();
-        for (kind, durations) in DURATIONS.iter().filter(|(kind, _)| kinds.contains(kind)) {
+        for ((kind, durations), index) in DURATIONS.iter().filter(|(kind, _)| kinds.contains(kind)).zip(0..) {
             let duration = Duration::from_secs(*durations.choose(&mut random).expect("each kind has a duration"));
             let pause = Duration::from_secs(random.random_range(2..=6));
-            round.push(PlannedFault { kind: *kind, pause, duration, seed: random.random() });
+            let then_lose_host = kinds.contains(&FaultKind::LoseHost)
+                && (kind.needs_reference_cluster() || random.random_bool(HOST_LOSS_PROBABILITY));
+            let fault = PlannedFault { kind: *kind, pause, duration, seed: random.random(), then_lose_host };
+            round.push((seed.wrapping_add(index) % GROUPS, fault));
         }
         round.shuffle(&mut random);
+        round.sort_by_key(|(group, _)| *group);
         (!round.is_empty()).then_some(round)
     });
-    rounds.flatten()
+    rounds.flatten().map(|(_, fault)| fault)
 }
 
 #[cfg(test)]
@@ -127,5 +191,19 @@ mod tests {
         assert_ne!(round(3), round(4));
         assert!(kinds.iter().all(|kind| round(3).iter().any(|fault| fault.kind == *kind)));
         assert_eq!(plan(3, &[]).next(), None);
+    }
+
+    #[test]
+    fn five_consecutive_seeds_cover_every_kind_in_their_first_six_faults() {
+        let kinds: Vec<_> = FaultKind::injected().collect();
+        let first: Vec<_> = (7..12).flat_map(|seed| plan(seed, &kinds).take(6)).map(|fault| fault.kind).collect();
+        assert!(kinds.iter().all(|kind| first.contains(kind)));
+    }
+
+    #[test]
+    fn host_loss_follows_a_reboot_only_if_selected() {
+        let kinds = [FaultKind::RebootHost, FaultKind::LoseHost];
+        assert!(plan(1, &kinds).take(10).all(|fault| fault.follow_up().is_some()));
+        assert!(plan(1, &kinds[..1]).take(10).all(|fault| fault.follow_up().is_none()));
     }
 }

@@ -1,5 +1,7 @@
 //! Fault injection for the soak test. Faults run one at a time, and a failure to recover causes a panic.
 
+mod hosts;
+
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::FileExt;
@@ -12,14 +14,21 @@ use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};
 use serde::Deserialize;
 
+use super::client::Client;
+use super::cluster::GATEWAY;
 use super::event::Place;
 use super::fault_plan::{FaultKind, PlannedFault};
-use super::testbed::{GATEWAY, RECOVERY_TIMEOUT, Testbed, await_recovery};
+use super::host_loss::check_health;
+use super::testbed::{RECOVERY_TIMEOUT, Testbed, await_recovery};
 use super::worker::ROW_BYTES;
 use crate::status::{ClusterStatus, ListedNode};
 use crate::wait;
+use hosts::HostFault;
 
 const FLIPS_PER_TABLE: usize = 3;
+const SLOW_LINK_BYTES_PER_SECOND: u64 = 500_000;
+/// Low enough that the light load of the workers saturates the link.
+const SLOW_NODE_BYTES_PER_SECOND: u64 = 250_000;
 
 /// A planned fault with the daemons that it affects.
 pub(super) struct Injection {
@@ -28,6 +37,7 @@ pub(super) struct Injection {
     nodes: Vec<String>,
     masters: Vec<String>,
     mount: Option<Place>,
+    host: Option<HostFault>,
     random: StdRng,
 }
 
@@ -42,6 +52,9 @@ impl Injection {
             | FaultKind::StopNode
             | FaultKind::WipeNode
             | FaultKind::DrainNode
+            | FaultKind::FailDisk
+            | FaultKind::HangDisk
+            | FaultKind::SlowNode
             | FaultKind::FlipBytes => (1, 0),
             FaultKind::KillTwoNodes => (2, 0),
             FaultKind::RestartNodes => (nodes.len(), 0),
@@ -55,25 +68,33 @@ impl Injection {
             | FaultKind::RestartMount
             | FaultKind::KillGateway
             | FaultKind::RestartGateway
+            | FaultKind::RebootHost
+            | FaultKind::PowerCutHost
+            | FaultKind::LoseHost
+            | FaultKind::OneWayPartition
+            | FaultKind::PartialPartition
             | FaultKind::MachineStall => (0, 0),
         };
         nodes.shuffle(&mut random);
         masters.shuffle(&mut random);
         if master_count > 0 && random.random_bool(0.7) {
-            let elected = testbed.cluster.elected();
+            let elected = testbed.elected();
             masters.sort_by_key(|name| *name != elected);
         }
         nodes.truncate(node_count);
         masters.truncate(master_count);
-        let mount = (node_count + master_count == 0 && !kind.affects_gateway())
-            .then(|| Place::MOUNTS[random.random_range(0..2)]);
+        let mount = kind.affects_mount().then(|| Place::MOUNTS[random.random_range(0..2)]);
         if kind == FaultKind::KillTwoNodes {
             await_full_redundancy(testbed);
         }
-        Self { kind, duration, nodes, masters, mount, random }
+        let host = kind.affects_host().then(|| HostFault::prepare(testbed, kind, &mut random));
+        Self { kind, duration, nodes, masters, mount, host, random }
     }
 
     pub(super) fn target(&self) -> String {
+        if let Some(host) = &self.host {
+            return host.target();
+        }
         self.mount.map_or_else(|| self.daemons().join(","), |mount| mount.name().to_owned())
     }
 
@@ -81,7 +102,15 @@ impl Injection {
         if self.kind.affects_gateway() { vec![GATEWAY.to_owned()] } else { [&self.nodes[..], &self.masters].concat() }
     }
 
-    pub(super) fn run(mut self, testbed: &mut Testbed) {
+    pub(super) fn run(mut self, testbed: &mut Testbed, client: &Client) {
+        match &self.host {
+            Some(host) => host.run(testbed, client, self.kind, self.duration),
+            None => self.disturb_daemons(testbed),
+        }
+        testbed.await_ready();
+    }
+
+    fn disturb_daemons(&mut self, testbed: &mut Testbed) {
         let daemons = self.daemons();
         match (self.kind, self.mount) {
             (_, Some(mount)) => self.disturb_mount(testbed, mount),
@@ -93,15 +122,12 @@ impl Injection {
             (FaultKind::WipeNode, _) => wipe(testbed, &daemons[0]),
             (FaultKind::DrainNode, _) => drain(testbed, &daemons[0], self.duration),
             (FaultKind::FlipBytes, _) => flip_bytes(testbed, &daemons[0], &mut self.random),
-            (FaultKind::SlowLinks, _) => {
-                let addresses: Vec<String> = daemons.iter().map(|name| testbed.cluster.address(name)).collect();
-                let links = testbed.links.expect("slow-links is planned only if traffic shaping is available");
-                links.limit(&addresses, || wait::pause(self.duration));
-            }
+            (FaultKind::SlowLinks, _) => testbed.reference().slow(&daemons, SLOW_LINK_BYTES_PER_SECOND, self.duration),
+            (FaultKind::SlowNode, _) => testbed.reference().slow(&daemons, SLOW_NODE_BYTES_PER_SECOND, self.duration),
+            (FaultKind::FailDisk, _) => testbed.reference().fail_disk(&daemons[0], self.duration),
+            (FaultKind::HangDisk, _) => testbed.reference().hang_disk(&daemons[0], self.duration),
             _ => kill(testbed, &daemons, self.duration),
         }
-        testbed.command(&["ready", "--wait"]);
-        testbed.cluster.wait_nodes(RECOVERY_TIMEOUT, "active", &testbed.cluster.node_names());
     }
 
     fn disturb_mount(&self, testbed: &mut Testbed, mount: Place) {
@@ -124,7 +150,7 @@ impl Injection {
 
 fn kill(testbed: &Testbed, daemons: &[String], duration: Duration) {
     for name in daemons {
-        testbed.cluster.kill(name);
+        testbed.end_daemon(name, Signal::SIGKILL);
     }
     wait::pause(duration);
     // Start in reverse order: masters are last in the list, and nodes need them to become ready.
@@ -135,20 +161,18 @@ fn kill(testbed: &Testbed, daemons: &[String], duration: Duration) {
 
 fn stop(testbed: &Testbed, daemons: &[String], duration: Duration) {
     for name in daemons {
-        testbed.cluster.freeze(name);
+        testbed.process(name).signal(Signal::SIGSTOP);
     }
     wait::pause(duration);
     for name in daemons {
-        testbed.cluster.thaw(name);
+        testbed.process(name).signal(Signal::SIGCONT);
     }
 }
 
 /// Restarts the daemons one at a time, following the upgrade procedure in `master/OPERATING.md`.
 fn restart_in_turn(testbed: &Testbed, daemons: &[String]) {
     for name in daemons {
-        let process = testbed.cluster.process(name);
-        process.signal(Signal::SIGTERM);
-        process.wait_for_exit(RECOVERY_TIMEOUT);
+        testbed.end_daemon(name, Signal::SIGTERM);
         testbed.start_daemon(name);
         testbed.command(&["ready", "--wait"]);
     }
@@ -160,15 +184,19 @@ fn node_id(testbed: &Testbed, name: &str) -> String {
 
 fn wipe(testbed: &Testbed, name: &str) {
     let old_id = node_id(testbed, name);
-    testbed.cluster.kill(name);
-    fs::remove_dir_all(testbed.cluster.data(name)).expect("cannot remove the node's directory");
+    testbed.end_daemon(name, Signal::SIGKILL);
+    testbed.cluster.wipe(name);
     testbed.start_daemon(name);
     // The removal is refused until the node's chunks are rebuilt.
     await_recovery(|| {
-        let removal = testbed.cluster.run(&["node", "remove", &old_id, "--yes"]);
+        let removal = testbed.run(&["node", "remove", &old_id, "--yes"]);
         let is_listed = || testbed.query::<Vec<ListedNode>>(&["node", "list"]).iter().any(|node| node.id == old_id);
         if removal.succeeded() || !is_listed() { Ok(()) } else { Err(removal.to_string()) }
     });
+    if testbed.cluster.reference().is_some() {
+        // A master that shared the disk must have rejoined before the next fault.
+        await_recovery(|| check_health(testbed));
+    }
     await_full_redundancy(testbed);
 }
 
@@ -209,23 +237,23 @@ fn flip_bytes(testbed: &Testbed, name: &str, random: &mut StdRng) {
     }
     let mut passes_before = None;
     await_recovery(|| {
-        if testbed.exited_daemons().iter().any(|ended| ended == name) {
+        if cluster.process(name).is_none() {
             passes_before = None;
-            if !cluster.dev_start(name).succeeded() && testbed.exited_daemons().iter().any(|ended| ended == name) {
+            if cluster.start(name).is_err() && cluster.process(name).is_none() {
                 replace_database(testbed, name, &database);
             }
         }
         let status: ScrubStatus = testbed.query(&["scrub", "status"]);
         let node = status.nodes.iter().find(|node| node.id == id).ok_or("the node has no scrub status")?;
         if !node.damaged_records.is_empty() {
-            cluster.kill(name);
+            testbed.end_daemon(name, Signal::SIGKILL);
             replace_database(testbed, name, &database);
             passes_before = None;
         } else if let Some(before) = passes_before {
             if node.state == "waiting" && node.full_passes > before && node.unrepaired_chunks == 0 {
                 return Ok(());
             }
-        } else if cluster.run(&["scrub", "start", &id]).succeeded() {
+        } else if testbed.run(&["scrub", "start", &id]).succeeded() {
             passes_before = Some(node.full_passes);
         }
         Err(format!("the scrub has not finished: {node:?}"))
@@ -250,6 +278,7 @@ fn flip_in_table(path: &Path, random: &mut StdRng) -> io::Result<()> {
 
 /// Deletes a node's database and restarts the node, as its error message advises when its own records are damaged.
 fn replace_database(testbed: &Testbed, name: &str, database: &Path) {
+    testbed.cluster.suspend_restarts(name);
     fs::remove_dir_all(database).expect("cannot remove the node's database");
     testbed.start_daemon(name);
 }

@@ -10,13 +10,14 @@ use super::client::{Client, Recorded};
 use super::event::{Access, Place};
 use super::finding::{Finding, FindingKind};
 use super::gateway::MAX_PAGE_KEYS;
+use super::host_loss::check_health;
 use super::reader;
 use super::testbed::{RECOVERY_TIMEOUT, Testbed, poll};
 use super::tree::split;
 use super::tree_client::TreeClient;
 use crate::disk_usage::allocated_bytes;
 use crate::status::ListedNode;
-use crate::{CommandOutput, wait};
+use crate::wait;
 
 /// Maximum disk usage of a node without chunks.
 const EMPTY_NODE_BYTES: u64 = 16 << 20;
@@ -59,6 +60,9 @@ pub(super) fn run(testbed: &Testbed, client: &Client) -> Vec<Finding> {
         let _: Recorded = read_everything(client);
         roots.join().expect("the observation of the trees panicked")
     });
+    if testbed.cluster.reference().is_some() {
+        check(FindingKind::NoRecovery, "a healthy cluster", &|| poll(RECOVERY_TIMEOUT, || check_health(testbed)));
+    }
     check(FindingKind::FsckProblem, "no problem and no pending repair in `fsck --deep`", &|| {
         poll(RECOVERY_TIMEOUT, || check_fsck(testbed, &[]))?;
         check_fsck(testbed, &["--deep"]).map(drop)
@@ -143,8 +147,7 @@ fn drop_history(testbed: &Testbed) {
 }
 
 fn check_fsck(testbed: &Testbed, options: &[&str]) -> Result<Fsck, String> {
-    let finished =
-        CommandOutput::run(&mut testbed.cluster.cairn(&[&["fsck", "--json"], options].concat()), RECOVERY_TIMEOUT);
+    let finished = testbed.run(&[&["fsck", "--json"], options].concat());
     let mut report: Fsck = serde_json::from_slice(&finished.stdout).map_err(|_| finished.to_string())?;
     if finished.succeeded() && report.pending_repairs == 0 {
         return Ok(report);

@@ -15,6 +15,8 @@ pub(super) enum FindingKind {
     SwitchedVersion,
     /// An acknowledged file or record is missing.
     LostWrite,
+    /// A file was unreadable after a `healthy` cluster lost one host.
+    LostWithOneHost,
     FailedWriteVisible,
     DuplicateRecord,
     MisplacedRecord,

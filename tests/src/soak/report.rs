@@ -67,7 +67,8 @@ fn counts<Name: fmt::Display>(counts: &BTreeMap<Name, usize>) -> String {
 
 impl fmt::Display for Report {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Verdict { findings, checked_reads, unchecked_reads, comparisons, permitted_failures } = &self.verdict;
+        let Verdict { findings, checked_reads, unchecked_reads, comparisons, files_per_host_loss, permitted_failures } =
+            &self.verdict;
         writeln!(out, "{}", self.title)?;
         let (mut faults, mut kinds) = (BTreeMap::new(), BTreeMap::new());
         for fault in &self.faults {
@@ -87,6 +88,7 @@ impl fmt::Display for Report {
             "reads: {checked_reads} checked, {unchecked_reads} exempt because the handle follows a changing file"
         )?;
         writeln!(out, "states compared: {}", counts(comparisons))?;
+        writeln!(out, "files at each loss of a host: {files_per_host_loss:?}")?;
         writeln!(out, "call failures permitted by a fault: {}", counts(permitted_failures))?;
         write!(out, "findings: {}", counts(&kinds))?;
         if !self.passed() {

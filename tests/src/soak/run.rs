@@ -3,26 +3,30 @@
 use std::panic::{self, AssertUnwindSafe};
 use std::path::{Path, PathBuf};
 use std::process::{self, Child, Command, Stdio};
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 use std::{fs, thread};
 
+use nix::unistd::Uid;
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::client::{Client, Environment, Recorded};
 use super::clock::{Clock, Span, Time};
+use super::cluster::{CLIENT_HOST, Cluster, ClusterKind, Dev, Reference};
 use super::event::{Event, Fault};
-use super::fault_plan::{FaultKind, plan};
+use super::fault_plan::{FaultKind, PlannedFault, plan};
 use super::faults::Injection;
 use super::finding::{Finding, FindingKind};
 use super::report::Report;
-use super::slow_links::SlowLinks;
 use super::testbed::{self, RECOVERY_TIMEOUT, Testbed};
 use super::worker::{S3_WORKERS, WORKERS};
 use super::worker_process::WorkerConfiguration;
 use super::{final_checks, history, operations, planted_bugs, stalls};
 use crate::binary::{cairn_binary, profile_directory};
-use crate::{COMMAND_DEADLINE, CommandOutput, StopOnDrop, wait};
+use crate::hosts::Hosts;
+use crate::watchdog::MAX_LIFETIME;
+use crate::{COMMAND_DEADLINE, CommandOutput, StopOnDrop, fuse, wait};
 
 /// Fault-free time at the end of the load, so that recovery from the last fault also happens under load.
 const FAULT_FREE_TAIL: Duration = Duration::from_secs(10);
@@ -41,20 +45,39 @@ pub struct SoakOptions {
     pub plant: bool,
 }
 
+/// Calls [`run_on`] with the first kind of cluster that the user and the binary can run.
+pub fn run(options: &SoakOptions) -> Report {
+    let has_command =
+        |name| CommandOutput::run(Command::new(cairn_binary()).args([name, "--help"]), COMMAND_DEADLINE).succeeded();
+    let cluster = if !Uid::effective().is_root() || !has_command("security") {
+        ClusterKind::Dev
+    } else if has_command("server") {
+        ClusterKind::Server
+    } else {
+        ClusterKind::Separate
+    };
+    run_on(cluster, options)
+}
+
 /// Runs the soak test. The running program must call `run_worker` when it is started with `--worker`.
 ///
 /// # Panics
 /// If a fault name is unknown, or the cluster cannot be started.
-pub fn run(options: &SoakOptions) -> Report {
+pub fn run_on(cluster: ClusterKind, options: &SoakOptions) -> Report {
+    assert!(cluster == ClusterKind::Dev || Uid::effective().is_root(), "this cluster needs root; use `--cluster dev`");
     let kinds = fault_kinds(options.faults.as_deref());
     let parent = profile_directory().join("soak");
     fs::create_dir_all(&parent).expect("cannot write to the target directory");
     let directory = tempfile::Builder::new().prefix(&format!("seed-{}-", options.seed)).tempdir_in(parent);
     let directory = directory.expect("cannot create the run directory").keep();
-    clean_up_on_signal(directory.clone());
-    let mut report = None;
-    SlowLinks::with(|links| report = Some(run_in(&directory, options, kinds, links)));
-    let report = report.expect("the run has finished");
+    clean_up_on_interruption(directory.clone(), options.duration + MAX_LIFETIME);
+    let run = |started: Box<dyn Cluster>| run_in(&directory, options, kinds, cluster, started);
+    let report = if cluster == ClusterKind::Dev {
+        run(Box::new(Dev::new(&directory, options.duration)))
+    } else {
+        let hosts = Arc::new(Hosts::new(CLIENT_HOST));
+        hosts.enter(CLIENT_HOST, || run(Box::new(Reference::new(&directory, Arc::clone(&hosts), cluster))))
+    };
     if report.passed() {
         fs::remove_dir_all(&directory).expect("cannot remove the run directory");
     } else {
@@ -73,8 +96,9 @@ fn fault_kinds(names: Option<&[String]>) -> Vec<FaultKind> {
     names.iter().filter(|name| *name != "none").map(find).collect()
 }
 
-/// Installs a SIGINT and SIGTERM handler that stops the cluster, whose daemons would otherwise outlive the run.
-fn clean_up_on_signal(directory: PathBuf) {
+/// Stops the cluster and exits after SIGINT or SIGTERM, or if the run hangs for longer than `max_lifetime`. The daemons
+/// would otherwise outlive the run.
+fn clean_up_on_interruption(directory: PathBuf, max_lifetime: Duration) {
     thread::spawn(move || {
         let runtime =
             tokio::runtime::Builder::new_current_thread().enable_all().build().expect("cannot create a Tokio runtime");
@@ -84,6 +108,7 @@ fn clean_up_on_signal(directory: PathBuf) {
             tokio::select! {
                 _ = interrupt.recv() => {}
                 _ = terminate.recv() => {}
+                () = tokio::time::sleep(max_lifetime) => fuse::notice("the run hangs; killing its cluster"),
             }
         });
         testbed::kill_interrupted_run(&directory);
@@ -91,21 +116,32 @@ fn clean_up_on_signal(directory: PathBuf) {
     });
 }
 
-fn run_in(directory: &Path, options: &SoakOptions, mut kinds: Vec<FaultKind>, links: Option<SlowLinks>) -> Report {
-    kinds.retain(|kind| *kind != FaultKind::SlowLinks || links.is_some());
-    let mut testbed = Testbed::start(directory, options.duration, links);
-    let s3_env = testbed.s3_env.clone();
+fn run_in(
+    directory: &Path,
+    options: &SoakOptions,
+    mut kinds: Vec<FaultKind>,
+    cluster_kind: ClusterKind,
+    cluster: Box<dyn Cluster>,
+) -> Report {
+    let (masters, access_key, s3_env) = (cluster.masters(), cluster.access_key(), cluster.s3_env());
+    let mut testbed = Testbed::start(directory, cluster);
     kinds.retain(|kind| !kind.affects_gateway() || s3_env.is_some());
     let worker_count = if s3_env.is_some() { WORKERS + S3_WORKERS } else { WORKERS };
     // Record the start time, because the daemons' logs use wall clock time.
     let date = CommandOutput::run(Command::new("date").args(["-u", "+%FT%T.%3NZ"]), COMMAND_DEADLINE).text();
-    let mut title =
-        format!("seed {}, binary {}, started at {} (time 0)", options.seed, cairn_binary().display(), date.trim());
+    let (seed, binary, date) = (options.seed, cairn_binary(), date.trim());
+    let mut title = format!("seed {seed}, binary {}, started at {date} (time 0)\n{cluster_kind}", binary.display());
+    let is_impossible = |kind: &mut FaultKind| cluster_kind == ClusterKind::Dev && kind.needs_reference_cluster();
+    let omitted: Vec<&str> = kinds.extract_if(.., is_impossible).map(FaultKind::name).collect();
+    if !omitted.is_empty() {
+        title.push_str("\nomitted faults, which need root and the reference cluster: ");
+        title.push_str(&omitted.join(", "));
+    }
     if s3_env.is_none() {
         title.push_str("\nno S3 workers and no gateway faults: this binary has no S3 gateway");
     }
-    let masters = testbed.cluster.masters().to_owned();
-    let environment = Environment { directory: directory.to_owned(), masters, s3_env, clock: Clock::start() };
+    let environment =
+        Environment { directory: directory.to_owned(), masters, access_key, s3_env, clock: Clock::start() };
     let client = Client::new(environment.clone(), 0);
     let (mut findings, stop) = (Vec::new(), AtomicBool::new(false));
     thread::scope(|scope| {
@@ -171,16 +207,24 @@ fn inject_faults(
             }
             continue;
         }
-        wait::pause(fault.pause);
-        check_daemons(testbed, clock)?;
-        let injection = catch_panic(client, fault.kind.name(), || Injection::prepare(testbed, fault))?;
-        let (target, start) = (injection.target(), clock.now());
-        let recovery = catch_panic(client, fault.kind.name(), || injection.run(testbed));
-        client.record(&Event::Fault(Fault { kind: fault.kind, target, span: clock.since(start) }));
-        recovery?;
+        inject(testbed, client, fault)?;
+        if let Some(loss) = fault.follow_up() {
+            inject(testbed, client, loss)?;
+        }
     }
     wait::pause(clock.now().until(end));
     check_daemons(testbed, clock)
+}
+
+fn inject(testbed: &mut Testbed, client: &Client, fault: PlannedFault) -> Result<(), Finding> {
+    let (clock, kind, has_spare_nodes) = (client.clock(), fault.kind, testbed.cluster.reference().is_some());
+    wait::pause(fault.pause);
+    check_daemons(testbed, clock)?;
+    let injection = catch_panic(client, kind.name(), || Injection::prepare(testbed, fault))?;
+    let (target, start) = (injection.target(), clock.now());
+    let recovery = catch_panic(client, kind.name(), || injection.run(testbed, client));
+    client.record(&Event::Fault(Fault { kind, target, has_spare_nodes, span: clock.since(start) }));
+    recovery
 }
 
 fn check_daemons(testbed: &Testbed, clock: Clock) -> Result<(), Finding> {

@@ -23,7 +23,8 @@ pub(super) fn record_stalls(client: &Client, directory: &Path, stop: &AtomicBool
         file.write_all_at(b"probe", 0).and_then(|()| file.sync_data()).expect("cannot write the probe file");
         let span = client.clock().since(start);
         if span.duration() >= STALL_THRESHOLD {
-            client.record(&Event::Fault(Fault { kind: FaultKind::MachineStall, target: String::new(), span }));
+            let stall = Fault { kind: FaultKind::MachineStall, target: String::new(), has_spare_nodes: false, span };
+            client.record(&Event::Fault(stall));
         }
     }
 }

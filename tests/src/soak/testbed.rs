@@ -4,19 +4,16 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use nix::sys::signal::Signal;
 use serde::de::DeserializeOwned;
 
+use super::client::run_cairn;
+use super::cluster::{Cluster, GATEWAY, Reference};
 use super::event::{Place, View};
-use super::slow_links::SlowLinks;
 use super::tree::TREE_PREFIX;
-use crate::binary::has_gateway;
-use crate::watchdog::named_processes_of;
-use crate::{ClusterOptions, CommandOutput, DevCluster, Mount, Process, fuse, wait};
+use crate::status::ClusterStatus;
+use crate::{CommandOutput, Mount, Process, fuse, wait};
 
-/// Number of nodes: one more than layout 4+2 needs, so that a node can be drained or replaced.
-const NODES: usize = 7;
-/// The name of the gateway in `cairn dev`.
-pub(super) const GATEWAY: &str = "s3";
 /// Timeout for each recovery step. A step takes seconds on an idle machine.
 pub(super) const RECOVERY_TIMEOUT: Duration = Duration::from_mins(3);
 /// Pause between polls, each of which runs a command.
@@ -25,20 +22,14 @@ const POLL_PAUSE: Duration = Duration::from_millis(400);
 pub(super) struct Testbed {
     /// The mounts, indexed by [`Place`], one for each [`View`]. Declared first so that they are dropped before the cluster.
     mounts: [Vec<Mount>; 2],
-    pub(super) cluster: DevCluster,
-    pub(super) links: Option<SlowLinks>,
-    /// The file with the gateway's address and credentials, or `None` if the binary has no gateway.
-    pub(super) s3_env: Option<PathBuf>,
+    pub(super) cluster: Box<dyn Cluster>,
     directory: PathBuf,
 }
 
 impl Testbed {
-    pub(super) fn start(directory: &Path, duration: Duration, links: Option<SlowLinks>) -> Self {
-        let (options, has_gateway) = (ClusterOptions::default().nodes(NODES).extend_lifetime(duration), has_gateway());
-        let cluster = DevCluster::start_in(directory, if has_gateway { options.s3() } else { options });
-        let s3_env = has_gateway.then(|| cluster.dir().join("s3.env"));
-        let mut testbed =
-            Self { mounts: [Vec::new(), Vec::new()], cluster, links, s3_env, directory: directory.to_owned() };
+    pub(super) fn start(directory: &Path, cluster: Box<dyn Cluster>) -> Self {
+        let mut testbed = Self { mounts: [Vec::new(), Vec::new()], cluster, directory: directory.to_owned() };
+        testbed.await_ready();
         for mount in Place::MOUNTS {
             testbed.remount(mount);
         }
@@ -48,13 +39,17 @@ impl Testbed {
     /// Starts the processes of a mount, replacing the previous ones.
     pub(super) fn remount(&mut self, mount: Place) {
         self.mounts[mount as usize].clear();
+        let access_key = self.cluster.access_key();
         for view in View::ALL {
             let path = self.directory.join(view.mount_name(mount));
-            let options: &[&str] = match view {
-                View::Flat => &[],
-                View::Directories => &["-o", "directories", "--prefix", TREE_PREFIX],
+            let mut options = match view {
+                View::Flat => Vec::new(),
+                View::Directories => vec!["-o", "directories", "--prefix", TREE_PREFIX],
             };
-            let started = Mount::start(&path, self.cluster.masters(), options, &path.with_extension("log"));
+            if let Some(file) = &access_key {
+                options.extend(["--access-key", file.to_str().expect("the path is valid UTF-8")]);
+            }
+            let started = Mount::start(&path, &self.cluster.masters(), &options, &path.with_extension("log"));
             self.mounts[mount as usize].push(started);
         }
     }
@@ -65,10 +60,9 @@ impl Testbed {
 
     /// Returns the names of the daemons and mounts that are not running.
     pub(super) fn exited_daemons(&self) -> Vec<String> {
-        let running = named_processes_of(&self.cluster.dir());
         let mut names = [self.cluster.master_names(), self.cluster.node_names()].concat();
-        names.extend(self.s3_env.is_some().then(|| GATEWAY.to_owned()));
-        names.retain(|name| !running.iter().any(|(other, _)| other == name));
+        names.extend(self.cluster.s3_env().map(|_| GATEWAY.to_owned()));
+        names.retain(|name| self.cluster.process(name).is_none());
         for mount in Place::MOUNTS {
             let processes = View::ALL.into_iter().zip(self.mount_processes(mount));
             names.extend(processes.filter(|(_, process)| !process.is_alive()).map(|(view, _)| view.mount_name(mount)));
@@ -76,14 +70,56 @@ impl Testbed {
         names
     }
 
-    /// Starts a master, a node or the gateway. Retries, because `cairn dev start` times out after 30 s.
+    pub(super) fn reference(&self) -> &Reference {
+        self.cluster.reference().expect("this fault is planned only on the reference cluster")
+    }
+
+    pub(super) fn process(&self, name: &str) -> Process {
+        self.cluster.process(name).unwrap_or_else(|| panic!("{name} has exited"))
+    }
+
+    /// Sends `signal` to a daemon and waits for it to exit. It stays down until [`Self::start_daemon`].
+    pub(super) fn end_daemon(&self, name: &str, signal: Signal) {
+        let process = self.process(name);
+        self.cluster.suspend_restarts(name);
+        process.signal(signal);
+        process.wait_for_exit(RECOVERY_TIMEOUT);
+    }
+
+    /// Starts a master, a node or the gateway. Retries, because a start can time out on a busy machine.
     pub(super) fn start_daemon(&self, name: &str) {
-        retry(|| self.cluster.dev_start(name));
+        await_recovery(|| self.cluster.start(name));
+    }
+
+    /// Waits until every node is active, and the cluster accepts writes and has restored the open files.
+    pub(super) fn await_ready(&self) {
+        await_recovery(|| {
+            let (status, mut names) = (self.query::<ClusterStatus>(&["status"]), self.cluster.node_names());
+            names.retain(|name| !status.nodes.iter().any(|node| node.name == *name && node.state == "active"));
+            if names.is_empty() { Ok(()) } else { Err(format!("nodes that are not active: {names:?}")) }
+        });
+        self.command(&["ready", "--wait"]);
+    }
+
+    /// Waits until a master is elected and returns its name.
+    pub(super) fn elected(&self) -> String {
+        await_recovery(|| {
+            let status: ClusterStatus = self.query(&["status"]);
+            Ok(status.elected().ok_or("no master is elected")?.name.clone())
+        })
+    }
+
+    /// Runs a `cairn` command once.
+    pub(super) fn run(&self, arguments: &[&str]) -> CommandOutput {
+        run_cairn(&self.cluster.masters(), self.cluster.access_key().as_deref(), arguments)
     }
 
     /// Retries a `cairn` command until it succeeds.
     pub(super) fn command(&self, arguments: &[&str]) -> CommandOutput {
-        retry(|| self.cluster.run(arguments))
+        await_recovery(|| {
+            let finished = self.run(arguments);
+            if finished.succeeded() { Ok(finished) } else { Err(finished.to_string()) }
+        })
     }
 
     /// Retries a `cairn` command with `--json` until it succeeds, and parses its output.
@@ -94,8 +130,9 @@ impl Testbed {
     /// Copies the daemons' logs to the run directory. Returns the name and first panic line of each log that reports a
     /// panic.
     pub(super) fn save_logs(&self) -> Vec<(String, String)> {
-        for log in fs::read_dir(self.cluster.dir().join("log")).expect("cannot list the cluster's logs").flatten() {
-            fs::copy(log.path(), self.directory.join(log.file_name())).expect("cannot copy a log");
+        for log in self.cluster.logs() {
+            let name = log.file_name().expect("a log has a name");
+            fs::copy(&log, self.directory.join(name)).expect("cannot copy a log");
         }
         let files = fs::read_dir(&self.directory).expect("cannot list the run directory").flatten();
         let logs = files.filter(|file| file.path().extension().is_some_and(|extension| extension == "log"));
@@ -110,6 +147,7 @@ impl Testbed {
 
 /// Kills the daemons and detaches the mounts of an interrupted run.
 pub(super) fn kill_interrupted_run(directory: &Path) {
+    Reference::kill_interrupted(directory);
     for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
         if entry.file_name().to_string_lossy().starts_with("cluster-") {
             crate::watchdog::kill_cluster(&entry.path().join("dev"), &entry.path().join("mount"));
@@ -136,11 +174,4 @@ pub(super) fn poll<T>(limit: Duration, mut probe: impl FnMut() -> Result<T, Stri
 pub(super) fn await_recovery<T>(probe: impl FnMut() -> Result<T, String>) -> T {
     poll(RECOVERY_TIMEOUT, probe)
         .unwrap_or_else(|error| panic!("the cluster did not recover within {RECOVERY_TIMEOUT:?}: {error}"))
-}
-
-fn retry(mut run: impl FnMut() -> CommandOutput) -> CommandOutput {
-    await_recovery(|| {
-        let finished = run();
-        if finished.succeeded() { Ok(finished) } else { Err(finished.to_string()) }
-    })
 }

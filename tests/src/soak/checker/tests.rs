@@ -11,13 +11,14 @@ use crate::soak::event::ChangeKind::{Append, ContendedUnlink, Records, Replace, 
 use crate::soak::event::Outcome::{Done, Failed, Unknown};
 use crate::soak::event::Place::{CommandLine, MountA, MountB};
 use crate::soak::event::{
-    Access, Change, ChangeKind, Comparison, ComparisonKind, ErrorCode, Event, Failure, Fault, GroupState, ListedFile,
-    Listing, Lock, Observation, Outcome, Place, Race, Read,
+    Access, Change, ChangeKind, Comparison, ComparisonKind, ErrorCode, Event, Failure, Fault, GroupState, HostLoss,
+    ListedFile, Listing, Lock, Observation, Outcome, Place, Race, Read, UnreadableFile,
 };
 use crate::soak::fault_plan::FaultKind;
 use crate::soak::finding::FindingKind::{
-    self, DuplicateRecord, FailedOperation, FailedWriteVisible, Fragment, LockNotExclusive, LostWrite, MisplacedRecord,
-    MixedRead, RaceWithoutSingleWinner, StaleRead, SwitchedVersion, WrongListing, WrongPastState, WrongUndelete,
+    self, DuplicateRecord, FailedOperation, FailedWriteVisible, Fragment, LockNotExclusive, LostWithOneHost, LostWrite,
+    MisplacedRecord, MixedRead, RaceWithoutSingleWinner, StaleRead, SwitchedVersion, WrongListing, WrongPastState,
+    WrongUndelete,
 };
 
 const KEY: &str = "key";
@@ -41,7 +42,7 @@ fn read(place: Place, times: (u64, u64), ids: &[usize]) -> Event {
 }
 
 fn fault(kind: FaultKind, target: &str, times: (u64, u64)) -> Event {
-    Event::Fault(Fault { kind, target: target.to_owned(), span: span(times) })
+    Event::Fault(Fault { kind, target: target.to_owned(), has_spare_nodes: false, span: span(times) })
 }
 
 fn failure(opened: u64, times: (u64, u64), access: Access, errno: i32) -> Event {
@@ -189,6 +190,9 @@ fn calls_may_fail_only_during_untolerated_faults() {
     let cases = [
         (FaultKind::KillNode, "node-1", during(libc::EIO), false),
         (FaultKind::KillMaster, "master-1", during(libc::ETIMEDOUT), false),
+        (FaultKind::PowerCutHost, "host-1", during(libc::EIO), false),
+        (FaultKind::PartialPartition, "", during(libc::ETIMEDOUT), false),
+        (FaultKind::HangDisk, "node-1", during(libc::ETIMEDOUT), false),
         (FaultKind::RestartNodes, "", afterwards(Access::Write), false),
         (FaultKind::LoseMajority, "", during(libc::ETIMEDOUT), true),
         (FaultKind::LoseMajority, "", during(libc::ENOENT), false),
@@ -207,6 +211,27 @@ fn calls_may_fail_only_during_untolerated_faults() {
             if is_permitted { &[] } else { &[FailedOperation] },
         );
     }
+}
+
+#[test]
+fn writes_must_survive_two_dead_nodes_if_there_are_spare_ones() {
+    let kill =
+        Fault { kind: FaultKind::KillTwoNodes, target: String::new(), has_spare_nodes: true, span: span((20, 60)) };
+    assert_findings(&[Event::Fault(kill)], &[failure(21, (21, 22), Access::Write, libc::EIO)], &[FailedOperation]);
+}
+
+#[test]
+fn host_loss_exempts_only_a_reported_file_that_is_newer_than_the_status() {
+    let history = |raced_with_loss, reported_lost| {
+        let file = UnreadableFile { key: KEY.to_owned(), error: String::new(), raced_with_loss, reported_lost };
+        let loss = HostLoss { span: span((21, 25)), files: 1, unreadable: vec![file] };
+        [fault(FaultKind::LoseHost, "host-1", (20, 40)), Event::HostLoss(loss)]
+    };
+    let read_at = |time| [failure(time, (time, time), Access::Read, libc::EIO)];
+    assert_findings(&history(false, true), &read_at(30), &[LostWithOneHost, FailedOperation]);
+    assert_findings(&history(true, false), &[], &[LostWithOneHost]);
+    assert_findings(&history(true, true), &read_at(30), &[]);
+    assert_findings(&history(true, true), &read_at(50), &[FailedOperation]);
 }
 
 #[test]

@@ -12,7 +12,7 @@ pub(in crate::soak) const CATCH_UP_LIMIT: Duration = Duration::from_secs(10);
 /// Time after an outage during which calls may still fail, because they share a write session or a lock with an earlier
 /// call.
 const OUTAGE_GRACE_PERIOD: Duration = Duration::from_secs(5);
-/// The session timeout of a dev cluster, which is also the shortest timeout of a mount (S42).
+/// The session timeout of the cluster, which is also the shortest timeout of a mount (S42).
 const LONG_STOP: Duration = Duration::from_secs(10);
 
 pub(super) struct Timeline<'a> {
@@ -113,7 +113,9 @@ fn delays_invalidation(fault: &Fault, mount: Place) -> bool {
         | FaultKind::KillNodeAndMaster
         | FaultKind::LoseMajority
         | FaultKind::MachineStall => true,
-        _ => false,
+        // The first disk of a host also holds its master.
+        FaultKind::FailDisk | FaultKind::HangDisk | FaultKind::WipeNode => fault.target.ends_with("-disk1"),
+        kind => kind.affects_host(),
     }
 }
 
@@ -133,8 +135,10 @@ fn permits_failure(fault: &Fault, failure: &Failure) -> bool {
         FaultKind::KillGateway | FaultKind::RestartGateway => lost_gateway && while_open,
         FaultKind::KillMount | FaultKind::RestartMount => is_target && while_open,
         FaultKind::LoseMajority | FaultKind::MachineStall => during_call && (timed_out || lacks_chunks),
-        // Writes tolerate the loss of M - 1 nodes, and reads the loss of M.
-        FaultKind::KillTwoNodes => failure.access == Access::Write && while_open && (timed_out || lacks_chunks),
+        // Without spare nodes, writes tolerate the loss of M - 1 nodes, and reads the loss of M.
+        FaultKind::KillTwoNodes if !fault.has_spare_nodes => {
+            failure.access == Access::Write && while_open && (timed_out || lacks_chunks)
+        }
         // Calls in flight time out. Once the session expires, replaced versions of open files are garbage collected.
         FaultKind::StopMount if is_target && fault.span.duration() >= LONG_STOP => {
             let in_flight = fault.span.overlaps(failure.span);

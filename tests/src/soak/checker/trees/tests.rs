@@ -54,7 +54,7 @@ fn seen(place: Place, start: u64, entries: Entries) -> Event {
 }
 
 fn fault(kind: FaultKind, start: u64) -> Event {
-    Event::Fault(Fault { kind, target: MountA.name().to_owned(), span: span(start) })
+    Event::Fault(Fault { kind, target: MountA.name().to_owned(), has_spare_nodes: false, span: span(start) })
 }
 
 /// Checks a history in which mount A has created `BEFORE` by second 5, followed by `more`.
