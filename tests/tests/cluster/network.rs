@@ -3,5 +3,7 @@
 mod datacenters;
 mod dns_changes;
 mod malformed_traffic;
+mod partial_connectivity;
 mod slow_connections;
 mod slow_links;
+mod swapped_addresses;

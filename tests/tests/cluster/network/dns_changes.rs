@@ -76,7 +76,7 @@ fn check_command_waits_for_dns_change(
             "inconclusive: the command exited before the address changed: {}",
             command.read_log()
         );
-        command.read_log().contains("no elected master yet")
+        command.read_log().contains("elected master yet")
     });
     hosts.set(&host_entries(host_bytes));
     let status = command.wait_for_exit(COMMAND_DEADLINE);
