@@ -9,6 +9,7 @@
 mod basic;
 mod generic;
 mod in_flight;
+mod isolated_follower;
 mod linearizable;
 mod load;
 mod nemesis;
