@@ -2,4 +2,5 @@
 
 mod dead_masters;
 mod failover_during_jobs;
+mod faulty_disks;
 mod full_masters;
