@@ -1,5 +1,6 @@
 //! The cluster and the mounts of a run.
 
+use std::cell::Cell;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -23,12 +24,19 @@ pub(super) struct Testbed {
     /// The mounts, indexed by [`Place`], one for each [`View`]. Declared first so that they are dropped before the cluster.
     mounts: [Vec<Mount>; 2],
     pub(super) cluster: Box<dyn Cluster>,
+    /// The host that had the latest fault of a host or its links.
+    pub(super) last_failed_host: Cell<Option<usize>>,
     directory: PathBuf,
 }
 
 impl Testbed {
     pub(super) fn start(directory: &Path, cluster: Box<dyn Cluster>) -> Self {
-        let mut testbed = Self { mounts: [Vec::new(), Vec::new()], cluster, directory: directory.to_owned() };
+        let mut testbed = Self {
+            mounts: [Vec::new(), Vec::new()],
+            cluster,
+            last_failed_host: Cell::new(None),
+            directory: directory.to_owned(),
+        };
         testbed.await_ready();
         for mount in Place::MOUNTS {
             testbed.remount(mount);

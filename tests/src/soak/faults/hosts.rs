@@ -46,10 +46,13 @@ impl HostFault {
         };
         let (partition, mut hosts) = (partitions.choose(random).copied(), SERVER_HOSTS);
         hosts.shuffle(random);
+        // The host that was just away has the fewest chunks, so its loss would prove the least.
+        hosts.sort_by_key(|host| Some(*host) == testbed.last_failed_host.get());
         if partition.is_some() && random.random() {
             let elected = testbed.reference().host_of(&testbed.elected());
             hosts.sort_by_key(|host| *host != elected);
         }
+        testbed.last_failed_host.set(Some(hosts[0]));
         Self { hosts, partition, files: HealthyFiles::await_healthy(testbed) }
     }
 
