@@ -6,7 +6,7 @@ use super::config::MAX_DISKS;
 use super::disk::Contents;
 use super::failure::ServerFailure;
 use super::host::Host;
-use super::host_list::{HostList, LOOPBACK_HOST};
+use super::host_list::HostList;
 use super::label::{DiskLabel, HostRecord, KnownDisk, MASTER_DISK};
 
 /// The assignment of the listed directories to disk numbers.
@@ -108,7 +108,7 @@ pub(super) fn check_owner(
 fn next_record(host: &Host, stored: Option<&HostRecord>) -> Result<HostRecord, ServerFailure> {
     let (name, hosts, base_port) = (host.name.clone(), host.config.hosts.clone(), host.config.base_port);
     let Some(stored) = stored else {
-        let node_prefix = if name == LOOPBACK_HOST { "disk".to_owned() } else { format!("{name}-disk") };
+        let node_prefix = if hosts == HostList::default() { "disk".to_owned() } else { format!("{name}-disk") };
         let (cluster, chosen_layout, disks) = (None, None, Vec::new());
         return Ok(HostRecord {
             version: 0,
