@@ -180,7 +180,9 @@ fn read_contents(path: &Path) -> io::Result<Contents> {
         }
         let label = table.try_into().ok().filter(|label: &DiskLabel| (1..=MAX_DISKS).contains(&label.number));
         let Some(mut label) = label else {
-            return unusable(format!("has a damaged {LABEL_FILE}; restore the file, or replace the disk"));
+            return unusable(format!(
+                "has a damaged {LABEL_FILE}; copy it from another disk and correct its first `number`"
+            ));
         };
         // The daemons store the cluster's id before the server does.
         for daemon in [NODE_DIR, MASTER_DIR] {
