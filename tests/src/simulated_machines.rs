@@ -14,28 +14,28 @@ use crate::wait;
 
 /// A stand-in for systemd that starts and stops the package's units and waits for their readiness notification.
 const SYSTEMCTL: &str = include_str!("simulated_machines/systemctl.py");
-/// The package's unit files, which the `systemctl` stand-in reads.
-const UNITS: [(&str, &str); 3] = [
-    ("cairn-master@.service", include_str!("../../fs/package/cairn-master@.service")),
-    ("cairn-node@.service", include_str!("../../fs/package/cairn-node@.service")),
-    ("cairn-s3@.service", include_str!("../../fs/package/cairn-s3@.service")),
-];
+/// The script that lays out the package's files.
+const INSTALL: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../.package/install");
 /// A stub for `apt`. The harness has already installed the package's files.
 const APT: &str = "#!/bin/sh\nexit 0\n";
 /// Timeout for a machine to set up its directories.
 const START_DEADLINE: Duration = Duration::from_secs(20);
 /// Timeout for one setup command.
-const STEP_DEADLINE: Duration = Duration::from_secs(20);
+const STEP_DEADLINE: Duration = Duration::from_mins(1);
 
 /// The boot script of each machine. Its bind mounts hide the host's directories only from the machine's own processes.
-const BOOT_SCRIPT: &str = "hostname \"$NAME\"
+/// The names `h1` to `h4` resolve to 10.0.0.31 to 10.0.0.34.
+const BOOT_SCRIPT: &str = "hostname \"$NAME\"; cd \"$FOLDER\"
     cp -a /etc/passwd /etc/group /etc/nsswitch.conf /etc/ld.so.cache \"$FOLDER/etc\"
+    cp \"$SHARED\"/usr/lib/systemd/system/* \"$FOLDER/etc/systemd/system\"; rm -f \"$FOLDER\"/lib/*.pid
+    { echo 127.0.0.1 localhost; for i in 1 2 3 4; do echo 10.0.0.3$i h$i; done; } >\"$FOLDER/etc/hosts\"
+    chmod 644 \"$FOLDER/etc/hosts\"
     grep -q ^cairn: /etc/passwd || echo cairn:x:990:990::/var/lib/cairn:/bin/false >>\"$FOLDER/etc/passwd\"
-    chmod 755 \"$FOLDER\"/{etc,etc/cairn,lib} \"$SHARED\"/{bin,srv,srv/backup}; chmod 1777 \"$FOLDER/tmp\"
-    mount --bind \"$SHARED/bin\" /usr/local/sbin; mount --bind \"$PROGRAM\" /usr/local/sbin/cairn
+    chmod 755 \"$FOLDER\"/{etc,etc/cairn,lib,mnt} \"$SHARED\"/{bin,srv,srv/backup}; chmod 1777 \"$FOLDER/tmp\"
+    mount --bind \"$SHARED/bin\" /usr/local/sbin; mount --bind \"$SHARED/usr/bin/cairn\" /usr/local/sbin/cairn
     mount --bind \"$FOLDER/etc\" /etc; mount --bind \"$FOLDER/lib\" /var/lib
-    mount --bind \"$SHARED/srv\" /srv; mount --bind \"$FOLDER/tmp\" /tmp
-    ip link set lo up; touch \"$FOLDER/up\"; exec sleep infinity";
+    mount --bind \"$SHARED/srv\" /srv; mount --bind \"$FOLDER/tmp\" /tmp; mount --bind \"$FOLDER/mnt\" /mnt
+    ip link set lo up; touch up; exec sleep infinity";
 
 /// A set of simulated machines that can reach only each other. Dropping the set kills all their processes.
 #[derive(Debug)]
@@ -68,6 +68,9 @@ impl SimulatedMachines {
                 "chmod +x \"$0\"/systemctl \"$0\"/apt; ip link add switch type bridge; ip link set switch up",
                 &bin,
             );
+            let mut install = Command::new(INSTALL);
+            install.arg(cairn_binary()).env("DESTDIR", root).env("PREFIX", "/usr");
+            CommandOutput::run(&mut install, STEP_DEADLINE).expect_success();
             test(Self { root: root.to_owned(), machines: BTreeMap::new() });
         });
     }
@@ -81,19 +84,14 @@ impl SimulatedMachines {
             return;
         }
         let directory = self.root.join(name);
-        for part in ["etc/cairn", "etc/systemd/system", "lib", "tmp"] {
+        for part in ["etc/cairn", "etc/systemd/system", "lib", "mnt", "tmp"] {
             fs::create_dir_all(directory.join(part)).expect("failed to write to the test directory");
-        }
-        for (unit, text) in UNITS {
-            fs::write(directory.join("etc/systemd/system").join(unit), text)
-                .expect("failed to write to the test directory");
         }
         let mut command = Command::new("unshare");
         command.args(["--mount", "--uts", "--ipc", "--net", "--pid", "--fork", "--kill-child", "--mount-proc"]);
         command
             .args(["bash", "-c", &format!("set -e; {UNMOUNT_OTHER_TESTS}; {BOOT_SCRIPT}")])
             .env("NAME", name)
-            .env("PROGRAM", cairn_binary())
             .env("FOLDER", &directory)
             .env("SHARED", &self.root);
         let unshare = command.stdin(Stdio::null()).spawn().expect("failed to run unshare");
@@ -106,8 +104,23 @@ impl SimulatedMachines {
             "ip link add v-{name} type veth peer name eth0 netns {init_pid}; ip link set v-{name} master switch up"
         );
         run_on_host(&link, &directory);
-        let up = format!("ip address add {address}/24 dev eth0; ip link set eth0 up");
+        // The hardware address stays the same across boots, because other machines cache it.
+        let hardware = format!("$(printf 02:00:%02x:%02x:%02x:%02x {})", address.replace('.', " "));
+        let up = format!("ip address add {address}/24 dev eth0; ip link set eth0 address {hardware} up");
         self.run(name, &up, STEP_DEADLINE).expect_success();
+    }
+
+    /// Copies a file or tree of the test's host to `/srv`, which all machines share.
+    pub fn share(&self, source: &Path) {
+        let mut copy = Command::new("cp");
+        CommandOutput::run(copy.arg("-r").arg(source).arg(self.root.join("srv")), STEP_DEADLINE).expect_success();
+    }
+
+    /// Disconnects a machine and kills all its processes. [`Self::add`] boots it again, with its files but without
+    /// starting any unit. Unlike in a power cut, unsynced writes survive.
+    pub fn power_off(&mut self, name: &str) {
+        run_on_host(&format!("ip link delete v-{name}; rm \"$0/up\""), &self.root.join(name));
+        self.machines.remove(name);
     }
 
     /// Runs a shell script as root on a machine. Does not check the exit status.

@@ -33,10 +33,10 @@ DEFAULTS = {
 
 
 def settings_of(unit):
-    template, instance = unit.split("@")
+    template, at, instance = unit.partition("@")
     parser = configparser.ConfigParser(interpolation=None)
     parser.optionxform = str
-    parser.read_string(pathlib.Path(f"/etc/systemd/system/{template}@.service").read_text().replace("%i", instance))
+    parser.read_string(pathlib.Path(f"/etc/systemd/system/{template}{at}.service").read_text().replace("%i", instance))
     return DEFAULTS | dict(parser["Unit"]) | dict(parser["Service"])
 
 
@@ -156,6 +156,8 @@ def stop(unit):
 verb, *units = [word for word in sys.argv[1:] if word != "--now"]
 for name in units:
     match VERBS.get(verb, verb):
+        case "start" if verb == "enable" and "--now" not in sys.argv:
+            settings_of(name)
         case "start":
             start(name)
         case "stop":

@@ -8,5 +8,6 @@ mod memory;
 mod monitoring;
 mod operating_guide;
 mod refused_starts;
+mod server;
 mod services;
 mod stop_signals;

@@ -69,6 +69,15 @@ fn packaged_gateway_configuration_is_valid_and_used_by_its_unit() {
     assert_unit_starts_example(include_str!("../../../package/cairn-s3@.service"), example);
 }
 
+#[test]
+fn packaged_server_configuration_is_valid_and_used_by_its_unit() {
+    let example = include_str!("../../../package/server.toml");
+    for text in [example, &with_all_settings(example)] {
+        parsed::<crate::cli::server::ServerConfig>(text);
+    }
+    assert_unit_starts_example(include_str!("../../../package/cairn-server.service"), example);
+}
+
 #[track_caller]
 fn assert_unit_starts_example(unit: &str, example: &str) {
     let line = setting(unit, "ExecStart");

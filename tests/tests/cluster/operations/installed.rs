@@ -43,6 +43,8 @@ fn install_includes_manual_completions_units_and_examples() {
         "share/doc/cairn/examples/s3.toml",
         "share/doc/cairn/examples/alerts.yml",
         "share/doc/cairn/examples/dashboard.json",
+        "share/doc/cairn/examples/server.toml",
+        "lib/systemd/system/cairn-server.service",
         "lib/sysusers.d/cairn.conf",
     ] {
         assert!(fs::metadata(prefix.join(file)).is_ok_and(|file| file.len() > 0), "{file}");

@@ -42,31 +42,54 @@ fn steps(text: &str) -> Vec<Step> {
     steps
 }
 
-/// Returns a machine's address as listed in the guide's first table.
+/// Returns a machine's address as listed in the guide, or in the machines' `/etc/hosts`.
 fn address(machine: &str) -> String {
     let (kind, number) = machine.split_at(1);
     let tens = match kind {
         "m" => "",
         "n" => "1",
+        "h" => "3",
         _ => "2",
     };
     format!("10.0.0.{tens}{number}")
 }
 
+/// Returns a script for the mounting of disks that the guide describes before `command`.
+fn hardware_change_before(command: &str) -> Option<&'static str> {
+    match command {
+        "chown cairn /mnt/disk1" => Some("mv /mnt/disk1 /mnt/failed && mkdir /mnt/disk1"),
+        _ => command.starts_with("cairn server install").then_some("mkdir -p /mnt/disk{1..5}"),
+    }
+}
+
 #[test]
 fn guide_commands_succeed() {
+    run_guide(&['m', 'n', 'c'], 40);
+}
+
+#[test]
+fn server_commands_of_the_guide_succeed() {
+    run_guide(&['h', 'w'], 15);
+}
+
+/// Runs the more than `min_steps` commands of the machines whose names begin with one of `kinds`.
+fn run_guide(kinds: &[char], min_steps: usize) {
     let _machine = Machine::shared();
     if !fuse::is_usable() {
         return;
     }
     let guide = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../master/OPERATING.md")).unwrap();
-    let steps = steps(&guide);
-    assert!(steps.len() > 40, "{} steps", steps.len());
+    let mut steps = steps(&guide);
+    steps.retain(|step| step.machines[0].starts_with(kinds));
+    assert!(steps.len() > min_steps, "{} steps", steps.len());
     let root = tempfile::Builder::new().prefix("guide-").tempdir_in(cairn_tests::binary::profile_directory()).unwrap();
     SimulatedMachines::with(root.path(), |mut machines| {
         for Step { machines: names, script } in &steps {
             for name in names {
                 machines.add(name, &address(name));
+                if let Some(change) = hardware_change_before(script) {
+                    machines.run(name, change, DEADLINE).expect_success();
+                }
             }
             std::thread::scope(|scope| {
                 for name in names {
