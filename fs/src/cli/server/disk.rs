@@ -101,12 +101,14 @@ impl Disk {
         .await
     }
 
-    /// Labels an empty disk durably.
+    /// Labels an empty disk durably. Keeps a label that another task has written meanwhile.
     pub(super) async fn initialize(&self, label: DiskLabel) -> Result<(), ServerFailure> {
         self.access("initialize", move |path| {
             create_data_dir(&path.join(RUN_DIR))?;
             create_data_dir(&path.join(BACKUP_DIR))?;
-            write_label(path, &label)?;
+            if !path.join(LABEL_FILE).try_exists()? {
+                write_label(path, &label)?;
+            }
             if_exists(fs::remove_file(path.join(REPLACEMENT_FILE))).map(drop)
         })
         .await
