@@ -96,8 +96,8 @@ pub(super) fn check_owner(
     }
     if owner != host && label.host.hosts != HostList::default() {
         return Err(ServerFailure::Settings(format!(
-            "{path} is a disk of host {owner} (--hosts {}), but this is host {host}; correct the list of hosts, or mount \
-             the right disk",
+            "{path} is a disk of host {owner} (--hosts {}), but this is host {host}; correct the list of hosts, or \
+             mount the right disk",
             label.host.hosts
         )));
     }

@@ -40,7 +40,7 @@ impl ClusterShape {
             lines.extend(gateway["listen"].as_str().map(|listen| format!(" S3         {scheme}://{listen}")));
         }
         let key = if host.config.security.is_some() { " --access-key administrator.pem" } else { "" };
-        lines.push(format!(" Mount      cairn mount DIR -o directories --masters {masters}{key}"));
+        lines.push(format!(" Mount      cairn mount DIR --masters {masters}{key}"));
         lines.join("\n")
     }
 
