@@ -1,13 +1,14 @@
 //! The only message between servers: each writes its greeting as JSON to every connection, and reads nothing.
 
 use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
@@ -42,10 +43,11 @@ impl Greeting {
     }
 }
 
-/// Serves this host's greeting until the returned task is dropped.
+/// Serves this host's greeting until the returned task is dropped. Notifies `greeted` of each connection.
 pub(super) async fn serve(
     host: &Host,
     record: watch::Receiver<HostRecord>,
+    greeted: Arc<Notify>,
 ) -> Result<AbortOnDropHandle<()>, ServerFailure> {
     let (address, layout) = (host.listen(Port::Greeting), host.config.layout);
     let listener = TcpListener::bind(address).await.map_err(|error| {
@@ -56,12 +58,13 @@ pub(super) async fn serve(
     })?;
     Ok(AbortOnDropHandle::new(tokio::spawn(async move {
         loop {
-            let greeted = async {
+            let sent = async {
                 let (mut stream, _) = listener.accept().await?;
+                greeted.notify_one();
                 let text = serde_json::to_vec(&Greeting::new(&record.borrow(), layout))?;
                 timeout(GREETING_TIMEOUT, stream.write_all(&text)).await?
             };
-            if let Err(error) = greeted.await {
+            if let Err(error) = sent.await {
                 tracing::debug!(%error, "cannot greet another server");
                 sleep(ACCEPT_RETRY_DELAY).await;
             }

@@ -1,6 +1,7 @@
 //! The steps before the first daemon starts. No disk is labelled until all checks have passed.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_proto::wire::GetStatusResponse;
@@ -39,7 +40,8 @@ pub(super) async fn start(config: ServerConfig) -> Result<ServerState, Failure> 
     let (mut peers, mut errors) = greeting::fetch_all(&host).await;
     let mut step = decide(&own, stored_hosts, &peers)?;
     let shared = watch::Sender::new(record.clone());
-    let greeter = greeting::serve(&host, shared.subscribe()).await?;
+    let started = Arc::default();
+    let greeter = greeting::serve(&host, shared.subscribe(), Arc::clone(&started)).await?;
     let mut problems = ProblemLog::default();
     while step == Start::Wait {
         problems.warn(format_args!("the first start needs all hosts; waiting for {}", errors.join(", ")));
@@ -71,7 +73,7 @@ pub(super) async fn start(config: ServerConfig) -> Result<ServerState, Failure> 
     record.version += u64::from(stored.as_ref() != Some(&record));
     shared.send_replace(record);
     systemd::notify_ready();
-    Ok(ServerState { host, disks, record: shared, client, _greeter: greeter })
+    Ok(ServerState { host, disks, record: shared, client, started, _greeter: greeter })
 }
 
 /// Fails if the cluster has nodes on this host, although none of its disks has a label or is a marked replacement.

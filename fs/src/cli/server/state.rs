@@ -1,8 +1,9 @@
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use cairn_proto::ids::ClusterId;
 use cairn_proto::wire::{GetStatusResponse, NodeInfo};
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::disk::{Contents, Disk};
@@ -21,6 +22,8 @@ pub(super) struct ServerState {
     pub(super) disks: BTreeMap<u16, Disk>,
     pub(super) record: watch::Sender<HostRecord>,
     pub(super) client: Client,
+    /// Notified when another host or a new node starts, either of which may change the cluster's disks.
+    pub(super) started: Arc<Notify>,
     pub(super) _greeter: AbortOnDropHandle<()>,
 }
 

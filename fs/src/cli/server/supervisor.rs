@@ -7,6 +7,7 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use super::daemon::{DISK_POLL_INTERVAL, Daemon, Launcher, wait_until_unmounted};
+use super::disk::{NODE_DIR, read_identity};
 use super::failure::ServerFailure;
 use super::master::Master;
 use super::retry::ProblemLog;
@@ -94,6 +95,9 @@ impl Daemon for Node<'_> {
 
     async fn prepare(&self) -> Result<PathBuf, Failure> {
         let disk = self.state.usable_disk(self.number).await?;
+        if disk.access("read", |path| read_identity::<toml::Table>(path, NODE_DIR)).await?.is_none() {
+            self.state.started.notify_one();
+        }
         let name = self.state.record.borrow().node_name(self.number);
         let config = daemon_config::node(&self.state.host, &disk.path, self.number, &name);
         Ok(disk.write_config(Self::COMMAND, config.to_string()).await?)

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use cairn_proto::ids::NodeId;
 use cairn_proto::wire::{ClusterSettings, GetStatusResponse, NodeState};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::disk::NODE_DIR;
 use super::greeting;
@@ -17,21 +17,34 @@ use crate::cli::output::{Failure, console};
 
 /// Interval between status requests while the cluster's shape changes.
 const BUSY_INTERVAL: Duration = Duration::from_secs(1);
-/// Interval between status requests at other times.
-const IDLE_INTERVAL: Duration = Duration::from_secs(5);
+/// Interval between status requests for the rest of [`WATCH_PERIOD`].
+const WATCH_INTERVAL: Duration = Duration::from_secs(5);
+/// Time after a start, an election or a change in which further nodes and masters are expected to register.
+const WATCH_PERIOD: Duration = Duration::from_mins(1);
+/// Interval between later status requests, while work is unfinished.
+const UNFINISHED_INTERVAL: Duration = Duration::from_secs(30);
 
-/// Polls the cluster's status and acts on it. Never returns.
+/// Polls the cluster's status and acts on it. Each request scans all records, so an idle server sends none. Never
+/// returns.
 pub(super) async fn run(state: &ServerState) {
     let (mut problems, mut is_reachable) = (ProblemLog::default(), true);
     let (mut previous, mut printed) = (None, None);
+    let (mut last_event, mut is_finished) = (Instant::now(), false);
     loop {
-        sleep(if printed.is_some() && printed == previous { IDLE_INTERVAL } else { BUSY_INTERVAL }).await;
+        if last_event.elapsed() >= WATCH_PERIOD {
+            tokio::select! {
+                () = state.started.notified() => last_event = Instant::now(),
+                () = sleep(UNFINISHED_INTERVAL), if !is_finished => {}
+            }
+        }
+        sleep(if printed.is_some() && printed == previous { WATCH_INTERVAL } else { BUSY_INTERVAL }).await;
         let status = match state.status().await {
             Ok(status) => status,
             Err(failure) => {
                 if std::mem::take(&mut is_reachable) {
                     tracing::warn!("waiting for the masters: {failure}");
                 }
+                last_event = Instant::now();
                 continue;
             }
         };
@@ -43,7 +56,12 @@ pub(super) async fn run(state: &ServerState) {
             result = result.and(console::line(shape.summary(&state.host, status.total_bytes)));
             printed.clone_from(&previous);
         }
+        if previous.as_ref() != Some(&shape) {
+            last_event = Instant::now();
+        }
         previous = Some(shape);
+        let is_replacing = state.disks.keys().any(|number| has_replaced_node(state, &status, *number));
+        is_finished = result.is_ok() && printed == previous && !is_replacing;
         match result {
             Ok(()) => problems.clear(),
             Err(failure) => problems.warn(failure),
@@ -62,13 +80,18 @@ fn shape_of(status: &GetStatusResponse) -> Option<ClusterShape> {
     Some(ClusterShape { layout: status.default_layout?.into(), disks, masters })
 }
 
+fn has_replaced_node(state: &ServerState, status: &GetStatusResponse, disk: u16) -> bool {
+    let name = state.record.borrow().node_name(disk);
+    status.nodes.iter().filter(|node| node.name == name && host_of(node) == state.host.name).count() > 1
+}
+
 /// Removes each node of this host whose disk was replaced, once its chunks are rebuilt. The masters refuse a removal
 /// that would lose a chunk.
 async fn remove_replaced_nodes(state: &ServerState, status: &GetStatusResponse) -> Result<(), Failure> {
     for (number, disk) in &state.disks {
         let name = state.record.borrow().node_name(*number);
         let is_namesake = |node: &&cairn_proto::wire::NodeInfo| node.name == name && host_of(node) == state.host.name;
-        if status.nodes.iter().filter(is_namesake).count() < 2 {
+        if !has_replaced_node(state, status, *number) {
             continue;
         }
         let own_name = name.clone();
