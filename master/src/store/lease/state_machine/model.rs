@@ -1,5 +1,5 @@
 //! Model test of the lease with two masters. Proposals are delayed or lost, responses are lost, and each master's view
-//! of Raft leadership changes arbitrarily.
+//! of Raft leadership changes arbitrarily. Each master has its own clock, which is up to 5 percent fast or slow.
 //!
 //! Invariants: at most one master is elected, and an epoch that has ended is never served again.
 
@@ -57,6 +57,7 @@ fn events() -> impl Strategy<Value = Event> {
 }
 
 struct Master {
+    now: Instant,
     incarnation: Incarnation,
     leads: bool,
     lease: LeaseStateMachine,
@@ -66,7 +67,8 @@ struct Master {
 }
 
 struct World {
-    now: Instant,
+    /// The rate of each master's clock, in percent.
+    rates: [u32; 2],
     masters: [Master; 2],
     /// Proposals that are neither committed nor lost.
     pending: Vec<(usize, Incarnation, LeaseProposal)>,
@@ -79,41 +81,45 @@ impl Master {
     fn new(incarnation: Incarnation, applied: Option<AppliedLease>, now: Instant) -> Self {
         let mut lease = LeaseStateMachine::new(incarnation, OPTIONS, applied.clone(), now);
         lease.set_raft_leader(true, now);
-        Self { incarnation, leads: true, lease, applied, in_flight: None, serves: None }
+        Self { now, incarnation, leads: true, lease, applied, in_flight: None, serves: None }
     }
 
-    fn apply(&mut self, committed: Option<&AppliedLease>, now: Instant) {
+    fn apply(&mut self, committed: Option<&AppliedLease>) {
         if self.applied.as_ref().map(|seen| seen.version) != committed.map(|seen| seen.version) {
-            self.applied = committed.map(|seen| AppliedLease { seen_at: now, ..seen.clone() });
+            self.applied = committed.map(|seen| AppliedLease { seen_at: self.now, ..seen.clone() });
         }
     }
 }
 
 impl World {
-    fn new() -> Self {
+    fn new(rates: [u32; 2]) -> Self {
         let now = Instant::now();
         let masters = [incarnation(), incarnation()].map(|incarnation| Master::new(incarnation, None, now));
-        Self { now, masters, pending: Vec::new(), committed: None, index: 0, over: BTreeSet::new() }
+        Self { rates, masters, pending: Vec::new(), committed: None, index: 0, over: BTreeSet::new() }
     }
 
     fn run(&mut self, event: Event) {
         match event {
-            Event::Wait(milliseconds) => self.now += ms(milliseconds),
+            Event::Wait(milliseconds) => {
+                for (master, rate) in self.masters.iter_mut().zip(self.rates) {
+                    master.now += ms(milliseconds) * rate / 100;
+                }
+            }
             Event::Step { master } => self.step(master),
             Event::Log { proposal } => self.log(proposal),
             Event::Lose { proposal } => drop(self.take(proposal)),
-            Event::Apply { master } => self.masters[master].apply(self.committed.as_ref(), self.now),
+            Event::Apply { master } => self.masters[master].apply(self.committed.as_ref()),
             Event::Respond { master } => self.respond(master),
             Event::Restart { master } => {
                 let before = &self.masters[master];
                 self.over.extend(before.serves.map(|epoch| epoch.0));
                 let incarnation = Incarnation { boot: BootId::generate(), ..before.incarnation };
-                self.masters[master] = Master::new(incarnation, before.applied.clone(), self.now);
+                self.masters[master] = Master::new(incarnation, before.applied.clone(), before.now);
             }
             Event::Lead { master } => {
                 let master = &mut self.masters[master];
                 master.leads = !master.leads;
-                master.lease.set_raft_leader(master.leads, self.now);
+                master.lease.set_raft_leader(master.leads, master.now);
             }
         }
         self.check();
@@ -121,7 +127,7 @@ impl World {
 
     fn check(&mut self) {
         for master in &mut self.masters {
-            let serves = master.lease.leader_status(self.now).epoch_at(self.now);
+            let serves = master.lease.leader_status(master.now).epoch_at(master.now);
             if serves != master.serves {
                 self.over.extend(master.serves.map(|epoch| epoch.0));
                 master.serves = serves;
@@ -141,7 +147,7 @@ impl World {
             return;
         }
         master.lease.observe(master.applied.clone());
-        if let Some(proposal) = master.lease.step(self.now).proposal {
+        if let Some(proposal) = master.lease.step(master.now).proposal {
             master.in_flight = Some((proposal, ProposalResult::Unknown));
             self.pending.push((number, master.incarnation, proposal));
         }
@@ -159,7 +165,7 @@ impl World {
             let taken = u64::from(proposal.action == LeaseAction::Acquire);
             assert_eq!(proposal.epoch.0, current.map_or(0, |(_, epoch)| epoch) + taken);
             self.index += 1;
-            let mut written = seen(incarnation, proposal.epoch.0, self.index, self.now);
+            let mut written = seen(incarnation, proposal.epoch.0, self.index, self.masters[number].now);
             if proposal.action == LeaseAction::Release {
                 written.record.end_at_ms = written.record.start_at_ms;
             }
@@ -177,19 +183,49 @@ impl World {
         let master = &mut self.masters[number];
         let Some((proposal, result)) = master.in_flight.take() else { return };
         if result == ProposalResult::Applied {
-            master.apply(self.committed.as_ref(), self.now);
+            master.apply(self.committed.as_ref());
         }
         master.lease.observe(master.applied.clone());
-        master.lease.record_result(proposal, result, self.now);
+        master.lease.record_result(proposal, result, master.now);
     }
+}
+
+/// Lets master 0 acquire the lease and fall silent, and master 1 take over as early as its clock allows.
+fn take_over(rates: [u32; 2]) {
+    let mut world = World::new(rates);
+    let turn = |master| {
+        [
+            Event::Apply { master },
+            Event::Step { master },
+            Event::Log { proposal: 0 },
+            Event::Respond { master },
+            Event::Wait(1),
+        ]
+    };
+    for event in turn(0).into_iter().chain(turn(1).repeat(3000)) {
+        world.run(event);
+    }
+    assert_eq!(world.masters[1].serves, Some(Epoch(2)));
+}
+
+#[test]
+fn slow_holder_stops_serving_before_a_fast_contender_takes_over() {
+    take_over([95, 105]);
+}
+
+#[test]
+#[should_panic(expected = "two elected masters")]
+fn model_detects_drift_beyond_the_lease_buffer() {
+    take_over([90, 110]);
 }
 
 proptest! {
     #[test]
     fn at_most_one_master_is_elected_and_epochs_are_not_reused(
         script in proptest::collection::vec(events(), 0..200),
+        rates in [95_u32..=105, 95_u32..=105],
     ) {
-        let mut world = World::new();
+        let mut world = World::new(rates);
         for event in script {
             world.run(event);
         }
