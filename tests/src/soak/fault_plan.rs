@@ -62,7 +62,7 @@ const DURATIONS: [(FaultKind, &[u64]); 26] = [
     (FaultKind::RestartGateway, &[0]),
     (FaultKind::RebootHost, &[5, 20]),
     (FaultKind::PowerCutHost, &[5, 25]),
-    (FaultKind::LoseHost, &[3]),
+    (FaultKind::LoseHost, &[HOST_LOSS_SECONDS]),
     (FaultKind::OneWayPartition, &[8, 25]),
     (FaultKind::PartialPartition, &[8, 25]),
     (FaultKind::FailDisk, &[8, 25]),
@@ -72,6 +72,8 @@ const DURATIONS: [(FaultKind, &[u64]); 26] = [
 /// Number of groups into which the kinds are divided. Consecutive seeds begin with different groups, so that runs that
 /// are shorter than a round together cover all kinds.
 const GROUPS: u64 = 5;
+/// Long enough for the writers and the masters to consider the nodes dead.
+const HOST_LOSS_SECONDS: u64 = 6;
 /// The probability that `lose-host` follows a fault for which it is optional.
 const HOST_LOSS_PROBABILITY: f64 = 0.25;
 
@@ -152,7 +154,7 @@ impl PlannedFault {
         self.then_lose_host.then_some(Self {
             kind: FaultKind::LoseHost,
             pause: Duration::ZERO,
-            duration: Duration::ZERO,
+            duration: Duration::from_secs(HOST_LOSS_SECONDS),
             seed: !self.seed,
             then_lose_host: false,
         })
