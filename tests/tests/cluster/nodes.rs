@@ -4,6 +4,7 @@ mod dead_nodes;
 mod devices;
 mod drains;
 mod full_nodes;
+mod host_spread;
 mod long_writers;
 mod lost_targets;
 mod node_events;
