@@ -222,5 +222,12 @@ fn master_problems(status: &GetStatusResponse) -> impl Iterator<Item = Problem> 
             format!("{} is the only master, so its failure stops the cluster; use cairn master add", voters[0].name);
         Problem::new(ProblemKind::SingleMaster, message)
     });
-    low.chain(outdated).chain(single)
+    let two = (voters.len() == 2).then(|| {
+        let message = "only two masters vote, so the failure of either stops the cluster; use cairn master add";
+        Problem::new(ProblemKind::TwoMasters, message.to_owned())
+    });
+    let learners = status.masters.iter().filter(|master| !master.voter).map(|master| master.name.as_str());
+    let advice = "wait until they have caught up; see cairn master list";
+    let joining = problem_with_names(ProblemKind::MastersJoining, learners, "masters that do not vote yet", advice);
+    low.chain(outdated).chain(single).chain(two).chain(joining)
 }

@@ -58,10 +58,12 @@ pub(crate) enum ProblemKind {
     RedundancyUnknown,
     DevicesOffline,
     SlowNodes,
+    TwoMasters,
+    MastersJoining,
 }
 
 impl ProblemKind {
-    pub(crate) const ALL: [Self; 24] = [
+    pub(crate) const ALL: [Self; 26] = [
         Self::NoMaster,
         Self::OlderState,
         Self::MastersFull,
@@ -86,6 +88,8 @@ impl ProblemKind {
         Self::RedundancyUnknown,
         Self::DevicesOffline,
         Self::SlowNodes,
+        Self::TwoMasters,
+        Self::MastersJoining,
     ];
 
     /// Returns the problem's stable name in JSON and metrics, its severity, and the weakest requirement that it blocks.
@@ -119,6 +123,8 @@ impl ProblemKind {
             Self::RedundancyUnknown => ("redundancy_unknown", Degraded, Some(FullRedundancy)),
             Self::DevicesOffline => ("devices_offline", Degraded, Some(FullRedundancy)),
             Self::SlowNodes => ("slow_nodes", Degraded, None),
+            Self::TwoMasters => ("two_masters", Degraded, None),
+            Self::MastersJoining => ("masters_joining", Degraded, Some(FullRedundancy)),
         }
     }
 

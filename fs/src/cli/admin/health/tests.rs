@@ -97,6 +97,8 @@ fn degraded_states_accept_writes() {
             (|status| status.masters[2].state = MasterState::Unreachable.into(), &["masters_down"], REDUNDANCY),
             (|status| status.masters[2].lapsed = true, &["master_outdated"], REDUNDANCY),
             (|status| status.masters.truncate(1), &["single_master"], None),
+            (|status| status.masters.truncate(2), &["two_masters"], None),
+            (|status| status.masters[2].voter = false, &["two_masters", "masters_joining"], REDUNDANCY),
             (|status| status.pending_repairs = 1, &["repairs_pending"], REDUNDANCY),
             (|status| status.poorly_spread_segments = 1, &["poor_spread"], REDUNDANCY),
             (|status| status.counting_repairs = true, &["redundancy_unknown"], REDUNDANCY),
