@@ -251,11 +251,11 @@ impl ClientError {
     /// Appends to the error the reason why the failed nodes could not be replaced, unless that is the loss itself.
     pub(crate) fn without_replacement(self, reason: &Self) -> Self {
         let why = match reason {
-            Self::TooFewNodes { missing, .. } => missing.clone(),
-            Self::TargetsLost { .. } => return self,
-            other => other.to_string(),
+            Self::TooFewNodes { missing, .. } => format!("no replacement node is available: {missing}"),
+            Self::TargetsLost { failures, .. } => format!("cannot read the written data back: {failures}"),
+            other => format!("no replacement node is available: {other}"),
         };
-        let with_reason = |what: String| format!("{what}; no replacement node is available: {why}");
+        let with_reason = |what: String| format!("{what}; {why}");
         match self {
             Self::TargetsLost { segment, layout, failures } => {
                 Self::TargetsLost { segment, layout, failures: with_reason(failures) }

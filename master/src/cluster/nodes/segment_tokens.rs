@@ -17,6 +17,9 @@ use crate::store::StoreSession;
 
 /// Key rotation interval. A token is valid for one to two intervals, or less after an election.
 const PERIOD: Duration = Duration::from_hours(1);
+/// Delay of the first rotation after an election. Quick successive elections would otherwise expire the tokens with
+/// which a writer reads its sealed chunks back, and it cannot renew them.
+const FIRST_ROTATION_AFTER: Duration = Duration::from_mins(1);
 /// Delay before retrying a key rotation that could not be recorded.
 const RETRY_AFTER: Duration = Duration::from_secs(5);
 /// Time allowed for a new key to reach all responsive nodes.
@@ -75,12 +78,20 @@ impl SegmentTokens {
         self.keys_compromised.notify_one();
     }
 
-    /// Rotates the key immediately and then periodically, and replaces all keys on request, until `stop` is cancelled.
+    /// Rotates the key periodically, and replaces all keys on request, until `stop` is cancelled.
     pub async fn run_key_rotation(self: Arc<Self>, stop: CancellationToken) {
         let mut revocations = 0_u32;
+        let mut pause = if self.keys.load().secrets.is_empty() { Duration::ZERO } else { FIRST_ROTATION_AFTER };
         loop {
+            if !pause.is_zero() {
+                tokio::select! {
+                    () = stop.cancelled() => return,
+                    () = self.keys_compromised.notified() => revocations = REVOCATIONS,
+                    () = tokio::time::sleep(pause) => {}
+                }
+            }
             let change = if revocations > 0 { TokenKeys::revoked } else { TokenKeys::renewed };
-            let pause = match self.change(change).await {
+            pause = match self.change(change).await {
                 Ok(()) => {
                     revocations = revocations.saturating_sub(1);
                     if revocations > 0 { KEY_PROPAGATION_DELAY } else { PERIOD }
@@ -90,11 +101,6 @@ impl SegmentTokens {
                     RETRY_AFTER
                 }
             };
-            tokio::select! {
-                () = stop.cancelled() => return,
-                () = self.keys_compromised.notified() => revocations = REVOCATIONS,
-                () = tokio::time::sleep(pause) => {}
-            }
         }
     }
 
@@ -129,6 +135,18 @@ mod tests {
 
     use super::{KEY_PROPAGATION_DELAY, PERIOD, SegmentTokens};
     use crate::fakes::ledger;
+
+    #[tokio::test(start_paused = true)]
+    async fn tokens_survive_quick_successive_elections() {
+        let (ledger, segment, mut first) = (ledger(), SegmentId::generate(), None);
+        for _ in 0..5 {
+            let tokens = Arc::new(SegmentTokens::load(ledger.clone(), true).unwrap());
+            let rotation = Arc::clone(&tokens).run_key_rotation(CancellationToken::new());
+            tokio::time::timeout(KEY_PROPAGATION_DELAY, rotation).await.unwrap_err();
+            let token = first.get_or_insert_with(|| tokens.token(segment));
+            assert!(tokens.verification_keys().unwrap().accept(segment, token));
+        }
+    }
 
     #[tokio::test(start_paused = true)]
     async fn all_token_keys_are_replaced_after_node_removal() {
