@@ -78,10 +78,11 @@ impl Health {
         Self { last_response: now, failing: false, stopping: false, stats: None, device_offline_since: None }
     }
 
-    /// Restarts the timeouts when the same process joins again, and keeps its stats.
+    /// Restarts the timeouts when the same process joins again, and keeps its stats. A node that does not respond joins
+    /// repeatedly if it can still reach the master, so its timeouts continue.
     #[must_use]
     pub fn rejoined(self, now: Instant) -> Self {
-        Self { last_response: now, ..self }
+        if self.failing { self } else { Self { last_response: now, ..self } }
     }
 
     /// Records a heartbeat response with full stats.
@@ -263,6 +264,15 @@ mod tests {
         assert_eq!((health.stats().unwrap().volatile.sealed_chunks, health.silence(later)), (7, Duration::ZERO));
         health.mark_repaired(SegmentId::generate());
         assert_eq!(health.known_version(), 0, "locally modified stats must be requested again");
+    }
+
+    #[test]
+    fn unreachable_node_stays_dead_although_it_joins_again() {
+        let (start, later) = (Instant::now(), Instant::now() + TIMING.dead);
+        let mut health = Health::new(start);
+        health.record_response(start, stats(""));
+        health.record_failure();
+        assert_eq!(health.rejoined(later).state(NodeState::Active, later, &TIMING), NodeState::Dead);
     }
 
     #[test]
