@@ -25,7 +25,7 @@ fn one_minute_soak_has_no_findings() {
     if !fuse::is_usable() {
         return;
     }
-    let _machine = Machine::shared();
+    let _machine = Machine::exclusive();
     let seed = std::env::var("CAIRN_SEED").unwrap_or_else(|_| "1".to_owned());
     let report = soak(&["--minutes", "1", "--seed", &seed]).expect_success().text();
     // The line names only the kinds that occurred.
