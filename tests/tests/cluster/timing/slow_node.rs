@@ -171,7 +171,7 @@ fn measure_recovery<T>(fault: &str, slow_down: impl FnOnce(&HostCluster) -> T) {
 fn write_rate_recovers_within_30_seconds() {
     let _machine = Machine::exclusive();
     measure_recovery("link of 1 MB/s", |cluster| {
-        cluster.hosts().limit_rate(HOST, &[FIRST_NODE_PORT], SLOW_BYTES_PER_SECOND)
+        cluster.hosts().limit_rate(HOST, &[FIRST_NODE_PORT], SLOW_BYTES_PER_SECOND);
     });
     measure_recovery("syncs of 200 ms", delay_syncs);
 }
