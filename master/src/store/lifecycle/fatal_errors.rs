@@ -1,6 +1,7 @@
 //! Background tasks that report fatal errors, which stop the master.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use cairn_proto::ids::ClusterId;
 use tokio::sync::watch;
@@ -11,12 +12,20 @@ use crate::store::disk::identity::Identity;
 use crate::store::disk::marker::Marker;
 use crate::store::replicated::FatalError;
 
+/// Time to wait for the failure of Raft that usually ends the lease keeper, and that names the cause.
+const CAUSE_TIMEOUT: Duration = Duration::from_secs(2);
+
 /// Reports a fatal error if the lease keeper exits unexpectedly. The master would otherwise silently never serve again.
 pub(super) fn watch_keeper(keeper: JoinHandle<bool>, failure: watch::Sender<Option<FatalError>>) -> JoinHandle<()> {
     tokio::spawn(async move {
         let why = match keeper.await {
             Ok(true) => return,
-            Ok(false) => "the lease keeper task exited unexpectedly".to_owned(),
+            Ok(false) => {
+                if tokio::time::timeout(CAUSE_TIMEOUT, failure.subscribe().wait_for(Option::is_some)).await.is_ok() {
+                    return;
+                }
+                "the lease keeper task exited unexpectedly".to_owned()
+            }
             Err(error) => format!("the lease keeper task failed: {error}"),
         };
         tracing::error!("{why}");
@@ -101,7 +110,17 @@ pub(super) fn persist_cluster_id(
 mod tests {
     use tokio::sync::watch;
 
-    use super::watch_keeper;
+    use super::{CAUSE_TIMEOUT, FatalError, watch_keeper};
+
+    #[tokio::test(start_paused = true)]
+    async fn keeper_exit_does_not_hide_its_cause() {
+        let (failure, seen) = watch::channel(None);
+        let watcher = watch_keeper(tokio::spawn(async { false }), failure.clone());
+        tokio::time::sleep(CAUSE_TIMEOUT / 2).await;
+        assert_eq!(failure.send_replace(Some(FatalError { why: "EIO".to_owned() })), None);
+        watcher.await.unwrap();
+        assert_eq!(seen.borrow().as_ref().unwrap().why, "EIO");
+    }
 
     #[tokio::test]
     async fn only_unexpected_keeper_exit_is_fatal() {
