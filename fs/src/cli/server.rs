@@ -99,6 +99,12 @@ impl ServerArguments {
                 for path in disks {
                     let disk = Disk::at(config::absolute(&path)?);
                     disk.mark_as_replacement().await?;
+                    if !disk.is_mount_point().await? {
+                        console::message(format_args!(
+                            "cairn: server replace-disk: {disk} is not a mount point, so its data goes to the parent \
+                             directory's disk; if that is wrong, mount the new disk and run this command again"
+                        ));
+                    }
                     console::line(format_args!(
                         "cairn server may now initialize {disk}; follow the rebuild with: cairn heal status"
                     ))?;

@@ -157,6 +157,10 @@ impl Disk {
         }
     }
 
+    pub(super) async fn is_mount_point(&self) -> Result<bool, ServerFailure> {
+        self.access("read", |path| Ok(fs::metadata(path)?.dev() != fs::metadata(path.join(".."))?.dev())).await
+    }
+
     /// Returns a value that is equal for directories on one file system, or on partitions of one block device.
     pub(super) async fn device(&self) -> Result<PathBuf, ServerFailure> {
         self.access("read", |path| {

@@ -123,7 +123,8 @@ impl Master<'_> {
             tracing::debug!(%failure, "cannot list the masters");
             ServerFailure::Daemon(format!(
                 "{disk} has no metadata, and no elected master responds; start the other hosts. If all masters are \
-                 lost, stop the server and run: cairn master restore --config {} BACKUP",
+                 lost, stop the server and run: cairn master restore --config {} BACKUP (a single master keeps its \
+                 backups in `{BACKUP_DIR}` on the second disk)",
                 config.display()
             ))
         })?;

@@ -49,7 +49,8 @@ fn disk_is_replaced_by_an_empty_one_but_not_by_a_foreign_one() {
 fn only_master_is_restored_from_the_second_disk() {
     with_four_disks(|hosts| {
         hosts.wait_until(1, "ls /mnt/disk2/backups/*.backup");
-        hosts.run(1, "mv /mnt/disk1 /mnt/failed; mkdir /mnt/disk1; cairn server replace-disk /mnt/disk1");
+        hosts.run(1, "mv /mnt/disk1 /mnt/failed; mkdir /mnt/disk1");
+        hosts.run(1, "cairn server replace-disk /mnt/disk1 2>&1 | grep 'is not a mount point'");
         hosts.wait_for_log(1, "has no metadata");
         hosts.run(1, "stop; cairn master restore --config /mnt/disk1/run/master.toml /mnt/disk2/backups/*.backup");
         hosts.run(1, "start /mnt/disk{1..4}");
