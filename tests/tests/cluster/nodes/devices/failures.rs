@@ -145,17 +145,27 @@ fn disk_with_io_errors_is_rebuilt_and_can_be_remounted() {
 fn open_write_survives_failed_disk_which_is_then_removed() {
     let _machine = Machine::shared();
     let Some(mut fixture) = Fixture::start(OnDisk::Device) else { return };
-    let bytes = fs::read(fixture.new_file(32 << 20)).unwrap();
-    let (first, rest) = bytes.split_at(24 << 20);
-    let key = &fixture.files.last().unwrap().name;
-    let mut put = fixture.cluster.cairn(&["put", "-", key]).stdin(Stdio::piped()).spawn().unwrap();
-    put.stdin.as_mut().unwrap().write_all(first).unwrap();
-    wait::until_true("the disk has unsealed cells", START_DEADLINE, || {
-        node_devices(&fixture.cluster, NODE).devices[0].used_bytes > 6 << 20
+    // The node chooses the device, so a write may miss the disk.
+    let has_hit_disk = (0..3).any(|missed: u64| {
+        let bytes = fs::read(fixture.new_file(32 << 20)).unwrap();
+        let (first, rest) = bytes.split_at(24 << 20);
+        let key = &fixture.files.last().unwrap().name;
+        let mut put = fixture.cluster.cairn(&["put", "-", key]).stdin(Stdio::piped()).spawn().unwrap();
+        put.stdin.as_mut().unwrap().write_all(first).unwrap();
+        let is_on_disk = wait::until("a device has unsealed cells", START_DEADLINE, || {
+            let devices = node_devices(&fixture.cluster, NODE).devices;
+            let is_on_disk = devices[0].used_bytes > 6 << 20;
+            (is_on_disk || devices[1].used_bytes > (16 * missed + 6) << 20).then_some(is_on_disk)
+        });
+        println!("during the write: {:?}", node_devices(&fixture.cluster, NODE));
+        if is_on_disk {
+            fixture.disk.shut_down();
+        }
+        put.stdin.take().unwrap().write_all(rest).unwrap();
+        assert!(put.wait().unwrap().success());
+        is_on_disk
     });
-    fixture.disk.shut_down();
-    put.stdin.take().unwrap().write_all(rest).unwrap();
-    assert!(put.wait().unwrap().success());
+    assert!(has_hit_disk, "every write went to the other device");
 
     fixture.stop_node();
     fixture.node = start_node(&fixture.cluster, &[]);
