@@ -139,8 +139,7 @@ fn sample(nodes: &Nodes) -> Vec<NodeId> {
     all.into_iter().step_by(step).collect()
 }
 
-/// Returns true if a node responds to heartbeats. Its state does not suffice: a node that can still connect to this
-/// master becomes active whenever it joins again.
+/// Returns true if a node responds to heartbeats. A node stays active for a while after its requests begin to fail.
 fn responds(nodes: &Nodes, id: NodeId) -> bool {
     let unwritable = nodes.table().look(id, |member| nodes.why_unwritable(member)).flatten();
     nodes.is_responsive(id) && unwritable.as_deref() != Some(late_node::NOT_ANSWERING)

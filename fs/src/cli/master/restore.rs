@@ -59,7 +59,8 @@ impl RestoreOutput {
         let (master, backup, keys) = (&self.master, self.backup.description(), self.backup.access_key_warning());
         format!(
             "{master} was restored from the {backup}, and is the only master of the group.\n\
-             Start it and every node, including those that joined after the backup. Newer files are still on the nodes:\n\
+             Start it and every node, including those that joined after the backup.\n\
+             Newer files of up to 4 KiB existed only on the masters. Larger ones are still on the nodes:\n\
              list them with cairn orphans list, and recover them with cairn orphans adopt --all.\n\
              Then accept the metadata with cairn orphans delete --yes, and add new masters: cairn master add\n\n{keys}"
         )

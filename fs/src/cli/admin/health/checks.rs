@@ -198,13 +198,13 @@ fn redundancy_problems(status: &GetStatusResponse) -> impl Iterator<Item = Probl
         problem_with_count(
             ProblemKind::OpenFilesRestoring,
             status.restoring_writes,
-            "open files that are rebuilding a lost chunk or restoring their spread",
+            "open files that are restoring their spread or rebuilding a lost chunk",
             "wait before you stop another node",
         ),
         problem_with_count(
             ProblemKind::OpenFilesDegraded,
             status.degraded_writes,
-            "open files that cannot rebuild a lost chunk or restore their spread",
+            "open files that stay poorly spread or cannot rebuild a lost chunk",
             "no node is available, or the writer is not responding",
         ),
     ]
