@@ -4,3 +4,4 @@ mod dead_masters;
 mod failover_during_jobs;
 mod faulty_disks;
 mod full_masters;
+mod many_clients;
