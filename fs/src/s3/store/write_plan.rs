@@ -3,6 +3,7 @@
 use std::time::SystemTime;
 
 use cairn_proto::security::Right;
+use cairn_proto::wire::OverwritePolicy;
 use s3s::{S3Error, S3Result, s3_error};
 
 use super::caller::Caller;
@@ -34,8 +35,8 @@ pub(in crate::s3) struct WritePlan {
     attributes: Option<Attributes>,
     /// Whether a concurrent change of the key makes the request's condition false.
     conflict_fails_condition: bool,
-    /// The reason why an existing object cannot be replaced.
-    replacement_denied: Option<&'static str>,
+    /// Whether the caller has the right to replace an existing object.
+    may_replace: bool,
 }
 
 impl WritePlan {
@@ -49,7 +50,7 @@ impl WritePlan {
             options: CommitOptions { required_keys, on_behalf_of: Some(caller.signer()), ..CommitOptions::default() },
             attributes: None,
             conflict_fails_condition: false,
-            replacement_denied: None,
+            may_replace: true,
         }
     }
 
@@ -62,32 +63,30 @@ impl WritePlan {
     ) -> S3Result<Self> {
         caller.require(Right::Write, name.key.as_str())?;
         caller.require_for(condition, &name.key)?;
-        let replacement_denied = if !caller.may(Right::Delete, name.key.as_str()) {
-            Some("the object exists, and replacing it needs the delete right")
-        } else if store.client.is_write_once().await? {
-            Some("the object exists, and the setting overwrite = worm forbids replacing it")
-        } else {
-            None
-        };
+        let may_replace = caller.may(Right::Delete, name.key.as_str());
+        // This is the setting as of the last heartbeat, so only the masters' answer refuses a write.
+        let was_write_once = store.client.is_write_once().await?;
         let conflict_fails_condition = matches!(condition, WriteCondition::Absent | WriteCondition::Matches(_));
-        let needs_entry = *condition != WriteCondition::None || replacement_denied.is_some();
+        let needs_entry = *condition != WriteCondition::None || !may_replace || was_write_once;
         let find = async { Ok(if needs_entry { store.client.stamped_entry(&name.key).await? } else { None }) };
         let current = store.in_bucket(&name.marker, find).await?;
         condition.check(current.as_ref())?;
-        if let Some(why) = replacement_denied.filter(|_| current.is_some()) {
-            return Err(s3_error!(AccessDenied, "{why}"));
+        if current.is_some() {
+            if !may_replace {
+                return Err(needs_delete_right());
+            }
+            if was_write_once && store.client.cluster_settings().await?.overwrite() == OverwritePolicy::Worm {
+                return Err(write_once());
+            }
         }
-        let mut plan = Self {
-            conflict_fails_condition,
-            replacement_denied,
-            ..Self::internal(caller, &name.marker, name.key.clone())
-        };
+        let mut plan =
+            Self { conflict_fails_condition, may_replace, ..Self::internal(caller, &name.marker, name.key.clone()) };
         plan.precondition = match (condition, current) {
             (WriteCondition::Matches(_) | WriteCondition::Differs(_), Some(current)) => {
                 Precondition::Blob(current.entry.blob)
             }
             (WriteCondition::Absent | WriteCondition::Differs(_), _) => Precondition::Absent,
-            _ if replacement_denied.is_some() => Precondition::Absent,
+            _ if !may_replace => Precondition::Absent,
             _ => Precondition::None,
         };
         Ok(if *condition == WriteCondition::Exists { plan.requiring(name.key.clone()) } else { plan })
@@ -136,15 +135,25 @@ impl WritePlan {
 
     /// Converts an error of this write.
     pub(in crate::s3) fn explain(&self, error: ClientError) -> S3Error {
-        match (&error, self.replacement_denied) {
-            (ClientError::KeyNotFound { key }, _) if key == self.marker.as_str() => no_such_bucket(),
-            (ClientError::KeyNotFound { key }, _) if key.starts_with(UPLOADS) => no_such_upload(),
-            (ClientError::KeyExists { .. } | ClientError::KeyChanged { .. }, _) if self.conflict_fails_condition => {
+        match &error {
+            ClientError::KeyNotFound { key } if key == self.marker.as_str() => no_such_bucket(),
+            ClientError::KeyNotFound { key } if key.starts_with(UPLOADS) => no_such_upload(),
+            // The commit allowed an existing key, so the masters' policy refused it.
+            ClientError::KeyExists { .. } if self.precondition != Precondition::Absent => write_once(),
+            ClientError::KeyExists { .. } | ClientError::KeyChanged { .. } if self.conflict_fails_condition => {
                 precondition_failed()
             }
-            (ClientError::KeyExists { .. }, Some(why)) => s3_error!(AccessDenied, "{why}"),
-            (ClientError::NotAuthenticated { why, .. }, _) => s3_error!(AccessDenied, "{why}"),
+            ClientError::KeyExists { .. } if !self.may_replace => needs_delete_right(),
+            ClientError::NotAuthenticated { why, .. } => s3_error!(AccessDenied, "{why}"),
             _ => error.into(),
         }
     }
+}
+
+fn needs_delete_right() -> S3Error {
+    s3_error!(AccessDenied, "the object exists, and replacing it needs the delete right")
+}
+
+fn write_once() -> S3Error {
+    s3_error!(AccessDenied, "the object exists, and the setting overwrite = worm forbids replacing it")
 }

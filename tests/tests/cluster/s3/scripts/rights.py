@@ -183,6 +183,18 @@ class ClusterRules(RightsTest):
         writes["multipart"]()
         self.assert_object("second", data)
 
+    def test_overwrite_policy_applies_before_the_next_heartbeat(self) -> None:
+        self.addCleanup(cairn, "settings", "set", "--overwrite", "replace")
+        self.put("object", b"first")
+        for _ in range(5):
+            cairn("settings", "set", "--overwrite", "worm")
+            with self.refused(403, "AccessDenied"):
+                self.put("object", b"refused")
+            with self.refused(403, "AccessDenied"):
+                self.put("object", bytes(1 << 20))
+            cairn("settings", "set", "--overwrite", "replace")
+            self.put("object", b"replaced")
+
     def test_worm(self):
         self.addCleanup(cairn, "settings", "set", "--overwrite", "replace")
         cairn("settings", "set", "--overwrite", "worm")
