@@ -59,7 +59,7 @@ use adapter::Adapter;
 use deadline::Deadline;
 use kernel_notifier::KernelNotifier;
 use mount_point::MountPoint;
-use request_runner::RequestRunner;
+use request_runner::{PollingPermit, RequestRunner};
 
 pub use crate::filesystem::{LockScope, MountFeatures};
 pub use error::MountError;
@@ -87,6 +87,7 @@ pub struct Mount<S: MountSource> {
     ended: watch::Receiver<bool>,
     /// The task that watches the store and invalidates the kernel's caches.
     following: AbortOnDropHandle<()>,
+    polling: PollingPermit,
 }
 
 /// A mount that has been removed from the directory tree. Files that are already open keep working until this value is
@@ -98,6 +99,7 @@ pub struct Detached<S: MountSource> {
     _session: BackgroundSession,
     /// The watch task, which keeps running for the files that are still open.
     _following: AbortOnDropHandle<()>,
+    _polling: PollingPermit,
 }
 
 impl<S: MountSource> Mount<S> {
@@ -124,9 +126,10 @@ impl<S: MountSource> Mount<S> {
         files.check_features().await.map_err(store_error)?;
         files.load_directory_attributes().await.map_err(store_error)?;
         let (ended_sender, ended) = watch::channel(false);
+        let (runner, polling) = RequestRunner::new(Handle::current(), deadline);
         let adapter = Adapter {
             files: files.clone(),
-            runner: RequestRunner::new(Handle::current(), deadline),
+            runner,
             ended: ended_sender,
             shows_extended_attributes: options.shows_extended_attributes,
             shown: options.shown,
@@ -151,7 +154,7 @@ impl<S: MountSource> Mount<S> {
         if tokio::time::timeout(WATCH_CONNECT_TIMEOUT, files.wait_for_watch()).await.is_err() {
             tracing::warn!("watch not connected yet; caching names for 1 s until it connects");
         }
-        Ok(Self { files, point, session, ended, following })
+        Ok(Self { files, point, session, ended, following, polling })
     }
 
     /// Returns the canonical path of the mount point.
@@ -194,10 +197,10 @@ impl<S: MountSource> Mount<S> {
 
     /// Removes the mount from the directory tree immediately, even if programs are using it.
     pub async fn detach(self) -> Result<Detached<S>, MountError> {
-        let Self { files, point, session, ended, following } = self;
+        let Self { files, point, session, ended, following, polling } = self;
         let taking = tokio::task::spawn_blocking(move || point.unmount());
         let is_in_use = taking.await.unwrap_or_else(|panic| std::panic::resume_unwind(panic.into_panic()))?;
-        Ok(Detached { files, is_in_use, ended, _session: session, _following: following })
+        Ok(Detached { files, is_in_use, ended, _session: session, _following: following, _polling: polling })
     }
 }
 

@@ -2,10 +2,12 @@
 
 use std::future::Future;
 use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use parking_lot::RwLock;
 use tokio::runtime::Handle;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -51,11 +53,27 @@ pub(super) struct RequestLabel {
 pub(super) struct RequestRunner {
     runtime: Handle,
     deadline: Deadline,
+    /// Locked for reading while a FUSE thread polls an operation.
+    may_poll: Arc<RwLock<bool>>,
+}
+
+/// Lets the FUSE threads poll operations themselves until it is dropped.
+///
+/// Those threads outlive a mount that is still in use, and Tokio panics if they poll a timer during its shutdown. So
+/// this value must be dropped before the runtime. Later requests go to tasks, and fail with EIO once those cannot run.
+#[derive(Debug)]
+pub(super) struct PollingPermit(Arc<RwLock<bool>>);
+
+impl Drop for PollingPermit {
+    fn drop(&mut self) {
+        *self.0.write() = false;
+    }
 }
 
 impl RequestRunner {
-    pub(super) const fn new(runtime: Handle, deadline: Deadline) -> Self {
-        Self { runtime, deadline }
+    pub(super) fn new(runtime: Handle, deadline: Deadline) -> (Self, PollingPermit) {
+        let may_poll = Arc::new(RwLock::new(true));
+        (Self { runtime, deadline, may_poll: Arc::clone(&may_poll) }, PollingPermit(may_poll))
     }
 
     /// Polls an operation on the calling thread, and moves it to a task if it has to wait.
@@ -66,9 +84,13 @@ impl RequestRunner {
         respond: impl FnOnce(Result<T, FsError>) + Send + 'static,
     ) {
         let mut guarded = GuardedOperation::new(operation);
-        let within_runtime = self.runtime.enter();
-        let polled = guarded.operation.as_mut().poll(&mut Context::from_waker(Waker::noop()));
-        drop(within_runtime);
+        let polled = match self.may_poll.try_read() {
+            Some(may_poll) if *may_poll => {
+                let _within_runtime = self.runtime.enter();
+                guarded.operation.as_mut().poll(&mut Context::from_waker(Waker::noop()))
+            }
+            _ => Poll::Pending,
+        };
         match polled {
             Poll::Ready(result) => respond(record_result(&subject, guarded.begun, outcome(result))),
             Poll::Pending => self.spawn(subject, guarded, respond),
@@ -149,7 +171,7 @@ mod tests {
 
     #[tokio::test]
     async fn ready_request_completes_on_calling_thread() {
-        let runner = RequestRunner::new(Handle::current(), Deadline::new(Duration::from_secs(1), None));
+        let (runner, _permit) = RequestRunner::new(Handle::current(), Deadline::new(Duration::from_secs(1), None));
         let here = std::thread::current().id();
         let (sender, mut receiver) = oneshot::channel();
         runner.run(subject(), async { Ok(7) }, move |result| {
@@ -160,7 +182,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn s42_request_times_out_while_operation_continues() {
-        let runner = RequestRunner::new(Handle::current(), Deadline::new(Duration::from_secs(30), None));
+        let (runner, _permit) = RequestRunner::new(Handle::current(), Deadline::new(Duration::from_secs(30), None));
         let (timed_out, respond) = oneshot::channel();
         let (ended, end) = oneshot::channel();
         let operation = async move {
@@ -173,9 +195,24 @@ mod tests {
         end.await.unwrap();
     }
 
+    #[test]
+    fn request_after_the_shutdown_of_the_runtime_is_dropped_without_a_panic() {
+        let runtime = tokio::runtime::Runtime::new().unwrap();
+        let (runner, permit) =
+            RequestRunner::new(runtime.handle().clone(), Deadline::new(Duration::from_secs(1), None));
+        drop((permit, runtime));
+        let (sender, mut receiver) = oneshot::channel();
+        let operation = async {
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            Ok(())
+        };
+        runner.run(subject(), operation, |result| sender.send(result).unwrap());
+        assert_eq!(receiver.try_recv(), Err(oneshot::error::TryRecvError::Closed));
+    }
+
     #[tokio::test]
     async fn panic_becomes_internal_error() {
-        let runner = RequestRunner::new(Handle::current(), Deadline::new(Duration::from_secs(1), None));
+        let (runner, _permit) = RequestRunner::new(Handle::current(), Deadline::new(Duration::from_secs(1), None));
         let (sender, mut receiver) = oneshot::channel();
         let operation = async { if std::hint::black_box(true) { panic!("broken") } else { Ok(()) } };
         runner.run(subject(), operation, |result| sender.send(result).unwrap());
