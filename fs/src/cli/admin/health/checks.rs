@@ -98,6 +98,7 @@ fn capacity_problems(status: &GetStatusResponse) -> Vec<Problem> {
 }
 
 fn daemon_problems(status: &GetStatusResponse) -> impl Iterator<Item = Problem> {
+    const UNREACHABLE: [NodeState; 2] = [NodeState::Dead, NodeState::Suspect];
     // Add the id if the name is ambiguous: a node that was wiped and restarted has a new id but the same name.
     let label = |node: &NodeInfo| match NodeId::from_wire(&node.id) {
         Ok(id) if status.nodes.iter().any(|other| other.name == node.name && other.id != node.id) => {
@@ -108,8 +109,8 @@ fn daemon_problems(status: &GetStatusResponse) -> impl Iterator<Item = Problem> 
     let in_state = |states: &[NodeState]| -> Vec<String> {
         status.nodes.iter().filter(|node| states.contains(&node.state())).map(label).collect()
     };
-    let (down, in_maintenance) =
-        (in_state(&[NodeState::Dead, NodeState::Suspect]), in_state(&[NodeState::Maintenance]));
+    let (down, in_maintenance) = (in_state(&UNREACHABLE), in_state(&[NodeState::Maintenance]));
+    let mut unreachable = status.nodes.iter().filter(|node| UNREACHABLE.contains(&node.state()));
     let masters = status.masters.iter().filter(|master| master.state() == MasterState::Unreachable);
     // The old identity of a wiped node stays active until its heartbeats time out, although its chunks are gone.
     let mut seats = HashSet::new();
@@ -126,7 +127,11 @@ fn daemon_problems(status: &GetStatusResponse) -> impl Iterator<Item = Problem> 
             ProblemKind::NodesDown,
             down.iter().map(String::as_str),
             "unreachable nodes",
-            "start them, or remove any that are permanently lost",
+            if unreachable.all(|node| node.intended_state() == NodeState::Maintenance) {
+                "their stop is planned, so repair waits for them; start them before you stop another node"
+            } else {
+                "start them, or remove any that are permanently lost"
+            },
         ),
         problem_with_names(
             ProblemKind::NodesInMaintenance,

@@ -126,6 +126,17 @@ fn degraded_states_accept_writes() {
 }
 
 #[test]
+fn planned_stop_gets_no_advice_to_remove_the_node() {
+    let advises_removal = |intended: NodeState| {
+        let mut status = healthy();
+        stop_nodes(&mut status, 1, NodeState::Dead);
+        status.nodes[0].intended_state = intended.into();
+        Health::of(&status).problems.iter().any(|problem| problem.message.contains("remove"))
+    };
+    assert!(advises_removal(NodeState::Active) && !advises_removal(NodeState::Maintenance));
+}
+
+#[test]
 fn critical_states_report_their_problems() {
     check(
         Level::Critical,
