@@ -40,7 +40,7 @@ use crate::metadata::quotas::QuotaManager;
 use crate::metadata::watch::Watchers;
 use crate::state::State;
 use crate::state::failure::{Failure, StateError};
-use crate::state::format::{allows_file_tree, allows_pages, update_allowed_format};
+use crate::state::format::{allows_file_identity, allows_file_tree, allows_pages, update_allowed_format};
 use crate::state::history::update_recording;
 use crate::state::key_rules::KeyRules;
 use crate::state::ledger::Ledger;
@@ -397,6 +397,7 @@ impl LeaderState {
             rights: rights(&state, opener)?,
             allows_pages: allows_pages(&state)?,
             allows_file_tree: allows_file_tree(&state)?,
+            allows_file_identity: allows_file_identity(&state)?,
             serves_history: true,
             has_quotas: !KeyRules::read(&state)?.quota_lengths.is_empty(),
         })
@@ -424,6 +425,7 @@ impl LeaderState {
             rights: None,
             allows_pages: allows_pages(&State(view.as_ref()))?,
             allows_file_tree: allows_file_tree(&State(view.as_ref()))?,
+            allows_file_identity: allows_file_identity(&State(view.as_ref()))?,
             serves_history: true,
             has_quotas: !KeyRules::read(&State(view.as_ref()))?.quota_lengths.is_empty(),
             cluster_epoch: self.guard.cluster_epoch(),

@@ -1,5 +1,6 @@
 //! Transitions between state formats. Format 2 adds paged blobs, format 3 history and quotas, and format 4 the
 //! features of file trees: directory commands, symbolic links, extended attributes and locks. Format 5 adds S3 objects.
+//! Format 6 adds special files and refused versions, and its masters maintain the file index.
 //!
 //! An older master would delete data that newer records still use. So a feature is *allowed* once every master has
 //! reported support for it, and its first use raises the format of the state, which older masters refuse. Until then,
@@ -21,6 +22,8 @@ const HISTORY_FORMAT: u8 = 3;
 const TREE_FORMAT: u8 = 4;
 /// The state format that has S3 secrets, ETags and the conditions of a gateway's commits.
 const OBJECTS_FORMAT: u8 = 5;
+/// The state format that has special files and refused versions, and whose masters maintain the file index.
+const IDENTITY_FORMAT: u8 = 6;
 
 /// Returns whether clients may commit paged blobs.
 pub(crate) fn allows_pages(state: &State<'_>) -> Result<bool, StateError> {
@@ -32,7 +35,12 @@ pub(crate) fn allows_file_tree(state: &State<'_>) -> Result<bool, StateError> {
     state.exists(keys::ALLOWS_FILE_TREE)
 }
 
-/// Allows or forbids the features of formats 2, 4 and 5, according to the formats that the masters have reported.
+/// Returns whether clients may use the features of format 6.
+pub(crate) fn allows_file_identity(state: &State<'_>) -> Result<bool, StateError> {
+    state.exists(keys::ALLOWS_FILE_IDENTITY)
+}
+
+/// Allows or forbids the features of formats 2 and 4 to 6, according to the formats that the masters have reported.
 pub(crate) async fn update_allowed_format(ledger: &Ledger) -> Result<(), Failure> {
     let formats = ledger.member_formats();
     let plan = |session: &mut StoreSession| {
@@ -40,6 +48,7 @@ pub(crate) async fn update_allowed_format(ledger: &Ledger) -> Result<(), Failure
             (keys::ALLOWS_PAGES, PAGED_FORMAT),
             (keys::ALLOWS_FILE_TREE, TREE_FORMAT),
             (keys::ALLOWS_OBJECTS, OBJECTS_FORMAT),
+            (keys::ALLOWS_FILE_IDENTITY, IDENTITY_FORMAT),
         ] {
             let state = State(session);
             let is_allowed = state.exists(marker)?;
@@ -70,6 +79,12 @@ pub(crate) fn plan_use_of_file_tree(session: &mut StoreSession, feature: &str) -
 /// Plans the use of format 5. A gateway serves no request without an S3 secret, so the first secret raises the format.
 pub(crate) fn plan_use_of_objects(session: &mut StoreSession) -> Result<(), Failure> {
     plan_use(session, OBJECTS_FORMAT, keys::ALLOWS_OBJECTS, "S3 secrets")
+}
+
+/// Plans the write of a record that only masters of format 6 understand. `feature` is a plural noun for the error
+/// message.
+pub(crate) fn plan_use_of_file_identity(session: &mut StoreSession, feature: &str) -> Result<(), Failure> {
+    plan_use(session, IDENTITY_FORMAT, keys::ALLOWS_FILE_IDENTITY, feature)
 }
 
 fn plan_use(session: &mut StoreSession, needed: u8, marker: &[u8], feature: &str) -> Result<(), Failure> {

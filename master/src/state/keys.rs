@@ -22,6 +22,10 @@ pub const ALLOWS_PAGES: &[u8] = b"allows-pages";
 pub const ALLOWS_FILE_TREE: &[u8] = b"allows-file-tree";
 /// `allows-objects`: a marker that all masters support state format 5.
 pub const ALLOWS_OBJECTS: &[u8] = b"allows-objects";
+/// `allows-file-identity`: a marker that all masters support state format 6.
+pub(crate) const ALLOWS_FILE_IDENTITY: &[u8] = b"allows-file-identity";
+/// `file/<number>`: the current key of a file.
+pub(crate) const FILES: &[u8] = b"file/";
 /// `session/<index>`: a live session; the index is that of the command that registered it.
 pub const SESSIONS: &[u8] = b"session/";
 /// `node/<node>`: a storage node.
@@ -115,6 +119,11 @@ pub fn successor(key: &[u8]) -> Bytes {
 /// Returns the store key of a key's entry.
 pub fn key(key: &Key) -> Bytes {
     with_prefix(KEYS, key.as_str().as_bytes())
+}
+
+/// Returns the store key of a file's record in the file index.
+pub(crate) fn file(number: u64) -> Bytes {
+    with_prefix(FILES, &number.to_be_bytes())
 }
 
 /// Returns the prefix of a key's former versions. Keys contain no NUL, so these prefixes sort like the keys.

@@ -32,6 +32,7 @@ pub(crate) struct ClientSession {
     serves_history: AtomicBool,
     has_quotas: AtomicBool,
     allows_file_tree: AtomicBool,
+    allows_file_identity: AtomicBool,
     /// Key prefixes on which the client had all rights when the session was opened.
     own_prefixes: Vec<String>,
     /// The client's grants; `None` if its access is unrestricted.
@@ -58,6 +59,7 @@ impl ClientSession {
             serves_history: AtomicBool::new(response.serves_history),
             has_quotas: AtomicBool::new(response.has_quotas),
             allows_file_tree: AtomicBool::new(response.allows_file_tree),
+            allows_file_identity: AtomicBool::new(response.allows_file_identity),
             own_prefixes: response.own_prefixes.clone(),
             rights: Mutex::new(response.rights.clone()),
             requests: RequestSlots::new(id),
@@ -96,6 +98,11 @@ impl ClientSession {
         self.has_quotas.load(Ordering::Relaxed)
     }
 
+    /// Returns whether all masters support state format 6, in which they find a file by its number.
+    pub(crate) fn allows_file_identity(&self) -> bool {
+        self.allows_file_identity.load(Ordering::Relaxed)
+    }
+
     /// Returns whether all masters support directory commands, symbolic links, extended attributes and locks.
     pub(crate) fn allows_file_tree(&self) -> bool {
         self.allows_file_tree.load(Ordering::Relaxed)
@@ -119,6 +126,7 @@ impl ClientSession {
         self.serves_history.store(response.serves_history, Ordering::Relaxed);
         self.has_quotas.store(response.has_quotas, Ordering::Relaxed);
         self.allows_file_tree.store(response.allows_file_tree, Ordering::Relaxed);
+        self.allows_file_identity.store(response.allows_file_identity, Ordering::Relaxed);
         if let Some(write_once) = response.write_once {
             self.write_once.store(write_once, Ordering::Relaxed);
         }

@@ -108,6 +108,11 @@ impl Connection {
         })
     }
 
+    /// Returns whether all masters support state format 6, in which they find a file by its number.
+    pub(crate) async fn allows_file_identity(&self) -> Result<bool, ClientError> {
+        Ok(self.sessions.current(self.deadline()).await?.allows_file_identity())
+    }
+
     /// Returns whether all masters support directory commands, symbolic links, extended attributes and locks.
     pub(crate) async fn allows_file_tree(&self) -> Result<bool, ClientError> {
         Ok(self.sessions.current(self.deadline()).await?.allows_file_tree())

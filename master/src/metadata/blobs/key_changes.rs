@@ -117,6 +117,14 @@ impl KeyChanges {
             }
             self.changed.entry(key.clone()).or_insert(NetChange { before: old, after: new }).after = new;
         }
+        let file_of = |entry: Option<StampedEntry>| entry.map(|entry| entry.entry.file);
+        let moves = || updates.iter().filter(|update| file_of(update.old) != file_of(update.new));
+        for file in moves().filter_map(|update| file_of(update.old)) {
+            session.delete(keys::file(file));
+        }
+        for (file, key) in moves().filter_map(|update| Some((file_of(update.new)?, update.key))) {
+            session.put(keys::file(file), key.to_string());
+        }
         self.quotas.extend(usage);
         Ok(())
     }

@@ -106,6 +106,7 @@ impl From<Version> for wire::KeyVersion {
             ended_at_ms: version.ended_at_ms,
             end: version.end.into(),
             snapshots: Vec::new(),
+            renamed_to: String::new(),
         }
     }
 }
