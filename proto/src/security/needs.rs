@@ -54,7 +54,7 @@ pub struct Needs<'a> {
     pub session: Option<SessionId>,
     /// The required rights, each on a key or key prefix.
     pub keys: Vec<(Right, &'a str)>,
-    /// Blobs that the sender must be allowed to read, under the keys that they were committed with.
+    /// Blobs that the sender must be allowed to read, each under a key that leads to it.
     pub blobs: Vec<BlobId>,
     /// A segment id and the read token presented for it.
     pub segment: Option<(&'a [u8], &'a [u8])>,
