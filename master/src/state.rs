@@ -3,6 +3,7 @@
 pub(crate) mod blob_record;
 pub(crate) mod failure;
 pub(crate) mod file_index;
+pub(crate) mod file_numbers;
 pub(crate) mod format;
 pub(crate) mod garbage;
 pub(crate) mod history;

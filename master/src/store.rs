@@ -91,10 +91,10 @@ pub const WATCHED_PREFIX: &[u8] = b"key/";
 pub(crate) const COMMAND_LIMIT_BYTES: usize = 8 << 20;
 
 /// The same limit for a command with a condition on a prefix, such as the rename of a directory.
-pub(crate) const PREFIX_COMMAND_LIMIT_BYTES: usize = 24 << 20;
+pub(crate) const PREFIX_COMMAND_LIMIT_BYTES: usize = 37 << 20;
 
 /// Maximum size of a message between masters. It fits the largest command with its framing, after a replication batch.
-pub(crate) const RAFT_MESSAGE_LIMIT_BYTES: usize = 32 << 20;
+pub(crate) const RAFT_MESSAGE_LIMIT_BYTES: usize = 45 << 20;
 
 /// Format version, stored as the first byte of every record.
 pub const RECORD_FORMAT: u8 = 1;

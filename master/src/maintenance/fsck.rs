@@ -6,6 +6,7 @@
 mod comparison;
 mod error;
 mod extent_pages;
+mod file_numbers;
 mod history;
 mod inventories;
 mod keys_and_blobs;

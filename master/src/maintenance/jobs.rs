@@ -4,6 +4,7 @@
 mod blob_drop;
 mod chunk_deletion;
 mod collection;
+mod file_index;
 mod grace;
 mod history;
 mod orphans;
@@ -15,6 +16,7 @@ mod revocation;
 mod tests;
 
 pub(crate) use collection::GarbageCollection;
+pub(crate) use file_index::FileIndexUpkeep;
 pub(crate) use history::HistoryUpkeep;
 pub(crate) use orphans::OrphanSweep;
 pub(crate) use rebalancing::Rebalancing;

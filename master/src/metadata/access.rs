@@ -1,11 +1,13 @@
 //! Access control: the stored access keys, their validity, and the audit log of deletions.
 
 mod deletion_log;
+mod file_rights;
 mod keys;
 mod s3_secrets;
 mod validity;
 
 pub(crate) use deletion_log::{RemovalCause, RemovedBlob, log_removals};
+pub(crate) use file_rights::{may_read_blob, permits};
 pub(crate) use keys::{AccessKeys, own_prefixes, rights};
 pub(crate) use s3_secrets::check_s3_signer;
 pub use validity::format_time;

@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use cairn_proto::Refusal;
 use cairn_proto::ids::{AccessKeyId, SessionId};
-use cairn_proto::security::{Guard, Needs, Peer, Right, Role, is_granted};
+use cairn_proto::security::{Guard, Needs, Peer, Role, is_granted};
 
-use crate::metadata::access::{access_key_record, check_valid};
+use crate::metadata::access::{access_key_record, check_valid, may_read_blob};
 use crate::server::leadership::Leadership;
 use crate::state::State;
 use crate::state::failure::Failure;
@@ -108,17 +108,18 @@ fn check_key(state: &State<'_>, id: AccessKeyId, needs: &Needs<'_>, now_ms: u64)
     if needs.role == Role::Administrator {
         return Err(denied(&format!("access key {:?} does not have administrator rights", key.name)).into());
     }
-    let mut read = Vec::new();
+    if let Some((right, start)) = needs.keys.iter().find(|(right, start)| !is_granted(&key.grants, *right, start)) {
+        return Err(denied(&format!("access key {:?} may not {} {start:?}", key.name, right.name())).into());
+    }
     for blob in &needs.blobs {
-        read.extend(state.blob(*blob)?.map(|found| found.record.blob.key));
-    }
-    let mut needed = needs.keys.iter().copied().chain(read.iter().map(|key| (Right::Read, key.as_str())));
-    match needed.find(|(right, start)| !is_granted(&key.grants, *right, start)) {
-        Some((right, start)) => {
-            Err(denied(&format!("access key {:?} may not {} {start:?}", key.name, right.name())).into())
+        if let Some(found) = state.blob(*blob)?
+            && !may_read_blob(state, &key.grants, &found.record)?
+        {
+            // The sender may have no right to learn the blob's key.
+            return Err(denied(&format!("access key {:?} may not read the file of blob {blob}", key.name)).into());
         }
-        None => Ok(()),
     }
+    Ok(())
 }
 
 fn access_key_required() -> Refusal {

@@ -29,7 +29,9 @@ use crate::cluster::transactions::{
 use crate::maintenance::administration::NodeAdministration;
 use crate::maintenance::adoption::Adoption;
 use crate::maintenance::fsck::FsckRunner;
-use crate::maintenance::jobs::{GarbageCollection, HistoryUpkeep, OrphanSweep, Rebalancing, Repair, RepairSettings};
+use crate::maintenance::jobs::{
+    FileIndexUpkeep, GarbageCollection, HistoryUpkeep, OrphanSweep, Rebalancing, Repair, RepairSettings,
+};
 use crate::metadata::access::{AccessKeys, own_prefixes, rights};
 use crate::metadata::blobs::Blobs;
 use crate::metadata::directories::Directories;
@@ -40,6 +42,7 @@ use crate::metadata::quotas::QuotaManager;
 use crate::metadata::watch::Watchers;
 use crate::state::State;
 use crate::state::failure::{Failure, StateError};
+use crate::state::file_numbers::FileNumbers;
 use crate::state::format::{allows_file_identity, allows_file_tree, allows_pages, update_allowed_format};
 use crate::state::history::update_recording;
 use crate::state::key_rules::KeyRules;
@@ -120,6 +123,8 @@ pub(crate) struct LeaderState {
     sweep_wanted: Arc<Notify>,
     fsck_runner: Arc<FsckRunner>,
     rebalancing: Arc<Rebalancing>,
+    file_numbers: Arc<FileNumbers>,
+    file_index: Arc<FileIndexUpkeep>,
 }
 
 impl LeaderState {
@@ -155,6 +160,7 @@ impl LeaderState {
         nodes: Arc<Nodes>,
     ) -> Result<Self, Failure> {
         let serials = Arc::new(Serials::new(ledger.clone()));
+        let file_numbers = Arc::new(FileNumbers::new(ledger.clone(), Arc::clone(&serials)));
         let reconstruction = Arc::new(Repair::new(
             ledger.clone(),
             Arc::clone(&clock),
@@ -198,7 +204,7 @@ impl LeaderState {
             opener: TransactionOpener::new(
                 ledger.clone(),
                 Arc::clone(&clock),
-                serials,
+                Arc::clone(&file_numbers),
                 Arc::clone(&sessions),
                 Arc::clone(&nodes),
                 Arc::clone(&transactions),
@@ -216,6 +222,8 @@ impl LeaderState {
                 Arc::clone(&nodes),
                 Arc::clone(&transactions),
             ),
+            file_numbers,
+            file_index: Arc::new(FileIndexUpkeep::new(ledger.clone(), Arc::clone(&clock), serials)),
             census,
             fsck_runner: Arc::new(FsckRunner::new(
                 ledger.clone(),
@@ -249,6 +257,7 @@ impl LeaderState {
         tasks.spawn(Arc::clone(&self.nodes).run_record_updates(stop.clone()));
         let slowness = SlownessMonitor::new(Arc::clone(&self.nodes), self.settings.datacenter_labels.clone());
         tasks.spawn(slowness.run(stop.clone()));
+        tasks.spawn(Arc::clone(&self.file_index).run(stop.clone()));
         tasks.spawn(self.collection().run(stop.clone()));
         tasks.spawn(self.quotas.clone().run_counts(stop.clone()));
         tasks.spawn(Arc::clone(&self.reconstruction).run(stop.clone()));
@@ -276,12 +285,13 @@ impl LeaderState {
         )
     }
 
-    /// Starts a scan for missing chunks immediately, and retries postponed repairs.
+    /// Starts a scan for missing chunks immediately, retries postponed repairs, and has the file index corrected.
     ///
     /// The response counts only the chunks that the records show as missing. The orphan sweep finds chunks that are
     /// absent from their nodes afterwards.
     pub(crate) async fn start_healing(&self) -> Result<wire::StartHealingResponse, Failure> {
         self.reconstruction.start_now().await?;
+        self.file_index.request_check();
         self.sweep_wanted.notify_one();
         let found = self.reconstruction.report();
         Ok(wire::StartHealingResponse { pending: found.pending, pending_bytes: found.pending_bytes })
@@ -291,6 +301,12 @@ impl LeaderState {
     #[cfg(test)]
     pub(crate) fn rollback_guard(&self) -> &Arc<RollbackGuard> {
         &self.guard
+    }
+
+    /// Returns the job that builds the file index.
+    #[cfg(test)]
+    pub(crate) fn file_index(&self) -> &FileIndexUpkeep {
+        &self.file_index
     }
 
     /// Returns the fsck runner.
@@ -380,7 +396,9 @@ impl LeaderState {
         // The first client of a new cluster must not have to wait for the periodic check.
         update_allowed_format(&self.ledger).await?;
         update_recording(&self.ledger, self.clock.as_ref()).await?;
-        let session = self.sessions.open(request.host, request.purpose, holder, open_file_timeout).await?;
+        let numbers = self.file_numbers.first_range().await?;
+        let session = self.sessions.open(request.host, request.purpose, holder, open_file_timeout, numbers).await?;
+        self.file_numbers.add_session(session, numbers);
         let view = self.ledger.view()?;
         let state = State(view.as_ref());
         let cluster = state.cluster_settings()?;
@@ -449,6 +467,7 @@ impl LeaderState {
         self.transactions.remove_session(session);
         self.nodes.admissions().forget(session);
         self.ledger.forget(session);
+        self.file_numbers.forget(session);
         self.locks.wake_waiters();
     }
 

@@ -1,7 +1,7 @@
 //! The stored form of a blob, whose extents are either in its own record or in extent pages.
 
 use cairn_proto::ids::{BlobId, PageId, SegmentId};
-use cairn_proto::records::{Blob, BlobState, Extent, ExtentPage};
+use cairn_proto::records::{Blob, BlobState, Extent, ExtentPage, Key};
 use cairn_proto::{Refusal, wire};
 
 use crate::state::State;
@@ -18,9 +18,25 @@ pub struct BlobRecord {
     pub versions: u64,
     /// Earlier blobs with the same contents in other layouts, newest first.
     pub recoded_from: Vec<BlobId>,
+    /// The number of the blob's file, or 0 if it is not recorded.
+    pub file: u64,
+    /// The key that a deleted blob had last, if it was committed under another.
+    pub renamed_to: Option<Key>,
+    /// Whether the blob was deleted together with its file.
+    pub ends_file: bool,
 }
 
 impl BlobRecord {
+    /// Returns the key that a deleted blob had last. For a live blob, returns the key under which it was committed.
+    pub fn last_key(&self) -> &Key {
+        self.renamed_to.as_ref().unwrap_or(&self.blob.key)
+    }
+
+    /// Converts the record for a client, which may have no right to learn the blob's last key.
+    pub fn to_response(&self) -> wire::Blob {
+        wire::Blob { file: 0, last_key: String::new(), ends_file: false, ..self.into() }
+    }
+
     /// Returns whether a key or a former version points at the blob. Any other blob awaits garbage collection.
     pub fn is_retained(&self) -> bool {
         self.blob.state == BlobState::Live || self.versions > 0
@@ -70,7 +86,9 @@ impl TryFrom<wire::Blob> for BlobRecord {
     fn try_from(blob: wire::Blob) -> Result<Self, Refusal> {
         let pages = blob.pages.iter().map(|id| PageId::from_wire(id)).collect::<Result<_, _>>()?;
         let recoded_from = blob.recoded_from.iter().map(|id| BlobId::from_wire(id)).collect::<Result<_, _>>()?;
-        Ok(Self { versions: blob.versions, blob: blob.try_into()?, pages, recoded_from })
+        let renamed_to = (!blob.last_key.is_empty()).then(|| Key::try_from(blob.last_key.as_str())).transpose()?;
+        let wire::Blob { versions, file, ends_file, .. } = blob;
+        Ok(Self { blob: blob.try_into()?, pages, versions, recoded_from, file, renamed_to, ends_file })
     }
 }
 
@@ -80,6 +98,9 @@ impl From<&BlobRecord> for wire::Blob {
             pages: record.pages.iter().map(|id| id.to_wire()).collect(),
             versions: record.versions,
             recoded_from: record.recoded_from.iter().map(|id| id.to_wire()).collect(),
+            file: record.file,
+            last_key: record.renamed_to.as_ref().map(Key::to_string).unwrap_or_default(),
+            ends_file: record.ends_file,
             ..Self::from(&record.blob)
         }
     }

@@ -2,12 +2,14 @@
 //!
 //! The state at a log index consists of the entries and versions whose spans include that index.
 
+mod former_key;
 mod horizon;
 mod recording;
 mod snapshots;
 mod timeline;
 mod version;
 
+pub(crate) use former_key::FormerKey;
 pub(crate) use horizon::Horizon;
 pub(crate) use recording::{history_period, plan_recording, update_recording};
 pub(crate) use snapshots::{Snapshot, Snapshots};

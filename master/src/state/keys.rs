@@ -24,8 +24,14 @@ pub const ALLOWS_FILE_TREE: &[u8] = b"allows-file-tree";
 pub const ALLOWS_OBJECTS: &[u8] = b"allows-objects";
 /// `allows-file-identity`: a marker that all masters support state format 6.
 pub(crate) const ALLOWS_FILE_IDENTITY: &[u8] = b"allows-file-identity";
-/// `file/<number>`: the current key of a file.
+/// `file/<number>`: the current key of a file, or its last key until its last blob is collected.
 pub(crate) const FILES: &[u8] = b"file/";
+/// `file-index`: the latest lease epoch in which the file index was complete.
+pub(crate) const FILE_INDEX: &[u8] = b"file-index";
+/// `used-numbers/<session><first>`: a counter whose bits mark the file numbers from `first` on that were used.
+pub(crate) const USED_NUMBERS: &[u8] = b"used-numbers/";
+/// `former-key/<key>\0<file><index><former key>`: a marker that a file of the key has versions under a former key.
+pub(crate) const FORMER_KEYS: &[u8] = b"former-key/";
 /// `session/<index>`: a live session; the index is that of the command that registered it.
 pub const SESSIONS: &[u8] = b"session/";
 /// `node/<node>`: a storage node.
@@ -124,6 +130,22 @@ pub fn key(key: &Key) -> Bytes {
 /// Returns the store key of a file's record in the file index.
 pub(crate) fn file(number: u64) -> Bytes {
     with_prefix(FILES, &number.to_be_bytes())
+}
+
+/// Returns the prefix of the counters of the file numbers that a session has used.
+pub(crate) fn used_numbers_of(session: SessionId) -> Bytes {
+    with_prefix(USED_NUMBERS, &session.0.to_be_bytes())
+}
+
+/// Returns the store key of the counter of a session's used file numbers from `first` on.
+pub(crate) fn used_numbers(session: SessionId, first: u64) -> Bytes {
+    with_prefix(&used_numbers_of(session), &first.to_be_bytes())
+}
+
+/// Returns the prefix of the markers of the former keys of all files that had `key`, or of only one `file`.
+pub(crate) fn former_keys(key: &str, file: Option<u64>) -> Bytes {
+    let prefix = [FORMER_KEYS, key.as_bytes(), &[0]].concat();
+    prefix.into_iter().chain(file.into_iter().flat_map(u64::to_be_bytes)).collect()
 }
 
 /// Returns the prefix of a key's former versions. Keys contain no NUL, so these prefixes sort like the keys.

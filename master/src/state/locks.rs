@@ -21,7 +21,7 @@ pub(crate) struct FileLocks {
     pub holders: Vec<Holder>,
 }
 
-/// The locks that one session holds on a file with one scope.
+/// The locks that one session holds on a file. Older masters used tag 3, and may list a session twice.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub(crate) struct Holder {
     #[prost(uint64, tag = "1")]
@@ -29,12 +29,12 @@ pub(crate) struct Holder {
     /// A restored state may have locks that were released, and lack others. So a new cluster epoch ends all locks.
     #[prost(uint64, tag = "2")]
     pub cluster_epoch: u64,
-    /// The locks exclude only requests whose keys start with this. Empty unless the holder's access key is restricted
-    /// and it named the file by a former key.
-    #[prost(string, tag = "3")]
-    pub scope: String,
     #[prost(message, repeated, tag = "4")]
     pub locks: Vec<RangeLock>,
+    /// Whether the holder's rights could not be checked, because the file index did not have the number. The locks are
+    /// then meant for a deleted file, and void if a new file gets that number.
+    #[prost(bool, tag = "5")]
+    pub is_unchecked: bool,
 }
 
 impl Holder {
@@ -60,11 +60,12 @@ impl State<'_> {
         Ok(self.message(&keys::locks(file))?.map(|found| found.record).unwrap_or_default())
     }
 
-    /// Returns `stored` without the holders whose session or cluster epoch has ended.
-    pub(crate) fn valid_locks(&self, stored: &FileLocks) -> Result<FileLocks, StateError> {
+    /// Returns the `stored` locks of `file` without the holders that are void or whose session or cluster epoch ended.
+    pub(crate) fn valid_locks(&self, file: u64, stored: &FileLocks) -> Result<FileLocks, StateError> {
         let (cluster_epoch, mut holders) = (self.cluster_epoch()?, Vec::new());
         for holder in stored.holders.iter().filter(|holder| holder.cluster_epoch == cluster_epoch) {
-            if self.exists(&keys::session(SessionId(holder.session)))? {
+            let is_void = holder.is_unchecked && self.exists(&keys::file(file))?;
+            if !is_void && self.exists(&keys::session(SessionId(holder.session)))? {
                 holders.push(holder.clone());
             }
         }

@@ -26,6 +26,20 @@ pub struct SessionRecord {
     /// If above `timeout_ms`, the session keeps its open files and ends only after this long without a heartbeat.
     #[prost(uint64, tag = "6")]
     pub open_file_timeout_ms: u64,
+    /// The ranges from which the session gets its file numbers, oldest first.
+    #[prost(message, repeated, tag = "7")]
+    pub file_numbers: Vec<NumberRange>,
+}
+
+/// The numbers from `start` up to, but not including, `end`.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct NumberRange {
+    /// The first number.
+    #[prost(uint64, tag = "1")]
+    pub start: u64,
+    /// The number after the last.
+    #[prost(uint64, tag = "2")]
+    pub end: u64,
 }
 
 /// The use count of an extent page, and what a commit must know about the page without reading its extents.

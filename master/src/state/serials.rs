@@ -30,14 +30,19 @@ impl Serials {
 
     /// Returns a unique serial. If the reserved range is used up, first raises the high-water mark durably.
     pub(crate) async fn next(&self) -> Result<u64, Failure> {
+        Ok(self.range(1).await?.start)
+    }
+
+    /// Returns `count` consecutive unique serials.
+    pub(crate) async fn range(&self, count: u64) -> Result<Range<u64>, Failure> {
+        assert!(count <= SERIALS_PER_COMMAND, "a range must fit in one reservation");
         let mut reserved = self.reserved.lock().await;
-        if reserved.is_empty() {
+        if reserved.end - reserved.start < count {
             let start = self.ledger.transact(plan_reservation).await?.result;
             *reserved = start..start + SERIALS_PER_COMMAND;
         }
-        let serial = reserved.start;
-        reserved.start += 1;
-        Ok(serial)
+        reserved.start += count;
+        Ok(reserved.start - count..reserved.start)
     }
 }
 

@@ -37,6 +37,9 @@ struct VersionLine {
     end: &'static str,
     ended_at: Option<String>,
     snapshots: Vec<String>,
+    /// The key that a renamed file has now or had last.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    renamed_to: Option<String>,
 }
 
 impl VersionsArguments {
@@ -75,6 +78,7 @@ impl From<KeyVersion> for VersionLine {
             end,
             ended_at: version.ended_at_ms.map(precise_time),
             snapshots: version.snapshots,
+            renamed_to: version.renamed_to.as_ref().map(Key::to_string),
         }
     }
 }
@@ -83,11 +87,12 @@ fn table(lines: impl Iterator<Item = VersionLine>) -> String {
     let mut table = plain_table(&["AT", "SIZE", "MODIFIED", "END", "ENDED AT", "SNAPSHOTS"]);
     for line in lines {
         let modified = line.mtime.split_once('.').map_or(line.mtime.clone(), |(seconds, _)| format!("{seconds}Z"));
+        let target = line.renamed_to.map(|key| format!(" to {}", console::name_in_message(&key))).unwrap_or_default();
         table.add_row([
             Cell::new(line.at),
             number(line.size),
             Cell::new(modified),
-            Cell::new(line.end),
+            Cell::new(format!("{}{target}", line.end)),
             Cell::new(line.ended_at.unwrap_or_default()),
             Cell::new(line.snapshots.join(", ")),
         ]);

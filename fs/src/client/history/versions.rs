@@ -25,6 +25,9 @@ pub struct KeyVersion {
     pub ended_at_ms: Option<u64>,
     /// The first eight named snapshots that include the version. Set only by [`Client::versions`].
     pub snapshots: Vec<String>,
+    /// If the version ended with a rename: the key that its file has now or had last, if this client may list that key.
+    /// Set only by [`Client::versions`].
+    pub renamed_to: Option<Key>,
 }
 
 /// One page of keys, each with its newest former version.
@@ -43,7 +46,17 @@ impl KeyVersion {
             let end = version.end();
             let (key, entry) = checked_entry(&version.key, version.entry)?;
             let ended_at_ms = (version.until_index != 0).then_some(version.ended_at_ms);
-            Ok(Self { key, entry, since_index: version.since_index, end, ended_at_ms, snapshots: version.snapshots })
+            let renamed_to = Some(version.renamed_to).filter(|key| !key.is_empty()).map(Key::try_from);
+            let renamed_to = renamed_to.transpose().map_err(|error| ClientError::protocol("master", error))?;
+            Ok(Self {
+                key,
+                entry,
+                since_index: version.since_index,
+                end,
+                ended_at_ms,
+                snapshots: version.snapshots,
+                renamed_to,
+            })
         };
         versions.into_iter().map(checked).collect()
     }

@@ -10,7 +10,7 @@ use crate::state::encode;
 use crate::state::failure::Failure;
 use crate::state::keys;
 use crate::state::ledger::Ledger;
-use crate::state::records::{RevocationRecord, SessionRecord};
+use crate::state::records::{NumberRange, RevocationRecord, SessionRecord};
 use crate::store::{Command, CommitError, Expected};
 
 /// Maximum number of open sessions.
@@ -63,6 +63,7 @@ impl Sessions {
         purpose: String,
         holder: String,
         open_file_timeout: Duration,
+        file_numbers: NumberRange,
     ) -> Result<SessionId, Failure> {
         if host.len() > PURPOSE_LIMIT_BYTES || purpose.len() > PURPOSE_LIMIT_BYTES {
             let why =
@@ -82,6 +83,7 @@ impl Sessions {
             timeout_ms,
             holder,
             open_file_timeout_ms,
+            file_numbers: vec![file_numbers],
         };
         let mut command = Command::new();
         command.put_at_index(keys::SESSIONS, encode(&record));

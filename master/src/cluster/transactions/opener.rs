@@ -19,9 +19,9 @@ use crate::cluster::sessions::Sessions;
 use crate::cluster::striped_locks::StripedLocks;
 use crate::state::State;
 use crate::state::failure::Failure;
+use crate::state::file_numbers::FileNumbers;
 use crate::state::key_rules::KeyRules;
 use crate::state::ledger::Ledger;
-use crate::state::serials::Serials;
 use crate::state::settings_record::ClusterSettings;
 
 /// Maximum number of placement attempts when chosen nodes fail to admit the session.
@@ -36,11 +36,11 @@ pub(crate) struct PlacementPolicy {
 /// Opens transactions and replaces their lost nodes.
 ///
 /// Opening checks the precondition, locks the key, places the chunks, reserves space and has the nodes admit the
-/// session. It writes to the Raft log only when a new range of serials is needed.
+/// session. It writes to the Raft log only when a new range of file numbers is needed.
 pub(crate) struct TransactionOpener {
     ledger: Ledger,
     clock: Arc<dyn Clock>,
-    serials: Arc<Serials>,
+    file_numbers: Arc<FileNumbers>,
     sessions: Arc<Sessions>,
     nodes: Arc<Nodes>,
     table: Arc<TransactionTable>,
@@ -54,14 +54,14 @@ impl TransactionOpener {
     pub(crate) fn new(
         ledger: Ledger,
         clock: Arc<dyn Clock>,
-        serials: Arc<Serials>,
+        file_numbers: Arc<FileNumbers>,
         sessions: Arc<Sessions>,
         nodes: Arc<Nodes>,
         table: Arc<TransactionTable>,
         PlacementPolicy { score, datacenter_labels }: PlacementPolicy,
     ) -> Self {
         let opening = StripedLocks::default();
-        Self { ledger, clock, serials, sessions, nodes, table, score, datacenter_labels, opening }
+        Self { ledger, clock, file_numbers, sessions, nodes, table, score, datacenter_labels, opening }
     }
 
     /// Opens a transaction. A retry gets the same response while the transaction is open.
@@ -132,7 +132,7 @@ impl TransactionOpener {
         let targets = self.choose_targets(request, layout).await?;
         let targets = targets.iter().map(|target| self.target_info(*target)).collect::<Result<Vec<_>, _>>()?;
         let relayed = self.transfer_plan(request, layout, &targets);
-        let file = self.serials.next().await?;
+        let file = self.file_numbers.issue(request.transaction.session).await?;
         Ok(wire::OpenedSegment { segment: SegmentId::generate().to_wire(), targets, relayed, file })
     }
 

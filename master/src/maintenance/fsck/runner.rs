@@ -10,6 +10,7 @@ use tonic::Status;
 
 use super::error::{FsckError, run_blocking, run_step};
 use super::extent_pages::PageUseCounts;
+use super::file_numbers::check_file_numbers;
 use super::history::{VersionCounts, check_usage, check_versions};
 use super::inventories::Inventories;
 use super::keys_and_blobs::{CheckedPage, check_blobs, check_keys, remove_referenced};
@@ -100,6 +101,9 @@ impl FsckRun {
         let moved_blobs =
             check_all(&view, keys::BLOBS, check_blobs, reporter, |progress, blobs| progress.blobs += blobs).await?;
         report_unreferenced(&view, moved_blobs, reporter).await?;
+        if State(view.as_ref()).is_file_index_complete(ledger.epoch())? {
+            check_all(&view, keys::KEYS, check_file_numbers, reporter, |_, _| ()).await?;
+        }
         check_extent_pages(&view, reporter).await?;
         check_history(&view, reporter).await?;
         check_quotas(&view, reporter).await?;

@@ -5,6 +5,7 @@ use cairn_proto::wire;
 
 use crate::maintenance::inventory::started_rebuild;
 use crate::state::failure::{DamagedRecord, StateError};
+use crate::state::file_index::forget_deleted_file;
 use crate::state::garbage::{add_garbage, garbage_places};
 use crate::state::keys;
 use crate::state::records::{DeletedRecord, GarbageRecord, NumberRecord, PageRecord, RepairRecord};
@@ -63,6 +64,9 @@ fn drop_blob(
         return Ok(false);
     }
     session.delete(keys::blob(id));
+    if found.record.ends_file {
+        forget_deleted_file(session, found.record.file)?;
+    }
     for page in found.record.distinct_pages() {
         release_page(session, page)?;
     }

@@ -214,6 +214,10 @@ async fn delete_session_records(ledger: &Ledger, session: SessionId) -> Result<(
         }
         let last = marks.len() < MARKS_PER_COMMAND;
         if last {
+            State(ledger.view()?.as_ref()).each(&keys::used_numbers_of(session), |counter, _| {
+                command.delete(counter.to_vec());
+                Ok(())
+            })?;
             command.delete(keys::revocation(session));
         }
         ledger.commit(command).await?;

@@ -15,6 +15,7 @@ use super::{CommitRequest, KeyChanges, KeyUpdate};
 use crate::metadata::access::{RemovalCause, check_s3_signer};
 use crate::state::blob_record::BlobRecord;
 use crate::state::failure::Failure;
+use crate::state::file_numbers::claim_file_number;
 use crate::state::format::plan_use_of_file_tree;
 use crate::state::garbage::garbage_record;
 use crate::state::keys;
@@ -115,7 +116,7 @@ pub(crate) fn plan_commit(
     let (file, grown_since) = if starts_file {
         (context.serial, context.serial)
     } else {
-        file_identity(request, entry.as_ref(), continues, context.serial)?
+        file_identity(session, request, entry.as_ref(), continues, context)?
     };
     let new = KeyEntry {
         blob: request.blob,
@@ -136,7 +137,7 @@ pub(crate) fn plan_commit(
     let cause = if request.appends { RemovalCause::Append } else { RemovalCause::Overwrite };
     let update = KeyUpdate { key: &request.key, old: replaced, new: Some(new) };
     key_changes.apply_with_user_attributes(session, &[update], &[user_attributes], cause)?;
-    let record = blob_of(request, context, recoded_from.unwrap_or_default());
+    let record = BlobRecord { file, ..blob_of(request, context, recoded_from.unwrap_or_default()) };
     session.put(keys::blob(request.blob), encode(&wire::Blob::from(&record)));
     Ok(wire::CommitBlobResponse { entry: Some(new.into()), ..wire::CommitBlobResponse::default() })
 }
@@ -197,20 +198,23 @@ pub(crate) fn plan_unused_segment(
 /// Returns the file number and the `grown_since` serial for the new key entry. `continues` is set if the new blob
 /// starts with all bytes of the old one.
 fn file_identity(
+    session: &mut StoreSession,
     request: &CommitRequest,
     old: Option<&KeyEntry>,
     continues: bool,
-    serial: u64,
-) -> Result<(u64, u64), Refusal> {
+    context: &CommitContext,
+) -> Result<(u64, u64), Failure> {
+    let serial = context.serial;
     match old {
-        Some(old) if continues => Ok((old.file, old.grown_since)),
+        Some(old) if continues && request.size_bytes >= old.size_bytes => Ok((old.file, old.grown_since)),
         // Of two concurrent commits, the later may have the lower serial. `grown_since` must exceed the serial of every
         // earlier version, so that none is mistaken for a prefix of the new one.
         Some(old) => Ok((old.file, serial.max(old.serial + 1).max(old.grown_since))),
-        None if request.file == 0 => Ok((serial, serial)),
-        // Serials increase, so a file number that was issued earlier is below `serial`.
-        None if request.file < serial => Ok((request.file, serial)),
-        None => Err(invalid(format!("invalid file number {}: the masters have not issued it", request.file))),
+        None if request.file != 0 && claim_file_number(session, context.client, request.file)? => {
+            Ok((request.file, serial))
+        }
+        // A refusal would lose the data of a writer whose number has lapsed or came from an older master.
+        None => Ok((serial, serial)),
     }
 }
 
@@ -219,7 +223,7 @@ pub(super) fn find_existing_commit(
     state: &State<'_>,
     request: &CommitRequest,
 ) -> Result<Option<wire::CommitBlobResponse>, Failure> {
-    let Some(Stored { version, record: BlobRecord { blob, pages, .. } }) = state.blob(request.blob)? else {
+    let Some(Stored { version, record: BlobRecord { blob, pages, file, .. } }) = state.blob(request.blob)? else {
         return Ok(None);
     };
     let same = blob.key == request.key
@@ -236,7 +240,7 @@ pub(super) fn find_existing_commit(
         serial: blob.serial,
         size_bytes: blob.size_bytes,
         attributes: request.attributes,
-        file: if request.file == 0 { blob.serial } else { request.file },
+        file: [file, request.file].into_iter().find(|file| *file != 0).unwrap_or(blob.serial),
         grown_since: blob.serial,
     }));
     Ok(Some(wire::CommitBlobResponse { entry: Some(entry.into()), applied_index: version, before: None }))
@@ -296,7 +300,15 @@ fn blob_of(request: &CommitRequest, context: &CommitContext, recoded_from: Vec<B
         // Under `worm` a session may replace its own blobs, but the clients of a gateway share one session.
         session: if request.on_behalf_of.is_some() { SessionId(0) } else { context.client },
     };
-    BlobRecord { blob, pages: request.pages.clone(), versions: 0, recoded_from }
+    BlobRecord {
+        blob,
+        pages: request.pages.clone(),
+        versions: 0,
+        recoded_from,
+        file: 0,
+        renamed_to: None,
+        ends_file: false,
+    }
 }
 
 fn invalid(why: String) -> Refusal {

@@ -1,23 +1,27 @@
-//! The only way in which a command changes the entries of keys. It keeps the blobs' states, the history and the usage
-//! of quotas consistent with those entries.
+//! The only way in which a command changes the entries of keys. It keeps the blobs' states, the file index, the history
+//! and the usage of quotas consistent with those entries.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
 use cairn_proto::ids::BlobId;
-use cairn_proto::records::{BlobState, Key, StampedEntry, Usage, UserAttributes};
+use cairn_proto::records::{BlobState, Key, KeyEntry, StampedEntry, Usage, UserAttributes};
 use cairn_proto::wire::{self, VersionEnd};
 
 use super::user_attributes::inherited_user_attributes;
 use crate::metadata::access::{RemovalCause, RemovedBlob};
 use crate::state::blob_record::BlobRecord;
 use crate::state::failure::{Failure, StateError};
-use crate::state::history::{TimelineRecord, Version};
+use crate::state::file_index::put_key_of_file;
+use crate::state::history::{FormerKey, TimelineRecord, Version};
 use crate::state::key_rules::KeyRules;
 use crate::state::quota::add_usage;
 use crate::state::records::DeletedRecord;
 use crate::state::{State, damaged, encode, keys};
 use crate::store::{StoreSession, View};
+
+/// Upper bound on what the file index adds for one file, apart from its key: a store key and a field of the blob.
+const INDEX_OVERHEAD_BYTES: usize = 25;
 
 /// A change of one key's entry. `None` means that the key does not exist.
 #[derive(Debug, Clone, Copy)]
@@ -47,6 +51,7 @@ pub(crate) struct KeyChanges {
     quotas: BTreeMap<String, (wire::Quota, Usage)>,
     removals: Vec<RemovedBlob>,
     ignores_limits: bool,
+    index_bytes: usize,
 }
 
 impl KeyChanges {
@@ -67,6 +72,11 @@ impl KeyChanges {
     /// Lets the following changes exceed the quotas. Their usage is still counted.
     pub(crate) fn ignore_quota_limits(&mut self) {
         self.ignores_limits = true;
+    }
+
+    /// Returns an upper bound on the bytes that the file index has added to the command so far.
+    pub(crate) fn index_bytes(&self) -> usize {
+        self.index_bytes
     }
 
     /// Returns the blobs marked deleted so far.
@@ -99,15 +109,19 @@ impl KeyChanges {
         assert_eq!(updates.len(), user_attributes.len(), "each update has one set of attributes");
         let usage = self.checked_usage(session, updates)?;
         let keeps_key = |blob| updates.iter().any(|update| update.new.is_some_and(|new| new.entry.blob == blob));
-        let old_blobs = || updates.iter().filter_map(|update| Some((update.key, update.old?.entry.blob)));
-        for (key, blob) in old_blobs() {
+        let keeps_file = |file| updates.iter().any(|update| update.new.is_some_and(|new| new.entry.file == file));
+        let old_entries = || updates.iter().filter_map(|update| Some((update.key, update.old?.entry)));
+        for (key, KeyEntry { blob, .. }) in old_entries() {
             if self.rules.keeps_history || !keeps_key(blob) {
                 self.live_blob(session, key, blob)?;
             }
         }
-        for (key, blob) in old_blobs().filter(|(_, blob)| !keeps_key(*blob)) {
+        for (key, KeyEntry { blob, file, .. }) in old_entries().filter(|(_, old)| !keeps_key(old.blob)) {
             let at_ms = self.now_ms;
-            self.live_blob(session, key, blob)?.blob.state = BlobState::Deleted { index: 0, at_ms };
+            let record = self.live_blob(session, key, blob)?;
+            record.blob.state = BlobState::Deleted { index: 0, at_ms };
+            record.renamed_to = (*key != record.blob.key).then(|| key.clone());
+            (record.file, record.ends_file) = (file, !keeps_file(file));
             self.removals.push(RemovedBlob { key: key.clone(), blob, cause });
         }
         for (&KeyUpdate { key, old, new }, user_attributes) in updates.iter().zip(user_attributes) {
@@ -115,15 +129,11 @@ impl KeyChanges {
                 Some(entry) => session.put(keys::key(key), encode(&user_attributes.attach_to(entry.into()))),
                 None => session.delete(keys::key(key)),
             }
+            if let Some(new) = new.filter(|new| old.is_none_or(|old| old.entry.file != new.entry.file)) {
+                put_key_of_file(session, new.entry.file, key);
+                self.index_bytes += INDEX_OVERHEAD_BYTES + key.as_str().len();
+            }
             self.changed.entry(key.clone()).or_insert(NetChange { before: old, after: new }).after = new;
-        }
-        let file_of = |entry: Option<StampedEntry>| entry.map(|entry| entry.entry.file);
-        let moves = || updates.iter().filter(|update| file_of(update.old) != file_of(update.new));
-        for file in moves().filter_map(|update| file_of(update.old)) {
-            session.delete(keys::file(file));
-        }
-        for (file, key) in moves().filter_map(|update| Some((file_of(update.new)?, update.key))) {
-            session.put(keys::file(file), key.to_string());
         }
         self.quotas.extend(usage);
         Ok(())
@@ -202,6 +212,11 @@ impl KeyChanges {
             blob.versions += 1;
             let is_moved =
                 blob.blob.state == BlobState::Live && after.is_none_or(|after| after.entry.blob != blob.blob.id);
+            if blob.blob.state != BlobState::Live && blob.last_key() != key {
+                // This command both renamed and deleted the blob, so its last key gets no version that leads here.
+                let former = FormerKey { key: key.to_string(), file: entry.entry.file, through: since };
+                former.write(session, blob.last_key().as_str());
+            }
             let end = version_end(&entry, after.as_ref(), is_moved);
             // The view does not have the session's writes.
             let former = entry.has_user_attributes.then(|| State(session.view()).user_attributes(key));

@@ -20,6 +20,7 @@ use crate::clock::Clock;
 use crate::cluster::nodes::Nodes;
 use crate::cluster::transactions::TransactionTable;
 use crate::metadata::access::log_removals;
+use crate::state::blob_record::BlobRecord;
 use crate::state::failure::Failure;
 use crate::state::ledger::{Ledger, Reply, RequestId};
 use crate::state::serials::Serials;
@@ -271,7 +272,7 @@ impl Blobs {
         };
         Ok(wire::LookUpResponse {
             entry,
-            blob: found.blob.as_ref().map(wire::Blob::from),
+            blob: found.blob.as_ref().map(BlobRecord::to_response),
             pages: found.pages.iter().map(wire::ExtentPage::from).collect(),
             segments: found.segments.iter().map(wire::Segment::from).collect(),
             nodes: found.nodes().into_iter().filter_map(|node| self.nodes.info(node)).collect(),

@@ -9,10 +9,10 @@ use cairn_proto::ids::BlobId;
 use cairn_proto::records::{BlobState, Key, KeyEntry};
 use cairn_proto::wire;
 
+use crate::state::State;
 use crate::state::failure::{Failure, StateError};
 use crate::state::history::{Snapshots, Version};
 use crate::state::ledger::Ledger;
-use crate::state::{State, damaged, keys};
 use crate::store::StoreSession;
 
 /// Maximum number of versions that one command drops.
@@ -56,21 +56,22 @@ pub(crate) async fn drop_versions(ledger: &Ledger, versions: &[Version]) -> Resu
 /// Returns the versions of `key`, and those that its files had under earlier keys. They are in the order in which they
 /// began, so a purge that was interrupted still finds the rest.
 fn versions_to_purge(state: &State<'_>, key: &Key) -> Result<Vec<Version>, StateError> {
-    let mut pending = state.versions(key.as_str(), u64::MAX, usize::MAX)?;
+    let mut found = state.versions(key.as_str(), u64::MAX, usize::MAX)?;
+    let mut pending = state.former_keys(key.as_str(), None)?;
     let (mut versions, mut followed) = (BTreeMap::new(), HashSet::new());
-    while let Some(version) = pending.pop() {
-        let KeyEntry { blob, file, .. } = version.entry.entry;
-        state.each(&keys::moves(blob), |at, found| {
-            let invalid = || damaged(at, &"the record names no version");
-            let since = at.last_chunk().copied().map(u64::from_be_bytes).ok_or_else(invalid)?;
-            if since < version.since && followed.insert((blob, since)) {
-                let earlier = std::str::from_utf8(&found.record).map_err(|_| invalid())?;
-                let all = state.versions(earlier, since, usize::MAX)?.into_iter();
-                pending.extend(all.filter(|earlier| earlier.entry.entry.file == file));
+    loop {
+        for version in found.drain(..) {
+            let (KeyEntry { blob, file, .. }, since) = (version.entry.entry, version.since);
+            if versions.insert((since, version.key.clone()), version).is_none() {
+                pending.extend(state.moves(blob, file, 0..since, usize::MAX)?);
             }
-            Ok(())
-        })?;
-        versions.insert((version.since, version.key.clone()), version);
+        }
+        let Some(former) = pending.pop() else { break };
+        if followed.insert(former.clone()) {
+            found = state.versions(&former.key, former.through, usize::MAX)?;
+            found.retain(|version| version.entry.entry.file == former.file);
+            pending.extend(former.earlier(state)?);
+        }
     }
     Ok(versions.into_values().collect())
 }

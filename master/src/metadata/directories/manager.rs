@@ -15,14 +15,16 @@ use crate::clock::Clock;
 use crate::metadata::access::log_removals;
 use crate::metadata::blobs::KeyChanges;
 use crate::state::failure::Failure;
-use crate::state::format::plan_use_of_file_tree;
-use crate::state::keys;
+use crate::state::format::{allows_file_identity, plan_use_of_file_identity, plan_use_of_file_tree};
 use crate::state::ledger::{Ledger, RequestId};
-use crate::store::{PREFIX_COMMAND_LIMIT_BYTES, StoreSession};
+use crate::state::{State, keys};
+use crate::store::StoreSession;
 
-/// Maximum size of the records that one rename writes. The rest of the command is left for its conditions, the counters
-/// of quotas and the stored response.
-const WRITES_LIMIT_BYTES: usize = PREFIX_COMMAND_LIMIT_BYTES - (4 << 20);
+/// Maximum size of the records that one rename writes, without the file index. The rest of the command is left for the
+/// index, its conditions, the counters of quotas and the stored response.
+const WRITES_LIMIT_BYTES: usize = 20 << 20;
+/// Maximum size of those records with the file index, for masters before state format 6.
+const OLDER_WRITES_LIMIT_BYTES: usize = 23 << 20;
 
 /// Handles requests that read or change directories.
 #[derive(Clone)]
@@ -115,15 +117,22 @@ impl Directories {
         let (clock, planned_removals) = (Arc::clone(&self.clock), Arc::clone(&removals));
         let plan_command = move |session: &mut StoreSession| {
             planned_removals.lock().clear();
-            let (outcome, removed) = KeyChanges::collect(session, clock.unix_ms(), |session, key_changes| {
-                Ok((plan(session, key_changes)?, key_changes.removals().to_vec()))
-            })?;
-            let fits = session.written_bytes() <= WRITES_LIMIT_BYTES;
+            let (outcome, removed, index_bytes) =
+                KeyChanges::collect(session, clock.unix_ms(), |session, key_changes| {
+                    Ok((plan(session, key_changes)?, key_changes.removals().to_vec(), key_changes.index_bytes()))
+                })?;
+            let written_bytes = session.written_bytes();
+            let fits_older = written_bytes <= OLDER_WRITES_LIMIT_BYTES;
+            let fits = written_bytes <= WRITES_LIMIT_BYTES + index_bytes
+                && (fits_older || allows_file_identity(&State(session))?);
             if outcome != DirectoryOutcome::Done || !fits {
                 session.discard();
                 return Ok(response(if fits { outcome } else { DirectoryOutcome::TooLarge }));
             }
             plan_use_of_file_tree(session, "removals and renames of directories")?;
+            if !fits_older {
+                plan_use_of_file_identity(session, "renames of this size")?;
+            }
             *planned_removals.lock() = removed;
             Ok(response(outcome))
         };

@@ -5,7 +5,7 @@ use cairn_proto::wire::resolve_point_request::Point;
 use cairn_proto::{Refusal, wire};
 
 use crate::state::failure::{Failure, StateError};
-use crate::state::history::{Horizon, Snapshot, Snapshots, history_period};
+use crate::state::history::{Horizon, Snapshot, Snapshots, Version, history_period};
 use crate::state::key_rules::KeyRules;
 use crate::state::{State, keys};
 
@@ -44,6 +44,18 @@ pub(super) fn resolve(state: &State<'_>, point: &Point, now_ms: u64) -> Result<w
     Ok(wire::ResolvePointResponse { index, oldest_ms })
 }
 
+/// Returns the other key that the file of a renamed version has now, or had last.
+fn renamed_to(state: &State<'_>, version: &Version) -> Result<Option<Key>, StateError> {
+    if version.end != wire::VersionEnd::Renamed {
+        return Ok(None);
+    }
+    let latest = match state.latest_key_of_file(version.entry.entry.file)? {
+        None => state.blob(version.entry.entry.blob)?.and_then(|found| found.record.renamed_to),
+        known => known,
+    };
+    Ok(latest.filter(|key| *key != version.key))
+}
+
 /// Lists one page of the versions of `key` that began before log index `before`, newest first.
 pub(super) fn list_versions(
     state: &State<'_>,
@@ -66,6 +78,11 @@ pub(super) fn list_versions(
         let snapshots = names.filter(|name| !name.is_empty()).take(SNAPSHOTS_PER_VERSION).collect();
         wire::KeyVersion { snapshots, ..version }
     };
-    let versions = current.into_iter().chain(former.into_iter().map(Into::into)).map(with_snapshots).collect();
+    let with_target = |version: Version| {
+        let renamed_to = renamed_to(state, &version)?.as_ref().map(Key::to_string).unwrap_or_default();
+        Ok(wire::KeyVersion { renamed_to, ..version.into() })
+    };
+    let former = former.into_iter().map(with_target).collect::<Result<Vec<_>, StateError>>()?;
+    let versions = current.into_iter().chain(former).map(with_snapshots).collect();
     Ok(wire::ListVersionsResponse { versions, continue_before })
 }

@@ -2,16 +2,12 @@
 
 use cairn_proto::ids::SessionId;
 use cairn_proto::records::LockSet;
-use cairn_proto::security::{Right, is_granted};
-use cairn_proto::wire::{RangeLock, Rights};
+use cairn_proto::wire::RangeLock;
 
 use crate::state::locks::{FileLocks, Holder};
 
 /// Maximum number of locked ranges per file. Each request reads and writes all of them.
 pub(super) const FILE_RANGES_LIMIT: usize = 16_384;
-/// Maximum number of ranges per file whose holders have a scope. They are counted separately, so that a sender without
-/// a right on the file cannot exhaust [`FILE_RANGES_LIMIT`].
-const SCOPED_RANGES_LIMIT: usize = 1024;
 /// Maximum number of locked ranges per session.
 pub(super) const SESSION_RANGES_LIMIT: usize = 65_536;
 /// Maximum number of locked ranges per session while the masters' disks are full. Readers of databases need a few.
@@ -28,10 +24,10 @@ pub(super) struct Requester {
 
 /// A request for one more lock.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Wanted<'a> {
+pub(super) struct Wanted {
     pub lock: RangeLock,
-    pub key: &'a str,
-    pub scope: &'a str,
+    /// See [`Holder::is_unchecked`].
+    pub is_unchecked: bool,
     pub cluster_epoch: u64,
 }
 
@@ -42,24 +38,24 @@ pub(super) enum Denial {
     Limit(String),
 }
 
-/// Returns a lock of another session that conflicts with `lock` for a request under `key`.
-pub(super) fn find_conflict(held: &FileLocks, session: SessionId, key: &str, lock: RangeLock) -> Option<RangeLock> {
-    let others = held.holders.iter().filter(|holder| holder.session != session.0 && key.starts_with(&holder.scope));
+/// Returns a lock of another session that conflicts with `lock`.
+pub(super) fn find_conflict(held: &FileLocks, session: SessionId, lock: RangeLock) -> Option<RangeLock> {
+    let others = held.holders.iter().filter(|holder| holder.session != session.0);
     others.filter_map(|holder| holder.set().conflict(lock)).min_by_key(|conflict| conflict.first)
 }
 
 /// Returns the locks of the file with the wanted lock added.
-pub(super) fn decide_acquire(held: &FileLocks, by: Requester, wanted: Wanted<'_>) -> Result<FileLocks, Denial> {
-    if let Some(conflict) = find_conflict(held, by.session, wanted.key, wanted.lock) {
+pub(super) fn decide_acquire(held: &FileLocks, by: Requester, wanted: Wanted) -> Result<FileLocks, Denial> {
+    if let Some(conflict) = find_conflict(held, by.session, wanted.lock) {
         return Err(Denial::Conflict(conflict));
     }
     let mut new = held.clone();
-    match new.holders.iter_mut().find(|holder| holder.session == by.session.0 && holder.scope == wanted.scope) {
+    match new.holders.iter_mut().find(|holder| holder.session == by.session.0) {
         Some(own) => own.locks = own.set().with(wanted.lock).locks().collect(),
         None => new.holders.push(Holder {
             session: by.session.0,
             cluster_epoch: wanted.cluster_epoch,
-            scope: wanted.scope.to_owned(),
+            is_unchecked: wanted.is_unchecked,
             locks: vec![wanted.lock],
         }),
     }
@@ -79,21 +75,12 @@ pub(super) fn decide_release(held: &FileLocks, by: Requester, keep: &LockSet) ->
 /// Fails if a number of ranges grows beyond its limit.
 fn check_limits(old: &FileLocks, new: &FileLocks, by: Requester) -> Result<(), String> {
     let elsewhere = by.ranges.saturating_sub(old.ranges_of(by.session));
-    let count = |locks: &FileLocks| {
-        let (plain, scoped) = (|holder: &Holder| holder.scope.is_empty(), |holder: &Holder| !holder.scope.is_empty());
-        [locks.ranges(plain), locks.ranges(scoped), elsewhere + locks.ranges_of(by.session)]
-    };
-    let limits = [(FILE_RANGES_LIMIT, "file"), (SCOPED_RANGES_LIMIT, "renamed file"), (by.ranges_limit, "mount")];
+    let count = |locks: &FileLocks| [locks.ranges(|_| true), elsewhere + locks.ranges_of(by.session)];
+    let limits = [(FILE_RANGES_LIMIT, "file"), (by.ranges_limit, "mount")];
     for ((before, after), (limit, unit)) in count(old).into_iter().zip(count(new)).zip(limits) {
         if after > before && after > limit {
             return Err(format!("{limit} locked ranges per {unit}"));
         }
     }
     Ok(())
-}
-
-/// Returns the shortest prefix of `key` on which `rights` include `right`. `None` means unrestricted access.
-pub(super) fn widest_scope<'a>(rights: Option<&Rights>, right: Right, key: &'a str) -> &'a str {
-    let mut prefixes = key.char_indices().map(|(end, _)| &key[..end]);
-    prefixes.find(|prefix| rights.is_none_or(|rights| is_granted(&rights.grants, right, prefix))).unwrap_or(key)
 }

@@ -12,9 +12,10 @@ use tokio::time::{Instant, timeout_at};
 
 use super::decision::{
     Denial, FULL_DISK_RANGES_LIMIT, Requester, SESSION_RANGES_LIMIT, Wanted, decide_acquire, decide_release,
-    find_conflict, widest_scope,
+    find_conflict,
 };
 use super::unreported::unreported_changes;
+use crate::metadata::access::permits;
 use crate::state::failure::Failure;
 use crate::state::format::plan_use_of_file_tree;
 use crate::state::ledger::{Ledger, RequestId};
@@ -58,12 +59,11 @@ impl LockManager {
             plan_use_of_file_tree(session, "locks across mounts")?;
             let (stored, cluster_epoch) = (State(session).stored_locks(file)?, State(session).cluster_epoch()?);
             let state = State(session.view());
-            let is_named = state.entry(&key)?.is_some_and(|found| found.record.file == file);
-            let scope = if is_named { "" } else { widest_scope(rights.as_ref(), right, key.as_str()) };
+            let is_unchecked = !self.check_right(&state, rights.as_ref(), right, file, &key)?;
             let by = Requester { session: id.client, ranges: state.locked_ranges(id.client)?, ranges_limit };
-            let wanted = Wanted { lock, key: key.as_str(), scope, cluster_epoch };
+            let wanted = Wanted { lock, is_unchecked, cluster_epoch };
             let mut response = wire::AcquireLockResponse { cluster_epoch, ..Default::default() };
-            match decide_acquire(&state.valid_locks(&stored)?, by, wanted) {
+            match decide_acquire(&state.valid_locks(file, &stored)?, by, wanted) {
                 Ok(new) => put_locks(session, id.client, file, &stored, &new),
                 Err(Denial::Conflict(conflict)) => response.conflict = Some(conflict),
                 Err(Denial::Limit(limit)) => response.exceeded_limit = limit,
@@ -92,7 +92,7 @@ impl LockManager {
             let ranges = state.locked_ranges(id.client)?;
             let by = Requester { session: id.client, ranges, ranges_limit: SESSION_RANGES_LIMIT };
             let mut response = wire::ReleaseLocksResponse::default();
-            match decide_release(&state.valid_locks(&stored)?, by, &keep) {
+            match decide_release(&state.valid_locks(request.file, &stored)?, by, &keep) {
                 Ok(new) => put_locks(session, id.client, request.file, &stored, &new),
                 Err(limit) => response.exceeded_limit = limit,
             }
@@ -104,8 +104,13 @@ impl LockManager {
     }
 
     /// Returns a conflicting lock of another session. If the request waits, responds as soon as there is none.
-    pub(crate) async fn test(&self, request: wire::TestLockRequest) -> Result<wire::TestLockResponse, Failure> {
+    pub(crate) async fn test(
+        &self,
+        request: wire::TestLockRequest,
+        rights: Option<wire::Rights>,
+    ) -> Result<wire::TestLockResponse, Failure> {
         let (lock, (file, key)) = (RangeLock::checked(request.lock)?, checked_target(request.target.as_ref())?);
+        let right = if request.target.is_some_and(|target| target.as_writer) { Right::Write } else { Right::Read };
         let _waiter = self.waiters.try_acquire().map_err(|_| Refusal::NotReady {
             why: format!("the limit of {WAITERS_LIMIT} requests that wait for locks is reached"),
         })?;
@@ -116,8 +121,9 @@ impl LockManager {
             let conflict = {
                 let view = self.ledger.view_at(request.min_applied_index).await?;
                 let state = State(view.as_ref());
-                let held = state.valid_locks(&state.stored_locks(file)?)?;
-                find_conflict(&held, SessionId(request.session), key.as_str(), lock)
+                self.check_right(&state, rights.as_ref(), right, file, &key)?;
+                let held = state.valid_locks(file, &state.stored_locks(file)?)?;
+                find_conflict(&held, SessionId(request.session), lock)
             };
             if conflict.is_none() || !request.waits || timeout_at(deadline, released).await.is_err() {
                 return Ok(wire::TestLockResponse { conflict });
@@ -131,8 +137,8 @@ impl LockManager {
         let view = self.ledger.view_at(request.min_applied_index).await?;
         let (state, mut holders) = (State(view.as_ref()), Vec::new());
         let Some(entry) = state.entry(&key)? else { return Ok(wire::ListLocksResponse::default()) };
-        let held = state.valid_locks(&state.stored_locks(entry.record.file)?)?;
-        for holder in held.holders.into_iter().filter(|holder| key.as_str().starts_with(&holder.scope)) {
+        let held = state.valid_locks(entry.record.file, &state.stored_locks(entry.record.file)?)?;
+        for holder in held.holders {
             let found = state.message::<SessionRecord>(&keys::session(SessionId(holder.session)))?;
             let SessionRecord { host, purpose, .. } = found.map(|found| found.record).unwrap_or_default();
             holders.push(wire::LockHolder { session: holder.session, host, purpose, locks: holder.locks });
@@ -143,6 +149,34 @@ impl LockManager {
     /// Wakes all waiters, because a session has ended.
     pub(crate) fn wake_waiters(&self) {
         self.released.iter().for_each(Notify::notify_waiters);
+    }
+
+    /// Fails unless the sender has `right` on the key that `file` has now or had last. The guard has checked the
+    /// `named` key. Returns false if nothing could be checked, because the file has no known key.
+    fn check_right(
+        &self,
+        state: &State<'_>,
+        rights: Option<&wire::Rights>,
+        right: Right,
+        file: u64,
+        named: &Key,
+    ) -> Result<bool, Failure> {
+        if permits(rights, right, "") || state.entry(named)?.is_some_and(|found| found.record.file == file) {
+            return Ok(true);
+        }
+        if !state.is_file_index_complete(self.ledger.epoch())? && state.key_of_file(file)?.is_none() {
+            return Err(Refusal::NotReady { why: "the masters are still building the file index".to_owned() }.into());
+        }
+        let Some(key) = state.latest_key_of_file(file)? else { return Ok(false) };
+        if permits(rights, right, key.as_str()) {
+            return Ok(true);
+        }
+        let why = format!(
+            "the file is no longer {:?}, and the access key may not {} its new key",
+            named.as_str(),
+            right.name()
+        );
+        Err(Refusal::AccessDenied { why }.into())
     }
 
     fn released(&self, file: u64) -> &Notify {

@@ -2,6 +2,7 @@ use std::collections::BTreeMap;
 use std::pin::pin;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use cairn_proto::Refusal;
 use cairn_proto::ids::SessionId;
 use cairn_proto::security::Right;
 use cairn_proto::wire::{self, RangeLock};
@@ -10,7 +11,8 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
 use super::decision::{Denial, FULL_DISK_RANGES_LIMIT, Requester, Wanted, decide_acquire, decide_release};
-use crate::fakes::TestCluster;
+use crate::fakes::{TestCluster, refusal};
+use crate::state::failure::Failure;
 use crate::state::ledger::Ledger;
 use crate::state::locks::{FileLocks, delete_locks_of};
 use crate::state::records::NumberRecord;
@@ -55,6 +57,13 @@ impl Locking {
         response.conflict.is_none()
     }
 
+    /// Locks the whole file for a new session that may write only under `prefix`, and names a former key there.
+    async fn acquire_from(&self, prefix: &str) -> Result<wire::AcquireLockResponse, Failure> {
+        let grants = vec![wire::Grant { prefix: prefix.to_owned(), write: true, ..wire::Grant::default() }];
+        let request = self.request(self.world.session().await, &format!("{prefix}old"), ALL);
+        self.world.leader.locks().acquire(request, Some(wire::Rights { grants })).await
+    }
+
     async fn release(&self, session: SessionId, keep: Vec<RangeLock>) {
         let request = wire::ReleaseLocksRequest { request: Some(self.id(session)), file: self.file, keep };
         assert_eq!(self.world.leader.locks().release(request).await.unwrap().exceeded_limit, "");
@@ -63,7 +72,7 @@ impl Locking {
     async fn test(&self, session: SessionId, lock: RangeLock, waits: bool) -> Option<RangeLock> {
         let (target, lock) = (Some(self.target("a/f")), Some(lock));
         let request = wire::TestLockRequest { session: session.0, target, lock, waits, min_applied_index: 0 };
-        self.world.leader.locks().test(request).await.unwrap().conflict
+        self.world.leader.locks().test(request, None).await.unwrap().conflict
     }
 }
 
@@ -157,16 +166,32 @@ async fn new_cluster_epoch_ends_all_locks() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn lock_under_a_former_key_excludes_only_within_the_senders_prefix() {
-    let locking = Locking::new().await;
-    for (prefix, key, excludes) in [("b/", "b/old", false), ("a/", "a/old", true)] {
-        let (holder, other) = (locking.world.session().await, locking.world.session().await);
-        let grant = wire::Grant { prefix: prefix.to_owned(), write: true, ..wire::Grant::default() };
-        let (request, rights) = (locking.request(holder, key, ALL), wire::Rights { grants: vec![grant] });
-        assert_eq!(locking.world.leader.locks().acquire(request, Some(rights)).await.unwrap().conflict, None);
-        assert_eq!(locking.acquire(other, ALL).await, !excludes, "{key}");
-        locking.release(other, Vec::new()).await;
+async fn lock_needs_the_right_on_the_current_or_last_key() {
+    for is_deleted in [false, true] {
+        let locking = Locking::new().await;
+        locking.world.leader.file_index().round(false).await.unwrap();
+        if is_deleted {
+            locking.world.delete(locking.world.session().await, 1, "a/f").await.unwrap();
+        }
+        assert!(matches!(refusal(locking.acquire_from("b/").await), Refusal::AccessDenied { .. }));
+        assert_eq!(locking.acquire_from("a/").await.unwrap().conflict, None);
+        assert!(!locking.acquire(locking.world.session().await, ALL).await);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn lock_on_an_unused_number_does_not_block_the_file_that_gets_it() {
+    let mut locking = Locking::new().await;
+    let session = locking.world.session().await;
+    let opened = locking.world.open(session, 1, "a/g", false).await.unwrap();
+    locking.file = opened.file;
+    assert!(matches!(refusal(locking.acquire_from("b/").await), Refusal::NotReady { .. }));
+    locking.world.leader.file_index().round(false).await.unwrap();
+    assert_eq!(locking.acquire_from("b/").await.unwrap().conflict, None);
+    assert_eq!(locking.acquire_from("b/").await.unwrap().conflict, Some(ALL));
+    let commit = wire::CommitBlobRequest { file: opened.file, ..locking.world.written(session, 1, "a/g", &opened, 9) };
+    locking.world.leader.blobs().commit(commit).await.unwrap();
+    assert!(locking.acquire(session, ALL).await);
 }
 
 #[tokio::test(start_paused = true)]
@@ -185,7 +210,7 @@ async fn grant_lists_the_changes_that_the_watch_has_not_reported() {
 #[test]
 fn limit_refuses_growth_but_never_a_whole_release() {
     let by = |ranges| Requester { session: SessionId(1), ranges, ranges_limit: FULL_DISK_RANGES_LIMIT };
-    let (wanted, none) = (Wanted { lock: ALL, key: "f", scope: "", cluster_epoch: 1 }, FileLocks::default());
+    let (wanted, none) = (Wanted { lock: ALL, is_unchecked: false, cluster_epoch: 1 }, FileLocks::default());
     assert!(matches!(decide_acquire(&none, by(FULL_DISK_RANGES_LIMIT), wanted), Err(Denial::Limit(_))));
     let held = decide_acquire(&none, by(FULL_DISK_RANGES_LIMIT - 1), wanted).unwrap();
     let split = [RangeLock { last: 1, ..ALL }, RangeLock { first: 5, ..ALL }].into_iter().collect();

@@ -1,13 +1,14 @@
 use std::sync::Arc;
 
-use cairn_proto::security::Requester;
+use cairn_proto::security::{Requester, Right};
 use cairn_proto::wire;
 use cairn_proto::wire::history_server::{History, HistoryServer};
 use tonic::{Request, Response, Status, async_trait};
 
 use super::command_log::Caller;
 use super::request_gate::RequestGate;
-use super::sender::commit_permissions;
+use super::sender::{commit_permissions, peer_of};
+use crate::metadata::access::permits;
 use crate::server::leader_state::LeaderState;
 use crate::server::leadership::Leadership;
 
@@ -41,7 +42,17 @@ impl History for HistoryService {
         &self,
         request: Request<wire::ListVersionsRequest>,
     ) -> RpcResult<wire::ListVersionsResponse> {
-        self.0.read(|leader| async move { leader.history().list_versions(request.into_inner()).await }).await
+        let list = |leader: Arc<LeaderState>| async move {
+            let rights = leader.rights(peer_of(&request))?;
+            let mut page = leader.history().list_versions(request.into_inner()).await?;
+            for version in &mut page.versions {
+                if !permits(rights.as_ref(), Right::List, &version.renamed_to) {
+                    version.renamed_to.clear();
+                }
+            }
+            Ok(page)
+        };
+        self.0.read(list).await
     }
 
     async fn list_deleted(&self, request: Request<wire::ListDeletedRequest>) -> RpcResult<wire::ListDeletedResponse> {

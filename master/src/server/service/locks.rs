@@ -46,7 +46,11 @@ impl Locks for LockService {
     }
 
     async fn test_lock(&self, request: Request<wire::TestLockRequest>) -> RpcResult<wire::TestLockResponse> {
-        self.0.read(|leader| async move { leader.locks().test(request.into_inner()).await }).await
+        let test = |leader: Arc<LeaderState>| async move {
+            let rights = leader.rights(peer_of(&request))?;
+            leader.locks().test(request.into_inner(), rights).await
+        };
+        self.0.read(test).await
     }
 
     async fn list_locks(&self, request: Request<wire::ListLocksRequest>) -> RpcResult<wire::ListLocksResponse> {

@@ -1,7 +1,8 @@
 use bytes::Bytes;
-use cairn_proto::records::{BlobState, Key, StampedEntry, UserAttributes};
+use cairn_proto::records::{BlobState, Key, KeyEntry, StampedEntry, UserAttributes};
 use cairn_proto::wire::{self, VersionEnd};
 
+use super::former_key::FormerKey;
 use crate::state::blob_record::BlobRecord;
 use crate::state::failure::{DamagedRecord, Failure, StateError};
 use crate::state::records::DeletedRecord;
@@ -92,7 +93,31 @@ impl Version {
         if self.is_moved {
             session.delete(keys::moved(id, self.since));
         }
+        self.keep_links(session, &record)?;
         Ok(!record.is_retained())
+    }
+
+    /// Replaces the links between keys that this dropped version provided, so that a purge still finds what remains.
+    fn keep_links(&self, session: &mut StoreSession, record: &BlobRecord) -> Result<(), StateError> {
+        let KeyEntry { blob, file, .. } = self.entry.entry;
+        if record.versions > 0
+            && let Some(former) = State(session).moves(blob, file, 0..self.since, usize::MAX)?.pop()
+        {
+            former.write(session, self.key.as_str());
+        }
+        if !self.is_moved {
+            return Ok(());
+        }
+        let own = FormerKey { key: self.key.to_string(), file, through: self.since };
+        let Some(through) = State(session).latest_trace(&own)? else { return Ok(()) };
+        let next = match State(session).moves(blob, file, self.since..u64::MAX, 1)?.pop() {
+            Some(next) => next.key,
+            // An older master did not record where the blob went.
+            None if record.file == 0 => return Ok(()),
+            None => State(session.view()).latest_key_of_blob(record)?.to_string(),
+        };
+        FormerKey { through, ..own }.write(session, &next);
+        Ok(())
     }
 }
 
@@ -116,6 +141,14 @@ impl State<'_> {
     pub(crate) fn versions(&self, key: &str, through: u64, limit: usize) -> Result<Vec<Version>, StateError> {
         let page = self.page(&keys::versions(key), &keys::version(key, through), limit)?;
         Ok(page.iter().map(|(at, stored)| Version::decode(at, stored)).collect::<Result<_, _>>()?)
+    }
+
+    /// Returns the lowest `through` with which `former` still leads to the same versions and markers, or `None` if it
+    /// leads to nothing.
+    pub(crate) fn latest_trace(&self, former: &FormerKey) -> Result<Option<u64>, StateError> {
+        let version = self.versions(&former.key, former.through, 1)?.pop();
+        let version = version.filter(|version| version.entry.entry.file == former.file).map(|version| version.since);
+        Ok(version.max(former.earlier(self)?.pop().map(|earlier| earlier.through + 1)))
     }
 
     /// Returns the version of `key` that began at log index `since`.

@@ -174,7 +174,7 @@ fn name_and_next_step(kind: FsckProblemKind) -> (&'static str, &'static str) {
         FsckProblemKind::Garbage => ("garbage", "restart the node, or remove it"),
         FsckProblemKind::WrongHistory => ("history", REPORT_BUG),
         FsckProblemKind::WrongUsage => ("quota", "cairn quota set"),
-        FsckProblemKind::WrongFileNumber => ("file number", "cairn heal start"),
+        FsckProblemKind::WrongFileNumber => ("file-number", "cairn heal start"),
         FsckProblemKind::DamagedRecord => ("damaged-record", REPORT_BUG),
     }
 }

@@ -21,9 +21,9 @@ async fn filled(period: Duration, count: usize, key_bytes: usize) -> KeyClient {
     let (ledger, entry) = (ledger(&client), create(&client, &name(0)).await);
     let blob = State(ledger.view().unwrap().as_ref()).blob(BlobId::from_wire(&entry.blob).unwrap()).unwrap();
     let (blob, mut command) = (wire::Blob::from(&blob.unwrap().record), Command::new());
-    for key in (1..count).map(name) {
+    for (file, key) in (entry.file + 1..).zip((1..count).map(name)) {
         let id = BlobId::generate();
-        let entry = wire::KeyEntry { blob: id.to_wire(), ..entry.clone() };
+        let entry = wire::KeyEntry { blob: id.to_wire(), file, ..entry.clone() };
         command.put(keys::key(&Key::try_from(key.as_str()).unwrap()), encode(&entry));
         command.put(keys::blob(id), encode(&wire::Blob { id: id.to_wire(), key, ..blob.clone() }));
     }
@@ -61,6 +61,13 @@ async fn largest_rename_with_long_paths_is_watched_checked_and_expired() {
     client.pass(Duration::from_mins(2)).await;
     assert_eq!((counts(), client.world.count(keys::TIMELINE)), ([0, 0, DIRECTORY_RENAME_LIMIT + 1], 0));
     assert!(client.index() > index + 10, "expiry needs many small commands");
+}
+
+#[tokio::test(start_paused = true)]
+async fn file_index_does_not_count_against_the_size_of_a_rename() {
+    let client = filled(Duration::ZERO, DIRECTORY_RENAME_LIMIT, 100).await;
+    assert_eq!(rename(&client, "a/", &"long/".repeat(184)).await.unwrap(), Done);
+    assert_eq!(client.world.count(keys::FILES), DIRECTORY_RENAME_LIMIT);
 }
 
 #[tokio::test(start_paused = true)]
