@@ -1,5 +1,6 @@
 //! Operations on keys, blobs and segments. A pure function plans each mutation on one view, and one command applies it.
 
+mod anchor;
 mod change_names;
 mod commit;
 mod commit_request;
@@ -22,6 +23,7 @@ mod sources;
 mod tests;
 mod user_attributes;
 
+pub(crate) use anchor::check_parent;
 pub(crate) use change_names::{NameChange, plan_change_names};
 pub(crate) use commit::{CommitContext, CommitPermissions, plan_commit, plan_unused_segment};
 pub(crate) use commit_request::CommitRequest;

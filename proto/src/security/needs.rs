@@ -27,7 +27,7 @@ use crate::wire::{
     ListSnapshotsRequest, ListVersionsRequest, PurgeRequest, ResolvePointRequest, RestoreVersionRequest,
     SetQuotaRequest,
 };
-use crate::wire::{GetS3SecretRequest, ProbeNodesRequest, SetS3SecretRequest};
+use crate::wire::{FollowKeyRequest, GetS3SecretRequest, ProbeNodesRequest, SetS3SecretRequest};
 use crate::wire::{get_chunk_request, get_quotas_request, look_up_request, name_change};
 
 /// The role that the sender of a request must have.
@@ -203,6 +203,8 @@ needs! {
     ChangeNamesRequest: |it| Needs::keys(rights_for_changes(&it.changes)).in_request_session(it.request.as_ref());
     // The service omits the file of the same name if the sender may not look it up.
     FindNameRequest: |it| Needs::to_list(&it.marker, it.at_index);
+    // The service omits a new key that the sender may not list.
+    FollowKeyRequest: |it| Needs::keys([(Right::List, it.key.as_str())]);
     ListDirectoryRequest: |it| Needs::to_list(&it.prefix, it.at_index);
     RemoveDirectoryRequest: |it| Needs::keys([(Right::Delete, it.marker.as_str())]).in_request_session(it.request.as_ref());
     // The service checks the right to replace a marker separately.

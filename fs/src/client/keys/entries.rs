@@ -121,7 +121,7 @@ impl Client {
     pub async fn rename(&self, from: &Key, to: &Key, no_replace: bool) -> Result<(), ClientError> {
         let keys = [from, to];
         let (from, to) = (from.as_str().to_owned(), to.as_str().to_owned());
-        let request = wire::RenameRequest { request: None, from, to, no_replace };
+        let request = wire::RenameRequest { request: None, from, to, no_replace, parent_file: 0 };
         let response = self.connection.mutate("rename the key", MetadataClient::RENAME, |id| wire::RenameRequest {
             request: Some(id),
             ..request.clone()

@@ -211,7 +211,7 @@ impl FakeMasterState {
             ..wire::KeyEntry::default()
         };
         self.entries.insert(request.key.clone(), entry.clone());
-        wire::CommitBlobResponse { entry: Some(entry), applied_index: self.index, before: None }
+        wire::CommitBlobResponse { entry: Some(entry), applied_index: self.index, ..Default::default() }
     }
 
     fn look_up(&self, request: &wire::LookUpRequest) -> Result<wire::LookUpResponse, Refusal> {

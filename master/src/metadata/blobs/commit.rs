@@ -243,7 +243,7 @@ pub(super) fn find_existing_commit(
         file: [file, request.file].into_iter().find(|file| *file != 0).unwrap_or(blob.serial),
         grown_since: blob.serial,
     }));
-    Ok(Some(wire::CommitBlobResponse { entry: Some(entry.into()), applied_index: version, before: None }))
+    Ok(Some(wire::CommitBlobResponse { entry: Some(entry.into()), applied_index: version, ..Default::default() }))
 }
 
 /// Validates the extents and increments `uses` of each previously sealed segment.

@@ -6,8 +6,9 @@ use cairn_proto::records::{ChangeTime, ChunkPlace, Key, Precondition};
 use cairn_proto::security::Requester;
 use cairn_proto::{Refusal, wire};
 
+use super::anchor::{Anchor, check_directory_exists, check_parent, moved_to};
 use super::change_names::required_attributes;
-use super::commit::{check_requirements, find_existing_commit};
+use super::commit::check_requirements;
 use super::purge::purge_versions;
 use super::restore::{RestoreRequest, plan_restore};
 use super::user_attributes::{UserAttributesRequest, plan_change_user_attributes};
@@ -37,6 +38,8 @@ pub(crate) struct Blobs {
     nodes: Arc<Nodes>,
     /// The identity that the audit trail attributes deletions to.
     requester: Requester,
+    /// The sender's rights, for keys that its request does not name. `None` means unrestricted access.
+    rights: Option<wire::Rights>,
 }
 
 impl Blobs {
@@ -48,13 +51,19 @@ impl Blobs {
         transactions: Arc<TransactionTable>,
         nodes: Arc<Nodes>,
     ) -> Self {
-        Self { ledger, clock, serials, transactions, nodes, requester: Requester::default() }
+        Self { ledger, clock, serials, transactions, nodes, requester: Requester::default(), rights: None }
     }
 
     /// Returns a copy that attributes its deletions and overwrites to `requester`.
     #[must_use]
     pub(crate) fn on_behalf_of(&self, requester: Requester) -> Self {
         Self { requester, ..self.clone() }
+    }
+
+    /// Limits the keys to which an anchor may lead to those that `rights` cover.
+    #[must_use]
+    pub(crate) fn with_rights(self, rights: Option<wire::Rights>) -> Self {
+        Self { rights, ..self }
     }
 
     /// Runs `plan` exactly once for request `id`, and reports the blobs that it deletes to the audit trail.
@@ -90,13 +99,20 @@ impl Blobs {
     ) -> Result<wire::CommitBlobResponse, Failure> {
         let id = RequestId::try_from(request.request)?;
         let before = NameChange::parse_all(std::mem::take(&mut request.before))?;
+        let anchor = Anchor::new(request.anchor, self.rights.as_ref());
+        let marks_existing_directory = request.marks_existing_directory;
         let request = CommitRequest::try_from(request)?;
         let context = self.commit_context(id, origin, self.assigned_places(&request)).await?;
         let plan = |session: &mut StoreSession, key_changes: &mut KeyChanges| {
             self.ledger.check_free_space()?;
             check_requirements(&State(session), &request, context.now_ms)?;
             let made = plan_change_names(session, &before, &Ok(()), ChangeTime::at(context.now_ms), key_changes)?;
-            let reply = plan_commit(session, &request, &context, key_changes)?;
+            let (current, context) = anchor.redirect(&State(session), &request, &context)?;
+            if marks_existing_directory {
+                check_directory_exists(session, &current.key)?;
+            }
+            let mut reply = plan_commit(session, &current, &context, key_changes)?;
+            reply.moved_to = moved_to(&request, &current);
             Ok(wire::CommitBlobResponse { before: Some(made).filter(|_| !before.is_empty()), ..reply })
         };
         let committed = self.change_keys(id, plan).await;
@@ -112,7 +128,7 @@ impl Blobs {
             // The stored response is deleted with its session, but the blob record still proves that the commit ran.
             Err(Failure::Refused(refusal @ (Refusal::OutcomeUnknown { .. } | Refusal::SessionExpired { .. }))) => {
                 let view = self.ledger.view()?;
-                find_existing_commit(&State(view.as_ref()), &request)?.ok_or_else(|| refusal.into())
+                anchor.find_commit(&State(view.as_ref()), &request, id.client)?.ok_or_else(|| refusal.into())
             }
             Err(failure) => Err(failure),
         }
@@ -163,12 +179,13 @@ impl Blobs {
     /// Renames a key.
     pub(crate) async fn rename(&self, request: wire::RenameRequest) -> Result<wire::RenameResponse, Failure> {
         let id = RequestId::try_from(request.request)?;
-        let request = RenameRequest::try_from(request)?;
+        let (parent_file, request) = (request.parent_file, RenameRequest::try_from(request)?);
         let now_ms = self.clock.unix_ms();
         let plan = |session: &mut StoreSession, key_changes: &mut KeyChanges| {
             if request.is_longer() {
                 self.ledger.check_free_space()?;
             }
+            check_parent(&State(session), &request.to, parent_file)?;
             plan_rename(session, &request, ChangeTime::at(now_ms), key_changes)
         };
         self.change_keys(id, plan).await
@@ -279,6 +296,14 @@ impl Blobs {
             applied_index: view.applied_index(),
             tokens: self.nodes.commands().tokens().of(&found.segments),
         })
+    }
+
+    /// Finds the key that a commit with the request's anchor would use.
+    pub(crate) async fn follow_key(&self, request: wire::FollowKeyRequest) -> Result<wire::FollowKeyResponse, Failure> {
+        let key = Key::try_from(request.key).map_err(Refusal::from)?;
+        let view = self.ledger.view_at(request.min_applied_index).await?;
+        let (key, exists) = Anchor::new(request.anchor, self.rights.as_ref()).follow(&State(view.as_ref()), &key)?;
+        Ok(wire::FollowKeyResponse { key, exists, applied_index: view.applied_index() })
     }
 
     /// Lists keys.

@@ -355,7 +355,13 @@ async fn a_deletion_removes_the_key_once() {
 }
 
 fn rename(session: SessionId, sequence: u64, from: &str, to: &str, no_replace: bool) -> wire::RenameRequest {
-    wire::RenameRequest { request: Some(request_id(session, sequence)), from: from.into(), to: to.into(), no_replace }
+    wire::RenameRequest {
+        request: Some(request_id(session, sequence)),
+        from: from.into(),
+        to: to.into(),
+        no_replace,
+        parent_file: 0,
+    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -476,6 +482,7 @@ async fn a_file_keeps_its_number_until_it_is_deleted_or_replaced_by_a_rename() {
         from: "a".into(),
         to: "b".into(),
         no_replace: false,
+        parent_file: 0,
     };
     world.leader.blobs().rename(rename).await.unwrap();
     assert_eq!(checked(world.look_up("b").await.unwrap().entry.unwrap()), rewritten);

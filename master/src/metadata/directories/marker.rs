@@ -46,12 +46,6 @@ impl Marker {
         self.as_str().strip_suffix(DELIMITER)?.try_into().ok()
     }
 
-    /// Returns the marker of the parent directory. A directory at the top has none.
-    pub(super) fn parent(&self) -> Option<Key> {
-        let path = self.as_str().strip_suffix(DELIMITER)?;
-        path[..=path.rfind(DELIMITER)?].try_into().ok()
-    }
-
     /// Returns the records of the first `limit` keys in the directory, including the marker.
     pub(super) fn scan(&self, session: &StoreSession, limit: usize) -> Result<Vec<(Bytes, Stored<Bytes>)>, StateError> {
         State(session.view()).page(&keys::key(&self.0), &[], limit)

@@ -4,7 +4,7 @@ use cairn_proto::{Refusal, wire};
 
 use super::marker::{Marker, Occupancy};
 use crate::metadata::access::RemovalCause;
-use crate::metadata::blobs::{KeyChanges, KeyUpdate};
+use crate::metadata::blobs::{KeyChanges, KeyUpdate, check_parent};
 use crate::state::failure::{Failure, StateError};
 use crate::state::overwrite::Overwrite;
 use crate::state::{State, decode_key, decode_stamped_entry, keys};
@@ -59,7 +59,7 @@ impl DirectoryRename {
         if self.from == self.to {
             return if self.no_replace { Err(exists(self.to.key())) } else { Ok(DirectoryOutcome::Done) };
         }
-        self.check_parent(&State(session))?;
+        check_parent(&State(session), self.to.key(), self.parent_file)?;
         if let Some(file) = self.to.file_key()
             && State(session).exists(&keys::key(&file))?
         {
@@ -96,19 +96,6 @@ impl DirectoryRename {
             key_changes.apply(session, &updates, RemovalCause::Rename)?;
         }
         Ok(DirectoryOutcome::Done)
-    }
-
-    /// Fails if the directory that is to receive the target has been removed or renamed.
-    fn check_parent(&self, state: &State<'_>) -> Result<(), Failure> {
-        if self.parent_file == 0 {
-            return Ok(());
-        }
-        let parent = self.to.parent();
-        let found = parent.as_ref().map(|parent| state.stamped_entry(parent)).transpose()?.flatten();
-        if found.is_some_and(|marker| marker.entry.file == self.parent_file) {
-            return Ok(());
-        }
-        Err(Refusal::KeyChanged { key: parent.as_ref().unwrap_or(self.to.key()).to_string() }.into())
     }
 }
 

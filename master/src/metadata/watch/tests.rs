@@ -40,6 +40,7 @@ async fn rename(world: &TestCluster, client: u64, sequence: u64, from: &str, to:
         from: from.to_owned(),
         to: to.to_owned(),
         no_replace: false,
+        parent_file: 0,
     };
     world.leader.blobs().rename(request).await.unwrap();
 }

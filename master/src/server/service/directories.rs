@@ -8,7 +8,7 @@ use prost::Message;
 use tonic::{Request, Response, Status, async_trait};
 
 use super::request_gate::RequestGate;
-use super::sender::{has_right, overwrite_audit};
+use super::sender::{has_right, overwrite_audit, peer_of};
 use crate::server::leader_state::LeaderState;
 use crate::server::leadership::Leadership;
 
@@ -38,6 +38,14 @@ impl Directories for DirectoryService {
         self.0
             .read(|leader| async move { leader.directories().find_name(request.into_inner(), includes_file).await })
             .await
+    }
+
+    async fn follow_key(&self, request: Request<wire::FollowKeyRequest>) -> RpcResult<wire::FollowKeyResponse> {
+        let follow = |leader: Arc<LeaderState>| async move {
+            let blobs = leader.blobs().clone().with_rights(leader.rights(peer_of(&request))?);
+            blobs.follow_key(request.into_inner()).await
+        };
+        self.0.read(follow).await
     }
 
     async fn list_directory(

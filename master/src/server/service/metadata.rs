@@ -112,7 +112,8 @@ impl Metadata for MetadataService {
         let (origin, audit) = commit_permissions(&request, "CommitBlob", key, precondition.as_ref());
         let size_bytes = request.get_ref().encoded_len();
         let commit = move |leader: Arc<LeaderState>| async move {
-            let blobs = leader.blobs().on_behalf_of(Requester::of(&request));
+            let blobs =
+                leader.blobs().on_behalf_of(Requester::of(&request)).with_rights(leader.rights(peer_of(&request))?);
             blobs.commit_from(origin, request.into_inner()).await.inspect_err(audit)
         };
         self.gate.change_with(size_bytes, commit).await

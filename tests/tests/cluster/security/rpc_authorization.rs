@@ -75,6 +75,7 @@ const CALLS: [(Audience, &[&str]); 8] = [
             "Metadata/ChangeUserAttributes",
             "Metadata/Rename",
             "Directories/FindName",
+            "Directories/FollowKey",
             "Directories/ListDirectory",
             "Directories/RemoveDirectory",
             "Directories/RenameDirectory",
