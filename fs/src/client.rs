@@ -41,7 +41,7 @@ pub use cairn_proto::records::{
 };
 pub use cairn_proto::records::{UserAttributeChange, UserAttributeFault, UserAttributeName, UserAttributes};
 pub use cairn_proto::security::{Credentials, Protection};
-pub use directories::{DirectoryChange, DirectoryPage, DirectoryTouch, FoundDirectory, FoundName};
+pub use directories::{Anchor, DirectoryChange, DirectoryPage, DirectoryTouch, FollowedKey, FoundDirectory, FoundName};
 pub use error::ClientError;
 pub use history::{HistoryError, KeyVersion, KeyView, Point, VersionPage};
 pub use keys::UserAttributeError;
@@ -51,7 +51,7 @@ pub use keys::{
 pub use options::ClientOptions;
 pub use reading::{BlobReader, ChunkState, FoundBlob, VerifiedRows};
 pub use shared::Client;
-pub use writing::{BlobCommit, BlobWriter, FileChange, Part, Recoded, SegmentWriter};
+pub use writing::{Anchoring, BlobCommit, BlobWriter, FileChange, Part, Recoded, SegmentWriter};
 #[cfg(feature = "s3")]
 pub(crate) use writing::{CommitOptions, CommitTarget, Composition, OffsetDigests};
 #[cfg(feature = "fuse")]

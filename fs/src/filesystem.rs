@@ -36,6 +36,7 @@ mod listing_prefetch;
 mod lock_service;
 mod lock_table;
 mod merge_plan;
+mod move_suspects;
 mod name_locks;
 mod open_mode;
 mod options;

@@ -2,8 +2,10 @@
 //! marker is the key `a/b/` itself, an empty blob that holds the directory's attributes.
 
 mod changes;
+mod following;
 mod listing;
 mod support;
 
 pub use changes::{DirectoryChange, DirectoryTouch};
+pub use following::{Anchor, FollowedKey};
 pub use listing::{DirectoryPage, FoundDirectory, FoundName};

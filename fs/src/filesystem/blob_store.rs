@@ -16,8 +16,9 @@ use cairn_proto::wire;
 
 use super::{DirectoryAttributes, SharedLocks, StoreActivity};
 use crate::client::{
-    BlobCommit, ClientError, DirectoryChange, DirectoryPage, DirectoryTouch, FileChange, FoundName, ListPage,
-    NameChange, Precondition, StampedChange, StampedPage, UserAttributeError, WatchEvent,
+    Anchor, Anchoring, BlobCommit, ClientError, DirectoryChange, DirectoryPage, DirectoryTouch, FileChange,
+    FollowedKey, FoundName, ListPage, NameChange, Precondition, StampedChange, StampedPage, UserAttributeError,
+    WatchEvent,
 };
 
 /// The rights that a commit needs if its key exists.
@@ -178,6 +179,60 @@ pub trait BlobStore: Send + Sync + 'static {
         attributes: Attributes,
     ) -> impl Future<Output = Result<StampedEntry, ClientError>> + Send {
         async move { Ok(self.set_attributes(key, &current.entry, attributes).await?.into()) }
+    }
+
+    /// Returns what renames of `anchor` have made of `key`, or `None` if the store cannot follow renames. The defaults
+    /// of the following methods are those of such a store.
+    fn follow_key(
+        &self,
+        _key: &Key,
+        _anchor: Anchor,
+    ) -> impl Future<Output = Result<Option<FollowedKey>, ClientError>> + Send {
+        ready(Ok(None))
+    }
+    /// Works like [`BlobStore::open`], at the current form of `key`, even if that is none of this store's keys.
+    fn open_anchored(
+        &self,
+        key: &Key,
+        _anchor: Anchor,
+    ) -> impl Future<Output = Result<Option<Self::Blob>, ClientError>> + Send {
+        self.open(key)
+    }
+    /// Works like [`BlobStore::begin`], and repeats a refused request at the current form of `key`.
+    fn begin_anchored(
+        &self,
+        key: &Key,
+        _anchor: Anchor,
+        precondition: Precondition,
+        layout: Option<Layout>,
+    ) -> impl Future<Output = Result<Self::Segment, ClientError>> + Send {
+        self.begin(key, precondition, layout)
+    }
+    /// Commits a blob at the current form of its key. Replaces the file's extended attributes if they are given.
+    fn commit_anchored(
+        &self,
+        commit: BlobCommit,
+        file: FileChange,
+        user_attributes: Option<&UserAttributes>,
+        _anchoring: Anchoring,
+    ) -> impl Future<Output = Result<KeyEntry, ClientError>> + Send {
+        async move {
+            match user_attributes {
+                Some(user_attributes) => self.commit_with_user_attributes(commit, file, user_attributes).await,
+                None => self.commit(commit, file).await,
+            }
+        }
+    }
+    /// Works like [`BlobStore::rename`]. The marker of the directory that contains `to` must have the number
+    /// `parent_file`, if that is given.
+    fn rename_into(
+        &self,
+        from: &Key,
+        to: &Key,
+        no_replace: bool,
+        _parent_file: Option<u64>,
+    ) -> impl Future<Output = Result<(), ClientError>> + Send {
+        self.rename(from, to, no_replace)
     }
 
     /// Returns the maximum length of the store's keys.

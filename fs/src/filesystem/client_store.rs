@@ -1,5 +1,6 @@
 //! The [`BlobStore`] implementation that is backed by a cluster client.
 
+mod following;
 mod locks;
 
 use std::collections::BTreeSet;
@@ -22,9 +23,9 @@ use super::blob_store::{BlobStore, Capacity, NameStore, OpenBlob, OpenSegment, P
 use super::lock_service::SharedLocks;
 use super::progress::{StoreActivity, Transfer};
 use crate::client::{
-    BlobCommit, BlobReader, Client, ClientError, DirectoryChange, DirectoryPage, DirectoryTouch, FileChange, FoundBlob,
-    FoundName, KeyView, KeyWatch, ListPage, NameChange, Precondition, SegmentWriter, StampedChange, StampedPage,
-    UserAttributeError, WatchEvent,
+    Anchor, Anchoring, BlobCommit, BlobReader, Client, ClientError, DirectoryChange, DirectoryPage, DirectoryTouch,
+    FileChange, FollowedKey, FoundBlob, FoundName, KeyView, KeyWatch, ListPage, NameChange, Precondition,
+    SegmentWriter, StampedChange, StampedPage, UserAttributeError, WatchEvent,
 };
 
 /// The key under which the key-value service stores the directory's attributes.
@@ -118,6 +119,21 @@ impl ClientStore {
         ClientBlob { stamped: found.stamped_entry(), reader: self.client.reader(found.clone()), found }
     }
 
+    /// Opens a transaction for the cluster key `key`.
+    async fn begin_at(
+        &self,
+        key: &Key,
+        precondition: Precondition,
+        layout: Option<Layout>,
+    ) -> Result<ClientSegment, ClientError> {
+        self.client.check_locks("write the file")?;
+        // The masters check the right to replace only at the commit, and do not see the key of a prepared transaction.
+        let replaces = matches!(precondition, Precondition::Blob(_));
+        self.client.check_rights(key, if replaces { REPLACE_RIGHTS } else { &[Right::Write] }).await?;
+        let writer = self.client.begin(key, precondition, layout).await?;
+        Ok(ClientSegment { writer, store: self.clone() })
+    }
+
     fn prefixed_changes(&self, changes: &[NameChange]) -> Result<Vec<NameChange>, ClientError> {
         changes.iter().map(|change| change.with_keys(|name| self.prefixed(name))).collect()
     }
@@ -189,12 +205,7 @@ impl BlobStore for ClientStore {
         precondition: Precondition,
         layout: Option<Layout>,
     ) -> Result<ClientSegment, ClientError> {
-        self.client.check_locks("write the file")?;
-        // The masters check the right to replace only at the commit, and do not see the key of a prepared transaction.
-        let replaces = matches!(precondition, Precondition::Blob(_));
-        self.check_rights(key, if replaces { REPLACE_RIGHTS } else { &[Right::Write] }).await?;
-        let writer = self.client.begin(&self.prefixed(key)?, precondition, layout).await?;
-        Ok(ClientSegment { writer, store: self.clone() })
+        self.begin_at(&self.prefixed(key)?, precondition, layout).await
     }
 
     async fn commit(&self, commit: BlobCommit, file: FileChange) -> Result<KeyEntry, ClientError> {
@@ -283,6 +294,48 @@ impl BlobStore for ClientStore {
         attributes: Attributes,
     ) -> Result<StampedEntry, ClientError> {
         self.client.set_attributes_stamped(&self.prefixed(key)?, current.entry.blob, attributes).await
+    }
+
+    async fn follow_key(&self, key: &Key, anchor: Anchor) -> Result<Option<FollowedKey>, ClientError> {
+        if self.view.index().is_some() {
+            return Ok(None);
+        }
+        let followed = self.client.follow_key(&self.prefixed(key)?, anchor).await?;
+        Ok(followed.map(|found| FollowedKey { key: found.key.and_then(|key| self.strip_prefix(&key)), ..found }))
+    }
+
+    async fn open_anchored(&self, key: &Key, anchor: Anchor) -> Result<Option<Self::Blob>, ClientError> {
+        self.open_following(self.prefixed(key)?, anchor).await
+    }
+
+    async fn begin_anchored(
+        &self,
+        key: &Key,
+        anchor: Anchor,
+        precondition: Precondition,
+        layout: Option<Layout>,
+    ) -> Result<Self::Segment, ClientError> {
+        self.begin_following(self.prefixed(key)?, anchor, precondition, layout).await
+    }
+
+    async fn commit_anchored(
+        &self,
+        commit: BlobCommit,
+        file: FileChange,
+        user_attributes: Option<&UserAttributes>,
+        anchoring: Anchoring,
+    ) -> Result<KeyEntry, ClientError> {
+        self.client.commit_anchored(self.prefixed_commit(&commit)?, file, user_attributes, anchoring).await
+    }
+
+    async fn rename_into(
+        &self,
+        from: &Key,
+        to: &Key,
+        no_replace: bool,
+        parent_file: Option<u64>,
+    ) -> Result<(), ClientError> {
+        self.client.rename_into(&self.prefixed(from)?, &self.prefixed(to)?, no_replace, parent_file).await
     }
 
     fn key_limit_bytes(&self) -> usize {
@@ -429,7 +482,7 @@ impl NameStore for ClientStore {
             })
         };
         match changes.iter().map(full).collect::<Result<Vec<_>, ClientError>>() {
-            Ok(changes) => self.client.change_names_once(&changes).await,
+            Ok(changes) => self.change_names_following(&changes).await,
             Err(error) => vec![Err(error); changes.len()],
         }
     }

@@ -20,7 +20,7 @@ use super::current_row::CurrentRow;
 use super::merge_plan::plan_merges;
 use super::row_budget::RowBudget;
 use super::row_map::RowMap;
-use crate::client::{BlobCommit, ClientError, Precondition};
+use crate::client::{Anchor, BlobCommit, ClientError, Precondition};
 
 /// The most zeros that one operation stores in place of holes, unless `fallocate` has reserved the range.
 const ZERO_FILL_LIMIT_BYTES: u64 = 1 << 30;
@@ -29,6 +29,8 @@ const ZERO_FILL_LIMIT_BYTES: u64 = 1 << 30;
 #[derive(Debug, Clone)]
 pub(super) struct CommitTarget {
     pub(super) key: Key,
+    /// Leads to the file if another client has renamed `key`.
+    pub(super) anchor: Option<Anchor>,
     pub(super) precondition: Precondition,
     /// Whether all changes since the last commit are `O_APPEND` writes, which can be reapplied on another version.
     pub(super) only_appends: bool,
@@ -44,6 +46,14 @@ impl CommitTarget {
         }
     }
 
+    /// Opens the blob that the next commit would replace.
+    pub(super) async fn open<S: BlobStore>(&self, store: &S) -> Result<Option<S::Blob>, ClientError> {
+        match self.anchor {
+            Some(anchor) => store.open_anchored(&self.key, anchor).await,
+            None => store.open(&self.key).await,
+        }
+    }
+
     /// Opens another transaction. If `accepts_any_version` is set, it succeeds even if the key has changed.
     pub(super) async fn begin<S: BlobStore>(
         &self,
@@ -51,12 +61,16 @@ impl CommitTarget {
         layout: Option<Layout>,
         accepts_any_version: bool,
     ) -> Result<S::Segment, ClientError> {
-        // The precondition comes first: without it, a write-once cluster refuses a file's own later commits.
-        match store.begin(&self.key, self.reopen_precondition(), layout).await {
-            Err(ClientError::KeyChanged { .. }) if accepts_any_version => {
-                store.begin(&self.key, Precondition::None, layout).await
+        let begin = |precondition| async move {
+            match self.anchor {
+                Some(anchor) => store.begin_anchored(&self.key, anchor, precondition, layout).await,
+                None => store.begin(&self.key, precondition, layout).await,
             }
-            begun => begun,
+        };
+        // The precondition comes first: without it, a write-once cluster refuses a file's own later commits.
+        match begin(self.reopen_precondition()).await {
+            Err(ClientError::KeyChanged { .. }) if accepts_any_version => begin(Precondition::None).await,
+            result => result,
         }
     }
 }
@@ -300,6 +314,8 @@ impl<S: BlobStore> Contents<S> {
             Some(earlier) => self.store.open_after(&target.key, &earlier).await?,
             None => self.store.open(&target.key).await?,
         };
+        let is_of_file = blob.as_ref().is_some_and(|blob| blob.entry().file == committed.file);
+        let blob = if is_of_file { blob } else { target.open(&*self.store).await? };
         let blob = match blob {
             // The masters accept a commit that is based on the blob from which the current one was recoded.
             Some(current) if current.entry().is_recoding_of(&committed) => self.store.open_former(committed).await?,

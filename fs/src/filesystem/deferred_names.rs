@@ -27,8 +27,8 @@ use super::blob_store::{BlobStore, Capacity, NameStore, OpenBlob};
 use super::lock_service::SharedLocks;
 use super::progress::StoreActivity;
 use crate::client::{
-    BlobCommit, ClientError, DirectoryChange, DirectoryPage, DirectoryTouch, FileChange, FoundName, ListPage,
-    Precondition, StampedPage, UserAttributeError,
+    Anchor, Anchoring, BlobCommit, ClientError, DirectoryChange, DirectoryPage, DirectoryTouch, FileChange,
+    FollowedKey, FoundName, ListPage, Precondition, StampedPage, UserAttributeError,
 };
 use change::{DeferredChange, DeferredState};
 use queue::{MAX_QUEUE_AGE, Queue};
@@ -81,6 +81,29 @@ impl<S: NameStore> DeferredNames<S> {
     /// Waits until all queued changes are settled. Fails after [`ORDERING_TIMEOUT`].
     async fn wait_for_all_changes(&self) -> Result<(), ClientError> {
         with_ordering_timeout(self.pending.wait_for_all()).await
+    }
+
+    /// Opens a transaction with `begin`, after the queued changes on which that depends.
+    async fn begin_in_order<F>(
+        &self,
+        key: &Key,
+        precondition: Precondition,
+        begin: impl Fn() -> F,
+    ) -> Result<S::Segment, ClientError>
+    where
+        F: Future<Output = Result<S::Segment, ClientError>>,
+    {
+        if precondition != Precondition::None {
+            self.wait_for_key_changes(key).await?;
+        }
+        match begin().await {
+            // Deletions that the program has made to free the quota may still be queued.
+            Err(error) if error.is_quota_exceeded() => {
+                self.wait_for_all_changes().await?;
+                begin().await
+            }
+            result => result,
+        }
     }
 
     /// Waits briefly for the queued changes. During an outage the listing then fails within seconds, while the changes
@@ -251,26 +274,11 @@ impl<S: NameStore> BlobStore for DeferredNames<S> {
         precondition: Precondition,
         layout: Option<Layout>,
     ) -> Result<S::Segment, ClientError> {
-        if precondition != Precondition::None {
-            self.wait_for_key_changes(key).await?;
-        }
-        match self.store.begin(key, precondition, layout).await {
-            // Deletions that the program has made to free the quota may still be queued.
-            Err(error) if error.is_quota_exceeded() => {
-                self.wait_for_all_changes().await?;
-                self.store.begin(key, precondition, layout).await
-            }
-            begun => begun,
-        }
+        self.begin_in_order(key, precondition, || self.store.begin(key, precondition, layout)).await
     }
 
     async fn commit(&self, commit: BlobCommit, file: FileChange) -> Result<KeyEntry, ClientError> {
-        self.wait_for_all_changes().await?;
-        let key = commit.key.clone();
-        let committed = self.store.commit(commit, file).await?;
-        // A commit stores all attributes, so it supersedes an earlier failed attribute change.
-        self.pending.queue.lock().failures.take_for_key(&key);
-        Ok(committed)
+        self.commit_anchored(commit, file, None, Anchoring::default()).await
     }
 
     async fn discard(&self, sealed: &Segment) {
@@ -294,8 +302,18 @@ impl<S: NameStore> BlobStore for DeferredNames<S> {
     }
 
     async fn rename(&self, from: &Key, to: &Key, no_replace: bool) -> Result<(), ClientError> {
+        self.rename_into(from, to, no_replace, None).await
+    }
+
+    async fn rename_into(
+        &self,
+        from: &Key,
+        to: &Key,
+        no_replace: bool,
+        parent_file: Option<u64>,
+    ) -> Result<(), ClientError> {
         self.wait_for_all_changes().await?;
-        self.store.rename(from, to, no_replace).await?;
+        self.store.rename_into(from, to, no_replace, parent_file).await?;
         self.pending.queue.lock().failures.rename(from, to);
         Ok(())
     }
@@ -370,11 +388,7 @@ impl<S: NameStore> BlobStore for DeferredNames<S> {
         file: FileChange,
         user_attributes: &UserAttributes,
     ) -> Result<KeyEntry, ClientError> {
-        self.wait_for_all_changes().await?;
-        let key = commit.key.clone();
-        let committed = self.store.commit_with_user_attributes(commit, file, user_attributes).await?;
-        self.pending.queue.lock().failures.take_for_key(&key);
-        Ok(committed)
+        self.commit_anchored(commit, file, Some(user_attributes), Anchoring::default()).await
     }
 
     async fn root_user_attributes(&self) -> Result<UserAttributes, ClientError> {
@@ -442,6 +456,40 @@ impl<S: NameStore> BlobStore for DeferredNames<S> {
 
     fn activity(&self) -> Option<Arc<dyn StoreActivity>> {
         self.store.activity()
+    }
+
+    async fn follow_key(&self, key: &Key, anchor: Anchor) -> Result<Option<FollowedKey>, ClientError> {
+        self.store.follow_key(key, anchor).await
+    }
+
+    async fn open_anchored(&self, key: &Key, anchor: Anchor) -> Result<Option<Self::Blob>, ClientError> {
+        self.wait_for_key_changes(key).await?;
+        self.store.open_anchored(key, anchor).await
+    }
+
+    async fn begin_anchored(
+        &self,
+        key: &Key,
+        anchor: Anchor,
+        precondition: Precondition,
+        layout: Option<Layout>,
+    ) -> Result<Self::Segment, ClientError> {
+        self.begin_in_order(key, precondition, || self.store.begin_anchored(key, anchor, precondition, layout)).await
+    }
+
+    async fn commit_anchored(
+        &self,
+        commit: BlobCommit,
+        file: FileChange,
+        user_attributes: Option<&UserAttributes>,
+        anchoring: Anchoring,
+    ) -> Result<KeyEntry, ClientError> {
+        self.wait_for_all_changes().await?;
+        let key = commit.key.clone();
+        let committed = self.store.commit_anchored(commit, file, user_attributes, anchoring).await?;
+        // A commit stores all attributes, so it supersedes an earlier failed attribute change.
+        self.pending.queue.lock().failures.take_for_key(&key);
+        Ok(committed)
     }
 
     fn key_limit_bytes(&self) -> usize {

@@ -1,7 +1,7 @@
 //! The directories that the kernel knows, with their paths and attributes. The table does no I/O.
 //!
-//! A directory's inode stays with it through renames on this mount. If another client removes, replaces or renames a
-//! directory with a marker, its inode is *detached* from the path and can no longer be used.
+//! A directory's inode stays with it through renames. If the store no longer has a directory's marker under its path,
+//! the inode is *detached*, and cannot be used until the marker is found elsewhere.
 
 mod record;
 #[cfg(test)]
@@ -41,6 +41,8 @@ struct Records {
     by_inode: HashMap<Inode, DirectoryRecord>,
     /// The directories that are neither removed nor detached.
     by_path: BTreeMap<DirectoryPath, Inode>,
+    /// The directories by the file numbers of their markers.
+    by_marker: HashMap<u64, Inode>,
     /// The subdirectories in insertion order. May still contain inodes that have been forgotten.
     order: VecDeque<Inode>,
     /// The directories whose modification time has not been sent to the store.
@@ -147,7 +149,9 @@ impl DirectoryTable {
     pub(super) fn set_marker(&self, inode: Inode, marker: StampedEntry) {
         let mut records = self.records.lock();
         if records.by_inode.contains_key(&inode) {
+            records.unindex(inode);
             records.change(inode).set_own_marker(marker);
+            records.index(inode);
         }
     }
 
@@ -155,6 +159,7 @@ impl DirectoryTable {
     pub(super) fn clear_marker(&self, inode: Inode) {
         let mut records = self.records.lock();
         if records.by_inode.contains_key(&inode) {
+            records.unindex(inode);
             records.change(inode).marker = None;
         }
     }
@@ -179,18 +184,44 @@ impl DirectoryTable {
             records.unlink(&replaced, DirectoryState::Detached);
         }
         let moved = records.below(from.as_str());
-        for (old, inode) in &moved {
-            let (new, now) = (from.moved_path(old, to), records.now);
-            records.by_path.remove(old);
-            records.by_path.insert(new.clone(), *inode);
-            let record = records.change(*inode);
-            // The watch may still report changes under the old path.
-            (record.path, record.outdated_at) = (new, DirectoryStamp(now.0 + 1));
-            if record.touch().is_some() {
-                records.touched.insert(*inode);
-            }
+        records.move_all(moved, from, to)
+    }
+
+    /// Returns the directory whose marker has the number `file`, unless it is at `path`.
+    pub(super) fn known_elsewhere(&self, path: &str, file: u64) -> Option<Inode> {
+        let records = self.records.lock();
+        records.by_marker.get(&file).filter(|inode| records.by_path.get(path) != Some(inode)).copied()
+    }
+
+    /// Records that the store has reported the marker of a directory at `to`. Returns its former path and the inodes
+    /// that moved, or `None` if the table already has that or a later state.
+    pub(super) fn relocate(
+        &self,
+        inode: Inode,
+        to: &DirectoryPath,
+        stamp: DirectoryStamp,
+    ) -> Option<(DirectoryPath, Vec<Inode>)> {
+        let mut records = self.records.lock();
+        let record = records.by_inode.get(&inode).filter(|record| record.state != DirectoryState::Removed)?;
+        if stamp < record.changed_here_at.max(record.verified_at) || records.by_path.get(to) == Some(&inode) {
+            return None;
         }
-        moved.into_iter().map(|(_, inode)| inode).collect()
+        let from = record.path.clone();
+        // The paths below a detached directory may belong to its successor.
+        let is_detached = record.state == DirectoryState::Detached;
+        let moved = if is_detached { vec![(from.clone(), inode)] } else { records.below(from.as_str()) };
+        records.record(inode).state = DirectoryState::Stored;
+        let inodes = records.move_all(moved, &from, to);
+        Some((from, inodes))
+    }
+
+    /// Records that another client has removed a directory.
+    pub(super) fn mark_removed(&self, inode: Inode) {
+        let mut records = self.records.lock();
+        if let Some(path) = records.by_inode.get(&inode).map(|record| record.path.clone()) {
+            records.vacate(&path, inode);
+            records.change(inode).state = DirectoryState::Removed;
+        }
     }
 
     /// Marks the directory at `path` as outdated if `is_affected` is true for it, and returns it. Also makes the
@@ -312,6 +343,7 @@ impl Records {
             self.unlink(path, DirectoryState::Detached);
         } else {
             record.update(found, stamp);
+            self.index(inode);
         }
     }
 
@@ -327,6 +359,7 @@ impl Records {
         self.order.push_back(inode);
         self.by_path.insert(path.clone(), inode);
         self.by_inode.insert(inode, record);
+        self.index(inode);
         inode
     }
 
@@ -348,6 +381,46 @@ impl Records {
         }
     }
 
+    /// Gives the directories `moved`, which are at or below `from`, their paths at `to`. Returns their inodes.
+    fn move_all(&mut self, moved: Vec<(DirectoryPath, Inode)>, from: &DirectoryPath, to: &DirectoryPath) -> Vec<Inode> {
+        for (old, inode) in &moved {
+            self.vacate(old, *inode);
+        }
+        for (old, inode) in &moved {
+            let new = from.moved_path(old, to);
+            self.unlink(&new, DirectoryState::Detached);
+            self.by_path.insert(new.clone(), *inode);
+            let record = self.change(*inode);
+            // The watch may still report changes under the old path.
+            (record.path, record.outdated_at) = (new, record.changed_here_at);
+            if record.touch().is_some() {
+                self.touched.insert(*inode);
+            }
+        }
+        moved.into_iter().map(|(_, inode)| inode).collect()
+    }
+
+    fn vacate(&mut self, path: &DirectoryPath, inode: Inode) {
+        if self.by_path.get(path) == Some(&inode) {
+            self.by_path.remove(path);
+        }
+    }
+
+    /// Adds a directory to `by_marker`. A second record of one marker comes from a late response, and is left out.
+    fn index(&mut self, inode: Inode) {
+        if let Some(marker) = self.record(inode).marker {
+            self.by_marker.entry(marker.entry.file).or_insert(inode);
+        }
+    }
+
+    fn unindex(&mut self, inode: Inode) {
+        if let Some(marker) = self.record(inode).marker
+            && self.by_marker.get(&marker.entry.file) == Some(&inode)
+        {
+            self.by_marker.remove(&marker.entry.file);
+        }
+    }
+
     /// Returns the directories whose paths start with `prefix`.
     fn below(&self, prefix: &str) -> Vec<(DirectoryPath, Inode)> {
         let from_here = self.by_path.range::<str, _>((Bound::Included(prefix), Bound::Unbounded));
@@ -359,6 +432,7 @@ impl Records {
         if self.record(inode).lookups > 0 || self.touched.contains(&inode) {
             return;
         }
+        self.unindex(inode);
         let removed = self.by_inode.remove(&inode).filter(|record| self.by_path.get(&record.path) == Some(&inode));
         if let Some(record) = removed {
             self.by_path.remove(&record.path);

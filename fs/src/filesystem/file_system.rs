@@ -10,6 +10,8 @@ mod file_io;
 mod holes;
 mod invalidation;
 mod locks;
+mod moved_directories;
+mod moved_files;
 mod names;
 mod open;
 mod subdirectories;
@@ -35,6 +37,7 @@ use super::handle_table::HandleTable;
 use super::inode_table::InodeTable;
 use super::kernel_cache::{KernelCache, NameCache};
 use super::lock_table::LockTable;
+use super::move_suspects::MoveSuspects;
 use super::name_locks::NameLocks;
 use super::options::FileSystemOptions;
 use super::recent_lookups::RecentLookups;
@@ -78,6 +81,7 @@ pub struct FileSystem<S: BlobStore> {
     recent: Arc<RecentLookups<S::Blob>>,
     user_attribute_cache: UserAttributeCache,
     name_locks: NameLocks,
+    suspects: MoveSuspects,
     repeated_opens: RepeatedOpens,
     locks: Mutex<LockTable>,
     /// Notified when a lock or a pinned reader is released. Lock requests wait for both.
@@ -122,6 +126,7 @@ impl<S: BlobStore> FileSystem<S> {
             recent,
             user_attribute_cache: UserAttributeCache::new(),
             name_locks: NameLocks::default(),
+            suspects: MoveSuspects::default(),
             repeated_opens: RepeatedOpens::default(),
             locks: Mutex::default(),
             released: Notify::new(),

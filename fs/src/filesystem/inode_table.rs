@@ -205,6 +205,30 @@ impl<S: BlobStore> InodeTable<S> {
         renamed
     }
 
+    /// Records that another client has renamed the file of `inode` to `to`.
+    pub(super) fn relocate(&self, inode: Inode, to: &Key) {
+        let mut nodes = self.nodes.lock();
+        if nodes.by_inode.contains_key(&inode) {
+            nodes.set_key(inode, to);
+        }
+    }
+
+    /// Returns the inodes of the file identified by `home` that have a handle or a session.
+    pub(super) fn in_use(&self, home: Inode) -> Vec<(Inode, InodeFile<S>)> {
+        let nodes = self.nodes.lock();
+        let family = [&home].into_iter().chain(nodes.extra_inodes.get(&home).into_iter().flatten());
+        let records = family.filter_map(|inode| Some((*inode, nodes.by_inode.get(inode)?)));
+        let used = records.filter(|(_, record)| record.pages.has_handles() || record.node.entry().is_none());
+        used.map(|(inode, record)| (inode, record.node.clone())).collect()
+    }
+
+    /// Returns the keys in the table that start with `marker`.
+    pub(super) fn keys_below(&self, marker: &Key) -> Vec<Key> {
+        let nodes = self.nodes.lock();
+        let keys = nodes.by_key.range(marker..).map(|(key, _)| key);
+        keys.take_while(|key| key.as_str().starts_with(marker.as_str())).cloned().collect()
+    }
+
     /// Subtracts lookups that the kernel has forgotten.
     pub(super) fn forget(&self, inode: Inode, lookups: u64) {
         let mut nodes = self.nodes.lock();

@@ -4,6 +4,7 @@
 mod commits;
 mod handle_counts;
 mod locking;
+mod name;
 mod operations;
 mod rebase;
 mod user_attributes;
@@ -19,8 +20,9 @@ use super::attributes::{AttributeChange, FileAttributes, next_change_time, with_
 use super::blob_store::BlobStore;
 use super::contents::{CommitTarget, Contents};
 use super::{FsError, Inode};
-use crate::client::{BlobCommit, ClientError, Precondition};
+use crate::client::{Anchor, BlobCommit, ClientError, Precondition};
 use handle_counts::HandleCounts;
+pub(super) use name::SessionName;
 
 /// A file that is being written. All writable handles of the file on this mount share the session.
 pub(super) struct WriteSession<S: BlobStore> {
@@ -30,6 +32,7 @@ pub(super) struct WriteSession<S: BlobStore> {
     shown_inode: Inode,
     failure: Arc<OnceLock<FsError>>,
     state: AsyncMutex<SessionState<S>>,
+    name: Mutex<SessionName>,
     snapshot: Mutex<StatSnapshot>,
     handles: Mutex<HandleCounts>,
 }
@@ -41,7 +44,7 @@ struct StatSnapshot {
     hole_bytes: u64,
     attributes: Attributes,
     changed: ChangeTime,
-    key: Key,
+    anchor: Option<Anchor>,
     has_name: bool,
     is_unfinished: bool,
     /// The last commit.
@@ -99,6 +102,8 @@ pub(super) struct SessionState<S: BlobStore> {
     /// Whether the file was truncated, synced or given attributes. A flush then commits it even if it is empty.
     commits_if_empty: bool,
     is_unlinked: bool,
+    /// See [`SessionName::is_displaced`].
+    is_displaced: bool,
     /// The first error, which all later operations return. Shared with [`WriteSession`], which can set it while an
     /// operation holds the lock.
     failure: Arc<OnceLock<FsError>>,
@@ -113,6 +118,8 @@ pub(super) struct SessionParams<S: BlobStore> {
     pub(super) store: Arc<S>,
     pub(super) contents: Contents<S>,
     pub(super) key: Key,
+    /// The anchor of a new file.
+    pub(super) directory: Option<Anchor>,
     pub(super) precondition: Precondition,
     pub(super) attributes: Attributes,
     /// The inode number that programs see.
@@ -133,6 +140,7 @@ impl<S: BlobStore> WriteSession<S> {
             store,
             contents,
             key,
+            directory,
             precondition,
             attributes,
             shown_inode,
@@ -143,6 +151,8 @@ impl<S: BlobStore> WriteSession<S> {
             shadows,
         } = opening;
         let failure = Arc::new(OnceLock::new());
+        let name = Mutex::new(SessionName { key: key.clone(), is_displaced: false });
+        let anchor = stored.map(|stored| Anchor::File(stored.file)).or(directory);
         let state = SessionState {
             store,
             unchanged_bytes: contents.size_bytes(),
@@ -152,7 +162,12 @@ impl<S: BlobStore> WriteSession<S> {
             changed: if committed.is_some() { stored_changed } else { next_change_time(stored_changed) },
             new_file,
             contents,
-            target: CommitTarget { key, precondition, only_appends: precondition != Precondition::Absent && !shadows },
+            target: CommitTarget {
+                key,
+                anchor,
+                precondition,
+                only_appends: precondition != Precondition::Absent && !shadows,
+            },
             attributes,
             user_attributes: None,
             committed,
@@ -160,6 +175,7 @@ impl<S: BlobStore> WriteSession<S> {
             is_dirty: committed.is_none(),
             commits_if_empty: false,
             is_unlinked: false,
+            is_displaced: false,
             failure: Arc::clone(&failure),
             change: None,
             is_changing: false,
@@ -169,6 +185,7 @@ impl<S: BlobStore> WriteSession<S> {
             inode: Mutex::new(inode),
             shown_inode,
             failure,
+            name,
             snapshot: Mutex::new(state.snapshot()),
             state: AsyncMutex::new(state),
             handles: Mutex::new(HandleCounts::default()),
@@ -208,9 +225,9 @@ impl<S: BlobStore> WriteSession<S> {
         tokio::spawn(async move { self.lock().await.keep_last_commit().await });
     }
 
-    /// Returns the key under which the next commit stores the file.
+    /// Returns the key of the file as far as this mount knows.
     pub(super) fn key(&self) -> Key {
-        self.snapshot.lock().key.clone()
+        self.name.lock().key.clone()
     }
 
     /// Returns the file's attributes without waiting for a running operation.
@@ -337,12 +354,12 @@ impl<S: BlobStore> WriteSession<S> {
 
     /// Locks the session's state, waiting for any running operation.
     pub(super) async fn lock(&self) -> SessionGuard<'_, S> {
-        SessionGuard { state: self.state.lock().await, session: self }
+        self.guard(self.state.lock().await)
     }
 
     /// Locks the session's state, or returns `None` if an operation is running.
     pub(super) fn try_lock(&self) -> Option<SessionGuard<'_, S>> {
-        Some(SessionGuard { state: self.state.try_lock().ok()?, session: self })
+        Some(self.guard(self.state.try_lock().ok()?))
     }
 }
 
@@ -379,7 +396,7 @@ impl<S: BlobStore> SessionState<S> {
             hole_bytes: self.hole_bytes(),
             attributes: self.attributes,
             changed: self.changed,
-            key: self.target.key.clone(),
+            anchor: self.target.anchor,
             has_name: !self.is_unlinked,
             is_unfinished: self.is_changing,
             stored: self.stored,

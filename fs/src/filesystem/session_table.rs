@@ -12,7 +12,8 @@ use super::Inode;
 use super::blob_store::BlobStore;
 use super::kernel_cache::{ChangeStamp, KernelCache};
 use super::row_budget::RowBudget;
-use super::session::{SessionParams, WriteSession};
+use super::session::{SessionName, SessionParams, WriteSession};
+use crate::client::{Anchor, FollowedKey};
 
 /// The active write sessions of a mount.
 pub(super) struct SessionTable<S: BlobStore> {
@@ -27,6 +28,27 @@ struct LiveSessions<S: BlobStore> {
     by_key: BTreeMap<Key, Arc<WriteSession<S>>>,
     /// All sessions by number, including unlinked ones.
     live: HashMap<u64, Arc<WriteSession<S>>>,
+}
+
+impl<S: BlobStore> LiveSessions<S> {
+    fn unbind(&mut self, session: &WriteSession<S>) {
+        let key = session.key();
+        if self.by_key.get(&key).is_some_and(|bound| bound.number() == session.number()) {
+            self.by_key.remove(&key);
+        }
+        session.set_name(SessionName { key, is_displaced: true });
+    }
+
+    fn rebind(&mut self, to: &Key, session: &Arc<WriteSession<S>>) {
+        let from = session.key();
+        if self.by_key.get(&from).is_some_and(|bound| bound.number() == session.number()) {
+            self.by_key.remove(&from);
+        }
+        if let Some(displaced) = self.by_key.insert(to.clone(), Arc::clone(session)) {
+            displaced.set_name(SessionName { key: to.clone(), is_displaced: true });
+        }
+        session.set_name(SessionName { key: to.clone(), is_displaced: false });
+    }
 }
 
 impl<S: BlobStore> SessionTable<S> {
@@ -63,29 +85,58 @@ impl<S: BlobStore> SessionTable<S> {
         self.sessions.lock().by_key.get(key).filter(|session| !session.has_failed()).cloned()
     }
 
-    /// Unbinds `key` if it is bound to `session`.
-    pub(super) fn unbind(&self, key: &Key, session: &WriteSession<S>) {
-        let mut sessions = self.sessions.lock();
-        if sessions.by_key.get(key).is_some_and(|bound| bound.number() == session.number()) {
-            sessions.by_key.remove(key);
-        }
+    /// Takes its key from `session`.
+    pub(super) fn unbind(&self, session: &WriteSession<S>) {
+        self.sessions.lock().unbind(session);
         self.kernel.names_changed();
     }
 
-    /// Moves the binding of `session` from the key `from` to the key `to`.
-    pub(super) fn rebind(&self, from: &Key, to: &Key, session: &Arc<WriteSession<S>>) {
-        let mut sessions = self.sessions.lock();
-        if sessions.by_key.get(from).is_some_and(|bound| bound.number() == session.number()) {
-            sessions.by_key.remove(from);
-        }
-        sessions.by_key.insert(to.clone(), session.clone());
+    /// Binds `session` to the key `to`, to which this mount has renamed its file.
+    pub(super) fn rebind(&self, to: &Key, session: &Arc<WriteSession<S>>) {
+        self.sessions.lock().rebind(to, session);
         self.kernel.names_changed();
+    }
+
+    /// Applies what the store has reported about a session that had the name `known` and `anchor`. Returns false, and
+    /// changes nothing, if it no longer has them.
+    pub(super) fn relocate(
+        &self,
+        session: &Arc<WriteSession<S>>,
+        (known, anchor): (&SessionName, Anchor),
+        followed: &FollowedKey,
+    ) -> bool {
+        let mut sessions = self.sessions.lock();
+        if session.has_ended() || session.name() != *known || session.anchor() != Some(anchor) {
+            return false;
+        }
+        let key = followed.key.as_ref().unwrap_or(&known.key);
+        let rival = sessions.by_key.get(key).filter(|bound| bound.number() != session.number() && !bound.has_failed());
+        let gets_key = match anchor {
+            _ if followed.key.is_none() || session.has_failed() => false,
+            Anchor::File(_) => followed.exists && rival.is_none_or(|rival| rival.anchor() != Some(anchor)),
+            Anchor::Directory(_) => rival.is_none(),
+        };
+        if gets_key {
+            sessions.rebind(key, session);
+        } else {
+            sessions.unbind(session);
+            session.set_name(SessionName { key: key.clone(), is_displaced: true });
+        }
+        if session.name() != *known {
+            self.kernel.names_changed();
+        }
+        true
     }
 
     /// Removes a session that has ended.
     pub(super) fn remove(&self, session: &WriteSession<S>) {
-        self.unbind(&session.key(), session);
+        self.unbind(session);
         self.sessions.lock().live.remove(&session.number());
+    }
+
+    /// Returns the active session with this number.
+    pub(super) fn get(&self, number: u64) -> Option<Arc<WriteSession<S>>> {
+        self.sessions.lock().live.get(&number).cloned()
     }
 
     /// Returns the directory's change counter, which also counts changes to session bindings.

@@ -119,9 +119,22 @@ impl Client {
     /// Renames a key atomically. An existing `to` is replaced; with `no_replace`, the call fails with
     /// [`ClientError::KeyExists`] instead.
     pub async fn rename(&self, from: &Key, to: &Key, no_replace: bool) -> Result<(), ClientError> {
+        self.rename_into(from, to, no_replace, None).await
+    }
+
+    /// Works like [`Client::rename`]. With `parent_file`, fails with [`ClientError::KeyChanged`] unless the marker of
+    /// the directory that contains `to` has that file number. Masters before state format 6 do not check that.
+    pub async fn rename_into(
+        &self,
+        from: &Key,
+        to: &Key,
+        no_replace: bool,
+        parent_file: Option<u64>,
+    ) -> Result<(), ClientError> {
         let keys = [from, to];
         let (from, to) = (from.as_str().to_owned(), to.as_str().to_owned());
-        let request = wire::RenameRequest { request: None, from, to, no_replace, parent_file: 0 };
+        let request =
+            wire::RenameRequest { request: None, from, to, no_replace, parent_file: parent_file.unwrap_or(0) };
         let response = self.connection.mutate("rename the key", MetadataClient::RENAME, |id| wire::RenameRequest {
             request: Some(id),
             ..request.clone()
@@ -231,7 +244,7 @@ impl Connection {
     }
 
     /// Checks and caches the entry of `key` in a response.
-    pub(super) fn cache_entry(
+    pub(crate) fn cache_entry(
         &self,
         key: &Key,
         applied_index: u64,

@@ -13,10 +13,10 @@ use prost::Message;
 use tokio::time::Instant;
 
 use super::commit_pages::{FEW_PAGES, pages_for_masters, pages_for_nodes};
-use super::commit_target::CommitOptions;
+use super::commit_target::{Anchoring, CommitOptions};
 use crate::client::client_session::ClientSession;
 use crate::client::error::ClientError;
-use crate::client::keys::NameChange;
+use crate::client::keys::{NameChange, checked_cursor};
 use crate::client::master::{Call, CallError, CallKind};
 use crate::client::shared::{Client, Connection};
 
@@ -119,6 +119,20 @@ impl Client {
         Ok(self.connection.commit(commit, file, Origin::Written, &options).await?.0)
     }
 
+    /// Like [`Client::commit_file`], for a key that may have been renamed. Replaces the file's extended attributes if
+    /// `user_attributes` is given.
+    pub async fn commit_anchored(
+        &self,
+        commit: BlobCommit,
+        file: FileChange,
+        user_attributes: Option<&UserAttributes>,
+        anchoring: Anchoring,
+    ) -> Result<KeyEntry, ClientError> {
+        let options =
+            CommitOptions { user_attributes: user_attributes.cloned(), anchoring, ..CommitOptions::default() };
+        Ok(self.connection.commit(commit, file, Origin::Written, &options).await?.0)
+    }
+
     /// Aborts a sealed segment that will not be committed, so that its chunks are deleted.
     pub async fn discard(&self, sealed: &Segment) {
         self.connection.discard(sealed.transaction).await;
@@ -149,10 +163,20 @@ impl Connection {
             etag: options.etag.map(Into::into),
             required_keys: options.required_keys.iter().map(Key::to_string).collect(),
             on_behalf_of: options.on_behalf_of.clone(),
+            anchor: options.anchoring.anchor.map(Into::into),
+            marks_existing_directory: options.anchoring.marks_existing_directory,
             ..commit_request(&commit, file)
         };
         let response = self.send_commit(&commit, request).await;
         let response = self.invalidate_on_error(&[&commit.key], response)?;
+        let moved_to = checked_cursor(response.moved_to)?;
+        if moved_to.is_some() || options.anchoring.is_displaced {
+            debug_assert!(changes.is_empty(), "an anchored commit has no other changes");
+            self.key_cache.invalidate(&commit.key);
+            self.open_segments.observe_index(response.applied_index);
+            let key = moved_to.unwrap_or(commit.key);
+            return Ok((self.cache_entry(&key, response.applied_index, response.entry)?.entry, Vec::new()));
+        }
         let results = self.changed_names(changes, response.before, response.applied_index);
         Ok((self.changed_to(&commit.key, response.applied_index, response.entry)?, results))
     }

@@ -3,6 +3,7 @@
 use cairn_proto::records::{Attributes, ETag, Key, Precondition, UserAttributes};
 use cairn_proto::wire::S3Signer;
 
+use crate::client::directories::Anchor;
 use crate::client::keys::NameChange;
 
 /// The key and the attributes that a commit gives to a blob.
@@ -12,6 +13,25 @@ pub(crate) struct CommitTarget {
     pub precondition: Precondition,
     pub attributes: Attributes,
     pub options: CommitOptions,
+}
+
+/// The way in which a commit responds to renames and removals by other clients.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Anchoring {
+    /// The file whose renames the commit's key follows. Masters before state format 6 ignore it.
+    pub anchor: Option<Anchor>,
+    /// Whether the commit fails with `KeyNotFound` unless a key begins with the commit's key.
+    pub marks_existing_directory: bool,
+    /// Whether the caller shows something else under the key. [`Client::made_change`](crate::client::Client::made_change)
+    /// is then false for the commit, as it is if the anchor has moved.
+    pub is_displaced: bool,
+}
+
+impl From<Option<Anchor>> for Anchoring {
+    fn from(anchor: Option<Anchor>) -> Self {
+        Self { anchor, ..Self::default() }
+    }
 }
 
 /// The optional parts of a commit.
@@ -26,4 +46,5 @@ pub(crate) struct CommitOptions {
     pub required_keys: Vec<Key>,
     /// An access key that must be valid and keep its S3 secret. Otherwise the command fails with `NotAuthenticated`.
     pub on_behalf_of: Option<S3Signer>,
+    pub anchoring: Anchoring,
 }

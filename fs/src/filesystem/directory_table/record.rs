@@ -14,9 +14,9 @@ pub(crate) enum DirectoryState {
     Stored,
     /// The directory had no marker, and its last key is gone. Programs that are in it can still use it.
     Emptied,
-    /// This mount has removed the directory.
+    /// The directory has been removed.
     Removed,
-    /// Another client has removed, replaced or renamed the directory.
+    /// The path no longer leads to the directory, and no other path is known.
     Detached,
 }
 
@@ -61,7 +61,7 @@ impl DirectoryRecord {
     }
 
     /// Returns true if `found` shows that the directory is gone or that its path belongs to another one.
-    pub(super) fn is_replaced_by(&self, found: Option<FoundDirectory>) -> bool {
+    pub(crate) fn is_replaced_by(&self, found: Option<FoundDirectory>) -> bool {
         let now = found.and_then(|found| found.marker).map(|marker| marker.entry.file);
         self.marker.is_some_and(|own| now != Some(own.entry.file))
     }

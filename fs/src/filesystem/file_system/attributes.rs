@@ -64,6 +64,14 @@ impl<S: BlobStore> FileSystem<S> {
 
     /// Changes the attributes or the size of a file, or the attributes of a directory.
     pub async fn change(&self, inode: Inode, change: AttributeChange) -> Result<FileAttributes, FsError> {
+        if change.size_bytes.is_some() {
+            // Without a writer's handle, a truncation concerns the file that has the name now.
+            return self.change_at_known_key(inode, change).await;
+        }
+        self.at_current_key(inode, || self.change_at_known_key(inode, change)).await
+    }
+
+    async fn change_at_known_key(&self, inode: Inode, change: AttributeChange) -> Result<FileAttributes, FsError> {
         // A truncation blocks writeback, for which an earlier request may be waiting.
         let _held = self.hold_inode(inode, Turn::BeforeRenames).await?;
         if inode.is_directory() {

@@ -76,9 +76,12 @@ impl<S: BlobStore> FileSystem<S> {
 
     /// Returns true if the session is based on the current version afterwards.
     async fn catch_up_session(&self, session: &Arc<WriteSession<S>>) -> Result<bool, FsError> {
-        let current = while_caller_waits(self.entry(&session.key())).await?.map(|current| current.entry.blob);
-        if current == session.stored().map(|stored| stored.blob) {
+        let current = while_caller_waits(self.entry(&session.key())).await?.map(|current| current.entry);
+        if current.map(|entry| entry.blob) == session.stored().map(|stored| stored.blob) {
             return Ok(true);
+        }
+        if current.map(|entry| entry.file) != session.stored().map(|stored| stored.file) {
+            self.follow_session(session).await?;
         }
         let mut state = session.lock().await;
         let before = state.final_entry().map(|(entry, _)| entry);
@@ -90,7 +93,7 @@ impl<S: BlobStore> FileSystem<S> {
             locks.mark_outdated(id);
         }
         if followed == Ok(false) {
-            self.sessions.unbind(&session.key(), session);
+            self.sessions.unbind(session);
         }
         let is_clean = state.is_clean();
         self.unlock(session, state, None).await;

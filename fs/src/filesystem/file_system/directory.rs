@@ -15,7 +15,7 @@ use crate::client::{ClientError, DirectoryChange};
 use crate::filesystem::attributes::{AttributeChange, FileAttributes};
 use crate::filesystem::blob_store::{BlobStore, OpenBlob};
 use crate::filesystem::caller::{check_caller, while_caller_waits};
-use crate::filesystem::directory_path::DirectoryPath;
+use crate::filesystem::directory_path::{DirectoryPath, split_key};
 use crate::filesystem::directory_reader::DirectoryReader;
 use crate::filesystem::handle_table::Handle;
 use crate::filesystem::inode_table::InodeFile;
@@ -56,6 +56,7 @@ impl<S: BlobStore> FileSystem<S> {
             keys => keys?,
         };
         if let Some(key) = &keys.file {
+            self.release_vacated_key(key).await?;
             self.renew_expected_open(key, caller).await?;
         }
         let stamp = self.kernel.stamp();
@@ -94,6 +95,9 @@ impl<S: BlobStore> FileSystem<S> {
             None => self.find(name).await?,
         };
         let mut blob = blob.map(Arc::new);
+        if let Some(FoundFile::Committed(key, stamped)) = &found {
+            self.fetch_session(key, stamped.entry.file).await?;
+        }
         // The second iteration has a blob, so the loop runs at most twice.
         loop {
             // A session may have started during the store request.
@@ -134,6 +138,7 @@ impl<S: BlobStore> FileSystem<S> {
             }
             ListedObject::Directory { marker, found, stamp } => {
                 let path = DirectoryPath::of_marker(&self.listed_key(entry, marker)?);
+                self.fetch_directory(&path, *found, *stamp);
                 let (inode, record) = self.directories.count_found(&path, *found, *stamp);
                 self.limit_directories();
                 Ok(self.shown(inode, &record))
@@ -174,6 +179,7 @@ impl<S: BlobStore> FileSystem<S> {
         let handle = self.handles.get(handle)?;
         let Handle::Directory(reader) = handle.as_ref() else { return Err(FsError::NotDirectory) };
         let inode = reader.directory();
+        self.update_path(inode).await?;
         let _held = self.hold_inode(inode, Turn::AfterRenames).await?;
         let path = self.directories.path(inode)?;
         let parent = path.split().and_then(|(parent, _)| self.directories.inode_at(parent)).unwrap_or(Inode::ROOT);
@@ -225,6 +231,7 @@ impl<S: BlobStore> FileSystem<S> {
 
     async fn unlink_key(&self, key: &Key) -> Result<(), FsError> {
         let _name = self.name_locks.lock(key).await;
+        self.release_vacated_key(key).await?;
         if let Some(session) = self.sessions.bound(key) {
             return self.unlink_session(key, &session).await;
         }
@@ -247,13 +254,13 @@ impl<S: BlobStore> FileSystem<S> {
                 Err(error) => return Err(error),
             }
         }
-        self.unlink_locally(key, session, &mut state);
+        self.unlink_locally(session, &mut state);
         Ok(())
     }
 
-    fn unlink_locally(&self, key: &Key, session: &WriteSession<S>, state: &mut SessionGuard<'_, S>) {
+    fn unlink_locally(&self, session: &WriteSession<S>, state: &mut SessionGuard<'_, S>) {
         state.mark_unlinked();
-        self.sessions.unbind(key, session);
+        self.sessions.unbind(session);
     }
 
     /// Renames a file in the root directory. See [`FileSystem::rename_in`].
@@ -264,6 +271,25 @@ impl<S: BlobStore> FileSystem<S> {
     /// Renames a file or a directory, atomically replacing what is under `to` unless `no_replace`. Returns once the
     /// masters have applied it. A file that is being written is committed first, and its later commits use the new name.
     pub async fn rename_in(
+        &self,
+        from: (Inode, &OsStr),
+        to: (Inode, &OsStr),
+        no_replace: bool,
+    ) -> Result<DirectoryChange, FsError> {
+        let paths = || [from.0, to.0].map(|parent| self.directories.path(parent).ok());
+        let known = paths();
+        let renamed = self.rename_at_known_paths(from, to, no_replace).await;
+        if !matches!(renamed, Err(FsError::NotFound | FsError::LookAgain)) {
+            return renamed;
+        }
+        for parent in [from.0, to.0] {
+            let _held = self.hold_inode(parent, Turn::AfterRenames).await?;
+            self.follow_directory(parent).await?;
+        }
+        if paths() == known { renamed } else { self.rename_at_known_paths(from, to, no_replace).await }
+    }
+
+    async fn rename_at_known_paths(
         &self,
         from: (Inode, &OsStr),
         to: (Inode, &OsStr),
@@ -282,12 +308,12 @@ impl<S: BlobStore> FileSystem<S> {
         if from.0 != to.0 {
             self.keep_directory(from.0).await?;
         }
-        self.rename_key(old, new, no_replace).await?;
+        self.rename_key(old, (to.0, new), no_replace).await?;
         self.touch(to.0);
         self.file_removed(from.0, &source).await
     }
 
-    async fn rename_key(&self, from: Key, to: Key, no_replace: bool) -> Result<(), FsError> {
+    async fn rename_key(&self, from: Key, (parent, to): (Inode, Key), no_replace: bool) -> Result<(), FsError> {
         if from == to {
             return if no_replace { Err(FsError::Exists) } else { Ok(()) };
         }
@@ -296,7 +322,16 @@ impl<S: BlobStore> FileSystem<S> {
         self.store.check_rights(&from, &[Right::Read, Right::Delete]).await?;
         self.store.check_rights(&to, &[Right::Write]).await?;
         let _names = self.name_locks.lock_both(&from, &to).await;
+        self.release_vacated_key(&from).await?;
+        // The target's session is discarded below, so the target must still be its file.
+        if let Some(session) = self.sessions.bound(&to) {
+            self.follow_session(&session).await?;
+        }
         let (moved, replaced) = (self.sessions.bound(&from), self.sessions.bound(&to));
+        if moved.as_ref().zip(replaced.as_ref()).is_some_and(|(moved, replaced)| Arc::ptr_eq(moved, replaced)) {
+            // Another client has just made the same rename.
+            return Err(FsError::NotFound);
+        }
         if no_replace && replaced.is_some() {
             return Err(FsError::Exists);
         }
@@ -323,7 +358,12 @@ impl<S: BlobStore> FileSystem<S> {
             self.publish(session, state, None);
             committed?;
         }
-        let renamed = while_caller_waits(self.store.rename(&from, &to, no_replace)).await.map_err(map_key_error);
+        let renamed = self.store.rename_into(&from, &to, no_replace, self.marker_number(parent));
+        let renamed = while_caller_waits(renamed).await.map_err(map_key_error);
+        if let Err(FsError::Store(ClientError::KeyChanged { .. })) = renamed {
+            self.directories.outdate(split_key(to.as_str()).0, |_| true);
+            return Err(FsError::LookAgain);
+        }
         // Also after a failure: the response may have been lost.
         self.kernel.names_changed();
         if renamed == Err(FsError::Exists) && !no_replace {
@@ -331,15 +371,12 @@ impl<S: BlobStore> FileSystem<S> {
             self.store.check_rights(&to, &[Right::Delete]).await?;
         }
         renamed?;
-        if let Some(state) = &mut moved_state {
-            state.bind(to.clone());
-        }
         self.inodes.rename(&from, &to);
         if let (Some(session), Some(state)) = (&replaced, &mut replaced_state) {
-            self.unlink_locally(&to, session, state);
+            self.unlink_locally(session, state);
         }
         if let Some(session) = &moved {
-            self.sessions.rebind(&from, &to, session);
+            self.sessions.rebind(&to, session);
         }
         self.forget_if_other_file(&to);
         if let Some(state) = &mut moved_state {

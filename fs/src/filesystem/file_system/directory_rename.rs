@@ -11,7 +11,7 @@ use crate::filesystem::blob_store::BlobStore;
 use crate::filesystem::caller::{check_caller, while_caller_waits};
 use crate::filesystem::directory_path::DirectoryPath;
 use crate::filesystem::kernel_cache::Invalidation;
-use crate::filesystem::session::{SessionGuard, WriteSession};
+use crate::filesystem::session::{SessionGuard, SessionName, WriteSession};
 use crate::filesystem::{FsError, Inode};
 
 /// The position of a directory in its parent, which a rename of an ancestor does not change.
@@ -63,7 +63,8 @@ impl<S: BlobStore> FileSystem<S> {
     }
 
     fn subdirectory(&self, parent: Inode, marker: &Key) -> Result<Subdirectory, FsError> {
-        Ok(Subdirectory { parent, rest: marker.as_str()[self.directories.path(parent)?.as_str().len()..].to_owned() })
+        let rest = marker.as_str().strip_prefix(self.directories.path(parent)?.as_str()).ok_or(FsError::LookAgain)?;
+        Ok(Subdirectory { parent, rest: rest.to_owned() })
     }
 
     fn marker_of(&self, directory: &Subdirectory) -> Result<Key, FsError> {
@@ -89,8 +90,10 @@ impl<S: BlobStore> FileSystem<S> {
         let mut locked = Vec::with_capacity(sessions.len());
         for session in &sessions {
             let state = session.lock().await;
-            if !session.has_ended() && !session.has_failed() {
-                locked.push((session, state, moved(&session.key())?));
+            let SessionName { key, is_displaced } = session.name();
+            if !session.has_ended() && !session.has_failed() && !is_displaced && key.as_str().starts_with(from.as_str())
+            {
+                locked.push((session, state, moved(&key)?));
             }
         }
         for (session, state, _) in &mut locked {
@@ -102,9 +105,8 @@ impl<S: BlobStore> FileSystem<S> {
         if renamed != Ok(DirectoryChange::Done) {
             return renamed;
         }
-        for (session, state, key) in &mut locked {
-            self.sessions.rebind(&session.key(), key, session);
-            state.bind(key.clone());
+        for (session, _, key) in &locked {
+            self.sessions.rebind(key, session);
         }
         let files = self.inodes.rename_below(from, |key| moved(key).ok());
         let directories = self.directories.rename(&old, &new);
@@ -164,7 +166,6 @@ impl<S: BlobStore> FileSystem<S> {
     /// keys, which no longer lead to them. This runs in the background, because the kernel holds the directories' locks
     /// until the rename returns.
     fn revalidate_moved(&self, files: Vec<(Key, Inode, bool)>, directories: Vec<Inode>) {
-        let Some(kernel) = self.kernel.kernel().cloned() else { return };
         let of_file = |(key, inode, is_open): (Key, Inode, bool)| {
             // An open file without its name would appear as deleted in `/proc`.
             let name = if is_open { None } else { self.name_invalidation(&key) };
@@ -172,10 +173,6 @@ impl<S: BlobStore> FileSystem<S> {
         };
         let outdated: Vec<_> =
             directories.into_iter().map(Invalidation::Attributes).chain(files.into_iter().map(of_file)).collect();
-        tokio::spawn(async move {
-            for what in outdated {
-                kernel.forget(what).await;
-            }
-        });
+        self.invalidate_later(outdated);
     }
 }

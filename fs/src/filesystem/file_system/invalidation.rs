@@ -203,6 +203,7 @@ impl<S: BlobStore> FileSystem<S> {
             WatchEvent::Changes { changes, .. } => self.apply_remote_changes(changes).await,
             WatchEvent::HistoryLost { applied_index } => {
                 tracing::info!(applied_index, "watch missed some changes; invalidating all cached names");
+                self.suspect_all_files();
                 // Any of these files may have been recoded meanwhile.
                 self.sessions.live().into_iter().for_each(WriteSession::keep_last_commit);
                 self.handle_watch_gap().await;
@@ -217,11 +218,13 @@ impl<S: BlobStore> FileSystem<S> {
             self.kernel.set_watched(true);
             tracing::info!("watch connected");
         }
+        self.follow_suspects().await;
     }
 
     async fn apply_remote_changes(&self, changes: &[KeyChange]) {
         let (mut listing_changed, mut of_directories) = (false, HashSet::new());
         for change in changes.iter().filter(|change| !self.store.made_change(change.index)) {
+            self.suspect_moves(change);
             listing_changed |= change.event.changes_listing();
             // First make the responses in flight uncacheable, then invalidate what is already cached.
             if change.event.changes_listing() {
@@ -289,6 +292,16 @@ impl<S: BlobStore> FileSystem<S> {
         for listing in self.kernel.open_listings() {
             self.invalidate(listing).await;
         }
+    }
+
+    /// Queues invalidations in the background, for a request whose caller may hold the locks that they need.
+    pub(super) fn invalidate_later(&self, outdated: Vec<Invalidation>) {
+        let Some(kernel) = self.kernel.kernel().cloned() else { return };
+        tokio::spawn(async move {
+            for what in outdated {
+                kernel.forget(what).await;
+            }
+        });
     }
 
     pub(super) async fn invalidate(&self, what: Invalidation) {

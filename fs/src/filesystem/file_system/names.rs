@@ -131,6 +131,9 @@ impl<S: BlobStore> FileSystem<S> {
 
     /// Prevents the rename of any directory at or above these names until the guard is dropped.
     pub(super) async fn hold_names(&self, names: &[(Inode, &OsStr)]) -> Result<Option<SubtreeGuard<'_>>, FsError> {
+        for (parent, _) in names {
+            self.update_path(*parent).await?;
+        }
         let path =
             |(parent, name): &(Inode, &OsStr)| Ok(format!("{}{}/", self.directories.path(*parent)?, name.display()));
         self.hold(Turn::AfterRenames, || names.iter().map(path).collect()).await

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use super::file_io::end_session;
 use super::symlinks::check_not_symlink;
 use super::{FileSystem, stale_if_key_changed};
-use crate::client::{ClientError, Precondition};
+use crate::client::{Anchor, Anchoring, ClientError, Precondition};
 use crate::filesystem::attributes::{FileAttributes, new_attributes};
 use crate::filesystem::blob_store::{BlobStore, OpenBlob, OpenSegment, REPLACE_RIGHTS};
 use crate::filesystem::caller::{check_caller, while_caller_waits};
@@ -22,6 +22,7 @@ use crate::filesystem::contents::{CommitTarget, Contents};
 use crate::filesystem::handle_table::{Handle, Writer};
 use crate::filesystem::inode_table::{InodeFile, VersionSwitch};
 use crate::filesystem::kernel_cache::Invalidation;
+use crate::filesystem::move_suspects::Suspect;
 use crate::filesystem::reader::Reader;
 use crate::filesystem::repeated_opens::REPEATED_OPEN_TIMEOUT;
 use crate::filesystem::session::{SessionParams, WriteSession};
@@ -67,7 +68,17 @@ impl<S: BlobStore> FileSystem<S> {
         let is_repeated = self.repeated_opens.remove(mode.caller);
         let (key, opened) = match self.current_inode_file(inode).await.ok_or(FsError::LookAgain)? {
             InodeFile::Session(session) if mode.changes() => {
-                (session.key(), self.open_session(&session, Some(inode), mode).await)
+                // The caller may have come by a name that the file has lost, and must not change the file then.
+                let key = session.key();
+                let has_moved = !is_repeated && session.stored().is_some() && self.follow_session(&session).await?;
+                (
+                    key,
+                    if has_moved {
+                        Err(FsError::LookAgain)
+                    } else {
+                        self.open_session(&session, Some(inode), mode).await
+                    },
+                )
             }
             InodeFile::Session(session) => (session.key(), self.read_session(inode, &session, mode).await),
             InodeFile::Committed { key, entry } => {
@@ -117,17 +128,26 @@ impl<S: BlobStore> FileSystem<S> {
         mode: OpenMode,
     ) -> Result<CreatedFile, FsError> {
         let _held = self.hold_names(&[(parent, name)]).await?;
+        let removals = self.suspects.removals();
         let key = self.keys_of(parent, name).await?.file()?;
+        // Until its first commit, the file follows the marker of its directory.
+        self.mark_directory(parent, Anchoring::default()).await?;
         self.repeated_opens.remove(mode.caller);
         let session = match self.sessions.bound(&key) {
             Some(_) if mode.is_exclusive => return Err(FsError::Exists),
             Some(session) => session,
             None => {
                 let must_be_new = mode.is_exclusive || self.store.is_write_once().await?;
-                self.begin_new(&key, new_attributes(permissions, owner.0, owner.1), must_be_new).await?
+                self.begin_new(
+                    (&key, self.anchor_in(parent)),
+                    new_attributes(permissions, owner.0, owner.1),
+                    must_be_new,
+                )
+                .await?
             }
         };
         let opened = self.open_session(&session, None, OpenMode { writes: true, ..mode }).await?;
+        self.suspect_if_missed(&session, removals);
         let file = self.inodes.count_session(&session)?;
         self.touch(parent);
         self.limit_inodes();
@@ -383,7 +403,7 @@ impl<S: BlobStore> FileSystem<S> {
     /// Starts a write session for a new file.
     pub(super) async fn begin_new(
         &self,
-        key: &Key,
+        (key, directory): (&Key, Option<Anchor>),
         attributes: Attributes,
         is_exclusive: bool,
     ) -> Result<Arc<WriteSession<S>>, FsError> {
@@ -405,6 +425,7 @@ impl<S: BlobStore> FileSystem<S> {
             attributes,
             shown_inode: if new_file == 0 { self.inodes.allocate_local() } else { Inode::of_file(new_file)? },
             new_file,
+            directory,
             stored: None,
             stored_changed: ChangeTime::default(),
             committed: None,
@@ -425,10 +446,19 @@ impl<S: BlobStore> FileSystem<S> {
             let exists = self.store.entry(key).await?.is_some();
             return Err(if exists { FsError::Exists } else { FsError::LookAgain });
         }
-        if empties {
+        let removals = self.suspects.removals();
+        let begun = if empties {
             self.begin_replacement(key).await
         } else {
             self.begin_with_existing_data(key, true, overwrites).await
+        };
+        begun.inspect(|begun| self.suspect_if_missed(&begun.session, removals))
+    }
+
+    /// Makes a new session a suspect if the watch may have reported the rename of its file before it was bound.
+    fn suspect_if_missed(&self, session: &WriteSession<S>, removals_before: u64) {
+        if self.suspects.removals() != removals_before {
+            self.suspects.add(Suspect::Session(session.number()));
         }
     }
 
@@ -450,6 +480,7 @@ impl<S: BlobStore> FileSystem<S> {
             key: key.clone(),
             precondition: Precondition::None,
             attributes: entry.attributes,
+            directory: None,
             stored: Some(entry),
             stored_changed: changed,
             committed: None,
@@ -476,7 +507,7 @@ impl<S: BlobStore> FileSystem<S> {
         let mut contents = Contents::from_blob(self.store.clone(), self.budget.clone(), blob.clone());
         if writes {
             let layout = contents.fixed_layout().or(self.options.layout);
-            let target = CommitTarget { key: key.clone(), precondition, only_appends: !overwrites };
+            let target = CommitTarget { key: key.clone(), anchor: None, precondition, only_appends: !overwrites };
             let begun = while_caller_waits(target.begin(&*self.store, layout, target.only_appends)).await;
             contents.adopt(begun.map_err(stale_if_key_changed)?);
         }
@@ -488,6 +519,7 @@ impl<S: BlobStore> FileSystem<S> {
             key: key.clone(),
             precondition,
             attributes: entry.attributes,
+            directory: None,
             stored: Some(entry),
             stored_changed: changed,
             committed: Some(entry.blob),

@@ -9,7 +9,7 @@ use nix::libc::S_ISGID;
 
 use super::FileSystem;
 use super::names::NamedKeys;
-use crate::client::{BlobCommit, ClientError, DirectoryChange, FileChange, Precondition};
+use crate::client::{Anchoring, BlobCommit, ClientError, DirectoryChange, FileChange, Precondition};
 use crate::filesystem::attributes::{AttributeChange, FileAttributes, new_attributes, next_change_time};
 use crate::filesystem::blob_store::BlobStore;
 use crate::filesystem::caller::{check_caller, while_caller_waits};
@@ -36,7 +36,11 @@ impl<S: BlobStore> FileSystem<S> {
         }
         let (path, stamp) = (DirectoryPath::of_marker(marker), self.directories.stamp());
         let found = self.store.find_name(marker).await?;
+        if let Some((inode, record)) = self.directories.at(marker.as_str()) {
+            self.trace_directory((inode, &record), &found).await?;
+        }
         if let Some(directory) = found.directory {
+            self.fetch_directory(&path, directory, stamp);
             let known = self.directories.count_found(&path, directory, stamp);
             self.limit_directories();
             return Ok(counted(known));
@@ -71,10 +75,16 @@ impl<S: BlobStore> FileSystem<S> {
     /// Returns the record of a subdirectory, after comparing it with the store if it may be outdated.
     pub(super) async fn current_directory(&self, inode: Inode) -> Result<DirectoryRecord, FsError> {
         let mut record = self.directories.get(inode)?;
-        let is_attached = matches!(record.state, DirectoryState::Stored | DirectoryState::Emptied);
-        if let Some(marker) = record.path.marker().filter(|_| is_attached && !self.is_current(&record)) {
+        let is_doubtful = match record.state {
+            DirectoryState::Stored | DirectoryState::Emptied => !self.is_current(&record),
+            DirectoryState::Detached => record.marker.is_some(),
+            DirectoryState::Removed => false,
+        };
+        if let Some(marker) = record.path.marker().filter(|_| is_doubtful) {
             let stamp = self.directories.stamp();
-            self.directories.apply(&record.path, self.store.find_name(&marker).await?.directory, stamp);
+            let found = self.store.find_name(&marker).await?;
+            self.trace_directory((inode, &record), &found).await?;
+            self.directories.apply(&record.path, found.directory, stamp);
             record = self.directories.get(inode)?;
         }
         if record.state == DirectoryState::Detached { Err(FsError::LookAgain) } else { Ok(record) }
@@ -95,7 +105,8 @@ impl<S: BlobStore> FileSystem<S> {
         let marker = self.keys_of(parent, name).await?.marker()?;
         let inherited = self.known_directory(parent)?.attributes.mode & S_ISGID;
         let stamp = self.directories.stamp();
-        let written = self.write_marker(&marker, new_attributes(permissions | inherited, owner.0, owner.1)).await;
+        let attributes = new_attributes(permissions | inherited, owner.0, owner.1);
+        let written = self.write_marker(&marker, attributes, self.anchor_in(parent).into()).await;
         // Also after a failure: the response may have been lost.
         self.kernel.names_changed();
         let (inode, record) = self.directories.count_created(&DirectoryPath::of_marker(&marker), written?, stamp);
@@ -128,7 +139,12 @@ impl<S: BlobStore> FileSystem<S> {
     }
 
     /// Commits an empty blob under `marker`. Fails if the key exists.
-    async fn write_marker(&self, marker: &Key, attributes: Attributes) -> Result<StampedEntry, FsError> {
+    async fn write_marker(
+        &self,
+        marker: &Key,
+        attributes: Attributes,
+        anchoring: Anchoring,
+    ) -> Result<StampedEntry, FsError> {
         let commit = BlobCommit {
             key: marker.clone(),
             precondition: Precondition::Absent,
@@ -141,7 +157,7 @@ impl<S: BlobStore> FileSystem<S> {
             writer_killed_by_signal: 0,
         };
         check_caller()?;
-        match self.store.commit(commit, FileChange::default()).await {
+        match self.store.commit_anchored(commit, FileChange::default(), None, anchoring).await {
             Err(ClientError::KeyExists { .. }) => Err(FsError::Exists),
             committed => Ok(committed?.into()),
         }
@@ -150,6 +166,10 @@ impl<S: BlobStore> FileSystem<S> {
     /// Returns the key and the entry of a subdirectory's marker, after writing it if there is none. That marker
     /// leaves the owner to each mount, as a missing one does.
     pub(super) async fn ensure_marker(&self, inode: Inode) -> Result<(Key, StampedEntry), FsError> {
+        self.ensure_marker_with(inode, Anchoring::default()).await
+    }
+
+    async fn ensure_marker_with(&self, inode: Inode, anchoring: Anchoring) -> Result<(Key, StampedEntry), FsError> {
         loop {
             let record = self.current_directory(inode).await?;
             let key = self.directories.path(inode)?.marker().ok_or(FsError::IsDirectory)?;
@@ -157,7 +177,7 @@ impl<S: BlobStore> FileSystem<S> {
                 return Ok((key, marker));
             }
             let unowned = Attributes { uid: DEFAULT_OWNER, gid: DEFAULT_OWNER, ..self.default_directory_attributes() };
-            match self.write_marker(&key, record.stored_attributes(unowned)).await {
+            match self.write_marker(&key, record.stored_attributes(unowned), anchoring).await {
                 Ok(marker) => self.directories.set_marker(inode, marker),
                 // Another client has written it. The next iteration fetches it.
                 Err(FsError::Exists) => drop(self.directories.outdate(key.as_str(), |_| true)),
@@ -166,8 +186,20 @@ impl<S: BlobStore> FileSystem<S> {
         }
     }
 
-    /// Ensures that `directory` still exists after one of its entries has been removed.
+    /// Ensures that `directory` still exists after one of its entries is removed. Does not bring it back if another
+    /// client has removed it with all its entries.
     pub(super) async fn keep_directory(&self, directory: Inode) -> Result<(), FsError> {
+        let record = self.directories.get(directory)?;
+        let Some(marker) = record.path.marker().filter(|_| record.marker.is_none()) else { return Ok(()) };
+        let marks_existing_directory = self.sessions.below(&marker).is_empty();
+        match self.mark_directory(directory, Anchoring { marks_existing_directory, ..Anchoring::default() }).await {
+            Err(FsError::Store(ClientError::KeyNotFound { .. })) => Ok(()),
+            result => result,
+        }
+    }
+
+    /// Writes the missing marker of `directory`. If that is refused, keeps the directory on this mount.
+    pub(super) async fn mark_directory(&self, directory: Inode, anchoring: Anchoring) -> Result<(), FsError> {
         if directory == Inode::ROOT {
             return Ok(());
         }
@@ -175,7 +207,7 @@ impl<S: BlobStore> FileSystem<S> {
         if record.marker.is_some() || record.is_kept {
             return Ok(());
         }
-        match self.ensure_marker(directory).await {
+        match self.ensure_marker_with(directory, anchoring).await {
             // Deleting must work without the right to write, and under a full quota.
             Err(FsError::Store(error @ (ClientError::AccessDenied { .. } | ClientError::NoSpace { .. }))) => {
                 tracing::debug!(path = %record.path, %error, "cannot write the marker of a directory");
@@ -194,7 +226,7 @@ impl<S: BlobStore> FileSystem<S> {
         self.forget_name(key);
         if key.as_str().ends_with('/') {
             self.directories.clear_marker(parent);
-            self.keep_directory(parent).await?;
+            self.mark_directory(parent, Anchoring::default()).await?;
         }
         Ok(())
     }

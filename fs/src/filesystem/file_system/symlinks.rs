@@ -8,7 +8,7 @@ use cairn_proto::ids::BlobId;
 use cairn_proto::records::{Attributes, Extent, Key, KeyEntry, LINK_TARGET_LIMIT_BYTES};
 
 use super::{FileSystem, stale_if_key_changed};
-use crate::client::{BlobCommit, FileChange, Precondition};
+use crate::client::{Anchor, BlobCommit, FileChange, Precondition};
 use crate::filesystem::attributes::{FileAttributes, new_attributes};
 use crate::filesystem::blob_store::{BlobStore, OpenBlob, OpenSegment};
 use crate::filesystem::caller::{check_caller, while_caller_waits};
@@ -34,7 +34,9 @@ impl<S: BlobStore> FileSystem<S> {
         if self.sessions.bound(&key).is_some() {
             return Err(FsError::Exists);
         }
-        let committed = self.commit_symlink(&key, target, new_attributes(0, owner.0, owner.1).into_symlink()).await;
+        let committed = self
+            .commit_symlink((&key, self.anchor_in(parent)), target, new_attributes(0, owner.0, owner.1).into_symlink())
+            .await;
         // Also after a failure: the response may have been lost.
         self.kernel.names_changed();
         let entry = committed.map_err(stale_if_key_changed)?;
@@ -45,7 +47,12 @@ impl<S: BlobStore> FileSystem<S> {
         link.ok_or_else(|| FsError::Internal { why: format!("the inode of the new link {key} already has readers") })
     }
 
-    async fn commit_symlink(&self, key: &Key, target: &[u8], attributes: Attributes) -> Result<KeyEntry, FsError> {
+    async fn commit_symlink(
+        &self,
+        (key, anchor): (&Key, Option<Anchor>),
+        target: &[u8],
+        attributes: Attributes,
+    ) -> Result<KeyEntry, FsError> {
         // After an error, dropping the segment aborts it.
         let mut segment = while_caller_waits(self.store.begin(key, Precondition::Absent, self.options.layout)).await?;
         let (mut digest, mut rows, size_bytes) = (Digest::ZERO, 0, target.len() as u64);
@@ -68,7 +75,7 @@ impl<S: BlobStore> FileSystem<S> {
         let file = FileChange { number: segment.new_file(), ..FileChange::default() };
         let sealed = segment.seal(&commit).await?;
         let commit = BlobCommit { sealed: Some(sealed.clone()), ..commit };
-        let committed = while_caller_waits(self.store.commit(commit, file)).await;
+        let committed = while_caller_waits(self.store.commit_anchored(commit, file, None, anchor.into())).await;
         if committed.is_err() {
             self.store.discard(&sealed).await;
         }

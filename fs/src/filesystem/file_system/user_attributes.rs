@@ -28,6 +28,10 @@ enum AttributeOwner<S: BlobStore> {
 impl<S: BlobStore> FileSystem<S> {
     /// Returns the stored extended attributes of `inode`. Fails with [`FsError::LookAgain`] if its key has another file.
     pub async fn user_attributes(&self, inode: Inode) -> Result<UserAttributes, FsError> {
+        self.at_current_key(inode, || self.user_attributes_at_known_key(inode)).await
+    }
+
+    async fn user_attributes_at_known_key(&self, inode: Inode) -> Result<UserAttributes, FsError> {
         let _held = self.hold_inode(inode, Turn::AfterRenames).await?;
         match self.attribute_owner(inode).await? {
             AttributeOwner::Root => while_caller_waits(self.store.root_user_attributes()).await,
@@ -49,6 +53,14 @@ impl<S: BlobStore> FileSystem<S> {
         if !while_caller_waits(self.store.allows_links_and_user_attributes()).await? {
             return Err(FsError::Unsupported { what: "storing extended attributes before all masters are upgraded" });
         }
+        self.at_current_key(inode, || self.change_user_attributes_at_known_key(inode, change)).await
+    }
+
+    async fn change_user_attributes_at_known_key(
+        &self,
+        inode: Inode,
+        change: &UserAttributeChange,
+    ) -> Result<(), FsError> {
         let _held = self.hold_inode(inode, Turn::BeforeRenames).await?;
         match self.attribute_owner(inode).await? {
             AttributeOwner::Subdirectory => {

@@ -7,7 +7,7 @@ use cairn_proto::ids::BlobId;
 use cairn_proto::records::{Key, KeyEntry, StampedEntry};
 
 use super::{BlobCommit, BlobStore, FsError, Precondition, SessionState};
-use crate::client::FileChange;
+use crate::client::{Anchor, Anchoring, FileChange};
 use crate::filesystem::OpenMode;
 use crate::filesystem::caller::while_caller_waits;
 
@@ -60,10 +60,8 @@ impl<S: BlobStore> SessionState<S> {
         // The source blob can be omitted if it is the blob that the key already points to.
         let source = self.contents.source().filter(|blob| self.target.precondition != Precondition::Blob(*blob));
         let change = FileChange { number: self.new_file, appends, source };
-        let committed = match &self.user_attributes {
-            Some(user_attributes) => self.store.commit_with_user_attributes(commit, change, user_attributes).await,
-            None => self.store.commit(commit, change).await,
-        };
+        let anchoring = Anchoring { is_displaced: self.is_displaced, ..self.target.anchor.into() };
+        let committed = self.store.commit_anchored(commit, change, self.user_attributes.as_ref(), anchoring).await;
         let entry = match committed {
             Ok(entry) => entry,
             Err(error) => {
@@ -171,6 +169,7 @@ impl<S: BlobStore> SessionState<S> {
 
     /// Records the file's current entry in the store.
     pub(super) fn set_stored(&mut self, stored: StampedEntry) {
+        self.target.anchor = Some(Anchor::File(stored.entry.file));
         (self.stored, self.stored_changed, self.changed) = (Some(stored.entry), stored.changed, stored.changed);
     }
 
@@ -179,10 +178,5 @@ impl<S: BlobStore> SessionState<S> {
         if let Some(renamed) = renamed.filter(|renamed| Some(renamed.entry.blob) == self.committed) {
             (self.stored_changed, self.changed) = (renamed.changed, renamed.changed);
         }
-    }
-
-    /// Makes later commits use `key`, to which the last commit was renamed.
-    pub(crate) fn bind(&mut self, key: Key) {
-        self.target.key = key;
     }
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use cairn_proto::records::KeyEntry;
 
 use super::{BlobStore, ClientError, FsError, Precondition, SessionState, WriteSession};
+use crate::client::Anchor;
 use crate::filesystem::blob_store::OpenBlob;
 
 /// The maximum number of attempts to create a key. An attempt fails only if another client creates and deletes it.
@@ -42,7 +43,7 @@ impl<S: BlobStore> SessionState<S> {
                 Err(FsError::Store(ClientError::KeyExists { .. })) => {}
                 committed => return committed,
             }
-            if let Some(blob) = self.store.open(&self.target.key).await? {
+            if let Some(blob) = self.target.open(&*self.store).await? {
                 if blob.entry().attributes.is_symlink() {
                     break;
                 }
@@ -54,11 +55,15 @@ impl<S: BlobStore> SessionState<S> {
         Err(FsError::Replaced { key: self.target.key.to_string() })
     }
 
-    /// Continues with the current version of the file, unless there are uncommitted changes. Returns false if the key
-    /// no longer names the file. The session can then never commit.
+    /// Continues with the current version of the file, unless there are uncommitted changes. Returns false if the file
+    /// is deleted, or was renamed in a store that cannot follow it. The session can then never commit.
     pub(crate) async fn follow_key(&mut self) -> Result<bool, FsError> {
         let Some(stored) = self.stored.filter(|_| self.check().is_ok() && !self.is_unlinked) else { return Ok(true) };
-        if self.store.entry(&self.target.key).await?.is_some_and(|current| current.file == stored.file) {
+        let exists = match self.store.follow_key(&self.target.key, Anchor::File(stored.file)).await? {
+            Some(followed) => followed.exists,
+            None => self.store.entry(&self.target.key).await?.is_some_and(|current| current.file == stored.file),
+        };
+        if exists {
             return self.reload().await.map(|()| true);
         }
         if self.is_dirty && self.contents.size_bytes() == 0 {

@@ -58,7 +58,7 @@ impl<S: BlobStore> SessionState<S> {
     /// Replaces the contents with the file that the key has now, followed by the uncommitted appends. A file that was
     /// deleted, or replaced by a symbolic link, is not created again.
     async fn reapply_appends(&mut self) -> Result<(), FsError> {
-        let current = self.store.open(&self.target.key).await?.filter(|_| !self.is_unlinked);
+        let current = self.target.open(&*self.store).await?.filter(|_| !self.is_unlinked);
         let current = current.filter(|blob| !blob.entry().attributes.is_symlink());
         let blob = current.ok_or_else(|| FsError::Replaced { key: self.target.key.to_string() })?;
         let (from, own, stored) = (self.unchanged_bytes, self.attributes, self.stored);
@@ -73,7 +73,7 @@ impl<S: BlobStore> SessionState<S> {
     /// Continues with the current version of the file, unless the session has uncommitted changes.
     pub(crate) async fn reload(&mut self) -> Result<(), FsError> {
         let Some(stored) = self.stored.filter(|_| self.is_clean()) else { return Ok(()) };
-        let current = self.store.open(&self.target.key).await?;
+        let current = self.target.open(&*self.store).await?;
         if let Some(blob) = current.filter(|blob| blob.entry().file == stored.file && blob.entry().blob != stored.blob)
         {
             self.reset_to_blob(Arc::new(blob));
