@@ -37,7 +37,8 @@ pub use bytes::Bytes;
 pub use cairn_codec::Layout;
 pub use cairn_proto::ids::BlobId;
 pub use cairn_proto::records::{
-    Attributes, DIRECTORY_RENAME_LIMIT, DIRECTORY_TOUCHES_LIMIT, ETag, Key, KeyChange, KeyEntry, KeyEvent, Precondition,
+    Attributes, DIRECTORY_RENAME_LIMIT, DIRECTORY_TOUCHES_LIMIT, ETag, FileKind, Key, KeyChange, KeyEntry, KeyEvent,
+    Precondition,
 };
 pub use cairn_proto::records::{UserAttributeChange, UserAttributeFault, UserAttributeName, UserAttributes};
 pub use cairn_proto::security::{Credentials, Protection};
@@ -51,7 +52,7 @@ pub use keys::{
 pub use options::ClientOptions;
 pub use reading::{BlobReader, ChunkState, FoundBlob, VerifiedRows};
 pub use shared::Client;
-pub use writing::{Anchoring, BlobCommit, BlobWriter, FileChange, Part, Recoded, SegmentWriter};
+pub use writing::{Anchoring, BlobCommit, BlobWriter, FileChange, KeyReservation, Part, Recoded, SegmentWriter};
 #[cfg(feature = "s3")]
 pub(crate) use writing::{CommitOptions, CommitTarget, Composition, OffsetDigests};
 #[cfg(feature = "fuse")]

@@ -7,4 +7,5 @@ pub(crate) mod history;
 pub(crate) mod kv;
 pub(crate) mod locks;
 pub(crate) mod quotas;
+pub(crate) mod reservations;
 pub(crate) mod watch;

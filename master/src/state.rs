@@ -7,6 +7,7 @@ pub(crate) mod file_numbers;
 pub(crate) mod format;
 pub(crate) mod garbage;
 pub(crate) mod history;
+pub(crate) mod key_reservations;
 pub(crate) mod key_rules;
 pub mod keys;
 pub(crate) mod ledger;

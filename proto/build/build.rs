@@ -21,6 +21,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
             "quota",
             "raft",
             "registry",
+            "reservation",
             "settings",
             "types",
         ]

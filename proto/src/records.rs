@@ -5,6 +5,7 @@ mod change_time;
 mod directory;
 mod etag;
 mod extent_page;
+mod file_kind;
 mod inline_data;
 mod key;
 mod key_change;
@@ -25,6 +26,7 @@ pub use etag::ETag;
 pub use extent_page::{
     ExtentPage, HOLES_LIMIT_BYTES, PAGE_EXTENTS_LIMIT, PAGED_EXTENTS_LIMIT, PAGES_LIMIT, open_id_of_paged_blob,
 };
+pub use file_kind::FileKind;
 pub use inline_data::{INLINE_DATA_LIMIT_BYTES, InlineData};
 pub use key::{
     Attributes, DEFAULT_OWNER, InvalidKey, KEY_LIMIT_BYTES, Key, KeyEntry, LINK_TARGET_LIMIT_BYTES, escape_pattern,

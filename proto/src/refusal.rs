@@ -199,7 +199,22 @@ refusals! {
     CellCorrupt(cell) = "CELL_CORRUPT", DataLoss, "stored cell is corrupt: {cell}";
 }
 
+/// The start of the reason of a `NotReady` refusal whose cause is another session's reservation of a key.
+pub const KEY_RESERVED: &str = "another client is creating";
+
 impl Refusal {
+    /// Returns the refusal to create a key that another session reserves. Clients of all releases retry it.
+    #[must_use]
+    pub fn key_reserved(key: &str) -> Self {
+        Self::NotReady { why: format!("{KEY_RESERVED} {key:?} exclusively; try again when it has closed the file") }
+    }
+
+    /// Returns whether this is a refusal from [`Self::key_reserved`]. The request had no effect.
+    #[must_use]
+    pub fn is_key_reserved(&self) -> bool {
+        matches!(self, Self::NotReady { why } if why.starts_with(KEY_RESERVED))
+    }
+
     /// Returns whether this is `TooFewNodes` and some node is only temporarily unavailable, so that a retry may
     /// succeed.
     #[must_use]

@@ -6,6 +6,7 @@ mod open_segments;
 mod open_transaction;
 mod prepared_writes;
 mod request_slots;
+mod reserved_keys;
 mod session;
 mod session_manager;
 

@@ -1,7 +1,7 @@
 use std::io;
 
 use cairn_proto::ids::{BlobId, SegmentId, SessionId};
-use cairn_proto::{QUOTA_EXCEEDED, Refusal};
+use cairn_proto::{KEY_RESERVED, QUOTA_EXCEEDED, Refusal};
 
 /// Error of a client call. Its message names the operation, the cause and, where there is one, the next step.
 ///
@@ -196,6 +196,11 @@ fn describe_lack_of_space(why: &str) -> String {
 }
 
 impl ClientError {
+    /// Returns whether this is [`Self::Refused`] because another client has reserved the key for an exclusive create.
+    pub fn is_key_reserved(&self) -> bool {
+        matches!(self, Self::Refused { why, .. } if why.starts_with(KEY_RESERVED))
+    }
+
     /// Returns whether this is [`Self::NoSpace`] because of a quota.
     pub fn is_quota_exceeded(&self) -> bool {
         matches!(self, Self::NoSpace { why } if why.starts_with(QUOTA_EXCEEDED))
@@ -285,6 +290,7 @@ impl ClientError {
                 let why = "the history no longer includes that point; choose a later time or a snapshot".to_owned();
                 Self::Refused { what, why }
             }
+            Refusal::NotReady { why } if why.starts_with(KEY_RESERVED) => Self::Refused { what, why },
             Refusal::OutcomeUnknown { why } => Self::OutcomeUnknown { what, why },
             Refusal::SessionExpired { session } => match session.parse() {
                 Ok(number) => Self::SessionLost { session: SessionId(number) },

@@ -5,6 +5,7 @@ mod blob_writer;
 mod commit_pages;
 mod commit_target;
 mod compose;
+mod key_reservation;
 mod offset_digests;
 mod outgoing_stream;
 mod recode;
@@ -25,6 +26,7 @@ pub use commit_target::Anchoring;
 #[cfg(feature = "s3")]
 pub(crate) use commit_target::{CommitOptions, CommitTarget};
 pub use compose::Part;
+pub use key_reservation::KeyReservation;
 pub use recode::Recoded;
 pub use segment_writer::SegmentWriter;
 #[cfg(feature = "s3")]

@@ -49,6 +49,8 @@ fn store_errno(error: &ClientError) -> Errno {
         ClientError::NoSpace { .. } if error.is_quota_exceeded() => Errno::EDQUOT,
         ClientError::NoSpace { .. } => Errno::ENOSPC,
         ClientError::AccessDenied { .. } | ClientError::NotAuthenticated { .. } => Errno::EACCES,
+        // Not EEXIST, because the caller would not find the name.
+        ClientError::Refused { .. } if error.is_key_reserved() => Errno::EBUSY,
         ClientError::TargetsLost { .. }
         | ClientError::TooFewChunks { .. }
         | ClientError::Corrupt { .. }

@@ -29,7 +29,7 @@ use crate::server::leadership::Leadership;
 use crate::server::node_probe::NodeProbe;
 use crate::server::service::{
     AccessService, AdminService, ConnectivityService, DirectoryService, HistoryService, KeyValueService, LockService,
-    MetadataService, NodeAdminService, QuotaService, RegistryService, SettingsService,
+    MetadataService, NodeAdminService, QuotaService, RegistryService, ReservationService, SettingsService,
 };
 use crate::state::lineage::mark_state_older;
 use crate::store::{
@@ -354,6 +354,7 @@ pub(crate) fn services(leadership: &Arc<Leadership>, group: Arc<dyn Group>) -> S
         .with(DirectoryService::new(Arc::clone(leadership)).into_server())
         .with(HistoryService::new(Arc::clone(leadership)).into_server())
         .with(QuotaService::new(Arc::clone(leadership)).into_server())
+        .with(ReservationService::new(Arc::clone(leadership)).into_server())
         .with(LockService::new(Arc::clone(leadership)).into_server())
         .with(KeyValueService::new(Arc::clone(leadership)).into_server())
         .with(SettingsService::new(Arc::clone(leadership)).into_server())

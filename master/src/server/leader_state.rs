@@ -39,6 +39,7 @@ use crate::metadata::history::HistoryManager;
 use crate::metadata::kv::KeyValueManager;
 use crate::metadata::locks::LockManager;
 use crate::metadata::quotas::QuotaManager;
+use crate::metadata::reservations::ReservationManager;
 use crate::metadata::watch::Watchers;
 use crate::state::State;
 use crate::state::failure::{Failure, StateError};
@@ -113,6 +114,7 @@ pub(crate) struct LeaderState {
     adoption: Adoption,
     values: KeyValueManager,
     locks: LockManager,
+    reservations: ReservationManager,
     watchers: Watchers,
     opener: TransactionOpener,
     aborter: TransactionAborter,
@@ -200,6 +202,7 @@ impl LeaderState {
             adoption: Adoption::new(ledger.clone(), Arc::clone(&clock), Arc::clone(&serials), Arc::clone(&nodes)),
             values: KeyValueManager::new(ledger.clone()),
             locks: LockManager::new(ledger.clone()),
+            reservations: ReservationManager::load(ledger.clone(), Arc::clone(&transactions))?,
             watchers: Watchers::new(ledger.clone(), Arc::clone(&clock)),
             opener: TransactionOpener::new(
                 ledger.clone(),
@@ -433,6 +436,7 @@ impl LeaderState {
         let named = TransactionReport::parse_all(session, request.transactions)?;
         self.sessions.record_heartbeat(session, report)?;
         self.tracker.apply_heartbeat(session, &named)?;
+        let wants_reservations = self.ledger.reserved_keys().wants_reports(session);
         let view = self.ledger.view()?;
         let cluster = State(view.as_ref()).cluster_settings()?;
         Ok(wire::HeartbeatResponse {
@@ -446,6 +450,7 @@ impl LeaderState {
             allows_file_identity: allows_file_identity(&State(view.as_ref()))?,
             serves_history: true,
             has_quotas: !KeyRules::read(&State(view.as_ref()))?.quota_lengths.is_empty(),
+            wants_reservations,
             cluster_epoch: self.guard.cluster_epoch(),
             degraded: RedundancyCheck::new(&self.nodes, &self.transactions).of_session(session),
         })
@@ -468,6 +473,7 @@ impl LeaderState {
         self.nodes.admissions().forget(session);
         self.ledger.forget(session);
         self.file_numbers.forget(session);
+        self.reservations.forget(session);
         self.locks.wake_waiters();
     }
 
@@ -510,6 +516,11 @@ impl LeaderState {
     /// Returns the manager of directories.
     pub(crate) fn directories(&self) -> &Directories {
         &self.directories
+    }
+
+    /// Returns the manager of reserved keys.
+    pub(crate) fn reservations(&self) -> &ReservationManager {
+        &self.reservations
     }
 
     /// Returns the manager of the history and its snapshots.

@@ -15,6 +15,7 @@ mod node_admin;
 mod quotas;
 mod registry;
 mod request_gate;
+mod reservations;
 mod sender;
 mod settings;
 
@@ -29,4 +30,5 @@ pub(crate) use metadata::MetadataService;
 pub(crate) use node_admin::NodeAdminService;
 pub(crate) use quotas::QuotaService;
 pub(crate) use registry::RegistryService;
+pub(crate) use reservations::ReservationService;
 pub(crate) use settings::SettingsService;

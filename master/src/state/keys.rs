@@ -97,6 +97,7 @@ const CLIENTS: &[u8] = b"client/";
 const LOCKS: &[u8] = b"lock/";
 const LOCKED_FILES: &[u8] = b"locked-file/";
 const LOCKED_RANGES: &[u8] = b"locked-ranges/";
+const RESERVATIONS: &[u8] = b"reserved/";
 
 /// Number of response slots per session, and thus the maximum number of mutations that a client has in flight.
 pub const SLOTS_PER_CLIENT: u64 = 64;
@@ -317,6 +318,11 @@ pub fn locked_file(session: SessionId, file: u64) -> Bytes {
 /// Returns `locked-ranges/<session>`, the counter of the ranges that a session has locked.
 pub fn locked_ranges(session: SessionId) -> Bytes {
     with_prefix(LOCKED_RANGES, &session.0.to_be_bytes())
+}
+
+/// Returns `reserved/<session>`, the key of the record that covers the keys that a session reserves.
+pub(crate) fn reservations(session: SessionId) -> Bytes {
+    with_prefix(RESERVATIONS, &session.0.to_be_bytes())
 }
 
 /// Returns `client/<session>/<slot>`, the key that stores the response to request `sequence`.

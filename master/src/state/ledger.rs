@@ -3,6 +3,7 @@
 mod exactly_once;
 mod prefix_reservation;
 mod request_id;
+mod reserved_keys;
 #[cfg(test)]
 mod tests;
 
@@ -25,6 +26,7 @@ use tokio::time::{Instant, timeout};
 use self::prefix_reservation::PrefixReservations;
 use crate::state::State;
 use crate::state::failure::Failure;
+use crate::state::key_reservations::ReservationTable;
 use crate::store::{
     ChangeHistory, Claims, Command, CommandQueue, CommitError, Epoch, KeyLockGuard, LeaderStatus, ReadError, Store,
     StoreSession, View,
@@ -44,6 +46,8 @@ pub struct Ledger {
     epoch: Epoch,
     queue: CommandQueue,
     reservations: Arc<PrefixReservations>,
+    reserved_keys: Arc<Mutex<ReservationTable>>,
+    unsettled_commands: Arc<AtomicU64>,
     /// The highest log index committed through this ledger.
     latest_index: Arc<AtomicU64>,
     /// The highest `lowest_unanswered` sequence number that each session has sent.
@@ -84,7 +88,8 @@ impl Ledger {
     /// Creates a ledger for the election with lease epoch `epoch`.
     pub fn new(store: Arc<dyn Store>, epoch: Epoch) -> Self {
         let (queue, latest_index, acknowledged_below) = (CommandQueue::default(), Arc::default(), Arc::default());
-        Self { store, epoch, queue, reservations: Arc::default(), latest_index, acknowledged_below }
+        let (reservations, reserved_keys, unsettled_commands) = Default::default();
+        Self { store, epoch, queue, reservations, reserved_keys, unsettled_commands, latest_index, acknowledged_below }
     }
 
     /// Returns the lease epoch.
@@ -167,13 +172,14 @@ impl Ledger {
         &self,
         mut plan: impl FnMut(&mut StoreSession) -> Result<T, Failure>,
     ) -> Result<TransactResult<T>, Failure> {
-        self.transact_planned(false, |view| ready(Planned::run(view, &mut plan))).await
+        self.transact_planned(None, false, |view| ready(Planned::run(view, &mut plan))).await
     }
 
     /// Implements [`Self::transact`]. Unless the caller `has_reservation`, its command waits while it has a key under a
-    /// reserved prefix.
+    /// reserved prefix. The command of a `client` cannot create the keys that other sessions reserve.
     async fn transact_planned<T, F: Future<Output = Result<Planned<T>, Failure>>>(
         &self,
+        client: Option<SessionId>,
         has_reservation: bool,
         mut plan: impl FnMut(Box<dyn View>) -> F,
     ) -> Result<TransactResult<T>, Failure> {
@@ -195,8 +201,14 @@ impl Ledger {
                     continue;
                 }
             }
+            let own_keys = client.map(|client| self.check_reserved_keys(client, &command)).transpose()?;
             match self.propose(command).await {
-                Ok(index) => return Ok(TransactResult { index, result }),
+                Ok(index) => {
+                    if let Some((client, own_keys)) = client.zip(own_keys) {
+                        self.release_created_keys(client, &own_keys);
+                    }
+                    return Ok(TransactResult { index, result });
+                }
                 Err(CommitError::ConditionFailed { .. }) => self.wait_past(read_at).await?,
                 Err(error) => return Err(error.into()),
             }
@@ -206,7 +218,11 @@ impl Ledger {
 
     async fn propose(&self, command: Command) -> Result<u64, CommitError> {
         fail_point!("command-planned");
-        let index = self.store.commit(self.epoch, command).await?.index;
+        let committed = self.store.commit(self.epoch, command).await;
+        if !matches!(committed, Ok(_) | Err(CommitError::ConditionFailed { .. })) {
+            self.unsettled_commands.fetch_add(1, Ordering::SeqCst);
+        }
+        let index = committed?.index;
         self.latest_index.fetch_max(index, Ordering::SeqCst);
         Ok(index)
     }

@@ -1,5 +1,6 @@
 use std::sync::Arc;
 
+use super::file_kind::FileKind;
 use crate::ids::BlobId;
 use crate::{Refusal, wire};
 
@@ -12,10 +13,6 @@ pub const DEFAULT_OWNER: u32 = u32::MAX;
 
 /// The permission bits of a mode.
 const PERMISSION_BITS: u32 = 0o7777;
-/// The file type bits of a mode (`S_IFMT`).
-const TYPE_BITS: u32 = 0o170_000;
-/// The file type of a symbolic link (`S_IFLNK`).
-const SYMLINK_TYPE: u32 = 0o120_000;
 
 /// Error returned for a string that is not a valid key.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -88,7 +85,7 @@ impl From<InvalidKey> for Refusal {
 /// File attributes, which can be changed without writing a new blob.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Attributes {
-    /// Permission bits (the low 12 bits of the mode), with `S_IFLNK` if the blob is a symbolic link.
+    /// Permission bits (the low 12 bits of the mode), with the bits of the [`FileKind`].
     pub mode: u32,
     /// User id of the owner.
     pub uid: u32,
@@ -101,16 +98,34 @@ pub struct Attributes {
 }
 
 impl Attributes {
+    /// Returns the type of the file.
+    #[must_use]
+    pub const fn kind(&self) -> FileKind {
+        FileKind::of_mode(self.mode)
+    }
+
+    /// Returns whether the file is neither a symbolic link nor a special file.
+    #[must_use]
+    pub const fn is_regular(&self) -> bool {
+        matches!(self.kind(), FileKind::Regular)
+    }
+
+    /// Returns these attributes for a file of another type. Only a commit stores the type.
+    #[must_use]
+    pub const fn with_kind(self, kind: FileKind) -> Self {
+        Self { mode: self.permissions() | kind as u32, ..self }
+    }
+
     /// Returns these attributes for a symbolic link. A blob that is committed with them is a link to its contents.
     #[must_use]
     pub const fn into_symlink(self) -> Self {
-        Self { mode: SYMLINK_TYPE | 0o777, ..self }
+        Self { mode: 0o777, ..self }.with_kind(FileKind::Symlink)
     }
 
     /// Returns whether the blob is a symbolic link.
     #[must_use]
     pub const fn is_symlink(&self) -> bool {
-        self.mode & TYPE_BITS == SYMLINK_TYPE
+        matches!(self.kind(), FileKind::Symlink)
     }
 
     /// Returns the mode without the file type.
@@ -122,7 +137,7 @@ impl Attributes {
     /// Returns these attributes with the file type of `other`. The type belongs to the blob, so changes must keep it.
     #[must_use]
     pub const fn with_type_of(self, other: &Self) -> Self {
-        Self { mode: self.permissions() | if other.is_symlink() { SYMLINK_TYPE } else { 0 }, ..self }
+        self.with_kind(other.kind())
     }
 }
 
@@ -142,7 +157,7 @@ impl TryFrom<wire::Attributes> for Attributes {
             mtime_seconds: attributes.mtime_seconds,
             mtime_nanoseconds: attributes.mtime_nanoseconds,
         };
-        // Drops every file type except that of a link.
+        // Drops a file type that cannot be stored.
         Ok(unchecked.with_type_of(&unchecked))
     }
 }

@@ -16,6 +16,7 @@ use super::aborts::Aborts;
 use super::open_transaction::OpenTransaction;
 use super::prepared_writes::PreparedWrites;
 use super::request_slots::RequestSlots;
+use super::reserved_keys::ReservedKeys;
 use crate::client::coding::wire_layout;
 use crate::client::error::ClientError;
 
@@ -42,6 +43,7 @@ pub(crate) struct ClientSession {
     transactions: Mutex<BTreeMap<u64, Arc<OpenTransaction>>>,
     prepared_writes: Mutex<PreparedWrites>,
     aborts: Aborts,
+    reserved_keys: ReservedKeys,
     expired: CancellationToken,
 }
 
@@ -67,6 +69,7 @@ impl ClientSession {
             transactions: Mutex::default(),
             prepared_writes: Mutex::default(),
             aborts: Aborts::default(),
+            reserved_keys: ReservedKeys::default(),
             expired: CancellationToken::new(),
         })
     }
@@ -135,6 +138,10 @@ impl ClientSession {
 
     pub(crate) fn requests(&self) -> &RequestSlots {
         &self.requests
+    }
+
+    pub(crate) fn reserved_keys(&self) -> &ReservedKeys {
+        &self.reserved_keys
     }
 
     pub(crate) fn aborts(&self) -> &Aborts {

@@ -181,6 +181,7 @@ impl ManagerState {
                 tokio::select! {
                     () = self.stop.cancelled() => return,
                     _ = beats.tick() => self.beat(&session, &mut log).await,
+                    () = session.reserved_keys().released() => self.report_reservations(&session, false).await,
                 }
             }
             match self.replace_lost(&mut beats).await {
@@ -230,6 +231,15 @@ impl ManagerState {
         }
     }
 
+    /// Reports the session's reserved keys. After a failure, the response to the next heartbeat asks for them again.
+    async fn report_reservations(&self, session: &ClientSession, is_periodic: bool) {
+        let deadline = Instant::now() + HEARTBEAT_DEADLINE;
+        let call = Call { what: "report the reserved keys", deadline, kind: CallKind::Idempotent };
+        if let Err(error) = session.reserved_keys().report(&self.masters, call, session.id(), is_periodic).await {
+            tracing::warn!(session = %session.id(), "{}; retrying", error.into_client_error(call.what));
+        }
+    }
+
     async fn beat(&self, session: &ClientSession, log: &mut RetryLog) {
         let (segments, as_of_index) = self.open_segments.report();
         let mut request = wire::HeartbeatRequest {
@@ -254,6 +264,9 @@ impl ManagerState {
                     tracing::warn!(session = %session.id(), %error, "the heartbeat response contains invalid cluster settings");
                 }
                 self.end_if_locks_are_outdated(session, response.cluster_epoch).await;
+                if response.wants_reservations {
+                    self.report_reservations(session, true).await;
+                }
                 // Stop retrying when the next heartbeat is due.
                 session.aborts().retry_queued(&self.masters, Instant::now() + session.heartbeat_interval()).await;
             }

@@ -57,6 +57,10 @@ impl CallError {
                     why: format!("session {session} expired before a response arrived"),
                 }
             }
+            // The masters do not store this refusal, so a delayed attempt may still apply.
+            Self::Refused { refusal: Refusal::NotReady { why }, maybe_ran: true } => {
+                ClientError::OutcomeUnknown { what, why }
+            }
             Self::Refused { refusal, .. } => ClientError::from_refusal(what, refusal),
             Self::GaveUp(error) => error,
         }

@@ -32,6 +32,8 @@ const OVERVIEW_TIMEOUT: Duration = Duration::from_secs(9);
 /// A call that starts after other calls have timed out gets this fraction of its timeout. Otherwise, calls made in
 /// sequence during an outage would wait for the sum of all timeouts.
 const OUTAGE_TIMEOUT_DIVISOR: u32 = 6;
+/// Maximum wait for a key that another client reserves. Longer than a new master waits for reports of reservations.
+const RESERVED_KEY_TIMEOUT: Duration = Duration::from_secs(15);
 /// Timeout for resolving a host name.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The start of the gRPC paths of the directory calls, which older masters do not serve.
@@ -121,6 +123,7 @@ impl MasterClient {
         let call = Call { deadline, ..call };
         let unanswered = deadline.min(start + limit);
         let mut backoff = Backoff::new();
+        let mut reserved_until = None;
         let mut history = CallHistory::default();
         loop {
             let Some(address) = self.target() else { return Err(self.gave_up(call, history)) };
@@ -136,6 +139,12 @@ impl MasterClient {
                 }
                 Attempt::Refused(refusal) => {
                     self.ring.lock().responded(&address);
+                    if refusal.is_key_reserved() {
+                        let end = *reserved_until.get_or_insert(deadline.min(Instant::now() + RESERVED_KEY_TIMEOUT));
+                        if backoff.wait(end).await {
+                            continue;
+                        }
+                    }
                     return Err(CallError::Refused { refusal, maybe_ran: history.maybe_ran() });
                 }
                 Attempt::NotElected(elected) => {
@@ -341,6 +350,7 @@ async fn exchange<T>(
         WireRefusal::Refused(Refusal::NotElected { elected: named } | Refusal::NotLeading { leader: named }) => {
             Attempt::NotElected(named)
         }
+        WireRefusal::Refused(refusal) if refusal.is_key_reserved() => Attempt::Refused(refusal),
         // A master may lose its lease after proposing a command, so the command may still be applied.
         WireRefusal::Refused(Refusal::NotReady { why }) => {
             Attempt::NoResponse { why, maybe_ran: true, failure: AttemptFailure::NotReady }

@@ -128,6 +128,7 @@ impl Sessions {
         let mut command = Command::new();
         command.require(keys::session(id), Expected::Present);
         command.delete(keys::session(id));
+        command.delete(keys::reservations(id));
         for slot in keys::slots(id) {
             command.delete(slot);
         }

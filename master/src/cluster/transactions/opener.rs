@@ -76,6 +76,7 @@ impl TransactionOpener {
         };
         self.ledger.check_free_space()?;
         // The key is locked from here on, so no other exclusive writer can create it after this check.
+        self.check_not_reserved(&request)?;
         let cluster = self.check_precondition(&request)?;
         self.nodes.wait_for_first_round().await;
         let layout = request.layout.unwrap_or(cluster.layout);
@@ -157,6 +158,18 @@ impl TransactionOpener {
             .into_iter()
             .map(|relayed| wire::RelayedChunk { chunk: narrow(relayed.chunk), via_chunk: narrow(relayed.via) })
             .collect()
+    }
+
+    /// Fails if the commit would have to wait for another session's reservation, so that the open waits instead.
+    fn check_not_reserved(&self, request: &OpenRequest) -> Result<(), Failure> {
+        let key = request.key.as_str();
+        let obstacle = self.ledger.reserved_keys().obstacle(request.transaction.session, key, self.clock.now());
+        let refusal = match (obstacle, request.precondition) {
+            (None, _) | (_, Precondition::Blob(_)) => return Ok(()),
+            (Some(obstacle), Precondition::Absent) => obstacle.refuse_exclusive(key),
+            (Some(_), Precondition::None) => Refusal::key_reserved(key),
+        };
+        if State(self.ledger.view()?.as_ref()).entry(&request.key)?.is_some() { Ok(()) } else { Err(refusal.into()) }
     }
 
     /// Checks the precondition, the overwrite policy and the quotas. Returns the cluster settings that were used.

@@ -16,7 +16,7 @@ use crate::metadata::access::{RemovalCause, check_s3_signer};
 use crate::state::blob_record::BlobRecord;
 use crate::state::failure::Failure;
 use crate::state::file_numbers::claim_file_number;
-use crate::state::format::plan_use_of_file_tree;
+use crate::state::format::{plan_use_of_file_identity, plan_use_of_file_tree};
 use crate::state::garbage::garbage_record;
 use crate::state::keys;
 use crate::state::overwrite::Overwrite;
@@ -106,12 +106,14 @@ pub(crate) fn plan_commit(
     let attributes = recoded.map_or(request.attributes, |old| old.attributes);
     // The kernel cannot change the type of an inode, and caches the targets of links.
     let starts_file =
-        entry.is_some_and(|old| !request.recodes && (old.attributes.is_symlink() || attributes.is_symlink()));
+        entry.is_some_and(|old| !request.recodes && !(old.attributes.is_regular() && attributes.is_regular()));
     if starts_file && request.appends {
-        return Err(invalid("cannot append: the old or the new blob is a symbolic link".to_owned()).into());
+        return Err(invalid("cannot append: the old or the new blob is not a regular file".to_owned()).into());
     }
     if attributes.is_symlink() {
         plan_use_of_file_tree(session, "symbolic links")?;
+    } else if attributes.kind().is_special() {
+        plan_use_of_file_identity(session, "FIFOs and sockets")?;
     }
     let (file, grown_since) = if starts_file {
         (context.serial, context.serial)

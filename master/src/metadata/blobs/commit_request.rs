@@ -3,7 +3,7 @@ use std::collections::BTreeMap;
 use cairn_codec::Layout;
 use cairn_proto::ids::{BlobId, PageId, SegmentId};
 use cairn_proto::records::{
-    Attributes, ETag, EXTENTS_LIMIT, Extent, ExtentPage, Key, LINK_TARGET_LIMIT_BYTES, PAGED_EXTENTS_LIMIT,
+    Attributes, DELIMITER, ETag, EXTENTS_LIMIT, Extent, ExtentPage, Key, LINK_TARGET_LIMIT_BYTES, PAGED_EXTENTS_LIMIT,
     PAGES_LIMIT, Precondition, Segment, UserAttributes, checked_layout,
 };
 use cairn_proto::{Refusal, wire};
@@ -119,6 +119,9 @@ impl TryFrom<wire::CommitBlobRequest> for CommitRequest {
         let attributes = Attributes::try_from(attributes)?;
         if attributes.is_symlink() && !(1..=LINK_TARGET_LIMIT_BYTES as u64).contains(&request.size_bytes) {
             return Err(invalid(format!("the target of a link must have 1 to {LINK_TARGET_LIMIT_BYTES} bytes")));
+        }
+        if attributes.kind().is_special() && (request.size_bytes > 0 || request.key.ends_with(DELIMITER)) {
+            return Err(invalid("a FIFO or socket must be empty, and its key must not end in a slash".to_owned()));
         }
         let sealed = match request.sealed {
             Some(segment) => {

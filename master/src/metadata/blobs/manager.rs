@@ -9,6 +9,7 @@ use cairn_proto::{Refusal, wire};
 use super::anchor::{Anchor, check_directory_exists, check_parent, moved_to};
 use super::change_names::required_attributes;
 use super::commit::check_requirements;
+use super::namesake::check_no_namesake;
 use super::purge::purge_versions;
 use super::restore::{RestoreRequest, plan_restore};
 use super::user_attributes::{UserAttributesRequest, plan_change_user_attributes};
@@ -101,6 +102,7 @@ impl Blobs {
         let before = NameChange::parse_all(std::mem::take(&mut request.before))?;
         let anchor = Anchor::new(request.anchor, self.rights.as_ref());
         let marks_existing_directory = request.marks_existing_directory;
+        let excludes_namesake = request.excludes_namesake;
         let request = CommitRequest::try_from(request)?;
         let context = self.commit_context(id, origin, self.assigned_places(&request)).await?;
         let plan = |session: &mut StoreSession, key_changes: &mut KeyChanges| {
@@ -108,6 +110,9 @@ impl Blobs {
             check_requirements(&State(session), &request, context.now_ms)?;
             let made = plan_change_names(session, &before, &Ok(()), ChangeTime::at(context.now_ms), key_changes)?;
             let (current, context) = anchor.redirect(&State(session), &request, &context)?;
+            if excludes_namesake {
+                check_no_namesake(&State(session), &current.key)?;
+            }
             if marks_existing_directory {
                 check_directory_exists(session, &current.key)?;
             }

@@ -1,6 +1,7 @@
 //! Exactly-once execution of client mutations. The command that applies a mutation also stores its response.
 
 use std::cmp::Ordering;
+use std::future::ready;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -43,8 +44,8 @@ impl Ledger {
         mut plan: impl FnMut(&mut StoreSession) -> Result<R, Failure>,
     ) -> Result<R, Failure> {
         self.check_not_acknowledged(id)?;
-        let done = self.transact(|session| self.plan_request(id, session, &mut plan)).await?;
-        response(done)
+        let run = |view| ready(Planned::run(view, |session| self.plan_request(id, session, &mut plan)));
+        response(self.transact_planned(Some(id.client), false, run).await?)
     }
 
     /// Like [`Self::transact_once`], for a plan that scans. It runs on the blocking thread pool, so that it does not
@@ -58,7 +59,7 @@ impl Ledger {
         let reservation = if reserved.is_empty() { None } else { Some(self.reservations.reserve(reserved).await) };
         self.check_not_acknowledged(id)?;
         let plan = Arc::new(plan);
-        let done = self.transact_planned(reservation.is_some(), |view| {
+        let done = self.transact_planned(Some(id.client), reservation.is_some(), |view| {
             let (ledger, plan) = (self.clone(), Arc::clone(&plan));
             let run = move || Planned::run(view, |session| ledger.plan_request(id, session, &mut &*plan));
             async { tokio::task::spawn_blocking(run).await.map_err(|_| stopping())? }

@@ -1,0 +1,260 @@
+//! Grants reservations of keys, and keeps each session's record a superset of its reservations.
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+
+use cairn_proto::ids::SessionId;
+use cairn_proto::records::{DELIMITER, Key, Usage};
+use cairn_proto::security::Right;
+use cairn_proto::{Refusal, wire};
+use parking_lot::Mutex;
+use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard};
+use tokio::time::Instant;
+
+use crate::cluster::transactions::TransactionTable;
+use crate::metadata::access::permits;
+use crate::metadata::blobs::check_no_namesake;
+use crate::state::failure::Failure;
+use crate::state::key_reservations::{RESERVATIONS_LIMIT, ReservationRecord};
+use crate::state::key_rules::KeyRules;
+use crate::state::ledger::Ledger;
+use crate::state::{State, encode, keys};
+use crate::store::{Command, CommitError, Expected};
+
+/// Maximum number of keys that a session adds to its record per heartbeat, each by a command. It then adds prefixes.
+const KEYS_PER_HEARTBEAT_LIMIT: usize = 4;
+
+/// The record of one session. Its lock orders the session's requests.
+#[derive(Default)]
+struct Recorder {
+    record: ReservationRecord,
+    /// [`Ledger::unsettled_commands`] before the last write of the record, if that write succeeded.
+    settled: Option<u64>,
+    /// The reservations since the last periodic report.
+    grants: usize,
+    /// Those of them that the record did not cover.
+    misses: usize,
+}
+
+/// Handles the requests of the service `Reservations` during one election.
+pub(crate) struct ReservationManager {
+    ledger: Ledger,
+    transactions: Arc<TransactionTable>,
+    recorders: Mutex<HashMap<SessionId, Arc<AsyncMutex<Recorder>>>>,
+}
+
+impl ReservationManager {
+    /// Creates the manager, and blocks the keys that the records of live sessions cover.
+    pub(crate) fn load(ledger: Ledger, transactions: Arc<TransactionTable>) -> Result<Self, Failure> {
+        let (view, mut recorders) = (ledger.view()?, HashMap::new());
+        let state = State(view.as_ref());
+        for (session, _) in state.sessions()? {
+            if let Some(found) = state.message::<ReservationRecord>(&keys::reservations(session))? {
+                ledger.reserved_keys().await_report(session, found.record.clone(), Instant::now());
+                recorders.insert(session, Arc::new(Recorder { record: found.record, ..Recorder::default() }.into()));
+            }
+        }
+        Ok(Self { ledger, transactions, recorders: Mutex::new(recorders) })
+    }
+
+    /// Ends the reservations of an ended session.
+    pub(crate) fn forget(&self, session: SessionId) {
+        self.recorders.lock().remove(&session);
+        self.ledger.reserved_keys().forget(session);
+    }
+
+    /// Reserves a key that does not exist. On success, the session's durable record covers it.
+    pub(crate) async fn reserve(&self, request: wire::ReserveKeyRequest) -> Result<wire::ReserveKeyResponse, Failure> {
+        let (session, key) = (SessionId(request.session), Key::try_from(request.key).map_err(Refusal::from)?);
+        let epoch = self.confirmed_epoch(request.epoch).await?;
+        self.ledger.check_free_space()?;
+        let mut recorder = self.recorder(session).await?;
+        self.ledger.reserved_keys().reserve(session, request.sequence, key.as_str(), Instant::now())?;
+        if let Err(failure) = self.secure(session, &mut recorder, &key, request.excludes_namesake).await {
+            self.ledger.reserved_keys().retain(session, |sequence| sequence != request.sequence);
+            return Err(failure);
+        }
+        recorder.grants += 1;
+        Ok(wire::ReserveKeyResponse { epoch, is_stored: recorder.record.has_key(key.as_str()) })
+    }
+
+    /// Checks that a key in the table can be created, and makes the session's record cover it.
+    async fn secure(
+        &self,
+        session: SessionId,
+        recorder: &mut Recorder,
+        key: &Key,
+        excludes_namesake: bool,
+    ) -> Result<(), Failure> {
+        let marker = Key::try_from(format!("{key}{DELIMITER}")).ok();
+        self.ledger
+            .wait_for_writers([Some(keys::key(key)), marker.as_ref().map(keys::key)].into_iter().flatten())
+            .await;
+        self.check_creatable(session, key, excludes_namesake)?;
+        let is_covered = recorder.record.covers(key.as_str());
+        if is_covered && self.is_settled(recorder) {
+            return Ok(());
+        }
+        let mut record = recorder.record.clone();
+        recorder.misses += usize::from(!is_covered);
+        if recorder.misses <= KEYS_PER_HEARTBEAT_LIMIT {
+            record.add_key(key.as_str());
+        } else {
+            record.add_prefix_of(key.as_str());
+        }
+        self.write(session, recorder, record).await?;
+        // An unsettled command may have created the key.
+        self.check_creatable(session, key, excludes_namesake)
+    }
+
+    fn check_creatable(&self, session: SessionId, key: &Key, excludes_namesake: bool) -> Result<(), Failure> {
+        // Before the view: a commit ends its transaction after it has applied.
+        let is_locked = self.transactions.holder(key).is_some_and(|holder| holder.session != session);
+        let view = self.ledger.view()?;
+        let state = State(view.as_ref());
+        self.check_session(&state, session)?;
+        if is_locked || state.exists(&keys::key(key))? {
+            return Err(Refusal::KeyExists { key: key.to_string() }.into());
+        }
+        if excludes_namesake {
+            check_no_namesake(&state, key)?;
+        }
+        for quota in state.quotas_over(&KeyRules::read(&state)?, key.as_str())? {
+            quota.check(Usage { bytes: 1, keys: 1 })?;
+        }
+        Ok(())
+    }
+
+    /// Applies a session's list of its reservations, and stores their keys. `rights` are those of the sender.
+    pub(crate) async fn report(
+        &self,
+        request: wire::ReportReservationsRequest,
+        rights: Option<wire::Rights>,
+    ) -> Result<wire::ReportReservationsResponse, Failure> {
+        if request.reservations.len() > RESERVATIONS_LIMIT {
+            let why = format!("a report may list at most {RESERVATIONS_LIMIT} reservations");
+            return Err(Refusal::InvalidRequest { why }.into());
+        }
+        let (session, epoch) = (SessionId(request.session), self.confirmed_epoch(request.epoch).await?);
+        if epoch != request.epoch {
+            // The client may still accept a reservation from an earlier master, so its list is not final.
+            return Ok(wire::ReportReservationsResponse { epoch, ended: Vec::new() });
+        }
+        let mut recorder = self.recorder(session).await?;
+        let granted: Vec<_> = request.reservations.iter().filter(|reported| reported.is_granted).collect();
+        if self.ledger.reserved_keys().is_unreported(session) {
+            self.restore(session, &granted, rights.as_ref()).await?;
+        }
+        let listed: HashSet<u64> = request.reservations.iter().map(|reported| reported.sequence).collect();
+        let keeps = |sequence| sequence > request.last_sequence || listed.contains(&sequence);
+        self.ledger.reserved_keys().retain(session, keeps);
+        self.update_record(session, &mut recorder, request.is_periodic).await?;
+        let table = self.ledger.reserved_keys();
+        let ended = granted.iter().filter(|reported| !table.holds(session, &reported.key));
+        Ok(wire::ReportReservationsResponse { epoch, ended: ended.map(|reported| reported.sequence).collect() })
+    }
+
+    /// Enters the reservations that earlier masters have granted, except for keys that exist by now.
+    async fn restore(
+        &self,
+        session: SessionId,
+        granted: &[&wire::ReportedReservation],
+        rights: Option<&wire::Rights>,
+    ) -> Result<(), Failure> {
+        let permitted = granted.iter().filter(|reported| permits(rights, Right::Write, &reported.key));
+        let permitted: Vec<_> = permitted.map(|reported| (reported.sequence, reported.key.as_str())).collect();
+        let records = permitted.iter().map(|(_, key)| Key::try_from(*key).map(|key| keys::key(&key)));
+        let records: Vec<_> = records.collect::<Result<_, _>>().map_err(Refusal::from)?;
+        self.ledger.reserved_keys().restore(session, &permitted, Instant::now());
+        self.ledger.wait_for_writers(records.clone()).await;
+        let view = self.ledger.view()?;
+        for ((_, key), at) in permitted.iter().zip(&records) {
+            if State(view.as_ref()).exists(at)? {
+                self.ledger.reserved_keys().release(session, key);
+            }
+        }
+        Ok(())
+    }
+
+    /// Stores the session's keys. A periodic update also drops ended keys, and the prefixes unless the session is busy.
+    async fn update_record(
+        &self,
+        session: SessionId,
+        recorder: &mut Recorder,
+        is_periodic: bool,
+    ) -> Result<(), Failure> {
+        let held = self.ledger.reserved_keys().keys_of(session);
+        let record = recorder.record.with_keys(&held, !is_periodic || recorder.grants > KEYS_PER_HEARTBEAT_LIMIT);
+        let is_current = if is_periodic {
+            (recorder.grants, recorder.misses) = (0, 0);
+            record == recorder.record
+        } else {
+            held.iter().all(|key| recorder.record.has_key(key))
+        };
+        if !is_current || !self.is_settled(recorder) {
+            self.write(session, recorder, record).await?;
+        }
+        if recorder.record.is_empty() {
+            self.ledger.reserved_keys().forget(session);
+        }
+        Ok(())
+    }
+
+    async fn write(
+        &self,
+        session: SessionId,
+        recorder: &mut Recorder,
+        record: ReservationRecord,
+    ) -> Result<(), Failure> {
+        let mut command = Command::new();
+        command.require(keys::session(session), Expected::Present);
+        if record.is_empty() {
+            command.delete(keys::reservations(session));
+        } else {
+            command.put(keys::reservations(session), encode(&record));
+        }
+        let unsettled = self.ledger.unsettled_commands();
+        recorder.settled = None;
+        match self.ledger.commit(command).await {
+            Ok(_) => (recorder.record, recorder.settled) = (record, Some(unsettled)),
+            Err(CommitError::ConditionFailed { .. }) => return Err(self.expired(session)),
+            Err(error) => return Err(error.into()),
+        }
+        Ok(())
+    }
+
+    /// Returns whether the record is stored, and no command with an unknown outcome can still apply.
+    fn is_settled(&self, recorder: &Recorder) -> bool {
+        recorder.settled == Some(self.ledger.unsettled_commands())
+    }
+
+    async fn recorder(&self, session: SessionId) -> Result<OwnedMutexGuard<Recorder>, Failure> {
+        let recorder = Arc::clone(self.recorders.lock().entry(session).or_default());
+        let recorder = recorder.lock_owned().await;
+        if recorder.settled.is_none() {
+            self.check_session(&State(self.ledger.view()?.as_ref()), session)?;
+        }
+        Ok(recorder)
+    }
+
+    fn check_session(&self, state: &State<'_>, session: SessionId) -> Result<(), Failure> {
+        if state.exists(&keys::session(session))? { Ok(()) } else { Err(self.expired(session)) }
+    }
+
+    /// Removes what a request has added after the cleanup of its session, and returns its error.
+    fn expired(&self, session: SessionId) -> Failure {
+        self.forget(session);
+        Refusal::SessionExpired { session: session.to_string() }.into()
+    }
+
+    /// Returns this master's epoch. A client never returns to a deposed master, because a majority confirms each change.
+    async fn confirmed_epoch(&self, known: u64) -> Result<u64, Failure> {
+        if known != self.ledger.epoch().0 {
+            self.ledger.linearizable_view().await?;
+        }
+        Ok(self.ledger.epoch().0)
+    }
+}
