@@ -25,6 +25,7 @@ mod security;
 mod server;
 mod service;
 mod sparse_file;
+mod special_file;
 
 #[cfg(any(test, fuzzing))]
 pub use backup::fuzz_target::fuzz_backup_list;

@@ -17,8 +17,8 @@ use cairn_proto::wire;
 use super::{DirectoryAttributes, SharedLocks, StoreActivity};
 use crate::client::{
     Anchor, Anchoring, BlobCommit, ClientError, DirectoryChange, DirectoryPage, DirectoryTouch, FileChange,
-    FollowedKey, FoundName, ListPage, NameChange, Precondition, StampedChange, StampedPage, UserAttributeError,
-    WatchEvent,
+    FollowedKey, FoundName, KeyReservation, ListPage, NameChange, Precondition, StampedChange, StampedPage,
+    UserAttributeError, WatchEvent,
 };
 
 /// The rights that a commit needs if its key exists.
@@ -95,6 +95,19 @@ pub trait BlobStore: Send + Sync + 'static {
         precondition: Precondition,
         layout: Option<Layout>,
     ) -> impl Future<Output = Result<Self::Segment, ClientError>> + Send;
+    /// Works like [`Client::reserve_key`](crate::client::Client::reserve_key). Returns `None` if the store has no
+    /// reservations.
+    fn reserve(
+        &self,
+        _key: &Key,
+        _excludes_directory: bool,
+    ) -> impl Future<Output = Result<Option<KeyReservation>, ClientError>> + Send {
+        ready(Ok(None))
+    }
+    /// Returns true if the store can keep FIFOs and sockets.
+    fn allows_special_files(&self) -> impl Future<Output = Result<bool, ClientError>> + Send {
+        ready(Ok(false))
+    }
     /// Commits a blob, which makes it durable and visible.
     fn commit(
         &self,

@@ -24,8 +24,8 @@ use super::lock_service::SharedLocks;
 use super::progress::{StoreActivity, Transfer};
 use crate::client::{
     Anchor, Anchoring, BlobCommit, BlobReader, Client, ClientError, DirectoryChange, DirectoryPage, DirectoryTouch,
-    FileChange, FollowedKey, FoundBlob, FoundName, KeyView, KeyWatch, ListPage, NameChange, Precondition,
-    SegmentWriter, StampedChange, StampedPage, UserAttributeError, WatchEvent,
+    FileChange, FollowedKey, FoundBlob, FoundName, KeyReservation, KeyView, KeyWatch, ListPage, NameChange,
+    Precondition, SegmentWriter, StampedChange, StampedPage, UserAttributeError, WatchEvent,
 };
 
 /// The key under which the key-value service stores the directory's attributes.
@@ -210,6 +210,14 @@ impl BlobStore for ClientStore {
 
     async fn commit(&self, commit: BlobCommit, file: FileChange) -> Result<KeyEntry, ClientError> {
         self.client.commit_file(self.prefixed_commit(&commit)?, file).await
+    }
+
+    async fn reserve(&self, key: &Key, excludes_directory: bool) -> Result<Option<KeyReservation>, ClientError> {
+        self.client.reserve_key(&self.prefixed(key)?, excludes_directory).await
+    }
+
+    async fn allows_special_files(&self) -> Result<bool, ClientError> {
+        self.client.allows_special_files().await
     }
 
     async fn discard(&self, sealed: &Segment) {

@@ -28,7 +28,7 @@ use super::lock_service::SharedLocks;
 use super::progress::StoreActivity;
 use crate::client::{
     Anchor, Anchoring, BlobCommit, ClientError, DirectoryChange, DirectoryPage, DirectoryTouch, FileChange,
-    FollowedKey, FoundName, ListPage, Precondition, StampedPage, UserAttributeError,
+    FollowedKey, FoundName, KeyReservation, ListPage, Precondition, StampedPage, UserAttributeError,
 };
 use change::{DeferredChange, DeferredState};
 use queue::{MAX_QUEUE_AGE, Queue};
@@ -279,6 +279,21 @@ impl<S: NameStore> BlobStore for DeferredNames<S> {
 
     async fn commit(&self, commit: BlobCommit, file: FileChange) -> Result<KeyEntry, ClientError> {
         self.commit_anchored(commit, file, None, Anchoring::default()).await
+    }
+
+    async fn reserve(&self, key: &Key, excludes_directory: bool) -> Result<Option<KeyReservation>, ClientError> {
+        self.wait_for_key_changes(key).await?;
+        match self.store.reserve(key, excludes_directory).await {
+            Err(error) if error.is_quota_exceeded() => {
+                self.wait_for_all_changes().await?;
+                self.store.reserve(key, excludes_directory).await
+            }
+            reserved => reserved,
+        }
+    }
+
+    async fn allows_special_files(&self) -> Result<bool, ClientError> {
+        self.store.allows_special_files().await
     }
 
     async fn discard(&self, sealed: &Segment) {

@@ -13,6 +13,7 @@ mod locks;
 mod moved_directories;
 mod moved_files;
 mod names;
+mod new_entries;
 mod open;
 mod subdirectories;
 mod symlinks;

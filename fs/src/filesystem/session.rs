@@ -7,6 +7,7 @@ mod locking;
 mod name;
 mod operations;
 mod rebase;
+mod reservation;
 mod user_attributes;
 
 use std::sync::{Arc, OnceLock};
@@ -20,7 +21,7 @@ use super::attributes::{AttributeChange, FileAttributes, next_change_time, with_
 use super::blob_store::BlobStore;
 use super::contents::{CommitTarget, Contents};
 use super::{FsError, Inode};
-use crate::client::{Anchor, BlobCommit, ClientError, Precondition};
+use crate::client::{Anchor, BlobCommit, ClientError, KeyReservation, Precondition};
 use handle_counts::HandleCounts;
 pub(super) use name::SessionName;
 
@@ -78,6 +79,8 @@ pub(super) struct SessionState<S: BlobStore> {
     store: Arc<S>,
     contents: Contents<S>,
     target: CommitTarget,
+    /// Keeps other clients from creating the key until the first commit of an exclusive create.
+    reservation: Option<KeyReservation>,
     attributes: Attributes,
     /// The extended attributes that the next commit stores, if they were changed since the last one.
     user_attributes: Option<UserAttributes>,
@@ -121,6 +124,7 @@ pub(super) struct SessionParams<S: BlobStore> {
     /// The anchor of a new file.
     pub(super) directory: Option<Anchor>,
     pub(super) precondition: Precondition,
+    pub(super) reservation: Option<KeyReservation>,
     pub(super) attributes: Attributes,
     /// The inode number that programs see.
     pub(super) shown_inode: Inode,
@@ -149,6 +153,7 @@ impl<S: BlobStore> WriteSession<S> {
             stored_changed,
             committed,
             shadows,
+            reservation,
         } = opening;
         let failure = Arc::new(OnceLock::new());
         let name = Mutex::new(SessionName { key: key.clone(), is_displaced: false });
@@ -169,6 +174,7 @@ impl<S: BlobStore> WriteSession<S> {
                 only_appends: precondition != Precondition::Absent && !shadows,
             },
             attributes,
+            reservation,
             user_attributes: None,
             committed,
             shadows,

@@ -191,8 +191,8 @@ impl<S: BlobStore> Filesystem for Adapter<S> {
         self.make_symlink(parent, name, target, owner, reply);
     }
 
-    fn link(&self, _: &Request, _: INodeNo, _: INodeNo, _: &OsStr, reply: ReplyEntry) {
-        reply.error(errno(&FsError::NotPermitted { what: "a hard link" }));
+    fn link(&self, _: &Request, source: INodeNo, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
+        self.link_name(source, parent, name, reply);
     }
 
     fn rmdir(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {

@@ -41,7 +41,9 @@ impl OutagePolicy {
     fn of(operation: &str) -> Self {
         match operation {
             "lookup" | "open" | "create" | "readdir" | "readdirplus" => Self::FailAsUnreachable,
-            "mknod" | "mkdir" | "rmdir" | "unlink" | "rename" | "setattr" | "fsyncdir" => Self::FailAsTimeout,
+            "mknod" | "link" | "symlink" | "mkdir" | "rmdir" | "unlink" | "rename" | "setattr" | "fsyncdir" => {
+                Self::FailAsTimeout
+            }
             _ => Self::FullTimeout,
         }
     }

@@ -1,6 +1,6 @@
 use std::time::Duration;
 
-use cairn_proto::records::DEFAULT_OWNER;
+use cairn_proto::records::{Attributes, DEFAULT_OWNER};
 use nix::unistd::{getgid, getuid};
 
 use crate::filesystem::{FileAttributes, FileSystemOptions};
@@ -26,9 +26,10 @@ impl ShownAttributes {
         let stored = |id| Some(id).filter(|id| *id != DEFAULT_OWNER);
         file.attributes.uid = self.uid.or(stored(file.attributes.uid)).unwrap_or_else(|| getuid().as_raw());
         file.attributes.gid = self.gid.or(stored(file.attributes.gid)).unwrap_or_else(|| getgid().as_raw());
-        // The permissions of a link have no effect, and its mode includes its type.
+        // The permissions of a link have no effect.
         let umask = self.umask.filter(|_| !file.attributes.is_symlink());
-        file.attributes.mode = umask.map_or(file.attributes.mode, |umask| 0o777 & !umask);
+        let mode = umask.map_or(file.attributes.mode, |umask| 0o777 & !umask);
+        file.attributes = Attributes { mode, ..file.attributes }.with_type_of(&file.attributes);
         file
     }
 }

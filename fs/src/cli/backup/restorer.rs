@@ -133,7 +133,7 @@ impl Restorer<'_> {
 
     async fn compare(&self, file: &SavedFile, found: &FoundBlob) -> Result<Comparison, Failure> {
         // Only a commit changes the type or sets an ETag, so a difference in either counts as other contents.
-        let same_type = found.entry().attributes.is_symlink() == file.attributes().is_symlink();
+        let same_type = found.entry().attributes.kind() == file.attributes().kind();
         let has_etag = self.etag(file)?.is_none_or(|saved| found.stamped_entry().etag == Some(saved));
         let same_bytes = self.has_same_bytes(file, found).await? && same_type && has_etag;
         let (existing, mut saved) = (found.entry().attributes, file.attributes());

@@ -2,12 +2,13 @@
 
 use cairn_codec::{InvalidLayout, Layout};
 use cairn_proto::ids::BlobId;
-use cairn_proto::records::{Attributes, ETag, Key, LINK_TARGET_LIMIT_BYTES, UserAttributes, wire_layout};
+use cairn_proto::records::{Attributes, ETag, FileKind, Key, LINK_TARGET_LIMIT_BYTES, UserAttributes, wire_layout};
 use cairn_proto::wire;
 use serde::{Deserialize, Serialize};
 
 use super::fingerprint::Fingerprint;
 use crate::cli::hex::{from_hex, to_hex};
+use crate::cli::special_file::SpecialFile;
 use crate::client::FoundBlob;
 
 /// The metadata of one file in a backup.
@@ -30,6 +31,8 @@ pub(super) struct SavedFile {
     /// A field of its own, so that an older release refuses the line instead of restoring a regular file.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     symlink: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    special: Option<SpecialFile>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     xattrs: Vec<SavedAttribute>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -77,6 +80,7 @@ impl SavedFile {
             row_bytes,
             layout,
             symlink: attributes.is_symlink(),
+            special: SpecialFile::of(&attributes),
             xattrs: xattrs.collect(),
             etag: found.stamped_entry().etag.map(|etag| etag.to_string()),
         }
@@ -89,6 +93,9 @@ impl SavedFile {
         Attributes::try_from(wire::Attributes::from(self.attributes())).map_err(|error| error.to_string())?;
         if self.symlink && !(1..=LINK_TARGET_LIMIT_BYTES as u64).contains(&self.size) {
             return Err(format!("the target of a link must have 1 to {LINK_TARGET_LIMIT_BYTES} bytes"));
+        }
+        if self.special.is_some() && self.size > 0 {
+            return Err("a FIFO or socket must be empty".to_owned());
         }
         self.user_attributes()?;
         self.etag()?;
@@ -103,7 +110,8 @@ impl SavedFile {
             mtime_seconds: self.mtime_s,
             mtime_nanoseconds: self.mtime_ns,
         };
-        attributes.with_type_of(&if self.symlink { attributes.into_symlink() } else { Attributes::default() })
+        let ordinary = if self.symlink { FileKind::Symlink } else { FileKind::Regular };
+        attributes.with_kind(self.special.map_or(ordinary, SpecialFile::kind))
     }
 
     /// Decodes the extended attributes. Fails with the reason if they are invalid.
@@ -149,6 +157,7 @@ impl SavedFile {
             row_bytes: 16,
             layout: None,
             symlink: false,
+            special: None,
             xattrs: Vec::new(),
             etag: None,
         }

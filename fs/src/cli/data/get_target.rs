@@ -9,6 +9,7 @@ use cairn_proto::records::Attributes;
 
 use crate::cli::output::{Failure, console};
 use crate::cli::sparse_file::append_hole;
+use crate::cli::special_file::SpecialFile;
 use crate::client::VerifiedRows;
 
 /// The destination of `cairn get`. A regular file is replaced atomically.
@@ -31,7 +32,7 @@ pub(crate) struct RegularTarget {
 }
 
 impl GetTarget {
-    /// Opens the target; `-` is standard output, the only target for a symbolic link.
+    /// Opens the target; `-` is standard output, the only target for a symbolic link or a special file.
     pub(crate) fn create(path: &Path, attributes: &Attributes) -> Result<Self, Failure> {
         if path == Path::new("-") {
             return Ok(Self::Stdout);
@@ -40,6 +41,10 @@ impl GetTarget {
         if attributes.is_symlink() {
             let why =
                 "the key is a symbolic link; show its target with cairn stat, or download its directory with get -r";
+            return Err(Failure::file("create", path)(io::Error::other(why)));
+        }
+        if let Some(special) = SpecialFile::of(attributes) {
+            let why = format!("the key is a {}, which has no data; download its directory with get -r", special.noun());
             return Err(Failure::file("create", path)(io::Error::other(why)));
         }
         match std::fs::metadata(path) {

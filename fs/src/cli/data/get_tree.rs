@@ -14,7 +14,7 @@ use std::sync::Arc;
 use cairn_proto::records::{DELIMITER, Key, LINK_TARGET_LIMIT_BYTES, StampedEntry};
 use futures_util::{StreamExt, stream};
 use nix::fcntl::AT_FDCWD;
-use nix::sys::stat::{UtimensatFlags, utimensat};
+use nix::sys::stat::{Mode, SFlag, UtimensatFlags, mknod, utimensat};
 use nix::sys::time::TimeSpec;
 
 use super::get::download;
@@ -176,8 +176,17 @@ async fn fetch(view: &KeyView, copy: &TreeCopy, key: &str, path: &Path) -> Resul
     let (attributes, size_bytes) = (blob.entry().attributes, blob.entry().size_bytes);
     if attributes.is_symlink() {
         let target = view.client().reader(Arc::clone(&blob)).read(0, LINK_TARGET_LIMIT_BYTES).await?;
-        replace_with_link(path, &target, &blob).map_err(Failure::file("create the link", path))?;
+        let create = |hidden: &Path| symlink(OsStr::from_bytes(&target), hidden);
+        replace_with(path, create, &blob).map_err(Failure::file("create the link", path))?;
         return Ok(Copied::Link);
+    }
+    if attributes.kind().is_special() {
+        let create = |hidden: &Path| {
+            mknod(hidden, SFlag::from_bits_truncate(attributes.mode), Mode::empty(), 0)?;
+            fs::set_permissions(hidden, Permissions::from_mode(attributes.mode & 0o777))
+        };
+        replace_with(path, create, &blob).map_err(Failure::file("create", path))?;
+        return Ok(Copied::File { size_bytes });
     }
     let target = RegularTarget::create(path.to_owned(), &attributes)?;
     // The contents are stored even if the extended attributes cannot be.
@@ -186,12 +195,12 @@ async fn fetch(view: &KeyView, copy: &TreeCopy, key: &str, path: &Path) -> Resul
     written.map(|()| Copied::File { size_bytes }).map_err(Failure::file("set the extended attributes of", path))
 }
 
-fn replace_with_link(path: &Path, target: &[u8], blob: &FoundBlob) -> io::Result<()> {
+/// Replaces `path` with the link or special file that `create` makes, and gives it the time of `blob`.
+fn replace_with(path: &Path, create: impl Fn(&Path) -> io::Result<()>, blob: &FoundBlob) -> io::Result<()> {
     let parent = path.parent().expect("the path of an entry has its directory");
-    let create = |hidden: &Path| symlink(OsStr::from_bytes(target), hidden);
-    let link = tempfile::Builder::new().prefix(".cairn-").make_in(parent, create)?.into_temp_path();
+    let made = tempfile::Builder::new().prefix(".cairn-").make_in(parent, create)?.into_temp_path();
     let attributes = blob.entry().attributes;
     let mtime = TimeSpec::new(attributes.mtime_seconds, attributes.mtime_nanoseconds.into());
-    utimensat(AT_FDCWD, &*link, &TimeSpec::UTIME_OMIT, &mtime, UtimensatFlags::NoFollowSymlink)?;
-    Ok(link.persist(path)?)
+    utimensat(AT_FDCWD, &*made, &TimeSpec::UTIME_OMIT, &mtime, UtimensatFlags::NoFollowSymlink)?;
+    Ok(made.persist(path)?)
 }

@@ -1,7 +1,7 @@
 use std::time::{Duration, SystemTime};
 
 use bytesize::ByteSize;
-use cairn_proto::records::{Attributes, DELIMITER, Key, KeyEntry};
+use cairn_proto::records::{Attributes, DELIMITER, FileKind, Key, KeyEntry};
 use clap::Args;
 use serde::Serialize;
 
@@ -9,6 +9,7 @@ use super::deleted_files::{DeletedFiles, nothing_deleted};
 use crate::cli::cluster::ClusterArguments;
 use crate::cli::output::{ExitStatus, Failure, console, precise_time};
 use crate::cli::point::{AtArguments, parse_point};
+use crate::cli::special_file::SpecialFile;
 use crate::client::{Client, ClientError, FoundDirectory, Point};
 
 /// Number of keys per list request.
@@ -69,6 +70,8 @@ struct ListedKey<'a> {
     uuid: String,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     symlink: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    special: Option<SpecialFile>,
     #[serde(skip_serializing_if = "Option::is_none")]
     deleted_at: Option<String>,
 }
@@ -201,6 +204,7 @@ impl<'a> ListedKey<'a> {
             mtime: mtime(&entry.attributes),
             uuid: entry.blob.to_string(),
             symlink: entry.attributes.is_symlink(),
+            special: SpecialFile::of(&entry.attributes),
             deleted_at: None,
         }
     }
@@ -263,7 +267,12 @@ fn mode_text(mode: u32) -> String {
         [if bits & 4 != 0 { 'r' } else { '-' }, if bits & 2 != 0 { 'w' } else { '-' }, execute]
     };
     let classes = [class(6, 0o4000, 's'), class(3, 0o2000, 's'), class(0, 0o1000, 't')];
-    let kind = if (Attributes { mode, ..Attributes::default() }).is_symlink() { 'l' } else { '-' };
+    let kind = match FileKind::of_mode(mode) {
+        FileKind::Symlink => 'l',
+        FileKind::Fifo => 'p',
+        FileKind::Socket => 's',
+        _ => '-',
+    };
     std::iter::once(kind).chain(classes.into_iter().flatten()).collect()
 }
 

@@ -3,10 +3,11 @@
 use std::fs::{self, Metadata};
 use std::io;
 use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use cairn_codec::Layout;
-use cairn_proto::records::{Attributes, DELIMITER, Key, Precondition, UserAttributeChange, UserAttributes};
+use cairn_proto::records::{Attributes, DELIMITER, FileKind, Key, Precondition, UserAttributeChange, UserAttributes};
 use futures_util::{StreamExt, stream};
 
 use super::local_attributes::read_user_attributes;
@@ -118,8 +119,14 @@ impl Uploader<'_> {
             writer.commit(file_attributes(&metadata).into_symlink()).await?;
             return Ok(Copied::Link);
         }
+        let kind = FileKind::of_mode(metadata.mode());
+        if kind.is_special() {
+            let writer = self.client.writer(key, Precondition::None, self.layout);
+            writer.commit(file_attributes(&metadata).with_kind(kind)).await?;
+            return Ok(Copied::File { size_bytes: 0 });
+        }
         if !metadata.is_dir() && !metadata.is_file() {
-            let why = "only regular files, directories and symbolic links can be stored";
+            let why = "device files cannot be stored";
             return Err(Failure::file("upload", path)(io::Error::other(why)));
         }
         // The contents are stored even if the extended attributes cannot be.

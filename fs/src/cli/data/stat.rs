@@ -14,6 +14,7 @@ use super::ls::mtime;
 use crate::cli::cluster::ClusterArguments;
 use crate::cli::hex::to_hex;
 use crate::cli::output::{ExitStatus, Failure, console, number, plain_table, plural};
+use crate::cli::special_file::SpecialFile;
 use crate::client::{Client, ClientError, FoundBlob};
 use chunk_status::{ChunkStatus, chunks_of, spare};
 use lock_status::LockStatus;
@@ -56,6 +57,8 @@ struct BlobStatus {
     /// The target if the key is a symbolic link. Bytes that are not UTF-8 are replaced.
     #[serde(skip_serializing_if = "Option::is_none")]
     link_target: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    special: Option<SpecialFile>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     xattrs: Vec<AttributeStatus>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -155,6 +158,7 @@ impl BlobStatus {
                 .collect(),
             chunks: chunks.into_iter().flatten().collect(),
             link_target: None,
+            special: SpecialFile::of(&attributes),
             xattrs: xattrs.collect(),
             locks: Vec::new(),
         }
@@ -174,6 +178,7 @@ impl BlobStatus {
             format!("Layout   {layout}"),
             format!("Extents  {}", self.extents.len()),
         ];
+        lines.extend(self.special.map(|special| format!("Type     {}", special.noun())));
         lines.extend(self.link_target.iter().map(|target| format!("Link to  {}", console::name(target))));
         lines.extend(self.xattrs.iter().map(|AttributeStatus { name, value, hex }| {
             let value = value.as_ref().map_or_else(|| format!("0x{hex}"), |text| format!("{text:?}"));
@@ -268,6 +273,7 @@ mod tests {
                 size: 10,
             }],
             link_target: None,
+            special: None,
             xattrs: Vec::new(),
         };
         assert_eq!(

@@ -67,6 +67,8 @@ pub(crate) enum MountOption {
     Directories,
     /// Whether programs can store extended attributes.
     UserXattr(bool),
+    /// Whether `link` creates a copy.
+    CopyHardLinks(bool),
     /// Scope of file locks.
     Locks(LockScope),
     /// Whether the mount is read-only.
@@ -102,7 +104,7 @@ pub(crate) enum InvalidOption {
     #[error(
         "unknown mount option {0:?}; valid options are directories, allow_other, ro, noexec, uid=ID, gid=ID, \
          umask=MODE, layout=N+M, cache_size=SIZE, write_memory=SIZE, bandwidth=SIZE, \
-         on_killed_writer=commit|abort, locks=cluster|local, user_xattr, nouser_xattr, \
+         on_killed_writer=commit|abort, locks=cluster|local, hardlinks=refuse|copy, user_xattr, nouser_xattr, \
          xattrs, access_key=FILE, prefix=PREFIX, at=POINT, http=HOST:PORT, public_http, and generic fstab options"
     )]
     Unknown(String),
@@ -135,6 +137,7 @@ impl MountOption {
             | Self::Ignored
             | Self::Directories
             | Self::UserXattr(_)
+            | Self::CopyHardLinks(_)
             | Self::Locks(_) => {}
         }
     }
@@ -143,10 +146,11 @@ impl MountOption {
     pub(super) fn features(options: &[Self]) -> MountFeatures {
         let directories = options.contains(&Self::Directories);
         let user_attributes = directories || options.contains(&Self::Xattrs);
-        let mut features = MountFeatures { directories, user_attributes, locks: LockScope::default() };
+        let mut features = MountFeatures { directories, user_attributes, ..MountFeatures::default() };
         for option in options {
             match option {
                 Self::UserXattr(is_wanted) => features.user_attributes = *is_wanted,
+                Self::CopyHardLinks(is_wanted) => features.copies_hard_links = *is_wanted,
                 Self::Locks(scope) => features.locks = *scope,
                 _ => {}
             }
@@ -221,6 +225,11 @@ impl FromStr for MountOption {
                 "commit" => Ok(Self::OnKilledWriter(KilledWriter::Commits)),
                 "abort" => Ok(Self::OnKilledWriter(KilledWriter::Aborts)),
                 _ => Err(invalid("on_killed_writer", format!("expected commit or abort, not {value:?}"))),
+            },
+            Some(("hardlinks", value)) => match values::choice(value).as_str() {
+                "refuse" => Ok(Self::CopyHardLinks(false)),
+                "copy" => Ok(Self::CopyHardLinks(true)),
+                _ => Err(invalid("hardlinks", format!("expected refuse or copy, not {value:?}"))),
             },
             Some(("locks", value)) => match values::choice(value).as_str() {
                 "cluster" => Ok(Self::Locks(LockScope::Cluster)),

@@ -289,6 +289,7 @@ impl Metadata for Service {
             write_once: Some(state.write_once),
             masters: Vec::new(),
             rights: None,
+            wants_reservations: false,
             cluster_epoch: 0,
             degraded,
         }))

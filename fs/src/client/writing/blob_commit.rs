@@ -72,6 +72,22 @@ pub struct BlobCommit {
 }
 
 impl BlobCommit {
+    /// Returns the commit of an empty blob under a key that must not exist.
+    #[cfg(feature = "fuse")]
+    pub(crate) fn of_new_empty_key(key: Key, attributes: Attributes) -> Self {
+        Self {
+            key,
+            precondition: Precondition::Absent,
+            blob: BlobId::generate(),
+            extents: Vec::new(),
+            sealed: None,
+            size_bytes: 0,
+            digest: Digest::ZERO,
+            attributes,
+            writer_killed_by_signal: 0,
+        }
+    }
+
     /// Encodes the commit request with `sealed` as its segment. Nodes store the result for orphan recovery.
     pub(super) fn encode_with(&self, sealed: &Segment) -> Bytes {
         let pages = pages_for_nodes(&self.pages(), sealed.id);
@@ -133,6 +149,11 @@ impl Client {
         Ok(self.connection.commit(commit, file, Origin::Written, &options).await?.0)
     }
 
+    /// Returns whether all masters support FIFOs and sockets.
+    pub async fn allows_special_files(&self) -> Result<bool, ClientError> {
+        self.connection.allows_file_identity().await
+    }
+
     /// Aborts a sealed segment that will not be committed, so that its chunks are deleted.
     pub async fn discard(&self, sealed: &Segment) {
         self.connection.discard(sealed.transaction).await;
@@ -164,6 +185,7 @@ impl Connection {
             required_keys: options.required_keys.iter().map(Key::to_string).collect(),
             on_behalf_of: options.on_behalf_of.clone(),
             anchor: options.anchoring.anchor.map(Into::into),
+            excludes_namesake: options.anchoring.excludes_namesake,
             marks_existing_directory: options.anchoring.marks_existing_directory,
             ..commit_request(&commit, file)
         };
@@ -181,19 +203,25 @@ impl Connection {
         Ok((self.changed_to(&commit.key, response.applied_index, response.entry)?, results))
     }
 
-    /// Fails if a master would store a link as a file, or drop the extended attributes. After an error, the commit's
+    /// Fails if a master would drop the file type or the extended attributes. After an error, the commit's
     /// transaction has ended.
     async fn check_support(
         &self,
         commit: &BlobCommit,
         user_attributes: Option<&UserAttributes>,
     ) -> Result<(), ClientError> {
-        let feature = match user_attributes {
-            _ if commit.attributes.is_symlink() => "symbolic links",
-            Some(attributes) if !attributes.is_empty() => "extended attributes",
+        const OPERATION: &str = "commit the blob";
+        let supported = match user_attributes {
+            _ if commit.attributes.kind().is_special() => self.allows_file_identity().await.and_then(|is_allowed| {
+                let why = "FIFOs and sockets need support from all masters; start and upgrade them";
+                if is_allowed { Ok(()) } else { Err(ClientError::Refused { what: OPERATION, why: why.to_owned() }) }
+            }),
+            _ if commit.attributes.is_symlink() => self.require_support_for(OPERATION, "symbolic links").await,
+            Some(attributes) if !attributes.is_empty() => {
+                self.require_support_for(OPERATION, "extended attributes").await
+            }
             _ => return Ok(()),
         };
-        let supported = self.require_support_for("commit the blob", feature).await;
         if let (Err(_), Some(sealed)) = (&supported, &commit.sealed) {
             self.discard(sealed.transaction).await;
         }

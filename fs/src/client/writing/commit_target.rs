@@ -23,6 +23,8 @@ pub struct Anchoring {
     pub anchor: Option<Anchor>,
     /// Whether the commit fails with `KeyNotFound` unless a key begins with the commit's key.
     pub marks_existing_directory: bool,
+    /// Whether a commit of the key `a` fails with `KeyExists` if `a/` exists, and the reverse.
+    pub excludes_namesake: bool,
     /// Whether the caller shows something else under the key. [`Client::made_change`](crate::client::Client::made_change)
     /// is then false for the commit, as it is if the anchor has moved.
     pub is_displaced: bool,

@@ -122,6 +122,7 @@ impl<S: BlobStore> FileSystem<S> {
             self.forget_name(&known.key);
             if !current.is_displaced {
                 self.inodes.relocate(session.inode(), &current.key);
+                Arc::clone(session).move_reservation();
             }
         }
         Ok(current != known)

@@ -12,9 +12,9 @@ use cairn_proto::records::{Attributes, ChangeTime, Key, KeyEntry, StampedEntry};
 use tokio::time::Instant;
 
 use super::file_io::end_session;
-use super::symlinks::check_not_symlink;
+use super::new_entries::check_regular;
 use super::{FileSystem, stale_if_key_changed};
-use crate::client::{Anchor, Anchoring, ClientError, Precondition};
+use crate::client::{Anchoring, ClientError, Precondition};
 use crate::filesystem::attributes::{FileAttributes, new_attributes};
 use crate::filesystem::blob_store::{BlobStore, OpenBlob, OpenSegment, REPLACE_RIGHTS};
 use crate::filesystem::caller::{check_caller, while_caller_waits};
@@ -139,7 +139,7 @@ impl<S: BlobStore> FileSystem<S> {
             None => {
                 let must_be_new = mode.is_exclusive || self.store.is_write_once().await?;
                 self.begin_new(
-                    (&key, self.anchor_in(parent)),
+                    (&key, self.anchoring_of_new_file((parent, name), &key)),
                     new_attributes(permissions, owner.0, owner.1),
                     must_be_new,
                 )
@@ -152,31 +152,6 @@ impl<S: BlobStore> FileSystem<S> {
         self.touch(parent);
         self.limit_inodes();
         Ok(CreatedFile { file, opened })
-    }
-
-    /// Works like [`FileSystem::make_file_in`], in the root directory.
-    pub async fn make_file(
-        &self,
-        name: &OsStr,
-        permissions: u32,
-        owner: (u32, u32),
-    ) -> Result<FileAttributes, FsError> {
-        self.make_file_in((Inode::ROOT, name), permissions, owner).await
-    }
-
-    /// Creates an empty file with this parent and name, and commits it.
-    pub async fn make_file_in(
-        &self,
-        entry: (Inode, &OsStr),
-        permissions: u32,
-        owner: (u32, u32),
-    ) -> Result<FileAttributes, FsError> {
-        let mode = OpenMode { writes: true, is_exclusive: true, ..OpenMode::default() };
-        let created = self.create_in(entry, permissions, owner, mode).await?;
-        let synced = self.sync(created.opened.handle).await;
-        self.release(created.opened.handle).await?;
-        synced?;
-        Ok(created.file)
     }
 
     async fn open_committed(
@@ -403,7 +378,7 @@ impl<S: BlobStore> FileSystem<S> {
     /// Starts a write session for a new file.
     pub(super) async fn begin_new(
         &self,
-        (key, directory): (&Key, Option<Anchor>),
+        (key, anchoring): (&Key, Anchoring),
         attributes: Attributes,
         is_exclusive: bool,
     ) -> Result<Arc<WriteSession<S>>, FsError> {
@@ -414,7 +389,14 @@ impl<S: BlobStore> FileSystem<S> {
                 checked => checked.map(|()| false)?,
             };
         let precondition = if must_be_new { Precondition::Absent } else { Precondition::None };
-        let segment = self.begin(key, precondition, self.options.layout).await?;
+        let reservation = if must_be_new {
+            while_caller_waits(self.store.reserve(key, anchoring.excludes_namesake)).await?
+        } else {
+            None
+        };
+        // Without a reservation, the transaction locks the key for as long as it is open.
+        let at_open = if reservation.is_some() { Precondition::None } else { precondition };
+        let segment = self.begin(key, at_open, self.options.layout).await?;
         let new_file = segment.new_file();
         let contents = Contents::empty(self.store.clone(), self.budget.clone(), segment);
         let opening = SessionParams {
@@ -425,7 +407,8 @@ impl<S: BlobStore> FileSystem<S> {
             attributes,
             shown_inode: if new_file == 0 { self.inodes.allocate_local() } else { Inode::of_file(new_file)? },
             new_file,
-            directory,
+            directory: anchoring.anchor,
+            reservation,
             stored: None,
             stored_changed: ChangeTime::default(),
             committed: None,
@@ -469,7 +452,7 @@ impl<S: BlobStore> FileSystem<S> {
             return Ok(joined);
         }
         let StampedEntry { entry, changed, .. } = self.store.stamped_entry(key).await?.ok_or(FsError::LookAgain)?;
-        check_not_symlink(&entry)?;
+        check_regular(&entry)?;
         self.store.check_rights(key, REPLACE_RIGHTS).await?;
         let segment = self.begin(key, Precondition::None, self.options.layout).await?;
         let opening = SessionParams {
@@ -481,6 +464,7 @@ impl<S: BlobStore> FileSystem<S> {
             precondition: Precondition::None,
             attributes: entry.attributes,
             directory: None,
+            reservation: None,
             stored: Some(entry),
             stored_changed: changed,
             committed: None,
@@ -502,7 +486,7 @@ impl<S: BlobStore> FileSystem<S> {
         }
         let blob = Arc::new(self.store.open(key).await?.ok_or(FsError::LookAgain)?);
         let StampedEntry { entry, changed, .. } = blob.stamped_entry();
-        check_not_symlink(&entry)?;
+        check_regular(&entry)?;
         let precondition = Precondition::Blob(entry.blob);
         let mut contents = Contents::from_blob(self.store.clone(), self.budget.clone(), blob.clone());
         if writes {
@@ -520,6 +504,7 @@ impl<S: BlobStore> FileSystem<S> {
             precondition,
             attributes: entry.attributes,
             directory: None,
+            reservation: None,
             stored: Some(entry),
             stored_changed: changed,
             committed: Some(entry.blob),

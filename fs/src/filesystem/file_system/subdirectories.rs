@@ -2,14 +2,12 @@
 
 use std::ffi::OsStr;
 
-use cairn_codec::Digest;
-use cairn_proto::ids::BlobId;
 use cairn_proto::records::{Attributes, DEFAULT_OWNER, Key, KeyChange, KeyEvent, StampedEntry};
 use nix::libc::S_ISGID;
 
 use super::FileSystem;
 use super::names::NamedKeys;
-use crate::client::{Anchoring, BlobCommit, ClientError, DirectoryChange, FileChange, Precondition};
+use crate::client::{Anchoring, BlobCommit, ClientError, DirectoryChange, FileChange};
 use crate::filesystem::attributes::{AttributeChange, FileAttributes, new_attributes, next_change_time};
 use crate::filesystem::blob_store::BlobStore;
 use crate::filesystem::caller::{check_caller, while_caller_waits};
@@ -106,7 +104,8 @@ impl<S: BlobStore> FileSystem<S> {
         let inherited = self.known_directory(parent)?.attributes.mode & S_ISGID;
         let stamp = self.directories.stamp();
         let attributes = new_attributes(permissions | inherited, owner.0, owner.1);
-        let written = self.write_marker(&marker, attributes, self.anchor_in(parent).into()).await;
+        let anchoring = Anchoring { excludes_namesake: true, ..self.anchor_in(parent).into() };
+        let written = self.write_marker(&marker, attributes, anchoring).await;
         // Also after a failure: the response may have been lost.
         self.kernel.names_changed();
         let (inode, record) = self.directories.count_created(&DirectoryPath::of_marker(&marker), written?, stamp);
@@ -145,17 +144,7 @@ impl<S: BlobStore> FileSystem<S> {
         attributes: Attributes,
         anchoring: Anchoring,
     ) -> Result<StampedEntry, FsError> {
-        let commit = BlobCommit {
-            key: marker.clone(),
-            precondition: Precondition::Absent,
-            blob: BlobId::generate(),
-            extents: Vec::new(),
-            sealed: None,
-            size_bytes: 0,
-            digest: Digest::ZERO,
-            attributes,
-            writer_killed_by_signal: 0,
-        };
+        let commit = BlobCommit::of_new_empty_key(marker.clone(), attributes);
         check_caller()?;
         match self.store.commit_anchored(commit, FileChange::default(), None, anchoring).await {
             Err(ClientError::KeyExists { .. }) => Err(FsError::Exists),

@@ -4,14 +4,13 @@ use std::ffi::OsStr;
 
 use bytes::Bytes;
 use cairn_codec::{Digest, row_digest};
-use cairn_proto::ids::BlobId;
 use cairn_proto::records::{Attributes, Extent, Key, KeyEntry, LINK_TARGET_LIMIT_BYTES};
 
-use super::{FileSystem, stale_if_key_changed};
-use crate::client::{Anchor, BlobCommit, FileChange, Precondition};
+use super::FileSystem;
+use crate::client::{Anchoring, BlobCommit, FileChange, Precondition};
 use crate::filesystem::attributes::{FileAttributes, new_attributes};
 use crate::filesystem::blob_store::{BlobStore, OpenBlob, OpenSegment};
-use crate::filesystem::caller::{check_caller, while_caller_waits};
+use crate::filesystem::caller::while_caller_waits;
 use crate::filesystem::inode_table::InodeFile;
 use crate::filesystem::{FsError, Inode};
 
@@ -19,63 +18,46 @@ impl<S: BlobStore> FileSystem<S> {
     /// Creates and commits the symbolic link `name` in `parent`, and increments its lookup count. Fails if it exists.
     pub async fn make_symlink(
         &self,
-        (parent, name): (Inode, &OsStr),
+        entry: (Inode, &OsStr),
         target: &[u8],
         owner: (u32, u32),
     ) -> Result<FileAttributes, FsError> {
-        let _held = self.hold_names(&[(parent, name)]).await?;
-        let key = self.keys_of(parent, name).await?.file()?;
         check_target(target)?;
         if !while_caller_waits(self.store.allows_links_and_user_attributes()).await? {
-            tracing::warn!(%key, "symbolic links need support from all masters; start and upgrade them");
+            tracing::warn!("symbolic links need support from all masters; start and upgrade them");
             return Err(FsError::NotPermitted { what: "a symbolic link" });
         }
-        let _name = self.name_locks.lock(&key).await;
-        if self.sessions.bound(&key).is_some() {
-            return Err(FsError::Exists);
-        }
-        let committed = self
-            .commit_symlink((&key, self.anchor_in(parent)), target, new_attributes(0, owner.0, owner.1).into_symlink())
-            .await;
-        // Also after a failure: the response may have been lost.
-        self.kernel.names_changed();
-        let entry = committed.map_err(stale_if_key_changed)?;
-        self.touch(parent);
-        check_caller()?;
-        let link = self.inodes.count_committed(&key, entry, None)?;
-        self.limit_inodes();
-        link.ok_or_else(|| FsError::Internal { why: format!("the inode of the new link {key} already has readers") })
+        let attributes = new_attributes(0, owner.0, owner.1).into_symlink();
+        self.create_entry(entry, |key, anchoring| self.commit_symlink(key, anchoring, target, attributes)).await
     }
 
     async fn commit_symlink(
         &self,
-        (key, anchor): (&Key, Option<Anchor>),
+        key: Key,
+        anchoring: Anchoring,
         target: &[u8],
         attributes: Attributes,
     ) -> Result<KeyEntry, FsError> {
+        let begin = async {
+            // A write-once cluster refuses the transaction while the deletion of the key is queued.
+            self.store.settle_names().await;
+            // A precondition would lock the key, so that other callers got EEXIST before the link exists.
+            self.store.begin(&key, Precondition::None, self.options.layout).await
+        };
         // After an error, dropping the segment aborts it.
-        let mut segment = while_caller_waits(self.store.begin(key, Precondition::Absent, self.options.layout)).await?;
+        let mut segment = while_caller_waits(begin).await?;
         let (mut digest, mut rows, size_bytes) = (Digest::ZERO, 0, target.len() as u64);
         for row in target.chunks(segment.layout().row_size_bytes()) {
             digest.add(&row_digest(rows, row));
             segment.write_row(rows, Bytes::copy_from_slice(row)).await?;
             rows += 1;
         }
-        let commit = BlobCommit {
-            key: key.clone(),
-            precondition: Precondition::Absent,
-            blob: BlobId::generate(),
-            extents: vec![Extent { segment: segment.id(), first_row: 0, rows, length_bytes: size_bytes }],
-            sealed: None,
-            size_bytes,
-            digest,
-            attributes,
-            writer_killed_by_signal: 0,
-        };
+        let extents = vec![Extent { segment: segment.id(), first_row: 0, rows, length_bytes: size_bytes }];
+        let commit = BlobCommit { extents, size_bytes, digest, ..BlobCommit::of_new_empty_key(key, attributes) };
         let file = FileChange { number: segment.new_file(), ..FileChange::default() };
         let sealed = segment.seal(&commit).await?;
         let commit = BlobCommit { sealed: Some(sealed.clone()), ..commit };
-        let committed = while_caller_waits(self.store.commit_anchored(commit, file, None, anchor.into())).await;
+        let committed = while_caller_waits(self.store.commit_anchored(commit, file, None, anchoring)).await;
         if committed.is_err() {
             self.store.discard(&sealed).await;
         }
@@ -96,12 +78,6 @@ impl<S: BlobStore> FileSystem<S> {
         };
         Ok(blob.read(0, LINK_TARGET_LIMIT_BYTES).await?)
     }
-}
-
-/// Fails with [`FsError::LookAgain`] if another client has replaced the file that is being opened by a link. A session
-/// would inherit its type.
-pub(super) const fn check_not_symlink(entry: &KeyEntry) -> Result<(), FsError> {
-    if entry.attributes.is_symlink() { Err(FsError::LookAgain) } else { Ok(()) }
 }
 
 fn check_target(target: &[u8]) -> Result<(), FsError> {

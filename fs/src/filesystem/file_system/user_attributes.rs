@@ -85,8 +85,8 @@ impl<S: BlobStore> FileSystem<S> {
     /// Returns the names of the attributes `user.cairn.*` that have a value for `inode`. Programs fail if they cannot
     /// read a listed one.
     pub(crate) fn computed_attribute_names(&self, inode: Inode) -> Vec<&'static str> {
-        // The kernel allows no attribute in the namespace `user` on a link.
-        let file = self.inodes.attributes(inode).ok().filter(|file| !file.attributes.is_symlink());
+        // The kernel allows no attribute in the namespace `user` on a link or a special file.
+        let file = self.inodes.attributes(inode).ok().filter(|file| file.attributes.is_regular());
         file.map(|file| extended_attributes::names(file.size_bytes > file.hole_bytes)).unwrap_or_default()
     }
 

@@ -18,7 +18,7 @@ impl<S: BlobStore> SessionState<S> {
     /// On success, the data is durable on its nodes and the key is durable on a majority of masters.
     pub(crate) async fn flush(&mut self, killed_by: u32) -> Result<(), FsError> {
         if self.contents.size_bytes() == 0 && !self.commits_if_empty {
-            return self.check();
+            return self.confirm_reservation().await;
         }
         self.commit(killed_by).await
     }
@@ -73,6 +73,9 @@ impl<S: BlobStore> SessionState<S> {
             }
         };
         self.set_stored(StampedEntry::committed(entry, Some(self.stored_changed)));
+        if let Some(reservation) = self.reservation.take() {
+            reservation.finish();
+        }
         self.has_overwritten |= !appends;
         self.unchanged_bytes = self.contents.size_bytes();
         self.contents.mark_committed(entry, sealed.as_ref());
@@ -100,6 +103,7 @@ impl<S: BlobStore> SessionState<S> {
     /// Releases the row buffer and the open segment after the last writer has closed. Keeps the description of the last
     /// commit.
     pub(crate) async fn release_buffers(&mut self) {
+        self.reservation = None;
         if self.failure.get().is_some() || self.is_dirty {
             self.contents.abandon().await;
         } else {
@@ -149,6 +153,7 @@ impl<S: BlobStore> SessionState<S> {
     /// Marks the file as unlinked. It is never committed again, and later writes do not require the key to exist.
     pub(crate) fn mark_unlinked(&mut self) {
         self.is_unlinked = true;
+        self.reservation = None;
         self.target.precondition = Precondition::None;
     }
 

@@ -44,7 +44,7 @@ impl<S: BlobStore> SessionState<S> {
                 committed => return committed,
             }
             if let Some(blob) = self.target.open(&*self.store).await? {
-                if blob.entry().attributes.is_symlink() {
+                if !blob.entry().attributes.is_regular() {
                     break;
                 }
                 self.reset_to_blob(Arc::new(blob));

@@ -274,6 +274,7 @@ impl<S: BlobStore> SessionState<S> {
             other => other,
         };
         let first = self.failure.get_or_init(|| error).clone();
+        self.reservation = None;
         self.contents.abandon().await;
         first
     }

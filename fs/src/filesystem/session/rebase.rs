@@ -56,10 +56,10 @@ impl<S: BlobStore> SessionState<S> {
     }
 
     /// Replaces the contents with the file that the key has now, followed by the uncommitted appends. A file that was
-    /// deleted, or replaced by a symbolic link, is not created again.
+    /// deleted, or replaced by a link or a special file, is not created again.
     async fn reapply_appends(&mut self) -> Result<(), FsError> {
         let current = self.target.open(&*self.store).await?.filter(|_| !self.is_unlinked);
-        let current = current.filter(|blob| !blob.entry().attributes.is_symlink());
+        let current = current.filter(|blob| blob.entry().attributes.is_regular());
         let blob = current.ok_or_else(|| FsError::Replaced { key: self.target.key.to_string() })?;
         let (from, own, stored) = (self.unchanged_bytes, self.attributes, self.stored);
         let mut old = self.reset_to_blob(Arc::new(blob));

@@ -1,5 +1,6 @@
 use std::ffi::OsStr;
 
+use cairn_proto::records::FileKind;
 use fuser::{FileHandle, Generation, INodeNo, RenameFlags, ReplyCreate, ReplyEmpty, ReplyEntry};
 
 use super::Adapter;
@@ -21,10 +22,20 @@ impl<S: BlobStore> Adapter<S> {
         let (files, name, shown) = (self.files.clone(), name.to_owned(), self.shown);
         let subject = Self::on_name("mknod", &name);
         let operation = async move {
-            if mode & nix::libc::S_IFMT != nix::libc::S_IFREG {
-                return Err(FsError::NotPermitted { what: "a special file" });
+            let kind = FileKind::of_mode(mode);
+            if !kind.is_special() && mode & nix::libc::S_IFMT != nix::libc::S_IFREG {
+                return Err(FsError::NotPermitted { what: "a device file" });
             }
-            files.make_file_in((inode(parent), &name), mode, owner).await.map(|file| shown.apply_to(file))
+            files.make_node((inode(parent), &name), kind, mode, owner).await.map(|file| shown.apply_to(file))
+        };
+        self.runner.run(subject, operation, move |made| reply_entry(made, reply));
+    }
+
+    pub(super) fn link_name(&self, source: INodeNo, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
+        let (files, name, shown) = (self.files.clone(), name.to_owned(), self.shown);
+        let subject = Self::on_name("link", &name);
+        let operation = async move {
+            files.link_as_copy(inode(source), (inode(parent), &name)).await.map(|file| shown.apply_to(file))
         };
         self.runner.run(subject, operation, move |made| reply_entry(made, reply));
     }

@@ -2,6 +2,7 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use cairn_proto::records::FileKind;
 use fuser::{
     Errno, FileAttr, FileType, FopenFlags, Generation, INodeNo, ReplyAttr, ReplyEmpty, ReplyEntry, ReplyStatfs,
 };
@@ -87,10 +88,13 @@ pub(super) const fn time_to_live(file: &FileAttributes) -> Duration {
 }
 
 pub(super) fn kind(file: &FileAttributes) -> FileType {
-    if file.attributes.is_symlink() {
-        return FileType::Symlink;
+    match file.attributes.kind() {
+        _ if file.inode.is_directory() => FileType::Directory,
+        FileKind::Symlink => FileType::Symlink,
+        FileKind::Fifo => FileType::NamedPipe,
+        FileKind::Socket => FileType::Socket,
+        _ => FileType::RegularFile,
     }
-    if file.inode.is_directory() { FileType::Directory } else { FileType::RegularFile }
 }
 
 pub(super) fn attributes(file: &FileAttributes) -> FileAttr {

@@ -106,7 +106,7 @@ pub(crate) fn plan_commit(
     let attributes = recoded.map_or(request.attributes, |old| old.attributes);
     // The kernel cannot change the type of an inode, and caches the targets of links.
     let starts_file =
-        entry.is_some_and(|old| !request.recodes && !(old.attributes.is_regular() && attributes.is_regular()));
+        entry.is_some_and(|old| !request.recodes && (!old.attributes.is_regular() || !attributes.is_regular()));
     if starts_file && request.appends {
         return Err(invalid("cannot append: the old or the new blob is not a regular file".to_owned()).into());
     }

@@ -110,6 +110,9 @@ impl Blobs {
             check_requirements(&State(session), &request, context.now_ms)?;
             let made = plan_change_names(session, &before, &Ok(()), ChangeTime::at(context.now_ms), key_changes)?;
             let (current, context) = anchor.redirect(&State(session), &request, &context)?;
+            if excludes_namesake || !current.attributes.is_regular() {
+                self.check_not_locked(id.client, &current.key)?;
+            }
             if excludes_namesake {
                 check_no_namesake(&State(session), &current.key)?;
             }
@@ -137,6 +140,12 @@ impl Blobs {
             }
             Err(failure) => Err(failure),
         }
+    }
+
+    /// Makes the creator of a name wait for a transaction that locks the key, as mounts without reservations open them.
+    fn check_not_locked(&self, client: SessionId, key: &Key) -> Result<(), Refusal> {
+        let holder = self.transactions.holder(key).filter(|holder| holder.session != client);
+        holder.map_or(Ok(()), |_| Err(Refusal::key_reserved(key.as_str())))
     }
 
     async fn commit_context(

@@ -115,6 +115,21 @@ impl ReservationTable {
         }
     }
 
+    /// Extends the reservations below the directory `from` to their keys below `to`, until their sessions follow.
+    pub(crate) fn follow_rename(&mut self, from: &str, to: &str) {
+        let mut moved = Vec::new();
+        for (session, held) in &self.by_session {
+            let below = held.range(from.to_owned()..).map_while(|(key, at)| Some((key.strip_prefix(from)?, *at)));
+            let below = below.take(RESERVATIONS_LIMIT.saturating_sub(held.len()));
+            moved.extend(below.map(|(rest, sequence)| (*session, sequence, format!("{to}{rest}"))));
+        }
+        for (session, sequence, key) in moved {
+            if !self.holders.contains_key(&key) {
+                self.insert(session, sequence, &key);
+            }
+        }
+    }
+
     /// Ends the reservations of `session` whose sequence numbers `keeps` rejects.
     pub(crate) fn retain(&mut self, session: SessionId, keeps: impl Fn(u64) -> bool) {
         let held = self.by_session.get(&session).into_iter().flatten();

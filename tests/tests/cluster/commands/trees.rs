@@ -115,9 +115,8 @@ const FAILED_UPLOADS: &str = r"
 write('in/good', b'good')
 write(b'in/not-\xff-text')
 write('in/' + '/'.join(['n' * 250] * 5))
-os.mkfifo('in/pipe')
 errors = cairn('put', '-r', 'in', 'partly', code=1)
-assert all(part in errors for part in ['UTF-8', 'maximum is 1024', 'in/pipe', '3 paths failed']), errors
+assert all(part in errors for part in ['UTF-8', 'maximum is 1024', '2 paths failed']), errors
 assert cairn('cat', 'partly/good') == 'good'
 cairn('put', '-r', 'in/good', code=1)
 ";

@@ -62,6 +62,7 @@ const CALLS: [(Audience, &[&str]); 8] = [
             "Quotas/ListQuotas",
             "Quotas/GetQuotas",
             "Locks/ReleaseLocks",
+            "Reservations/ReportReservations",
         ],
     ),
     (
@@ -90,6 +91,7 @@ const CALLS: [(Audience, &[&str]); 8] = [
             "Locks/AcquireLock",
             "Locks/TestLock",
             "Locks/ListLocks",
+            "Reservations/ReserveKey",
         ],
     ),
     (
