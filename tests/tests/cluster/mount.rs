@@ -15,6 +15,7 @@ mod late_responses;
 mod links_and_attributes;
 mod locks;
 mod memory_limit;
+mod moved_files;
 mod one_version;
 mod open_files;
 mod ordinary_users;

@@ -1,5 +1,6 @@
 //! Tests of commit, delete and rename: their effects and their refusals.
 
+mod anchors;
 mod change_names;
 mod full_disks;
 mod links_and_attributes;

@@ -3,7 +3,7 @@
 use cairn_tests::TwoMounts;
 
 /// Runs a script in `one`. `one` and `two` are mounts with directories, and `here` is a flat mount.
-fn run_on_trees(mounts: &TwoMounts, script: &str) {
+pub(super) fn run_on_trees(mounts: &TwoMounts, script: &str) {
     let indented: Vec<String> = script.lines().map(|line| format!("    {line}")).collect();
     mounts.run(&format!(
         "with mounted('-o', 'directories') as one, mounted('-o', 'directories') as two, contextlib.chdir(one):\n{}",
@@ -68,7 +68,7 @@ with mounted("-o", "directories", "--prefix", "made/", "--at", "before") as past
 }
 
 #[test]
-fn s85_s87_directory_rename_moves_open_files_and_makes_other_mounts_stale() {
+fn s85_s87_directory_rename_moves_open_files_on_all_mounts() {
     let Some(mounts) = TwoMounts::start() else { return };
     run_on_trees(
         &mounts,
@@ -91,13 +91,8 @@ with open("old/sub/log", "ab", 0) as log, open("old/new", "wb", 0) as new, open(
 assert [stored(f"new/{name}") for name in ["sub/log", "new", "excl", "sub/later"]] == [b"12", b"2", b"2", b"3"]
 assert os.listdir(f"{two}/old") == ["excl"] and os.stat(f"{two}/new/sub/log").st_mode == 0o100600
 
-def is_stale():
-    try:
-        os.stat(elsewhere)
-    except OSError as error:
-        return error.errno == errno.ESTALE
-until(is_stale)
-fails_with(errno.ESTALE, lambda: os.mkdir("lost", dir_fd=elsewhere))
+os.mkdir("followed", dir_fd=elsewhere)
+assert stored("new/sub/followed/") == b"" and os.stat(elsewhere).st_ino == inode
 os.close(elsewhere)
 fails_with(errno.ENOTEMPTY, os.rename, "new", "old")
 os.unlink("old/excl")
