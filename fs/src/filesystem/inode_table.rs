@@ -213,6 +213,22 @@ impl<S: BlobStore> InodeTable<S> {
         }
     }
 
+    /// Records that another client has taken its name from the file of `inode`.
+    pub(super) fn mark_moved(&self, inode: Inode) {
+        let mut nodes = self.nodes.lock();
+        for member in nodes.family(inode) {
+            nodes.record(member).has_moved = true;
+        }
+    }
+
+    /// Returns true if [`InodeTable::mark_moved`] has marked `inode`, which has been open at each call since.
+    pub(super) fn has_moved_while_open(&self, inode: Inode) -> bool {
+        self.nodes.lock().by_inode.get_mut(&inode).is_some_and(|record| {
+            record.has_moved &= record.pages.has_handles();
+            record.has_moved
+        })
+    }
+
     /// Returns the inodes of the file identified by `home` that have a handle or a session.
     pub(super) fn in_use(&self, home: Inode) -> Vec<(Inode, InodeFile<S>)> {
         let nodes = self.nodes.lock();

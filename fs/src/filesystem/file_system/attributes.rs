@@ -66,6 +66,9 @@ impl<S: BlobStore> FileSystem<S> {
     pub async fn change(&self, inode: Inode, change: AttributeChange) -> Result<FileAttributes, FsError> {
         if change.size_bytes.is_some() {
             // Without a writer's handle, a truncation concerns the file that has the name now.
+            if change.handle.is_none() && self.follow_file(inode).await? {
+                return Err(FsError::LookAgain);
+            }
             return self.change_at_known_key(inode, change).await;
         }
         self.at_current_key(inode, || self.change_at_known_key(inode, change)).await

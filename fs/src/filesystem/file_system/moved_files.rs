@@ -114,6 +114,9 @@ impl<S: BlobStore> FileSystem<S> {
         let Some(followed) = while_caller_waits(self.store.follow_key(&known.key, anchor)).await? else {
             return Ok(false);
         };
+        if followed.key.as_ref() != Some(&known.key) || !followed.exists {
+            self.inodes.mark_moved(session.inode());
+        }
         if !self.sessions.relocate(session, (&known, anchor), &followed) {
             self.suspects.add(Suspect::Session(session.number()));
         }
@@ -141,10 +144,22 @@ impl<S: BlobStore> FileSystem<S> {
         let Some(moved) = moved.filter(|moved| *moved != key) else { return Ok(false) };
         if self.inodes.get(inode).is_some_and(|node| node.key() == key) {
             self.forget_name(&key);
+            self.inodes.mark_moved(inode);
             self.inodes.relocate(inode, &moved);
             self.invalidate_later(vec![Invalidation::Attributes(inode)]);
         }
         Ok(true)
+    }
+
+    /// Returns the key of `inode` if another client has taken a name from the file while it was open.
+    pub(super) async fn key_if_moved(&self, inode: Inode, caller: u32) -> Result<Option<Key>, FsError> {
+        let has_just_moved = match self.inodes.get(inode) {
+            Some(InodeFile::Session(session)) if session.stored().is_some() => self.follow_session(&session).await?,
+            _ => false,
+        };
+        // The repeated request of caller 0 cannot be recognised, and would be refused again.
+        let has_moved = has_just_moved || (caller != 0 && self.inodes.has_moved_while_open(inode));
+        Ok(if has_moved { self.inodes.get(inode).map(|node| node.key()) } else { None })
     }
 
     /// Runs a request on `inode`, and repeats it if it failed because the file is open and has been renamed.

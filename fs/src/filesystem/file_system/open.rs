@@ -66,19 +66,17 @@ impl<S: BlobStore> FileSystem<S> {
         }
         let _held = self.hold_inode(inode, Turn::AfterRenames).await?;
         let is_repeated = self.repeated_opens.remove(mode.caller);
+        if mode.changes()
+            && !is_repeated
+            && let Some(key) = self.key_if_moved(inode, mode.caller).await?
+        {
+            // The caller may have come by a name that the file has lost. Its lookup decides which file it gets.
+            self.repeated_opens.add(key, mode, Instant::now());
+            return Err(FsError::LookAgain);
+        }
         let (key, opened) = match self.current_inode_file(inode).await.ok_or(FsError::LookAgain)? {
             InodeFile::Session(session) if mode.changes() => {
-                // The caller may have come by a name that the file has lost, and must not change the file then.
-                let key = session.key();
-                let has_moved = !is_repeated && session.stored().is_some() && self.follow_session(&session).await?;
-                (
-                    key,
-                    if has_moved {
-                        Err(FsError::LookAgain)
-                    } else {
-                        self.open_session(&session, Some(inode), mode).await
-                    },
-                )
+                (session.key(), self.open_session(&session, Some(inode), mode).await)
             }
             InodeFile::Session(session) => (session.key(), self.read_session(inode, &session, mode).await),
             InodeFile::Committed { key, entry } => {

@@ -62,6 +62,8 @@ pub(super) struct InodeRecord<S: BlobStore> {
     pub(super) pages: KernelPages<S::Blob>,
     /// Whether a lock was requested through this inode.
     pub(super) was_locked: bool,
+    /// Whether another client has taken a name from the file while it was open.
+    pub(super) has_moved: bool,
 }
 
 impl<S: BlobStore> Clone for InodeFile<S> {
@@ -129,6 +131,7 @@ impl<S: BlobStore> InodeRecord<S> {
             holes: None,
             pages: KernelPages::default(),
             was_locked: false,
+            has_moved: false,
         }
     }
 

@@ -28,19 +28,21 @@ for mode, expected in [("ab", large + b"123"), ("r+b", b"123" + large[3:]), ("wb
 # The old name refers to a new file at once for writers, and so does the name of a deleted file.
 for name, take_name in [("renamed", lambda path: os.rename(path, path + ".1")), ("deleted", os.unlink)]:
     put(name, b"old")
-    with open(name, "ab", 0):
+    with open(name, "ab", 0) as file:
         take_name(f"{two}/{name}")
         shell(f"sync {two}")
         write(name, b"new")
         assert read(name) == stored(name) == b"new"
-assert stored("renamed.1") == b"old"
+        if name == "renamed":
+            write(f"/proc/self/fd/{file.fileno()}", b"e", "ab")
+assert stored("renamed.1") == b"olde"
 
 with open("renamed.1", "rb", 0) as reader:
     os.rename(f"{two}/renamed.1", f"{two}/renamed.2")
     os.fchmod(reader.fileno(), 0o640)
     os.setxattr(reader.fileno(), "user.a", b"c")
     until(lambda: os.stat(f"{two}/renamed.2").st_mode == 0o100640)
-    write(f"{two}/renamed.2", b"er", "ab")
+    write(f"{two}/renamed.2", b"r", "ab")
     until(lambda: os.pread(reader.fileno(), 10, 0) == b"older")
 "#;
 
