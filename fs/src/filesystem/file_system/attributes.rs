@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use cairn_proto::records::{Key, KeyEntry, StampedEntry};
+use futures_util::FutureExt;
 
 use super::invalidation::RefreshOutcome;
 use super::{FileSystem, stale_if_key_changed};
@@ -124,6 +125,12 @@ impl<S: BlobStore> FileSystem<S> {
         let changed = self.change_as_writer(inode, session, change, is_writer, is_written).await;
         if is_writer && session.remove_writer() {
             self.finish(session).await;
+        }
+        if session.name().is_displaced && self.inodes.has_moved_while_open(inode) {
+            // While the change is queued, lookups show the file under a key that it has left.
+            while_caller_waits(self.store.settle_names().map(Ok)).await?;
+            self.kernel.names_changed();
+            self.forget_name(&session.key());
         }
         changed.map(|()| session.file_attributes())
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_proto::records::{Key, Usage, saturated};
-use futures_util::{StreamExt, stream};
+use futures_util::{FutureExt, StreamExt, stream};
 
 use super::FileSystem;
 use crate::client::ClientError;
@@ -233,6 +233,12 @@ impl<S: BlobStore> FileSystem<S> {
             Handle::Directory(_) => None,
         };
         let Some(key) = key else { return Ok(()) };
+        if let Handle::Writer(Writer { inode, .. }) | Handle::Reader { inode, .. } = handle.as_ref()
+            && self.inodes.has_moved_while_open(*inode)
+        {
+            // A change may be queued under a former key.
+            while_caller_waits(self.store.settle_names().map(Ok)).await?;
+        }
         while_caller_waits(self.store.sync_key(&key)).await
     }
 

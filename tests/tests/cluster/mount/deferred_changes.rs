@@ -179,8 +179,11 @@ fn s65_fsync_of_a_file_waits_for_its_attributes_and_reports_their_loss() {
 
     // The mount acknowledges this change although the file has been renamed at the masters.
     cluster.run(&["mv", "written", "moved"]).expect_success();
-    writer.set_permissions(Permissions::from_mode(0o640)).and_then(|()| writer.sync_all()).unwrap_err();
-    assert_eq!(stored_mode(&cluster, "moved"), "0600");
+    writer.set_permissions(Permissions::from_mode(0o640)).and_then(|()| writer.sync_all()).unwrap();
+    assert_eq!(stored_mode(&cluster, "moved"), "0640");
+
+    cluster.run(&["rm", "read"]).expect_success();
+    reader.set_permissions(Permissions::from_mode(0o640)).and_then(|()| reader.sync_all()).unwrap_err();
 }
 
 fn stored_mode(cluster: &DevCluster, key: &str) -> String {
