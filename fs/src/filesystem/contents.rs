@@ -49,7 +49,7 @@ impl CommitTarget {
     /// Opens the blob that the next commit would replace.
     pub(super) async fn open<S: BlobStore>(&self, store: &S) -> Result<Option<S::Blob>, ClientError> {
         match self.anchor {
-            Some(anchor) => store.open_anchored(&self.key, anchor).await,
+            Some(anchor) => Box::pin(store.open_anchored(&self.key, anchor)).await,
             None => store.open(&self.key).await,
         }
     }
@@ -63,7 +63,7 @@ impl CommitTarget {
     ) -> Result<S::Segment, ClientError> {
         let begin = |precondition| async move {
             match self.anchor {
-                Some(anchor) => store.begin_anchored(&self.key, anchor, precondition, layout).await,
+                Some(anchor) => Box::pin(store.begin_anchored(&self.key, anchor, precondition, layout)).await,
                 None => store.begin(&self.key, precondition, layout).await,
             }
         };

@@ -70,9 +70,9 @@ impl<S: BlobStore> FileSystem<S> {
             if change.handle.is_none() && self.follow_file(inode).await? {
                 return Err(FsError::LookAgain);
             }
-            return self.change_at_known_key(inode, change).await;
+            return Box::pin(self.change_at_known_key(inode, change)).await;
         }
-        self.at_current_key(inode, || self.change_at_known_key(inode, change)).await
+        self.at_current_key(inode, || Box::pin(self.change_at_known_key(inode, change))).await
     }
 
     async fn change_at_known_key(&self, inode: Inode, change: AttributeChange) -> Result<FileAttributes, FsError> {
