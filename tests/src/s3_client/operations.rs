@@ -95,6 +95,12 @@ impl S3Client {
         self.send(&Request::new("HEAD", path))?.0.content_length()
     }
 
+    /// Returns a response header of an object, which may be one of its checksums.
+    pub fn header(&mut self, path: &str, name: &str) -> Result<String, S3Error> {
+        let request = Request::new("HEAD", path).header("x-amz-checksum-mode", "ENABLED");
+        Ok(self.send(&request)?.0.required_header(name)?.to_owned())
+    }
+
     /// Copies an object on the server.
     pub fn copy(&mut self, from: &str, to: &str) -> Result<(), S3Error> {
         let (_, document) = self.send(&Request::new("PUT", to).header("x-amz-copy-source", &encode_path(from)))?;

@@ -1,4 +1,5 @@
 //! Compatibility with the data and daemons of earlier releases.
 
 pub(crate) mod earlier_formats;
+mod format_3;
 mod mixed_versions;

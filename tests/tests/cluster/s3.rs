@@ -1,6 +1,6 @@
 //! The S3 gateway with real clients. The checks are Python `unittest` modules in `s3/scripts`.
 
-mod extra_gateway;
+pub(crate) mod extra_gateway;
 mod script_runner;
 
 use cairn_tests::{ClusterOptions, Machine, fuse};

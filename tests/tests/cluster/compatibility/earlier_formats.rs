@@ -45,24 +45,28 @@ fn format_2_master_backup_verifies_and_restores() {
         let cluster = start_sample("formats/2/stopped", ClusterOptions::default().devices(2));
         let sums = file("formats/2/masters", "sha256");
         let files = fs::read_to_string(&sums).unwrap().lines().count();
-        let backup = cluster.scratch_dir("backup").join("masters");
-        fs::write(&backup, run(Command::new("xz").arg("-dc").arg(file("formats/2/masters", "backup.xz"))).stdout)
-            .unwrap();
-        let backup = backup.to_str().unwrap();
-        let verified: Value = cluster.run(&["master", "verify", backup, "--json"]).expect_success().json();
-        assert_eq!(verified["files"], files);
-
-        for name in cluster.master_names() {
-            cluster.kill(&name);
-            fs::remove_dir_all(cluster.data(&name)).unwrap();
-        }
-        let config = cluster.dir().join("config/master-1.toml");
-        cluster.run(&["master", "restore", "--config", config.to_str().unwrap(), backup]).expect_success();
-        cluster.dev_start("master-1").expect_success();
+        assert_eq!(restore_masters(&cluster, "formats/2/masters")["files"], files);
         let mount = cluster.mount("restored");
         run(Command::new("sha256sum").args(["--check", "--quiet", "--strict"]).arg(sums).current_dir(mount.path()));
         assert_eq!(fs::read_dir(mount.path()).unwrap().count(), files);
     });
+}
+
+/// Replaces the masters by one that is restored from a sample backup. Returns the output of `cairn master verify`.
+pub(super) fn restore_masters(cluster: &DevCluster, sample: &str) -> Value {
+    let backup = cluster.scratch_dir("backup").join("masters");
+    fs::write(&backup, run(Command::new("xz").arg("-dc").arg(file(sample, "backup.xz"))).stdout).unwrap();
+    let backup = backup.to_str().unwrap();
+    let verified: Value = cluster.run(&["master", "verify", backup, "--json"]).expect_success().json();
+
+    for name in cluster.master_names() {
+        cluster.kill(&name);
+        fs::remove_dir_all(cluster.data(&name)).unwrap();
+    }
+    let config = cluster.dir().join("config/master-1.toml");
+    cluster.run(&["master", "restore", "--config", config.to_str().unwrap(), backup]).expect_success();
+    cluster.dev_start("master-1").expect_success();
+    verified
 }
 
 /// Starts an archived cluster. Its masters have fixed ports, so the caller must be in a private network.
@@ -71,6 +75,9 @@ pub(crate) fn start_sample(sample: &str, options: ClusterOptions) -> DevCluster 
     fs::create_dir_all(&parent).unwrap();
     DevCluster::start_with_data(&parent, options.nodes(7), |dir| {
         run(Command::new("tar").arg("-xJf").arg(file(sample, "tar.xz")).arg("-C").arg(dir));
+        // A gateway with the default expiry would delete the sample's open upload.
+        let config = dir.join("cairn.toml");
+        fs::write(&config, fs::read_to_string(&config).unwrap().replace("s3 = true", "s3 = false")).unwrap();
     })
 }
 
@@ -169,7 +176,7 @@ fn assert_matches_sample(mount: &Path, sample: &str, format: u32) {
     assert_eq!(listed.collect::<BTreeSet<_>>(), names.into_iter().map(str::to_owned).collect());
 }
 
-fn run(command: &mut Command) -> CommandOutput {
+pub(super) fn run(command: &mut Command) -> CommandOutput {
     CommandOutput::run(command, BULK_DEADLINE).expect_success()
 }
 

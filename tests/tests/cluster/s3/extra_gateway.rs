@@ -7,7 +7,7 @@ use cairn_proto::transport::ReservedAddress;
 use cairn_tests::{COMMAND_DEADLINE, DevCluster, ForegroundDaemon, http, wait};
 
 /// A `cairn s3` process, which is killed on drop.
-pub(super) struct ExtraGateway {
+pub(crate) struct ExtraGateway {
     _daemon: ForegroundDaemon,
     listen: ReservedAddress,
     _monitoring: ReservedAddress,
@@ -15,7 +15,7 @@ pub(super) struct ExtraGateway {
 
 impl ExtraGateway {
     /// Starts a gateway with the additional configuration lines `settings`, and waits until it is ready.
-    pub(super) fn start(cluster: &DevCluster, name: &str, settings: &str) -> Self {
+    pub(crate) fn start(cluster: &DevCluster, name: &str, settings: &str) -> Self {
         let [listen, monitoring] = [(); 2].map(|()| ReservedAddress::on_loopback().unwrap());
         let health = monitoring.address().to_string();
         let mut lines = vec![
@@ -41,7 +41,7 @@ impl ExtraGateway {
     }
 
     /// Returns the address for S3 requests.
-    pub(super) fn address(&self) -> SocketAddr {
+    pub(crate) fn address(&self) -> SocketAddr {
         self.listen.address()
     }
 }
