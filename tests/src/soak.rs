@@ -25,6 +25,8 @@ mod reader;
 mod report;
 mod run;
 mod stalls;
+mod tenant;
+mod tenant_client;
 mod testbed;
 mod tree;
 mod tree_client;

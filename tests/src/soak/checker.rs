@@ -4,6 +4,7 @@ mod comparisons;
 mod exclusion;
 mod host_losses;
 mod logs;
+mod tenants;
 #[cfg(test)]
 mod tests;
 mod timeline;
@@ -58,6 +59,7 @@ pub(super) fn check_history(events: &[Event]) -> Verdict {
             Event::Lock(lock) => locks.push(lock),
             Event::Race(race) => verdict.findings.extend(exclusion::check_race(race)),
             Event::Comparison(comparison) => comparisons::check(comparison, &timeline, &mut verdict),
+            Event::TenantAccess(access) => tenants::check(access, &mut verdict),
             Event::HostLoss(loss) => host_losses::check(loss, &mut verdict),
             Event::Failure(failure) if host_losses::permits(failure, events) => {
                 *verdict.permitted_failures.entry(host_losses::EXEMPTION).or_default() += 1;

@@ -19,6 +19,7 @@ use super::event::{
 };
 use super::gateway::{self, Connections, Gateway};
 use super::history::Recorder;
+use super::tenant::TENANTS_PREFIX;
 use super::tree::TREE_PREFIX;
 use crate::binary::cairn_binary;
 use crate::command_output::CommandOutput;
@@ -74,6 +75,15 @@ impl Client {
         Self { view: View::Directories, ..self.clone() }
     }
 
+    /// Returns a client whose targets are on the tenants' mounts.
+    pub(super) fn with_tenant_mounts(&self) -> Self {
+        Self { view: View::Tenant, ..self.clone() }
+    }
+
+    pub(super) fn environment(&self) -> &Environment {
+        &self.environment
+    }
+
     pub(super) fn clock(&self) -> Clock {
         self.environment.clock
     }
@@ -113,7 +123,7 @@ impl Client {
         Ok(())
     }
 
-    /// Lists all keys except those of the trees, which have their own checker, and the gateway's own.
+    /// Lists all keys except those of the trees and tenants, which have their own checkers, and the gateway's own.
     pub(super) fn list(&self, place: Place) -> Recorded<Vec<String>> {
         let target = self.target(place, "", Access::Read)?;
         let mut keys: Vec<String> = if place == Place::CommandLine {
@@ -123,7 +133,9 @@ impl Client {
                 |entry: io::Result<fs::DirEntry>| Ok(entry?.file_name().to_string_lossy().replace(ESCAPED_SLASH, "/"));
             target.call("readdir", || fs::read_dir(target.path())?.map(name).collect())?
         };
-        keys.retain(|key| !key.starts_with(TREE_PREFIX) && !gateway::is_internal_key(key));
+        keys.retain(|key| {
+            !key.starts_with(TREE_PREFIX) && !key.starts_with(TENANTS_PREFIX) && !gateway::is_internal_key(key)
+        });
         target.record_listing(&keys);
         Ok(keys)
     }

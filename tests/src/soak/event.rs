@@ -50,16 +50,19 @@ pub(super) type PlaceTimes = [Time; Place::ALL.len()];
 pub(super) enum View {
     Flat,
     Directories,
+    /// Directories below a tenant's prefix, with its access key. Only a cluster with credentials has this view.
+    Tenant,
 }
 
 impl View {
-    pub(super) const ALL: [Self; 2] = [Self::Flat, Self::Directories];
+    pub(super) const ALL: [Self; 3] = [Self::Flat, Self::Directories, Self::Tenant];
 
     /// Returns the name of the mount point and the log of `mount` in this view.
     pub(super) fn mount_name(self, mount: Place) -> String {
         match self {
             Self::Flat => mount.name().to_owned(),
             Self::Directories => format!("{mount}-directories"),
+            Self::Tenant => format!("{mount}-tenant"),
         }
     }
 }
@@ -90,6 +93,7 @@ pub(super) enum Event {
     Comparison(Comparison),
     TreeChange(TreeChange),
     TreeObservation(TreeObservation),
+    TenantAccess(TenantAccess),
     HostLoss(HostLoss),
     Failure(Failure),
     Fault(Fault),
@@ -253,6 +257,26 @@ pub(super) struct Race {
     pub(super) winners: usize,
     /// Number of attempts that failed for a reason other than losing the race.
     pub(super) errors: usize,
+}
+
+/// An attempt to get the data of a key to a tenant.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct TenantAccess {
+    /// The key that has the data, or that its writer had opened. Its prefix names the owner.
+    pub(super) key: String,
+    pub(super) tenant: Place,
+    pub(super) route: Route,
+    pub(super) span: Span,
+    pub(super) succeeded: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Route {
+    Key,
+    BlobId,
+    /// The tenant's mount, including descriptors from before a rename.
+    Mount,
+    RenameBeyondQuota,
 }
 
 /// The expected and the observed state of all keys under a prefix that only one worker changes.

@@ -11,10 +11,10 @@ use super::event::{Access, Place};
 use super::finding::{Finding, FindingKind};
 use super::gateway::MAX_PAGE_KEYS;
 use super::host_loss::check_health;
-use super::reader;
 use super::testbed::{RECOVERY_TIMEOUT, Testbed, poll};
 use super::tree::split;
 use super::tree_client::TreeClient;
+use super::{reader, tenant_client};
 use crate::disk_usage::allocated_bytes;
 use crate::status::ListedNode;
 use crate::wait;
@@ -72,6 +72,7 @@ pub(super) fn run(testbed: &Testbed, client: &Client) -> Vec<Finding> {
             let roots = &roots;
             scope.spawn(move || remove_trees(client, mount, roots));
         }
+        let _: Recorded = tenant_client::delete_all(client);
         let _: Recorded = delete_everything(client);
     });
     drop_history(testbed);

@@ -33,6 +33,11 @@ pub(super) enum FindingKind {
     RemovedNonEmptyDirectory,
     /// A call in a tree returned a result that the tree's state does not allow.
     ImpossibleTreeStep,
+    /// A tenant could read data of the other tenant.
+    ForeignRead,
+    /// A tenant could not read the right data under its own prefix.
+    OwnFileUnreadable,
+    ExceededQuota,
     LockNotExclusive,
     RaceWithoutSingleWinner,
     /// A call failed although the cluster must tolerate the active faults.

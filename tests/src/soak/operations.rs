@@ -13,6 +13,7 @@ mod private;
 mod races;
 mod readers;
 mod shared;
+mod tenants;
 mod trees;
 mod uploads;
 
@@ -39,6 +40,10 @@ const fn on_both_mounts(name: &'static str, weight: u32, run: fn(&mut Worker) ->
 }
 
 const fn through_gateway(name: &'static str, weight: u32, run: fn(&mut Worker) -> Recorded) -> Operation {
+    on_one_mount(name, weight, run)
+}
+
+const fn between_tenants(name: &'static str, weight: u32, run: fn(&mut Worker) -> Recorded) -> Operation {
     on_one_mount(name, weight, run)
 }
 
@@ -112,6 +117,13 @@ pub(super) const S3_OPERATIONS: &[Operation] = &[
     through_gateway("s3-abort", 1, uploads::abort),
     through_gateway("s3-delete", 2, objects::delete),
     through_gateway("s3-shared-delete", 1, objects::delete_shared),
+];
+
+/// The operations of the tenants' worker. It begins by running each once.
+pub(super) const TENANT_OPERATIONS: &[Operation] = &[
+    between_tenants("tenant-move-file", 3, tenants::move_file),
+    between_tenants("tenant-move-directory", 3, tenants::move_directory),
+    between_tenants("tenant-move-beyond-quota", 1, tenants::move_beyond_quota),
 ];
 
 /// Creates the keys that operations expect to exist.

@@ -6,10 +6,11 @@ use super::file_group::{FileGroup, GroupFile};
 use super::gateway::{Gateway, object_key};
 use super::owned_tree::OwnedTree;
 use super::point::Point;
-use super::reader;
+use super::tenant::Tenant;
 use super::tree::{Step, TREE_PREFIX};
 use super::worker::CELL_BYTES;
 use super::writer::{self, Writer};
+use super::{reader, tenant_client};
 
 /// The mode of a temporary file, which `cairn put` copies.
 const PUT_MODE: u32 = 0o600;
@@ -46,6 +47,9 @@ pub(super) fn plant(client: &Client) -> Recorded {
 
     plant_wrong_past_states(client)?;
     plant_split_rename(client)?;
+    if client.environment().access_key.is_some() {
+        plant_wrong_owner(client)?;
+    }
     client.gateway().map_or(Ok(()), |gateway| plant_wrong_objects(client, &gateway))?;
 
     write("planted-loss")?;
@@ -80,6 +84,20 @@ fn plant_wrong_objects(client: &Client, gateway: &Gateway) -> Recorded {
     put(&loss)?;
     client.run(&["rm", &loss]).expect_success();
     gateway.get(&loss)
+}
+
+/// Gives the rights on one tenant's file to the other.
+fn plant_wrong_owner(client: &Client) -> Recorded {
+    let tenants = Place::MOUNTS.map(Tenant);
+    let [key, other_key] = tenants.map(|tenant| tenant.key("planted-owner"));
+    tamper(client, &key, &client.new_bytes(100));
+    for file in tenant_client::list(client, &key)? {
+        client.run(&["mv", &key, &other_key]).expect_success();
+        for tenant in tenants {
+            tenant_client::look_up(client, tenant, &file);
+        }
+    }
+    Ok(())
 }
 
 /// Moves only one of the two files of a directory whose rename has an unknown outcome.

@@ -20,7 +20,7 @@ use super::faults::Injection;
 use super::finding::{Finding, FindingKind};
 use super::report::Report;
 use super::testbed::{self, RECOVERY_TIMEOUT, Testbed};
-use super::worker::{S3_WORKERS, WORKERS};
+use super::worker::{S3_WORKERS, TENANT_WORKER, WORKERS};
 use super::worker_process::WorkerConfiguration;
 use super::{final_checks, history, operations, planted_bugs, stalls};
 use crate::binary::{cairn_binary, profile_directory};
@@ -127,6 +127,7 @@ fn run_in(
     let mut testbed = Testbed::start(directory, cluster);
     kinds.retain(|kind| !kind.affects_gateway() || s3_env.is_some());
     let worker_count = if s3_env.is_some() { WORKERS + S3_WORKERS } else { WORKERS };
+    let numbers: Vec<usize> = (1..=worker_count).chain(access_key.is_some().then_some(TENANT_WORKER)).collect();
     // Record the start time, because the daemons' logs use wall clock time.
     let date = CommandOutput::run(Command::new("date").args(["-u", "+%FT%T.%3NZ"]), COMMAND_DEADLINE).text();
     let (seed, binary, date) = (options.seed, cairn_binary(), date.trim());
@@ -140,6 +141,9 @@ fn run_in(
     if s3_env.is_none() {
         title.push_str("\nno S3 workers and no gateway faults: this binary has no S3 gateway");
     }
+    if access_key.is_none() {
+        title.push_str("\nno tenants: this cluster has no credentials");
+    }
     let environment =
         Environment { directory: directory.to_owned(), masters, access_key, s3_env, clock: Clock::start() };
     let client = Client::new(environment.clone(), 0);
@@ -152,8 +156,8 @@ fn run_in(
             // Any error is already recorded in the history.
             let _: Recorded = planted_bugs::plant(&client);
         }
-        let workers: Vec<Child> =
-            (1..=worker_count).map(|number| start_worker(&environment, number, options.seed)).collect();
+        let workers =
+            numbers.iter().map(|&number| (number, start_worker(&environment, number, options.seed))).collect();
         let end = client.clock().now() + options.duration;
         let recovery = inject_faults(&mut testbed, &client, options.seed, &kinds, end);
         findings.extend(recovery.err());
@@ -175,7 +179,8 @@ fn run_in(
         ));
     }
     drop(testbed);
-    let events: Vec<Event> = (0..=worker_count).flat_map(|process| history::load(directory, process)).collect();
+    let events: Vec<Event> =
+        [0].into_iter().chain(numbers).flat_map(|process| history::load(directory, process)).collect();
     Report::new(title, &events, findings, directory.to_owned())
 }
 
@@ -250,13 +255,13 @@ fn start_worker(environment: &Environment, number: usize, seed: u64) -> Child {
     command.stdin(Stdio::piped()).spawn().expect("cannot start a worker")
 }
 
-fn stop_workers(mut workers: Vec<Child>, environment: &Environment) -> Vec<Finding> {
-    for worker in &mut workers {
+fn stop_workers(mut workers: Vec<(usize, Child)>, environment: &Environment) -> Vec<Finding> {
+    for (_, worker) in &mut workers {
         worker.stdin = None;
     }
     let (clock, mut findings) = (environment.clock, Vec::new());
     let deadline = clock.now() + RECOVERY_TIMEOUT;
-    for (number, mut worker) in (1..).zip(workers) {
+    for (number, mut worker) in workers {
         let status = wait::within(clock.now().until(deadline), || worker.try_wait().expect("cannot poll the worker"));
         let seen = match status {
             Some(status) if status.success() => continue,

@@ -11,6 +11,7 @@ use serde::de::DeserializeOwned;
 use super::client::run_cairn;
 use super::cluster::{Cluster, GATEWAY, Reference};
 use super::event::{Place, View};
+use super::tenant::{QUOTA_BYTES, Tenant};
 use super::tree::TREE_PREFIX;
 use crate::status::ClusterStatus;
 use crate::{CommandOutput, Mount, Process, fuse, wait};
@@ -39,20 +40,36 @@ impl Testbed {
         };
         testbed.await_ready();
         for mount in Place::MOUNTS {
+            testbed.create_tenant(Tenant(mount));
             testbed.remount(mount);
         }
         testbed
     }
 
+    /// Creates a tenant's access key and quota, if the cluster has credentials.
+    fn create_tenant(&self, tenant: Tenant) {
+        let Some(administrator) = self.cluster.access_key() else { return };
+        let files = [administrator.with_file_name("authority.pem"), tenant.access_key(&administrator)];
+        let ([authority, output], prefix) = (files.map(|file| file.display().to_string()), tenant.key(""));
+        self.command(&["key", "create", &tenant.name(), "--all", &prefix, "--authority", &authority, "-o", &output]);
+        self.command(&["quota", "set", &prefix, "--bytes", &format!("{QUOTA_BYTES}B")]);
+    }
+
     /// Starts the processes of a mount, replacing the previous ones.
     pub(super) fn remount(&mut self, mount: Place) {
         self.mounts[mount as usize].clear();
-        let access_key = self.cluster.access_key();
+        let tenant_prefix = Tenant(mount).key("");
         for view in View::ALL {
+            let mut access_key = self.cluster.access_key();
             let path = self.directory.join(view.mount_name(mount));
             let mut options = match view {
                 View::Flat => Vec::new(),
                 View::Directories => vec!["-o", "directories", "--prefix", TREE_PREFIX],
+                View::Tenant => {
+                    let Some(administrator) = access_key else { continue };
+                    access_key = Some(Tenant(mount).access_key(&administrator));
+                    vec!["-o", "directories", "--prefix", &tenant_prefix]
+                }
             };
             if let Some(file) = &access_key {
                 options.extend(["--access-key", file.to_str().expect("the path is valid UTF-8")]);

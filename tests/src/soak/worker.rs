@@ -14,6 +14,8 @@ pub(super) const WORKERS_PER_MOUNT: usize = 3;
 pub(super) const WORKERS: usize = 2 * (WORKERS_PER_MOUNT + 1);
 /// Number of further workers, which send S3 requests if the run has a gateway.
 pub(super) const S3_WORKERS: usize = 2;
+/// The number of the worker that acts for both tenants, if the cluster has credentials.
+pub(super) const TENANT_WORKER: usize = WORKERS + S3_WORKERS + 1;
 
 /// The largest file that the masters store inline.
 pub(super) const INLINE_BYTES: usize = 4 << 10;

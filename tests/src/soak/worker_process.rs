@@ -11,8 +11,8 @@ use serde::{Deserialize, Serialize};
 
 use super::client::{Client, Environment, Recorded};
 use super::event::{Event, Place};
-use super::operations::{FIRST_OPERATIONS, OPERATIONS, S3_OPERATIONS, TREE_OPERATIONS};
-use super::worker::{WORKERS, Worker};
+use super::operations::{FIRST_OPERATIONS, OPERATIONS, S3_OPERATIONS, TENANT_OPERATIONS, TREE_OPERATIONS};
+use super::worker::{TENANT_WORKER, WORKERS, Worker};
 use super::worker_state::State;
 use crate::wait;
 
@@ -22,7 +22,7 @@ const PAUSE_MILLIS: std::ops::Range<u64> = 100..500;
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct WorkerConfiguration {
     pub(super) environment: Environment,
-    /// The worker number, from 1 to `WORKERS + S3_WORKERS`. The main process has number 0.
+    /// The worker number, from 1 to [`TENANT_WORKER`]. The main process has number 0.
     pub(super) number: usize,
     pub(super) seed: u64,
 }
@@ -40,7 +40,9 @@ pub fn run_worker(configuration: &str) {
         slot: (number - 1) / 2,
         state: State::default(),
     };
-    let (first_operations, operations) = if worker.home == Place::Gateway {
+    let (first_operations, operations) = if number == TENANT_WORKER {
+        (TENANT_OPERATIONS, TENANT_OPERATIONS)
+    } else if worker.home == Place::Gateway {
         (S3_OPERATIONS, S3_OPERATIONS)
     } else if worker.works_on_trees() {
         (TREE_OPERATIONS, TREE_OPERATIONS)

@@ -31,6 +31,7 @@ fn one_minute_soak_has_no_findings() {
     // The line names only the kinds that occurred.
     let compared = report.lines().find(|line| line.starts_with("states compared:")).unwrap();
     assert!(["time", "snapshot", "undelete", " tree"].iter().all(|kind| compared.contains(kind)), "{compared}");
+    assert!(compared.contains("tenant") || report.contains("no tenants"), "{compared}");
     assert!(report.contains(if expects_s3_workers() { "s3-multipart" } else { "no S3 workers" }));
 }
 
@@ -66,6 +67,10 @@ fn planted_faults_are_found() {
         "WrongListing: soak/planted-loss",
     ] {
         assert_eq!(report.contains(&format!("FINDING {finding} on gateway")), expects_s3_workers(), "{finding}");
+    }
+    for kind in ["ForeignRead", "OwnFileUnreadable"] {
+        let is_found = report.contains(&format!("FINDING {kind}: tenants/mount-a/planted-owner"));
+        assert!(is_found || report.contains("no tenants"), "{kind} is missing");
     }
     assert!(report.lines().filter(|line| line.starts_with("FINDING")).all(|line| line.contains("planted-")));
     std::fs::remove_dir_all(directory).unwrap();
