@@ -52,7 +52,9 @@ pub use keys::{
 pub use options::ClientOptions;
 pub use reading::{BlobReader, ChunkState, FoundBlob, VerifiedRows};
 pub use shared::Client;
-pub use writing::{Anchoring, BlobCommit, BlobWriter, FileChange, KeyReservation, Part, Recoded, SegmentWriter};
+pub use writing::{
+    Anchoring, BlobCommit, BlobWriter, CommitAttributes, FileChange, KeyReservation, Part, Recoded, SegmentWriter,
+};
 #[cfg(feature = "s3")]
 pub(crate) use writing::{CommitOptions, CommitTarget, Composition, OffsetDigests};
 #[cfg(feature = "fuse")]

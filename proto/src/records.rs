@@ -1,5 +1,6 @@
 //! Validated metadata records with typed ids, shared by clients and servers. Their wire form is in [`crate::wire`].
 
+mod attribute_mask;
 mod blob;
 mod change_time;
 mod directory;
@@ -19,6 +20,7 @@ mod snapshot_name;
 mod stamped_entry;
 mod user_attributes;
 
+pub use attribute_mask::{AttributeMask, AttributeMerge};
 pub use blob::{Blob, BlobState, EXTENTS_LIMIT, Extent};
 pub use change_time::ChangeTime;
 pub use directory::{DELIMITER, DIRECTORY_RENAME_LIMIT, DIRECTORY_TOUCHES_LIMIT};

@@ -22,7 +22,7 @@ mod used_nodes;
 
 pub use blob_commit::{BlobCommit, FileChange};
 pub use blob_writer::BlobWriter;
-pub use commit_target::Anchoring;
+pub use commit_target::{Anchoring, CommitAttributes};
 #[cfg(feature = "s3")]
 pub(crate) use commit_target::{CommitOptions, CommitTarget};
 pub use compose::Part;

@@ -1,11 +1,9 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use cairn_proto::records::{Attributes, ChangeTime, KeyEntry, StampedEntry};
+use cairn_proto::records::{AttributeMask, Attributes, ChangeTime, KeyEntry, StampedEntry};
 
 use super::{FsError, Inode};
 
-/// The set-user-ID and set-group-ID bits of a mode.
-const PRIVILEGE_BITS: u32 = 0o6000;
 /// The permission bits of a mode.
 pub(super) const PERMISSION_BITS: u32 = 0o7777;
 
@@ -81,6 +79,17 @@ impl AttributeChange {
         self.mode.is_some() || self.uid.is_some() || self.gid.is_some() || self.mtime.is_some()
     }
 
+    /// Returns the attributes that this change sets.
+    pub(super) fn mask(&self) -> AttributeMask {
+        let parts = [
+            self.mode.map(|_| AttributeMask::MODE),
+            self.uid.map(|_| AttributeMask::UID.with(AttributeMask::PRIVILEGES)),
+            self.gid.map(|_| AttributeMask::GID.with(AttributeMask::PRIVILEGES)),
+            self.mtime.map(|_| AttributeMask::MTIME),
+        ];
+        parts.into_iter().flatten().fold(AttributeMask::NONE, AttributeMask::with)
+    }
+
     /// Returns `attributes` with this change applied. The file type never changes.
     pub(super) fn apply_to(&self, attributes: Attributes) -> Attributes {
         let changes_owner = self.uid.is_some() || self.gid.is_some();
@@ -112,8 +121,8 @@ pub(super) fn next_change_time(previous: ChangeTime) -> ChangeTime {
 }
 
 /// Returns `attributes` with the set-user-ID and set-group-ID bits cleared.
-pub(super) const fn without_privileges(attributes: Attributes) -> Attributes {
-    Attributes { mode: attributes.mode & !PRIVILEGE_BITS, ..attributes }
+pub(super) fn without_privileges(attributes: Attributes) -> Attributes {
+    AttributeMask::PRIVILEGES.apply(attributes, attributes)
 }
 
 pub(super) fn with_mtime(attributes: Attributes, time: SystemTime) -> Attributes {

@@ -9,15 +9,16 @@ use bytes::Bytes;
 use cairn_codec::{Digest, Layout};
 use cairn_proto::ids::SegmentId;
 use cairn_proto::records::{
-    Attributes, Extent, KEY_LIMIT_BYTES, Key, KeyEntry, Segment, StampedEntry, UserAttributeChange, UserAttributes,
+    AttributeMask, Attributes, Extent, KEY_LIMIT_BYTES, Key, KeyEntry, Segment, StampedEntry, UserAttributeChange,
+    UserAttributes,
 };
 use cairn_proto::security::Right;
 use cairn_proto::wire;
 
 use super::{DirectoryAttributes, SharedLocks, StoreActivity};
 use crate::client::{
-    Anchor, Anchoring, BlobCommit, ClientError, DirectoryChange, DirectoryPage, DirectoryTouch, FileChange,
-    FollowedKey, FoundName, KeyReservation, ListPage, NameChange, Precondition, StampedChange, StampedPage,
+    Anchor, Anchoring, BlobCommit, ClientError, CommitAttributes, DirectoryChange, DirectoryPage, DirectoryTouch,
+    FileChange, FollowedKey, FoundName, KeyReservation, ListPage, NameChange, Precondition, StampedChange, StampedPage,
     UserAttributeError, WatchEvent,
 };
 
@@ -193,6 +194,16 @@ pub trait BlobStore: Send + Sync + 'static {
     ) -> impl Future<Output = Result<StampedEntry, ClientError>> + Send {
         async move { Ok(self.set_attributes(key, &current.entry, attributes).await?.into()) }
     }
+    /// Works like [`BlobStore::set_attributes_stamped`], for the attributes in `mask`. The default sets all.
+    fn set_masked_attributes(
+        &self,
+        key: &Key,
+        current: &StampedEntry,
+        attributes: Attributes,
+        _mask: AttributeMask,
+    ) -> impl Future<Output = Result<StampedEntry, ClientError>> + Send {
+        self.set_attributes_stamped(key, current, attributes)
+    }
 
     /// Returns what renames of `anchor` have made of `key`, or `None` if the store cannot follow renames. The defaults
     /// of the following methods are those of such a store.
@@ -221,16 +232,16 @@ pub trait BlobStore: Send + Sync + 'static {
     ) -> impl Future<Output = Result<Self::Segment, ClientError>> + Send {
         self.begin(key, precondition, layout)
     }
-    /// Commits a blob at the current form of its key. Replaces the file's extended attributes if they are given.
+    /// Commits a blob at the current form of its key. The default merges no attributes.
     fn commit_anchored(
         &self,
         commit: BlobCommit,
         file: FileChange,
-        user_attributes: Option<&UserAttributes>,
+        attributes: Option<&CommitAttributes>,
         _anchoring: Anchoring,
     ) -> impl Future<Output = Result<KeyEntry, ClientError>> + Send {
         async move {
-            match user_attributes {
+            match attributes.and_then(|attributes| attributes.user_attributes.as_ref()) {
                 Some(user_attributes) => self.commit_with_user_attributes(commit, file, user_attributes).await,
                 None => self.commit(commit, file).await,
             }
@@ -360,6 +371,14 @@ pub trait NameStore: BlobStore {
     ) -> impl Future<Output = Vec<Result<(), ClientError>>> + Send {
         let changes: Vec<NameChange> = changes.iter().map(|stamped| stamped.change.clone()).collect();
         async move { self.change_names(&changes).await }
+    }
+    /// Works like [`NameStore::change_names_once`], for the attributes in each change's mask. The default sets all.
+    fn change_names_masked(
+        &self,
+        changes: &[(StampedChange, AttributeMask)],
+    ) -> impl Future<Output = Vec<Result<(), ClientError>>> + Send {
+        let changes: Vec<StampedChange> = changes.iter().map(|(stamped, _)| stamped.clone()).collect();
+        async move { self.change_names_once(&changes).await }
     }
     /// Applies `changes` and then commits a blob. Returns the new entry and the result of each change. If the commit
     /// fails, no change is applied.

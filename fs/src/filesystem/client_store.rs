@@ -11,8 +11,8 @@ use bytes::Bytes;
 use cairn_codec::{Digest, Layout};
 use cairn_proto::ids::SegmentId;
 use cairn_proto::records::{
-    Attributes, Chunk, Extent, KEY_LIMIT_BYTES, Key, KeyChange, KeyEntry, Segment, StampedEntry, UserAttributeChange,
-    UserAttributes, prefix_pattern,
+    AttributeMask, Attributes, Chunk, Extent, KEY_LIMIT_BYTES, Key, KeyChange, KeyEntry, Segment, StampedEntry,
+    UserAttributeChange, UserAttributes, prefix_pattern,
 };
 use cairn_proto::security::Right;
 use cairn_proto::wire;
@@ -23,9 +23,9 @@ use super::blob_store::{BlobStore, Capacity, NameStore, OpenBlob, OpenSegment, P
 use super::lock_service::SharedLocks;
 use super::progress::{StoreActivity, Transfer};
 use crate::client::{
-    Anchor, Anchoring, BlobCommit, BlobReader, Client, ClientError, DirectoryChange, DirectoryPage, DirectoryTouch,
-    FileChange, FollowedKey, FoundBlob, FoundName, KeyReservation, KeyView, KeyWatch, ListPage, NameChange,
-    Precondition, SegmentWriter, StampedChange, StampedPage, UserAttributeError, WatchEvent,
+    Anchor, Anchoring, BlobCommit, BlobReader, Client, ClientError, CommitAttributes, DirectoryChange, DirectoryPage,
+    DirectoryTouch, FileChange, FollowedKey, FoundBlob, FoundName, KeyReservation, KeyView, KeyWatch, ListPage,
+    NameChange, Precondition, SegmentWriter, StampedChange, StampedPage, UserAttributeError, WatchEvent,
 };
 
 /// The key under which the key-value service stores the directory's attributes.
@@ -301,7 +301,17 @@ impl BlobStore for ClientStore {
         current: &StampedEntry,
         attributes: Attributes,
     ) -> Result<StampedEntry, ClientError> {
-        self.client.set_attributes_stamped(&self.prefixed(key)?, current.entry.blob, attributes).await
+        self.set_masked_attributes(key, current, attributes, AttributeMask::ALL).await
+    }
+
+    async fn set_masked_attributes(
+        &self,
+        key: &Key,
+        current: &StampedEntry,
+        attributes: Attributes,
+        mask: AttributeMask,
+    ) -> Result<StampedEntry, ClientError> {
+        self.client.set_masked_attributes(&self.prefixed(key)?, current.entry.blob, attributes, mask).await
     }
 
     async fn follow_key(&self, key: &Key, anchor: Anchor) -> Result<Option<FollowedKey>, ClientError> {
@@ -330,10 +340,10 @@ impl BlobStore for ClientStore {
         &self,
         commit: BlobCommit,
         file: FileChange,
-        user_attributes: Option<&UserAttributes>,
+        attributes: Option<&CommitAttributes>,
         anchoring: Anchoring,
     ) -> Result<KeyEntry, ClientError> {
-        self.client.commit_anchored(self.prefixed_commit(&commit)?, file, user_attributes, anchoring).await
+        self.client.commit_anchored(self.prefixed_commit(&commit)?, file, attributes, anchoring).await
     }
 
     async fn rename_into(
@@ -483,11 +493,13 @@ impl NameStore for ClientStore {
     }
 
     async fn change_names_once(&self, changes: &[StampedChange]) -> Vec<Result<(), ClientError>> {
-        let full = |stamped: &StampedChange| {
-            Ok(StampedChange {
-                change: stamped.change.with_keys(|name| self.prefixed(name))?,
-                changed: stamped.changed,
-            })
+        let masked: Vec<_> = changes.iter().map(|stamped| (stamped.clone(), AttributeMask::ALL)).collect();
+        self.change_names_masked(&masked).await
+    }
+
+    async fn change_names_masked(&self, changes: &[(StampedChange, AttributeMask)]) -> Vec<Result<(), ClientError>> {
+        let full = |(stamped, mask): &(StampedChange, AttributeMask)| {
+            Ok((StampedChange { change: stamped.change.with_keys(|name| self.prefixed(name))?, ..*stamped }, *mask))
         };
         match changes.iter().map(full).collect::<Result<Vec<_>, ClientError>>() {
             Ok(changes) => self.change_names_following(&changes).await,

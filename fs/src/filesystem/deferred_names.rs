@@ -13,7 +13,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use cairn_codec::Layout;
-use cairn_proto::records::{Attributes, Key, KeyEntry, Segment, StampedEntry, UserAttributeChange, UserAttributes};
+use cairn_proto::records::{
+    AttributeMask, Attributes, Key, KeyEntry, Segment, StampedEntry, UserAttributeChange, UserAttributes,
+};
 use cairn_proto::security::Right;
 use cairn_proto::wire;
 use parking_lot::Mutex;
@@ -27,8 +29,8 @@ use super::blob_store::{BlobStore, Capacity, NameStore, OpenBlob};
 use super::lock_service::SharedLocks;
 use super::progress::StoreActivity;
 use crate::client::{
-    Anchor, Anchoring, BlobCommit, ClientError, DirectoryChange, DirectoryPage, DirectoryTouch, FileChange,
-    FollowedKey, FoundName, KeyReservation, ListPage, Precondition, StampedPage, UserAttributeError,
+    Anchor, Anchoring, BlobCommit, ClientError, CommitAttributes, DirectoryChange, DirectoryPage, DirectoryTouch,
+    FileChange, FollowedKey, FoundName, KeyReservation, ListPage, Precondition, StampedPage, UserAttributeError,
 };
 use change::{DeferredChange, DeferredState};
 use queue::{MAX_QUEUE_AGE, Queue};
@@ -312,7 +314,9 @@ impl<S: NameStore> BlobStore for DeferredNames<S> {
             Some(known) => known,
             None => self.entry(key).await?.ok_or_else(|| key_not_found(key))?,
         };
-        self.pending.push(DeferredChange { key: key.clone(), target, result: DeferredState::Removed }).await;
+        self.pending
+            .push(DeferredChange { key: key.clone(), target, result: DeferredState::Removed, mask: AttributeMask::ALL })
+            .await;
         Ok(())
     }
 
@@ -349,6 +353,16 @@ impl<S: NameStore> BlobStore for DeferredNames<S> {
         current: &StampedEntry,
         attributes: Attributes,
     ) -> Result<StampedEntry, ClientError> {
+        self.set_masked_attributes(key, current, attributes, AttributeMask::ALL).await
+    }
+
+    async fn set_masked_attributes(
+        &self,
+        key: &Key,
+        current: &StampedEntry,
+        attributes: Attributes,
+        mask: AttributeMask,
+    ) -> Result<StampedEntry, ClientError> {
         let previous = match self.pending.deferred_state(key) {
             Some(DeferredState::Removed) => return Err(key_not_found(key)),
             Some(DeferredState::Entry(shown)) if shown.entry.blob != current.entry.blob => {
@@ -359,7 +373,7 @@ impl<S: NameStore> BlobStore for DeferredNames<S> {
         };
         if !self.may_defer(key).await {
             self.wait_for_all_changes().await?;
-            return self.store.set_attributes_stamped(key, current, attributes).await;
+            return self.store.set_masked_attributes(key, current, attributes, mask).await;
         }
         let new = StampedEntry {
             entry: KeyEntry { attributes, ..current.entry },
@@ -370,7 +384,7 @@ impl<S: NameStore> BlobStore for DeferredNames<S> {
             ..*current
         };
         self.pending
-            .push(DeferredChange { key: key.clone(), target: current.entry, result: DeferredState::Entry(new) })
+            .push(DeferredChange { key: key.clone(), target: current.entry, result: DeferredState::Entry(new), mask })
             .await;
         Ok(new)
     }
@@ -403,7 +417,7 @@ impl<S: NameStore> BlobStore for DeferredNames<S> {
         file: FileChange,
         user_attributes: &UserAttributes,
     ) -> Result<KeyEntry, ClientError> {
-        self.commit_anchored(commit, file, Some(user_attributes), Anchoring::default()).await
+        self.commit_anchored(commit, file, Some(&user_attributes.clone().into()), Anchoring::default()).await
     }
 
     async fn root_user_attributes(&self) -> Result<UserAttributes, ClientError> {
@@ -496,14 +510,16 @@ impl<S: NameStore> BlobStore for DeferredNames<S> {
         &self,
         commit: BlobCommit,
         file: FileChange,
-        user_attributes: Option<&UserAttributes>,
+        attributes: Option<&CommitAttributes>,
         anchoring: Anchoring,
     ) -> Result<KeyEntry, ClientError> {
         self.wait_for_all_changes().await?;
         let key = commit.key.clone();
-        let committed = self.store.commit_anchored(commit, file, user_attributes, anchoring).await?;
-        // A commit stores all attributes, so it supersedes an earlier failed attribute change.
-        self.pending.queue.lock().failures.take_for_key(&key);
+        let committed = self.store.commit_anchored(commit, file, attributes, anchoring).await?;
+        // A commit that stores all attributes supersedes an earlier failed attribute change.
+        if attributes.is_none_or(|attributes| attributes.merge.is_none()) {
+            self.pending.queue.lock().failures.take_for_key(&key);
+        }
         Ok(committed)
     }
 

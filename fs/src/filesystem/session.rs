@@ -1,6 +1,7 @@
 //! Write sessions. A session covers one file on this mount, from its first writable open to the release of its last
 //! writable handle. The session decides when to commit, and [`Contents`] holds the data.
 
+mod attributes;
 mod commits;
 mod handle_counts;
 mod locking;
@@ -13,7 +14,7 @@ mod user_attributes;
 use std::sync::{Arc, OnceLock};
 
 use cairn_proto::ids::BlobId;
-use cairn_proto::records::{Attributes, ChangeTime, Key, KeyEntry, UserAttributes};
+use cairn_proto::records::{AttributeMask, Attributes, ChangeTime, Key, KeyEntry};
 use parking_lot::Mutex;
 use tokio::sync::{Mutex as AsyncMutex, MutexGuard};
 
@@ -24,6 +25,7 @@ use super::{FsError, Inode};
 use crate::client::{Anchor, BlobCommit, ClientError, KeyReservation, Precondition};
 use handle_counts::HandleCounts;
 pub(super) use name::SessionName;
+use user_attributes::PendingUserAttributes;
 
 /// A file that is being written. All writable handles of the file on this mount share the session.
 pub(super) struct WriteSession<S: BlobStore> {
@@ -82,8 +84,10 @@ pub(super) struct SessionState<S: BlobStore> {
     /// Keeps other clients from creating the key until the first commit of an exclusive create.
     reservation: Option<KeyReservation>,
     attributes: Attributes,
+    /// The attributes that were set since the last commit and have not been sent.
+    own_attributes: AttributeMask,
     /// The extended attributes that the next commit stores, if they were changed since the last one.
-    user_attributes: Option<UserAttributes>,
+    user_attributes: Option<PendingUserAttributes>,
     /// The blob that the contents are based on: the last commit, or the blob that the session started from.
     committed: Option<BlobId>,
     /// The key's entry in the store as far as the session knows: its last commit, or the entry that it found at open.
@@ -175,6 +179,7 @@ impl<S: BlobStore> WriteSession<S> {
             },
             attributes,
             reservation,
+            own_attributes: AttributeMask::NONE,
             user_attributes: None,
             committed,
             shadows,

@@ -118,6 +118,15 @@ impl UserAttributes {
         if changed.size_bytes() > USER_ATTRIBUTES_LIMIT_BYTES { Err(UserAttributeFault::TooLarge) } else { Ok(changed) }
     }
 
+    /// Returns the attributes with the differences between `base` and `new` applied, or `new` if they would be too large.
+    #[must_use]
+    pub fn merged(mut self, base: &Self, new: &Self) -> Self {
+        self.0.retain(|name, _| new.0.contains_key(name) || !base.0.contains_key(name));
+        let changed = new.iter().filter(|(name, value)| base.get(name) != Some(value));
+        self.0.extend(changed.map(|(name, value)| (name.clone(), value.clone())));
+        if self.size_bytes() > USER_ATTRIBUTES_LIMIT_BYTES { new.clone() } else { self }
+    }
+
     /// Validates and removes the attributes of an entry that is stored or was looked up with the read right.
     pub fn take_from(entry: &mut wire::KeyEntry) -> Result<Self, Refusal> {
         let attributes = Self::decode(&std::mem::take(&mut entry.user_attributes))?;

@@ -3,8 +3,9 @@
 
 use std::time::Duration;
 
-use cairn_proto::records::ChangeTime;
+use cairn_proto::records::{AttributeMask, ChangeTime};
 use cairn_proto::wire::metadata_client::MetadataClient;
+use cairn_proto::wire::name_change::Change;
 use cairn_proto::{Refusal, wire};
 use tokio::time::sleep;
 
@@ -34,10 +35,24 @@ impl Client {
     /// session expires after an attempt without a response, every result is [`ClientError::OutcomeUnknown`]: the
     /// command may have been applied, but cannot be applied later.
     pub async fn change_names_once(&self, changes: &[StampedChange]) -> Vec<Result<(), ClientError>> {
-        let to_wire =
-            |stamped: &StampedChange| wire::NameChange { changed_at_ns: stamped.changed.0, ..stamped.change.to_wire() };
+        let masked: Vec<_> = changes.iter().map(|stamped| (stamped.clone(), AttributeMask::ALL)).collect();
+        self.change_names_masked(&masked).await
+    }
+
+    /// Like [`Client::change_names_once`], but each attribute change sets only the attributes in its mask.
+    pub(crate) async fn change_names_masked(
+        &self,
+        changes: &[(StampedChange, AttributeMask)],
+    ) -> Vec<Result<(), ClientError>> {
+        let to_wire = |(stamped, mask): &(StampedChange, AttributeMask)| {
+            let mut sent = wire::NameChange { changed_at_ns: stamped.changed.0, ..stamped.change.to_wire() };
+            if let Some(Change::Attributes(request)) = &mut sent.change {
+                request.mask = Some(mask.to_wire());
+            }
+            sent
+        };
         let response = self.connection.send_batch(changes.iter().map(to_wire).collect()).await;
-        let changes: Vec<NameChange> = changes.iter().map(|stamped| stamped.change.clone()).collect();
+        let changes: Vec<NameChange> = changes.iter().map(|(stamped, _)| stamped.change.clone()).collect();
         self.connection.batch_results(&changes, response)
     }
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use cairn_proto::ids::BlobId;
-use cairn_proto::records::{Attributes, Key, KeyEntry, Precondition, StampedEntry};
+use cairn_proto::records::{AttributeMask, Attributes, Key, KeyEntry, Precondition, StampedEntry};
 use cairn_proto::wire;
 use cairn_proto::wire::metadata_client::MetadataClient;
 
@@ -170,11 +170,23 @@ impl Client {
         blob: BlobId,
         attributes: Attributes,
     ) -> Result<StampedEntry, ClientError> {
+        self.set_masked_attributes(key, blob, attributes, AttributeMask::ALL).await
+    }
+
+    /// Like [`Client::set_attributes_stamped`], for the attributes in `mask`. Masters before state format 6 set all.
+    pub async fn set_masked_attributes(
+        &self,
+        key: &Key,
+        blob: BlobId,
+        attributes: Attributes,
+        mask: AttributeMask,
+    ) -> Result<StampedEntry, ClientError> {
         let request = wire::SetAttributesRequest {
             request: None,
             key: key.as_str().to_owned(),
             blob: blob.to_wire(),
             attributes: Some(attributes.into()),
+            mask: Some(mask.to_wire()),
         };
         let response = self.connection.mutate("set the attributes", MetadataClient::SET_ATTRIBUTES, |id| {
             wire::SetAttributesRequest { request: Some(id), ..request.clone() }

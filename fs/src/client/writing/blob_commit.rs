@@ -13,7 +13,7 @@ use prost::Message;
 use tokio::time::Instant;
 
 use super::commit_pages::{FEW_PAGES, pages_for_masters, pages_for_nodes};
-use super::commit_target::{Anchoring, CommitOptions};
+use super::commit_target::{Anchoring, CommitAttributes, CommitOptions};
 use crate::client::client_session::ClientSession;
 use crate::client::error::ClientError;
 use crate::client::keys::{NameChange, checked_cursor};
@@ -135,17 +135,16 @@ impl Client {
         Ok(self.connection.commit(commit, file, Origin::Written, &options).await?.0)
     }
 
-    /// Like [`Client::commit_file`], for a key that may have been renamed. Replaces the file's extended attributes if
-    /// `user_attributes` is given.
+    /// Like [`Client::commit_file`], for a key that may have been renamed.
     pub async fn commit_anchored(
         &self,
         commit: BlobCommit,
         file: FileChange,
-        user_attributes: Option<&UserAttributes>,
+        attributes: Option<&CommitAttributes>,
         anchoring: Anchoring,
     ) -> Result<KeyEntry, ClientError> {
-        let options =
-            CommitOptions { user_attributes: user_attributes.cloned(), anchoring, ..CommitOptions::default() };
+        let CommitAttributes { user_attributes, merge: attribute_merge } = attributes.cloned().unwrap_or_default();
+        let options = CommitOptions { user_attributes, attribute_merge, anchoring, ..CommitOptions::default() };
         Ok(self.connection.commit(commit, file, Origin::Written, &options).await?.0)
     }
 
@@ -181,6 +180,7 @@ impl Connection {
             parts,
             recodes,
             user_attributes: user_attributes.map(Into::into),
+            attribute_merge: options.attribute_merge.as_ref().map(Into::into),
             etag: options.etag.map(Into::into),
             required_keys: options.required_keys.iter().map(Key::to_string).collect(),
             on_behalf_of: options.on_behalf_of.clone(),

@@ -1,6 +1,6 @@
 //! The arguments of a commit that do not depend on the blob's contents.
 
-use cairn_proto::records::{Attributes, ETag, Key, Precondition, UserAttributes};
+use cairn_proto::records::{AttributeMerge, Attributes, ETag, Key, Precondition, UserAttributes};
 use cairn_proto::wire::S3Signer;
 
 use crate::client::directories::Anchor;
@@ -36,6 +36,22 @@ impl From<Option<Anchor>> for Anchoring {
     }
 }
 
+/// The effect of a commit on the attributes of the file that it replaces.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct CommitAttributes {
+    /// The new extended attributes. With `None`, the file keeps its own.
+    pub user_attributes: Option<UserAttributes>,
+    /// Limits the attributes that the commit changes. Masters before state format 6 ignore it.
+    pub merge: Option<AttributeMerge>,
+}
+
+impl From<UserAttributes> for CommitAttributes {
+    fn from(user_attributes: UserAttributes) -> Self {
+        Self { user_attributes: Some(user_attributes), merge: None }
+    }
+}
+
 /// The optional parts of a commit.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct CommitOptions {
@@ -43,6 +59,7 @@ pub(crate) struct CommitOptions {
     pub before: Vec<NameChange>,
     /// The new extended attributes. With `None`, an overwritten file keeps its own.
     pub user_attributes: Option<UserAttributes>,
+    pub attribute_merge: Option<AttributeMerge>,
     pub etag: Option<ETag>,
     /// Keys that must exist before the command. Otherwise it fails with `KeyNotFound`.
     pub required_keys: Vec<Key>,

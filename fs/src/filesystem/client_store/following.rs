@@ -2,7 +2,7 @@
 //! left the store's prefix.
 
 use cairn_codec::Layout;
-use cairn_proto::records::Key;
+use cairn_proto::records::{AttributeMask, Key};
 
 use super::{ClientBlob, ClientSegment, ClientStore};
 use crate::client::{Anchor, ClientError, NameChangeKind, Precondition, StampedChange};
@@ -50,12 +50,15 @@ impl ClientStore {
 
     /// Applies a batch, and repeats the attribute changes of renamed files. The later attribute changes of such a file
     /// are repeated too, so that they keep their order.
-    pub(super) async fn change_names_following(&self, changes: &[StampedChange]) -> Vec<Result<(), ClientError>> {
-        let (mut results, mut repeated) = (self.client.change_names_once(changes).await, Vec::new());
-        for (stamped, result) in changes.iter().zip(&mut results) {
+    pub(super) async fn change_names_following(
+        &self,
+        changes: &[(StampedChange, AttributeMask)],
+    ) -> Vec<Result<(), ClientError>> {
+        let (mut results, mut repeated) = (self.client.change_names_masked(changes).await, Vec::new());
+        for ((stamped, mask), result) in changes.iter().zip(&mut results) {
             if let NameChangeKind::Attributes(key, _) = &stamped.change.kind
                 && (is_elsewhere(result) || repeated.contains(&stamped.change.file))
-                && let Some(again) = self.change_at_current_key(key, stamped).await.transpose()
+                && let Some(again) = self.change_at_current_key(key, stamped, *mask).await.transpose()
             {
                 repeated.push(stamped.change.file);
                 *result = again;
@@ -65,11 +68,16 @@ impl ClientStore {
     }
 
     /// Applies a change to its file. Returns `None` if the file cannot be found.
-    async fn change_at_current_key(&self, key: &Key, stamped: &StampedChange) -> Result<Option<()>, ClientError> {
+    async fn change_at_current_key(
+        &self,
+        key: &Key,
+        stamped: &StampedChange,
+        mask: AttributeMask,
+    ) -> Result<Option<()>, ClientError> {
         for _ in 0..FOLLOW_ATTEMPTS {
             let (current, true) = self.current_key(key, Anchor::File(stamped.change.file)).await? else { break };
             let change = stamped.change.with_keys(|_| Ok::<_, ClientError>(current.clone()))?;
-            let mut results = self.client.change_names_once(&[StampedChange { change, ..*stamped }]).await;
+            let mut results = self.client.change_names_masked(&[(StampedChange { change, ..*stamped }, mask)]).await;
             if !results.iter().any(is_elsewhere) {
                 return results.pop().transpose();
             }

@@ -1,4 +1,4 @@
-use cairn_proto::records::{ChangeTime, Key, KeyEntry, StampedEntry};
+use cairn_proto::records::{AttributeMask, ChangeTime, Key, KeyEntry, StampedEntry};
 
 use crate::client::{ClientError, NameChange, NameChangeKind, StampedChange};
 
@@ -29,6 +29,8 @@ pub(super) struct DeferredChange {
     pub(super) target: KeyEntry,
     /// The state of the key after the change.
     pub(super) result: DeferredState,
+    /// The attributes that the change sets. A deletion has all.
+    pub(super) mask: AttributeMask,
 }
 
 /// The conclusion drawn from a file's current entry about an attribute change whose outcome is unknown.
@@ -47,19 +49,20 @@ impl DeferredChange {
         self.result == DeferredState::Removed
     }
 
-    pub(super) fn to_request(&self) -> StampedChange {
+    pub(super) fn to_request(&self) -> (StampedChange, AttributeMask) {
         let (key, file) = (self.key.clone(), self.target.file);
         // A deletion spares a file that was overwritten since. Attributes apply to every version of the file.
         let (kind, serial, changed) = match self.result {
             DeferredState::Removed => (NameChangeKind::Delete(key), self.target.serial, ChangeTime::default()),
             DeferredState::Entry(new) => (NameChangeKind::Attributes(key, new.entry.attributes), 0, new.changed),
         };
-        StampedChange { change: NameChange { kind, file, serial }, changed }
+        (StampedChange { change: NameChange { kind, file, serial }, changed }, self.mask)
     }
 
-    /// Returns true if this change overrides `earlier` completely. An attribute change always sets all attributes.
-    pub(super) fn supersedes(&self, earlier: &Self) -> bool {
-        self.key == earlier.key && self.target.file == earlier.target.file
+    /// Returns the attributes that this change sets and none of the `later` ones overrides.
+    pub(super) fn mask_after(&self, later: &[Self]) -> AttributeMask {
+        let of_file = later.iter().filter(|later| later.key == self.key && later.target.file == self.target.file);
+        of_file.fold(self.mask, |mask, later| mask.without(later.mask))
     }
 
     /// Returns an error that names the operation.
@@ -72,10 +75,11 @@ impl DeferredChange {
 impl ChangeEvidence {
     /// Compares the `wanted` entry with the `current` one. Applying a change raises the file's change time to at least
     /// the wanted time, and nothing lowers it, so the result does not depend on accurate clocks.
-    pub(super) fn of(wanted: &StampedEntry, current: Option<&StampedEntry>) -> Self {
+    pub(super) fn of(wanted: &StampedEntry, mask: AttributeMask, current: Option<&StampedEntry>) -> Self {
+        let has_effect = |attributes| mask.apply(attributes, wanted.entry.attributes) != attributes;
         match current.filter(|current| current.entry.file == wanted.entry.file) {
             Some(current) if current.changed < wanted.changed => Self::NotApplied,
-            Some(current) if current.entry.attributes == wanted.entry.attributes => Self::Applied,
+            Some(current) if !has_effect(current.entry.attributes) => Self::Applied,
             _ => Self::Inconclusive,
         }
     }
@@ -86,7 +90,7 @@ mod tests {
     use cairn_proto::ids::BlobId;
     use cairn_proto::records::{Attributes, ChangeTime, KeyEntry, StampedEntry};
 
-    use super::ChangeEvidence;
+    use super::{AttributeMask, ChangeEvidence};
 
     fn stamped(file: u64, mode: u32, changed: u64) -> StampedEntry {
         let (blob, attributes) = (BlobId::generate(), Attributes { mode, ..Attributes::default() });
@@ -105,7 +109,7 @@ mod tests {
             (Some(stamped(2, 0o644, 9)), ChangeEvidence::Inconclusive),
             (None, ChangeEvidence::Inconclusive),
         ] {
-            assert_eq!(ChangeEvidence::of(&wanted, current.as_ref()), expected, "{current:?}");
+            assert_eq!(ChangeEvidence::of(&wanted, AttributeMask::MODE, current.as_ref()), expected, "{current:?}");
         }
     }
 }

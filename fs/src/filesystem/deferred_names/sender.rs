@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use cairn_proto::records::AttributeMask;
 use tokio::time::{sleep, sleep_until};
 
 use super::SharedQueue;
@@ -42,7 +43,7 @@ async fn apply<S: NameStore>(store: &S, batch: &[DeferredChange]) -> Vec<Result<
     loop {
         let open: Vec<usize> = (0..batch.len()).filter(|index| outcomes[*index].is_none()).collect();
         let request: Vec<_> = open.iter().map(|index| batch[*index].to_request()).collect();
-        for (index, response) in open.into_iter().zip(store.change_names_once(&request).await) {
+        for (index, response) in open.into_iter().zip(store.change_names_masked(&request).await) {
             let change = &batch[index];
             outcomes[index] = outcome(store, change, &batch[index + 1..], response).await;
             if let Some(Err(error)) = &outcomes[index] {
@@ -68,7 +69,8 @@ async fn outcome<S: NameStore>(
         // The file is gone, or another client wrote a new version that counts as created after the deletion.
         (DeferredState::Removed, Err(ClientError::KeyNotFound { .. } | ClientError::KeyChanged { .. })) => Some(Ok(())),
         (DeferredState::Entry(wanted), Err(unknown @ ClientError::OutcomeUnknown { .. })) => {
-            if later.iter().any(|later| later.supersedes(change)) {
+            let mask = change.mask_after(later);
+            if mask == AttributeMask::NONE {
                 return Some(Ok(()));
             }
             let current = loop {
@@ -78,7 +80,7 @@ async fn outcome<S: NameStore>(
                     Err(error) => return Some(Err(error)),
                 }
             };
-            match ChangeEvidence::of(&wanted, current.as_ref()) {
+            match ChangeEvidence::of(&wanted, mask, current.as_ref()) {
                 ChangeEvidence::Applied => Some(Ok(())),
                 ChangeEvidence::NotApplied => None,
                 ChangeEvidence::Inconclusive => Some(Err(unknown)),

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use cairn_proto::records::{Key, KeyEntry, StampedEntry};
+use cairn_proto::records::{AttributeMask, Key, KeyEntry, StampedEntry};
 use futures_util::FutureExt;
 
 use super::invalidation::RefreshOutcome;
@@ -173,7 +173,7 @@ impl<S: BlobStore> FileSystem<S> {
             // A descriptor of an older version has no name to look up again.
             return self.change_session(inode, &session, change).await;
         }
-        // All attributes are stored together, so start from the current ones to preserve other clients' changes.
+        // Earlier masters store all attributes together, so start from the current ones.
         let mut current =
             self.entry(key).await?.filter(|now| now.entry.file == entry.file).ok_or(FsError::LookAgain)?;
         if let Some(size_bytes) = change.size_bytes.filter(|size_bytes| *size_bytes != current.entry.size_bytes) {
@@ -183,7 +183,7 @@ impl<S: BlobStore> FileSystem<S> {
                 return FileAttributes::from_stamped(&current);
             }
         }
-        let new = self.set_attributes(key, current, change).await?;
+        let new = self.set_attributes(key, current, change, change.mask()).await?;
         let is_current = self.show_committed(inode, key, new, SwitchCause::Access).await? == RefreshOutcome::Current;
         self.kernel.entry_changed();
         Ok(FileAttributes { is_committed: is_current, ..FileAttributes::from_stamped(&new)? })
@@ -195,10 +195,11 @@ impl<S: BlobStore> FileSystem<S> {
         key: &Key,
         mut current: StampedEntry,
         change: &AttributeChange,
+        mask: AttributeMask,
     ) -> Result<StampedEntry, FsError> {
         loop {
             let attributes = change.apply_to(current.entry.attributes);
-            let changed = while_caller_waits(self.store.set_attributes_stamped(key, &current, attributes)).await;
+            let changed = while_caller_waits(self.store.set_masked_attributes(key, &current, attributes, mask)).await;
             if !matches!(changed, Err(FsError::Store(ClientError::KeyChanged { .. }))) {
                 return changed.map_err(stale_if_key_changed);
             }

@@ -68,6 +68,7 @@ impl<S: BlobStore> FileSystem<S> {
         let blob = self.commit_and_open(source).await?;
         let user_attributes =
             if blob.stamped_entry().has_user_attributes { Some(self.user_attributes(source).await?) } else { None };
+        let user_attributes = user_attributes.map(Into::into);
         self.create_entry(entry, |key, anchoring| {
             let KeyEntry { blob: id, size_bytes, attributes, .. } = blob.entry();
             let empty = BlobCommit::of_new_empty_key(key, attributes);

@@ -2,7 +2,7 @@
 
 use std::ffi::OsStr;
 
-use cairn_proto::records::{Attributes, DEFAULT_OWNER, Key, KeyChange, KeyEvent, StampedEntry};
+use cairn_proto::records::{AttributeMask, Attributes, DEFAULT_OWNER, Key, KeyChange, KeyEvent, StampedEntry};
 use nix::libc::S_ISGID;
 
 use super::FileSystem;
@@ -237,11 +237,17 @@ impl<S: BlobStore> FileSystem<S> {
             let _paused = self.touches.pause().await;
             let (key, mut marker) = self.ensure_marker(inode).await?;
             let record = self.directories.get(inode)?;
-            marker.entry.attributes = record.stored_attributes(marker.entry.attributes);
+            let touched = record.stored_attributes(marker.entry.attributes);
+            let mut mask =
+                if change.mode.is_some() { change.mask() } else { change.mask().without(AttributeMask::MODE) };
+            if touched != marker.entry.attributes {
+                mask = mask.with(AttributeMask::MTIME);
+            }
+            marker.entry.attributes = touched;
             marker.changed = record.changed();
             // With an explicit mode, a change of the owner keeps the set-group-ID bit.
             let change = AttributeChange { mode: change.mode.or(Some(marker.entry.attributes.mode)), ..*change };
-            let changed = self.set_attributes(&key, marker, &change).await?;
+            let changed = self.set_attributes(&key, marker, &change, mask).await?;
             self.directories.untouch(inode);
             self.directories.set_marker(inode, changed);
             self.kernel.entry_changed();

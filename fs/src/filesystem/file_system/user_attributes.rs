@@ -160,9 +160,10 @@ impl<S: BlobStore> FileSystem<S> {
         let mut state = session.lock().await;
         let will_commit = state.check().is_ok() && !state.is_clean() && session.was_opened() && !session.has_ended();
         if will_commit {
-            let changed = self.session_user_attributes(&mut state).await?.with_change(change).map_err(error_of)?;
+            let current = self.session_user_attributes(&mut state).await?;
+            let changed = current.with_change(change).map_err(error_of)?;
             check_caller()?;
-            state.set_pending_user_attributes(changed);
+            state.set_pending_user_attributes(current, changed);
             return Ok(());
         }
         let Some((key, file)) = state.last_commit() else { return state.check().and(Err(FsError::LookAgain)) };

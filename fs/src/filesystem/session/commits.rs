@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use cairn_codec::Layout;
 use cairn_proto::ids::BlobId;
-use cairn_proto::records::{Key, KeyEntry, StampedEntry};
+use cairn_proto::records::{AttributeMask, Key, KeyEntry, StampedEntry};
 
 use super::{BlobCommit, BlobStore, FsError, Precondition, SessionState};
 use crate::client::{Anchor, Anchoring, FileChange};
@@ -60,8 +60,9 @@ impl<S: BlobStore> SessionState<S> {
         // The source blob can be omitted if it is the blob that the key already points to.
         let source = self.contents.source().filter(|blob| self.target.precondition != Precondition::Blob(*blob));
         let change = FileChange { number: self.new_file, appends, source };
+        let attributes = self.commit_attributes();
         let anchoring = Anchoring { is_displaced: self.is_displaced, ..self.target.anchor.into() };
-        let committed = self.store.commit_anchored(commit, change, self.user_attributes.as_ref(), anchoring).await;
+        let committed = self.store.commit_anchored(commit, change, Some(&attributes), anchoring).await;
         let entry = match committed {
             Ok(entry) => entry,
             Err(error) => {
@@ -83,6 +84,7 @@ impl<S: BlobStore> SessionState<S> {
         (self.target.precondition, self.target.only_appends) = (Precondition::Blob(blob), true);
         self.shadows = false;
         self.user_attributes = None;
+        (self.attributes, self.own_attributes) = (entry.attributes, AttributeMask::NONE);
         self.is_dirty = false;
         Ok(())
     }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use cairn_proto::records::KeyEntry;
+use cairn_proto::records::{AttributeMask, KeyEntry};
 
 use super::{BlobStore, ClientError, FsError, Precondition, SessionState, WriteSession};
 use crate::client::Anchor;
@@ -47,6 +47,7 @@ impl<S: BlobStore> SessionState<S> {
                 if !blob.entry().attributes.is_regular() {
                     break;
                 }
+                self.own_attributes = AttributeMask::NONE;
                 self.reset_to_blob(Arc::new(blob));
                 self.is_dirty = false;
                 return self.store_pending_user_attributes().await;

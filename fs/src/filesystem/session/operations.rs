@@ -1,18 +1,14 @@
-//! Reading, writing and changing the attributes of a session.
+//! Reading and writing the data of a session.
 
 use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use cairn_codec::Digest;
-use cairn_proto::records::StampedEntry;
 
-use super::{
-    AttributeChange, BlobStore, ClientError, ContentChange, FsError, Precondition, SessionState, next_change_time,
-    with_current_mtime, without_privileges,
-};
+use super::{BlobStore, ClientError, ContentChange, FsError, Precondition, SessionState};
 use crate::filesystem::blob_store::REPLACE_RIGHTS;
-use crate::filesystem::caller::{check_caller, while_caller_waits};
+use crate::filesystem::caller::check_caller;
 
 impl<S: BlobStore> SessionState<S> {
     /// Writes `data` at `offset`, or appends it if `offset` is `None`. A failed session returns its first error.
@@ -32,7 +28,7 @@ impl<S: BlobStore> SessionState<S> {
         self.contents.check_hole(offset)?;
         self.check_may_replace().await?;
         if drops_privileges {
-            self.attributes = without_privileges(self.attributes);
+            self.drop_privileges();
         }
         self.note_change(offset);
         self.target.only_appends = only_appends;
@@ -54,7 +50,7 @@ impl<S: BlobStore> SessionState<S> {
         }
         self.check_may_replace().await?;
         if drops_privileges {
-            self.attributes = without_privileges(self.attributes);
+            self.drop_privileges();
         }
         self.note_change(0);
         self.begin_change();
@@ -157,25 +153,6 @@ impl<S: BlobStore> SessionState<S> {
         self.contents.read(&self.target, offset, length).await
     }
 
-    /// Changes the file's attributes. They are sent to the store immediately if there is no uncommitted data, and with
-    /// the next commit otherwise.
-    pub(crate) async fn change_attributes(&mut self, change: &AttributeChange) -> Result<(), FsError> {
-        self.check()?;
-        let attributes = change.apply_to(self.attributes);
-        let is_committed = self.committed.is_some() && !self.is_dirty && !self.is_unlinked;
-        if let Some(entry) = self.stored.filter(|_| is_committed) {
-            let current = StampedEntry { changed: self.stored_changed, hole_bytes: self.hole_bytes(), ..entry.into() };
-            let new =
-                while_caller_waits(self.store.set_attributes_stamped(&self.target.key, &current, attributes)).await?;
-            self.set_stored(new);
-        } else {
-            self.changed = next_change_time(self.stored_changed);
-        }
-        self.commits_if_empty = true;
-        self.attributes = attributes;
-        Ok(())
-    }
-
     /// Discards uncommitted data and fails the session because `signal` killed the writer.
     pub(crate) async fn abort_killed_writer(&mut self, signal: u32) -> Result<(), FsError> {
         self.check()?;
@@ -237,12 +214,6 @@ impl<S: BlobStore> SessionState<S> {
             size_before: earlier.size_before,
             overwrites: earlier.overwrites || change.overwrites,
         }));
-    }
-
-    /// Sets the modification time and the change time, as a write does.
-    fn touch(&mut self) {
-        self.attributes = with_current_mtime(self.attributes);
-        self.changed = next_change_time(self.stored_changed);
     }
 
     pub(super) fn begin_change(&mut self) {

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use cairn_proto::records::Attributes;
 
 use super::{BlobStore, ClientError, ContentChange, FsError, Precondition, SessionState};
 use crate::filesystem::blob_store::OpenBlob;
@@ -61,12 +60,8 @@ impl<S: BlobStore> SessionState<S> {
         let current = self.target.open(&*self.store).await?.filter(|_| !self.is_unlinked);
         let current = current.filter(|blob| blob.entry().attributes.is_regular());
         let blob = current.ok_or_else(|| FsError::Replaced { key: self.target.key.to_string() })?;
-        let (from, own, stored) = (self.unchanged_bytes, self.attributes, self.stored);
+        let from = self.unchanged_bytes;
         let mut old = self.reset_to_blob(Arc::new(blob));
-        let ownership = |attributes: Attributes| (attributes.mode, attributes.uid, attributes.gid);
-        let has_changed_ownership = stored.is_some_and(|stored| ownership(stored.attributes) != ownership(own));
-        let (mode, uid, gid) = ownership(if has_changed_ownership { own } else { self.attributes });
-        self.attributes = Attributes { mode, uid, gid, ..own };
         self.contents.append_from(&self.target, &mut old, from).await
     }
 
@@ -94,7 +89,8 @@ impl<S: BlobStore> SessionState<S> {
         self.set_stored(blob.stamped_entry());
         self.committed = Some(entry.blob);
         (self.target.precondition, self.target.only_appends) = (Precondition::Blob(entry.blob), true);
-        (self.attributes, self.unchanged_bytes, self.shadows) = (entry.attributes, entry.size_bytes, false);
+        self.attributes = self.own_attributes.apply(entry.attributes, self.attributes);
+        (self.unchanged_bytes, self.shadows) = (entry.size_bytes, false);
         let contents = self.contents.with_blob(blob);
         std::mem::replace(&mut self.contents, contents)
     }

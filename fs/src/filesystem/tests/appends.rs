@@ -15,8 +15,8 @@ async fn s67_appends_follow_a_version_that_replaced_the_file() {
     here.store.put("f", &pattern(ROW + 1, 1));
     let handle = here.open("f", APPEND).await.unwrap();
     here.write(handle, 0, b", more").await.unwrap();
-    here.change("f", AttributeChange { mode: Some(0o600), ..AttributeChange::default() }).await.unwrap();
     here.store.put("f", b"theirs");
+    here.change("f", AttributeChange { mode: Some(0o600), ..AttributeChange::default() }).await.unwrap();
     here.close(handle).await.unwrap();
     assert_eq!(here.cat("f").await.unwrap(), b"theirs, more");
     assert_eq!(here.store.attributes("f").unwrap().mode, 0o600);

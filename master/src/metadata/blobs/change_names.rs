@@ -1,4 +1,4 @@
-use cairn_proto::records::{Attributes, ChangeTime, Key, KeyEntry, Precondition};
+use cairn_proto::records::{AttributeMask, Attributes, ChangeTime, Key, KeyEntry, Precondition};
 use cairn_proto::wire::name_change::Change;
 use cairn_proto::{Refusal, wire};
 
@@ -42,7 +42,7 @@ impl ExpectedFile {
 enum ChangeKind {
     Delete(Key),
     Rename(RenameRequest),
-    Attributes(Key, Attributes),
+    Attributes(Key, (Attributes, AttributeMask)),
 }
 
 impl NameChange {
@@ -86,7 +86,8 @@ impl TryFrom<wire::NameChange> for NameChange {
             Some(Change::Delete(request)) => ChangeKind::Delete(request.key.try_into()?),
             Some(Change::Rename(request)) => ChangeKind::Rename(request.try_into()?),
             Some(Change::Attributes(request)) => {
-                ChangeKind::Attributes(request.key.try_into()?, required_attributes(request.attributes)?)
+                let attributes = (required_attributes(request.attributes)?, AttributeMask::from_wire(request.mask)?);
+                ChangeKind::Attributes(request.key.try_into()?, attributes)
             }
             None => {
                 return Err(Refusal::InvalidRequest {

@@ -120,6 +120,8 @@ pub(crate) fn plan_commit(
     } else {
         file_identity(session, request, entry.as_ref(), continues, context)?
     };
+    let merge = entry.filter(|_| !starts_file).and_then(|old| Some((request.merge_into(old.file)?, old.attributes)));
+    let attributes = merge.map_or(attributes, |(merge, old)| merge.mask.apply(old, attributes));
     let new = KeyEntry {
         blob: request.blob,
         serial: context.serial,
@@ -150,14 +152,19 @@ fn plan_user_attributes(
     request: &CommitRequest,
     kept: Option<StampedEntry>,
 ) -> Result<UserAttributes, Failure> {
-    match &request.user_attributes {
-        Some(attributes) if !attributes.is_empty() => {
-            plan_use_of_file_tree(session, "extended attributes")?;
-            Ok(attributes.clone())
-        }
-        None if kept.is_some_and(|kept| kept.has_user_attributes) => Ok(State(session).user_attributes(&request.key)?),
-        _ => Ok(UserAttributes::default()),
+    if request.user_attributes.as_ref().is_some_and(|new| !new.is_empty()) {
+        plan_use_of_file_tree(session, "extended attributes")?;
     }
+    let current = || match kept {
+        Some(kept) if kept.has_user_attributes => State(session).user_attributes(&request.key),
+        _ => Ok(UserAttributes::default()),
+    };
+    let base = kept.and_then(|kept| request.merge_into(kept.entry.file)?.user_attributes_base.as_ref());
+    Ok(match (&request.user_attributes, base) {
+        (Some(new), Some(base)) => current()?.merged(base, new),
+        (Some(new), None) => new.clone(),
+        (None, _) => current()?,
+    })
 }
 
 /// Returns the blobs with the same contents as the recoded blob of `old`, beginning with that blob.

@@ -3,8 +3,8 @@ use std::collections::BTreeMap;
 use cairn_codec::Layout;
 use cairn_proto::ids::{BlobId, PageId, SegmentId};
 use cairn_proto::records::{
-    Attributes, DELIMITER, ETag, EXTENTS_LIMIT, Extent, ExtentPage, Key, LINK_TARGET_LIMIT_BYTES, PAGED_EXTENTS_LIMIT,
-    PAGES_LIMIT, Precondition, Segment, UserAttributes, checked_layout,
+    AttributeMerge, Attributes, DELIMITER, ETag, EXTENTS_LIMIT, Extent, ExtentPage, Key, LINK_TARGET_LIMIT_BYTES,
+    PAGED_EXTENTS_LIMIT, PAGES_LIMIT, Precondition, Segment, UserAttributes, checked_layout,
 };
 use cairn_proto::{Refusal, wire};
 
@@ -38,6 +38,8 @@ pub(crate) struct CommitRequest {
     pub attributes: Attributes,
     /// The file's new extended attributes. With `None`, an overwritten file keeps its own.
     pub user_attributes: Option<UserAttributes>,
+    /// Limits the attributes that the commit changes.
+    pub attribute_merge: Option<AttributeMerge>,
     /// The signal that killed the writing process, or 0 if none.
     pub writer_killed_by_signal: u32,
     /// The file number to use if the key is new. 0 selects the blob's serial.
@@ -65,6 +67,11 @@ impl CommitRequest {
     /// Returns the pages whose extents the request does not contain.
     pub(crate) fn omitted_pages(&self) -> impl Iterator<Item = PageId> {
         self.pages.iter().copied().filter(|id| !self.sent_pages.contains_key(id))
+    }
+
+    /// Returns the attribute merge if it applies to `file`.
+    pub(super) fn merge_into(&self, file: u64) -> Option<&AttributeMerge> {
+        self.attribute_merge.as_ref().filter(|merge| merge.file == file)
     }
 
     /// Returns whether the new blob is paged.
@@ -148,6 +155,7 @@ impl TryFrom<wire::CommitBlobRequest> for CommitRequest {
             digest,
             attributes,
             user_attributes: request.user_attributes.map(UserAttributes::try_from).transpose()?,
+            attribute_merge: request.attribute_merge.map(AttributeMerge::try_from).transpose()?,
             writer_killed_by_signal: request.writer_killed_by_signal,
             file: request.file,
             appends: request.appends,

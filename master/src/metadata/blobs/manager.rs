@@ -2,7 +2,7 @@ use std::sync::Arc;
 
 use cairn_codec::Layout;
 use cairn_proto::ids::{BlobId, SessionId};
-use cairn_proto::records::{ChangeTime, ChunkPlace, Key, Precondition};
+use cairn_proto::records::{AttributeMask, ChangeTime, ChunkPlace, Key, Precondition};
 use cairn_proto::security::Requester;
 use cairn_proto::{Refusal, wire};
 
@@ -230,7 +230,7 @@ impl Blobs {
         let id = RequestId::try_from(request.request)?;
         let key = Key::try_from(request.key).map_err(Refusal::from)?;
         let blob = Precondition::Blob(BlobId::from_wire(&request.blob).map_err(Refusal::from)?);
-        let attributes = required_attributes(request.attributes)?;
+        let attributes = (required_attributes(request.attributes)?, AttributeMask::from_wire(request.mask)?);
         let now = ChangeTime::at(self.clock.unix_ms());
         self.change_keys(id, |session, key_changes| {
             plan_set_attributes(session, &key, blob, attributes, now, key_changes)

@@ -64,6 +64,7 @@ pub(super) fn plan_restore(
         size_bytes: old.size_bytes,
         digest: source.blob.digest,
         attributes: old.attributes,
+        attribute_merge: None,
         user_attributes: Some(state.user_attributes_at(key, request.at_index)?),
         writer_killed_by_signal: source.blob.writer_killed_by_signal,
         file: 0,

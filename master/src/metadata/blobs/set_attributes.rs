@@ -1,4 +1,4 @@
-use cairn_proto::records::{Attributes, ChangeTime, Key, KeyEntry, Precondition, StampedEntry};
+use cairn_proto::records::{AttributeMask, Attributes, ChangeTime, Key, KeyEntry, Precondition, StampedEntry};
 use cairn_proto::{Refusal, wire};
 
 use super::{KeyChanges, KeyUpdate};
@@ -12,7 +12,7 @@ pub(crate) fn plan_set_attributes(
     session: &mut StoreSession,
     key: &Key,
     precondition: Precondition,
-    attributes: Attributes,
+    (attributes, mask): (Attributes, AttributeMask),
     now: ChangeTime,
     key_changes: &mut KeyChanges,
 ) -> Result<wire::SetAttributesResponse, Failure> {
@@ -20,7 +20,7 @@ pub(crate) fn plan_set_attributes(
     let entry = current.as_ref().map(|current| &current.entry);
     State(session).through_recoding(precondition, entry)?.check(key, entry)?;
     let Some(old) = current else { return Err(Refusal::KeyNotFound { key: key.to_string() }.into()) };
-    let attributes = attributes.with_type_of(&old.entry.attributes);
+    let attributes = mask.apply(old.entry.attributes, attributes);
     let new = StampedEntry { entry: KeyEntry { attributes, ..old.entry }, changed: now.after(old.changed), ..old };
     key_changes.apply(session, &[KeyUpdate { key, old: current, new: Some(new) }], RemovalCause::Overwrite)?;
     Ok(wire::SetAttributesResponse { entry: Some(new.into()), applied_index: 0 })

@@ -389,6 +389,7 @@ async fn set_attributes_fails_if_the_blob_changed() {
     let old = world.put(session, 2, "a").await;
     let attributes = wire::Attributes { mode: 0o600, mtime_seconds: 5, ..Default::default() };
     let request = |sequence, blob: &Bytes| wire::SetAttributesRequest {
+        mask: None,
         request: Some(request_id(session, sequence)),
         key: "a".into(),
         blob: blob.clone(),

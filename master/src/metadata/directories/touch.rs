@@ -1,4 +1,4 @@
-use cairn_proto::records::{Attributes, ChangeTime, DIRECTORY_TOUCHES_LIMIT, Precondition};
+use cairn_proto::records::{AttributeMask, Attributes, ChangeTime, DIRECTORY_TOUCHES_LIMIT, Precondition};
 use cairn_proto::{Refusal, wire};
 
 use super::marker::Marker;
@@ -42,7 +42,7 @@ impl Touch {
             mtime_nanoseconds: (self.time.0 % NANOSECONDS_PER_SECOND) as u32,
             ..old.entry.attributes
         };
-        plan_set_attributes(session, self.marker.key(), Precondition::None, attributes, self.time, key_changes)
-            .map(drop)
+        let change = (attributes, AttributeMask::MTIME);
+        plan_set_attributes(session, self.marker.key(), Precondition::None, change, self.time, key_changes).map(drop)
     }
 }

@@ -53,6 +53,7 @@ async fn each_change_is_delivered_once_in_log_order() {
     world.put(session, 1, "a").await;
     let again = world.put(session, 2, "a").await;
     let attributes = wire::SetAttributesRequest {
+        mask: None,
         request: Some(wire::RequestId { client: session.0, sequence: 3, lowest_unanswered: 3 }),
         key: "a".to_owned(),
         blob: again.blob.clone(),
