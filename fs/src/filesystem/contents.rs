@@ -169,6 +169,10 @@ impl<S: BlobStore> Contents<S> {
         self.source = Some(blob);
     }
 
+    pub(super) const fn layout(&self) -> Layout {
+        self.layout
+    }
+
     pub(super) const fn size_bytes(&self) -> u64 {
         self.size_bytes
     }

@@ -14,6 +14,7 @@ mod moved_directories;
 mod moved_files;
 mod names;
 mod new_entries;
+mod newer_versions;
 mod open;
 mod subdirectories;
 mod symlinks;

@@ -11,7 +11,7 @@ use super::blob_store::BlobStore;
 use super::directory_reader::DirectoryReader;
 use super::kernel_pages::WriterRecord;
 use super::reader::Reader;
-use super::session::WriteSession;
+use super::session::{HandleRole, WriteSession};
 use super::{FsError, Inode};
 
 /// An open file or directory.
@@ -37,6 +37,7 @@ pub(super) struct Writer<S: BlobStore> {
     /// The inode through which the file was opened. The session may later move to another inode.
     pub(super) inode: Inode,
     pub(super) usage: WriterRecord,
+    pub(super) role: HandleRole,
 }
 
 /// The open handles, indexed by handle number.

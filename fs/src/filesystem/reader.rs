@@ -24,7 +24,11 @@ struct ReaderState<B> {
     /// The handle's own instance of the blob that it opened, so that each handle has its own read-ahead.
     blob: Option<Arc<B>>,
     role: Role,
-    /// Whether the handle holds a lock but could not be moved to the current version.
+    /// The end of the file when a read first reached it.
+    first_end: Option<u64>,
+    /// Whether a later read has returned bytes after `first_end`.
+    has_read_appends: bool,
+    /// Whether the handle holds a lock but could not be moved to the current version, or has lost its version.
     is_stale: bool,
     /// Whether `fstat` by the opening thread reports the kernel inode instead of the file's number.
     is_renumbered: bool,
@@ -60,7 +64,17 @@ impl<B: OpenBlob> Reader<B> {
     }
 
     fn new(blob: Option<Arc<B>>, role: Role, caller: u32) -> Arc<Self> {
-        Arc::new(Self { caller, state: Mutex::new(ReaderState { blob, role, is_stale: false, is_renumbered: false }) })
+        Arc::new(Self {
+            caller,
+            state: Mutex::new(ReaderState {
+                blob,
+                role,
+                first_end: None,
+                has_read_appends: false,
+                is_stale: false,
+                is_renumbered: false,
+            }),
+        })
     }
 
     pub(super) fn is_opened_by(&self, caller: u32) -> bool {
@@ -94,12 +108,28 @@ impl<B: OpenBlob> Reader<B> {
         }
     }
 
+    /// Pins a handle that follows this mount's writers to `version`, or makes it stale if that is gone. A handle that has
+    /// read appends keeps following.
+    pub(super) fn keep_version(&self, version: Option<&B>) {
+        let mut state = self.state.lock();
+        if matches!(state.role, Role::FollowsMount { .. }) && !state.has_read_appends {
+            match version {
+                Some(blob) => state.role = Role::Pinned { end: blob.entry().size_bytes, appends_fetched: 0 },
+                None => state.is_stale = true,
+            }
+        }
+    }
+
     /// Records that a request for `requested` bytes at `offset` returned `returned` bytes. Unpins a handle that follows
     /// appends.
     pub(super) fn note_read(&self, offset: u64, requested: usize, returned: usize) {
         let mut state = self.state.lock();
-        let Role::Pinned { end, appends_fetched } = state.role else { return };
         let new_end = offset + returned as u64;
+        if returned < requested {
+            let first_end = *state.first_end.get_or_insert(new_end);
+            state.has_read_appends |= returned > 0 && new_end > first_end;
+        }
+        let Role::Pinned { end, appends_fetched } = state.role else { return };
         let starts_in_last_page = offset.saturating_add(PAGE_BYTES) > end;
         if !starts_in_last_page || new_end <= end || returned == requested {
             return;

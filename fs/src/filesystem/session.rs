@@ -6,6 +6,7 @@ mod commits;
 mod handle_counts;
 mod locking;
 mod name;
+mod newer_versions;
 mod operations;
 mod rebase;
 mod reservation;
@@ -21,9 +22,11 @@ use tokio::sync::{Mutex as AsyncMutex, MutexGuard};
 use super::attributes::{AttributeChange, FileAttributes, next_change_time, with_current_mtime, without_privileges};
 use super::blob_store::BlobStore;
 use super::contents::{CommitTarget, Contents};
+use super::kernel_cache::ChangeStamp;
 use super::{FsError, Inode};
 use crate::client::{Anchor, BlobCommit, ClientError, KeyReservation, Precondition};
 use handle_counts::HandleCounts;
+pub(super) use handle_counts::HandleRole;
 pub(super) use name::SessionName;
 use user_attributes::PendingUserAttributes;
 
@@ -38,6 +41,8 @@ pub(super) struct WriteSession<S: BlobStore> {
     name: Mutex<SessionName>,
     snapshot: Mutex<StatSnapshot>,
     handles: Mutex<HandleCounts>,
+    /// The mount's change counter before the last comparison with the store.
+    compared_at: Mutex<Option<ChangeStamp>>,
 }
 
 /// A copy of the session's state that can be read without waiting for a running operation.
@@ -52,6 +57,9 @@ struct StatSnapshot {
     is_unfinished: bool,
     /// The last commit.
     stored: Option<KeyEntry>,
+    stored_changed: ChangeTime,
+    /// Whether the uncommitted changes can be reapplied on another version.
+    only_appends: bool,
     uncommitted: UncommittedChanges,
 }
 
@@ -200,6 +208,7 @@ impl<S: BlobStore> WriteSession<S> {
             snapshot: Mutex::new(state.snapshot()),
             state: AsyncMutex::new(state),
             handles: Mutex::new(HandleCounts::default()),
+            compared_at: Mutex::new(None),
         }
     }
 
@@ -411,6 +420,8 @@ impl<S: BlobStore> SessionState<S> {
             has_name: !self.is_unlinked,
             is_unfinished: self.is_changing,
             stored: self.stored,
+            stored_changed: self.stored_changed,
+            only_appends: self.target.only_appends,
             uncommitted: match (self.is_clean(), self.has_only_appended()) {
                 (true, _) => UncommittedChanges::Nothing,
                 (false, true) => UncommittedChanges::Appends,

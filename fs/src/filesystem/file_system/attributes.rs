@@ -28,6 +28,9 @@ impl<S: BlobStore> FileSystem<S> {
         if inode.is_directory() {
             return Ok(self.shown(inode, &self.current_directory(inode).await?));
         }
+        if let Some(session) = self.session_of_inode(inode) {
+            self.update_for_stat(&session).await;
+        }
         let stamp = self.kernel.stamp();
         let refreshed = self.refresh(inode, SwitchCause::Access).await?;
         // Read before the pages are dropped, so that the size is never newer than the pages.
@@ -146,6 +149,11 @@ impl<S: BlobStore> FileSystem<S> {
         let mut state = session.lock().await;
         if !is_writer && (change.size_bytes.is_some() || !state.is_clean()) {
             return Err(FsError::LookAgain);
+        }
+        let handle =
+            change.handle.filter(|_| change.size_bytes.is_some()).and_then(|handle| self.handles.get(handle).ok());
+        if let Some(Handle::Writer(writer)) = handle.as_deref() {
+            session.check_handle(writer.role)?;
         }
         let shrinks = change.size_bytes.is_some_and(|size_bytes| size_bytes < session.file_attributes().size_bytes);
         if shrinks && self.separate(session) && change.handle.is_none() && session.inode() != inode {

@@ -71,6 +71,9 @@ impl<S: BlobStore> FileSystem<S> {
                 }
             }
         }
+        for (_, session) in sessions {
+            session.renew_handles();
+        }
         Ok(())
     }
 

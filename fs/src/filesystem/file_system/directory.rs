@@ -57,6 +57,9 @@ impl<S: BlobStore> FileSystem<S> {
         };
         if let Some(key) = &keys.file {
             self.release_vacated_key(key).await?;
+            if let Some(session) = self.sessions.bound(key) {
+                self.update_for_stat(&session).await;
+            }
             self.renew_expected_open(key, caller).await?;
         }
         let stamp = self.kernel.stamp();

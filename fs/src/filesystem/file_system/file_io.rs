@@ -167,6 +167,9 @@ impl<S: BlobStore> FileSystem<S> {
         let Handle::Writer(writer) = handle.as_ref() else { return Err(FsError::BadHandle) };
         let end = offset.map(|offset| offset.saturating_add(data.len() as u64));
         let mut state = writer.session.lock().await;
+        if offset.is_some() {
+            writer.session.check_handle(writer.role)?;
+        }
         let written = state.write(offset, data, drops_privileges).await;
         // The kernel keeps the written pages locked until it has the reply, so they cannot be dropped here.
         let cached = (writer.usage.pages == Pages::Kept).then_some(writer.inode);
@@ -245,11 +248,7 @@ impl<S: BlobStore> FileSystem<S> {
     /// Returns the session that writes the file of `inode`. Ignores a session that no writer has opened yet, because it
     /// has nothing to commit.
     pub(super) fn session_to_sync(&self, inode: Inode) -> Option<Arc<WriteSession<S>>> {
-        let session = match self.inodes.get(inode)? {
-            InodeFile::Session(session) => session,
-            InodeFile::Committed { key, .. } => self.session_of_file(inode, &key)?,
-        };
-        session.was_opened().then_some(session)
+        self.session_of_inode(inode).filter(|session| session.was_opened())
     }
 
     pub(super) async fn unlock_after_commit(&self, session: &Arc<WriteSession<S>>, mut state: SessionGuard<'_, S>) {
@@ -286,13 +285,16 @@ impl<S: BlobStore> FileSystem<S> {
             return Ok(Some(0));
         }
         let target = self.handles.get(range.to)?;
-        let Handle::Writer(Writer { session, inode, .. }) = target.as_ref() else { return Err(FsError::BadHandle) };
+        let Handle::Writer(Writer { session, inode, role, .. }) = target.as_ref() else {
+            return Err(FsError::BadHandle);
+        };
         let is_whole = range.from_offset == 0 && range.to_offset == 0 && range.length >= size_bytes;
         // The kernel would give the copy's length to an inode that shows an older version.
         if !is_whole || !self.inodes.get(*inode).is_some_and(|node| node.is_session(session)) {
             return Ok(None);
         }
         let mut state = session.lock().await;
+        session.check_handle(*role)?;
         let is_shared = state.share(blob, drops_privileges).await;
         self.unlock(session, state, None).await;
         Ok(is_shared?.then_some(size_bytes))
@@ -355,6 +357,7 @@ impl<S: BlobStore> FileSystem<S> {
             Handle::Writer(writer) => {
                 self.release_locks_of_handle(writer.inode, handle);
                 self.inodes.remove_writer(writer.inode, writer.usage);
+                writer.session.remove_handle(writer.role);
                 if writer.session.remove_writer() {
                     self.finish(&writer.session).await;
                 }

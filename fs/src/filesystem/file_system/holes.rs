@@ -70,13 +70,16 @@ impl<S: BlobStore> FileSystem<S> {
     /// `keeps_size` is set. Returns false, and changes nothing, if the caller must write the zeros instead.
     pub async fn punch(&self, handle: u64, range: Range<u64>, keeps_size: bool) -> Result<bool, FsError> {
         let handle = self.handles.get(handle)?;
-        let Handle::Writer(Writer { session, inode, .. }) = handle.as_ref() else { return Err(FsError::BadHandle) };
+        let Handle::Writer(Writer { session, inode, role, .. }) = handle.as_ref() else {
+            return Err(FsError::BadHandle);
+        };
         let mut state = session.lock().await;
         // The kernel zeroes the range in the cached pages of `inode`, so no reader may have another version there.
         let is_shown = self.inodes.get(*inode).is_some_and(|node| node.is_session(session));
         if !is_shown || self.inodes.readers_of(session).1 || !self.store.allows_extent_pages() {
             return Ok(false);
         }
+        session.check_handle(*role)?;
         let mut punched = state.punch(range.clone()).await;
         if punched.is_ok() && !keeps_size {
             punched = state.reserve(range.end).await;

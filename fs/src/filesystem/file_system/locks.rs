@@ -11,7 +11,7 @@ use super::FileSystem;
 use super::invalidation::RefreshOutcome;
 use crate::filesystem::blob_store::BlobStore;
 use crate::filesystem::handle_table::Handle;
-use crate::filesystem::inode_table::{InodeFile, SwitchCause};
+use crate::filesystem::inode_table::SwitchCause;
 use crate::filesystem::reader::Reader;
 use crate::filesystem::session::WriteSession;
 use crate::filesystem::subtree_locks::Turn;
@@ -156,12 +156,7 @@ impl<S: BlobStore> FileSystem<S> {
 
     /// Moves the file's write session to a version that another mount has committed, unless it has uncommitted changes.
     pub(super) async fn reload_idle_session(&self, inode: Inode) {
-        let session = match self.inodes.get(inode) {
-            Some(InodeFile::Session(session)) => Some(session),
-            Some(InodeFile::Committed { key, .. }) => self.session_of_file(inode, &key),
-            None => None,
-        };
-        if let Some(session) = session.filter(|session| session.clean_commit().is_some())
+        if let Some(session) = self.session_of_inode(inode).filter(|session| session.clean_commit().is_some())
             && let Err(error) = self.reload(&session).await
         {
             // The next commit still fails if the key has changed.
@@ -173,11 +168,13 @@ impl<S: BlobStore> FileSystem<S> {
         let (key, settled) = (session.key(), session.clean_commit());
         let current = self.store.entry(&key).await?.filter(|entry| session.is_of_file(entry));
         if current.is_none_or(|entry| Some(entry.blob) == settled) {
+            session.renew_handles();
             return Ok(());
         }
         let mut state = session.lock().await;
         if !session.has_ended() {
             state.reload().await?;
+            session.renew_handles();
         }
         self.unlock(session, state, None).await;
         Ok(())

@@ -74,7 +74,10 @@ impl<S: BlobStore> FileSystem<S> {
             self.repeated_opens.add(key, mode, Instant::now());
             return Err(FsError::LookAgain);
         }
+        let known_key = self.inodes.get(inode).map(|node| node.key());
+        let is_current = is_repeated || self.update_for_open(inode, mode).await?;
         let (key, opened) = match self.current_inode_file(inode).await.ok_or(FsError::LookAgain)? {
+            node if !is_current => (known_key.unwrap_or_else(|| node.key()), Err(FsError::LookAgain)),
             InodeFile::Session(session) if mode.changes() => {
                 (session.key(), self.open_session(&session, Some(inode), mode).await)
             }
@@ -348,7 +351,7 @@ impl<S: BlobStore> FileSystem<S> {
         // There is no await between the end of this call and the reply, so a caller that gets an error has changed
         // nothing.
         self.join_session(session, inode, mode).await.inspect_err(|_| self.inodes.remove_writer(inode, usage))?;
-        let writer = Writer { session: Arc::clone(session), inode, usage };
+        let writer = Writer { session: Arc::clone(session), inode, usage, role: session.add_handle(mode.appends) };
         Ok(OpenedFile { handle: self.handles.add(Handle::Writer(writer)), pages: usage.pages })
     }
 

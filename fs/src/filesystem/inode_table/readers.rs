@@ -119,6 +119,24 @@ impl<S: BlobStore> InodeTable<S> {
         }
     }
 
+    /// Pins the readers of `session` to `last_commit`, which another client has overwritten. Without that blob, their
+    /// reads fail. Skips readers that follow appends, and those that share their pages with a writer.
+    pub(crate) fn pin_readers_of(&self, session: &WriteSession<S>, last_commit: Option<&Arc<S::Blob>>) {
+        let mut nodes = self.nodes.lock();
+        for inode in nodes.family(session.inode()) {
+            let record = nodes.record(inode);
+            if !record.node.is_session(session) || record.pages.has_cached_writers() {
+                continue;
+            }
+            if let Some(blob) = last_commit {
+                record.set_reader_blob(blob);
+            }
+            for reader in record.pages.readers() {
+                reader.keep_version(record.pages.blob().map(Arc::as_ref));
+            }
+        }
+    }
+
     /// Makes the reads of `reader` fail until `inode` shows another version.
     pub(crate) fn mark_reader_stale(&self, inode: Inode, reader: &Reader<S::Blob>) {
         if let Some(record) = self.nodes.lock().by_inode.get_mut(&inode) {

@@ -7,6 +7,21 @@ pub(super) struct HandleCounts {
     last_ticket: u64,
     pub(super) was_opened: bool,
     pub(super) has_ended: bool,
+    /// The open handles with `O_APPEND`.
+    pub(super) appending: u64,
+    /// The open writable handles without `O_APPEND`.
+    pub(super) positional: u64,
+    /// The number of times that the session moved to another client's version without a lock.
+    pub(super) moves: u64,
+    /// The value of `moves` when a lock last moved all handles.
+    pub(super) moves_at_lock: u64,
+}
+
+/// A session's record of one writable handle.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct HandleRole {
+    appends: bool,
+    moves_at_open: u64,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -17,6 +32,24 @@ struct ExpectedOpen {
 }
 
 impl HandleCounts {
+    pub(super) const fn add_handle(&mut self, appends: bool) -> HandleRole {
+        *self.count_of(appends) += 1;
+        HandleRole { appends, moves_at_open: self.moves }
+    }
+
+    pub(super) const fn remove_handle(&mut self, role: HandleRole) {
+        *self.count_of(role.appends) -= 1;
+    }
+
+    const fn count_of(&mut self, appends: bool) -> &mut u64 {
+        if appends { &mut self.appending } else { &mut self.positional }
+    }
+
+    /// Returns true if the handle's offsets refer to a version that another client has replaced.
+    pub(super) fn is_outdated(&self, role: HandleRole) -> bool {
+        !role.appends && role.moves_at_open.max(self.moves_at_lock) < self.moves
+    }
+
     /// Records that `caller` has repeated its open.
     pub(super) fn record_repeated_open(&mut self, caller: u32) {
         if let Some(at) = self.expected.iter().position(|expected| expected.caller == caller) {
