@@ -85,7 +85,7 @@ pub struct Mount<S: MountSource> {
     point: MountPoint,
     session: BackgroundSession,
     ended: watch::Receiver<bool>,
-    /// The task that watches the store and invalidates the kernel's caches.
+    /// The task that watches the store, invalidates the kernel's caches and makes the periodic commits.
     following: AbortOnDropHandle<()>,
     polling: PollingPermit,
 }
@@ -150,7 +150,9 @@ impl<S: MountSource> Mount<S> {
             .map_err(|panic| MountError::BadPath { path: path.to_path_buf(), why: panic.to_string() })??;
         files.set_name_cache(Arc::new(KernelNotifier::start(session.notifier(), point.path())?));
         let watcher = files.clone();
-        let following = AbortOnDropHandle::new(tokio::spawn(async move { watcher.watch_changes().await }));
+        let following = AbortOnDropHandle::new(tokio::spawn(async move {
+            tokio::join!(watcher.watch_changes(), watcher.commit_periodically());
+        }));
         if tokio::time::timeout(WATCH_CONNECT_TIMEOUT, files.wait_for_watch()).await.is_err() {
             tracing::warn!("watch not connected yet; caching names for 1 s until it connects");
         }

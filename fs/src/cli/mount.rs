@@ -55,7 +55,9 @@ pub(crate) struct MountArguments {
     /// (store extended attributes; on with `directories` or `xattrs`), `xattrs` (show blob metadata as extended
     /// attributes), `access_key=FILE`, `prefix=PREFIX`, `at=POINT`, `http=HOST:PORT` (metrics and health),
     /// `hardlinks=refuse|copy` (whether `link` fails, or creates an independent file that shares the data),
-    /// `public_http` (allow a non-loopback HTTP address). Generic fstab options are accepted and ignored
+    /// `public_http` (allow a non-loopback HTTP address),
+    /// `commit=DURATION` (commit files that are open for appending this often; by default only at close).
+    /// Generic fstab options are accepted and ignored
     #[arg(short, value_name = "OPTIONS", value_delimiter = ',')]
     options: Vec<MountOption>,
 

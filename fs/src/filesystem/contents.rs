@@ -1,6 +1,7 @@
 //! The data of a file that is being written: the location of each row, the buffered row, and the extents for the next
 //! commit.
 
+mod checkpoint;
 mod holes;
 mod length;
 mod open_segment;

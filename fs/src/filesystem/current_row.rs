@@ -71,6 +71,11 @@ impl CurrentRow {
         self.change().resize(length, 0);
     }
 
+    /// Makes the next commit or eviction send the row again.
+    pub(super) const fn mark_unsent(&mut self) {
+        self.dirty = true;
+    }
+
     /// Marks the row as clean and returns its bytes for sending. The bytes also stay buffered.
     pub(super) fn send(&mut self) -> Bytes {
         self.dirty = false;

@@ -105,6 +105,21 @@ pub enum FsError {
 }
 
 impl FsError {
+    /// Returns true if the request was not applied, and may succeed once servers or free space are back.
+    pub(super) const fn is_temporary(&self) -> bool {
+        use ClientError::{NoSpace, TargetsLost, TooFewChunks, TooFewNodes, Unavailable, Unreachable};
+        let Self::Store(error) = self else { return false };
+        matches!(
+            error,
+            Unreachable { .. }
+                | Unavailable { .. }
+                | TooFewNodes { .. }
+                | TargetsLost { .. }
+                | TooFewChunks { .. }
+                | NoSpace { .. }
+        )
+    }
+
     /// Returns true for errors that occur in normal operation and are not logged.
     #[must_use]
     pub fn is_ordinary(&self) -> bool {

@@ -1,3 +1,5 @@
+use std::time::Duration;
+
 /// The programs among which `flock` and `fcntl` locks apply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[non_exhaustive]
@@ -21,4 +23,6 @@ pub struct MountFeatures {
     pub copies_hard_links: bool,
     /// The scope of file locks.
     pub locks: LockScope,
+    /// The time between commits of the files that are open with `O_APPEND`. With `None` or zero, they wait for `close`.
+    pub commit_interval: Option<Duration>,
 }

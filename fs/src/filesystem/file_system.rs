@@ -16,6 +16,7 @@ mod names;
 mod new_entries;
 mod newer_versions;
 mod open;
+mod periodic_commits;
 mod subdirectories;
 mod symlinks;
 mod user_attributes;

@@ -8,6 +8,7 @@ mod locking;
 mod name;
 mod newer_versions;
 mod operations;
+mod periodic_commits;
 mod rebase;
 mod reservation;
 mod user_attributes;

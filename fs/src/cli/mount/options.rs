@@ -1,5 +1,6 @@
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
+use std::time::Duration;
 
 use bytesize::ByteSize;
 use cairn_codec::Layout;
@@ -71,6 +72,8 @@ pub(crate) enum MountOption {
     CopyHardLinks(bool),
     /// Scope of file locks.
     Locks(LockScope),
+    /// Time between commits of files that are open for appending; 0 for none.
+    Commit(Duration),
     /// Whether the mount is read-only.
     ReadOnly(bool),
     /// Whether executing files is forbidden.
@@ -104,7 +107,7 @@ pub(crate) enum InvalidOption {
     #[error(
         "unknown mount option {0:?}; valid options are directories, allow_other, ro, noexec, uid=ID, gid=ID, \
          umask=MODE, layout=N+M, cache_size=SIZE, write_memory=SIZE, bandwidth=SIZE, \
-         on_killed_writer=commit|abort, locks=cluster|local, hardlinks=refuse|copy, user_xattr, nouser_xattr, \
+         on_killed_writer=commit|abort, commit=DURATION, locks=cluster|local, hardlinks=refuse|copy, user_xattr, nouser_xattr, \
          xattrs, access_key=FILE, prefix=PREFIX, at=POINT, http=HOST:PORT, public_http, and generic fstab options"
     )]
     Unknown(String),
@@ -138,6 +141,7 @@ impl MountOption {
             | Self::Directories
             | Self::UserXattr(_)
             | Self::CopyHardLinks(_)
+            | Self::Commit(_)
             | Self::Locks(_) => {}
         }
     }
@@ -151,6 +155,7 @@ impl MountOption {
             match option {
                 Self::UserXattr(is_wanted) => features.user_attributes = *is_wanted,
                 Self::CopyHardLinks(is_wanted) => features.copies_hard_links = *is_wanted,
+                Self::Commit(interval) => features.commit_interval = Some(*interval),
                 Self::Locks(scope) => features.locks = *scope,
                 _ => {}
             }
@@ -214,6 +219,7 @@ impl FromStr for MountOption {
                 with_option_name("write_memory", values::capacity(value)).map(Self::WriteMemory)
             }
             Some(("bandwidth", value)) => with_option_name("bandwidth", values::bandwidth(value)).map(Self::Bandwidth),
+            Some(("commit", value)) => with_option_name("commit", values::duration(value)).map(Self::Commit),
             Some(("access_key", value)) => Ok(Self::AccessKey(value.into())),
             Some(("prefix", value)) => with_option_name("prefix", value.parse()).map(Self::Prefix),
             Some(("at", value)) => with_option_name("at", parse_point(value)).map(Self::At),
@@ -291,6 +297,8 @@ mod tests {
             ("on_killed_writer=Abort", "on_killed_writer=abort"),
             ("http=http://127.0.0.1:9100/", "http=127.0.0.1:9100"),
             ("insecure", "public_http"),
+            ("commit=1m", "commit=60s"),
+            ("commit=0", "commit=0s"),
         ] {
             assert_eq!(typed.parse::<MountOption>().unwrap(), canonical.parse::<MountOption>().unwrap());
         }
@@ -339,6 +347,8 @@ mod tests {
             "cache_size=512",
             "bandwidth=1Gb/s",
             "http=127.0.0.1",
+            "commit=30",
+            "commit=often",
             "uid=joe",
             "umask=888",
             "umask=7777",

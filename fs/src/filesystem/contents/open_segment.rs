@@ -53,7 +53,9 @@ impl<S: BlobStore> Contents<S> {
     async fn send_to(&mut self, target: &CommitTarget, row: u64, open_row: u64, bytes: Bytes) -> Result<(), FsError> {
         let is_full = bytes.len() == self.row_size();
         let is_old = self.next_open_row == 0 && self.begun.elapsed() > EMPTY_SEGMENT_LIFETIME;
-        if self.segment.is_none() || is_old {
+        // Waiting for the masters during an outage would make the write time out.
+        let has_masters = || self.store.activity().is_none_or(|activity| activity.outage_since().is_none());
+        if self.segment.is_none() || (is_old && has_masters()) {
             match target.begin(&*self.store, Some(self.layout), target.only_appends).await {
                 // Dropping the old segment aborts it in the background.
                 Ok(segment) => self.segment = Some(segment),

@@ -438,6 +438,7 @@ impl<S: BlobStore> FileSystem<S> {
         if was_written
             && has_name
             && let Err(error) = earlier
+            && !self.lost_files.lock().contains(&LostFile { key: session.key(), error: error.clone() })
         {
             // The writer would have received this failure from `close`.
             self.record_lost_file(session.key(), error);
@@ -484,8 +485,8 @@ impl<S: BlobStore> FileSystem<S> {
         }
     }
 
-    fn record_lost_file(&self, key: Key, error: FsError) {
-        tracing::error!(%key, %error, errno = %error.errno(), "cannot commit a closed file; data written since its last commit is lost");
+    pub(super) fn record_lost_file(&self, key: Key, error: FsError) {
+        tracing::error!(%key, %error, errno = %error.errno(), "cannot commit a file; data written since its last commit is lost");
         let mut lost = self.lost_files.lock();
         if lost.len() == LOST_FILE_LIMIT {
             lost.remove(0);
