@@ -18,6 +18,7 @@ mod memory_limit;
 mod moved_files;
 mod one_version;
 mod open_files;
+mod open_writers;
 mod ordinary_users;
 mod paused_mount;
 mod programs;
