@@ -5,6 +5,7 @@ use cairn_proto::ids::{NodeId, SegmentId, SessionId, TransactionId};
 use cairn_proto::records::Key;
 use cairn_proto::{Refusal, wire};
 
+use super::abort::NODES_LIMIT;
 use super::{OpenTransaction, SegmentNodes, TransactionTable};
 use crate::clock::Clock;
 use crate::cluster::nodes::Nodes;
@@ -53,6 +54,9 @@ impl TryFrom<wire::OpenTransactionState> for TransactionReport {
 
     fn try_from(named: wire::OpenTransactionState) -> Result<Self, Refusal> {
         let missing = || Refusal::InvalidRequest { why: "the transaction id is missing".to_owned() };
+        if named.nodes.len() > NODES_LIMIT {
+            return Err(Refusal::InvalidRequest { why: format!("a transaction lists more than {NODES_LIMIT} nodes") });
+        }
         let nodes = named.nodes.iter().filter(|id| !id.is_empty()).map(|id| NodeId::from_wire(id));
         Ok(Self {
             id: named.transaction.ok_or_else(missing)?.into(),

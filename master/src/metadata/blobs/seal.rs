@@ -11,6 +11,9 @@ use crate::state::failure::Failure;
 use crate::state::keys;
 use crate::store::StoreSession;
 
+/// Maximum length of a chunk. No device is that large, and the totals of status and repair add up these lengths.
+const CHUNK_LIMIT_BYTES: u64 = 1 << 50;
+
 /// Validates the segment that a commit seals.
 ///
 /// Unless the segment has inline data, at most `allowed_holes` chunks may be missing. Each other chunk must be on a
@@ -43,6 +46,9 @@ pub(super) fn check_sealed(
 
 fn check_chunks(segment: &Segment, layout: &Layout, allowed_holes: usize) -> Result<(), Refusal> {
     for (index, chunk) in segment.chunks.iter().enumerate() {
+        if chunk.length_bytes > CHUNK_LIMIT_BYTES || chunk.cells > chunk.length_bytes {
+            return Err(invalid(format!("chunk {index} has an impossible length or number of cells")));
+        }
         let expected = layout.chunk_size(segment.length_bytes, index);
         if chunk.cells < expected.cells || chunk.length_bytes < expected.length_bytes {
             return Err(invalid(format!("chunk {index} has too few cells for the segment's length")));

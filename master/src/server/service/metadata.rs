@@ -14,7 +14,7 @@ use tonic::{Request, Response, Status, async_trait};
 
 use super::command_log;
 use super::request_gate::RequestGate;
-use super::sender::{commit_permissions, has_right, overwrite_audit, peer_of};
+use super::sender::{commit_permissions, drop_forbidden_key_locks, has_right, overwrite_audit, peer_of};
 use crate::cluster::transactions::{AbortRequest, OpenRequest, ReplaceRequest};
 use crate::maintenance::fsck::FSCK_CHANNEL_CAPACITY;
 use crate::metadata::watch::{WatchRequest, Watcher};
@@ -62,7 +62,9 @@ impl Metadata for MetadataService {
         let masters = addresses(self.group.as_ref());
         let beat = |leader: Arc<LeaderState>| async move {
             let rights = leader.rights(peer_of(&request))?;
-            Ok(wire::HeartbeatResponse { masters, rights, ..leader.heartbeat(request.into_inner())? })
+            let mut request = request.into_inner();
+            drop_forbidden_key_locks(rights.as_ref(), &mut request.transactions);
+            Ok(wire::HeartbeatResponse { masters, rights, ..leader.heartbeat(request)? })
         };
         self.gate.read(beat).await
     }
@@ -91,8 +93,12 @@ impl Metadata for MetadataService {
         &self,
         request: Request<wire::ReplaceTargetRequest>,
     ) -> RpcResult<wire::ReplaceTargetResponse> {
-        let request = ReplaceRequest::try_from(request.into_inner())?;
-        self.gate.read(|leader| async move { leader.replace_target(request).await }).await
+        let replace = |leader: Arc<LeaderState>| async move {
+            let (rights, mut request) = (leader.rights(peer_of(&request))?, request.into_inner());
+            drop_forbidden_key_locks(rights.as_ref(), request.open.as_mut_slice());
+            leader.replace_target(ReplaceRequest::try_from(request)?).await
+        };
+        self.gate.read(replace).await
     }
 
     async fn abort_transaction(

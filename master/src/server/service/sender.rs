@@ -6,6 +6,7 @@ use cairn_proto::security::{Caller, Peer, Requester, Right};
 use cairn_proto::wire;
 use tonic::Request;
 
+use crate::metadata::access::permits;
 use crate::metadata::blobs::CommitPermissions;
 use crate::state::failure::Failure;
 
@@ -17,6 +18,14 @@ pub(super) fn peer_of<T>(request: &Request<T>) -> Peer {
 /// Returns whether the sender of a request has `right` on `key`. Always true if authentication is disabled.
 pub(super) fn has_right<T>(request: &Request<T>, right: Right, key: &str) -> bool {
     request.extensions().get::<Caller>().is_none_or(|caller| caller.may(right, key))
+}
+
+/// Keeps the reports of open transactions from locking keys that their sender may not write. A refusal would end the
+/// session of a client that has just lost a right.
+pub(super) fn drop_forbidden_key_locks(rights: Option<&wire::Rights>, reports: &mut [wire::OpenTransactionState]) {
+    for report in reports {
+        report.exclusive &= permits(rights, Right::Write, &report.key);
+    }
 }
 
 /// Returns a callback that audits a `KeyExists` failure as a denied overwrite. The callback does nothing unless
