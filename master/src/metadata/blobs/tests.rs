@@ -492,5 +492,5 @@ async fn a_file_keeps_its_number_until_it_is_deleted_or_replaced_by_a_rename() {
     let anew = checked(put_empty(&world, session, 8, "b", |_| {}).await.unwrap());
     assert!(anew.file != number && anew.file != other.file);
     let invented = put_empty(&world, session, 9, "c", |request| request.file = u64::MAX);
-    assert!(matches!(refusal(invented.await), Refusal::InvalidRequest { .. }));
+    assert_ne!(checked(invented.await.unwrap()).file, u64::MAX);
 }

@@ -34,7 +34,7 @@ impl Locking {
     async fn new() -> Self {
         let world = TestCluster::new(6).await;
         world.put(world.session().await, 1, "a/f").await;
-        let file = world.look_up("a/f").await.unwrap().entry.unwrap().file;
+        let file = world.look_up("a/f").await.unwrap().entry.unwrap().serial;
         Self { world, file, sequence: AtomicU64::new(10) }
     }
 

@@ -2,6 +2,7 @@
 
 mod audit;
 mod authorities;
+mod file_identity;
 mod malformed;
 mod revocation;
 

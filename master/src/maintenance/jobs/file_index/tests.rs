@@ -2,7 +2,7 @@ use std::collections::HashSet;
 use std::time::Duration;
 
 use cairn_proto::ids::BlobId;
-use cairn_proto::records::{Key, Precondition};
+use cairn_proto::records::{Key, KeyEntry, Precondition};
 use cairn_proto::wire::{self, FsckProblemKind};
 
 use super::RECORDS_PER_COMMAND;
@@ -15,6 +15,10 @@ const DAY: Duration = Duration::from_hours(24);
 
 fn read<T>(client: &KeyClient, read: impl FnOnce(State<'_>) -> T) -> T {
     read(State(client.world.store.view().unwrap().as_ref()))
+}
+
+fn file_of(entry: wire::KeyEntry) -> u64 {
+    KeyEntry::try_from(entry).unwrap().file
 }
 
 fn key_of(client: &KeyClient, file: u64) -> Option<String> {
@@ -46,7 +50,7 @@ async fn move_unindexed(client: &KeyClient, from: &str, to: &str, file: u64) {
 /// Creates `key` with a claim to the number `file`, and returns the number that it gets.
 async fn claim(client: &KeyClient, key: &str, file: u64) -> u64 {
     let request = wire::CommitBlobRequest { file, ..client.written(key).await.unwrap() };
-    client.world.leader.blobs().commit(request).await.unwrap().entry.unwrap().file
+    file_of(client.world.leader.blobs().commit(request).await.unwrap().entry.unwrap())
 }
 
 #[tokio::test(start_paused = true)]
@@ -74,11 +78,28 @@ async fn number_can_be_used_once_by_its_session_also_after_an_election() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn oldest_numbers_lapse_and_counters_end_with_their_session() {
+    let mut client = KeyClient::new(Duration::ZERO).await;
+    let oldest = client.world.open(client.session, 999, "x", false).await.unwrap().file;
+    for sequence in 1000..1020 {
+        let file = client.world.open(client.session, sequence, "x", false).await.unwrap().file;
+        assert_eq!(claim(&client, &file.to_string(), file).await, file);
+        client = client.elect_again().await;
+    }
+    assert_eq!(client.world.count(keys::USED_NUMBERS), 16);
+    assert_ne!(claim(&client, "late", oldest).await, oldest);
+    client.world.leader.close_session(client.session).await.unwrap();
+    client.session = client.world.session().await;
+    client.settle().await;
+    assert_eq!(client.world.count(keys::USED_NUMBERS), 0);
+}
+
+#[tokio::test(start_paused = true)]
 async fn restored_file_does_not_take_the_number_of_the_renamed_one() {
     let client = KeyClient::new(DAY).await;
-    let (file, index) = (client.put("a").await.unwrap().file, client.index());
+    let (file, index) = (file_of(client.put("a").await.unwrap()), client.index());
     rename(&client, "a", "b").await;
-    let restored = client.restore("a", index, Precondition::Absent).await.unwrap().file;
+    let restored = file_of(client.restore("a", index, Precondition::Absent).await.unwrap());
     assert_eq!([file, restored].map(|file| key_of(&client, file).unwrap()), ["b", "a"]);
     assert_eq!(client.versions("a").await[1].renamed_to, "b");
 }
@@ -87,7 +108,7 @@ async fn restored_file_does_not_take_the_number_of_the_renamed_one() {
 async fn index_is_built_again_after_the_term_of_an_older_master() {
     let (client, mut files) = (KeyClient::new(Duration::ZERO).await, Vec::new());
     for number in 0..=RECORDS_PER_COMMAND {
-        files.push(client.put(&format!("old/{number}")).await.unwrap().file);
+        files.push(file_of(client.put(&format!("old/{number}")).await.unwrap()));
     }
     build(&client).await;
     let client = client.elect_again().await;
@@ -107,7 +128,7 @@ async fn index_is_built_again_after_the_term_of_an_older_master() {
 async fn keys_that_share_a_number_are_reported_and_all_get_new_ones() {
     let client = KeyClient::new(DAY).await;
     build(&client).await;
-    let shared = client.put("b").await.unwrap().file;
+    let shared = file_of(client.put("b").await.unwrap());
     for twin in ["a", "c"] {
         client.put("new").await.unwrap();
         move_unindexed(&client, "new", twin, shared).await;
@@ -115,7 +136,7 @@ async fn keys_that_share_a_number_are_reported_and_all_get_new_ones() {
     let kinds: Vec<_> = client.fsck().await.iter().map(wire::FsckProblem::kind).collect();
     assert_eq!(kinds, [FsckProblemKind::WrongFileNumber; 2]);
     client.world.leader.file_index().round(true).await.unwrap();
-    let numbers: HashSet<u64> = client.list(0).await.unwrap().values().map(|entry| entry.file).collect();
+    let numbers: HashSet<u64> = client.list(0).await.unwrap().into_values().map(file_of).collect();
     assert!(numbers.len() == 3 && !numbers.contains(&shared), "{numbers:?}");
     assert_eq!(client.fsck().await, []);
 }

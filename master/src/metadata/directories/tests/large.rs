@@ -21,7 +21,7 @@ async fn filled(period: Duration, count: usize, key_bytes: usize) -> KeyClient {
     let (ledger, entry) = (ledger(&client), create(&client, &name(0)).await);
     let blob = State(ledger.view().unwrap().as_ref()).blob(BlobId::from_wire(&entry.blob).unwrap()).unwrap();
     let (blob, mut command) = (wire::Blob::from(&blob.unwrap().record), Command::new());
-    for (file, key) in (entry.file + 1..).zip((1..count).map(name)) {
+    for (file, key) in (entry.serial + 1..).zip((1..count).map(name)) {
         let id = BlobId::generate();
         let entry = wire::KeyEntry { blob: id.to_wire(), file, ..entry.clone() };
         command.put(keys::key(&Key::try_from(key.as_str()).unwrap()), encode(&entry));
