@@ -1,7 +1,7 @@
 //! Issues file numbers to sessions, and lets each be used once, by the session that it was issued to.
 //!
 //! A mount shows a file's number before the first commit, so the commit must name it. A session's record lists the
-//! ranges from which it gets its numbers, and counters mark the used ones. Both survive elections.
+//! ranges from which it gets its numbers, and `used-numbers/` records mark the used ones. Both survive elections.
 
 use std::collections::HashMap;
 use std::ops::Range;
@@ -16,10 +16,10 @@ use crate::state::ledger::Ledger;
 use crate::state::records::{NumberRange, SessionRecord};
 use crate::state::serials::Serials;
 use crate::state::{State, encode, keys};
-use crate::store::{StoreSession, decode_counter};
+use crate::store::StoreSession;
 
-/// The number of file numbers that one counter marks. It is also the length of a session's first range.
-const NUMBERS_PER_COUNTER: u64 = 32;
+/// The number of file numbers that one list marks. It is also the length of a session's first range.
+const NUMBERS_PER_LIST: u64 = 32;
 /// The factor by which each range of a session is longer than the one before.
 const RANGE_GROWTH: u64 = 4;
 /// Maximum length of a range.
@@ -35,7 +35,7 @@ struct Supply {
 
 impl Supply {
     fn shared(unissued: Range<u64>) -> Arc<tokio::sync::Mutex<Self>> {
-        Arc::new(Self { unissued, range_length: NUMBERS_PER_COUNTER }.into())
+        Arc::new(Self { unissued, range_length: NUMBERS_PER_LIST }.into())
     }
 }
 
@@ -54,7 +54,7 @@ impl FileNumbers {
 
     /// Returns a range for the record of a new session.
     pub(crate) async fn first_range(&self) -> Result<NumberRange, Failure> {
-        let Range { start, end } = self.serials.range(NUMBERS_PER_COUNTER).await?;
+        let Range { start, end } = self.serials.range(NUMBERS_PER_LIST).await?;
         Ok(NumberRange { start, end })
     }
 
@@ -97,8 +97,8 @@ fn plan_range(session: &mut StoreSession, client: SessionId, range: NumberRange)
     record.file_numbers.push(range);
     if record.file_numbers.len() > RANGES_LIMIT {
         let NumberRange { start, end } = record.file_numbers.remove(0);
-        for counter in 0..(end - start).div_ceil(NUMBERS_PER_COUNTER) {
-            session.delete(keys::used_numbers(client, start + counter * NUMBERS_PER_COUNTER));
+        for list in 0..(end - start).div_ceil(NUMBERS_PER_LIST) {
+            session.delete(keys::used_numbers(client, start + list * NUMBERS_PER_LIST));
         }
     }
     session.put(at, encode(&record));
@@ -112,16 +112,19 @@ pub(crate) fn claim_file_number(
     client: SessionId,
     number: u64,
 ) -> Result<bool, StateError> {
-    // A condition on the counter would serialize a session's commits. That on the file's record excludes a second claim.
+    // A condition on the list would serialize a session's commits. That on the file's record excludes a second claim.
     let view = session.view();
     let Some(found) = State(view).message::<SessionRecord>(&keys::session(client))? else { return Ok(false) };
     let ranges = found.record.file_numbers;
     let Some(range) = ranges.iter().find(|range| (range.start..range.end).contains(&number)) else { return Ok(false) };
-    let position = (number - range.start) % NUMBERS_PER_COUNTER;
-    let (counter, bit) = (keys::used_numbers(client, number - position), 1 << position);
-    if decode_counter(view.get(&counter)?.as_ref()) & bit != 0 || State(session).exists(&keys::file(number))? {
+    let position = (number - range.start) % NUMBERS_PER_LIST;
+    let list = keys::used_numbers(client, number - position);
+    let position = u8::try_from(position).expect("a list has fewer than 256 numbers");
+    let is_used = view.get(&list)?.is_some_and(|used| used.value.contains(&position));
+    if is_used || State(session).exists(&keys::file(number))? {
         return Ok(false);
     }
-    session.add(counter, bit, None);
+    // Masters of every state format can apply an append, unlike an addition.
+    session.append(list, vec![position]);
     Ok(true)
 }

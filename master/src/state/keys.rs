@@ -28,7 +28,7 @@ pub(crate) const ALLOWS_FILE_IDENTITY: &[u8] = b"allows-file-identity";
 pub(crate) const FILES: &[u8] = b"file/";
 /// `file-index`: the latest lease epoch in which the file index was complete.
 pub(crate) const FILE_INDEX: &[u8] = b"file-index";
-/// `used-numbers/<session><first>`: a counter whose bits mark the file numbers from `first` on that were used.
+/// `used-numbers/<session><first>`: a list of used file numbers, each as one byte with its offset from `first`.
 pub(crate) const USED_NUMBERS: &[u8] = b"used-numbers/";
 /// `former-key/<key>\0<file><index><former key>`: a marker that a file of the key has versions under a former key.
 pub(crate) const FORMER_KEYS: &[u8] = b"former-key/";
@@ -133,12 +133,12 @@ pub(crate) fn file(number: u64) -> Bytes {
     with_prefix(FILES, &number.to_be_bytes())
 }
 
-/// Returns the prefix of the counters of the file numbers that a session has used.
+/// Returns the prefix of the lists of the file numbers that a session has used.
 pub(crate) fn used_numbers_of(session: SessionId) -> Bytes {
     with_prefix(USED_NUMBERS, &session.0.to_be_bytes())
 }
 
-/// Returns the store key of the counter of a session's used file numbers from `first` on.
+/// Returns the store key of the list of a session's used file numbers from `first` on.
 pub(crate) fn used_numbers(session: SessionId, first: u64) -> Bytes {
     with_prefix(&used_numbers_of(session), &first.to_be_bytes())
 }

@@ -80,7 +80,7 @@ impl FileIndexUpkeep {
         if !is_complete {
             // An older master leaves these behind.
             self.sweep(keys::FILES, deleted_file, |session, file| forget_deleted_file(session, *file)).await?;
-            self.delete_all(keys::USED_NUMBERS, counter_of_ended_session).await?;
+            self.delete_all(keys::USED_NUMBERS, list_of_ended_session).await?;
         }
         if checks || !is_complete {
             let mut shared = HashSet::new();
@@ -149,7 +149,7 @@ fn deleted_file(state: &State<'_>, at: &Bytes, _: &[u8]) -> Result<Option<u64>, 
     Ok(state.key_of_file(file)?.is_none().then_some(file))
 }
 
-fn counter_of_ended_session(state: &State<'_>, at: &Bytes, _: &[u8]) -> Result<Option<Bytes>, StateError> {
+fn list_of_ended_session(state: &State<'_>, at: &Bytes, _: &[u8]) -> Result<Option<Bytes>, StateError> {
     let session = at[keys::USED_NUMBERS.len()..].first_chunk().ok_or_else(|| damaged(at, &"the key has no session"))?;
     Ok((!state.exists(&keys::session(SessionId(u64::from_be_bytes(*session))))?).then(|| at.clone()))
 }

@@ -214,8 +214,8 @@ async fn delete_session_records(ledger: &Ledger, session: SessionId) -> Result<(
         }
         let last = marks.len() < MARKS_PER_COMMAND;
         if last {
-            State(ledger.view()?.as_ref()).each(&keys::used_numbers_of(session), |counter, _| {
-                command.delete(counter.to_vec());
+            State(ledger.view()?.as_ref()).each(&keys::used_numbers_of(session), |list, _| {
+                command.delete(list.to_vec());
                 Ok(())
             })?;
             command.delete(keys::revocation(session));

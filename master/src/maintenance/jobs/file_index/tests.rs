@@ -8,8 +8,9 @@ use cairn_proto::wire::{self, FsckProblemKind};
 use super::RECORDS_PER_COMMAND;
 use crate::fakes::KeyClient;
 use crate::metadata::access::may_read_blob;
+use crate::state::file_numbers::claim_file_number;
 use crate::state::{State, encode, keys};
-use crate::store::{Command, Store};
+use crate::store::{Command, Operation, Store, StoreSession};
 
 const DAY: Duration = Duration::from_hours(24);
 
@@ -78,7 +79,7 @@ async fn number_can_be_used_once_by_its_session_also_after_an_election() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn oldest_numbers_lapse_and_counters_end_with_their_session() {
+async fn oldest_numbers_lapse_and_their_lists_end_with_their_session() {
     let mut client = KeyClient::new(Duration::ZERO).await;
     let oldest = client.world.open(client.session, 999, "x", false).await.unwrap().file;
     for sequence in 1000..1020 {
@@ -92,6 +93,15 @@ async fn oldest_numbers_lapse_and_counters_end_with_their_session() {
     client.session = client.world.session().await;
     client.settle().await;
     assert_eq!(client.world.count(keys::USED_NUMBERS), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn claim_uses_only_operations_of_state_format_1() {
+    let client = KeyClient::new(Duration::ZERO).await;
+    let file = client.world.open(client.session, 1, "x", false).await.unwrap().file;
+    let mut session = StoreSession::new(client.world.store.view().unwrap());
+    assert!(claim_file_number(&mut session, client.session, file).unwrap());
+    assert!(matches!(session.into_command().operations(), [Operation::If { .. }, Operation::Append { .. }]));
 }
 
 #[tokio::test(start_paused = true)]
