@@ -55,7 +55,7 @@ impl<S: BlobStore> FileSystem<S> {
             self.update(session, base, current, false).await
         };
         // Cancelling is safe because no appends are copied.
-        match timeout(STAT_TIMEOUT, updating).await.unwrap_or(Ok(false)) {
+        match timeout(STAT_TIMEOUT, Box::pin(updating)).await.unwrap_or(Ok(false)) {
             Ok(true) => session.set_compared_at(stamp),
             Ok(false) => {}
             Err(error) => tracing::debug!(%key, %error, "cannot check an open file for a newer version"),
@@ -65,9 +65,14 @@ impl<S: BlobStore> FileSystem<S> {
     /// Makes the session of `inode` show all that is committed. Returns false if the kernel must look the name up again,
     /// because the file is shorter or has lost the name.
     pub(super) async fn update_for_open(&self, inode: Inode, mode: OpenMode) -> Result<bool, FsError> {
-        let Some(session) = self.session_of_inode(inode).filter(|session| may_hide_changes(session)) else {
-            return Ok(true);
-        };
+        let Some(session) = self.session_of_inode(inode) else { return Ok(true) };
+        let is_current = !may_hide_changes(&session) || Box::pin(self.compare_for_open(&session, mode)).await?;
+        // The watch may have taken the name since the lookup. The repeated request of caller 0 cannot be recognised.
+        let is_displaced = session.name().is_displaced && session.anchor().is_some() && !session.has_ended();
+        Ok(is_current && !(is_displaced && !mode.changes() && mode.caller != 0))
+    }
+
+    async fn compare_for_open(&self, session: &Arc<WriteSession<S>>, mode: OpenMode) -> Result<bool, FsError> {
         let is_write_only_append = mode.writes && mode.appends && mode.prefers_bypass;
         if mode.truncates || is_write_only_append {
             return Ok(true);
@@ -77,9 +82,9 @@ impl<S: BlobStore> FileSystem<S> {
             let base = session.stored();
             let current = while_caller_waits(self.store.stamped_entry(&session.key())).await?;
             let Some(current) = current.filter(|current| is_version_of(base, &current.entry)) else {
-                return Ok(base.is_none() || !self.follow_session(&session).await?);
+                return Ok(base.is_none() || !self.follow_session(session).await?);
             };
-            match self.update(&session, base, current, true).await {
+            match self.update(session, base, current, true).await {
                 Ok(false) => {}
                 // A program that may only write needs no data.
                 Err(FsError::Store(ClientError::AccessDenied { .. })) if mode.writes => break,
