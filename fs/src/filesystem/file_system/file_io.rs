@@ -360,6 +360,8 @@ impl<S: BlobStore> FileSystem<S> {
                 writer.session.remove_handle(writer.role);
                 if writer.session.remove_writer() {
                     self.finish(&writer.session).await;
+                } else if writer.session.was_last_truncated_by(writer.role) {
+                    self.commit_truncation(writer).await;
                 }
             }
             Handle::Reader { inode, reader, .. } => {
@@ -370,6 +372,20 @@ impl<S: BlobStore> FileSystem<S> {
         }
         self.release_cluster_locks(handle, &released).await;
         Ok(())
+    }
+
+    /// Commits the truncation that a released handle has left pending while other handles stay open. It would otherwise
+    /// erase what other clients append until they are closed.
+    async fn commit_truncation(&self, Writer { session, role, .. }: &Writer<S>) {
+        let mut state = session.lock().await;
+        let is_pending = session.was_last_truncated_by(*role) && !session.only_appends() && state.check().is_ok();
+        let may_be_unfinished = session.has_positional_handles() && session.file_attributes().size_bytes > 0;
+        if is_pending && !may_be_unfinished {
+            if let Err(error) = state.commit(0).await {
+                self.record_lost_file(session.key(), error);
+            }
+            self.unlock_after_commit(session, state).await;
+        }
     }
 
     /// Removes a reader from its inode, and ends a deleted file's session that only this reader kept alive.

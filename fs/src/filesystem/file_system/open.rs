@@ -25,7 +25,7 @@ use crate::filesystem::kernel_cache::Invalidation;
 use crate::filesystem::move_suspects::Suspect;
 use crate::filesystem::reader::Reader;
 use crate::filesystem::repeated_opens::REPEATED_OPEN_TIMEOUT;
-use crate::filesystem::session::{SessionParams, WriteSession};
+use crate::filesystem::session::{HandleRole, SessionParams, WriteSession};
 use crate::filesystem::subtree_locks::Turn;
 use crate::filesystem::{FsError, Inode, OpenMode, Pages};
 
@@ -350,12 +350,18 @@ impl<S: BlobStore> FileSystem<S> {
         }
         // There is no await between the end of this call and the reply, so a caller that gets an error has changed
         // nothing.
-        self.join_session(session, inode, mode).await.inspect_err(|_| self.inodes.remove_writer(inode, usage))?;
-        let writer = Writer { session: Arc::clone(session), inode, usage, role: session.add_handle(mode.appends) };
+        let role =
+            self.join_session(session, inode, mode).await.inspect_err(|_| self.inodes.remove_writer(inode, usage))?;
+        let writer = Writer { session: Arc::clone(session), inode, usage, role };
         Ok(OpenedFile { handle: self.handles.add(Handle::Writer(writer)), pages: usage.pages })
     }
 
-    async fn join_session(&self, session: &Arc<WriteSession<S>>, inode: Inode, mode: OpenMode) -> Result<(), FsError> {
+    async fn join_session(
+        &self,
+        session: &Arc<WriteSession<S>>,
+        inode: Inode,
+        mode: OpenMode,
+    ) -> Result<HandleRole, FsError> {
         let mut state = session.lock().await;
         check_caller()?;
         // The session's failure concerns only its earlier handles. The name no longer refers to this session.
@@ -373,7 +379,7 @@ impl<S: BlobStore> FileSystem<S> {
         }
         // After `O_TRUNC` the kernel empties the pages of `inode` itself.
         self.publish(session, &mut state, mode.truncates.then_some(inode));
-        Ok(())
+        Ok(session.add_handle(mode))
     }
 
     /// Starts a write session for a new file.

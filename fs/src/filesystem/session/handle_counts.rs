@@ -1,3 +1,5 @@
+use crate::filesystem::OpenMode;
+
 /// Counts the open handles of a write session, and the callers that will repeat an open after ESTALE.
 #[derive(Debug, Default)]
 pub(super) struct HandleCounts {
@@ -15,6 +17,8 @@ pub(super) struct HandleCounts {
     pub(super) moves: u64,
     /// The value of `moves` when a lock last moved all handles.
     pub(super) moves_at_lock: u64,
+    /// The number of opens with `O_TRUNC`.
+    truncations: u64,
 }
 
 /// A session's record of one writable handle.
@@ -22,6 +26,8 @@ pub(super) struct HandleCounts {
 pub(crate) struct HandleRole {
     appends: bool,
     moves_at_open: u64,
+    /// The number of the truncation that its open made.
+    truncation: Option<u64>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -32,9 +38,18 @@ struct ExpectedOpen {
 }
 
 impl HandleCounts {
-    pub(super) const fn add_handle(&mut self, appends: bool) -> HandleRole {
-        *self.count_of(appends) += 1;
-        HandleRole { appends, moves_at_open: self.moves }
+    pub(super) fn add_handle(&mut self, mode: OpenMode) -> HandleRole {
+        *self.count_of(mode.appends) += 1;
+        self.truncations += u64::from(mode.truncates);
+        HandleRole {
+            appends: mode.appends,
+            moves_at_open: self.moves,
+            truncation: mode.truncates.then_some(self.truncations),
+        }
+    }
+
+    pub(super) fn has_truncated_last(&self, role: HandleRole) -> bool {
+        role.truncation == Some(self.truncations)
     }
 
     pub(super) const fn remove_handle(&mut self, role: HandleRole) {

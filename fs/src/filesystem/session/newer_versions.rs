@@ -6,12 +6,18 @@ use cairn_proto::records::{AttributeMask, StampedEntry};
 
 use super::{BlobStore, ChangeStamp, CommitTarget, FsError, HandleRole, Precondition, SessionState, WriteSession};
 use crate::client::Anchor;
+use crate::filesystem::OpenMode;
 use crate::filesystem::blob_store::OpenBlob;
 
 impl<S: BlobStore> WriteSession<S> {
     /// Records a writable handle that has been opened.
-    pub(crate) fn add_handle(&self, appends: bool) -> HandleRole {
-        self.handles.lock().add_handle(appends)
+    pub(crate) fn add_handle(&self, mode: OpenMode) -> HandleRole {
+        self.handles.lock().add_handle(mode)
+    }
+
+    /// Returns true if the handle was the last to be opened with `O_TRUNC`.
+    pub(crate) fn was_last_truncated_by(&self, role: HandleRole) -> bool {
+        self.handles.lock().has_truncated_last(role)
     }
 
     pub(crate) fn remove_handle(&self, role: HandleRole) {

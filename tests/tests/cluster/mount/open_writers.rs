@@ -33,7 +33,7 @@ for name, old, own in [
 }
 
 #[test]
-fn s90_idle_writer_hides_no_overwrite_replacement_or_deletion() {
+fn s17_s90_idle_writer_hides_no_overwrite_replacement_or_deletion() {
     let Some(mounts) = TwoMounts::start() else { return };
     mounts.run(
         r#"
@@ -47,6 +47,8 @@ assert os.read(reader, len(old)) == old[10:], "a reader keeps its version"
 os.write(log, b", more")
 os.fsync(log)
 assert stored("log") == b"short, more" == read("log")
+shell(": > log")
+until(lambda: stored("log") == b"")
 write(f"{there}/other", b"other")
 os.rename(f"{there}/other", f"{there}/log")
 assert read("log") == b"other"
