@@ -101,6 +101,13 @@ groups:
           summary: "The masters refuse new data because their disks are full"
           description: "Delete files, or add space to the disks that `cairn status` lists."
 
+      - alert: CairnMountLostWrites
+        expr: max by (job) (last_over_time(cairn_mounts_with_lost_writes[2m])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "Mounts that have lost a write within the last day: {{ $value }}"
+          description: "`cairn status` names each mount, its latest lost file and the cause. The mount's log has all files."
+
       - alert: CairnOlderState
         expr: max by (job) (last_over_time(cairn_older_state[2m])) == 1
         labels: {severity: critical}

@@ -189,3 +189,17 @@ tests:
         exp_samples:
           - {labels: '{alertname="CairnFilesPoorlySpread"}', value: 1}
           - {labels: '{alertname="CairnDeviceOffline"}', value: 1}
+
+  - name: a lost write fires one alert across an election
+    interval: 1m
+    input_series:
+      - {series: 'cairn_mounts_with_lost_writes{job="cairn",instance="m1"}', values: '0x4 1x3 stale'}
+      - {series: 'cairn_mounts_with_lost_writes{job="cairn",instance="m2"}', values: '_x10 1x10'}
+    promql_expr_test:
+      - expr: count(ALERTS{alertstate="firing",alertname="CairnMountLostWrites"})
+        eval_time: 3m
+        exp_samples: []
+      - expr: count(ALERTS{alertstate="firing",alertname="CairnMountLostWrites"})
+        eval_time: 9m
+        exp_samples:
+          - {labels: '{}', value: 1}

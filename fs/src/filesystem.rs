@@ -41,6 +41,7 @@ mod name_locks;
 mod open_mode;
 mod options;
 mod progress;
+mod quota_claims;
 mod reader;
 mod recent_lookups;
 mod repeated_opens;

@@ -4,6 +4,7 @@ mod disk_space;
 mod health;
 mod history_status;
 mod host_tolerance;
+mod lost_writes;
 mod quota;
 mod ready;
 mod recovery;

@@ -8,7 +8,7 @@ use chrono::{DateTime, Local, NaiveDate, NaiveDateTime, NaiveTime, TimeZone};
 use clap::Args;
 
 use crate::cli::output::Failure;
-use crate::client::{Client, ClientError, FoundBlob, KeyView, Point};
+use crate::client::{Client, ClientError, FoundBlob, KeyVersion, KeyView, Point};
 
 /// The prefix of a point that is the number of a version, as `cairn versions` shows it.
 pub(crate) const VERSION_PREFIX: &str = "version:";
@@ -38,10 +38,21 @@ impl AtArguments {
 
     /// Looks up the blob of `key` in `view`, which is the result of [`Self::view`].
     pub(crate) async fn find(&self, view: &KeyView, key: &Key) -> Result<Arc<FoundBlob>, Failure> {
-        let found = view.look_up(key).await?;
-        check_version(view.client(), key, self.point()).await?;
+        let found = if let Some(refused) = refused_version(view.client(), key, self.point()).await? {
+            view.client().look_up_version(&refused).await?
+        } else {
+            let found = view.look_up(key).await?;
+            check_version(view.client(), key, self.point()).await?;
+            found
+        };
         Ok(Arc::new(found.ok_or_else(|| ClientError::KeyNotFound { key: key.to_string() })?))
     }
+}
+
+/// Returns the refused version of `key` whose number is `point`, if there is one.
+async fn refused_version(client: &Client, key: &Key, point: Option<&Point>) -> Result<Option<KeyVersion>, Failure> {
+    let Some(Point::Index(index)) = point else { return Ok(None) };
+    Ok(client.refused_versions(key).await?.into_iter().find(|version| version.since_index == *index))
 }
 
 /// Fails if `point` is a version number and `key` has no such version. The state at that log index may then show another
@@ -50,6 +61,10 @@ pub(crate) async fn check_version(client: &Client, key: &Key, point: Option<&Poi
     let Some(Point::Index(index)) = point else { return Ok(()) };
     if client.versions(key).await?.iter().any(|version| version.since_index == *index) {
         return Ok(());
+    }
+    if refused_version(client, key, point).await?.is_some() {
+        let why = format!("{VERSION_PREFIX}{index} was refused and never current; read it with cairn get --at");
+        return Err(Failure::NotFound(why));
     }
     Err(Failure::NotFound(format!("the history of this key has no {VERSION_PREFIX}{index} (cairn versions)")))
 }

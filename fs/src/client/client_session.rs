@@ -1,7 +1,9 @@
 //! The client's session with the masters, and the state that its heartbeats report.
 
 mod aborts;
+mod known_limits;
 mod lock_fence;
+mod lost_writes;
 mod open_segments;
 mod open_transaction;
 mod prepared_writes;

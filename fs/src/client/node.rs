@@ -5,6 +5,7 @@ mod failed_nodes;
 mod latency_estimate;
 mod master_contact;
 mod node_pool;
+mod node_space;
 mod recent_failures;
 mod target;
 
@@ -13,4 +14,5 @@ pub(crate) use failed_nodes::FailedNodes;
 pub(crate) use latency_estimate::LatencyEstimate;
 pub(crate) use master_contact::MasterContact;
 pub(crate) use node_pool::{NodeConnections, NodePool};
+pub(crate) use node_space::NodeSpace;
 pub(crate) use target::{PlannedTarget, TargetFailure, WriteTarget, with_transfer_plan};

@@ -15,6 +15,8 @@ use super::shared::{Client, Connection};
 const READ: &str = "read the quotas";
 /// Timeout of the check during a write. It is short, because the write can continue without the masters.
 const CHECK_DEADLINE: Duration = Duration::from_secs(1);
+/// Interval between checks whether the mounts know a new quota.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 impl Client {
     /// Sets the limits for the keys under `prefix`, or removes the quota if `limits` is `None`. Returns whether the
@@ -35,6 +37,19 @@ impl Client {
         Ok(self.connection.overview(READ, QuotasClient::LIST_QUOTAS, request).await?.quotas)
     }
 
+    /// Waits until every responsive mount checks its writes against the quotas that this client has set. The masters
+    /// enforce them at each commit even before that.
+    pub async fn wait_until_mounts_know_quotas(&self) -> Result<(), ClientError> {
+        let request = wire::ListQuotasRequest { min_applied_index: self.observed_index() };
+        loop {
+            let response = self.connection.overview(READ, QuotasClient::LIST_QUOTAS, request).await?;
+            if response.known_to_mounts_index.is_none_or(|known| known >= request.min_applied_index) {
+                return Ok(());
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+
     /// Returns the quotas that apply to all keys under `prefix`, shortest prefix first.
     pub async fn quotas_over(&self, prefix: &str) -> Result<Vec<wire::Quota>, ClientError> {
         let connection = &self.connection;
@@ -50,6 +65,25 @@ impl Client {
         let connection = &self.connection;
         let has_quotas = connection.sessions.current(connection.deadline()).await?.has_quotas();
         if has_quotas { connection.check_quotas(key, size_bytes).await } else { Ok(()) }
+    }
+}
+
+#[cfg(feature = "fuse")]
+impl Client {
+    /// Returns a number that changes with the limits, or `None` if none is known to apply to the key `prefix` + `name`.
+    pub(crate) fn limits_generation(&self, prefix: &str, name: &Key) -> Option<u64> {
+        self.connection.sessions.limits().generation(prefix, name.as_str())
+    }
+
+    /// Fetches the quotas over `key`, its usage, and the state of the masters' disks.
+    pub(crate) async fn limits_of(&self, key: &Key) -> Result<wire::GetQuotasResponse, ClientError> {
+        let request = self.connection.quotas_request(Target::Key(key.to_string()));
+        self.connection.send_idempotent(READ, QuotasClient::GET_QUOTAS, request).await
+    }
+
+    /// Returns whether any node is nearly full.
+    pub(crate) fn has_low_nodes(&self) -> bool {
+        self.connection.nodes.space.has_low_nodes()
     }
 }
 

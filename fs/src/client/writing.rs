@@ -6,6 +6,8 @@ mod commit_pages;
 mod commit_target;
 mod compose;
 mod key_reservation;
+#[cfg(feature = "fuse")]
+mod losses;
 mod offset_digests;
 mod outgoing_stream;
 mod recode;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_codec::{Digest, Layout};
-use cairn_proto::ids::SegmentId;
+use cairn_proto::ids::{BlobId, SegmentId};
 use cairn_proto::records::{
     AttributeMask, Attributes, Extent, KEY_LIMIT_BYTES, Key, KeyEntry, Segment, StampedEntry, UserAttributeChange,
     UserAttributes,
@@ -155,6 +155,34 @@ pub trait BlobStore: Send + Sync + 'static {
     fn quotas(&self) -> impl Future<Output = Result<Vec<wire::Quota>, ClientError>> + Send {
         ready(Ok(Vec::new()))
     }
+    /// Returns a number that changes with the quotas, or `None` if no quota or full master disk is known to limit `key`.
+    fn limits_generation(&self, _key: &Key) -> Option<u64> {
+        None
+    }
+    /// Fetches the limits of `key`, or of its current form if `anchor` is given.
+    fn limits_of(
+        &self,
+        _key: &Key,
+        _anchor: Option<Anchor>,
+    ) -> impl Future<Output = Result<wire::GetQuotasResponse, ClientError>> + Send {
+        ready(Ok(wire::GetQuotasResponse::default()))
+    }
+    /// Returns true if some node is nearly full, so that writers should call [`OpenSegment::may_lack_space`].
+    fn is_low_on_space(&self) -> bool {
+        false
+    }
+    /// Stores a commit that lost a conflict as a refused version, and returns the version's number. Its segment must
+    /// come from [`OpenSegment::seal_readable`]. `source` is the blob whose extents it reuses.
+    fn keep_refused(
+        &self,
+        _commit: BlobCommit,
+        _source: Option<BlobId>,
+        _anchor: Option<Anchor>,
+    ) -> impl Future<Output = Result<u64, ClientError>> + Send {
+        ready(Err(ClientError::Refused { what: "keep the contents", why: "the store has no history".to_owned() }))
+    }
+    /// Reports to the store's administrators that an acknowledged change of `key` was not stored.
+    fn report_lost_write(&self, _key: &Key, _cause: String) {}
     /// Loads the stored attributes of the directory.
     fn directory(&self) -> impl Future<Output = Result<DirectoryAttributes, ClientError>> + Send;
     /// Stores the attributes of the directory durably.
@@ -409,6 +437,14 @@ pub trait OpenSegment: Send + 'static {
     fn write_row(&mut self, row: u64, data: Bytes) -> impl Future<Output = Result<(), ClientError>> + Send;
     /// Reads back the first `length` bytes of a row that was written earlier.
     fn read_row(&mut self, row: u64, length: usize) -> impl Future<Output = Result<Bytes, ClientError>> + Send;
+    /// Returns true if the store might lack space for the written rows, or for another row of `row_length` bytes.
+    fn may_lack_space(&mut self, _row_length: usize) -> impl Future<Output = bool> + Send {
+        ready(false)
+    }
+    /// Waits until the store has accepted the written rows. That does not make them durable.
+    fn confirm_rows(&mut self) -> impl Future<Output = Result<(), ClientError>> + Send {
+        ready(Ok(()))
+    }
     /// Makes all rows durable in preparation for `commit`.
     fn seal(self, commit: &BlobCommit) -> impl Future<Output = Result<Segment, ClientError>> + Send;
     /// Works like [`OpenSegment::seal`], but the rows stay readable until the segment is dropped, even if the commit is

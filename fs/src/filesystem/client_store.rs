@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use cairn_codec::{Digest, Layout};
-use cairn_proto::ids::SegmentId;
+use cairn_proto::ids::{BlobId, SegmentId};
 use cairn_proto::records::{
     AttributeMask, Attributes, Chunk, Extent, KEY_LIMIT_BYTES, Key, KeyChange, KeyEntry, Segment, StampedEntry,
     UserAttributeChange, UserAttributes, prefix_pattern,
@@ -130,7 +130,7 @@ impl ClientStore {
         // The masters check the right to replace only at the commit, and do not see the key of a prepared transaction.
         let replaces = matches!(precondition, Precondition::Blob(_));
         self.client.check_rights(key, if replaces { REPLACE_RIGHTS } else { &[Right::Write] }).await?;
-        let writer = self.client.begin(key, precondition, layout).await?;
+        let writer = self.client.begin(key, precondition, layout).await?.without_quota_checks();
         Ok(ClientSegment { writer, store: self.clone() })
     }
 
@@ -251,6 +251,36 @@ impl BlobStore for ClientStore {
             Err(ClientError::AccessDenied { .. }) => Ok(Vec::new()),
             quotas => quotas,
         }
+    }
+
+    fn limits_generation(&self, key: &Key) -> Option<u64> {
+        self.client.limits_generation(&self.prefix, key)
+    }
+
+    async fn limits_of(&self, key: &Key, anchor: Option<Anchor>) -> Result<wire::GetQuotasResponse, ClientError> {
+        let key = self.prefixed(key)?;
+        let followed = match anchor {
+            Some(anchor) => self.client.follow_key(&key, anchor).await?,
+            None => None,
+        };
+        self.client.limits_of(&followed.and_then(|found| found.key).unwrap_or(key)).await
+    }
+
+    fn is_low_on_space(&self) -> bool {
+        self.client.has_low_nodes()
+    }
+
+    async fn keep_refused(
+        &self,
+        commit: BlobCommit,
+        source: Option<BlobId>,
+        anchor: Option<Anchor>,
+    ) -> Result<u64, ClientError> {
+        self.client.keep_refused(self.prefixed_commit(&commit)?, source, anchor).await
+    }
+
+    fn report_lost_write(&self, key: &Key, cause: String) {
+        self.client.report_lost_write(format!("{}{key}", self.prefix), cause);
     }
 
     async fn directory(&self) -> Result<DirectoryAttributes, ClientError> {
@@ -544,6 +574,15 @@ impl OpenSegment for ClientSegment {
     async fn read_row(&mut self, row: u64, length: usize) -> Result<Bytes, ClientError> {
         let _transfer = Transfer::begin();
         self.writer.read_row(row, length).await
+    }
+
+    async fn may_lack_space(&mut self, row_length: usize) -> bool {
+        self.writer.may_lack_space(row_length).await
+    }
+
+    async fn confirm_rows(&mut self) -> Result<(), ClientError> {
+        let _transfer = Transfer::begin();
+        self.writer.flush().await
     }
 
     async fn seal(self, commit: &BlobCommit) -> Result<Segment, ClientError> {

@@ -272,10 +272,7 @@ impl<S: BlobStore> Contents<S> {
     pub(super) async fn freeze(&mut self, target: &CommitTarget) -> Result<FrozenContents, FsError> {
         self.check_hole(self.size_bytes)?;
         self.zero_fill_to_size(target).await?;
-        if let Some(current) = self.current.as_mut().filter(|current| current.is_dirty()) {
-            let (row, bytes) = (current.row(), current.send());
-            self.send(target, row, bytes).await?;
-        }
+        self.send_buffered_row(target).await?;
         if self.rows.hole_rows() == self.rows.rows() {
             (self.rows, self.filled_bytes) = (RowMap::default(), 0);
         }

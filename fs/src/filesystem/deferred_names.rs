@@ -13,6 +13,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use cairn_codec::Layout;
+use cairn_proto::ids::BlobId;
 use cairn_proto::records::{
     AttributeMask, Attributes, Key, KeyEntry, Segment, StampedEntry, UserAttributeChange, UserAttributes,
 };
@@ -465,6 +466,31 @@ impl<S: NameStore> BlobStore for DeferredNames<S> {
 
     async fn quotas(&self) -> Result<Vec<wire::Quota>, ClientError> {
         self.store.quotas().await
+    }
+
+    fn limits_generation(&self, key: &Key) -> Option<u64> {
+        self.store.limits_generation(key)
+    }
+
+    async fn limits_of(&self, key: &Key, anchor: Option<Anchor>) -> Result<wire::GetQuotasResponse, ClientError> {
+        self.store.limits_of(key, anchor).await
+    }
+
+    fn is_low_on_space(&self) -> bool {
+        self.store.is_low_on_space()
+    }
+
+    async fn keep_refused(
+        &self,
+        commit: BlobCommit,
+        source: Option<BlobId>,
+        anchor: Option<Anchor>,
+    ) -> Result<u64, ClientError> {
+        self.store.keep_refused(commit, source, anchor).await
+    }
+
+    fn report_lost_write(&self, key: &Key, cause: String) {
+        self.store.report_lost_write(key, cause);
     }
 
     async fn directory(&self) -> Result<DirectoryAttributes, ClientError> {

@@ -4,7 +4,9 @@
 mod attributes;
 mod commits;
 mod handle_counts;
+mod limits;
 mod locking;
+mod losses;
 mod name;
 mod newer_versions;
 mod operations;
@@ -24,10 +26,13 @@ use super::attributes::{AttributeChange, FileAttributes, next_change_time, with_
 use super::blob_store::BlobStore;
 use super::contents::{CommitTarget, Contents};
 use super::kernel_cache::ChangeStamp;
+use super::quota_claims::QuotaClaim;
 use super::{FsError, Inode};
 use crate::client::{Anchor, BlobCommit, ClientError, KeyReservation, Precondition};
 use handle_counts::HandleCounts;
 pub(super) use handle_counts::HandleRole;
+use limits::LimitFigures;
+use losses::PendingChanges;
 pub(super) use name::SessionName;
 use user_attributes::PendingUserAttributes;
 
@@ -90,6 +95,9 @@ pub(super) struct SessionState<S: BlobStore> {
     store: Arc<S>,
     contents: Contents<S>,
     target: CommitTarget,
+    claim: QuotaClaim,
+    figures: Option<LimitFigures>,
+    pending: PendingChanges,
     /// Keeps other clients from creating the key until the first commit of an exclusive create.
     reservation: Option<KeyReservation>,
     attributes: Attributes,
@@ -152,7 +160,7 @@ pub(super) struct SessionParams<S: BlobStore> {
 }
 
 impl<S: BlobStore> WriteSession<S> {
-    pub(super) fn new(number: u64, inode: Inode, opening: SessionParams<S>) -> Self {
+    pub(super) fn new(number: u64, inode: Inode, opening: SessionParams<S>, claim: QuotaClaim) -> Self {
         let SessionParams {
             store,
             contents,
@@ -175,6 +183,9 @@ impl<S: BlobStore> WriteSession<S> {
             store,
             unchanged_bytes: contents.size_bytes(),
             has_overwritten: false,
+            claim,
+            figures: None,
+            pending: PendingChanges::default(),
             stored,
             stored_changed,
             changed: if committed.is_some() { stored_changed } else { next_change_time(stored_changed) },
@@ -406,6 +417,7 @@ impl<S: BlobStore> std::ops::DerefMut for SessionGuard<'_, S> {
 
 impl<S: BlobStore> Drop for SessionGuard<'_, S> {
     fn drop(&mut self) {
+        self.state.settle_pending_changes();
         *self.session.snapshot.lock() = self.state.snapshot();
     }
 }

@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 use super::Inode;
 use super::blob_store::BlobStore;
 use super::kernel_cache::{ChangeStamp, KernelCache};
+use super::quota_claims::{QuotaClaim, QuotaClaims};
 use super::row_budget::RowBudget;
 use super::session::{SessionName, SessionParams, WriteSession};
 use crate::client::{Anchor, FollowedKey};
@@ -18,6 +19,7 @@ use crate::client::{Anchor, FollowedKey};
 /// The active write sessions of a mount.
 pub(super) struct SessionTable<S: BlobStore> {
     next_number: AtomicU64,
+    claims: Arc<QuotaClaims>,
     sessions: Mutex<LiveSessions<S>>,
     /// Notified whenever a key is bound to a session or unbound.
     kernel: Arc<KernelCache>,
@@ -55,6 +57,7 @@ impl<S: BlobStore> SessionTable<S> {
     pub(super) fn new(kernel: Arc<KernelCache>) -> Self {
         Self {
             next_number: AtomicU64::new(0),
+            claims: Arc::default(),
             sessions: Mutex::new(LiveSessions { by_key: BTreeMap::new(), live: HashMap::new() }),
             kernel,
         }
@@ -63,7 +66,7 @@ impl<S: BlobStore> SessionTable<S> {
     /// Creates a session and binds it to its key. Returns `None` if another session already has the key.
     pub(super) fn open(&self, inode: Inode, opening: SessionParams<S>) -> Option<Arc<WriteSession<S>>> {
         let number = self.next_number.fetch_add(1, Ordering::Relaxed);
-        let session = Arc::new(WriteSession::new(number, inode, opening));
+        let session = Arc::new(WriteSession::new(number, inode, opening, QuotaClaim::new(Arc::clone(&self.claims))));
         self.bind(&session).then_some(session)
     }
 

@@ -1,11 +1,13 @@
 //! Client sessions. Opening and ending a session are replicated commands; heartbeats are tracked only in memory.
 
+mod losses;
 mod manager;
 mod session;
 mod table;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use losses::LossTable;
 pub(crate) use manager::Sessions;
 pub(crate) use session::{ReadReport, Session};
 pub(crate) use table::SessionTable;

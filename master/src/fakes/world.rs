@@ -159,6 +159,8 @@ impl TestCluster {
     /// Sends an up-to-date session heartbeat that reports the `open` segments.
     pub(crate) fn heartbeat_with(&self, session: SessionId, open: &[SegmentId]) -> Result<(), Failure> {
         let request = wire::HeartbeatRequest {
+            limits_index: None,
+            lost_writes: None,
             session: session.0,
             transactions: Vec::new(),
             open_segments: open.iter().map(|id| id.to_wire()).collect(),

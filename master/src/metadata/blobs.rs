@@ -15,6 +15,7 @@ mod namesake;
 mod pages;
 mod pattern;
 mod purge;
+mod refused;
 mod rename;
 mod restore;
 mod seal;

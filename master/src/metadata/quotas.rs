@@ -74,7 +74,12 @@ impl QuotaManager {
             Target::Prefix(prefix) => (prefix, None),
         };
         let quotas = state.quotas_over(&KeyRules::read(&state)?, &start)?;
-        Ok(wire::GetQuotasResponse { quotas, key_bytes: entry.map_or(0, |entry| entry.stored_bytes()) })
+        Ok(wire::GetQuotasResponse {
+            quotas,
+            key_bytes: entry.map_or(0, |entry| entry.stored_bytes()),
+            key_exists: entry.is_some(),
+            shortage: self.ledger.shortage().unwrap_or_default(),
+        })
     }
 
     /// Counts the keys of new quotas until `stop` is cancelled.

@@ -2,6 +2,7 @@
 //! lease ends.
 
 mod status;
+mod writers;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -416,6 +417,7 @@ impl LeaderState {
             write_once: cluster.overwrite == Overwrite::Worm,
             own_prefixes: own_prefixes(&state, opener)?,
             rights: rights(&state, opener)?,
+            limits: Some(self.write_limits(0, rights(&state, opener)?.as_ref())?),
             allows_pages: allows_pages(&state)?,
             allows_file_tree: allows_file_tree(&state)?,
             allows_file_identity: allows_file_identity(&state)?,
@@ -435,6 +437,8 @@ impl LeaderState {
         let report = ReadReport::try_from(&request)?;
         let named = TransactionReport::parse_all(session, request.transactions)?;
         self.sessions.record_heartbeat(session, report)?;
+        self.sessions.table().set_limits_index(session, request.limits_index);
+        self.record_losses(session, request.lost_writes.as_ref())?;
         self.tracker.apply_heartbeat(session, &named)?;
         let wants_reservations = self.ledger.reserved_keys().wants_reports(session);
         let view = self.ledger.view()?;
@@ -445,6 +449,7 @@ impl LeaderState {
             write_once: Some(cluster.overwrite == Overwrite::Worm),
             masters: Vec::new(),
             rights: None,
+            limits: None,
             allows_pages: allows_pages(&State(view.as_ref()))?,
             allows_file_tree: allows_file_tree(&State(view.as_ref()))?,
             allows_file_identity: allows_file_identity(&State(view.as_ref()))?,

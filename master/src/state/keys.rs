@@ -76,6 +76,8 @@ pub const S3_SECRETS: &[u8] = b"s3-secret/";
 pub const KEY_RULES: &[u8] = b"key-rules";
 /// `history/<key>\0<inverted index>`: a former version of a key. A key's newest version sorts first.
 pub const HISTORY: &[u8] = b"history/";
+/// `refused/<key>\0<index>`: contents that lost a conflict. They belong to no past state.
+pub(crate) const REFUSED: &[u8] = b"refused/";
 /// `timeline/<index>`: the time of a command that changed keys, and the keys whose versions it ended.
 pub const TIMELINE: &[u8] = b"timeline/";
 /// `horizon`: the oldest state that the history includes, and the progress of its expiry.
@@ -163,6 +165,22 @@ pub fn version(key: &str, since: u64) -> Bytes {
 pub fn parse_version(at: &[u8]) -> Option<(&str, u64)> {
     let (key, inverted) = at.strip_prefix(HISTORY)?.split_last_chunk()?;
     Some((std::str::from_utf8(key.strip_suffix(&[0])?).ok()?, !u64::from_be_bytes(*inverted)))
+}
+
+/// Returns the common prefix of the refused versions of `key`.
+pub(crate) fn refused_versions(key: &str) -> Bytes {
+    [REFUSED, key.as_bytes(), &[0]].concat().into()
+}
+
+/// Returns the store key of the refused version of `key` that was stored at log `index`.
+pub(crate) fn refused_version(key: &str, index: u64) -> Bytes {
+    with_prefix(&refused_versions(key), &index.to_be_bytes())
+}
+
+/// Splits the store key of a refused version into the user's key and the log index.
+pub(crate) fn parse_refused_version(at: &[u8]) -> Option<(&str, u64)> {
+    let (key, index) = at.strip_prefix(REFUSED)?.split_last_chunk()?;
+    Some((std::str::from_utf8(key.strip_suffix(&[0])?).ok()?, u64::from_be_bytes(*index)))
 }
 
 /// Returns the store key of the timeline record of the command at log `index`.

@@ -90,6 +90,12 @@ impl DeviceSet {
         put.await
     }
 
+    /// Returns the free space on the segment's device.
+    pub(crate) async fn free_bytes(&self, target: &Target) -> Result<u64, StoreError> {
+        let usage = self.route(target).await?.device.run(|store| async move { store.usage() }).await?;
+        Ok(usage.limit_bytes.saturating_sub(usage.used_bytes))
+    }
+
     /// Seals a chunk on the segment's device, or on the best device if the segment is new.
     pub(crate) async fn seal(
         &self,

@@ -104,7 +104,9 @@ async fn receive_cells(
         };
         let Some(next) = next else {
             relaying.finish().await;
-            return Ok(wire::PutChunkResponse { stored_cells: stored, attempt: target.attempt });
+            let free = node.devices.free_bytes(&target).await;
+            let free_bytes = Some(free.map_err(|error| write_refusal(&node, error, &session, &target))?);
+            return Ok(wire::PutChunkResponse { stored_cells: stored, attempt: target.attempt, free_bytes });
         };
         if next.target.is_some() || !next.relays.is_empty() {
             return Err(invalid("only the first message of a stream may set `target` or `relays`").into());

@@ -124,7 +124,7 @@ async fn set(client: &Client, prefix: &str, limits: QuotaLimits) -> Result<Vec<Q
             let mut quotas = client.quotas_over(prefix).await?;
             quotas.retain(|quota| quota.prefix == prefix);
             if quotas.iter().all(|quota| quota.counted) {
-                return Ok(quotas);
+                return client.wait_until_mounts_know_quotas().await.map(|()| quotas);
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }

@@ -11,6 +11,7 @@ use tokio::time::{Instant, interval};
 use super::disk_space::{shortage, warnings};
 use super::history_status::HistoryLine;
 use super::host_tolerance::host_limitation;
+use super::lost_writes::LostWritesLine;
 use super::recovery::recovery_warnings;
 use super::{Health, ProblemKind};
 use crate::cli::cluster::QueryArguments;
@@ -58,6 +59,7 @@ pub(crate) struct ClusterStatus {
     /// Omitted if the elected master is too old to keep a history.
     #[serde(skip_serializing_if = "Option::is_none")]
     history: Option<HistoryLine>,
+    lost_writes: Vec<LostWritesLine>,
 }
 
 #[derive(Debug, Serialize)]
@@ -157,6 +159,7 @@ impl From<GetStatusResponse> for ClusterStatus {
             masters: sort_by_name(status.masters.into_iter().map(MasterLine::from), |master| &master.name),
             nodes: sort_by_name(status.nodes.into_iter().map(NodeLine::from), |node| &node.name),
             lost_keys: status.lost_keys,
+            lost_writes: status.lost_writes.into_iter().map(LostWritesLine::from).collect(),
             failure_domains: status.domain_levels.into_iter().map(DomainLine::from).collect(),
             pending_repairs: status.pending_repairs,
             keys: status.keys,
@@ -262,6 +265,7 @@ impl ClusterStatus {
     /// Removes all key names, so that the status can be shown to non-administrators.
     pub(crate) fn hide_key_names(&mut self) {
         self.lost_keys.clear();
+        self.lost_writes.iter_mut().for_each(LostWritesLine::hide_names);
     }
 
     fn text(&self) -> String {
@@ -281,6 +285,7 @@ impl ClusterStatus {
             self.redundancy_line(),
         ];
         let problems = self.health.messages().map(|line| format!("Attention: {line}"));
+        let problems = problems.chain(self.lost_writes.iter().map(LostWritesLine::text));
         let tolerance = self.domain_lines().chain(self.host_limitation.clone());
         let after = tolerance.chain(self.setting_mismatch_lines()).chain(self.lost_lines()).chain(problems);
         older.chain(summary).chain(lines).chain(after).collect::<Vec<_>>().join("\n")

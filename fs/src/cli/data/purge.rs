@@ -10,7 +10,7 @@ use crate::client::{Client, ClientError};
 pub(super) async fn purge(client: &Client, key: &Key, is_confirmed: bool) -> Result<(), Failure> {
     let not_found = || ClientError::KeyNotFound { key: key.to_string() }.into();
     if !is_confirmed {
-        let versions = client.versions(key).await?;
+        let versions = client.all_versions(key).await?;
         let largest = versions.iter().map(|version| version.entry.entry.size_bytes).max().ok_or_else(not_found)?;
         let count = plural(versions.len() as u64, "version");
         return Err(Failure::Unconfirmed(format!("this would permanently delete {count} of up to {}", size(largest))));

@@ -33,7 +33,7 @@ struct VersionLine {
     size: u64,
     mtime: String,
     uuid: String,
-    /// The change that ended the version, or `current`.
+    /// The change that ended the version, `current` or `refused`.
     end: &'static str,
     ended_at: Option<String>,
     snapshots: Vec<String>,
@@ -49,7 +49,7 @@ impl VersionsArguments {
 
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
         let key = Key::try_from(self.key)?;
-        let versions = self.cluster.with_client("versions", async |client| client.versions(&key).await).await?;
+        let versions = self.cluster.with_client("versions", async |client| client.all_versions(&key).await).await?;
         if versions.is_empty() {
             return Err(ClientError::KeyNotFound { key: key.to_string() }.into());
         }
@@ -69,6 +69,7 @@ impl From<KeyVersion> for VersionLine {
             VersionEnd::Appended => "appended",
             VersionEnd::Attributes => "attributes",
             VersionEnd::Renamed => "renamed",
+            VersionEnd::Refused => "refused",
         };
         Self {
             at: format!("{VERSION_PREFIX}{}", version.since_index),

@@ -33,6 +33,8 @@ impl MonitoredDaemon for MountMonitor {
     async fn collect_metrics(&self) -> MetricsSnapshot {
         let snapshot = MetricsSnapshot::default();
         snapshot.build_info("mount");
+        let help = "Changes that the mount acknowledged to a program and could not store";
+        snapshot.counter("cairn_mount_lost_writes_total", help, self.client.lost_writes());
         snapshot
     }
 }

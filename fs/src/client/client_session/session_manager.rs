@@ -10,12 +10,14 @@ use tokio::sync::watch;
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
+use super::known_limits::KnownLimits;
 use super::lock_fence::LockFence;
+use super::lost_writes::LostWrites;
 use super::open_segments::OpenSegments;
 use super::session::ClientSession;
 use crate::client::error::ClientError;
 use crate::client::master::{Call, CallError, CallKind, MasterClient};
-use crate::client::node::MasterContact;
+use crate::client::node::{MasterContact, NodePool};
 use crate::client::retry_log::RetryLog;
 
 /// Timeout of one heartbeat. A lost heartbeat needs no retry, because the next one repeats its contents.
@@ -43,6 +45,8 @@ struct ManagerState {
     /// Whether the masters accept paged blobs, as of their last response.
     allows_pages: AtomicBool,
     lock_fence: LockFence,
+    limits: KnownLimits,
+    lost_writes: LostWrites,
     latest_id: watch::Sender<Option<SessionId>>,
     current: tokio::sync::Mutex<Option<Arc<ClientSession>>>,
     stop: CancellationToken,
@@ -52,7 +56,7 @@ impl SessionManager {
     pub(crate) fn new(
         masters: Arc<MasterClient>,
         open_segments: Arc<OpenSegments>,
-        contact: Arc<MasterContact>,
+        nodes: &NodePool,
         purpose: String,
     ) -> Self {
         let stop = CancellationToken::new();
@@ -60,7 +64,9 @@ impl SessionManager {
         let state = ManagerState {
             masters,
             open_segments,
-            contact,
+            contact: Arc::clone(&nodes.master_contact),
+            limits: KnownLimits::new(Arc::clone(&nodes.space)),
+            lost_writes: LostWrites::default(),
             purpose,
             keeps_open_files: AtomicBool::new(false),
             allows_pages: AtomicBool::new(false),
@@ -102,6 +108,32 @@ impl SessionManager {
         self.lock_fence().check(what).map(|()| session)
     }
 
+    pub(crate) fn limits(&self) -> &KnownLimits {
+        &self.shared.limits
+    }
+
+    /// Returns the report of this client's lost writes, if it has any.
+    pub(crate) fn lost_writes(&self) -> Option<wire::LostWrites> {
+        self.shared.lost_writes.report()
+    }
+
+    /// Adds a lost write to all later heartbeats. From then on, the client always keeps a session.
+    #[cfg(feature = "fuse")]
+    pub(crate) fn add_lost_write(&self, key: String, cause: String) {
+        // Without a runtime the process is ending.
+        if self.shared.lost_writes.add(key, cause)
+            && let Ok(runtime) = tokio::runtime::Handle::try_current()
+        {
+            // The end of the session may have caused the loss.
+            let shared = Arc::clone(&self.shared);
+            runtime.spawn(async move {
+                if let Some(session) = shared.replace_lost(&mut tokio::time::interval(HEARTBEAT_DEADLINE)).await {
+                    shared.keep_alive(session).await;
+                }
+            });
+        }
+    }
+
     pub(crate) fn lock_fence(&self) -> &LockFence {
         &self.shared.lock_fence
     }
@@ -125,16 +157,25 @@ impl SessionManager {
         self.shared.stop.cancel();
         let Some(session) = self.shared.current.lock().await.take() else { return };
         session.mark_expired();
-        if let Err(error) = self.close_by_id(session.id(), Instant::now() + CLOSE_DEADLINE).await {
+        if let Err(error) = self.send_close(session.id(), self.lost_writes(), Instant::now() + CLOSE_DEADLINE).await {
             tracing::debug!(session = %session.id(), %error, "cannot close the session; it will time out");
         }
     }
 
     /// Requests the end of a session, which need not be this client's.
     pub(crate) async fn close_by_id(&self, session: SessionId, deadline: Instant) -> Result<(), ClientError> {
+        self.send_close(session, None, deadline).await
+    }
+
+    async fn send_close(
+        &self,
+        session: SessionId,
+        lost_writes: Option<wire::LostWrites>,
+        deadline: Instant,
+    ) -> Result<(), ClientError> {
         const OPERATION: &str = "close the session";
         let call = Call { what: OPERATION, deadline, kind: CallKind::Mutation };
-        let request = wire::CloseSessionRequest { session: session.0 };
+        let request = wire::CloseSessionRequest { session: session.0, lost_writes };
         let response = self.shared.masters.call(call, MetadataClient::CLOSE_SESSION, request).await;
         response.map(drop).map_err(|error| error.into_client_error(OPERATION))
     }
@@ -164,6 +205,7 @@ impl ManagerState {
         let response = response.await.map_err(|error| error.into_client_error(OPERATION))?;
         self.open_segments.observe_index(response.applied_index);
         let session = ClientSession::from_wire(&response)?;
+        self.limits.update(response.limits, response.has_quotas, response.rights.as_ref());
         self.allows_pages.store(response.allows_pages, Ordering::Relaxed);
         let open_file_timeout = Duration::from_millis(response.open_file_timeout_ms);
         self.contact.start_session(session.heartbeat_interval(), open_file_timeout, Instant::now());
@@ -192,10 +234,10 @@ impl ManagerState {
     }
 
     /// Opens a replacement for an expired session, because readers need heartbeats to protect their segments. Returns
-    /// `None` if there are no readers, or if another task has already opened a session.
+    /// `None` if there are neither readers nor lost writes, or if another task has already opened a session.
     async fn replace_lost(&self, pause: &mut Interval) -> Option<Arc<ClientSession>> {
         let mut log = RetryLog::default();
-        while !self.open_segments.is_empty() {
+        while !self.open_segments.is_empty() || self.lost_writes.report().is_some() {
             tokio::select! {
                 () = self.stop.cancelled() => return None,
                 _ = pause.tick() => {}
@@ -224,7 +266,7 @@ impl ManagerState {
         tracing::warn!(session = %session.id(), "the masters were restored, which ends all locks; closing the session");
         session.mark_expired();
         let call = Call { what: OPERATION, deadline: Instant::now() + CLOSE_DEADLINE, kind: CallKind::Mutation };
-        let request = wire::CloseSessionRequest { session: session.id().0 };
+        let request = wire::CloseSessionRequest { session: session.id().0, lost_writes: None };
         if let Err(error) = self.masters.call(call, MetadataClient::CLOSE_SESSION, request).await {
             let error = error.into_client_error(OPERATION);
             tracing::warn!(session = %session.id(), %error, "cannot close the session; it will time out");
@@ -247,6 +289,8 @@ impl ManagerState {
             transactions: session.transactions(),
             open_segments: segments.into_iter().map(cairn_proto::ids::SegmentId::to_wire).collect(),
             as_of_index,
+            limits_index: Some(self.limits.index()),
+            lost_writes: self.lost_writes.report(),
         };
         fit_into_message(&mut request);
         let deadline = Instant::now() + HEARTBEAT_DEADLINE;
@@ -258,6 +302,7 @@ impl ManagerState {
                 self.contact.record_response(Instant::now());
                 self.open_segments.observe_index(response.applied_index);
                 self.allows_pages.store(response.allows_pages, Ordering::Relaxed);
+                self.limits.update(response.limits.take(), response.has_quotas, response.rights.as_ref());
                 self.masters.learn(std::mem::take(&mut response.masters));
                 session.notify_writers(std::mem::take(&mut response.degraded));
                 if let Err(error) = session.follow(&response) {

@@ -4,6 +4,7 @@ use cairn_proto::wire::history_client::HistoryClient;
 
 use crate::client::error::ClientError;
 use crate::client::keys::{checked_cursor, checked_entry};
+use crate::client::reading::FoundBlob;
 use crate::client::shared::Client;
 
 /// Number of keys in one page of [`Client::deleted`].
@@ -72,6 +73,7 @@ impl Client {
             let request = wire::ListVersionsRequest {
                 key: key.to_string(),
                 before_index,
+                refused: false,
                 min_applied_index: self.observed_index(),
             };
             let page = self.connection.overview(OPERATION, HistoryClient::LIST_VERSIONS, request).await?;
@@ -92,13 +94,46 @@ impl Client {
         after_index: u64,
     ) -> Result<VersionPage, ClientError> {
         let list = Some(self.connection.list_request(pattern, start_after, KEYS_PER_PAGE));
-        self.former_keys(wire::ListDeletedRequest { list, after_index, all_keys: false }).await
+        self.former_keys(wire::ListDeletedRequest { list, after_index, all_keys: false, refused: false }).await
     }
 
     /// Lists one page of all keys that have former versions.
     pub async fn keys_with_history(&self, start_after: Option<&Key>) -> Result<VersionPage, ClientError> {
         let list = Some(self.connection.list_request("", start_after, KEYS_PER_PAGE));
-        self.former_keys(wire::ListDeletedRequest { list, after_index: 0, all_keys: true }).await
+        self.former_keys(wire::ListDeletedRequest { list, after_index: 0, all_keys: true, refused: false }).await
+    }
+
+    /// Lists the contents of `key` that lost a conflict on a mount, newest first. They belong to no past state, so read
+    /// them with [`Client::look_up_version`].
+    pub async fn refused_versions(&self, key: &Key) -> Result<Vec<KeyVersion>, ClientError> {
+        const OPERATION: &str = "list the versions";
+        self.connection.require_history(OPERATION).await?;
+        let (key, min_applied_index) = (key.to_string(), self.observed_index());
+        let request = wire::ListVersionsRequest { key, before_index: 0, min_applied_index, refused: true };
+        let mut page = self.connection.overview(OPERATION, HistoryClient::LIST_VERSIONS, request).await?;
+        // An older master lists the other versions.
+        page.versions.retain(|version| version.end() == wire::VersionEnd::Refused);
+        KeyVersion::all_from_wire(page.versions)
+    }
+
+    /// Lists [`Client::versions`] and [`Client::refused_versions`] together: the current entry, then the newest first.
+    pub async fn all_versions(&self, key: &Key) -> Result<Vec<KeyVersion>, ClientError> {
+        let mut versions = self.versions(key).await?;
+        versions.extend(self.refused_versions(key).await?);
+        versions.sort_by_key(|version| std::cmp::Reverse((version.ended_at_ms.is_none(), version.since_index)));
+        Ok(versions)
+    }
+
+    /// Looks up the blob of a listed version. Returns `None` once it has been collected.
+    pub async fn look_up_version(&self, version: &KeyVersion) -> Result<Option<FoundBlob>, ClientError> {
+        self.look_up_blob(version.entry.entry).await
+    }
+
+    /// Lists one page of all keys that have refused versions, each with the oldest of them.
+    pub async fn keys_with_refused_versions(&self, start_after: Option<&Key>) -> Result<VersionPage, ClientError> {
+        let list = Some(self.connection.list_request("", start_after, KEYS_PER_PAGE));
+        // With this index, an older master lists nothing.
+        self.former_keys(wire::ListDeletedRequest { list, after_index: u64::MAX, all_keys: true, refused: true }).await
     }
 
     async fn former_keys(&self, request: wire::ListDeletedRequest) -> Result<VersionPage, ClientError> {

@@ -17,6 +17,7 @@ use tokio::time::{Instant, sleep};
 use super::failed_nodes::FailedNodes;
 use super::latency_estimate::LatencyEstimate;
 use super::master_contact::MasterContact;
+use super::node_space::NodeSpace;
 use super::recent_failures::RecentFailures;
 use crate::client::error::ClientError;
 
@@ -54,6 +55,7 @@ pub(crate) struct NodePool {
     latency: Arc<LatencyEstimate>,
     resend_budget: Arc<Semaphore>,
     pub(crate) master_contact: Arc<MasterContact>,
+    pub(crate) space: Arc<NodeSpace>,
     /// Nodes that recently failed or dropped a connection.
     pub(crate) unreachable: FailedNodes,
     /// Nodes that recently responded slowly to a read.
@@ -85,6 +87,7 @@ impl NodePool {
             latency: Arc::default(),
             resend_budget: Arc::new(Semaphore::new(RESEND_BUDGET_BYTES)),
             master_contact: Arc::default(),
+            space: Arc::default(),
             unreachable: FailedNodes::new(AVOID_NODE),
             slow: FailedNodes::new(AVOID_SLOW_NODE),
             refusing_writes: RecentFailures::new(AVOID_NODE),

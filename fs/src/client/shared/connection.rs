@@ -61,8 +61,8 @@ impl Connection {
         let masters = Arc::new(MasterClient::new(options.masters.clone(), connector(Peer::Master), limits).await?);
         let open_segments = Arc::new(OpenSegments::default());
         let nodes = Arc::new(NodePool::new(connector(Peer::Node)));
-        let (contact, purpose) = (Arc::clone(&nodes.master_contact), options.purpose.clone());
-        let sessions = SessionManager::new(Arc::clone(&masters), Arc::clone(&open_segments), contact, purpose);
+        let purpose = options.purpose.clone();
+        let sessions = SessionManager::new(Arc::clone(&masters), Arc::clone(&open_segments), &nodes, purpose);
         Ok(Arc::new(Self {
             masters,
             open_segments,

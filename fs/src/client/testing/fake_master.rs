@@ -251,6 +251,7 @@ impl Metadata for Service {
         let session = state.index;
         state.sessions.push(session);
         Ok(Response::new(wire::OpenSessionResponse {
+            limits: None,
             allows_pages: false,
             serves_history: false,
             has_quotas: false,
@@ -279,6 +280,7 @@ impl Metadata for Service {
         let degraded = request.get_ref().transactions.iter().filter_map(|open| state.degraded(open)).collect();
         state.heartbeats.push(request.into_inner());
         Ok(Response::new(wire::HeartbeatResponse {
+            limits: None,
             allows_pages: false,
             serves_history: false,
             has_quotas: false,

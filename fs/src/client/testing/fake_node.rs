@@ -247,7 +247,11 @@ impl Chunks for Service {
             self.relay(&relays, &message.cells);
             stored_cells += Self::store(&self.stored, target.as_ref().unwrap(), message.cells)?;
         }
-        Ok(Response::new(wire::PutChunkResponse { stored_cells, attempt: target.map_or(0, |target| target.attempt) }))
+        Ok(Response::new(wire::PutChunkResponse {
+            stored_cells,
+            free_bytes: None,
+            attempt: target.map_or(0, |target| target.attempt),
+        }))
     }
 
     async fn seal_blob(

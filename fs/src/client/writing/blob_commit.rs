@@ -190,6 +190,9 @@ impl Connection {
             ..commit_request(&commit, file)
         };
         let response = self.send_commit(&commit, request).await;
+        if matches!(&response, Err(error @ ClientError::NoSpace { .. }) if !error.is_quota_exceeded()) {
+            self.sessions.limits().mark_masters_full();
+        }
         let response = self.invalidate_on_error(&[&commit.key], response)?;
         let moved_to = checked_cursor(response.moved_to)?;
         if moved_to.is_some() || options.anchoring.is_displaced {
@@ -230,7 +233,11 @@ impl Connection {
 
     /// Returns the commit's pages, without the extents of those that the blob it is based on already has. After an
     /// error, the commit's transaction has ended.
-    async fn pages_to_send(&self, commit: &BlobCommit, file: FileChange) -> Result<Vec<wire::ExtentPage>, ClientError> {
+    pub(super) async fn pages_to_send(
+        &self,
+        commit: &BlobCommit,
+        file: FileChange,
+    ) -> Result<Vec<wire::ExtentPage>, ClientError> {
         let pages = commit.pages();
         let base = match commit.precondition {
             Precondition::Blob(blob) => file.source.or(Some(blob)),
@@ -246,7 +253,7 @@ impl Connection {
         Ok(pages_for_masters(&pages, &stored?))
     }
 
-    async fn send_commit(
+    pub(super) async fn send_commit(
         &self,
         commit: &BlobCommit,
         request: wire::CommitBlobRequest,
@@ -263,9 +270,11 @@ impl Connection {
         let mut unsettled = AbortIfUnsettled { session: &session, transaction: Some(transaction) };
         match self.commit_in(&session, request).await {
             Err(error @ ClientError::OutcomeUnknown { .. }) => Err(error),
-            Err(error @ (ClientError::KeyChanged { .. } | ClientError::KeyExists { .. }))
-                if session.survives_conflict(transaction) =>
-            {
+            Err(
+                error @ (ClientError::KeyChanged { .. }
+                | ClientError::KeyExists { .. }
+                | ClientError::KeyNotFound { .. }),
+            ) if session.survives_conflict(transaction) => {
                 unsettled.transaction = None;
                 Err(error)
             }
@@ -327,7 +336,7 @@ impl Drop for AbortIfUnsettled<'_> {
 }
 
 /// Builds the request for `commit`, without its pages.
-fn commit_request(commit: &BlobCommit, file: FileChange) -> wire::CommitBlobRequest {
+pub(super) fn commit_request(commit: &BlobCommit, file: FileChange) -> wire::CommitBlobRequest {
     let extents = if ExtentPage::are_needed_for(&commit.extents) { &[] } else { commit.extents.as_slice() };
     wire::CommitBlobRequest {
         key: commit.key.as_str().to_owned(),

@@ -200,6 +200,27 @@ impl SegmentWriter {
     }
 }
 
+#[cfg(feature = "fuse")]
+impl SegmentWriter {
+    /// Leaves the quotas to the caller, which knows the file's size and current key.
+    pub(crate) fn without_quota_checks(mut self) -> Self {
+        self.quota_check_at = u64::MAX;
+        self
+    }
+
+    /// Returns whether a node might refuse the written rows, or another row of `row_length` bytes.
+    pub(crate) async fn may_lack_space(&self, row_length: usize) -> bool {
+        self.unsealed.lock().await.may_lack_space(row_length)
+    }
+
+    /// Waits until enough nodes have stored the written rows. That does not make them durable.
+    pub(crate) async fn flush(&mut self) -> Result<(), ClientError> {
+        self.check()?;
+        let result = self.unsealed.lock().await.flush().await;
+        self.record_error(result).await
+    }
+}
+
 impl Drop for SegmentWriter {
     fn drop(&mut self) {
         // Without a runtime the process is ending, and so is the session.

@@ -2,6 +2,8 @@
 
 pub(super) mod read_back;
 mod replacement;
+#[cfg(feature = "fuse")]
+mod space;
 
 pub(super) use replacement::ROWS_READ_BACK;
 
@@ -240,6 +242,9 @@ impl UnsealedSegment {
         }
         for cell in &cells {
             self.tallies[cell.chunk()].add(&cell.mark);
+            if let Some(target) = self.targets[cell.chunk()].target() {
+                self.connection.nodes.space.record_sent(target.node, cell.frame.len() as u64);
+            }
         }
         self.rows.insert(row, data.len());
         self.has_rewritten_rows |= old_length.is_some();

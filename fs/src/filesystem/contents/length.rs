@@ -82,6 +82,20 @@ impl<S: BlobStore> Contents<S> {
         self.segment.take_if(|_| was_used)
     }
 
+    /// Returns the bytes that a commit would store, including the zeros that [`Contents::fill`] would add.
+    pub(crate) fn bytes_to_store(&self) -> u64 {
+        let (row_size, gap) = (self.row_size() as u64, self.size_bytes - self.filled_bytes);
+        let hole = if !self.store.allows_extent_pages() {
+            0
+        } else if self.layout.row_count(self.filled_bytes).checked_sub(1).is_some_and(|last| self.is_hole(last)) {
+            gap
+        } else {
+            let after_last_row = self.size_bytes.saturating_sub(self.filled_bytes.next_multiple_of(row_size));
+            if after_last_row < row_size { 0 } else { after_last_row }
+        };
+        self.size_bytes - self.hole_bytes() + gap - hole
+    }
+
     /// Extends the rows up to the size of the file.
     pub(crate) async fn zero_fill_to_size(&mut self, target: &CommitTarget) -> Result<(), FsError> {
         self.fill(target, self.size_bytes).await

@@ -6,7 +6,7 @@ use cairn_codec::row_digest;
 use cairn_proto::records::Segment;
 use tokio::time::Instant;
 
-use super::{BlobCommit, BlobStore, CommitTarget, Contents, FsError, ZERO_FILL_LIMIT_BYTES};
+use super::{BlobCommit, BlobStore, ClientError, CommitTarget, Contents, FsError, Precondition, ZERO_FILL_LIMIT_BYTES};
 use crate::filesystem::blob_store::OpenSegment;
 use crate::filesystem::row_map::RowLocation;
 
@@ -78,24 +78,49 @@ impl<S: BlobStore> Contents<S> {
         Ok(())
     }
 
+    /// Fails if the nodes have no space for the data written so far. Waits for them only if they are nearly full.
+    pub(crate) async fn confirm_space(&mut self, target: &CommitTarget) -> Result<(), FsError> {
+        if !self.store.is_low_on_space() {
+            return Ok(());
+        }
+        let unsent = self.current.as_ref().filter(|current| current.is_dirty());
+        let unsent_bytes = unsent.map_or(0, |current| current.bytes().len());
+        if let Some(segment) = &mut self.segment
+            && !segment.may_lack_space(unsent_bytes).await
+        {
+            return Ok(());
+        }
+        Box::pin(self.send_buffered_row(target)).await?;
+        let Some(segment) = &mut self.segment else { return Ok(()) };
+        Ok(segment.confirm_rows().await?)
+    }
+
+    /// Writes the buffered row to the open segment if it is dirty, and keeps the buffer. Leaves a conflict to the commit,
+    /// which can then keep the contents.
+    pub(super) async fn send_buffered_row(&mut self, target: &CommitTarget) -> Result<(), FsError> {
+        let Some(current) = self.current.as_mut().filter(|current| current.is_dirty()) else { return Ok(()) };
+        let (row, bytes) = (current.row(), current.send());
+        match self.send(target, row, bytes.clone()).await {
+            Err(FsError::Store(ClientError::KeyChanged { .. } | ClientError::KeyNotFound { .. })) => {
+                self.send(&CommitTarget { precondition: Precondition::None, ..target.clone() }, row, bytes).await
+            }
+            sent => sent,
+        }
+    }
+
     /// Chooses a row of the open segment for a new file row. Reuses the partial row if the file no longer refers to it,
     /// because only the last row of a segment may be partial.
     fn allocate(&self) -> u64 {
         self.partial.filter(|partial| !self.rows.uses_open_row(*partial)).unwrap_or(self.next_open_row)
     }
 
-    /// Seals the open segment, if the file uses it, in preparation for `commit`. Appended rows stay readable, so that
-    /// they can be reapplied if the commit is refused.
-    pub(crate) async fn seal(
-        &mut self,
-        target: &CommitTarget,
-        commit: &BlobCommit,
-    ) -> Result<Option<Segment>, FsError> {
+    /// Seals the open segment, if the file uses it, in preparation for `commit`. The segment outlives a conflict, so
+    /// that its rows can be reapplied or kept as a refused version.
+    pub(crate) async fn seal(&mut self, commit: &BlobCommit) -> Result<Option<Segment>, FsError> {
         if !self.rows.uses_open_segment() {
             return Ok(None);
         }
-        if target.only_appends
-            && let Some(segment) = &mut self.segment
+        if let Some(segment) = &mut self.segment
             && let Some(sealed) = segment.seal_readable(commit).await?
         {
             return Ok(Some(sealed));

@@ -372,6 +372,9 @@ impl<S: BlobStore> FileSystem<S> {
                 if self.is_shared_by_locks(inode) => {}
             opened => opened.map_err(stale_if_key_changed)?,
         }
+        if !session.was_opened() {
+            state.check_limits().await?;
+        }
         check_caller()?;
         session.mark_opened();
         if mode.truncates {

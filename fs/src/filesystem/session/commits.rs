@@ -6,7 +6,7 @@ use cairn_codec::Layout;
 use cairn_proto::ids::BlobId;
 use cairn_proto::records::{AttributeMask, Key, KeyEntry, StampedEntry};
 
-use super::{BlobCommit, BlobStore, FsError, Precondition, SessionState};
+use super::{BlobCommit, BlobStore, ClientError, FsError, Precondition, SessionState};
 use crate::client::{Anchor, Anchoring, FileChange};
 use crate::filesystem::OpenMode;
 use crate::filesystem::caller::while_caller_waits;
@@ -36,12 +36,19 @@ impl<S: BlobStore> SessionState<S> {
             return Ok(());
         }
         self.is_changing = true;
+        self.pending.are_acknowledged = true;
         let committed = self.commit_or_reapply(killed_by).await;
         self.finish_operation(committed).await
     }
 
     /// Makes one attempt to commit. After a refusal the contents are as before.
     pub(super) async fn try_commit(&mut self, killed_by: u32) -> Result<(), FsError> {
+        self.pending.refused = None;
+        let _in_flight = if self.store.limits_generation(&self.target.key).is_some() {
+            Some(self.claim.begin_commit().await)
+        } else {
+            None
+        };
         let frozen = self.contents.freeze(&self.target).await?;
         let mut commit = BlobCommit {
             key: self.target.key.clone(),
@@ -54,7 +61,7 @@ impl<S: BlobStore> SessionState<S> {
             attributes: self.attributes,
             writer_killed_by_signal: killed_by,
         };
-        commit.sealed = self.contents.seal(&self.target, &commit).await?;
+        commit.sealed = self.contents.seal(&commit).await?;
         let (blob, sealed) = (commit.blob, commit.sealed.clone());
         let appends = self.has_only_appended();
         // The source blob can be omitted if it is the blob that the key already points to.
@@ -62,13 +69,18 @@ impl<S: BlobStore> SessionState<S> {
         let change = FileChange { number: self.new_file, appends, source };
         let attributes = self.commit_attributes();
         let anchoring = Anchoring { is_displaced: self.is_displaced, ..self.target.anchor.into() };
-        let committed = self.store.commit_anchored(commit, change, Some(&attributes), anchoring).await;
+        let committed = self.store.commit_anchored(commit.clone(), change, Some(&attributes), anchoring).await;
         let entry = match committed {
             Ok(entry) => entry,
             Err(error) => {
                 // A segment that stayed readable is aborted with the contents.
                 if let Some(sealed) = sealed.as_ref().filter(|_| !self.contents.has_segment()) {
                     self.store.discard(sealed).await;
+                } else if matches!(
+                    error,
+                    ClientError::KeyChanged { .. } | ClientError::KeyNotFound { .. } | ClientError::KeyExists { .. }
+                ) {
+                    self.pending.refused = Some(commit);
                 }
                 return Err(error.into());
             }
@@ -77,6 +89,7 @@ impl<S: BlobStore> SessionState<S> {
         if let Some(reservation) = self.reservation.take() {
             reservation.finish();
         }
+        self.claim.mark_committed();
         self.has_overwritten |= !appends;
         self.unchanged_bytes = self.contents.size_bytes();
         self.contents.mark_committed(entry, sealed.as_ref());
@@ -105,6 +118,7 @@ impl<S: BlobStore> SessionState<S> {
     /// Releases the row buffer and the open segment after the last writer has closed. Keeps the description of the last
     /// commit.
     pub(crate) async fn release_buffers(&mut self) {
+        self.claim.release();
         self.reservation = None;
         if self.failure.get().is_some() || self.is_dirty {
             self.contents.abandon().await;
@@ -176,6 +190,7 @@ impl<S: BlobStore> SessionState<S> {
 
     /// Records the file's current entry in the store.
     pub(super) fn set_stored(&mut self, stored: StampedEntry) {
+        (self.figures, self.pending.refused) = (None, None);
         self.target.anchor = Some(Anchor::File(stored.entry.file));
         (self.stored, self.stored_changed, self.changed) = (Some(stored.entry), stored.changed, stored.changed);
     }

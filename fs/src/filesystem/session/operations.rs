@@ -141,6 +141,7 @@ impl<S: BlobStore> SessionState<S> {
             self.touch();
             // Dropping the open segment aborts it in the background.
             drop(self.contents.drop_all());
+            self.claim.release_bytes();
         } else if self.shadows {
             // The session began empty, but with the attributes of the file that it replaces.
             self.touch();
@@ -223,6 +224,13 @@ impl<S: BlobStore> SessionState<S> {
 
     async fn end_change(&mut self, result: Result<(), FsError>) -> Result<(), FsError> {
         self.touch();
+        let admitted = async {
+            result?;
+            self.check_limits().await?;
+            self.contents.confirm_space(&self.target).await
+        };
+        let result = admitted.await;
+        self.pending.are_acknowledged |= result.is_ok();
         self.finish_operation(result).await
     }
 
@@ -231,7 +239,10 @@ impl<S: BlobStore> SessionState<S> {
         self.is_changing = false;
         match result {
             Ok(value) => Ok(value),
-            Err(error) => Err(self.fail(error).await),
+            Err(error) => {
+                self.keep_refused().await;
+                Err(self.fail(error).await)
+            }
         }
     }
 

@@ -187,6 +187,16 @@ impl Nodes {
         (candidates, missing)
     }
 
+    /// Returns the nodes that have a device with less than `free_bytes` of free space.
+    pub(crate) fn low_on_space(&self, free_bytes: u64) -> Vec<NodeId> {
+        let is_low = |device: &wire::Device| device.limit_bytes.saturating_sub(device.used_bytes) < free_bytes;
+        let mut low = Vec::new();
+        self.pick_registered::<(), ()>(|member| {
+            low.extend(member.devices().iter().any(is_low).then_some(member.node.id));
+        });
+        low
+    }
+
     /// Marks a node as slow with the given evidence, or clears the mark.
     pub fn set_slow(&self, id: NodeId, evidence: Option<String>) {
         self.table.update(id, |member| member.slow = evidence);

@@ -128,7 +128,7 @@ impl Member {
         DeviceSpace::of(self.devices(), 0)
     }
 
-    fn devices(&self) -> &[wire::Device] {
+    pub(super) fn devices(&self) -> &[wire::Device] {
         self.health.stats().map_or(&[], |stats| &stats.devices)
     }
 

@@ -4,8 +4,9 @@ use std::time::Duration;
 use cairn_proto::ids::SessionId;
 use cairn_proto::{Refusal, wire};
 
-use super::{ReadReport, Session, SessionTable};
+use super::{LossTable, ReadReport, Session, SessionTable};
 use crate::clock::Clock;
+use crate::state::State;
 use crate::state::encode;
 use crate::state::failure::Failure;
 use crate::state::keys;
@@ -25,6 +26,7 @@ pub(crate) struct Sessions {
     ledger: Ledger,
     clock: Arc<dyn Clock>,
     table: SessionTable,
+    losses: LossTable,
     /// The timeout for new sessions.
     timeout: Duration,
 }
@@ -47,7 +49,7 @@ impl Sessions {
             (id, Session::loaded(id, recorded_timeout(&record), clock.now()).with_open_file_timeout(open_file_timeout))
         };
         let table = SessionTable::new(found.into_iter().map(session));
-        Self { ledger, clock, table, timeout }
+        Self { ledger, clock, table, losses: LossTable::default(), timeout }
     }
 
     /// Returns the table of live sessions.
@@ -96,6 +98,19 @@ impl Sessions {
     /// Records a heartbeat. Fails with `SessionExpired` if the session has ended or is ending.
     pub(crate) fn record_heartbeat(&self, id: SessionId, report: ReadReport) -> Result<(), Refusal> {
         self.table.record_heartbeat(id, self.clock.now(), report)
+    }
+
+    /// Records the lost writes that a session reports. Ignores a session that has ended.
+    pub(crate) fn record_losses(&self, id: SessionId, report: &wire::LostWrites) -> Result<(), Failure> {
+        if let Some(found) = State(self.ledger.view()?.as_ref()).message(&keys::session(id))? {
+            self.losses.record(found.record, report, self.clock.unix_ms());
+        }
+        Ok(())
+    }
+
+    /// Lists the mounts that have recently lost a write.
+    pub(crate) fn recent_losses(&self) -> Vec<wire::MountLosses> {
+        self.losses.recent(self.clock.unix_ms())
     }
 
     /// Closes a session at its client's request. Succeeds if the session has already ended.

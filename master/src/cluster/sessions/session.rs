@@ -28,6 +28,8 @@ pub(crate) struct Session {
     report: ReadReport,
     /// Whether the session predates this election and has not sent a heartbeat since.
     is_unreported: bool,
+    /// The log index of the write limits that the client applies, or `None` if it applies none.
+    limits_index: Option<u64>,
 }
 
 impl Session {
@@ -42,6 +44,7 @@ impl Session {
             ending: false,
             report,
             is_unreported: false,
+            limits_index: Some(id.0),
         }
     }
 
@@ -82,6 +85,17 @@ impl Session {
             self.report = report;
         }
         true
+    }
+
+    /// Records the log index of the write limits that the client applies.
+    pub(crate) fn set_limits_index(&mut self, index: Option<u64>) {
+        self.limits_index = index;
+    }
+
+    /// Returns that index if the client is a mount that has been silent for less than `period`.
+    pub(crate) fn limits_index(&self, now: Instant, period: Duration) -> Option<u64> {
+        let is_responsive = now.saturating_duration_since(self.last_heartbeat) < period;
+        self.limits_index.filter(|_| is_responsive && !self.open_file_timeout.is_zero())
     }
 
     /// Returns whether the session timeout has passed since the last heartbeat.

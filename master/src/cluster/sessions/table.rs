@@ -89,6 +89,18 @@ impl SessionTable {
         self.0.lock().values().filter(|session| session.is_awaited(now, period)).count()
     }
 
+    /// Records the log index of the write limits that a session applies.
+    pub(crate) fn set_limits_index(&self, id: SessionId, index: Option<u64>) {
+        if let Some(session) = self.0.lock().get_mut(&id) {
+            session.set_limits_index(index);
+        }
+    }
+
+    /// Returns the lowest [`Session::limits_index`].
+    pub(crate) fn lowest_limits_index(&self, now: Instant, period: Duration) -> Option<u64> {
+        self.0.lock().values().filter_map(|session| session.limits_index(now, period)).min()
+    }
+
     /// Returns the number of sessions.
     pub(crate) fn len(&self) -> usize {
         self.0.lock().len()

@@ -6,9 +6,9 @@ use std::hash::Hash;
 use cairn_proto::ids::{BlobId, PageId, SegmentId};
 use cairn_proto::records::{BlobState, Extent};
 
+use crate::state::State;
 use crate::state::failure::StateError;
 use crate::state::history::{Snapshots, Version};
-use crate::state::{State, keys};
 
 /// The size of the history.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -29,7 +29,7 @@ impl HistoryUsage {
         let snapshots = Snapshots::read(state)?;
         let has_snapshots = snapshots.iter().next().is_some();
         let (mut versions, mut all, mut unheld) = (0, Release::default(), Release::default());
-        state.each(keys::HISTORY, |at, found| {
+        state.each_version(|at, found| {
             versions += 1;
             let counted = Version::decode(at, found).map_err(StateError::from).and_then(|version| {
                 all.version_of(state, version.entry.entry.blob)?;

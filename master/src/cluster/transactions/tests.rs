@@ -217,7 +217,7 @@ fn named(
 }
 
 fn heartbeat(session: SessionId, transactions: Vec<wire::OpenTransactionState>) -> wire::HeartbeatRequest {
-    wire::HeartbeatRequest { session: session.0, transactions, open_segments: Vec::new(), as_of_index: 0 }
+    wire::HeartbeatRequest { session: session.0, transactions, ..Default::default() }
 }
 
 #[tokio::test(start_paused = true)]

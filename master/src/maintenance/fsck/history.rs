@@ -12,9 +12,14 @@ use crate::state::failure::StateError;
 use crate::state::history::{TimelineRecord, Version};
 use crate::state::{State, decode_blob, keys};
 
+/// Returns the prefix of the former or of the refused versions, whichever contains the store key `at`.
+fn table_of(at: &[u8]) -> &'static [u8] {
+    if at.starts_with(keys::REFUSED) { keys::REFUSED } else { keys::HISTORY }
+}
+
 /// Checks that each version has a blob that counts it, and a place in the timeline, without which it never expires.
 pub(super) fn check_versions(state: &State<'_>, start: &[u8]) -> Result<CheckedPage, StateError> {
-    let page = state.page(keys::HISTORY, start, RECORDS_PER_PAGE)?;
+    let page = state.page(table_of(start), start, RECORDS_PER_PAGE)?;
     let mut checked = CheckedPage::of(&page);
     let mut versions = Vec::new();
     for (at, found) in &page {
@@ -75,7 +80,7 @@ impl VersionCounts {
 
     /// Counts the next versions from `start`. Returns the key at which to continue.
     pub(super) fn count(&mut self, state: &State<'_>, start: &[u8]) -> Result<Option<Bytes>, StateError> {
-        let page = state.page(keys::HISTORY, start, RECORDS_PER_PAGE)?;
+        let page = state.page(table_of(start), start, RECORDS_PER_PAGE)?;
         // `check_versions` has already reported damaged records.
         for version in page.iter().filter_map(|(at, found)| Version::decode(at, found).ok()) {
             self.0.entry(version.entry.entry.blob).and_modify(|(_, actual)| *actual += 1);

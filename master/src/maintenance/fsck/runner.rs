@@ -186,6 +186,7 @@ async fn check_extent_pages(view: &Arc<dyn View>, reporter: &mut Reporter) -> Re
 /// Checks all former versions. The blobs' counts are verified in batches, each with a scan of all versions.
 async fn check_history(view: &Arc<dyn View>, reporter: &mut Reporter) -> Result<(), FsckError> {
     check_all(view, keys::HISTORY, check_versions, reporter, |_, _| ()).await?;
+    check_all(view, keys::REFUSED, check_versions, reporter, |_, _| ()).await?;
     let mut next = Some(Bytes::from_static(keys::BLOBS));
     while next.is_some() {
         let mut counts = VersionCounts::default();
@@ -193,10 +194,12 @@ async fn check_history(view: &Arc<dyn View>, reporter: &mut Reporter) -> Result<
             (counts, next) = run_step(view, counts, move |counts, state| counts.add_blobs(state, &start)).await?;
             reporter.report([]).await?;
         }
-        let mut versions = Some(Bytes::from_static(keys::HISTORY)).filter(|_| counts.len() > 0);
-        while let Some(start) = versions {
-            (counts, versions) = run_step(view, counts, move |counts, state| counts.count(state, &start)).await?;
-            reporter.report([]).await?;
+        for table in [keys::HISTORY, keys::REFUSED] {
+            let mut versions = Some(Bytes::from_static(table)).filter(|_| counts.len() > 0);
+            while let Some(start) = versions {
+                (counts, versions) = run_step(view, counts, move |counts, state| counts.count(state, &start)).await?;
+                reporter.report([]).await?;
+            }
         }
         reporter.report(counts.wrong_counts()).await?;
     }

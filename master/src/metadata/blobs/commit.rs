@@ -177,7 +177,11 @@ fn recoding_lineage(state: &State<'_>, request: &CommitRequest, old: &KeyEntry) 
 }
 
 /// Validates the extents, records the sealed segment and adds the blob's uses. Returns the total size of its holes.
-fn record_data(session: &mut StoreSession, request: &CommitRequest, context: &CommitContext) -> Result<u64, Failure> {
+pub(super) fn record_data(
+    session: &mut StoreSession,
+    request: &CommitRequest,
+    context: &CommitContext,
+) -> Result<u64, Failure> {
     if request.sealed.as_ref().is_some_and(|(sealed, _)| !request.segments().contains(&sealed.id)) {
         return Err(invalid("cannot seal the segment: no extent of the blob refers to it".to_owned()).into());
     }
@@ -295,7 +299,7 @@ fn put_sealed(session: &mut StoreSession, segment: &Segment, uses: u64, context:
     }
 }
 
-fn blob_of(request: &CommitRequest, context: &CommitContext, recoded_from: Vec<BlobId>) -> BlobRecord {
+pub(super) fn blob_of(request: &CommitRequest, context: &CommitContext, recoded_from: Vec<BlobId>) -> BlobRecord {
     let blob = Blob {
         id: request.blob,
         serial: context.serial,

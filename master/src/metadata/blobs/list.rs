@@ -6,6 +6,7 @@ use prost::Message;
 use super::Pattern;
 use super::key_scan::{EntryCursor, VersionCursor};
 use crate::state::failure::{Failure, StateError};
+use crate::state::history::Version;
 use crate::state::{State, decode_entry, keys};
 
 /// Maximum number of keys in one response.
@@ -91,6 +92,22 @@ pub(crate) fn list_deleted(
         {
             page.add(Some(wire::KeyVersion::from(last)));
         }
+    }
+    let (versions, continue_after) = page.finish();
+    Ok(wire::ListDeletedResponse { versions, continue_after })
+}
+
+/// Lists one page of the matching keys that have refused versions, each with the oldest of them.
+pub(super) fn list_refused(state: &State<'_>, request: &ListRequest) -> Result<wire::ListDeletedResponse, StateError> {
+    let prefix = [keys::REFUSED, request.pattern.literal_prefix().as_bytes()].concat();
+    let after = |key: &str| keys::end_of(&keys::refused_versions(key)).to_vec();
+    let (mut page, mut start) = (Page::new(request), after(&request.start_after).max(prefix.clone()));
+    while let Some((at, stored)) = state.page(&prefix, &start, 1)?.pop() {
+        let version = Version::decode(&at, &stored)?;
+        let Some(key) = page.advance(Some(version.key.as_str())) else { break };
+        start = after(key);
+        let listed = request.pattern.matches(key).then(|| wire::KeyVersion::from(version));
+        page.add(listed);
     }
     let (versions, continue_after) = page.finish();
     Ok(wire::ListDeletedResponse { versions, continue_after })

@@ -9,8 +9,10 @@ use cairn_proto::{Refusal, wire};
 use super::anchor::{Anchor, check_directory_exists, check_parent, moved_to};
 use super::change_names::required_attributes;
 use super::commit::check_requirements;
+use super::list::list_refused;
 use super::namesake::check_no_namesake;
 use super::purge::purge_versions;
+use super::refused::plan_refused_version;
 use super::restore::{RestoreRequest, plan_restore};
 use super::user_attributes::{UserAttributesRequest, plan_change_user_attributes};
 use super::{
@@ -103,6 +105,13 @@ impl Blobs {
         let anchor = Anchor::new(request.anchor, self.rights.as_ref());
         let marks_existing_directory = request.marks_existing_directory;
         let excludes_namesake = request.excludes_namesake;
+        let keeps_refused = request.keeps_refused;
+        if keeps_refused && !before.is_empty() {
+            return Err(Refusal::InvalidRequest {
+                why: "cannot combine a refused version with other changes".to_owned(),
+            }
+            .into());
+        }
         let request = CommitRequest::try_from(request)?;
         let context = self.commit_context(id, origin, self.assigned_places(&request)).await?;
         let plan = |session: &mut StoreSession, key_changes: &mut KeyChanges| {
@@ -110,6 +119,9 @@ impl Blobs {
             check_requirements(&State(session), &request, context.now_ms)?;
             let made = plan_change_names(session, &before, &Ok(()), ChangeTime::at(context.now_ms), key_changes)?;
             let (current, context) = anchor.redirect(&State(session), &request, &context)?;
+            if keeps_refused {
+                return plan_refused_version(session, &current, &context, self.clock.unix_ms());
+            }
             if excludes_namesake || !current.attributes.is_regular() {
                 self.check_not_locked(id.client, &current.key)?;
             }
@@ -331,9 +343,12 @@ impl Blobs {
         &self,
         request: wire::ListDeletedRequest,
     ) -> Result<wire::ListDeletedResponse, Failure> {
-        let wire::ListDeletedRequest { list, after_index, all_keys } = request;
+        let wire::ListDeletedRequest { list, after_index, all_keys, refused } = request;
         let list = list.unwrap_or_default();
         let checked = ListRequest::try_from(&list)?;
+        if refused {
+            return self.ledger.scan(list.min_applied_index, move |state| Ok(list_refused(state, &checked)?)).await;
+        }
         self.ledger
             .scan(list.min_applied_index, move |state| Ok(list_deleted(state, &checked, after_index, all_keys)?))
             .await

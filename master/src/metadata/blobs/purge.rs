@@ -29,7 +29,7 @@ pub(super) async fn purge_versions(ledger: &Ledger, key: &Key) -> Result<wire::P
     let current = State(view.as_ref()).entry(key)?.map(|found| found.record.blob);
     let mut held_by_blob: HashMap<BlobId, u64> = HashMap::new();
     for version in &versions {
-        let is_held = State(view.as_ref()).version_since(version.key.as_str(), version.since)?.is_some();
+        let is_held = State(view.as_ref()).stored_version(&version.store_key())?.is_some();
         *held_by_blob.entry(version.entry.entry.blob).or_default() += u64::from(is_held);
     }
     for (id, held) in held_by_blob.into_iter().filter(|(id, _)| current != Some(*id)) {
@@ -57,6 +57,7 @@ pub(crate) async fn drop_versions(ledger: &Ledger, versions: &[Version]) -> Resu
 /// began, so a purge that was interrupted still finds the rest.
 fn versions_to_purge(state: &State<'_>, key: &Key) -> Result<Vec<Version>, StateError> {
     let mut found = state.versions(key.as_str(), u64::MAX, usize::MAX)?;
+    found.extend(state.refused_versions(key.as_str())?);
     let mut pending = state.former_keys(key.as_str(), None)?;
     let (mut versions, mut followed) = (BTreeMap::new(), HashSet::new());
     loop {
@@ -69,6 +70,7 @@ fn versions_to_purge(state: &State<'_>, key: &Key) -> Result<Vec<Version>, State
         let Some(former) = pending.pop() else { break };
         if followed.insert(former.clone()) {
             found = state.versions(&former.key, former.through, usize::MAX)?;
+            found.extend(state.refused_versions(&former.key)?);
             found.retain(|version| version.entry.entry.file == former.file);
             pending.extend(former.earlier(state)?);
         }
@@ -88,7 +90,7 @@ fn plan_batch(session: &mut StoreSession, batch: &[Version]) -> Result<PurgedBat
     for listed in batch {
         // The version may have expired or been extended since it was listed.
         let key = listed.key.as_str();
-        let Some(version) = State(session).version_since(key, listed.since)? else { continue };
+        let Some(version) = State(session).stored_version(&listed.store_key())? else { continue };
         if snapshots.hold(&version) {
             purged.held += 1;
             purged.holders.extend(snapshots.holding(key, version.since..version.until).map(|one| one.name.clone()));

@@ -41,6 +41,11 @@ impl HistoryManager {
         request: wire::ListVersionsRequest,
     ) -> Result<wire::ListVersionsResponse, Failure> {
         let key = Key::try_from(request.key).map_err(Refusal::from)?;
+        if request.refused {
+            let view = self.ledger.view_at(request.min_applied_index).await?;
+            let versions = State(view.as_ref()).refused_versions(key.as_str())?.into_iter().map(Into::into).collect();
+            return Ok(wire::ListVersionsResponse { versions, continue_before: 0 });
+        }
         let before = Some(request.before_index).filter(|index| *index != 0);
         self.ledger.scan(request.min_applied_index, move |state| Ok(list_versions(state, &key, before)?)).await
     }

@@ -188,7 +188,7 @@ async fn run_blob_lifecycle(master: &TestMaster) {
 
     let late = open(&mut client, session, 3).await;
     let late = written(&nodes, SessionId(session), 3, "a", &late, 5000);
-    client.close_session(wire::CloseSessionRequest { session }).await.unwrap();
+    client.close_session(wire::CloseSessionRequest { session, lost_writes: None }).await.unwrap();
     assert!(matches!(refusal(client.commit_blob(late).await), Refusal::SessionExpired { .. }));
 }
 

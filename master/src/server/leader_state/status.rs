@@ -86,6 +86,7 @@ impl LeaderState {
             comparing_nodes: review.comparing,
             unreviewed_nodes: review.unreviewed,
             counting_repairs,
+            lost_writes: self.sessions.recent_losses(),
             history: Some(history),
             poorly_spread_segments: backlog.poorly_spread,
         })

@@ -64,7 +64,9 @@ impl Metadata for MetadataService {
             let rights = leader.rights(peer_of(&request))?;
             let mut request = request.into_inner();
             drop_forbidden_key_locks(rights.as_ref(), &mut request.transactions);
-            Ok(wire::HeartbeatResponse { masters, rights, ..leader.heartbeat(request)? })
+            let known = request.limits_index;
+            let limits = known.map(|known| leader.write_limits(known, rights.as_ref())).transpose()?;
+            Ok(wire::HeartbeatResponse { masters, rights, limits, ..leader.heartbeat(request)? })
         };
         self.gate.read(beat).await
     }
@@ -73,8 +75,9 @@ impl Metadata for MetadataService {
         &self,
         request: Request<wire::CloseSessionRequest>,
     ) -> RpcResult<wire::CloseSessionResponse> {
-        let session = SessionId(request.into_inner().session);
+        let session = SessionId(request.get_ref().session);
         let close = move |leader: Arc<LeaderState>| async move {
+            leader.record_losses(session, request.get_ref().lost_writes.as_ref())?;
             leader.close_session(session).await?;
             Ok(wire::CloseSessionResponse {})
         };
@@ -196,6 +199,9 @@ impl Metadata for MetadataService {
             if has_key {
                 // The access key may not be allowed to list these keys.
                 status.lost_keys.clear();
+                for mount in &mut status.lost_writes {
+                    *mount = wire::MountLosses { count: mount.count, at_ms: mount.at_ms, ..Default::default() };
+                }
             }
             Ok(wire::GetStatusResponse { masters, ..status })
         };

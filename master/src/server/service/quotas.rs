@@ -43,7 +43,7 @@ impl Quotas for QuotaService {
         let list = |leader: Arc<LeaderState>| async move {
             let mut quotas = leader.quotas().list(*request.get_ref()).await?;
             quotas.retain(|quota| has_right(&request, Right::List, &quota.prefix));
-            Ok(wire::ListQuotasResponse { quotas })
+            Ok(wire::ListQuotasResponse { quotas, known_to_mounts_index: leader.limits_index_of_mounts() })
         };
         self.0.read(list).await
     }

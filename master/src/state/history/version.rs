@@ -9,7 +9,7 @@ use crate::state::records::DeletedRecord;
 use crate::state::{State, Stored, damaged, decode, decode_deleted, decode_stamped_entry, encode, keys};
 use crate::store::{StoreSession, View};
 
-/// A former entry of a key. It holds one of its blob's `versions`.
+/// A former entry of a key, or a refused one, whose span is empty. It holds one of its blob's `versions`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Version {
     pub key: Key,
@@ -43,7 +43,8 @@ struct VersionRecord {
 impl Version {
     /// Decodes the record at store key `at`.
     pub(crate) fn decode(at: &[u8], stored: &Stored<Bytes>) -> Result<Self, DamagedRecord> {
-        let (key, since) = keys::parse_version(at).ok_or_else(|| damaged(at, &"the record's key names no version"))?;
+        let parsed = keys::parse_version(at).or_else(|| keys::parse_refused_version(at));
+        let (key, since) = parsed.ok_or_else(|| damaged(at, &"the record's key names no version"))?;
         let mut record: VersionRecord = decode(at, &stored.record)?;
         let mut entry = record.entry.take().unwrap_or_default();
         Ok(Self {
@@ -60,7 +61,8 @@ impl Version {
 
     /// Returns the key of the version's record.
     pub(crate) fn store_key(&self) -> Bytes {
-        keys::version(self.key.as_str(), self.since)
+        let store_key = if self.end == VersionEnd::Refused { keys::refused_version } else { keys::version };
+        store_key(self.key.as_str(), self.since)
     }
 
     /// Writes the version's records. The caller counts a new version in its blob.
@@ -68,7 +70,11 @@ impl Version {
         let Self { until, ended_at_ms, is_moved, .. } = *self;
         let entry = Some(self.user_attributes.attach_to(self.entry.into()));
         let record = VersionRecord { entry, until, ended_at_ms, end: self.end.into(), is_moved };
-        session.put(self.store_key(), encode(&record));
+        if self.end == VersionEnd::Refused {
+            session.put_at_index(keys::refused_versions(self.key.as_str()), encode(&record));
+        } else {
+            session.put(self.store_key(), encode(&record));
+        }
         if is_moved {
             session.put(keys::moved(self.entry.entry.blob, self.since), self.key.to_string());
         }
@@ -151,11 +157,26 @@ impl State<'_> {
         Ok(version.max(former.earlier(self)?.pop().map(|earlier| earlier.through + 1)))
     }
 
-    /// Returns the version of `key` that began at log index `since`.
-    pub(crate) fn version_since(&self, key: &str, since: u64) -> Result<Option<Version>, StateError> {
-        let at = keys::version(key, since);
-        let stored = self.0.get(&at)?.map(|found| Stored { version: found.version, record: found.value });
-        Ok(stored.map(|stored| Version::decode(&at, &stored)).transpose()?)
+    /// Returns the refused versions of `key`, newest first.
+    pub(crate) fn refused_versions(&self, key: &str) -> Result<Vec<Version>, StateError> {
+        let prefix = keys::refused_versions(key);
+        let page = self.page(&prefix, &prefix, usize::MAX)?;
+        Ok(page.iter().rev().map(|(at, stored)| Version::decode(at, stored)).collect::<Result<_, _>>()?)
+    }
+
+    /// Calls `visit` for the record of each former and each refused version.
+    pub(crate) fn each_version(
+        &self,
+        mut visit: impl FnMut(&[u8], &Stored<Bytes>) -> Result<(), StateError>,
+    ) -> Result<(), StateError> {
+        self.each(keys::HISTORY, &mut visit)?;
+        self.each(keys::REFUSED, visit)
+    }
+
+    /// Returns the version with the store key `at`.
+    pub(crate) fn stored_version(&self, at: &[u8]) -> Result<Option<Version>, StateError> {
+        let stored = self.0.get(at)?.map(|found| Stored { version: found.version, record: found.value });
+        Ok(stored.map(|stored| Version::decode(at, &stored)).transpose()?)
     }
 
     /// Returns the former version of `key` that was current at log `index`.

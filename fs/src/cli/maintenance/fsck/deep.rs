@@ -31,15 +31,43 @@ pub(super) async fn verify_all_blobs(client: &Client, report: &mut Report) -> Re
     }
 }
 
-/// Verifies the chunks of all former versions.
+/// Verifies the chunks of all former and refused versions.
 async fn verify_history(client: &Client, report: &mut Report) -> Result<(), Failure> {
-    let (mut after, mut has_more) = (None, client.status().await?.history.is_some());
+    if client.status().await?.history.is_none() {
+        return Ok(());
+    }
+    let (mut after, mut has_more) = (None, true);
     while has_more {
         let page = client.keys_with_history(after.as_ref()).await?;
         for newest in &page.versions {
             verify_versions(client, &newest.key, report).await?;
         }
         (has_more, after) = (page.continue_after.is_some(), page.continue_after);
+    }
+    loop {
+        let page = client.keys_with_refused_versions(after.as_ref()).await?;
+        for oldest in &page.versions {
+            verify_refused_versions(client, &oldest.key, report).await?;
+        }
+        after = page.continue_after;
+        if after.is_none() {
+            return Ok(());
+        }
+    }
+}
+
+async fn verify_refused_versions(client: &Client, key: &Key, report: &mut Report) -> Result<(), Failure> {
+    let mut verified = HashSet::new();
+    for version in client.refused_versions(key).await? {
+        let Some(found) = client.look_up_version(&version).await? else { continue };
+        let unverified: Vec<&Segment> = found.segments().iter().filter(|segment| verified.insert(segment.id)).collect();
+        let problems = check_chunks(client, key, &found, unverified).await?;
+        if !problems.is_empty() && is_same(client.look_up_version(&version).await?.as_ref(), &found) {
+            for problem in problems {
+                let detail = format!("refused version {}: {}", version.since_index, problem.detail);
+                report.add(Problem { detail, ..problem });
+            }
+        }
     }
     Ok(())
 }

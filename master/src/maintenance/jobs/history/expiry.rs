@@ -92,8 +92,12 @@ fn is_full(session: &StoreSession, dropped: usize) -> bool {
 /// Drops the version of `key` that ended at log `index`, if there is one, and returns the bytes released. Returns
 /// `None` if a snapshot holds it.
 fn expire(session: &mut StoreSession, snapshots: &Snapshots, key: &str, index: u64) -> Result<Option<u64>, StateError> {
-    let found = State(session.view()).version_at(key, index - 1)?;
-    let Some(version) = found.filter(|version| version.until == index) else { return Ok(Some(0)) };
+    let state = State(session.view());
+    let found = match state.version_at(key, index - 1)?.filter(|version| version.until == index) {
+        None => state.stored_version(&keys::refused_version(key, index))?,
+        former => former,
+    };
+    let Some(version) = found else { return Ok(Some(0)) };
     if snapshots.hold(&version) {
         return Ok(None);
     }

@@ -13,10 +13,10 @@ use crate::clock::Clock;
 use crate::cluster::nodes::Nodes;
 use crate::maintenance::jobs::Repair;
 use crate::metadata::blobs::drop_versions;
+use crate::state::State;
 use crate::state::failure::{Failure, StateError};
 use crate::state::history::{Snapshots, Version};
 use crate::state::ledger::Ledger;
-use crate::state::{State, keys};
 
 /// Maximum number of versions that one scan drops.
 const VERSIONS_PER_SCAN: usize = 65_536;
@@ -66,7 +66,7 @@ impl LostVersions {
 /// Returns versions that no snapshot holds, and whose deleted blob has a lost segment.
 fn lost_versions(state: &State<'_>, nodes: &Nodes) -> Result<Vec<Version>, StateError> {
     let (snapshots, mut lost) = (Snapshots::read(state)?, Vec::new());
-    state.each(keys::HISTORY, |at, found| {
+    state.each_version(|at, found| {
         let version = Version::decode(at, found)?;
         if lost.len() == VERSIONS_PER_SCAN || snapshots.hold(&version) {
             return Ok(());

@@ -1,0 +1,37 @@
+//! Finds out before the seal whether the nodes have space for a segment.
+
+use futures_util::future::join_all;
+
+use super::{ClientError, REPLACEMENTS_LIMIT, TargetState, UnsealedSegment};
+
+impl UnsealedSegment {
+    /// Returns whether a node might refuse the written rows, or another row of `row_length` bytes.
+    pub(crate) fn may_lack_space(&self, row_length: usize) -> bool {
+        let may_lack = |(chunk, state): (usize, &TargetState)| {
+            let more = self.coder.layout().cell_length(row_length, chunk) as u64;
+            let is_used =
+                matches!(state, TargetState::Started(..)) || (matches!(state, TargetState::Unstarted(_)) && more > 0);
+            is_used && state.live_target().is_some_and(|live| self.connection.nodes.space.may_lack(live.node, more))
+        };
+        self.targets.iter().enumerate().any(may_lack) || matches!(self.check_losses(), Err(ClientError::NoSpace { .. }))
+    }
+
+    /// Waits until enough nodes have stored the written rows.
+    pub(crate) async fn flush(&mut self) -> Result<(), ClientError> {
+        let mut replacements_left = REPLACEMENTS_LIMIT;
+        loop {
+            let mut flushes = Vec::new();
+            for state in &self.targets {
+                if let TargetState::Started(_, stream) = state {
+                    flushes.push(stream.flush());
+                }
+            }
+            join_all(flushes).await;
+            self.mark_failed_relays();
+            if self.check_losses().is_ok() {
+                return Ok(());
+            }
+            self.replace_lost_targets(&mut replacements_left).await?;
+        }
+    }
+}

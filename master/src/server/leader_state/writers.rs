@@ -1,0 +1,51 @@
+//! The limits that writers receive with their sessions, and the losses that they report.
+
+use cairn_proto::ids::{NodeId, SessionId};
+use cairn_proto::wire;
+
+use super::LeaderState;
+use crate::state::failure::Failure;
+use crate::state::{State, keys};
+
+/// Free space below which writers track a device themselves. It must outlast a node's and a client's heartbeat.
+const LOW_SPACE_BYTES: u64 = 1 << 30;
+/// Number of missed heartbeats after which `cairn quota set` stops waiting for a mount.
+const AWAITED_HEARTBEATS: u32 = 10;
+
+impl LeaderState {
+    /// Returns the limits for a client with `rights` that has those of log index `known`, or none if that is 0.
+    pub(crate) fn write_limits(&self, known: u64, rights: Option<&wire::Rights>) -> Result<wire::WriteLimits, Failure> {
+        let view = self.ledger.view()?;
+        let (state, index) = (State(view.as_ref()), view.applied_index());
+        let has_same_quotas = (state.version(keys::KEY_RULES)?.unwrap_or(1)..=index).contains(&known);
+        let quotas = if has_same_quotas { Vec::new() } else { state.quotas()? };
+        let prefixes = quotas.into_iter().map(|quota| quota.prefix);
+        Ok(wire::WriteLimits {
+            index,
+            has_same_quotas,
+            quota_prefixes: prefixes
+                .filter(|prefix| rights.is_none_or(|rights| writes_under(rights, prefix)))
+                .collect(),
+            masters_are_full: self.ledger.shortage().is_some(),
+            low_nodes: self.nodes.low_on_space(LOW_SPACE_BYTES).into_iter().map(NodeId::to_wire).collect(),
+        })
+    }
+
+    /// Returns the log index up to which all responsive mounts know the quotas.
+    pub(crate) fn limits_index_of_mounts(&self) -> Option<u64> {
+        self.sessions
+            .table()
+            .lowest_limits_index(self.clock.now(), self.settings.session_heartbeat * AWAITED_HEARTBEATS)
+    }
+
+    /// Records the lost writes that a session reports.
+    pub(crate) fn record_losses(&self, session: SessionId, report: Option<&wire::LostWrites>) -> Result<(), Failure> {
+        report.map_or(Ok(()), |report| self.sessions.record_losses(session, report))
+    }
+}
+
+/// Returns whether `rights` allow writing any key that begins with `prefix`.
+fn writes_under(rights: &wire::Rights, prefix: &str) -> bool {
+    let overlaps = |granted: &str| granted.starts_with(prefix) || prefix.starts_with(granted);
+    rights.grants.iter().any(|grant| grant.write && overlaps(&grant.prefix))
+}
