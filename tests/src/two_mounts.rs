@@ -92,6 +92,12 @@ impl TwoMounts {
         Some(Self { here: cluster.mount("here"), there: cluster.mount("there"), cluster, _machine: machine })
     }
 
+    /// Returns the cluster.
+    #[must_use]
+    pub fn cluster(&self) -> &DevCluster {
+        &self.cluster
+    }
+
     /// Runs a Python script with the definitions of `PRELUDE` in scope.
     ///
     /// # Panics

@@ -3,6 +3,7 @@
 mod maintenance;
 mod quotas;
 mod recode;
+mod refused;
 mod rights;
 mod space;
 mod undo;

@@ -45,3 +45,63 @@ run("undelete", "team-renamed")
 "#,
     );
 }
+
+#[test]
+fn s71_the_call_that_crosses_a_quota_fails_and_no_other() {
+    let Some(mounts) = TwoMounts::start() else { return };
+    mounts.run(
+        r#"
+def create(name, flags=0):
+    return os.open(name, os.O_WRONLY | os.O_CREAT | flags)
+
+def refuses(handle, call, argument):
+    fails_with(errno.EDQUOT, call, handle, argument)
+    fails_with(errno.EDQUOT, os.close, handle)
+
+# A quota that was just set applies to a file that is already open.
+early = create("b-early")
+os.write(early, b"x")
+run("quota", "set", "b-", "--bytes", "1000")
+refuses(early, os.write, bytes(1000))
+
+# Open files share the quota, before and after their commits.
+one, two, three = create("b-1"), create("b-2"), create("b-3")
+os.write(one, bytes(600)), os.write(three, bytes(100))
+refuses(two, os.write, bytes(301))
+os.close(one)
+refuses(three, os.write, bytes(301))
+refuses(create("b-zeros"), os.ftruncate, 401)
+write("b-rest", bytes(400))
+refuses(create("b-rest", os.O_APPEND), os.write, b"x")
+write("b-rest", b"y" * 400), write("b-rest", b"z", "r+b")
+
+# Space that was freed after the open can be used, and holes need none.
+write("b-1", bytes(500))
+late = create("b-late")
+os.write(late, bytes(100))
+os.unlink("b-1")
+os.write(late, bytes(500))
+run("rm", "b-rest")
+os.write(late, bytes(400))
+os.close(late)
+assert stored("b-late") == bytes(1000)
+shell("truncate -s 0 b-late; truncate -s 1G b-late")
+
+# Files that are created in quick succession use transactions that were opened in advance.
+run("quota", "set", "k-", "--keys", "24")
+for number in range(20):
+    write(f"k-{number}", b"x")
+held = [create(f"k-open-{number}") for number in range(4)]
+fails_with(errno.EDQUOT, create, "k-excess")
+for handle in held:
+    os.write(handle, b"x"), os.close(handle)
+fails_with(errno.EDQUOT, create, "k-excess")
+
+# Concurrent writers can fill a quota exactly.
+from concurrent.futures import ThreadPoolExecutor
+run("quota", "set", "c-", "--bytes", "4000", "--keys", "40")
+with ThreadPoolExecutor(8) as pool:
+    list(pool.map(lambda number: write(f"c-{number}", bytes(100)), range(40)))
+"#,
+    );
+}

@@ -2,6 +2,7 @@
 
 use std::cell::Cell;
 use std::fs;
+use std::io::{ErrorKind, Write};
 use std::process::Command;
 use std::time::Duration;
 
@@ -154,6 +155,7 @@ fn s63_with_full_masters_a_mount_refuses_only_what_needs_space() {
     let mount = Mount::start(&directory, &fixture.cluster.addresses().join(","), &[], &log);
     let run = |script: &str| tools::shell(&format!("export LC_ALL=C; {script}"), mount.path(), DEADLINE);
     run("for name in kept deleted renamed; do echo $name > $name; done").expect_success();
+    let mut open = fs::File::options().append(true).open(mount.path().join("kept")).unwrap();
     for (disk, name) in fixture.disks.iter().zip(fixture.cluster.names()) {
         // A master that allocates its reserve while the disk is being filled briefly finds the disk completely full.
         disk.fill_up_to(160 << 20);
@@ -164,6 +166,9 @@ fn s63_with_full_masters_a_mount_refuses_only_what_needs_space() {
     }
     let is_refused = || fixture.cairn(&["kv", "put", "key", "value"]).stderr.contains("no space left");
     wait::until_true("the masters are full", DEADLINE, is_refused);
+    let write_is_refused = || open.write(b"x").is_err_and(|error| error.kind() == ErrorKind::StorageFull);
+    wait::until_true("a write to a file that was already open fails", DEADLINE, write_is_refused);
+    drop(open);
     for growth in ["cp kept new", "dd if=deleted of=kept oflag=append conv=notrunc", "mv kept longer"] {
         let refused = run(growth);
         assert!(refused.stderr.contains("No space left on device"), "{refused}");

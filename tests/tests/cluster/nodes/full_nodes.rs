@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use cairn_tests::{ClusterOptions, DevCluster, Machine, fuse, tools, wait, workload};
+use cairn_tests::{ClusterOptions, DevCluster, Machine, TwoMounts, fuse, tools, wait, workload};
 
 /// Storage limit of each node.
 const LIMIT: &str = "96MiB";
@@ -43,4 +43,31 @@ fn full_nodes_refuse_with_enospc_and_lose_nothing() {
         tools::copy(&small.path, &cluster.mount_path()).succeeded()
     });
     tools::assert_read_back(cluster.mount("second").path(), [&kept, &small]);
+}
+
+#[test]
+fn s47_full_nodes_fail_the_open_or_the_write_and_never_the_close() {
+    let Some(mounts) = TwoMounts::start() else { return };
+    let _nodes = mounts.cluster().restart_nodes_with_limit("24MiB");
+    mounts.run(
+        r#"
+piece, written = os.urandom(50_000), 0
+with mounted() as path:
+    for number in range(1000):
+        handle = None
+        try:
+            handle = os.open(f"{path}/{number}", os.O_WRONLY | os.O_CREAT)
+            for _ in range(6):
+                os.write(handle, piece)
+        except OSError as error:
+            assert error.errno == errno.ENOSPC, error
+            if handle is not None:
+                fails_with(errno.ENOSPC, os.close, handle)
+            break
+        os.close(handle)
+        written += 6 * len(piece)
+assert 20 << 20 < written < 100 << 20, written
+assert stored(str(number - 1)) == 6 * piece
+"#,
+    );
 }
