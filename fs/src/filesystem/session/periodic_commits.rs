@@ -38,7 +38,7 @@ impl<S: BlobStore> SessionState<S> {
             && self.committed == base
             && checkpoint.is_some_and(|checkpoint| self.contents.roll_back(checkpoint))
         {
-            self.is_changing = false;
+            (self.is_changing, self.pending.refused) = (false, None);
             return committed;
         }
         self.finish_operation(committed).await
