@@ -8,6 +8,7 @@ use cairn_proto::{Refusal, wire};
 
 use crate::cluster::cluster_settings::{current, initialize_settings};
 use crate::fakes::{FILE_BYTES, KeyClient, elected_store, refusal};
+use crate::metadata::blobs::CommitPermissions;
 use crate::state::format::{has_history_format, plan_use_of_history};
 use crate::state::ledger::Ledger;
 use crate::state::{State, keys};
@@ -246,4 +247,45 @@ async fn purge_covers_earlier_keys_of_the_file_and_reports_later_ones() {
     for (key, left) in [("draft", 1), ("edited", 0), ("secret", 0), ("later", 1)] {
         assert_eq!(client.versions(key).await.len(), left, "{key}");
     }
+}
+
+fn as_refused(request: wire::CommitBlobRequest) -> wire::CommitBlobRequest {
+    let precondition = Precondition::Blob(BlobId::from_wire(&request.blob).unwrap()).to_wire();
+    wire::CommitBlobRequest { precondition, keeps_refused: true, ..request }
+}
+
+#[tokio::test(start_paused = true)]
+async fn refused_versions_are_limited_and_expire_with_their_data() {
+    let client = KeyClient::new(Duration::from_mins(1)).await;
+    for _ in 0..34 {
+        client.world.leader.blobs().commit(as_refused(client.written("a").await.unwrap())).await.unwrap();
+    }
+    assert!(client.list(client.snapshot("s").await).await.unwrap().is_empty());
+    client.settle().await;
+    let counts = || [keys::REFUSED, keys::BLOBS, keys::SEGMENTS].map(|prefix| client.world.count(prefix));
+    assert_eq!((counts(), client.fsck().await), ([32; 3], Vec::new()));
+    client.pass(Duration::from_mins(2)).await;
+    client.settle().await;
+    assert_eq!((counts(), client.fsck().await), ([0; 3], Vec::new()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn refused_version_needs_its_sources_and_the_right_to_overwrite() {
+    let client = KeyClient::new(DAY).await;
+    let (blobs, other) = (client.world.leader.blobs(), client.written("other").await.unwrap());
+    blobs.commit(other.clone()).await.unwrap();
+    let names_other = as_refused(other.clone()).precondition;
+    let copy = as_refused(wire::CommitBlobRequest {
+        key: "a".into(),
+        blob: BlobId::generate().to_wire(),
+        sealed: None,
+        ..other
+    });
+    for precondition in [names_other, copy.precondition.clone()] {
+        let request = wire::CommitBlobRequest { request: client.id(), precondition, ..copy.clone() };
+        assert!(matches!(refusal(blobs.commit(request).await), Refusal::InvalidRequest { .. }));
+    }
+    let only_creates = CommitPermissions { requires_source: true, may_replace: false };
+    let kept = blobs.commit_from(only_creates, as_refused(client.written("a").await.unwrap())).await;
+    assert!(matches!(refusal(kept), Refusal::KeyExists { .. }));
 }
