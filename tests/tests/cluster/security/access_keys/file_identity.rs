@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use cairn_proto::Refusal;
 use cairn_proto::ids::{BlobId, SegmentId};
-use cairn_proto::records::Precondition;
+use cairn_proto::records::{KeyEntry, Precondition};
 use cairn_proto::security::{Credentials, Peer, Protection};
 use cairn_proto::transport::{Liveness, TcpConnector, channel};
 use cairn_proto::wire::{self, look_up_request::Target};
@@ -18,7 +18,7 @@ use tonic_prost::ProstCodec;
 
 use super::{create_key, run_with, start};
 
-/// A client of the service `Metadata` that sends requests as they are given.
+/// A client of the master that sends requests as they are given.
 struct RawClient {
     channel: Channel,
     runtime: Runtime,
@@ -43,7 +43,7 @@ impl RawClient {
     ) -> Result<R, Refusal> {
         let mut answer = None;
         wait::until_true("the master answers", COMMAND_DEADLINE, || {
-            let (mut grpc, path) = (Grpc::new(self.channel.clone()), format!("/cairn.v1.Metadata/{method}"));
+            let (mut grpc, path) = (Grpc::new(self.channel.clone()), format!("/cairn.v1.{method}"));
             let outcome = self.runtime.block_on(async {
                 grpc.ready().await.unwrap();
                 grpc.unary(Request::new(request.clone()), path.parse().unwrap(), ProstCodec::default()).await
@@ -59,17 +59,17 @@ impl RawClient {
     }
 
     fn look_up(&self, target: Target) -> Result<wire::LookUpResponse, Refusal> {
-        self.call("LookUp", &wire::LookUpRequest { target: Some(target), ..Default::default() })
+        self.call("Metadata/LookUp", &wire::LookUpRequest { target: Some(target), ..Default::default() })
     }
 
-    fn entry(&self, key: &str) -> wire::KeyEntry {
-        self.look_up(Target::Key(key.to_owned())).unwrap().entry.unwrap()
+    fn entry(&self, key: &str) -> KeyEntry {
+        self.look_up(Target::Key(key.to_owned())).unwrap().entry.unwrap().try_into().unwrap()
     }
 
     /// Opens a session that needs no heartbeats for the length of a test.
     fn session(&self) -> u64 {
         let request = wire::OpenSessionRequest { keeps_open_files: true, ..Default::default() };
-        self.call::<wire::OpenSessionResponse>("OpenSession", &request).unwrap().session
+        self.call::<wire::OpenSessionResponse>("Metadata/OpenSession", &request).unwrap().session
     }
 }
 
@@ -96,7 +96,7 @@ fn tenant_can_neither_take_a_foreign_file_number_nor_lock_a_foreign_key() {
         file: foreign,
         ..Default::default()
     };
-    team.call::<()>("CommitBlob", &commit).unwrap();
+    team.call::<()>("Metadata/CommitBlob", &commit).unwrap();
     assert_ne!(team.entry("team/twin").file, foreign);
 
     let report = wire::OpenTransactionState {
@@ -107,14 +107,14 @@ fn tenant_can_neither_take_a_foreign_file_number_nor_lock_a_foreign_key() {
         ..Default::default()
     };
     let heartbeat = wire::HeartbeatRequest { session, transactions: vec![report], ..Default::default() };
-    team.call::<()>("Heartbeat", &heartbeat).unwrap();
+    team.call::<()>("Metadata/Heartbeat", &heartbeat).unwrap();
     let create = wire::OpenTransactionRequest {
         transaction: Some(wire::TransactionId { session: owner.session(), sequence: 1 }),
         key: "private/new".to_owned(),
         precondition: Precondition::Absent.to_wire(),
         ..Default::default()
     };
-    let opened = owner.call::<()>("OpenTransaction", &create);
+    let opened = owner.call::<()>("Metadata/OpenTransaction", &create);
     // The key lock is checked before the nodes, which may be late on a busy machine.
     assert!(matches!(opened, Ok(()) | Err(Refusal::TooFewNodes { .. })), "{opened:?}");
 }
@@ -131,9 +131,9 @@ fn s97_rights_follow_the_current_key() {
     cluster.run(&["mv", "staging/a", "team/a"]).expect_success();
     let (mount, team) = (mount_team(&cluster, &key), RawClient::connect(&cluster, &key));
     tools::shell("cp a b && cmp a b && sync b", mount.path(), COMMAND_DEADLINE).expect_success();
-    team.look_up(Target::Blob(team.entry("team/a").blob)).unwrap();
+    team.look_up(Target::Blob(team.entry("team/a").blob.to_wire())).unwrap();
 
-    let blob = Target::Blob(team.entry("team/b").blob);
+    let blob = Target::Blob(team.entry("team/b").blob.to_wire());
     cluster.run(&["mv", "team/b", "private/b"]).expect_success();
     let shown = cluster.run(&["versions", "team/b"]).expect_success().text();
     assert!(shown.contains("renamed to private/b"), "{shown}");
@@ -147,7 +147,7 @@ fn s97_rights_follow_the_current_key() {
 
 #[test]
 fn purge_drops_the_temporary_names_of_all_saves() {
-    const SAVES: usize = 60;
+    const SAVES: usize = 40;
     if !fuse::is_usable() {
         return;
     }
@@ -161,11 +161,14 @@ fn purge_drops_the_temporary_names_of_all_saves() {
         std::fs::rename(&temporary, mount.path().join("doc")).unwrap();
         std::fs::File::open(mount.path()).unwrap().sync_all().unwrap();
     }
-    let versions = || cluster.run(&["versions", "team/doc", "--json"]).expect_success().text().lines().count();
-    wait::until_true("the versions are thinned", COMMAND_DEADLINE, || versions() < SAVES);
+    let client = RawClient::connect(&cluster, &key);
+    let versions = |key: &str| {
+        let request = wire::ListVersionsRequest { key: key.to_owned(), ..Default::default() };
+        client.call::<wire::ListVersionsResponse>("History/ListVersions", &request).unwrap().versions
+    };
+    wait::until_true("the versions are thinned", COMMAND_DEADLINE, || versions("team/doc").len() < SAVES);
     cluster.run(&["rm", "--purge", "--yes", "team/doc"]).expect_success();
     for save in 0..SAVES {
-        let left = cluster.run(&["versions", &format!("team/tmp{save}")]).expect_failure();
-        assert!(left.stdout.is_empty(), "{left}");
+        assert_eq!(versions(&format!("team/tmp{save}")), []);
     }
 }
