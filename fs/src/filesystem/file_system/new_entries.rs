@@ -5,7 +5,7 @@
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 
-use cairn_proto::records::{FileKind, Key, KeyEntry};
+use cairn_proto::records::{FileKind, Key, KeyEntry, StampedEntry};
 
 use super::{FileSystem, stale_if_key_changed};
 use crate::client::{Anchoring, BlobCommit, ClientError, FileChange};
@@ -52,7 +52,7 @@ impl<S: BlobStore> FileSystem<S> {
             return Err(FsError::NotPermitted { what: "a FIFO or socket before all masters are upgraded" });
         }
         let attributes = new_attributes(permissions, owner.0, owner.1).with_kind(kind);
-        self.create_entry(entry, |key, anchoring| {
+        self.create_entry(entry, 0, |key, anchoring| {
             let commit = BlobCommit::of_new_empty_key(key, attributes);
             while_caller_waits(self.store.commit_anchored(commit, FileChange::default(), None, anchoring))
         })
@@ -69,7 +69,7 @@ impl<S: BlobStore> FileSystem<S> {
         let user_attributes =
             if blob.stamped_entry().has_user_attributes { Some(self.user_attributes(source).await?) } else { None };
         let user_attributes = user_attributes.map(Into::into);
-        self.create_entry(entry, |key, anchoring| {
+        self.create_entry(entry, blob.stamped_entry().hole_bytes, |key, anchoring| {
             let KeyEntry { blob: id, size_bytes, attributes, .. } = blob.entry();
             let empty = BlobCommit::of_new_empty_key(key, attributes);
             let commit = BlobCommit { extents: blob.extents(), size_bytes, digest: blob.digest(), ..empty };
@@ -101,6 +101,7 @@ impl<S: BlobStore> FileSystem<S> {
     pub(super) async fn create_entry<F: Future<Output = Result<KeyEntry, FsError>>>(
         &self,
         (parent, name): (Inode, &OsStr),
+        hole_bytes: u64,
         commit: impl FnOnce(Key, Anchoring) -> F,
     ) -> Result<FileAttributes, FsError> {
         let _held = self.hold_names(&[(parent, name)]).await?;
@@ -121,7 +122,7 @@ impl<S: BlobStore> FileSystem<S> {
         // A reader that has found the file under a later name may already have opened it.
         let created = self.inodes.count_listed(&key, entry)?;
         self.limit_inodes();
-        Ok(created)
+        Ok(self.inodes.with_stamp(created, &StampedEntry { hole_bytes, ..entry.into() }))
     }
 
     /// Returns the conditions for creating `key`. An escaped name, such as `a%file`, may be used beside a directory.

@@ -28,7 +28,7 @@ impl<S: BlobStore> FileSystem<S> {
             return Err(FsError::NotPermitted { what: "a symbolic link" });
         }
         let attributes = new_attributes(0, owner.0, owner.1).into_symlink();
-        self.create_entry(entry, |key, anchoring| self.commit_symlink(key, anchoring, target, attributes)).await
+        self.create_entry(entry, 0, |key, anchoring| self.commit_symlink(key, anchoring, target, attributes)).await
     }
 
     async fn commit_symlink(

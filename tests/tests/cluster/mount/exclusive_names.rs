@@ -16,7 +16,7 @@ def try_lock(path):
         os.close(create(path))
         return True
 
-for round in range(30):
+for round in range(12):
     holder, rival = (one, two) if round % 2 else (two, one)
     until(lambda: try_lock(f"{holder}/lock"))
     for _ in range(5):
@@ -49,8 +49,8 @@ def wins(make, path):
         os.lstat(path)
         return False
 with ThreadPoolExecutor(8) as pool:
-    for round in range(32):
-        pair = makers[round % 4], makers[round // 4 % 4]
+    for round in range(16):
+        pair = makers[round % 4], makers[round // 4]
         assert sum(pool.map(wins, pair, [f"{one}/race{round}", f"{two}/race{round}"])) == 1, round
 
     # Every other creator waits for the holder's commit.

@@ -64,6 +64,8 @@ with mounted("-o", "directories,hardlinks=copy") as one, mounted("-o", "director
     for name in os.listdir("a"):
         assert described(f"a/{name}") == described(f"b/{name}") == described(f"{two}/b/{name}"), name
     assert len({str(json.loads(run("stat", key, "--json"))["extents"]) for key in ["a/large", "b/large"]}) == 1
+    os.link("a/hole", "hole")
+    assert os.stat("hole").st_blocks == 0
     fails_with(errno.EEXIST, os.link, "a/small", "b/large")
     large = read("a/large")
     write("b/small", b"more", "ab")
