@@ -35,7 +35,7 @@ struct Recorder {
     settled: Option<u64>,
     /// The reservations since the last periodic report.
     grants: usize,
-    /// Those of them that the record did not cover.
+    /// The reservations that the record did not cover, since the session was last not busy.
     misses: usize,
 }
 
@@ -187,9 +187,10 @@ impl ReservationManager {
         is_periodic: bool,
     ) -> Result<(), Failure> {
         let held = self.ledger.reserved_keys().keys_of(session);
-        let record = recorder.record.with_keys(&held, !is_periodic || recorder.grants > KEYS_PER_HEARTBEAT_LIMIT);
+        let is_busy = recorder.grants > KEYS_PER_HEARTBEAT_LIMIT;
+        let record = recorder.record.with_keys(&held, !is_periodic || is_busy);
         let is_current = if is_periodic {
-            (recorder.grants, recorder.misses) = (0, 0);
+            (recorder.grants, recorder.misses) = (0, if is_busy { recorder.misses } else { 0 });
             record == recorder.record
         } else {
             held.iter().all(|key| recorder.record.has_key(key))
