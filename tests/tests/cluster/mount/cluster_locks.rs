@@ -10,7 +10,7 @@ use cairn_tests::{
 
 /// Runs a Python script. Its arguments are the paths and the process ids of two mounts, followed by `more`.
 #[track_caller]
-fn run_python(script: &str, mounts: [&Mount; 2], more: &str) {
+pub(super) fn run_python(script: &str, mounts: [&Mount; 2], more: &str) {
     let mut python = Command::new("python3");
     python.args(["-c", script]).args(mounts.map(Mount::path));
     python.args(mounts.map(|mount| mount.process().id().to_string())).arg(more);

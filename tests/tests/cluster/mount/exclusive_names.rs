@@ -1,10 +1,8 @@
 //! Goal: an exclusive create that succeeded has no second winner, and a loser finds the name.
 
-use std::fs::{self, File};
-use std::io::{ErrorKind, Write};
-
 use cairn_tests::{ClusterOptions, DevCluster, Machine, TwoMounts, fuse};
 
+use super::cluster_locks::run_python;
 use super::directories::run_on_trees;
 
 const LOCK_FILES: &str = r#"
@@ -64,6 +62,36 @@ with ThreadPoolExecutor(8) as pool:
         assert rival.result() == (expected != b"held") and stored(f"held{number}") == expected, number
 "#;
 
+const ELECTION: &str = r#"
+import errno, os, signal, sys
+here, there, holder, _, elected = sys.argv[1:]
+def is_taken(name):
+    while True:
+        try:
+            open(f"{there}/{name}", "xb")
+            return False
+        except FileExistsError:
+            return True
+        except OSError as error:
+            assert error.errno in (errno.EHOSTUNREACH, errno.ETIMEDOUT, errno.EBUSY), error
+
+# Enough for the masters to record some names only by their prefix. A close makes them store each name.
+held = {name: open(f"{here}/{name}", "xb", 0) for name in [f"lock{number}" for number in range(12)]}
+for file in held.values():
+    os.close(os.dup(file.fileno()))
+os.kill(int(holder), signal.SIGSTOP)
+try:
+    os.kill(int(elected), signal.SIGKILL)
+    assert all(map(is_taken, held))
+finally:
+    os.kill(int(holder), signal.SIGCONT)
+for name, file in held.items():
+    assert is_taken(name)
+    file.write(b"held")
+    file.close()
+    assert open(f"{there}/{name}", "rb").read() == b"held"
+"#;
+
 #[test]
 fn s02_s94_a_name_has_one_creator_and_the_others_find_it() {
     let Some(mounts) = TwoMounts::start() else { return };
@@ -78,13 +106,5 @@ fn s02_names_stay_reserved_through_an_election() {
     let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small().masters(3));
     let (here, there, elected) = (cluster.mount("here"), cluster.mount("there"), cluster.elected());
-    // Enough for the masters to record some names only by their prefix.
-    let names: Vec<String> = (0..20).map(|number| format!("lock{number}")).collect();
-    let held: Vec<File> = names.iter().map(|name| File::create_new(here.path().join(name)).unwrap()).collect();
-    cluster.kill(&elected);
-    for (name, mut file) in names.iter().zip(held).rev() {
-        assert_eq!(File::create_new(there.path().join(name)).unwrap_err().kind(), ErrorKind::AlreadyExists, "{name}");
-        file.write_all(b"held").and_then(|()| file.sync_all()).unwrap();
-        assert_eq!(fs::read(there.path().join(name)).unwrap(), b"held");
-    }
+    run_python(ELECTION, [&here, &there], &cluster.process(&elected).id().to_string());
 }
