@@ -6,6 +6,7 @@ mod change_times;
 mod cluster_locks;
 mod cross_mount_copies;
 mod deferred_changes;
+mod differential;
 mod directories;
 mod exclusive_names;
 mod file_guarantees;

@@ -1,0 +1,33 @@
+//! Goal: random shell commands give the same results on two mounts as in a local directory, except for the differences
+//! that `fs/SEMANTICS.md` lists.
+
+use std::ops::Range;
+use std::process::Command;
+use std::time::Duration;
+
+use cairn_tests::sample::seeds;
+use cairn_tests::tools::BULK_DEADLINE;
+use cairn_tests::{ClusterOptions, CommandOutput, DevCluster, Machine, fuse};
+
+const QUICK_SEEDS: Range<u64> = 0..4;
+/// The time that each seed adds to the cluster's watchdog.
+const LIFETIME_PER_SEED: Duration = Duration::from_secs(30);
+
+#[test]
+fn two_mounts_behave_like_a_local_directory() {
+    if !fuse::is_usable() {
+        return;
+    }
+    let _machine = Machine::shared();
+    let seeds = seeds("CAIRN_DIFFERENTIAL_SEEDS").unwrap_or(QUICK_SEEDS);
+    let lifetime = seeds.clone().map(|_| LIFETIME_PER_SEED).sum();
+    let cluster = DevCluster::start(ClusterOptions::small().extend_lifetime(lifetime));
+    let [a, b] = ["a", "b"].map(|name| cluster.mount_with(name, &["-o", "directories"]));
+    for seed in seeds {
+        let mut python = Command::new("python3");
+        python.args(["-B", "tests/cluster/mount/differential/compare.py"]).args([a.path(), b.path()]);
+        let finished = CommandOutput::run(python.arg(seed.to_string()), BULK_DEADLINE);
+        assert!(finished.succeeded(), "seed {seed} failed:\n{}{}", finished.text(), finished.stderr);
+    }
+    cluster.run(&["fsck", "--deep"]).expect_success();
+}

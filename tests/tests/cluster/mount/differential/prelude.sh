@@ -1,0 +1,56 @@
+# The functions that generated scripts use. A and B name one empty directory, just below the root of two mounts.
+export LC_ALL=C
+umask 022
+pipes=$(mktemp -d)
+trap 'rm -r "$pipes"' EXIT
+
+# line LABEL WIDTH: prints one line.
+line() { printf '%-*s\n' "$2" "$1"; }
+
+# start N: starts a job that copies lines to this function's output. Unlike `echo >&N`, it closes nothing in between.
+start() {
+    mkfifo "$pipes/in" "$pipes/out"
+    (
+        for fd in {20..49}; do exec {fd}>&-; done
+        exec tee "$pipes/out" <"$pipes/in"
+    ) &
+    job[$1]=$!
+    eval "exec $(($1 + 10))>\$pipes/in $(($1 + 20))<\$pipes/out"
+    rm "$pipes/in" "$pipes/out"
+}
+
+# feed N LABEL WIDTH: returns when job N has written a line.
+feed() {
+    line "$2" "$3" >&$(($1 + 10)) &
+    head -n 1 <&$(($1 + 20)) >/dev/null
+    wait $!
+}
+
+# stop N: ends job N, and ignores the result of its `close`.
+stop() {
+    eval "exec $(($1 + 10))>&- $(($1 + 20))<&-"
+    wait "${job[$1]}" || true
+}
+
+# show FILE: prints the mode, the length, the labels and a checksum.
+show() { stat -c '%a %s' "$1" && tr -s ' \n\0' '  _' <"$1" && cksum <"$1"; }
+
+# tree DIRECTORY: prints all that it contains.
+tree() {
+    find "$1" -mindepth 1 -printf '%P %y %m %l\n' | sort | while read -r path type rest; do
+        if [ "$type" = f ]; then echo "$path" $(show "$1/$path"); else echo "$path $type $rest"; fi
+    done
+}
+
+# released DIRECTORY: waits until its mount has processed the releases, which the kernel sends after `close` (S20).
+released() {
+    [ "$A" != "$B" ] || return 0
+    local waiting file=/sys/fs/fuse/connections/$(stat -c %d "$1")/waiting
+    while read -r waiting <"$file" || return; [ "$waiting" != 0 ]; do sleep 0.002; done
+}
+
+# switch FROM TO: waits until the second mount shows the changes of the first (S65, S78).
+switch() {
+    [ "$A" != "$B" ] || return 0
+    released "$1" && sync "$1" && flock --shared "$2/../sentinel" true
+}

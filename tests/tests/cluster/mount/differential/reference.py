@@ -1,0 +1,227 @@
+"""Runs steps in a local directory, and records a script with the results that two mounts must give.
+
+This file holds all allowed differences, D1 to D4 of "Differences from a local disk" in `fs/SEMANTICS.md`. A step whose
+result would depend on D1, D3 or D4 still runs, but after a `sync` of that one file. Only the writes that
+`Handle.may_write` rejects are left out.
+"""
+
+import os
+from dataclasses import dataclass
+from typing import NamedTuple
+
+from shell import Shell
+from steps import MOUNTS, Step, closing
+
+OTHER = dict(zip(MOUNTS, reversed(MOUNTS)))
+# The commands that write or lock a file, and close a descriptor of it before they end.
+CLOSING_WRITERS = {"write", "empty", "truncate", "try-lock", "echo", "lock"}
+
+
+@dataclass
+class Uncommitted:
+    """The changes of one mount to one file."""
+
+    is_new: bool = False
+    overwrites: bool = False
+    sets_mode: bool = False
+    # Whether the other mount has changed the file since.
+    is_behind: bool = False
+    # The appended bytes, while they are cut off the local file for a step of the other mount.
+    tail: bytes = b""
+
+
+class File:
+    """A local file under any name."""
+
+    def __init__(self, root, path):
+        self.root, self.descriptor = root, os.open(root / path, os.O_RDWR)
+        self.committed_length = self.length()
+        self.uncommitted = {}
+        # The number of versions that each mount has committed.
+        self.versions = dict.fromkeys(MOUNTS, 0)
+        self.deleted_by = None
+
+    def length(self):
+        return os.fstat(self.descriptor).st_size
+
+    def path(self):
+        """Returns the current path, or None if the file was deleted or replaced."""
+        if os.fstat(self.descriptor).st_nlink:
+            return "./" + os.path.relpath(os.readlink(f"/proc/self/fd/{self.descriptor}"), self.root)
+        return None
+
+    def commit(self, mount, has_written=False):
+        if self.uncommitted.pop(mount, None) or has_written:
+            self.versions[mount] += 1
+            self.committed_length = self.length()
+            self.outdate(OTHER[mount])
+
+    def outdate(self, mount):
+        if mount in self.uncommitted:
+            self.uncommitted[mount].is_behind = True
+
+    def switch_to(self, mount):
+        """D2: keeps uncommitted appends after all committed bytes, and shows them only to their own mount."""
+        hidden, shown = self.uncommitted.get(OTHER[mount]), self.uncommitted.get(mount)
+        if hidden and not hidden.overwrites:
+            hidden.tail = os.pread(self.descriptor, self.length(), self.committed_length)
+            os.ftruncate(self.descriptor, self.committed_length)
+        if shown and not shown.overwrites:
+            os.pwrite(self.descriptor, shown.tail, self.committed_length)
+
+
+class Handle(NamedTuple):
+    mount: str
+    file: File
+    how: str
+    # The number of versions that the other mount had committed at the open.
+    foreign_versions: int
+
+    def may_write(self):
+        """Returns false after the other mount deleted the file (D4), or changed it under an overwriter (D3)."""
+        other = OTHER[self.mount]
+        is_outdated = self.how != ">>" and self.file.versions[other] != self.foreign_versions
+        return not is_outdated and self.file.deleted_by != other
+
+
+class Reference:
+    def __init__(self, root):
+        self.root, self.shell = root, Shell(root, root)
+        self.mount = MOUNTS[0]
+        self.by_inode, self.handles = {}, {}
+        # The commands with their results.
+        self.script = []
+
+    def directories(self):
+        return self._paths(os.path.isdir)
+
+    def files(self):
+        return self._paths(os.path.isfile)
+
+    def open_files(self):
+        return [path for handle in self.handles.values() if (path := handle.file.path())]
+
+    def apply(self, step):
+        """Runs a step. Skips one whose descriptor is in the wrong state, so that any subset of steps is valid."""
+        handle = self.handles.get(step.slot)
+        if step.slot and (handle is None) != (step.verb in ("open", "start")):
+            return
+        if handle:
+            if handle.how == "<" and step.verb != "close":
+                return
+            step = step._replace(mount=handle.mount, how=handle.how, path=handle.file.path())
+        for file, use in self._uses(step):
+            self._sync_before(step.mount, file, use)
+        if step.verb in ("echo", "feed") and not handle.may_write():
+            return
+        self._switch_to(step.mount)
+        if step.verb in ("lock", "try-lock"):
+            self._run(f"released ${step.mount}")
+        changed = step.target or step.path
+        is_new = self._file(changed) is None
+        succeeded = self._run(step.command())
+        for file in self.by_inode.values():
+            if not file.deleted_by and not file.path():
+                file.deleted_by = step.mount
+        if step.verb in ("close", "stop"):
+            del self.handles[step.slot]
+        if (file := self._file(changed)) and (succeeded or step.verb == "try-lock"):
+            self._record(step, file, is_new)
+
+    def finish(self):
+        """Closes all descriptors, and lists the tree through both mounts."""
+        for slot, handle in list(self.handles.items()):
+            self.apply(closing(handle.mount, slot))
+        for mount in (OTHER[self.mount], self.mount):
+            self.apply(Step(mount, "tree", "."))
+        self.shell.close()
+        for file in self.by_inode.values():
+            os.close(file.descriptor)
+
+    def _uses(self, step):
+        """Returns the files on which the result of a step depends, each with the way in which the step uses it."""
+        verb = step.verb
+        if verb in ("close", "stop", "sync") or not step.path:
+            return []
+        if verb in ("show", "copy"):
+            use = "read"
+        elif verb in ("chmod", "lock", "try-lock"):
+            use = "mode" if verb == "chmod" else "lock"
+        elif step.how == ">>":
+            use = "append" if verb in ("write", "echo", "feed") else "open"
+        elif verb in CLOSING_WRITERS:
+            use = "overwrite"
+        elif step.slot:
+            use = "open" if step.how in ("<", "<>") else "overwrite-and-keep-open"
+        else:
+            use = "delete" if verb == "remove" else "name"
+        uses = [(step.path, use), (step.target, "overwrite" if verb == "copy" else "delete")]
+        if verb in ("list", "remove", "rmdir", "move"):
+            directory = self.root / (step.target or step.path)
+            uses += [(path, use) for path in self.files() if directory in (self.root / path).parents]
+        return [(file, use) for path, use in uses if (file := self._file(path))]
+
+    def _sync_before(self, mount, file, use):
+        if theirs := file.uncommitted.get(OTHER[mount]):
+            # D1: the other mount's uncommitted changes are invisible.
+            is_invisible = (theirs.is_new and use != "append") or (theirs.sets_mode and use in ("read", "mode"))
+            # D3: only appends are merged.
+            conflicts = (theirs.overwrites and use not in ("name", "mode")) or use == "overwrite-and-keep-open"
+            # D4: a deletion does not discard them.
+            if is_invisible or conflicts or use == "delete":
+                self.apply(Step(OTHER[mount], "sync", file.path()))
+        # D1 and D3: a mount with uncommitted changes stays on its version.
+        ours = file.uncommitted.get(mount)
+        if ours and ours.is_behind and use.startswith(("read", "overwrite")):
+            self.apply(Step(mount, "sync", file.path()))
+
+    def _record(self, step, file, is_new):
+        """Tracks which changes are uncommitted after a step (S16 to S20, S28, S36, S79)."""
+        mount, verb = step.mount, step.verb
+        if verb in ("open", "start"):
+            self.handles[step.slot] = Handle(mount, file, step.how, file.versions[OTHER[mount]])
+        if verb == "start":
+            # The shell closes its own descriptor before the job writes.
+            earlier_length = file.length() - max(step.width, len(step.label)) - 1
+            if earlier_length:
+                file.commit(mount)
+            file.committed_length = earlier_length
+        if verb in ("start", "feed") or (verb == "open" and (is_new or step.how == ">")):
+            changes = file.uncommitted.setdefault(mount, Uncommitted())
+            changes.is_new |= is_new
+            changes.overwrites |= step.how != ">>"
+        elif verb == "chmod":
+            file.outdate(OTHER[mount])
+            if mount in file.uncommitted:
+                file.uncommitted[mount].sets_mode = True
+        elif verb in ("sync", "move", "truncate"):
+            file.commit(mount, has_written=verb == "truncate")
+        elif verb not in ("show", "lock") and step.how != "<":
+            is_open = any(other[:2] == (mount, file) and other.how != "<" for other in self.handles.values())
+            if file.length() or not is_open or mount not in file.uncommitted:
+                file.commit(mount, has_written=verb in ("write", "echo", "copy") or (verb, step.how) == ("empty", ">"))
+            else:
+                file.uncommitted[mount].overwrites |= step.how != ">>"
+
+    def _switch_to(self, mount):
+        if mount != self.mount:
+            self._run(f"switch ${self.mount} ${mount}")
+            self.mount = mount
+            for file in self.by_inode.values():
+                file.switch_to(mount)
+
+    def _run(self, command):
+        result = self.shell.run(command)
+        self.script.append((command, result))
+        return result.succeeded
+
+    def _file(self, path):
+        if not path or not (self.root / path).is_file():
+            return None
+        inode = (self.root / path).stat().st_ino
+        if inode not in self.by_inode:
+            self.by_inode[inode] = File(self.root, path)
+        return self.by_inode[inode]
+
+    def _paths(self, has_type):
+        return sorted(f"./{path.relative_to(self.root)}" for path in self.root.rglob("*") if has_type(path))

@@ -1,0 +1,120 @@
+"""The shell commands of the differential test, and the generator that chooses them."""
+
+import random
+from typing import NamedTuple
+
+MOUNTS = ("A", "B")
+DIRECTORIES = ("d", "e", "d/s", "e/s")
+NAMES = ("log", "log.1", "f")
+DESCRIPTORS = (20, 21, 22)
+JOBS = (23, 24, 25)
+# Most lines are short. The others exceed the limit of inline data, or a row.
+WIDTHS = (0,) * 12 + (5_000,) * 3 + (300_000,)
+
+COMMANDS = {
+    "write": "line {label} {width} {how}{path}",
+    "empty": ": {how}{path}",
+    "truncate": "truncate -s {width} {path}",
+    "create-lock": "(set -C; : >{path})",
+    "create-pid-file": "(set -C; line {label} 0 >{path})",
+    "try-lock": "flock -n 9 9>>{path}",
+    "open": "exec {slot}{how}{path}",
+    "echo": "line {label} {width} >&{slot}",
+    "lock": "flock -n {slot}",
+    "close": "exec {slot}>&-",
+    "start": "start {slot} {how}{path} && feed {slot} {label} {width}",
+    "feed": "feed {slot} {label} {width}",
+    "stop": "stop {slot}",
+    "show": "show {path}",
+    "copy": "cp {path} {target}",
+    "chmod": "chmod {how} {path}",
+    "move": "mv -T {path} {target}",
+    "remove": "rm -r {path}",
+    "mkdir": "mkdir -m {how} {path}",
+    "rmdir": "rmdir {path}",
+    "symlink": "ln -sT {label} {path}",
+    "list": "ls -A {path}",
+    "sync": "sync {path}",
+    "tree": "tree {path}",
+}
+
+
+class Step(NamedTuple):
+    mount: str
+    verb: str
+    path: str = None
+    target: str = None
+    # A redirection operator or a mode.
+    how: str = None
+    # The number of a descriptor or a job.
+    slot: int = None
+    label: str = None
+    width: int = 0
+
+    def command(self):
+        paths = {"path": f"${self.mount}/{self.path}", "target": f"${self.mount}/{self.target}"}
+        return COMMANDS[self.verb].format(**{**self._asdict(), **paths})
+
+
+def closing(mount, slot):
+    return Step(mount, "stop" if slot in JOBS else "close", slot=slot)
+
+
+def generate(seed, actions, reference):
+    """Yields the steps of a seed. The caller applies each one to `reference` before it requests the next."""
+    chance = random.Random(seed)
+    yield Step("A", "mkdir", "d", how="700")
+    for number in range(actions):
+        yield from choose_action(chance, f"w{number}", reference)
+
+
+def choose_action(chance, label, reference):
+    """Returns the steps of one action. Most actions use existing files, and prefer those that are open."""
+    pick = chance.choice
+    mount, width = pick(MOUNTS), pick(WIDTHS)
+    directories, files = reference.directories(), reference.files()
+    parent, directory = pick(["."] + 3 * directories), pick(3 * directories + [pick(DIRECTORIES)])
+    new = f"{parent}/{pick(NAMES)}"
+    file = pick(pick([[new], files, files, reference.open_files(), reference.open_files()]) or [new])
+    rotated = file.rsplit("/", 1)[0] + "/log.1"
+    redirection, mode = pick([">>", ">>", ">>", ">", "1<>"]), pick(["600", "640", "664", "755"])
+
+    def step(verb, path=None, target=None, **details):
+        return Step(mount, verb, path, target, label=label, width=width, **details)
+
+    slot = pick(DESCRIPTORS + JOBS)
+    if slot in reference.handles:
+        use = step("feed" if slot in JOBS else pick(["echo", "echo", "lock"]), slot=slot)
+        path = reference.handles[slot].file.path()
+        on_slot = pick([[use], [closing(mount, slot), step("show", path or file)]])
+    elif slot in JOBS:
+        on_slot = [step("start", file, how=redirection, slot=slot)]
+    else:
+        on_slot = [step("open", file, how=pick([">>", ">>", ">>", ">", "<>", "<"]), slot=slot)]
+
+    weights, actions = zip(
+        (36, on_slot),
+        (12, [step("write", file, how=redirection)]),
+        (2, [step("empty", file, how=redirection)]),
+        (2, [step("truncate", file)]),
+        (6, [step("show", file)]),
+        (2, [step("list", parent)]),
+        (5, [step("chmod", file, how=mode)]),
+        (1, [step("chmod", directory, how=pick(["700", "711", "775"]))]),
+        (2, [step("copy", file, new)]),
+        (7, [step("move", file, new)]),
+        (8, [step("move", directory, pick(DIRECTORIES))]),
+        (3, [step("mkdir", pick(DIRECTORIES), how=pick(["700", "750"]))]),
+        (1, [step(pick(["rmdir", "remove"]), directory)]),
+        (2, [step("remove", file)]),
+        # The three ways to rotate a log: rename and create, copy and truncate, compress.
+        (3, [step("move", file, rotated), step("create-lock", file), step("chmod", file, how=mode)]),
+        (3, [step("copy", file, rotated), step(pick(["truncate", "empty"]), file, how=">")._replace(width=0)]),
+        (1, [step("copy", file, rotated), step("remove", file)]),
+        # An editor saves a file.
+        (2, [step("write", f"{parent}/new", how=">"), step("move", f"{parent}/new", file)]),
+        (5, [step(pick(["create-lock", "create-pid-file", "remove"]), f"{parent}/lock")]),
+        (2, [step(pick(["symlink", "symlink", "remove"]), f"{parent}/link")]),
+        (2, [step("try-lock", file)]),
+    )
+    return chance.choices(actions, weights)[0]
