@@ -63,7 +63,8 @@ impl<S: BlobStore> SessionState<S> {
         };
         commit.sealed = self.contents.seal(&commit).await?;
         let (blob, sealed) = (commit.blob, commit.sealed.clone());
-        let appends = self.has_only_appended();
+        // After `O_TRUNC` of an empty file, the commit may replace any version.
+        let appends = self.has_only_appended() && matches!(commit.precondition, Precondition::Blob(_));
         // The source blob can be omitted if it is the blob that the key already points to.
         let source = self.contents.source().filter(|blob| self.target.precondition != Precondition::Blob(*blob));
         let change = FileChange { number: self.new_file, appends, source };
