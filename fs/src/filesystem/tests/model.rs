@@ -124,13 +124,13 @@ impl Run {
         file.commits_if_empty = false;
         match &mut file.here {
             Some(bytes) if mode.truncates => {
-                file.is_dirty = true;
+                file.is_rewritten = true;
                 bytes.clear();
             }
             Some(_) => {}
             none => {
                 *none = Some(Vec::new());
-                (file.mode, file.is_dirty) = (NEW_MODE, true);
+                (file.mode, file.is_rewritten) = (NEW_MODE, true);
             }
         }
     }
@@ -143,14 +143,14 @@ impl Run {
         let end = offset + data.len();
         bytes.resize(bytes.len().max(end), 0);
         bytes[offset..end].copy_from_slice(data);
-        file.is_dirty = true;
+        file.is_rewritten |= !appends;
     }
 
     async fn resize(&mut self, index: usize, size: usize) {
         let file = &mut self.files[index];
         let Some(bytes) = &mut file.here else { return };
         self.kernel.truncate(NAMES[index], size as u64).await.unwrap();
-        file.is_dirty |= size != bytes.len();
+        file.is_rewritten |= size != bytes.len();
         bytes.resize(size, 0);
         file.commits_if_empty = true;
         if file.writer.is_none() {
@@ -165,10 +165,10 @@ impl Run {
         if !self.kernel.files.punch(handle, range.start as u64..range.end as u64, keeps_size).await.unwrap() {
             return;
         }
-        file.is_dirty |= data.is_some_and(|data| data < range.end as u64);
+        file.is_rewritten |= data.is_some_and(|data| data < range.end as u64);
         if !keeps_size && range.end > bytes.len() {
             bytes.resize(range.end, 0);
-            (file.is_dirty, file.commits_if_empty) = (true, true);
+            (file.is_rewritten, file.commits_if_empty) = (true, true);
         }
         bytes.iter_mut().take(range.end).skip(range.start).for_each(|byte| *byte = 0);
     }
@@ -218,7 +218,7 @@ impl Run {
         self.kernel.change(NAMES[index], change).await.unwrap();
         file.mode = mode;
         file.commits_if_empty = true;
-        if !file.is_dirty {
+        if !file.is_rewritten {
             file.stored_mode = mode;
         }
     }
@@ -267,7 +267,7 @@ impl Run {
         let Some(target) = &mut self.files[to].here else { return };
         target.resize(target.len().max(bytes.len()), 0);
         target[..bytes.len()].copy_from_slice(&bytes);
-        self.files[to].is_dirty |= !bytes.is_empty();
+        self.files[to].is_rewritten |= !bytes.is_empty();
     }
 
     async fn rename(&mut self, index: usize) -> Result<(), TestCaseError> {

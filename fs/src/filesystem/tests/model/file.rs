@@ -9,8 +9,8 @@ pub(super) struct File {
     pub(super) mode: u32,
     /// The permission bits in the store.
     pub(super) stored_mode: u32,
-    /// Whether the file has uncommitted changes.
-    pub(super) is_dirty: bool,
+    /// Whether the file has uncommitted changes other than appends.
+    pub(super) is_rewritten: bool,
     /// The writable handle, and whether it appends.
     pub(super) writer: Option<(u64, bool)>,
     pub(super) commits_if_empty: bool,
@@ -26,7 +26,7 @@ impl File {
     pub(super) fn mark_committed(&mut self) {
         self.committed_data = self.here.clone();
         self.stored_mode = self.mode;
-        self.is_dirty = false;
+        self.is_rewritten = false;
     }
 
     /// Returns the state that a new mount finds after a crash.
