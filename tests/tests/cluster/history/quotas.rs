@@ -61,7 +61,7 @@ def refuses(handle, call, argument):
 # A quota that was just set applies to a file that is already open.
 early = create("b-early")
 os.write(early, b"x")
-run("quota", "set", "b-", "--bytes", "1000")
+run("quota", "set", "b-", "--bytes", "1000B")
 refuses(early, os.write, bytes(1000))
 
 # Open files share the quota, before and after their commits.
@@ -99,7 +99,7 @@ fails_with(errno.EDQUOT, create, "k-excess")
 
 # Concurrent writers can fill a quota exactly.
 from concurrent.futures import ThreadPoolExecutor
-run("quota", "set", "c-", "--bytes", "4000", "--keys", "40")
+run("quota", "set", "c-", "--bytes", "4000B", "--keys", "40")
 with ThreadPoolExecutor(8) as pool:
     list(pool.map(lambda number: write(f"c-{number}", bytes(100)), range(40)))
 "#,
