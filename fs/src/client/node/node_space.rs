@@ -11,8 +11,8 @@ use tokio::time::Instant;
 
 /// Lifetime of a node's figure. Other clients use the same space.
 const FIGURE_LIFETIME: Duration = Duration::from_secs(1);
-/// Space that covers the cells that were queued when the node responded, and the node's minimum for a new chunk.
-const MARGIN_BYTES: u64 = 4 << 20;
+/// Allowance for the space that a node uses in addition to the cells.
+const MARGIN_BYTES: u64 = 1 << 20;
 
 /// The nodes that the masters report as low on space. Each has the free space of its last response, less the bytes sent
 /// since, and the time of that response.

@@ -272,7 +272,10 @@ impl TargetSender {
                 ))
             }
             Ok(Ok(response)) if response.get_ref().stored_cells == sent_cells => {
-                self.nodes.space.record_free(self.target.node, response.get_ref().free_bytes.unwrap_or(u64::MAX));
+                // The figure does not include cells that are still queued.
+                if self.pending.is_empty() && self.commands.is_empty() {
+                    self.nodes.space.record_free(self.target.node, response.get_ref().free_bytes.unwrap_or(u64::MAX));
+                }
                 self.unacknowledged = UnacknowledgedCells::new();
                 Ok(())
             }

@@ -85,10 +85,14 @@ impl<S: BlobStore> Contents<S> {
         }
         let unsent = self.current.as_ref().filter(|current| current.is_dirty());
         let unsent_bytes = unsent.map_or(0, |current| current.bytes().len());
-        if let Some(segment) = &mut self.segment
-            && !segment.may_lack_space(unsent_bytes).await
-        {
-            return Ok(());
+        if let Some(segment) = &mut self.segment {
+            // Each copy of an unfinished row uses space, so first renew the figures with the rows that were already sent.
+            if segment.may_lack_space(unsent_bytes).await {
+                segment.confirm_rows().await?;
+            }
+            if !segment.may_lack_space(unsent_bytes).await {
+                return Ok(());
+            }
         }
         Box::pin(self.send_buffered_row(target)).await?;
         let Some(segment) = &mut self.segment else { return Ok(()) };

@@ -4,14 +4,20 @@ use futures_util::future::join_all;
 
 use super::{ClientError, REPLACEMENTS_LIMIT, TargetState, UnsealedSegment};
 
+/// The free space without which a node starts no chunk.
+const NEW_CHUNK_BYTES: u64 = 1 << 20;
+
 impl UnsealedSegment {
     /// Returns whether a node might refuse the written rows, or another row of `row_length` bytes.
     pub(crate) fn may_lack_space(&self, row_length: usize) -> bool {
         let may_lack = |(chunk, state): (usize, &TargetState)| {
-            let more = self.coder.layout().cell_length(row_length, chunk) as u64;
-            let is_used =
-                matches!(state, TargetState::Started(..)) || (matches!(state, TargetState::Unstarted(_)) && more > 0);
-            is_used && state.live_target().is_some_and(|live| self.connection.nodes.space.may_lack(live.node, more))
+            let cell = self.coder.layout().cell_length(row_length, chunk) as u64;
+            let more = match state {
+                TargetState::Started(..) => cell,
+                TargetState::Unstarted(_) if cell > 0 => cell + NEW_CHUNK_BYTES,
+                _ => return false,
+            };
+            state.live_target().is_some_and(|live| self.connection.nodes.space.may_lack(live.node, more))
         };
         self.targets.iter().enumerate().any(may_lack) || matches!(self.check_losses(), Err(ClientError::NoSpace { .. }))
     }
