@@ -4,7 +4,6 @@ use std::fs::{self, File};
 use std::io::Write;
 use std::os::unix::fs::MetadataExt;
 use std::process::Command;
-use std::time::SystemTime;
 
 use cairn_tests::private_network::in_private_network;
 use cairn_tests::s3_client::{Condition, PayloadSigning, S3Client, S3Endpoint};
@@ -96,9 +95,6 @@ fn assert_history(cluster: &DevCluster) {
     assert_eq!(versions, recorded("overwritten.versions"));
 
     let moment = recorded("moment");
-    if humantime::parse_rfc3339(moment.trim()).unwrap() > SystemTime::now() {
-        return fuse::notice("skipped the read at a past time: this machine's clock is behind the sample's");
-    }
     assert_eq!(cluster.run(&["cat", OVERWRITTEN, "--at", moment.trim()]).expect_success().stdout.len(), 40_000);
 }
 
