@@ -107,8 +107,9 @@ pub(crate) enum InvalidOption {
     #[error(
         "unknown mount option {0:?}; valid options are directories, allow_other, ro, noexec, uid=ID, gid=ID, \
          umask=MODE, layout=N+M, cache_size=SIZE, write_memory=SIZE, bandwidth=SIZE, \
-         on_killed_writer=commit|abort, commit=DURATION, locks=cluster|local, hardlinks=refuse|copy, user_xattr, nouser_xattr, \
-         xattrs, access_key=FILE, prefix=PREFIX, at=POINT, http=HOST:PORT, public_http, and generic fstab options"
+         on_killed_writer=commit|abort, commit=DURATION, locks=cluster|local, hardlinks=refuse|copy, user_xattr, \
+         nouser_xattr, xattrs, access_key=FILE, prefix=PREFIX, at=POINT, http=HOST:PORT, public_http, and generic \
+         fstab options"
     )]
     Unknown(String),
     /// The option's value is invalid.

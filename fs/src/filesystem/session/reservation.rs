@@ -18,7 +18,7 @@ impl<S: BlobStore> WriteSession<S> {
                 Ok(moved) => state.reservation = moved,
                 // The commit still requires that the key is absent.
                 Err(error) => {
-                    tracing::warn!(%key, %error, "cannot reserve the name of a new file in its renamed directory")
+                    tracing::warn!(%key, %error, "cannot reserve the name of a new file in its renamed directory");
                 }
             }
         });
