@@ -90,7 +90,7 @@ fn vim_saves_with_swap_and_backup_files() {
         preserve
         call system('ls -A > \"$SCRIPTS/while-open\"')
         write
-        set backup backupdir=. backupext=~
+        set backup backupdir=. backupext=~ backupskip=
         %s/3/three/
         write
         quit";
