@@ -227,7 +227,7 @@ impl<S: MountSource> Detached<S> {
         }
     }
 
-    /// Lists the files, deletions and attribute changes that are lost so far. Waits up to ten seconds for deferred
+    /// Lists the files and attribute changes that are lost so far. Waits up to ten seconds for deferred
     /// changes.
     pub async fn losses(&self) -> Vec<LostFile> {
         self.files.losses().await

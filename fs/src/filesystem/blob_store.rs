@@ -128,12 +128,12 @@ pub trait BlobStore: Send + Sync + 'static {
         entry: &KeyEntry,
         attributes: Attributes,
     ) -> impl Future<Output = Result<KeyEntry, ClientError>> + Send;
-    /// Waits until all acknowledged deletions and attribute changes are durable. Fails if one of them was lost and that
+    /// Waits until all acknowledged attribute changes are durable. Fails if one of them was lost and that
     /// failure has not been reported yet.
     fn sync_names(&self) -> impl Future<Output = Result<(), ClientError>> + Send {
         ready(Ok(()))
     }
-    /// Waits until all acknowledged deletions and attribute changes are applied or have failed.
+    /// Waits until all acknowledged attribute changes are applied or have failed.
     fn settle_names(&self) -> impl Future<Output = ()> + Send {
         ready(())
     }
@@ -145,7 +145,7 @@ pub trait BlobStore: Send + Sync + 'static {
     fn sync_key(&self, _key: &Key) -> impl Future<Output = Result<(), ClientError>> + Send {
         ready(Ok(()))
     }
-    /// Lists the acknowledged deletions and attribute changes that failed, or that are not durable after `wait`.
+    /// Lists the acknowledged attribute changes that failed, or that are not durable after `wait`.
     fn lost_changes(&self, _wait: Duration) -> impl Future<Output = Vec<(Key, ClientError)>> + Send {
         ready(Vec::new())
     }

@@ -1,4 +1,4 @@
-//! Deletions and attribute changes that are acknowledged immediately and sent to the store in batches.
+//! Attribute changes that are acknowledged immediately and sent to the store in batches.
 
 mod change;
 mod failures;
@@ -33,17 +33,18 @@ use crate::client::{
     Anchor, Anchoring, BlobCommit, ClientError, CommitAttributes, DirectoryChange, DirectoryPage, DirectoryTouch,
     FileChange, FollowedKey, FoundName, KeyReservation, ListPage, Precondition, StampedPage, UserAttributeError,
 };
-use change::{DeferredChange, DeferredState};
+use change::{DeferredChange, describe_failure};
 use queue::{MAX_QUEUE_AGE, Queue};
 use watch::DeferringWatch;
 
 /// Timeout for earlier deferred changes. After it, an operation fails without having been sent.
 const ORDERING_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A store that acknowledges deletions and attribute changes before the masters have applied them.
+/// A store that acknowledges attribute changes before the masters have applied them.
 ///
-/// Each is applied once, in order. Lookups show their result immediately. Commits and renames are never deferred, and
-/// are sent after all earlier changes are settled.
+/// Each is applied once, in order. Lookups show their result immediately. Commits, renames and deletions are never
+/// deferred, and are sent after all earlier changes are settled. A deferred deletion would destroy what another mount
+/// appends after the caller has seen it succeed.
 pub struct DeferredNames<S: NameStore> {
     store: Arc<S>,
     pending: Arc<SharedQueue>,
@@ -86,29 +87,6 @@ impl<S: NameStore> DeferredNames<S> {
         with_ordering_timeout(self.pending.wait_for_all()).await
     }
 
-    /// Opens a transaction with `begin`, after the queued changes on which that depends.
-    async fn begin_in_order<F>(
-        &self,
-        key: &Key,
-        precondition: Precondition,
-        begin: impl Fn() -> F,
-    ) -> Result<S::Segment, ClientError>
-    where
-        F: Future<Output = Result<S::Segment, ClientError>>,
-    {
-        if precondition != Precondition::None {
-            self.wait_for_key_changes(key).await?;
-        }
-        match begin().await {
-            // Deletions that the program has made to free the quota may still be queued.
-            Err(error) if error.is_quota_exceeded() => {
-                self.wait_for_all_changes().await?;
-                begin().await
-            }
-            result => result,
-        }
-    }
-
     /// Waits briefly for the queued changes. During an outage the listing then fails within seconds, while the changes
     /// keep waiting.
     async fn wait_before_listing(&self) {
@@ -122,7 +100,7 @@ impl<S: NameStore> DeferredNames<S> {
 async fn with_ordering_timeout(settled: impl Future<Output = ()>) -> Result<(), ClientError> {
     timeout(ORDERING_TIMEOUT, settled).await.map_err(|_| ClientError::Unavailable {
         what: "send the request",
-        why: "no master has confirmed earlier deletions or attribute changes".to_owned(),
+        why: "no master has confirmed earlier attribute changes".to_owned(),
     })
 }
 
@@ -184,13 +162,9 @@ impl SharedQueue {
         }
     }
 
-    fn deferred_state(&self, key: &Key) -> Option<DeferredState> {
-        self.queue.lock().deferred_state(key)
+    fn shown_entry(&self, key: &Key) -> Option<StampedEntry> {
+        self.queue.lock().shown_entry(key)
     }
-}
-
-fn key_not_found(key: &Key) -> ClientError {
-    ClientError::KeyNotFound { key: key.to_string() }
 }
 
 impl<S: NameStore> BlobStore for DeferredNames<S> {
@@ -203,11 +177,7 @@ impl<S: NameStore> BlobStore for DeferredNames<S> {
     }
 
     fn known_stamped_entry(&self, key: &Key) -> Option<StampedEntry> {
-        match self.pending.deferred_state(key) {
-            Some(DeferredState::Entry(stamped)) => Some(stamped),
-            Some(DeferredState::Removed) => None,
-            None => self.store.known_stamped_entry(key),
-        }
+        self.pending.shown_entry(key).or_else(|| self.store.known_stamped_entry(key))
     }
 
     async fn entry(&self, key: &Key) -> Result<Option<KeyEntry>, ClientError> {
@@ -215,31 +185,26 @@ impl<S: NameStore> BlobStore for DeferredNames<S> {
     }
 
     async fn stamped_entry(&self, key: &Key) -> Result<Option<StampedEntry>, ClientError> {
-        match self.pending.deferred_state(key) {
-            Some(DeferredState::Entry(stamped)) => Ok(Some(stamped)),
-            Some(DeferredState::Removed) => Ok(None),
+        match self.pending.shown_entry(key) {
+            Some(stamped) => Ok(Some(stamped)),
             None => self.store.stamped_entry(key).await,
         }
     }
 
     async fn open(&self, key: &Key) -> Result<Option<S::Blob>, ClientError> {
-        match self.pending.deferred_state(key) {
-            Some(DeferredState::Removed) => return Ok(None),
-            // Readers do not wait for new attributes: rsync opens each file between setting its times and its mode.
-            Some(DeferredState::Entry(shown)) => {
-                let blob = self.store.open(key).await?.map(|blob| S::with_stamped_entry(blob, shown));
-                if blob.as_ref().is_some_and(|blob| blob.entry() == shown.entry) {
-                    return Ok(blob);
-                }
-                self.wait_for_key_changes(key).await?;
+        // Readers do not wait for new attributes: rsync opens each file between setting its times and its mode.
+        if let Some(shown) = self.pending.shown_entry(key) {
+            let blob = self.store.open(key).await?.map(|blob| S::with_stamped_entry(blob, shown));
+            if blob.as_ref().is_some_and(|blob| blob.entry() == shown.entry) {
+                return Ok(blob);
             }
-            None => {}
+            self.wait_for_key_changes(key).await?;
         }
         self.store.open(key).await
     }
 
     async fn open_after(&self, key: &Key, earlier: &S::Blob) -> Result<Option<S::Blob>, ClientError> {
-        if self.pending.deferred_state(key).is_some() {
+        if self.pending.shown_entry(key).is_some() {
             self.open(key).await
         } else {
             self.store.open_after(key, earlier).await
@@ -277,7 +242,7 @@ impl<S: NameStore> BlobStore for DeferredNames<S> {
         precondition: Precondition,
         layout: Option<Layout>,
     ) -> Result<S::Segment, ClientError> {
-        self.begin_in_order(key, precondition, || self.store.begin(key, precondition, layout)).await
+        self.store.begin(key, precondition, layout).await
     }
 
     async fn commit(&self, commit: BlobCommit, file: FileChange) -> Result<KeyEntry, ClientError> {
@@ -285,14 +250,7 @@ impl<S: NameStore> BlobStore for DeferredNames<S> {
     }
 
     async fn reserve(&self, key: &Key, excludes_directory: bool) -> Result<Option<KeyReservation>, ClientError> {
-        self.wait_for_key_changes(key).await?;
-        match self.store.reserve(key, excludes_directory).await {
-            Err(error) if error.is_quota_exceeded() => {
-                self.wait_for_all_changes().await?;
-                self.store.reserve(key, excludes_directory).await
-            }
-            reserved => reserved,
-        }
+        self.store.reserve(key, excludes_directory).await
     }
 
     async fn allows_special_files(&self) -> Result<bool, ClientError> {
@@ -304,21 +262,8 @@ impl<S: NameStore> BlobStore for DeferredNames<S> {
     }
 
     async fn delete(&self, key: &Key) -> Result<(), ClientError> {
-        if let Some(DeferredState::Removed) = self.pending.deferred_state(key) {
-            return Err(key_not_found(key));
-        }
-        if !self.may_defer(key).await {
-            self.wait_for_all_changes().await?;
-            return self.store.delete(key).await;
-        }
-        let target = match self.known_entry(key) {
-            Some(known) => known,
-            None => self.entry(key).await?.ok_or_else(|| key_not_found(key))?,
-        };
-        self.pending
-            .push(DeferredChange { key: key.clone(), target, result: DeferredState::Removed, mask: AttributeMask::ALL })
-            .await;
-        Ok(())
+        self.wait_for_all_changes().await?;
+        self.store.delete(key).await
     }
 
     async fn rename(&self, from: &Key, to: &Key, no_replace: bool) -> Result<(), ClientError> {
@@ -364,12 +309,11 @@ impl<S: NameStore> BlobStore for DeferredNames<S> {
         attributes: Attributes,
         mask: AttributeMask,
     ) -> Result<StampedEntry, ClientError> {
-        let previous = match self.pending.deferred_state(key) {
-            Some(DeferredState::Removed) => return Err(key_not_found(key)),
-            Some(DeferredState::Entry(shown)) if shown.entry.blob != current.entry.blob => {
+        let previous = match self.pending.shown_entry(key) {
+            Some(shown) if shown.entry.blob != current.entry.blob => {
                 return Err(ClientError::KeyChanged { key: key.to_string() });
             }
-            Some(DeferredState::Entry(shown)) => shown.changed.max(current.changed),
+            Some(shown) => shown.changed.max(current.changed),
             None => current.changed,
         };
         if !self.may_defer(key).await {
@@ -384,9 +328,7 @@ impl<S: NameStore> BlobStore for DeferredNames<S> {
                 || self.known_stamped_entry(key).is_none_or(|known| known.has_user_attributes),
             ..*current
         };
-        self.pending
-            .push(DeferredChange { key: key.clone(), target: current.entry, result: DeferredState::Entry(new), mask })
-            .await;
+        self.pending.push(DeferredChange { key: key.clone(), result: new, mask }).await;
         Ok(new)
     }
 
@@ -396,10 +338,7 @@ impl<S: NameStore> BlobStore for DeferredNames<S> {
 
     async fn user_attributes(&self, key: &Key) -> Result<Option<(StampedEntry, UserAttributes)>, ClientError> {
         // Deferred attribute changes do not affect extended attributes.
-        match self.pending.deferred_state(key) {
-            Some(DeferredState::Removed) => Ok(None),
-            _ => self.store.user_attributes(key).await,
-        }
+        self.store.user_attributes(key).await
     }
 
     async fn change_user_attributes(
@@ -453,7 +392,7 @@ impl<S: NameStore> BlobStore for DeferredNames<S> {
         let mut lost: Vec<_> = queue.failures.list().collect();
         if !is_settled {
             let unconfirmed = |change: &DeferredChange| {
-                (change.key.clone(), change.describe_failure("no master has confirmed the change".to_owned()))
+                (change.key.clone(), describe_failure("no master has confirmed the change".to_owned()))
             };
             lost.extend(queue.changes().map(unconfirmed));
         }
@@ -529,7 +468,7 @@ impl<S: NameStore> BlobStore for DeferredNames<S> {
         precondition: Precondition,
         layout: Option<Layout>,
     ) -> Result<Self::Segment, ClientError> {
-        self.begin_in_order(key, precondition, || self.store.begin_anchored(key, anchor, precondition, layout)).await
+        self.store.begin_anchored(key, anchor, precondition, layout).await
     }
 
     async fn commit_anchored(
@@ -560,12 +499,12 @@ impl<S: NameStore> BlobStore for DeferredNames<S> {
     async fn find_name(&self, marker: &Key) -> Result<FoundName, ClientError> {
         // Read before the request, because a change may be settled while an older response is in flight.
         let file = marker.as_str().strip_suffix('/').and_then(|file| Key::try_from(file).ok());
-        let file = file.and_then(|file| self.pending.deferred_state(&file));
-        let deferred = self.pending.deferred_state(marker);
+        let file = file.and_then(|file| self.pending.shown_entry(&file));
+        let deferred = self.pending.shown_entry(marker);
         let mut found = self.store.find_name(marker).await?;
-        found.file = file.map_or(found.file, DeferredState::entry);
+        found.file = file.or(found.file);
         if let Some((directory, deferred)) = found.directory.as_mut().zip(deferred) {
-            directory.marker = deferred.entry();
+            directory.marker = Some(deferred);
         }
         Ok(found)
     }

@@ -125,7 +125,7 @@ impl FakeStore {
         self.0.lock().allows_extent_pages = false;
     }
 
-    /// Allows deletions and attribute changes to be deferred from now on.
+    /// Allows attribute changes to be deferred from now on.
     pub(crate) fn allow_deferred_changes(&self) {
         self.0.lock().allows_deferred_changes = true;
     }

@@ -1,35 +1,14 @@
-use cairn_proto::records::{AttributeMask, ChangeTime, Key, KeyEntry, StampedEntry};
+use cairn_proto::records::{AttributeMask, Key, StampedEntry};
 
 use crate::client::{ClientError, NameChange, NameChangeKind, StampedChange};
 
-/// The state of a key after a deferred change is applied.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum DeferredState {
-    /// The key has this entry.
-    Entry(StampedEntry),
-    /// The key does not exist.
-    Removed,
-}
-
-impl DeferredState {
-    /// Returns the key's entry, or `None` if the key does not exist.
-    pub(super) fn entry(self) -> Option<StampedEntry> {
-        match self {
-            Self::Entry(entry) => Some(entry),
-            Self::Removed => None,
-        }
-    }
-}
-
-/// A deletion or attribute change that was acknowledged before the masters applied it.
+/// An attribute change that was acknowledged before the masters applied it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct DeferredChange {
     pub(super) key: Key,
-    /// The entry that the caller saw. The change is never applied to a different file under the same key.
-    pub(super) target: KeyEntry,
-    /// The state of the key after the change.
-    pub(super) result: DeferredState,
-    /// The attributes that the change sets. A deletion has all.
+    /// The entry after the change. The change is never applied to a different file under the same key.
+    pub(super) result: StampedEntry,
+    /// The attributes that the change sets.
     pub(super) mask: AttributeMask,
 }
 
@@ -45,31 +24,24 @@ pub(super) enum ChangeEvidence {
 }
 
 impl DeferredChange {
-    pub(super) fn is_deletion(&self) -> bool {
-        self.result == DeferredState::Removed
-    }
-
     pub(super) fn to_request(&self) -> (StampedChange, AttributeMask) {
-        let (key, file) = (self.key.clone(), self.target.file);
-        // A deletion spares a file that was overwritten since. Attributes apply to every version of the file.
-        let (kind, serial, changed) = match self.result {
-            DeferredState::Removed => (NameChangeKind::Delete(key), self.target.serial, ChangeTime::default()),
-            DeferredState::Entry(new) => (NameChangeKind::Attributes(key, new.entry.attributes), 0, new.changed),
-        };
-        (StampedChange { change: NameChange { kind, file, serial }, changed }, self.mask)
+        let StampedEntry { entry, changed, .. } = self.result;
+        let kind = NameChangeKind::Attributes(self.key.clone(), entry.attributes);
+        // Without a serial, the change applies to every version of the file.
+        (StampedChange { change: NameChange { kind, file: entry.file, serial: 0 }, changed }, self.mask)
     }
 
     /// Returns the attributes that this change sets and none of the `later` ones overrides.
     pub(super) fn mask_after(&self, later: &[Self]) -> AttributeMask {
-        let of_file = later.iter().filter(|later| later.key == self.key && later.target.file == self.target.file);
+        let of_file =
+            later.iter().filter(|later| later.key == self.key && later.result.entry.file == self.result.entry.file);
         of_file.fold(self.mask, |mask, later| mask.without(later.mask))
     }
+}
 
-    /// Returns an error that names the operation.
-    pub(super) fn describe_failure(&self, why: String) -> ClientError {
-        let what = if self.is_deletion() { "delete the file" } else { "change the file's attributes" };
-        ClientError::Refused { what, why }
-    }
+/// Returns the error for a deferred change that was lost.
+pub(super) fn describe_failure(why: String) -> ClientError {
+    ClientError::Refused { what: "change the file's attributes", why }
 }
 
 impl ChangeEvidence {

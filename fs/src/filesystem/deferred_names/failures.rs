@@ -2,7 +2,7 @@ use std::collections::VecDeque;
 
 use cairn_proto::records::Key;
 
-use super::change::DeferredChange;
+use super::change::describe_failure;
 use crate::client::ClientError;
 
 /// The maximum number of failures kept in memory. Every failure is also logged.
@@ -19,20 +19,19 @@ pub(super) struct Failures {
 
 #[derive(Debug)]
 struct Failure {
-    change: DeferredChange,
+    key: Key,
     error: ClientError,
     /// The key whose next `fsync` reports the failure.
     report_to: Option<Key>,
 }
 
 impl Failures {
-    pub(super) fn add(&mut self, change: DeferredChange, error: ClientError) {
+    pub(super) fn add(&mut self, key: Key, error: ClientError) {
         if self.latest.len() == FAILURE_LIMIT {
             self.latest.pop_front();
         }
         self.for_directory.get_or_insert_with(|| error.clone());
-        let report_to = (!change.is_deletion()).then(|| change.key.clone());
-        self.latest.push_back(Failure { change, error, report_to });
+        self.latest.push_back(Failure { report_to: Some(key.clone()), key, error });
     }
 
     /// Returns the first failure that `fsync` of the directory has not reported.
@@ -73,7 +72,6 @@ impl Failures {
 
     /// Lists the recorded failures, oldest first.
     pub(super) fn list(&self) -> impl Iterator<Item = (Key, ClientError)> {
-        let describe = |failure: &Failure| failure.change.describe_failure(failure.error.to_string());
-        self.latest.iter().map(move |failure| (failure.change.key.clone(), describe(failure)))
+        self.latest.iter().map(|failure| (failure.key.clone(), describe_failure(failure.error.to_string())))
     }
 }

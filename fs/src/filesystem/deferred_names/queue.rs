@@ -1,10 +1,10 @@
 use std::collections::{HashMap, VecDeque};
 use std::time::Duration;
 
-use cairn_proto::records::{Key, KeyChange, KeyEvent};
+use cairn_proto::records::{Key, KeyChange, StampedEntry};
 use tokio::time::Instant;
 
-use super::change::{DeferredChange, DeferredState};
+use super::change::DeferredChange;
 use super::failures::Failures;
 use crate::client::{ClientError, NAME_CHANGES_LIMIT};
 
@@ -23,8 +23,8 @@ pub(super) struct Queue {
     changes: VecDeque<(Instant, DeferredChange)>,
     /// The number of the last change that was applied or failed.
     settled: u64,
-    /// The resulting state of each changed key, with the number of its last change.
-    shown: HashMap<Key, (DeferredState, u64)>,
+    /// The resulting entry of each changed key, with the number of its last change.
+    shown: HashMap<Key, (StampedEntry, u64)>,
     pub(super) failures: Failures,
     /// The number of times that the kernel's caches had to be invalidated.
     invalidations: u64,
@@ -59,7 +59,7 @@ impl Queue {
         number <= self.settled
     }
 
-    pub(super) fn deferred_state(&self, key: &Key) -> Option<DeferredState> {
+    pub(super) fn shown_entry(&self, key: &Key) -> Option<StampedEntry> {
         self.shown.get(key).map(|(shown, _)| *shown)
     }
 
@@ -82,7 +82,7 @@ impl Queue {
                 self.shown.remove(&change.key);
             }
             if let Err(error) = result {
-                self.failures.add(change, error);
+                self.failures.add(change.key, error);
                 must_invalidate = true;
             }
         }
@@ -101,11 +101,8 @@ impl Queue {
 
     /// Returns true if a change from the watch is the result of a queued change.
     pub(super) fn expects(&self, change: &KeyChange) -> bool {
-        let matches = |shown| match (shown, change.event) {
-            (DeferredState::Removed, event) => event == KeyEvent::Removed,
-            (DeferredState::Entry(shown), event) => event.entry() == Some(&shown.entry),
-        };
-        self.deferred_state(&change.key).is_some_and(|shown| {
+        let matches = |shown: StampedEntry| change.event.entry() == Some(&shown.entry);
+        self.shown_entry(&change.key).is_some_and(|shown| {
             matches(shown) || self.changes().any(|queued| queued.key == change.key && matches(queued.result))
         })
     }

@@ -7,7 +7,7 @@ use cairn_proto::records::AttributeMask;
 use tokio::time::{sleep, sleep_until};
 
 use super::SharedQueue;
-use super::change::{ChangeEvidence, DeferredChange, DeferredState};
+use super::change::{ChangeEvidence, DeferredChange, describe_failure};
 use crate::client::{ClientError, NAME_CHANGES_LIMIT};
 use crate::filesystem::blob_store::NameStore;
 
@@ -47,8 +47,8 @@ async fn apply<S: NameStore>(store: &S, batch: &[DeferredChange]) -> Vec<Result<
             let change = &batch[index];
             outcomes[index] = outcome(store, change, &batch[index + 1..], response).await;
             if let Some(Err(error)) = &outcomes[index] {
-                let error = change.describe_failure(error.to_string());
-                tracing::error!(key = %change.key, %error, "an acknowledged deletion or attribute change was lost");
+                let error = describe_failure(error.to_string());
+                tracing::error!(key = %change.key, %error, "an acknowledged attribute change was lost");
                 store.report_lost_write(&change.key, error.to_string());
             }
         }
@@ -66,10 +66,8 @@ async fn outcome<S: NameStore>(
     later: &[DeferredChange],
     response: Result<(), ClientError>,
 ) -> Outcome {
-    match (change.result, response) {
-        // The file is gone, or another client wrote a new version that counts as created after the deletion.
-        (DeferredState::Removed, Err(ClientError::KeyNotFound { .. } | ClientError::KeyChanged { .. })) => Some(Ok(())),
-        (DeferredState::Entry(wanted), Err(unknown @ ClientError::OutcomeUnknown { .. })) => {
+    match response {
+        Err(unknown @ ClientError::OutcomeUnknown { .. }) => {
             let mask = change.mask_after(later);
             if mask == AttributeMask::NONE {
                 return Some(Ok(()));
@@ -81,14 +79,13 @@ async fn outcome<S: NameStore>(
                     Err(error) => return Some(Err(error)),
                 }
             };
-            match ChangeEvidence::of(&wanted, mask, current.as_ref()) {
+            match ChangeEvidence::of(&change.result, mask, current.as_ref()) {
                 ChangeEvidence::Applied => Some(Ok(())),
                 ChangeEvidence::NotApplied => None,
                 ChangeEvidence::Inconclusive => Some(Err(unknown)),
             }
         }
-        // A deletion may always be sent again: it names a file number, which is never reused.
-        (_, Err(error)) if error.is_no_answer() => None,
-        (_, result) => Some(result),
+        Err(error) if error.is_no_answer() => None,
+        result => Some(result),
     }
 }

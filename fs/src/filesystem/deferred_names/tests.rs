@@ -30,6 +30,10 @@ fn key(name: &str) -> Key {
     Key::try_from(name).unwrap()
 }
 
+fn stored_modes(store: &FakeStore) -> [u32; 3] {
+    ["a", "b", "c"].map(|name| store.attributes(name).unwrap().mode)
+}
+
 fn outcome_unknown() -> ClientError {
     ClientError::OutcomeUnknown { what: "change names", why: "the connection broke".to_owned() }
 }
@@ -37,31 +41,23 @@ fn outcome_unknown() -> ClientError {
 #[tokio::test(start_paused = true)]
 async fn deferred_changes_are_visible_immediately_and_sent_in_one_batch() {
     let (store, names, _watch) = deferred().await;
-    let entry = names.entry(&key("b")).await.unwrap().unwrap();
-    names.delete(&key("a")).await.unwrap();
-    let attributes = Attributes { mode: 0o600, ..entry.attributes };
-    let changed = names.set_attributes(&key("b"), &entry, attributes).await.unwrap();
-    assert_eq!(changed.attributes, attributes);
-    assert_eq!(store.keys(), ["a", "b", "c"]);
-
-    assert_eq!(names.entry(&key("a")).await, Ok(None));
-    assert!(names.open(&key("a")).await.unwrap().is_none());
-    assert!(matches!(names.delete(&key("a")).await, Err(ClientError::KeyNotFound { .. })));
+    chmod(&names, "a", 0o600).await;
+    let changed = chmod(&names, "b", 0o640).await;
+    assert_eq!(changed.attributes.mode, 0o640);
     assert_eq!(names.entry(&key("b")).await, Ok(Some(changed)));
     assert_eq!(store.calls(Call::ChangeNames), 0);
     sleep(Duration::from_millis(6)).await;
-    assert_eq!((store.keys(), store.calls(Call::ChangeNames)), (vec!["b".to_owned(), "c".to_owned()], 1));
-    assert_eq!(store.attributes("b"), Some(attributes));
+    assert_eq!((stored_modes(&store), store.calls(Call::ChangeNames)), ([0o600, 0o640, 0o644], 1));
 }
 
 #[tokio::test(start_paused = true)]
-async fn list_and_sync_wait_for_deferred_name_changes() {
+async fn list_and_sync_wait_for_deferred_changes() {
     let (store, names, _watch) = deferred().await;
-    names.delete(&key("a")).await.unwrap();
-    assert_eq!(names.list(None, 10).await.unwrap().keys.len(), 2);
-    names.delete(&key("c")).await.unwrap();
+    chmod(&names, "a", 0o600).await;
+    assert_eq!(names.list(None, 10).await.unwrap().keys[0].1.attributes.mode, 0o600);
+    chmod(&names, "c", 0o600).await;
     names.sync_names().await.unwrap();
-    assert_eq!((store.keys(), store.calls(Call::ChangeNames)), (vec!["b".to_owned()], 2));
+    assert_eq!((stored_modes(&store), store.calls(Call::ChangeNames)), ([0o600, 0o644, 0o600], 2));
 }
 
 #[tokio::test(start_paused = true)]
@@ -108,17 +104,17 @@ fn commit(name: &str) -> BlobCommit {
 #[tokio::test(start_paused = true)]
 async fn commit_is_not_sent_before_earlier_changes_are_settled() {
     let (store, names, _watch) = deferred().await;
-    names.delete(&key("b")).await.unwrap();
+    chmod(&names, "b", 0o600).await;
     names.commit(commit("d"), FileChange::default()).await.unwrap();
-    assert_eq!(store.keys(), ["a", "c", "d"]);
+    assert_eq!(stored_modes(&store), [0o644, 0o600, 0o644]);
 
-    store.pause_after(0);
-    names.delete(&key("a")).await.unwrap();
-    let refused = timeout(2 * ORDERING_TIMEOUT, names.commit(commit("a"), FileChange::default())).await;
+    store.pause_after(1);
+    chmod(&names, "a", 0o600).await;
+    let refused = timeout(2 * ORDERING_TIMEOUT, names.commit(commit("e"), FileChange::default())).await;
     assert!(matches!(refused, Ok(Err(ClientError::Unavailable { .. }))), "{refused:?}");
     store.resume();
     names.sync_names().await.unwrap();
-    assert_eq!(store.keys(), ["c", "d"]);
+    assert_eq!(store.keys(), ["a", "b", "c", "d"]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -150,14 +146,14 @@ async fn lost_attributes_are_reported_once_to_the_file_and_listed_at_the_end() {
     assert_eq!(names.sync_key(&key("d")).await, Err(refused));
     assert_eq!(names.sync_key(&key("d")).await, Ok(()));
 
-    store.pause_after(0);
-    names.delete(&key("b")).await.unwrap();
+    store.pause_after(1);
+    chmod(&names, "b", 0o600).await;
     let lost = names.lost_changes(Duration::from_secs(10)).await;
     assert_eq!(
         lost.iter().map(|(key, error)| format!("{key}: {error}")).collect::<Vec<_>>(),
         [
             "a: cannot change the file's attributes: cannot change names: the key was disabled",
-            "b: cannot delete the file: no master has confirmed the change"
+            "b: cannot change the file's attributes: no master has confirmed the change"
         ]
     );
 }
@@ -180,19 +176,19 @@ async fn change_hidden_by_queued_attributes_invalidates_the_kernel_afterwards() 
 async fn change_without_response_is_retried() {
     let (store, names, _watch) = deferred().await;
     store.fail_next(Call::ChangeNames, outcome_unknown());
-    names.delete(&key("a")).await.unwrap();
+    chmod(&names, "a", 0o600).await;
     names.sync_names().await.unwrap();
-    assert_eq!((store.bytes("a"), store.calls(Call::ChangeNames)), (None, 2));
+    assert_eq!((stored_modes(&store)[0], store.calls(Call::ChangeNames)), (0o600, 2));
 }
 
 #[tokio::test(start_paused = true)]
-async fn refused_delete_restores_name_and_fails_next_sync() {
+async fn refused_change_restores_entry_and_fails_next_sync() {
     let (store, names, mut watch) = deferred().await;
-    names.delete(&key("a")).await.unwrap();
+    chmod(&names, "a", 0o600).await;
     let refused = ClientError::AccessDenied { what: "change names", why: "the key was disabled".to_owned() };
     store.fail_next(Call::ChangeNames, refused.clone());
     assert_eq!(watch.next().await, Ok(WatchEvent::HistoryLost { applied_index: 1 }));
-    assert!(names.entry(&key("a")).await.unwrap().is_some());
+    assert_eq!(names.entry(&key("a")).await.unwrap().unwrap().attributes.mode, 0o644);
     assert_eq!(names.sync_names().await, Err(refused));
     assert_eq!(names.sync_names().await, Ok(()));
 }
@@ -200,42 +196,45 @@ async fn refused_delete_restores_name_and_fails_next_sync() {
 #[tokio::test(start_paused = true)]
 async fn callers_block_when_oldest_change_is_overdue() {
     let (store, names, _watch) = deferred().await;
+    let chmod_cached = async |name| {
+        let entry = names.known_entry(&key(name)).unwrap();
+        names.set_attributes(&key(name), &entry, Attributes { mode: 0o600, ..entry.attributes }).await.unwrap();
+    };
     store.pause_after(0);
-    names.delete(&key("a")).await.unwrap();
+    chmod_cached("a").await;
     sleep(Duration::from_millis(1100)).await;
-    let (second, third) = (key("b"), key("c"));
-    let mut deleting = Box::pin(names.delete(&second));
-    assert!(deleting.as_mut().now_or_never().is_none());
-    drop(names.delete(&third).now_or_never());
+    let mut waiting = Box::pin(chmod_cached("b"));
+    assert!(waiting.as_mut().now_or_never().is_none());
+    assert!(chmod_cached("c").now_or_never().is_none());
     store.resume();
-    deleting.await.unwrap();
+    waiting.await;
     names.sync_names().await.unwrap();
-    assert_eq!(store.keys(), ["c"], "a cancelled deletion must not be applied");
+    assert_eq!(stored_modes(&store), [0o600, 0o600, 0o644], "a cancelled change must not be applied");
 }
 
 #[tokio::test(start_paused = true)]
 async fn change_is_not_deferred_without_watch() {
     let (store, names, watch) = deferred().await;
     drop(watch);
-    names.delete(&key("a")).await.unwrap();
-    assert_eq!((store.keys().len(), store.calls(Call::Delete)), (2, 1));
+    chmod(&names, "a", 0o600).await;
+    assert_eq!((stored_modes(&store)[0], store.calls(Call::ChangeNames)), (0o600, 0));
 }
 
 #[tokio::test(start_paused = true)]
-async fn deferred_delete_spares_files_rewritten_by_others() {
+async fn deletion_is_applied_after_earlier_changes_and_before_it_returns() {
     let (store, names, _watch) = deferred().await;
+    chmod(&names, "a", 0o600).await;
     names.delete(&key("a")).await.unwrap();
-    store.put("a", b"theirs");
-    names.sync_names().await.unwrap();
-    assert_eq!(store.bytes("a").unwrap(), "theirs");
+    assert_eq!(store.keys(), ["b", "c"]);
+    assert_eq!(names.sync_names().await, Ok(()));
 }
 
 #[tokio::test(start_paused = true)]
 async fn listing_during_outage_is_invalidated_afterwards() {
     let (store, names, mut watch) = deferred().await;
     (0..8).for_each(|_| store.fail_next(Call::ChangeNames, outcome_unknown()));
-    names.delete(&key("a")).await.unwrap();
-    assert_eq!(names.list(None, 10).await.unwrap().keys.len(), 3);
+    chmod(&names, "a", 0o600).await;
+    assert_eq!(names.list(None, 10).await.unwrap().keys[0].1.attributes.mode, 0o644);
     names.sync_names().await.unwrap();
     assert_eq!(watch.next().await, Ok(WatchEvent::HistoryLost { applied_index: 1 }));
 }
@@ -243,11 +242,11 @@ async fn listing_during_outage_is_invalidated_afterwards() {
 #[tokio::test(start_paused = true)]
 async fn watch_omits_own_queued_changes() {
     let (store, names, mut watch) = deferred().await;
-    store.pause_after(0);
-    names.delete(&key("a")).await.unwrap();
-    let removed = |name| KeyChange { index: 2, key: key(name), event: KeyEvent::Removed };
-    let changes = vec![removed("a"), removed("b")];
+    store.pause_after(1);
+    let shown = chmod(&names, "a", 0o600).await;
+    let replaced = |name| KeyChange { index: 2, key: key(name), event: KeyEvent::Replaced(shown) };
+    let changes = vec![replaced("a"), replaced("b")];
     store.send_event(&Ok(WatchEvent::Changes { changes, applied_index: 2 }));
-    let reported = WatchEvent::Changes { changes: vec![removed("b")], applied_index: 2 };
+    let reported = WatchEvent::Changes { changes: vec![replaced("b")], applied_index: 2 };
     assert_eq!(watch.next().await, Ok(reported));
 }

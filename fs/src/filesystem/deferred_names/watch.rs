@@ -4,7 +4,6 @@ use std::sync::atomic::Ordering;
 use cairn_proto::records::KeyChange;
 
 use super::SharedQueue;
-use super::change::DeferredState;
 use crate::client::{ClientError, WatchEvent};
 use crate::filesystem::blob_store::{BlobStore, StoreWatch};
 
@@ -31,10 +30,8 @@ impl<S: BlobStore> DeferringWatch<S> {
         let mut queue = self.pending.queue.lock();
         changes.retain(|change| !queue.expects(change));
         // Queued attributes come with a whole entry, which hides another client's change until they are settled.
-        let is_hidden = |change: &KeyChange| {
-            matches!(queue.deferred_state(&change.key), Some(DeferredState::Entry(_)))
-                && !self.store.made_change(change.index)
-        };
+        let is_hidden =
+            |change: &KeyChange| queue.shown_entry(&change.key).is_some() && !self.store.made_change(change.index);
         if changes.iter().any(is_hidden) {
             queue.invalidate_when_settled();
         }

@@ -210,7 +210,7 @@ impl<S: BlobStore> FileSystem<S> {
         Ok(())
     }
 
-    /// Waits until all acknowledged deletions and attribute changes are durable, and stores the modification times of
+    /// Waits until all acknowledged attribute changes are durable, and stores the modification times of
     /// directories.
     pub async fn sync_names(&self) -> Result<(), FsError> {
         while_caller_waits(self.store.sync_names()).await?;

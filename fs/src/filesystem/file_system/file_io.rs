@@ -49,7 +49,7 @@ const CONCURRENT_COMMITS_LIMIT: usize = 64;
 /// Timeout for sending the deferred changes at unmount.
 const DEFERRED_CHANGES_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A file whose last writes, deletion or attribute change failed when the error could no longer be returned to the
+/// A file whose last writes or attribute change failed when the error could no longer be returned to the
 /// caller.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LostFile {
@@ -64,7 +64,7 @@ pub struct LostFile {
 pub struct Drained {
     /// The number of files that were committed.
     pub committed: usize,
-    /// The files whose last writes, deletion or attribute change were lost, including earlier losses on this mount.
+    /// The files whose last writes or attribute change were lost, including earlier losses on this mount.
     pub lost: Vec<LostFile>,
 }
 
@@ -430,7 +430,7 @@ impl<S: BlobStore> FileSystem<S> {
         Drained { committed, lost }
     }
 
-    /// Waits a limited time for deferred changes. Returns [`FileSystem::lost_files`], followed by the deletions and
+    /// Waits a limited time for deferred changes. Returns [`FileSystem::lost_files`], followed by the
     /// attribute changes that failed or are still unconfirmed.
     pub async fn losses(&self) -> Vec<LostFile> {
         self.touches.flush_within(DEFERRED_CHANGES_TIMEOUT / 2).await;

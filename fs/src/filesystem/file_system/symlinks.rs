@@ -38,12 +38,8 @@ impl<S: BlobStore> FileSystem<S> {
         target: &[u8],
         attributes: Attributes,
     ) -> Result<KeyEntry, FsError> {
-        let begin = async {
-            // A write-once cluster refuses the transaction while the deletion of the key is queued.
-            self.store.settle_names().await;
-            // A precondition would lock the key, so that other callers got EEXIST before the link exists.
-            self.store.begin(&key, Precondition::None, self.options.layout).await
-        };
+        // A precondition would lock the key, so that other callers got EEXIST before the link exists.
+        let begin = self.store.begin(&key, Precondition::None, self.options.layout);
         // After an error, dropping the segment aborts it.
         let mut segment = while_caller_waits(begin).await?;
         let (mut digest, mut rows, size_bytes) = (Digest::ZERO, 0, target.len() as u64);

@@ -54,7 +54,7 @@ impl Kernel {
         Self { files, store, appending: Arc::default() }
     }
 
-    /// Connects the watch, so that deletions and attribute changes are deferred from now on.
+    /// Connects the watch, so that attribute changes are deferred from now on.
     pub(super) async fn defer_names(&self) {
         self.store.allow_deferred_changes();
         let files = self.files.clone();

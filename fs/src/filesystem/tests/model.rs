@@ -71,7 +71,7 @@ struct Run {
     kernel: Kernel,
     options: FileSystemOptions,
     files: [File; 2],
-    /// Whether deletions and attribute changes are deferred.
+    /// Whether attribute changes are deferred.
     defers: bool,
 }
 

@@ -50,7 +50,7 @@ impl TreeKernel {
         Self { files, store, locks, lookups: Arc::default() }
     }
 
-    /// Connects the watch, so that directories are cached and deletions are deferred from now on.
+    /// Connects the watch, so that directories are cached and attribute changes are deferred from now on.
     pub(super) async fn watch(&self) {
         self.store.allow_deferred_changes();
         let files = self.files.clone();

@@ -177,8 +177,6 @@ fn s50_cached_file_is_invalidated_by_changes_on_another_mount() {
         });
         if turn % 4 == 3 {
             fs::remove_file(path(reader)).unwrap();
-            // The deletion is deferred; syncing the directory waits until the masters have applied it.
-            fs::File::open(mounts[reader].path()).unwrap().sync_all().unwrap();
             assert_eq!(contents(&mounts[writer], "file"), None, "the deleted file is still readable");
             assert_eq!(size(&path(writer)), None);
             assert_eq!(size(&path(reader)), None);

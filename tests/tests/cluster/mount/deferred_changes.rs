@@ -1,5 +1,5 @@
-//! Goal: deferred deletions and attribute changes apply exactly once, are durable on request, and are never lost
-//! silently.
+//! Goal: deferred attribute changes apply exactly once, are durable on request, and are never lost silently.
+//! Deletions are not deferred.
 
 use std::fs::{self, File, Permissions};
 use std::io;
@@ -12,16 +12,18 @@ use cairn_fs::client::{Client, ClientOptions};
 use cairn_proto::records::{Attributes, Key};
 use cairn_tests::bare_cluster::{BareCluster, DaemonMode};
 use cairn_tests::binary::cairn_binary;
-use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, CommandOutput, DevCluster, Machine, Mount, fuse, tools, wait};
+use cairn_tests::{
+    COMMAND_DEADLINE, ClusterOptions, CommandOutput, DevCluster, Machine, Mount, TwoMounts, fuse, tools, wait,
+};
 use nix::sys::signal::Signal;
 use tokio::runtime::Runtime;
 
 /// Well above a mount's request deadline of 30 s.
 const OUTAGE_DEADLINE: Duration = Duration::from_mins(2);
 
-/// Script that deletes, renames and changes more files than fit in one Raft command, then syncs the directory.
+/// Script that changes more files than fit in one Raft command, deletes all but one, then syncs the directory.
 const CHANGE: &str = "set -e; for n in $(seq 300); do echo $n > f$n; done
-    chmod 640 f7; mv -f f7 kept; touch -d @1000000000 kept; rm f*; sync .";
+    chmod 640 f*; mv -f f7 kept; rm f*; touch -d @1000000000 kept; sync .";
 
 #[test]
 fn s65_changes_survive_killed_mount_after_directory_sync() {
@@ -39,6 +41,20 @@ fn s65_changes_survive_killed_mount_after_directory_sync() {
     let kept = fs::metadata(&kept).unwrap();
     let changed = kept.modified().unwrap().duration_since(std::time::UNIX_EPOCH).unwrap();
     assert_eq!((kept.permissions().mode() & 0o7777, changed.as_secs()), (0o640, 1_000_000_000));
+}
+
+#[test]
+fn s65_deletion_spares_what_another_mount_writes_after_it() {
+    let Some(mounts) = TwoMounts::start() else { return };
+    mounts.run(
+        r#"
+for name in map(str, range(20)):
+    write(name, b"old")
+    os.unlink(f"{there}/{name}")
+    write(name, b"new", "ab")
+    assert stored(name) == b"new", name
+"#,
+    );
 }
 
 fn chmod(path: &Path, mode: u32) {
@@ -140,16 +156,13 @@ fn s43_umount_reports_lost_deferred_changes() {
     }
     let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small());
-    let mut mount = mount_with_cached(&cluster, &["deleted", "private"]);
+    let mut mount = mount_with_cached(&cluster, &["private"]);
     cluster.freeze("master-1");
-    fs::remove_file(mount.path().join("deleted")).unwrap();
     chmod(&mount.path().join("private"), 0o600);
     let refused = cluster.run(&["umount", mount.path().to_str().unwrap()]).expect_code(1);
     assert_eq!(mount.wait_end(COMMAND_DEADLINE).code(), Some(1));
     for output in [refused.stderr, mount.read_log()] {
-        for loss in ["deleted: cannot delete the file", "private: cannot change the file's attributes"] {
-            assert!(output.contains(loss), "{output}");
-        }
+        assert!(output.contains("private: cannot change the file's attributes"), "{output}");
     }
 }
 
