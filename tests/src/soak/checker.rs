@@ -68,11 +68,7 @@ pub(super) fn check_history(events: &[Event]) -> Verdict {
                 *verdict.permitted_failures.entry("lock-beside-pinned-reader").or_default() += 1;
             }
             Event::Failure(failure) => check_failure(failure, &timeline, &mut verdict),
-            Event::Operation { .. }
-            | Event::Barrier { .. }
-            | Event::Fault(_)
-            | Event::TreeChange(_)
-            | Event::TreeObservation(_) => {}
+            Event::Operation { .. } | Event::Fault(_) | Event::TreeChange(_) | Event::TreeObservation(_) => {}
         }
     }
     verdict.findings.extend(exclusion::check_locks(locks, &timeline));

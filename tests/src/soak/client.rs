@@ -187,7 +187,7 @@ impl Client {
         let (kind, result) = match (place, contended) {
             (Place::CommandLine, false) => (ChangeKind::Replace, target.command(&["rm", key], &[]).map(drop)),
             (Place::CommandLine, true) => (ChangeKind::Replace, target.command(&["rm", "-f", key], &[]).map(drop)),
-            (_, false) => (ChangeKind::Unlink, target.call("unlink", || fs::remove_file(target.path()))),
+            (_, false) => (ChangeKind::Replace, target.call("unlink", || fs::remove_file(target.path()))),
             (_, true) => {
                 let result = target.call("unlink", || ignore_errno(libc::ENOENT, fs::remove_file(target.path())));
                 if result == Ok(None) {
@@ -203,9 +203,7 @@ impl Client {
 
     pub(super) fn sync_directory(&self, mount: Place) -> Recorded {
         let target = self.target(mount, "", Access::Write)?;
-        target.call("fsync of the directory", || File::open(target.path())?.sync_all())?;
-        target.record_barrier(target.opened);
-        Ok(())
+        target.call("fsync of the directory", || File::open(target.path())?.sync_all())
     }
 
     /// Runs `cairn` without recording anything.
@@ -292,10 +290,6 @@ impl Target {
         let (key, place, span) = (self.key.clone(), self.place, self.client.clock().since(start));
         let content = bytes.map(Content::describe);
         self.client.record(&Event::Change(Change { key, place, span, kind, content, outcome }));
-    }
-
-    pub(super) fn record_barrier(&self, start: Time) {
-        self.client.record(&Event::Barrier { place: self.place, span: self.client.clock().since(start) });
     }
 
     /// Records the result of listing the keys that begin with the target's key.

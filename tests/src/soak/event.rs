@@ -81,11 +81,6 @@ pub(super) enum Event {
         start: Time,
     },
     Change(Change),
-    /// A commit or directory `fsync` succeeded, so earlier deletions on that mount are durable (S65).
-    Barrier {
-        place: Place,
-        span: Span,
-    },
     Read(Read),
     Listing(Listing),
     Lock(Lock),
@@ -127,9 +122,7 @@ pub(super) enum ChangeKind {
     Append,
     /// Appends records to a log with several writers. The change's `content` holds only these records.
     Records,
-    /// Removes the key. The removal becomes durable at the next barrier (S65).
-    Unlink,
-    /// Like `Unlink`, but has no effect if another client replaced the file first (S65).
+    /// Removes the key, or only the mount's uncommitted file of that name (S26).
     ContendedUnlink,
 }
 

@@ -28,9 +28,7 @@ impl OwnedTree {
 
     /// Takes a step that is a single call and must succeed.
     pub(super) fn take(&mut self, step: &Step) -> Recorded {
-        // The checker decides whether a directory can still have a file whose deletion was lost (S65).
-        let expected: &[i32] = if matches!(step, Step::RemoveDirectory(_)) { &[libc::ENOTEMPTY] } else { &[] };
-        if !self.client.attempt(self.home, step, expected)? {
+        if !self.client.attempt(self.home, step, &[])? {
             return Err(UNEXPECTED_RESULT);
         }
         self.apply(step);

@@ -57,7 +57,7 @@ pub(super) enum Step {
         path: String,
         content: Content,
     },
-    /// Deletes a file. The deletion is durable once the next step of another kind has succeeded (S65).
+    /// Deletes a file.
     Unlink(String),
     /// Calls `fsync` on a directory.
     Sync,

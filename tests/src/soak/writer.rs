@@ -108,13 +108,12 @@ impl Writer {
     /// Calls `fsync` on a second, read-only descriptor, as `sync FILE` does.
     pub(super) fn sync_read_only(&mut self) -> Recorded {
         let reader = self.target.call("open", || File::open(self.target.path()))?;
-        let start = self.target.now();
         // After an error here, the result of `close` decides the outcome.
         if let Err(code) = self.target.call("read-only fsync", || reader.sync_all()) {
             self.target.record_change(self.start, self.kind, Some(&self.bytes), Outcome::Unknown);
             return Err(code);
         }
-        self.record_commit(start, Ok(()));
+        self.record_commit(Ok(()));
         Ok(())
     }
 
@@ -130,9 +129,8 @@ impl Writer {
             self.sync()?;
         }
         let Some(file) = self.file.take() else { return Ok(()) };
-        let start = self.target.now();
         let result = self.target.call("close", || Ok(nix::unistd::close(file)?));
-        self.record_commit(start, result);
+        self.record_commit(result);
         result
     }
 
@@ -151,20 +149,15 @@ impl Writer {
     }
 
     fn commit(&mut self, name: &str, call: impl FnOnce(&File) -> io::Result<()>) -> Recorded {
-        let start = self.target.now();
         let result = self.target.call(name, || call(self.file()));
         if result.is_err() {
             self.file = None;
         }
-        self.record_commit(start, result);
+        self.record_commit(result);
         result
     }
 
-    fn record_commit(&mut self, call_start: Time, result: Recorded) {
-        // Another handle may already have committed the records of a log.
-        if result.is_ok() && self.is_dirty && self.kind != ChangeKind::Records && !self.bytes.is_empty() {
-            self.target.record_barrier(call_start);
-        }
+    fn record_commit(&mut self, result: Recorded) {
         self.target.record_change(self.start, self.kind, Some(&self.bytes), Outcome::of_commit(&result));
         (self.start, self.kind, self.is_dirty) = (self.target.now(), ChangeKind::Append, false);
     }

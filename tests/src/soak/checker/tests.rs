@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::check_history;
 use crate::soak::clock::{Span, Time};
 use crate::soak::content::{Content, generate};
-use crate::soak::event::ChangeKind::{Append, ContendedUnlink, Records, Replace, Unlink};
+use crate::soak::event::ChangeKind::{Append, ContendedUnlink, Records, Replace};
 use crate::soak::event::Outcome::{Done, Failed, Unknown};
 use crate::soak::event::Place::{CommandLine, MountA, MountB};
 use crate::soak::event::{
@@ -123,16 +123,14 @@ fn failed_write_is_invisible_and_unknown_write_is_atomic() {
 }
 
 #[test]
-fn a_deletion_is_durable_at_the_next_barrier_of_the_same_mount_process() {
+fn a_deletion_is_durable_when_it_returns() {
     let deleted = |kind| [change(MountA, (1, 2), Replace, &[1], Done), change(MountA, (20, 21), kind, &[], Done)];
-    let (barrier, old) = (|place| Event::Barrier { place, span: span((30, 31)) }, || read(CommandLine, (40, 41), &[1]));
-    assert_findings(&deleted(Unlink), &[barrier(MountA), old()], &[StaleRead]);
-    assert_findings(&deleted(Unlink), &[barrier(MountA), read(MountA, (22, 23), &[1])], &[StaleRead]);
-    assert_findings(&deleted(Unlink), &[barrier(MountB), old()], &[]);
-    assert_findings(&deleted(Unlink), &[fault(FaultKind::KillMount, "mount-a", (22, 25)), barrier(MountA), old()], &[]);
-    assert_findings(&deleted(ContendedUnlink), &[barrier(MountA), old()], &[]);
+    let old = || read(CommandLine, (40, 41), &[1]);
+    assert_findings(&deleted(Replace), &[read(MountA, (22, 23), &[1])], &[StaleRead]);
+    assert_findings(&deleted(Replace), &[fault(FaultKind::KillMount, "mount-a", (22, 25)), old()], &[StaleRead]);
+    assert_findings(&deleted(ContendedUnlink), &[old()], &[]);
     let recreated = change(MountA, (22, 23), Replace, &[2], Done);
-    assert_findings(&deleted(Unlink), &[recreated, read(CommandLine, (40, 41), &[])], &[LostWrite]);
+    assert_findings(&deleted(Replace), &[recreated, read(CommandLine, (40, 41), &[])], &[LostWrite]);
 }
 
 #[test]

@@ -18,25 +18,21 @@ const LONG_STOP: Duration = Duration::from_secs(10);
 pub(super) struct Timeline<'a> {
     /// All faults, sorted by start time.
     faults: Vec<&'a Fault>,
-    /// All barriers, sorted by start time.
-    barriers: Vec<(Place, Span)>,
     write_failures: Vec<&'a Failure>,
 }
 
 impl<'a> Timeline<'a> {
     pub(super) fn new(events: &'a [Event]) -> Self {
-        let (mut faults, mut barriers, mut write_failures) = (Vec::new(), Vec::new(), Vec::new());
+        let (mut faults, mut write_failures) = (Vec::new(), Vec::new());
         for event in events {
             match event {
                 Event::Fault(fault) => faults.push(fault),
-                Event::Barrier { place, span } => barriers.push((*place, *span)),
                 Event::Failure(failure) if failure.access == Access::Write => write_failures.push(failure),
                 _ => {}
             }
         }
         faults.sort_by_key(|fault| fault.span.start);
-        barriers.sort_by_key(|(_, span)| span.start);
-        Self { faults, barriers, write_failures }
+        Self { faults, write_failures }
     }
 
     /// Returns the time by which `place` has caught up with everything that happened until `time`.
@@ -51,16 +47,6 @@ impl<'a> Timeline<'a> {
             }
         }
         limit
-    }
-
-    /// Returns the time by which a deletion is durable, or `None` if it may have been lost (S65).
-    pub(super) fn durable_by(&self, place: Place, deletion: Span) -> Option<Time> {
-        let later = &self.barriers[self.barriers.partition_point(|(_, span)| span.start <= deletion.end)..];
-        let (_, barrier) = later.iter().find(|(other, _)| *other == place)?;
-        let pending = deletion.with_end(barrier.end);
-        let outage =
-            self.faults.iter().any(|fault| fault.kind == FaultKind::LoseMajority && fault.span.overlaps(pending));
-        (!outage && !self.mount_ended(place, pending)).then_some(barrier.end)
     }
 
     /// Returns true if the mount may have lost its queue or its session during `span`. A directory `fsync` can then

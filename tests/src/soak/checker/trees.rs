@@ -75,14 +75,10 @@ impl TreeHistory<'_> {
     /// Returns the states that the change at `index` can lead to from `states`.
     fn states_after(&self, index: usize, states: &[TreeState]) -> Vec<TreeState> {
         let TreeChange { place, span, step, outcome, .. } = self.changes[index];
-        let may_be_lost = || {
-            let end = self.barrier_after(index).map_or(Time::NEVER, |barrier| barrier.span.end);
-            matches!(step, Step::Unlink(_)) && self.timeline.may_lose_deferred_changes(*place, span.with_end(end))
-        };
         let mut next = Vec::new();
         for state in states {
             let applied = state.after(step).filter(|_| *outcome != Outcome::Failed);
-            let skipped = (*outcome != Outcome::Done || may_be_lost()).then(|| state.clone());
+            let skipped = (*outcome != Outcome::Done).then(|| state.clone());
             // A mount that shuts down commits its open files as they are (S43).
             let partial = match step {
                 Step::Write { paths, .. }
@@ -97,22 +93,12 @@ impl TreeHistory<'_> {
         next
     }
 
-    /// Returns the acknowledged step that made the deletion at `index` durable.
-    fn barrier_after(&self, index: usize) -> Option<&TreeChange> {
-        let next = self.changes[index..].iter().find(|change| !matches!(change.step, Step::Unlink(_)))?;
-        (next.outcome == Outcome::Done).then_some(next)
-    }
-
     /// Returns the time from which `place` must show the effect of the change at `index`, if it has one.
     fn visible_by(&self, index: usize, place: Place) -> Time {
         let change = self.changes[index];
         match (&change.step, change.outcome) {
             (Step::RefuseRemoval(_) | Step::Read { .. } | Step::Sync | Step::Buffer { .. }, _) => change.span.end,
             (_, Outcome::Done) if change.place == place => change.span.end,
-            (Step::Unlink(_), Outcome::Done) => {
-                let barrier = self.barrier_after(index);
-                barrier.map_or(Time::NEVER, |barrier| self.timeline.catch_up_deadline(place, barrier.span.end))
-            }
             _ => self.timeline.catch_up_deadline(place, change.span.end),
         }
     }

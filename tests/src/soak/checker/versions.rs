@@ -33,11 +33,7 @@ impl<'a> Version<'a> {
     fn new(change: &'a Change, timeline: &Timeline) -> Self {
         let Change { place, span, kind, outcome, .. } = *change;
         let may_be_partial = outcome != Outcome::Done && timeline.mount_restarted(place, span);
-        let durable_by = match (outcome, kind) {
-            (Outcome::Done, ChangeKind::Unlink | ChangeKind::ContendedUnlink) => timeline.durable_by(place, span),
-            (Outcome::Done, _) => Some(span.end),
-            (Outcome::Failed | Outcome::Unknown, _) => None,
-        };
+        let durable_by = (outcome == Outcome::Done).then_some(span.end);
         let session = span.with_end(timeline.catch_up_deadline(place, span.end));
         let active_until = Place::ALL.map(|reader| match durable_by {
             Some(_) if reader == place => span.end,
@@ -128,18 +124,12 @@ pub(super) fn check(changes: &[&Change], reads: &[&Read], timeline: &Timeline, v
 
 /// Returns the indexes of the versions that the read may return.
 fn permitted(versions: &[Version], read: &Read) -> Vec<usize> {
-    // For each place, the start of its latest change that the read must see.
-    let mut latest = [Time::START; Place::ALL.len()];
-    for version in versions.iter().filter(|version| version.is_visible_to(read)) {
-        latest[version.change.place as usize] = version.change.span.start;
-    }
-    let latest_anywhere = latest.into_iter().max().unwrap_or_default();
+    let required = versions.iter().filter(|version| version.is_visible_to(read));
+    let latest = required.map(|version| version.change.span.start).max().unwrap_or(Time::START);
     let follows = opened_in_session(versions, read);
     let is_permitted = |version: &Version| {
-        let Change { place, span, kind, outcome, .. } = *version.change;
-        // A mount applies its own deferred changes in order.
-        let replaced =
-            version.applied_by < latest_anywhere || (outcome == Outcome::Done && span.end < latest[place as usize]);
+        let Change { span, kind, outcome, .. } = *version.change;
+        let replaced = version.applied_by < latest;
         let too_late = span.start > read.opened && kind != ChangeKind::Append && !follows;
         (outcome != Outcome::Failed || version.may_be_partial) && !replaced && !too_late
     };

@@ -114,7 +114,7 @@ pub(super) fn copy(worker: &mut Worker) -> Recorded {
     return_to_pool(worker, &key, writer.close()?)
 }
 
-/// Deletes a file. Sometimes creates it again while the deletion may still be deferred.
+/// Deletes a file. Sometimes creates it again immediately.
 pub(super) fn delete(worker: &mut Worker) -> Recorded {
     let PrivateFile { key, .. } = take_from_pool(worker)?;
     worker.client.delete(worker.home, &key, false)?;

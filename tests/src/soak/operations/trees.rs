@@ -155,7 +155,7 @@ pub(super) fn remove_non_empty(worker: &mut Worker) -> Recorded {
     })
 }
 
-/// Renames a directory, sometimes while the deletion of a file below it is still deferred.
+/// Renames a directory, sometimes directly after the deletion of a file below it.
 pub(super) fn rename(worker: &mut Worker) -> Recorded {
     change_tree(worker, |worker, tree| {
         let from = pick_subdirectory(worker, tree)?;

@@ -141,12 +141,9 @@ fn rmdir_succeeds_exactly_if_the_directory_is_empty() {
 }
 
 #[test]
-fn deletion_is_durable_after_the_next_step_unless_the_mount_was_killed() {
-    let (unlink, sync) = (change(MountA, 10, Step::Unlink(path("a/g")), Done), change(MountA, 12, Step::Sync, Done));
-    let kept = seen(CommandLine, 30, BEFORE);
-    assert_findings(&[unlink.clone(), kept.clone()], &[]);
-    assert_findings(&[unlink.clone(), sync.clone(), kept.clone()], &[WrongTree]);
-    assert_findings(&[unlink, fault(FaultKind::KillMount, 11), sync, kept], &[]);
+fn deletion_is_durable_even_if_the_mount_is_killed() {
+    let unlink = change(MountA, 10, Step::Unlink(path("a/g")), Done);
+    assert_findings(&[unlink, fault(FaultKind::KillMount, 11), seen(CommandLine, 30, BEFORE)], &[WrongTree]);
 }
 
 #[test]
