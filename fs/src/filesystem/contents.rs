@@ -55,6 +55,22 @@ impl CommitTarget {
         }
     }
 
+    /// Opens a transaction for rows that are already written. If `defers_conflict` is set, it succeeds even if the file
+    /// was changed or deleted.
+    async fn begin_for_rows<S: BlobStore>(
+        &self,
+        store: &S,
+        layout: Layout,
+        defers_conflict: bool,
+    ) -> Result<S::Segment, ClientError> {
+        match self.begin(store, Some(layout), defers_conflict).await {
+            Err(ClientError::KeyNotFound { .. }) if defers_conflict => {
+                Self { precondition: Precondition::None, ..self.clone() }.begin(store, Some(layout), false).await
+            }
+            begun => begun,
+        }
+    }
+
     /// Opens another transaction. If `accepts_any_version` is set, it succeeds even if the key has changed.
     pub(super) async fn begin<S: BlobStore>(
         &self,
@@ -160,6 +176,11 @@ impl<S: BlobStore> Contents<S> {
         contents
     }
 
+    /// Creates an empty file with the same store, memory budget and layout as `self`.
+    pub(super) fn new_empty(&self) -> Self {
+        Self::without_segment(Arc::clone(&self.store), Arc::clone(&self.budget), self.layout)
+    }
+
     /// Takes the rows of `blob` as the whole file.
     fn set_source(&mut self, blob: Arc<S::Blob>) {
         self.rows = RowMap::from_extents(&blob.extents());
@@ -246,6 +267,7 @@ impl<S: BlobStore> Contents<S> {
 
     /// Writes the buffered row to the open segment if it is dirty, and releases its memory.
     pub(super) async fn evict_row(&mut self, target: &CommitTarget) -> Result<(), FsError> {
+        self.begin_for_buffered_row(target, target.only_appends).await?;
         let Some(mut current) = self.current.take() else { return Ok(()) };
         self.digest.add(&row_digest(current.row(), current.bytes()));
         if current.is_dirty() {

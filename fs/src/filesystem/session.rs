@@ -13,6 +13,7 @@ mod operations;
 mod periodic_commits;
 mod rebase;
 mod reservation;
+mod successor;
 mod user_attributes;
 
 use std::sync::{Arc, OnceLock};
@@ -95,6 +96,8 @@ pub(super) struct SessionState<S: BlobStore> {
     store: Arc<S>,
     contents: Contents<S>,
     target: CommitTarget,
+    /// The key that the file had when the session began.
+    opened_key: Key,
     claim: QuotaClaim,
     figures: Option<LimitFigures>,
     pending: PendingChanges,
@@ -191,6 +194,7 @@ impl<S: BlobStore> WriteSession<S> {
             changed: if committed.is_some() { stored_changed } else { next_change_time(stored_changed) },
             new_file,
             contents,
+            opened_key: key.clone(),
             target: CommitTarget {
                 key,
                 anchor,

@@ -272,6 +272,7 @@ impl Connection {
             Err(error @ ClientError::OutcomeUnknown { .. }) => Err(error),
             Err(
                 error @ (ClientError::KeyChanged { .. }
+                | ClientError::AccessDenied { .. }
                 | ClientError::KeyExists { .. }
                 | ClientError::KeyNotFound { .. }),
             ) if session.survives_conflict(transaction) => {

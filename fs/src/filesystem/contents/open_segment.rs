@@ -6,7 +6,7 @@ use cairn_codec::row_digest;
 use cairn_proto::records::Segment;
 use tokio::time::Instant;
 
-use super::{BlobCommit, BlobStore, ClientError, CommitTarget, Contents, FsError, Precondition, ZERO_FILL_LIMIT_BYTES};
+use super::{BlobCommit, BlobStore, CommitTarget, Contents, CurrentRow, FsError, ZERO_FILL_LIMIT_BYTES};
 use crate::filesystem::blob_store::OpenSegment;
 use crate::filesystem::row_map::RowLocation;
 
@@ -56,7 +56,7 @@ impl<S: BlobStore> Contents<S> {
         // Waiting for the masters during an outage would make the write time out.
         let has_masters = || self.store.activity().is_none_or(|activity| activity.outage_since().is_none());
         if self.segment.is_none() || (is_old && has_masters()) {
-            match target.begin(&*self.store, Some(self.layout), target.only_appends).await {
+            match Box::pin(target.begin_for_rows(&*self.store, self.layout, target.only_appends)).await {
                 // Dropping the old segment aborts it in the background.
                 Ok(segment) => self.segment = Some(segment),
                 Err(error) if self.segment.is_none() => return Err(error.into()),
@@ -102,14 +102,23 @@ impl<S: BlobStore> Contents<S> {
     /// Writes the buffered row to the open segment if it is dirty, and keeps the buffer. Leaves a conflict to the commit,
     /// which can then keep the contents.
     pub(super) async fn send_buffered_row(&mut self, target: &CommitTarget) -> Result<(), FsError> {
+        self.begin_for_buffered_row(target, true).await?;
         let Some(current) = self.current.as_mut().filter(|current| current.is_dirty()) else { return Ok(()) };
         let (row, bytes) = (current.row(), current.send());
-        match self.send(target, row, bytes.clone()).await {
-            Err(FsError::Store(ClientError::KeyChanged { .. } | ClientError::KeyNotFound { .. })) => {
-                self.send(&CommitTarget { precondition: Precondition::None, ..target.clone() }, row, bytes).await
-            }
-            sent => sent,
+        self.send(target, row, bytes).await
+    }
+
+    /// Opens a segment if the buffered row needs one. After a refusal, the row is still readable.
+    pub(super) async fn begin_for_buffered_row(
+        &mut self,
+        target: &CommitTarget,
+        defers_conflict: bool,
+    ) -> Result<(), FsError> {
+        if self.segment.is_none() && self.current.as_ref().is_some_and(CurrentRow::is_dirty) {
+            let segment = Box::pin(target.begin_for_rows(&*self.store, self.layout, defers_conflict)).await?;
+            self.adopt(segment);
         }
+        Ok(())
     }
 
     /// Chooses a row of the open segment for a new file row. Reuses the partial row if the file no longer refers to it,

@@ -150,8 +150,9 @@ impl<S: BlobStore> FileSystem<S> {
         if !is_writer && (change.size_bytes.is_some() || !state.is_clean()) {
             return Err(FsError::LookAgain);
         }
-        let handle =
-            change.handle.filter(|_| change.size_bytes.is_some()).and_then(|handle| self.handles.get(handle).ok());
+        // Any length but 0 may have been computed from the version that the handle opened.
+        let keeps_data = change.size_bytes.is_some_and(|size_bytes| size_bytes > 0);
+        let handle = change.handle.filter(|_| keeps_data).and_then(|handle| self.handles.get(handle).ok());
         if let Some(Handle::Writer(writer)) = handle.as_deref() {
             session.check_handle(writer.role)?;
         }

@@ -155,7 +155,7 @@ impl<S: BlobStore> FileSystem<S> {
 
     /// Returns true if the session can continue on another version. A program that updates the file under a lock keeps
     /// its version, so that its commit detects a writer that ignored the lock.
-    fn may_move(&self, session: &WriteSession<S>, copies_appends: bool) -> bool {
+    pub(super) fn may_move(&self, session: &WriteSession<S>, copies_appends: bool) -> bool {
         session.only_appends()
             && (copies_appends || session.is_idle())
             && !(session.has_positional_handles() && self.is_locked_here(session))

@@ -366,7 +366,8 @@ impl<S: BlobStore> FileSystem<S> {
         check_caller()?;
         // The session's failure concerns only its earlier handles. The name no longer refers to this session.
         state.check().map_err(|_| FsError::LookAgain)?;
-        match state.open_segment(self.options.layout, mode).await {
+        let is_compared = session.was_opened() && self.may_move(session, true);
+        match state.open_segment(self.options.layout, mode, is_compared).await {
             // The caller's lock will move the session to the current version.
             Err(FsError::Store(ClientError::KeyChanged { .. } | ClientError::KeyNotFound { .. }))
                 if self.is_shared_by_locks(inode) => {}

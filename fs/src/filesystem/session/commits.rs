@@ -96,7 +96,7 @@ impl<S: BlobStore> SessionState<S> {
         self.contents.mark_committed(entry, sealed.as_ref());
         self.committed = Some(blob);
         (self.target.precondition, self.target.only_appends) = (Precondition::Blob(blob), true);
-        self.shadows = false;
+        (self.shadows, self.pending.empties_file) = (false, false);
         self.user_attributes = None;
         (self.attributes, self.own_attributes) = (entry.attributes, AttributeMask::NONE);
         self.is_dirty = false;
@@ -135,11 +135,17 @@ impl<S: BlobStore> SessionState<S> {
     }
 
     /// Opens a segment for the next writes, so that errors such as a full cluster are reported at open. `layout`
-    /// applies only if the file has no data yet.
-    pub(crate) async fn open_segment(&mut self, layout: Option<Layout>, mode: OpenMode) -> Result<(), FsError> {
+    /// applies only if the file has no data yet. If `is_compared`, the open has checked for a newer version, so a
+    /// conflict arose during the open and is left to the commit.
+    pub(crate) async fn open_segment(
+        &mut self,
+        layout: Option<Layout>,
+        mode: OpenMode,
+        is_compared: bool,
+    ) -> Result<(), FsError> {
         if !self.contents.has_segment() && !self.is_unlinked {
             let layout = self.contents.fixed_layout().or(layout);
-            let accepts_any_version = mode.truncates || (mode.appends && self.target.only_appends);
+            let accepts_any_version = mode.truncates || ((mode.appends || is_compared) && self.target.only_appends);
             let begun = self.target.begin(&*self.store, layout, accepts_any_version);
             self.contents.adopt(while_caller_waits(begun).await?);
         }

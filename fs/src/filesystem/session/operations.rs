@@ -23,6 +23,7 @@ impl<S: BlobStore> SessionState<S> {
             return Ok(());
         }
         let only_appends = self.target.only_appends && offset.is_none();
+        let empties_file = self.pending.empties_file && offset.is_none();
         let offset = offset.unwrap_or_else(|| self.contents.size_bytes());
         self.contents.check_size(offset.saturating_add(data.len() as u64))?;
         self.contents.check_hole(offset)?;
@@ -31,7 +32,7 @@ impl<S: BlobStore> SessionState<S> {
             self.drop_privileges();
         }
         self.note_change(offset);
-        self.target.only_appends = only_appends;
+        (self.target.only_appends, self.pending.empties_file) = (only_appends, empties_file);
         self.begin_change();
         let written = match self.contents.write(&self.target, offset, data.clone()).await {
             // The last row of the last commit could not be read, so nothing was written yet.
@@ -76,6 +77,7 @@ impl<S: BlobStore> SessionState<S> {
             return Ok(());
         }
         self.note_change(size_bytes);
+        self.pending.empties_file = size_bytes == 0;
         self.begin_change();
         let resized = self.contents.resize(&self.target, size_bytes, digest).await;
         self.end_change(resized).await
@@ -202,10 +204,10 @@ impl<S: BlobStore> SessionState<S> {
     }
 
     /// Records that the bytes at and after `offset` are about to change.
-    fn note_change(&mut self, offset: u64) {
+    pub(super) fn note_change(&mut self, offset: u64) {
         let size_before = self.contents.size_bytes();
         self.unchanged_bytes = self.unchanged_bytes.min(offset);
-        self.target.only_appends = false;
+        (self.target.only_appends, self.pending.empties_file) = (false, false);
         self.add_change(ContentChange { from: offset.min(size_before), size_before, overwrites: offset < size_before });
     }
 
@@ -240,7 +242,7 @@ impl<S: BlobStore> SessionState<S> {
         match result {
             Ok(value) => Ok(value),
             Err(error) => {
-                self.keep_refused().await;
+                Box::pin(self.keep_refused(&error)).await;
                 Err(self.fail(error).await)
             }
         }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::{BlobStore, ClientError, ContentChange, FsError, Precondition, SessionState};
+use super::{BlobStore, ClientError, CommitTarget, ContentChange, FsError, Precondition, SessionState};
 use crate::filesystem::blob_store::OpenBlob;
 use crate::filesystem::contents::Contents;
 
@@ -17,24 +17,30 @@ const REAPPLY_LIMIT_BYTES: u64 = 4 << 30;
 const REAPPLY_MINIMUM: u64 = 3;
 
 impl<S: BlobStore> SessionState<S> {
-    /// Commits the session. If it has only appended and another writer committed first, appends the same bytes to that
-    /// writer's version and retries.
+    /// Commits the session. If it has only emptied the file or appended to it, and another writer committed first,
+    /// repeats that on the other writer's version and retries.
     pub(super) async fn commit_or_reapply(&mut self, killed_by: u32) -> Result<(), FsError> {
         let appended_bytes = self.contents.size_bytes() - self.unchanged_bytes;
         for _ in 0..(REAPPLY_LIMIT_BYTES / appended_bytes.max(1)).clamp(REAPPLY_MINIMUM, REAPPLY_LIMIT) {
             let is_new = self.commit_precondition() == Precondition::Absent;
+            let can_reapply = self.target.only_appends || self.pending.empties_file;
             let error = match self.try_commit(killed_by).await {
-                Err(error) if self.target.only_appends && self.contents.can_read_uncommitted() => error,
+                Err(error) if can_reapply && self.contents.can_read_uncommitted() => error,
                 committed => return committed,
             };
             match error {
-                FsError::Replaced { .. } | FsError::Store(ClientError::KeyChanged { .. }) => {}
+                FsError::Replaced { .. }
+                | FsError::Store(ClientError::KeyChanged { .. } | ClientError::KeyNotFound { .. }) => {}
                 FsError::Store(ClientError::KeyExists { .. }) if is_new => {}
                 error => return Err(error),
             }
             // The writer may have been sent a timeout in the meantime.
             self.failure.get().cloned().map_or(Ok(()), Err)?;
-            self.reapply_appends().await?;
+            if self.pending.empties_file {
+                Box::pin(self.reapply_truncation()).await?;
+            } else {
+                self.reapply_appends().await?;
+            }
         }
         self.try_commit(killed_by).await
     }
@@ -54,15 +60,31 @@ impl<S: BlobStore> SessionState<S> {
         self.contents.write(&self.target, self.contents.size_bytes(), data).await
     }
 
-    /// Replaces the contents with the file that the key has now, followed by the uncommitted appends. A file that was
-    /// deleted, or replaced by a link or a special file, is not created again.
+    /// Replaces the contents with the file that the key has now, followed by the uncommitted appends. If there is no such
+    /// regular file, they go to a successor.
     async fn reapply_appends(&mut self) -> Result<(), FsError> {
         let current = self.target.open(&*self.store).await?.filter(|_| !self.is_unlinked);
-        let current = current.filter(|blob| blob.entry().attributes.is_regular());
+        let current = match current.filter(|blob| blob.entry().attributes.is_regular()) {
+            None if !self.is_unlinked => Box::pin(self.open_successor()).await?,
+            current => current,
+        };
         let blob = current.ok_or_else(|| FsError::Replaced { key: self.target.key.to_string() })?;
         let from = self.unchanged_bytes;
         let mut old = self.reset_to_blob(Arc::new(blob));
         self.contents.append_from(&self.target, &mut old, from).await
+    }
+
+    /// Empties the current version of the file, and appends the bytes that were appended since the truncation.
+    async fn reapply_truncation(&mut self) -> Result<(), FsError> {
+        let current = self.target.open(&*self.store).await?;
+        let current = current.filter(|blob| self.stored.is_some_and(|stored| stored.file == blob.entry().file));
+        let blob = current.ok_or_else(|| FsError::Replaced { key: self.target.key.to_string() })?;
+        let mut old = self.reset_to_blob(Arc::new(blob));
+        self.note_change(0);
+        self.pending.empties_file = true;
+        self.contents = old.new_empty();
+        let target = CommitTarget { only_appends: true, ..self.target.clone() };
+        self.contents.append_from(&target, &mut old, 0).await
     }
 
     /// Continues with the current version of the file, unless the session has uncommitted changes.

@@ -10,8 +10,8 @@ def refused(key):
 def get(key, at):
     return subprocess.run([cairn, "get", key, "-", "--at", at], check=True, stdout=subprocess.PIPE).stdout
 
-def lose(path, data, interfere, flags=0):
-    handle = os.open(path, os.O_WRONLY | flags)
+def lose(path, data, interfere):
+    handle = os.open(path, os.O_WRONLY)
     os.write(handle, data)
     interfere()
     fails_with(errno.ESTALE, os.close, handle)
@@ -33,8 +33,8 @@ assert json.loads(run("du", "doc", "--at", at, "--json"))["bytes"] == len(b"winn
 assert "never current" in run("revert", "doc", "--at", at, code=3)
 
 write("log", b"1")
-lose("log", b"2", lambda: run("rm", "log"), os.O_APPEND)
-assert [get("log", at) for at in refused("log")] == [b"12"]
+lose("log", b"2", lambda: run("rm", "log"))
+assert [get("log", at) for at in refused("log")] == [b"2"]
 run("snapshot", "create", "after"), run("cat", "log", "--at", "after", code=3), run("undelete", "log")
 assert stored("log") == b"1"
 
@@ -52,7 +52,7 @@ assert (stored("shared"), refused("shared")) == (b"123", [])
 run("quota", "set", "q-", "--bytes", "100B"), write("q-a", b"1")
 lose("q-a", bytes(90), lambda: (put("q-a", b"2"), put("q-b", bytes(90))))
 write("secret", b"1")
-lose("secret", b"2", lambda: run("rm", "--purge", "--yes", "secret"), os.O_APPEND)
+lose("secret", b"2", lambda: run("rm", "--purge", "--yes", "secret"))
 run("mv", "synced", "moved"), run("rm", "--purge", "--yes", "moved")
 assert refused("q-a") + refused("secret") + refused("synced") == []
 run("fsck", "--deep")

@@ -65,6 +65,54 @@ for name, rotate in {
     until(lambda: sorted(filter(None, map(stored, shell(f"find {name} -type f || true").decode().split()))) == expected)
 "#;
 
+const DELETED_LOGS: &str = r#"
+for name, (remove, successor) in {
+    "compressed": ("mv log log.1; gzip log.1", "log"),
+    "created": ("mv log log.1; install -m 600 /dev/null log; gzip log.1", "log"),
+    "exposed": ("mv log log.1; install -m 644 /dev/null log; gzip log.1", "log.1"),
+    "directory": ("mv log log.1; mkdir log; gzip log.1", "log.1"),
+    "purged": (f"{cairn} rm --purge --yes purged/log", "log"),
+}.items():
+    os.mkdir(name)
+    with open(os.open(f"{name}/log", os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o640), "ab", 0) as log:
+        log.write(b"committed"), os.fsync(log), log.write(b"before")
+        shell(f"cd {two}/{name}; {remove}")
+        after = os.urandom(600_000 if name == "compressed" else 1)
+        log.write(after), os.fsync(log), log.write(b"last")
+    path, expected = f"{name}/{successor}", b"before" + after + b"last"
+    assert stored(path) == expected, name
+    until(lambda: os.path.exists(path) and read(path) == expected)
+    assert os.stat(path).st_mode == (0o100600 if name == "created" else 0o100640), name
+assert json.loads(run("status", "--json"))["lost_writes"] == []
+
+put("tree/log", b"0"), put("idle", b"0")
+until(lambda: all(os.path.exists(f"{mount}/idle") for mount in (one, two)))
+log, idle = (os.open(path, os.O_WRONLY | os.O_APPEND) for path in ("tree/log", "idle"))
+os.write(log, b"1")
+shell(f"rm -r {two}/tree {two}/idle")
+fails_with(errno.ESTALE, os.close, log), os.close(idle)
+assert stored("tree/log") is stored("idle") is None and "refused" in run("versions", "tree/log")
+"#;
+
+const TRUNCATIONS: &str = r#"
+for sees_append in False, True:
+    for appended in b"", b"own":
+        put(name := f"emptied-{sees_append}-{len(appended)}", b"0")
+        with open(name, "ab", 0) as log, open(name, "r+b", 0) as rotator:
+            write(f"{two}/{name}", b"1", "ab")
+            if sees_append:
+                until(lambda: os.fstat(rotator.fileno()).st_size == 2)
+            rotator.truncate(0), log.write(appended)
+            write(f"{two}/{name}", b"2", "ab")
+        assert stored(name) == appended
+
+# A rewrite still detects the conflict.
+put("rewritten", b"0")
+handle = os.open("rewritten", os.O_RDWR)
+os.ftruncate(handle, 0), os.write(handle, b"ours"), put("rewritten", b"theirs")
+fails_with(errno.ESTALE, os.close, handle)
+"#;
+
 const OTHER_PREFIXES: &str = r#"
 put("inside/log", b"0")
 with mounted("--prefix", "inside/") as inside, open(f"{inside}/log", "ab", 0) as log:
@@ -134,6 +182,12 @@ for tree, has_markers in ("with", True), ("without", False):
 fn s88_writers_follow_a_file_that_another_mount_renames() {
     let Some(mounts) = TwoMounts::start() else { return };
     run_on_trees(&mounts, &[WRITERS, ROTATIONS, OTHER_PREFIXES].concat());
+}
+
+#[test]
+fn s67_appends_survive_a_deletion_and_truncations_survive_appends() {
+    let Some(mounts) = TwoMounts::start() else { return };
+    run_on_trees(&mounts, &[DELETED_LOGS, TRUNCATIONS].concat());
 }
 
 #[test]

@@ -153,6 +153,13 @@ fn s91_open_log_is_committed_periodically_and_survives_an_outage() {
     assert_eq!(cluster.run(&["ls"]).text(), "log\n");
 
     cluster.run(&["rm", "log"]).expect_success();
+    log.write_all(b"kept").unwrap();
+    wait_for_commit("kept");
+
+    // The appends have no successor if a link has their name.
+    let other = cluster.mount_with("other", &[]);
+    std::os::unix::fs::symlink("target", other.path().join("link")).unwrap();
+    std::fs::rename(other.path().join("link"), other.path().join("log")).unwrap();
     log.write_all(b"lost").unwrap();
     wait_for_log("is lost");
     assert_eq!(log.write_all(b"more").unwrap_err().raw_os_error(), Some(nix::libc::ESTALE));

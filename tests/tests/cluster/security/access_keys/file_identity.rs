@@ -1,5 +1,7 @@
 //! Goal: rights and purges follow a renamed file, and a tenant gains nothing by naming the ids of another's file.
 
+use std::fs::File;
+use std::io::{ErrorKind, Write};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -143,6 +145,42 @@ fn s97_rights_follow_the_current_key() {
     cluster.run(&["rm", "--purge", "--yes", "team/b"]).expect_success();
     let refusal = team.look_up(blob).unwrap_err();
     assert!(matches!(&refusal, Refusal::AccessDenied { why } if !why.contains("private")), "{refusal}");
+}
+
+#[test]
+fn s92_writer_keeps_only_its_own_bytes_of_a_file_that_leaves_its_rights() {
+    if !fuse::is_usable() {
+        return;
+    }
+    let _machine = Machine::shared();
+    let (cluster, file) = start();
+    let key = create_key(&cluster, "team", &["--all", "team/"]);
+    // The refusal comes from the commit, from the transaction for it, or from the transaction for a full row.
+    let cases = [("short", 1, false), ("long", 200_000, false), ("synced", 1, true), ("continued", 1, true)];
+    for (name, ..) in cases {
+        cluster.run(&["put", file.path.to_str().unwrap(), &format!("team/{name}")]).expect_success();
+    }
+    let mount = mount_team(&cluster, &key);
+    for (name, lines, is_synced) in cases {
+        let (old_key, own) = (format!("team/{name}"), "own\n".repeat(lines));
+        let mut log = File::options().append(true).open(mount.path().join(name)).unwrap();
+        if is_synced {
+            log.write_all(b"committed").and_then(|()| log.sync_all()).unwrap();
+        }
+        log.write_all(own.as_bytes()).unwrap();
+        cluster.run(&["mv", &old_key, &format!("private/{name}")]).expect_success();
+        cluster.run(&["rm", "--purge", "--yes", &old_key]).expect_success();
+        let more = vec![b'+'; if name == "continued" { 600_000 } else { 0 }];
+        let error = log.write_all(&more).and_then(|()| log.sync_all()).unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::PermissionDenied, "{name}");
+
+        let listed = run_with(&cluster, &key, &["versions", &old_key, "--json"]).expect_success().text();
+        assert!(!listed.contains("private") && !mount.read_log().contains("private/"), "{listed}");
+        let version: serde_json::Value = serde_json::from_str(&listed).unwrap();
+        let kept = run_with(&cluster, &key, &["cat", &old_key, "--at", version["at"].as_str().unwrap()]);
+        assert_eq!(kept.expect_success().text().trim_end_matches('+'), own, "{name}");
+    }
+    cluster.run(&["fsck"]).expect_success();
 }
 
 #[test]
