@@ -48,6 +48,11 @@ impl Member {
         if self.health.is_awaited(self.node.state, now, timing) { self.node.state } else { self.state(now, timing) }
     }
 
+    /// Returns true if the node is recorded as dead and has not responded to this master.
+    pub(crate) fn was_last_seen_dead(&self) -> bool {
+        self.node.state == NodeState::Dead && self.health.stats().is_none()
+    }
+
     /// Returns the effective intended state. An expired maintenance counts as active even before the record is updated.
     pub fn intended(&self, now: Instant) -> NodeState {
         if self.maintenance_has_expired(now) { NodeState::Active } else { self.node.intended_state }

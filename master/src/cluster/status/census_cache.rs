@@ -114,6 +114,8 @@ impl CensusCache {
     fn domains(&self) -> Domains {
         let members = self.nodes.members_with_state();
         let counted = members.iter().filter(|(_, state)| !matches!(state, NodeState::Dead | NodeState::Removed));
+        // An election restarts the timeouts, which makes a dead node only suspect.
+        let counted = counted.filter(|(member, _)| !member.was_last_seen_dead());
         let mut domains = Domains::of(counted.map(|(member, _)| (member.place(), member.locality())));
         // Otherwise one host that is labelled as several racks would count as several hosts.
         if members.iter().all(|(member, _)| labelled_host(&member.node).is_none()) {

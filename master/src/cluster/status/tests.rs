@@ -41,6 +41,18 @@ async fn each_dead_node_reduces_redundancy_until_blobs_are_lost() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn dead_node_still_reduces_redundancy_after_an_election() {
+    let world = TestCluster::new(6).await;
+    world.put(world.session().await, 1, "a").await;
+    lose(&world, 1).await;
+    let world = world.elect_again().await;
+    assert_eq!(redundancy(&world).await, (vec![(1, 1)], 0));
+    world.nodes.with(1, |node| node.up = true);
+    world.poll_nodes().await;
+    assert_eq!(redundancy(&world).await, (vec![(2, 1)], 0));
+}
+
+#[tokio::test(start_paused = true)]
 async fn chunks_of_old_incarnation_count_as_missing() {
     let world = TestCluster::new(6).await;
     let session = world.session().await;
