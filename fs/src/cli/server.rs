@@ -74,6 +74,10 @@ enum ServerCommand {
         /// Mount point of the new, empty disk
         #[arg(value_name = "DISK", required = true)]
         disks: Vec<PathBuf>,
+
+        /// Accept a directory that is not a mount point; its data goes to the parent directory's disk
+        #[arg(long)]
+        force: bool,
     },
 }
 
@@ -95,16 +99,10 @@ impl ServerArguments {
         match self.command {
             None => self.serve().await?,
             Some(ServerCommand::Install(flags)) => install::run(flags).await?,
-            Some(ServerCommand::ReplaceDisk { disks }) => {
+            Some(ServerCommand::ReplaceDisk { disks, force }) => {
                 for path in disks {
                     let disk = Disk::at(config::absolute(&path)?);
-                    disk.mark_as_replacement().await?;
-                    if !disk.is_mount_point().await? {
-                        console::message(format_args!(
-                            "cairn: server replace-disk: {disk} is not a mount point, so its data goes to the parent \
-                             directory's disk; if that is wrong, mount the new disk and run this command again"
-                        ));
-                    }
+                    disk.mark_as_replacement(force).await?;
                     console::line(format_args!(
                         "cairn server may now initialize {disk}; follow the rebuild with: cairn heal status"
                     ))?;

@@ -139,10 +139,17 @@ impl Disk {
         .await
     }
 
-    /// Allows the server to initialize this directory in place of a lost disk. Fails unless it is empty.
-    pub(super) async fn mark_as_replacement(&self) -> Result<(), ServerFailure> {
+    /// Allows the server to initialize this directory in place of a lost disk. Fails unless it is empty and,
+    /// without `force`, a mount point.
+    pub(super) async fn mark_as_replacement(&self, force: bool) -> Result<(), ServerFailure> {
         match self.contents().await {
             Contents::Empty | Contents::Replacement => {
+                if !force && !self.is_mount_point().await? {
+                    return Err(ServerFailure::Disk(format!(
+                        "{self} is not a mount point; mount the new disk there, or pass --force to store the data on \
+                         the parent directory's disk"
+                    )));
+                }
                 self.access("write to", |path| fs::write(path.join(REPLACEMENT_FILE), "").and_then(|()| sync_dir(path)))
                     .await
             }
@@ -157,7 +164,7 @@ impl Disk {
         }
     }
 
-    pub(super) async fn is_mount_point(&self) -> Result<bool, ServerFailure> {
+    async fn is_mount_point(&self) -> Result<bool, ServerFailure> {
         self.access("read", |path| Ok(fs::metadata(path)?.dev() != fs::metadata(path.join(".."))?.dev())).await
     }
 

@@ -57,7 +57,9 @@ fn address(machine: &str) -> String {
 /// Returns a script for the mounting of disks that the guide describes before `command`.
 fn hardware_change_before(command: &str) -> Option<&'static str> {
     match command {
-        "chown cairn /mnt/disk1" => Some("mv /mnt/disk1 /mnt/failed && mkdir /mnt/disk1"),
+        "chown cairn /mnt/disk1" => {
+            Some("mv /mnt/disk1 /mnt/failed && mkdir /mnt/disk1 && mount -t tmpfs disk /mnt/disk1")
+        }
         _ => command.starts_with("cairn server install").then_some("mkdir -p /mnt/disk{1..5}"),
     }
 }

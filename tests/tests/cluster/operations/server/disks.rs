@@ -38,7 +38,7 @@ fn disk_is_replaced_by_an_empty_one_but_not_by_a_foreign_one() {
         hosts.run(1, "stop");
         hosts.refuses(1, "/mnt/disk{1..4}", 2, "/mnt/disk2 is a disk of another cluster");
         hosts.refuses(1, "replace-disk /mnt/disk2", 1, "mount an empty disk");
-        hosts.run(1, "rm -r /mnt/disk2/*; cairn server replace-disk /mnt/disk2; start /mnt/disk{1..4}");
+        hosts.run(1, "rm -r /mnt/disk2/*; cairn server replace-disk --force /mnt/disk2; start /mnt/disk{1..4}");
         hosts.wait_for_log(1, "which disk2 has replaced");
         hosts.run(1, REDUNDANT);
         hosts.run(1, COMPARE);
@@ -50,7 +50,8 @@ fn only_master_is_restored_from_the_second_disk() {
     with_four_disks(|hosts| {
         hosts.wait_until(1, "ls /mnt/disk2/backups/*.backup");
         hosts.run(1, "mv /mnt/disk1 /mnt/failed; mkdir /mnt/disk1");
-        hosts.run(1, "cairn server replace-disk /mnt/disk1 2>&1 | grep 'is not a mount point'");
+        hosts.refuses(1, "replace-disk /mnt/disk1", 1, "is not a mount point");
+        hosts.run(1, "[ -z \"$(ls /mnt/disk1)\" ]; cairn server replace-disk --force /mnt/disk1");
         hosts.wait_for_log(1, "has no metadata");
         hosts.run(1, "stop; cairn master restore --config /mnt/disk1/run/master.toml /mnt/disk2/backups/*.backup");
         hosts.run(1, "start /mnt/disk{1..4}");

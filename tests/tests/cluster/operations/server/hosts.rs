@@ -83,7 +83,7 @@ fn one_host_grows_to_three_and_replaces_the_disk_of_a_master() {
 
         hosts.run(1, "mv /mnt/disk1 /mnt/failed; mkdir /mnt/disk1");
         hosts.wait_for_log(1, "cannot start master: refusing /mnt/disk1");
-        hosts.run(1, "[ -z \"$(ls /mnt/disk1)\" ]; cairn server replace-disk /mnt/disk1");
+        hosts.run(1, "[ -z \"$(ls /mnt/disk1)\" ]; cairn server replace-disk --force /mnt/disk1");
         hosts.wait_for_log(1, "removed master 1,");
         hosts.wait_for_log(1, "which disk1 has replaced");
         hosts.wait_until(3, "[ $(cairn master list --json | grep -o voter | wc -l) = 3 ]");
