@@ -130,7 +130,8 @@ fn daemon_problems(status: &GetStatusResponse) -> impl Iterator<Item = Problem> 
             if unreachable.all(|node| node.intended_state() == NodeState::Maintenance) {
                 "their stop is planned, so repair waits for them; start them before you stop another node"
             } else {
-                "start them, or remove any that are permanently lost"
+                "the log on their host has the cause; start them, or replace lost ones with cairn server replace-disk \
+                 or cairn node remove"
             },
         ),
         problem_with_names(
