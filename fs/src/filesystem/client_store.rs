@@ -213,7 +213,8 @@ impl BlobStore for ClientStore {
     }
 
     async fn reserve(&self, key: &Key, excludes_directory: bool) -> Result<Option<KeyReservation>, ClientError> {
-        self.client.reserve_key(&self.prefixed(key)?, excludes_directory).await
+        let anchoring = Anchoring { excludes_namesake: excludes_directory, ..Anchoring::default() };
+        self.client.reserve_key(&self.prefixed(key)?, anchoring).await
     }
 
     async fn allows_special_files(&self) -> Result<bool, ClientError> {

@@ -25,7 +25,7 @@ mod sources;
 mod tests;
 mod user_attributes;
 
-pub(crate) use anchor::check_parent;
+pub(crate) use anchor::{check_parent, follow_directory};
 pub(crate) use change_names::{NameChange, plan_change_names};
 pub(crate) use commit::{CommitContext, CommitPermissions, plan_commit, plan_unused_segment};
 pub(crate) use commit_request::CommitRequest;

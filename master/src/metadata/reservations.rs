@@ -1,5 +1,6 @@
 //! Grants reservations of keys, and keeps each session's record a superset of its reservations.
 
+mod renames;
 #[cfg(test)]
 mod tests;
 
@@ -12,13 +13,12 @@ use cairn_proto::security::Right;
 use cairn_proto::{Refusal, wire};
 use parking_lot::Mutex;
 use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard};
-use tokio::time::Instant;
 
 use crate::cluster::transactions::TransactionTable;
 use crate::metadata::access::permits;
-use crate::metadata::blobs::check_no_namesake;
+use crate::metadata::blobs::{check_no_namesake, follow_directory};
 use crate::state::failure::Failure;
-use crate::state::key_reservations::{RESERVATIONS_LIMIT, ReservationRecord};
+use crate::state::key_reservations::{RESERVATIONS_LIMIT, Reservation, ReservationRecord};
 use crate::state::key_rules::KeyRules;
 use crate::state::ledger::Ledger;
 use crate::state::{State, encode, keys};
@@ -26,6 +26,8 @@ use crate::store::{Command, CommitError, Expected};
 
 /// Maximum number of keys that a session adds to its record per heartbeat, each by a command. It then adds prefixes.
 const KEYS_PER_HEARTBEAT_LIMIT: usize = 4;
+/// Maximum number of heartbeats for which a busy session keeps a prefix, so that its record covers only recent work.
+const PREFIX_HEARTBEATS_LIMIT: usize = 8;
 
 /// The record of one session. Its lock orders the session's requests.
 #[derive(Default)]
@@ -37,6 +39,8 @@ struct Recorder {
     grants: usize,
     /// The reservations that the record did not cover, since the session was last not busy.
     misses: usize,
+    /// The periodic reports since the prefixes were last dropped.
+    prefix_age: usize,
 }
 
 /// Handles the requests of the service `Reservations` during one election.
@@ -44,6 +48,8 @@ pub(crate) struct ReservationManager {
     ledger: Ledger,
     transactions: Arc<TransactionTable>,
     recorders: Mutex<HashMap<SessionId, Arc<AsyncMutex<Recorder>>>>,
+    /// Held during the rename of a directory.
+    rename_turn: AsyncMutex<()>,
 }
 
 impl ReservationManager {
@@ -53,11 +59,11 @@ impl ReservationManager {
         let state = State(view.as_ref());
         for (session, _) in state.sessions()? {
             if let Some(found) = state.message::<ReservationRecord>(&keys::reservations(session))? {
-                ledger.reserved_keys().await_report(session, found.record.clone(), Instant::now());
+                ledger.reserved_keys().await_report(session, found.record.clone());
                 recorders.insert(session, Arc::new(Recorder { record: found.record, ..Recorder::default() }.into()));
             }
         }
-        Ok(Self { ledger, transactions, recorders: Mutex::new(recorders) })
+        Ok(Self { ledger, transactions, recorders: Mutex::new(recorders), rename_turn: AsyncMutex::default() })
     }
 
     /// Ends the reservations of an ended session.
@@ -67,28 +73,39 @@ impl ReservationManager {
     }
 
     /// Reserves a key that does not exist. On success, the session's durable record covers it.
-    pub(crate) async fn reserve(&self, request: wire::ReserveKeyRequest) -> Result<wire::ReserveKeyResponse, Failure> {
-        let (session, key) = (SessionId(request.session), Key::try_from(request.key).map_err(Refusal::from)?);
+    pub(crate) async fn reserve(
+        &self,
+        request: wire::ReserveKeyRequest,
+        rights: Option<wire::Rights>,
+    ) -> Result<wire::ReserveKeyResponse, Failure> {
+        let (session, sequence, directory) = (SessionId(request.session), request.sequence, request.directory);
         let epoch = self.confirmed_epoch(request.epoch).await?;
         self.ledger.check_free_space()?;
         let mut recorder = self.recorder(session).await?;
-        self.ledger.reserved_keys().reserve(session, request.sequence, key.as_str(), Instant::now())?;
-        if let Err(failure) = self.secure(session, &mut recorder, &key, request.excludes_namesake).await {
-            self.ledger.reserved_keys().retain(session, |sequence| sequence != request.sequence);
+        let key = {
+            // The lock keeps a rename from beginning between these two steps.
+            let mut table = self.ledger.reserved_keys();
+            let key = self.current_key(&request.key, directory, rights.as_ref())?;
+            let is_moved = key.as_str() != request.key;
+            table.reserve(session, Reservation { sequence, directory, is_moved }, key.as_str())?;
+            key
+        };
+        if let Err(failure) = self.secure(&request, &mut recorder, &key).await {
+            self.ledger.reserved_keys().retain(session, |other| other != sequence);
             return Err(failure);
         }
         recorder.grants += 1;
-        Ok(wire::ReserveKeyResponse { epoch, is_stored: recorder.record.has_key(key.as_str()) })
+        Ok(wire::ReserveKeyResponse { epoch })
     }
 
     /// Checks that a key in the table can be created, and makes the session's record cover it.
     async fn secure(
         &self,
-        session: SessionId,
+        request: &wire::ReserveKeyRequest,
         recorder: &mut Recorder,
         key: &Key,
-        excludes_namesake: bool,
     ) -> Result<(), Failure> {
+        let (session, excludes_namesake) = (SessionId(request.session), request.excludes_namesake);
         let marker = Key::try_from(format!("{key}{DELIMITER}")).ok();
         self.ledger
             .wait_for_writers([Some(keys::key(key)), marker.as_ref().map(keys::key)].into_iter().flatten())
@@ -106,8 +123,16 @@ impl ReservationManager {
             record.add_prefix_of(key.as_str());
         }
         self.write(session, recorder, record).await?;
-        // An unsettled command may have created the key.
+        // An unsettled command may have renamed the directory or created the key.
+        if self.current_key(key.as_str(), request.directory, None)? != *key {
+            return Err(Refusal::NotReady { why: "the directory has just been renamed; try again".to_owned() }.into());
+        }
         self.check_creatable(session, key, excludes_namesake)
+    }
+
+    fn current_key(&self, key: &str, directory: u64, rights: Option<&wire::Rights>) -> Result<Key, Failure> {
+        let key = Key::try_from(key).map_err(Refusal::from)?;
+        follow_directory(&State(self.ledger.view()?.as_ref()), &key, directory, rights)
     }
 
     fn check_creatable(&self, session: SessionId, key: &Key, excludes_namesake: bool) -> Result<(), Failure> {
@@ -128,7 +153,7 @@ impl ReservationManager {
         Ok(())
     }
 
-    /// Applies a session's list of its reservations, and stores their keys. `rights` are those of the sender.
+    /// Applies a session's list of its reservations. `rights` are those of the sender.
     pub(crate) async fn report(
         &self,
         request: wire::ReportReservationsRequest,
@@ -141,61 +166,60 @@ impl ReservationManager {
         let (session, epoch) = (SessionId(request.session), self.confirmed_epoch(request.epoch).await?);
         if epoch != request.epoch {
             // The client may still accept a reservation from an earlier master, so its list is not final.
-            return Ok(wire::ReportReservationsResponse { epoch, ended: Vec::new() });
+            return Ok(wire::ReportReservationsResponse { epoch });
         }
         let mut recorder = self.recorder(session).await?;
-        let granted: Vec<_> = request.reservations.iter().filter(|reported| reported.is_granted).collect();
         if self.ledger.reserved_keys().is_unreported(session) {
-            self.restore(session, &granted, rights.as_ref()).await?;
+            self.restore(session, &request.reservations, rights.as_ref()).await?;
         }
         let listed: HashSet<u64> = request.reservations.iter().map(|reported| reported.sequence).collect();
         let keeps = |sequence| sequence > request.last_sequence || listed.contains(&sequence);
         self.ledger.reserved_keys().retain(session, keeps);
-        self.update_record(session, &mut recorder, request.is_periodic).await?;
-        let table = self.ledger.reserved_keys();
-        let ended = granted.iter().filter(|reported| !table.holds(session, &reported.key));
-        Ok(wire::ReportReservationsResponse { epoch, ended: ended.map(|reported| reported.sequence).collect() })
+        if request.is_periodic {
+            self.trim_record(session, &mut recorder).await?;
+        }
+        Ok(wire::ReportReservationsResponse { epoch })
     }
 
     /// Enters the reservations that earlier masters have granted, except for keys that exist by now.
     async fn restore(
         &self,
         session: SessionId,
-        granted: &[&wire::ReportedReservation],
+        listed: &[wire::ReportedReservation],
         rights: Option<&wire::Rights>,
     ) -> Result<(), Failure> {
-        let permitted = granted.iter().filter(|reported| permits(rights, Right::Write, &reported.key));
-        let permitted: Vec<_> = permitted.map(|reported| (reported.sequence, reported.key.as_str())).collect();
-        let records = permitted.iter().map(|(_, key)| Key::try_from(*key).map(|key| keys::key(&key)));
-        let records: Vec<_> = records.collect::<Result<_, _>>().map_err(Refusal::from)?;
-        self.ledger.reserved_keys().restore(session, &permitted, Instant::now());
+        let mut permitted = Vec::new();
+        for reported in listed.iter().filter(|reported| reported.is_granted) {
+            let (sequence, directory) = (reported.sequence, reported.directory);
+            match self.current_key(&reported.key, directory, rights) {
+                Ok(key) if permits(rights, Right::Write, key.as_str()) => {
+                    permitted.push((Reservation { sequence, directory, is_moved: key.as_str() != reported.key }, key));
+                }
+                // The commit will be refused for the same reason.
+                Ok(_) | Err(Failure::Refused(_)) => {}
+                Err(failure) => return Err(failure),
+            }
+        }
+        let records: Vec<_> = permitted.iter().map(|(_, key)| keys::key(key)).collect();
+        self.ledger.reserved_keys().restore(session, &permitted);
         self.ledger.wait_for_writers(records.clone()).await;
         let view = self.ledger.view()?;
         for ((_, key), at) in permitted.iter().zip(&records) {
             if State(view.as_ref()).exists(at)? {
-                self.ledger.reserved_keys().release(session, key);
+                self.ledger.reserved_keys().release(session, key.as_str());
             }
         }
         Ok(())
     }
 
-    /// Stores the session's keys. A periodic update also drops ended keys, and the prefixes unless the session is busy.
-    async fn update_record(
-        &self,
-        session: SessionId,
-        recorder: &mut Recorder,
-        is_periodic: bool,
-    ) -> Result<(), Failure> {
+    /// Reduces the record to the keys that are reserved now, and the recent prefixes of a busy session.
+    async fn trim_record(&self, session: SessionId, recorder: &mut Recorder) -> Result<(), Failure> {
         let held = self.ledger.reserved_keys().keys_of(session);
         let is_busy = recorder.grants > KEYS_PER_HEARTBEAT_LIMIT;
-        let record = recorder.record.with_keys(&held, !is_periodic || is_busy);
-        let is_current = if is_periodic {
-            (recorder.grants, recorder.misses) = (0, if is_busy { recorder.misses } else { 0 });
-            record == recorder.record
-        } else {
-            held.iter().all(|key| recorder.record.has_key(key))
-        };
-        if !is_current || !self.is_settled(recorder) {
+        recorder.prefix_age = if is_busy { (recorder.prefix_age + 1) % PREFIX_HEARTBEATS_LIMIT } else { 0 };
+        (recorder.grants, recorder.misses) = (0, if is_busy { recorder.misses } else { 0 });
+        let record = recorder.record.with_keys(&held, recorder.prefix_age > 0);
+        if record != recorder.record || !self.is_settled(recorder) {
             self.write(session, recorder, record).await?;
         }
         if recorder.record.is_empty() {

@@ -7,4 +7,4 @@ mod record;
 mod table;
 
 pub(crate) use record::ReservationRecord;
-pub(crate) use table::{RESERVATIONS_LIMIT, ReservationTable};
+pub(crate) use table::{Move, RESERVATIONS_LIMIT, Reservation, ReservationTable};

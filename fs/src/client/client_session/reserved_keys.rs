@@ -34,11 +34,11 @@ impl List {
 
 impl ReservedKeys {
     /// Lists a reservation before it is requested, and returns its sequence number.
-    pub(crate) fn add(&self, key: String) -> u64 {
+    pub(crate) fn add(&self, key: String, directory: u64) -> u64 {
         let mut list = self.list.lock();
         list.last_sequence += 1;
         let sequence = list.last_sequence;
-        list.by_sequence.insert(sequence, wire::ReportedReservation { sequence, key, is_granted: false });
+        list.by_sequence.insert(sequence, wire::ReportedReservation { sequence, key, is_granted: false, directory });
         sequence
     }
 
@@ -72,21 +72,21 @@ impl ReservedKeys {
         self.released.notified().await;
     }
 
-    /// Sends the list to the elected master. Returns the sequence numbers of the granted reservations that have ended.
+    /// Sends the list to the elected master.
     pub(crate) async fn report(
         &self,
         masters: &MasterClient,
         call: Call,
         session: SessionId,
         is_periodic: bool,
-    ) -> Result<Vec<u64>, CallError> {
+    ) -> Result<(), CallError> {
         // Each repetition follows an election, and the call has a deadline.
         loop {
             let request = self.to_wire(session, is_periodic);
             let sent = request.epoch;
             let response = masters.call(call, ReservationsClient::REPORT_RESERVATIONS, request).await?;
             if response.epoch == sent {
-                return Ok(response.ended);
+                return Ok(());
             }
             self.list.lock().adopt(sent, response.epoch);
         }
@@ -111,7 +111,7 @@ mod tests {
     #[test]
     fn a_delayed_grant_of_a_deposed_master_is_not_accepted() {
         let keys = ReservedKeys::default();
-        let (delayed, prompt) = (keys.add("a".to_owned()), keys.add("b".to_owned()));
+        let (delayed, prompt) = (keys.add("a".to_owned(), 0), keys.add("b".to_owned(), 0));
         assert!(keys.accept(prompt, 0, 2));
         assert!(!keys.accept(delayed, 0, 1));
         assert!(keys.accept(delayed, keys.epoch(), 2));

@@ -125,7 +125,6 @@ impl<S: BlobStore> FileSystem<S> {
             self.forget_name(&known.key);
             if !current.is_displaced {
                 self.inodes.relocate(session.inode(), &current.key);
-                Arc::clone(session).move_reservation();
             }
         }
         Ok(current != known)

@@ -163,7 +163,7 @@ impl TransactionOpener {
     /// Fails if the commit would have to wait for another session's reservation, so that the open waits instead.
     fn check_not_reserved(&self, request: &OpenRequest) -> Result<(), Failure> {
         let key = request.key.as_str();
-        let obstacle = self.ledger.reserved_keys().obstacle(request.transaction.session, key, self.clock.now());
+        let obstacle = self.ledger.reserved_keys().obstacle(request.transaction.session, key);
         let refusal = match (obstacle, request.precondition) {
             (None, _) | (_, Precondition::Blob(_)) => return Ok(()),
             (Some(obstacle), Precondition::Absent) => obstacle.refuse_exclusive(key),

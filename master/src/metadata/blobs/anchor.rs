@@ -39,11 +39,7 @@ impl<'a> Anchor<'a> {
         let (Some(key), _) = self.resolve(state, &request.key)? else {
             return Ok((Cow::Borrowed(request), Cow::Borrowed(context)));
         };
-        // The response and most refusals name the key.
-        if !self.may(Right::List, &key) || !self.may(Right::Write, &key) {
-            let why = format!("{:?} was renamed to a key that the access key may not write", request.key.as_str());
-            return Err(Refusal::AccessDenied { why }.into());
-        }
+        self.check_may_follow(&request.key, &key)?;
         let mut context = context.clone();
         context.origin.may_replace = self.may(Right::Delete, &key);
         Ok((Cow::Owned(CommitRequest { key, ..request.clone() }), Cow::Owned(context)))
@@ -91,9 +87,31 @@ impl<'a> Anchor<'a> {
         Ok(((moved != *key).then_some(moved), has_number(state, latest.as_str(), number)?))
     }
 
+    fn check_may_follow(self, known: &Key, moved: &Key) -> Result<(), Refusal> {
+        // The response and most refusals name the key.
+        if self.may(Right::List, moved) && self.may(Right::Write, moved) {
+            return Ok(());
+        }
+        let why = format!("{:?} was renamed to a key that the access key may not write", known.as_str());
+        Err(Refusal::AccessDenied { why })
+    }
+
     fn may(self, right: Right, key: &Key) -> bool {
         permits(self.rights, right, key.as_str())
     }
+}
+
+/// Returns the key at which a new file would be committed. `directory` is the number of its parent's marker, or 0.
+pub(crate) fn follow_directory(
+    state: &State<'_>,
+    key: &Key,
+    directory: u64,
+    rights: Option<&Rights>,
+) -> Result<Key, Failure> {
+    let anchor = Anchor { number: (directory != 0).then_some(Number::Directory(directory)), rights };
+    let (Some(moved), _) = anchor.resolve(state, key)? else { return Ok(key.clone()) };
+    anchor.check_may_follow(key, &moved)?;
+    Ok(moved)
 }
 
 /// Returns the field `moved_to` of the response to `sent`, which was applied as `committed`.

@@ -79,7 +79,6 @@ impl Directories {
         let id = RequestId::try_from(request.request)?;
         let rename = DirectoryRename::try_from(&request)?;
         let reserved = vec![keys::key(rename.from.key()), keys::key(rename.to.key())];
-        let (from, to) = (rename.from.key().clone(), rename.to.key().clone());
         let Self { ledger, clock } = self.clone();
         let plan = move |session: &mut StoreSession, key_changes: &mut KeyChanges| {
             if rename.is_longer() {
@@ -87,11 +86,7 @@ impl Directories {
             }
             rename.plan(session, ChangeTime::at(clock.unix_ms()), key_changes)
         };
-        let reply = self.change(id, by, reserved, plan).await?;
-        if reply.outcome() == DirectoryOutcome::Done {
-            self.ledger.reserved_keys().follow_rename(from.as_str(), to.as_str());
-        }
-        Ok(reply)
+        self.change(id, by, reserved, plan).await
     }
 
     /// Advances the times of markers in one command.

@@ -60,8 +60,15 @@ impl World {
     async fn reserve(&mut self, session: SessionId, key: &str) -> Outcome {
         self.sequence += 1;
         let (session, epoch, sequence) = (session.0, self.ledger.epoch().0, self.sequence);
-        let request = wire::ReserveKeyRequest { session, epoch, sequence, key: key.into(), excludes_namesake: true };
-        outcome(self.manager.reserve(request).await)
+        let request = wire::ReserveKeyRequest {
+            session,
+            epoch,
+            sequence,
+            key: key.into(),
+            excludes_namesake: true,
+            directory: 0,
+        };
+        outcome(self.manager.reserve(request, None).await)
     }
 
     async fn reserve_many(&mut self, session: SessionId) {
@@ -80,13 +87,17 @@ impl World {
         outcome(self.ledger.transact_once(id, plan).await)
     }
 
-    async fn report(&self, session: SessionId, last_sequence: u64, held: &[(u64, &str)]) -> Vec<u64> {
-        let reported =
-            |&(sequence, key): &(u64, &str)| wire::ReportedReservation { sequence, key: key.into(), is_granted: true };
+    async fn report(&self, session: SessionId, last_sequence: u64, held: &[(u64, &str)]) {
+        let reported = |&(sequence, key): &(u64, &str)| wire::ReportedReservation {
+            sequence,
+            key: key.into(),
+            is_granted: true,
+            directory: 0,
+        };
         let (session, epoch, reservations) = (session.0, self.ledger.epoch().0, held.iter().map(reported).collect());
         let request =
             wire::ReportReservationsRequest { session, epoch, reservations, last_sequence, is_periodic: true };
-        self.manager.report(request, None).await.unwrap().ended
+        self.manager.report(request, None).await.unwrap();
     }
 }
 
@@ -118,7 +129,7 @@ async fn a_stored_key_stays_reserved_until_its_session_ends() {
     world.elect();
     assert_eq!([world.reserve(b, "lock").await, world.reserve(b, "locked").await], [Waits, Done]);
     tokio::time::advance(LONG_SILENCE).await;
-    assert_eq!([world.reserve(b, "lock").await, world.create(b, "lock").await], [Exists, Waits]);
+    assert_eq!([world.reserve(b, "lock").await, world.create(b, "lock").await], [Waits, Waits]);
     world.manager.forget(a);
     assert_eq!(world.reserve(b, "lock").await, Done);
 }
@@ -131,17 +142,38 @@ async fn a_burst_needs_few_commands_and_survives_an_election() {
     assert!(world.ledger.latest_index() - before <= 6);
     world.elect();
     assert_eq!([world.reserve(b, "tree/200").await, world.reserve(b, "other").await], [Waits, Done]);
-    assert_eq!(world.report(a, 200, &[(200, "tree/200"), (1, "never granted")]).await, [1]);
+    world.report(a, 200, &[(200, "tree/200"), (1, "never granted")]).await;
+    assert_eq!(world.reserve(b, "never granted").await, Done);
     assert_eq!([world.reserve(b, "tree/200").await, world.reserve(b, "tree/199").await], [Exists, Done]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_late_session_cannot_use_the_keys_that_others_took_under_its_prefix() {
+async fn the_directory_of_a_burst_waits_for_the_report_however_late() {
     let (mut world, a, b) = World::with_two_sessions().await;
     world.reserve_many(a).await;
     world.elect();
     tokio::time::advance(LONG_SILENCE).await;
-    assert_eq!([world.reserve(b, "tree/50").await, world.create(b, "tree/60").await], [Done, Done]);
-    assert_eq!(world.report(a, 200, &[(50, "tree/50"), (60, "tree/60"), (70, "tree/70")]).await, [50, 60]);
-    assert_eq!([world.create(a, "tree/50").await, world.create(a, "tree/70").await], [Waits, Done]);
+    assert_eq!([world.reserve(b, "tree/50").await, world.create(b, "tree/60").await], [Waits, Waits]);
+    assert_eq!(outcome(world.manager.follow_rename("tree/", "moved/", async { Ok(()) }).await), Waits);
+    world.report(a, 200, &[(50, "tree/50")]).await;
+    assert_eq!([world.reserve(b, "tree/50").await, world.create(b, "tree/60").await], [Exists, Done]);
+}
+
+#[tokio::test]
+async fn a_rename_reserves_both_keys_and_a_failed_one_leaves_the_old_key() {
+    let (mut world, a, b) = World::with_two_sessions().await;
+    let reserve = async |session: SessionId, key: &str| {
+        let (session, epoch, key) = (session.0, world.ledger.epoch().0, key.into());
+        let request = wire::ReserveKeyRequest { session, epoch, key, directory: 7, ..Default::default() };
+        outcome(world.manager.reserve(request, None).await)
+    };
+    assert_eq!(reserve(a, "old/f").await, Done);
+    let rename = async {
+        assert_eq!([reserve(b, "old/f").await, reserve(b, "new/f").await], [Exists, Exists]);
+        assert_eq!(reserve(b, "old/g").await, Waits);
+        Err::<(), _>(Refusal::KeyExists { key: "new/".into() }.into())
+    };
+    assert_eq!(outcome(world.manager.follow_rename("old/", "new/", rename).await), Exists);
+    assert_eq!([world.reserve(b, "old/f").await, world.reserve(b, "new/f").await], [Exists, Done]);
+    assert_eq!(world.reserve(b, "old/g").await, Done);
 }

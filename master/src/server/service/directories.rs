@@ -72,7 +72,12 @@ impl Directories for DirectoryService {
         let (by, mut request) = (Requester::of(&request), request.into_inner());
         request.no_replace |= !may_replace;
         let rename = |leader: Arc<LeaderState>| async move {
-            leader.directories().rename(&by, request).await.inspect_err(audit)
+            let (from, to) = (request.from.clone(), request.to.clone());
+            leader
+                .reservations()
+                .follow_rename(&from, &to, leader.directories().rename(&by, request))
+                .await
+                .inspect_err(audit)
         };
         self.0.change(rename).await
     }

@@ -176,9 +176,11 @@ impl Metadata for MetadataService {
         let audit = overwrite_audit(&request, "Rename", !may_replace && !request.get_ref().no_replace);
         let (by, mut request) = (Requester::of(&request), request.into_inner());
         request.no_replace |= !may_replace;
-        self.gate
-            .change(|leader| async move { leader.blobs().on_behalf_of(by).rename(request).await.inspect_err(audit) })
-            .await
+        let rename = |leader: Arc<LeaderState>| async move {
+            let (from, to, blobs) = (request.from.clone(), request.to.clone(), leader.blobs().on_behalf_of(by));
+            leader.reservations().follow_rename(&from, &to, blobs.rename(request)).await.inspect_err(audit)
+        };
+        self.gate.change(rename).await
     }
 
     async fn change_names(&self, request: Request<wire::ChangeNamesRequest>) -> RpcResult<wire::ChangeNamesResponse> {

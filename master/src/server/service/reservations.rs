@@ -30,7 +30,11 @@ type RpcResult<T> = Result<Response<T>, Status>;
 #[async_trait]
 impl Reservations for ReservationService {
     async fn reserve_key(&self, request: Request<wire::ReserveKeyRequest>) -> RpcResult<wire::ReserveKeyResponse> {
-        self.0.change(|leader| async move { leader.reservations().reserve(request.into_inner()).await }).await
+        let reserve = |leader: Arc<LeaderState>| async move {
+            let rights = leader.rights(peer_of(&request))?;
+            leader.reservations().reserve(request.into_inner(), rights).await
+        };
+        self.0.change(reserve).await
     }
 
     async fn report_reservations(

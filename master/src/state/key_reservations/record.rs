@@ -1,6 +1,8 @@
+use cairn_proto::records::DELIMITER;
+
 /// Maximum number of keys that a report stores in a record. Prefixes cover the others.
 const KEYS_LIMIT: usize = 1024;
-/// Maximum number of prefixes in a record. More are replaced by the empty prefix.
+/// Maximum number of prefixes in a record.
 const PREFIXES_LIMIT: usize = 32;
 
 /// A superset of the keys that a session reserves.
@@ -27,6 +29,11 @@ impl ReservationRecord {
         self.has_key(key) || self.prefixes.iter().any(|prefix| key.starts_with(prefix))
     }
 
+    /// Returns whether the record covers any key that begins with `marker`.
+    pub(crate) fn covers_any_below(&self, marker: &str) -> bool {
+        self.covers(marker) || self.keys.iter().chain(&self.prefixes).any(|known| known.starts_with(marker))
+    }
+
     pub(crate) fn add_key(&mut self, key: &str) {
         match self.position(key) {
             Ok(_) => {}
@@ -35,19 +42,24 @@ impl ReservationRecord {
         }
     }
 
-    /// Covers `key` by shortening the prefix that begins like it, or else by a new prefix.
+    /// Covers `key` by its directory. If it has none, or the record is full, shortens the most similar prefix.
     pub(crate) fn add_prefix_of(&mut self, key: &str) {
-        for prefix in &mut self.prefixes {
+        if self.prefixes.iter().any(|prefix| key.starts_with(prefix)) {
+            return;
+        }
+        let shared_bytes = |prefix: &String| -> usize {
             let shared = prefix.chars().zip(key.chars()).take_while(|(ours, theirs)| ours == theirs);
-            let length: usize = shared.map(|(character, _)| character.len_utf8()).sum();
-            if length > 0 || prefix.is_empty() {
-                return prefix.truncate(length);
-            }
-        }
-        self.prefixes.push(key.to_owned());
-        if self.prefixes.len() > PREFIXES_LIMIT {
-            self.prefixes = vec![String::new()];
-        }
+            shared.map(|(character, _)| character.len_utf8()).sum()
+        };
+        let shared = self.prefixes.iter().map(shared_bytes).max().unwrap_or(0);
+        let added = match key.rfind(DELIMITER) {
+            _ if self.prefixes.len() >= PREFIXES_LIMIT => &key[..shared],
+            Some(slash) => &key[..=slash],
+            None if shared > 0 => &key[..shared],
+            None => key,
+        };
+        self.prefixes.retain(|prefix| !prefix.starts_with(added));
+        self.prefixes.push(added.to_owned());
     }
 
     /// Returns a record of `keys`, which also has this record's prefixes if `keeps_prefixes` is set.
@@ -70,12 +82,12 @@ mod tests {
     use super::{KEYS_LIMIT, PREFIXES_LIMIT, ReservationRecord};
 
     #[test]
-    fn prefixes_cover_no_more_than_their_keys_share() {
+    fn prefixes_are_directories_or_the_shared_start_of_flat_names() {
         let mut record = ReservationRecord::default();
-        for key in ["src/ä", "doc/a", "src/ö"] {
+        for key in ["home/a/src/x", "home/b/x", "home/a/x", "tmpä", "tmpö"] {
             record.add_prefix_of(key);
         }
-        assert_eq!(record.prefixes, ["src/", "doc/a"]);
+        assert_eq!(record.prefixes, ["home/b/", "home/a/", "tmp"]);
     }
 
     #[test]

@@ -1,17 +1,32 @@
 use std::collections::{BTreeMap, HashMap};
-use std::time::Duration;
 
 use cairn_proto::Refusal;
 use cairn_proto::ids::SessionId;
-use tokio::time::Instant;
+use cairn_proto::records::Key;
 
 use super::ReservationRecord;
 
 /// Maximum number of reservations per session.
 pub(crate) const RESERVATIONS_LIMIT: usize = 16_384;
-/// The time after an election for which the prefixes of a silent session stop other sessions. Without a limit, a host
-/// that failed together with the master would block a whole tree until its session ends.
-const REPORT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// One exclusive create of a session.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Reservation {
+    pub(crate) sequence: u64,
+    /// The file number of the marker whose renames the key follows, or 0.
+    pub(crate) directory: u64,
+    /// True if the session may know the file by another key.
+    pub(crate) is_moved: bool,
+}
+
+/// A reservation that has two keys while its directory is being renamed.
+#[derive(Debug)]
+pub(crate) struct Move {
+    pub(crate) session: SessionId,
+    pub(crate) reservation: Reservation,
+    pub(crate) from: String,
+    pub(crate) to: String,
+}
 
 /// The reason why a session cannot create a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -35,19 +50,21 @@ impl Obstacle {
 /// The reservations that the master of one election knows.
 #[derive(Debug, Default)]
 pub(crate) struct ReservationTable {
-    /// The sequence number of each reserved key, for every session that must send reports.
-    by_session: HashMap<SessionId, BTreeMap<String, u64>>,
+    /// The reserved keys of every session that must send reports.
+    by_session: HashMap<SessionId, BTreeMap<String, Reservation>>,
     /// A key has a second holder only after an election, if that session has yet to learn that its commit applied.
     holders: HashMap<String, Vec<SessionId>>,
-    /// The records of the sessions that have not reported since the election, with the time at which a report is late.
-    unreported: HashMap<SessionId, (ReservationRecord, Instant)>,
+    /// The records of the sessions that have not reported since the election.
+    unreported: HashMap<SessionId, ReservationRecord>,
+    /// The marker of the directory that is being renamed. New reservations below it wait.
+    renaming: Option<String>,
 }
 
 impl ReservationTable {
     /// Adds a record that an earlier master wrote.
-    pub(crate) fn await_report(&mut self, session: SessionId, record: ReservationRecord, now: Instant) {
+    pub(crate) fn await_report(&mut self, session: SessionId, record: ReservationRecord) {
         self.by_session.entry(session).or_default();
-        self.unreported.insert(session, (record, now + REPORT_TIMEOUT));
+        self.unreported.insert(session, record);
     }
 
     pub(crate) fn wants_reports(&self, session: SessionId) -> bool {
@@ -67,36 +84,35 @@ impl ReservationTable {
     }
 
     /// Returns what prevents `session` from creating `key`.
-    pub(crate) fn obstacle(&self, session: SessionId, key: &str, now: Instant) -> Option<Obstacle> {
+    pub(crate) fn obstacle(&self, session: SessionId, key: &str) -> Option<Obstacle> {
         if let Some(holders) = self.holders.get(key) {
             return (!holders.contains(&session)).then_some(Obstacle::Reserved);
         }
-        self.unreported.iter().filter(|(other, _)| **other != session).find_map(|(_, (record, late))| {
-            if now < *late {
-                record.covers(key).then_some(Obstacle::Unreported)
-            } else {
-                record.has_key(key).then_some(Obstacle::Reserved)
-            }
-        })
+        let is_covered = self.unreported.iter().any(|(other, record)| *other != session && record.covers(key));
+        is_covered.then_some(Obstacle::Unreported)
     }
 
     /// Reserves `key`, unless another session may hold it. The caller must then check that the key does not exist.
-    pub(crate) fn reserve(
-        &mut self,
-        session: SessionId,
-        sequence: u64,
-        key: &str,
-        now: Instant,
-    ) -> Result<(), Refusal> {
+    pub(crate) fn reserve(&mut self, session: SessionId, reservation: Reservation, key: &str) -> Result<(), Refusal> {
         let is_shared = self.holders.get(key).is_some_and(|holders| holders.len() > 1);
-        if let Some(obstacle) = self.obstacle(session, key, now).or(is_shared.then_some(Obstacle::Unreported)) {
+        if let Some(obstacle) = self.obstacle(session, key).or(is_shared.then_some(Obstacle::Unreported)) {
             return Err(obstacle.refuse_exclusive(key));
+        }
+        // A client excludes its own programs by key, which is not enough for a file that has moved.
+        let is_own_rival = self
+            .get(session, key)
+            .is_some_and(|held| held.sequence != reservation.sequence && (held.is_moved || reservation.is_moved));
+        if is_own_rival
+            || self.unreported.get(&session).is_some_and(|record| record.has_key(key))
+            || self.renaming.as_ref().is_some_and(|marker| key.starts_with(marker))
+        {
+            return Err(Refusal::key_reserved(key));
         }
         if self.by_session.get(&session).is_some_and(|held| held.len() >= RESERVATIONS_LIMIT) {
             let why = format!("session {session} has reached the limit of {RESERVATIONS_LIMIT} files being created");
             return Err(Refusal::NotReady { why });
         }
-        self.insert(session, sequence, key);
+        self.insert(session, reservation, key);
         Ok(())
     }
 
@@ -105,35 +121,59 @@ impl ReservationTable {
     }
 
     /// Replaces the record of `session` by the reservations that earlier masters have `granted` to it.
-    pub(crate) fn restore(&mut self, session: SessionId, granted: &[(u64, &str)], now: Instant) {
-        let Some((record, late)) = self.unreported.remove(&session) else { return };
-        for &(sequence, key) in granted {
-            let was_protected = record.has_key(key) || now < late;
-            if record.covers(key) && (was_protected || !self.holders.contains_key(key)) {
-                self.insert(session, sequence, key);
-            }
+    pub(crate) fn restore(&mut self, session: SessionId, granted: &[(Reservation, Key)]) {
+        let Some(record) = self.unreported.remove(&session) else { return };
+        for (reservation, key) in granted.iter().filter(|(_, key)| record.covers(key.as_str())) {
+            self.insert(session, *reservation, key.as_str());
         }
     }
 
-    /// Extends the reservations below the directory `from` to their keys below `to`, until their sessions follow.
-    pub(crate) fn follow_rename(&mut self, from: &str, to: &str) {
-        let mut moved = Vec::new();
-        for (session, held) in &self.by_session {
-            let below = held.range(from.to_owned()..).map_while(|(key, at)| Some((key.strip_prefix(from)?, *at)));
-            let below = below.take(RESERVATIONS_LIMIT.saturating_sub(held.len()));
-            moved.extend(below.map(|(rest, sequence)| (*session, sequence, format!("{to}{rest}"))));
+    /// Extends the reservations below the marker `from` to their keys below `to`, and returns them in the order of
+    /// their sessions. Fails without effect if some may be unreported, or if a new key is reserved.
+    pub(crate) fn begin_rename(&mut self, from: &str, to: &str) -> Result<Vec<Move>, Refusal> {
+        if self.unreported.values().any(|record| record.covers_any_below(from)) {
+            return Err(Refusal::key_reserved(from));
         }
-        for (session, sequence, key) in moved {
-            if !self.holders.contains_key(&key) {
-                self.insert(session, sequence, &key);
+        let mut moves = Vec::new();
+        for (&session, held) in &self.by_session {
+            let below = held.range(from.to_owned()..).take_while(|(key, _)| key.starts_with(from));
+            for (key, &reservation) in below.filter(|(_, reservation)| reservation.directory != 0) {
+                let to = format!("{to}{}", &key[from.len()..]);
+                if self.obstacle(session, &to).is_some()
+                    || self.get(session, &to).is_some_and(|own| own.sequence != reservation.sequence)
+                {
+                    return Err(Refusal::key_reserved(&to));
+                }
+                moves.push(Move { session, reservation, from: key.clone(), to });
             }
+        }
+        for moved in &moves {
+            self.insert(moved.session, Reservation { is_moved: true, ..moved.reservation }, &moved.to);
+        }
+        self.renaming = Some(from.to_owned());
+        Ok(moves)
+    }
+
+    /// Admits new reservations below the renamed directory again.
+    pub(crate) fn end_rename(&mut self) {
+        self.renaming = None;
+    }
+
+    /// Leaves a reservation only its `current` key, or none if its file was committed during the rename.
+    pub(crate) fn finish_move(&mut self, moved: &Move, current: &str) {
+        let is_held = |key: &&String| {
+            self.get(moved.session, key).is_some_and(|held| held.sequence == moved.reservation.sequence)
+        };
+        let held: Vec<_> = [&moved.from, &moved.to].into_iter().filter(is_held).collect();
+        for key in held.iter().filter(|key| held.len() == 1 || key.as_str() != current) {
+            self.release(moved.session, key);
         }
     }
 
     /// Ends the reservations of `session` whose sequence numbers `keeps` rejects.
     pub(crate) fn retain(&mut self, session: SessionId, keeps: impl Fn(u64) -> bool) {
         let held = self.by_session.get(&session).into_iter().flatten();
-        let ended: Vec<String> = held.filter(|(_, sequence)| !keeps(**sequence)).map(|(key, _)| key.clone()).collect();
+        let ended: Vec<String> = held.filter(|(_, held)| !keeps(held.sequence)).map(|(key, _)| key.clone()).collect();
         for key in ended {
             self.release(session, &key);
         }
@@ -157,12 +197,18 @@ impl ReservationTable {
         self.unreported.remove(&session);
     }
 
-    fn insert(&mut self, session: SessionId, sequence: u64, key: &str) {
+    fn get(&self, session: SessionId, key: &str) -> Option<&Reservation> {
+        self.by_session.get(&session)?.get(key)
+    }
+
+    fn insert(&mut self, session: SessionId, reservation: Reservation, key: &str) {
         if !self.holds(session, key) {
             self.holders.entry(key.to_owned()).or_default().push(session);
         }
         // A delayed request must not let a report end the session's later reservation of the key.
-        let known = self.by_session.entry(session).or_default().entry(key.to_owned()).or_default();
-        *known = sequence.max(*known);
+        let known = self.by_session.entry(session).or_default().entry(key.to_owned()).or_insert(reservation);
+        if known.sequence < reservation.sequence {
+            *known = reservation;
+        }
     }
 }

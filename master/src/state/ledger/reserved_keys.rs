@@ -10,7 +10,6 @@ use cairn_proto::Refusal;
 use cairn_proto::ids::SessionId;
 use cairn_proto::records::DELIMITER;
 use parking_lot::MutexGuard;
-use tokio::time::Instant;
 
 use super::Ledger;
 use crate::state::failure::Failure;
@@ -52,14 +51,13 @@ impl Ledger {
         if table.is_empty() {
             return Ok(own);
         }
-        let now = Instant::now();
         for operation in command.operations() {
             let (Operation::Put { key: at, .. } | Operation::PutIf { key: at, .. }) = operation else { continue };
             let Some(key) = at.strip_prefix(keys::KEYS).and_then(|key| str::from_utf8(key).ok()) else { continue };
             let mut names = std::iter::once(key).chain(key.strip_suffix(DELIMITER));
             if table.holds(client, key) {
                 own.push(key.to_owned());
-            } else if names.any(|name| table.obstacle(client, name, now).is_some())
+            } else if names.any(|name| table.obstacle(client, name).is_some())
                 && !State(self.view()?.as_ref()).exists(at)?
             {
                 return Err(Refusal::key_reserved(key).into());

@@ -64,29 +64,35 @@ with ThreadPoolExecutor(8) as pool:
 
 const ELECTION: &str = r#"
 import errno, os, signal, sys
+from concurrent.futures import ThreadPoolExecutor
 here, there, holder, _, elected = sys.argv[1:]
-def is_taken(name):
+def refusal(name):
     while True:
         try:
             open(f"{there}/{name}", "xb")
-            return False
-        except FileExistsError:
-            return True
+            raise AssertionError(f"{name} has two holders")
         except OSError as error:
-            assert error.errno in (errno.EHOSTUNREACH, errno.ETIMEDOUT, errno.EBUSY), error
+            if error.errno not in (errno.EHOSTUNREACH, errno.ETIMEDOUT):
+                return error.errno
 
-# Enough for the masters to record some names only by their prefix. A close makes them store each name.
-held = {name: open(f"{here}/{name}", "xb", 0) for name in [f"lock{number}" for number in range(12)]}
-for file in held.values():
-    os.close(os.dup(file.fileno()))
+for directory in "before", "burst":
+    os.mkdir(f"{here}/{directory}")
+held = {"after/lock": open(f"{here}/before/lock", "xb", 0)}
+# Enough for the masters to record the last names only by their directory.
+held |= {name: open(f"{here}/{name}", "xb", 0) for name in [f"burst/{number}" for number in range(12)]}
 os.kill(int(holder), signal.SIGSTOP)
 try:
+    os.rename(f"{there}/before", f"{there}/after")
+    assert refusal("after/lock") == errno.EEXIST
     os.kill(int(elected), signal.SIGKILL)
-    assert all(map(is_taken, held))
+    with ThreadPoolExecutor() as pool:
+        assert set(pool.map(refusal, ["after/lock", "burst/11"])) <= {errno.EBUSY, errno.EEXIST}
+    open(f"{there}/after/unrelated", "xb").close()
 finally:
     os.kill(int(holder), signal.SIGCONT)
 for name, file in held.items():
-    assert is_taken(name)
+    while (refused := refusal(name)) != errno.EEXIST:
+        assert refused == errno.EBUSY, refused
     file.write(b"held")
     file.close()
     assert open(f"{there}/{name}", "rb").read() == b"held"
@@ -99,12 +105,13 @@ fn s02_s94_a_name_has_one_creator_and_the_others_find_it() {
 }
 
 #[test]
-fn s02_names_stay_reserved_through_an_election() {
+fn s02_names_stay_reserved_through_a_rename_and_an_election() {
     if !fuse::is_usable() {
         return;
     }
     let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small().masters(3));
-    let (here, there, elected) = (cluster.mount("here"), cluster.mount("there"), cluster.elected());
+    let [here, there] = ["here", "there"].map(|name| cluster.mount_with(name, &["-o", "directories"]));
+    let elected = cluster.elected();
     run_python(ELECTION, [&here, &there], &cluster.process(&elected).id().to_string());
 }
