@@ -1,8 +1,9 @@
 //! The rule for files that were unreadable after a healthy cluster lost one host.
 
 use super::Verdict;
-use crate::soak::event::{Event, Failure, HostLoss, UnreadableFile};
+use crate::soak::event::{Event, Failure, HostLoss, Place, UnreadableFile};
 use crate::soak::finding::{Finding, FindingKind};
+use crate::soak::tenant::Tenant;
 
 /// The name under which the report counts the exempt failures.
 pub(super) const EXEMPTION: &str = "commit-after-healthy";
@@ -31,6 +32,8 @@ pub(super) fn permits(failure: &Failure, events: &[Event]) -> bool {
             matches!(event, Event::Fault(fault) if fault.span.overlaps(loss.span) && fault.span.overlaps(failure.span))
         })
     };
-    let has_key = |loss: &HostLoss| loss.unreadable.iter().any(|file| is_exempt(file) && file.key == failure.key);
+    // A call on a tenant's mount is recorded with its path, and the file moves between the tenants.
+    let is_same = |key: &str| key == failure.key || Place::MOUNTS.iter().any(|at| Tenant(*at).key(&failure.key) == key);
+    let has_key = |loss: &HostLoss| loss.unreadable.iter().any(|file| is_exempt(file) && is_same(&file.key));
     events.iter().any(|event| matches!(event, Event::HostLoss(loss) if has_key(loss) && in_same_fault(loss)))
 }

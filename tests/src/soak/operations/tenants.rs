@@ -18,6 +18,7 @@ use crate::wait;
 /// Time for a mount to show a moved file. It exceeds the longest fault.
 const VISIBILITY_TIMEOUT: Duration = Duration::from_secs(90);
 const EXIT_FAILED: i32 = 1;
+const EXIT_INCOMPLETE: i32 = 5;
 
 /// A file that moves from one tenant to the other, alone or with its directory.
 struct Handover {
@@ -139,8 +140,12 @@ impl Handover {
 
 /// Purges a key, and returns whether no version of it remains.
 fn purge(target: &Target) -> Recorded<bool> {
-    // The purge fails if another worker's snapshot holds a version.
-    target.command(&["rm", "--purge", "--yes", &target.key], &[EXIT_FAILED])?;
+    let start = target.now();
+    // Another worker's snapshot may hold a version. A purge that is resent after a lost response finds none.
+    let purged = target.command(&["rm", "--purge", "--yes", &target.key], &[EXIT_INCOMPLETE, EXIT_NOT_FOUND])?;
+    if purged.code() == Some(EXIT_INCOMPLETE) && !purged.stderr.contains("still held by") {
+        return Err(target.record_failure(start, "rm", ErrorCode::Exit(EXIT_INCOMPLETE), purged.stderr));
+    }
     Ok(!target.command(&["versions", &target.key], &[EXIT_NOT_FOUND])?.succeeded())
 }
 
