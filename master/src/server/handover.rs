@@ -2,18 +2,20 @@
 
 mod decision;
 
+use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_proto::ids::NodeId;
-use cairn_proto::late_node;
 use cairn_proto::wire::connectivity_client::ConnectivityClient;
 use cairn_proto::wire::{self, NodeState};
 use futures_util::future::join_all;
 use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
 use tonic::Code;
 
 use crate::cluster::nodes::Nodes;
+use crate::server::leader_state::LeaderState;
 use crate::server::leadership::Leadership;
 use crate::server::node_probe::{NodeProbe, PROBE_TIMEOUT, PROBED_NODES_LIMIT};
 use crate::store::{MemberRole, MemberState, MemberStatus, ReplicatedStore};
@@ -23,6 +25,8 @@ use decision::{Candidate, Reason, Successor, decide_successor};
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// Pause after probes that found no successor. It limits the probes while nodes are down.
 const PROBE_PAUSE: Duration = Duration::from_secs(3);
+/// Time for which the elected master continues its own probe after the other masters have finished theirs.
+const OWN_PROBE_MARGIN: Duration = Duration::from_millis(750);
 /// Pause after a failed transfer, which interrupts service until the next election.
 const FAILED_TRANSFER_PAUSE: Duration = Duration::from_secs(10);
 
@@ -35,6 +39,7 @@ pub(super) struct Handover {
 
 /// The facts that the elected master knows without sending a request.
 struct Situation {
+    leader: Arc<LeaderState>,
     own: MemberStatus,
     /// The other voters that respond.
     others: Vec<MemberStatus>,
@@ -43,6 +48,8 @@ struct Situation {
     nodes: Vec<NodeId>,
     /// Number of `nodes` that respond to heartbeats.
     responding: usize,
+    /// All nodes that miss heartbeats, including those outside the sample.
+    failing: HashSet<NodeId>,
 }
 
 impl Handover {
@@ -50,7 +57,9 @@ impl Handover {
     pub(super) async fn run(self) {
         loop {
             sleep(CHECK_INTERVAL).await;
-            if !self.situation().is_some_and(|situation| situation.may_have_successor()) {
+            let Some(situation) = self.situation() else { continue };
+            if !situation.may_have_successor() {
+                situation.confirm_failures(situation.others.len());
                 continue;
             }
             match self.confirmed_successor().await {
@@ -69,8 +78,9 @@ impl Handover {
         let own = others.remove(others.iter().position(|status| status.disk == self.store.master_id())?);
         others.retain(|status| status.state == MemberState::Active);
         let nodes = sample(leader.nodes());
-        let responding = nodes.iter().filter(|id| responds(leader.nodes(), **id)).count();
-        Some(Situation { own, others, voters, nodes, responding })
+        let failing = leader.nodes().failing_nodes();
+        let responding = nodes.iter().filter(|id| !failing.contains(*id)).count();
+        Some(Situation { leader, own, others, voters, nodes, responding, failing })
     }
 
     /// Probes twice, because nodes that start or stop during a probe respond to only some masters.
@@ -79,13 +89,30 @@ impl Handover {
         self.find_successor().await.filter(|second| second.reason == first.reason)
     }
 
+    /// Has every voter probe the nodes. If no master is better, the failures of the nodes are confirmed.
     async fn find_successor(&self) -> Option<Successor> {
-        let Situation { own, others, voters, nodes, responding } = self.situation()?;
-        let others = join_all(others.iter().map(|other| self.probe_from(other, &nodes)));
-        let (reached, others) = tokio::join!(self.probe.count_reachable(&nodes), others);
+        let situation = self.situation()?;
+        let Situation { own, others, voters, nodes, responding, .. } = &situation;
+        let stop = CancellationToken::new();
+        let own_probe = async {
+            let reached = self.probe.count_reachable_until(nodes, &stop).await;
+            stop.cancel();
+            reached
+        };
+        let other_probes = async {
+            let probed = join_all(others.iter().map(|other| self.probe_from(other, nodes))).await;
+            stop.run_until_cancelled(sleep(OWN_PROBE_MARGIN)).await;
+            stop.cancel();
+            probed
+        };
+        let (reached, others) = tokio::join!(own_probe, other_probes);
         let reached = reached.inspect_err(|error| tracing::warn!(%error, "cannot probe the nodes")).ok()?;
         let others: Vec<Candidate> = others.into_iter().flatten().collect();
-        decide_successor(&candidate(&own, Some(reached.max(responding))), &others, voters)
+        let successor = decide_successor(&candidate(own, Some(reached.max(*responding))), &others, *voters);
+        if successor.is_none() {
+            situation.confirm_failures(others.len());
+        }
+        successor
     }
 
     /// Has another master probe `nodes`. Returns `None` if that master does not respond.
@@ -121,6 +148,13 @@ impl Handover {
 }
 
 impl Situation {
+    /// Ends the writers' wait for the failing nodes, if this master and the `compared` others are a majority.
+    fn confirm_failures(&self, compared: usize) {
+        if (compared + 1) * 2 > self.voters {
+            self.leader.nodes().confirm_failures(self.failing.clone());
+        }
+    }
+
     /// Returns true if this master would hand over, provided that the others reach every node.
     fn may_have_successor(&self) -> bool {
         let others: Vec<_> = self.others.iter().map(|other| candidate(other, Some(self.nodes.len()))).collect();
@@ -137,10 +171,4 @@ fn sample(nodes: &Nodes) -> Vec<NodeId> {
         nodes.table().filter_map(|member| (member.node.intended_state != NodeState::Removed).then_some(member.node.id));
     let step = all.len().div_ceil(PROBED_NODES_LIMIT).max(1);
     all.into_iter().step_by(step).collect()
-}
-
-/// Returns true if a node responds to heartbeats. A node stays active for a while after its requests begin to fail.
-fn responds(nodes: &Nodes, id: NodeId) -> bool {
-    let unwritable = nodes.table().look(id, |member| nodes.why_unwritable(member)).flatten();
-    nodes.is_responsive(id) && unwritable.as_deref() != Some(late_node::NOT_ANSWERING)
 }

@@ -1,5 +1,6 @@
 //! Counts the storage nodes that this master can reach, whether or not it is elected.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -7,8 +8,10 @@ use cairn_proto::ids::{ClusterId, NodeId};
 use cairn_proto::records::Node;
 use cairn_proto::transport::Connector;
 use cairn_proto::wire;
-use futures_util::future::join_all;
-use tokio::time::timeout;
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
 
 use crate::cluster::nodes::{GrpcNodeClient, NodeClient};
 use crate::state::State;
@@ -17,8 +20,8 @@ use crate::store::{ReplicatedStore, Store};
 
 /// Maximum number of nodes in one probe.
 pub(super) const PROBED_NODES_LIMIT: usize = 128;
-/// Time for a node to accept a connection and respond.
-pub(super) const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+/// Time for a busy node to accept a connection and respond.
+pub(super) const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A prober of storage nodes. It contacts only addresses from the node records.
 #[derive(Clone)]
@@ -30,11 +33,25 @@ pub(crate) struct NodeProbe {
 impl NodeProbe {
     /// Returns how many of the nodes respond. Uses new connections, so that no earlier fault affects the result.
     pub(super) async fn count_reachable(&self, ids: &[NodeId]) -> Result<usize, Failure> {
+        self.count_reachable_until(ids, &CancellationToken::new()).await
+    }
+
+    /// Like [`Self::count_reachable`], but counts only the responses that arrive before `stop` is cancelled.
+    pub(super) async fn count_reachable_until(
+        &self,
+        ids: &[NodeId],
+        stop: &CancellationToken,
+    ) -> Result<usize, Failure> {
         let Some(cluster) = self.store.cluster() else { return Ok(0) };
         let (nodes, client) = (self.records(ids)?, GrpcNodeClient::new(Arc::clone(&self.connector)));
-        let probes =
-            nodes.iter().map(|node| timeout(PROBE_TIMEOUT, client.list(&node.address, request(cluster, node))));
-        Ok(join_all(probes).await.iter().filter(|response| matches!(response, Ok(Ok(_)))).count())
+        let probes: FuturesUnordered<_> =
+            nodes.iter().map(|node| client.list(&node.address, request(cluster, node))).collect();
+        let mut responses = pin!(probes.take_until(stop.run_until_cancelled(sleep(PROBE_TIMEOUT))));
+        let mut reached = 0;
+        while let Some(response) = responses.next().await {
+            reached += usize::from(response.is_ok());
+        }
+        Ok(reached)
     }
 
     fn records(&self, ids: &[NodeId]) -> Result<Vec<Node>, Failure> {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use cairn_proto::ids::{BootId, NodeId, SegmentId, SessionId, TransactionId};
 use cairn_proto::records::{ChunkPlace, Node, Segment};
 use cairn_proto::wire::{NodeEvent, NodeState};
-use cairn_proto::{Refusal, wire};
+use cairn_proto::{Refusal, late_node, wire};
 use parking_lot::MutexGuard;
 use tokio::sync::{Mutex, watch};
 
@@ -61,6 +61,8 @@ pub struct Nodes {
     /// Number of segments whose places changed unseen by the repair job. A change triggers a new repair survey.
     relocations: AtomicU64,
     spread_check: SpreadCheck,
+    /// The failing nodes that a handover to another master would not bring back.
+    confirmed_failures: parking_lot::Mutex<Arc<HashSet<NodeId>>>,
     /// Serializes changes to node records.
     pub(super) record_lock: Mutex<()>,
 }
@@ -115,6 +117,7 @@ impl Nodes {
             boots_at_election,
             relocations: AtomicU64::new(0),
             spread_check: SpreadCheck::default(),
+            confirmed_failures: parking_lot::Mutex::default(),
             record_lock: Mutex::new(()),
         }
     }
@@ -171,6 +174,30 @@ impl Nodes {
 
     /// Returns the nodes that can receive new chunks, and a `name (reason)` text for each of the other nodes.
     pub fn candidates(&self) -> (Vec<Candidate>, Vec<String>) {
+        self.candidates_with(|_| false)
+    }
+
+    /// Like [`Self::candidates`], but reports a dead node as late until its failure is confirmed. Writers therefore
+    /// wait while the fault may be in this master's own links.
+    pub(crate) fn candidates_for_writers(&self) -> (Vec<Candidate>, Vec<String>) {
+        let confirmed = Arc::clone(&self.confirmed_failures.lock());
+        self.candidates_with(|member| self.state_of(member) == NodeState::Dead && !confirmed.contains(&member.node.id))
+    }
+
+    /// Returns the nodes that miss heartbeats. A node stays active for a while after its requests begin to fail.
+    pub(crate) fn failing_nodes(&self) -> HashSet<NodeId> {
+        self.table.filter_map(|member| {
+            let is_late = self.why_unwritable(member).as_deref() == Some(late_node::NOT_ANSWERING);
+            (is_late || !is_responsive(self.state_of(member))).then_some(member.node.id)
+        })
+    }
+
+    /// Records that this master stays elected although the nodes in `failing` do not respond to it.
+    pub(crate) fn confirm_failures(&self, failing: HashSet<NodeId>) {
+        *self.confirmed_failures.lock() = Arc::new(failing);
+    }
+
+    fn candidates_with(&self, is_late: impl Fn(&Member) -> bool) -> (Vec<Candidate>, Vec<String>) {
         if self.orders.guard().is_older() {
             return (Vec::new(), vec![OLDER_STATE_REASON.to_owned()]);
         }
@@ -180,6 +207,7 @@ impl Nodes {
             let reserved = self.transactions.reserved_bytes(member.node.id);
             match member.candidate(reserved, now, &self.timing) {
                 Ok(candidate) => candidates.push(candidate),
+                Err(_) if is_late(member) => missing.push(member.format_unwritable(late_node::NOT_ANSWERING)),
                 Err(why) => missing.push(member.format_unwritable(&why)),
             }
         };

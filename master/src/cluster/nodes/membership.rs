@@ -247,6 +247,7 @@ impl Nodes {
         let ids: Vec<NodeId> = self.table.filter_map(|member| Some(member.node.id));
         futures_util::future::join_all(ids.iter().map(|id| self.poll_node(*id))).await;
         self.first_round_done.send_replace(true);
+        self.confirm_failures(self.failing_nodes());
         self.record_changes().await;
     }
 

@@ -1,6 +1,7 @@
 use cairn_codec::Layout;
 use cairn_proto::Refusal;
 use cairn_proto::ids::NodeId;
+use cairn_proto::late_node::{NOT_ANSWERING, NOT_HEARD_YET, SUSPECT};
 use rand::Rng;
 use rand::seq::SliceRandom;
 
@@ -43,14 +44,17 @@ impl From<PlacementError> for Refusal {
             PlacementError::TooFewNodes { needed, serving, missing } => Self::TooFewNodes {
                 needed: needed.to_string(),
                 serving: serving.to_string(),
-                missing: format_missing(&missing),
+                missing: format_missing(missing),
             },
             PlacementError::NoSpace { .. } => Self::NoSpace { what: error.to_string() },
         }
     }
 }
 
-fn format_missing(missing: &[String]) -> String {
+/// Lists the late nodes first, because a client waits only if the text names one.
+fn format_missing(mut missing: Vec<String>) -> String {
+    let late = [SUSPECT, NOT_ANSWERING, NOT_HEARD_YET].map(|why| format!("({why})"));
+    missing.sort_by_key(|node| !late.iter().any(|why| node.ends_with(why)));
     match missing.split_at_checked(MAX_LISTED_NODES) {
         Some((first, others)) if !others.is_empty() => format!("{} and {} more", first.join(", "), others.len()),
         _ if missing.is_empty() => "no others are registered".to_owned(),
@@ -175,6 +179,14 @@ mod tests {
     }
 
     #[test]
+    fn refusal_names_a_late_node_among_many_dead_ones() {
+        let mut missing = vec!["a (dead)".to_owned(); super::MAX_LISTED_NODES];
+        missing.push("b (suspect)".to_owned());
+        let error = PlacementError::TooFewNodes { needed: 5, serving: 4, missing };
+        assert!(cairn_proto::Refusal::from(error).waits_for_late_nodes());
+    }
+
+    #[test]
     fn a_hole_is_the_highest_data_chunk() {
         assert_eq!(holes(&placed(&layout(4, 2), 5).unwrap()), [3]);
         assert_eq!(holes(&placed(&layout(4, 3), 5).unwrap()), [2, 3]);
@@ -190,7 +202,7 @@ mod tests {
     #[test]
     fn list_of_missing_nodes_is_truncated() {
         let reported =
-            |count: usize| format_missing(&(1..=count).map(|number| format!("node-{number}")).collect::<Vec<_>>());
+            |count: usize| format_missing((1..=count).map(|number| format!("node-{number}")).collect::<Vec<_>>());
         assert_eq!(reported(0), "no others are registered");
         assert_eq!(reported(2), "node-1, node-2");
         assert!(reported(8).ends_with(", node-8"));

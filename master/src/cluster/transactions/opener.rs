@@ -231,7 +231,7 @@ impl TransactionOpener {
         layout: &Layout,
         failed: &HashSet<NodeId>,
     ) -> Result<Placement, PlacementError> {
-        let (mut candidates, mut missing) = self.nodes.candidates();
+        let (mut candidates, mut missing) = self.nodes.candidates_for_writers();
         let late = candidates.extract_if(.., |candidate| failed.contains(&candidate.node));
         missing.extend(
             late.filter_map(|late| self.nodes.table().get(late.node)).map(|late| late.format_unwritable(NOT_ANSWERING)),
@@ -335,7 +335,7 @@ impl TransactionOpener {
         failed: &HashSet<NodeId>,
         reusable: &HashSet<NodeId>,
     ) -> Result<NodeId, Refusal> {
-        let (mut candidates, missing) = self.nodes.candidates();
+        let (mut candidates, missing) = self.nodes.candidates_for_writers();
         candidates.retain(|candidate| !failed.contains(&candidate.node));
         let empty: Vec<Candidate> =
             candidates.iter().filter(|candidate| !reusable.contains(&candidate.node)).cloned().collect();

@@ -15,7 +15,8 @@ const FAULT: Duration = Duration::from_secs(8);
 /// Starts a master and a node on each host.
 fn start() -> HostCluster {
     let mut cluster = HostCluster::new(HOSTS.len());
-    cluster.start_masters(&HOSTS, "layout = '2+1'");
+    // A master that is cut off considers the nodes dead well before it hands over.
+    cluster.start_masters(&HOSTS, "layout = '2+1'\ntiming = { node_dead = '2500ms' }");
     for host in HOSTS {
         cluster.add_node(host, "");
     }
@@ -48,11 +49,12 @@ fn elected_master_hands_over_only_to_a_master_that_reaches_more_nodes() {
             cluster.hosts().cut_ports(from, to, FIRST_NODE_PORT..=FIRST_NODE_PORT);
         }
     }
+    // The writer waits for the handover.
+    cluster.run(&["put", "file", "file"]).expect_success();
     wait::until_true("the master that reaches all nodes is elected", COMMAND_DEADLINE, || {
         cluster.host_of(&cluster.elected()) == connected
     });
     cluster.wait_ready();
-    cluster.run(&["put", "file", "file"]).expect_success();
     assert!(cluster.run(&["cat", "file"]).expect_success().stdout == content);
 
     cluster.hosts().remove_cuts();
@@ -63,6 +65,9 @@ fn elected_master_hands_over_only_to_a_master_that_reaches_more_nodes() {
     }
     wait::pause(FAULT);
     assert_eq!(handovers(&cluster), before, "no master reaches dead nodes");
+    wait::until_true("writers stop waiting for the dead nodes", COMMAND_DEADLINE, || {
+        cluster.run(&["put", "file", "refused"]).stderr.contains("node-1 (dead)")
+    });
 }
 
 #[test]
