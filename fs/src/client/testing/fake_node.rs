@@ -52,6 +52,8 @@ pub(crate) struct FakeNodeState {
     pub(crate) fault: Option<NodeFault>,
     /// Token required to read sealed chunks.
     pub(crate) token: Bytes,
+    /// Read token that a seal returns.
+    pub(crate) seal_token: Bytes,
     /// Names of the requests received.
     pub(crate) requests: Vec<&'static str>,
     /// Wakers of the connections that wait for a stopped node to resume.
@@ -268,7 +270,8 @@ impl Chunks for Service {
         self.relay(&request.relays, &request.cells);
         Self::store(&self.stored, &target, request.cells)?;
         let chunk = self.seal(&target, &request.expected.unwrap())?;
-        Ok(Response::new(wire::SealBlobResponse { chunk: Some(wire::Chunk::from(&chunk)), token: Bytes::new() }))
+        let token = self.stored.lock().seal_token.clone();
+        Ok(Response::new(wire::SealBlobResponse { chunk: Some(wire::Chunk::from(&chunk)), token }))
     }
 
     async fn get_chunk(

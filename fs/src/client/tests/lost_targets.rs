@@ -65,6 +65,10 @@ async fn a_node_lost_at_the_seal_is_replaced_from_chunks_that_are_sealed() {
     write_rows(&mut segment, &content).await;
     // Reading back waits until the cells are stored.
     segment.read_row(0, layout.row_size_bytes()).await.unwrap();
+    // Only one seal returns the read token, as if the others had been repeated.
+    let token = Bytes::from_static(b"token");
+    cluster.nodes.iter().for_each(|node| node.stored.lock().token = token.clone());
+    cluster.nodes[3].stored.lock().seal_token = token;
     for lost in [0, 5] {
         cluster.nodes[lost].fail(NodeFault::RefusesWrites(Refusal::WrongBoot { current: "another".to_owned() }));
     }

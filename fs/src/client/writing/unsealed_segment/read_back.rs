@@ -49,6 +49,15 @@ pub(crate) async fn read(unsealed: &UnsealedSegment, row: u64, length: usize) ->
     Ok(bytes.freeze())
 }
 
+/// Returns a read token from any seal. A token is valid for all chunks of a segment, and a repeated seal returns none.
+fn read_token(targets: &[TargetState]) -> Bytes {
+    let token = targets.iter().find_map(|state| match state {
+        TargetState::Sealed { token, .. } if !token.is_empty() => Some(token.clone()),
+        _ => None,
+    });
+    token.unwrap_or_default()
+}
+
 /// Fetches one cell of the row, after the node has stored all queued cells.
 async fn fetch(unsealed: &UnsealedSegment, row: u64, length: usize, chunk: usize) -> Result<Bytes, String> {
     let (target, version, token) = match &unsealed.targets[chunk] {
@@ -60,8 +69,8 @@ async fn fetch(unsealed: &UnsealedSegment, row: u64, length: usize, chunk: usize
         TargetState::Started(target, _)
         | TargetState::Relayed { target, .. }
         | TargetState::RelayFailed { target, .. } => (target, Version::Unsealed(target.chunk.clone()), Bytes::new()),
-        TargetState::Sealed { target, chunk, token } => {
-            (target, Version::Digest(Bytes::copy_from_slice(&chunk.digest)), token.clone())
+        TargetState::Sealed { target, chunk, .. } => {
+            (target, Version::Digest(Bytes::copy_from_slice(&chunk.digest)), read_token(&unsealed.targets))
         }
     };
     let segment = unsealed.transaction.segment;
