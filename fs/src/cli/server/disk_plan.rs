@@ -104,9 +104,10 @@ pub(super) fn check_owner(
     Ok(())
 }
 
-/// Applies the configuration to the stored record. Fails if a master would move.
+/// Applies the configuration to the stored record. Fails if a master would move or lose its credentials.
 fn next_record(host: &Host, stored: Option<&HostRecord>) -> Result<HostRecord, ServerFailure> {
     let (name, hosts, base_port) = (host.name.clone(), host.config.hosts.clone(), host.config.base_port);
+    let secured = host.config.security.is_some() && !host.allows_plaintext();
     let Some(stored) = stored else {
         let node_prefix = if hosts == HostList::default() { "disk".to_owned() } else { format!("{name}-disk") };
         let (cluster, chosen_layout, disks) = (None, None, Vec::new());
@@ -115,6 +116,7 @@ fn next_record(host: &Host, stored: Option<&HostRecord>) -> Result<HostRecord, S
             name,
             hosts,
             base_port,
+            secured,
             node_prefix,
             cluster,
             chosen_layout,
@@ -134,7 +136,12 @@ fn next_record(host: &Host, stored: Option<&HostRecord>) -> Result<HostRecord, S
         let why = format!("the base port cannot be changed; pass --base-port {}", stored.base_port);
         return Err(ServerFailure::Settings(why));
     }
-    Ok(HostRecord { name, hosts, ..stored.clone() })
+    if stored.secured && host.config.security.is_none() {
+        let why = "the disks belong to a cluster with credentials; pass --security DIR. To remove the credentials, \
+                   first restart every host with `plaintext = true` in [master] and [node]";
+        return Err(ServerFailure::Settings(why.to_owned()));
+    }
+    Ok(HostRecord { name, hosts, secured, ..stored.clone() })
 }
 
 fn check_new_disk(path: &Path, contents: &Contents, record: &HostRecord) -> Result<(), ServerFailure> {
@@ -188,6 +195,19 @@ mod tests {
     fn only_the_first_disk_must_stay_listed() {
         assert_eq!(numbers_and_new(&["/1", "/3"], &[disk(1), disk(3)]), (vec![1, 3], vec![]));
         assert!(planned(&["/2"], &[disk(2)]).unwrap_err().to_string().starts_with("/1 is not listed"));
+    }
+
+    #[test]
+    fn credentials_are_removed_only_after_a_start_with_plaintext() {
+        let start = |settings: &str, contents: Contents| {
+            let config = toml::from_str(&format!("hosts = 'a'\ndisks = ['/1']\n{settings}")).unwrap();
+            let planned = plan(&Host { config, name: "a".to_owned(), ip: [127, 0, 0, 1].into() }, &[contents]);
+            planned.map(|planned| Contents::Labelled(Box::new(planned.record.label(1))))
+        };
+        let secured = || start("security = '/s'", Contents::Empty).unwrap();
+        assert!(start("insecure = true", secured()).unwrap_err().to_string().contains("pass --security"));
+        let mixed = start("security = '/s'\nmaster = { plaintext = true }", secured()).unwrap();
+        start("insecure = true", mixed).unwrap();
     }
 
     #[test]

@@ -105,12 +105,16 @@ impl Host {
         self.config.security.as_ref().map(CredentialsDirectory::at)
     }
 
+    /// Returns true if the masters also accept connections without credentials.
+    pub(super) fn allows_plaintext(&self) -> bool {
+        self.config.master.get("plaintext") == Some(&true.into())
+    }
+
     /// Creates a client with the masters' credentials, without contacting the cluster.
     pub(super) async fn client(&self) -> Result<Client, Failure> {
         let file = self.credentials().map(|directory| directory.master());
-        let plaintext = self.config.master.get("plaintext") == Some(&true.into());
         let options = ClientOptions {
-            protection: Protection::of_daemon(file.as_deref(), Peer::Master, plaintext)?,
+            protection: Protection::of_daemon(file.as_deref(), Peer::Master, self.allows_plaintext())?,
             deadline: REQUEST_TIMEOUT,
             ..ClientOptions::new(self.master_addresses(), format!("server {}", self.name))
         };

@@ -30,6 +30,9 @@ pub(super) struct HostRecord {
     pub(super) name: String,
     pub(super) hosts: HostList,
     pub(super) base_port: u16,
+    /// Whether the host required credentials of its peers at its last start.
+    #[serde(default)]
+    pub(super) secured: bool,
     /// The start of the nodes' names. It never changes, because a node cannot be renamed.
     pub(super) node_prefix: String,
     /// The cluster's id, once the cluster exists.
