@@ -82,7 +82,9 @@ impl HistoryUpkeep {
         self.end_temporary_snapshots().await?;
         update_recording(&self.ledger, self.clock.as_ref()).await?;
         if self.nodes.jobs_are_paused() {
-            self.nodes.commands().reclaim().set_possible(false);
+            // The pause for the first heartbeats after an election is short, so writers keep waiting through it.
+            let commands = self.nodes.commands();
+            commands.reclaim().set_possible(!commands.guard().is_older());
             return Ok(());
         }
         let period = history_period(&State(self.ledger.view()?.as_ref()))?.unwrap_or_default();

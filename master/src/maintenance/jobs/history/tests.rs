@@ -79,6 +79,17 @@ async fn election_neither_fails_a_waiting_writer_nor_restarts_the_grace_period_o
 }
 
 #[tokio::test(start_paused = true)]
+async fn writers_keep_waiting_while_a_new_master_has_not_polled_the_nodes() {
+    let client = KeyClient::new(DAY).await;
+    deleted_files(&client, 1).await;
+    client.settle().await;
+    let world = client.world.elect_again_without_polling();
+    assert!(world.leader.nodes().jobs_are_paused());
+    world.leader.history_upkeep().round().await.unwrap();
+    assert!(world.leader.nodes().commands().reclaim().is_possible());
+}
+
+#[tokio::test(start_paused = true)]
 async fn full_masters_drop_the_history() {
     let client = KeyClient::new(DAY).await;
     deleted_files(&client, 3).await;
