@@ -8,8 +8,8 @@ use serde::Serialize;
 use super::{DevCluster, REJOIN_DEADLINE};
 use crate::command_output::CommandOutput;
 use crate::foreground_daemon::ForegroundDaemon;
-use crate::fuse;
 use crate::watchdog::processes_of;
+use crate::{fuse, wait};
 
 impl DevCluster {
     /// Kills a daemon with SIGKILL, bypassing `cairn dev`.
@@ -21,7 +21,10 @@ impl DevCluster {
     /// Pauses a daemon with SIGSTOP. The daemon stops responding, but its connections stay open.
     #[track_caller]
     pub fn freeze(&self, name: &str) {
-        self.process(name).signal(Signal::SIGSTOP);
+        let process = self.process(name);
+        process.signal(Signal::SIGSTOP);
+        // The other threads keep serving until the one that receives the signal gets a processor.
+        process.wait_stopped(REJOIN_DEADLINE);
     }
 
     /// Resumes a daemon with SIGCONT after [`freeze`](Self::freeze).
@@ -84,7 +87,11 @@ impl DevCluster {
                 &directory.join(format!("{name}.log")),
             )
         };
-        let nodes = names.iter().map(restart).collect();
+        let nodes: Vec<_> = names.iter().map(restart).collect();
+        // The masters still show a node as active just after it was killed.
+        wait::until_true("the new processes have joined", REJOIN_DEADLINE, || {
+            nodes.iter().all(|node| node.read_log().contains("joined the cluster"))
+        });
         self.wait_nodes(REJOIN_DEADLINE, "active", &names);
         nodes
     }
