@@ -107,7 +107,13 @@ fn status_shows_live_and_dead_daemons() {
     let file = workload::random_file(&cluster.scratch_dir("source"), "file", 1_000_000, 1);
     cluster.run(&["put", file.path.to_str().unwrap(), "file"]).expect_success();
     cluster.run(&["ready", "--wait"]).expect_success();
-    let status = cluster.status();
+    // The masters cache the counts of files.
+    let with_spare_chunks = |spare: &str| -> ClusterStatus {
+        wait::until(&format!("the file has {spare} spare chunks"), COMMAND_DEADLINE, || {
+            Some(cluster.status()).filter(|status| status.redundancy[spare] == 1)
+        })
+    };
+    let status = with_spare_chunks("2");
     assert!(!status.cluster.is_empty());
     assert_eq!((status.masters.len(), status.nodes.len(), status.pending_repairs), (3, 6, 0));
     assert_eq!(status.masters.iter().filter(|master| master.elected).count(), 1);
@@ -131,7 +137,7 @@ fn status_shows_live_and_dead_daemons() {
     cluster.kill("node-6");
     cluster.kill(lost);
     cluster.wait_nodes(Duration::from_secs(15), "dead", &["node-6"]);
-    let status: ClusterStatus = cluster.status();
+    let status = with_spare_chunks("1");
     assert_eq!(status.nodes.iter().filter(|node| node.state == "active").count(), 5);
     assert_eq!((status.redundancy["2"], status.redundancy["1"]), (0, 1), "{:?}", status.redundancy);
     let text = cluster.run(&["status"]).expect_success().text();

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, DevCluster, Machine, fuse, tools};
+use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, DevCluster, Machine, fuse, tools, wait};
 use nix::unistd::Uid;
 
 /// Script that repeatedly mounts, copies and unmounts. The last remount happens while the previous mount process still
@@ -43,13 +43,10 @@ fn is_root() -> bool {
 fn df_shows_free_inodes_and_ls_shows_dates_before_1970() {
     let Some((_machine, cluster)) = cluster() else { return };
     let mount = cluster.mount_path();
-    run_script("seq 9 > old; touch -d '1965-04-03 02:01:00.5' old", &mount);
-    let used = run_script("df --output=iused,ipcent . | tail -n 1", &mount);
-    assert_eq!(
-        used.split_whitespace().collect::<Vec<_>>(),
-        ["1", "1%"],
-        "df should show one used inode and many free inodes"
-    );
+    run_script("seq 9 > old; touch -d '1965-04-03 02:01:00.5' old; sync .", &mount);
+    wait::until_true("df shows one used inode and many free inodes", COMMAND_DEADLINE, || {
+        run_script("df --output=iused,ipcent . | tail -n 1", &mount).split_whitespace().eq(["1", "1%"])
+    });
     let listed = cluster.run(&["ls", "-l"]).expect_success().text();
     assert!(listed.contains(" 1965-04-03 02:01:00 old"), "{listed}");
 }
@@ -117,7 +114,7 @@ fn s57_owner_and_mode_options_control_access_but_are_not_stored() {
     }
     let Some((_machine, cluster)) = cluster() else { return };
     let stored = "stat -c '%u %g %a' f";
-    run_script("echo text > f; chmod 604 f; cp $(command -v id) id; chmod 4755 id", &cluster.mount_path());
+    run_script("echo text > f; chmod 604 f; cp $(command -v id) id; chmod 4755 id; sync .", &cluster.mount_path());
     let before = run_script(stored, &cluster.mount_path());
     let shown = cluster.mount_with("shown", &["-o", "allow_other,uid=12,gid=34,umask=027"]);
     let script = r#"stat -c '%u %g %a' f .

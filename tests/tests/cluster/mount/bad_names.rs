@@ -9,6 +9,7 @@ use std::process::Command;
 use nix::errno::Errno;
 use nix::sys::stat::{Mode, SFlag, mknod};
 
+use cairn_proto::transport::ReservedAddress;
 use cairn_tests::binary::cairn_binary;
 use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, CommandOutput, DevCluster, Machine, fuse};
 
@@ -82,7 +83,8 @@ fn commands_exit_with_6_without_cluster() {
     let unknown = cairn(&["ls"], directory.path()).expect_code(6);
     assert!(unknown.stderr.contains("--masters"), "the error does not suggest a next step: {unknown}");
 
-    let dead_address = format!("127.0.0.1:{}", unused_port());
+    let reserved = ReservedAddress::on_loopback().unwrap();
+    let dead_address = reserved.address().to_string();
     let commands = [&["ls"][..], &["status", "--json"], &["ready"], &["get", "key", "-"], &["put", "/dev/null", "key"]];
     // Runs the commands concurrently, because each retries until its timeout.
     std::thread::scope(|scope| {
@@ -97,10 +99,6 @@ fn commands_exit_with_6_without_cluster() {
             });
         }
     });
-}
-
-fn unused_port() -> u16 {
-    std::net::TcpListener::bind(("127.0.0.1", 0)).unwrap().local_addr().unwrap().port()
 }
 
 #[track_caller]

@@ -89,7 +89,8 @@ with open("old/sub/log", "ab", 0) as log, open("old/new", "wb", 0) as new, open(
     for file in log, new, excl:
         file.write(b"2")
 assert [stored(f"new/{name}") for name in ["sub/log", "new", "excl", "sub/later"]] == [b"12", b"2", b"2", b"3"]
-assert os.listdir(f"{two}/old") == ["excl"] and os.stat(f"{two}/new/sub/log").st_mode == 0o100600
+until(lambda: os.listdir(f"{two}/old") == ["excl"])
+assert os.stat(f"{two}/new/sub/log").st_mode == 0o100600
 
 os.mkdir("followed", dir_fd=elsewhere)
 assert stored("new/sub/followed/") == b"" and os.stat(elsewhere).st_ino == inode
@@ -118,7 +119,7 @@ while creator.is_alive():
     moves += 1
 os.close(inner)
 assert len(os.listdir(f"{two}/moving-{moves}/inner")) == 50
-assert sorted(os.listdir(two)) == ["limited", f"moving-{moves}", "old"]
+until(lambda: sorted(os.listdir(two)) == ["limited", f"moving-{moves}", "old"])
 "#,
     );
 }

@@ -193,8 +193,9 @@ fn inode_number_is_stable_across_mounts_and_writes() {
         }
         run_script("echo g > g; mv g f; sync .", second.path());
     }
-    let other = shows(&mount);
-    assert_ne!(other, number);
+    let other = wait::until("the first mount shows the new file", COMMAND_DEADLINE, || {
+        Some(shows(&mount)).filter(|shown| *shown != number)
+    });
     assert_eq!(shows(cluster.mount("third").path()), other);
     run_script("rm f; echo 1 > f", &mount);
     assert_ne!(shows(&mount), other);

@@ -232,11 +232,13 @@ with mounted("-o", f"user_xattr,http={address}") as path:
         for _ in range(200):
             os.write(handle, b"data")
         os.close(handle)
+        # A request may be counted after its reply.
+        until(lambda: requests("write") >= before[1] + 200)
         counts = requests("getxattr") - before[0], requests("write") - before[1]
         assert counts[0] <= 1 and counts[1] == 200, (flags, counts)
     before = requests("getxattr")
     fails_with(errno.EOPNOTSUPP, os.getxattr, f"{path}/written", "security.other")
-    assert requests("getxattr") > before, "the metric does not count these requests"
+    until(lambda: requests("getxattr") > before)
 "#;
 
 fn run(script: &str) {

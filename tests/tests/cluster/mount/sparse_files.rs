@@ -81,8 +81,8 @@ data[1000:1000 + 3 * MIB] = bytes(3 * MIB)
 assert read(f"{here}/f") == data and stored("f") == data
 until(lambda: read(f"{there}/f") == data)
 assert before.read() == original, "a reader keeps its version"
-for mount in [here, there]:
-    assert MIB <= stored_bytes(f"{mount}/f") <= MIB + 256 * 1024
+assert MIB <= stored_bytes(f"{here}/f") <= MIB + 256 * 1024
+until(lambda: stored_bytes(f"{there}/f") == stored_bytes(f"{here}/f"))
 shell(f"chmod 600 {here}/f; mv {here}/f {here}/g; ls -l {here}")
 assert stored_bytes(f"{here}/g") < 2 * MIB and stored_bytes(f"{there}/g") < 2 * MIB
 shell(f"fallocate --punch-hole -l {4 * MIB} {there}/g; echo end >> {there}/g; {cairn} fsck --deep")

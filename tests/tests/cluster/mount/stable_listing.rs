@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
 use cairn_tests::bench::create_keys;
 use cairn_tests::scale::Scale;
-use cairn_tests::{ClusterOptions, DevCluster, Machine, StopOnDrop, fuse, tools};
+use cairn_tests::{ClusterOptions, DevCluster, Machine, StopOnDrop, fuse, tools, wait};
 
 const LISTINGS: u32 = 5;
 /// Suffix that makes temporary keys sort between the stable keys.
@@ -47,24 +47,20 @@ fn listing_shows_stable_keys_once_during_changes() {
     create_keys(&cluster.addresses(), 0..keys).unwrap();
     let other = cluster.mount("other");
     let (ends, changes) = (AtomicBool::new(false), AtomicU32::new(0));
-    let listings: Vec<(String, u32)> = std::thread::scope(|scope| {
+    std::thread::scope(|scope| {
         let temporary = scope.spawn(|| add_and_remove(other.path(), keys, &ends, &changes));
-        let stopping = StopOnDrop(&ends);
-        let list = |_| {
+        let _stopping = StopOnDrop(&ends);
+        let (mut listings, mut during) = (0, 0);
+        wait::until_true("enough changes have overlapped a listing", tools::BULK_DEADLINE, || {
+            assert!(!temporary.is_finished(), "the thread that creates and deletes keys panicked");
             let before = changes.load(Ordering::Acquire);
             let listing = tools::shell("ls -U", &cluster.mount_path(), tools::BULK_DEADLINE);
-            (listing, changes.load(Ordering::Acquire) - before)
-        };
-        let listings: Vec<_> = (0..LISTINGS).map(list).collect();
-        drop(stopping);
-        temporary.join().expect("the thread that creates and deletes keys panicked");
-        listings.into_iter().map(|(listing, changed)| (listing.expect_success().text(), changed)).collect()
+            during += changes.load(Ordering::Acquire) - before;
+            listings += 1;
+            assert_each_once(&listing.expect_success().text(), keys);
+            listings >= LISTINGS && during >= LISTINGS
+        });
     });
-    for (listing, _) in &listings {
-        assert_each_once(listing, keys);
-    }
-    let during: u32 = listings.iter().map(|(_, during)| during).sum();
-    assert!(during >= LISTINGS, "inconclusive: only {during} changes during {LISTINGS} listings");
 }
 
 #[test]

@@ -36,6 +36,7 @@ where
 {
     let done = AtomicBool::new(false);
     let mut seen = Observations::default();
+    seen.observe(path);
     std::thread::scope(|scope| {
         let copy = scope.spawn(|| {
             work();

@@ -242,7 +242,7 @@ fn status_reports_endangered_and_lost_files() {
     let cluster = MultiSiteCluster::start("4+1", 2);
     let file = one_file(&cluster.directory("source"));
     cluster.put(1, &file);
-    assert_eq!(cluster.endangered(1), (3, 1));
+    wait::until_true("the status reports the file as endangered", ACTIVE_DEADLINE, || cluster.endangered(1) == (3, 1));
     let lost = cluster.datacenters.numbers().find(|number| {
         let others =
             cluster.datacenters.numbers().find(|other| other != number).expect("there should be another datacenter");

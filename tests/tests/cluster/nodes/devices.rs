@@ -68,10 +68,14 @@ fn node_survives_lost_disk_and_accepts_replacement() {
     let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small().devices(2));
     let files = put_files(&cluster);
-    let before = node_devices(&cluster, "node-2");
+    let before = wait::until("the masters have the node's current usage", START_DEADLINE, || {
+        let node = node_devices(&cluster, "node-2");
+        let is_used = node.devices.iter().all(|device| device.used_bytes > SMALL_FILE_BYTES);
+        (is_used && node.chunks == files.len() as u64).then_some(node)
+    });
     assert_eq!(before.devices.iter().map(|device| device.name.as_str()).collect::<Vec<_>>(), ["device-1", "device-2"]);
     for device in &before.devices {
-        assert!(device.used_bytes > SMALL_FILE_BYTES && device.limit_bytes > device.used_bytes, "{before:?}");
+        assert!(device.limit_bytes > device.used_bytes, "{before:?}");
     }
 
     cluster.kill("node-2");

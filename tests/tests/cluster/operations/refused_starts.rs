@@ -93,8 +93,7 @@ fn mount_with_too_wide_a_layout_refuses_writes_at_open() {
     cluster.run(&["put", file.path.to_str().unwrap(), "file"]).expect_success();
     let wide = cluster.mount_with("wide", &["-o", "layout=4+2"]);
     tools::assert_read_back(wide.path(), [&file]);
-    let refused = tools::copy(&file.path, &wide.path().join("new")).expect_failure();
-    assert!(refused.elapsed < Duration::from_secs(1), "the write was not refused at open: {refused}");
+    fs::File::create(wide.path().join("new")).expect_err("the write should be refused at open");
     assert!(
         wide.read_log().contains('6') && wide.read_log().contains('3'),
         "the log lacks the required and available node counts: {}",

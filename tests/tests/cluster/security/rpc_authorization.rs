@@ -9,7 +9,7 @@ use cairn_proto::Refusal;
 use cairn_proto::security::{Authority, Credentials, Peer, Protection};
 use cairn_proto::transport::{Connector, Liveness, TcpConnector, channel};
 use cairn_proto::wire::PATHS;
-use cairn_tests::{ClusterOptions, DevCluster, Machine};
+use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, DevCluster, Machine};
 use tokio::runtime::Runtime;
 use tokio::time::timeout;
 use tonic::client::Grpc;
@@ -18,7 +18,7 @@ use tonic::transport::Channel;
 use tonic::{Request, Status};
 use tonic_prost::ProstCodec;
 
-/// A streaming call counts as accepted if it is not refused within this time.
+/// An allowed streaming call counts as accepted if it is not refused within this time.
 const REFUSAL_DEADLINE: Duration = Duration::from_secs(2);
 
 /// The callers that may use an RPC.
@@ -231,14 +231,14 @@ impl Caller {
 }
 
 /// Returns true if an empty request is refused because of the caller's identity.
-async fn is_refused(channel: Channel, path: &'static str) -> bool {
+async fn is_refused(channel: Channel, path: &'static str, deadline: Duration) -> bool {
     let mut grpc = Grpc::new(channel);
     let call = async {
         grpc.ready().await.map_err(|error| Status::unavailable(error.to_string()))?;
         let codec: ProstCodec<(), ()> = ProstCodec::default();
         grpc.unary(Request::new(()), PathAndQuery::from_static(path), codec).await
     };
-    match timeout(REFUSAL_DEADLINE, call).await {
+    match timeout(deadline, call).await {
         Ok(Err(status)) => match Refusal::from_status(&status) {
             Some(refusal) => matches!(refusal, Refusal::AccessDenied { .. } | Refusal::NotAuthenticated { .. }),
             // The connection itself was refused.
@@ -265,13 +265,10 @@ fn every_rpc_accepts_only_its_intended_callers() {
         for (audience, calls) in CALLS {
             for path in PATHS.iter().filter(|path| calls.iter().any(|call| path.ends_with(&format!(".{call}")))) {
                 let channel = if audience.is_served_by_nodes() { &to_node } else { &to_master };
-                let refused = runtime.block_on(is_refused(channel.clone(), path));
-                assert_eq!(
-                    refused,
-                    !caller.allowed.contains(&audience),
-                    "{} calls {path}, which is for {audience:?}",
-                    caller.name
-                );
+                let is_allowed = caller.allowed.contains(&audience);
+                let deadline = if is_allowed { REFUSAL_DEADLINE } else { COMMAND_DEADLINE };
+                let refused = runtime.block_on(is_refused(channel.clone(), path, deadline));
+                assert_eq!(refused, !is_allowed, "{} calls {path}, which is for {audience:?}", caller.name);
             }
         }
     }

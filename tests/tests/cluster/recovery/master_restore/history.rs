@@ -90,7 +90,9 @@ fn versions_expire_only_after_the_metadata_is_accepted() {
     fixture.run(&["orphans", "delete", "--yes"]).expect_success();
     wait::until_true("the version expires", DEADLINE, has_expired);
     fixture.wait_clean();
-    assert!(fixture.nodes().iter().all(|node| node.chunks == 0), "{:?}", fixture.nodes());
+    wait::until_true("the nodes have no chunks", DEADLINE, || {
+        fixture.nodes().iter().map(|node| node.chunks).eq([0; 3])
+    });
 }
 
 /// Returns the current time as an argument of `--at`.
