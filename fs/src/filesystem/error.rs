@@ -120,6 +120,11 @@ impl FsError {
         )
     }
 
+    /// Returns true if a quota or a full disk caused the error.
+    pub(super) const fn is_no_space(&self) -> bool {
+        matches!(self, Self::Store(ClientError::NoSpace { .. }))
+    }
+
     /// Returns true for errors that occur in normal operation and are not logged.
     #[must_use]
     pub fn is_ordinary(&self) -> bool {

@@ -1,8 +1,8 @@
 //! The table of open file and directory handles.
 
 use std::collections::HashMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use parking_lot::RwLock;
 use tokio::sync::Notify;
@@ -38,6 +38,24 @@ pub(super) struct Writer<S: BlobStore> {
     pub(super) inode: Inode,
     pub(super) usage: WriterRecord,
     pub(super) role: HandleRole,
+    /// The lack of space that ended this handle's changes but left the session intact.
+    pub(super) refusal: OnceLock<FsError>,
+}
+
+impl<S: BlobStore> Writer<S> {
+    /// Fails if a change through this handle was refused. A later change would leave a gap in the program's output.
+    pub(super) fn check_refusal(&self) -> Result<(), FsError> {
+        self.refusal.get().cloned().map_or(Ok(()), Err)
+    }
+
+    /// Makes `error` permanent: for this handle if the session has appends that outlive it, and otherwise for the session.
+    pub(super) fn fail(&self, error: &FsError) {
+        if error.is_no_space() && self.session.has_appends_to_keep() {
+            self.refusal.get_or_init(|| error.clone());
+        } else if self.refusal.get() != Some(error) {
+            self.session.fail(error);
+        }
+    }
 }
 
 /// The open handles, indexed by handle number.

@@ -54,6 +54,7 @@ pub(super) struct WriteSession<S: BlobStore> {
 
 /// A copy of the session's state that can be read without waiting for a running operation.
 #[derive(Debug, Clone)]
+#[allow(clippy::struct_excessive_bools, reason = "the flags are independent")]
 struct StatSnapshot {
     size_bytes: u64,
     hole_bytes: u64,
@@ -67,6 +68,7 @@ struct StatSnapshot {
     stored_changed: ChangeTime,
     /// Whether the uncommitted changes can be reapplied on another version.
     only_appends: bool,
+    has_appends_to_keep: bool,
     uncommitted: UncommittedChanges,
 }
 
@@ -439,6 +441,7 @@ impl<S: BlobStore> SessionState<S> {
             stored: self.stored,
             stored_changed: self.stored_changed,
             only_appends: self.target.only_appends,
+            has_appends_to_keep: self.has_appends_to_keep(),
             uncommitted: match (self.is_clean(), self.has_only_appended()) {
                 (true, _) => UncommittedChanges::Nothing,
                 (false, true) => UncommittedChanges::Appends,

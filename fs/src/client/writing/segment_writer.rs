@@ -208,9 +208,9 @@ impl SegmentWriter {
         self
     }
 
-    /// Returns whether a node might refuse the written rows, or another row of `row_length` bytes.
-    pub(crate) async fn may_lack_space(&self, row_length: usize) -> bool {
-        self.unsealed.lock().await.may_lack_space(row_length)
+    /// Returns whether a node might refuse the written rows, or `length` more bytes.
+    pub(crate) async fn may_lack_space(&self, length: usize) -> bool {
+        self.unsealed.lock().await.may_lack_space(length)
     }
 
     /// Waits until enough nodes have stored the written rows. That does not make them durable.

@@ -82,18 +82,29 @@ impl<S: BlobStore> Contents<S> {
         self.segment.take_if(|_| was_used)
     }
 
-    /// Returns the bytes that a commit would store, including the zeros that [`Contents::fill`] would add.
-    pub(crate) fn bytes_to_store(&self) -> u64 {
-        let (row_size, gap) = (self.row_size() as u64, self.size_bytes - self.filled_bytes);
+    /// Returns the bytes that a commit would store after an extension to `size_bytes`, including the zeros that
+    /// [`Contents::fill`] would add.
+    pub(crate) fn bytes_to_store(&self, size_bytes: u64) -> u64 {
+        let (row_size, gap) = (self.row_size() as u64, size_bytes.saturating_sub(self.filled_bytes));
         let hole = if !self.store.allows_extent_pages() {
             0
         } else if self.layout.row_count(self.filled_bytes).checked_sub(1).is_some_and(|last| self.is_hole(last)) {
             gap
         } else {
-            let after_last_row = self.size_bytes.saturating_sub(self.filled_bytes.next_multiple_of(row_size));
+            let after_last_row = size_bytes.saturating_sub(self.filled_bytes.next_multiple_of(row_size));
             if after_last_row < row_size { 0 } else { after_last_row }
         };
         self.size_bytes - self.hole_bytes() + gap - hole
+    }
+
+    /// Returns the bytes in stored rows after a write from `offset` to `end`.
+    pub(crate) fn stored_bytes_after_write(&self, offset: u64, end: u64) -> u64 {
+        let (first, within) = self.split(offset);
+        let growth = |row| {
+            let stored = if self.is_hole(row) { 0 } else { self.layout.row_length(self.filled_bytes, row) };
+            (self.layout.row_length(self.filled_bytes.max(end), row) - stored) as u64
+        };
+        self.bytes_to_store(offset - within as u64) + (first..self.layout.row_count(end)).map(growth).sum::<u64>()
     }
 
     /// Extends the rows up to the size of the file.

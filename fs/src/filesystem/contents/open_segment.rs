@@ -78,21 +78,22 @@ impl<S: BlobStore> Contents<S> {
         Ok(())
     }
 
+    /// Returns true unless the nodes are known to have space for the data written so far and `more_bytes` after it.
+    pub(crate) async fn may_lack_space(&mut self, more_bytes: usize) -> Result<bool, FsError> {
+        let unsent = self.current.as_ref().filter(|current| current.is_dirty() || more_bytes > 0);
+        let length = unsent.map_or(0, |current| current.bytes().len()) + more_bytes;
+        let Some(segment) = &mut self.segment else { return Ok(true) };
+        // Each copy of an unfinished row uses space, so first renew the figures with the rows that were already sent.
+        if segment.may_lack_space(length).await {
+            segment.confirm_rows().await?;
+        }
+        Ok(segment.may_lack_space(length).await)
+    }
+
     /// Fails if the nodes have no space for the data written so far. Waits for them only if they are nearly full.
     pub(crate) async fn confirm_space(&mut self, target: &CommitTarget) -> Result<(), FsError> {
-        if !self.store.is_low_on_space() {
+        if !self.store.is_low_on_space() || !self.may_lack_space(0).await? {
             return Ok(());
-        }
-        let unsent = self.current.as_ref().filter(|current| current.is_dirty());
-        let unsent_bytes = unsent.map_or(0, |current| current.bytes().len());
-        if let Some(segment) = &mut self.segment {
-            // Each copy of an unfinished row uses space, so first renew the figures with the rows that were already sent.
-            if segment.may_lack_space(unsent_bytes).await {
-                segment.confirm_rows().await?;
-            }
-            if !segment.may_lack_space(unsent_bytes).await {
-                return Ok(());
-            }
         }
         Box::pin(self.send_buffered_row(target)).await?;
         let Some(segment) = &mut self.segment else { return Ok(()) };

@@ -154,6 +154,7 @@ impl<S: BlobStore> FileSystem<S> {
         let keeps_data = change.size_bytes.is_some_and(|size_bytes| size_bytes > 0);
         let handle = change.handle.filter(|_| keeps_data).and_then(|handle| self.handles.get(handle).ok());
         if let Some(Handle::Writer(writer)) = handle.as_deref() {
+            writer.check_refusal()?;
             session.check_handle(writer.role)?;
         }
         let shrinks = change.size_bytes.is_some_and(|size_bytes| size_bytes < session.file_attributes().size_bytes);

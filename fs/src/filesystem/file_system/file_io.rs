@@ -167,6 +167,7 @@ impl<S: BlobStore> FileSystem<S> {
         let Handle::Writer(writer) = handle.as_ref() else { return Err(FsError::BadHandle) };
         let end = offset.map(|offset| offset.saturating_add(data.len() as u64));
         let mut state = writer.session.lock().await;
+        writer.check_refusal()?;
         if offset.is_some() {
             writer.session.check_handle(writer.role)?;
         }
@@ -182,12 +183,12 @@ impl<S: BlobStore> FileSystem<S> {
 
     /// Fails the write session of `handle`, whose program is about to get `error`. The program cannot know which of its
     /// bytes were written, so none may be committed. Does not wait for the operation that failed, which may still be
-    /// running.
+    /// running. A lack of space fails only the handle if the session has nothing but appends to commit.
     pub fn fail_writer(&self, handle: u64, error: &FsError) {
         if let Ok(handle) = self.handles.get(handle)
             && let Handle::Writer(writer) = handle.as_ref()
         {
-            writer.session.fail(error);
+            writer.fail(error);
         }
     }
 
@@ -209,7 +210,7 @@ impl<S: BlobStore> FileSystem<S> {
             (signal, KilledWriter::Aborts) => state.abort_killed_writer(signal).await,
         };
         self.unlock_after_commit(session, state).await;
-        flushed
+        flushed.and_then(|()| writer.check_refusal())
     }
 
     /// Commits everything that was written to the file on this mount, through any handle, even if the file is empty.
@@ -231,7 +232,10 @@ impl<S: BlobStore> FileSystem<S> {
             synced?;
         }
         let key = match handle.as_ref() {
-            Handle::Writer(writer) => Some(writer.session.key()),
+            Handle::Writer(writer) => {
+                writer.check_refusal()?;
+                Some(writer.session.key())
+            }
             Handle::Reader { inode, .. } => self.inodes.get(*inode).map(|file| file.key()),
             Handle::Directory(_) => None,
         };
@@ -285,9 +289,10 @@ impl<S: BlobStore> FileSystem<S> {
             return Ok(Some(0));
         }
         let target = self.handles.get(range.to)?;
-        let Handle::Writer(Writer { session, inode, role, .. }) = target.as_ref() else {
+        let Handle::Writer(writer @ Writer { session, inode, role, .. }) = target.as_ref() else {
             return Err(FsError::BadHandle);
         };
+        writer.check_refusal()?;
         let is_whole = range.from_offset == 0 && range.to_offset == 0 && range.length >= size_bytes;
         // The kernel would give the copy's length to an inode that shows an older version.
         if !is_whole || !self.inodes.get(*inode).is_some_and(|node| node.is_session(session)) {
@@ -323,7 +328,10 @@ impl<S: BlobStore> FileSystem<S> {
     /// becomes a hole.
     pub async fn reserve(&self, handle: u64, offset: u64, length: u64, keeps_size: bool) -> Result<(), FsError> {
         let handle = self.handles.get(handle)?;
-        let Handle::Writer(Writer { session, inode, .. }) = handle.as_ref() else { return Err(FsError::BadHandle) };
+        let Handle::Writer(writer @ Writer { session, inode, .. }) = handle.as_ref() else {
+            return Err(FsError::BadHandle);
+        };
+        writer.check_refusal()?;
         let end = offset.saturating_add(length);
         let missing = end.saturating_sub(session.file_attributes().size_bytes);
         if missing > 0 {

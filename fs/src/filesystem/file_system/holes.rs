@@ -70,9 +70,10 @@ impl<S: BlobStore> FileSystem<S> {
     /// `keeps_size` is set. Returns false, and changes nothing, if the caller must write the zeros instead.
     pub async fn punch(&self, handle: u64, range: Range<u64>, keeps_size: bool) -> Result<bool, FsError> {
         let handle = self.handles.get(handle)?;
-        let Handle::Writer(Writer { session, inode, role, .. }) = handle.as_ref() else {
+        let Handle::Writer(writer @ Writer { session, inode, role, .. }) = handle.as_ref() else {
             return Err(FsError::BadHandle);
         };
+        writer.check_refusal()?;
         let mut state = session.lock().await;
         // The kernel zeroes the range in the cached pages of `inode`, so no reader may have another version there.
         let is_shown = self.inodes.get(*inode).is_some_and(|node| node.is_session(session));

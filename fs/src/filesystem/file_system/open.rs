@@ -5,7 +5,7 @@
 //! only once. To make the second attempt succeed, a session stays bound to the key until the caller returns.
 
 use std::ffi::OsStr;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use cairn_codec::Layout;
 use cairn_proto::records::{Attributes, ChangeTime, Key, KeyEntry, StampedEntry};
@@ -352,7 +352,7 @@ impl<S: BlobStore> FileSystem<S> {
         // nothing.
         let role =
             self.join_session(session, inode, mode).await.inspect_err(|_| self.inodes.remove_writer(inode, usage))?;
-        let writer = Writer { session: Arc::clone(session), inode, usage, role };
+        let writer = Writer { session: Arc::clone(session), inode, usage, role, refusal: OnceLock::new() };
         Ok(OpenedFile { handle: self.handles.add(Handle::Writer(writer)), pages: usage.pages })
     }
 

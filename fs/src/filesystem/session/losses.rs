@@ -10,6 +10,8 @@ use crate::filesystem::contents::FrozenContents;
 pub(super) struct PendingChanges {
     /// Whether a change has succeeded for its program, and is neither committed nor reported as lost.
     pub(super) are_acknowledged: bool,
+    /// Whether any change of the data was not an `O_APPEND` write.
+    pub(super) has_other_than_appends: bool,
     /// Whether the changes are a truncation to length 0 and later `O_APPEND` writes, which fit any version.
     pub(super) empties_file: bool,
     /// The last attempt to commit the contents, if it lost a conflict.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use cairn_codec::Digest;
 
+use super::limits::PlannedSize;
 use super::{BlobStore, ClientError, ContentChange, FsError, Precondition, SessionState};
 use crate::filesystem::blob_store::REPLACE_RIGHTS;
 use crate::filesystem::caller::check_caller;
@@ -22,17 +23,29 @@ impl<S: BlobStore> SessionState<S> {
         if data.is_empty() {
             return Ok(());
         }
+        let is_appending = self.is_appending() && offset.is_none();
+        if is_appending {
+            self.commit_before_nodes_fill(data.len()).await?;
+        }
         let only_appends = self.target.only_appends && offset.is_none();
         let empties_file = self.pending.empties_file && offset.is_none();
         let offset = offset.unwrap_or_else(|| self.contents.size_bytes());
-        self.contents.check_size(offset.saturating_add(data.len() as u64))?;
+        let end = offset.saturating_add(data.len() as u64);
+        self.contents.check_size(end)?;
         self.contents.check_hole(offset)?;
         self.check_may_replace().await?;
+        let size = if only_appends {
+            PlannedSize::Appended(end)
+        } else {
+            PlannedSize::Stored(self.contents.stored_bytes_after_write(offset, end))
+        };
+        self.admit(size).await?;
         if drops_privileges {
             self.drop_privileges();
         }
         self.note_change(offset);
         (self.target.only_appends, self.pending.empties_file) = (only_appends, empties_file);
+        self.pending.has_other_than_appends = !is_appending;
         self.begin_change();
         let written = match self.contents.write(&self.target, offset, data.clone()).await {
             // The last row of the last commit could not be read, so nothing was written yet.
@@ -66,6 +79,7 @@ impl<S: BlobStore> SessionState<S> {
         self.contents.check_size(size_bytes)?;
         if size_bytes != self.contents.size_bytes() {
             self.check_may_replace().await?;
+            self.admit(PlannedSize::Stored(self.contents.bytes_to_store(size_bytes).min(size_bytes))).await?;
         }
         // Computing the digest reads rows back. Do that first, so that a timeout leaves the file unchanged.
         let is_cut = (1..self.contents.size_bytes()).contains(&size_bytes);
@@ -89,6 +103,8 @@ impl<S: BlobStore> SessionState<S> {
         self.check_may_replace().await?;
         // Planning reads rows back. Do that first, so that a timeout leaves the file unchanged.
         let Some(punch) = self.contents.plan_punch(&self.target, range.clone()).await? else { return Ok(()) };
+        let stored_bytes = self.contents.bytes_to_store(self.contents.size_bytes());
+        self.admit(PlannedSize::Stored(stored_bytes.saturating_sub(range.end - range.start))).await?;
         check_caller()?;
         self.note_change(range.start);
         self.begin_change();
@@ -207,6 +223,7 @@ impl<S: BlobStore> SessionState<S> {
     pub(super) fn note_change(&mut self, offset: u64) {
         let size_before = self.contents.size_bytes();
         self.unchanged_bytes = self.unchanged_bytes.min(offset);
+        self.pending.has_other_than_appends = true;
         (self.target.only_appends, self.pending.empties_file) = (false, false);
         self.add_change(ContentChange { from: offset.min(size_before), size_before, overwrites: offset < size_before });
     }
@@ -228,7 +245,10 @@ impl<S: BlobStore> SessionState<S> {
         self.touch();
         let admitted = async {
             result?;
-            self.check_limits().await?;
+            // An append was admitted before it was applied.
+            if !self.is_appending() {
+                self.check_limits().await?;
+            }
             self.contents.confirm_space(&self.target).await
         };
         let result = admitted.await;

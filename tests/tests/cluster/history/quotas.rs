@@ -25,7 +25,8 @@ with mounted("--prefix", "team-") as team:
     assert run("ls") == "team-old\n"
 
     write(f"{team}/big", bytes(9 * MIB))
-    fails_with(errno.EDQUOT, os.open, f"{team}/more", os.O_WRONLY | os.O_CREAT | os.O_EXCL)
+    # An open that uses a prepared transaction leaves the error to the write.
+    fails_with(errno.EDQUOT, write, f"{team}/more", b"x", "xb")
     fails_with(errno.EDQUOT, write, f"{team}/old", b"more", "ab")
     assert "quota exceeded" in run("put", "/etc/passwd", "team-put", code=1)
     write("other", b"another team is not affected")
@@ -102,6 +103,66 @@ from concurrent.futures import ThreadPoolExecutor
 run("quota", "set", "c-", "--bytes", "4000B", "--keys", "40")
 with ThreadPoolExecutor(8) as pool:
     list(pool.map(lambda number: write(f"c-{number}", bytes(100)), range(40)))
+"#,
+    );
+}
+
+#[test]
+fn s21_refusal_keeps_earlier_appends_but_no_part_of_a_replacement() {
+    let Some(mounts) = TwoMounts::start() else { return };
+    mounts.run(
+        r#"
+LIMIT, lines = 400_000, os.urandom(300_000)
+write("source", bytes(LIMIT + 1))
+source = os.open("source", os.O_RDONLY)
+run("quota", "set", "q-", "--bytes", f"{LIMIT}B")
+
+def open_log(flags=0):
+    log = os.open("q-log", os.O_WRONLY | os.O_CREAT | os.O_APPEND | flags)
+    assert os.write(log, lines) == len(lines)
+    return log
+
+# The error stays on the handle, even for a change that would fit.
+for flags, old in [(0, b""), (os.O_EXCL, b""), (0, b"old")]:
+    if old:
+        write("q-log", old)
+    log = open_log(flags)
+    fails_with(errno.EDQUOT, os.write, log, lines)
+    fails_with(errno.EDQUOT, os.write, log, b"x")
+    fails_with(errno.EDQUOT, os.ftruncate, log, 1)
+    fails_with(errno.EDQUOT, write, "q-rival", lines)
+    fails_with(errno.EDQUOT, os.fsync, log)
+    write("q-log", b"reopened", "ab")
+    fails_with(errno.EDQUOT, os.close, log)
+    assert stored("q-log") == old + lines + b"reopened"
+    os.unlink("q-log")
+
+# Another handle's refused change does not affect the log.
+for code, change in [
+    (errno.EDQUOT, lambda handle: os.pwrite(handle, b"x", LIMIT)),
+    (errno.EDQUOT, lambda handle: os.ftruncate(handle, LIMIT + 1)),
+    (errno.EDQUOT, lambda handle: os.posix_fallocate(handle, 0, LIMIT + 1)),
+    (errno.ENOSPC, lambda handle: os.posix_fallocate(handle, 0, 1 << 50)),
+    (errno.EDQUOT, lambda handle: os.copy_file_range(source, handle, 1, 0, LIMIT)),
+]:
+    log, other = open_log(), os.open("q-log", os.O_WRONLY)
+    fails_with(errno.EDQUOT, os.truncate, "q-log", LIMIT + 1)
+    fails_with(code, change, other)
+    os.write(log, b"next")
+    fails_with(code, os.close, other)
+    os.close(log)
+    assert stored("q-log") == lines + b"next"
+    os.unlink("q-log")
+
+write("q-log", b"old")
+for flags in [0, os.O_TRUNC, os.O_TRUNC | os.O_APPEND]:
+    handle = os.open("q-log", os.O_WRONLY | flags)
+    os.write(handle, lines)
+    fails_with(errno.EDQUOT, lambda: [os.write(handle, lines) for _ in range(2)])
+    fails_with(errno.EDQUOT, os.close, handle)
+    assert stored("q-log") == b"old"
+shell("! cp source q-log && ! cp --reflink=never source q-log")
+assert stored("q-log") == b"old"
 "#,
     );
 }

@@ -156,6 +156,8 @@ fn s63_with_full_masters_a_mount_refuses_only_what_needs_space() {
     let run = |script: &str| tools::shell(&format!("export LC_ALL=C; {script}"), mount.path(), DEADLINE);
     run("for name in kept deleted renamed; do echo $name > $name; done").expect_success();
     let mut open = fs::File::options().append(true).open(mount.path().join("kept")).unwrap();
+    let mut appended = fs::File::options().append(true).create(true).open(mount.path().join("log")).unwrap();
+    appended.write_all(b"line").unwrap();
     for (disk, name) in fixture.disks.iter().zip(fixture.cluster.names()) {
         // A master that allocates its reserve while the disk is being filled briefly finds the disk completely full.
         disk.fill_up_to(160 << 20);
@@ -169,12 +171,18 @@ fn s63_with_full_masters_a_mount_refuses_only_what_needs_space() {
     let write_is_refused = || open.write(b"x").is_err_and(|error| error.kind() == ErrorKind::StorageFull);
     wait::until_true("a write to a file that was already open fails", DEADLINE, write_is_refused);
     drop(open);
+    assert_eq!(appended.write(b"refused").unwrap_err().kind(), ErrorKind::StorageFull);
     for growth in ["cp kept new", "dd if=deleted of=kept oflag=append conv=notrunc", "mv kept longer"] {
         let refused = run(growth);
         assert!(refused.stderr.contains("No space left on device"), "{refused}");
     }
     assert_eq!(run("rm deleted && mv renamed moved && sync . && cat kept").expect_success().text(), "kept\n");
     assert_eq!(fixture.cairn(&["ls"]).expect_success().text(), "kept\nmoved\n");
+
+    fixture.disks.iter().for_each(SmallDisk::empty);
+    wait::until_true("the masters have space", DEADLINE, || fixture.cairn(&["kv", "put", "key", "value"]).succeeded());
+    drop(appended);
+    assert_eq!(fixture.cairn(&["cat", "log"]).expect_success().text(), "line");
 }
 
 #[test]

@@ -71,3 +71,19 @@ assert stored(str(number - 1)) == 6 * piece
 "#,
     );
 }
+
+#[test]
+fn s21_log_that_fills_the_nodes_keeps_its_earlier_appends() {
+    let Some(mounts) = TwoMounts::start() else { return };
+    let _nodes = mounts.cluster().restart_nodes_with_limit("24MiB");
+    mounts.run(
+        r#"
+piece, written = os.urandom(200_000), []
+with mounted() as path:
+    log = os.open(f"{path}/log", os.O_WRONLY | os.O_CREAT | os.O_APPEND)
+    fails_with(errno.ENOSPC, lambda: [written.append(piece[:os.write(log, piece)]) for _ in range(1000)])
+    fails_with(errno.ENOSPC, os.close, log)
+assert written and stored("log") == b"".join(written), len(written)
+"#,
+    );
+}

@@ -8,13 +8,15 @@ use super::{ClientError, REPLACEMENTS_LIMIT, TargetState, UnsealedSegment};
 const NEW_CHUNK_BYTES: u64 = 1 << 20;
 
 impl UnsealedSegment {
-    /// Returns whether a node might refuse the written rows, or another row of `row_length` bytes.
-    pub(crate) fn may_lack_space(&self, row_length: usize) -> bool {
+    /// Returns whether a node might refuse the written rows, or `length` more bytes.
+    pub(crate) fn may_lack_space(&self, length: usize) -> bool {
+        let layout = self.coder.layout();
+        let (rows, rest) = (length / layout.row_size_bytes(), length % layout.row_size_bytes());
         let may_lack = |(chunk, state): (usize, &TargetState)| {
-            let cell = self.coder.layout().cell_length(row_length, chunk) as u64;
+            let cells = (rows * layout.cell_size_bytes() + layout.cell_length(rest, chunk)) as u64;
             let more = match state {
-                TargetState::Started(..) => cell,
-                TargetState::Unstarted(_) if cell > 0 => cell + NEW_CHUNK_BYTES,
+                TargetState::Started(..) => cells,
+                TargetState::Unstarted(_) if cells > 0 => cells + NEW_CHUNK_BYTES,
                 _ => return false,
             };
             state.live_target().is_some_and(|live| self.connection.nodes.space.may_lack(live.node, more))
