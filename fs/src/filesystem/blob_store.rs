@@ -101,7 +101,7 @@ pub trait BlobStore: Send + Sync + 'static {
     fn reserve(
         &self,
         _key: &Key,
-        _excludes_directory: bool,
+        _anchoring: Anchoring,
     ) -> impl Future<Output = Result<Option<KeyReservation>, ClientError>> + Send {
         ready(Ok(None))
     }

@@ -212,8 +212,7 @@ impl BlobStore for ClientStore {
         self.client.commit_file(self.prefixed_commit(&commit)?, file).await
     }
 
-    async fn reserve(&self, key: &Key, excludes_directory: bool) -> Result<Option<KeyReservation>, ClientError> {
-        let anchoring = Anchoring { excludes_namesake: excludes_directory, ..Anchoring::default() };
+    async fn reserve(&self, key: &Key, anchoring: Anchoring) -> Result<Option<KeyReservation>, ClientError> {
         self.client.reserve_key(&self.prefixed(key)?, anchoring).await
     }
 

@@ -249,8 +249,8 @@ impl<S: NameStore> BlobStore for DeferredNames<S> {
         self.commit_anchored(commit, file, None, Anchoring::default()).await
     }
 
-    async fn reserve(&self, key: &Key, excludes_directory: bool) -> Result<Option<KeyReservation>, ClientError> {
-        self.store.reserve(key, excludes_directory).await
+    async fn reserve(&self, key: &Key, anchoring: Anchoring) -> Result<Option<KeyReservation>, ClientError> {
+        self.store.reserve(key, anchoring).await
     }
 
     async fn allows_special_files(&self) -> Result<bool, ClientError> {

@@ -400,11 +400,8 @@ impl<S: BlobStore> FileSystem<S> {
                 checked => checked.map(|()| false)?,
             };
         let precondition = if must_be_new { Precondition::Absent } else { Precondition::None };
-        let reservation = if must_be_new {
-            while_caller_waits(self.store.reserve(key, anchoring.excludes_namesake)).await?
-        } else {
-            None
-        };
+        let reservation =
+            if must_be_new { while_caller_waits(self.store.reserve(key, anchoring)).await? } else { None };
         // Without a reservation, the transaction locks the key for as long as it is open.
         let at_open = if reservation.is_some() { Precondition::None } else { precondition };
         let segment = self.begin(key, at_open, self.options.layout).await?;
