@@ -97,7 +97,10 @@ fn dead_host_is_logged_once_and_so_is_its_return() {
     }
     let _machine = Machine::shared();
     let mut cluster = start();
-    let warnings = |logs: &str| logs.matches(" WARN ").count() + logs.matches(" ERROR ").count();
+    // An election on a busy machine interrupts background jobs, which is not caused by the dead host.
+    let is_warning =
+        |line: &&str| (line.contains(" WARN ") || line.contains(" ERROR ")) && !line.contains("not elected");
+    let warnings = |logs: &str| logs.lines().filter(is_warning).count();
     let (dead, before) = (other_hosts(cluster.host_of(&cluster.elected()))[0], warnings(&master_logs(&cluster)));
     cluster.stop_host(dead, Signal::SIGKILL);
     wait::pause(FAULT);
