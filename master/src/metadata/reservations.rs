@@ -168,6 +168,9 @@ impl ReservationManager {
             // The client may still accept a reservation from an earlier master, so its list is not final.
             return Ok(wire::ReportReservationsResponse { epoch });
         }
+        // A rename in flight would miss the restored reservations.
+        let is_first = self.ledger.reserved_keys().is_unreported(session);
+        let _turn = if is_first { Some(self.rename_turn.lock().await) } else { None };
         let mut recorder = self.recorder(session).await?;
         if self.ledger.reserved_keys().is_unreported(session) {
             self.restore(session, &request.reservations, rights.as_ref()).await?;

@@ -129,7 +129,7 @@ async fn a_stored_key_stays_reserved_until_its_session_ends() {
     world.elect();
     assert_eq!([world.reserve(b, "lock").await, world.reserve(b, "locked").await], [Waits, Done]);
     tokio::time::advance(LONG_SILENCE).await;
-    assert_eq!([world.reserve(b, "lock").await, world.create(b, "lock").await], [Waits, Waits]);
+    assert_eq!([world.reserve(b, "lock").await, world.create(b, "lock").await], [Exists, Waits]);
     world.manager.forget(a);
     assert_eq!(world.reserve(b, "lock").await, Done);
 }
@@ -148,15 +148,17 @@ async fn a_burst_needs_few_commands_and_survives_an_election() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_directory_of_a_burst_waits_for_the_report_however_late() {
+async fn a_late_session_loses_only_the_keys_that_others_took_under_its_prefix() {
     let (mut world, a, b) = World::with_two_sessions().await;
     world.reserve_many(a).await;
     world.elect();
-    tokio::time::advance(LONG_SILENCE).await;
     assert_eq!([world.reserve(b, "tree/50").await, world.create(b, "tree/60").await], [Waits, Waits]);
     assert_eq!(outcome(world.manager.follow_rename("tree/", "moved/", async { Ok(()) }).await), Waits);
-    world.report(a, 200, &[(50, "tree/50")]).await;
-    assert_eq!([world.reserve(b, "tree/50").await, world.create(b, "tree/60").await], [Exists, Done]);
+    tokio::time::advance(LONG_SILENCE).await;
+    assert_eq!([world.reserve(b, "tree/50").await, world.create(b, "tree/60").await], [Done, Done]);
+    world.report(a, 200, &[(50, "tree/50"), (60, "tree/60"), (70, "tree/70")]).await;
+    assert_eq!(world.ledger.reserved_keys().keys_of(a), ["tree/70"]);
+    assert_eq!([world.create(a, "tree/50").await, world.create(a, "tree/70").await], [Waits, Done]);
 }
 
 #[tokio::test]

@@ -21,6 +21,10 @@ impl ReservationRecord {
         self.keys.is_empty() && self.prefixes.is_empty()
     }
 
+    pub(crate) fn keys_below(&self, marker: &str) -> Vec<String> {
+        self.keys.iter().filter(|key| key.starts_with(marker)).cloned().collect()
+    }
+
     pub(crate) fn has_key(&self, key: &str) -> bool {
         self.position(key).is_ok()
     }

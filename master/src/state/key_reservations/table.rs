@@ -1,16 +1,21 @@
 use std::collections::{BTreeMap, HashMap};
+use std::time::Duration;
 
 use cairn_proto::Refusal;
 use cairn_proto::ids::SessionId;
 use cairn_proto::records::Key;
+use tokio::time::Instant;
 
 use super::ReservationRecord;
 
 /// Maximum number of reservations per session.
 pub(crate) const RESERVATIONS_LIMIT: usize = 16_384;
+/// The time after an election for which the prefixes of a silent session stop other sessions. Without a limit, a host
+/// that failed together with the master would block a whole tree until its session ends. Clients wait longer than this.
+const PREFIX_LEASE: Duration = Duration::from_secs(10);
 
 /// One exclusive create of a session.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Reservation {
     pub(crate) sequence: u64,
     /// The file number of the marker whose renames the key follows, or 0.
@@ -23,6 +28,7 @@ pub(crate) struct Reservation {
 #[derive(Debug)]
 pub(crate) struct Move {
     pub(crate) session: SessionId,
+    /// The default for a stored key of a silent session, which keeps both keys until it reports.
     pub(crate) reservation: Reservation,
     pub(crate) from: String,
     pub(crate) to: String,
@@ -56,6 +62,8 @@ pub(crate) struct ReservationTable {
     holders: HashMap<String, Vec<SessionId>>,
     /// The records of the sessions that have not reported since the election.
     unreported: HashMap<SessionId, ReservationRecord>,
+    /// The end of the [`PREFIX_LEASE`] of those records.
+    lease_end: Option<Instant>,
     /// The marker of the directory that is being renamed. New reservations below it wait.
     renaming: Option<String>,
 }
@@ -65,6 +73,7 @@ impl ReservationTable {
     pub(crate) fn await_report(&mut self, session: SessionId, record: ReservationRecord) {
         self.by_session.entry(session).or_default();
         self.unreported.insert(session, record);
+        self.lease_end = Some(Instant::now() + PREFIX_LEASE);
     }
 
     pub(crate) fn wants_reports(&self, session: SessionId) -> bool {
@@ -88,8 +97,16 @@ impl ReservationTable {
         if let Some(holders) = self.holders.get(key) {
             return (!holders.contains(&session)).then_some(Obstacle::Reserved);
         }
-        let is_covered = self.unreported.iter().any(|(other, record)| *other != session && record.covers(key));
-        is_covered.then_some(Obstacle::Unreported)
+        let mut others = self.unreported.iter().filter(|(other, _)| **other != session);
+        if self.awaits_reports() {
+            others.any(|(_, record)| record.covers(key)).then_some(Obstacle::Unreported)
+        } else {
+            others.any(|(_, record)| record.has_key(key)).then_some(Obstacle::Reserved)
+        }
+    }
+
+    fn awaits_reports(&self) -> bool {
+        self.lease_end.is_some_and(|end| Instant::now() < end)
     }
 
     /// Reserves `key`, unless another session may hold it. The caller must then check that the key does not exist.
@@ -124,14 +141,17 @@ impl ReservationTable {
     pub(crate) fn restore(&mut self, session: SessionId, granted: &[(Reservation, Key)]) {
         let Some(record) = self.unreported.remove(&session) else { return };
         for (reservation, key) in granted.iter().filter(|(_, key)| record.covers(key.as_str())) {
-            self.insert(session, *reservation, key.as_str());
+            let key = key.as_str();
+            if self.awaits_reports() || record.has_key(key) || self.obstacle(session, key).is_none() {
+                self.insert(session, *reservation, key);
+            }
         }
     }
 
     /// Extends the reservations below the marker `from` to their keys below `to`, and returns them in the order of
-    /// their sessions. Fails without effect if some may be unreported, or if a new key is reserved.
+    /// their sessions. Fails without effect if a report of some is expected, or if a new key is reserved.
     pub(crate) fn begin_rename(&mut self, from: &str, to: &str) -> Result<Vec<Move>, Refusal> {
-        if self.unreported.values().any(|record| record.covers_any_below(from)) {
+        if self.awaits_reports() && self.unreported.values().any(|record| record.covers_any_below(from)) {
             return Err(Refusal::key_reserved(from));
         }
         let mut moves = Vec::new();
@@ -149,6 +169,13 @@ impl ReservationTable {
         }
         for moved in &moves {
             self.insert(moved.session, Reservation { is_moved: true, ..moved.reservation }, &moved.to);
+        }
+        for (&session, record) in &mut self.unreported {
+            for key in record.keys_below(from) {
+                let to = format!("{to}{}", &key[from.len()..]);
+                record.add_key(&to);
+                moves.push(Move { session, reservation: Reservation::default(), from: key, to });
+            }
         }
         self.renaming = Some(from.to_owned());
         Ok(moves)

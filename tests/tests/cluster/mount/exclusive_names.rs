@@ -64,38 +64,44 @@ with ThreadPoolExecutor(8) as pool:
 
 const ELECTION: &str = r#"
 import errno, os, signal, sys
-from concurrent.futures import ThreadPoolExecutor
 here, there, holder, _, elected = sys.argv[1:]
-def refusal(name):
+def is_taken(name):
     while True:
         try:
-            open(f"{there}/{name}", "xb")
-            raise AssertionError(f"{name} has two holders")
+            with open(f"{there}/{name}", "xb") as file:
+                file.write(b"rival")
+            return False
+        except FileExistsError:
+            return True
         except OSError as error:
-            if error.errno not in (errno.EHOSTUNREACH, errno.ETIMEDOUT):
-                return error.errno
+            assert error.errno in (errno.EHOSTUNREACH, errno.ETIMEDOUT, errno.EBUSY), error
 
 for directory in "before", "burst":
     os.mkdir(f"{here}/{directory}")
-held = {"after/lock": open(f"{here}/before/lock", "xb", 0)}
+held = {"last/lock": open(f"{here}/before/lock", "xb", 0)}
 # Enough for the masters to record the last names only by their directory.
 held |= {name: open(f"{here}/{name}", "xb", 0) for name in [f"burst/{number}" for number in range(12)]}
 os.kill(int(holder), signal.SIGSTOP)
 try:
     os.rename(f"{there}/before", f"{there}/after")
-    assert refusal("after/lock") == errno.EEXIST
+    assert is_taken("after/lock")
     os.kill(int(elected), signal.SIGKILL)
-    with ThreadPoolExecutor() as pool:
-        assert set(pool.map(refusal, ["after/lock", "burst/11"])) <= {errno.EBUSY, errno.EEXIST}
-    open(f"{there}/after/unrelated", "xb").close()
+    assert is_taken("after/lock") and not is_taken("burst/unrelated")
+    os.rename(f"{there}/after", f"{there}/last")
+    assert is_taken("last/lock")
+    # A heartbeat may have stored this name just before the pause.
+    lost = None if is_taken("burst/11") else "burst/11"
 finally:
     os.kill(int(holder), signal.SIGCONT)
+assert is_taken("last/lock")
 for name, file in held.items():
-    while (refused := refusal(name)) != errno.EEXIST:
-        assert refused == errno.EBUSY, refused
-    file.write(b"held")
-    file.close()
-    assert open(f"{there}/{name}", "rb").read() == b"held"
+    try:
+        with file:
+            file.write(b"held")
+        assert name != lost
+    except FileExistsError:
+        assert name == lost
+    assert open(f"{there}/{name}", "rb").read() == (b"rival" if name == lost else b"held"), name
 "#;
 
 #[test]
