@@ -59,7 +59,8 @@ impl ReservationManager {
         let state = State(view.as_ref());
         for (session, _) in state.sessions()? {
             if let Some(found) = state.message::<ReservationRecord>(&keys::reservations(session))? {
-                ledger.reserved_keys().await_report(session, found.record.clone());
+                let uncommitted = without_committed_keys(&found.record, &state)?;
+                ledger.reserved_keys().await_report(session, uncommitted);
                 recorders.insert(session, Arc::new(Recorder { record: found.record, ..Recorder::default() }.into()));
             }
         }
@@ -285,4 +286,16 @@ impl ReservationManager {
         }
         Ok(self.ledger.epoch().0)
     }
+}
+
+/// Returns `record` without the keys that exist. Their reservations ended with their commits.
+fn without_committed_keys(record: &ReservationRecord, state: &State<'_>) -> Result<ReservationRecord, Failure> {
+    let mut absent = Vec::new();
+    // A rename can make a reserved key too long to exist.
+    for key in record.keys_below("") {
+        if !Key::try_from(key.as_str()).map_or(Ok(false), |key| state.exists(&keys::key(&key)))? {
+            absent.push(key);
+        }
+    }
+    Ok(record.with_keys(&absent, true))
 }

@@ -123,6 +123,17 @@ async fn a_report_ends_only_the_reservations_that_it_could_list() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_committed_key_of_a_silent_session_moves_with_its_directory() {
+    let (mut world, a, b) = World::with_two_sessions().await;
+    assert_eq!([world.reserve(a, "old/open").await, world.reserve(a, "old/closed").await], [Done, Done]);
+    assert_eq!(world.create(a, "old/closed").await, Done);
+    world.elect();
+    tokio::time::advance(LONG_SILENCE).await;
+    assert_eq!(outcome(world.manager.follow_rename("old/", "new/", async { Ok(()) }).await), Done);
+    assert_eq!([world.create(b, "new/closed").await, world.create(b, "new/open").await], [Done, Waits]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_stored_key_stays_reserved_until_its_session_ends() {
     let (mut world, a, b) = World::with_two_sessions().await;
     world.reserve(a, "lock").await;
