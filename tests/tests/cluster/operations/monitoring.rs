@@ -61,14 +61,17 @@ fn every_master_shows_a_killed_node_within_seconds() {
     let shown = get_status(masters[0]);
     assert_eq!((&shown["trouble"], shown["masters"].as_array().unwrap().len()), (&Value::Null, 3));
     wait::until_true("the page shows the event", PAGE_DEADLINE, || {
-        get_status(masters[0])["events"][0]["what"] == "dead" && get_status(masters[0])["events"][0]["node"] == "node-2"
+        let is_death = |event: &Value| event["what"] == "dead" && event["node"] == "node-2";
+        get_status(masters[0])["events"].as_array().is_some_and(|events| events.iter().any(is_death))
     });
 
-    if let Some(page) = render_status_page(masters[0]) {
-        assert!(
-            page.contains(">Too few nodes accept writes</h1>") && page.contains("node-2") && page.contains(">dead<"),
-            "{page}"
-        );
+    // The browser's load can cause an election, after which the node is suspect for some seconds.
+    let shows_death = |page: &String| page.contains(">Too few nodes accept writes</h1>") && page.contains(">dead<");
+    let rendered = wait::until("the browser shows the dead node", 2 * BROWSER_DEADLINE, || {
+        Some(render_status_page(masters[0])).filter(|page| page.as_ref().is_none_or(shows_death))
+    });
+    if let Some(page) = rendered {
+        assert!(page.contains("node-2"), "{page}");
         assert_eq!(page.matches(r#"<ul class="nodes">"#).count(), 1, "single-node racks must share one grid: {page}");
     }
 
