@@ -155,7 +155,7 @@ impl<S: BlobStore> ClusterLocks<S> {
     }
 
     /// Waits until other mounts can see the changes that programs have finished: files whose last handle is being
-    /// released, attribute changes.
+    /// released, and attribute changes.
     async fn settle_changes(&self) {
         for session in self.sessions.live().iter().filter(|session| !session.has_writers()) {
             drop(session.lock().await);
