@@ -1,6 +1,7 @@
 //! Transitions between state formats. Format 2 adds paged blobs, format 3 history and quotas, and format 4 the
 //! features of file trees: directory commands, symbolic links, extended attributes and locks. Format 5 adds S3 objects.
-//! Format 6 adds special files and refused versions, and its masters maintain the file index.
+//! Format 6 adds special files and refused versions, and its masters maintain the file index. Format 7 adds internal
+//! uploads and the reclamation of unused rows.
 //!
 //! An older master would delete data that newer records still use. So a feature is *allowed* once every master has
 //! reported support for it, and its first use raises the format of the state, which older masters refuse. Until then,
@@ -24,6 +25,8 @@ const TREE_FORMAT: u8 = 4;
 const OBJECTS_FORMAT: u8 = 5;
 /// The state format that has special files and refused versions, and whose masters maintain the file index.
 const IDENTITY_FORMAT: u8 = 6;
+/// The state format that has internal uploads and the reclamation of unused rows.
+const UPKEEP_FORMAT: u8 = 7;
 
 /// Returns whether clients may commit paged blobs.
 pub(crate) fn allows_pages(state: &State<'_>) -> Result<bool, StateError> {
@@ -40,7 +43,12 @@ pub(crate) fn allows_file_identity(state: &State<'_>) -> Result<bool, StateError
     state.exists(keys::ALLOWS_FILE_IDENTITY)
 }
 
-/// Allows or forbids the features of formats 2 and 4 to 6, according to the formats that the masters have reported.
+/// Returns whether the features of format 7 may be used.
+pub(crate) fn allows_upkeep(state: &State<'_>) -> Result<bool, StateError> {
+    state.exists(keys::ALLOWS_UPKEEP)
+}
+
+/// Allows or forbids the features of formats 2 and 4 to 7, according to the formats that the masters have reported.
 pub(crate) async fn update_allowed_format(ledger: &Ledger) -> Result<(), Failure> {
     let formats = ledger.member_formats();
     let plan = |session: &mut StoreSession| {
@@ -49,6 +57,7 @@ pub(crate) async fn update_allowed_format(ledger: &Ledger) -> Result<(), Failure
             (keys::ALLOWS_FILE_TREE, TREE_FORMAT),
             (keys::ALLOWS_OBJECTS, OBJECTS_FORMAT),
             (keys::ALLOWS_FILE_IDENTITY, IDENTITY_FORMAT),
+            (keys::ALLOWS_UPKEEP, UPKEEP_FORMAT),
         ] {
             let state = State(session);
             let is_allowed = state.exists(marker)?;
@@ -85,6 +94,13 @@ pub(crate) fn plan_use_of_objects(session: &mut StoreSession) -> Result<(), Fail
 /// message.
 pub(crate) fn plan_use_of_file_identity(session: &mut StoreSession, feature: &str) -> Result<(), Failure> {
     plan_use(session, IDENTITY_FORMAT, keys::ALLOWS_FILE_IDENTITY, feature)
+}
+
+/// Plans the write of a record that only masters of format 7 understand. `feature` is a plural noun for the error
+/// message.
+#[expect(dead_code, reason = "no feature uses the format yet")]
+pub(crate) fn plan_use_of_upkeep(session: &mut StoreSession, feature: &str) -> Result<(), Failure> {
+    plan_use(session, UPKEEP_FORMAT, keys::ALLOWS_UPKEEP, feature)
 }
 
 fn plan_use(session: &mut StoreSession, needed: u8, marker: &[u8], feature: &str) -> Result<(), Failure> {

@@ -24,6 +24,8 @@ pub const ALLOWS_FILE_TREE: &[u8] = b"allows-file-tree";
 pub const ALLOWS_OBJECTS: &[u8] = b"allows-objects";
 /// `allows-file-identity`: a marker that all masters support state format 6.
 pub(crate) const ALLOWS_FILE_IDENTITY: &[u8] = b"allows-file-identity";
+/// `allows-upkeep`: a marker that all masters support state format 7.
+pub(crate) const ALLOWS_UPKEEP: &[u8] = b"allows-upkeep";
 /// `file/<number>`: the current key of a file, or its last key until its last blob is collected.
 pub(crate) const FILES: &[u8] = b"file/";
 /// `file-index`: the latest lease epoch in which the file index was complete.
