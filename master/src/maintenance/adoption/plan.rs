@@ -71,7 +71,7 @@ pub(super) fn plan_adoption(
 ) -> Result<wire::AdoptOrphanResponse, Failure> {
     let mut commit = file.commit.clone();
     if let Some(adopted) = State(session).blob(commit.blob)? {
-        return Ok(wire::AdoptOrphanResponse { key: adopted.record.blob.key.to_string(), displaced_to: String::new() });
+        return Ok(wire::AdoptOrphanResponse { key: adopted.record.blob.key.to_string(), ..Default::default() });
     }
     commit.sealed = Some(locate_readable(&State(session), &file.own, &commit.key)?);
     for earlier in &file.earlier {
@@ -104,7 +104,7 @@ pub(super) fn plan_adoption(
         }
         commit.precondition = Precondition::Absent;
         plan_commit(session, &commit, context, key_changes)?;
-        Ok(wire::AdoptOrphanResponse { key: commit.key.to_string(), displaced_to })
+        Ok(wire::AdoptOrphanResponse { key: commit.key.to_string(), displaced_to, closed_directories: Vec::new() })
     })
 }
 
