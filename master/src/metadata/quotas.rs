@@ -74,9 +74,10 @@ impl QuotaManager {
             Target::Prefix(prefix) => (prefix, None),
         };
         let quotas = state.quotas_over(&KeyRules::read(&state)?, &start)?;
+        let upload_bytes = if quotas.is_empty() { 0 } else { state.upload_bytes_for(&start)?.unsigned_abs() };
         Ok(wire::GetQuotasResponse {
             quotas,
-            key_bytes: entry.map_or(0, |entry| entry.stored_bytes()),
+            key_bytes: entry.map_or(0, |entry| entry.stored_bytes()) + upload_bytes,
             key_exists: entry.is_some(),
             shortage: self.ledger.shortage().unwrap_or_default(),
         })

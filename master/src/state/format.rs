@@ -98,7 +98,6 @@ pub(crate) fn plan_use_of_file_identity(session: &mut StoreSession, feature: &st
 
 /// Plans the write of a record that only masters of format 7 understand. `feature` is a plural noun for the error
 /// message.
-#[expect(dead_code, reason = "no feature uses the format yet")]
 pub(crate) fn plan_use_of_upkeep(session: &mut StoreSession, feature: &str) -> Result<(), Failure> {
     plan_use(session, UPKEEP_FORMAT, keys::ALLOWS_UPKEEP, feature)
 }

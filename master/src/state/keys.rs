@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use cairn_proto::ids::{AccessKeyId, BlobId, NodeId, PageId, SegmentId, SessionId};
-use cairn_proto::records::Key;
+use cairn_proto::records::{Key, UploadKey};
 
 /// `key/<key>`: the entry that maps a key to its blob.
 pub const KEYS: &[u8] = crate::store::WATCHED_PREFIX;
@@ -92,6 +92,10 @@ pub const SNAPSHOTS: &[u8] = b"snapshot/";
 pub const QUOTAS: &[u8] = b"quota/";
 /// `job/count/<prefix>`: a marker that the keys under a quota must be counted.
 pub const UNCOUNTED_QUOTAS: &[u8] = b"job/count/";
+/// `upload/<id>`: the account of a multipart upload.
+pub(crate) const UPLOAD_ACCOUNTS: &[u8] = b"upload/";
+/// `job/upload/<id>`: a marker that an upload has ended, so that its parts must be deleted.
+pub(crate) const ENDED_UPLOADS: &[u8] = b"job/upload/";
 
 const QUOTA_BYTES: &[u8] = b"quota-bytes/";
 const QUOTA_KEYS: &[u8] = b"quota-keys/";
@@ -130,6 +134,21 @@ pub fn successor(key: &[u8]) -> Bytes {
 /// Returns the store key of a key's entry.
 pub fn key(key: &Key) -> Bytes {
     with_prefix(KEYS, key.as_str().as_bytes())
+}
+
+/// Returns the prefix of the entries of an upload's parts.
+pub(crate) fn upload_parts(id: &str) -> Bytes {
+    with_prefix(KEYS, format!("{}{id}/", UploadKey::PARTS).as_bytes())
+}
+
+/// Returns the store key of an upload's account.
+pub(crate) fn upload_account(id: &str) -> Bytes {
+    with_prefix(UPLOAD_ACCOUNTS, id.as_bytes())
+}
+
+/// Returns the store key of the marker of an ended upload.
+pub(crate) fn ended_upload(id: &str) -> Bytes {
+    with_prefix(ENDED_UPLOADS, id.as_bytes())
 }
 
 /// Returns the store key of a file's record in the file index.

@@ -5,7 +5,7 @@ use cairn_proto::wire;
 
 use crate::state::failure::StateError;
 use crate::state::key_rules::KeyRules;
-use crate::state::{State, damaged, decode, decode_stamped_entry, encode, keys};
+use crate::state::{State, damaged, decode, decode_key, decode_stamped_entry, encode, keys};
 use crate::store::{StoreSession, decode_counter};
 
 /// The limits of a quota. Its usage is in two counters, to which commands add without reading them.
@@ -62,11 +62,13 @@ impl State<'_> {
         Ok(Usage { bytes: decode_counter(bytes?.as_ref()), keys: decode_counter(keys?.as_ref()) })
     }
 
-    /// Scans the keys under `prefix` and returns their usage.
+    /// Scans the keys under `prefix` and the uploads to them, and returns their usage.
     pub(crate) fn actual_usage(&self, prefix: &str) -> Result<Usage, StateError> {
-        let mut usage = Usage::default();
+        let mut usage = Usage { bytes: self.upload_bytes_under(prefix)?, keys: 0 };
         self.each(&[keys::KEYS, prefix.as_bytes()].concat(), |at, found| {
-            usage = usage.plus(Usage::of(Some(&decode_stamped_entry(at, &found.record)?)));
+            if self.counts_under(decode_key(at)?, prefix)? {
+                usage = usage.plus(Usage::of(Some(&decode_stamped_entry(at, &found.record)?)));
+            }
             Ok(())
         })?;
         Ok(usage)

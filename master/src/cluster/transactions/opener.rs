@@ -183,7 +183,9 @@ impl TransactionOpener {
         // An existing file can always be opened, because the write may shrink it.
         if entry.is_none() {
             for quota in state.quotas_over(&KeyRules::read(&state)?, request.key.as_str())? {
-                quota.check(Usage { bytes: 1, keys: 1 })?;
+                if quota.check(Usage { bytes: 1, keys: 1 }).is_err() {
+                    quota.check(Usage { bytes: 1 - state.upload_bytes_for(request.key.as_str())?, keys: 1 })?;
+                }
             }
         }
         Ok(cluster)

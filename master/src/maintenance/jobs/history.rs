@@ -6,6 +6,7 @@ mod space;
 #[cfg(test)]
 mod tests;
 mod thinning;
+mod uploads;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -19,6 +20,7 @@ use expiry::{SweepLimit, Swept, plan_sweep};
 use lost::LostVersions;
 use space::{Pacing, Shortfall};
 use thinning::{VERSIONS_KEPT_WHOLE, plan_thinning};
+use uploads::UploadCleanup;
 
 use super::Repair;
 use crate::clock::Clock;
@@ -49,6 +51,7 @@ pub(crate) struct HistoryUpkeep {
     nodes: Arc<Nodes>,
     pacing: Pacing,
     lost: LostVersions,
+    uploads: UploadCleanup,
     /// The last time at which a sweep released data. That of an earlier master counts as the time of the election.
     released_at: Instant,
     /// The log index up to which changed keys have been thinned. A key that an election lets the job miss is thinned
@@ -62,7 +65,16 @@ impl HistoryUpkeep {
         // Writers that are waiting for the previous master must keep waiting until the first round has decided.
         nodes.commands().reclaim().set_possible(true);
         let lost = LostVersions::new(ledger.clone(), Arc::clone(&clock), Arc::clone(&nodes), repair);
-        Self { ledger, released_at: clock.now(), clock, nodes, pacing: Pacing::default(), lost, thinned_index: None }
+        Self {
+            ledger,
+            released_at: clock.now(),
+            clock,
+            nodes,
+            pacing: Pacing::default(),
+            lost,
+            uploads: UploadCleanup::new(),
+            thinned_index: None,
+        }
     }
 
     /// Runs the job until `stop` is cancelled.
@@ -93,6 +105,7 @@ impl HistoryUpkeep {
         self.sweep(SweepLimit { before_ms, bytes: u64::MAX }).await?;
         self.free_space().await?;
         self.thin().await?;
+        self.uploads.round(&self.ledger, self.clock.unix_ms()).await?;
         self.lost.round().await
     }
 

@@ -21,6 +21,7 @@ use crate::state::garbage::garbage_record;
 use crate::state::keys;
 use crate::state::overwrite::Overwrite;
 use crate::state::records::RepairRecord;
+use crate::state::uploads::UploadAccount;
 use crate::state::{State, Stored, encode};
 use crate::store::StoreSession;
 
@@ -141,6 +142,9 @@ pub(crate) fn plan_commit(
     let cause = if request.appends { RemovalCause::Append } else { RemovalCause::Overwrite };
     let update = KeyUpdate { key: &request.key, old: replaced, new: Some(new) };
     key_changes.apply_with_user_attributes(session, &[update], &[user_attributes], cause)?;
+    if request.on_behalf_of.is_some() {
+        UploadAccount::plan_open(session, &request.key)?;
+    }
     let record = BlobRecord { file, ..blob_of(request, context, recoded_from.unwrap_or_default()) };
     session.put(keys::blob(request.blob), encode(&wire::Blob::from(&record)));
     Ok(wire::CommitBlobResponse { entry: Some(new.into()), ..wire::CommitBlobResponse::default() })

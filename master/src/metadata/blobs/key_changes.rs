@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
 use cairn_proto::ids::BlobId;
-use cairn_proto::records::{BlobState, Key, KeyEntry, StampedEntry, Usage, UserAttributes};
+use cairn_proto::records::{BlobState, Key, KeyEntry, StampedEntry, UploadKey, Usage, UserAttributes};
 use cairn_proto::wire::{self, VersionEnd};
 
 use super::user_attributes::inherited_user_attributes;
@@ -17,6 +17,7 @@ use crate::state::history::{FormerKey, TimelineRecord, Version};
 use crate::state::key_rules::KeyRules;
 use crate::state::quota::add_usage;
 use crate::state::records::DeletedRecord;
+use crate::state::uploads::UploadAccount;
 use crate::state::{State, damaged, encode, keys};
 use crate::store::{StoreSession, View};
 
@@ -44,6 +45,7 @@ struct NetChange {
 pub(crate) struct KeyChanges {
     now_ms: u64,
     rules: KeyRules,
+    /// The changes for the history, which omits the keys of uploads.
     changed: BTreeMap<Key, NetChange>,
     /// The blobs that are deleted or may get a version.
     blobs: BTreeMap<BlobId, BlobRecord>,
@@ -107,7 +109,8 @@ impl KeyChanges {
         cause: RemovalCause,
     ) -> Result<(), Failure> {
         assert_eq!(updates.len(), user_attributes.len(), "each update has one set of attributes");
-        let usage = self.checked_usage(session, updates)?;
+        let mut accounts = BTreeMap::new();
+        let usage = self.checked_usage(session, updates, &mut accounts)?;
         let keeps_key = |blob| updates.iter().any(|update| update.new.is_some_and(|new| new.entry.blob == blob));
         let keeps_file = |file| updates.iter().any(|update| update.new.is_some_and(|new| new.entry.file == file));
         let old_entries = || updates.iter().filter_map(|update| Some((update.key, update.old?.entry)));
@@ -133,27 +136,48 @@ impl KeyChanges {
                 put_key_of_file(session, new.entry.file, key);
                 self.index_bytes += INDEX_OVERHEAD_BYTES + key.as_str().len();
             }
-            self.changed.entry(key.clone()).or_insert(NetChange { before: old, after: new }).after = new;
+            if UploadKey::parse(key.as_str()).is_none() {
+                self.changed.entry(key.clone()).or_insert(NetChange { before: old, after: new }).after = new;
+            }
+        }
+        for (id, account) in accounts {
+            account.write(session, id);
         }
         self.quotas.extend(usage);
         Ok(())
     }
 
     /// Returns the quotas that `updates` affect, with the command's change of usage including them. Fails if they add
-    /// to a quota that is then exceeded.
-    fn checked_usage(
+    /// to a quota that is then exceeded. Adds the changed accounts of uploads to `accounts`.
+    fn checked_usage<'a>(
         &self,
         session: &StoreSession,
-        updates: &[KeyUpdate<'_>],
+        updates: &[KeyUpdate<'a>],
+        accounts: &mut BTreeMap<&'a str, UploadAccount>,
     ) -> Result<BTreeMap<String, (wire::Quota, Usage)>, Failure> {
         let mut affected = BTreeMap::new();
-        for update in updates {
-            let change = Usage::of(update.new.as_ref()).minus(Usage::of(update.old.as_ref()));
+        let mut count = |key: &str, change: Usage| -> Result<(), StateError> {
             // A condition on the counters would serialize all commands under a quota. The additions enforce the limits.
-            for quota in State(session.view()).quotas_over(&self.rules, update.key.as_str())? {
+            for quota in State(session.view()).quotas_over(&self.rules, key)? {
+                if !State(session).counts_under(key, &quota.prefix)? {
+                    continue;
+                }
                 let quota = wire::Quota { limits: quota.limits.filter(|_| !self.ignores_limits), ..quota };
                 let (_, sum) = affected.entry(quota.prefix.clone()).or_insert((quota, Usage::default()));
                 *sum = sum.plus(change);
+            }
+            Ok(())
+        };
+        for update in updates {
+            let change = Usage::of(update.new.as_ref()).minus(Usage::of(update.old.as_ref()));
+            count(update.key.as_str(), change)?;
+            let upload_key = UploadKey::parse(update.key.as_str());
+            if let Some(key @ (UploadKey::Record { id, .. } | UploadKey::Part { id })) = upload_key
+                && let Some(stored) = State(session).upload_account(id)?
+            {
+                let account = accounts.entry(id).or_insert(stored);
+                let booked = account.book(key, change);
+                count(&account.object, booked)?;
             }
         }
         for (quota, change) in affected.values_mut() {

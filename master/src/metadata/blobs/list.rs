@@ -1,4 +1,4 @@
-use cairn_proto::records::KEY_LIMIT_BYTES;
+use cairn_proto::records::{KEY_LIMIT_BYTES, UploadKey};
 use cairn_proto::wire::VersionEnd;
 use cairn_proto::{Refusal, wire};
 use prost::Message;
@@ -55,7 +55,8 @@ pub(crate) fn list(state: &State<'_>, request: &ListRequest) -> Result<wire::Lis
     loop {
         let former = past.as_mut().map(|(_, versions)| versions.peek()).transpose()?.flatten();
         let Some(key) = page.advance(entries.peek()?.into_iter().chain(former).min()) else { break };
-        let is_wanted = request.pattern.matches(key);
+        // Uploads have no history, so they belong to no past state.
+        let is_wanted = request.pattern.matches(key) && (request.at_index.is_none() || UploadKey::parse(key).is_none());
         let current = entries.take(key).filter(|(_, stored)| request.at_index.is_none_or(|at| stored.version <= at));
         let entry = match (current, &mut past) {
             (Some((at, stored)), _) if is_wanted => Some(decode_entry(&at, &stored.record).map_err(StateError::from)?),

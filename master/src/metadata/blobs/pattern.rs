@@ -1,3 +1,4 @@
+use cairn_proto::records::UploadKey;
 use globset::{GlobBuilder, GlobMatcher};
 
 /// Maximum length of a pattern.
@@ -57,8 +58,11 @@ impl Pattern {
         &self.literal_prefix
     }
 
-    /// Returns whether `key` matches the pattern.
+    /// Returns whether `key` matches the pattern. An [`UploadKey`] matches only a pattern that begins with `.s3/`.
     pub fn matches(&self, key: &str) -> bool {
+        if UploadKey::is_hidden(key, &self.literal_prefix) {
+            return false;
+        }
         self.matcher.as_ref().map_or_else(|| key.starts_with(&self.literal_prefix), |matcher| matcher.is_match(key))
     }
 }

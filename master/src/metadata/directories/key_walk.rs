@@ -1,6 +1,7 @@
 //! Visits the keys under a prefix in order, in the present or at a log index, and skips subdirectories with one seek.
 
 use bytes::Bytes;
+use cairn_proto::records::UploadKey;
 use cairn_proto::wire;
 
 use crate::state::failure::StateError;
@@ -37,7 +38,7 @@ impl<'a> LazyCursor<'a> {
 /// A key that a walk has visited.
 pub(super) struct VisitedKey {
     pub key: String,
-    /// The key's entry, or `None` if the key existed only at other times.
+    /// The key's entry, or `None` if the key existed only at other times or is hidden.
     pub entry: Option<wire::KeyEntry>,
 }
 
@@ -48,6 +49,8 @@ pub(super) struct KeyWalk<'a> {
     past: Option<(u64, LazyCursor<'a>)>,
     /// The next key is the first that does not sort before this.
     position: Bytes,
+    /// Whether the keys of uploads have entries. They have no history, so they belong to no past state.
+    shows_uploads: bool,
 }
 
 impl<'a> KeyWalk<'a> {
@@ -57,6 +60,7 @@ impl<'a> KeyWalk<'a> {
             entries: LazyCursor::new(state, keys::KEYS, prefix),
             past: at_index.map(|index| (index, LazyCursor::new(state, keys::HISTORY, prefix))),
             position: Bytes::copy_from_slice(prefix.as_bytes()),
+            shows_uploads: at_index.is_none() && prefix.starts_with(UploadKey::ROOT),
         }
     }
 
@@ -83,6 +87,7 @@ impl<'a> KeyWalk<'a> {
         };
         let index = self.past.as_ref().map_or(u64::MAX, |(index, _)| *index);
         let entry = match (current.filter(|(own, _, stored)| *own == key && stored.version <= index), &mut self.past) {
+            _ if !self.shows_uploads && UploadKey::parse(&key).is_some() => None,
             (Some((_, at, stored)), _) => Some(decode_entry(at, &stored.value)?),
             (None, Some((_, versions))) => former_entry(versions, &key, index)?,
             (None, None) => None,
