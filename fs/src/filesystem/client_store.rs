@@ -12,7 +12,7 @@ use cairn_codec::{Digest, Layout};
 use cairn_proto::ids::{BlobId, SegmentId};
 use cairn_proto::records::{
     AttributeMask, Attributes, Chunk, Extent, KEY_LIMIT_BYTES, Key, KeyChange, KeyEntry, Segment, StampedEntry,
-    UserAttributeChange, UserAttributes, prefix_pattern,
+    UploadKey, UserAttributeChange, UserAttributes, prefix_pattern,
 };
 use cairn_proto::security::Right;
 use cairn_proto::wire;
@@ -95,7 +95,9 @@ impl ClientStore {
 
     /// Strips the prefix from listed keys, and omits a key of which no name remains.
     fn without_prefix<T>(&self, listed: Vec<(Key, T)>) -> Vec<(Key, T)> {
-        listed.into_iter().filter_map(|(key, value)| Some((self.strip_prefix(&key)?, value))).collect()
+        // An ordinary file under `.s3/` leads `rm -r` into directories whose listings have the keys of uploads.
+        let shown = listed.into_iter().filter(|(key, _)| !UploadKey::is_hidden(key.as_str(), &self.prefix));
+        shown.filter_map(|(key, value)| Some((self.strip_prefix(&key)?, value))).collect()
     }
 
     /// Returns a glob pattern that matches the keys under the prefix.
