@@ -11,16 +11,16 @@
 
 use std::fmt;
 
-use cairn_proto::records::{DELIMITER, InvalidKey, KEY_LIMIT_BYTES, Key};
+use cairn_proto::records::{DELIMITER, InvalidKey, KEY_LIMIT_BYTES, Key, UploadKey};
 use s3s::{S3Result, s3_error};
 use uuid::Uuid;
 
 /// The prefix of all open uploads.
-pub(in crate::s3) const UPLOADS: &str = ".s3/uploads/";
+pub(in crate::s3) const UPLOADS: &str = UploadKey::RECORDS;
 /// The prefix of all parts.
-pub(in crate::s3) const PARTS: &str = ".s3/parts/";
-/// Separates an object's name from an upload id. It is the lowest character of a key, so uploads sort by name.
-pub(in crate::s3) const ID_SEPARATOR: char = '\u{1}';
+pub(in crate::s3) const PARTS: &str = UploadKey::PARTS;
+/// Separates an object's name from an upload id.
+pub(in crate::s3) const ID_SEPARATOR: char = UploadKey::ID_SEPARATOR;
 /// The length of the separator and the id.
 pub(in crate::s3) const ID_SUFFIX_BYTES: usize = 33;
 /// The highest part number.

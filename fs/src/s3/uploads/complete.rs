@@ -128,17 +128,22 @@ fn all_match(claims: &[(Algorithm, String)], checksum: Option<&Checksum>) -> boo
 impl Completion {
     /// Completes the upload, and returns the object's checksum. Also succeeds if an equal request already has.
     async fn run(&self) -> S3Result<Option<Checksum>> {
-        let checksum = match self.commit().await {
-            Ok(checksum) => checksum,
-            Err(error) if error.status_code().is_some_and(|status| status.is_server_error()) => return Err(error),
-            Err(error) => self.earlier_result().await?.ok_or(error)?.checksum,
-        };
-        clean_up(&self.store, self.upload.id).await;
-        Ok(checksum)
+        match self.commit().await {
+            Ok(checksum) => {
+                clean_up(&self.store, self.upload.id).await;
+                Ok(checksum)
+            }
+            Err(error) if error.status_code().is_some_and(|status| status.is_server_error()) => Err(error),
+            Err(error) => Ok(self.earlier_result().await?.ok_or(error)?.checksum),
+        }
     }
 
-    /// Returns the object's properties if this upload created it from the same parts.
+    /// Returns the object's properties if this upload created it from the same parts. The caller can edit them, so
+    /// they may decide the response, but never a change.
     async fn earlier_result(&self) -> S3Result<Option<Properties>> {
+        if self.store.client.entry(&self.upload.key).await?.is_some() {
+            return Ok(None);
+        }
         let found = self.store.client.user_attributes(&self.upload.name.key).await?;
         let found = found.filter(|(file, _)| file.etag == Some(self.etag));
         let properties = found.map(|(file, attributes)| properties_of(&file, &attributes));
@@ -213,7 +218,7 @@ impl Completion {
     ) -> Result<Contents, ClientError> {
         let (client, mut offset, mut parts) = (&self.store.client, 0, Vec::with_capacity(blobs.len()));
         for ((blob, record), listed) in blobs.iter().zip(records).zip(&self.parts) {
-            let digest_at = record.digests.at(offset).map(|digest| (offset, digest));
+            let digest_at = record.digest_at(offset, blob, &layout).map(|digest| (offset, digest));
             parts.push(Part { key: self.upload.id.part(listed.number), blob: blob.blob().id, digest_at });
             offset += blob.blob().size_bytes;
         }

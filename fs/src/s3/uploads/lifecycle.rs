@@ -60,9 +60,9 @@ pub(in crate::s3) async fn abort(
     Ok(S3Response::new(AbortMultipartUploadOutput::default()))
 }
 
-/// Deletes the parts of an upload that has ended. If that fails, they expire later.
+/// Deletes the parts of an upload that has ended. If that fails, the masters or the expiry delete them.
 pub(super) async fn clean_up(store: &Store, id: UploadId) {
     if let Err(error) = delete_parts(store, id).await {
-        tracing::warn!(%error, upload = %id, "cannot delete the parts of an ended upload; they will expire");
+        tracing::warn!(%error, upload = %id, "cannot delete the parts of an ended upload; they will be deleted later");
     }
 }

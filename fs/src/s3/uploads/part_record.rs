@@ -3,7 +3,7 @@
 use cairn_codec::Digest;
 use s3s::S3Result;
 
-use crate::client::{OffsetDigests, UserAttributes};
+use crate::client::{FoundBlob, Layout, OffsetDigests, UserAttributes};
 use crate::s3::model::checksum::Checksum;
 use crate::s3::model::properties::{CHECKSUM, read, read_text, write};
 
@@ -20,6 +20,14 @@ pub(super) struct PartRecord {
 }
 
 impl PartRecord {
+    /// Returns the recorded digest at `offset`, unless it may not describe `blob`. Recoding keeps the record, but can
+    /// change the size of the rows from that in the upload's `layout`, and which rows are holes.
+    pub(super) fn digest_at(&self, offset: u64, blob: &FoundBlob, layout: &Layout) -> Option<Digest> {
+        let has_same_rows =
+            blob.layout() == Some(layout) && self.digests.at(0) == Some(Digest::from_bytes(blob.blob().digest));
+        self.digests.at(offset).filter(|_| has_same_rows)
+    }
+
     pub(super) fn encode(&self) -> S3Result<UserAttributes> {
         let entries =
             self.digests.0.iter().map(|(offset, digest)| [&offset.to_be_bytes()[..], digest.as_bytes()].concat());
@@ -38,12 +46,13 @@ impl PartRecord {
 
 /// Returns the offsets at which a part is likely to end up. A part at any other offset is read once at completion.
 ///
-/// The parts before it usually have equal sizes. Unless it is the last part, that is its own size.
+/// The parts before it usually have equal sizes. Unless it is the last part, that is its own size. Offset 0 is
+/// always included, because its digest identifies the rows.
 pub(super) fn likely_offsets(number: u16, size_bytes: u64, first_part_bytes: Option<u64>) -> Vec<u64> {
     let usual = USUAL_PART_SIZES_MIB.into_iter().map(|size| size << 20).filter(|usual| *usual > size_bytes);
     let others: Vec<u64> = first_part_bytes.map_or_else(|| usual.collect(), |first| vec![first]);
     let mut offsets: Vec<u64> =
-        others.into_iter().chain([size_bytes]).map(|size| size * u64::from(number - 1)).collect();
+        others.into_iter().chain([size_bytes]).map(|size| size * u64::from(number - 1)).chain([0]).collect();
     offsets.dedup();
     offsets
 }
@@ -55,8 +64,8 @@ mod tests {
     #[test]
     fn a_last_part_is_expected_after_full_ones() {
         assert_eq!(likely_offsets(1, 7, None), [0]);
-        assert_eq!(likely_offsets(3, 7, Some(7)), [14]);
-        assert_eq!(likely_offsets(3, 1, Some(7)), [14, 2]);
+        assert_eq!(likely_offsets(3, 7, Some(7)), [14, 0]);
+        assert_eq!(likely_offsets(3, 1, Some(7)), [14, 2, 0]);
         assert!(likely_offsets(2, 1, None).contains(&(8 << 20)));
     }
 

@@ -154,8 +154,8 @@ impl<'a> NewPart<'a> {
     }
 }
 
-/// Fails if the parts would exceed a quota of the object, so that an upload cannot fill the cluster before completion
-/// refuses it. The parts are listed only if an estimate from the part number exceeds the quota.
+/// Fails if the parts would exceed a quota of the object, so that no data is sent in vain.
+/// The parts are listed only if an estimate from the part number exceeds the quota.
 async fn check_quotas(store: &Store, upload: &Upload, number: u16, size_bytes: u64) -> S3Result {
     if store.client.check_quotas(&upload.name.key, size_bytes * u64::from(number)).await.is_ok() {
         return Ok(());
