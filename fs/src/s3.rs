@@ -7,12 +7,14 @@
 //! | `gateway` | takes an HTTP request through `s3s`, and logs it |
 //! | `exchange` | one request: the callbacks of `s3s` for secrets, admission and operations |
 //! | `buckets`, `uploads`, `objects` | the operations |
+//! | `digest_repair` | `cairn fsck --repair-digest` |
 //! | `request`, `response` | checks and corrections that `s3s` lacks |
 //! | `store` | the client, the caller's rights, and the transfer and listing of objects |
 //! | `model` | names, checksums, stored properties and conditions, without I/O |
 //! | `error` | S3 errors |
 
 mod buckets;
+mod digest_repair;
 mod error;
 mod exchange;
 mod gateway;
@@ -23,5 +25,6 @@ mod response;
 mod store;
 mod uploads;
 
+pub(crate) use digest_repair::repair_digest;
 pub(crate) use gateway::{Gateway, OperationName};
 pub(crate) use store::GatewayOptions;

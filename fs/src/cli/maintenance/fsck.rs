@@ -15,11 +15,21 @@ const MAX_ATTEMPTS: usize = 3;
 ///
 /// Exits with 0 if no problem is found, and with 5 if something is inconsistent or could not be checked.
 #[derive(Debug, Args)]
-#[command(after_help = "Examples:\n  cairn fsck\n  cairn fsck --deep --json")]
+#[command(
+    after_help = "Examples:\n  cairn fsck\n  cairn fsck --deep --json\n  cairn fsck --repair-digest photos/video.mp4"
+)]
 pub(crate) struct FsckArguments {
     /// Also read every cell of every blob and verify it against the recorded digests
     #[arg(long)]
     deep: bool,
+
+    /// Check only this S3 object, and correct its recorded digest if its data matches its ETag
+    #[arg(long, value_name = "KEY", conflicts_with = "deep")]
+    repair_digest: Option<String>,
+
+    /// Correct the digest even if the file has no ETag that can be verified
+    #[arg(long, requires = "repair_digest")]
+    without_etag: bool,
 
     /// Print one JSON object
     #[arg(long)]
@@ -31,9 +41,29 @@ pub(crate) struct FsckArguments {
 
 impl FsckArguments {
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
+        if let Some(key) = &self.repair_digest {
+            return self.repair(key).await;
+        }
         let report = self.cluster.with_client("fsck", async |client| self.check(client).await).await?;
         console::print_result(self.json, &report, || report.text())?;
         Ok(if report.ok() { ExitStatus::Done } else { ExitStatus::NotReady })
+    }
+
+    #[cfg(feature = "s3")]
+    async fn repair(&self, key: &str) -> Result<ExitStatus, Failure> {
+        let key = crate::client::Key::try_from(key)?;
+        let repair = async |client: &Client| {
+            crate::s3::repair_digest(client, &key, self.without_etag).await.map_err(Failure::from)
+        };
+        let repaired = self.cluster.with_client("fsck", repair).await?;
+        let text = if repaired { "Corrected the digest" } else { "The digest is correct; nothing changed" };
+        console::print_result(self.json, &serde_json::json!({ "repaired": repaired }), || text.to_owned())
+    }
+
+    #[cfg(not(feature = "s3"))]
+    #[expect(clippy::unused_self, reason = "the signature is that of a build with the gateway")]
+    fn repair(&self, _: &str) -> impl Future<Output = Result<ExitStatus, Failure>> {
+        std::future::ready(Err(Failure::BuiltWithoutS3))
     }
 
     async fn check(&self, client: &Client) -> Result<Report, Failure> {

@@ -318,6 +318,18 @@ impl VerifiedRows<'_> {
         end - std::mem::replace(&mut self.offset, end)
     }
 
+    /// Reads all rows, and returns their digest if it is not the recorded one.
+    #[cfg(feature = "s3")]
+    pub(crate) async fn differing_digest(mut self) -> Result<Option<Digest>, ClientError> {
+        let found = self.reader.view.current();
+        self.skip_hole();
+        while self.offset < found.blob().size_bytes {
+            self.next().await?;
+            self.skip_hole();
+        }
+        Ok(Some(self.digest).filter(|digest| *digest.as_bytes() != found.blob().digest))
+    }
+
     /// Returns the next row, or `None` after the last. Fails with [`ClientError::Corrupt`] if the blob's digest does
     /// not match.
     pub async fn next(&mut self) -> Result<Option<Bytes>, ClientError> {

@@ -132,6 +132,25 @@ impl Client {
         Ok(self.connection.commit(commit, FileChange::default(), Origin::Composed(&blobs), &options).await?.0)
     }
 
+    /// Replaces `found` under `key` with a blob that differs only in its digest.
+    #[cfg(feature = "s3")]
+    pub(crate) async fn replace_digest(&self, key: &Key, found: &FoundBlob, digest: Digest) -> Result<(), ClientError> {
+        let old = found.blob();
+        let commit = BlobCommit {
+            key: key.clone(),
+            precondition: Precondition::Blob(old.id),
+            blob: BlobId::generate(),
+            extents: old.extents.clone(),
+            sealed: None,
+            size_bytes: old.size_bytes,
+            digest,
+            attributes: found.entry().attributes,
+            writer_killed_by_signal: old.writer_killed_by_signal,
+        };
+        let options = CommitOptions::default();
+        self.connection.commit(commit, FileChange::default(), Origin::Recoded, &options).await.map(drop)
+    }
+
     async fn find_part(&self, part: &Part) -> Result<Arc<FoundBlob>, ClientError> {
         match self.look_up(&part.key).await? {
             Some(found) if found.blob().id == part.blob => Ok(Arc::new(found)),

@@ -4,7 +4,7 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use cairn_proto::records::{Key, Segment};
+use cairn_proto::records::{Key, Segment, UploadKey, prefix_pattern};
 
 use super::report::{Problem, Report};
 use crate::cli::output::{Failure, Progress};
@@ -16,19 +16,20 @@ const KEYS_PER_PAGE: u32 = 1_000;
 /// Reads every blob and adds each unreadable or corrupt blob or chunk to `report`.
 pub(super) async fn verify_all_blobs(client: &Client, report: &mut Report) -> Result<(), Failure> {
     let mut progress = Progress::new("read", None);
-    let mut after: Option<Key> = None;
-    loop {
-        let page = client.list("", after.as_ref(), KEYS_PER_PAGE).await?;
-        for (key, _) in &page.keys {
-            for problem in verify_blob(client, key, report, &mut progress).await? {
-                report.add(problem);
+    for (prefix, has_uploads) in [("", false), (UploadKey::ROOT, true)] {
+        let (mut after, mut has_more) = (None, true);
+        while has_more {
+            let page = client.list(&prefix_pattern(prefix), after.as_ref(), KEYS_PER_PAGE).await?;
+            for (key, _) in page.keys.iter().filter(|(key, _)| UploadKey::parse(key.as_str()).is_some() == has_uploads)
+            {
+                for problem in verify_blob(client, key, report, &mut progress).await? {
+                    report.add(problem);
+                }
             }
-        }
-        match page.continue_after {
-            Some(next) => after = Some(next),
-            None => return verify_history(client, report).await,
+            (has_more, after) = (page.continue_after.is_some(), page.continue_after);
         }
     }
+    verify_history(client, report).await
 }
 
 /// Verifies the chunks of all former and refused versions.
@@ -172,7 +173,7 @@ fn blob_problem(kind: &'static str, key: &Key, found: &FoundBlob, error: &Client
         node: None,
         detail: error.to_string(),
         next_step: if kind == "corrupt" {
-            "rewrite the file from its source"
+            "rewrite the file from its source; for an S3 object, first try cairn fsck --repair-digest KEY"
         } else {
             "start the missing nodes; if all are up, run cairn backup restore or cairn rm"
         },
