@@ -72,13 +72,13 @@ impl Gateway {
         self.write_without_change(BUCKET, "DeleteBucket", |s3| s3.delete_bucket(BUCKET))
     }
 
-    /// Deletes the parts that remain until they expire if a fault hits the gateway just after an upload has ended.
+    /// Deletes the parts that may remain if a fault hits the gateway just after an upload has ended.
     pub(super) fn delete_orphaned_parts(&self) -> Recorded {
         let target = self.client.target(Place::CommandLine, UPLOADS_PREFIX, Access::Write)?;
         for ListedKey { key, .. } in
             target.command(&["ls", "--json", &format!("{UPLOADS_PREFIX}*")], &[EXIT_NOT_FOUND])?.json_lines()
         {
-            target.command(&["rm", &key], &[])?;
+            target.command(&["rm", &key], &[EXIT_NOT_FOUND])?;
         }
         Ok(())
     }

@@ -37,6 +37,17 @@ fn uploads_become_ordinary_files_or_expire() {
 }
 
 #[test]
+fn uploads_are_safe_beside_general_commands() {
+    if !fuse::is_usable() {
+        return;
+    }
+    let _machine = Machine::shared();
+    let runner = ScriptRunner::start(ClusterOptions::one_master());
+    let _mount = runner.cluster.mount_with(script_runner::MOUNT, &["-o", "directories"]);
+    runner.run(&["internal_keys"]);
+}
+
+#[test]
 fn rights_quotas_and_worm_apply() {
     let _machine = Machine::shared();
     ScriptRunner::start(ClusterOptions::small().secure()).run(&["rights"]);

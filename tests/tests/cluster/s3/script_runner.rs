@@ -11,7 +11,7 @@ use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, CommandOutput, DevCluster};
 
 use super::extra_gateway::ExtraGateway;
 
-/// The name of the mount that `scripts/mounted.py` uses.
+/// The name of the mount that the scripts use.
 pub(super) const MOUNT: &str = "bucket-mount";
 /// Timeout for the scripts of one test at full size. It ends before the cluster's watchdog does.
 const SCRIPTS_DEADLINE: Duration = Duration::from_mins(25);
