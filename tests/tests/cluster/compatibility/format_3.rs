@@ -127,6 +127,9 @@ fn assert_objects(cluster: &DevCluster) {
     assert_eq!((uploads.len(), etags.len()), (1, 2));
     s3.complete_upload(&uploads[0], &etags, Condition::Always).unwrap();
     assert!(cluster.run(&["cat", "bucket/open"]).expect_success().stdout == contents, "the upload has other contents");
+    wait::until_true("the versions of the sample's parts are dropped", COMMAND_DEADLINE, || {
+        cluster.run(&["ls", "--deleted", ".s3/*"]).stdout.is_empty()
+    });
 }
 
 fn assert_commit_follows_old_file(cluster: &DevCluster, mount: &Mount) {
