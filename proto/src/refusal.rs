@@ -201,8 +201,24 @@ refusals! {
 
 /// The start of the reason of a `NotReady` refusal whose cause is another session's reservation of a key.
 pub const KEY_RESERVED: &str = "another client is creating";
+/// Maximum time that a writer waits for the space of deleted data.
+pub const SPACE_WAIT_LIMIT: std::time::Duration = std::time::Duration::from_mins(2);
+/// The reason of [`Refusal::freeing_space`]. Clients compare it, so it must not change.
+const FREEING_SPACE: &str = "the nodes are full until deleted data has been freed; try again later";
 
 impl Refusal {
+    /// Returns the refusal of a write that must wait for space. Clients of all releases retry it.
+    #[must_use]
+    pub fn freeing_space() -> Self {
+        Self::NotReady { why: FREEING_SPACE.to_owned() }
+    }
+
+    /// Returns whether this is a refusal from [`Self::freeing_space`]. The request had no effect.
+    #[must_use]
+    pub fn is_freeing_space(&self) -> bool {
+        matches!(self, Self::NotReady { why } if why == FREEING_SPACE)
+    }
+
     /// Returns the refusal to create a key that another session reserves. Clients of all releases retry it.
     #[must_use]
     pub fn key_reserved(key: &str) -> Self {

@@ -460,6 +460,7 @@ impl LeaderState {
             serves_history: true,
             has_quotas: !KeyRules::read(&State(view.as_ref()))?.quota_lengths.is_empty(),
             wants_reservations,
+            delays_writes: false,
             cluster_epoch: self.guard.cluster_epoch(),
             degraded: RedundancyCheck::new(&self.nodes, &self.transactions).of_session(session),
         })

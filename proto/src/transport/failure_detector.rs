@@ -15,6 +15,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{DirectChannel, stalled};
+use crate::refusal::SPACE_WAIT_LIMIT;
 
 /// Time that a request may take before its peer is pinged.
 const PING_AFTER: Duration = Duration::from_millis(250);
@@ -97,7 +98,22 @@ impl FailureDetector {
         others: impl FnOnce() -> Vec<DirectChannel>,
         work: impl Future<Output = T>,
     ) -> Result<T, PeerFailure> {
+        self.unless_write_failed(others, || None, work).await
+    }
+
+    /// Like [`Self::unless_failed`], for a write that a full peer may delay. `last_delay` returns when the masters last
+    /// announced such delays, which counts as progress for up to [`SPACE_WAIT_LIMIT`].
+    pub async fn unless_write_failed<T>(
+        &self,
+        others: impl FnOnce() -> Vec<DirectChannel>,
+        last_delay: impl Fn() -> Option<Instant>,
+        work: impl Future<Output = T>,
+    ) -> Result<T, PeerFailure> {
         let begun = Instant::now();
+        let last_progress = || {
+            let moved = begun.max(self.last_progress());
+            Some(last_delay().map_or(moved, |delay| delay.clamp(moved, moved + SPACE_WAIT_LIMIT)))
+        };
         let mut work = pin!(work);
         let done = if let Ok(done) = timeout(PING_AFTER, work.as_mut()).await {
             done
@@ -107,7 +123,7 @@ impl FailureDetector {
                 biased;
                 done = work => done,
                 () = ping_task.silent.cancelled() => return Err(PeerFailure::Silent),
-                () = stalled(self.hangs_after, || Some(begun.max(self.last_progress()))) => {
+                () = stalled(self.hangs_after, last_progress) => {
                     return Err(PeerFailure::Hangs(self.hangs_after));
                 }
             }

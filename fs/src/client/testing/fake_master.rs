@@ -294,6 +294,7 @@ impl Metadata for Service {
             masters: Vec::new(),
             rights: None,
             wants_reservations: false,
+            delays_writes: false,
             cluster_epoch: 0,
             degraded,
         }))

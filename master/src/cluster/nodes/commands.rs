@@ -133,7 +133,14 @@ impl NodeCommands {
         deadline: Duration,
     ) -> Result<wire::GetStatsResponse, NodeCommandError> {
         let (token_keys, reclaims_space) = (self.tokens.verification_keys(), self.reclaim.is_possible());
-        let request = wire::GetStatsRequest { order: Some(order), known_version, token_keys, reclaims_space, probe };
+        let request = wire::GetStatsRequest {
+            order: Some(order),
+            known_version,
+            token_keys,
+            reclaims_space,
+            delays_writes: None,
+            probe,
+        };
         let response = with_timeout(deadline, self.client.get_stats(&node.address, request)).await?;
         if response.wants_space {
             self.reclaim.request_space();

@@ -89,6 +89,7 @@ impl LeaderState {
             lost_writes: self.sessions.recent_losses(),
             history: Some(history),
             poorly_spread_segments: backlog.poorly_spread,
+            ..Default::default()
         })
     }
 }
