@@ -18,6 +18,7 @@ mod quota;
 mod segment;
 mod snapshot_name;
 mod stamped_entry;
+mod trim;
 mod upload_key;
 mod user_attributes;
 
@@ -44,6 +45,7 @@ pub use quota::{Usage, saturated};
 pub use segment::{Chunk, ChunkPlace, Segment};
 pub use snapshot_name::check_snapshot_name;
 pub use stamped_entry::StampedEntry;
+pub use trim::{RowSet, Trim};
 pub use upload_key::UploadKey;
 pub use user_attributes::{
     USER_ATTRIBUTE_NAME_LIMIT_BYTES, USER_ATTRIBUTE_PREFIX, USER_ATTRIBUTES_LIMIT_BYTES, UserAttributeChange,

@@ -181,6 +181,7 @@ fn listed(segment: SegmentId, session: SessionId, chunk_index: u32, chunk: &wire
         length_bytes: chunk.length_bytes,
         digest: if chunk.digest.is_empty() { vec![0; 32].into() } else { chunk.digest.clone() },
         commit: Bytes::new(),
+        ..wire::ListedChunk::default()
     }
 }
 

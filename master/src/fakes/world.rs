@@ -163,6 +163,7 @@ impl TestCluster {
             lost_writes: None,
             session: session.0,
             transactions: Vec::new(),
+            open_blobs: Vec::new(),
             open_segments: open.iter().map(|id| id.to_wire()).collect(),
             as_of_index: self.store.view().unwrap().applied_index(),
         };

@@ -146,6 +146,7 @@ fn to_listed_chunk(chunk: ListedChunk, with_commit: bool) -> wire::ListedChunk {
         length_bytes: chunk.tally.length_bytes,
         digest: Bytes::copy_from_slice(chunk.tally.digest.as_bytes()),
         commit: if with_commit { chunk.commit } else { Bytes::new() },
+        ..wire::ListedChunk::default()
     }
 }
 

@@ -288,6 +288,7 @@ impl ManagerState {
             session: session.id().0,
             transactions: session.transactions(),
             open_segments: segments.into_iter().map(cairn_proto::ids::SegmentId::to_wire).collect(),
+            open_blobs: Vec::new(),
             as_of_index,
             limits_index: Some(self.limits.index()),
             lost_writes: self.lost_writes.report(),

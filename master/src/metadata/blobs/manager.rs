@@ -321,6 +321,7 @@ impl Blobs {
             nodes: found.nodes().into_iter().filter_map(|node| self.nodes.info(node)).collect(),
             applied_index: view.applied_index(),
             tokens: self.nodes.commands().tokens().of(&found.segments),
+            trim: None,
         })
     }
 

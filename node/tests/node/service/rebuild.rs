@@ -88,6 +88,7 @@ impl Cluster {
             in_place: false,
             token: Bytes::new(),
             commit: Bytes::new(),
+            ..wire::RebuildChunkRequest::default()
         }
     }
 

@@ -201,6 +201,7 @@ impl Repair {
             in_place,
             token: self.nodes.commands().tokens().token(rebuild.segment.id),
             commit,
+            ..wire::RebuildChunkRequest::default()
         }
     }
 
