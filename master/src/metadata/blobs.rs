@@ -32,7 +32,7 @@ pub(crate) use commit_request::CommitRequest;
 pub(crate) use delete::plan_delete;
 pub(crate) use extents::{SegmentGeometry, check_extents};
 pub(crate) use key_changes::{KeyChanges, KeyUpdate};
-pub(crate) use list::{ListRequest, list, list_deleted};
+pub(crate) use list::{ListRequest, list, list_deleted, list_gaps};
 pub(crate) use look_up::{LookupScope, LookupTarget, look_up};
 pub(crate) use manager::Blobs;
 pub(crate) use namesake::check_no_namesake;

@@ -1,5 +1,6 @@
-//! Requests on the history: resolving points in time, listing the versions of a key, and managing snapshots.
+//! Requests on the history: resolving points in time, listing versions and changes, and managing snapshots.
 
+mod changes;
 mod manager;
 mod points;
 mod snapshots;

@@ -3,6 +3,7 @@
 //! The state at a log index consists of the entries and versions whose spans include that index.
 
 mod former_key;
+mod gap;
 mod horizon;
 mod recording;
 mod snapshots;
@@ -10,6 +11,7 @@ mod timeline;
 mod version;
 
 pub(crate) use former_key::FormerKey;
+pub(crate) use gap::{Gap, VERSIONS_KEPT_WHOLE};
 pub(crate) use horizon::Horizon;
 pub(crate) use recording::{history_period, plan_recording, update_recording};
 pub(crate) use snapshots::{Snapshot, Snapshots};

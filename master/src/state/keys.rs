@@ -80,6 +80,8 @@ pub const KEY_RULES: &[u8] = b"key-rules";
 pub const HISTORY: &[u8] = b"history/";
 /// `refused/<key>\0<index>`: contents that lost a conflict. They belong to no past state.
 pub(crate) const REFUSED: &[u8] = b"refused/";
+/// `gap/<key>\0<index>`: a span, up to that index, in which the state of a key is no longer known.
+pub(crate) const GAPS: &[u8] = b"gap/";
 /// `timeline/<index>`: the time of a command that changed keys, and the keys whose versions it ended.
 pub const TIMELINE: &[u8] = b"timeline/";
 /// `horizon`: the oldest state that the history includes, and the progress of its expiry.
@@ -202,6 +204,16 @@ pub(crate) fn refused_version(key: &str, index: u64) -> Bytes {
 pub(crate) fn parse_refused_version(at: &[u8]) -> Option<(&str, u64)> {
     let (key, index) = at.strip_prefix(REFUSED)?.split_last_chunk()?;
     Some((std::str::from_utf8(key.strip_suffix(&[0])?).ok()?, u64::from_be_bytes(*index)))
+}
+
+/// Returns the common prefix of the gaps of `key`.
+pub(crate) fn gaps(key: &str) -> Bytes {
+    [GAPS, key.as_bytes(), &[0]].concat().into()
+}
+
+/// Returns the store key of the gap of `key` that ends at log index `until`.
+pub(crate) fn gap(key: &str, until: u64) -> Bytes {
+    with_prefix(&gaps(key), &until.to_be_bytes())
 }
 
 /// Returns the store key of the timeline record of the command at log `index`.

@@ -228,6 +228,9 @@ pub(crate) struct ElectionRecord {
     /// The applied log index when the election began. Covers all commands of earlier elections.
     #[prost(uint64, tag = "3")]
     pub found_index: u64,
+    /// Whether this master records the gaps in the history. An older master clears it in all elections.
+    #[prost(bool, tag = "4")]
+    pub records_gaps: bool,
 }
 
 /// The S3 secret of an access key. Signatures are symmetric, so a hash of it would not do.

@@ -267,6 +267,12 @@ pub fn prefix_pattern(prefix: &str) -> String {
     if prefix.is_empty() { String::new() } else { escape_pattern(prefix) + "*" }
 }
 
+/// Returns the longest common prefix of two keys that is empty or ends with a slash.
+pub fn common_directory<'a>(one: &'a str, other: &str) -> &'a str {
+    let shared = one.bytes().zip(other.bytes()).take_while(|(left, right)| left == right).count();
+    &one[..one.as_bytes()[..shared].iter().rposition(|byte| *byte == b'/').map_or(0, |slash| slash + 1)]
+}
+
 #[cfg(test)]
 mod tests {
     use super::{Attributes, InvalidKey, KEY_LIMIT_BYTES, Key, KeyEntry};

@@ -28,7 +28,7 @@ use crate::wire::{
     SetQuotaRequest,
 };
 use crate::wire::{FollowKeyRequest, GetS3SecretRequest, ProbeNodesRequest, SetS3SecretRequest};
-use crate::wire::{ReportReservationsRequest, ReserveKeyRequest};
+use crate::wire::{ListChangesRequest, ListGapsRequest, ReportReservationsRequest, ReserveKeyRequest};
 use crate::wire::{get_chunk_request, get_quotas_request, look_up_request, name_change};
 
 /// The role that the sender of a request must have.
@@ -221,6 +221,11 @@ needs! {
         Needs::keys(keys).in_request_session(it.request.as_ref())
     };
     ListVersionsRequest: |it| Needs::keys([(Right::Read, it.key.as_str())]);
+    ListGapsRequest: |it| match it.key.as_str() {
+        "" => Needs::to_read_history(it.list.as_ref().map_or("", |list| literal_start(&list.pattern))),
+        key => Needs::keys([(Right::Read, key)]),
+    };
+    ListChangesRequest: |it| Needs::to_read_history(&it.prefix);
     ListDeletedRequest: |it| Needs::to_read_history(it.list.as_ref().map_or("", |list| literal_start(&list.pattern)));
     // The service checks the right to overwrite an existing key separately.
     RestoreVersionRequest: |it| {

@@ -1,4 +1,4 @@
-//! Builds the file index for keys that older masters wrote, and deletes the links to former keys that lead nowhere.
+//! Builds the file index for keys that older masters wrote, and deletes the history's obsolete links and gaps.
 //!
 //! Every command keeps a correct index correct. So the build corrects what it finds in one view after another, until a
 //! view has no fault. After an election it reads the keys again, but writes only what is still missing.
@@ -21,7 +21,7 @@ use self::correction::{FaultyFile, plan_indexing, plan_renumbering};
 use crate::clock::Clock;
 use crate::state::failure::{Failure, StateError};
 use crate::state::file_index::forget_deleted_file;
-use crate::state::history::FormerKey;
+use crate::state::history::{FormerKey, Gap};
 use crate::state::ledger::Ledger;
 use crate::state::records::NumberRecord;
 use crate::state::serials::Serials;
@@ -96,6 +96,7 @@ impl FileIndexUpkeep {
         if !is_complete {
             tracing::info!("the file index is complete");
         }
+        self.delete_all(keys::GAPS, expired_gap).await?;
         self.delete_all(keys::FORMER_KEYS, obsolete_link).await
     }
 
@@ -152,6 +153,10 @@ fn deleted_file(state: &State<'_>, at: &Bytes, _: &[u8]) -> Result<Option<u64>, 
 fn list_of_ended_session(state: &State<'_>, at: &Bytes, _: &[u8]) -> Result<Option<Bytes>, StateError> {
     let session = at[keys::USED_NUMBERS.len()..].first_chunk().ok_or_else(|| damaged(at, &"the key has no session"))?;
     Ok((!state.exists(&keys::session(SessionId(u64::from_be_bytes(*session))))?).then(|| at.clone()))
+}
+
+fn expired_gap(state: &State<'_>, at: &Bytes, value: &[u8]) -> Result<Option<Bytes>, StateError> {
+    Ok(Gap::has_expired(state, at, value)?.then(|| at.clone()))
 }
 
 fn obsolete_link(state: &State<'_>, at: &Bytes, _: &[u8]) -> Result<Option<Bytes>, StateError> {

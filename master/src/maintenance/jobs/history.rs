@@ -19,14 +19,14 @@ use tokio_util::sync::CancellationToken;
 use expiry::{SweepLimit, Swept, plan_sweep};
 use lost::LostVersions;
 use space::{Pacing, Shortfall};
-use thinning::{VERSIONS_KEPT_WHOLE, plan_thinning};
+use thinning::{RECENT_PERIOD, RECENT_VERSIONS_LIMIT, plan_thinning};
 use uploads::UploadCleanup;
 
 use super::Repair;
 use crate::clock::Clock;
 use crate::cluster::nodes::Nodes;
 use crate::state::failure::{Failure, StateError};
-use crate::state::history::{Horizon, Snapshot, history_period, update_recording};
+use crate::state::history::{Horizon, Snapshot, VERSIONS_KEPT_WHOLE, history_period, update_recording};
 use crate::state::ledger::Ledger;
 use crate::state::settings_record::whole_ms;
 use crate::state::{State, damaged, keys};
@@ -54,9 +54,9 @@ pub(crate) struct HistoryUpkeep {
     uploads: UploadCleanup,
     /// The last time at which a sweep released data. That of an earlier master counts as the time of the election.
     released_at: Instant,
-    /// The log index up to which changed keys have been thinned. A key that an election lets the job miss is thinned
-    /// at its next change.
-    thinned_index: Option<u64>,
+    /// The log indexes up to which keys have been thinned after a change, and again when it was no longer recent. A key
+    /// that an election lets the job miss is thinned after its next change.
+    thinned_indexes: Option<[u64; 2]>,
 }
 
 impl HistoryUpkeep {
@@ -73,7 +73,7 @@ impl HistoryUpkeep {
             pacing: Pacing::default(),
             lost,
             uploads: UploadCleanup::new(),
-            thinned_index: None,
+            thinned_indexes: None,
         }
     }
 
@@ -170,23 +170,44 @@ impl HistoryUpkeep {
         Ok(())
     }
 
-    /// Thins the versions of the keys that have changed since the last round.
+    /// Thins the keys that have changed since the last round, and those with a change that is no longer recent.
     async fn thin(&mut self) -> Result<(), Failure> {
-        let after = *self.thinned_index.get_or_insert(self.ledger.view()?.applied_index());
-        if State(self.ledger.view()?.as_ref()).next_in_timeline(after)?.is_none() {
-            return Ok(());
+        let view = self.ledger.view()?;
+        let (state, present) = (State(view.as_ref()), view.applied_index());
+        let aged_ms = self.clock.unix_ms().saturating_sub(whole_ms(RECENT_PERIOD));
+        let aged = state.index_at_time(Horizon::read(&state)?.index, aged_ms)?;
+        drop(view);
+        let [after_present, after_aged] = *self.thinned_indexes.get_or_insert([present, aged]);
+        self.thinned_indexes = Some([
+            self.thin_changed(after_present, present, RECENT_VERSIONS_LIMIT).await?,
+            self.thin_changed(after_aged, aged, VERSIONS_KEPT_WHOLE).await?,
+        ]);
+        Ok(())
+    }
+
+    /// Thins the keys that [`crowded_keys`] finds, and returns the last log index examined.
+    async fn thin_changed(&self, after: u64, through: u64, limit: usize) -> Result<u64, Failure> {
+        if State(self.ledger.view()?.as_ref()).next_in_timeline(after)?.is_none_or(|(next, _)| next > through) {
+            return Ok(after);
         }
-        let (crowded, through) = self.ledger.scan(0, move |state| Ok(crowded_keys(state, after)?)).await?;
-        self.thinned_index = Some(through);
+        let (crowded, examined) =
+            self.ledger.scan(0, move |state| Ok(crowded_keys(state, after, through, limit)?)).await?;
         for key in crowded {
             for _ in 0..COMMANDS_PER_ROUND {
                 let plan = |session: &mut StoreSession| Ok(plan_thinning(session, &key, self.clock.unix_ms())?);
-                if !self.ledger.transact(plan).await?.result {
-                    break;
+                match self.ledger.transact(plan).await {
+                    Ok(done) if done.result => {}
+                    Ok(_) => break,
+                    // One damaged record must not stop the thinning of all other keys.
+                    Err(Failure::State(StateError::Damaged(error))) => {
+                        tracing::error!(%error, "cannot safely thin out the versions of a key; keeping them");
+                        break;
+                    }
+                    Err(error) => return Err(error),
                 }
             }
         }
-        Ok(())
+        Ok(examined)
     }
 }
 
@@ -209,14 +230,15 @@ fn is_collecting(state: &State<'_>) -> Result<bool, StateError> {
     Ok(state.page(keys::DELETED, keys::DELETED, 1)?.first().is_some_and(|(at, _)| *at <= through))
 }
 
-/// Returns the keys that changed after log index `after` and have versions to thin, and the last index examined.
-fn crowded_keys(state: &State<'_>, after: u64) -> Result<(Vec<String>, u64), StateError> {
-    let records = state.timeline_batch(after, THINNED_CHANGES_PER_ROUND)?;
+/// Returns the keys that changed after log index `after`, up to `through`, and have more than `limit` versions. Also
+/// returns the last index examined.
+fn crowded_keys(state: &State<'_>, after: u64, through: u64, limit: usize) -> Result<(Vec<String>, u64), StateError> {
+    let records = state.timeline_through(after, through, THINNED_CHANGES_PER_ROUND)?;
     let through = records.last().map_or(after, |(index, _)| *index);
     let mut crowded = Vec::new();
     for key in records.into_iter().flat_map(|(_, record)| record.ended).collect::<BTreeSet<_>>() {
         let prefix = keys::versions(&key);
-        if state.page(&prefix, &prefix, VERSIONS_KEPT_WHOLE + 1)?.len() > VERSIONS_KEPT_WHOLE {
+        if state.page(&prefix, &prefix, limit + 1)?.len() > limit {
             crowded.push(key);
         }
     }

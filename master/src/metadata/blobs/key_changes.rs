@@ -1,10 +1,10 @@
 //! The only way in which a command changes the entries of keys. It keeps the blobs' states, the file index, the history
 //! and the usage of quotas consistent with those entries.
 
-use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, HashSet};
 
-use cairn_proto::ids::BlobId;
+use cairn_proto::ids::{BlobId, SessionId};
 use cairn_proto::records::{BlobState, Key, KeyEntry, StampedEntry, UploadKey, Usage, UserAttributes};
 use cairn_proto::wire::{self, VersionEnd};
 
@@ -16,7 +16,7 @@ use crate::state::file_index::put_key_of_file;
 use crate::state::history::{FormerKey, TimelineRecord, Version};
 use crate::state::key_rules::KeyRules;
 use crate::state::quota::add_usage;
-use crate::state::records::DeletedRecord;
+use crate::state::records::{DeletedRecord, SessionRecord};
 use crate::state::uploads::UploadAccount;
 use crate::state::{State, damaged, encode, keys};
 use crate::store::{StoreSession, View};
@@ -44,6 +44,7 @@ struct NetChange {
 #[derive(Debug, Default)]
 pub(crate) struct KeyChanges {
     now_ms: u64,
+    client: Option<SessionId>,
     rules: KeyRules,
     /// The changes for the history, which omits the keys of uploads.
     changed: BTreeMap<Key, NetChange>,
@@ -69,6 +70,11 @@ impl KeyChanges {
         let result = plan(session, &mut changes)?;
         changes.finish(session)?;
         Ok(result)
+    }
+
+    /// Names the client that the timeline shows as the origin of the changes.
+    pub(crate) fn set_client(&mut self, client: SessionId) {
+        self.client = Some(client);
     }
 
     /// Lets the following changes exceed the quotas. Their usage is still counted.
@@ -227,9 +233,21 @@ impl KeyChanges {
     fn record_versions(&mut self, session: &mut StoreSession) -> Result<(), StateError> {
         let (at_ms, planned_on) = (self.now_ms, session.applied_index());
         let mut timeline = TimelineRecord { at_ms, planned_on, ..TimelineRecord::default() };
+        if let Some(client) = self.client
+            && let Some(found) = State(session.view()).message::<SessionRecord>(&keys::session(client))?
+        {
+            timeline.program = found.record.purpose.split(' ').take(1).collect();
+            timeline.host = found.record.host;
+        }
+        let old_blobs: HashSet<BlobId> = self.changed.values().filter_map(|one| Some(one.before?.entry.blob)).collect();
         for (key, NetChange { before, after }) in &self.changed {
             let Some((entry, since)) = before.zip(session.committed_version(&keys::key(key))?) else {
                 timeline.creates = true;
+                match after {
+                    Some(new) if old_blobs.contains(&new.entry.blob) => timeline.rename_targets.push(key.to_string()),
+                    Some(_) => timeline.created.push(key.to_string()),
+                    None => {}
+                }
                 continue;
             };
             let blob = self.blobs.get_mut(&entry.entry.blob).expect("`apply` has read the blob of each old entry");
@@ -249,6 +267,7 @@ impl KeyChanges {
                 .write(session);
             timeline.ended.push(key.to_string());
         }
+        timeline.limit_rename_targets();
         session.put_at_index(keys::TIMELINE, encode(&timeline));
         Ok(())
     }

@@ -6,7 +6,7 @@ use prost::Message;
 use super::Pattern;
 use super::key_scan::{EntryCursor, VersionCursor};
 use crate::state::failure::{Failure, StateError};
-use crate::state::history::Version;
+use crate::state::history::{Gap, Version};
 use crate::state::{State, decode_entry, keys};
 
 /// Maximum number of keys in one response.
@@ -112,6 +112,46 @@ pub(super) fn list_refused(state: &State<'_>, request: &ListRequest) -> Result<w
     }
     let (versions, continue_after) = page.finish();
     Ok(wire::ListDeletedResponse { versions, continue_after })
+}
+
+/// Lists one page of the matching keys whose state at the requested index is no longer known. If `only_key` is not
+/// empty, examines that key instead.
+pub(crate) fn list_gaps(
+    state: &State<'_>,
+    request: &wire::ListRequest,
+    only_key: &str,
+) -> Result<wire::ListGapsResponse, Failure> {
+    let (index, request) = (request.at_index, ListRequest::try_from(request)?);
+    let prefix = if only_key.is_empty() { request.pattern.literal_prefix() } else { only_key };
+    state.check_readable(prefix, index)?;
+    let are_recorded = state.are_gaps_recorded(index)?;
+    let gap_of = |key: &str| {
+        let cause = state.gap_at(key, index, are_recorded)?;
+        Ok::<_, StateError>(cause.map(|cause| wire::KeyGap { key: key.to_owned(), cause: cause.into() }))
+    };
+    if !only_key.is_empty() {
+        let gaps = gap_of(only_key)?.into_iter().collect();
+        return Ok(wire::ListGapsResponse { gaps, continue_after: String::new() });
+    }
+    let table = [keys::GAPS, prefix.as_bytes()].concat();
+    let first_after = |key: &str| {
+        let found = state.page(&table, &keys::end_of(&keys::gaps(key)), 1)?.pop();
+        Ok::<_, StateError>(found.map(|(at, _)| Gap::key(&at).map(str::to_owned)).transpose()?)
+    };
+    let (mut page, mut recorded) = (Page::new(&request), first_after(&request.start_after)?);
+    let mut versions = VersionCursor::new(*state, prefix, &request.start_after);
+    loop {
+        let unrecorded = if are_recorded { None } else { versions.peek()? };
+        let Some(key) = page.advance(recorded.as_deref().into_iter().chain(unrecorded).min()) else { break };
+        versions.skip(key);
+        if recorded.as_deref() == Some(key) {
+            recorded = first_after(key)?;
+        }
+        let gap = if request.pattern.matches(key) { gap_of(key)? } else { None };
+        page.add(gap);
+    }
+    let (gaps, continue_after) = page.finish();
+    Ok(wire::ListGapsResponse { gaps, continue_after })
 }
 
 /// A page of a listing that is being filled.

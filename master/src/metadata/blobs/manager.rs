@@ -79,6 +79,7 @@ impl Blobs {
         let retiring = |session: &mut StoreSession| {
             removals.clear();
             KeyChanges::collect(session, self.clock.unix_ms(), |session, key_changes| {
+                key_changes.set_client(id.client);
                 plan(session, key_changes).inspect(|_| removals.extend_from_slice(key_changes.removals()))
             })
         };

@@ -7,12 +7,12 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use cairn_proto::ids::BlobId;
 use cairn_proto::records::{BlobState, Key, KeyEntry};
-use cairn_proto::wire;
+use cairn_proto::wire::{self, GapCause, VersionEnd};
 
-use crate::state::State;
 use crate::state::failure::{Failure, StateError};
-use crate::state::history::{Snapshots, Version};
+use crate::state::history::{Gap, Snapshots, Version};
 use crate::state::ledger::Ledger;
+use crate::state::{State, keys};
 use crate::store::StoreSession;
 
 /// Maximum number of versions that one command drops.
@@ -24,7 +24,11 @@ const NAMED_SNAPSHOTS_LIMIT: usize = 16;
 pub(super) async fn purge_versions(ledger: &Ledger, key: &Key) -> Result<wire::PurgeResponse, Failure> {
     let purged_key = key.clone();
     let versions = ledger.scan(0, move |state| Ok(versions_to_purge(state, &purged_key)?)).await?;
-    let mut purged = drop_versions(ledger, &versions).await?;
+    let mut purged = drop_versions(ledger, &versions, None).await?;
+    // A version that remains may have been extended over a gap.
+    if purged.held_versions == 0 {
+        while ledger.transact(|session| Ok(plan_gap_removal(session, key)?)).await?.result {}
+    }
     let view = ledger.view()?;
     let current = State(view.as_ref()).entry(key)?.map(|found| found.record.blob);
     let mut held_by_blob: HashMap<BlobId, u64> = HashMap::new();
@@ -40,11 +44,25 @@ pub(super) async fn purge_versions(ledger: &Ledger, key: &Key) -> Result<wire::P
     Ok(purged)
 }
 
-/// Drops those of `versions` that still exist and that no snapshot holds.
-pub(crate) async fn drop_versions(ledger: &Ledger, versions: &[Version]) -> Result<wire::PurgeResponse, Failure> {
+/// Deletes some gaps of `key`. Returns true if more may be left.
+fn plan_gap_removal(session: &mut StoreSession, key: &Key) -> Result<bool, StateError> {
+    let gaps = State(session).page(&keys::gaps(key.as_str()), &[], VERSIONS_PER_COMMAND)?;
+    for (at, _) in &gaps {
+        session.delete(at.clone());
+    }
+    Ok(gaps.len() == VERSIONS_PER_COMMAND)
+}
+
+/// Drops those of `versions` that still exist and that no snapshot holds. With a `gap`, their spans become unknown;
+/// without one, the keys are absent in them.
+pub(crate) async fn drop_versions(
+    ledger: &Ledger,
+    versions: &[Version],
+    gap: Option<GapCause>,
+) -> Result<wire::PurgeResponse, Failure> {
     let (mut purged, mut holders) = (wire::PurgeResponse::default(), BTreeSet::new());
     for batch in versions.chunks(VERSIONS_PER_COMMAND) {
-        let done = ledger.transact(|session| Ok(plan_batch(session, batch)?)).await?;
+        let done = ledger.transact(|session| Ok(plan_batch(session, batch, gap)?)).await?;
         purged.dropped_versions += done.result.dropped;
         purged.held_versions += done.result.held;
         purged.applied_index = done.index;
@@ -85,7 +103,7 @@ struct PurgedBatch {
     holders: BTreeSet<String>,
 }
 
-fn plan_batch(session: &mut StoreSession, batch: &[Version]) -> Result<PurgedBatch, StateError> {
+fn plan_batch(session: &mut StoreSession, batch: &[Version], gap: Option<GapCause>) -> Result<PurgedBatch, StateError> {
     let (snapshots, mut purged) = (Snapshots::read(&State(session))?, PurgedBatch::default());
     for listed in batch {
         // The version may have expired or been extended since it was listed.
@@ -96,6 +114,9 @@ fn plan_batch(session: &mut StoreSession, batch: &[Version]) -> Result<PurgedBat
             purged.holders.extend(snapshots.holding(key, version.since..version.until).map(|one| one.name.clone()));
         } else {
             version.plan_drop(session)?;
+            if let Some(cause) = gap.filter(|_| version.end != VersionEnd::Refused) {
+                Gap::record(session, &version, cause, version.since)?;
+            }
             purged.dropped += 1;
         }
     }

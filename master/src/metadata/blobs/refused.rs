@@ -57,7 +57,8 @@ pub(super) fn plan_refused_version(
     Version { key: key.clone(), entry, user_attributes, since: 0, until: 0, ended_at_ms: now_ms, end, is_moved: false }
         .write(session);
     let (planned_on, ended) = (session.applied_index(), vec![key.to_string()]);
-    session.put_at_index(keys::TIMELINE, encode(&TimelineRecord { at_ms: now_ms, planned_on, ended, creates: false }));
+    let timeline = TimelineRecord { at_ms: now_ms, planned_on, ended, ..TimelineRecord::default() };
+    session.put_at_index(keys::TIMELINE, encode(&timeline));
     Ok(wire::CommitBlobResponse { entry: Some(entry.into()), ..wire::CommitBlobResponse::default() })
 }
 

@@ -98,6 +98,7 @@ impl Directories {
         let touches = Touch::parse_all(&request.touches)?;
         let plan = |session: &mut StoreSession| {
             KeyChanges::collect(session, self.clock.unix_ms(), |session, key_changes| {
+                key_changes.set_client(id.client);
                 touches.iter().try_for_each(|touch| touch.plan(session, key_changes))
             })?;
             Ok(response(DirectoryOutcome::Done))
@@ -119,6 +120,7 @@ impl Directories {
             planned_removals.lock().clear();
             let (outcome, removed, index_bytes) =
                 KeyChanges::collect(session, clock.unix_ms(), |session, key_changes| {
+                    key_changes.set_client(id.client);
                     Ok((plan(session, key_changes)?, key_changes.removals().to_vec(), key_changes.index_bytes()))
                 })?;
             let written_bytes = session.written_bytes();

@@ -3,9 +3,11 @@ use std::sync::Arc;
 use cairn_proto::records::Key;
 use cairn_proto::{Refusal, wire};
 
+use super::changes::list_changes;
 use super::points::{list_versions, resolve};
 use super::snapshots::{plan_create, plan_delete, requested_snapshot};
 use crate::clock::Clock;
+use crate::metadata::blobs::list_gaps;
 use crate::state::State;
 use crate::state::failure::Failure;
 use crate::state::history::{Snapshot, Snapshots};
@@ -48,6 +50,20 @@ impl HistoryManager {
         }
         let before = Some(request.before_index).filter(|index| *index != 0);
         self.ledger.scan(request.min_applied_index, move |state| Ok(list_versions(state, &key, before)?)).await
+    }
+
+    /// Lists one page of the keys whose state at a log index is no longer known.
+    pub(crate) async fn list_gaps(&self, request: wire::ListGapsRequest) -> Result<wire::ListGapsResponse, Failure> {
+        let list = request.list.unwrap_or_default();
+        self.ledger.scan(list.min_applied_index, move |state| list_gaps(state, &list, &request.key)).await
+    }
+
+    /// Lists one page of the commands that changed keys under a prefix.
+    pub(crate) async fn list_changes(
+        &self,
+        request: wire::ListChangesRequest,
+    ) -> Result<wire::ListChangesResponse, Failure> {
+        self.ledger.scan(request.min_applied_index, move |state| list_changes(state, &request)).await
     }
 
     /// Creates a snapshot.

@@ -59,6 +59,14 @@ impl History for HistoryService {
         self.0.read(|leader| async move { leader.blobs().list_deleted(request.into_inner()).await }).await
     }
 
+    async fn list_gaps(&self, request: Request<wire::ListGapsRequest>) -> RpcResult<wire::ListGapsResponse> {
+        self.0.read(|leader| async move { leader.history().list_gaps(request.into_inner()).await }).await
+    }
+
+    async fn list_changes(&self, request: Request<wire::ListChangesRequest>) -> RpcResult<wire::ListChangesResponse> {
+        self.0.read(|leader| async move { leader.history().list_changes(request.into_inner()).await }).await
+    }
+
     async fn restore_version(
         &self,
         request: Request<wire::RestoreVersionRequest>,

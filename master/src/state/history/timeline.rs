@@ -1,9 +1,13 @@
+use cairn_proto::records::common_directory;
+
 use crate::state::failure::StateError;
 use crate::state::{State, damaged, decode, encode, keys};
 use crate::store::StoreSession;
 
 /// Number of records read at a time. It is small, because one record may list hundreds of keys.
 const RECORDS_PER_PAGE: usize = 16;
+/// Maximum size of the rename targets that a record lists singly.
+const TARGETS_LIMIT_BYTES: usize = 16 << 10;
 
 /// A command that changed keys. The timeline maps times to log indexes, and is the queue of versions to expire.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
@@ -20,9 +24,33 @@ pub(crate) struct TimelineRecord {
     /// Whether the command also began the entry of a key that is not in `ended`.
     #[prost(bool, tag = "4")]
     pub creates: bool,
+    /// The client's host. This and the following fields are only for display, and older masters omit them.
+    #[prost(string, tag = "5")]
+    pub host: String,
+    /// The first word of the client's purpose.
+    #[prost(string, tag = "6")]
+    pub program: String,
+    /// The new keys, except for the targets of renames.
+    #[prost(string, repeated, tag = "7")]
+    pub created: Vec<String>,
+    /// The new keys that are targets of renames.
+    #[prost(string, repeated, tag = "8")]
+    pub rename_targets: Vec<String>,
+    /// Whether `rename_targets` has only their common directory.
+    #[prost(bool, tag = "9")]
+    pub has_common_target: bool,
 }
 
 impl TimelineRecord {
+    /// Replaces a long list of rename targets by their common directory, so that a large rename fits in its command.
+    pub(crate) fn limit_rename_targets(&mut self) {
+        let targets = self.rename_targets.iter().map(String::as_str);
+        if targets.clone().map(str::len).sum::<usize>() > TARGETS_LIMIT_BYTES {
+            self.rename_targets = targets.reduce(common_directory).map(str::to_owned).into_iter().collect();
+            self.has_common_target = true;
+        }
+    }
+
     /// Writes the record for log `index`, or deletes it if it no longer marks any change.
     pub(crate) fn rewrite(&self, session: &mut StoreSession, index: u64) {
         if self.ended.is_empty() && !self.creates {
@@ -40,14 +68,21 @@ impl State<'_> {
     }
 
     /// Returns the timeline records after log index `after`, as many as reach `limit` together with their keys.
-    pub(crate) fn timeline_batch(
+    pub(crate) fn timeline_batch(&self, after: u64, limit: usize) -> Result<Vec<(u64, TimelineRecord)>, StateError> {
+        self.timeline_through(after, u64::MAX, limit)
+    }
+
+    /// Like [`Self::timeline_batch`], without the records after log index `through`.
+    pub(crate) fn timeline_through(
         &self,
         mut after: u64,
+        through: u64,
         limit: usize,
     ) -> Result<Vec<(u64, TimelineRecord)>, StateError> {
         let (mut records, mut size) = (Vec::new(), 0);
         loop {
-            let page = self.timeline(after, RECORDS_PER_PAGE)?;
+            let mut page = self.timeline(after, RECORDS_PER_PAGE)?;
+            page.retain(|(index, _)| *index <= through);
             let is_last = page.len() < RECORDS_PER_PAGE;
             for (index, record) in page {
                 (after, size) = (index, size + record.ended.len().max(1));

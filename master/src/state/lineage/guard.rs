@@ -61,6 +61,7 @@ impl RollbackGuard {
             epoch: ledger.epoch().0,
             id: BootId::generate().to_wire(),
             found_index: view.applied_index(),
+            records_gaps: true,
         };
         let mut lineage = recorded_lineage(&state)?;
         lineage.add(own.clone());

@@ -8,7 +8,7 @@ use crate::state::records::ElectionRecord;
 use crate::store::Epoch;
 
 fn election(epoch: u64, id: u8, found_index: u64) -> ElectionRecord {
-    ElectionRecord { epoch, id: Bytes::from(vec![id; 16]), found_index }
+    ElectionRecord { epoch, id: Bytes::from(vec![id; 16]), found_index, records_gaps: true }
 }
 
 fn lineage(elections: &[(u64, u8, u64)]) -> Lineage {

@@ -184,7 +184,7 @@ async fn purge_finds_earlier_names_although_the_versions_between_were_thinned() 
             client.put(&key).await.unwrap();
             rename(&client, &key, "doc").await;
         }
-        client.pass(Duration::from_secs(1)).await;
+        client.pass(Duration::from_mins(11)).await;
         assert!(client.versions("doc").await.len() < 60);
         build(&client).await;
         client.purge("doc").await;

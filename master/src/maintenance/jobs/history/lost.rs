@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_proto::records::BlobState;
+use cairn_proto::wire::GapCause;
 use tokio::time::Instant;
 
 use crate::clock::Clock;
@@ -51,7 +52,7 @@ impl LostVersions {
         let nodes = Arc::clone(&self.nodes);
         let lost = self.ledger.scan(0, move |state| Ok(lost_versions(state, &nodes)?)).await?;
         self.next_scan += self.clock.now().duration_since(start) * PAUSE_FACTOR;
-        drop_versions(&self.ledger, &lost).await?;
+        drop_versions(&self.ledger, &lost, Some(GapCause::Lost)).await?;
         for version in lost {
             tracing::warn!(
                 key = version.key.as_str(),

@@ -7,10 +7,12 @@ use cairn_proto::{Refusal, wire};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
-use super::VERSIONS_KEPT_WHOLE;
+use super::{RECENT_PERIOD, VERSIONS_KEPT_WHOLE};
 use crate::fakes::{FILE_BYTES, KeyClient, refusal};
 use crate::state::failure::Failure;
-use crate::state::keys;
+use crate::state::history::Gap;
+use crate::state::{State, keys};
+use crate::store::{Command, Store};
 
 const DAY: Duration = Duration::from_hours(24);
 const MINUTE: Duration = Duration::from_mins(1);
@@ -138,11 +140,74 @@ async fn busy_file_keeps_few_versions_and_stays_exact_at_full_minutes() {
             at_minutes.push((index, entry));
         }
     }
+    assert!(client.world.count(keys::HISTORY) > 600_000 / 700, "the last ten minutes are whole");
+    client.pass(RECENT_PERIOD).await;
     let versions = client.world.count(keys::HISTORY);
     assert_eq!((at_minutes.len(), versions), (17, VERSIONS_KEPT_WHOLE + 17 + 1));
-    assert_eq!(client.world.count(keys::TIMELINE), versions + 1);
+    assert_eq!([keys::GAPS, keys::TIMELINE].map(|prefix| client.world.count(prefix)), [18, versions + 18 + 1]);
     for (index, entry) in at_minutes {
         assert_eq!(client.list(index).await.unwrap()["log"], entry);
+        assert!(gaps(&client, index).await.is_empty());
+    }
+}
+
+/// Lists the keys whose state at `at_index` is unknown, in pages of one.
+async fn gaps(client: &KeyClient, at_index: u64) -> Vec<String> {
+    let (mut found, mut start_after) = (Vec::new(), String::new());
+    loop {
+        let list = Some(wire::ListRequest { start_after, limit: 1, at_index, ..Default::default() });
+        let page =
+            client.world.leader.history().list_gaps(wire::ListGapsRequest { list, key: String::new() }).await.unwrap();
+        found.extend(page.gaps.into_iter().map(|gap| gap.key));
+        if page.continue_after.is_empty() {
+            return found;
+        }
+        start_after = page.continue_after;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn every_time_gives_the_true_state_or_names_the_keys_that_may_differ() {
+    for is_by_older_master in [false, true] {
+        let (client, mut random, mut states) = (KeyClient::new(DAY).await, StdRng::seed_from_u64(4), Vec::new());
+        for step in 0..600 {
+            change_at_random(&client, &mut random).await;
+            let is_held = step % 100 == 50 && client.snapshot(&format!("s{step}")).await > 0;
+            let is_exact = !is_by_older_master && (is_held || step > 590);
+            states.push((client.now_ms(), client.list(0).await.unwrap(), is_exact));
+            client.pass(Duration::from_millis(random.random_range(1..15_000))).await;
+        }
+        let recorded = State(client.world.store.view().unwrap().as_ref()).page(keys::GAPS, &[], usize::MAX).unwrap();
+        if is_by_older_master {
+            let mut command = Command::new();
+            for (at, _) in &recorded {
+                command.delete(at.clone());
+            }
+            command.delete(keys::LINEAGE);
+            client.world.store.commit(client.world.leader.epoch(), command).await.unwrap();
+        }
+        let mut missing = 0;
+        for (at_ms, truth, is_exact) in states {
+            let index = State(client.world.store.view().unwrap().as_ref()).index_at_time(1, at_ms).unwrap();
+            let Ok(listed) = client.list(index).await else {
+                assert!(truth.is_empty());
+                continue;
+            };
+            let unknown = gaps(&client, index).await;
+            assert!(!is_exact || unknown.is_empty(), "{unknown:?} at {index}");
+            for key in KEYS.into_iter().filter(|key| listed.get(*key) != truth.get(*key)) {
+                assert!(unknown.contains(&key.to_owned()), "{key:?} at {index}");
+                missing += usize::from(!listed.contains_key(key));
+            }
+        }
+        assert!(missing > 0);
+        for has_expired in [false, true] {
+            let view = client.world.store.view().unwrap();
+            for (at, gap) in &recorded {
+                assert_eq!(Gap::has_expired(&State(view.as_ref()), at, &gap.record).unwrap(), has_expired);
+            }
+            client.pass(2 * DAY).await;
+        }
     }
 }
 
@@ -208,6 +273,7 @@ async fn random_changes_keep_every_snapshot_and_leave_nothing_behind() {
                 check_past(&client, &states, *recent, true).await;
             }
         }
+        client.pass(RECENT_PERIOD).await;
         assert_eq!(client.fsck().await, [], "seed {seed}");
         for (name, index) in snapshots {
             check_past(&client, &states, index, true).await;

@@ -1,20 +1,22 @@
 //! Limits the versions of a key that changes often.
 //!
 //! The span of a dropped version goes to the version before it. So a read in that span gets an earlier state of the
-//! file, never a later one, and reads at the ticks of the clock stay exact for all keys.
+//! file, never a later one, and reads at the ticks of the clock stay exact for all keys. A [`Gap`] records the
+//! span, so that the reader can be warned.
 
 use std::time::Duration;
 
-use cairn_proto::wire::VersionEnd;
+use cairn_proto::wire::GapCause;
 
 use crate::state::failure::StateError;
-use crate::state::history::{Snapshots, TimelineRecord, Version};
+use crate::state::history::{Gap, Snapshots, TimelineRecord, VERSIONS_KEPT_WHOLE, Version};
 use crate::state::settings_record::whole_ms;
 use crate::state::{State, decode, keys};
 use crate::store::{StoreSession, View};
 
-/// The number of newest versions of a key that are never thinned.
-pub(super) const VERSIONS_KEPT_WHOLE: usize = 32;
+/// A version that ended less than this long ago is kept, if it is among the newest [`RECENT_VERSIONS_LIMIT`].
+pub(super) const RECENT_PERIOD: Duration = Duration::from_mins(10);
+pub(super) const RECENT_VERSIONS_LIMIT: usize = 1000;
 /// Of the other versions, one that ended less than the first duration ago is kept if it was current at a multiple of
 /// the second. Each tick is a multiple of the one before, so thinning never needs a version that it dropped earlier.
 const TICKS: [(Duration, Duration); 2] =
@@ -40,7 +42,9 @@ pub(super) fn plan_thinning(session: &mut StoreSession, key: &str, now_ms: u64) 
     let snapshots = Snapshots::read(&State(session))?;
     let versions = State(session).versions(key, u64::MAX, EXAMINED_LIMIT)?;
     let is_complete = versions.len() < EXAMINED_LIMIT;
-    let mut older = versions.into_iter().skip(VERSIONS_KEPT_WHOLE).rev();
+    let is_recent = |version: &Version| now_ms.saturating_sub(version.ended_at_ms) < whole_ms(RECENT_PERIOD);
+    let recent = versions.iter().take(RECENT_VERSIONS_LIMIT).rposition(is_recent).map_or(0, |oldest| oldest + 1);
+    let mut older = versions.into_iter().skip(recent.max(VERSIONS_KEPT_WHOLE)).rev();
     let Some(mut kept) = older.next() else { return Ok(false) };
     let (mut previous_end_ms, mut dropped) = (kept.ended_at_ms, 0);
     for version in older {
@@ -50,12 +54,15 @@ pub(super) fn plan_thinning(session: &mut StoreSession, key: &str, now_ms: u64) 
             continue;
         }
         version.plan_drop(session)?;
+        // One gap also covers the absences between the dropped versions, except for those that a snapshot shows.
+        let snapshot = snapshots.holding(key, kept.since..version.since).last();
+        let gap = Gap::record(session, &version, GapCause::Thinned, snapshot.map_or(kept.since, |one| one.index))?;
         if kept.until == version.since {
+            // Both ends of a gap stay in the timeline, so that exactly the times within it resolve to its indexes.
+            if gap.since < version.since {
+                remove_end(session, key, version.since)?;
+            }
             kept = extend(session, kept, &version)?;
-        } else {
-            // The key now appears with the next version, if one follows directly.
-            let may_be_followed = version.end != VersionEnd::Deleted;
-            remove_end(session, key, version.until, may_be_followed)?;
         }
         dropped += 1;
         if dropped == DROPS_PER_COMMAND {
@@ -69,14 +76,13 @@ pub(super) fn plan_thinning(session: &mut StoreSession, key: &str, now_ms: u64) 
 fn extend(session: &mut StoreSession, kept: Version, dropped: &Version) -> Result<Version, StateError> {
     // A concurrent purge must not be undone by this write.
     session.committed_version(&kept.store_key())?;
-    remove_end(session, kept.key.as_str(), kept.until, false)?;
     let extended = Version { until: dropped.until, ended_at_ms: dropped.ended_at_ms, end: dropped.end, ..kept };
     extended.write(session);
     Ok(extended)
 }
 
 /// Records in the timeline that no version of `key` ends at log `index` any more.
-fn remove_end(session: &mut StoreSession, key: &str, index: u64, creates: bool) -> Result<(), StateError> {
+fn remove_end(session: &mut StoreSession, key: &str, index: u64) -> Result<(), StateError> {
     let at = keys::timeline(index);
     // A larger record, such as that of a directory's rename, keeps the key. Expiry ignores a key without a version.
     let Some(found) = session.get(&at)?.filter(|found| found.value.len() <= REWRITTEN_LIMIT_BYTES) else {
@@ -84,7 +90,6 @@ fn remove_end(session: &mut StoreSession, key: &str, index: u64, creates: bool) 
     };
     let mut record: TimelineRecord = decode(&at, &found.value)?;
     record.ended.retain(|other| other != key);
-    record.creates |= creates;
     record.rewrite(session, index);
     Ok(())
 }

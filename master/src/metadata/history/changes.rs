@@ -1,0 +1,88 @@
+//! Summarizes the commands in the timeline, for `cairn changes`.
+
+use cairn_proto::records::{DELIMITER, StampedEntry, common_directory};
+use cairn_proto::wire::{self, VersionEnd};
+
+use crate::state::failure::Failure;
+use crate::state::history::{Horizon, TimelineRecord, Version};
+use crate::state::{State, keys};
+
+/// Maximum number of commands in one response. Each takes at most a key and two short names.
+const CHANGES_PER_PAGE: usize = 512;
+/// Number of log indexes and keys after which a response examines no further command.
+const EXAMINED_PER_PAGE: usize = 50_000;
+
+/// Lists one page of the commands after the horizon that changed keys under a prefix, newest first.
+pub(super) fn list_changes(
+    state: &State<'_>,
+    request: &wire::ListChangesRequest,
+) -> Result<wire::ListChangesResponse, Failure> {
+    let mut page = wire::ListChangesResponse::default();
+    let Some((oldest, _)) = state.next_in_timeline(Horizon::read(state)?.index)? else { return Ok(page) };
+    let newest = if request.through_index == 0 { u64::MAX } else { request.through_index };
+    let mut examined = 0;
+    // The store cannot scan backwards.
+    for index in (oldest..=newest.min(state.0.applied_index())).rev() {
+        if examined >= EXAMINED_PER_PAGE || page.changes.len() == CHANGES_PER_PAGE {
+            page.continue_through = index;
+            break;
+        }
+        examined += 1;
+        if let Some(found) = state.message::<TimelineRecord>(&keys::timeline(index))? {
+            examined += found.record.ended.len() + found.record.created.len();
+            page.changes.extend(summarize(state, index, found.record, &request.prefix)?);
+        }
+    }
+    Ok(page)
+}
+
+/// Counts the changes of the command at log `index` under `prefix`. Returns `None` if there are none.
+fn summarize(
+    state: &State<'_>,
+    index: u64,
+    record: TimelineRecord,
+    prefix: &str,
+) -> Result<Option<wire::ChangeSummary>, Failure> {
+    let TimelineRecord { at_ms, host, program, ended, created, rename_targets, .. } = record;
+    let mut summary = wire::ChangeSummary { index, at_ms, host, program, ..wire::ChangeSummary::default() };
+    let mut counted: Vec<&str> = created.iter().map(String::as_str).filter(|key| key.starts_with(prefix)).collect();
+    summary.created = counted.len() as u64;
+    for key in ended.iter().filter(|key| key.starts_with(prefix)) {
+        let count = match state.version_at(key, index - 1)?.filter(|version| version.until == index) {
+            Some(version) => match version.end {
+                VersionEnd::Deleted => &mut summary.deleted,
+                VersionEnd::Renamed => &mut summary.renamed,
+                VersionEnd::Attributes if is_directory_touch(state, &version)? => continue,
+                VersionEnd::Attributes => &mut summary.attributes,
+                _ => &mut summary.overwritten,
+            },
+            None if state.gap_after(key, index - 1)?.is_some_and(|gap| gap.since <= index) => &mut summary.overwritten,
+            // The version was purged or refused.
+            None => continue,
+        };
+        *count += 1;
+        counted.push(key);
+    }
+    let without_targets = counted.len();
+    for target in &rename_targets {
+        if target.starts_with(prefix) {
+            counted.push(target);
+        } else if record.has_common_target && prefix.starts_with(target) {
+            counted.push(prefix);
+        }
+    }
+    // A rename may have either end under the prefix, or both.
+    summary.renamed = summary.renamed.max((counted.len() - without_targets) as u64);
+    let Some(first) = counted.first().copied() else { return Ok(None) };
+    let directory = counted.into_iter().fold(first, common_directory).to_owned();
+    Ok(Some(wire::ChangeSummary { directory, ..summary }))
+}
+
+/// Returns whether `version` ended with a change of only a directory's times. A mount sends those a second after their
+/// cause, so they would fill the pauses that separate one activity from the next.
+fn is_directory_touch(state: &State<'_>, version: &Version) -> Result<bool, Failure> {
+    let access = |StampedEntry { entry, .. }| (entry.attributes.mode, entry.attributes.uid, entry.attributes.gid);
+    Ok(version.key.as_str().ends_with(DELIMITER)
+        && state.entry_at(&version.key, version.until)?.map(access) == Some(access(version.entry))
+        && state.user_attributes_at(&version.key, version.until)? == version.user_attributes)
+}
