@@ -29,7 +29,7 @@ pub(crate) struct QuotaArguments {
 #[derive(Debug, Subcommand)]
 enum QuotaCommand {
     /// Limit the files under a prefix; replaces both limits of an existing quota
-    #[command(after_help = "Example:\n  cairn quota set photos/ --bytes 10GiB --keys 100000")]
+    #[command(after_help = "Example:\n  cairn quota set photos/ --bytes 10GiB --keys 100k")]
     Set(SetArguments),
     /// List the quotas and their usage
     #[command(after_help = "Example:\n  cairn quota list --json")]
@@ -55,8 +55,8 @@ struct SetArguments {
     #[arg(long, value_name = "SIZE", value_parser = values::capacity, group = "limits")]
     bytes: Option<ByteSize>,
 
-    /// Maximum number of keys
-    #[arg(long, value_name = "N", group = "limits")]
+    /// Maximum number of keys, such as 5000, 100k or 1.5M
+    #[arg(long, value_name = "N", value_parser = parse_count, group = "limits")]
     keys: Option<u64>,
 
     #[command(flatten)]
@@ -92,10 +92,8 @@ impl QuotaArguments {
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
         match self.command {
             QuotaCommand::Set(SetArguments { prefix, bytes, keys, query }) => {
-                if prefix.contains('*') {
-                    console::message(
-                        "cairn: quota set: a prefix is no pattern, so this quota covers only keys with a literal *",
-                    );
+                if let Some(warning) = prefix_warning(&prefix) {
+                    console::message(format_args!("cairn: quota set: warning: {warning}"));
                 }
                 let limits = QuotaLimits { bytes: bytes.map(|size| size.as_u64()), keys };
                 query
@@ -114,6 +112,32 @@ impl QuotaArguments {
             }
         }
     }
+}
+
+/// Parses a whole number with an optional decimal multiplier.
+fn parse_count(text: &str) -> Result<u64, String> {
+    let lower = text.trim().to_ascii_lowercase();
+    let scaled = |(suffix, zeros): (char, usize)| Some((lower.strip_suffix(suffix)?.trim_end(), zeros));
+    let (digits, zeros) = [('k', 3), ('m', 6), ('g', 9)].into_iter().find_map(scaled).unwrap_or((&lower, 0));
+    let (whole, fraction) = digits.split_once('.').unwrap_or((digits, ""));
+    let is_whole = whole.ends_with(|last: char| last.is_ascii_digit()) && fraction.len() <= zeros;
+    let count = format!("{whole}{fraction:0<zeros$}").parse().ok().filter(|_| is_whole);
+    count.ok_or_else(|| "expected a whole number, such as 5000, 100k or 1.5M".to_owned())
+}
+
+/// Returns a warning if `prefix` looks like a pattern, a path or a URL. Keys may look like that too, so it is valid.
+fn prefix_warning(prefix: &str) -> Option<String> {
+    if prefix.contains('*') {
+        return Some("a prefix is no pattern, so this quota covers only keys with a literal *".to_owned());
+    }
+    let meant =
+        prefix.split_once("://").map_or(prefix, |(_, path)| path).trim_start_matches("./").trim_start_matches('/');
+    (meant != prefix).then(|| {
+        format!(
+            "this quota covers only keys that begin with a literal {prefix:?}; to limit a directory or a bucket, remove \
+             it and use the path within the store, such as {meant:?}"
+        )
+    })
 }
 
 /// Sets a quota, and waits until it applies.
@@ -165,5 +189,18 @@ impl QuotaList {
             ]);
         }
         table.trim_fmt()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::parse_count;
+
+    #[test]
+    fn counts_have_decimal_multipliers() {
+        assert_eq!(["0", "17", "100k", "1.5 M"].map(parse_count), [0, 17, 100_000, 1_500_000].map(Ok));
+        for refused in ["", "k", "+k", "-1", "1.5", "1.000", "1.0001k", "1KiB", "99999999999G"] {
+            assert!(parse_count(refused).is_err(), "{refused}");
+        }
     }
 }

@@ -10,8 +10,8 @@ use serde::Serialize;
 
 use crate::cli::cluster::ClusterArguments;
 use crate::cli::dev::settings::OverwritePolicy;
-use crate::cli::output::{ExitStatus, Failure, console, plain_table};
-use crate::client::ClientError;
+use crate::cli::output::{ExitStatus, Failure, console, duration, plain_table, plural, precise_time, size};
+use crate::client::{Client, ClientError};
 
 /// Arguments of `cairn settings`, which shows or changes cluster-wide settings.
 #[derive(Debug, Args)]
@@ -120,8 +120,7 @@ impl SettingsArguments {
             }
             Some(SettingsCommand::Set(SetArguments { change, shown })) => {
                 let change = ClusterSettings::from(&change);
-                let changing = async |client: &crate::client::Client| client.change_cluster_settings(change).await;
-                let changed = shown.cluster.with_client(purpose, changing).await?;
+                let changed = shown.cluster.with_client(purpose, async |client| apply(client, change).await).await?;
                 let ignored = [
                     (change.log_deletions() && !changed.log_deletions(), "log deletions"),
                     (change.history_ms() > 0 && changed.history_ms() == 0, "keep a history"),
@@ -135,6 +134,28 @@ impl SettingsArguments {
             }
         }
     }
+}
+
+/// Changes the settings, and reports what a shorter history drops.
+async fn apply(client: &Client, change: ClusterSettings) -> Result<ClusterSettings, ClientError> {
+    let before = if change.history_ms.is_some() { client.status().await?.history } else { None };
+    let settings = client.change_cluster_settings(change).await?;
+    if let Some(before) = before.filter(|before| settings.history_ms() < before.period_ms)
+        && let Some(oldest_ms) = before.oldest_ms
+    {
+        let dropped = match settings.history_ms() {
+            0 => "all former versions".to_owned(),
+            period_ms => format!("the versions that ended more than {} ago", duration(period_ms.div_ceil(1000))),
+        };
+        console::message(format_args!(
+            "cairn: settings set: this permanently drops {dropped}, except those in snapshots; the history reached back \
+             to {}, with {} in {}",
+            precise_time(oldest_ms),
+            size(before.held_bytes),
+            plural(before.versions, "version"),
+        ));
+    }
+    Ok(settings)
 }
 
 impl ShowArguments {
