@@ -26,6 +26,7 @@ mod server;
 mod service;
 mod sparse_file;
 mod special_file;
+mod time;
 
 #[cfg(any(test, fuzzing))]
 pub use backup::fuzz_target::fuzz_backup_list;
@@ -90,6 +91,8 @@ enum Command {
     Mv(data::MvArguments),
     /// Bring deleted files back from the history; existing keys are never changed
     Undelete(data::UndeleteArguments),
+    /// Show recent changes in groups, newest first, each with the point just before it
+    Changes(data::ChangesArguments),
     /// List the current and former versions of a key, newest first
     Versions(data::VersionsArguments),
     /// Make a former version of a key current again; the replaced file stays in the history
@@ -224,6 +227,7 @@ impl Command {
             Self::Rm(_) => "rm".to_owned(),
             Self::Mv(arguments) => arguments.subject(),
             Self::Undelete(arguments) => arguments.subject(),
+            Self::Changes(_) => "changes".to_owned(),
             Self::Versions(arguments) => arguments.subject(),
             Self::Revert(arguments) => arguments.subject(),
             Self::Snapshot(arguments) => arguments.subject(),
@@ -281,6 +285,7 @@ impl Command {
             Self::Rm(arguments) => arguments.run().await,
             Self::Mv(arguments) => arguments.run().await,
             Self::Undelete(arguments) => arguments.run().await,
+            Self::Changes(arguments) => arguments.run().await,
             Self::Versions(arguments) => arguments.run().await,
             Self::Revert(arguments) => arguments.run().await,
             Self::Snapshot(arguments) => arguments.run().await,

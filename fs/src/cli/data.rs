@@ -1,6 +1,7 @@
 //! Commands that read and write blobs, keys, their versions and key-value entries.
 
 mod cat;
+mod changes;
 mod deleted_files;
 mod du;
 mod get;
@@ -25,6 +26,7 @@ mod versions;
 mod watch;
 
 pub(crate) use cat::CatArguments;
+pub(crate) use changes::ChangesArguments;
 pub(crate) use du::DuArguments;
 pub(crate) use get::GetArguments;
 pub(crate) use kv::KvArguments;

@@ -13,14 +13,15 @@ mod umount;
 
 use std::path::{Path, PathBuf};
 
+use cairn_proto::records::prefix_pattern;
 use clap::Args;
 
 use crate::cli::cluster::ClusterArguments;
 use crate::cli::monitoring::{HttpServer, MountMonitor};
 use crate::cli::output::{ExitStatus, Failure, console};
-use crate::cli::point::AtArguments;
+use crate::cli::point::{AtArguments, warn_if_inexact};
 use crate::cli::service::{LogArguments, StopSignals, prepare_process, systemd};
-use crate::client::{Client, ClientOptions, Point};
+use crate::client::{Client, ClientOptions, Point, Scope};
 use crate::filesystem::ClientStore;
 use crate::fuse::{Mount, MountOptions, mounted_at};
 use background::READY_PREFIX;
@@ -173,7 +174,9 @@ async fn store_at(client: &Client, point: Option<&Point>, prefix: &str) -> Resul
     let Some(point) = point else { return Ok(ClientStore::new(client.clone(), prefix)) };
     client.keep_open_files();
     let view = client.view_at(point).await?;
-    Ok(ClientStore::of_view(view.hold(prefix).await?.unwrap_or(view), prefix))
+    let view = view.hold(prefix).await?.unwrap_or(view);
+    warn_if_inexact(&view, Scope::Pattern(&prefix_pattern(prefix))).await?;
+    Ok(ClientStore::of_view(view, prefix))
 }
 
 /// Claims the mount point by binding its control socket. Waits for a previous mount that is shutting down.

@@ -4,17 +4,25 @@ use std::sync::Arc;
 
 use cairn_proto::records::{Key, check_snapshot_name};
 use cairn_proto::values;
-use chrono::{DateTime, Local, NaiveDate, NaiveDateTime, NaiveTime, TimeZone};
+use cairn_proto::wire::GapCause;
+use chrono::{DateTime, Local, TimeZone};
 use clap::Args;
 
-use crate::cli::output::Failure;
-use crate::client::{Client, ClientError, FoundBlob, KeyVersion, KeyView, Point};
+use crate::cli::output::{Failure, console, plural};
+use crate::cli::time::parse_time;
+use crate::client::{Client, ClientError, FoundBlob, KeyVersion, KeyView, Point, Scope};
 
 /// The prefix of a point that is the number of a version, as `cairn versions` shows it.
 pub(crate) const VERSION_PREFIX: &str = "version:";
+/// The prefix of a point that is a state of all keys, as `cairn changes` shows it.
+const STATE_PREFIX: &str = "point:";
 /// The accepted forms of a point, for help texts and errors.
-pub(crate) const POINT_FORMS: &str = "a span before now (10m), a local time (2026-01-31 14:05, or 14:05 for today), a time with a zone \
-     (2026-01-31T14:05:00Z), a snapshot's name, or version:N from cairn versions";
+pub(crate) const POINT_FORMS: &str = "a span before now (10m, yesterday), a local time (2026-01-31 14:05, or 14:05 for today), a time \
+     with a zone (2026-01-31 14:05 UTC), a snapshot's name, point:N from cairn changes, or version:N from cairn versions";
+/// The start of a warning about a past state.
+pub(crate) const WARNING_PREFIX: &str = "cairn: warning: ";
+/// Maximum number of keys that a message about an inexact state names.
+const NAMED_KEYS_LIMIT: usize = 5;
 
 /// The option of the commands that can read a past state.
 #[derive(Debug, Clone, Default, Args)]
@@ -43,10 +51,58 @@ impl AtArguments {
         } else {
             let found = view.look_up(key).await?;
             check_version(view.client(), key, self.point()).await?;
+            if !matches!(self.at, Some(Point::Index(_))) {
+                warn_if_inexact(view, Scope::Key(key)).await?;
+            }
             found
         };
         Ok(Arc::new(found.ok_or_else(|| ClientError::KeyNotFound { key: key.to_string() })?))
     }
+}
+
+/// Formats the value for `--at` that selects the state at log `index`.
+pub(crate) fn exact_point(index: u64) -> String {
+    format!("{STATE_PREFIX}{index}")
+}
+
+/// Describes the keys in `scope` whose state in `view` is no longer known. Returns `None` if there are none, or after
+/// a warning that the master cannot report them.
+///
+/// Versions may be thinned out at any time, so call this after reading or holding the view.
+pub(crate) async fn inexactness(view: &KeyView, scope: Scope<'_>) -> Result<Option<String>, Failure> {
+    let (mut count, mut named, mut after) = (0, Vec::new(), String::new());
+    loop {
+        let Some(page) = view.gaps(scope, &after).await? else {
+            console::message(format_args!("{WARNING_PREFIX}the elected master is too old to confirm an exact state"));
+            break;
+        };
+        count += page.gaps.len();
+        for gap in page.gaps.iter().take(NAMED_KEYS_LIMIT - named.len()) {
+            let cause = match gap.cause() {
+                GapCause::Thinned => "thinned out",
+                GapCause::Lost => "data lost",
+                GapCause::Unrecorded => "possibly thinned out by an earlier release",
+            };
+            named.push(format!("{} ({cause})", console::name_in_message(&gap.key)));
+        }
+        after = page.continue_after;
+        if after.is_empty() {
+            break;
+        }
+    }
+    if count > named.len() {
+        named.push(format!("and {} more", count - named.len()));
+    }
+    let (keys, named) = (plural(count as u64, "key"), named.join(", "));
+    Ok((count > 0).then(|| format!("the exact state of {keys} at that point is no longer known: {named}")))
+}
+
+/// Prints the result of [`inexactness`] as a warning.
+pub(crate) async fn warn_if_inexact(view: &KeyView, scope: Scope<'_>) -> Result<(), Failure> {
+    if let Some(why) = inexactness(view, scope).await? {
+        console::message(format_args!("{WARNING_PREFIX}{why}; such a key is older here, or missing (cairn versions)"));
+    }
+    Ok(())
 }
 
 /// Returns the refused version of `key` whose number is `point`, if there is one.
@@ -76,45 +132,24 @@ pub(crate) fn parse_point(text: &str) -> Result<Point, String> {
 
 fn parse_in_zone<Zone: TimeZone>(text: &str, now: &DateTime<Zone>) -> Result<Point, String> {
     let invalid = || format!("{text:?} is not a point in the history; write {POINT_FORMS}");
+    let index = |number: &str| number.parse::<u64>().ok().filter(|index| *index > 0).ok_or_else(invalid);
     if let Some(number) = text.strip_prefix(VERSION_PREFIX) {
-        return number.parse().ok().filter(|index| *index > 0).map(Point::Index).ok_or_else(invalid);
+        return index(number).map(Point::Index);
     }
-    if let Some(seconds) = text.strip_prefix('@') {
-        // A float would round some times to the previous millisecond.
-        let since_1970 = DateTime::parse_from_str(&format!("{seconds} +0000"), "%s%.f %z").ok();
-        return since_1970.map(|time| Point::Time(time.into())).ok_or_else(invalid);
+    if let Some(number) = text.strip_prefix(STATE_PREFIX) {
+        return index(number).map(Point::State);
+    }
+    if text == "yesterday" {
+        return Ok(Point::Yesterday);
     }
     if check_snapshot_name(text).is_ok() {
         return Ok(Point::Snapshot(text.to_owned()));
     }
-    if !text.starts_with(|first: char| first.is_ascii_digit()) {
-        return Err(invalid());
-    }
-    if !text.contains(['-', ':']) {
+    if text.starts_with(|first: char| first.is_ascii_digit()) && !text.contains(['-', ':']) {
         let span = values::duration(text.strip_suffix("ago").unwrap_or(text));
         return span.map(Point::Ago).map_err(|error| error.to_string());
     }
-    // `date -Ins` writes a decimal comma.
-    let time = text.to_ascii_uppercase().replacen('T', " ", 1).replace(',', ".");
-    let zoned = ["%F %T%.f%#z", "%F %R%#z"].into_iter().find_map(|form| DateTime::parse_from_str(&time, form).ok());
-    if let Some(zoned) = zoned {
-        return Ok(Point::Time(zoned.into()));
-    }
-    let local = parse_local(&time, now.date_naive()).ok_or_else(invalid)?;
-    let unclear = || format!("{text:?} occurs twice or not at all in the local time zone; add a zone, such as +01:00");
-    now.timezone().from_local_datetime(&local).single().map(|time| Point::Time(time.into())).ok_or_else(unclear)
-}
-
-/// Parses a date, a time of `today`, or both.
-fn parse_local(text: &str, today: NaiveDate) -> Option<NaiveDateTime> {
-    let (date, time) = NaiveDate::parse_and_remainder(text, "%F").unwrap_or((today, text));
-    if time.is_empty() {
-        return Some(date.and_time(NaiveTime::MIN));
-    }
-    ["%T%.f", "%R"]
-        .into_iter()
-        .find_map(|form| NaiveTime::parse_from_str(time.trim(), form).ok())
-        .map(|time| date.and_time(time))
+    parse_time(text, now)?.map(Point::Time).ok_or_else(invalid)
 }
 
 #[cfg(test)]
@@ -146,6 +181,21 @@ mod tests {
         }
         assert_eq!(parse("@1769860800.123"), Ok(at(NOON, 123)));
         assert_eq!(parse("2026-01-31"), Ok(at(NOON - 14 * 3600, 0)));
+    }
+
+    #[test]
+    fn printed_times_and_named_days_are_accepted() {
+        let printed = ["2026-01-31 12:00:00Z", "2026-01-31T12-00-00.000Z", "2026-01-31 12:00:00 UTC"];
+        for text in printed.into_iter().chain(["12:00 utc", "2026-01-31 07:00:00 -0500", "today 14:00"]) {
+            assert_eq!(parse(text), Ok(at(NOON, 0)), "{text}");
+        }
+        assert_eq!(parse("2026-01-31 UTC"), Ok(at(NOON - 12 * 3600, 0)));
+        assert_eq!(parse("yesterday 14:00"), Ok(at(NOON - 24 * 3600, 0)));
+        assert_eq!([parse("yesterday"), parse("point:7")], [Ok(Point::Yesterday), Ok(Point::State(7))]);
+        for text in ["26-12-27", "20-12-27Z", "26-12-27 10:00Z", "2026-01-31-05", "12:00 CET", "12:00 UTC+2", "+01:00"]
+        {
+            assert!(parse(text).is_err(), "{text}");
+        }
     }
 
     #[test]

@@ -2,7 +2,9 @@
 
 mod key_view;
 mod snapshots;
+mod timeline;
 mod versions;
 
 pub use key_view::{HistoryError, KeyView, Point};
+pub(crate) use timeline::Scope;
 pub use versions::{KeyVersion, VersionPage};

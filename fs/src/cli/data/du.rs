@@ -4,8 +4,8 @@ use serde::Serialize;
 
 use crate::cli::cluster::ClusterArguments;
 use crate::cli::output::{ExitStatus, Failure, Progress, console, plural, size};
-use crate::cli::point::AtArguments;
-use crate::client::{Client, ClientError, KeyView};
+use crate::cli::point::{AtArguments, warn_if_inexact};
+use crate::client::{Client, ClientError, KeyView, Scope};
 
 /// Number of keys per list request.
 const LIST_PAGE_SIZE: u32 = 10_000;
@@ -63,6 +63,7 @@ impl DuArguments {
             return Ok(DuReport { prefix, keys: quota.used_keys, bytes: quota.used_bytes });
         }
         let total = total_usage(&view, &prefix_pattern(prefix)).await?;
+        warn_if_inexact(&view, Scope::Pattern(&prefix_pattern(prefix))).await?;
         Ok(DuReport { prefix, keys: total.keys, bytes: total.stored_bytes })
     }
 }

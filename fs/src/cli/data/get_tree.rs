@@ -11,7 +11,7 @@ use std::os::unix::fs::{DirBuilderExt, PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use cairn_proto::records::{DELIMITER, Key, LINK_TARGET_LIMIT_BYTES, StampedEntry};
+use cairn_proto::records::{DELIMITER, Key, LINK_TARGET_LIMIT_BYTES, StampedEntry, prefix_pattern};
 use futures_util::{StreamExt, stream};
 use nix::fcntl::AT_FDCWD;
 use nix::sys::stat::{Mode, SFlag, UtimensatFlags, mknod, utimensat};
@@ -23,7 +23,8 @@ use super::local_attributes::write_user_attributes;
 use super::tree_copy::{Copied, TreeCopy, TreeReport, directory_prefix};
 use super::tree_listing::{NamedPage, list_named};
 use crate::cli::output::Failure;
-use crate::client::{ClientError, FoundBlob, KeyView};
+use crate::cli::point::warn_if_inexact;
+use crate::client::{ClientError, FoundBlob, KeyView, Scope};
 use crate::tree_names::name_of;
 
 /// The mode of a directory until it gets that of its marker.
@@ -51,6 +52,14 @@ impl TreeDownload {
 
     /// Downloads every key. Each file is atomic, but the tree is a single state only if `view` is of the past.
     pub(super) async fn run(&self, view: &KeyView) -> Result<TreeReport, Failure> {
+        let report = self.copy_all(view).await;
+        if matches!(report, Ok(_) | Err(Failure::Client(ClientError::KeyNotFound { .. }))) {
+            warn_if_inexact(view, Scope::Pattern(&prefix_pattern(&self.prefix))).await?;
+        }
+        report
+    }
+
+    async fn copy_all(&self, view: &KeyView) -> Result<TreeReport, Failure> {
         let copy = TreeCopy::new("get");
         let mut walk = RemoteWalk::start(view, self).await?;
         let jobs = stream::unfold(&mut walk, |walk| async move { walk.next().await.map(|job| (job, walk)) });

@@ -1,16 +1,16 @@
 use std::time::{Duration, SystemTime};
 
 use bytesize::ByteSize;
-use cairn_proto::records::{Attributes, DELIMITER, FileKind, Key, KeyEntry};
+use cairn_proto::records::{Attributes, DELIMITER, FileKind, Key, KeyEntry, prefix_pattern};
 use clap::Args;
 use serde::Serialize;
 
 use super::deleted_files::{DeletedFiles, nothing_deleted};
 use crate::cli::cluster::ClusterArguments;
 use crate::cli::output::{ExitStatus, Failure, console, precise_time};
-use crate::cli::point::{AtArguments, parse_point};
+use crate::cli::point::{AtArguments, parse_point, warn_if_inexact};
 use crate::cli::special_file::SpecialFile;
-use crate::client::{Client, ClientError, FoundDirectory, Point};
+use crate::client::{Client, ClientError, FoundDirectory, Point, Scope};
 
 /// Number of keys per list request.
 const LIST_PAGE_SIZE: u32 = 1000;
@@ -127,6 +127,7 @@ impl LsArguments {
             }
             after = page.continue_after;
             if after.is_none() {
+                warn_if_inexact(&view, Scope::Pattern(pattern)).await?;
                 return Ok(found);
             }
         }
@@ -151,6 +152,7 @@ impl LsArguments {
             directories.try_for_each(|(name, directory)| self.print_directory(name, directory))?;
             after = page.continue_after;
             if after.is_none() {
+                warn_if_inexact(&view, Scope::Pattern(&prefix_pattern(prefix))).await?;
                 return Ok(found);
             }
         }
@@ -223,14 +225,14 @@ fn long_line(key: &Key, entry: &KeyEntry, time: &str, human: bool) -> String {
 fn long_directory_line(key: &Key, marker: Option<&KeyEntry>, human: bool) -> String {
     match marker {
         Some(marker) => format!("d{}", &long_line(key, marker, &short_mtime(&marker.attributes), human)[1..]),
-        None => format!("d????????? {0:>5} {0:>5} {0:>12} {0:>10} {0:>8} {1}", "-", console::name(key.as_str())),
+        None => format!("d????????? {0:>5} {0:>5} {0:>12} {0:>10} {0:>9} {1}", "-", console::name(key.as_str())),
     }
 }
 
 /// Formats the modification time in UTC, without fractions of a second.
 fn short_mtime(attributes: &Attributes) -> String {
     let time = mtime(attributes);
-    time.split_once('.').map_or(time.as_str(), |(seconds, _)| seconds).trim_end_matches('Z').replace('T', " ")
+    time.split_once('.').map_or(time.as_str(), |(seconds, _)| seconds).trim_end_matches('Z').replace('T', " ") + "Z"
 }
 
 /// Formats the modification time as RFC 3339 in UTC.
@@ -310,7 +312,7 @@ mod tests {
         let (key, entry) = entry();
         assert_eq!(
             long_line(&key, &entry, &short_mtime(&entry.attributes), false),
-            "-rw-r--r--  1000   100        12345 2023-11-14 22:13:20 a b"
+            "-rw-r--r--  1000   100        12345 2023-11-14 22:13:20Z a b"
         );
         assert!(long_line(&key, &entry, &short_mtime(&entry.attributes), true).contains(" 12.1 KiB "));
     }

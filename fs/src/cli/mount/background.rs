@@ -8,10 +8,14 @@ use tokio::process::{Child, ChildStdout, Command};
 
 use super::failure::MountFailure;
 use super::mount_helper::translate_mount_arguments;
-use crate::cli::service::{log_tail, open_log};
+use crate::cli::output::console;
+use crate::cli::point::WARNING_PREFIX;
+use crate::cli::service::{log_tail, open_log, read_tail};
 
 /// Prefix of the line that a mount prints when it is ready.
 pub(crate) const READY_PREFIX: &str = "mounted at ";
+/// Maximum number of bytes of a new log that are searched for warnings.
+const STARTUP_LOG_LIMIT_BYTES: u64 = 16 << 20;
 
 /// Re-runs the current command line without `--daemon` as a background process. Returns when that process reports on
 /// its standard output that it has mounted, or when it exits.
@@ -20,10 +24,27 @@ pub(crate) async fn start(log: &Path) -> Result<(), MountFailure> {
     let mut child = spawn(log_file).map_err(MountFailure::Start)?;
     let stdout = child.stdout.take().expect("standard output is piped");
     if read_ready_line(stdout).await.map_err(MountFailure::Start)? {
+        // A pipe or a terminal cannot be read back.
+        if log.is_file() {
+            repeat_warnings(log, log_start);
+        }
         return Ok(());
     }
     let status = child.wait().await.map_err(MountFailure::Start)?;
     Err(MountFailure::Background { exit_code: status.code(), log: log.to_owned(), tail: log_tail(log, log_start) })
+}
+
+/// Prints the warnings about a past state that the mount has logged after offset `from`.
+fn repeat_warnings(log: &Path, from: u64) {
+    match read_tail(log, from, STARTUP_LOG_LIMIT_BYTES) {
+        Ok(text) => {
+            String::from_utf8_lossy(&text)
+                .lines()
+                .filter(|line| line.starts_with(WARNING_PREFIX))
+                .for_each(console::message);
+        }
+        Err(error) => console::message(format_args!("{WARNING_PREFIX}cannot read {}: {error}", log.display())),
+    }
 }
 
 fn spawn(log: File) -> std::io::Result<Child> {

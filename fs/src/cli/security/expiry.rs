@@ -2,10 +2,13 @@ use std::str::FromStr;
 use std::time::{Duration, UNIX_EPOCH};
 
 use cairn_proto::values;
+use chrono::Utc;
 
+use crate::cli::time::parse_time;
 use crate::client::{Client, ClientError};
 
-const EXPECTED: &str = "expected a duration (90d), a date or time in UTC (2031-05-01, 2031-05-01T12:00:00Z), or never";
+const EXPECTED: &str =
+    "expected a duration (90d), a time in UTC or with a zone (2031-05-01, 2031-05-01 12:00+02:00), or never";
 
 /// The value of `--expires`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -24,9 +27,7 @@ impl FromStr for Expiry {
         if text.eq_ignore_ascii_case("never") {
             return Ok(Self::Never);
         }
-        let time =
-            humantime::parse_rfc3339_weak(text).or_else(|_| humantime::parse_rfc3339(&format!("{text}T00:00:00Z")));
-        if let Ok(time) = time {
+        if let Some(time) = parse_time(text, &Utc::now())? {
             return Ok(Self::At(time.duration_since(UNIX_EPOCH).unwrap_or_default()));
         }
         match values::duration(text) {
@@ -67,8 +68,9 @@ mod tests {
             [at("1970-01-02"), at("1970-01-02T00:00:00Z"), at("1970-01-02 00:00:00")],
             [const { Ok(86_400_000) }; 3]
         );
+        assert_eq!([at("1970-01-02T02:00:00.0+02:00"), at("1970-01-01 19:00-05")], [const { Ok(86_400_000) }; 2]);
         assert_eq!(at("1970-01-01"), Ok(1));
-        for refused in ["", "0", "0s", "30", "10M", "01/02/2031", "2031-05-01T12:00:00+02:00"] {
+        for refused in ["", "0", "0s", "30", "10M", "01/02/2031", "31-05-01"] {
             assert!(at(refused).is_err(), "{refused}");
         }
     }

@@ -22,6 +22,10 @@ pub enum Point {
     Snapshot(String),
     /// A log index, such as [`super::KeyVersion::since_index`].
     Index(u64),
+    /// A log index that names a state of all keys, and need not be the start of any version.
+    State(u64),
+    /// The snapshot named `yesterday` if there is one, and otherwise 24 hours before now.
+    Yesterday,
 }
 
 /// Error of [`Client::view_at`].
@@ -70,7 +74,11 @@ impl Client {
             Point::Time(time) => WirePoint::AtMs(time.duration_since(SystemTime::UNIX_EPOCH).map_or(0, whole_ms)),
             Point::Ago(span) => WirePoint::AgoMs(whole_ms(*span)),
             Point::Snapshot(name) => WirePoint::Snapshot(name.clone()),
-            Point::Index(index) => WirePoint::Index((*index).max(1)),
+            Point::Yesterday => match self.snapshots().await?.into_iter().find(|one| one.name == "yesterday") {
+                Some(snapshot) => WirePoint::Snapshot(snapshot.name),
+                None => WirePoint::AgoMs(whole_ms(Duration::from_hours(24))),
+            },
+            Point::Index(index) | Point::State(index) => WirePoint::Index((*index).max(1)),
         };
         let request = wire::ResolvePointRequest { point: Some(wire_point), min_applied_index: self.observed_index() };
         let response = self.connection.send_idempotent(OPERATION, HistoryClient::RESOLVE_POINT, request).await?;
