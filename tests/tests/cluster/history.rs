@@ -1,6 +1,7 @@
 //! Former versions, snapshots, quotas and recoding.
 
 mod maintenance;
+mod points;
 mod quotas;
 mod recode;
 mod refused;

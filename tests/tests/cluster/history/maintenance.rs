@@ -53,7 +53,8 @@ fn version_outlasts_an_outage_but_not_the_loss_of_its_nodes() {
     }
     wait::until_true("the version is reported as unreadable", DEADLINE, || history()["lost_versions"] == 1);
     cluster.restart_daemons(&lost);
-    cluster.run(&["cat", "file", "--at", &first_version(&cluster)]).expect_success();
+    let point = first_version(&cluster);
+    cluster.run(&["cat", "file", "--at", &point]).expect_success();
 
     for name in lost {
         cluster.kill(name);
@@ -63,6 +64,8 @@ fn version_outlasts_an_outage_but_not_the_loss_of_its_nodes() {
     wait::until_true("the lost version is dropped", DEADLINE, || history()["versions"] == 0);
     cluster.wait_clean(DEADLINE);
     assert!(cluster.log("master-1").contains("dropped a former version whose data is lost"));
+    let listed = cluster.run(&["ls", "--at", &point]).expect_success();
+    assert!(listed.stderr.contains("file (data lost)"), "{listed}");
 }
 
 fn first_version(cluster: &DevCluster) -> String {

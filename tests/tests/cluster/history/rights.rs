@@ -35,7 +35,8 @@ fn history_needs_the_rights_of_the_key_and_destroying_it_an_administrator() {
         (&lister, &["versions a/kept", "ls --deleted a/*", "ls --at s a/*", "cat a/gone --at s", "undelete a/*"][..]),
         (&owner, &["versions b/gone", "ls --deleted", "ls --at s", "cat b/gone --at s", "revert b/gone --at s"]),
         (&owner, &["rm --purge --yes a/kept", "snapshot create t", "snapshot delete s --yes", "quota remove a/"]),
-        (&owner, &["quota set a/ --keys 99", "settings set --history off", "du b/"]),
+        (&owner, &["quota set a/ --keys 99", "settings set --history off", "du b/", "changes", "changes b/"]),
+        (&lister, &["changes a/"]),
     ];
     for (key, lines) in denied {
         for line in lines {
@@ -45,6 +46,9 @@ fn history_needs_the_rights_of_the_key_and_destroying_it_an_administrator() {
     }
     let refused = run(&adder, "revert a/kept --at s").expect_code(1);
     assert!(refused.stderr.contains("may not delete"), "{refused}");
+    let changes = run(&owner, "changes a/").expect_success().text();
+    assert!(changes.contains("1 deleted") && !changes.contains("b/"), "{changes}");
+    run(&create("reader", "--read a/"), "cat a/gone --at s").expect_success();
     run(&adder, "undelete a/*").expect_success();
     run(&owner, "revert a/kept --at s").expect_success();
     let quotas = run(&owner, "quota list").expect_success().text();

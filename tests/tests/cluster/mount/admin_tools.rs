@@ -48,7 +48,7 @@ fn df_shows_free_inodes_and_ls_shows_dates_before_1970() {
         run_script("df --output=iused,ipcent . | tail -n 1", &mount).split_whitespace().eq(["1", "1%"])
     });
     let listed = cluster.run(&["ls", "-l"]).expect_success().text();
-    assert!(listed.contains(" 1965-04-03 02:01:00 old"), "{listed}");
+    assert!(listed.contains(" 1965-04-03 02:01:00Z old"), "{listed}");
 }
 
 #[test]

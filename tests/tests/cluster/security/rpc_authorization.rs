@@ -82,6 +82,8 @@ const CALLS: [(Audience, &[&str]); 8] = [
             "Directories/RenameDirectory",
             "History/ListVersions",
             "History/ListDeleted",
+            "History/ListGaps",
+            "History/ListChanges",
             "History/RestoreVersion",
             "History/CreateSnapshot",
             "KeyValue/Get",

@@ -185,7 +185,8 @@ fn s92_writer_keeps_only_its_own_bytes_of_a_file_that_leaves_its_rights() {
 
 #[test]
 fn purge_drops_the_temporary_names_of_all_saves() {
-    const SAVES: usize = 40;
+    // A key keeps 1,000 recent versions.
+    const SAVES: usize = 1010;
     if !fuse::is_usable() {
         return;
     }
@@ -204,7 +205,9 @@ fn purge_drops_the_temporary_names_of_all_saves() {
         let request = wire::ListVersionsRequest { key: key.to_owned(), ..Default::default() };
         client.call::<wire::ListVersionsResponse>("History/ListVersions", &request).unwrap().versions
     };
-    wait::until_true("the versions are thinned", COMMAND_DEADLINE, || versions("team/doc").len() < SAVES);
+    wait::until_true("the versions are thinned", COMMAND_DEADLINE, || {
+        cluster.run(&["versions", "team/doc", "--json"]).expect_success().text().lines().count() < SAVES
+    });
     cluster.run(&["rm", "--purge", "--yes", "team/doc"]).expect_success();
     for save in 0..SAVES {
         assert_eq!(versions(&format!("team/tmp{save}")), []);
