@@ -56,7 +56,7 @@ class InternalKeys(BucketTest):
         part = f".s3/parts/{upload.id}/00001"
         cairn("snapshot", "create", self.bucket)
         upload.complete()
-        cairn("rm", "--purge", f"{self.bucket}/object")
+        cairn("rm", "--purge", "--yes", f"{self.bucket}/object")
         run(CAIRN, "cat", part, "--at", self.bucket, exit_codes=(EXIT_NOT_FOUND,))
         run(CAIRN, "undelete", f".s3/*{upload.id}*", exit_codes=(EXIT_NOT_FOUND,))
 
