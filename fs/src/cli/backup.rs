@@ -17,6 +17,7 @@ mod ownership;
 mod prune;
 mod report;
 mod restore;
+mod restore_parents;
 mod restore_plan;
 mod restorer;
 mod retention;

@@ -13,6 +13,7 @@ use serde::Serialize;
 use super::directory::BackupDirectory;
 use super::list_format::{Record, Unsaved};
 use super::list_reader::{ListInfo, ListReader};
+use super::restore_parents::{RestoredParents, restore_parents};
 use super::restore_plan::RestorePlan;
 use super::restorer::{RestoreOutcome, Restorer};
 use super::scope::{Scope, ScopeArguments};
@@ -74,6 +75,8 @@ struct RestoreReport {
     changed_layouts: u64,
     /// Paths of the lists that were restored.
     backups: Vec<String>,
+    #[serde(flatten)]
+    directories: RestoredParents,
 }
 
 /// The totals and exit status of a restore in progress.
@@ -98,13 +101,15 @@ impl RestoreArguments {
         let wanted = self.scope.scope()?;
         let directory = BackupDirectory::new(if self.backup.is_dir() { &self.backup } else { parent_of(&self.backup) });
         let _lock = locks::lock_for_reading(&directory);
-        let plan = self.plan(&directory, &wanted)?;
+        let lists = if self.backup.is_dir() { directory.required_lists()? } else { vec![self.backup.clone()] };
+        let plan = self.plan(&directory, &lists, &wanted)?;
         let mut tally = RestoreProgress { restored: RestoreReport::default(), status: ExitStatus::Done };
         for damage in plan.skipped.iter().filter_map(|list| list.damage.as_ref()) {
             tally.report(format_args!("{damage}; restoring an earlier backup instead"), ExitStatus::NotReady);
         }
         let restore = async |client: &Client| {
             let restorer = self.restorer(client, &directory).await?;
+            tally.restored.directories = restore_parents(&restorer, &plan, &lists, &wanted).await?;
             for (index, list) in plan.sources.iter().enumerate() {
                 let is_wanted = |key: &str| wanted.contains(key) && plan.is_newest_for(index, key);
                 tally.restore_list(&restorer, list, is_wanted).await?;
@@ -119,8 +124,7 @@ impl RestoreArguments {
     }
 
     /// Selects the lists to restore and validates them in full, before anything is stored.
-    fn plan(&self, directory: &BackupDirectory, wanted: &Scope) -> Result<RestorePlan, Failure> {
-        let lists = if self.backup.is_dir() { directory.required_lists()? } else { vec![self.backup.clone()] };
+    fn plan(&self, directory: &BackupDirectory, lists: &[PathBuf], wanted: &Scope) -> Result<RestorePlan, Failure> {
         if self.salvage {
             return Ok(RestorePlan { sources: vec![ListInfo::read(&lists[0])], skipped: Vec::new() });
         }
@@ -236,8 +240,10 @@ impl RestoreReport {
     fn text(&self) -> String {
         let Self { present, left, .. } = self;
         let (files, bytes) = (plural(self.files, "file"), size(self.bytes));
+        let parents = self.directories.parents;
         let parts = [
             Some(format!("{files} ({bytes}) restored; {present} already present; {left} not restored")),
+            (parents > 0).then(|| format!("{} restored", plural(parents, "parent directory"))),
             (self.values > 0).then(|| format!("{} restored", plural(self.values, "key-value entry"))),
             (self.unsaved_files > 0).then(|| format!("{} missing from the backup", plural(self.unsaved_files, "file"))),
             (self.changed_layouts > 0)

@@ -32,6 +32,33 @@ fn overwrite_replaces_wrong_bytes_of_the_same_size_and_attributes() {
 }
 
 #[test]
+fn restored_key_gets_its_saved_parents_or_closed_ones() {
+    let _machine = Machine::shared();
+    let fixture = Fixture::small();
+    for name in ["home/", "home/a/", "home/a/unmarked/file", "home/a/other"] {
+        fixture.put(name, b"");
+    }
+    fixture.backup("create", &["--prefix", "home/a/"]).expect_success();
+    fixture.remove_all();
+    assert_stderr_contains(&fixture.backup("restore", &["--key", "home/a/absent"]).expect_code(3), "no backup");
+    assert_eq!(fixture.keys(), []);
+
+    let entry = |name| fixture.runtime.block_on(fixture.client.entry(&key(name))).unwrap().unwrap();
+    let restored = fixture.backup("restore", &["--key", "home/a/unmarked/file"]).expect_success();
+    assert_eq!(fixture.keys(), ["home/", "home/a/", "home/a/unmarked/file"].map(key));
+    assert_eq!(
+        [entry("home/").attributes, entry("home/a/").attributes],
+        [Attributes { mode: 0o700, ..PRIVATE }, PRIVATE]
+    );
+    assert_stderr_contains(&restored, "mode 700");
+
+    let public = Attributes { mode: 0o755, ..PRIVATE };
+    fixture.runtime.block_on(fixture.client.set_attributes(&key("home/a/"), entry("home/a/").blob, public)).unwrap();
+    fixture.backup("restore", &["--key", "home/a/other", "--overwrite"]).expect_success();
+    assert_eq!(entry("home/a/").attributes, public);
+}
+
+#[test]
 fn only_the_owner_can_read_a_backup() {
     let _machine = Machine::shared();
     let fixture = Fixture::small();
