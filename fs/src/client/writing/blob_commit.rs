@@ -88,16 +88,38 @@ impl BlobCommit {
         }
     }
 
-    /// Encodes the commit request with `sealed` as its segment. Nodes store the result for orphan recovery.
-    pub(super) fn encode_with(&self, sealed: &Segment) -> Bytes {
-        let pages = pages_for_nodes(&self.pages(), sealed.id);
-        let request = commit_request(self, FileChange::default());
-        wire::CommitBlobRequest { sealed: Some(sealed.into()), pages, ..request }.encode_to_vec().into()
-    }
-
     /// Returns the blob's extent pages, or none if its record can hold the extents.
     fn pages(&self) -> Vec<ExtentPage> {
         if ExtentPage::are_needed_for(&self.extents) { ExtentPage::split(&self.extents) } else { Vec::new() }
+    }
+}
+
+/// The copy of a commit that nodes store with its segment, from which adoption recovers the file.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct CommitCopy<'a> {
+    pub(super) commit: &'a BlobCommit,
+    pub(super) options: Option<&'a CommitOptions>,
+    /// Whether the segment is written only to carry this copy. It is then never inline, and the copy has all extents.
+    pub(super) is_composed: bool,
+}
+
+impl<'a> CommitCopy<'a> {
+    pub(super) fn of(commit: &'a BlobCommit) -> Self {
+        Self { commit, options: None, is_composed: false }
+    }
+
+    /// Encodes the commit request with `sealed` as its segment.
+    pub(super) fn encode_with(self, sealed: &Segment) -> Bytes {
+        let (mut request, pages) = (commit_request(self.commit, FileChange::default()), self.commit.pages());
+        request.sealed = Some(sealed.into());
+        request.pages =
+            if self.is_composed { pages.iter().map(Into::into).collect() } else { pages_for_nodes(&pages, sealed.id) };
+        if let Some(options) = self.options {
+            request.etag = options.etag.map(Into::into);
+            request.user_attributes = options.user_attributes.as_ref().map(Into::into);
+            request.required_keys = options.required_keys.iter().map(Key::to_string).collect();
+        }
+        request.encode_to_vec().into()
     }
 }
 

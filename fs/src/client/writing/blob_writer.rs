@@ -5,7 +5,7 @@ use cairn_proto::records::{
     Attributes, ETag, Extent, HOLES_LIMIT_BYTES, Key, KeyEntry, PAGED_EXTENTS_LIMIT, Precondition, UserAttributes,
 };
 
-use super::blob_commit::{BlobCommit, FileChange, Origin};
+use super::blob_commit::{BlobCommit, CommitCopy, FileChange, Origin};
 use super::commit_target::{CommitOptions, CommitTarget};
 use super::compose::Part;
 use super::offset_digests::OffsetDigests;
@@ -178,7 +178,12 @@ impl BlobWriter {
             writer_killed_by_signal,
         };
         if let Some(segment) = segment {
-            commit.sealed = Some(segment.seal_for(&commit).await?);
+            let copy = CommitCopy { options: Some(&self.options), ..CommitCopy::of(&commit) };
+            commit.sealed = Some(segment.seal_and_finish(Some(copy)).await?);
+        }
+        if origin == Origin::Recoded {
+            // The file keeps its current attributes. Those in the options are only for the nodes' copy.
+            self.options.user_attributes = None;
         }
         Ok(self.client.connection.commit(commit, FileChange::default(), origin, &self.options).await?.0)
     }

@@ -8,7 +8,7 @@ use cairn_proto::ids::BlobId;
 use cairn_proto::records::{Attributes, Extent, Key, KeyEntry, PAGED_EXTENTS_LIMIT, Precondition};
 use futures_util::{StreamExt, TryStreamExt, stream};
 
-use super::blob_commit::{BlobCommit, FileChange, Origin};
+use super::blob_commit::{BlobCommit, CommitCopy, FileChange, Origin};
 use super::commit_target::{CommitOptions, CommitTarget};
 use crate::client::error::ClientError;
 use crate::client::reading::FoundBlob;
@@ -45,6 +45,8 @@ pub(crate) struct Composition {
     digest: Digest,
     /// Protects the extents from garbage collection until the commit has ended.
     sources: Vec<Arc<FoundBlob>>,
+    /// The arguments of [`Self::adoptable`].
+    transaction: Option<(Key, Precondition)>,
 }
 
 impl Composition {
@@ -52,14 +54,20 @@ impl Composition {
     pub(crate) fn of_blob(source: Arc<FoundBlob>) -> Self {
         let blob = source.blob();
         let (extents, size_bytes, digest) = (blob.extents.clone(), blob.size_bytes, Digest::from_bytes(blob.digest));
-        Self { extents, size_bytes, digest, sources: vec![source] }
+        Self { extents, size_bytes, digest, sources: vec![source], transaction: None }
     }
 
     /// Returns the contents of a copy of `range`, which must consist of whole rows in `layout`, the layout of `source`.
     /// `digest` covers those rows, numbered from 0.
     pub(crate) fn of_rows(source: Arc<FoundBlob>, layout: &Layout, range: &Range<u64>, digest: Digest) -> Self {
         let extents = slice(&source.blob().extents, layout, range);
-        Self { extents, size_bytes: range.end - range.start, digest, sources: vec![source] }
+        Self { extents, size_bytes: range.end - range.start, digest, sources: vec![source], transaction: None }
+    }
+
+    /// Makes the commit write the last row again, because nodes keep a copy of a commit only with a segment that it
+    /// seals. The composition must consist of whole sources. The arguments only serve to open the transaction.
+    pub(crate) fn adoptable(self, key: Key, precondition: Precondition) -> Self {
+        Self { transaction: Some((key, precondition)), ..self }
     }
 }
 
@@ -108,16 +116,22 @@ impl Client {
         while let Some(summand) = digests.try_next().await? {
             digest.add(&summand);
         }
-        Ok(Composition { extents, size_bytes: offsets[parts.len()], digest, sources: found.to_vec() })
+        Ok(Composition {
+            extents,
+            size_bytes: offsets[parts.len()],
+            digest,
+            sources: found.to_vec(),
+            transaction: None,
+        })
     }
 
-    /// Commits a blob that shares all its chunks with other blobs.
+    /// Commits a blob that shares its chunks with other blobs.
     pub(crate) async fn commit_composition(
         &self,
-        Composition { extents, size_bytes, digest, sources }: Composition,
+        Composition { extents, size_bytes, digest, sources, transaction }: Composition,
         CommitTarget { key, precondition, attributes, options }: CommitTarget,
     ) -> Result<KeyEntry, ClientError> {
-        let commit = BlobCommit {
+        let mut commit = BlobCommit {
             key,
             precondition,
             blob: BlobId::generate(),
@@ -128,6 +142,18 @@ impl Client {
             attributes,
             writer_killed_by_signal: 0,
         };
+        if let Some(transaction) = transaction {
+            match Box::pin(self.seal_last_row(commit.clone(), &options, &sources, transaction)).await {
+                Ok(sealed) => commit = sealed,
+                // The blob itself needs no space, so it is also committed while the nodes accept no writes.
+                Err(
+                    error @ (ClientError::NoSpace { .. }
+                    | ClientError::TooFewNodes { .. }
+                    | ClientError::InvalidRequest { .. }),
+                ) => tracing::warn!(%error, key = %commit.key, "nodes cannot record this commit; back up the masters"),
+                Err(error) => return Err(error),
+            }
+        }
         let blobs: Vec<BlobId> = sources.iter().map(|source| source.blob().id).collect();
         Ok(self.connection.commit(commit, FileChange::default(), Origin::Composed(&blobs), &options).await?.0)
     }
@@ -149,6 +175,33 @@ impl Client {
         };
         let options = CommitOptions::default();
         self.connection.commit(commit, FileChange::default(), Origin::Recoded, &options).await.map(drop)
+    }
+
+    /// Returns `commit` with its last row of data in a new, sealed segment. Fails with
+    /// [`ClientError::InvalidRequest`] if that needs too many extents.
+    async fn seal_last_row(
+        &self,
+        mut commit: BlobCommit,
+        options: &CommitOptions,
+        sources: &[Arc<FoundBlob>],
+        (key, precondition): (Key, Precondition),
+    ) -> Result<BlobCommit, ClientError> {
+        let last_data = sources.iter().rev().find_map(|it| Some((it, *it.layout()?, it.data_ranges().last()?.end)));
+        let index = commit.extents.iter().rposition(|extent| !extent.is_hole());
+        let Some(((source, layout, end), index)) = last_data.zip(index) else { return Ok(commit) };
+        let last = commit.extents[index];
+        let rows = last.rows - 1;
+        let shared = Extent { rows, length_bytes: rows * layout.row_size_bytes() as u64, ..last };
+        let length_bytes = last.length_bytes - shared.length_bytes;
+        check_count("extents", commit.extents.len() + usize::from(rows > 0))?;
+        let mut writer = self.begin(&key, precondition, Some(layout)).await?;
+        let reader = self.reader_until(Arc::clone(source), end);
+        writer.write_row(0, reader.read(end - length_bytes, layout.row_size_bytes()).await?).await?;
+        let own = Extent { segment: writer.segment(), first_row: 0, rows: 1, length_bytes };
+        commit.extents.splice(index..=index, [shared, own].into_iter().filter(|extent| extent.rows > 0));
+        let copy = CommitCopy { commit: &commit, options: Some(options), is_composed: true };
+        commit.sealed = Some(writer.seal_and_finish(Some(copy)).await?);
+        Ok(commit)
     }
 
     async fn find_part(&self, part: &Part) -> Result<Arc<FoundBlob>, ClientError> {

@@ -41,6 +41,10 @@ impl Client {
             writer.abort().await;
             return Err(error);
         }
+        writer.set_user_attributes(found.user_attributes().clone());
+        if let Some(etag) = found.stamped_entry().etag {
+            writer.set_etag(etag);
+        }
         writer.commit_as(Origin::Recoded, found.entry().attributes, found.blob().writer_killed_by_signal).await?;
         Ok(Recoded::Rewritten)
     }

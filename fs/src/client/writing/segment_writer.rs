@@ -8,7 +8,7 @@ use cairn_proto::records::Segment;
 use tokio::sync::Mutex;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::blob_commit::BlobCommit;
+use super::blob_commit::{BlobCommit, CommitCopy};
 use super::restorer;
 use super::unsealed_segment::{UnsealedSegment, read_back};
 use crate::client::client_session::{ClientSession, OpenTransaction};
@@ -145,23 +145,23 @@ impl SegmentWriter {
     /// Like [`Self::seal`], but the nodes also store `commit` with their chunks. An administrator can then recover the
     /// blob if the masters lose the commit.
     pub async fn seal_for(self, commit: &BlobCommit) -> Result<Segment, ClientError> {
-        self.seal_and_finish(Some(commit)).await
+        self.seal_and_finish(Some(CommitCopy::of(commit))).await
     }
 
     /// Like [`Self::seal_for`], but the rows stay readable, even if the commit is refused because its key has changed.
     /// Dropping the writer aborts the segment unless it was committed.
     pub(crate) async fn seal_readable(&mut self, commit: &BlobCommit) -> Result<Segment, ClientError> {
         self.transaction.survives_conflict.store(true, Ordering::Relaxed);
-        self.seal_rows(Some(commit)).await
+        self.seal_rows(Some(CommitCopy::of(commit))).await
     }
 
-    async fn seal_and_finish(mut self, commit: Option<&BlobCommit>) -> Result<Segment, ClientError> {
+    pub(super) async fn seal_and_finish(mut self, commit: Option<CommitCopy<'_>>) -> Result<Segment, ClientError> {
         let segment = self.seal_rows(commit).await?;
         self.has_ended = true;
         Ok(segment)
     }
 
-    async fn seal_rows(&mut self, commit: Option<&BlobCommit>) -> Result<Segment, ClientError> {
+    async fn seal_rows(&mut self, commit: Option<CommitCopy<'_>>) -> Result<Segment, ClientError> {
         self.check()?;
         self.restorer.abort();
         let result = self.unsealed.lock().await.seal(commit).await;

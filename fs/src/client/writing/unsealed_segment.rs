@@ -21,7 +21,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
 use self::replacement::{REPLACEMENTS_LIMIT, Replacement};
-use super::blob_commit::BlobCommit;
+use super::blob_commit::CommitCopy;
 use super::outgoing_stream::QueuedCell;
 use super::sent_rows::SentRows;
 use super::target_state::TargetState;
@@ -319,7 +319,10 @@ impl UnsealedSegment {
         }
     }
 
-    pub(super) async fn seal(&mut self, commit: Option<&BlobCommit>) -> Result<Segment, ClientError> {
+    pub(super) async fn seal(&mut self, commit: Option<CommitCopy<'_>>) -> Result<Segment, ClientError> {
+        if let Some(row) = self.unsent.take_if(|_| commit.is_some_and(|commit| commit.is_composed)) {
+            self.send_row(0, row).await?;
+        }
         let layout = wire_layout::to_wire(self.coder.layout());
         if let Some(contents) = self.unsent.clone().and_then(InlineData::new) {
             return Ok(Segment::inline(self.transaction.segment, layout, contents, self.transaction.id));

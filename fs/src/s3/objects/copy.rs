@@ -1,4 +1,4 @@
-//! `CopyObject`. The copy shares the chunks of its source.
+//! `CopyObject`. The copy shares the chunks of its source, except for the last row.
 
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -8,7 +8,7 @@ use http::HeaderMap;
 use s3s::dto::{CopyObjectInput, CopyObjectOutput, CopyObjectResult, CopySource, MetadataDirective};
 use s3s::{S3Request, S3Response, S3Result, s3_error};
 
-use crate::client::{Composition, FoundBlob, UserAttributes};
+use crate::client::{Composition, FoundBlob, Precondition, UserAttributes};
 use crate::s3::error::precondition_failed;
 use crate::s3::model::checksum::{Algorithm, Checksum, Hasher, checksum_fields};
 use crate::s3::model::conditions::{Verdict, WriteCondition, check_read};
@@ -47,7 +47,10 @@ pub(in crate::s3) async fn copy(
     if let Some(algorithm) = algorithm.filter(|algorithm| Some(*algorithm) != stored_algorithm) {
         properties.checksum = Some(compute_checksum(store, &source, algorithm).await?);
     }
-    let (contents, etag) = (Contents::Shared(Composition::of_blob(source)), etag_of(&file));
+    let is_inline = source.segments().iter().all(|segment| segment.contents.is_some());
+    let copy = Composition::of_blob(source);
+    let copy = if is_inline { copy } else { copy.adoptable(name.key.clone(), Precondition::None) };
+    let (contents, etag) = (Contents::Shared(copy), etag_of(&file));
     let entry = plan.commit(store, contents, Some(etag), properties.encode_into(&other_attributes)?).await?;
     let mut result = CopyObjectResult {
         e_tag: Some(to_s3_etag(etag)),

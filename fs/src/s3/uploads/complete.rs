@@ -224,7 +224,10 @@ impl Completion {
         }
         match client.concatenation(&parts, blobs).await {
             Err(ClientError::InvalidRequest { why }) => tracing::debug!(why, "copying the parts of an upload"),
-            joined => return joined.map(Contents::Shared),
+            // Neither a full quota nor `worm` refuses a transaction that names an existing blob.
+            joined => {
+                return Ok(Contents::Shared(joined?.adoptable(parts[0].key.clone(), Precondition::Blob(parts[0].blob))));
+            }
         }
         let mut writer = Box::new(client.writer(self.upload.name.key.clone(), Precondition::None, Some(layout)));
         for blob in blobs {

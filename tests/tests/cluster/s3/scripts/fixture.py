@@ -25,6 +25,8 @@ from botocore.exceptions import ClientError
 MIB = 1 << 20
 # The smallest size of any part but the last.
 PART = 5 * MIB
+# Upper bound on what nodes receive for the last row, which a completion or copy writes again.
+ENCODED_ROW = MIB // 2
 FULL = os.environ.get("CAIRN_FULL") == "1"
 REGION = os.environ["AWS_REGION"]
 # The gateway of `cairn dev`, and a second gateway that serves HTTPS.

@@ -3,7 +3,7 @@
 import random
 from concurrent.futures import ThreadPoolExecutor
 
-from fixture import MIB, PART, BucketTest, content, multipart_etag, node_written_bytes
+from fixture import ENCODED_ROW, MIB, PART, BucketTest, content, multipart_etag, node_written_bytes
 
 PARTS = 10_000
 # Parts are copied from several sources in a seeded order, so that a misplaced part reads wrong.
@@ -32,7 +32,7 @@ class MostParts(BucketTest):
             list(pool.map(lambda number: upload.copy(number, self.at(f"source-{copied[number]}")), copied))
         self.assertEqual(upload.listed_parts(), sorted(upload.etags.items()))
         upload.complete()
-        self.assertEqual(node_written_bytes(), written)
+        self.assertLess(node_written_bytes() - written, ENCODED_ROW)
         for source in range(SOURCES):
             self.s3.delete_object(**self.at(f"source-{source}"))
 

@@ -3,7 +3,7 @@
 import json
 
 from fixture import HTTPS, MIB, PART, BucketTest, cairn, client, content, etag, multipart_etag, node_written_bytes
-from fixture import stored_upload_keys
+from fixture import ENCODED_ROW, stored_upload_keys
 
 
 class Multipart(BucketTest):
@@ -20,7 +20,7 @@ class Multipart(BucketTest):
         cairn("get", f"{self.bucket}/object", self.scratch / "copy")
         self.assert_bytes((self.scratch / "copy").read_bytes(), data)
 
-    def test_part_copy_and_complete_write_no_bytes(self):
+    def test_part_copy_and_complete_write_only_the_last_row(self):
         source, first, last = content(2 * PART), content(PART), content(100_000)
         self.put("source", source)
         upload = self.upload("object")
@@ -30,7 +30,7 @@ class Multipart(BucketTest):
         upload.copy(2, self.at("source"))
         upload.copy(3, self.at("source"), CopySourceRange=f"bytes={PART}-{2 * PART - 1}")
         upload.complete()
-        self.assertEqual(node_written_bytes(), written)
+        self.assertLess(node_written_bytes() - written, ENCODED_ROW)
         self.s3.delete_object(**self.at("source"))
         self.assert_object("object", first + source + source[PART:] + last)
 

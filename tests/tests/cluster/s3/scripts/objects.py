@@ -6,7 +6,7 @@ from datetime import timedelta
 
 from botocore.exceptions import ClientError
 
-from fixture import HTTP, HTTPS, MIB, BucketTest, Upload, client, content, etag, node_written_bytes
+from fixture import ENCODED_ROW, HTTP, HTTPS, MIB, BucketTest, Upload, client, content, etag, node_written_bytes
 from raw_http import Request
 
 HEADERS = {
@@ -109,7 +109,7 @@ class Copies(BucketTest):
         source, self.bucket = self.at("a+b %2F&"), self.new_bucket()
         self.s3.copy_object(**self.at("copy"), CopySource=source)
         self.s3.copy_object(**self.at("new"), CopySource=source, MetadataDirective="REPLACE", Metadata={"a": "b"})
-        self.assertEqual(node_written_bytes(), written)
+        self.assertLess(node_written_bytes() - written, ENCODED_ROW)
         self.s3.delete_object(**source)
         for key in ["copy", "new"]:
             self.assert_object(key, data)
