@@ -4,23 +4,25 @@
 //! locations of the chunks.
 
 mod found_segment;
+mod parents;
 mod plan;
 #[cfg(test)]
 mod tests;
+mod uploads;
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
 
-use cairn_codec::Layout;
+use cairn_codec::{Digest, Layout};
 use cairn_proto::ids::{BlobId, NodeId, SegmentId};
-use cairn_proto::records::{ChunkPlace, Key, Node, Precondition};
+use cairn_proto::records::{Attributes, ChunkPlace, Key, Node, Precondition};
 use cairn_proto::{Refusal, wire};
 use futures_util::future::join_all;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use parking_lot::Mutex;
 
 use found_segment::FoundSegment;
-use plan::{AdoptedFile, plan_adoption};
+use plan::{AdoptedFile, plan_adoption, plan_held_segments};
 
 use crate::clock::Clock;
 use crate::cluster::nodes::Nodes;
@@ -36,6 +38,8 @@ use crate::store::StoreSession;
 const CHUNKS_PER_PAGE: u32 = 1024;
 /// Maximum number of segments that one adoption searches for at a time.
 const CONCURRENT_FINDS: usize = 16;
+/// Maximum number of earlier segments that one command records.
+const SEGMENTS_PER_COMMAND: usize = 256;
 
 /// Finds orphaned files and commits them again.
 pub(crate) struct Adoption {
@@ -45,6 +49,8 @@ pub(crate) struct Adoption {
     nodes: Arc<Nodes>,
     /// The nodes that responded to the previous listing in this election.
     last_listed: Mutex<Option<HashSet<NodeId>>>,
+    /// Held during an adoption, so that the retry of a request that timed out waits instead of repeating the search.
+    turn: tokio::sync::Mutex<()>,
 }
 
 /// The chunks of a range of segments on all nodes that responded.
@@ -58,7 +64,7 @@ struct InventoryPage {
 impl Adoption {
     /// Creates the adoption manager for one election.
     pub(crate) fn new(ledger: Ledger, clock: Arc<dyn Clock>, serials: Arc<Serials>, nodes: Arc<Nodes>) -> Self {
-        Self { ledger, clock, serials, nodes, last_listed: Mutex::default() }
+        Self { ledger, clock, serials, nodes, last_listed: Mutex::default(), turn: tokio::sync::Mutex::default() }
     }
 
     /// Lists one page of orphaned segments after `start_after`, in order of their ids.
@@ -97,6 +103,7 @@ impl Adoption {
         keep_both: bool,
     ) -> Result<wire::AdoptOrphanResponse, Failure> {
         self.nodes.wait_for_first_round().await;
+        let _turn = self.turn.lock().await;
         let (own, _) = self.find(segment).await?;
         let mut commit = own.commit()?;
         let earlier = self.find_earlier_segments(&mut commit, segment).await?;
@@ -104,12 +111,13 @@ impl Adoption {
         let context = CommitContext {
             origin: CommitPermissions::default(),
             client: own.writer()?,
-            serial: self.serials.next().await?,
+            serial: self.serials.range(1 + parents::markers_over(&commit.key).count() as u64).await?.start,
             now_ms: self.clock.unix_ms(),
             assigned_places: Vec::new(),
             allowed_holes: Layout::code,
         };
         let file = AdoptedFile { commit, own, earlier, unreadable, keep_both };
+        self.hold_excess_segments(&file, &context).await?;
         let plan = |session: &mut StoreSession| {
             self.ledger.check_free_space()?;
             plan_adoption(session, &file, &CommitContext { now_ms: self.clock.unix_ms(), ..context.clone() })
@@ -118,6 +126,24 @@ impl Adoption {
         self.nodes.count_relocation();
         tracing::info!(key = adopted.key, %segment, displaced_to = adopted.displaced_to, "adopted an orphaned file");
         Ok(adopted)
+    }
+
+    /// Records the earlier segments of `file` that do not fit into the command that adopts it.
+    async fn hold_excess_segments(&self, file: &AdoptedFile, context: &CommitContext) -> Result<(), Failure> {
+        // Recorded segments are no longer listed, so record none for a file that cannot be adopted.
+        if file.earlier.len() > SEGMENTS_PER_COMMAND {
+            plan_adoption(&mut StoreSession::new(self.ledger.view()?), file, context)?;
+        }
+        for batch in file.earlier.chunks(SEGMENTS_PER_COMMAND).skip(1) {
+            let serial = self.serials.range(batch.len() as u64).await?.start;
+            let plan = |session: &mut StoreSession| {
+                self.ledger.check_free_space()?;
+                let context = CommitContext { serial, now_ms: self.clock.unix_ms(), ..context.clone() };
+                plan_held_segments(session, &file.commit, batch, &context)
+            };
+            self.ledger.transact(plan).await?;
+        }
+        Ok(())
     }
 
     /// Returns the segments of `commit`, except `own`, that have no record. Also adds the extent pages that the nodes'
@@ -254,6 +280,18 @@ fn unrecorded_segments(
         }
     }
     Ok(unrecorded)
+}
+
+/// Returns the commit of an empty blob under a key that must not exist.
+fn empty_commit(key: &Key, attributes: Attributes) -> Result<CommitRequest, Refusal> {
+    CommitRequest::try_from(wire::CommitBlobRequest {
+        key: key.to_string(),
+        precondition: Precondition::Absent.to_wire(),
+        blob: BlobId::generate().to_wire(),
+        digest: Digest::ZERO.as_bytes().to_vec().into(),
+        attributes: Some(attributes.into()),
+        ..Default::default()
+    })
 }
 
 fn lacking_segment(segment: SegmentId, key: &Key) -> Refusal {

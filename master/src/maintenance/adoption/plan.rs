@@ -4,13 +4,17 @@
 //! overwritten that file, or that file may have been renamed first and still be needed. So adoption replaces a file
 //! only if it is provably obsolete. Otherwise the older of the two files is kept under a recovery key.
 
+use std::collections::HashMap;
+
 use cairn_codec::Layout;
 use cairn_proto::ids::{BlobId, SegmentId};
-use cairn_proto::records::{Blob, ChangeTime, Key, Precondition, Segment};
+use cairn_proto::records::{Blob, ChangeTime, ExtentPage, Key, Precondition, Segment};
 use cairn_proto::{Refusal, wire};
 
 use super::found_segment::FoundSegment;
-use super::{lacking_segment, refused, unrecorded_segments};
+use super::parents::{is_placeholder, plan_parents};
+use super::uploads::{is_part, recovery_key_of_part, upload_record};
+use super::{empty_commit, lacking_segment, refused, unrecorded_segments};
 use crate::metadata::access::RemovalCause;
 use crate::metadata::blobs::{
     CommitContext, CommitRequest, KeyChanges, KeyUpdate, RenameRequest, plan_commit, plan_rename, plan_unused_segment,
@@ -63,7 +67,8 @@ impl Conflict {
     }
 }
 
-/// Plans the commit of an orphaned file. Writes nothing if the file is already adopted.
+/// Plans the commit of an orphaned file. Writes nothing if the file is already adopted. The serials after
+/// that of `context` must be reserved for the parent directories.
 pub(super) fn plan_adoption(
     session: &mut StoreSession,
     file: &AdoptedFile,
@@ -80,17 +85,28 @@ pub(super) fn plan_adoption(
     KeyChanges::collect(session, context.now_ms, |session, key_changes| {
         // The files were within their quota when they were written, and a refusal would lose them.
         key_changes.ignore_quota_limits();
-        let mut displaced_to = String::new();
+        let (mut displaced_to, mut closed_directories) = (String::new(), Vec::new());
+        if !is_part(&commit.key) {
+            closed_directories = plan_parents(session, &commit, context, key_changes)?;
+            if let Some((record, _)) = upload_record(&commit) {
+                plan_removal(session, record, key_changes)?;
+            }
+        } else if let Some(key) = recovery_key_of_part(&State(session), &commit)? {
+            // The directories that protected the object do not cover this key.
+            (commit.key, commit.attributes.mode) = (key, 0o600);
+        }
+        if is_part(&commit.key) || is_placeholder(&State(session), &commit.key)? {
+            plan_removal(session, &commit.key, key_changes)?;
+        }
         let stamped = State(session).stamped_entry(&commit.key)?;
         let current = stamped.map(|stamped| State(session).blob(stamped.entry.blob)).transpose()?.flatten();
         if let Some(current) = current.map(|current| current.record) {
             let (segments, current) = (current.segments(&State(session))?, current.blob);
             match Conflict::of(&commit, &current, &segments, file.unreadable == Some(current.id)) {
                 Conflict::Superseded => {
-                    // Nodes do not store extended attributes, and an overwrite keeps them.
-                    commit.user_attributes = Some(State(session).user_attributes(&commit.key)?);
-                    let removal = KeyUpdate { key: &commit.key, old: stamped, new: None };
-                    key_changes.apply(session, &[removal], RemovalCause::Overwrite)?;
+                    // An overwrite keeps the extended attributes unless it sets them.
+                    commit.user_attributes.get_or_insert(State(session).user_attributes(&commit.key)?);
+                    plan_removal(session, &commit.key, key_changes)?;
                 }
                 Conflict::OrphanIsNewer => {
                     let to = recovery_key(&commit.key, current.id)?;
@@ -104,8 +120,38 @@ pub(super) fn plan_adoption(
         }
         commit.precondition = Precondition::Absent;
         plan_commit(session, &commit, context, key_changes)?;
-        Ok(wire::AdoptOrphanResponse { key: commit.key.to_string(), displaced_to, closed_directories: Vec::new() })
+        Ok(wire::AdoptOrphanResponse { key: commit.key.to_string(), displaced_to, closed_directories })
     })
+}
+
+/// Records earlier segments of `commit` ahead of its adoption, each with a deleted blob as its user. Those blobs are
+/// not dropped before the review has ended, and then free the segments if the adoption never followed.
+pub(super) fn plan_held_segments(
+    session: &mut StoreSession,
+    commit: &CommitRequest,
+    segments: &[FoundSegment],
+    context: &CommitContext,
+) -> Result<(), Failure> {
+    let extents = commit.sent_pages.values().flat_map(ExtentPage::extents).chain(&commit.extents);
+    let extents: HashMap<_, _> = extents.map(|extent| (extent.segment, *extent)).collect();
+    let key = recovery_key(&commit.key, BlobId::generate())?;
+    KeyChanges::collect(session, context.now_ms, |session, key_changes| {
+        key_changes.ignore_quota_limits();
+        for (serial, found) in (context.serial..).zip(segments) {
+            plan_earlier_segment(session, found, &commit.key, context)?;
+            let (extent, empty) = (extents[&found.id()], empty_commit(&key, commit.attributes)?);
+            let holder = CommitRequest { extents: vec![extent], size_bytes: extent.length_bytes, ..empty };
+            plan_commit(session, &holder, &CommitContext { serial, ..context.clone() }, key_changes)?;
+            plan_removal(session, &key, key_changes)?;
+        }
+        Ok(())
+    })
+}
+
+/// Deletes `key` if it exists.
+fn plan_removal(session: &mut StoreSession, key: &Key, key_changes: &mut KeyChanges) -> Result<(), Failure> {
+    let old @ Some(_) = State(session).stamped_entry(key)? else { return Ok(()) };
+    key_changes.apply(session, &[KeyUpdate { key, old, new: None }], RemovalCause::Overwrite)
 }
 
 /// Returns a segment of the file `key` with its chunk locations. Fails if too few chunks were found to read it.
@@ -121,7 +167,7 @@ fn locate_readable(state: &State<'_>, found: &FoundSegment, key: &Key) -> Result
     Ok((segment, layout))
 }
 
-/// Records a segment that the file `key` shares with an earlier version that cannot be adopted itself.
+/// Records a segment that the file `key` shares with a part, or with an earlier version that cannot be adopted itself.
 fn plan_earlier_segment(
     session: &mut StoreSession,
     found: &FoundSegment,
@@ -134,7 +180,7 @@ fn plan_earlier_segment(
     }
     let earlier = found.commit().map_err(|_| lacking_segment(found.id(), key))?;
     // Recording the segment would hide the other file from the orphan listing.
-    if earlier.key != *key && unrecorded_segments(&state, &earlier, found.id())?.is_empty() {
+    if earlier.key != *key && !is_part(&earlier.key) && unrecorded_segments(&state, &earlier, found.id())?.is_empty() {
         let (key, other) = (key.as_str(), earlier.key.as_str());
         return Err(refused(format!("{key:?} shares data with {other:?}; adopt {other:?} first")).into());
     }

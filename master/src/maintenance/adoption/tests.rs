@@ -3,9 +3,10 @@
 use std::collections::BTreeSet;
 
 use cairn_proto::ids::{BlobId, NodeId, SegmentId, SessionId};
-use cairn_proto::records::{KEY_LIMIT_BYTES, Key, Precondition};
+use cairn_proto::records::{DEFAULT_OWNER, Extent, ExtentPage, KEY_LIMIT_BYTES, Key, Precondition};
 use cairn_proto::{Refusal, wire};
 
+use super::SEGMENTS_PER_COMMAND;
 use super::plan::recovery_key;
 use crate::fakes::{TestCluster, refusal};
 
@@ -87,6 +88,60 @@ async fn last_closed_file_gets_the_key() {
         world.leader.adoption().adopt(segment(commit), true).await.unwrap();
     }
     assert_eq!(blob_of(&world, "a").await, slow.blob);
+}
+
+#[tokio::test(start_paused = true)]
+async fn lost_parents_are_closed_and_belong_to_the_only_owner_below() {
+    let world = TestCluster::new(6).await;
+    world.put(world.session().await, 1, "open/file").await;
+    for (key, uid, closed) in [("open/x/a/1", 1, "open/x/ open/x/a/"), ("open/x/b/1", 2, "open/x/b/")] {
+        let mut commit = lose_commit(&world, key, Precondition::None).await;
+        commit.attributes.as_mut().unwrap().uid = uid;
+        world.nodes.store_commit(&commit);
+        let adopted = world.leader.adoption().adopt(segment(&commit), false).await.unwrap();
+        assert_eq!(adopted.closed_directories.join(" "), closed);
+    }
+    for (marker, uid) in [("open/x/", DEFAULT_OWNER), ("open/x/a/", 1), ("open/x/b/", 2)] {
+        let attributes = world.look_up(marker).await.unwrap().entry.unwrap().attributes.unwrap();
+        assert_eq!((attributes.mode, attributes.uid), (0o700, uid), "{marker}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn part_of_an_unknown_upload_becomes_an_ordinary_file() {
+    let (world, name) = (TestCluster::new(6).await, format!("{:032}/00001", 1));
+    let part = lose_commit(&world, &format!(".s3/parts/{name}"), Precondition::Absent).await;
+    let adopted = world.leader.adoption().adopt(segment(&part), true).await.unwrap();
+    assert_eq!(adopted.key, format!(".s3/recovered/{name}"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn object_with_more_parts_than_fit_a_command_is_adopted() {
+    let world = TestCluster::new(6).await;
+    let (session, mut extents) = (world.session().await, Vec::new());
+    for number in 1..=2 * SEGMENTS_PER_COMMAND as u64 + 1 {
+        let key = format!(".s3/parts/{:032}/{number:05}", 1);
+        let opened = world.open(session, number, &key, false).await.unwrap();
+        let mut part = world.written(session, number, &key, &opened, 1 << 20);
+        world.nodes.store_commit(&part);
+        extents.push(Extent::try_from(part.extents.remove(0)).unwrap());
+    }
+    world.leader.close_session(session).await.unwrap();
+    let mut object = lose_commit(&world, "object", Precondition::None).await;
+    extents.push(Extent::try_from(object.extents.remove(0)).unwrap());
+    object.pages = ExtentPage::split(&extents).iter().map(Into::into).collect();
+    object.size_bytes = extents.iter().map(|extent| extent.length_bytes).sum();
+    world.nodes.store_commit(&object);
+    world.leader.adoption().adopt(segment(&object), false).await.unwrap();
+    assert_eq!(world.leader.adoption().list(None).await.unwrap().orphans, []);
+    let mut collection = world.leader.collection();
+    for _ in 0..3 {
+        tokio::time::advance(std::time::Duration::from_secs(11)).await;
+        world.poll_nodes().await;
+        collection.round().await.unwrap();
+    }
+    assert_eq!(blob_of(&world, "object").await, object.blob);
+    assert!(extents.iter().all(|extent| world.nodes.holders(extent.segment) >= 3));
 }
 
 #[test]

@@ -1,12 +1,13 @@
 use std::collections::{HashMap, HashSet};
 
 use cairn_proto::ids::SegmentId;
+use cairn_proto::records::UploadKey;
 use clap::Args;
 use serde::Serialize;
 
 use super::listing::{OrphanLine, OrphanListing};
 use crate::cli::cluster::ClusterArguments;
-use crate::cli::output::{ExitStatus, Failure, console};
+use crate::cli::output::{ExitStatus, Failure, console, plural};
 use crate::client::Client;
 
 /// Maximum number of list-and-adopt rounds per run. A node that starts during a round adds orphans to the next listing.
@@ -41,9 +42,11 @@ struct AdoptionReport {
     kept: Vec<PreservedFile>,
     /// Keys of the orphans that could not be adopted.
     failed: Vec<String>,
+    /// Markers that were created with mode 700, because the directories' attributes are unknown.
+    closed_directories: Vec<String>,
 }
 
-/// The older of two files with the same key, and the key under which it was preserved.
+/// The older of two files with the same key, or a part without an upload, and the key under which it was preserved.
 #[derive(Debug, Serialize)]
 struct PreservedFile {
     key: String,
@@ -56,12 +59,22 @@ impl AdoptArguments {
     pub(super) async fn run(&self, client: &Client) -> Result<ExitStatus, Failure> {
         let mut listing = OrphanListing::read(client).await?;
         let mut status = self.report_unknown_keys(&listing);
-        let (mut report, mut failures) = (AdoptionReport::default(), HashMap::new());
+        let mut report = AdoptionReport::default();
+        // Each failure has the number of adoptions before it.
+        let mut failures: HashMap<SegmentId, (Failure, u64)> = HashMap::new();
         let mut adopted = HashSet::new();
         for _ in 0..MAX_ROUNDS {
-            let is_retry = !listing.new_nodes.is_empty();
-            let is_due = |id: &SegmentId| !adopted.contains(id) && (is_retry || !failures.contains_key(id));
-            let due: Vec<_> = self.selected_orphans(&listing).filter(|(_, orphan)| is_due(&orphan.segment)).collect();
+            if !listing.new_nodes.is_empty() {
+                failures.clear();
+            }
+            // An orphan may have failed because it depends on one that was adopted later.
+            let is_due = |id: &SegmentId| {
+                !adopted.contains(id) && failures.get(id).is_none_or(|(_, before)| *before < report.adopted)
+            };
+            let due = self.selected_orphans(&listing).filter(|(_, orphan)| is_due(&orphan.segment));
+            // Adopting an object removes its parts from the next listing.
+            let (parts, files): (Vec<_>, Vec<_>) = due.partition(|(key, _)| UploadKey::parse(key).is_some());
+            let due = if files.is_empty() { parts } else { files };
             if due.is_empty() {
                 break;
             }
@@ -69,7 +82,7 @@ impl AdoptArguments {
                 match report.adopt(client, key, orphan.segment).await {
                     Ok(()) => drop(adopted.insert(orphan.segment)),
                     Err(failure) if failure.exit_status() == ExitStatus::Unreachable => return Err(failure),
-                    Err(failure) => drop(failures.insert(orphan.segment, failure)),
+                    Err(failure) => drop(failures.insert(orphan.segment, (failure, report.adopted))),
                 }
             }
             listing = OrphanListing::read(client).await?;
@@ -78,12 +91,13 @@ impl AdoptArguments {
         // segment.
         for (key, orphan) in self.selected_orphans(&listing) {
             let unfinished = || Failure::NotReady("new orphans keep appearing; run this command again".to_owned());
-            let failure = failures.remove(&orphan.segment).unwrap_or_else(unfinished);
+            let failure = failures.remove(&orphan.segment).map_or_else(unfinished, |(failure, _)| failure);
             console::message(failure.report(&format!("orphans adopt {}", console::name_in_message(key))));
             report.failed.push(key.to_owned());
             status = failure.exit_status();
         }
         console::print_result(self.json, &report, || report.text())?;
+        report.warn_about_parts();
         listing.warn_about_unreachable_nodes("orphans adopt");
         Ok(status)
     }
@@ -111,16 +125,36 @@ impl AdoptionReport {
     async fn adopt(&mut self, client: &Client, key: &str, segment: SegmentId) -> Result<(), Failure> {
         let adopted = client.recover_orphan(segment).await?;
         self.adopted += 1;
+        self.closed_directories.extend(adopted.closed_directories);
         let recovery_keys = [adopted.key, adopted.displaced_to].into_iter();
         let recovery_keys = recovery_keys.filter(|kept_as| !kept_as.is_empty() && kept_as != key);
         self.kept.extend(recovery_keys.map(|kept_as| PreservedFile { key: key.to_owned(), kept_as }));
         Ok(())
     }
 
+    fn warn_about_parts(&self) {
+        let parts = self.kept.iter().filter(|file| UploadKey::parse(&file.key).is_some()).count();
+        if parts > 0 {
+            console::message(format_args!(
+                "cairn: orphans adopt: found no object for {} of multipart uploads. Their uploads were unfinished, or an \
+                 older gateway completed them; those objects are missing or have their earlier contents. Upload them \
+                 again, or join their parts in order (cairn ls '.s3/*'; those under .s3/parts/ expire). Then free the \
+                 space: cairn rm -r .s3/recovered/",
+                plural(parts as u64, "part")
+            ));
+        }
+    }
+
     fn text(&self) -> String {
-        let kept = self.kept.iter().map(|PreservedFile { key, kept_as }| {
-            format!("An older file with the key {key:?} was renamed or overwritten; it is kept as {kept_as:?}.")
+        let kept = self.kept.iter().map(|PreservedFile { key, kept_as }| match UploadKey::parse(key) {
+            Some(_) => format!("A part of a multipart upload is kept as {kept_as:?}."),
+            None => {
+                format!("An older file with the key {key:?} was renamed or overwritten; it is kept as {kept_as:?}.")
+            }
         });
-        kept.chain([format!("Orphans adopted: {}", self.adopted)]).collect::<Vec<_>>().join("\n")
+        let closed = self.closed_directories.iter().map(|key| {
+            format!("The attributes of {key:?} are unknown, so it has mode 700; set them with chown and chmod.")
+        });
+        kept.chain(closed).chain([format!("Orphans adopted: {}", self.adopted)]).collect::<Vec<_>>().join("\n")
     }
 }
