@@ -21,7 +21,9 @@ pub use metadata::access::format_time;
 pub use metadata::blobs::Pattern;
 pub use server::backups::{BackupContents, BackupStatus, verify_backup};
 pub use server::config::{BackupConfig, Config, InvalidConfig, LogConfig, MemberConfig, TimingConfig};
-pub use server::daemon::{ListeningMaster, Master, RunError, plan_recovery, recover, restore, run_in};
+pub use server::daemon::{
+    ListeningMaster, Master, RunError, plan_recovery, recover, restore, restore_and_list_s3_keys, run_in,
+};
 pub use server::environment::Environment;
 pub use server::leader_state::Settings;
 pub use state::keys;

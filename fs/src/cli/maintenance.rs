@@ -7,5 +7,5 @@ mod scrub;
 
 pub(crate) use fsck::FsckArguments;
 pub(crate) use heal::{HealArguments, HealStatus};
-pub(crate) use orphans::{DeletionArguments, OrphanReview, OrphansArguments};
+pub(crate) use orphans::{DeletionArguments, LOST_CHANGES, OrphanReview, OrphansArguments};
 pub(crate) use scrub::ScrubArguments;

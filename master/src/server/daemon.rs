@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::store::BackupReader;
+use cairn_proto::ids::AccessKeyId;
 use cairn_proto::security::{CredentialsError, Peer, Protection};
 use cairn_proto::transport::{self, Connector, Services};
 use tokio::net::TcpListener;
@@ -300,6 +301,14 @@ pub async fn recover(config: &Config) -> Result<RecoveryPlan, RunError> {
 
 /// Verifies a backup and installs it in a master's empty directory. That master becomes the only member of its group.
 pub async fn restore(config: &Config, backup: BackupReader) -> Result<BackupContents, RunError> {
+    Ok(restore_and_list_s3_keys(config, backup).await?.0)
+}
+
+/// Like [`restore`], and also returns the ids of the access keys that have an S3 secret in the backup.
+pub async fn restore_and_list_s3_keys(
+    config: &Config,
+    backup: BackupReader,
+) -> Result<(BackupContents, Vec<AccessKeyId>), RunError> {
     let environment = Environment::default();
     let options = store_options(config, &environment)?;
     let unix_ms = environment.clock.unix_ms();
@@ -308,7 +317,8 @@ pub async fn restore(config: &Config, backup: BackupReader) -> Result<BackupCont
     let cause = format!("it was restored from a backup of {made_at}");
     let (files, records) =
         store::restore(&options, backup, inspect, |view| mark_state_older(view, cause, unix_ms)).await?;
-    Ok(BackupContents::new(made_at, made_at_ms, files, records))
+    let s3_keys = records.ids_with_s3_secret.clone();
+    Ok((BackupContents::new(made_at, made_at_ms, files, records), s3_keys))
 }
 
 /// Returns the store's options with the master's credentials, since a recovery contacts the other masters.

@@ -60,6 +60,12 @@ fn killed_daemons_lose_no_acknowledged_upload() {
 }
 
 #[test]
+fn objects_return_after_a_restore_of_the_masters() {
+    let _machine = Machine::shared();
+    ScriptRunner::start(ClusterOptions::small()).run(&["master_restore"]);
+}
+
+#[test]
 #[ignore = "full size"]
 fn upload_of_10000_parts_reads_right() {
     let _machine = Machine::exclusive();

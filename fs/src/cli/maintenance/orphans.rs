@@ -14,6 +14,11 @@ use crate::cli::cluster::ClusterArguments;
 use crate::cli::output::{ExitStatus, Failure, console};
 use crate::client::Client;
 
+/// The limits of a recovery, which the commands that start and end one print.
+pub(crate) const LOST_CHANGES: &str = "Changes that only the masters recorded cannot be listed or recovered: files and \
+    appends of up to 4 KiB, copies made outside S3, links, empty directories and buckets, renames, deletions, reverts, \
+    truncations, attributes and key-value entries. Such keys have their older state; see cairn backup restore.";
+
 /// Arguments of `cairn orphans`.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  cairn orphans list\n  cairn orphans adopt --all")]
@@ -29,6 +34,7 @@ enum OrphansCommand {
     /// Recover orphaned files under their original keys
     ///
     /// If two files have the same key, the newer file gets the key and the older is kept as KEY.recovered-ID.
+    /// Missing parent directories and buckets are created with mode 700.
     Adopt(AdoptArguments),
     /// Permanently delete orphaned data and accept the restored metadata
     #[command(after_help = "Examples:\n  cairn orphans delete\n  cairn orphans delete --yes")]

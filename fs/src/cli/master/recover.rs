@@ -5,6 +5,7 @@ use clap::Args;
 use serde::Serialize;
 
 use crate::cli::config_file;
+use crate::cli::maintenance::LOST_CHANGES;
 use crate::cli::output::{ExitStatus, Failure, console};
 use crate::cli::service::become_directory_owner;
 
@@ -88,7 +89,9 @@ impl RecoveryReport {
                  Start {master}. It may lack the latest changes, so writes and deletions on the nodes are suspended \
                  until you review the orphans: cairn orphans list, cairn orphans adopt --all, cairn orphans delete \
                  --yes.\n\
-                 Then add new masters with cairn master add"
+                 Then add new masters with cairn master add\n\n{LOST_CHANGES}\n\
+                 Recently revoked access keys and S3 secrets may be valid again. Check cairn key list, and repeat the \
+                 latest cairn key disable and cairn key s3-secret commands."
             );
         }
         format!(

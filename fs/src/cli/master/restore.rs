@@ -7,6 +7,7 @@ use serde::Serialize;
 use super::backup_summary::BackupSummary;
 use super::verify::open_failure;
 use crate::cli::config_file;
+use crate::cli::maintenance::LOST_CHANGES;
 use crate::cli::output::{ExitStatus, Failure, console};
 use crate::cli::service::become_directory_owner;
 
@@ -33,6 +34,8 @@ struct RestoreOutput {
     master: String,
     #[serde(flatten)]
     backup: BackupSummary,
+    /// Ids of the access keys that have the S3 secret of the backup again.
+    access_keys_with_s3_secret: Vec<String>,
 }
 
 impl RestoreArguments {
@@ -45,24 +48,38 @@ impl RestoreArguments {
         // Open the backup before dropping privileges: it may be readable only by root.
         let backup = BackupReader::open(&self.backup).map_err(|error| open_failure(&self.backup, error))?;
         become_directory_owner(&config.dir)?;
-        let contents = cairn_master::restore(&config, backup).await?;
-        let restored = RestoreOutput { master: config.name, backup: contents.into() };
+        let (contents, s3_keys) = cairn_master::restore_and_list_s3_keys(&config, backup).await?;
+        let access_keys_with_s3_secret = s3_keys.iter().map(ToString::to_string).collect();
+        let restored = RestoreOutput { master: config.name, backup: contents.into(), access_keys_with_s3_secret };
         if self.json {
-            console::message(restored.backup.access_key_warning());
+            console::message(restored.warnings());
         }
         console::print_result(self.json, &restored, || restored.text())
     }
 }
 
 impl RestoreOutput {
+    fn warnings(&self) -> String {
+        let mut warnings = vec![LOST_CHANGES.to_owned(), self.backup.access_key_warning()];
+        if !self.access_keys_with_s3_secret.is_empty() {
+            warnings.push(format!(
+                "S3 secrets that were replaced or removed since the backup are valid again, and newer ones are not.\n\
+                 Access keys with an S3 secret in the backup:\n  {}\n\
+                 Stop the gateways until you have replaced the revoked secrets: cairn key s3-secret ID [--remove].",
+                self.access_keys_with_s3_secret.join("\n  ")
+            ));
+        }
+        warnings.join("\n\n")
+    }
+
     fn text(&self) -> String {
-        let (master, backup, keys) = (&self.master, self.backup.description(), self.backup.access_key_warning());
+        let (master, backup, warnings) = (&self.master, self.backup.description(), self.warnings());
         format!(
             "{master} was restored from the {backup}, and is the only master of the group.\n\
              Start it and every node, including those that joined after the backup.\n\
-             Newer files of up to 4 KiB existed only on the masters. Larger ones are still on the nodes:\n\
+             Newer files and S3 objects are still on the nodes:\n\
              list them with cairn orphans list, and recover them with cairn orphans adopt --all.\n\
-             Then accept the metadata with cairn orphans delete --yes, and add new masters: cairn master add\n\n{keys}"
+             Then accept the metadata with cairn orphans delete --yes, and add new masters: cairn master add\n\n{warnings}"
         )
     }
 }

@@ -2,13 +2,13 @@ use std::path::Path;
 use std::time::{Duration, UNIX_EPOCH};
 
 use crate::store::BackupReader;
-use cairn_proto::ids::ClusterId;
+use cairn_proto::ids::{AccessKeyId, ClusterId};
 use cairn_proto::wire;
 use tokio_util::sync::CancellationToken;
 
 use crate::state::failure::StateError;
 use crate::state::keys;
-use crate::state::{State, decode};
+use crate::state::{State, damaged, decode};
 use crate::store::{ReadError, UnpackError, View, unpack_backup};
 
 /// The first millisecond of the year 10000, which RFC 3339 cannot express.
@@ -33,6 +33,7 @@ pub struct BackupContents {
 pub(crate) struct Records {
     cluster: Option<ClusterId>,
     enabled_access_keys: Vec<wire::AccessKey>,
+    pub(crate) ids_with_s3_secret: Vec<AccessKeyId>,
 }
 
 impl BackupContents {
@@ -79,7 +80,13 @@ fn read_records(state: State<'_>) -> Result<Records, StateError> {
         }
         Ok(())
     })?;
-    Ok(Records { cluster: state.cluster()?, enabled_access_keys })
+    let mut ids_with_s3_secret = Vec::new();
+    state.each(keys::S3_SECRETS, |at, _| {
+        let id = AccessKeyId::from_wire(&at[keys::S3_SECRETS.len()..]);
+        ids_with_s3_secret.push(id.map_err(|error| damaged(at, &error))?);
+        Ok(())
+    })?;
+    Ok(Records { cluster: state.cluster()?, enabled_access_keys, ids_with_s3_secret })
 }
 
 #[cfg(test)]

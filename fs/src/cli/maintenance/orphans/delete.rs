@@ -7,6 +7,7 @@ use clap::Args;
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
+use super::LOST_CHANGES;
 use super::listing::{OrphanLine, OrphanListing};
 use crate::cli::cluster::ClusterArguments;
 use crate::cli::output::{ExitStatus, Failure, console, size};
@@ -169,6 +170,9 @@ impl OrphanReview {
                  down. This command keeps them and their chunks; cairn fsck lists them.",
                 self.status.lost_blobs
             ));
+        }
+        if self.awaits_decision() {
+            lines.push(LOST_CHANGES.to_owned());
         }
         lines.join("\n")
     }
