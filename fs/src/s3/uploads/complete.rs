@@ -226,7 +226,9 @@ impl Completion {
             Err(ClientError::InvalidRequest { why }) => tracing::debug!(why, "copying the parts of an upload"),
             // Neither a full quota nor `worm` refuses a transaction that names an existing blob.
             joined => {
-                return Ok(Contents::Shared(joined?.adoptable(parts[0].key.clone(), Precondition::Blob(parts[0].blob))));
+                return Ok(Contents::Shared(
+                    joined?.adoptable(parts[0].key.clone(), Precondition::Blob(parts[0].blob)),
+                ));
             }
         }
         let mut writer = Box::new(client.writer(self.upload.name.key.clone(), Precondition::None, Some(layout)));
