@@ -2,7 +2,14 @@
 
 use cairn_tests::TwoMounts;
 
-const LISTINGS: &str = r#"
+/// Python code that enters a mount with directories, and defines helpers for points.
+const SETUP: &str = r#"
+import atexit
+cleanup = contextlib.ExitStack()
+atexit.register(cleanup.close)
+os.chdir(here := cleanup.enter_context(mounted("-o", "directories")))
+cleanup.callback(os.chdir, "/")
+
 def objects(*arguments):
     return [json.loads(line) for line in run(*arguments, "--json").splitlines() if line.startswith("{")]
 
@@ -38,7 +45,7 @@ os.rename("tree", "moved")
 assert objects("changes", "--pause", "0s")[0]["renamed"] == 84
 assert objects("changes", "moved/")[0]["renamed"] == objects("changes", "moved/c")[0]["renamed"] == 1
 "#;
-    mounts.run(&format!("{LISTINGS}{script}"));
+    mounts.run(&format!("{SETUP}{script}"));
 }
 
 #[test]
@@ -71,7 +78,7 @@ assert objects("changes", "d/busy", "--pause", "1h")[0]["overwritten"] >= 1000
 run("fsck"), run("rm", "--purge", "--yes", "d/busy")
 assert not thinned(points)
 "#;
-    mounts.run(&format!("{LISTINGS}{script}"));
+    mounts.run(&format!("{SETUP}{script}"));
 }
 
 #[test]

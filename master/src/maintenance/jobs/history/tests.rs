@@ -131,6 +131,7 @@ async fn nothing_expires_while_the_state_may_be_outdated() {
 #[tokio::test(start_paused = true)]
 async fn busy_file_keeps_few_versions_and_stays_exact_at_full_minutes() {
     let client = KeyClient::new(DAY).await;
+    client.world.leader.rollback_guard().write_records().await.unwrap();
     let mut at_minutes = Vec::new();
     for _ in 0..1500 {
         let entry = client.put("log").await.unwrap();
@@ -170,6 +171,7 @@ async fn gaps(client: &KeyClient, at_index: u64) -> Vec<String> {
 async fn every_time_gives_the_true_state_or_names_the_keys_that_may_differ() {
     for is_by_older_master in [false, true] {
         let (client, mut random, mut states) = (KeyClient::new(DAY).await, StdRng::seed_from_u64(4), Vec::new());
+        client.world.leader.rollback_guard().write_records().await.unwrap();
         for step in 0..600 {
             change_at_random(&client, &mut random).await;
             let is_held = step % 100 == 50 && client.snapshot(&format!("s{step}")).await > 0;

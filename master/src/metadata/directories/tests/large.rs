@@ -79,11 +79,11 @@ async fn rename_whose_records_exceed_a_command_is_too_large() {
 
 #[tokio::test(start_paused = true)]
 async fn keys_that_are_renamed_often_are_thinned_and_expire() {
-    let client = filled(Duration::from_mins(5), 20, 1000).await;
+    let client = filled(Duration::from_mins(15), 20, 1000).await;
     for _ in 0..40 {
         assert_eq!([rename(&client, "a/", "b/").await.unwrap(), rename(&client, "b/", "a/").await.unwrap()], [Done; 2]);
     }
-    client.pass(Duration::from_secs(1)).await;
+    client.pass(Duration::from_mins(11)).await;
     assert!(client.world.count(keys::HISTORY) < 80 * 20);
     assert_eq!(client.fsck().await, []);
     client.pass(Duration::from_mins(6)).await;

@@ -185,8 +185,8 @@ fn s92_writer_keeps_only_its_own_bytes_of_a_file_that_leaves_its_rights() {
 
 #[test]
 fn purge_drops_the_temporary_names_of_all_saves() {
-    // A key keeps 1,000 recent versions.
-    const SAVES: usize = 1010;
+    const SAVES: usize = 40;
+    const RECENT_VERSIONS: usize = 1000;
     if !fuse::is_usable() {
         return;
     }
@@ -200,13 +200,17 @@ fn purge_drops_the_temporary_names_of_all_saves() {
         std::fs::rename(&temporary, mount.path().join("doc")).unwrap();
         std::fs::File::open(mount.path()).unwrap().sync_all().unwrap();
     }
+    for _ in 0..RECENT_VERSIONS {
+        std::fs::write(mount.path().join("doc"), "later").unwrap();
+    }
     let client = RawClient::connect(&cluster, &key);
     let versions = |key: &str| {
         let request = wire::ListVersionsRequest { key: key.to_owned(), ..Default::default() };
         client.call::<wire::ListVersionsResponse>("History/ListVersions", &request).unwrap().versions
     };
     wait::until_true("the versions are thinned", COMMAND_DEADLINE, || {
-        cluster.run(&["versions", "team/doc", "--json"]).expect_success().text().lines().count() < SAVES
+        cluster.run(&["versions", "team/doc", "--json"]).expect_success().text().lines().count()
+            < SAVES + RECENT_VERSIONS
     });
     cluster.run(&["rm", "--purge", "--yes", "team/doc"]).expect_success();
     for save in 0..SAVES {
