@@ -22,7 +22,7 @@ use lru::LruCache;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
-use crate::store::{InventoryPage, Store, StoreError, Target};
+use crate::store::{InventoryPage, KeptCells, Store, StoreError, Target};
 pub(crate) use online_device::{DeviceThreads, OnlineDevice};
 use routing::Openings;
 pub(crate) use routing::Route;
@@ -152,6 +152,30 @@ impl DeviceSet {
             self.found_duplicates.notify_one();
         }
         Ok((inventory::merge(pages, limit), devices.len() < self.slots.borrow().len()))
+    }
+
+    /// Returns `extract` of the kept part of each trimmed chunk on `page`.
+    pub(crate) async fn trims_of<T: Send + 'static>(
+        &self,
+        page: &InventoryPage,
+        extract: impl Fn(KeptCells) -> T + Copy + Send + 'static,
+    ) -> Result<BTreeMap<SegmentId, T>, StoreError> {
+        let mut trims = BTreeMap::new();
+        for device in self.require_online()? {
+            let listed: Vec<_> = page.chunks.iter().map(|chunk| (chunk.segment, chunk.transaction)).collect();
+            let read = move |store: &Store| {
+                for (segment, writer) in listed {
+                    if let Some(kept) = store.kept_cells(segment)?
+                        && store.sealed_by(segment)? == Some(writer)
+                    {
+                        trims.insert(segment, extract(kept));
+                    }
+                }
+                Ok(trims)
+            };
+            trims = device.run_blocking(read).await?;
+        }
+        Ok(trims)
     }
 
     /// Returns the number of sealed chunks on the online devices.

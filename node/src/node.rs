@@ -146,6 +146,7 @@ impl Node {
             damaged: self.scrubbers.damaged(),
             refusing_writes: self.devices.refuses_writes().unwrap_or_default(),
             traffic: Some(self.traffic.sum()),
+            supports_trims: true,
             ..wire::GetStatsResponse::default()
         })
     }

@@ -5,6 +5,7 @@ mod in_place;
 mod peers;
 mod source;
 mod throttle;
+mod trim;
 
 use std::sync::Arc;
 
@@ -22,7 +23,7 @@ pub(crate) use source::Source;
 pub(crate) use throttle::Throttle;
 
 use crate::device_set::DeviceSet;
-use crate::store::{StoreError, Tally, Target, rebuild_transaction};
+use crate::store::{KeptCells, StoreError, Tally, Target, rebuild_transaction};
 use source::ReadFailure;
 
 /// Number of source bytes in one batch of rows. Two batches are read while the result of the previous batch is stored.
@@ -51,6 +52,8 @@ pub(crate) struct Rebuild {
     pub(crate) token: Bytes,
     /// The writer's commit request, which adoption needs. Empty if unknown.
     pub(crate) commit: Bytes,
+    /// The part of the segment that is kept, or `None` if it is whole.
+    pub(crate) trim: Option<records::Trim>,
 }
 
 /// The progress of a rebuild.
@@ -124,6 +127,12 @@ impl Rebuild {
             }
             join(throttle.wait(done.read_bytes), background.spend(made_bytes)).await;
         }
+        if let Some(kept) = self.kept()? {
+            let (target, whole, commit) = (*target, *expected, self.commit.clone());
+            let route = devices.route(&target).await?;
+            let seal = route.device.run(|store| async move { store.seal_trimmed(&target, whole, kept, commit).await });
+            return Ok(seal.await?);
+        }
         Ok(devices.seal(target, Vec::new(), expected, self.commit.clone(), || Ok(())).await?)
     }
 
@@ -141,15 +150,22 @@ impl Rebuild {
         Tally { cells: chunk.cells, length_bytes: chunk.length_bytes, digest: Digest::from_bytes(chunk.digest) }
     }
 
-    /// Splits the rows in which the chunk has a cell into batches. A partial last row gets its own batch, because fewer
-    /// chunks may have a cell in that row.
+    fn kept(&self) -> Result<Option<KeptCells>, StoreError> {
+        let kept = |trim| KeptCells::new(trim, usize::from(self.chunk_index), self.layout.rows_per_stripe());
+        self.trim.clone().map(kept).transpose()
+    }
+
+    /// Splits the kept rows in which the chunk has a cell into batches. A partial last row gets its own batch, because
+    /// fewer chunks may have a cell in that row.
     fn batches(&self) -> Vec<RowBatch> {
         let rows = self.layout.row_count(self.length_bytes);
         let full_rows = self.length_bytes / self.layout.row_size_bytes() as u64;
         let rows_at_once = (BATCH_BYTES / self.layout.row_size_bytes()).max(1);
-        let full: Vec<u64> = (0..full_rows).collect();
+        let is_kept = |row: &u64| self.trim.as_ref().is_none_or(|trim| trim.rows.contains(*row));
+        let full: Vec<u64> = (0..full_rows).filter(is_kept).collect();
         let full = full.chunks(rows_at_once).map(|rows| (rows.to_vec(), self.layout.row_size_bytes()));
-        let last = (full_rows..rows).map(|row| (vec![row], self.layout.row_length(self.length_bytes, row)));
+        let last =
+            (full_rows..rows).filter(is_kept).map(|row| (vec![row], self.layout.row_length(self.length_bytes, row)));
         let has_cell = |row_length: usize| self.layout.cell_length(row_length, usize::from(self.chunk_index)) > 0;
         full.chain(last)
             .filter(|(_, row_length)| has_cell(*row_length))

@@ -40,6 +40,7 @@ mod space;
 mod staging;
 mod table_tasks;
 mod threshold;
+mod trim;
 mod verification;
 mod writer;
 
@@ -59,6 +60,7 @@ pub use writer::WalSyncMode;
 use crate::fatal::FatalSignal;
 use change::Change;
 use chunk_record::ChunkRecord;
+pub(crate) use chunk_record::KeptCells;
 pub(crate) use database::reserve_background_threads;
 use database::{Database, read_failure};
 use families::LoggedFamily;
@@ -73,6 +75,7 @@ pub(crate) use reservation::MIN_RESERVED_BYTES;
 use space::{AdmittedWrite, SpaceTracker};
 use staging::StagingArea;
 use threshold::TableThreshold;
+pub(crate) use trim::TrimProgress;
 use verification::DamagedTables;
 pub(crate) use writer::Durability;
 use writer::Writer;
@@ -231,7 +234,7 @@ impl Store {
             self.write_buffered(&segment, &mut progress, changes).await?;
             return Err(error);
         }
-        self.write_sealed(&segment, &mut progress, changes, commit).await
+        self.write_sealed(&segment, &mut progress, changes, commit, None).await
     }
 
     /// Returns the result for a repeated seal, or `None` if the segment is not sealed in this store. The result does
@@ -485,17 +488,22 @@ impl Store {
         bytes.map(|bytes| ChunkRecord::decode(&bytes)).transpose()
     }
 
+    /// Writes the chunk record. `trimmed` has the totals of the whole chunk, if only its kept cells were written.
     async fn write_sealed(
         &self,
         segment: &OpenSegment,
         progress: &mut SegmentProgress,
         mut changes: Vec<Change>,
         commit: Bytes,
+        trimmed: Option<(Tally, KeptCells)>,
     ) -> Result<Tally, StoreError> {
         let closed = progress.close_tables(&self.context).await;
         closed.inspect_err(|error| progress.mark_broken(error))?;
         changes.extend(segment.log_held(progress));
-        let record = segment.record(progress, commit);
+        let mut record = segment.record(progress, commit);
+        if let Some((whole, kept)) = trimmed {
+            (record.tally, record.kept) = (whole, Some(kept));
+        }
         changes.extend(segment.seal_changes(progress, &record));
         let written = self.write(changes, Durability::Synced).await;
         written.inspect_err(|error| progress.mark_broken(error))?;

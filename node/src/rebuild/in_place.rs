@@ -41,7 +41,7 @@ impl Rebuild {
     /// the existing and reconstructed cells together match the chunk's record. Rebuilds the whole chunk if this node
     /// does not have it.
     pub(crate) async fn repair_in_place(
-        self,
+        mut self,
         devices: Arc<DeviceSet>,
         background: &RateLimit,
         progress: watch::Sender<RebuildProgress>,
@@ -50,6 +50,7 @@ impl Rebuild {
         let Some(device) = devices.find(segment).await? else {
             return self.run(devices, background, progress).await;
         };
+        let stored = self.share_trim(&device).await?;
         let begun = device.run_blocking(move |store| store.begin_repair(segment, chunk_index, &expected)).await?;
         let Some(mut repair) = begun else {
             return self.run(devices, background, progress).await;
@@ -63,7 +64,7 @@ impl Rebuild {
             done: RebuildProgress::default(),
         };
         let works = self.inspect(&mut inspection, background, &progress).await?;
-        if inspection.tally != expected {
+        if inspection.tally != stored {
             let why = "the existing and reconstructed cells do not match the chunk's record".to_owned();
             return Err(StoreError::SealMismatch { why }.into());
         }
@@ -170,9 +171,7 @@ impl Rebuild {
     }
 
     async fn inspect_rows(&self, inspection: &ChunkInspection, rows: &[u64]) -> Result<Vec<CellStatus>, RebuildError> {
-        let positions = rows.iter().map(|row| self.layout.position(*row));
-        let positions: Vec<Position> =
-            positions.map(|position| Position { stripe: position.stripe, row: position.row }).collect();
+        let positions: Vec<Position> = rows.iter().map(|row| Position::of_row(&self.layout, *row)).collect();
         let inspector = inspection.inspector.clone();
         let statuses = positions.into_iter().map(move |position| inspector.inspect(position));
         Ok(inspection.device.run_blocking(|_| Ok(statuses.collect())).await?)

@@ -8,6 +8,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::sleep;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
+use wire::TrimStep;
 use wire::node_control_server::NodeControl;
 
 use super::chunks::sealed_chunk;
@@ -15,7 +16,7 @@ use super::request::{invalid, segments};
 use super::run_detached;
 use crate::node::Node;
 use crate::rebuild::{Rebuild, RebuildError, RebuildProgress};
-use crate::store::{ListedChunk, Tally};
+use crate::store::{KeptCells, ListedChunk, StoreError, Tally};
 
 /// Interval between the progress messages of a rebuild.
 const REPORT_INTERVAL: Duration = Duration::from_millis(500);
@@ -99,10 +100,10 @@ impl NodeControl for ControlService {
     ) -> Result<Response<Self::RebuildChunkStream>, Status> {
         let request = request.into_inner();
         self.node.check_command(request.order.clone()).await?;
-        let in_place = request.in_place;
+        let (in_place, step) = (request.in_place, request.trim_step());
         let rebuild = Rebuild::from_request(request, &self.node.peers)?;
         let (responses, stream) = mpsc::channel(1);
-        tokio::spawn(stream_rebuild(Arc::clone(&self.node), rebuild, in_place, responses));
+        tokio::spawn(stream_rebuild(Arc::clone(&self.node), rebuild, in_place, step, responses));
         Ok(Response::new(ReceiverStream::new(stream)))
     }
 
@@ -128,7 +129,15 @@ impl NodeControl for ControlService {
         let (page, partial) =
             self.node.devices.list(session, start_after, limit as usize).await.map_err(Refusal::from)?;
         let with_commits = request.with_commits;
-        let chunks = page.chunks.into_iter().map(|chunk| to_listed_chunk(chunk, with_commits)).collect();
+        let extract = move |kept: KeptCells| {
+            (Bytes::copy_from_slice(kept.tally.digest.as_bytes()), (limit == 1).then(|| wire::Trim::from(&kept.trim)))
+        };
+        let mut trims = self.node.devices.trims_of(&page, extract).await.map_err(Refusal::from)?;
+        let listed = |chunk: ListedChunk| {
+            let (kept_digest, trim) = trims.remove(&chunk.segment).unwrap_or_default();
+            wire::ListedChunk { kept_digest, trim, ..to_listed_chunk(chunk, with_commits) }
+        };
+        let chunks = page.chunks.into_iter().map(listed).collect();
         Ok(Response::new(wire::ListBlobsResponse { chunks, more: page.more, partial }))
     }
 }
@@ -156,10 +165,11 @@ async fn stream_rebuild(
     node: Arc<Node>,
     rebuild: Rebuild,
     in_place: bool,
+    step: TrimStep,
     responses: mpsc::Sender<Result<wire::RebuildChunkResponse, Status>>,
 ) {
     let (sender, receiver) = watch::channel(RebuildProgress::default());
-    let mut work = tokio::spawn(run_rebuild(Arc::clone(&node), rebuild, in_place, sender));
+    let mut work = tokio::spawn(run_rebuild(Arc::clone(&node), rebuild, in_place, step, sender));
     let message = |chunk| {
         let RebuildProgress { cells, read_bytes } = *receiver.borrow();
         wire::RebuildChunkResponse { cells, read_bytes, chunk }
@@ -183,14 +193,41 @@ async fn stream_rebuild(
     let _ = responses.send(answer).await;
 }
 
+/// Runs a step of a trim, and reports the damage that it finds for repair.
+async fn run_trim_step(
+    node: &Node,
+    request: Rebuild,
+    step: TrimStep,
+    progress: watch::Sender<RebuildProgress>,
+) -> Result<Tally, RebuildError> {
+    let (segment, chunk_index) = (request.segment, request.chunk_index);
+    let device = node.devices.find(segment).await?.ok_or(StoreError::NotFound { segment })?;
+    let outcome = if step == TrimStep::Apply {
+        request.apply_trim(&device, &node.background, progress).await
+    } else {
+        request.measure_trim(&device, &node.background, progress).await
+    };
+    if let Err(RebuildError::Store(error @ (StoreError::CellCorrupt { .. } | StoreError::SealMismatch { .. }))) =
+        &outcome
+        && device.run_blocking(move |store| store.chunk_index(segment)).await?.is_some()
+    {
+        node.scrubbers.record_damage(&device.name, segment, chunk_index, &error.to_string());
+    }
+    outcome
+}
+
 async fn run_rebuild(
     node: Arc<Node>,
     rebuild: Rebuild,
     in_place: bool,
+    step: TrimStep,
     progress: watch::Sender<RebuildProgress>,
 ) -> Result<Tally, RebuildError> {
     // A rebuild that was cancelled while queued stops soon after it gets its permit.
     let _permit = node.rebuilds.acquire().await.map_err(|_| RebuildError::Abandoned)?;
+    if step != TrimStep::Unspecified {
+        return run_trim_step(&node, rebuild, step, progress).await;
+    }
     if !in_place {
         return rebuild.run(Arc::clone(&node.devices), &node.background, progress).await;
     }

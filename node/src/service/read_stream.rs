@@ -110,7 +110,16 @@ impl ReadStream {
             let frame = match self.chunk.cells.read_raw(position) {
                 Ok(Some(frame)) => frame,
                 Ok(None) => {
-                    return self.refuse(store, runtime, message, StoreError::NotFound { segment: self.chunk.segment });
+                    let segment = self.chunk.segment;
+                    if matches!(store.kept_cells(segment), Ok(Some(kept)) if !kept.contains(position)) {
+                        // A trimmed cell is not damage.
+                        return self.send(
+                            runtime,
+                            message,
+                            Some(Err(Refusal::from(StoreError::NotFound { segment }).into())),
+                        );
+                    }
+                    return self.refuse(store, runtime, message, StoreError::NotFound { segment });
                 }
                 Err(error) => return self.refuse(store, runtime, message, error),
             };

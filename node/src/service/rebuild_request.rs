@@ -1,4 +1,4 @@
-use cairn_proto::records::{Segment, checked_layout};
+use cairn_proto::records::{Segment, Trim, checked_layout};
 use cairn_proto::{Refusal, wire};
 
 use super::request::{chunk_index, invalid};
@@ -7,6 +7,7 @@ use crate::rebuild::{Peers, Rebuild, Source};
 impl Rebuild {
     /// Validates a rebuild request and gets the channels to its sources from `peers`.
     pub(super) fn from_request(request: wire::RebuildChunkRequest, peers: &Peers) -> Result<Self, Refusal> {
+        let step = wire::TrimStep::try_from(request.trim_step).map_err(|_| invalid("unknown trim step"))?;
         let segment = Segment::try_from(request.segment.ok_or_else(|| invalid("the request has no `segment` field"))?)?;
         let layout = checked_layout(&segment.layout)?;
         let rebuilt = chunk_index(request.chunk_index)?;
@@ -16,6 +17,11 @@ impl Rebuild {
             .ok_or_else(|| invalid("the chunk index is out of range for the segment's layout"))?;
         if chunk.cells == 0 || segment.length_bytes > layout.largest_length_bytes() {
             return Err(invalid("the chunk has no cells, or the segment is too long for its layout"));
+        }
+        let trim = request.trim.map(Trim::try_from).transpose()?;
+        let is_complete = |trim: &Trim| step == wire::TrimStep::Measure || trim.chunks.len() == segment.chunks.len();
+        if !trim.as_ref().map_or(step == wire::TrimStep::Unspecified, is_complete) {
+            return Err(invalid("the trim is missing, or lacks the totals of a chunk"));
         }
         let source = |source: &wire::RebuildSource| {
             let index = chunk_index(source.chunk_index)?;
@@ -41,6 +47,7 @@ impl Rebuild {
             bytes_per_second: request.bytes_per_second,
             token: request.token,
             commit: request.commit,
+            trim,
             chunks: segment.chunks,
         })
     }

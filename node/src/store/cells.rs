@@ -62,12 +62,17 @@ impl Cells {
     fn stored(&self, position: Position) -> Result<Option<Bytes>, rocksdb::Error> {
         match self.placement.lookup(position) {
             Lookup::Logged => self.logged(position),
-            Lookup::Bulk(family) => self.bulk(family, position),
+            Lookup::Bulk(family) => self.bulk_or_moved(family, position),
             Lookup::LoggedThenBulk(family) => match self.logged(position)? {
                 Some(bytes) => Ok(Some(bytes)),
-                None => self.bulk(family, position),
+                None => self.bulk_or_moved(family, position),
             },
         }
+    }
+
+    /// Reads a bulk cell, which a trim may have moved to the log since the chunk's record was read.
+    fn bulk_or_moved(&self, family: u32, position: Position) -> Result<Option<Bytes>, rocksdb::Error> {
+        self.bulk(family, position)?.map_or_else(|| self.logged(position), |bytes| Ok(Some(bytes)))
     }
 
     pub(super) fn logged(&self, position: Position) -> Result<Option<Bytes>, rocksdb::Error> {

@@ -1,6 +1,8 @@
 use bytes::Bytes;
 use cairn_codec::Digest;
 use cairn_proto::ids::{SessionId, TransactionId};
+use cairn_proto::records::Trim;
+use cairn_proto::wire;
 use prost::Message;
 
 use super::Tally;
@@ -21,6 +23,31 @@ pub(crate) struct ChunkRecord {
     pub(crate) placement: Placement,
     /// The writer's encoded commit request. Empty if unknown.
     pub(crate) commit: Bytes,
+    /// Set if the chunk is trimmed. `tally` then only identifies it.
+    pub(crate) kept: Option<KeptCells>,
+}
+
+/// The part of a chunk that a trim keeps.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct KeptCells {
+    /// The trim of the whole segment, from which masters with older metadata learn it.
+    pub(crate) trim: Trim,
+    pub(crate) tally: Tally,
+    rows_per_stripe: u32,
+}
+
+impl KeptCells {
+    pub(crate) fn new(trim: Trim, chunk_index: usize, rows_per_stripe: u32) -> Result<Self, StoreError> {
+        let missing = || StoreError::DamagedRecord { why: format!("the trim has no totals for chunk {chunk_index}") };
+        let chunk = trim.chunks.get(chunk_index).ok_or_else(missing)?;
+        let tally =
+            Tally { cells: chunk.cells, length_bytes: chunk.length_bytes, digest: Digest::from_bytes(chunk.digest) };
+        Ok(Self { trim, tally, rows_per_stripe })
+    }
+
+    pub(crate) fn contains(&self, position: Position) -> bool {
+        self.trim.rows.contains(u64::from(position.stripe) * u64::from(self.rows_per_stripe) + u64::from(position.row))
+    }
 }
 
 /// The protobuf encoding of a `ChunkRecord`.
@@ -50,6 +77,10 @@ struct ChunkRecordProto {
     generation: u32,
     #[prost(bytes = "bytes", tag = "12")]
     commit: Bytes,
+    #[prost(message, optional, tag = "13")]
+    trim: Option<wire::Trim>,
+    #[prost(uint32, tag = "14")]
+    rows_per_stripe: u32,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -63,6 +94,11 @@ struct BulkLocationProto {
 }
 
 impl ChunkRecord {
+    /// Returns the totals of the cells that the store must have.
+    pub(crate) fn stored(&self) -> Tally {
+        self.kept.as_ref().map_or(self.tally, |kept| kept.tally)
+    }
+
     pub(crate) fn encode(&self) -> Bytes {
         let text = ChunkRecordProto {
             session: self.transaction.session.0,
@@ -76,6 +112,8 @@ impl ChunkRecord {
             shadowed: self.placement.shadowed,
             generation: self.placement.generation,
             commit: self.commit.clone(),
+            trim: self.kept.as_ref().map(|kept| (&kept.trim).into()),
+            rows_per_stripe: self.kept.as_ref().map_or(0, |kept| kept.rows_per_stripe),
             bulk: self.placement.bulk.map(|bulk| BulkLocationProto {
                 family: bulk.family,
                 first_stripe: bulk.first.stripe,
@@ -96,6 +134,7 @@ impl ChunkRecord {
         let text = ChunkRecordProto::decode(message).map_err(|error| damaged(&error.to_string()))?;
         let digest: [u8; 32] =
             text.digest.as_ref().try_into().map_err(|_| damaged("the chunk digest is not 32 bytes long"))?;
+        let trim = text.trim.map(Trim::try_from).transpose().map_err(|error| damaged(&error.to_string()))?;
         Ok(Self {
             transaction: TransactionId { session: SessionId(text.session), sequence: text.sequence },
             chunk_index: u8::try_from(text.chunk_index).map_err(|_| damaged("the chunk index exceeds 255"))?,
@@ -111,6 +150,7 @@ impl ChunkRecord {
                 }),
             },
             commit: text.commit,
+            kept: trim.map(|trim| KeptCells::new(trim, text.chunk_index as usize, text.rows_per_stripe)).transpose()?,
         })
     }
 }
@@ -139,6 +179,7 @@ mod tests {
                 bulk: Some(BulkLocation { family: 3, first: Position { stripe: 0, row: 2 } }),
             },
             commit: Bytes::from_static(b"commit"),
+            kept: None,
         }
     }
 

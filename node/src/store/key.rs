@@ -1,6 +1,7 @@
 //! The store's key encoding. Keys have a fixed length and are big-endian, so their byte order matches their logical
 //! order.
 
+use cairn_codec::Layout;
 use cairn_proto::ids::{SegmentId, SessionId};
 
 const SEGMENT_BYTES: usize = 16;
@@ -20,6 +21,12 @@ pub struct Position {
 }
 
 impl Position {
+    /// Returns the position of a segment's row.
+    pub(crate) fn of_row(layout: &Layout, row: u64) -> Self {
+        let position = layout.position(row);
+        Self { stripe: position.stripe, row: position.row }
+    }
+
     /// Returns the key of the cell at this position in `segment`.
     pub(crate) fn key(self, segment: SegmentId) -> CellKey {
         let mut key = [0; CELL_KEY_BYTES];

@@ -92,7 +92,7 @@ pub(crate) struct SegmentProgress {
 
 enum Phase {
     Writing,
-    Sealed(ChunkRecord),
+    Sealed(Box<ChunkRecord>),
     Dropped,
     /// A write did not complete, so the tally may not match the stored cells.
     Broken(String),
@@ -262,6 +262,7 @@ impl OpenSegment {
             tally: progress.tally,
             placement: progress.placement,
             commit,
+            kept: None,
         }
     }
 
@@ -354,7 +355,7 @@ impl SegmentProgress {
     }
 
     pub(crate) fn seal(&mut self, record: ChunkRecord) {
-        self.phase = Phase::Sealed(record);
+        self.phase = Phase::Sealed(Box::new(record));
         self.held.release_taken();
     }
 

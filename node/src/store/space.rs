@@ -97,6 +97,16 @@ impl SpaceTracker {
         Ok(AdmittedWrite { tracker: self, refreshed_at: state.refreshed_at })
     }
 
+    /// Fails unless the disk can hold `bytes` more. A trim frees more than it writes, so it may exceed the storage limit
+    /// and use the reserve, except for what the write buffers need.
+    pub(crate) fn admit_trim(&self, bytes: u64) -> Result<(), StoreError> {
+        let (free_bytes, _) = device(self.database.dir())?;
+        if free_bytes < self.headroom_bytes / 2 + bytes {
+            return Err(StoreError::NoSpace { why: format!("the disk is full: {free_bytes} bytes are free") });
+        }
+        Ok(())
+    }
+
     pub(crate) fn usage(&self, staged_bytes: u64) -> Result<Usage, StoreError> {
         let mut state = self.state.lock();
         self.refresh(&mut state, 0, staged_bytes)?;

@@ -9,7 +9,7 @@ use rocksdb::{DBRawIteratorWithThreadMode, ErrorKind, LiveFile, ReadOptions};
 
 use super::CellMark;
 use super::cells::Cells;
-use super::chunk_record::ChunkRecord;
+use super::chunk_record::{ChunkRecord, KeptCells};
 use super::database::{Database, FamilyGroup, read_failure};
 use super::error::StoreError;
 use super::families::RecordFamily;
@@ -92,6 +92,7 @@ struct ChunkVerifier<'a> {
     database: &'a Database,
     segment: SegmentId,
     cells: Cells,
+    kept: Option<&'a KeptCells>,
     tally: Tally,
     /// The bulk rows that are shadowed by logged cells.
     shadows: BTreeSet<Position>,
@@ -120,7 +121,7 @@ impl Store {
     /// generation. Blocks on disk I/O.
     pub fn bytes_to_verify(&self) -> Result<u64, StoreError> {
         let mut bytes = 0;
-        self.for_each_record(|record| bytes += record.tally.length_bytes + record.placement.logged_stored_bytes())?;
+        self.for_each_record(|record| bytes += record.stored().length_bytes + record.placement.logged_stored_bytes())?;
         Ok(bytes)
     }
 
@@ -224,15 +225,15 @@ impl<'a> ChunkVerifier<'a> {
     fn verify(
         database: &'a std::sync::Arc<Database>,
         segment: SegmentId,
-        record: &ChunkRecord,
+        record: &'a ChunkRecord,
         pause: &'a dyn Fn(u64) -> bool,
     ) -> VerifyResult {
         let cells = Cells::new(std::sync::Arc::clone(database), segment, record.chunk_index, record.placement);
-        let (tally, shadows) = (Tally::EMPTY, BTreeSet::new());
-        let mut verifier = ChunkVerifier { database, segment, cells, tally, shadows, read_bytes: 0, pause };
+        let (kept, tally, shadows) = (record.kept.as_ref(), Tally::EMPTY, BTreeSet::new());
+        let mut verifier = ChunkVerifier { database, segment, cells, kept, tally, shadows, read_bytes: 0, pause };
         let (why, generation) = match verifier.all(record) {
-            Ok(()) if verifier.tally == record.tally => return VerifyResult::Intact(verifier.tally.length_bytes),
-            Ok(()) => (describe_mismatch(&verifier.tally, &record.tally), None),
+            Ok(()) if verifier.tally == record.stored() => return VerifyResult::Intact(verifier.tally.length_bytes),
+            Ok(()) => (describe_mismatch(&verifier.tally, &record.stored()), None),
             Err(CountFailure::Interrupted) => return VerifyResult::Interrupted,
             Err(CountFailure::Cell(why)) => (why, None),
             Err(CountFailure::LoggedTable(why)) => (why, Some(record.placement.generation)),
@@ -243,7 +244,7 @@ impl<'a> ChunkVerifier<'a> {
     fn all(&mut self, record: &ChunkRecord) -> Result<(), CountFailure> {
         self.logged(record)?;
         if let Some(bulk) = record.placement.bulk {
-            self.bulk(bulk, &record.tally)?;
+            self.bulk(bulk, &record.stored())?;
         }
         // The scan is complete, so a request to stop can be ignored.
         (self.pause)(self.read_bytes);
@@ -313,6 +314,9 @@ impl<'a> ChunkVerifier<'a> {
     }
 
     fn count(&mut self, position: Position, value: &[u8]) -> Result<(), CountFailure> {
+        if self.kept.is_some_and(|kept| !kept.contains(position)) {
+            return Ok(());
+        }
         let frame = self.cells.parse_frame(position, Bytes::copy_from_slice(value));
         let frame = frame.map_err(|error| CountFailure::Cell(error.to_string()))?;
         self.tally.add(&CellMark::of(&frame));
