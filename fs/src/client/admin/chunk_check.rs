@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use cairn_codec::{Digest, Layout};
-use cairn_proto::records::{Chunk, Segment};
+use cairn_proto::records::{Chunk, Segment, Trim};
 use cairn_proto::wire;
 
 use crate::client::backoff::Backoff;
@@ -33,12 +33,34 @@ impl Client {
     /// payload bytes read, or the chunk's fault as the inner error.
     ///
     /// # Errors
-    /// Fails if the segment's layout is invalid, or if its expired read token cannot be renewed.
+    /// Fails if the segment's layout is invalid, or if the masters cannot be queried for its read token or its trim.
     pub async fn check_chunk(
         &self,
         found: &FoundBlob,
         segment: &Segment,
         chunk: usize,
+    ) -> Result<Result<u64, ChunkFault>, ClientError> {
+        let mut trim = None;
+        // Each repetition checks fewer rows, because a trim only narrows.
+        loop {
+            let checked = self.check_kept_cells(found, segment, chunk, trim.as_ref()).await?;
+            if !matches!(checked, Err(ChunkFault::Absent(_))) {
+                return Ok(checked);
+            }
+            let current = self.connection.trim_of(found.blob().id, segment.id).await?;
+            if current == trim {
+                return Ok(checked);
+            }
+            trim = current;
+        }
+    }
+
+    async fn check_kept_cells(
+        &self,
+        found: &FoundBlob,
+        segment: &Segment,
+        chunk: usize,
+        trim: Option<&Trim>,
     ) -> Result<Result<u64, ChunkFault>, ClientError> {
         let layout = wire_layout::from_wire("master", Some(&segment.layout))?;
         let record = &segment.chunks[chunk];
@@ -49,7 +71,7 @@ impl Client {
             Ok(connections) => connections,
             Err(error) => return Ok(Err(ChunkFault::Unreachable(error.to_string()))),
         };
-        let cells = cells(&layout, segment, chunk);
+        let cells = cells(&layout, segment, chunk, trim);
         let mut sum = Sum { digest: Digest::ZERO, cells: 0, bytes: 0 };
         let (mut token, mut backoff, deadline) = (found.token(segment.id), Backoff::new(), self.connection.deadline());
         for cells in cells.chunks(ROWS_PER_REQUEST) {
@@ -70,7 +92,7 @@ impl Client {
                 return Ok(Err(fault));
             }
         }
-        Ok(sum.compare(record))
+        Ok(sum.compare(trim.and_then(|trim| trim.chunks.get(chunk)).unwrap_or(record)))
     }
 }
 
@@ -127,9 +149,10 @@ fn request(segment: &Segment, chunk: usize, token: Bytes) -> wire::GetChunkReque
     }
 }
 
-/// Returns the cells that a chunk must contain, one for each row that is long enough.
-fn cells(layout: &Layout, segment: &Segment, chunk: usize) -> Vec<ExpectedCell> {
-    let rows = 0..layout.row_count(segment.length_bytes);
+/// Returns the cells that a chunk must contain, one for each kept row that is long enough.
+fn cells(layout: &Layout, segment: &Segment, chunk: usize, trim: Option<&Trim>) -> Vec<ExpectedCell> {
+    let rows =
+        (0..layout.row_count(segment.length_bytes)).filter(|row| trim.is_none_or(|trim| trim.rows.contains(*row)));
     let with_length = rows.map(|row| (row, layout.row_length(segment.length_bytes, row)));
     let with_cell = with_length.filter(|(_, length)| layout.cell_length(*length, chunk) > 0);
     with_cell.map(|(row, length)| ExpectedCell::new(layout, segment.id, row, length, chunk)).collect()

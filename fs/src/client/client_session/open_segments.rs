@@ -1,6 +1,6 @@
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 
-use cairn_proto::ids::SegmentId;
+use cairn_proto::ids::{BlobId, SegmentId};
 use parking_lot::Mutex;
 
 /// Segments that this client may still read, and the highest log index it has seen. Heartbeats report both, so that no
@@ -13,7 +13,8 @@ pub(crate) struct OpenSegments {
 #[derive(Debug, Default)]
 struct SegmentUses {
     applied_index: u64,
-    uses: HashMap<SegmentId, usize>,
+    /// The number of handles of each open blob, and the ids that protect it on older masters.
+    uses: HashMap<BlobId, (usize, Vec<SegmentId>)>,
     /// Number of lookups in flight, by the lowest log index that their responses can have.
     lookups_in_flight: BTreeMap<u64, usize>,
 }
@@ -46,31 +47,29 @@ impl OpenSegments {
         LookupGuard { open: self, min_applied_index }
     }
 
-    pub(crate) fn add(&self, segments: &[SegmentId]) {
-        let mut state = self.state.lock();
-        for segment in segments {
-            *state.uses.entry(*segment).or_default() += 1;
+    pub(crate) fn add(&self, blob: BlobId, segments: Vec<SegmentId>) {
+        if !segments.is_empty() {
+            self.state.lock().uses.entry(blob).or_insert((0, segments)).0 += 1;
         }
     }
 
-    pub(crate) fn remove(&self, segments: &[SegmentId]) {
+    pub(crate) fn remove(&self, blob: BlobId) {
         let mut state = self.state.lock();
-        for segment in segments {
-            if let Some(uses) = state.uses.get_mut(segment) {
-                *uses -= 1;
-                if *uses == 0 {
-                    state.uses.remove(segment);
-                }
+        if let Some((uses, _)) = state.uses.get_mut(&blob) {
+            *uses -= 1;
+            if *uses == 0 {
+                state.uses.remove(&blob);
             }
         }
     }
 
-    /// Returns the open segments and the log index up to which that list is complete. A lookup in flight may return
-    /// segments that were deleted after it started, so the index stops at the oldest such lookup.
-    pub(crate) fn report(&self) -> (Vec<SegmentId>, u64) {
+    /// Returns the open segments, the log index up to which the report is complete, and the open blobs. A lookup in
+    /// flight may return segments that were deleted after it started, so the index stops at the oldest such lookup.
+    pub(crate) fn report(&self) -> (HashSet<SegmentId>, u64, Vec<BlobId>) {
         let state = self.state.lock();
         let as_of = state.lookups_in_flight.keys().next().copied().unwrap_or(state.applied_index);
-        (state.uses.keys().copied().collect(), as_of)
+        let segments = state.uses.values().flat_map(|(_, segments)| segments).copied().collect();
+        (segments, as_of, state.uses.keys().copied().collect())
     }
 
     /// Returns whether no segment is open and no lookup is in flight.
@@ -94,19 +93,19 @@ impl Drop for LookupGuard<'_> {
 
 #[cfg(test)]
 mod tests {
-    use cairn_proto::ids::SegmentId;
+    use cairn_proto::ids::{BlobId, SegmentId};
 
     use super::OpenSegments;
 
     #[test]
     fn segment_is_open_until_its_last_user_closes_it() {
         let open = OpenSegments::default();
-        let segment = SegmentId::generate();
-        open.add(&[segment]);
-        open.add(&[segment]);
-        open.remove(&[segment]);
-        assert_eq!(open.report().0, vec![segment]);
-        open.remove(&[segment]);
+        let (blob, segment) = (BlobId::generate(), SegmentId::generate());
+        open.add(blob, vec![segment]);
+        open.add(blob, vec![segment]);
+        open.remove(blob);
+        assert_eq!(open.report(), ([segment].into(), 0, vec![blob]));
+        open.remove(blob);
         assert!(open.is_empty());
     }
 

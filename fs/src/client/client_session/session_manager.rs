@@ -283,12 +283,12 @@ impl ManagerState {
     }
 
     async fn beat(&self, session: &ClientSession, log: &mut RetryLog) {
-        let (segments, as_of_index) = self.open_segments.report();
+        let (segments, as_of_index, blobs) = self.open_segments.report();
         let mut request = wire::HeartbeatRequest {
             session: session.id().0,
             transactions: session.transactions(),
             open_segments: segments.into_iter().map(cairn_proto::ids::SegmentId::to_wire).collect(),
-            open_blobs: Vec::new(),
+            open_blobs: blobs.into_iter().map(cairn_proto::ids::BlobId::to_wire).collect(),
             as_of_index,
             limits_index: Some(self.limits.index()),
             lost_writes: self.lost_writes.report(),
@@ -331,6 +331,10 @@ impl ManagerState {
 /// Drops the node roles of the newest transactions while the heartbeat is too long: the masters would refuse it, and
 /// all open files would be lost with the session. Those transactions are not restored in the background meanwhile.
 fn fit_into_message(request: &mut wire::HeartbeatRequest) {
+    if request.encoded_len() > MESSAGE_LIMIT_BYTES {
+        // The open segments protect these blobs too.
+        request.open_blobs.clear();
+    }
     let mut length = request.encoded_len();
     for transaction in request.transactions.iter_mut().rev() {
         if length <= MESSAGE_LIMIT_BYTES {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use cairn_codec::Layout;
-use cairn_proto::ids::{NodeId, PageId, SegmentId};
+use cairn_proto::ids::{BlobId, NodeId, PageId, SegmentId};
 use cairn_proto::records::{
     Blob, Chunk, Extent, ExtentPage, KeyEntry, Node, Segment, StampedEntry, UserAttributes, open_id_of_paged_blob,
 };
@@ -55,12 +55,12 @@ pub(crate) struct RowPlace {
 #[derive(Debug)]
 struct OpenSegmentsGuard {
     registry: Arc<OpenSegments>,
-    segments: Vec<SegmentId>,
+    blob: BlobId,
 }
 
 impl Drop for OpenSegmentsGuard {
     fn drop(&mut self) {
-        self.registry.remove(&self.segments);
+        self.registry.remove(self.blob);
     }
 }
 
@@ -162,8 +162,8 @@ impl FoundBlob {
         let tokens = segments.iter().filter_map(|segment| tokens.remove_entry(&segment.id)).collect();
         // Versions of a paged file share most segments, so listing those would keep every version from being collected.
         let ids = if is_paged { vec![open_id_of_paged_blob(blob.id)] } else { Extent::segments_of(&blob.extents) };
-        registry.add(&ids);
-        let open = OpenSegmentsGuard { registry: Arc::clone(registry), segments: ids };
+        registry.add(blob.id, ids);
+        let open = OpenSegmentsGuard { registry: Arc::clone(registry), blob: blob.id };
         let data = Extent::data_ranges(&blob.extents);
         Ok(Self {
             stamped,

@@ -1,7 +1,7 @@
 use std::collections::HashSet;
 
-use cairn_proto::ids::{BlobId, PageId};
-use cairn_proto::records::{BlobState, Key, KeyEntry, PAGES_LIMIT, StampedEntry};
+use cairn_proto::ids::{BlobId, PageId, SegmentId};
+use cairn_proto::records::{BlobState, Key, KeyEntry, PAGES_LIMIT, StampedEntry, Trim};
 use cairn_proto::wire;
 use cairn_proto::wire::metadata_client::MetadataClient;
 
@@ -108,6 +108,14 @@ impl Connection {
         };
         let ids = blob.iter().flat_map(|blob| &blob.pages).map(|id| PageId::from_wire(id));
         ids.collect::<Result<_, _>>().map_err(|error| ClientError::protocol("master", error))
+    }
+
+    /// Returns the trim of one of a blob's segments, or `None` if the segment is whole.
+    pub(crate) async fn trim_of(&self, blob: BlobId, segment: SegmentId) -> Result<Option<Trim>, ClientError> {
+        let request = self.lookup_request(wire::look_up_request::Target::Blob(blob.to_wire()));
+        let request = wire::LookUpRequest { omits_pages: true, trim_of: segment.to_wire(), ..request };
+        let response = self.send_idempotent("look up the blob", MetadataClient::LOOK_UP, request).await?;
+        response.trim.map(Trim::try_from).transpose().map_err(|error| ClientError::protocol("master", error))
     }
 
     /// Looks up a blob again by its id, regardless of later changes to its key.

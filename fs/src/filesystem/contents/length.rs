@@ -148,6 +148,11 @@ impl<S: BlobStore> Contents<S> {
         let length = self.layout.row_length(size_bytes, kept - 1);
         if size_bytes < self.filled_bytes && !self.is_hole(kept - 1) {
             self.load(target, kept - 1, length).await?.resize(length);
+            // A row of the open segment cannot shrink, so a tiny file would hold a whole row.
+            if kept == 1 && self.rows.uses_open_segment() {
+                self.rows = RowMap::default();
+                self.abort_segment().await;
+            }
         }
         self.filled_bytes = size_bytes;
         Ok(())
