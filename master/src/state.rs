@@ -19,6 +19,7 @@ mod reader;
 pub(crate) mod records;
 pub(crate) mod serials;
 pub(crate) mod settings_record;
+pub(crate) mod trim;
 pub(crate) mod uploads;
 mod user_attributes;
 

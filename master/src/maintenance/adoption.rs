@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 use cairn_codec::{Digest, Layout};
 use cairn_proto::ids::{BlobId, NodeId, SegmentId};
-use cairn_proto::records::{Attributes, ChunkPlace, Key, Node, Precondition};
+use cairn_proto::records::{Attributes, ChunkPlace, Key, Node, Precondition, Trim};
 use cairn_proto::{Refusal, wire};
 use futures_util::future::join_all;
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -186,7 +186,7 @@ impl Adoption {
     /// Returns the blob that the key of `commit` points at, if the nodes' listings prove that too few chunks are left
     /// to read it. Skips the check if `commit` replaces that blob anyway.
     async fn unreadable_blob(&self, commit: &CommitRequest) -> Result<Option<BlobId>, Failure> {
-        let (blob, segments) = {
+        let (blob, extents, segments) = {
             let view = self.ledger.view()?;
             let state = State(view.as_ref());
             let entry = state.entry(&commit.key)?;
@@ -195,14 +195,14 @@ impl Adoption {
             };
             let Some(blob) = state.blob(entry.record.blob)? else { return Ok(None) };
             let segments = blob.record.segments(&state)?.into_iter().filter_map(|id| state.segment(id).transpose());
-            (entry.record.blob, segments.collect::<Result<Vec<_>, _>>()?)
+            (entry.record.blob, blob.record.extents(&state)?, segments.collect::<Result<Vec<_>, _>>()?)
         };
         for segment in segments.into_iter().map(|found| found.record).filter(|segment| segment.contents.is_none()) {
             let (found, listed) = self.find(segment.id).await?;
             let is_unresponsive = |place: ChunkPlace| {
                 self.nodes.is_registered(place.node) && listed.iter().all(|node| node.id != place.node)
             };
-            if !found.may_be_readable(&segment, is_unresponsive) {
+            if !found.may_be_readable(&segment, is_unresponsive) || found.lacks_rows(&extents) {
                 return Ok(Some(blob));
             }
         }
@@ -231,12 +231,13 @@ impl Adoption {
                 }
             };
             let (place, mut end) = (ChunkPlace { node: node.id, incarnation: node.incarnation }, None);
-            for listed in list.chunks {
+            for mut listed in list.chunks {
+                let trim = listed.trim.take().map(Trim::try_from).transpose()?;
                 let commit = listed.commit.clone();
                 let chunk = ListedChunk::try_from(listed)?;
                 end = Some(chunk.segment);
                 let found = page.segments.entry(chunk.segment).or_insert_with(|| FoundSegment::new(chunk.segment));
-                found.add(place, chunk, commit);
+                found.add(place, chunk, commit, trim);
             }
             page.continue_after = page.continue_after.into_iter().chain(end.filter(|_| list.more)).min();
             // A node with an offline device counts as unresponsive, because it may have more chunks.

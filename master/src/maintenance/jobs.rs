@@ -14,6 +14,8 @@ mod repair;
 mod revocation;
 #[cfg(test)]
 mod tests;
+mod trimming;
+mod walk;
 
 pub(crate) use collection::GarbageCollection;
 pub(crate) use file_index::FileIndexUpkeep;
@@ -22,3 +24,4 @@ pub(crate) use orphans::OrphanSweep;
 pub(crate) use rebalancing::Rebalancing;
 pub(crate) use repair::Repair;
 pub use repair::RepairSettings;
+pub(crate) use trimming::Trimming;

@@ -31,7 +31,7 @@ use crate::maintenance::administration::NodeAdministration;
 use crate::maintenance::adoption::Adoption;
 use crate::maintenance::fsck::FsckRunner;
 use crate::maintenance::jobs::{
-    FileIndexUpkeep, GarbageCollection, HistoryUpkeep, OrphanSweep, Rebalancing, Repair, RepairSettings,
+    FileIndexUpkeep, GarbageCollection, HistoryUpkeep, OrphanSweep, Rebalancing, Repair, RepairSettings, Trimming,
 };
 use crate::metadata::access::{AccessKeys, own_prefixes, rights};
 use crate::metadata::blobs::Blobs;
@@ -265,6 +265,8 @@ impl LeaderState {
         tasks.spawn(slowness.run(stop.clone()));
         tasks.spawn(Arc::clone(&self.file_index).run(stop.clone()));
         tasks.spawn(self.collection().run(stop.clone()));
+        let trimming = Trimming::new(self.ledger.clone(), Arc::clone(&self.clock), Arc::clone(&self.nodes));
+        tasks.spawn(trimming.run(stop.clone()));
         tasks.spawn(self.quotas.clone().run_counts(stop.clone()));
         tasks.spawn(Arc::clone(&self.reconstruction).run(stop.clone()));
         tasks.spawn(Arc::clone(&self.rebalancing).run(stop.clone()));

@@ -16,6 +16,14 @@ pub const PAGES: &[u8] = b"page/";
 pub const PAGE_USES: &[u8] = b"page-uses/";
 /// `unused-page/<page>`: a marker for an extent page that no blob uses.
 pub const UNUSED_PAGES: &[u8] = b"unused-page/";
+/// `partial-use/<segment><blob or page>`: a marker that the blob or page uses only a small part of the segment.
+pub(crate) const PARTIAL_USES: &[u8] = b"partial-use/";
+/// `use-index`: the latest lease epoch in which the markers under `partial-use/` were complete.
+pub(crate) const USE_INDEX: &[u8] = b"use-index";
+/// `job/trim/<segment>`: a marker that the segment may have rows to free.
+pub(crate) const TRIM_REQUESTS: &[u8] = b"job/trim/";
+/// `found-trim/<segment>`: a marker that the segment's trim is from a node, so that blobs may lack rows.
+pub(crate) const FOUND_TRIMS: &[u8] = b"found-trim/";
 /// `allows-pages`: a marker that all masters support paged blobs.
 pub const ALLOWS_PAGES: &[u8] = b"allows-pages";
 /// `allows-file-tree`: a marker that all masters support state format 4.
@@ -101,6 +109,7 @@ pub(crate) const ENDED_UPLOADS: &[u8] = b"job/upload/";
 
 const QUOTA_BYTES: &[u8] = b"quota-bytes/";
 const QUOTA_KEYS: &[u8] = b"quota-keys/";
+const TRIMS: &[u8] = b"trim/";
 const PAGE_EXTENTS: &[u8] = b"page-extents/";
 const ABORTED: &[u8] = b"aborted/";
 const CLIENTS: &[u8] = b"client/";
@@ -289,6 +298,26 @@ pub fn page_extents(id: PageId) -> Bytes {
 /// Returns the store key of the marker for an extent page without uses.
 pub fn unused_page(id: PageId) -> Bytes {
     with_prefix(UNUSED_PAGES, id.as_bytes())
+}
+
+/// Returns the store key of a segment's trim.
+pub(crate) fn trim(id: SegmentId) -> Bytes {
+    with_prefix(TRIMS, id.as_bytes())
+}
+
+/// Returns a segment's key under [`TRIM_REQUESTS`].
+pub(crate) fn trim_request(id: SegmentId) -> Bytes {
+    with_prefix(TRIM_REQUESTS, id.as_bytes())
+}
+
+/// Returns a segment's key under [`FOUND_TRIMS`].
+pub(crate) fn found_trim(id: SegmentId) -> Bytes {
+    with_prefix(FOUND_TRIMS, id.as_bytes())
+}
+
+/// Returns a key under [`PARTIAL_USES`], or the prefix of a segment's keys if `user` is empty.
+pub(crate) fn partial_use(id: SegmentId, user: &[u8]) -> Bytes {
+    [PARTIAL_USES, id.as_bytes(), user].concat().into()
 }
 
 /// Returns the store key of the number of extent pages that refer to a segment.

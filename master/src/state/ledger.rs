@@ -175,6 +175,18 @@ impl Ledger {
         self.transact_planned(None, false, |view| ready(Planned::run(view, &mut plan))).await
     }
 
+    /// Like [`Self::transact`], but runs a long `plan` on the blocking thread pool.
+    pub(crate) async fn transact_blocking<T: Send + 'static>(
+        &self,
+        plan: impl FnOnce(&mut StoreSession) -> Result<T, Failure> + Clone + Send + Sync + 'static,
+    ) -> Result<T, Failure> {
+        let done = self.transact_planned(None, false, |view| {
+            let plan = plan.clone();
+            async { tokio::task::spawn_blocking(move || Planned::run(view, plan)).await.map_err(|_| stopping())? }
+        });
+        Ok(done.await?.result)
+    }
+
     /// Implements [`Self::transact`]. Unless the caller `has_reservation`, its command waits while it has a key under a
     /// reserved prefix. The command of a `client` cannot create the keys that other sessions reserve.
     async fn transact_planned<T, F: Future<Output = Result<Planned<T>, Failure>>>(

@@ -2,7 +2,17 @@
 
 use bytes::Bytes;
 use cairn_proto::ids::BlobId;
-use cairn_proto::wire::{Layout, NodeEvent};
+use cairn_proto::wire::{Layout, NodeEvent, Trim};
+
+/// The part of a segment that is kept.
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct TrimRecord {
+    #[prost(message, optional, tag = "1")]
+    pub trim: Option<Trim>,
+    /// Whether all nodes have freed the other rows.
+    #[prost(bool, tag = "2")]
+    pub is_applied: bool,
+}
 
 /// A live session.
 #[derive(Clone, PartialEq, Eq, prost::Message)]

@@ -1,6 +1,6 @@
 //! Decides whether data is permanently lost.
 
-use cairn_proto::records::{Chunk, Segment};
+use cairn_proto::records::{Chunk, Extent, Segment};
 
 use super::{Absence, Nodes};
 use crate::state::State;
@@ -10,9 +10,13 @@ use crate::state::failure::StateError;
 impl Nodes {
     /// Returns whether a segment of `blob` has too many chunks that can never return: their nodes are removed or wiped,
     /// or have confirmed that they lack them. A dead node or device does not count, however long it has been away.
+    /// A blob that refers to trimmed rows is lost too.
     pub fn has_lost_data(&self, state: &State<'_>, blob: &BlobRecord) -> Result<bool, StateError> {
-        for id in blob.segments(state)? {
-            if state.segment(id)?.is_some_and(|found| self.is_lost(&found.record)) {
+        let extents = blob.extents(state)?;
+        for id in Extent::segments_of(&extents) {
+            if let Some(found) = state.segment(id)?
+                && (self.is_lost(&found.record) || state.has_lost_rows(&found.record, &extents)?)
+            {
                 return Ok(true);
             }
         }

@@ -165,11 +165,9 @@ impl TryFrom<&wire::HeartbeatRequest> for ReadReport {
     type Error = Refusal;
 
     fn try_from(request: &wire::HeartbeatRequest) -> Result<Self, Refusal> {
-        let open_segments = request
-            .open_segments
-            .iter()
-            .map(|id| cairn_proto::ids::SegmentId::from_wire(id))
-            .collect::<Result<_, _>>()?;
+        let listed = if request.open_blobs.is_empty() { &request.open_segments } else { &request.open_blobs };
+        let open_segments =
+            listed.iter().map(|id| cairn_proto::ids::SegmentId::from_wire(id)).collect::<Result<_, _>>()?;
         Ok(Self { as_of_index: request.as_of_index, open_segments })
     }
 }

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 pub(crate) struct ReadReport {
     /// The log index up to which the report is complete.
     pub as_of_index: u64,
-    /// Segments that open handles may still read.
+    /// The ids of the blobs that open handles may still read. Older clients list the segments of unpaged blobs.
     pub open_segments: HashSet<SegmentId>,
 }
 

@@ -128,6 +128,11 @@ fn health_of(
     let mut health = BlobHealth::Empty;
     for id in Extent::segments_of(extents) {
         let segment = state.segment(id)?;
+        if let Some(found) = &segment
+            && state.has_lost_rows(&found.record, extents)?
+        {
+            return Ok(BlobHealth::Lost);
+        }
         let Some((spare, endangered)) = segment.and_then(|found| spare_of_segment(&found.record, domains, absent))
         else {
             return Ok(BlobHealth::Lost);

@@ -24,7 +24,7 @@ impl Holdings {
     pub(crate) fn read(state: &State<'_>) -> Result<Self, StateError> {
         let mut holdings = Self::default();
         state.each(keys::SEGMENTS, |key, found| {
-            holdings.add(&decode_segment(key, &found.record)?);
+            holdings.add(&state.with_held_sizes(decode_segment(key, &found.record)?)?);
             Ok(())
         })?;
         Ok(holdings)

@@ -99,7 +99,7 @@ impl NodeAdministration {
         let planning = tokio::task::spawn_blocking(move || {
             let mut planner = DrainPlanner::new(leaving, writable, known, StdRng::seed_from_u64(0));
             State(view.as_ref()).each(keys::SEGMENTS, |key, found| {
-                planner.add(&decode_segment(key, &found.record)?);
+                planner.add(&State(view.as_ref()).with_held_sizes(decode_segment(key, &found.record)?)?);
                 Ok(())
             })?;
             if planner.needs_blob_scan() {

@@ -1,7 +1,7 @@
 use bytes::Bytes;
 use cairn_codec::Layout;
 use cairn_proto::ids::{SegmentId, SessionId};
-use cairn_proto::records::{ChunkPlace, Segment};
+use cairn_proto::records::{ChunkPlace, Extent, RowSet, Segment, Trim};
 use cairn_proto::{Refusal, wire};
 use prost::Message;
 
@@ -16,14 +16,21 @@ pub(super) struct FoundSegment {
     chunks: Vec<(ChunkPlace, ListedChunk)>,
     /// The writer's encoded commit request. Empty if no chunk stores a copy.
     commit: Bytes,
+    /// The narrowest trim of the chunks. Only the search for a single segment finds it.
+    trim: Option<Trim>,
 }
 
 impl FoundSegment {
     pub(super) fn new(id: SegmentId) -> Self {
-        Self { id, chunks: Vec::new(), commit: Bytes::new() }
+        Self { id, chunks: Vec::new(), commit: Bytes::new(), trim: None }
     }
 
-    pub(super) fn add(&mut self, place: ChunkPlace, chunk: ListedChunk, commit: Bytes) {
+    pub(super) fn add(&mut self, place: ChunkPlace, chunk: ListedChunk, commit: Bytes, trim: Option<Trim>) {
+        if let Some(trim) = trim
+            && self.trim.as_ref().is_none_or(|known| known.rows.includes(&trim.rows))
+        {
+            self.trim = Some(trim);
+        }
         self.chunks.push((place, chunk));
         if !commit.is_empty() {
             self.commit = commit;
@@ -32,6 +39,15 @@ impl FoundSegment {
 
     pub(super) fn id(&self) -> SegmentId {
         self.id
+    }
+
+    pub(super) fn trim(&self) -> Option<&Trim> {
+        self.trim.as_ref()
+    }
+
+    /// Returns whether `extents` refer to a row that a node has trimmed.
+    pub(super) fn lacks_rows(&self, extents: &[Extent]) -> bool {
+        self.trim().is_some_and(|trim| !trim.rows.includes(&RowSet::used_by(extents, self.id)))
     }
 
     pub(super) fn chunks(&self) -> &[(ChunkPlace, ListedChunk)] {

@@ -23,6 +23,7 @@ use crate::state::State;
 use crate::state::failure::Failure;
 use crate::state::garbage::read_garbage_places;
 use crate::state::keys;
+use crate::state::trim::reconcile_trim;
 use crate::store::StoreSession;
 
 /// The longest file name that a mount shows.
@@ -78,7 +79,14 @@ pub(super) fn plan_adoption(
     if let Some(adopted) = State(session).blob(commit.blob)? {
         return Ok(wire::AdoptOrphanResponse { key: adopted.record.blob.key.to_string(), ..Default::default() });
     }
-    commit.sealed = Some(locate_readable(&State(session), &file.own, &commit.key)?);
+    if uses_trimmed_rows(&State(session), &commit, file.earlier.iter().chain([&file.own]))? {
+        let key = commit.key.as_str();
+        return Err(refused(format!(
+            "parts of this version of {key:?} were freed; adopt a later version, or restore a backup"
+        ))
+        .into());
+    }
+    commit.sealed = Some(locate_readable(session, &file.own, &commit.key)?);
     for earlier in &file.earlier {
         plan_earlier_segment(session, earlier, &commit.key, context)?;
     }
@@ -154,9 +162,28 @@ fn plan_removal(session: &mut StoreSession, key: &Key, key_changes: &mut KeyChan
     key_changes.apply(session, &[KeyUpdate { key, old, new: None }], RemovalCause::Overwrite)
 }
 
-/// Returns a segment of the file `key` with its chunk locations. Fails if too few chunks were found to read it.
-fn locate_readable(state: &State<'_>, found: &FoundSegment, key: &Key) -> Result<(Segment, Layout), Failure> {
-    let (segment, layout) = found.with_locations(&read_garbage_places(state, found.id())?)?;
+/// Returns whether `commit` refers to trimmed rows of a recorded segment, or of one of `found`.
+fn uses_trimmed_rows<'a>(
+    state: &State<'_>,
+    commit: &CommitRequest,
+    found: impl IntoIterator<Item = &'a FoundSegment>,
+) -> Result<bool, Failure> {
+    let extents: Vec<_> =
+        commit.sent_pages.values().flat_map(ExtentPage::extents).chain(&commit.extents).copied().collect();
+    for id in commit.segments() {
+        if let Some(recorded) = state.segment(id)?
+            && state.lacks_rows(&recorded.record, &extents)?
+        {
+            return Ok(true);
+        }
+    }
+    Ok(found.into_iter().any(|found| found.lacks_rows(&extents)))
+}
+
+/// Returns a segment of the file `key` with its chunk locations, and records its trim. Fails if too few chunks were
+/// found to read it.
+fn locate_readable(session: &mut StoreSession, found: &FoundSegment, key: &Key) -> Result<(Segment, Layout), Failure> {
+    let (segment, layout) = found.with_locations(&read_garbage_places(&State(session), found.id())?)?;
     let missing = segment.chunks.iter().filter(|chunk| chunk.is_hole()).count();
     if missing > layout.code() {
         let (key, lacking) = (key.as_str(), missing - layout.code());
@@ -164,6 +191,7 @@ fn locate_readable(state: &State<'_>, found: &FoundSegment, key: &Key) -> Result
             refused(format!("too few chunks of {key:?} were found; start the nodes that have {lacking} more")).into()
         );
     }
+    reconcile_trim(session, &segment, found.trim())?;
     Ok((segment, layout))
 }
 
@@ -180,11 +208,15 @@ fn plan_earlier_segment(
     }
     let earlier = found.commit().map_err(|_| lacking_segment(found.id(), key))?;
     // Recording the segment would hide the other file from the orphan listing.
-    if earlier.key != *key && !is_part(&earlier.key) && unrecorded_segments(&state, &earlier, found.id())?.is_empty() {
+    if earlier.key != *key
+        && !is_part(&earlier.key)
+        && unrecorded_segments(&state, &earlier, found.id())?.is_empty()
+        && !uses_trimmed_rows(&state, &earlier, [found])?
+    {
         let (key, other) = (key.as_str(), earlier.key.as_str());
         return Err(refused(format!("{key:?} shares data with {other:?}; adopt {other:?} first")).into());
     }
-    let (segment, layout) = locate_readable(&state, found, key)?;
+    let (segment, layout) = locate_readable(session, found, key)?;
     plan_unused_segment(session, &segment, &layout, context)
 }
 

@@ -103,7 +103,29 @@ fn check_blob(
         checked.moved_blobs.push((blob.id, blob.key.to_string()));
     }
     checked.problems.extend(check_extents_of(state, &record, key.as_deref())?);
+    if record.is_retained()
+        && let Some(id) = segment_with_lost_rows(state, &record)?
+    {
+        let why = "the blob refers to rows that were freed after this copy of the metadata was made";
+        let problem = Problem::of_blob(FsckProblemKind::BlobWithoutSegment, blob.id, key, why);
+        checked.problems.push(Problem { segment: Some(id), ..problem });
+    }
     Ok(())
+}
+
+fn segment_with_lost_rows(state: &State<'_>, record: &BlobRecord) -> Result<Option<SegmentId>, StateError> {
+    if state.page(keys::FOUND_TRIMS, &[], 1)?.is_empty() {
+        return Ok(None);
+    }
+    let extents = record.extents(state)?;
+    for id in Extent::segments_of(&extents) {
+        if let Some(found) = state.segment(id)?
+            && state.has_lost_rows(&found.record, &extents)?
+        {
+            return Ok(Some(id));
+        }
+    }
+    Ok(None)
 }
 
 /// Returns the blobs in the deletion record at log `index`.

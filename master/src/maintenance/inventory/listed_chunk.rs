@@ -19,6 +19,8 @@ pub(crate) struct ListedChunk {
     pub length_bytes: u64,
     /// Sum of the cells' digests.
     pub digest: [u8; 32],
+    /// Sum of the kept cells' digests, if the chunk is trimmed.
+    pub kept_digest: Option<[u8; 32]>,
 }
 
 impl ListedChunk {
@@ -42,6 +44,7 @@ impl TryFrom<wire::ListedChunk> for ListedChunk {
             sequence: transaction.sequence,
             chunk_index: listed.chunk_index,
             cells: listed.cells,
+            kept_digest: listed.kept_digest.first_chunk().copied(),
             length_bytes: listed.length_bytes,
             digest: digest.map_err(|_| invalid("the digest of a listed chunk must be 32 bytes long"))?,
         })

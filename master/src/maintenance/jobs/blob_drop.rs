@@ -9,6 +9,7 @@ use crate::state::file_index::forget_deleted_file;
 use crate::state::garbage::{add_garbage, garbage_places};
 use crate::state::keys;
 use crate::state::records::{DeletedRecord, GarbageRecord, NumberRecord, PageRecord, RepairRecord};
+use crate::state::trim::remove_user;
 use crate::state::{State, damaged, decode_deleted, encode};
 use crate::store::{StoreSession, View};
 
@@ -24,7 +25,7 @@ pub(crate) struct Deletion {
 /// Drops the blobs of a deletion, except those that a client may still read. Deletes their records, decrements the use
 /// counts of their segments and extent pages, and turns unused segments into garbage.
 ///
-/// `is_read` receives the log index from which lookups no longer return the blob, and the blob's segments.
+/// `is_read` receives the log index from which lookups no longer return the blob, and the ids that protect it.
 pub(crate) fn plan_drop(
     session: &mut StoreSession,
     deletion: &Deletion,
@@ -59,8 +60,7 @@ fn drop_blob(
         return Err(damaged(queued, &format!("blob {id} is queued for deletion but still in use")).into());
     }
     let segments = Extent::segments_of(&found.record.blob.extents);
-    if is_read(found.version, &if found.record.is_paged() { vec![open_id_of_paged_blob(id)] } else { segments.clone() })
-    {
+    if is_read(found.version, &[&[open_id_of_paged_blob(id)], segments.as_slice()].concat()) {
         return Ok(false);
     }
     session.delete(keys::blob(id));
@@ -73,7 +73,9 @@ fn drop_blob(
     for id in segments {
         let segment = used_segment(session, id)?;
         let left = Segment { uses: decremented(&keys::segment(id), segment.uses)?, ..segment };
-        if left.uses > 0 || State(session).page_uses(id)? > 0 {
+        let is_used = left.uses > 0 || State(session).page_uses(id)? > 0;
+        remove_user(session, &left, *found.record.blob.id.as_bytes(), !is_used)?;
+        if is_used {
             session.put(keys::segment(id), encode(&wire::Segment::from(&left)));
         } else {
             drop_segment(session, &left)?;
@@ -104,12 +106,13 @@ pub(crate) fn plan_page_drop(session: &mut StoreSession, id: PageId) -> Result<(
     for segment in State(session).extent_page(id)?.segments() {
         let key = keys::page_uses(segment);
         let value = decremented(&key, State(session).page_uses(segment)?)?;
+        let segment = used_segment(session, segment)?;
+        remove_user(session, &segment, *id.as_bytes(), value == 0 && segment.uses == 0)?;
         if value > 0 {
             session.put(key, encode(&NumberRecord { value }));
             continue;
         }
         session.delete(key);
-        let segment = used_segment(session, segment)?;
         if segment.uses == 0 {
             drop_segment(session, &segment)?;
         }

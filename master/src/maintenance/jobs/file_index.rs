@@ -12,12 +12,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cairn_proto::Refusal;
 use cairn_proto::ids::SessionId;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
 use self::correction::{FaultyFile, plan_indexing, plan_renumbering};
+use super::walk::{Selector, Walk};
 use crate::clock::Clock;
 use crate::state::failure::{Failure, StateError};
 use crate::state::file_index::forget_deleted_file;
@@ -26,17 +26,12 @@ use crate::state::ledger::Ledger;
 use crate::state::records::NumberRecord;
 use crate::state::serials::Serials;
 use crate::state::{State, damaged, encode, keys};
-use crate::store::{StoreSession, View};
+use crate::store::StoreSession;
 
-/// Maximum number of records that are examined for one command.
-const RECORDS_PER_COMMAND: usize = 256;
 /// Interval between rounds.
 const ROUND_INTERVAL: Duration = Duration::from_mins(10);
 /// Delay before a failed round is repeated.
 const RETRY_DELAY: Duration = Duration::from_secs(10);
-
-/// Examines a record, given its store key and value, and returns the work that it needs.
-type Selector<T> = fn(&State<'_>, &Bytes, &[u8]) -> Result<Option<T>, StateError>;
 
 /// The job that builds the file index.
 pub(crate) struct FileIndexUpkeep {
@@ -161,52 +156,4 @@ fn expired_gap(state: &State<'_>, at: &Bytes, value: &[u8]) -> Result<Option<Byt
 
 fn obsolete_link(state: &State<'_>, at: &Bytes, _: &[u8]) -> Result<Option<Bytes>, StateError> {
     Ok(state.latest_trace(&FormerKey::decode(at)?)?.is_none().then(|| at.clone()))
-}
-
-/// Reads the records under a prefix from one view, on the blocking thread pool.
-struct Walk<T> {
-    view: Arc<dyn View>,
-    prefix: &'static [u8],
-    select: Selector<T>,
-    next: Option<Bytes>,
-}
-
-impl<T: Send + 'static> Walk<T> {
-    fn new(ledger: &Ledger, prefix: &'static [u8], select: Selector<T>) -> Result<Self, Failure> {
-        Ok(Self { view: ledger.view()?.into(), prefix, select, next: Some(Bytes::from_static(prefix)) })
-    }
-
-    /// Returns the work of the next page that has any.
-    async fn next_batch(&mut self) -> Result<Option<Vec<T>>, Failure> {
-        while let Some(start) = self.next.take() {
-            let (view, prefix, select) = (Arc::clone(&self.view), self.prefix, self.select);
-            let read =
-                tokio::task::spawn_blocking(move || Self::read_page(&State(view.as_ref()), prefix, &start, select));
-            let (batch, next) = read.await.map_err(|error| Refusal::NotReady { why: error.to_string() })??;
-            self.next = next;
-            if !batch.is_empty() {
-                return Ok(Some(batch));
-            }
-        }
-        Ok(None)
-    }
-
-    /// Returns the work of the page from `start`, and the start of the next page.
-    fn read_page(
-        state: &State<'_>,
-        prefix: &[u8],
-        start: &[u8],
-        select: Selector<T>,
-    ) -> Result<(Vec<T>, Option<Bytes>), StateError> {
-        let (page, mut batch) = (state.page(prefix, start, RECORDS_PER_COMMAND)?, Vec::new());
-        for (at, found) in &page {
-            match select(state, at, &found.record) {
-                Err(StateError::Damaged(error)) => {
-                    tracing::warn!(%error, "the file index skips a record; run cairn fsck");
-                }
-                selected => batch.extend(selected?),
-            }
-        }
-        Ok((batch, page.get(RECORDS_PER_COMMAND - 1).map(|(last, _)| keys::successor(last))))
-    }
 }

@@ -12,6 +12,7 @@ mod model;
 mod sweep_plan;
 #[cfg(test)]
 mod tests;
+mod trims;
 
 use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
@@ -205,6 +206,7 @@ impl OrphanSweep {
         self.relocate(&findings).await?;
         self.find_absent(range, &listed).await?;
         for (listed, found) in listed.iter().zip(&findings) {
+            self.reconcile_trims(listed, &found.other_trims).await?;
             if range.after.is_none() {
                 self.with_adoptable.remove(&listed.node.id);
             }

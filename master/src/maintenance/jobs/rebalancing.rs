@@ -226,7 +226,7 @@ impl Rebalancing {
         let page = State(view.as_ref()).page(keys::SEGMENTS, from, SEGMENTS_PER_ROUND)?;
         let mut chosen = Vec::new();
         for (key, found) in &page {
-            let segment = decode_segment(key, &found.record)?;
+            let segment = State(view.as_ref()).with_held_sizes(decode_segment(key, &found.record)?)?;
             if let Some(best) = balance.choose(&segment) {
                 balance.apply_move(&best);
                 chosen.push((segment.id, best));

@@ -21,6 +21,7 @@ use crate::state::garbage::garbage_record;
 use crate::state::keys;
 use crate::state::overwrite::Overwrite;
 use crate::state::records::RepairRecord;
+use crate::state::trim::add_user;
 use crate::state::uploads::UploadAccount;
 use crate::state::{State, Stored, encode};
 use crate::store::StoreSession;
@@ -268,6 +269,7 @@ fn add_uses(session: &mut StoreSession, request: &CommitRequest) -> Result<(), F
     let mut known: HashMap<SegmentId, SegmentGeometry> = HashMap::new();
     if let Some((sealed, layout)) = &request.sealed {
         known.insert(sealed.id, SegmentGeometry { layout: *layout, length_bytes: sealed.length_bytes });
+        add_user(session, sealed, *request.blob.as_bytes(), &request.extents)?;
     }
     for id in request.segments() {
         if known.contains_key(&id) {
@@ -276,6 +278,10 @@ fn add_uses(session: &mut StoreSession, request: &CommitRequest) -> Result<(), F
         let Some(stored) = State(session).segment(id)? else {
             return Err(request.missing(&format!("segment {id}")).into());
         };
+        if State(session).lacks_rows(&stored.record, &request.extents)? {
+            return Err(request.missing(&format!("a row of segment {id}")).into());
+        }
+        add_user(session, &stored.record, *request.blob.as_bytes(), &request.extents)?;
         let layout = checked_layout(&stored.record.layout)?;
         known.insert(id, SegmentGeometry { layout, length_bytes: stored.record.length_bytes });
         let used = Segment { uses: stored.record.uses + 1, ..stored.record };

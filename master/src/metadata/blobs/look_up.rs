@@ -1,7 +1,7 @@
 use std::collections::HashSet;
 
 use cairn_proto::ids::{BlobId, NodeId, PageId, SegmentId};
-use cairn_proto::records::{Extent, ExtentPage, Key, PAGES_LIMIT, Segment, StampedEntry, UserAttributes};
+use cairn_proto::records::{Extent, ExtentPage, Key, PAGES_LIMIT, Segment, StampedEntry, Trim, UserAttributes};
 use cairn_proto::{Refusal, wire};
 
 use crate::state::blob_record::BlobRecord;
@@ -92,6 +92,16 @@ pub(crate) struct LookupResult {
 }
 
 impl LookupResult {
+    /// Returns the trim of the segment `id`, if that is one of the blob's segments.
+    pub(crate) fn trim_of(&self, state: &State<'_>, id: &[u8]) -> Result<Option<Trim>, Failure> {
+        let id = SegmentId::from_wire_opt(id).map_err(Refusal::from)?;
+        let Some((blob, id)) = self.blob.as_ref().zip(id) else { return Ok(None) };
+        match state.segment(id)? {
+            Some(found) if blob.segments(state)?.contains(&id) => Ok(state.trim(&found.record)?),
+            _ => Ok(None),
+        }
+    }
+
     /// Returns the distinct nodes that store chunks of the segments.
     pub(crate) fn nodes(&self) -> Vec<NodeId> {
         let chunks = self.segments.iter().flat_map(|segment| &segment.chunks);

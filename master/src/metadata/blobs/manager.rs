@@ -306,6 +306,7 @@ impl Blobs {
         let view = self.ledger.view_at(request.min_applied_index).await?;
         // Both kinds of lookup need the read right.
         let reads_user_attributes = !entry_only || request.with_user_attributes;
+        let trim_of = request.trim_of.clone();
         let (state, target) = (State(view.as_ref()), LookupTarget::try_from(request)?);
         let found = look_up(&state, &target, entry_only, scope)?;
         let entry = match found.entry {
@@ -322,7 +323,7 @@ impl Blobs {
             nodes: found.nodes().into_iter().filter_map(|node| self.nodes.info(node)).collect(),
             applied_index: view.applied_index(),
             tokens: self.nodes.commands().tokens().of(&found.segments),
-            trim: None,
+            trim: found.trim_of(&state, &trim_of)?.as_ref().map(wire::Trim::from),
         })
     }
 

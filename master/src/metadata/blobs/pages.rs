@@ -3,7 +3,6 @@
 //! A blob has one use of each of its pages, and a page has one use of each of its segments. Both counts are small
 //! records of their own. A commit therefore rewrites no segment record, and reads no extents of a page that is stored.
 
-use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, HashMap};
 
 use cairn_proto::ids::{PageId, SegmentId};
@@ -15,6 +14,7 @@ use super::extents::{SegmentGeometry, check_extents};
 use crate::state::failure::Failure;
 use crate::state::format::plan_use_of_pages;
 use crate::state::records::{NumberRecord, PageRecord};
+use crate::state::trim::add_user;
 use crate::state::{State, encode, keys};
 use crate::store::StoreSession;
 
@@ -23,7 +23,6 @@ use crate::store::StoreSession;
 pub(super) fn add_page_uses(session: &mut StoreSession, request: &CommitRequest) -> Result<u64, Failure> {
     plan_use_of_pages(session)?;
     let mut records: BTreeMap<PageId, PageRecord> = BTreeMap::new();
-    let mut segments = HashMap::new();
     for id in &request.pages {
         if records.contains_key(id) {
             continue;
@@ -35,7 +34,7 @@ pub(super) fn add_page_uses(session: &mut StoreSession, request: &CommitRequest)
                 }
                 stored
             }
-            (None, Some(page)) => put_page(session, request, page, &mut segments)?,
+            (None, Some(page)) => put_page(session, request, page)?,
             (None, None) => return Err(request.missing(&format!("extent page {id}")).into()),
         };
         session.put(keys::page(*id), encode(&PageRecord { uses: record.uses + 1, ..record }));
@@ -45,26 +44,22 @@ pub(super) fn add_page_uses(session: &mut StoreSession, request: &CommitRequest)
     Ok(check_page_list(&listed, request.size_bytes)?)
 }
 
-/// Stores the extents of a new page and adds a use to each of its segments. `segments` caches their geometry.
-fn put_page(
-    session: &mut StoreSession,
-    request: &CommitRequest,
-    page: &ExtentPage,
-    segments: &mut HashMap<SegmentId, SegmentGeometry>,
-) -> Result<PageRecord, Failure> {
+/// Stores the extents of a new page and adds a use to each of its segments.
+fn put_page(session: &mut StoreSession, request: &CommitRequest, page: &ExtentPage) -> Result<PageRecord, Failure> {
+    let mut segments = HashMap::new();
     for id in page.segments() {
-        if let Entry::Vacant(unknown) = segments.entry(id) {
-            let segment = State(session).segment(id)?.ok_or_else(|| request.missing(&format!("segment {id}")))?.record;
-            unknown.insert(SegmentGeometry {
-                layout: checked_layout(&segment.layout)?,
-                length_bytes: segment.length_bytes,
-            });
+        let segment = State(session).segment(id)?.ok_or_else(|| request.missing(&format!("segment {id}")))?.record;
+        if State(session).lacks_rows(&segment, page.extents())? {
+            return Err(request.missing(&format!("a row of segment {id}")).into());
         }
+        let layout = checked_layout(&segment.layout)?;
+        segments.insert(id, SegmentGeometry { layout, length_bytes: segment.length_bytes });
+        add_user(session, &segment, *page.id().as_bytes(), page.extents())?;
         let value = State(session).page_uses(id)? + 1;
         session.put(keys::page_uses(id), encode(&NumberRecord { value }));
     }
     session.put(keys::page_extents(page.id()), encode(&wire::ExtentPage::from(page)));
-    Ok(summarize_page(page, segments)?)
+    Ok(summarize_page(page, &segments)?)
 }
 
 /// Validates a page against its segments, and returns its record without uses.

@@ -5,8 +5,8 @@ use cairn_proto::ids::BlobId;
 use cairn_proto::records::{Key, KeyEntry, Precondition};
 use cairn_proto::wire::{self, FsckProblemKind};
 
-use super::RECORDS_PER_COMMAND;
 use crate::fakes::KeyClient;
+use crate::maintenance::jobs::walk::RECORDS_PER_COMMAND;
 use crate::metadata::access::may_read_blob;
 use crate::state::file_numbers::claim_file_number;
 use crate::state::{State, encode, keys};

@@ -14,10 +14,10 @@ use crate::clock::Clock;
 use crate::cluster::nodes::Nodes;
 use crate::maintenance::jobs::Repair;
 use crate::metadata::blobs::drop_versions;
-use crate::state::State;
 use crate::state::failure::{Failure, StateError};
 use crate::state::history::{Snapshots, Version};
 use crate::state::ledger::Ledger;
+use crate::state::{State, keys};
 
 /// Maximum number of versions that one scan drops.
 const VERSIONS_PER_SCAN: usize = 65_536;
@@ -25,7 +25,7 @@ const VERSIONS_PER_SCAN: usize = 65_536;
 const MIN_PAUSE: Duration = Duration::from_secs(2);
 const PAUSE_FACTOR: u32 = 10;
 
-/// Scans the history for lost versions while the repair job reports unreadable segments.
+/// Scans the history for lost versions while the repair job reports unreadable segments, or blobs may lack rows.
 pub(super) struct LostVersions {
     ledger: Ledger,
     clock: Arc<dyn Clock>,
@@ -46,7 +46,9 @@ impl LostVersions {
             return Ok(());
         }
         self.next_scan = start + MIN_PAUSE;
-        if self.repair.report().unreadable == 0 || self.nodes.retains_orphans(&State(self.ledger.view()?.as_ref()))? {
+        let is_intact = self.repair.report().unreadable == 0
+            && State(self.ledger.view()?.as_ref()).page(keys::FOUND_TRIMS, &[], 1)?.is_empty();
+        if is_intact || self.nodes.retains_orphans(&State(self.ledger.view()?.as_ref()))? {
             return Ok(());
         }
         let nodes = Arc::clone(&self.nodes);

@@ -8,6 +8,7 @@ use cairn_proto::ids::SegmentId;
 use cairn_proto::records::ChunkPlace;
 use futures_util::{StreamExt, TryStreamExt, stream};
 
+use super::trims::has_other_trim;
 use super::{NodeChunks, OrphanSweep};
 use crate::cluster::nodes::Nodes;
 use crate::maintenance::inventory::{Claim, ListedChunk, classify_chunk, may_be_lost_commit};
@@ -25,6 +26,8 @@ pub(super) struct Findings {
     pub(super) orphans: Vec<ListedChunk>,
     /// Whether a chunk may belong to a file that can be adopted.
     pub(super) has_unknown: bool,
+    /// Recorded segments of which the node keeps other rows than the metadata says.
+    pub(super) other_trims: Vec<SegmentId>,
 }
 
 impl OrphanSweep {
@@ -62,8 +65,12 @@ impl Findings {
         chunks: &[ListedChunk],
         is_older: bool,
     ) -> Result<Self, StateError> {
-        let mut found = Self { place, misplaced: Vec::new(), orphans: Vec::new(), has_unknown: false };
+        let mut found =
+            Self { place, misplaced: Vec::new(), orphans: Vec::new(), has_unknown: false, other_trims: Vec::new() };
         for chunk in chunks {
+            if has_other_trim(state, chunk)? {
+                found.other_trims.push(chunk.segment);
+            }
             let claim = classify_chunk(state, place, chunk)?;
             if claim == Claim::Referenced {
                 continue;

@@ -107,11 +107,12 @@ pub(super) fn plan_rebuild(
     let to_clear = read_garbage_places(&State(session), id)?.into_iter().chain(started_rebuild.map(|(_, place)| place));
     let excluded: Vec<ChunkPlace> = named.iter().copied().chain(to_clear).collect();
     add_garbage(session, id, started_rebuild.map(|(_, place)| place))?;
-    let Some(target) = choose(&segment, chunk, &excluded) else {
+    let held = State(session).with_held_sizes(segment.clone())?;
+    let Some(target) = choose(&held, chunk, &excluded) else {
         if started_rebuild.is_some() {
             reset_record(session, id, Some(&damage), record.as_ref());
         }
-        let can_be_cleared = choose(&segment, chunk, &named).is_some();
+        let can_be_cleared = choose(&held, chunk, &named).is_some();
         return Ok(if can_be_cleared { RepairPlan::WaitForGarbage(damage) } else { RepairPlan::WaitForNodes(damage) });
     };
     let noticed_at_ms = record.map_or(now_ms, |record| record.noticed_at_ms);

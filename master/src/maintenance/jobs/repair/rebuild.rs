@@ -156,13 +156,16 @@ impl Repair {
     async fn send_rebuild(&self, rebuild: &Rebuild, planned_at: u64, in_place: bool) -> Result<u64, String> {
         let member = self.nodes.table().get(rebuild.target.node).ok_or("the target node is not registered")?;
         let expected = &rebuild.segment.chunks[rebuild.chunk];
+        let read_trim = || State(self.ledger.view()?.as_ref()).trim(&rebuild.segment);
+        let trim = read_trim().map_err(|error| error.to_string())?;
+        let stored = trim.as_ref().and_then(|trim| trim.chunks.get(rebuild.chunk)).unwrap_or(expected);
         let in_flight = self.status.begin(RebuildProgress {
             segment: rebuild.segment.id,
             chunk: rebuild.chunk,
             node: member.node.name.clone(),
             cells: 0,
-            total_cells: expected.cells,
-            length_bytes: expected.length_bytes,
+            total_cells: stored.cells,
+            length_bytes: stored.length_bytes,
             spare: rebuild.damage.spare,
             is_move: rebuild.is_move(),
             corrupt: in_place && !self.nodes.absent_chunks().has(rebuild.segment.id, rebuild.target),
@@ -172,10 +175,11 @@ impl Repair {
             in_flight.advance(response.cells, self.clock.now());
             read.store(response.read_bytes, Ordering::Relaxed);
         };
-        let request = self.build_request(rebuild, in_place).await;
+        let mut request = self.build_request(rebuild, in_place).await;
+        request.trim = trim.as_ref().map(wire::Trim::from);
         let made = self.nodes.commands().rebuild(&member.node, request, planned_at, &progress).await;
         let made = made.map_err(|error| error.to_string())?;
-        in_flight.advance(expected.cells, self.clock.now());
+        in_flight.advance(stored.cells, self.clock.now());
         let made = Chunk::try_from(made).map_err(|error| error.to_string())?;
         if made == (Chunk { place: Some(rebuild.target), ..expected.clone() }) {
             Ok(read.load(Ordering::Relaxed))

@@ -1,0 +1,229 @@
+//! The trim job, which frees the rows of a segment that no blob or extent page refers to.
+//!
+//! The nodes first measure the rows to keep. One command then records the trim, after which no commit can use another
+//! row. Only then do the nodes delete cells. The request stays in the state until all of them have done so.
+
+mod index;
+mod plan;
+#[cfg(test)]
+mod tests;
+
+use std::collections::HashSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use cairn_proto::ids::{BootId, SegmentId};
+use cairn_proto::records::{Chunk, Segment, Trim};
+use cairn_proto::wire::TrimStep;
+use cairn_proto::{Refusal, wire};
+use fail::fail_point;
+use futures_util::future::try_join_all;
+use futures_util::{StreamExt, stream};
+use tokio_util::sync::CancellationToken;
+
+use self::plan::{Work, decide_work, plan_trim};
+use crate::clock::Clock;
+use crate::cluster::nodes::Nodes;
+use crate::state::failure::{Failure, StateError};
+use crate::state::format::allows_upkeep;
+use crate::state::ledger::Ledger;
+use crate::state::trim::put_trim;
+use crate::state::{State, keys};
+use crate::store::StoreSession;
+
+/// Minimum pause between rounds.
+const ROUND_INTERVAL: Duration = Duration::from_millis(500);
+/// Further pause as a multiple of the time for which a round has read records.
+const PAUSE_FACTOR: u32 = 10;
+/// Pause after a failed round.
+const RETRY_DELAY: Duration = Duration::from_secs(5);
+/// Maximum number of segments examined per round.
+const SEGMENTS_PER_ROUND: usize = 256;
+/// Maximum number of trims in flight. Each occupies one of a node's rebuild slots.
+const CONCURRENT_TRIMS: usize = 2;
+/// Timeout for querying whether a node supports trims.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The trim job.
+pub(crate) struct Trimming {
+    ledger: Ledger,
+    clock: Arc<dyn Clock>,
+    nodes: Arc<Nodes>,
+    is_indexed: bool,
+    requests_from: Bytes,
+    /// The running node processes that are known to support trims.
+    supporting: HashSet<BootId>,
+}
+
+/// The result of examining one page of requests.
+#[derive(Default)]
+struct Examined {
+    due: Vec<(Segment, Work)>,
+    /// The keys and versions of the requests that need no work.
+    settled: Vec<(Bytes, u64)>,
+    next: Bytes,
+}
+
+impl Trimming {
+    /// Creates the job for one election.
+    pub(crate) fn new(ledger: Ledger, clock: Arc<dyn Clock>, nodes: Arc<Nodes>) -> Self {
+        Self { ledger, clock, nodes, is_indexed: false, requests_from: Bytes::new(), supporting: HashSet::new() }
+    }
+
+    /// Runs rounds until `stop` is cancelled.
+    pub(crate) async fn run(mut self, stop: CancellationToken) {
+        while let Some(outcome) = stop.run_until_cancelled(self.round()).await {
+            if let Err(error) = &outcome {
+                tracing::warn!(%error, "cannot free unused rows; retrying");
+            }
+            stop.run_until_cancelled(tokio::time::sleep(outcome.unwrap_or(RETRY_DELAY))).await;
+        }
+    }
+
+    /// Handles the next page of requests, and returns the pause before the next round.
+    async fn round(&mut self) -> Result<Duration, Failure> {
+        if !self.is_indexed {
+            index::complete_index(&self.ledger).await?;
+            self.is_indexed = true;
+        }
+        if State(self.ledger.view()?.as_ref()).page(keys::TRIM_REQUESTS, &[], 1)?.is_empty() {
+            return Ok(ROUND_INTERVAL);
+        }
+        let (from, start) = (self.requests_from.clone(), self.clock.now());
+        let Examined { due, settled, next } = self.ledger.scan(0, move |state| Ok(examine(state, &from)?)).await?;
+        let pause = ROUND_INTERVAL + self.clock.now().duration_since(start) * PAUSE_FACTOR;
+        self.requests_from = next;
+        let settle = |session: &mut StoreSession| {
+            for (key, version) in &settled {
+                if State(session).version(key)? == Some(*version) {
+                    session.delete(key.clone());
+                }
+            }
+            Ok(())
+        };
+        self.ledger.transact(settle).await?;
+        if due.is_empty() || !self.nodes_support_trims().await? {
+            return Ok(pause);
+        }
+        let trims = stream::iter(due).map(|(segment, work)| self.trim(segment, work));
+        let outcomes: Vec<_> = trims.buffer_unordered(CONCURRENT_TRIMS).collect().await;
+        outcomes.into_iter().collect::<Result<(), _>>().map(|()| pause)
+    }
+
+    /// Returns whether every responding node could rebuild a chunk of a trimmed segment.
+    async fn nodes_support_trims(&mut self) -> Result<bool, Failure> {
+        let nodes = self.nodes.responsive_nodes();
+        self.supporting = nodes.iter().map(|node| node.boot).filter(|boot| self.supporting.contains(boot)).collect();
+        for node in nodes {
+            if !self.supporting.contains(&node.boot) {
+                let stats = self.nodes.commands().get_stats(&node, 0, QUERY_TIMEOUT).await;
+                if !stats.map_err(|error| failed(format!("cannot query {}: {error}", node.name)))?.supports_trims {
+                    return Ok(false);
+                }
+                self.supporting.insert(node.boot);
+            }
+        }
+        Ok(true)
+    }
+
+    /// Trims a segment, or leaves its request for a later round.
+    async fn trim(&self, segment: Segment, work: Work) -> Result<(), Failure> {
+        let trim = match work {
+            Work::Finish(trim) => trim,
+            Work::Start(rows) => {
+                let mut trim = Trim::new(rows, Vec::new());
+                let Some(chunks) = self.send(&segment, &trim, TrimStep::Measure).await? else { return Ok(()) };
+                trim.chunks = chunks;
+                let (segment, measured) = (segment.clone(), trim.clone());
+                if !self.ledger.transact_blocking(move |session| plan_trim(session, &segment, &measured)).await? {
+                    return Ok(());
+                }
+                fail_point!("trim-recorded");
+                trim
+            }
+        };
+        let Some(chunks) = self.send(&segment, &trim, TrimStep::Apply).await? else { return Ok(()) };
+        if chunks != trim.chunks {
+            return Err(failed(format!("a node keeps other rows of segment {} than its record lists", segment.id)));
+        }
+        let finish = |session: &mut StoreSession| {
+            if State(session).trim(&segment)?.as_ref() == Some(&trim) {
+                put_trim(session, segment.id, &trim, true);
+                session.delete(keys::found_trim(segment.id));
+            }
+            Ok(())
+        };
+        self.ledger.transact(finish).await.map(drop)
+    }
+
+    /// Returns whether nothing of the segment may be deleted now. An orphan may use rows that no record refers to.
+    fn must_wait(&self, segment: SegmentId) -> Result<bool, StateError> {
+        let view = self.ledger.view()?;
+        let state = State(view.as_ref());
+        Ok(self.nodes.jobs_are_paused()
+            || self.nodes.retains_orphans(&state)?
+            || !allows_upkeep(&state)?
+            || state.exists(&keys::repair(segment))?
+            || self.nodes.damaged_chunks().iter().any(|(_, damaged)| damaged.segment == segment))
+    }
+
+    /// Runs a step on all nodes of the segment, and returns the totals of each chunk's kept cells. Returns `None` if
+    /// the segment must wait, lacks a chunk, or was collected meanwhile.
+    async fn send(&self, segment: &Segment, trim: &Trim, step: TrimStep) -> Result<Option<Vec<Chunk>>, Failure> {
+        let holder = |chunk: &Chunk| {
+            self.nodes.responsive_node_at(chunk.place.filter(|at| !self.nodes.absent_chunks().has(segment.id, *at))?)
+        };
+        let Some(holders) = segment.chunks.iter().map(holder).collect::<Option<Vec<_>>>() else { return Ok(None) };
+        if self.must_wait(segment.id)? {
+            return Ok(None);
+        }
+        let calls = (0..).zip(holders).map(|(chunk_index, node)| async move {
+            let request = wire::RebuildChunkRequest {
+                segment: Some(segment.into()),
+                chunk_index,
+                in_place: true,
+                trim: Some(trim.into()),
+                trim_step: step.into(),
+                ..wire::RebuildChunkRequest::default()
+            };
+            let kept = self.nodes.commands().rebuild(&node, request, 0, &drop).await;
+            let kept =
+                kept.map_err(|error| failed(format!("cannot trim segment {} on {}: {error}", segment.id, node.name)))?;
+            let kept = Chunk { place: None, ..kept.try_into()? };
+            // A node that was downgraded since the query returns the totals of its whole chunk.
+            let cells = segment.chunks[chunk_index as usize].cells;
+            if kept.cells != trim.rows.ranges().map(|rows| rows.end.min(cells) - rows.start.min(cells)).sum::<u64>() {
+                return Err(failed(format!("{} counts other cells in the kept rows of {}", node.name, segment.id)));
+            }
+            Ok(kept)
+        });
+        match try_join_all(calls).await {
+            Err(_) if !State(self.ledger.view()?.as_ref()).exists(&keys::segment(segment.id))? => Ok(None),
+            chunks => chunks.map(Some),
+        }
+    }
+}
+
+fn examine(state: &State<'_>, from: &[u8]) -> Result<Examined, StateError> {
+    let page = state.page(keys::TRIM_REQUESTS, from, SEGMENTS_PER_ROUND)?;
+    let next = page.get(SEGMENTS_PER_ROUND - 1).map(|(last, _)| keys::successor(last)).unwrap_or_default();
+    let mut examined = Examined { next, ..Examined::default() };
+    for (key, found) in page {
+        let id = keys::parse_id(keys::TRIM_REQUESTS, &key).map(SegmentId::from_bytes);
+        match id.map_or(Ok(None), |id| decide_work(state, id)) {
+            Ok(Some(work)) => examined.due.push(work),
+            Ok(None) => examined.settled.push((key, found.version)),
+            Err(StateError::Damaged(error)) => {
+                tracing::error!(%error, "cannot safely trim a segment; run cairn fsck");
+                examined.settled.push((key, found.version));
+            }
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(examined)
+}
+
+fn failed(why: String) -> Failure {
+    Refusal::NodeRefused { why }.into()
+}
