@@ -11,4 +11,5 @@ mod read;
 mod rebuild;
 mod relay;
 mod repair;
+mod trim;
 mod write;

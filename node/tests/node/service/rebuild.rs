@@ -129,7 +129,7 @@ impl Cluster {
         panic!("the response ended without a chunk");
     }
 
-    async fn delete_segment(&mut self) {
+    pub(super) async fn delete_segment(&mut self) {
         self.delete_at_index(1).await;
     }
 

@@ -15,17 +15,17 @@ use super::rebuild::Cluster;
 use crate::fixtures::at;
 
 /// Number of rows per chunk. With 64 KiB cells, a chunk has several tables.
-const ROWS: u64 = 160;
+pub(super) const ROWS: u64 = 160;
 
 fn layout() -> Layout {
     Layout::new(2, 2, 64 << 10, 1 << 20).unwrap()
 }
 
-async fn cluster() -> Cluster {
+pub(super) async fn cluster() -> Cluster {
     Cluster::start_with(layout(), ROWS).await
 }
 
-fn position(row: u64) -> Position {
+pub(super) fn position(row: u64) -> Position {
     let position = layout().position(row);
     at(position.stripe, position.row)
 }
@@ -44,7 +44,7 @@ fn flip(path: &Path, offset: u64) {
 
 impl Cluster {
     /// Restarts a node to flush its log to tables, then flips one bit in the cell of each given row.
-    async fn damage(&mut self, node: usize, rows: &[u64]) {
+    pub(super) async fn damage(&mut self, node: usize, rows: &[u64]) {
         let dir = self.dirs[node].path().to_owned();
         for _ in 0..2 {
             let stopped = self.nodes.remove(node);
@@ -91,14 +91,14 @@ impl Cluster {
         unreadable
     }
 
-    async fn repair_chunk(&mut self, node: usize) -> Result<wire::Chunk, tonic::Status> {
+    pub(super) async fn repair_chunk(&mut self, node: usize) -> Result<wire::Chunk, tonic::Status> {
         let order = Some(self.nodes[node].order());
         let request = wire::RebuildChunkRequest { order, in_place: true, ..self.request(node) };
         self.send_rebuild(node, request).await
     }
 
     /// Requests a scrub pass and waits for it to finish.
-    async fn scrub(&mut self, node: usize) -> wire::ScrubStatus {
+    pub(super) async fn scrub(&mut self, node: usize) -> wire::ScrubStatus {
         let before = self.status(node).await.full_passes;
         let request = wire::StartScrubRequest { order: Some(self.nodes[node].order()), bytes_per_second: 0 };
         self.nodes[node].control.start_scrub(request).await.unwrap();

@@ -3,6 +3,7 @@
 mod fixture;
 mod history;
 mod seeded;
+mod trims;
 
 use std::fs::{self, OpenOptions};
 use std::io::Write;

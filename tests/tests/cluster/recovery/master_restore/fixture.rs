@@ -23,7 +23,7 @@ pub(super) const HISTORY_ON: &str = "1d";
 pub(super) const HISTORY_OFF: &str = "off";
 
 pub(super) struct Fixture {
-    cluster: BareCluster,
+    pub(super) cluster: BareCluster,
     /// Names of the running nodes.
     pub(super) running: Vec<String>,
     added: usize,
