@@ -86,9 +86,7 @@ impl QuotaManager {
     /// Counts the keys of new quotas until `stop` is cancelled.
     pub(crate) async fn run_counts(self, stop: CancellationToken) {
         while stop.run_until_cancelled(tokio::time::sleep(COUNT_INTERVAL)).await.is_some() {
-            if let Err(error) = self.count().await {
-                tracing::warn!(%error, "cannot count the keys under a quota; retrying");
-            }
+            self.ledger.jobs().record("quota count", &self.count().await);
         }
     }
 

@@ -136,6 +136,7 @@ impl ListeningMaster {
             store: Arc::clone(master.store()),
             clock,
             status: Arc::default(),
+            leadership: Arc::clone(&master.leadership),
         });
         tracing::info!(name = %config.name, listen = %config.listen, "master started");
         Ok(Self { master, listener, backups })

@@ -57,6 +57,8 @@ use crate::state::serials::Serials;
 use crate::state::settings_record::whole_ms;
 use crate::store::{Epoch, Store};
 
+/// Delay before a job whose stored progress is unreadable is loaded again.
+const LOAD_RETRY_DELAY: Duration = Duration::from_secs(10);
 /// Interval between checks for expired sessions.
 const EXPIRY_INTERVAL: Duration = Duration::from_millis(250);
 /// Interval between checks of the state formats that the masters support.
@@ -272,12 +274,7 @@ impl LeaderState {
         tasks.spawn(Arc::clone(&self.rebalancing).run(stop.clone()));
         tasks.spawn(Arc::clone(self).run_session_expiry(stop.clone()));
         tasks.spawn(Arc::clone(self).run_format_checks(stop.clone()));
-        match self.orphan_sweep() {
-            Ok(sweep) => drop(tasks.spawn(sweep.run(stop.clone()))),
-            Err(error) => {
-                tracing::error!(%error, "cannot start the orphan sweep; it stays off until the next election");
-            }
-        }
+        tasks.spawn(Arc::clone(self).run_orphan_sweep(stop.clone()));
         tasks
     }
 
@@ -357,6 +354,17 @@ impl LeaderState {
         &self.administration
     }
 
+    async fn run_orphan_sweep(self: Arc<Self>, stop: CancellationToken) {
+        while !stop.is_cancelled() {
+            let loaded = self.orphan_sweep().map_err(Failure::from);
+            self.ledger.jobs().record("orphan sweep", &loaded);
+            if let Ok(sweep) = loaded {
+                return sweep.run(stop).await;
+            }
+            stop.run_until_cancelled(tokio::time::sleep(LOAD_RETRY_DELAY)).await;
+        }
+    }
+
     async fn run_session_expiry(self: Arc<Self>, stop: CancellationToken) {
         let mut ticks = tokio::time::interval(EXPIRY_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -365,17 +373,13 @@ impl LeaderState {
                 () = stop.cancelled() => return,
                 _ = ticks.tick() => {}
             }
-            if let Err(error) = self.expire_sessions().await {
-                tracing::warn!(%error, "cannot end expired sessions; retrying");
-            }
+            self.ledger.jobs().record("session expiry", &self.expire_sessions().await);
         }
     }
 
     async fn run_format_checks(self: Arc<Self>, stop: CancellationToken) {
         while stop.run_until_cancelled(tokio::time::sleep(FORMAT_CHECK_INTERVAL)).await.is_some() {
-            if let Err(error) = update_allowed_format(&self.ledger).await {
-                tracing::warn!(%error, "cannot record which state format the masters support; retrying");
-            }
+            self.ledger.jobs().record("state format check", &update_allowed_format(&self.ledger).await);
         }
     }
 

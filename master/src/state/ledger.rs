@@ -1,6 +1,8 @@
 //! Access to the replicated store for one election. Every command carries the election's lease epoch.
 
+mod bounded;
 mod exactly_once;
+mod job_health;
 mod prefix_reservation;
 mod request_id;
 mod reserved_keys;
@@ -8,6 +10,7 @@ mod reserved_keys;
 mod tests;
 
 pub(crate) use exactly_once::Reply;
+pub(crate) use job_health::JobHealth;
 pub(crate) use request_id::RequestId;
 
 use std::collections::HashMap;
@@ -48,6 +51,7 @@ pub struct Ledger {
     reservations: Arc<PrefixReservations>,
     reserved_keys: Arc<Mutex<ReservationTable>>,
     unsettled_commands: Arc<AtomicU64>,
+    jobs: Arc<JobHealth>,
     /// The highest log index committed through this ledger.
     latest_index: Arc<AtomicU64>,
     /// The highest `lowest_unanswered` sequence number that each session has sent.
@@ -88,8 +92,23 @@ impl Ledger {
     /// Creates a ledger for the election with lease epoch `epoch`.
     pub fn new(store: Arc<dyn Store>, epoch: Epoch) -> Self {
         let (queue, latest_index, acknowledged_below) = (CommandQueue::default(), Arc::default(), Arc::default());
-        let (reservations, reserved_keys, unsettled_commands) = Default::default();
-        Self { store, epoch, queue, reservations, reserved_keys, unsettled_commands, latest_index, acknowledged_below }
+        let (reservations, reserved_keys, unsettled_commands, jobs) = Default::default();
+        Self {
+            store,
+            epoch,
+            queue,
+            reservations,
+            reserved_keys,
+            unsettled_commands,
+            jobs,
+            latest_index,
+            acknowledged_below,
+        }
+    }
+
+    /// Returns the results of this election's background jobs.
+    pub(crate) fn jobs(&self) -> &JobHealth {
+        &self.jobs
     }
 
     /// Returns the lease epoch.

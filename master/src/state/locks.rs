@@ -107,8 +107,8 @@ fn put_record(session: &mut StoreSession, file: u64, locks: &FileLocks) {
 /// Deletes all that the lock records still hold of an ended session.
 pub(crate) async fn delete_locks_of(ledger: &Ledger, ended: SessionId) -> Result<(), Failure> {
     let (prefix, counter) = (keys::locked_files(ended), keys::locked_ranges(ended));
-    let plan = |session: &mut StoreSession| {
-        let markers = State(session.view()).page(&prefix, &prefix, FILES_PER_COMMAND)?;
+    let plan = |session: &mut StoreSession, limit: usize| {
+        let markers = State(session.view()).page(&prefix, &prefix, limit)?;
         for (marker, _) in &markers {
             let file = keys::parse_number(&prefix, marker);
             let file = file.ok_or_else(|| StateError::from(damaged(marker, &"invalid file number in the key")))?;
@@ -120,8 +120,8 @@ pub(crate) async fn delete_locks_of(ledger: &Ledger, ended: SessionId) -> Result
         if State(session).exists(&counter)? {
             session.delete(counter.clone());
         }
-        Ok(markers.len())
+        Ok(markers.len() == limit)
     };
-    while ledger.transact(plan).await?.result == FILES_PER_COMMAND {}
+    while ledger.transact_bounded(FILES_PER_COMMAND, plan).await?.result {}
     Ok(())
 }

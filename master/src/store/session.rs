@@ -9,7 +9,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 
 use super::apply::concat;
-use super::{Command, Expected, ReadError, Versioned, View};
+use super::{COMMAND_LIMIT_BYTES, Command, Expected, ReadError, Versioned, View};
 
 /// Placeholder version of a value that the session has written but not committed.
 const UNCOMMITTED: u64 = u64::MAX;
@@ -128,11 +128,23 @@ impl StoreSession {
 
     /// Returns the combined size of the keys and values of the buffered writes, except for additions to counters.
     pub fn written_bytes(&self) -> usize {
+        self.write_sizes().sum()
+    }
+
+    /// Returns the factor by which the command must shrink to fit in `budget_bytes` and in the store's limit, or 1 if
+    /// it fits. The budget excludes the largest write, which a command with less work might need too.
+    pub(crate) fn excess_factor(&self, budget_bytes: usize) -> usize {
+        let read_bytes: usize = self.read.lock().keys().map(Bytes::len).sum();
+        let (total, largest) = (read_bytes + self.written_bytes(), self.write_sizes().max().unwrap_or(0));
+        (total - largest).div_ceil(budget_bytes).max(total.div_ceil(COMMAND_LIMIT_BYTES)).max(1)
+    }
+
+    fn write_sizes(&self) -> impl Iterator<Item = usize> {
         let written = self.writes.iter().map(|(key, write)| match write {
             Write::Put(value) | Write::Append(value) => key.len() + value.len(),
             Write::Delete => key.len(),
         });
-        written.chain(self.writes_at_index.iter().map(|(prefix, value)| prefix.len() + value.len())).sum()
+        written.chain(self.writes_at_index.iter().map(|(prefix, value)| prefix.len() + value.len()))
     }
 
     /// Discards all writes and explicit conditions. Keys that were read remain conditions, except for those under a

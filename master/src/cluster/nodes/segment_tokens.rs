@@ -91,15 +91,14 @@ impl SegmentTokens {
                 }
             }
             let change = if revocations > 0 { TokenKeys::revoked } else { TokenKeys::renewed };
-            pause = match self.change(change).await {
+            let result = self.change(change).await;
+            self.ledger.jobs().record("rotation of the token key", &result);
+            pause = match result {
                 Ok(()) => {
                     revocations = revocations.saturating_sub(1);
                     if revocations > 0 { KEY_PROPAGATION_DELAY } else { PERIOD }
                 }
-                Err(error) => {
-                    tracing::warn!(%error, "cannot rotate the read token key; will retry");
-                    RETRY_AFTER
-                }
+                Err(_) => RETRY_AFTER,
             };
         }
     }

@@ -50,14 +50,14 @@ struct GarbagePage {
 }
 
 /// Deletes the chunks of one batch of garbage records, beginning at `start`. Returns the cursor for the next round, or
-/// `None` at the end.
+/// `None` at the end, and the error of a node that failed.
 ///
 /// A record is removed once each of its nodes has confirmed the deletion, was removed, or has a new incarnation.
 pub(super) async fn delete_chunks(
     ledger: &Ledger,
     nodes: &Arc<Nodes>,
     start: &Bytes,
-) -> Result<Option<Bytes>, Failure> {
+) -> Result<(Option<Bytes>, Result<(), Failure>), Failure> {
     let (view, shared, start) = (ledger.view()?, Arc::clone(nodes), start.clone());
     // Scan on the blocking pool, so that request handling is not delayed.
     let reading = tokio::task::spawn_blocking(move || read_garbage(view.as_ref(), &shared, start));
@@ -67,17 +67,15 @@ pub(super) async fn delete_chunks(
         fail_point!("garbage-found");
     }
     let surplus = find_surplus(Relocation { ledger, nodes }, &garbage).await;
-    let done = send_deletes(nodes, &surplus, read_at).await;
+    let (done, sent) = send_deletes(nodes, &surplus, read_at).await;
     if !done.is_empty() {
         fail_point!("garbage-deleted");
     }
     for record in &mut garbage {
         record.places.retain(|place| !done.contains(&(record.segment, place.node)));
     }
-    for batch in garbage.chunks(RECORDS_PER_COMMAND) {
-        update_records(ledger, batch).await?;
-    }
-    Ok(next)
+    update_records(ledger, &garbage).await?;
+    Ok((next, sent))
 }
 
 fn read_garbage(view: &dyn View, nodes: &Nodes, start: Bytes) -> Result<GarbagePage, StateError> {
@@ -148,30 +146,38 @@ async fn find_surplus(relocation: Relocation<'_>, garbage: &[PendingGarbage]) ->
     stream::iter(checks).buffer_unordered(CONCURRENT_SEGMENTS).concat().await
 }
 
-/// Sends one delete request to each responsive node, and returns the chunks that were deleted.
-async fn send_deletes(nodes: &Nodes, chunks: &[(SegmentId, NodeId)], read_at: u64) -> HashSet<(SegmentId, NodeId)> {
+/// Sends one delete request to each responsive node. Returns the chunks that were deleted, and any error.
+async fn send_deletes(
+    nodes: &Nodes,
+    chunks: &[(SegmentId, NodeId)],
+    read_at: u64,
+) -> (HashSet<(SegmentId, NodeId)>, Result<(), Failure>) {
     let mut shares: BTreeMap<NodeId, Vec<SegmentId>> = BTreeMap::new();
     for (segment, node) in chunks.iter().filter(|(_, node)| nodes.is_responsive(*node)) {
         shares.entry(*node).or_default().push(*segment);
     }
     let orders = shares.into_iter().map(|(node, segments)| async move {
         let member = nodes.table().get(node)?;
-        match nodes.commands().delete(&member.node, &segments, read_at).await {
-            Ok(()) => Some((node, segments)),
-            Err(error) => {
-                tracing::warn!(node = %member.node.name, segments = segments.len(), %error, "cannot delete garbage");
-                None
-            }
-        }
+        let result = nodes.commands().delete(&member.node, &segments, read_at).await;
+        Some((member.node, segments, result))
     });
     let answered: Vec<_> = stream::iter(orders).buffer_unordered(MAX_CONCURRENT_NODES).collect().await;
-    let pairs = answered.into_iter().flatten();
-    pairs.flat_map(|(node, segments)| segments.into_iter().map(move |segment| (segment, node))).collect()
+    let (mut done, mut sent) = (HashSet::new(), Ok(()));
+    for (node, segments, result) in answered.into_iter().flatten() {
+        match result {
+            Ok(()) => done.extend(segments.into_iter().map(|segment| (segment, node.id))),
+            Err(error) => {
+                sent =
+                    Err(Refusal::NotReady { why: format!("cannot delete garbage on {}: {error}", node.name) }.into());
+            }
+        }
+    }
+    (done, sent)
 }
 
 /// Writes back the remaining places of each record. A record that changed concurrently is left for the next round.
-async fn update_records(ledger: &Ledger, batch: &[PendingGarbage]) -> Result<(), Failure> {
-    let plan = |session: &mut StoreSession| {
+async fn update_records(ledger: &Ledger, garbage: &[PendingGarbage]) -> Result<(), Failure> {
+    let plan = |session: &mut StoreSession, batch: &[PendingGarbage]| {
         for record in
             batch.iter().filter(|record| record.places.len() < record.recorded_places || record.recorded_places == 0)
         {
@@ -187,6 +193,6 @@ async fn update_records(ledger: &Ledger, batch: &[PendingGarbage]) -> Result<(),
         }
         Ok(())
     };
-    ledger.transact(plan).await?;
+    ledger.transact_batches(garbage, RECORDS_PER_COMMAND, plan).await?;
     Ok(())
 }

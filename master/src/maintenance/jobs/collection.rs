@@ -2,7 +2,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cairn_proto::ids::{BlobId, PageId};
+use cairn_proto::ids::PageId;
 use futures_util::StreamExt;
 use futures_util::stream;
 use tokio::time::MissedTickBehavior;
@@ -27,11 +27,11 @@ use crate::store::StoreSession;
 const ROUND_INTERVAL: Duration = Duration::from_millis(500);
 /// Maximum number of deletion records examined per round.
 const DELETIONS_PER_ROUND: usize = 1024;
-/// Number of blobs at which a command is full and accepts no further deletion.
+/// Maximum number of blobs dropped by one command.
 const BLOBS_PER_COMMAND: usize = 128;
 /// Maximum number of unused extent pages dropped per round.
 const PAGES_PER_ROUND: usize = 1024;
-/// Maximum number of extent pages dropped by one command. Their garbage records fit even with the widest layout.
+/// Maximum number of extent pages dropped by one command.
 const PAGES_PER_COMMAND: usize = 4;
 /// Maximum number of commands in flight.
 const MAX_CONCURRENT_COMMANDS: usize = 16;
@@ -45,10 +45,39 @@ pub(crate) struct GarbageCollection {
     nodes: Arc<Nodes>,
     grace: GraceTracker,
     revocation: Revocation,
-    deleted_from: Bytes,
-    pages_from: Bytes,
-    garbage_from: Bytes,
-    revocations_from: Bytes,
+    deleted: Phase,
+    pages: Phase,
+    garbage: Phase,
+    revocations: Phase,
+}
+
+/// A part of the job that passes over the records under one prefix, a page in each round.
+struct Phase {
+    name: &'static str,
+    prefix: &'static [u8],
+    /// The start of the next page.
+    from: Bytes,
+    has_failed: bool,
+}
+
+impl Phase {
+    fn new(name: &'static str, prefix: &'static [u8]) -> Self {
+        Self { name, prefix, from: Bytes::from_static(prefix), has_failed: false }
+    }
+
+    /// Continues at `next`, or starts a new pass.
+    fn advance(&mut self, next: Option<Bytes>) {
+        self.from = next.unwrap_or(Bytes::from_static(self.prefix));
+    }
+
+    /// Reports the result of a round. Only a whole pass counts as a success, or good pages would hide a failing one.
+    fn report(&mut self, ledger: &Ledger, result: &Result<(), Failure>) {
+        let is_complete = self.from == self.prefix;
+        if result.is_err() || (is_complete && !self.has_failed) {
+            ledger.jobs().record(self.name, result);
+        }
+        self.has_failed = !is_complete && (self.has_failed || result.is_err());
+    }
 }
 
 impl GarbageCollection {
@@ -61,10 +90,10 @@ impl GarbageCollection {
             nodes,
             grace: GraceTracker::default(),
             revocation: Revocation::default(),
-            deleted_from: Bytes::from_static(keys::DELETED),
-            pages_from: Bytes::from_static(keys::UNUSED_PAGES),
-            garbage_from: Bytes::from_static(keys::GARBAGE),
-            revocations_from: Bytes::from_static(keys::REVOCATIONS),
+            deleted: Phase::new("garbage collection", keys::DELETED),
+            pages: Phase::new("collection of extent pages", keys::UNUSED_PAGES),
+            garbage: Phase::new("chunk deletion", keys::GARBAGE),
+            revocations: Phase::new("session revocation", keys::REVOCATIONS),
         }
     }
 
@@ -77,63 +106,59 @@ impl GarbageCollection {
                 () = stop.cancelled() => return,
                 _ = ticks.tick() => {}
             }
-            if let Err(error) = self.round().await {
-                tracing::warn!(%error, "garbage collection round failed; retrying in the next round");
-            }
+            let _reported = self.round().await;
         }
     }
 
-    /// Runs one bounded batch of each of the three phases. A failed phase does not prevent the others.
+    /// Runs one bounded batch of each phase, and reports the results. A failed deletion of chunks is only reported.
+    /// A failed phase does not prevent the others.
     pub(crate) async fn round(&mut self) -> Result<(), Failure> {
         if self.nodes.jobs_are_paused() {
             return Ok(());
         }
         let dropped = self.drop_deleted().await;
-        let first = Bytes::from_static(keys::GARBAGE);
-        let deleted = delete_chunks(&self.ledger, &self.nodes, &self.garbage_from).await;
-        let deleted = deleted.map(|next| self.garbage_from = next.unwrap_or(first));
-        let first = Bytes::from_static(keys::REVOCATIONS);
-        let revoked = self.revocation.round(&self.ledger, &self.nodes, &self.revocations_from).await;
-        let revoked = revoked.map(|next| self.revocations_from = next.unwrap_or(first));
-        dropped.and(deleted).and(revoked)
+        self.deleted.report(&self.ledger, &dropped);
+        let pages = self.drop_unused_pages().await;
+        self.pages.report(&self.ledger, &pages);
+        let deleted = delete_chunks(&self.ledger, &self.nodes, &self.garbage.from).await;
+        let deleted = deleted.and_then(|(next, sent)| {
+            self.garbage.advance(next);
+            sent
+        });
+        self.garbage.report(&self.ledger, &deleted);
+        let revoked = self.revocation.round(&self.ledger, &self.nodes, &self.revocations.from).await;
+        let revoked = revoked.map(|next| self.revocations.advance(next));
+        self.revocations.report(&self.ledger, &revoked);
+        dropped.and(pages).and(revoked)
     }
 
-    /// Drops deleted blobs whose grace period has expired and that no live session may still read. Does nothing while
-    /// orphans are retained, because an orphan may use the segments of a deleted blob.
+    /// Returns whether nothing may be dropped, because a retained orphan may use the segments of a deleted blob.
+    fn retains_orphans(&self) -> Result<bool, StateError> {
+        self.nodes.retains_orphans(&State(self.ledger.view()?.as_ref()))
+    }
+
+    /// Drops deleted blobs whose grace period has expired and that no live session may still read.
     async fn drop_deleted(&mut self) -> Result<(), Failure> {
-        if self.nodes.retains_orphans(&State(self.ledger.view()?.as_ref()))? {
+        if self.retains_orphans()? {
             return Ok(());
         }
         let deleted = self.expired_deletions()?;
         let dropping = group_deletions(deleted).into_iter().map(|group| self.drop_group(group));
         let outcomes: Vec<_> = stream::iter(dropping).buffer_unordered(MAX_CONCURRENT_COMMANDS).collect().await;
-        let pages = self.drop_unused_pages().await;
-        outcomes.into_iter().chain([pages]).collect()
+        outcomes.into_iter().collect()
     }
 
     /// Drops the next batch of extent pages that no blob uses. Pages of one file share segments, so their commands run
     /// one at a time.
     async fn drop_unused_pages(&mut self) -> Result<(), Failure> {
-        let marked = State(self.ledger.view()?.as_ref()).page(keys::UNUSED_PAGES, &self.pages_from, PAGES_PER_ROUND)?;
-        let last = marked.last().filter(|_| marked.len() == PAGES_PER_ROUND);
-        self.pages_from = last.map_or(Bytes::from_static(keys::UNUSED_PAGES), |(key, _)| keys::successor(key));
+        if self.retains_orphans()? {
+            return Ok(());
+        }
+        let marked = State(self.ledger.view()?.as_ref()).page(keys::UNUSED_PAGES, &self.pages.from, PAGES_PER_ROUND)?;
+        self.pages.advance(marked.get(PAGES_PER_ROUND - 1).map(|(key, _)| keys::successor(key)));
         let ids = marked.iter().filter_map(|(key, _)| keys::parse_id(keys::UNUSED_PAGES, key));
         let ids: Vec<PageId> = ids.map(PageId::from_bytes).collect();
-        for group in ids.chunks(PAGES_PER_COMMAND) {
-            if self.drop_pages(group).await?.is_ok() {
-                continue;
-            }
-            for page in group {
-                if let Err(error) = self.drop_pages(&[*page]).await? {
-                    tracing::error!(%page, %error, "cannot safely drop an unused extent page; keeping it");
-                }
-            }
-        }
-        Ok(())
-    }
-
-    async fn drop_pages(&self, pages: &[PageId]) -> Result<Result<(), StateError>, Failure> {
-        self.try_drop(|session| pages.iter().try_for_each(|page| plan_page_drop(session, *page))).await
+        self.drop_each(&ids, PAGES_PER_COMMAND, |session, page| plan_page_drop(session, *page)).await
     }
 
     /// Returns the next batch of deletions whose grace period has expired.
@@ -146,9 +171,9 @@ impl GarbageCollection {
             self.grace.expire_through(horizon.index);
         }
         let past = self.grace.advance(self.clock.now(), view.applied_index(), period);
-        let page = State(view.as_ref()).page(keys::DELETED, &self.deleted_from, DELETIONS_PER_ROUND)?;
+        let page = State(view.as_ref()).page(keys::DELETED, &self.deleted.from, DELETIONS_PER_ROUND)?;
         let mut deleted = Vec::new();
-        let mut next = Bytes::from_static(keys::DELETED);
+        let mut next = None;
         for (position, (key, found)) in page.iter().enumerate() {
             let index =
                 keys::parse_number(keys::DELETED, key).ok_or_else(|| damaged(key, &"invalid log index in the key"))?;
@@ -157,56 +182,50 @@ impl GarbageCollection {
             }
             deleted.push(Deletion { index, blobs: decode_deleted(key, &found.record)? });
             if position + 1 == DELETIONS_PER_ROUND {
-                next = keys::successor(key);
+                next = Some(keys::successor(key));
             }
         }
-        self.deleted_from = next;
+        self.deleted.advance(next);
         Ok(deleted)
     }
 
-    /// Drops a group of blobs in one command. Blobs that a client may still read, or whose records are inconsistent,
-    /// are left for a later round.
+    /// Drops a group of blobs. Blobs that a client may still read are left for a later round.
     async fn drop_group(&self, group: Vec<Deletion>) -> Result<(), Failure> {
-        let Err(error) = self.drop_all(&group).await? else { return Ok(()) };
-        let blobs = group.iter().flat_map(|one| one.blobs.iter().map(|blob| (one.index, *blob)));
-        let blobs: Vec<(u64, BlobId)> = blobs.collect();
-        if let [(_, blob)] = blobs.as_slice() {
-            tracing::error!(%blob, %error, "cannot safely drop a deleted blob; keeping it");
-            return Ok(());
+        let mut singles = Vec::new();
+        for Deletion { index, blobs } in group {
+            singles.extend(blobs.into_iter().map(|blob| Deletion { index, blobs: vec![blob] }));
         }
-        for (index, blob) in blobs {
-            let alone = Deletion { index, blobs: vec![blob] };
-            if let Err(error) = self.drop_all(std::slice::from_ref(&alone)).await? {
-                tracing::error!(%blob, %error, "cannot safely drop a deleted blob; keeping it");
-            }
-        }
-        Ok(())
-    }
-
-    /// Drops `deletions` in one command.
-    async fn drop_all(&self, deletions: &[Deletion]) -> Result<Result<(), StateError>, Failure> {
-        let sessions = self.sessions.table();
-        let plan = |session: &mut StoreSession| {
-            for deletion in deletions {
-                plan_drop(session, deletion, |released_at, segments| {
-                    !sessions.all_have_released(released_at, segments, self.clock.now())
-                })?;
-            }
-            Ok(())
+        let plan = |session: &mut StoreSession, deletion: &Deletion| {
+            plan_drop(session, deletion, |released_at, segments| {
+                !self.sessions.table().all_have_released(released_at, segments, self.clock.now())
+            })
         };
-        self.try_drop(plan).await
+        self.drop_each(&singles, BLOBS_PER_COMMAND, plan).await
     }
 
-    /// Runs one command. The inner error reports unreadable or inconsistent records.
-    async fn try_drop(
+    /// Runs the idempotent `plan` for all `items`, up to `limit` in a command. An item with unreadable or inconsistent
+    /// records is kept, and its error is returned after the other items have been dropped.
+    async fn drop_each<T>(
         &self,
-        plan: impl Fn(&mut StoreSession) -> Result<(), StateError>,
-    ) -> Result<Result<(), StateError>, Failure> {
-        match self.ledger.transact(|session: &mut StoreSession| Ok(plan(session)?)).await {
-            Ok(_) => Ok(Ok(())),
-            Err(Failure::State(error)) => Ok(Err(error)),
-            Err(failure) => Err(failure),
+        items: &[T],
+        limit: usize,
+        plan: impl Fn(&mut StoreSession, &T) -> Result<(), StateError>,
+    ) -> Result<(), Failure> {
+        let all =
+            |session: &mut StoreSession, batch: &[T]| Ok(batch.iter().try_for_each(|item| plan(session, item))?);
+        let outcome = self.ledger.transact_batches(items, limit, all).await;
+        if matches!(outcome, Err(Failure::State(_))) {
+            for item in items {
+                match self.ledger.transact(|session| Ok(plan(session, item)?)).await {
+                    Ok(_) => {}
+                    Err(Failure::State(error)) => {
+                        tracing::error!(%error, "cannot safely drop deleted data; keeping it");
+                    }
+                    Err(failure) => return Err(failure),
+                }
+            }
         }
+        outcome.map(drop)
     }
 }
 

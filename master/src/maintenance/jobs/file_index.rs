@@ -57,9 +57,7 @@ impl FileIndexUpkeep {
         let mut checks = false;
         while let Some(outcome) = stop.run_until_cancelled(self.round(checks)).await {
             checks &= outcome.is_err();
-            if let Err(error) = &outcome {
-                tracing::warn!(%error, "cannot update the file index; retrying");
-            }
+            self.ledger.jobs().record("file index", &outcome);
             tokio::select! {
                 () = stop.cancelled() => return,
                 () = self.check_wanted.notified() => checks = true,
@@ -102,7 +100,9 @@ impl FileIndexUpkeep {
         while let Some(faulty) = walk.next_batch().await? {
             has_faults = true;
             self.ledger.check_free_space()?;
-            let twins = self.ledger.transact(|session| Ok(plan_indexing(session, &faulty, shared)?)).await?.result;
+            let plan = |session: &mut StoreSession, batch: &[FaultyFile]| Ok(plan_indexing(session, batch, shared)?);
+            let indexed = self.ledger.transact_batches(&faulty, RECORDS_PER_COMMAND, plan).await?;
+            let twins: Vec<_> = indexed.into_iter().flat_map(|done| done.result).collect();
             for twin in twins {
                 shared.insert(twin.file);
                 let number = self.serials.next().await?;
@@ -134,7 +134,9 @@ impl FileIndexUpkeep {
     ) -> Result<(), Failure> {
         let mut walk = Walk::new(&self.ledger, prefix, select)?;
         while let Some(batch) = walk.next_batch().await? {
-            self.ledger.transact(|session| Ok(batch.iter().try_for_each(|one| plan(session, one))?)).await?;
+            let all =
+                |session: &mut StoreSession, part: &[T]| Ok(part.iter().try_for_each(|one| plan(session, one))?);
+            self.ledger.transact_batches(&batch, RECORDS_PER_COMMAND, all).await?;
         }
         Ok(())
     }

@@ -16,10 +16,10 @@ use cairn_proto::ids::SessionId;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use expiry::{SweepLimit, Swept, plan_sweep};
+use expiry::{DROPS_PER_SWEEP, SweepLimit, Swept, plan_sweep};
 use lost::LostVersions;
 use space::{Pacing, Shortfall};
-use thinning::{RECENT_PERIOD, RECENT_VERSIONS_LIMIT, plan_thinning};
+use thinning::{DROPS_PER_COMMAND, RECENT_PERIOD, RECENT_VERSIONS_LIMIT, plan_thinning};
 use uploads::UploadCleanup;
 
 use super::Repair;
@@ -80,9 +80,8 @@ impl HistoryUpkeep {
     /// Runs the job until `stop` is cancelled.
     pub(crate) async fn run(mut self, stop: CancellationToken) {
         loop {
-            if let Err(error) = self.round().await {
-                tracing::warn!(%error, "cannot maintain the history; retrying in the next round");
-            }
+            let result = self.round().await;
+            self.ledger.jobs().record("history upkeep", &result);
             if stop.run_until_cancelled(tokio::time::sleep(ROUND_INTERVAL)).await.is_none() {
                 return;
             }
@@ -106,17 +105,17 @@ impl HistoryUpkeep {
         self.free_space().await?;
         self.thin().await?;
         self.uploads.round(&self.ledger, self.clock.unix_ms()).await?;
-        self.lost.round().await
+        self.lost.round().await;
+        Ok(())
     }
 
     /// Deletes the temporary snapshots of sessions that have ended.
     async fn end_temporary_snapshots(&self) -> Result<(), Failure> {
         let ended = ended_snapshots(&State(self.ledger.view()?.as_ref()))?;
-        if ended.is_empty() {
-            return Ok(());
-        }
-        let plan = |session: &mut StoreSession| Ok(ended.iter().try_for_each(|one| one.plan_delete(session))?);
-        self.ledger.transact(plan).await.map(drop)
+        let plan = |session: &mut StoreSession, batch: &[Snapshot]| {
+            Ok(batch.iter().try_for_each(|one| one.plan_delete(session))?)
+        };
+        self.ledger.transact_batches(&ended, ended.len(), plan).await.map(drop)
     }
 
     /// Drops the oldest versions up to `limit`.
@@ -124,7 +123,8 @@ impl HistoryUpkeep {
         let mut total = Swept::default();
         for _ in 0..COMMANDS_PER_ROUND {
             let left = SweepLimit { bytes: limit.bytes.saturating_sub(total.bytes), ..limit };
-            let swept = self.ledger.transact(|session| Ok(plan_sweep(session, left)?)).await?.result;
+            let plan = |session: &mut StoreSession, drops| Ok(plan_sweep(session, left, drops)?);
+            let swept = self.ledger.transact_bounded(DROPS_PER_SWEEP, plan).await?.result;
             if swept.records == 0 {
                 break;
             }
@@ -194,8 +194,9 @@ impl HistoryUpkeep {
             self.ledger.scan(0, move |state| Ok(crowded_keys(state, after, through, limit)?)).await?;
         for key in crowded {
             for _ in 0..COMMANDS_PER_ROUND {
-                let plan = |session: &mut StoreSession| Ok(plan_thinning(session, &key, self.clock.unix_ms())?);
-                match self.ledger.transact(plan).await {
+                let plan =
+                    |session: &mut StoreSession, drops| Ok(plan_thinning(session, &key, self.clock.unix_ms(), drops)?);
+                match self.ledger.transact_bounded(DROPS_PER_COMMAND, plan).await {
                     Ok(done) if done.result => {}
                     Ok(_) => break,
                     // One damaged record must not stop the thinning of all other keys.

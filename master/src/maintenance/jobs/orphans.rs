@@ -161,13 +161,10 @@ impl OrphanSweep {
     /// Runs one round, then continues without pause while a node is due and `is_urgent` returns true.
     async fn sweep(&mut self, is_urgent: impl Fn(&Self) -> bool, stop: &CancellationToken) {
         loop {
-            match self.round().await {
-                Ok(true) if is_urgent(self) && !stop.is_cancelled() => {}
-                Ok(_) => return,
-                Err(error) => {
-                    tracing::warn!(%error, "orphan sweep round failed; retrying");
-                    return;
-                }
+            let result = self.round().await;
+            self.ledger.jobs().record("orphan sweep", &result);
+            if !matches!(result, Ok(true)) || !is_urgent(self) || stop.is_cancelled() {
+                return;
             }
         }
     }
@@ -279,13 +276,13 @@ impl OrphanSweep {
     /// later review.
     async fn mark_as_garbage(&self, listed: &NodeChunks, orphans: &[ListedChunk]) -> Result<bool, Failure> {
         let mut has_retained = false;
-        for batch in orphans.chunks(ORPHANS_PER_COMMAND) {
-            let plan = |session: &mut StoreSession| {
-                let retains_orphans = self.nodes.retains_orphans(&State(session))?;
-                has_retained |= retains_orphans;
-                plan_orphan_deletion(session, listed.place(), batch, retains_orphans)
-            };
-            let chunks = self.ledger.transact(plan).await?.result;
+        let plan = |session: &mut StoreSession, batch: &[ListedChunk]| {
+            let retains_orphans = self.nodes.retains_orphans(&State(session))?;
+            has_retained |= retains_orphans;
+            plan_orphan_deletion(session, listed.place(), batch, retains_orphans)
+        };
+        for done in self.ledger.transact_batches(orphans, ORPHANS_PER_COMMAND, plan).await? {
+            let chunks = done.result;
             if chunks > 0 {
                 tracing::info!(node = %listed.node.name, chunks, "marked orphaned chunks for deletion");
             }

@@ -107,13 +107,11 @@ impl Rebalancing {
                 _ = ticks.tick() => {}
             }
             loop {
-                match self.round().await {
-                    Ok(0) => break,
+                let result = self.round().await;
+                self.ledger.jobs().record("rebalancing", &result);
+                match result {
+                    Ok(0) | Err(_) => break,
                     Ok(moved) => tracing::debug!(moved, "moved chunks to emptier nodes"),
-                    Err(error) => {
-                        tracing::warn!(%error, "rebalancing round failed; retrying in the next round");
-                        break;
-                    }
                 }
             }
         }

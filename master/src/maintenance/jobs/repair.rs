@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_proto::ids::{NodeId, SegmentId};
-use cairn_proto::wire;
+use cairn_proto::{Refusal, wire};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
@@ -151,7 +151,7 @@ impl Repair {
                 () = stop.cancelled() => return,
                 _ = ticks.tick() => self.scan_or_log(&mut records_from).await,
                 () = self.wanted.notified() => self.scan_or_log(&mut records_from).await,
-                Some(done) = in_flight.join_next() => Self::log_failure(done),
+                Some(done) = in_flight.join_next() => self.record_result(done),
             }
             while in_flight.len() < self.max_concurrent_repairs()
                 && let Some(segment) = self.take()
@@ -162,9 +162,7 @@ impl Repair {
     }
 
     async fn scan_or_log(&self, records_from: &mut Bytes) {
-        if let Err(error) = self.scan(records_from).await {
-            tracing::warn!(%error, "cannot scan for missing chunks; retrying in the next round");
-        }
+        self.ledger.jobs().record("scan for missing chunks", &self.scan(records_from).await);
     }
 
     /// Surveys all segments now, which also makes postponed repairs due again.
@@ -199,13 +197,9 @@ impl Repair {
         self.queue.lock().take(self.clock.now(), self.max_concurrent_repairs() / 2)
     }
 
-    fn log_failure(done: Result<Result<(), Failure>, tokio::task::JoinError>) {
-        let failed = match done {
-            Ok(Ok(())) => return,
-            Ok(Err(error)) => error.to_string(),
-            Err(broken) => broken.to_string(),
-        };
-        tracing::warn!(error = failed, "repair failed; will retry");
+    fn record_result(&self, done: Result<Result<(), Failure>, tokio::task::JoinError>) {
+        let result = done.unwrap_or_else(|broken| Err(Refusal::NotReady { why: broken.to_string() }.into()));
+        self.ledger.jobs().record("repair", &result);
     }
 
     /// Queues the segments that need a repair or a move. Surveys all segments if a survey is due, then checks one page

@@ -12,7 +12,7 @@ use crate::state::keys;
 use crate::state::ledger::Ledger;
 use crate::state::locks::delete_locks_of;
 use crate::state::{State, Stored, damaged};
-use crate::store::Command;
+use crate::store::StoreSession;
 
 /// Maximum number of ended sessions processed per round.
 const SESSIONS_PER_ROUND: usize = 64;
@@ -20,7 +20,7 @@ const SESSIONS_PER_ROUND: usize = 64;
 const MAX_CONCURRENT_NODES: usize = 16;
 /// Maximum number of segments per list or delete request.
 const SEGMENTS_PER_PAGE: u32 = 1024;
-/// Maximum number of aborted-segment markers that one command deletes.
+/// Maximum number of records of each kind that one command deletes.
 const MARKS_PER_COMMAND: usize = 1024;
 
 /// Revokes ended sessions on the nodes, and deletes the chunks that those sessions sealed but never committed. It
@@ -202,29 +202,22 @@ fn unrecorded_segments(
 /// Deletes the remaining records of a session that every node has revoked.
 async fn delete_session_records(ledger: &Ledger, session: SessionId) -> Result<(), Failure> {
     delete_locks_of(ledger, session).await?;
-    let prefix = keys::aborted_prefix(session);
-    loop {
-        let marks = {
-            let view = ledger.view()?;
-            State(view.as_ref()).page(&prefix, &prefix, MARKS_PER_COMMAND)?
-        };
-        let mut command = Command::new();
-        for (mark, _) in &marks {
-            command.delete(mark.clone());
+    let plan = |changes: &mut StoreSession, limit: usize| {
+        let mut is_last = true;
+        for prefix in [keys::aborted_prefix(session), keys::used_numbers_of(session)] {
+            let records = State(changes.view()).page(&prefix, &prefix, limit)?;
+            is_last &= records.len() < limit;
+            for (key, _) in records {
+                changes.delete(key);
+            }
         }
-        let last = marks.len() < MARKS_PER_COMMAND;
-        if last {
-            State(ledger.view()?.as_ref()).each(&keys::used_numbers_of(session), |list, _| {
-                command.delete(list.to_vec());
-                Ok(())
-            })?;
-            command.delete(keys::revocation(session));
+        if is_last {
+            changes.delete(keys::revocation(session));
         }
-        ledger.commit(command).await?;
-        if last {
-            return Ok(());
-        }
-    }
+        Ok(is_last)
+    };
+    while !ledger.transact_bounded(MARKS_PER_COMMAND, plan).await?.result {}
+    Ok(())
 }
 
 #[cfg(test)]

@@ -95,10 +95,9 @@ impl AccessKeys {
     /// them invalid under a later master whose clock is behind.
     pub(crate) async fn disable_expired(self, stop: CancellationToken) {
         loop {
-            let pause = self.disable_expired_now().await.unwrap_or_else(|error| {
-                tracing::warn!(%error, "cannot disable expired access keys; retrying");
-                EXPIRY_RETRY_DELAY
-            });
+            let result = self.disable_expired_now().await;
+            self.ledger.jobs().record("expiry of access keys", &result);
+            let pause = result.unwrap_or(EXPIRY_RETRY_DELAY);
             tokio::select! {
                 () = stop.cancelled() => return,
                 () = self.changed.notified() => {}

@@ -61,8 +61,8 @@ pub(crate) async fn drop_versions(
     gap: Option<GapCause>,
 ) -> Result<wire::PurgeResponse, Failure> {
     let (mut purged, mut holders) = (wire::PurgeResponse::default(), BTreeSet::new());
-    for batch in versions.chunks(VERSIONS_PER_COMMAND) {
-        let done = ledger.transact(|session| Ok(plan_batch(session, batch, gap)?)).await?;
+    let plan = |session: &mut StoreSession, batch: &[Version]| Ok(plan_batch(session, batch, gap)?);
+    for done in ledger.transact_batches(versions, VERSIONS_PER_COMMAND, plan).await? {
         purged.dropped_versions += done.result.dropped;
         purged.held_versions += done.result.held;
         purged.applied_index = done.index;

@@ -19,13 +19,18 @@ use super::rotation::{expired, file_name, latest, time_of, until_due};
 use super::verify_backup;
 use crate::clock::Clock;
 use crate::server::config::BackupConfig;
+use crate::server::leadership::Leadership;
 use crate::state::keys;
 use crate::store::{AdministrationError, ReadError, ReplicatedStore, Store, UnpackError, run_cancellable};
 
 /// Interval between checks whether this master may write a backup.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// Retry delay after a failed backup. A shorter backup interval takes precedence.
+/// Retry delay after the first failed backup. It doubles with each further failure.
+const FIRST_RETRY_AFTER: Duration = Duration::from_secs(2);
+/// Maximum retry delay. A shorter backup interval takes precedence.
 const RETRY_AFTER: Duration = Duration::from_mins(5);
+/// The name of the job in the cluster's health.
+const JOB: &str = "automatic backup";
 
 /// The results of this master's rotating backups, for metrics.
 #[derive(Debug, Default)]
@@ -65,20 +70,36 @@ pub(crate) struct BackupSchedule {
     pub(crate) store: Arc<ReplicatedStore>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) status: Arc<BackupStatus>,
+    pub(crate) leadership: Arc<Leadership>,
 }
 
 impl BackupSchedule {
     /// Writes backups until the future is dropped. Failures are logged, counted and retried.
     pub(crate) async fn run(self) {
+        let mut retry_after = FIRST_RETRY_AFTER;
         loop {
-            let pause = self.write_if_due().await.unwrap_or_else(|error| {
+            let result = self.write_if_due().await;
+            self.report(result.as_ref().err());
+            if result.is_ok() {
+                retry_after = FIRST_RETRY_AFTER;
+            }
+            let pause = result.unwrap_or_else(|error| {
                 self.status.failures.fetch_add(1, Ordering::Relaxed);
-                let pause = RETRY_AFTER.min(self.config.every);
+                let pause = retry_after.min(self.config.every);
+                retry_after = RETRY_AFTER.min(retry_after * 2);
                 tracing::error!(%error, dir = %self.dir.display(), retry_in = ?pause, "a rotating backup failed");
                 pause
             });
             sleep(pause).await;
         }
+    }
+
+    /// Adds the result of an attempt to the cluster's health, if this master is still elected.
+    fn report(&self, error: Option<&BackupError>) {
+        let Ok(leader) = self.leadership.leader() else { return };
+        let Some(error) = error else { return leader.jobs().record_success(JOB) };
+        let next_step = "check that backup.dir of the elected master is writable and has free space";
+        leader.jobs().record_fault(JOB, format!("{}: {error}", self.dir.display()), next_step);
     }
 
     /// Writes a backup if one is due, and deletes expired backups. Returns the delay until the next check.

@@ -11,12 +11,18 @@ use crate::metadata::history::oldest_time;
 use crate::state::State;
 use crate::state::failure::Failure;
 use crate::state::history::history_period;
+use crate::state::ledger::JobHealth;
 use crate::state::settings_record::whole_ms;
 
 /// Number of heartbeat intervals after an election within which a live client is expected to report its open writes.
 const REPORT_WAIT_HEARTBEATS: u32 = 5;
 
 impl LeaderState {
+    /// Returns the results of the background jobs.
+    pub(crate) fn jobs(&self) -> &JobHealth {
+        self.ledger.jobs()
+    }
+
     /// Returns the cluster status. The caller fills in the list of masters.
     pub(crate) async fn status(&self) -> Result<wire::GetStatusResponse, Failure> {
         let census = self.census.census().await?;
@@ -89,6 +95,7 @@ impl LeaderState {
             lost_writes: self.sessions.recent_losses(),
             history: Some(history),
             poorly_spread_segments: backlog.poorly_spread,
+            failing_jobs: self.jobs().failing(),
             ..Default::default()
         })
     }

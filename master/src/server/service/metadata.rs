@@ -201,6 +201,7 @@ impl Metadata for MetadataService {
             if has_key {
                 // The access key may not be allowed to list these keys.
                 status.lost_keys.clear();
+                status.failing_jobs.iter_mut().for_each(|job| job.cause.clear());
                 for mount in &mut status.lost_writes {
                     *mount = wire::MountLosses { count: mount.count, at_ms: mount.at_ms, ..Default::default() };
                 }

@@ -141,9 +141,7 @@ impl RollbackGuard {
     pub async fn keep_records(self: Arc<Self>, stop: CancellationToken) {
         loop {
             let written = self.write_records().await;
-            if let Err(error) = &written {
-                tracing::warn!(%error, "cannot store the election history; retrying");
-            }
+            self.ledger.jobs().record("election history", &written);
             tokio::select! {
                 () = stop.cancelled() => return,
                 () = self.to_record.notified() => {}

@@ -10,11 +10,7 @@ use crate::store::StoreSession;
 /// Number of versions at which a command accepts no further timeline record.
 const VERSIONS_PER_COMMAND: usize = 256;
 /// Maximum number of one record's versions that a command drops. Only the rename of a directory ends more.
-const DROPS_PER_RECORD: usize = 1024;
-/// Size of a command's writes at which it stops within a record. The rest of that record must fit in the command too.
-const WRITES_LIMIT_BYTES: usize = 1 << 20;
-/// Number of drops between two checks of that size.
-const DROPS_PER_SIZE_CHECK: usize = 32;
+pub(super) const DROPS_PER_SWEEP: usize = 1024;
 
 /// The point at which a sweep stops.
 #[derive(Debug, Clone, Copy)]
@@ -34,8 +30,9 @@ pub(super) struct Swept {
     pub(super) bytes: u64,
 }
 
-/// Plans the next part of a sweep. A version that a snapshot holds stays, and so does its place in the timeline.
-pub(super) fn plan_sweep(session: &mut StoreSession, limit: SweepLimit) -> Result<Swept, StateError> {
+/// Plans the next part of a sweep, with up to `drops` versions of a record. A version that a snapshot holds stays, and
+/// so does its place in the timeline.
+pub(super) fn plan_sweep(session: &mut StoreSession, limit: SweepLimit, drops: usize) -> Result<Swept, StateError> {
     let (mut horizon, mut swept) = (Horizon::read(&State(session))?, Swept::default());
     let is_due = |record: &TimelineRecord| record.at_ms <= limit.before_ms;
     if limit.bytes == 0
@@ -44,12 +41,12 @@ pub(super) fn plan_sweep(session: &mut StoreSession, limit: SweepLimit) -> Resul
         return Ok(swept);
     }
     let snapshots = Snapshots::read(&State(session))?;
-    for (index, record) in State(session.view()).timeline_batch(horizon.swept_index, VERSIONS_PER_COMMAND)? {
+    for (index, record) in State(session.view()).timeline_batch(horizon.swept_index, VERSIONS_PER_COMMAND.min(drops))? {
         if !is_due(&record) || swept.bytes >= limit.bytes {
             break;
         }
         let (mut held, mut remaining) = (Vec::new(), record.ended.iter());
-        while !is_full(session, record.ended.len() - remaining.len() - held.len())
+        while record.ended.len() - remaining.len() - held.len() < drops
             && let Some(key) = remaining.next()
         {
             match expire(session, &snapshots, key, index) {
@@ -79,14 +76,6 @@ pub(super) fn plan_sweep(session: &mut StoreSession, limit: SweepLimit) -> Resul
     }
     horizon.write(session);
     Ok(swept)
-}
-
-/// Returns whether the command must leave the rest of a record, of which it has dropped `dropped` versions.
-fn is_full(session: &StoreSession, dropped: usize) -> bool {
-    dropped >= DROPS_PER_RECORD
-        || (dropped > 0
-            && dropped.is_multiple_of(DROPS_PER_SIZE_CHECK)
-            && session.written_bytes() >= WRITES_LIMIT_BYTES)
 }
 
 /// Drops the version of `key` that ended at log `index`, if there is one, and returns the bytes released. Returns

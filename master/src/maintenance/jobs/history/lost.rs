@@ -39,13 +39,18 @@ impl LostVersions {
         Self { ledger, next_scan: clock.now(), clock, nodes, repair }
     }
 
-    /// Scans if a scan is due. Does nothing while an unreviewed node may have the missing chunks.
-    pub(super) async fn round(&mut self) -> Result<(), Failure> {
+    /// Scans if a scan is due, and reports the result.
+    pub(super) async fn round(&mut self) {
         let start = self.clock.now();
-        if start < self.next_scan {
-            return Ok(());
+        if start >= self.next_scan {
+            self.next_scan = start + MIN_PAUSE;
+            let result = self.scan(start).await;
+            self.ledger.jobs().record("removal of lost versions", &result);
         }
-        self.next_scan = start + MIN_PAUSE;
+    }
+
+    /// Drops the lost versions. Does nothing while an unreviewed node may have the missing chunks.
+    async fn scan(&mut self, start: Instant) -> Result<(), Failure> {
         let is_intact = self.repair.report().unreadable == 0
             && State(self.ledger.view()?.as_ref()).page(keys::FOUND_TRIMS, &[], 1)?.is_empty();
         if is_intact || self.nodes.retains_orphans(&State(self.ledger.view()?.as_ref()))? {

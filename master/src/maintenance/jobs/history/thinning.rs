@@ -26,7 +26,7 @@ const OLDEST_TICK: Duration = Duration::from_hours(24);
 /// Maximum number of a key's newest versions that one command examines.
 const EXAMINED_LIMIT: usize = 4096;
 /// Maximum number of versions that one command drops.
-const DROPS_PER_COMMAND: usize = 256;
+pub(super) const DROPS_PER_COMMAND: usize = 256;
 /// Maximum size of a timeline record that thinning rewrites, so that all rewrites fit in one command.
 const REWRITTEN_LIMIT_BYTES: usize = 16 << 10;
 
@@ -37,8 +37,13 @@ fn spans_tick(start_ms: u64, end_ms: u64, now_ms: u64) -> bool {
     start_ms.div_ceil(tick) < end_ms.div_ceil(tick)
 }
 
-/// Plans the thinning of `key`. Its oldest version is always kept. Returns true if more may be left to do.
-pub(super) fn plan_thinning(session: &mut StoreSession, key: &str, now_ms: u64) -> Result<bool, StateError> {
+/// Drops up to `limit` versions of `key`, but never its oldest. Returns true if more may be left to do.
+pub(super) fn plan_thinning(
+    session: &mut StoreSession,
+    key: &str,
+    now_ms: u64,
+    limit: usize,
+) -> Result<bool, StateError> {
     let snapshots = Snapshots::read(&State(session))?;
     let versions = State(session).versions(key, u64::MAX, EXAMINED_LIMIT)?;
     let is_complete = versions.len() < EXAMINED_LIMIT;
@@ -65,7 +70,7 @@ pub(super) fn plan_thinning(session: &mut StoreSession, key: &str, now_ms: u64) 
             kept = extend(session, kept, &version)?;
         }
         dropped += 1;
-        if dropped == DROPS_PER_COMMAND {
+        if dropped == limit {
             return Ok(true);
         }
     }

@@ -13,7 +13,7 @@ use crate::state::ledger::Ledger;
 use crate::state::{State, damaged, decode_key, keys};
 use crate::store::StoreSession;
 
-/// Maximum number of parts or versions that one command deletes. Each rewrites a blob record of at most 8 KiB.
+/// Maximum number of parts or versions that one command deletes.
 const DELETIONS_PER_COMMAND: usize = 128;
 /// Maximum number of commands of each kind in a round.
 const COMMANDS_PER_ROUND: usize = 256;
@@ -31,26 +31,28 @@ impl UploadCleanup {
 
     pub(super) async fn round(&mut self, ledger: &Ledger, now_ms: u64) -> Result<(), Failure> {
         for _ in 0..COMMANDS_PER_ROUND {
-            if !ledger.transact(|session| plan_part_deletions(session, now_ms)).await?.result {
+            let plan = |session: &mut StoreSession, limit| plan_part_deletions(session, now_ms, limit);
+            if !ledger.transact_bounded(DELETIONS_PER_COMMAND, plan).await?.result {
                 break;
             }
         }
         for _ in 0..COMMANDS_PER_ROUND {
             let Some(start) = self.next_version.clone() else { break };
-            self.next_version = ledger.transact(|session| Ok(plan_version_drops(session, &start)?)).await?.result;
+            let plan = |session: &mut StoreSession, limit| Ok(plan_version_drops(session, &start, limit)?);
+            self.next_version = ledger.transact_bounded(DELETIONS_PER_COMMAND, plan).await?.result;
         }
         Ok(())
     }
 }
 
 /// Deletes some parts of an ended upload, or its account if it has none left. Returns false if there is no such upload.
-fn plan_part_deletions(session: &mut StoreSession, now_ms: u64) -> Result<bool, Failure> {
+fn plan_part_deletions(session: &mut StoreSession, now_ms: u64, limit: usize) -> Result<bool, Failure> {
     let Some((marker, _)) = State(session).page(keys::ENDED_UPLOADS, &[], 1)?.pop() else { return Ok(false) };
     let id = std::str::from_utf8(&marker[keys::ENDED_UPLOADS.len()..]);
     let id = id.map_err(|error| StateError::from(damaged(&marker, &error)))?;
     let (prefix, mut start, mut parts) = (keys::upload_parts(id), Bytes::new(), Vec::new());
     while parts.is_empty() {
-        let page = State(session).page(&prefix, &start, DELETIONS_PER_COMMAND)?;
+        let page = State(session).page(&prefix, &start, limit)?;
         let Some((last, _)) = page.last() else {
             // Every change of a part writes the account, so reading it excludes a concurrent new part.
             State(session).upload_account(id)?;
@@ -73,9 +75,9 @@ fn plan_part_deletions(session: &mut StoreSession, now_ms: u64) -> Result<bool, 
 }
 
 /// Drops the next versions of uploads' keys, even if a snapshot holds them. Returns the store key at which to continue.
-fn plan_version_drops(session: &mut StoreSession, start: &[u8]) -> Result<Option<Bytes>, StateError> {
+fn plan_version_drops(session: &mut StoreSession, start: &[u8], limit: usize) -> Result<Option<Bytes>, StateError> {
     let prefix = [keys::HISTORY, UploadKey::ROOT.as_bytes()].concat();
-    let page = State(session).page(&prefix, start, DELETIONS_PER_COMMAND)?;
+    let page = State(session).page(&prefix, start, limit)?;
     for (at, stored) in &page {
         let version = Version::decode(at, stored)?;
         if UploadKey::parse(version.key.as_str()).is_some() {
