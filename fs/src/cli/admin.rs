@@ -10,6 +10,7 @@ mod ready;
 mod recovery;
 mod settings;
 mod snapshot;
+mod space_accounts;
 mod status;
 
 pub(crate) use health::{Health, Level, ProblemKind, Requirement};
@@ -17,4 +18,5 @@ pub(crate) use quota::QuotaArguments;
 pub(crate) use ready::ReadyArguments;
 pub(crate) use settings::SettingsArguments;
 pub(crate) use snapshot::SnapshotArguments;
+pub(crate) use space_accounts::SpaceLine;
 pub(crate) use status::{ClusterStatus, MasterLine, OlderStateLine, status};

@@ -3,8 +3,8 @@
 mod census;
 mod census_cache;
 mod domains;
-mod history_usage;
 mod holdings;
+mod space_usage;
 #[cfg(test)]
 mod tests;
 

@@ -3,7 +3,7 @@ use std::time::Duration;
 
 use cairn_proto::ids::{ClusterId, NodeId};
 use cairn_proto::wire::{
-    DomainLevel, GetStatusResponse, Layout, MasterStatus, NodeInfo, OlderState, SettingContradiction,
+    DomainLevel, FailingJob, GetStatusResponse, Layout, MasterStatus, NodeInfo, OlderState, SettingContradiction,
 };
 use serde::Serialize;
 use tokio::time::{Instant, interval};
@@ -13,10 +13,11 @@ use super::history_status::HistoryLine;
 use super::host_tolerance::host_limitation;
 use super::lost_writes::LostWritesLine;
 use super::recovery::recovery_warnings;
-use super::{Health, ProblemKind};
+use super::{Health, ProblemKind, SpaceLine};
 use crate::cli::cluster::QueryArguments;
 use crate::cli::output::{
-    ExitStatus, Failure, console, locality, master_state, node_state, number, plain_table, plural, size, sort_by_name,
+    ExitStatus, Failure, console, duration, locality, master_state, node_state, number, plain_table, plural, size,
+    sort_by_name,
 };
 use crate::client::{Client, ClientError};
 
@@ -60,6 +61,26 @@ pub(crate) struct ClusterStatus {
     #[serde(skip_serializing_if = "Option::is_none")]
     history: Option<HistoryLine>,
     lost_writes: Vec<LostWritesLine>,
+    /// Null if the elected master is too old to report it.
+    space: Option<SpaceLine>,
+    /// The age of the counts of keys, bytes and redundancy; null unless they may be out of date.
+    counts_age_s: Option<u64>,
+    failing_jobs: Vec<FailingJobLine>,
+}
+
+#[derive(Debug, Serialize)]
+struct FailingJobLine {
+    job: String,
+    /// Empty if the caller may not see the names of keys.
+    cause: String,
+    next_step: String,
+    failing_s: u64,
+}
+
+impl From<FailingJob> for FailingJobLine {
+    fn from(FailingJob { job, cause, next_step, failing_s }: FailingJob) -> Self {
+        Self { job, cause, next_step, failing_s }
+    }
 }
 
 #[derive(Debug, Serialize)]
@@ -159,6 +180,9 @@ impl From<GetStatusResponse> for ClusterStatus {
             masters: sort_by_name(status.masters.into_iter().map(MasterLine::from), |master| &master.name),
             nodes: sort_by_name(status.nodes.into_iter().map(NodeLine::from), |node| &node.name),
             lost_keys: status.lost_keys,
+            space: status.space.map(SpaceLine::from),
+            counts_age_s: status.counts_age_s,
+            failing_jobs: status.failing_jobs.into_iter().map(FailingJobLine::from).collect(),
             lost_writes: status.lost_writes.into_iter().map(LostWritesLine::from).collect(),
             failure_domains: status.domain_levels.into_iter().map(DomainLine::from).collect(),
             pending_repairs: status.pending_repairs,
@@ -265,6 +289,7 @@ impl ClusterStatus {
     /// Removes all key names, so that the status can be shown to non-administrators.
     pub(crate) fn hide_key_names(&mut self) {
         self.lost_keys.clear();
+        self.failing_jobs.iter_mut().for_each(|job| job.cause.clear());
         self.lost_writes.iter_mut().for_each(LostWritesLine::hide_names);
     }
 
@@ -275,7 +300,9 @@ impl ClusterStatus {
             format!("Cluster {}   layout {layout}   {}", self.cluster, self.health.level().name()),
             format!("{}, {} stored, {} free", plural(self.keys, "key"), size(self.stored_bytes), size(self.free_bytes)),
         ];
-        let summary = summary.into_iter().chain(self.history.as_ref().map(HistoryLine::text));
+        let age = self.counts_age_s.map(|age| format!("The counts are {} old and may be out of date", duration(age)));
+        let details = [self.space.as_ref().map(SpaceLine::text), self.history.as_ref().map(HistoryLine::text), age];
+        let summary = summary.into_iter().chain(details.into_iter().flatten());
         let lines = [
             String::new(),
             self.master_table(),
@@ -285,6 +312,9 @@ impl ClusterStatus {
             self.redundancy_line(),
         ];
         let problems = self.health.messages().map(|line| format!("Attention: {line}"));
+        let causes = self.failing_jobs.iter().filter(|line| !line.cause.is_empty());
+        let problems =
+            problems.chain(causes.map(|line| format!("Latest error of the job \"{}\": {}", line.job, line.cause)));
         let problems = problems.chain(self.lost_writes.iter().map(LostWritesLine::text));
         let tolerance = self.domain_lines().chain(self.host_limitation.clone());
         let after = tolerance.chain(self.setting_mismatch_lines()).chain(self.lost_lines()).chain(problems);

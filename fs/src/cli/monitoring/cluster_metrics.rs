@@ -1,7 +1,7 @@
 use cairn_proto::wire::{GetHealStatusResponse, GetStatusResponse, MasterState, NodeState};
 
 use super::MetricsSnapshot;
-use crate::cli::admin::{Health, Level, ProblemKind};
+use crate::cli::admin::{Health, Level, ProblemKind, SpaceLine};
 use crate::cli::output::{master_state, node_state};
 
 /// Node states that are always exported, even with a count of zero, so that alerts have a series to compare.
@@ -63,6 +63,10 @@ fn add_blob_metrics(snapshot: &MetricsSnapshot, status: &GetStatusResponse) {
     snapshot.gauge("cairn_keys", "Number of keys", status.keys);
     snapshot.gauge("cairn_stored_bytes", "Bytes of user data stored", status.stored_bytes);
     snapshot.gauge("cairn_free_bytes", "Free space for user data in the default layout", status.free_bytes);
+    let SpaceLine(accounts) = status.space.unwrap_or_default().into();
+    snapshot.gauges("cairn_used_bytes", "Bytes of user data by use; shared data counts once", "account", accounts);
+    let age = "Age of the counts of keys, bytes and redundancy; 0 while they are current";
+    snapshot.gauge("cairn_counts_age_seconds", age, status.counts_age_s.unwrap_or(0));
     let history = status.history.unwrap_or_default();
     snapshot.gauge("cairn_history_versions", "Number of former versions of keys", history.versions);
     snapshot.gauge("cairn_history_bytes", "Bytes of user data that only former versions use", history.held_bytes);

@@ -2,7 +2,7 @@ use std::collections::BTreeMap;
 
 use cairn_proto::records::{Blob, BlobState, ChunkPlace, Extent, Segment};
 
-use super::history_usage::HistoryUsage;
+use super::space_usage::{RANGES_LIMIT, SpaceUsage};
 use super::{Domains, Holdings, Level};
 use crate::cluster::nodes::AbsentChunks;
 use crate::state::failure::StateError;
@@ -32,8 +32,10 @@ pub(crate) struct Census {
     pub pending_repairs: u64,
     /// The chunks recorded on each node.
     pub holdings: Holdings,
-    /// The size of the history.
-    pub history: HistoryUsage,
+    /// The use of the stored bytes.
+    pub space: SpaceUsage,
+    /// The age of these statistics in seconds, if they may be out of date.
+    pub age_s: Option<u64>,
     /// Number of former versions that are currently unreadable.
     pub lost_versions: u64,
 }
@@ -47,8 +49,12 @@ pub(crate) fn compute_census(
     let code = state.cluster_settings()?.layout.code();
     let spare_when_empty = u32::try_from(code).expect("a layout has at most 255 chunks");
     let levels = domains.levels().iter().map(|level| (level.clone(), 0)).collect();
-    let mut census =
-        Census { levels, holdings: Holdings::read(state)?, history: HistoryUsage::read(state)?, ..Census::default() };
+    let mut census = Census {
+        levels,
+        holdings: Holdings::read(state)?,
+        space: SpaceUsage::read(state, RANGES_LIMIT)?,
+        ..Census::default()
+    };
     state.each(keys::KEYS, |_, _| {
         census.keys += 1;
         Ok(())

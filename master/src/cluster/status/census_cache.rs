@@ -23,12 +23,24 @@ const PAUSE_FACTOR: u32 = 4;
 const BACKGROUND_THRESHOLD: Duration = Duration::from_millis(250);
 /// Maximum time that a request waits for a census before it fails with `NotReady`. Clients time out after 2 s.
 const WAIT_TIMEOUT: Duration = Duration::from_millis(1500);
+/// Age from which a cached census is marked as out of date.
+const OUTDATED_AFTER: Duration = Duration::from_secs(2);
+/// Age from which a request waits for a new census, if that is likely to finish in time.
+const REFRESH_AFTER: Duration = Duration::from_secs(10);
 
 /// A census with its completion time and duration.
 struct TimedCensus {
     census: Census,
     at: Instant,
     cost: Duration,
+}
+
+impl TimedCensus {
+    /// Returns the census, marked with the age of its view if that is out of date at `now`.
+    fn marked(&self, now: Instant) -> Census {
+        let age = now.saturating_duration_since(self.at) + self.cost;
+        Census { age_s: (age >= OUTDATED_AFTER).then_some(age.as_secs()), ..self.census.clone() }
+    }
 }
 
 /// Computes a census on demand and caches it for a time proportional to its cost.
@@ -52,7 +64,7 @@ impl CensusCache {
         Self { ledger, clock, nodes, last: Mutex::default(), compute_lock: Arc::default() }
     }
 
-    /// Returns a recent census. Its maximum age is proportional to the time that a census takes.
+    /// Returns a recent census, or an earlier one that is marked with its age while a new one is computed.
     pub(crate) async fn census(self: &Arc<Self>) -> Result<Census, Failure> {
         match self.last() {
             CachedCensus::Fresh(census) => return Ok(census),
@@ -65,6 +77,9 @@ impl CensusCache {
             CachedCensus::Unusable => {}
         }
         timeout(WAIT_TIMEOUT, self.wait_for_census()).await.unwrap_or_else(|_| {
+            if let Some(taken) = &*self.last.lock() {
+                return Ok(taken.marked(self.clock.now()));
+            }
             let why =
                 "the master is still counting files, as it does after each election; try again shortly".to_owned();
             Err(Refusal::NotReady { why }.into())
@@ -90,11 +105,13 @@ impl CensusCache {
     }
 
     fn last(&self) -> CachedCensus {
+        let now = self.clock.now();
+        let is_worth_waiting = |taken: &TimedCensus| {
+            taken.cost <= BACKGROUND_THRESHOLD || (taken.cost < WAIT_TIMEOUT && now >= taken.at + REFRESH_AFTER)
+        };
         match &*self.last.lock() {
-            Some(taken) if self.clock.now() < taken.at + taken.cost * PAUSE_FACTOR => {
-                CachedCensus::Fresh(taken.census.clone())
-            }
-            Some(taken) if taken.cost > BACKGROUND_THRESHOLD => CachedCensus::Stale(taken.census.clone()),
+            Some(taken) if now < taken.at + taken.cost * PAUSE_FACTOR => CachedCensus::Fresh(taken.marked(now)),
+            Some(taken) if !is_worth_waiting(taken) => CachedCensus::Stale(taken.marked(now)),
             _ => CachedCensus::Unusable,
         }
     }

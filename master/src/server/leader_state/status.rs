@@ -35,11 +35,11 @@ impl LeaderState {
         let history = wire::HistoryStatus {
             period_ms: whole_ms(period),
             oldest_ms: oldest_time(&state)?,
-            versions: census.history.versions,
+            versions: census.space.versions,
             lost_versions: census.lost_versions,
-            held_bytes: census.history.held_bytes,
-            reclaimable_bytes: census.history.reclaimable_bytes,
-            snapshots: census.history.snapshots,
+            held_bytes: census.space.held_bytes,
+            reclaimable_bytes: census.space.expendable_bytes,
+            snapshots: census.space.snapshots,
         };
         let settings = wire::ClusterSettings { history_ms: Some(history.period_ms), ..cluster.into() };
         let (writable, unwritable) = self.nodes.candidates();
@@ -96,7 +96,8 @@ impl LeaderState {
             history: Some(history),
             poorly_spread_segments: backlog.poorly_spread,
             failing_jobs: self.jobs().failing(),
-            ..Default::default()
+            space: Some(census.space.accounts()),
+            counts_age_s: census.age_s,
         })
     }
 }

@@ -9,7 +9,7 @@ use super::write_capacity::WriteCapacity;
 use super::{Problem, ProblemKind, Requirement};
 use crate::cli::admin::disk_space::{low_disk_warnings, outdated_master_warnings, shortage};
 use crate::cli::admin::recovery::recovery_warnings;
-use crate::cli::output::{plural, size, sort_by_name};
+use crate::cli::output::{duration, plural, size, sort_by_name};
 
 /// Percentage of free space below which a cluster is nearly full. The `CairnFillsUp` alert uses the same threshold.
 const NEARLY_FULL_PERCENT: u64 = 10;
@@ -21,6 +21,11 @@ pub(super) fn problems(status: &GetStatusResponse) -> Vec<Problem> {
     let found = unreadable_files(status).into_iter().chain(write_problems(status)).chain(daemon_problems(status));
     let found = found.chain(hardware_problems(status)).chain(redundancy_problems(status));
     let mut found: Vec<Problem> = found.chain(recovery).chain(master_problems(status)).collect();
+    found.extend(status.failing_jobs.iter().map(|failing| {
+        let (job, time, next_step) = (&failing.job, duration(failing.failing_s), &failing.next_step);
+        let message = format!("the job \"{job}\" has failed for {time} (cairn status shows the error); {next_step}");
+        Problem::new(ProblemKind::JobFailing, message)
+    }));
     if status.counting_repairs
         && !found.iter().any(|problem| problem.kind.blocks() == Some(Requirement::FullRedundancy))
     {

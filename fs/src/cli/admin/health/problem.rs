@@ -60,10 +60,11 @@ pub(crate) enum ProblemKind {
     SlowNodes,
     TwoMasters,
     MastersJoining,
+    JobFailing,
 }
 
 impl ProblemKind {
-    pub(crate) const ALL: [Self; 26] = [
+    pub(crate) const ALL: [Self; 27] = [
         Self::NoMaster,
         Self::OlderState,
         Self::MastersFull,
@@ -90,6 +91,7 @@ impl ProblemKind {
         Self::SlowNodes,
         Self::TwoMasters,
         Self::MastersJoining,
+        Self::JobFailing,
     ];
 
     /// Returns the problem's stable name in JSON and metrics, its severity, and the weakest requirement that it blocks.
@@ -123,6 +125,7 @@ impl ProblemKind {
             Self::RedundancyUnknown => ("redundancy_unknown", Degraded, Some(FullRedundancy)),
             Self::DevicesOffline => ("devices_offline", Degraded, Some(FullRedundancy)),
             Self::SlowNodes => ("slow_nodes", Degraded, None),
+            Self::JobFailing => ("job_failing", Degraded, None),
             Self::TwoMasters => ("two_masters", Degraded, None),
             Self::MastersJoining => ("masters_joining", Degraded, Some(FullRedundancy)),
         }
