@@ -42,6 +42,11 @@ impl Relays {
         Self { locator: NodeLocator::new(masters, connectors), streams: Arc::new(Semaphore::new(MAX_RELAY_STREAMS)) }
     }
 
+    /// Records the masters' announcement that full nodes delay writes.
+    pub(crate) fn record_delay(&self) {
+        *self.locator.last_delay.lock() = Some(tokio::time::Instant::now());
+    }
+
     /// Starts a relay stream to each target.
     pub(crate) fn start(self: &Arc<Self>, targets: Vec<RelayTarget>) -> RelayGroup {
         RelayGroup(targets.into_iter().map(|target| RelayStream::start(self, target)).collect())

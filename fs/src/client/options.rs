@@ -21,7 +21,8 @@ pub struct ClientOptions {
     pub protection: Option<Protection>,
     /// Description of the client that administrators see, such as "mount /mnt/blobs".
     pub purpose: String,
-    /// Timeout of a request, including retries. The default is 30 s.
+    /// Timeout of a request, including retries. The default is 30 s. A write to a full cluster may also wait up to two
+    /// minutes for the space of deleted data.
     pub deadline: Duration,
     /// Timeout of a request while no master responds at all. It is capped by `deadline`.
     pub unanswered_limit: Duration,

@@ -20,6 +20,7 @@ mod membership;
 mod place_state;
 mod segment_tokens;
 mod slowness;
+mod space_forecast;
 mod space_reclaim;
 mod spread_check;
 mod table;

@@ -145,7 +145,7 @@ impl LeaderState {
         let cluster = state.cluster()?.ok_or_else(missing)?;
         let guard = Arc::new(RollbackGuard::load(ledger.clone(), Arc::clone(&clock))?);
         let tokens = Arc::new(SegmentTokens::load(ledger.clone(), settings.nodes_require_tokens)?);
-        let orders = NodeCommands::new(Arc::clone(&dependencies.node_client), cluster, epoch, guard, tokens);
+        let orders = NodeCommands::new(Arc::clone(&dependencies.node_client), cluster, ledger.clone(), guard, tokens);
         let found_nodes = state.nodes()?.into_iter().map(|found| found.record).collect();
         let found_sessions = state.sessions()?;
         drop(view);
@@ -466,7 +466,7 @@ impl LeaderState {
             serves_history: true,
             has_quotas: !KeyRules::read(&State(view.as_ref()))?.quota_lengths.is_empty(),
             wants_reservations,
-            delays_writes: false,
+            delays_writes: self.nodes.commands().reclaim().delays_writes(),
             cluster_epoch: self.guard.cluster_epoch(),
             degraded: RedundancyCheck::new(&self.nodes, &self.transactions).of_session(session),
         })

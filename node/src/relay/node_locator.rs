@@ -9,7 +9,7 @@ use cairn_proto::wire::chunks_client::ChunksClient;
 use cairn_proto::{BULK_MESSAGE_LIMIT_BYTES, Refusal, WireRefusal, wire};
 use lru::LruCache;
 use parking_lot::Mutex;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::connectors::Connectors;
 use crate::masters::{MasterChannels, MasterRing};
@@ -29,6 +29,8 @@ pub(super) struct NodeLocator {
     masters: Vec<String>,
     connectors: Connectors,
     known: Mutex<LruCache<NodeId, CachedNode>>,
+    /// The last time at which the masters announced that full nodes delay writes.
+    pub(super) last_delay: Mutex<Option<Instant>>,
 }
 
 struct CachedNode {
@@ -61,7 +63,7 @@ pub(super) enum LocateError {
 
 impl NodeLocator {
     pub(super) fn new(masters: Vec<String>, connectors: Connectors) -> Self {
-        Self { masters, connectors, known: Mutex::new(LruCache::new(MAX_CACHED_NODES)) }
+        Self { masters, connectors, known: Mutex::new(LruCache::new(MAX_CACHED_NODES)), last_delay: Mutex::default() }
     }
 
     /// Returns a connection to the given incarnation of a node, and looks up its address if necessary.
@@ -91,7 +93,7 @@ impl NodeLocator {
         connection: &NodeConnection,
         work: impl Future<Output = T>,
     ) -> Result<T, PeerFailure> {
-        connection.vigil.unless_failed(|| self.others(node), work).await
+        connection.vigil.unless_write_failed(|| self.others(node), || *self.last_delay.lock(), work).await
     }
 
     /// Returns the peers that the failure detector compares `node` with. The masters are included because `node` may be

@@ -47,7 +47,10 @@ impl NodeControl for ControlService {
             return Ok(Response::new(super::probe::respond(&node.devices, request.probe).await?));
         }
         node.token_keys.update(request.token_keys);
-        node.space_wait.set_reclaims_space(request.reclaims_space);
+        node.space_wait.record_heartbeat(request.reclaims_space, request.delays_writes);
+        if request.delays_writes == Some(true) {
+            node.relays.record_delay();
+        }
         let full = node.stats().map_err(Refusal::from)?;
         let told = if request.known_version == 0 { node.last_seen_state.latest().await } else { None };
         let answer = node.stats_versions.answer(request.known_version, full);

@@ -301,6 +301,9 @@ impl ManagerState {
             Ok(mut response) => {
                 log.record_success();
                 self.contact.record_response(Instant::now());
+                if response.delays_writes {
+                    self.contact.record_delay();
+                }
                 self.open_segments.observe_index(response.applied_index);
                 self.allows_pages.store(response.allows_pages, Ordering::Relaxed);
                 self.limits.update(response.limits.take(), response.has_quotas, response.rights.as_ref());

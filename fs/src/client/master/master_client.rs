@@ -350,7 +350,9 @@ async fn exchange<T>(
         WireRefusal::Refused(Refusal::NotElected { elected: named } | Refusal::NotLeading { leader: named }) => {
             Attempt::NotElected(named)
         }
-        WireRefusal::Refused(refusal) if refusal.is_key_reserved() => Attempt::Refused(refusal),
+        WireRefusal::Refused(refusal) if refusal.is_key_reserved() || refusal.is_freeing_space() => {
+            Attempt::Refused(refusal)
+        }
         // A master may lose its lease after proposing a command, so the command may still be applied.
         WireRefusal::Refused(Refusal::NotReady { why }) => {
             Attempt::NoResponse { why, maybe_ran: true, failure: AttemptFailure::NotReady }

@@ -74,6 +74,7 @@ pub(crate) struct NodeConnections {
     bulk_writes: DirectChannel,
     pub(crate) write_streams: Arc<Semaphore>,
     vigil: FailureDetector,
+    master_contact: Arc<MasterContact>,
     pub(crate) latency: Arc<LatencyEstimate>,
     /// The pool's connections, used to probe other nodes.
     known: Weak<KnownNodes>,
@@ -111,6 +112,7 @@ impl NodePool {
             bulk_writes,
             write_streams: Arc::new(Semaphore::new(WRITE_STREAMS_PER_NODE)),
             latency: Arc::clone(&self.latency),
+            master_contact: Arc::clone(&self.master_contact),
             known: Arc::downgrade(&self.connections),
         });
         connections.put(address.to_owned(), Arc::clone(&made));
@@ -156,6 +158,11 @@ impl NodeConnections {
     /// Awaits `work` without a timeout, and fails only if the failure detector declares the node dead.
     pub(crate) async fn unless_gone<T>(&self, work: impl Future<Output = T>) -> Result<T, PeerFailure> {
         self.vigil.unless_failed(|| self.others(), work).await
+    }
+
+    /// Like [`Self::unless_gone`], for a write, which a full node may delay.
+    pub(crate) async fn unless_write_fails<T>(&self, work: impl Future<Output = T>) -> Result<T, PeerFailure> {
+        self.vigil.unless_write_failed(|| self.others(), || self.master_contact.last_delay(), work).await
     }
 
     /// Returns a future that pings the node until it responds.

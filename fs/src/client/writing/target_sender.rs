@@ -218,7 +218,7 @@ impl TargetSender {
 
     async fn open_stream(&mut self) -> Result<(), TargetFailure> {
         let slots = Arc::clone(&self.target.connections.write_streams);
-        let slot = self.target.connections.unless_gone(slots.acquire_owned()).await?;
+        let slot = self.target.connections.unless_write_fails(slots.acquire_owned()).await?;
         let slot = slot.expect("a node's stream semaphore is never closed");
         let (messages, outgoing) = mpsc::channel(1);
         let mut client = self.target.connections.bulk_writes();
@@ -239,7 +239,7 @@ impl TargetSender {
                 Ok(place) = stream.messages.reserve() => Ok(place),
             }
         };
-        let place = self.target.connections.unless_gone(place).await??;
+        let place = self.target.connections.unless_write_fails(place).await??;
         let is_first = stream.sent_cells == 0;
         let target = is_first.then(|| self.target.chunk.clone());
         let relays = if is_first { self.relays.clone() } else { Vec::new() };
@@ -265,7 +265,7 @@ impl TargetSender {
         let Some(stream) = self.stream.take() else { return Ok(()) };
         let OpenStream { messages, response, sent_cells, _slot, .. } = stream;
         drop(messages);
-        match self.target.connections.unless_gone(response).await? {
+        match self.target.connections.unless_write_fails(response).await? {
             Ok(Ok(response)) if response.get_ref().attempt != self.target.chunk.attempt => {
                 Err(TargetFailure::InvalidResponse(
                     "the attempt number is missing; the node's version cannot receive a chunk twice".to_owned(),
@@ -302,7 +302,7 @@ impl TargetSender {
         let mut node = if is_small { connections.small() } else { connections.bulk_writes() };
         let (mut backoff, mut end) = (Backoff::new(), None);
         loop {
-            let cause = match connections.unless_gone(node.seal_blob(request.clone())).await? {
+            let cause = match connections.unless_write_fails(node.seal_blob(request.clone())).await? {
                 Ok(response) => {
                     let wire::SealBlobResponse { chunk, token } = response.into_inner();
                     check_seal(chunk, expected)?;

@@ -9,7 +9,7 @@ use cairn_codec::Layout;
 use cairn_proto::ids::{NodeId, SegmentId, TransactionId};
 use cairn_proto::records::{Key, Precondition};
 use cairn_proto::wire::metadata_client::MetadataClient;
-use cairn_proto::{Refusal, wire};
+use cairn_proto::{Refusal, SPACE_WAIT_LIMIT, wire};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -119,7 +119,8 @@ impl Connection {
     }
 
     /// Opens a transaction, in a new session if the old one has expired. If too few nodes serve and some are only
-    /// suspect, waits until the masters know their state, because busy nodes also miss heartbeats.
+    /// suspect, waits until the masters know their state, because busy nodes also miss heartbeats. Also waits for
+    /// space that is about to be freed.
     async fn open_transaction(
         &self,
         key: &Key,
@@ -127,8 +128,8 @@ impl Connection {
         layout: Option<Layout>,
     ) -> Result<(Arc<ClientSession>, PreparedWrite), ClientError> {
         const OPERATION: &str = "open the key for writing";
-        let call = Call { what: OPERATION, deadline: self.deadline(), kind: CallKind::Idempotent };
-        let mut backoff = Backoff::new();
+        let mut call = Call { what: OPERATION, deadline: self.deadline(), kind: CallKind::Idempotent };
+        let (mut backoff, space_deadline) = (Backoff::new(), Instant::now() + SPACE_WAIT_LIMIT);
         loop {
             let session = self.sessions.current(call.deadline).await?;
             let id = session.next_transactions(1).start;
@@ -149,6 +150,14 @@ impl Connection {
                     if Instant::now() < call.deadline =>
                 {
                     session.mark_expired();
+                }
+                Err(CallError::Refused { refusal, .. }) if refusal.is_freeing_space() => {
+                    self.nodes.master_contact.record_delay();
+                    if !backoff.wait(space_deadline).await {
+                        let why = "the nodes are still full after a wait for deleted data; delete files or add nodes";
+                        return Err(ClientError::NoSpace { why: why.to_owned() });
+                    }
+                    call.deadline = self.deadline();
                 }
                 Err(error) => return Err(error.into_client_error(OPERATION)),
             }

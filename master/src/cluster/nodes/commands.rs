@@ -9,6 +9,7 @@ use tokio::time::timeout;
 
 use super::space_reclaim::SpaceReclaim;
 use super::{NodeClient, SegmentTokens};
+use crate::state::ledger::Ledger;
 use crate::state::lineage::RollbackGuard;
 use crate::store::Epoch;
 
@@ -50,15 +51,22 @@ async fn with_timeout<T>(
 }
 
 impl NodeCommands {
-    /// Creates a sender that uses `lease_epoch` and the cluster epoch from `guard`.
+    /// Creates a sender that uses the lease epoch of `ledger` and the cluster epoch from `guard`.
     pub fn new(
         client: Arc<dyn NodeClient>,
         cluster: ClusterId,
-        lease_epoch: Epoch,
+        ledger: Ledger,
         guard: Arc<RollbackGuard>,
         tokens: Arc<SegmentTokens>,
     ) -> Self {
-        Self { client, cluster, lease_epoch, guard, tokens, reclaim: Arc::default() }
+        Self {
+            client,
+            cluster,
+            lease_epoch: ledger.epoch(),
+            guard,
+            tokens,
+            reclaim: Arc::new(SpaceReclaim::new(ledger)),
+        }
     }
 
     /// Returns the state of space reclamation, which heartbeats report to the nodes.
@@ -138,12 +146,12 @@ impl NodeCommands {
             known_version,
             token_keys,
             reclaims_space,
-            delays_writes: None,
+            delays_writes: Some(self.reclaim.delays_writes()),
             probe,
         };
         let response = with_timeout(deadline, self.client.get_stats(&node.address, request)).await?;
         if response.wants_space {
-            self.reclaim.request_space();
+            self.reclaim.request_space().await;
         }
         Ok(response)
     }

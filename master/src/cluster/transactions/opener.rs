@@ -199,7 +199,10 @@ impl TransactionOpener {
     ) -> Result<Vec<Option<(NodeId, BootId)>>, Failure> {
         let mut failed: HashSet<NodeId> = HashSet::new();
         for _ in 0..MAX_PLACEMENT_ATTEMPTS {
-            let placement = self.place(request, layout, &failed).map_err(|error| self.placement_refusal(error))?;
+            let placement = match self.place(request, layout, &failed) {
+                Ok(placement) => placement,
+                Err(error) => return Err(self.placement_refusal(error).await.into()),
+            };
             let admitted = join_all(placement.iter().map(|chunk| self.admit(request.transaction, *chunk))).await;
             if let Ok(targets) = admitted.iter().copied().collect::<Result<Vec<_>, _>>() {
                 return Ok(targets);
@@ -212,10 +215,10 @@ impl TransactionOpener {
         .into())
     }
 
-    /// Converts a failed placement. A lack of space that dropping history can cure is temporary, so the client retries.
-    fn placement_refusal(&self, error: PlacementError) -> Refusal {
-        if matches!(error, PlacementError::NoSpace { .. }) && self.nodes.commands().reclaim().request_space() {
-            return Refusal::NotReady { why: "the nodes are full; dropping the oldest history".to_owned() };
+    /// Converts a failed placement. The client retries if deleted data or history is about to be freed.
+    async fn placement_refusal(&self, error: PlacementError) -> Refusal {
+        if matches!(error, PlacementError::NoSpace { .. }) && self.nodes.commands().reclaim().request_space().await {
+            return Refusal::freeing_space();
         }
         error.into()
     }

@@ -139,10 +139,13 @@ impl GarbageCollection {
 
     /// Drops deleted blobs whose grace period has expired and that no live session may still read.
     async fn drop_deleted(&mut self) -> Result<(), Failure> {
+        let deleted = self.expired_deletions()?;
+        if let Some(last) = deleted.last() {
+            self.nodes.commands().reclaim().begin_collection(last.index).await;
+        }
         if self.retains_orphans()? {
             return Ok(());
         }
-        let deleted = self.expired_deletions()?;
         let dropping = group_deletions(deleted).into_iter().map(|group| self.drop_group(group));
         let outcomes: Vec<_> = stream::iter(dropping).buffer_unordered(MAX_CONCURRENT_COMMANDS).collect().await;
         outcomes.into_iter().collect()

@@ -28,6 +28,12 @@ struct NodeSpace {
     limit_bytes: u64,
 }
 
+impl NodeSpace {
+    fn reserve_bytes(&self) -> u64 {
+        (self.limit_bytes / RESERVE_DIVISOR).min(MAX_RESERVE_BYTES)
+    }
+}
+
 /// The lack of free space.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) struct Shortfall {
@@ -38,22 +44,23 @@ pub(super) struct Shortfall {
 }
 
 impl Shortfall {
-    /// Computes the shortfall from the nodes' last reports.
+    /// Computes the shortfall from the nodes' last reports, and records whether the cluster is nearly full.
     pub(super) fn of(nodes: &Nodes, layout: &Layout) -> Self {
         let space = nodes
             .candidates()
             .0
             .into_iter()
             .map(|candidate| NodeSpace { free_bytes: candidate.free_bytes, limit_bytes: candidate.limit_bytes });
-        Self::decide(&space.collect::<Vec<_>>(), layout, nodes.commands().reclaim().take_request())
+        let (space, reclaim) = (space.collect::<Vec<_>>(), nodes.commands().reclaim());
+        reclaim.set_short(space.iter().filter(|node| node.free_bytes > node.reserve_bytes()).count() < layout.chunks());
+        Self::decide(&space, layout, reclaim.take_request())
     }
 
     /// Unavailable nodes are not in `nodes`, so an outage costs no history. Nor does a full node that no write needs.
     fn decide(nodes: &[NodeSpace], layout: &Layout, is_urgent: bool) -> Self {
-        let reserve = |node: &NodeSpace| (node.limit_bytes / RESERVE_DIVISOR).min(MAX_RESERVE_BYTES);
         let placeable =
             |bytes: &dyn Fn(&NodeSpace) -> u64| placeable_bytes(&nodes.iter().map(bytes).collect::<Vec<_>>(), layout);
-        let wanted = placeable(&reserve);
+        let wanted = placeable(&NodeSpace::reserve_bytes);
         let bytes = if is_urgent { wanted.max(1) } else { wanted.saturating_sub(placeable(&|node| node.free_bytes)) };
         Self { bytes, is_urgent }
     }
