@@ -1,5 +1,6 @@
 //! Installation, monitoring and resource limits.
 
+mod background_jobs;
 mod health;
 mod installed;
 mod many_readers;
