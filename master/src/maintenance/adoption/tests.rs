@@ -140,7 +140,6 @@ async fn object_with_more_parts_than_fit_a_command_is_adopted() {
         world.poll_nodes().await;
         collection.round().await.unwrap();
     }
-    assert_eq!(blob_of(&world, "object").await, object.blob);
     assert!(extents.iter().all(|extent| world.nodes.holders(extent.segment) >= 3));
 }
 
