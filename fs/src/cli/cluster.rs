@@ -14,6 +14,7 @@ use serde::Serialize;
 use tokio::time::timeout;
 
 use crate::cli::config_file::{self, ClientConfigFile, ConfigFileError, NoMasters};
+use crate::cli::mount::description::MountDescription;
 use crate::cli::output::{ExitStatus, Failure, console};
 use crate::client::{Client, ClientError, ClientOptions};
 
@@ -91,12 +92,17 @@ impl ClusterArguments {
         let mut arguments = vec!["--masters".into(), found.masters.join(",").into()];
         // The child must not find another access key in a default file.
         arguments.extend(["--config".into(), "/dev/null".into()]);
-        let configured = found.access_key.filter(|_| access_key_text().is_none());
-        if let Some(file) = self.access_key.clone().or(configured) {
-            let failed = |source| Failure::System { action: "resolve the path of the access key", source };
-            arguments.extend(["--access-key".into(), std::path::absolute(file).map_err(failed)?.into()]);
+        if let Some(file) = self.access_key_file()? {
+            arguments.extend(["--access-key".into(), file.into()]);
         }
         Ok(arguments)
+    }
+
+    /// Returns the absolute path of the access key, if it is read from a file.
+    pub(crate) fn access_key_file(&self) -> Result<Option<PathBuf>, Failure> {
+        let configured = self.resolve_config()?.access_key.filter(|_| access_key_text().is_none());
+        let file = self.access_key.clone().or(configured).map(std::path::absolute).transpose();
+        file.map_err(|source| Failure::System { action: "resolve the path of the access key", source })
     }
 
     /// Loads the access key from the command line, else the environment, else the configuration file.
@@ -116,7 +122,7 @@ impl ClusterArguments {
     }
 
     /// Resolves the client configuration. The masters come from the command line, else the environment, else the first
-    /// configuration file that lists any.
+    /// configuration file that lists any, else the mount that contains the working directory.
     fn resolve_config(&self) -> Result<ClientConfigFile, Failure> {
         let files = match &self.config {
             Some(path) => vec![path.clone()],
@@ -125,7 +131,10 @@ impl ClusterArguments {
         let required = self.config.is_some();
         let masters = self.named_masters();
         if masters.is_empty() {
-            return find_masters(&files, |path| read(path, required));
+            return match find_masters(&files, |path| read(path, required)) {
+                Err(none @ Failure::NoMasters(_)) if !required => config_of_current_mount().ok_or(none),
+                found => found,
+            };
         }
         // The masters are known without a file, so an invalid file is only a warning.
         let mut parsed = files.iter().filter_map(|path| {
@@ -271,6 +280,14 @@ fn find_masters(
         }
     }
     Err(NoMasters { searched_files: files.to_vec() }.into())
+}
+
+/// Returns the configuration of the mount that contains the working directory.
+fn config_of_current_mount() -> Option<ClientConfigFile> {
+    // After `rm -r`, the working directory may no longer exist.
+    let directory = std::env::current_dir().or_else(|_| std::fs::read_link("/proc/self/cwd")).ok()?;
+    let (MountDescription { masters, access_key, .. }, _) = MountDescription::containing(&directory)?;
+    Some(ClientConfigFile { masters, access_key, ..ClientConfigFile::default() })
 }
 
 /// Returns the access key in the environment. An empty variable counts as unset, like the other variables.

@@ -2,6 +2,7 @@
 
 mod background;
 mod control;
+pub(crate) mod description;
 pub(crate) mod failure;
 mod guard;
 mod mount_helper;
@@ -26,6 +27,7 @@ use crate::filesystem::ClientStore;
 use crate::fuse::{Mount, MountOptions, mounted_at};
 use background::READY_PREFIX;
 use control::ControlSocket;
+use description::MountDescription;
 use failure::MountFailure;
 use options::MountOption;
 use prefix::Prefix;
@@ -107,7 +109,7 @@ impl MountArguments {
 
     async fn run_in_foreground(self, path: &Path) -> Result<ExitStatus, Failure> {
         prepare_process()?;
-        let control = claim(path).await?;
+        let mut control = claim(path).await?;
         self.log.install()?;
         let signals = StopSignals::listen()?;
         let is_public = self.options.contains(&MountOption::PublicHttp);
@@ -118,6 +120,7 @@ impl MountArguments {
             client.protection.is_some(),
         )
         .await?;
+        let (masters, access_key) = (client.masters.clone(), self.cluster().access_key_file()?);
         let client = Client::connect(client).await?;
         let cluster = self.cluster().resolved_arguments()?;
         let prefix = self.options.iter().rev().find_map(MountOption::prefix).unwrap_or(&self.prefix);
@@ -126,6 +129,10 @@ impl MountArguments {
         let store = store_at(&client, point, prefix.as_str()).await?;
         let mounted = Mount::with_features(store, options, MountOption::features(&self.options), path).await;
         let mount = mounted.map_err(MountFailure::from)?;
+        let (prefix, directories) = (prefix.as_str().to_owned(), MountOption::features(&self.options).directories);
+        if let Err(error) = control.describe(path, &MountDescription { masters, access_key, prefix, directories }) {
+            tracing::warn!(%error, "cannot publish the mount's description; commands inside it need --masters");
+        }
         if let Some(http) = &http {
             http.started(MountMonitor::new(client.clone()));
         }

@@ -8,7 +8,10 @@ use nix::unistd::geteuid;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{UnixListener, UnixStream};
+use tokio::select;
 use tokio::time::timeout;
+
+use super::description::{DescriptionSocket, MountDescription};
 
 /// The unmount request, which is the only request on the control socket.
 const UMOUNT_REQUEST: &str = "umount";
@@ -23,6 +26,8 @@ const LINE_LIMIT_BYTES: u64 = 16 << 20;
 /// name is released when the process exits.
 #[derive(Debug)]
 pub(crate) struct ControlSocket {
+    /// Dropped first, so that the next mount that claims the mount point can bind it.
+    description: Option<DescriptionSocket>,
     listener: UnixListener,
 }
 
@@ -50,14 +55,26 @@ impl ControlSocket {
     pub(crate) fn bind(mount_point: &Path) -> io::Result<Self> {
         let listener = BlockingListener::bind_addr(&address(mount_point)?)?;
         listener.set_nonblocking(true)?;
-        Ok(Self { listener: UnixListener::from_std(listener)? })
+        Ok(Self { description: None, listener: UnixListener::from_std(listener)? })
+    }
+
+    /// Publishes `description` while this socket waits for an unmount request.
+    pub(super) fn describe(&mut self, mount_point: &Path, description: &MountDescription) -> io::Result<()> {
+        self.description = Some(DescriptionSocket::bind(mount_point, description)?);
+        Ok(())
     }
 
     /// Waits for an authorized unmount request. Returns `None` if a peer connects and the file system is no longer
     /// mounted.
     pub(crate) async fn accept_umount_request(&self, is_there: impl Fn() -> bool) -> io::Result<Option<UmountRequest>> {
         loop {
-            let (stream, _) = self.listener.accept().await?;
+            let (stream, _) = match &self.description {
+                Some(description) => select! {
+                    accepted = self.listener.accept() => accepted?,
+                    never = description.serve() => match never {},
+                },
+                None => self.listener.accept().await?,
+            };
             if !is_there() {
                 return Ok(None);
             }
