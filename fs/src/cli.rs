@@ -95,7 +95,7 @@ enum Command {
     Changes(data::ChangesArguments),
     /// List the current and former versions of a key, newest first
     Versions(data::VersionsArguments),
-    /// Make a former version of a key current again; the replaced file stays in the history
+    /// Make a key or a tree what it was at an earlier point; the replaced files stay in the history
     Revert(data::RevertArguments),
     /// Create, list or delete named states of all files
     Snapshot(admin::SnapshotArguments),
@@ -174,6 +174,12 @@ fn report_usage(error: &clap::Error) -> ExitStatus {
 
 fn run(command: Command) -> ExitStatus {
     let subject = command.subject();
+    // The errors of the other commands include the key that was not found.
+    let key = match &command {
+        Command::Revert(arguments) => Some(arguments.key.clone()),
+        Command::Undelete(arguments) => Some(arguments.pattern.clone()),
+        _ => None,
+    };
     let result = match runtime(command.threads()) {
         Ok(runtime) => runtime.block_on(command.run()),
         Err(source) => Err(Failure::System { action: "start threads", source }),
@@ -184,6 +190,7 @@ fn run(command: Command) -> ExitStatus {
         Err(failure) if failure.is_closed_pipe() => ExitStatus::Done,
         Err(failure) => {
             output::console::message(failure.report(&subject));
+            failure.suggest_key(key.as_deref());
             failure.exit_status()
         }
     }

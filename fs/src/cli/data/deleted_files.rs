@@ -2,6 +2,7 @@
 
 use cairn_proto::records::Key;
 
+use super::key_streams::{Keys, paged};
 use crate::cli::output::Failure;
 use crate::client::{Client, HistoryError, KeyVersion, Point};
 
@@ -26,6 +27,14 @@ impl<'a> DeletedFiles<'a> {
             },
         };
         Ok(Self { client, pattern, after_index: after_index.unwrap_or(0), cursor: None, is_done: false })
+    }
+
+    /// Lists all files from the start, each with its last version.
+    pub(super) fn stream(&self) -> Keys<'_, KeyVersion> {
+        paged(move |after| async move {
+            let page = self.client.deleted(self.pattern, after.as_ref(), self.after_index).await?;
+            Ok((page.versions.into_iter().map(|last| (last.key.clone(), last)).collect(), page.continue_after))
+        })
     }
 
     /// Returns the last version of the next files, or `None` after the last page. A page may be empty.

@@ -1,7 +1,7 @@
 //! `cairn rm --purge`: deletes keys together with their history.
 
 use cairn_proto::records::Key;
-use cairn_proto::wire::PurgeResponse;
+use cairn_proto::wire::{PurgeResponse, VersionEnd};
 
 use crate::cli::output::{Failure, console, plural, size};
 use crate::client::{Client, ClientError};
@@ -19,11 +19,25 @@ pub(super) async fn purge(client: &Client, key: &Key, is_confirmed: bool) -> Res
     if !purged.deleted && purged.dropped_versions + purged.held_versions == 0 {
         return Err(not_found());
     }
-    if purged.renamed_blobs > 0 {
+    report(key, &purged, true)
+}
+
+/// Purges one key of the directory `prefix`. Its versions may already be gone with the key to which it was renamed.
+pub(super) async fn purge_in_tree(client: &Client, key: &Key, prefix: &str) -> Result<(), Failure> {
+    let has_left = client.versions(key).await?.iter().any(|version| {
+        version.end == VersionEnd::Renamed
+            && version.renamed_to.as_ref().is_none_or(|to| !to.as_str().starts_with(prefix))
+    });
+    report(key, &client.purge(key).await?, has_left)
+}
+
+/// Reports what remains of a purged key.
+fn report(key: &Key, purged: &PurgeResponse, reports_renames: bool) -> Result<(), Failure> {
+    if reports_renames && purged.renamed_blobs > 0 {
         let key = console::name_in_message(key.as_str());
         console::message(format_args!("cairn: rm {key}: the file was renamed; to delete it, also purge its new key"));
     }
-    if purged.held_versions > 0 { Err(Failure::Incomplete(describe_held(&purged))) } else { Ok(()) }
+    if purged.held_versions > 0 { Err(Failure::Incomplete(describe_held(purged))) } else { Ok(()) }
 }
 
 /// Describes the versions that the purge could not delete.

@@ -1,24 +1,34 @@
-use cairn_proto::records::{Key, KeyEntry, UserAttributes};
+use cairn_proto::records::{Key, KeyEntry};
 use cairn_proto::wire::VersionEnd;
 use clap::Args;
 use serde::Serialize;
 
+use super::difference::Comparison;
+use super::directory_note::{Contents, note_contents};
+use super::parents::ParentRestorer;
+use super::revert_tree::TreeRevert;
+use super::tree_copy::directory_prefix;
 use crate::cli::cluster::ClusterArguments;
 use crate::cli::output::{ExitStatus, Failure, console, size};
-use crate::cli::point::{POINT_FORMS, VERSION_PREFIX, check_version, parse_point};
-use crate::client::{Client, Point, Precondition};
+use crate::cli::point::{POINT_FORMS, VERSION_PREFIX, check_version, inexactness, parse_point};
+use crate::client::{Client, Point, Precondition, Scope};
 
 /// Arguments of `cairn revert`.
 #[derive(Debug, Args)]
-#[command(after_help = "Examples:\n  cairn revert notes.txt --at 10m\n  cairn revert notes.txt --at before-upgrade")]
+#[command(after_help = "Examples:\n  cairn revert notes.txt --at 10m\n  cairn revert -r project --at 14:05\n  \
+    cairn revert -r '' --at before-upgrade --yes")]
 pub(crate) struct RevertArguments {
-    /// Key to revert
-    key: String,
+    /// Key to revert; with -r, a directory, or '' for all keys
+    pub(crate) key: String,
+
+    /// Make the directory KEY/ exactly what it was, which also deletes the keys that were created since
+    #[arg(short, long)]
+    recursive: bool,
 
     #[arg(long, value_name = "POINT", value_parser = parse_point, help = format!("The version to bring back: {POINT_FORMS}"))]
     at: Point,
 
-    /// Replace the current file even if the history is off, which loses that file permanently
+    /// Confirm -r, a state that the history no longer has exactly, or losing the current file while the history is off
     #[arg(long)]
     yes: bool,
 
@@ -48,9 +58,25 @@ impl RevertArguments {
     }
 
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
+        if self.recursive {
+            return self.cluster.with_client("revert", async |client| Box::pin(self.revert_tree(client)).await).await;
+        }
         let key = Key::try_from(self.key.as_str())?;
-        let report = self.cluster.with_client("revert", async |client| self.revert(client, &key).await).await?;
+        let revert = async |client: &Client| {
+            let result = Box::pin(self.revert(client, &key)).await;
+            let was_found = !matches!(result, Err(Failure::NotFound(_)));
+            note_contents(client, "revert", &self.key, was_found, Contents::CurrentAndFormer).await;
+            result
+        };
+        let report = self.cluster.with_client("revert", revert).await?;
         console::print_result(self.json, &report, || report.text())
+    }
+
+    async fn revert_tree(&self, client: &Client) -> Result<ExitStatus, Failure> {
+        let (target, prefix) = (client.view_at(&self.at).await?, directory_prefix(&self.key));
+        let revert =
+            async |second: &Client| TreeRevert::new(&target, second, &prefix).await?.run(self.yes, self.json).await;
+        self.cluster.with_client("revert", revert).await
     }
 
     async fn revert(&self, client: &Client, key: &Key) -> Result<RevertReport, Failure> {
@@ -58,6 +84,15 @@ impl RevertArguments {
         let absent = || Failure::NotFound("the key did not exist at that point (cairn versions)".to_owned());
         let wanted = view.entry(key).await?;
         check_version(client, key, Some(&self.at)).await?;
+        // A version number names one version, whose existence is checked above.
+        if !matches!(self.at, Point::Index(_))
+            && let Some(why) = inexactness(&view, Scope::Key(key)).await?
+        {
+            if !self.yes && wanted.is_some() {
+                return Err(Failure::Unconfirmed(why));
+            }
+            console::message(format_args!("cairn: warning: {why}"));
+        }
         let (wanted, at_index) = wanted.zip(view.index()).ok_or_else(absent)?;
         let current = client.versions(key).await?.into_iter().find(|version| version.end == VersionEnd::Current);
         let report = |entry: KeyEntry, changed, replaced| RevertReport {
@@ -67,13 +102,15 @@ impl RevertArguments {
             changed,
             replaced,
         };
+        let parents = ParentRestorer::new(client);
         let Some(current) = current else {
+            parents.restore_above(key, at_index).await?;
             return Ok(report(client.restore(key, at_index, Precondition::Absent).await?, true, None));
         };
         let entry = current.entry.entry;
-        let attributes = |found: Option<(_, UserAttributes)>| found.map(|(_, attributes)| attributes);
-        if entry == wanted.entry
-            && attributes(client.user_attributes(key).await?) == attributes(view.user_attributes(key).await?)
+        let comparison = Comparison { wanted: &view, current: &client.view() };
+        if entry.attributes == wanted.entry.attributes
+            && comparison.has_same_contents(key, &wanted, &current.entry).await?
         {
             return Ok(report(entry, false, None));
         }
@@ -83,6 +120,7 @@ impl RevertArguments {
             let why = format!("the history is off, so the current file ({}) would be lost", size(entry.size_bytes));
             return Err(Failure::Unconfirmed(why));
         }
+        parents.restore_above(key, at_index).await?;
         let restored = client.restore(key, at_index, Precondition::Blob(entry.blob)).await?;
         Ok(report(restored, true, is_kept.then(|| format!("{VERSION_PREFIX}{}", current.since_index))))
     }

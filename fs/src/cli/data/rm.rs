@@ -1,8 +1,10 @@
 use cairn_proto::records::Key;
-use clap::Args;
+use clap::{ArgGroup, Args};
 use futures_util::{StreamExt, stream};
 
+use super::directory_note::{Contents, note_contents};
 use super::purge::purge;
+use super::rm_tree::TreeRemoval;
 use crate::cli::cluster::ClusterArguments;
 use crate::cli::output::{ExitStatus, Failure};
 use crate::client::{Client, ClientError, NameChange, NameChangeKind};
@@ -12,11 +14,19 @@ const CONCURRENT_PURGES: usize = 16;
 
 /// Arguments of `cairn rm`.
 #[derive(Debug, Args)]
-#[command(after_help = "Examples:\n  cairn rm photo.jpg notes.txt\n  cairn rm --purge --yes passwords.txt")]
+#[command(
+    after_help = "Examples:\n  cairn rm photo.jpg notes.txt\n  cairn rm -r photos/2020\n  cairn rm --purge --yes passwords.txt"
+)]
+#[command(group(ArgGroup::new("confirmable").args(["purge", "recursive"]).multiple(true)))]
+#[expect(clippy::struct_excessive_bools, reason = "each is a command-line flag")]
 pub(crate) struct RmArguments {
     /// Keys to delete
     #[arg(required = true)]
     keys: Vec<String>,
+
+    /// Also delete the directory KEY/ with all its keys
+    #[arg(short, long)]
+    recursive: bool,
 
     /// Ignore keys that do not exist
     #[arg(short)]
@@ -26,8 +36,8 @@ pub(crate) struct RmArguments {
     #[arg(long)]
     purge: bool,
 
-    /// Confirm --purge; without this option, it only shows what it would delete
-    #[arg(long, requires = "purge")]
+    /// Confirm --purge, or -r while the history is off; without this option, they only show what they would delete
+    #[arg(long, requires = "confirmable")]
     yes: bool,
 
     #[command(flatten)]
@@ -39,13 +49,27 @@ impl RmArguments {
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
         let client = self.cluster.connect("rm").await?;
         let keys: Vec<_> = self.keys.iter().map(|text| Key::try_from(text.as_str())).collect();
-        let mut results = self.remove(&client, keys.iter().flatten()).await.into_iter();
+        let single_keys = keys.iter().flatten().filter(|_| !self.recursive);
+        let mut results = self.remove(&client, single_keys).await.into_iter();
+        let contents = if self.purge { Contents::CurrentAndFormer } else { Contents::Current };
         let mut status = ExitStatus::Done;
         for (text, key) in self.keys.iter().zip(keys) {
-            match key.map_err(Failure::from).and_then(|_| results.next().unwrap_or(Ok(()))) {
-                Err(Failure::Client(ClientError::KeyNotFound { .. })) if self.force => {}
+            let result = match key {
+                Ok(key) if self.recursive => {
+                    TreeRemoval { client: &client, name: &key, purges: self.purge }.run(self.yes).await
+                }
+                Ok(_) => results.next().unwrap_or(Ok(())).map(|()| ExitStatus::Done),
+                Err(invalid) => Err(invalid.into()),
+            };
+            let is_missing = matches!(result, Err(Failure::Client(ClientError::KeyNotFound { .. })));
+            match result {
+                Ok(ExitStatus::Done) => {}
+                Ok(failed) => status = failed,
+                Err(_) if is_missing && self.force => {}
                 Err(failure) => status = failure.print_for("rm", text),
-                Ok(()) => {}
+            }
+            if !self.recursive {
+                note_contents(&client, "rm", text, !is_missing, contents).await;
             }
         }
         client.close().await;

@@ -6,9 +6,11 @@ use cairn_proto::security::{AuthorityError, CredentialsError, redact};
 use super::console;
 use super::exit_status::ExitStatus;
 use super::format::precise_time;
+use super::quoting::quote;
 use crate::cli::config_file::{ConfigFileError, NoMasters};
 use crate::cli::dev::failure::DevFailure;
 use crate::cli::monitoring::HttpError;
+use crate::cli::mount::description::key_of_path;
 use crate::cli::mount::failure::MountFailure;
 use crate::cli::server::failure::ServerFailure;
 use crate::client::{ClientError, HistoryError};
@@ -241,7 +243,21 @@ impl Failure {
     /// Prints the error of `command` for one of several keys, and returns its exit code.
     pub(crate) fn print_for(&self, command: &str, key: &str) -> ExitStatus {
         console::message(self.report(&format!("{command} {}", console::name_in_message(key))));
+        self.suggest_key(Some(key));
         self.exit_status()
+    }
+
+    /// If a key was not found but is a path inside a mount, prints the key of that path. `given` is the command's key.
+    pub(crate) fn suggest_key(&self, given: Option<&str>) {
+        let text = match (self, given) {
+            (Self::Client(ClientError::KeyNotFound { key }), _) => key.as_str(),
+            (Self::NotFound(_), Some(given)) => given,
+            _ => return,
+        };
+        if let Some(key) = key_of_path(text).filter(|key| key != text) {
+            let (path, key) = (quote(text), quote(&key));
+            console::message(format_args!("cairn: {path} is a path inside a mount; did you mean the key {key}?"));
+        }
     }
 
     /// Formats the error for the user, with the next step and with private keys redacted.

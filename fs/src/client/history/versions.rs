@@ -20,6 +20,8 @@ pub struct KeyVersion {
     pub entry: StampedEntry,
     /// The log index at which the entry became current, which identifies the version.
     pub since_index: u64,
+    /// The log index of the change that ended the version; `None` for the current entry.
+    pub until_index: Option<u64>,
     /// The change that ended the version.
     pub end: wire::VersionEnd,
     /// The time of that change in milliseconds since 1970; `None` for the current entry.
@@ -53,6 +55,7 @@ impl KeyVersion {
                 key,
                 entry,
                 since_index: version.since_index,
+                until_index: Some(version.until_index).filter(|index| *index != 0),
                 end,
                 ended_at_ms,
                 snapshots: version.snapshots,
@@ -99,8 +102,7 @@ impl Client {
 
     /// Lists one page of all keys that have former versions.
     pub async fn keys_with_history(&self, start_after: Option<&Key>) -> Result<VersionPage, ClientError> {
-        let list = Some(self.connection.list_request("", start_after, KEYS_PER_PAGE));
-        self.former_keys(wire::ListDeletedRequest { list, after_index: 0, all_keys: true, refused: false }).await
+        self.keys_with_versions("", start_after, false).await
     }
 
     /// Lists the contents of `key` that lost a conflict on a mount, newest first. They belong to no past state, so read
@@ -131,9 +133,20 @@ impl Client {
 
     /// Lists one page of all keys that have refused versions, each with the oldest of them.
     pub async fn keys_with_refused_versions(&self, start_after: Option<&Key>) -> Result<VersionPage, ClientError> {
-        let list = Some(self.connection.list_request("", start_after, KEYS_PER_PAGE));
-        // With this index, an older master lists nothing.
-        self.former_keys(wire::ListDeletedRequest { list, after_index: u64::MAX, all_keys: true, refused: true }).await
+        self.keys_with_versions("", start_after, true).await
+    }
+
+    /// Lists one page of the matching keys that have former versions or, with `refused`, refused ones.
+    pub(crate) async fn keys_with_versions(
+        &self,
+        pattern: &str,
+        start_after: Option<&Key>,
+        refused: bool,
+    ) -> Result<VersionPage, ClientError> {
+        let list = Some(self.connection.list_request(pattern, start_after, KEYS_PER_PAGE));
+        // With the highest index, an older master that ignores `refused` lists nothing.
+        let after_index = if refused { u64::MAX } else { 0 };
+        self.former_keys(wire::ListDeletedRequest { list, after_index, all_keys: true, refused }).await
     }
 
     async fn former_keys(&self, request: wire::ListDeletedRequest) -> Result<VersionPage, ClientError> {
