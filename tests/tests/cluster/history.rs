@@ -7,4 +7,5 @@ mod recode;
 mod refused;
 mod rights;
 mod space;
+mod trees;
 mod undo;

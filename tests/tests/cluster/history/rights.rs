@@ -49,8 +49,13 @@ fn history_needs_the_rights_of_the_key_and_destroying_it_an_administrator() {
     let changes = run(&owner, "changes a/").expect_success().text();
     assert!(changes.contains("1 deleted") && !changes.contains("b/"), "{changes}");
     run(&create("reader", "--read a/"), "cat a/gone --at s").expect_success();
+    let refused = run(&adder, "revert -r a --at s --yes").expect_code(1);
+    assert!(refused.stderr.contains("may not delete"), "{refused}");
     run(&adder, "undelete a/*").expect_success();
     run(&owner, "revert a/kept --at s").expect_success();
+    for line in ["rm -r a", "undelete a/g* --at s", "revert -r a --at s --yes", "cat a/kept"] {
+        run(&owner, line).expect_success();
+    }
     let quotas = run(&owner, "quota list").expect_success().text();
     assert!(quotas.contains("a/") && !quotas.contains("b/"), "{quotas}");
     let log = cluster.log("master-1");

@@ -1,0 +1,169 @@
+//! Goal: a damaged tree returns exactly as it was, and no private file becomes readable on the way.
+
+use cairn_tests::{TwoMounts, tools};
+
+/// Python helpers. The script runs in `tree`, a mount with directories.
+const TREES: &str = r#"
+import atexit, pty, shlex, stat
+stack = contextlib.ExitStack()
+atexit.register(lambda: (os.chdir("/"), stack.close()))
+tree = stack.enter_context(mounted("-o", "directories"))
+os.chdir(tree), os.umask(0o022)
+
+def state(root):
+    """All that `revert -r` restores. None if the tree changes meanwhile."""
+    def described(path):
+        status = os.lstat(path)
+        is_link = stat.S_ISLNK(status.st_mode)
+        data = os.readlink(path) if is_link else stat.S_ISREG(status.st_mode) and read(path)
+        attributes = is_link or {name: os.getxattr(path, name) for name in os.listxattr(path)}
+        return data, attributes, status.st_mode, status.st_uid, status.st_gid, status.st_mtime_ns
+    with contextlib.suppress(OSError):
+        paths = [f"{parent}/{name}" for parent, directories, files in os.walk(root) for name in directories + files]
+        return {path: described(path) for path in [root, *paths]}
+
+def output(*arguments):
+    lines = subprocess.run([cairn, *arguments, "--json"], stdout=subprocess.PIPE, check=True).stdout.splitlines()
+    return [json.loads(line) for line in lines]
+
+def change(script):
+    """Runs a shell script, and returns the point after its changes."""
+    shell(f"{script}\nsync {tree}")
+    return output("changes", "--limit", "1")[0]["after"]
+
+def keys(pattern):
+    return [line["key"] for line in output("ls", pattern)]
+
+def has_mode(path, mode):
+    until(lambda: os.path.exists(path) and stat.S_IMODE(os.stat(path).st_mode) == mode)
+"#;
+
+#[track_caller]
+fn run(script: &str) {
+    if let Some(mounts) = TwoMounts::start() {
+        mounts.run(&format!("{TREES}{script}"));
+    }
+}
+
+#[test]
+fn two_commands_bring_back_a_repository_and_a_database() {
+    for program in ["git", "rsync", "sqlite3"] {
+        tools::assert_installed(program);
+    }
+    run(r#"
+os.environ.update(GIT_CONFIG_GLOBAL="/dev/null", GIT_CONFIG_SYSTEM="/dev/null", GIT_OPTIONAL_LOCKS="0")
+other = stack.enter_context(tempfile.TemporaryDirectory())
+shell(f"cd {other}; mkdir notes; echo new > notes/file; echo new > private; echo new > data.db")
+shell("""mkdir -p work/empty work2; cd work; mkdir -m 700 private; head -c 70000 /dev/urandom > private/key
+    echo text > notes; ln -s notes link; git init -q --template= -b main .; git add .
+    git -c user.name=a -c user.email=a@b -c maintenance.auto=false commit -qm first
+    sqlite3 data.db 'create table t(x); insert into t select value from generate_series(1, 1000)'""")
+os.setxattr("work/notes", "user.tag", b"file"), os.setxattr("work/private", "user.tag", b"directory")
+scramble = "for f in $(find work -type f); do chmod u+w $f; echo ruined > $f; mv $f $f.locked; done"
+number = lambda point: int(point.split(":")[1])
+for damage in ["rm -rf work", f"rsync -a --delete {other}/ work/", scramble]:
+    last, expected = change("true"), state("work")
+    assert expected
+    change(f"{damage}; echo kept >> work2/log")
+    # On a busy machine, the accident may be several groups.
+    groups = output("changes", "work/", "--pause", "0s", "--limit", "1000")
+    before = [group for group in groups if number(group["after"]) > number(last)][-1]["before"]
+    run("revert", "-r", "work", "--at", before, "--yes")
+    until(lambda: state("work") == expected)
+    assert shell("cd work; git fsck --strict; git status --porcelain") == b"?? data.db\n"
+    assert shell("sqlite3 work/data.db 'pragma integrity_check; select count(*) from t'") == b"ok\n1000\n"
+    assert "nothing differs" in run("revert", "-r", "work", "--at", before)
+assert read("work2/log") == b"kept\n" * 3
+"#);
+}
+
+#[test]
+fn revert_of_a_tree_previews_resumes_and_can_be_undone() {
+    run(r#"
+good = change("mkdir -p 't[1]/old'; cd t*; printf 123456 > a; printf 1 > z; printf 1 | tee same tag old/f; touch -d @5 same")
+expected = state("t[1]")
+os.setxattr("t[1]/tag", "user.tag", b"new")
+bad = change("cd t*; printf 1 > a; printf 123456 > z; printf 2 > same; touch -d @5 same; mv old new; chmod 700 .")
+damaged = state("t[1]")
+preview = run("revert", "-r", "t[1]", "--at", good, code=2)
+assert "restore 2 keys, change 5 and delete 2" in preview and "t[1]/same" in preview, preview
+assert change("true") == bad
+assert "''" in run("revert", "-r", "t", "--at", good, code=3)
+
+# Both states fill the quota. The first attempt lacks one byte.
+run("quota", "set", "t[1]/", "--keys", "7", "--bytes", "9B")
+printed = run("revert", "-r", "t[1]", "--at", good, "--yes", code=1)
+command = lambda label: shlex.split(printed.split(label)[1].splitlines()[0])[1:]
+assert "quota exceeded" in printed, printed
+run("quota", "set", "t[1]/", "--keys", "7", "--bytes", "10B")
+run(*command("to resume:")), until(lambda: state("t[1]") == expected)
+run(*command("to undo:")), until(lambda: state("t[1]") == damaged)
+
+run("snapshot", "create", "kept"), run("settings", "set", "--history", "off")
+assert "permanently" in run("rm", "-r", "t[1]", code=2)
+run("rm", "-r", "t[1]", "--yes"), put("extra", b"")
+assert "history is off" in run("revert", "-r", "", "--at", "kept", code=2)
+[report] = output("revert", "-r", "", "--at", "kept", "--yes")
+assert (report["created_keys"], report["deleted_keys"], report["undo"]) == (7, 1, None), report
+until(lambda: state("t[1]") == damaged)
+
+put("t[1]/a", b"2"), put("extra", b""), run("settings", "set", "--overwrite", "worm")
+assert "worm" in run("revert", "-r", "", "--at", "kept", "--yes", code=1) and stored("extra") == b""
+"#);
+}
+
+#[test]
+fn undelete_restores_one_state_and_its_directories() {
+    run(r#"
+change("mkdir -m 700 home; mkdir -m 750 home/a; echo old > home/a/journal; rm home/a/journal")
+good = change("echo secret > home/a/db")
+for command in ["undelete home/a/db", f"undelete *db --at {good}", f"revert home/a/db --at {good}",
+                f"revert -r home/a --at {good} --yes", f"undelete -r home --at {good}"]:
+    change("rm -r home")
+    assert "warning" not in run(*command.split())
+    assert keys("home*") == ["home/", "home/a/", "home/a/db"], command
+    has_mode("home", 0o700), has_mode("home/a", 0o750), until(lambda: os.listdir("home/a") == ["db"])
+
+change("rm -r home")
+def on_terminal(reply):
+    keyboard, terminal = pty.openpty()
+    os.write(keyboard, reply)
+    return subprocess.run([cairn, "undelete", "home/*"], stdin=terminal, stderr=terminal).returncode
+assert on_terminal(b"\n") == 2 and run("ls") == ""
+assert on_terminal(b"y\n") == 0 and len(keys("home*")) == 4
+
+for key in ["plain/one", "plain/two"]:
+    put(key, b"1"), run("rm", key)
+assert "different times" in run("undelete", "plain/*")
+assert keys("plain*") == ["plain/one", "plain/two"], "a directory without a marker gets none"
+
+change("mkdir -m 700 again; touch again/f; rm -r again; mkdir again")
+assert "more users can read" in run("undelete", "again/f")
+"#);
+}
+
+#[test]
+fn commands_explain_directories_and_paths() {
+    run(r#"
+good = change("mkdir -p d/sub d2; echo 1 | tee d/a d/gone d/sub/b d2/c; rm d/gone; mv d/a d/moved")
+for command in ["rm d/", "undelete d/", f"revert d/ --at {good}", "rm --purge --yes d/"]:
+    assert "not affected; add -r" in run(*command.split()), command
+assert "add -r" in run("rm", "d", code=3)
+
+for command in ["cat", "rm", "stat", "undelete", "versions", f"revert --at {good}", f"revert -r --at {good}"]:
+    assert "key d/sub/b" in run(*command.split(), f"{tree}/d/sub/b", code=3), command
+with mounted("--prefix", "d/", "-o", "directories") as inner:
+    def inside(key):
+        return subprocess.run([cairn, "cat", key], cwd=f"{inner}/sub", env={}, capture_output=True, text=True)
+    assert inside("d2/c").stdout == "1\n" and "key d/gone" in inside("../gone").stderr
+
+assert run("rm", "-r", "d/sub") == "" and keys("d*") == ["d/moved", "d2/", "d2/c"]
+run("rm", "-r", "d/sub", code=3), run("rm", "-rf", "d/sub"), run("rm", "-r", "", code=2)
+assert "4 former keys" in run("rm", "-r", "--purge", "d", code=2)
+assert run("rm", "-r", "--purge", "--yes", "d") == ""
+for key in ["d/a", "d/gone", "d/moved", "d/sub/", "d/sub/b"]:
+    run("versions", key, code=3)
+run("rm", "-r", "d2/c")
+assert run("rm", "d2/") == "" and run("ls") == ""
+"#);
+}
