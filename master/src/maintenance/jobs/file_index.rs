@@ -17,7 +17,7 @@ use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
 use self::correction::{FaultyFile, plan_indexing, plan_renumbering};
-use super::walk::{Selector, Walk};
+use super::walk::{RECORDS_PER_COMMAND, Selector, Walk};
 use crate::clock::Clock;
 use crate::state::failure::{Failure, StateError};
 use crate::state::file_index::forget_deleted_file;
