@@ -56,7 +56,7 @@ os.mkdir("d"), write("d/quiet", b"same")
 points = []
 for number in range(8):
     write("d/busy", b"%d" % number), points.append(present())
-    if number < 4:
+    if number >= 3:
         os.unlink("d/busy"), present()
 for number in range(1005):
     write("d/busy", b"later")
@@ -65,7 +65,7 @@ assert len(objects("versions", "d/busy")) > 1000
 # A version that was current at a full minute stays.
 thinned = lambda points: [point for point in points if "d/busy (thinned out)" in run("ls", "--at", point)]
 until(lambda: thinned(points[1:4]) and thinned(points[4:]))
-point, local = thinned(points[1:4])[0], tempfile.TemporaryDirectory()
+point, local = thinned(points[4:])[0], tempfile.TemporaryDirectory()
 assert "thinned out" in run("cat", "d/busy", "--at", point, code=3)
 for command in [["du"], ["ls", "-d", "d/"], ["get", "-r", "d", f"{local.name}/copy"]]:
     assert "thinned out" in run(*command, "--at", point), command
@@ -75,6 +75,8 @@ run("umount", past)
 assert "thinned out" in output, output
 assert run("cat", "d/quiet", "--at", point) == "same" and run("cat", "d/busy", "--at", points[0]) == "0"
 assert objects("changes", "d/busy", "--pause", "1h")[0]["overwritten"] >= 1000
+for target in [["d/busy"], ["-r", "d"]]:
+    assert "thinned out" in run("revert", *target, "--at", thinned(points[1:4])[0], code=2)
 run("fsck"), run("rm", "--purge", "--yes", "d/busy")
 assert not thinned(points)
 "#;
