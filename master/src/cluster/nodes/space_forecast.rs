@@ -5,10 +5,11 @@ use std::hash::Hash;
 use std::time::Duration;
 
 use cairn_proto::ids::{BlobId, PageId, SegmentId};
-use cairn_proto::records::{BlobState, Extent};
+use cairn_proto::records::{BlobState, Extent, RowSet};
 
 use crate::state::failure::StateError;
 use crate::state::history::{Horizon, Snapshots};
+use crate::state::trim::{UserId, bytes_in, is_worth_trimming};
 use crate::state::{State, decode_deleted, keys};
 
 /// The longest `collection_grace` for which writers wait. An election may restart it once within their time limit.
@@ -64,6 +65,20 @@ impl Release {
         self.bytes >= MIN_FREED_BYTES || self.records + self.pages.len() + self.segments.len() >= RECORDS_LIMIT
     }
 
+    /// Returns the bytes that a trim would free in a segment with one remaining user, as after a truncation.
+    fn trimmed_bytes(&self, state: &State<'_>, id: SegmentId) -> Result<u64, StateError> {
+        let prefix = keys::partial_use(id, &[]);
+        let remains = |user: &UserId| {
+            self.blobs.get(&BlobId::from_bytes(*user)).or(self.pages.get(&PageId::from_bytes(*user))) != Some(&0)
+        };
+        let users = state.page(&prefix, &prefix, RECORDS_LIMIT)?;
+        let user = users.iter().filter_map(|(key, _)| keys::parse_id(&prefix, key)).find(remains);
+        let Some((user, found)) = user.zip(state.segment(id)?) else { return Ok(0) };
+        let used = bytes_in(&RowSet::used_by(&state.extents_of_user(user)?, id), &found.record)?;
+        let held = state.held_bytes(&found.record)?;
+        Ok(if is_worth_trimming(used, held) { held.saturating_sub(used) } else { 0 })
+    }
+
     /// Releases one version of a blob, or a blob without versions.
     fn blob(&mut self, state: &State<'_>, id: BlobId) -> Result<(), StateError> {
         self.records += 1;
@@ -82,7 +97,9 @@ impl Release {
             let uses = || Ok(state.segment(id)?.map_or(0, |found| found.record.uses) + state.page_uses(id)?);
             if release(&mut self.segments, id, uses)? {
                 let on_nodes = state.segment(id)?.filter(|found| found.record.contents.is_none());
-                self.bytes += on_nodes.map_or(0, |found| found.record.length_bytes);
+                self.bytes += on_nodes.map_or(Ok(0), |found| state.held_bytes(&found.record))?;
+            } else if self.segments.get(&id) == Some(&1) {
+                self.bytes += self.trimmed_bytes(state, id)?;
             }
         }
         Ok(())

@@ -48,7 +48,7 @@ impl SpaceUsage {
         let mut scan = Scan { ranges_limit, ..Scan::default() };
         scan.usage.snapshots = snapshots.iter().filter(|snapshot| !snapshot.name.is_empty()).count() as u64;
         state.each(keys::SEGMENTS, |key, found| {
-            scan.usage.segment_bytes += decode_segment(key, &found.record)?.length_bytes;
+            scan.usage.segment_bytes += state.held_bytes(&decode_segment(key, &found.record)?)?;
             Ok(())
         })?;
         loop {
@@ -98,9 +98,9 @@ struct SegmentUses {
 }
 
 impl SegmentUses {
-    fn new(segment: &Segment) -> Self {
+    fn new(segment: &Segment, held_bytes: u64) -> Self {
         let row_bytes = u64::from(segment.layout.data) * u64::from(segment.layout.cell_size_bytes);
-        let node_bytes = if segment.contents.is_none() { segment.length_bytes } else { 0 };
+        let node_bytes = if segment.contents.is_none() { held_bytes } else { 0 };
         Self { row_bytes, node_bytes, ranges: Vec::with_capacity(1) }
     }
 
@@ -165,7 +165,7 @@ impl Scan {
             if let Some(uses) = self.shared.get_mut(&id) {
                 self.ranges += uses.add(extents, account);
             } else if let Some(segment) = state.segment(id)? {
-                let mut uses = SegmentUses::new(&segment.record);
+                let mut uses = SegmentUses::new(&segment.record, state.held_bytes(&segment.record)?);
                 let added = uses.add(extents, account);
                 let is_shared = !is_read_once || segment.record.uses != 1 || state.page_uses(id)? > 0;
                 if is_shared && self.until.is_none_or(|until| id < until) {

@@ -74,9 +74,7 @@ impl Trimming {
     /// Runs rounds until `stop` is cancelled.
     pub(crate) async fn run(mut self, stop: CancellationToken) {
         while let Some(outcome) = stop.run_until_cancelled(self.round()).await {
-            if let Err(error) = &outcome {
-                tracing::warn!(%error, "cannot free unused rows; retrying");
-            }
+            self.ledger.jobs().record("trimming", &outcome);
             stop.run_until_cancelled(tokio::time::sleep(outcome.unwrap_or(RETRY_DELAY))).await;
         }
     }
