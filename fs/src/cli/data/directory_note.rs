@@ -1,11 +1,12 @@
-//! The message of a command that was given a directory without `-r`.
+//! Messages about a directory argument that may not mean what the user expects.
 
 use cairn_proto::records::DELIMITER;
 use futures_util::{StreamExt, TryStreamExt};
 
 use super::key_streams::{contents_pattern, entries, keys_in_history};
 use super::tree_copy::directory_prefix;
-use crate::cli::output::console;
+use crate::cli::mount::description::key_of_path;
+use crate::cli::output::{console, quote};
 use crate::client::Client;
 
 /// The keys that a command would affect with `-r`.
@@ -13,6 +14,15 @@ use crate::client::Client;
 pub(super) enum Contents {
     Current,
     CurrentAndFormer,
+}
+
+/// Warns and returns true if `name` is also an existing path inside a mount, and that path has another key.
+pub(super) fn warn_if_other_path(name: &str) -> bool {
+    let key = std::fs::symlink_metadata(name).ok().and_then(|_| key_of_path(name));
+    let Some(key) = key.filter(|key| key != name) else { return false };
+    let (name, key) = (quote(name), quote(&key));
+    console::message(format_args!("cairn: warning: this acts on the key {name}, but the path {name} is the key {key}"));
+    true
 }
 
 /// Prints that the contents of the directory `name` were not affected, if it has any. A name without the final `/`

@@ -11,6 +11,7 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use serde::Serialize;
 
 use super::difference::{Comparison, Difference};
+use super::directory_note::warn_if_other_path;
 use super::held_state::HeldState;
 use super::key_streams::{CONCURRENT_KEYS, ancestors, children_first, entries, is_marker, parents_first};
 use super::parents::{CLOSED_MODE, ParentRestorer};
@@ -167,6 +168,7 @@ impl<'a> TreeRevert<'a> {
 
     /// Reverts the tree. Unless `is_confirmed`, prints the changes and fails instead.
     pub(super) async fn run(self, is_confirmed: bool, as_json: bool) -> Result<ExitStatus, Failure> {
+        warn_if_other_path(self.prefix);
         let is_exact = self.target.check_exact(&self.pattern).await?;
         let (counts, steps) = self.survey(!is_confirmed && !as_json).await?;
         let mut report =

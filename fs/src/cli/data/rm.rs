@@ -36,7 +36,7 @@ pub(crate) struct RmArguments {
     #[arg(long)]
     purge: bool,
 
-    /// Confirm --purge, or -r while the history is off; without this option, they only show what they would delete
+    /// Confirm --purge; also -r if the history is off, or if KEY is a path with another key
     #[arg(long, requires = "confirmable")]
     yes: bool,
 

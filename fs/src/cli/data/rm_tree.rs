@@ -3,6 +3,7 @@
 use cairn_proto::records::{Key, Precondition, StampedEntry, prefix_pattern};
 use futures_util::{StreamExt, TryStreamExt, stream};
 
+use super::directory_note::warn_if_other_path;
 use super::key_streams::{
     CONCURRENT_KEYS, Keys, children_first, contents_pattern, entries, is_marker, keys_in_history, merge,
 };
@@ -20,15 +21,19 @@ pub(super) struct TreeRemoval<'a> {
 
 impl TreeRemoval<'_> {
     /// Deletes the keys, continuing after the failure of one. Fails with a description instead if the deletion is
-    /// permanent and not confirmed.
+    /// permanent or ambiguous, and not confirmed.
     pub(super) async fn run(&self, is_confirmed: bool) -> Result<ExitStatus, Failure> {
         let (view, prefix) = (self.client.view(), directory_prefix(self.name.as_str()));
         let pattern = prefix_pattern(&prefix);
         let mut keys = self.keys(&view, &pattern).await?;
         let first = keys.try_next().await?.ok_or_else(|| ClientError::KeyNotFound { key: self.name.to_string() })?;
         let keys = stream::iter([Ok(first)]).chain(keys).boxed_local();
+        let is_ambiguous = warn_if_other_path(self.name.as_str());
         if !is_confirmed && (self.purges || self.client.cluster_settings().await?.history_ms() == 0) {
             return Err(Failure::Unconfirmed(self.describe(keys).await?));
+        }
+        if is_ambiguous && !is_confirmed {
+            return Err(Failure::Unconfirmed("this would delete the key, not the path".to_owned()));
         }
         let (mut batches, mut status) = (children_first(keys), ExitStatus::Done);
         let (mut progress, prefix) = (Progress::counter("keys deleted"), prefix.as_str());

@@ -6,7 +6,7 @@ use serde::Serialize;
 
 use super::deleted_files::{DeletedFiles, nothing_deleted};
 use super::difference::Comparison;
-use super::directory_note::{Contents, note_contents};
+use super::directory_note::{Contents, note_contents, warn_if_other_path};
 use super::held_state::HeldState;
 use super::key_streams::{CONCURRENT_KEYS, Keys, is_marker, parents_first};
 use super::parents::{ParentRestorer, Span, span_at, span_of};
@@ -74,6 +74,9 @@ impl UndeleteArguments {
 
     async fn undelete(&self, client: &Client) -> Result<ExitStatus, Failure> {
         let pattern = if self.recursive { directory_prefix(&self.pattern) + "*" } else { self.pattern.clone() };
+        if self.recursive {
+            warn_if_other_path(&self.pattern);
+        }
         let (report, status) = if let Some(point) = &self.at {
             self.restore_state(client, &pattern, point).await?
         } else {

@@ -157,6 +157,10 @@ with mounted("--prefix", "d/", "-o", "directories") as inner:
         return subprocess.run([cairn, "cat", key], cwd=f"{inner}/sub", env={}, capture_output=True, text=True)
     assert inside("d2/c").stdout == "1\n" and "key d/gone" in inside("../gone").stderr
 
+put("sub/top", b""), os.chdir("d")
+assert "is the key d/sub" in run("rm", "-r", "sub", code=2)
+run("rm", "-r", "sub", "--yes"), os.chdir(tree)
+
 assert run("rm", "-r", "d/sub") == "" and keys("d*") == ["d/moved", "d2/", "d2/c"]
 run("rm", "-r", "d/sub", code=3), run("rm", "-rf", "d/sub"), run("rm", "-r", "", code=2)
 assert "4 former keys" in run("rm", "-r", "--purge", "d", code=2)
