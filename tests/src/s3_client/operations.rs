@@ -1,4 +1,4 @@
-//! The S3 operations that the soak test and the benchmark use.
+//! The S3 operations that the tests and the benchmark use.
 
 use std::fmt::Write;
 use std::ops::Range;
@@ -41,7 +41,7 @@ pub struct ObjectPart {
 }
 
 /// An open multipart upload.
-#[derive(Debug)]
+#[derive(Debug, PartialEq, Eq)]
 pub struct Upload {
     path: String,
     id: String,
@@ -67,6 +67,17 @@ impl S3Client {
     /// Writes an object, and returns its `ETag`.
     pub fn put(&mut self, path: &str, bytes: &[u8], condition: Condition) -> Result<String, S3Error> {
         self.send_for_etag(&condition.add_to(Request::new("PUT", path).body(bytes)))
+    }
+
+    /// Writes an object with the header `name`, which is in lower case, and returns its `ETag`.
+    pub fn put_with_header(
+        &mut self,
+        path: &str,
+        bytes: &[u8],
+        name: &'static str,
+        value: &str,
+    ) -> Result<String, S3Error> {
+        self.send_for_etag(&Request::new("PUT", path).header(name, value).body(bytes))
     }
 
     /// Reads an object, and passes it to `receive` piece by piece.
@@ -112,6 +123,13 @@ impl S3Client {
         self.send(&Request::new("DELETE", path)).map(drop)
     }
 
+    /// Deletes at least one object in one request. The `names` must need no escaping in XML.
+    pub fn delete_many(&mut self, bucket: &str, names: &[&str]) -> Result<(), S3Error> {
+        let body =
+            format!("<Delete><Object><Key>{}</Key></Object></Delete>", names.join("</Key></Object><Object><Key>"));
+        self.send(&Request::new("POST", bucket).query("delete", "").body(body.as_bytes())).map(drop)
+    }
+
     /// Returns the paths of all objects in a bucket, requesting `page_keys` at a time.
     pub fn list(&mut self, bucket: &str, page_keys: usize) -> Result<Vec<String>, S3Error> {
         let (page_keys, mut paths, mut token) = (page_keys.to_string(), Vec::new(), None::<String>);
@@ -134,6 +152,24 @@ impl S3Client {
     pub fn create_upload(&mut self, path: &str) -> Result<Upload, S3Error> {
         let (_, document) = self.send(&Request::new("POST", path).query("uploads", ""))?;
         Ok(Upload { path: path.to_owned(), id: element(&document, "UploadId")? })
+    }
+
+    /// Starts a multipart upload with the header `name`, which is in lower case.
+    pub fn create_upload_with_header(
+        &mut self,
+        path: &str,
+        name: &'static str,
+        value: &str,
+    ) -> Result<Upload, S3Error> {
+        let (_, document) = self.send(&Request::new("POST", path).query("uploads", "").header(name, value))?;
+        Ok(Upload { path: path.to_owned(), id: element(&document, "UploadId")? })
+    }
+
+    /// Copies the object `from` into a part, and returns the part's `ETag`.
+    pub fn copy_part(&mut self, upload: &Upload, number: usize, from: &str) -> Result<String, S3Error> {
+        let (number, source) = (number.to_string(), encode_path(from));
+        let request = upload.request("PUT").query("partNumber", &number).header("x-amz-copy-source", &source);
+        element(&self.send(&request)?.1, "ETag")
     }
 
     /// Writes or replaces a part, and returns its `ETag`.
