@@ -21,7 +21,7 @@ QUICK := $(QUICK_WITHOUT_S3),cairn-fs/s3
 export RUST_TEST_THREADS ?= $(shell echo $$((2 * $$(nproc) + 2)))
 
 .DEFAULT_GOAL := help
-.PHONY: help setup setup-build setup-package setup-load build install deb quick-build bench-build demo test test-all sim soak differential recovery fuzz verify bench bench-peers bench-files bench-trees bench-amplification bench-kv bench-keys bench-history bench-repair bench-s3 fmt fix
+.PHONY: help setup setup-build setup-package setup-load build install deb quick-build bench-build demo test test-all sim soak differential model recovery fuzz verify bench bench-peers bench-files bench-trees bench-amplification bench-kv bench-keys bench-history bench-repair bench-s3 fmt fix
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "  make %-19s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -67,6 +67,9 @@ soak: setup-load ## run the soak test on three simulated hosts: MINUTES=6 SEED=1
 
 differential: setup quick-build ## compare two mounts with a local directory under random shell commands: SEEDS=200, or SEEDS=17..18; CAIRN=FILE tests another binary
 	$(OTHER_PROGRAM) CAIRN_DIFFERENTIAL_SEEDS=$(or $(SEEDS),200) $(CARGO) test $(QUICK) --test cluster mount::differential
+
+model: setup quick-build ## compare all features that change data with one model: SEEDS=50, or SEEDS=17..18; CAIRN=FILE tests another binary
+	$(OTHER_PROGRAM) CAIRN_MODEL_SEEDS=$(or $(SEEDS),50) $(CARGO) test $(QUICK) --test cluster model::cluster_agrees -- --nocapture
 
 recovery: setup-load quick-build ## test restores of the masters after seeded workloads: SEEDS=50, or SEEDS=17..18 for one seed
 	CAIRN_RECOVERY_SEEDS=$(or $(SEEDS),50) $(CARGO) test $(QUICK) --test cluster master_restore::seeded -- --nocapture

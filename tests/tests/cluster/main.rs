@@ -12,6 +12,7 @@ mod durability;
 mod harness;
 mod history;
 mod masters;
+mod model;
 mod mount;
 mod network;
 mod nodes;

@@ -1,0 +1,88 @@
+//! Goal: all features that change data work together on the same keys, as one model predicts.
+//!
+//! `generator` turns a seed into steps, `state` predicts their results, `driver` performs them on real daemons, and
+//! `views`, `space` and `disaster` compare the two. `make model` runs 50 seeds.
+
+mod coverage;
+mod disaster;
+mod driver;
+mod generator;
+mod space;
+mod state;
+mod step;
+mod subject;
+mod views;
+
+use std::ops::Range;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::thread;
+
+use cairn_tests::{Machine, fuse, sample};
+use parking_lot::Mutex;
+
+use state::Model;
+use step::Step;
+use subject::Subject;
+
+const DEFAULT_SEEDS: Range<u64> = 0..2;
+const CONCURRENT_SEEDS: usize = 4;
+
+#[test]
+fn cluster_agrees_with_the_model() {
+    if !fuse::is_usable() {
+        return;
+    }
+    let _machine = Machine::shared();
+    let seeds = Mutex::new(sample::seeds("CAIRN_MODEL_SEEDS").unwrap_or(DEFAULT_SEEDS));
+    let failed = Mutex::new(Vec::new());
+    let work = || {
+        while let Some(seed) = { seeds.lock().next() } {
+            let mut log = Vec::new();
+            let Err(panic) = catch_unwind(AssertUnwindSafe(|| run(seed, &mut log))) else {
+                println!("seed {seed}: {} steps passed", log.len());
+                continue;
+            };
+            let (log, end) = (log.join("\n"), seed + 1);
+            let cause = panic.downcast_ref::<String>().map_or("see the panic above", String::as_str);
+            println!(
+                "steps of seed {seed}:\n{log}\nseed {seed} failed: {cause}\nrepeat: make model SEEDS={seed}..{end}"
+            );
+            failed.lock().push(seed);
+        }
+    };
+    thread::scope(|scope| (0..CONCURRENT_SEEDS).for_each(|_| drop(scope.spawn(work))));
+    assert_eq!(failed.into_inner(), [0; 0], "these seeds failed");
+}
+
+/// Runs one seed, and adds each step and each finding to `log`. Panics if the seed fails.
+fn run(seed: u64, log: &mut Vec<String>) {
+    let (mut subject, mut model, mut findings) = (Subject::start(), Model::new(), 0);
+    for (number, step) in generator::steps(seed).iter().enumerate() {
+        log.push(format!("{number:4} {step:?}"));
+        let before = model.clone();
+        model.apply(step);
+        driver::perform(&mut subject, step, &before, &model).unwrap_or_else(|error| panic!("{error}"));
+        check(&mut subject, step, &before, &model);
+        log.extend(
+            subject.findings[findings..].iter().map(|(rule, detail)| format!("     VIOLATED: {rule}: {detail}")),
+        );
+        findings = subject.findings.len();
+    }
+    assert!(findings == 0, "{findings} rules were violated");
+}
+
+fn check(subject: &mut Subject, step: &Step, before: &Model, model: &Model) {
+    match step {
+        Step::Verify | Step::LoseMasters => views::check_everything(subject, model),
+        Step::Settle => space::check_at_rest(subject, model),
+        Step::VerifyPoint(point) => views::check_point(subject, *point, &model.points[point]),
+        Step::Recode { scope, .. } => views::check_files(subject, model, |key| key.starts_with(scope)),
+        _ => views::check_files(subject, model, |key| before.files.get(key) != model.files.get(key)),
+    }
+    if let Step::Purge(scope) = step {
+        views::check_purged(subject, scope, before, model);
+    }
+    if before.files != model.files || before.uploads != model.uploads || before.quotas != model.quotas {
+        space::check_quotas(subject, model);
+    }
+}

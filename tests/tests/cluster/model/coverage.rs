@@ -1,0 +1,116 @@
+//! Keeps the model complete: each command and S3 operation of the product is drawn, or exempt with a reason.
+
+use std::collections::BTreeSet;
+use std::process::Command;
+
+use cairn_tests::binary::cairn_binary;
+use cairn_tests::{COMMAND_DEADLINE, CommandOutput, Machine};
+
+use super::generator;
+use super::step::{Point, Step, Via};
+
+/// The table from which the gateway's implementation of each operation is generated.
+const GATEWAY_SOURCE: &str = include_str!("../../../../fs/src/s3/exchange.rs");
+/// An operation counts as part of the model only if one of this many seeds draws it.
+const SEEDS: u64 = 12;
+
+/// Reasons, each with the comma-separated operations that it exempts.
+const EXEMPT: [(&str, &str); 9] = [
+    (
+        "only reads",
+        "get, cat, ls, stat, versions, changes, du, watch, status, ready, settings, snapshot list, quota list, kv get, \
+         backup verify, master leader, master list, master verify, node list, node events, heal status, scrub status, \
+         orphans list, key list, dev status, config check, config reference, debug bundle, completions",
+    ),
+    (
+        "only reads",
+        "HeadBucket, ListBuckets, GetBucketLocation, GetBucketVersioning, GetObject, HeadObject, GetObjectTagging, \
+         ListObjects, ListObjectsV2, ListObjectVersions, ListParts, ListMultipartUploads",
+    ),
+    (
+        "starts or stops daemons, and changes no key",
+        "dev, dev start, dev stop, dev kill, server, server install, master, node, s3, mount, umount",
+    ),
+    (
+        "moves or rebuilds chunks, and changes no key; see `nodes/` and the seeded recovery test",
+        "node drain, node undrain, node maintenance, node rebalance, node remove, server replace-disk, heal start, \
+         scrub start",
+    ),
+    ("changes the group of masters, and no key; see `masters/`", "master add, master remove, master transfer-leader"),
+    ("needs several masters, and leads to the same recovery as `master restore`", "master recover"),
+    ("is a synonym of `orphans delete`", "master accept-older-state"),
+    ("changes only a digest that release 48d3273 recorded wrongly, which no step can produce", "fsck"),
+    (
+        "changes credentials, and no key; see `security/`",
+        "security init, security certificate, security trust, security distrust, key create, key rotate, \
+         key s3-secret, key disable, key enable",
+    ),
+];
+
+/// Returns the commands and S3 operations with which the driver changes data in `step`.
+fn operations_of(step: &Step) -> &'static [&'static str] {
+    match step {
+        Step::Write { via: Via::Command, .. } | Step::PutTree { .. } => &["put"],
+        Step::Write { via: Via::S3, .. } => &["PutObject"],
+        Step::Copy { via: Via::S3, .. } => &["CopyObject"],
+        Step::Rename { via: Via::Command, .. } => &["mv"],
+        Step::CreateBucket(_) => &["CreateBucket"],
+        Step::DeleteBucket(_) => &["DeleteBucket"],
+        Step::Remove { via: Via::Command, .. } | Step::Purge(_) => &["rm"],
+        Step::Remove { via: Via::S3, .. } => &["DeleteObject"],
+        Step::RemoveTree { via: Via::S3, .. } => &["DeleteObjects"],
+        Step::Undelete { .. } => &["undelete"],
+        Step::Revert { .. } => &["revert"],
+        Step::Recode { .. } => &["recode"],
+        Step::StartUpload { .. } => &["CreateMultipartUpload"],
+        Step::UploadPart { .. } => &["UploadPart"],
+        Step::CopyPart { .. } => &["UploadPartCopy"],
+        Step::CompleteUpload(_) => &["CompleteMultipartUpload"],
+        Step::AbortUpload(_) => &["AbortMultipartUpload"],
+        Step::Record(Point::Snapshot(_)) => &["snapshot create"],
+        Step::DeleteSnapshot(_) => &["snapshot delete"],
+        Step::SetHistory(_) | Step::SetLayout(_) => &["settings set"],
+        Step::SetQuota(_) => &["quota set"],
+        Step::RemoveQuota(_) => &["quota remove"],
+        Step::SetValue { appends: false, .. } => &["kv put"],
+        Step::SetValue { appends: true, .. } => &["kv append"],
+        Step::BackUpFiles => &["backup create"],
+        Step::PruneBackups => &["backup prune"],
+        Step::RestoreFiles { .. } => &["backup restore"],
+        Step::BackUpMasters => &["master backup"],
+        Step::LoseMasters => &["master restore", "orphans adopt", "orphans delete"],
+        _ => &[],
+    }
+}
+
+/// Returns the commands at and below `path` that can be run, according to `--help`.
+fn commands(path: &[&str]) -> Vec<String> {
+    let help = CommandOutput::run(Command::new(cairn_binary()).args(path).arg("--help"), COMMAND_DEADLINE);
+    let help = help.expect_success().text();
+    let section = |title: &'static str| {
+        help.lines().skip_while(move |line| !line.starts_with(title)).take_while(|line| !line.is_empty())
+    };
+    let own = section("Usage:").any(|line| !line.ends_with("<COMMAND>")).then(|| path.join(" "));
+    let names = section("Commands:").filter_map(|line| line.strip_prefix("  ")?.split(' ').next());
+    let below = names.filter(|name| !["", "help"].contains(name)).flat_map(|name| commands(&[path, &[name]].concat()));
+    below.chain(own).collect()
+}
+
+fn s3_operations() -> impl Iterator<Item = String> {
+    let (_, table) = GATEWAY_SOURCE.split_once("\noperations! {").expect("the gateway's table of operations has moved");
+    table.split('(').filter_map(|rest| Some(rest.split_once("Input)")?.0.to_owned()))
+}
+
+#[test]
+fn every_operation_is_drawn_or_exempt() {
+    let _machine = Machine::shared();
+    let offered: Vec<String> = commands(&[]).into_iter().chain(s3_operations()).collect();
+    let offered: BTreeSet<&str> = offered.iter().map(String::as_str).collect();
+    let steps = (0..SEEDS).flat_map(generator::steps);
+    let drawn: BTreeSet<&str> = steps.flat_map(|step| operations_of(&step)).copied().collect();
+    let exempt: BTreeSet<&str> = EXEMPT.iter().flat_map(|(_reason, operations)| operations.split(", ")).collect();
+    let (known, none) = (&drawn | &exempt, BTreeSet::new());
+    assert_eq!(&offered - &known, none, "add a step for each of these operations, or exempt it with a reason");
+    assert_eq!(&known - &offered, none, "the product does not have these operations");
+    assert_eq!(&drawn & &exempt, none, "these operations need no exemption");
+}

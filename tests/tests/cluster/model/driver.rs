@@ -1,0 +1,238 @@
+//! Performs steps through the command line, the mount and the gateway.
+
+use std::collections::BTreeMap;
+use std::error::Error;
+use std::fs::{self, File, OpenOptions, Permissions};
+use std::io::Write;
+use std::os::unix::fs::{FileExt, PermissionsExt, chown, symlink};
+use std::path::Path;
+use std::process::Command;
+
+use cairn_tests::s3_client::Condition;
+use cairn_tests::{COMMAND_DEADLINE, CommandOutput};
+use nix::fcntl::{FallocateFlags, fallocate};
+
+use super::state::{HOLE_BYTES, LINK_TARGET, Model, within};
+use super::step::{Data, Edit, Point, Step, Via, bucket_of, is_directory};
+use super::subject::{FILE_BACKUP, MASTER_BACKUP, METADATA, Subject, VALUE_KEY, owner};
+use super::{disaster, space, views};
+
+const UNREACHABLE_QUOTA_BYTES: usize = 1 << 30;
+
+type Outcome = Result<(), Box<dyn Error>>;
+
+/// Performs `step`, which changes the model from `before` to `after`.
+pub(super) fn perform(subject: &mut Subject, step: &Step, before: &Model, after: &Model) -> Outcome {
+    match step {
+        Step::Write { via, key, data, mode } => write(subject, *via, key, *data, *mode)?,
+        Step::PutTree { directory, data } => put_tree(subject, directory, *data)?,
+        Step::Edit { key, edit } => edit_file(&subject.path(key), *edit)?,
+        Step::Symlink(key) => symlink(LINK_TARGET, subject.path(key))?,
+        Step::Copy { via: Via::S3, from, to } => subject.s3.copy(from, to)?,
+        Step::Copy { from, to, .. } => fs::copy(subject.path(from), subject.path(to)).map(drop)?,
+        Step::Rename { via: Via::Mount, from, to } => fs::rename(subject.path(from), subject.path(to))?,
+        Step::Rename { from, to, .. } => command(subject, &recursive(&["mv", from, to], from))?,
+        Step::SetAccess { key, mode, has_other_owner } => {
+            let (user, group) = owner(*has_other_owner);
+            chown(subject.path(key), Some(user), Some(group))?;
+            fs::set_permissions(subject.path(key), Permissions::from_mode(*mode))?;
+        }
+        Step::MakeDirectory { key, mode } => {
+            fs::create_dir(subject.path(key))?;
+            fs::set_permissions(subject.path(key), Permissions::from_mode(*mode))?;
+        }
+        Step::CreateBucket(bucket) => subject.s3.create_bucket(bucket.trim_end_matches('/'))?,
+        Step::DeleteBucket(bucket) => subject.s3.delete_bucket(bucket.trim_end_matches('/'))?,
+        Step::Remove { via: Via::Command, key } => command(subject, &["rm", key])?,
+        Step::Remove { via: Via::Mount, key } => fs::remove_file(subject.path(key))?,
+        Step::Remove { via: Via::S3, key } => subject.s3.delete(key)?,
+        Step::RemoveTree { via, directory } => remove_tree(subject, *via, directory, before)?,
+        Step::Purge(scope) => purge(subject, scope, before)?,
+        Step::Undelete { scope, at: None } => command(subject, &["undelete", &pattern(scope)])?,
+        Step::Undelete { scope, at: Some(at) } => {
+            command(subject, &["undelete", &pattern(scope), "--at", &subject.points[at]])?;
+        }
+        Step::Revert { scope, at } => {
+            command(subject, &recursive(&["revert", scope, "--at", &subject.points[at], "--yes"], scope))?;
+        }
+        Step::Recode { scope, layout } => command(subject, &["recode", &pattern(scope), "--layout", layout])?,
+        Step::StartUpload { key, id } => {
+            let upload = subject.s3.create_upload_with_header(key, METADATA, &id.to_string())?;
+            subject.uploads.insert(*id, (upload, BTreeMap::new()));
+        }
+        Step::UploadPart { key, index, data } => {
+            let (upload, etags) = subject.uploads.get_mut(&before.uploads[key].id).unwrap();
+            etags.insert(*index, subject.s3.upload_part(upload, index + 1, &data.bytes())?);
+        }
+        Step::CopyPart { key, index, from } => {
+            let (upload, etags) = subject.uploads.get_mut(&before.uploads[key].id).unwrap();
+            etags.insert(*index, subject.s3.copy_part(upload, index + 1, from)?);
+        }
+        Step::CompleteUpload(key) => complete_upload(subject, key, before)?,
+        Step::AbortUpload(key) => subject.s3.abort_upload(&subject.uploads[&before.uploads[key].id].0)?,
+        Step::Record(point) => record(subject, *point),
+        Step::DeleteSnapshot(point) => command(subject, &["snapshot", "delete", &subject.points[point], "--yes"])?,
+        Step::SetHistory(false) => command(subject, &["settings", "set", "--history", "off"])?,
+        Step::SetHistory(true) => {
+            command(subject, &["settings", "set", "--history", "1d"])?;
+            views::wait_for_expiry(subject, after);
+        }
+        Step::SetLayout(layout) => command(subject, &["settings", "set", "--layout", layout])?,
+        Step::SetQuota(prefix) => set_quota(subject, prefix, UNREACHABLE_QUOTA_BYTES)?,
+        Step::RemoveQuota(prefix) => command(subject, &["quota", "remove", prefix])?,
+        Step::OverQuota { prefix, step } => {
+            set_quota(subject, prefix, 1)?;
+            let refusal = perform(subject, step, before, after).err().ok_or("the step exceeded the quota")?;
+            assert!(refusal.to_string().to_lowercase().contains("quota"), "not refused by the quota: {refusal}");
+            subject.synchronize_mount();
+            set_quota(subject, prefix, UNREACHABLE_QUOTA_BYTES)?;
+        }
+        Step::SetValue { text, appends: true } => command(subject, &["kv", "append", VALUE_KEY, text])?,
+        Step::SetValue { text, appends: false } => command(subject, &["kv", "put", VALUE_KEY, text])?,
+        Step::BackUpFiles => command(subject, &["backup", "create", FILE_BACKUP])?,
+        Step::PruneBackups => command(subject, &["backup", "prune", FILE_BACKUP, "--keep", "1", "--yes"])?,
+        Step::RestoreFiles { scope, overwrites } => restore_files(subject, scope, *overwrites)?,
+        Step::BackUpMasters => command(subject, &["master", "backup", MASTER_BACKUP])?,
+        Step::LoseMasters => disaster::lose_masters(subject, before, after),
+        Step::Verify | Step::VerifyPoint(_) | Step::Settle => {}
+    }
+    Ok(())
+}
+
+fn command(subject: &Subject, arguments: &[&str]) -> Outcome {
+    command_with_codes(subject, arguments, &[0])
+}
+
+fn command_with_codes(subject: &Subject, arguments: &[&str], codes: &[i32]) -> Outcome {
+    let output = subject.cluster.run(arguments);
+    if output.code().is_some_and(|code| codes.contains(&code)) { Ok(()) } else { Err(output.to_string().into()) }
+}
+
+/// Adds `-r` if `scope` is a directory.
+fn recursive<'a>(arguments: &[&'a str], scope: &str) -> Vec<&'a str> {
+    arguments.iter().copied().chain(is_directory(scope).then_some("-r")).collect()
+}
+
+fn pattern(scope: &str) -> String {
+    if is_directory(scope) { format!("{scope}*") } else { scope.to_owned() }
+}
+
+/// Replaces the contents of a file. Only a new file gets `mode`.
+fn write_file(path: &Path, offset: usize, data: Data, mode: u32) -> Outcome {
+    let is_new = !path.try_exists()?;
+    let file = File::create(path)?;
+    if is_new {
+        file.set_permissions(Permissions::from_mode(mode))?;
+    }
+    file.write_all_at(&data.bytes(), offset as u64)?;
+    Ok(file.sync_all()?)
+}
+
+fn write(subject: &mut Subject, via: Via, key: &str, data: Data, mode: u32) -> Outcome {
+    match via {
+        Via::Mount => write_file(&subject.path(key), 0, data, mode),
+        Via::Command => {
+            let source = subject.local_directory().join("file");
+            write_file(&source, 0, data, mode)?;
+            command(subject, &["put", source.to_str().unwrap(), key])
+        }
+        Via::S3 => {
+            let etag = subject.s3.put_with_header(key, &data.bytes(), METADATA, &data.id.to_string())?;
+            subject.etags.insert(data.id, etag);
+            Ok(())
+        }
+    }
+}
+
+fn put_tree(subject: &Subject, directory: &str, data: Data) -> Outcome {
+    let source = subject.local_directory();
+    fs::set_permissions(&source, Permissions::from_mode(0o700))?;
+    write_file(&source.join("a"), HOLE_BYTES, data, 0o600)?;
+    symlink(LINK_TARGET, source.join("b"))?;
+    command(subject, &["put", "-r", source.to_str().unwrap(), directory])
+}
+
+fn edit_file(path: &Path, edit: Edit) -> Outcome {
+    let mut file = OpenOptions::new().write(true).append(matches!(edit, Edit::Append(_))).open(path)?;
+    match edit {
+        Edit::WriteAt(offset, data) => file.write_all_at(&data.bytes(), offset as u64)?,
+        Edit::Append(data) => file.write_all(&data.bytes())?,
+        Edit::Resize(length) => file.set_len(length as u64)?,
+        Edit::Punch { offset, length } => {
+            let flags = FallocateFlags::FALLOC_FL_PUNCH_HOLE | FallocateFlags::FALLOC_FL_KEEP_SIZE;
+            fallocate(&file, flags, offset.try_into()?, length.try_into()?)?;
+        }
+    }
+    Ok(file.sync_all()?)
+}
+
+fn remove_tree(subject: &mut Subject, via: Via, directory: &str, before: &Model) -> Outcome {
+    match via {
+        Via::Command => command(subject, &["rm", "-r", directory]),
+        Via::Mount => Ok(fs::remove_dir_all(subject.path(directory))?),
+        Via::S3 => {
+            let (bucket, files) = (bucket_of(directory), within(&before.files, directory));
+            let names: Vec<&str> =
+                files.keys().map(|key| &key[bucket.len()..]).filter(|name| !name.is_empty()).collect();
+            Ok(subject.s3.delete_many(bucket.trim_end_matches('/'), &names)?)
+        }
+    }
+}
+
+fn purge(subject: &mut Subject, scope: &str, before: &Model) -> Outcome {
+    let former_keys = before.former_keys(scope);
+    let blobs = if former_keys.is_empty() { Vec::new() } else { subject.lines(&["ls", &pattern(scope)]) };
+    // Exit code 5 reports versions that a snapshot holds.
+    let codes: &[i32] = match (before.is_held(scope), former_keys.iter().any(|key| before.is_held(key))) {
+        (true, _) => &[5],
+        (false, true) => &[0, 5],
+        (false, false) => &[0],
+    };
+    command_with_codes(subject, &recursive(&["rm", "--purge", "--yes", "-f", scope], scope), codes)?;
+    for key in &former_keys {
+        views::check_versions_are_gone(subject, key, |version| {
+            blobs.iter().any(|blob| blob["uuid"] == version["uuid"])
+        });
+    }
+    Ok(())
+}
+
+fn complete_upload(subject: &mut Subject, key: &str, before: &Model) -> Outcome {
+    let (id, quota) = (before.uploads[key].id, before.quotas.get(bucket_of(key)));
+    if let Some(prefix) = quota {
+        set_quota(subject, prefix, *space::usage(before, prefix).end())?;
+    }
+    let (upload, parts) = &subject.uploads[&id];
+    let parts: Vec<String> = parts.values().cloned().collect();
+    subject.etags.insert(id, subject.s3.complete_upload(upload, &parts, Condition::Always)?);
+    quota.map_or(Ok(()), |prefix| set_quota(subject, prefix, UNREACHABLE_QUOTA_BYTES))
+}
+
+fn record(subject: &mut Subject, point: Point) {
+    let text = match point {
+        Point::Time(_) => {
+            let now = CommandOutput::run(Command::new("date").args(["-u", "+%FT%T.%3NZ"]), COMMAND_DEADLINE);
+            now.expect_success().text().trim().to_owned()
+        }
+        Point::Snapshot(id) => {
+            let name = format!("snapshot-{id}");
+            subject.run(&["snapshot", "create", &name]);
+            name
+        }
+    };
+    subject.points.insert(point, text);
+}
+
+fn set_quota(subject: &Subject, prefix: &str, bytes: usize) -> Outcome {
+    command(subject, &["quota", "set", prefix, "--bytes", &format!("{bytes}B")])
+}
+
+fn restore_files(subject: &Subject, scope: &str, overwrites: bool) -> Outcome {
+    let mut arguments = vec!["backup", "restore", FILE_BACKUP];
+    if !scope.is_empty() {
+        arguments.extend([if is_directory(scope) { "--prefix" } else { "--key" }, scope]);
+    }
+    arguments.extend(overwrites.then_some("--overwrite"));
+    // Exit code 4 reports skipped keys. They may differ only in their times, which the model does not have.
+    command_with_codes(subject, &arguments, if overwrites { &[0] } else { &[0, 4] })
+}

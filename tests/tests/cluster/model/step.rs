@@ -1,0 +1,173 @@
+//! The steps of a run.
+//!
+//! A *scope* is the key of a file, or a directory with everything below it; the empty scope is the whole store. No
+//! file's key is a prefix of another key, so a scope covers exactly the keys that start with it.
+
+use bytes::Bytes;
+use cairn_tests::workload::random_bytes;
+
+/// The interface through which a step changes data.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Via {
+    Command,
+    Mount,
+    S3,
+}
+
+/// Pseudorandom bytes. No two writes have the same `id`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Data {
+    pub(super) id: u64,
+    pub(super) length: usize,
+}
+
+impl Data {
+    pub(super) fn bytes(self) -> Bytes {
+        random_bytes(self.id, self.length).into()
+    }
+}
+
+/// A change within a file, through the mount.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Edit {
+    WriteAt(usize, Data),
+    Append(Data),
+    Resize(usize),
+    Punch { offset: usize, length: usize },
+}
+
+/// A recorded state, for `--at` and `--since`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Point {
+    Time(u64),
+    Snapshot(u64),
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Step {
+    Write {
+        via: Via,
+        key: String,
+        data: Data,
+        mode: u32,
+    },
+    /// Uploads a private directory with the file `a`, which begins with a hole, and the link `b`.
+    PutTree {
+        directory: String,
+        data: Data,
+    },
+    Edit {
+        key: String,
+        edit: Edit,
+    },
+    Symlink(String),
+    Copy {
+        via: Via,
+        from: String,
+        to: String,
+    },
+    /// Renames a file or a directory.
+    Rename {
+        via: Via,
+        from: String,
+        to: String,
+    },
+    SetAccess {
+        key: String,
+        mode: u32,
+        has_other_owner: bool,
+    },
+    /// Makes a directory through the mount.
+    MakeDirectory {
+        key: String,
+        mode: u32,
+    },
+    CreateBucket(String),
+    DeleteBucket(String),
+    /// Removes one key, which may be a marker.
+    Remove {
+        via: Via,
+        key: String,
+    },
+    /// Removes a directory with its contents. S3 leaves a bucket's own marker.
+    RemoveTree {
+        via: Via,
+        directory: String,
+    },
+    Purge(String),
+    Undelete {
+        scope: String,
+        at: Option<Point>,
+    },
+    Revert {
+        scope: String,
+        at: Point,
+    },
+    Recode {
+        scope: String,
+        layout: &'static str,
+    },
+    StartUpload {
+        key: String,
+        id: u64,
+    },
+    /// Adds or replaces a part; `index` starts at 0.
+    UploadPart {
+        key: String,
+        index: usize,
+        data: Data,
+    },
+    CopyPart {
+        key: String,
+        index: usize,
+        from: String,
+    },
+    /// Completes an upload. A quota on its bucket has no free space meanwhile, since the parts are already charged.
+    CompleteUpload(String),
+    AbortUpload(String),
+    Record(Point),
+    DeleteSnapshot(Point),
+    SetHistory(bool),
+    SetLayout(&'static str),
+    /// Sets a quota that the run cannot reach.
+    SetQuota(String),
+    RemoveQuota(String),
+    /// Tries a step that adds bytes while the quota on `prefix` is exhausted. It must fail and change nothing.
+    OverQuota {
+        prefix: String,
+        step: Box<Step>,
+    },
+    SetValue {
+        text: String,
+        appends: bool,
+    },
+    BackUpFiles,
+    PruneBackups,
+    RestoreFiles {
+        scope: String,
+        overwrites: bool,
+    },
+    BackUpMasters,
+    /// Restores the masters, adopts the orphans, and gets the rest from a file backup of the current state.
+    LoseMasters,
+    /// Reads everything in every way.
+    Verify,
+    VerifyPoint(Point),
+    /// Waits until the space is within its bound.
+    Settle,
+}
+
+/// Returns true if `scope` is a directory or the whole store.
+pub(super) fn is_directory(scope: &str) -> bool {
+    scope.is_empty() || scope.ends_with('/')
+}
+
+/// Returns the directories above `key`, outermost first.
+pub(super) fn parents(key: &str) -> impl Iterator<Item = &str> {
+    key.match_indices('/').map(move |(index, _)| &key[..=index]).filter(move |parent| *parent != key)
+}
+
+/// Returns the marker of the bucket that contains `key`.
+pub(super) fn bucket_of(key: &str) -> &str {
+    parents(key).next().unwrap_or(key)
+}

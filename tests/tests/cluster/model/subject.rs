@@ -1,0 +1,114 @@
+//! The cluster under test with its mount and gateway, and the values that they assigned during a run.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File, Permissions};
+use std::os::unix::fs::PermissionsExt;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use cairn_tests::s3_client::{PayloadSigning, S3Client, S3Endpoint, Upload};
+use cairn_tests::{ClusterOptions, CommandOutput, DevCluster, fuse, wait};
+use nix::unistd::{getegid, geteuid};
+use serde_json::Value;
+
+use super::state::SENTINEL;
+use super::step::Point;
+
+/// Timeout for background work.
+pub(super) const DEADLINE: Duration = Duration::from_mins(2);
+/// The header that carries the id of an S3 write.
+pub(super) const METADATA: &str = "x-amz-meta-write";
+/// The key of the entry in the key-value store.
+pub(super) const VALUE_KEY: &str = "value";
+/// The paths of the backups, relative to the directory in which commands run.
+pub(super) const FILE_BACKUP: &str = "file-backup";
+pub(super) const MASTER_BACKUP: &str = "master-backup";
+const OTHER_OWNER: (u32, u32) = (4242, 4343);
+
+pub(super) struct Subject {
+    pub(super) cluster: DevCluster,
+    pub(super) s3: S3Client,
+    /// Each upload with the `ETag`s of its parts, by its id in the model.
+    pub(super) uploads: BTreeMap<u64, (Upload, BTreeMap<usize, String>)>,
+    /// The `ETag` of each S3 write.
+    pub(super) etags: BTreeMap<u64, String>,
+    /// The argument of `--at` for each point.
+    pub(super) points: BTreeMap<Point, String>,
+    /// The first violation of each rule, for rules after whose violation the run can continue.
+    pub(super) findings: Vec<(&'static str, String)>,
+}
+
+impl Subject {
+    pub(super) fn start() -> Self {
+        let cluster = DevCluster::start(ClusterOptions::small().s3().mounted_with_directories());
+        cluster.run(&["settings", "set", "--cell-size", "16KiB", "--collection-grace", "1s"]).expect_success();
+        let sentinel = File::create(cluster.mount_path().join(SENTINEL)).unwrap();
+        sentinel.set_permissions(Permissions::from_mode(0o600)).unwrap();
+        sentinel.sync_all().unwrap();
+        Self {
+            s3: S3Client::new(S3Endpoint::from_env_file(&cluster.dir().join("s3.env")), PayloadSigning::Unsigned),
+            cluster,
+            uploads: BTreeMap::new(),
+            etags: BTreeMap::new(),
+            points: BTreeMap::new(),
+            findings: Vec::new(),
+        }
+    }
+
+    pub(super) fn report(&mut self, rule: &'static str, detail: String) {
+        if self.findings.iter().all(|(known, _)| *known != rule) {
+            self.findings.push((rule, detail));
+        }
+    }
+
+    /// Runs a command that must succeed.
+    #[track_caller]
+    pub(super) fn run(&self, arguments: &[&str]) -> CommandOutput {
+        self.cluster.run(arguments).expect_success()
+    }
+
+    /// Returns the contents of `key`, whose digest `cairn get` verifies.
+    #[track_caller]
+    pub(super) fn get(&self, key: &str) -> Vec<u8> {
+        let output = self.cluster.run(&["get", key, "-"]);
+        assert!(output.succeeded(), "{}", output.stderr);
+        output.stdout
+    }
+
+    /// Returns the JSON lines of a command, which may also find nothing.
+    #[track_caller]
+    pub(super) fn lines(&self, arguments: &[&str]) -> Vec<Value> {
+        let output = self.cluster.run(&[arguments, &["--json"]].concat());
+        if output.code() == Some(3) { Vec::new() } else { output.expect_success().json_lines() }
+    }
+
+    /// Returns the keys that `cairn ls` lists with `options`.
+    #[track_caller]
+    pub(super) fn keys(&self, options: &[&str]) -> Vec<String> {
+        self.lines(&[&["ls"], options].concat()).iter().map(|line| line["key"].as_str().unwrap().to_owned()).collect()
+    }
+
+    /// Returns the path of `key` in the mount.
+    pub(super) fn path(&self, key: &str) -> PathBuf {
+        self.cluster.mount_path().join(key)
+    }
+
+    /// Returns an empty local directory, which is valid until the next call.
+    pub(super) fn local_directory(&self) -> PathBuf {
+        fs::remove_dir_all(self.cluster.scratch_dir("local")).unwrap();
+        self.cluster.scratch_dir("local")
+    }
+
+    /// Waits until the mount has sent its own changes (S20, S65), and shows those of other clients (S78).
+    pub(super) fn synchronize_mount(&self) {
+        let root = self.cluster.mount_path();
+        wait::until_true("the mount has released its files", DEADLINE, || fuse::waiting_requests(&root) == 0);
+        File::open(&root).unwrap().sync_all().unwrap();
+        File::open(self.path(SENTINEL)).unwrap().lock_shared().unwrap();
+    }
+}
+
+/// Returns the user and group of a file. Only root can give a file to another owner.
+pub(super) fn owner(is_other: bool) -> (u32, u32) {
+    if is_other && geteuid().is_root() { OTHER_OWNER } else { (geteuid().as_raw(), getegid().as_raw()) }
+}
