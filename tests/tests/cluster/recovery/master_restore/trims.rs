@@ -39,12 +39,13 @@ impl Image {
     }
 }
 
-/// Waits until each node holds less than `rows` cells and a margin for its overhead.
+/// Waits until the space is within the bound for `rows` used rows. A third of each segment may stay unused, and nodes
+/// have some overhead.
 fn wait_held(fixture: &Fixture, rows: usize) {
-    let limit = ((rows + JOURNAL_ROWS - 2) * ROW / 2) as u64;
+    let limit = (rows * ROW / 2 * 17 / 10) as u64;
     wait::until_true_polling_slowly("the overwritten rows are freed", DEADLINE, || {
         let status: Value = fixture.run(&["status", "--json"]).json();
-        status["space"]["used_bytes"] == rows * ROW
+        status["space"]["used_bytes"].as_u64().unwrap() <= (rows * ROW * 3 / 2) as u64
             && status["nodes"].as_array().unwrap().iter().all(|node| node["used_bytes"].as_u64().unwrap() < limit)
     });
 }
