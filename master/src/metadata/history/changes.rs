@@ -3,14 +3,14 @@
 use cairn_proto::records::{DELIMITER, StampedEntry, common_directory};
 use cairn_proto::wire::{self, VersionEnd};
 
+use crate::state::State;
 use crate::state::failure::Failure;
 use crate::state::history::{Horizon, TimelineRecord, Version};
-use crate::state::{State, keys};
 
 /// Maximum number of commands in one response. Each takes at most a key and two short names.
 const CHANGES_PER_PAGE: usize = 512;
-/// Number of log indexes and keys after which a response examines no further command.
-const EXAMINED_PER_PAGE: usize = 50_000;
+/// Number of commands and keys after which a response examines no further command.
+const EXAMINED_PER_PAGE: usize = 10_000;
 
 /// Lists one page of the commands after the horizon that changed keys under a prefix, newest first.
 pub(super) fn list_changes(
@@ -18,20 +18,16 @@ pub(super) fn list_changes(
     request: &wire::ListChangesRequest,
 ) -> Result<wire::ListChangesResponse, Failure> {
     let mut page = wire::ListChangesResponse::default();
-    let Some((oldest, _)) = state.next_in_timeline(Horizon::read(state)?.index)? else { return Ok(page) };
     let newest = if request.through_index == 0 { u64::MAX } else { request.through_index };
-    let mut examined = 0;
-    // The store cannot scan backwards.
-    for index in (oldest..=newest.min(state.0.applied_index())).rev() {
+    let (oldest, mut through, mut examined) = (Horizon::read(state)?.index, newest.min(state.0.applied_index()), 0);
+    while let Some((index, record)) = state.last_in_timeline(oldest, through)? {
         if examined >= EXAMINED_PER_PAGE || page.changes.len() == CHANGES_PER_PAGE {
             page.continue_through = index;
             break;
         }
-        examined += 1;
-        if let Some(found) = state.message::<TimelineRecord>(&keys::timeline(index))? {
-            examined += found.record.ended.len() + found.record.created.len();
-            page.changes.extend(summarize(state, index, found.record, &request.prefix)?);
-        }
+        examined += 1 + record.ended.len() + record.created.len();
+        page.changes.extend(summarize(state, index, record, &request.prefix)?);
+        through = index - 1;
     }
     Ok(page)
 }

@@ -67,6 +67,24 @@ impl State<'_> {
         Ok(self.timeline(after, 1)?.pop())
     }
 
+    /// Returns the last timeline record after log index `after` and up to `through`. The store cannot scan backwards,
+    /// so the search steps back by doubling distances, and then bisects.
+    pub(crate) fn last_in_timeline(
+        &self,
+        mut after: u64,
+        mut through: u64,
+    ) -> Result<Option<(u64, TimelineRecord)>, StateError> {
+        let (mut last, mut step) = (None, 1_u64);
+        while after < through {
+            let probe = through - step.min((through - after).div_ceil(2));
+            match self.next_in_timeline(probe)? {
+                Some((index, record)) if index <= through => (after, last) = (index, Some((index, record))),
+                _ => (through, step) = (probe, step.saturating_mul(2)),
+            }
+        }
+        Ok(last)
+    }
+
     /// Returns the timeline records after log index `after`, as many as reach `limit` together with their keys.
     pub(crate) fn timeline_batch(&self, after: u64, limit: usize) -> Result<Vec<(u64, TimelineRecord)>, StateError> {
         self.timeline_through(after, u64::MAX, limit)
@@ -135,6 +153,20 @@ mod tests {
     use super::{State, TimelineRecord, encode, keys};
     use crate::fakes::ledger;
     use crate::store::Command;
+
+    #[tokio::test]
+    async fn last_record_is_found_across_skipped_indexes() {
+        let (ledger, mut command, indexes) = (ledger(), Command::new(), [3, 4, 9, 1 << 40]);
+        for index in indexes {
+            command.put(keys::timeline(index), encode(&TimelineRecord::default()));
+        }
+        ledger.commit(command).await.unwrap();
+        let view = ledger.view().unwrap();
+        for through in (0..12).chain([1 << 39, 1 << 41]) {
+            let found = State(view.as_ref()).last_in_timeline(3, through).unwrap().map(|(index, _)| index);
+            assert_eq!(found, indexes.into_iter().rfind(|index| (4..=through).contains(index)));
+        }
+    }
 
     #[tokio::test]
     async fn time_selects_the_state_before_the_first_later_command() {
