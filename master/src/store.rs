@@ -42,6 +42,7 @@ pub use disk::identity::IdentityError;
 pub use disk::journal::fuzz_target::fuzz_journal;
 pub use leader_status::{Epoch, LeaderStatus};
 pub use lifecycle::open::{OpenError, open, open_with};
+pub(crate) use lifecycle::recover::SKIPPED_INDEXES;
 pub use lifecycle::recover::{plan_recovery, recover};
 pub use lifecycle::recover_error::RecoverError;
 pub use lifecycle::recovery_plan::RecoveryPlan;

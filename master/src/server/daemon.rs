@@ -297,7 +297,7 @@ pub async fn recover(config: &Config) -> Result<RecoveryPlan, RunError> {
     let options = recovery_options(config, &environment)?;
     let unix_ms = environment.clock.unix_ms();
     let cause = format!("{} was recovered as the only master after the others were lost", config.name);
-    Ok(store::recover(&options, |view| mark_state_older(view, cause, unix_ms)).await?)
+    Ok(store::recover(&options, |view| mark_state_older(view, cause, None, unix_ms)).await?)
 }
 
 /// Verifies a backup and installs it in a master's empty directory. That master becomes the only member of its group.
@@ -317,7 +317,8 @@ pub async fn restore_and_list_s3_keys(
     let made_at = backup_time(made_at_ms).map_err(RecoverError::from)?;
     let cause = format!("it was restored from a backup of {made_at}");
     let (files, records) =
-        store::restore(&options, backup, inspect, |view| mark_state_older(view, cause, unix_ms)).await?;
+        store::restore(&options, backup, inspect, |view| mark_state_older(view, cause, Some(made_at_ms), unix_ms))
+            .await?;
     let s3_keys = records.ids_with_s3_secret.clone();
     Ok((BackupContents::new(made_at, made_at_ms, files, records), s3_keys))
 }

@@ -5,6 +5,7 @@
 mod former_key;
 mod gap;
 mod horizon;
+mod lost_span;
 mod recording;
 mod snapshots;
 mod timeline;
@@ -13,6 +14,7 @@ mod version;
 pub(crate) use former_key::FormerKey;
 pub(crate) use gap::{Gap, VERSIONS_KEPT_WHOLE};
 pub(crate) use horizon::Horizon;
+pub(crate) use lost_span::LostSpan;
 pub(crate) use recording::{history_period, plan_recording, update_recording};
 pub(crate) use snapshots::{Snapshot, Snapshots};
 pub(crate) use timeline::TimelineRecord;

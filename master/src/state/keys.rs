@@ -90,6 +90,8 @@ pub const HISTORY: &[u8] = b"history/";
 pub(crate) const REFUSED: &[u8] = b"refused/";
 /// `gap/<key>\0<index>`: a span, up to that index, in which the state of a key is no longer known.
 pub(crate) const GAPS: &[u8] = b"gap/";
+/// `lost-span/<index>`: the part of the history that the restore or recovery at that log index has lost.
+pub(crate) const LOST_SPANS: &[u8] = b"lost-span/";
 /// `timeline/<index>`: the time of a command that changed keys, and the keys whose versions it ended.
 pub const TIMELINE: &[u8] = b"timeline/";
 /// `horizon`: the oldest state that the history includes, and the progress of its expiry.

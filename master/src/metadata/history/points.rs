@@ -5,7 +5,7 @@ use cairn_proto::wire::resolve_point_request::Point;
 use cairn_proto::{Refusal, wire};
 
 use crate::state::failure::{Failure, StateError};
-use crate::state::history::{Horizon, Snapshot, Snapshots, Version, history_period};
+use crate::state::history::{Horizon, LostSpan, Snapshot, Snapshots, Version, history_period};
 use crate::state::key_rules::KeyRules;
 use crate::state::{State, keys};
 
@@ -26,7 +26,10 @@ pub(crate) fn oldest_time(state: &State<'_>) -> Result<Option<u64>, StateError> 
 pub(super) fn resolve(state: &State<'_>, point: &Point, now_ms: u64) -> Result<wire::ResolvePointResponse, Failure> {
     let oldest_ms = oldest_time(state)?;
     let at_time = |at_ms: u64| match oldest_ms {
-        Some(oldest_ms) if at_ms >= oldest_ms => state.index_at_time(Horizon::read(state)?.index, at_ms),
+        Some(oldest_ms) if at_ms >= oldest_ms => {
+            LostSpan::check(state, |lost| lost.includes_time(at_ms))?;
+            Ok::<_, Failure>(state.index_at_time(Horizon::read(state)?.index, at_ms)?)
+        }
         _ => Ok(0),
     };
     let index = match point {
@@ -38,7 +41,10 @@ pub(super) fn resolve(state: &State<'_>, point: &Point, now_ms: u64) -> Result<w
         Point::Snapshot(name) if name.starts_with('\0') => 0,
         Point::Snapshot(name) => Snapshot::read(state, &keys::snapshot(name))?.map_or(0, |snapshot| snapshot.index),
         // Each read checks an index itself, because single keys may be known at an index before the horizon.
-        Point::Index(index) if KeyRules::read(state)?.keeps_history => *index,
+        Point::Index(index) if KeyRules::read(state)?.keeps_history => {
+            LostSpan::check(state, |lost| lost.includes_index(*index))?;
+            *index
+        }
         Point::Index(_) => 0,
     };
     Ok(wire::ResolvePointResponse { index, oldest_ms })

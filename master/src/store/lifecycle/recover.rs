@@ -17,7 +17,7 @@ use crate::store::{Command, Epoch, Group, LEASE_KEY, ReadError, StoreOptions, Vi
 
 /// Number of log indexes to skip. The survivor may lack acknowledged entries, and ids derived from their indexes, such
 /// as session ids, must not be reused.
-const SKIPPED_INDEXES: u64 = 1 << 32;
+pub(crate) const SKIPPED_INDEXES: u64 = 1 << 32;
 
 /// Returns the plan that [`recover`] would follow, or the error that it would return. Does not change the log or the
 /// state.

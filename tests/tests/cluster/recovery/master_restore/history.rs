@@ -33,6 +33,8 @@ fn past_states_deleted_files_and_quotas_survive_a_restore() {
     fixture.back_up();
     fixture.run(&["rm", "team/deleted-late"]).expect_success();
     fixture.put("team/added", &added);
+    let newest = fixture.run(&["changes", "--limit", "1", "--json"]).expect_success().json::<Value>();
+    let lost_points = [current_time(), newest["after"].as_str().unwrap().to_owned()];
     fixture.run(&["snapshot", "create", "after"]).expect_success();
     // The backup then has outdated locations for some chunks of former versions.
     fixture.grow();
@@ -58,6 +60,13 @@ fn past_states_deleted_files_and_quotas_survive_a_restore() {
     });
     fixture.run(&["orphans", "delete", "--yes"]).expect_success();
     fixture.wait_clean();
+    for point in &lost_points {
+        let refused = fixture.run(&["revert", "-r", "team", "--at", point, "--yes"]);
+        assert!(!refused.succeeded() && refused.stderr.contains("the last known one is point:"), "{refused}");
+    }
+    // The only deletion is before the log indexes that the restore skips.
+    let changes = fixture.run(&["changes"]).expect_success();
+    assert!(String::from_utf8_lossy(&changes.stdout).contains("1 deleted"), "{changes}");
     fixture.run(&["undelete", "team/*"]).expect_success();
     let files: [(&str, &[u8]); 4] =
         [("team/added", &added), ("team/deleted-early", &early), ("team/deleted-late", &late), ("team/report", &third)];
