@@ -45,9 +45,7 @@ use crate::metadata::watch::Watchers;
 use crate::state::State;
 use crate::state::failure::{Failure, StateError};
 use crate::state::file_numbers::FileNumbers;
-use crate::state::format::{
-    allows_file_identity, allows_file_tree, allows_pages, allows_upkeep, update_allowed_format,
-};
+use crate::state::format::{allows_file_identity, allows_file_tree, allows_pages, update_allowed_format};
 use crate::state::history::update_recording;
 use crate::state::key_rules::KeyRules;
 use crate::state::ledger::Ledger;
@@ -429,7 +427,6 @@ impl LeaderState {
             allows_pages: allows_pages(&state)?,
             allows_file_tree: allows_file_tree(&state)?,
             allows_file_identity: allows_file_identity(&state)?,
-            allows_upkeep: allows_upkeep(&state)?,
             serves_history: true,
             has_quotas: !KeyRules::read(&state)?.quota_lengths.is_empty(),
         })
@@ -462,7 +459,6 @@ impl LeaderState {
             allows_pages: allows_pages(&State(view.as_ref()))?,
             allows_file_tree: allows_file_tree(&State(view.as_ref()))?,
             allows_file_identity: allows_file_identity(&State(view.as_ref()))?,
-            allows_upkeep: allows_upkeep(&State(view.as_ref()))?,
             serves_history: true,
             has_quotas: !KeyRules::read(&State(view.as_ref()))?.quota_lengths.is_empty(),
             wants_reservations,

@@ -34,7 +34,6 @@ pub(crate) struct ClientSession {
     has_quotas: AtomicBool,
     allows_file_tree: AtomicBool,
     allows_file_identity: AtomicBool,
-    allows_upkeep: AtomicBool,
     /// Key prefixes on which the client had all rights when the session was opened.
     own_prefixes: Vec<String>,
     /// The client's grants; `None` if its access is unrestricted.
@@ -63,7 +62,6 @@ impl ClientSession {
             has_quotas: AtomicBool::new(response.has_quotas),
             allows_file_tree: AtomicBool::new(response.allows_file_tree),
             allows_file_identity: AtomicBool::new(response.allows_file_identity),
-            allows_upkeep: AtomicBool::new(response.allows_upkeep),
             own_prefixes: response.own_prefixes.clone(),
             rights: Mutex::new(response.rights.clone()),
             requests: RequestSlots::new(id),
@@ -108,11 +106,6 @@ impl ClientSession {
         self.allows_file_identity.load(Ordering::Relaxed)
     }
 
-    /// Returns whether all masters support state format 7.
-    pub(crate) fn allows_upkeep(&self) -> bool {
-        self.allows_upkeep.load(Ordering::Relaxed)
-    }
-
     /// Returns whether all masters support directory commands, symbolic links, extended attributes and locks.
     pub(crate) fn allows_file_tree(&self) -> bool {
         self.allows_file_tree.load(Ordering::Relaxed)
@@ -137,7 +130,6 @@ impl ClientSession {
         self.has_quotas.store(response.has_quotas, Ordering::Relaxed);
         self.allows_file_tree.store(response.allows_file_tree, Ordering::Relaxed);
         self.allows_file_identity.store(response.allows_file_identity, Ordering::Relaxed);
-        self.allows_upkeep.store(response.allows_upkeep, Ordering::Relaxed);
         if let Some(write_once) = response.write_once {
             self.write_once.store(write_once, Ordering::Relaxed);
         }

@@ -113,12 +113,6 @@ impl Connection {
         Ok(self.sessions.current(self.deadline()).await?.allows_file_identity())
     }
 
-    /// Returns whether all masters support state format 7.
-    #[expect(dead_code, reason = "no feature uses the format yet")]
-    pub(crate) async fn allows_upkeep(&self) -> Result<bool, ClientError> {
-        Ok(self.sessions.current(self.deadline()).await?.allows_upkeep())
-    }
-
     /// Returns whether all masters support directory commands, symbolic links, extended attributes and locks.
     pub(crate) async fn allows_file_tree(&self) -> Result<bool, ClientError> {
         Ok(self.sessions.current(self.deadline()).await?.allows_file_tree())
