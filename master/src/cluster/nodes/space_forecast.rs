@@ -74,9 +74,9 @@ impl Release {
         let users = state.page(&prefix, &prefix, RECORDS_LIMIT)?;
         let user = users.iter().filter_map(|(key, _)| keys::parse_id(&prefix, key)).find(remains);
         let Some((user, found)) = user.zip(state.segment(id)?) else { return Ok(0) };
-        let used = bytes_in(&RowSet::used_by(&state.extents_of_user(user)?, id), &found.record)?;
+        let kept = bytes_in(&RowSet::used_by(&state.extents_of_user(user)?, id), &found.record)?;
         let held = state.held_bytes(&found.record)?;
-        Ok(if is_worth_trimming(used, held) { held.saturating_sub(used) } else { 0 })
+        Ok(if is_worth_trimming(kept, held) { held.saturating_sub(kept) } else { 0 })
     }
 
     /// Releases one version of a blob, or a blob without versions.
