@@ -98,7 +98,7 @@ impl Directories {
         let touches = Touch::parse_all(&request.touches)?;
         let plan = |session: &mut StoreSession| {
             KeyChanges::collect(session, self.clock.unix_ms(), |session, key_changes| {
-                key_changes.set_client(id.client);
+                // No client is named, so that the list of changes omits these commands.
                 touches.iter().try_for_each(|touch| touch.plan(session, key_changes))
             })?;
             Ok(response(DirectoryOutcome::Done))

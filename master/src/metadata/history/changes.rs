@@ -48,7 +48,9 @@ fn summarize(
             Some(version) => match version.end {
                 VersionEnd::Deleted => &mut summary.deleted,
                 VersionEnd::Renamed => &mut summary.renamed,
-                VersionEnd::Attributes if is_directory_touch(state, &version)? => continue,
+                VersionEnd::Attributes if summary.program.is_empty() && is_directory_touch(state, &version)? => {
+                    continue;
+                }
                 VersionEnd::Attributes => &mut summary.attributes,
                 _ => &mut summary.overwritten,
             },

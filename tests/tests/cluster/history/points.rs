@@ -38,6 +38,9 @@ assert run("ls", "-l", "tree/?*", "--at", damage[-1]["before"]) == expected
 assert run("cat", "tree/a", "--at", damage[-1]["before"]) == "good"
 assert objects("changes", "tree/", "--before", good) == groups[len(damage):]
 assert "--before point:" in run("changes", "--limit", "1")
+before = present()
+os.utime("tree", (1, 1))
+assert present() != before, "rsync begins with the time of the directory"
 
 for number in range(80):
     write(f"tree/{number:0250}", b"x")
