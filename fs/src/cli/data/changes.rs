@@ -8,6 +8,7 @@ use cairn_proto::wire::ChangeSummary;
 use clap::Args;
 use serde::Serialize;
 
+use super::directory_note::warn_if_other_path;
 use crate::cli::cluster::ClusterArguments;
 use crate::cli::output::{ExitStatus, Failure, Progress, console, plain_table, precise_time};
 use crate::cli::point::{POINT_FORMS, exact_point, parse_point};
@@ -75,6 +76,9 @@ struct Grouping {
 
 impl ChangesArguments {
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
+        if let Some(prefix) = &self.prefix {
+            warn_if_other_path(prefix);
+        }
         let found = self.cluster.with_client("changes", async |client| self.collect(client).await).await?;
         if self.json {
             found.groups.iter().try_for_each(console::json)?;

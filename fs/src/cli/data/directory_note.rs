@@ -26,21 +26,29 @@ pub(super) fn warn_if_other_path(name: &str) -> bool {
 }
 
 /// Prints that the contents of the directory `name` were not affected, if it has any. A name without the final `/`
-/// counts as a directory only if the command has not found it as a key.
-pub(super) async fn note_contents(client: &Client, command: &str, name: &str, was_found: bool, contents: Contents) {
+/// counts as a directory only if the command has not found it as a key. Returns whether it printed that.
+pub(super) async fn note_contents(
+    client: &Client,
+    command: &str,
+    name: &str,
+    was_found: bool,
+    contents: Contents,
+) -> bool {
     let is_marker = name.ends_with(DELIMITER);
     if was_found && !is_marker {
-        return;
+        return false;
     }
     let (view, prefix) = (client.view(), directory_prefix(name));
     let pattern = contents_pattern(&prefix);
     let former = keys_in_history(client, &pattern).take(usize::from(contents == Contents::CurrentAndFormer));
     let first = entries(&view, &pattern).map_ok(drop).chain(former.map_ok(drop)).try_next().await;
     // The access key may lack the right to list. The message is true for an empty directory too.
-    if first.map_or(is_marker, |first| first.is_some()) {
+    let has_contents = first.map_or(is_marker, |first| first.is_some());
+    if has_contents {
         let name = console::name_in_message(&prefix);
         console::message(format_args!(
             "cairn: {command}: the contents of {name} were not affected; add -r to include them"
         ));
     }
+    has_contents
 }

@@ -138,7 +138,7 @@ impl<'a> ParentRestorer<'a> {
             let name = console::name_in_message(marker.key.as_str());
             console::message(format_args!(
                 "cairn: warning: files return to directories that more users can read than before, such as {name}; \
-                 cairn revert -r also restores the modes of existing directories"
+                 chmod or revert that directory"
             ));
         }
     }

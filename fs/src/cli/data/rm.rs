@@ -6,7 +6,7 @@ use super::directory_note::{Contents, note_contents};
 use super::purge::purge;
 use super::rm_tree::TreeRemoval;
 use crate::cli::cluster::ClusterArguments;
-use crate::cli::output::{ExitStatus, Failure};
+use crate::cli::output::{ExitStatus, Failure, console};
 use crate::client::{Client, ClientError, NameChange, NameChangeKind};
 
 /// Number of keys purged concurrently.
@@ -62,14 +62,19 @@ impl RmArguments {
                 Err(invalid) => Err(invalid.into()),
             };
             let is_missing = matches!(result, Err(Failure::Client(ClientError::KeyNotFound { .. })));
+            let is_deleted = result.is_ok();
             match result {
                 Ok(ExitStatus::Done) => {}
                 Ok(failed) => status = failed,
                 Err(_) if is_missing && self.force => {}
                 Err(failure) => status = failure.print_for("rm", text),
             }
-            if !self.recursive {
-                note_contents(&client, "rm", text, !is_missing, contents).await;
+            if !self.recursive && note_contents(&client, "rm", text, !is_missing, contents).await && is_deleted {
+                let name = console::name_in_message(text);
+                console::message(format_args!(
+                    "cairn: warning: {name} has lost its mode and owner, so all users of a mount can enter it; \
+                     to close it, use chown and chmod"
+                ));
             }
         }
         client.close().await;

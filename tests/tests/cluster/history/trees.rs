@@ -149,6 +149,8 @@ good = change("mkdir -p d/sub d2; echo 1 | tee d/a d/gone d/sub/b d2/c; rm d/gon
 for command in ["rm d/", "undelete d/", f"revert d/ --at {good}", "rm --purge --yes d/"]:
     assert "not affected; add -r" in run(*command.split()), command
 assert "add -r" in run("rm", "d", code=3)
+assert "all users of a mount can enter it" in run("rm", "d2/")
+run("undelete", "d2/")
 
 for command in ["cat", "rm", "stat", "undelete", "versions", f"revert --at {good}", f"revert -r --at {good}"]:
     assert "key d/sub/b" in run(*command.split(), f"{tree}/d/sub/b", code=3), command
@@ -159,6 +161,7 @@ with mounted("--prefix", "d/", "-o", "directories") as inner:
 
 put("sub/top", b""), os.chdir("d")
 assert "is the key d/sub" in run("rm", "-r", "sub", code=2)
+assert "is the key d/sub" in run("changes", "sub")
 run("rm", "-r", "sub", "--yes"), os.chdir(tree)
 
 assert run("rm", "-r", "d/sub") == "" and keys("d*") == ["d/moved", "d2/", "d2/c"]
