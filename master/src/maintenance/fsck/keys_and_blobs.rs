@@ -107,7 +107,7 @@ fn check_blob(
         && let Some(id) = segment_with_lost_rows(state, &record)?
     {
         let why = "the blob refers to rows that were freed after this copy of the metadata was made";
-        let problem = Problem::of_blob(FsckProblemKind::BlobWithoutSegment, blob.id, key, why);
+        let problem = Problem::of_blob(FsckProblemKind::LostSegment, blob.id, key, why);
         checked.problems.push(Problem { segment: Some(id), ..problem });
     }
     Ok(())
