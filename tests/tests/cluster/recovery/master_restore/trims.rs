@@ -50,6 +50,15 @@ fn wait_held(fixture: &Fixture, rows: usize) {
     });
 }
 
+/// Has the chunks of one node rebuilt on a new one, and verifies all chunks.
+fn replace_a_node(fixture: &mut Fixture) {
+    fixture.grow();
+    fixture.fail_node("node-1");
+    for command in [&["node", "remove", "node-1", "--yes"][..], &["fsck", "--deep"]] {
+        wait::until_true(&command.join(" "), DEADLINE, || fixture.run(command).succeeded());
+    }
+}
+
 #[test]
 fn overwritten_rows_of_an_open_file_are_freed_except_for_snapshots() {
     let _machine = Machine::shared();
@@ -73,9 +82,7 @@ fn overwritten_rows_of_an_open_file_are_freed_except_for_snapshots() {
     fixture.run(&["get", "--at", "early", "image", fixture.path("early").to_str().unwrap()]).expect_success();
     assert!(fs::read(fixture.path("early")).unwrap() == early);
     image.rewrite(6);
-    fixture.grow();
-    fixture.fail_node("node-1");
-    fixture.run(&["fsck", "--deep"]).expect_success();
+    replace_a_node(&mut fixture);
     fixture.stop_node("node-2");
     fixture.assert_reads("image", &image.bytes);
 }
@@ -117,8 +124,6 @@ fn trims_survive_crashes_and_a_restore_of_older_metadata() {
     fixture.run(&["orphans", "delete", "--yes"]).expect_success();
     assert_eq!(fixture.run(&["ls"]).text().trim(), "image");
     fixture.wait_clean();
-    fixture.grow();
-    fixture.fail_node("node-1");
-    fixture.run(&["fsck", "--deep"]).expect_success();
+    replace_a_node(&mut fixture);
     fixture.assert_reads("image", &bytes);
 }
