@@ -20,7 +20,7 @@ use std::thread;
 use cairn_tests::{Machine, fuse, sample};
 use parking_lot::Mutex;
 
-use state::Model;
+use state::{Model, within};
 use step::Step;
 use subject::Subject;
 
@@ -77,12 +77,22 @@ fn check(subject: &mut Subject, step: &Step, before: &Model, model: &Model) {
         Step::Settle => space::check_at_rest(subject, model),
         Step::VerifyPoint(point) => views::check_point(subject, *point, &model.points[point]),
         Step::Recode { scope, .. } => views::check_files(subject, model, |key| key.starts_with(scope)),
+        // These steps mostly prepare another, whose check covers them.
+        Step::MakeDirectory { .. }
+        | Step::CreateBucket(_)
+        | Step::StartUpload { .. }
+        | Step::SetValue { .. }
+        | Step::SetLayout(_)
+        | Step::BackUpFiles => return subject.synchronize_mount(),
         _ => views::check_files(subject, model, |key| before.files.get(key) != model.files.get(key)),
     }
     if let Step::Purge(scope) = step {
         views::check_purged(subject, scope, before, model);
     }
-    if before.files != model.files || before.uploads != model.uploads || before.quotas != model.quotas {
+    let is_changed = |prefix: &String| {
+        within(&before.files, prefix) != within(&model.files, prefix) || before.uploads != model.uploads
+    };
+    if before.quotas != model.quotas || model.quotas.iter().any(is_changed) {
         space::check_quotas(subject, model);
     }
 }
