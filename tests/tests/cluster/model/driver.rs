@@ -168,7 +168,7 @@ fn edit_file(path: &Path, edit: Edit) -> Outcome {
 
 fn remove_tree(subject: &mut Subject, via: Via, directory: &str, before: &Model) -> Outcome {
     match via {
-        Via::Command => command(subject, &["rm", "-r", directory]),
+        Via::Command => command(subject, &["rm", "-r", "--yes", directory]),
         Via::Mount => Ok(fs::remove_dir_all(subject.path(directory))?),
         Via::S3 => {
             let (bucket, files) = (bucket_of(directory), within(&before.files, directory));
