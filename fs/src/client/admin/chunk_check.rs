@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use cairn_codec::{Digest, Layout};
-use cairn_proto::records::{Chunk, Segment, Trim};
+use cairn_proto::records::{Chunk, RowSet, Segment, Trim};
 use cairn_proto::wire;
 
 use crate::client::backoff::Backoff;
@@ -48,7 +48,9 @@ impl Client {
                 return Ok(checked);
             }
             let current = self.connection.trim_of(found.blob().id, segment.id).await?;
-            if current == trim {
+            // After a restore of the masters, a blob may refer to trimmed rows.
+            let used = RowSet::used_by(&found.blob().extents, segment.id);
+            if current == trim || current.as_ref().is_some_and(|current| !current.rows.includes(&used)) {
                 return Ok(checked);
             }
             trim = current;
