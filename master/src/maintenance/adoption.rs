@@ -96,16 +96,17 @@ impl Adoption {
     }
 
     /// Recovers a file by replaying the commit of its segment. If the key has a newer file, fails with `KeyExists`
-    /// unless `keep_both` is set.
+    /// unless `keep_both` is set. A file with trimmed rows needs `salvage`.
     pub(crate) async fn adopt(
         &self,
         segment: SegmentId,
         keep_both: bool,
+        salvage: bool,
     ) -> Result<wire::AdoptOrphanResponse, Failure> {
         self.nodes.wait_for_first_round().await;
         let _turn = self.turn.lock().await;
         let (own, _) = self.find(segment).await?;
-        let mut commit = own.commit()?;
+        let mut commit = CommitRequest { may_lack_rows: salvage, ..own.commit()? };
         let earlier = self.find_earlier_segments(&mut commit, segment).await?;
         let unreadable = self.unreadable_blob(&commit).await?;
         let context = CommitContext {

@@ -29,20 +29,26 @@ impl Client {
     /// [`ClientError::KeyExists`] if the key has a newer file. An older file that is still readable gets a recovery
     /// key.
     pub async fn adopt_orphan(&self, segment: SegmentId) -> Result<String, ClientError> {
-        Ok(self.send_adoption(segment, false).await?.key)
+        Ok(self.send_adoption(segment, false, false).await?.key)
     }
 
     /// Like [`Self::adopt_orphan`], but commits the orphan under a recovery key if its own key has a newer file.
     pub async fn recover_orphan(&self, segment: SegmentId) -> Result<wire::AdoptOrphanResponse, ClientError> {
-        self.send_adoption(segment, true).await
+        self.send_adoption(segment, true, false).await
+    }
+
+    /// Like [`Self::recover_orphan`], but also commits an orphan that lacks trimmed rows, under a recovery key.
+    pub(crate) async fn salvage_orphan(&self, segment: SegmentId) -> Result<wire::AdoptOrphanResponse, ClientError> {
+        self.send_adoption(segment, true, true).await
     }
 
     async fn send_adoption(
         &self,
         segment: SegmentId,
         keep_both: bool,
+        salvage: bool,
     ) -> Result<wire::AdoptOrphanResponse, ClientError> {
-        let request = wire::AdoptOrphanRequest { segment: segment.to_wire(), keep_both };
+        let request = wire::AdoptOrphanRequest { segment: segment.to_wire(), keep_both, salvage };
         self.connection.send_as(CallKind::Mutation, "adopt the orphan", NodeAdminClient::ADOPT_ORPHAN, request).await
     }
 }

@@ -79,7 +79,8 @@ pub(super) fn plan_adoption(
     if let Some(adopted) = State(session).blob(commit.blob)? {
         return Ok(wire::AdoptOrphanResponse { key: adopted.record.blob.key.to_string(), ..Default::default() });
     }
-    if uses_trimmed_rows(&State(session), &commit, file.earlier.iter().chain([&file.own]))? {
+    let lacks_rows = uses_trimmed_rows(&State(session), &commit, file.earlier.iter().chain([&file.own]))?;
+    if lacks_rows && !commit.may_lack_rows {
         let key = commit.key.as_str();
         return Err(refused(format!(
             "parts of this version of {key:?} were freed; adopt a later version, or restore a backup"
@@ -102,6 +103,9 @@ pub(super) fn plan_adoption(
         } else if let Some(key) = recovery_key_of_part(&State(session), &commit)? {
             // The directories that protected the object do not cover this key.
             (commit.key, commit.attributes.mode) = (key, 0o600);
+        }
+        if lacks_rows {
+            commit.key = recovery_key(&commit.key, commit.blob)?;
         }
         if is_part(&commit.key) || is_placeholder(&State(session), &commit.key)? {
             plan_removal(session, &commit.key, key_changes)?;
@@ -148,7 +152,12 @@ pub(super) fn plan_held_segments(
         for (serial, found) in (context.serial..).zip(segments) {
             plan_earlier_segment(session, found, &commit.key, context)?;
             let (extent, empty) = (extents[&found.id()], empty_commit(&key, commit.attributes)?);
-            let holder = CommitRequest { extents: vec![extent], size_bytes: extent.length_bytes, ..empty };
+            let holder = CommitRequest {
+                extents: vec![extent],
+                size_bytes: extent.length_bytes,
+                may_lack_rows: commit.may_lack_rows,
+                ..empty
+            };
             plan_commit(session, &holder, &CommitContext { serial, ..context.clone() }, key_changes)?;
             plan_removal(session, &key, key_changes)?;
         }

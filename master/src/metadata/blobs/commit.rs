@@ -278,7 +278,7 @@ fn add_uses(session: &mut StoreSession, request: &CommitRequest) -> Result<(), F
         let Some(stored) = State(session).segment(id)? else {
             return Err(request.missing(&format!("segment {id}")).into());
         };
-        if State(session).lacks_rows(&stored.record, &request.extents)? {
+        if !request.may_lack_rows && State(session).lacks_rows(&stored.record, &request.extents)? {
             return Err(request.missing(&format!("a row of segment {id}")).into());
         }
         add_user(session, &stored.record, *request.blob.as_bytes(), &request.extents)?;

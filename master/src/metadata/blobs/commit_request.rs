@@ -28,6 +28,8 @@ pub(crate) struct CommitRequest {
     pub sent_pages: BTreeMap<PageId, ExtentPage>,
     /// The newest segment of each page that the nodes' copy of a commit omits. Used only by adoption.
     pub newest_segments: Vec<SegmentId>,
+    /// Whether the extents may refer to trimmed rows. Set only by adoption.
+    pub may_lack_rows: bool,
     /// The segment that this commit seals, with its validated layout.
     pub sealed: Option<(Segment, Layout)>,
     /// The size of the blob.
@@ -149,6 +151,7 @@ impl TryFrom<wire::CommitBlobRequest> for CommitRequest {
             extents,
             pages,
             sent_pages,
+            may_lack_rows: false,
             newest_segments,
             sealed,
             size_bytes: request.size_bytes,

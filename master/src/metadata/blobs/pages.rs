@@ -49,7 +49,7 @@ fn put_page(session: &mut StoreSession, request: &CommitRequest, page: &ExtentPa
     let mut segments = HashMap::new();
     for id in page.segments() {
         let segment = State(session).segment(id)?.ok_or_else(|| request.missing(&format!("segment {id}")))?.record;
-        if State(session).lacks_rows(&segment, page.extents())? {
+        if !request.may_lack_rows && State(session).lacks_rows(&segment, page.extents())? {
             return Err(request.missing(&format!("a row of segment {id}")).into());
         }
         let layout = checked_layout(&segment.layout)?;

@@ -59,6 +59,7 @@ pub(super) fn plan_restore(
         extents: source.blob.extents,
         pages: source.pages,
         sent_pages: BTreeMap::new(),
+        may_lack_rows: false,
         newest_segments: Vec::new(),
         sealed: None,
         size_bytes: old.size_bytes,

@@ -1,4 +1,4 @@
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 
 use cairn_proto::ids::SegmentId;
 use cairn_proto::records::UploadKey;
@@ -40,13 +40,15 @@ struct AdoptionReport {
     /// Number of commits replayed. A file has one commit per `fsync`.
     adopted: u64,
     kept: Vec<PreservedFile>,
+    /// Files of which only the rows that were still in use remain.
+    salvaged: Vec<PreservedFile>,
     /// Keys of the orphans that could not be adopted.
     failed: Vec<String>,
     /// Markers that were created with mode 700, because the directories' attributes are unknown.
     closed_directories: Vec<String>,
 }
 
-/// The older of two files with the same key, or a part without an upload, and the key under which it was preserved.
+/// A file or part that could not keep its key, and the key under which it was preserved.
 #[derive(Debug, Serialize)]
 struct PreservedFile {
     key: String,
@@ -86,6 +88,20 @@ impl AdoptArguments {
                 }
             }
             listing = OrphanListing::read(client).await?;
+        }
+        // The listing is oldest first, so each key keeps its newest failed version.
+        let failed = self.selected_orphans(&listing).filter(|(_, orphan)| failures.contains_key(&orphan.segment));
+        let newest: BTreeMap<&str, SegmentId> = failed.map(|(key, orphan)| (key, orphan.segment)).collect();
+        for (key, segment) in newest {
+            if let Err(failure) = report.salvage(client, key, segment).await {
+                failures.insert(segment, (failure, report.adopted));
+            }
+        }
+        if !failures.is_empty() {
+            listing = OrphanListing::read(client).await?;
+        }
+        if !report.salvaged.is_empty() {
+            status = ExitStatus::NotReady;
         }
         // Report only orphans that are still listed: a failed version is not lost if a later version has adopted its
         // segment.
@@ -132,6 +148,17 @@ impl AdoptionReport {
         Ok(())
     }
 
+    /// Keeps the rest of a file that was shortened by a lost commit, and then trimmed.
+    async fn salvage(&mut self, client: &Client, key: &str, segment: SegmentId) -> Result<(), Failure> {
+        let adopted = client.salvage_orphan(segment).await?;
+        self.adopted += 1;
+        self.closed_directories.extend(adopted.closed_directories);
+        let preserved = |kept_as| PreservedFile { key: key.to_owned(), kept_as };
+        self.salvaged.extend(Some(adopted.key).filter(|kept_as| kept_as != key).map(preserved));
+        self.kept.extend(Some(adopted.displaced_to).filter(|kept_as| !kept_as.is_empty()).map(preserved));
+        Ok(())
+    }
+
     fn warn_about_parts(&self) {
         let parts = self.kept.iter().filter(|file| UploadKey::parse(&file.key).is_some()).count();
         if parts > 0 {
@@ -155,6 +182,16 @@ impl AdoptionReport {
         let closed = self.closed_directories.iter().map(|key| {
             format!("The attributes of {key:?} are unknown, so it has mode 700; set them with chown and chmod.")
         });
-        kept.chain(closed).chain([format!("Orphans adopted: {}", self.adopted)]).collect::<Vec<_>>().join("\n")
+        let salvaged = self.salvaged.iter().map(|PreservedFile { key, kept_as }| {
+            format!(
+                "The space of unused parts of {key:?} was freed. Read the rest from {kept_as:?} with cairn cat \
+                 --offset and --length, and then delete that file."
+            )
+        });
+        kept.chain(salvaged)
+            .chain(closed)
+            .chain([format!("Orphans adopted: {}", self.adopted)])
+            .collect::<Vec<_>>()
+            .join("\n")
     }
 }

@@ -127,3 +127,35 @@ fn trims_survive_crashes_and_a_restore_of_older_metadata() {
     replace_a_node(&mut fixture);
     fixture.assert_reads("image", &bytes);
 }
+
+#[test]
+fn rest_of_a_truncated_file_survives_a_restore_of_older_metadata() {
+    let _machine = Machine::shared();
+    let mut fixture = Fixture::start("2+1", 3, HISTORY_OFF);
+    let Some(mount) = fixture.mount() else { return };
+    let (old, backup) = (Image::create(&mount, "old"), fixture.path("files"));
+    fixture.run(&["backup", "create", backup.to_str().unwrap()]).expect_success();
+    fixture.back_up();
+    let [old, new] = [old, Image::create(&mount, "new")].map(|Image { file, bytes }| {
+        file.set_len(12 * ROW as u64).unwrap();
+        file.sync_all().unwrap();
+        bytes
+    });
+    drop(mount);
+    wait_held(&fixture, 24);
+    fixture.lose_and_restore_master();
+    fixture.start_master();
+    fixture.wait_active();
+    let report: Value = fixture.run(&["orphans", "adopt", "--all", "--json"]).expect_code(5).json();
+    let rest = report["salvaged"][0]["kept_as"].as_str().unwrap();
+    fixture.run(&["orphans", "delete", "--yes"]).expect_success();
+    wait::until_true("both files count as lost", DEADLINE, || {
+        fixture.run(&["status", "--json"]).json::<Value>()["redundancy"]["lost"] == 2
+    });
+    let read = fixture.run(&["cat", rest, "--length", &(12 * ROW).to_string()]).expect_success();
+    assert!(read.stdout == new[..12 * ROW]);
+    fixture.run(&["rm", rest]).expect_success();
+    fixture.run(&["backup", "restore", backup.to_str().unwrap()]).expect_success();
+    fixture.assert_reads("old", &old);
+    fixture.wait_clean();
+}
