@@ -11,6 +11,7 @@ use std::cmp::Reverse;
 use cairn_proto::wire::GetStatusResponse;
 use serde::Serialize;
 
+pub(crate) use checks::is_nearly_full;
 use problem::Problem;
 pub(crate) use problem::{Level, ProblemKind, Requirement};
 

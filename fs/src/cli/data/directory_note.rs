@@ -18,10 +18,12 @@ pub(super) enum Contents {
 
 /// Warns and returns true if `name` is also an existing path inside a mount, and that path has another key.
 pub(super) fn warn_if_other_path(name: &str) -> bool {
-    let key = std::fs::symlink_metadata(name).ok().and_then(|_| key_of_path(name));
+    let path = if name.is_empty() { "./" } else { name };
+    let key = std::fs::symlink_metadata(path).ok().and_then(|_| key_of_path(path));
     let Some(key) = key.filter(|key| key != name) else { return false };
-    let (name, key) = (quote(name), quote(&key));
-    console::message(format_args!("cairn: warning: this acts on the key {name}, but the path {name} is the key {key}"));
+    let subject = if name.is_empty() { "all keys".to_owned() } else { format!("the key {}", quote(name)) };
+    let (path, key) = (quote(path), quote(&key));
+    console::message(format_args!("cairn: warning: this acts on {subject}, but the path {path} is the key {key}"));
     true
 }
 

@@ -8,7 +8,7 @@ use cairn_proto::records::{Attributes, Key, Precondition};
 use cairn_proto::security::Right;
 use futures_util::{StreamExt, stream};
 
-use super::key_streams::{CONCURRENT_KEYS, ancestors, by_depth};
+use super::key_streams::{CONCURRENT_KEYS, ancestors, by_depth, is_marker};
 use crate::cli::output::console;
 use crate::client::{Client, ClientError, HistoryError, KeyVersion, Point, Scope};
 
@@ -59,6 +59,9 @@ impl<'a> ParentRestorer<'a> {
 
     /// Restores the directories above `keys`, outermost first.
     pub(super) async fn restore(&self, keys: &[(Key, Span)]) -> FailedParents {
+        if let Some((key, _)) = keys.first() {
+            self.warn_if_beyond_rights(key).await;
+        }
         let mut markers: BTreeMap<Key, Vec<Span>> = BTreeMap::new();
         for (key, span) in keys {
             for marker in ancestors(key) {
@@ -75,6 +78,30 @@ impl<'a> ParentRestorer<'a> {
             failed.0.extend(errors.buffer_unordered(CONCURRENT_KEYS).collect::<Vec<_>>().await.into_iter().flatten());
         }
         failed
+    }
+
+    /// Warns if the outermost directory of `key` that the access key may read is deleted, but is not the outermost one.
+    /// Those above it may be deleted too. Any other error recurs when the markers are restored.
+    async fn warn_if_beyond_rights(&self, key: &Key) {
+        let mut hidden = None;
+        for marker in ancestors(key).flat_map(Key::try_from).chain(Some(key.clone()).filter(is_marker)) {
+            if self.client.check_rights(&marker, &[Right::Read]).await.is_err() {
+                hidden = Some(marker);
+                continue;
+            }
+            if let Some(hidden) = hidden
+                && let Ok(versions) = self.client.versions(&marker).await
+                && versions.first().is_some_and(|last| last.until_index.is_some())
+                && !self.has_warned.replace(true)
+            {
+                let name = console::name_in_message(hidden.as_str());
+                console::message(format_args!(
+                    "cairn: warning: this access key cannot restore {name}; if that directory was deleted too, it is \
+                     open to all users until an administrator undeletes it"
+                ));
+            }
+            return;
+        }
     }
 
     async fn restore_marker(&self, marker: &Key, spans: &[Span]) -> Result<(), ClientError> {

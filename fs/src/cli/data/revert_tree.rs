@@ -15,6 +15,7 @@ use super::directory_note::warn_if_other_path;
 use super::held_state::HeldState;
 use super::key_streams::{CONCURRENT_KEYS, ancestors, children_first, entries, is_marker, parents_first};
 use super::parents::{CLOSED_MODE, ParentRestorer};
+use crate::cli::admin::is_nearly_full;
 use crate::cli::output::{ExitStatus, Failure, Progress, console, plural, quote};
 use crate::client::{Client, ClientError, DirectoryChange, KeyView};
 
@@ -93,6 +94,8 @@ impl Counts {
 struct TreeReport {
     /// True if the counts are those of a preview.
     preview: bool,
+    /// False if the history no longer has the exact state of some keys.
+    exact: bool,
     #[serde(flatten)]
     counts: Counts,
     failed_keys: usize,
@@ -171,13 +174,21 @@ impl<'a> TreeRevert<'a> {
         warn_if_other_path(self.prefix);
         let is_exact = self.target.check_exact(&self.pattern).await?;
         let (counts, steps) = self.survey(!is_confirmed && !as_json).await?;
-        let mut report =
-            TreeReport { preview: !is_confirmed, counts, at: self.target.point(), ..TreeReport::default() };
+        let mut report = TreeReport {
+            preview: !is_confirmed,
+            exact: is_exact,
+            counts,
+            at: self.target.point(),
+            ..TreeReport::default()
+        };
         if steps.is_empty() && (is_exact || is_confirmed) {
             return console::print_result(as_json, &report, || "nothing differs from that point");
         }
         let undo = (self.client.cluster_settings().await?.history_ms() > 0).then(|| self.start.point());
         let no_undo = "the history is off, so only a snapshot of the present can undo this";
+        if undo.is_some() && report.counts.changed + report.counts.deleted > 0 {
+            self.warn_if_nearly_full().await;
+        }
         if !is_confirmed {
             console::print_result(as_json, &report, || format!("to apply: {}", self.command(&report.at)))?;
             let Counts { created, changed, deleted } = report.counts;
@@ -190,6 +201,19 @@ impl<'a> TreeRevert<'a> {
         self.target.release().await?;
         (report.counts, report.failed_keys, report.undo) = (counts, failed.len(), undo);
         console::print_result(as_json, &report, || report.text()).map(|_| status)
+    }
+
+    /// Warns if the masters may soon drop the replaced files from the history.
+    async fn warn_if_nearly_full(&self) {
+        let why = match self.client.status().await {
+            Ok(status) if !is_nearly_full(&status) => return,
+            Ok(_) => "the cluster is nearly full".to_owned(),
+            Err(error) => format!("the free space is unknown ({error})"),
+        };
+        console::message(format_args!(
+            "cairn: warning: {why}, so the history may drop the replaced files at once; only a snapshot of the present \
+             keeps them (cairn snapshot create)"
+        ));
     }
 
     fn command(&self, point: &str) -> String {

@@ -56,6 +56,12 @@ fn history_needs_the_rights_of_the_key_and_destroying_it_an_administrator() {
     for line in ["rm -r a", "undelete a/g* --at s", "revert -r a --at s --yes", "cat a/kept"] {
         run(&owner, line).expect_success();
     }
+    let nested = create("nested", "--all home/own/");
+    for line in ["put /dev/null home/own/", "rm home/own/"] {
+        run(&nested, line).expect_success();
+    }
+    let restored = run(&nested, "undelete -r home/own").expect_success();
+    assert!(restored.stderr.contains("cannot restore home/"), "{restored}");
     let quotas = run(&owner, "quota list").expect_success().text();
     assert!(quotas.contains("a/") && !quotas.contains("b/"), "{quotas}");
     let log = cluster.log("master-1");

@@ -94,12 +94,17 @@ fn capacity_problems(status: &GetStatusResponse) -> Vec<Problem> {
         );
         Problem::new(ProblemKind::NewFilesDegraded, message)
     });
-    let nearly_full = (status.free_bytes < status.total_bytes / 100 * NEARLY_FULL_PERCENT).then(|| {
+    let nearly_full = is_nearly_full(status).then(|| {
         let (free, total) = (size(status.free_bytes), size(status.total_bytes));
         let message = format!("the cluster is nearly full: {free} of {total} free; delete files or add nodes");
         Problem::new(ProblemKind::NearlyFull, message)
     });
     short.into_iter().chain(nearly_full).collect()
+}
+
+/// Returns whether little space is free, even without the history.
+pub(crate) fn is_nearly_full(status: &GetStatusResponse) -> bool {
+    status.free_bytes < status.total_bytes / 100 * NEARLY_FULL_PERCENT
 }
 
 fn daemon_problems(status: &GetStatusResponse) -> impl Iterator<Item = Problem> {
