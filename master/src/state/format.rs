@@ -12,6 +12,7 @@ use cairn_proto::Refusal;
 
 use crate::state::failure::{Failure, StateError};
 use crate::state::ledger::Ledger;
+use crate::state::records::LineageRecord;
 use crate::state::{State, damaged, keys};
 use crate::store::{CLUSTER_KEY, StoreSession};
 
@@ -132,6 +133,17 @@ pub(crate) fn plan_use_of_pages(session: &mut StoreSession) -> Result<(), Failur
 /// Returns whether the state already has the format of history and quotas.
 pub(crate) fn has_history_format(state: &State<'_>) -> Result<bool, StateError> {
     Ok(stored_cluster(state)?.0 >= HISTORY_FORMAT)
+}
+
+/// Returns whether the cluster was upgraded, and has used nothing from format 3 on. Its administrators then expect that
+/// they can still downgrade it.
+pub(crate) fn awaits_first_use(state: &State<'_>) -> Result<bool, StateError> {
+    let elections =
+        state.message::<LineageRecord>(keys::LINEAGE)?.map(|found| found.record.elections).unwrap_or_default();
+    // Release b327958 recorded no elections.
+    let is_new =
+        elections.first().is_some_and(|first| first.epoch <= 1) && elections.iter().all(|one| one.records_gaps);
+    Ok(!is_new && !has_history_format(state)?)
 }
 
 /// Plans the use of history or quotas: raises the format of the state, or fails unless all masters support it.

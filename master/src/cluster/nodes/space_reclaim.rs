@@ -59,6 +59,11 @@ impl SpaceReclaim {
         self.state.lock().can_drop_history = can_drop_history;
     }
 
+    /// Returns whether the cluster as a whole is nearly full.
+    pub fn is_short(&self) -> bool {
+        self.state.lock().is_short
+    }
+
     /// Records whether the cluster as a whole is nearly full.
     pub fn set_short(&self, is_short: bool) {
         self.state.lock().is_short = is_short;
