@@ -80,7 +80,7 @@ assert read("work2/log") == b"kept\n" * 3
 #[test]
 fn revert_of_a_tree_previews_resumes_and_can_be_undone() {
     run(r#"
-good = change("mkdir -p 't[1]/old'; cd t*; printf 123456 > a; printf 1 > z; printf 1 | tee same tag old/f; touch -d @5 same")
+good = change("mkdir -p 't[1]/old'; cd t*; printf 123456 > a; printf 1 > z; printf 1 | tee same tag old/f; touch -d @5 same old .")
 expected = state("t[1]")
 os.setxattr("t[1]/tag", "user.tag", b"new")
 bad = change("cd t*; printf 1 > a; printf 123456 > z; printf 2 > same; touch -d @5 same; mv old new; chmod 700 .")

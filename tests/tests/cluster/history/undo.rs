@@ -39,7 +39,7 @@ with mounted("--at", before) as past:
     assert state(past) == expected
     fails_with(errno.EROFS, write, f"{past}/new", b"")
     fails_with(errno.EROFS, os.unlink, f"{past}/file 1")
-    assert json.loads(run("undelete", "*", "--json"))["restored_files"] == 1000
+    assert json.loads(run("undelete", "*", "--json").splitlines()[0])["restored_files"] == 1000
     until(lambda: len(os.listdir(here)) == len(os.listdir(there)) == 1000)
     assert state(here) == state(there) == expected
     write("file 1", b"later")
