@@ -168,7 +168,7 @@ impl Model {
             }
             Step::AbortUpload(key) => drop(self.uploads.remove(key)),
             Step::Record(point) => drop(self.points.insert(*point, self.files.clone())),
-            Step::DeleteSnapshot(point) => drop(self.points.remove(point)),
+            Step::DeleteSnapshot(point) => self.delete_snapshot(*point),
             Step::SetHistory(true) => self.has_history = true,
             Step::SetHistory(false) => self.end_history(),
             Step::SetQuota(prefix) => drop(self.quotas.replace(prefix.clone())),
@@ -353,6 +353,14 @@ impl Model {
 
     fn set_part(&mut self, key: &str, index: usize, bytes: Bytes) {
         self.uploads.get_mut(key).unwrap().parts.insert(index, bytes);
+    }
+
+    /// While the history is on, the snapshot's versions stay for its period, even if they ended while it was off.
+    fn delete_snapshot(&mut self, point: Point) {
+        let held = self.points.remove(&point).filter(|_| self.has_history).unwrap_or_default();
+        for (key, file) in held.into_iter().filter(|(_, file)| !file.bytes.is_empty()) {
+            *self.history_bytes.entry(key).or_default() += file.bytes.len();
+        }
     }
 
     fn end_history(&mut self) {
