@@ -59,9 +59,9 @@ impl SpaceReclaim {
         self.state.lock().can_drop_history = can_drop_history;
     }
 
-    /// Returns whether the cluster as a whole is nearly full.
-    pub fn is_short(&self) -> bool {
-        self.state.lock().is_short
+    /// Returns whether a writer has found the nodes full since the election.
+    pub fn was_requested(&self) -> bool {
+        self.state.lock().requested_at.is_some()
     }
 
     /// Records whether the cluster as a whole is nearly full.

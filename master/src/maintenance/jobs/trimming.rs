@@ -162,7 +162,7 @@ impl Trimming {
         Ok(self.nodes.jobs_are_paused()
             || self.nodes.retains_orphans(&state)?
             || !allows_upkeep(&state)?
-            || (awaits_first_use(&state)? && !self.nodes.commands().reclaim().is_short())
+            || (awaits_first_use(&state)? && !self.nodes.commands().reclaim().was_requested())
             || state.exists(&keys::repair(segment))?
             || self.nodes.damaged_chunks().iter().any(|(_, damaged)| damaged.segment == segment))
     }
