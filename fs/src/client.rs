@@ -44,6 +44,7 @@ pub use cairn_proto::records::{UserAttributeChange, UserAttributeFault, UserAttr
 pub use cairn_proto::security::{Credentials, Protection};
 pub use directories::{Anchor, DirectoryChange, DirectoryPage, DirectoryTouch, FollowedKey, FoundDirectory, FoundName};
 pub use error::ClientError;
+#[cfg(feature = "cli")]
 pub(crate) use history::Scope;
 pub use history::{HistoryError, KeyVersion, KeyView, Point, VersionPage};
 pub use keys::UserAttributeError;

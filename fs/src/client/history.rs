@@ -6,5 +6,6 @@ mod timeline;
 mod versions;
 
 pub use key_view::{HistoryError, KeyView, Point};
+#[cfg(feature = "cli")]
 pub(crate) use timeline::Scope;
 pub use versions::{KeyVersion, VersionPage};
