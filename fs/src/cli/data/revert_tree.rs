@@ -172,6 +172,16 @@ impl<'a> TreeRevert<'a> {
     /// Reverts the tree. Unless `is_confirmed`, prints the changes and fails instead.
     pub(super) async fn run(self, is_confirmed: bool, as_json: bool) -> Result<ExitStatus, Failure> {
         warn_if_other_path(self.prefix);
+        let result = Box::pin(self.preview_or_apply(is_confirmed, as_json)).await;
+        if matches!(result, Ok(_) | Err(Failure::Unconfirmed(_))) {
+            // A temporary snapshot briefly outlasts its session, and would keep versions from a purge that follows.
+            self.target.release().await?;
+            self.start.view.release().await?;
+        }
+        result
+    }
+
+    async fn preview_or_apply(&self, is_confirmed: bool, as_json: bool) -> Result<ExitStatus, Failure> {
         let is_exact = self.target.check_exact(&self.pattern).await?;
         let (counts, steps) = self.survey(!is_confirmed && !as_json).await?;
         let mut report = TreeReport {
@@ -198,7 +208,6 @@ impl<'a> TreeRevert<'a> {
         console::message(undo.as_ref().map_or(no_undo.to_owned(), |undo| format!("to undo:   {}", self.command(undo))));
         console::message(format_args!("to resume: {}", self.command(&report.at)));
         let Outcome { counts, status, failed, .. } = self.apply(&report.counts, &steps).await?;
-        self.target.release().await?;
         (report.counts, report.failed_keys, report.undo) = (counts, failed.len(), undo);
         console::print_result(as_json, &report, || report.text()).map(|_| status)
     }
