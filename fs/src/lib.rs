@@ -85,17 +85,11 @@
 //!
 //! The library runs on Linux and needs a C compiler for its Reed-Solomon kernel, which on x86-64 requires AVX2.
 
-#![cfg_attr(not(feature = "s3"), allow(dead_code, reason = "some private client calls serve only the program"))]
-
-pub mod cache;
 #[cfg(feature = "cli")]
-pub mod cli;
-pub mod client;
+#[doc(inline)]
+pub use cairn_cli as cli;
+#[doc(inline)]
+pub use cairn_client::{self as client, cache};
 #[cfg(feature = "fuse")]
-pub mod filesystem;
-#[cfg(feature = "fuse")]
-pub mod fuse;
-#[cfg(feature = "s3")]
-mod s3;
-#[cfg(feature = "fuse")]
-mod tree_names;
+#[doc(inline)]
+pub use cairn_mount::{filesystem, fuse};

@@ -9,13 +9,13 @@ const WALL_CLOCK: &str = concat!("SystemTime::", "now");
 /// Paths that may read the wall clock, for displayed times, file modification times, certificates, signatures and
 /// comparisons with the times of `strace`.
 const ALLOWED_PATHS: [&str; 10] = [
-    "fs/src/client/blobs/put_options.rs",
+    "fs/client/src/blobs/put_options.rs",
     "master/src/clock.rs",
-    "fs/src/fuse/adapter.rs",
-    "fs/src/filesystem/attributes.rs",
-    "fs/src/cli/",
-    "fs/src/s3/objects/copy.rs",
-    "fs/src/s3/store/write_plan.rs",
+    "fs/mount/src/fuse/adapter.rs",
+    "fs/mount/src/filesystem/attributes.rs",
+    "fs/cli/src/",
+    "fs/s3/src/objects/copy.rs",
+    "fs/s3/src/store/write_plan.rs",
     "proto/src/security/authority.rs",
     "tests/src/bench/comparison/s3/durability.rs",
     "tests/src/s3_client/signature.rs",
@@ -40,5 +40,5 @@ fn detects_wall_clock_read() {
     let line = format!("let late = {WALL_CLOCK}() > deadline;");
     crate::assert_violation(wall_clock_reads, "master/src/lease/decide.rs", &line);
     crate::assert_violation(wall_clock_reads, "node/src/store.rs", &line);
-    crate::assert_allowed(wall_clock_reads, "fs/src/cli/put_source.rs", &line);
+    crate::assert_allowed(wall_clock_reads, "fs/cli/src/put_source.rs", &line);
 }

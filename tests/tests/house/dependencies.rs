@@ -2,14 +2,19 @@
 
 use crate::SourceTree;
 
-/// Each workspace member with the workspace crates that it may depend on.
-const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 7] = [
+/// Each workspace member with the workspace crates that it may depend on. Only `fs/cli` may use all product crates,
+/// because it starts the daemons.
+const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 11] = [
     ("proto", &["cairn-codec", "cairn-disk"]),
     ("proto/disk", &[]),
     ("codec", &[]),
     ("master", &["cairn-proto", "cairn-disk", "cairn-codec"]),
     ("node", &["cairn-proto", "cairn-disk", "cairn-codec"]),
-    ("fs", &["cairn-proto", "cairn-disk", "cairn-codec", "cairn-master", "cairn-node"]),
+    ("fs/client", &["cairn-proto", "cairn-codec"]),
+    ("fs/mount", &["cairn-proto", "cairn-codec", "cairn-client"]),
+    ("fs/s3", &["cairn-proto", "cairn-disk", "cairn-codec", "cairn-client"]),
+    ("fs/backup", &["cairn-proto", "cairn-disk", "cairn-codec", "cairn-client"]),
+    ("fs", &["cairn-client", "cairn-mount", "cairn-cli"]),
     ("tests", &["cairn-proto", "cairn-disk", "cairn-codec", "cairn-master", "cairn-node", "cairn-fs"]),
 ];
 
@@ -29,22 +34,6 @@ fn forbidden_dependencies(tree: &SourceTree) -> Vec<String> {
     found
 }
 
-/// Finds uses of the daemon crates in `fs` outside the CLI. Only the CLI starts daemons; other code must use the
-/// protocol.
-fn daemon_crates_in_client(tree: &SourceTree) -> Vec<String> {
-    let library = tree.files().filter(|file| {
-        file.path.starts_with("fs/src/") && !file.path.starts_with("fs/src/cli/") && file.path != "fs/src/cli.rs"
-    });
-    let wrong = library.filter(|file| ["cairn_master::", "cairn_node::"].iter().any(|name| file.text.contains(name)));
-    wrong.map(|file| format!("{}: only the CLI may use cairn-master or cairn-node", file.path)).collect()
-}
-
-#[test]
-fn client_does_not_use_daemon_crates() {
-    crate::assert_workspace_passes(daemon_crates_in_client);
-    crate::assert_violation(daemon_crates_in_client, "fs/src/client.rs", "use cairn_master::Config;\n");
-}
-
 #[test]
 fn members_have_only_allowed_dependencies() {
     crate::assert_workspace_passes(forbidden_dependencies);
@@ -62,5 +51,5 @@ fn detects_forbidden_dependency() {
         "codec/Cargo.toml",
         "[dev-dependencies]\ncairn-proto = { path = \"../proto\" }\n",
     );
-    crate::assert_allowed(forbidden_dependencies, "fs/Cargo.toml", "[dependencies]\ncairn-node.workspace = true\n");
+    crate::assert_allowed(forbidden_dependencies, "fs/Cargo.toml", "[dependencies]\ncairn-cli.workspace = true\n");
 }

@@ -5,19 +5,16 @@ use crate::source_tree::SourceFile;
 
 /// External crates, each with the only paths that may use it.
 const RESTRICTED_CRATES: [(&str, &[&str]); 2] =
-    [("fuser", &["fs/src/fuse", "tests/src/bench/memory_mount"]), ("openraft", &["master/src/store/raft"])];
+    [("fuser", &["fs/mount/src/fuse", "tests/src/bench/memory_mount"]), ("openraft", &["master/src/store/raft"])];
 
 /// Directories, each with the modules of the same crate that it must not import.
-const FORBIDDEN_IMPORTS: [(&str, &[&str]); 9] = [
+const FORBIDDEN_IMPORTS: [(&str, &[&str]); 6] = [
     ("master/src/store", &["state", "cluster", "metadata", "maintenance", "server"]),
     ("master/src/state", &["cluster", "metadata", "maintenance", "server"]),
     ("master/src/cluster", &["metadata", "maintenance", "server"]),
     ("master/src/metadata", &["maintenance", "server"]),
     ("master/src/maintenance", &["server"]),
-    ("fs/src/cache", &["filesystem", "fuse", "cli"]),
-    ("fs/src/client", &["filesystem", "fuse", "cli"]),
-    ("fs/src/filesystem", &["fuse", "cli"]),
-    ("fs/src/fuse", &["cli"]),
+    ("fs/mount/src/filesystem", &["fuse"]),
 ];
 
 /// Returns each `use` statement with its first line number. Multi-line statements are joined.
@@ -124,18 +121,18 @@ fn fuser_and_openraft_stay_in_their_modules() {
 fn detects_restricted_crate_use() {
     // Built at run time, so that this file does not violate the rule.
     let [file_attr, log_id] = RESTRICTED_CRATES.map(|(name, _)| format!("use {name}::Thing;"));
-    crate::assert_violation(restricted_crate_uses, "fs/src/filesystem.rs", &file_attr);
+    crate::assert_violation(restricted_crate_uses, "fs/mount/src/filesystem.rs", &file_attr);
     crate::assert_violation(restricted_crate_uses, "master/src/lease.rs", &log_id);
     crate::assert_violation(
         restricted_crate_uses,
         "master/src/lease.rs",
         &format!("fn f() -> {}::LogId {{}}", RESTRICTED_CRATES[1].0),
     );
-    crate::assert_allowed(restricted_crate_uses, "fs/src/fuse.rs", &file_attr);
+    crate::assert_allowed(restricted_crate_uses, "fs/mount/src/fuse.rs", &file_attr);
     crate::assert_allowed(restricted_crate_uses, "master/src/store/raft/log.rs", &log_id);
     crate::assert_allowed(
         restricted_crate_uses,
-        "fs/src/filesystem.rs",
+        "fs/mount/src/filesystem.rs",
         &format!("// {file_attr}\nuse crate::not_{};", &file_attr[4..]),
     );
 }
@@ -147,7 +144,6 @@ fn imports_respect_layering() {
 
 #[test]
 fn detects_layering_violation() {
-    crate::assert_violation(layering_violations, "fs/src/client/reader.rs", "use crate::filesystem::Inode;");
-    crate::assert_violation(layering_violations, "fs/src/filesystem.rs", "use crate::fuse::Adapter;");
-    crate::assert_allowed(layering_violations, "fs/src/filesystem.rs", "use crate::client::Client;");
+    crate::assert_violation(layering_violations, "fs/mount/src/filesystem.rs", "use crate::fuse::Adapter;");
+    crate::assert_allowed(layering_violations, "fs/mount/src/filesystem.rs", "use crate::tree_names::parse;");
 }

@@ -10,7 +10,7 @@ use super::generator;
 use super::step::{Point, Step, Via};
 
 /// The table from which the gateway's implementation of each operation is generated.
-const GATEWAY_SOURCE: &str = include_str!("../../../../fs/src/s3/exchange.rs");
+const GATEWAY_SOURCE: &str = include_str!("../../../../fs/s3/src/exchange.rs");
 /// An operation counts as part of the model only if one of this many seeds draws it.
 const SEEDS: u64 = 12;
 

@@ -1,0 +1,249 @@
+//! Health checks that derive a list of problems from a cluster's status.
+
+use std::collections::HashSet;
+
+use cairn_proto::ids::NodeId;
+use cairn_proto::wire::{GetStatusResponse, MasterState, NodeInfo, NodeState};
+
+use super::write_capacity::WriteCapacity;
+use super::{Problem, ProblemKind, Requirement};
+use crate::admin::disk_space::{low_disk_warnings, outdated_master_warnings, shortage};
+use crate::admin::recovery::recovery_warnings;
+use crate::output::{duration, plural, size, sort_by_name};
+
+/// Percentage of free space below which a cluster is nearly full. The `CairnFillsUp` alert uses the same threshold.
+const NEARLY_FULL_PERCENT: u64 = 10;
+/// Maximum number of daemon names in one message.
+const MAX_LISTED_NAMES: usize = 8;
+
+pub(super) fn problems(status: &GetStatusResponse) -> Vec<Problem> {
+    let recovery = recovery_warnings(status).map(|message| Problem::new(ProblemKind::RecoveryUnfinished, message));
+    let found = unreadable_files(status).into_iter().chain(write_problems(status)).chain(daemon_problems(status));
+    let found = found.chain(hardware_problems(status)).chain(redundancy_problems(status));
+    let mut found: Vec<Problem> = found.chain(recovery).chain(master_problems(status)).collect();
+    found.extend(status.failing_jobs.iter().map(|failing| {
+        let (job, time, next_step) = (&failing.job, duration(failing.failing_s), &failing.next_step);
+        let message = format!("the job \"{job}\" has failed for {time} (cairn status shows the error); {next_step}");
+        Problem::new(ProblemKind::JobFailing, message)
+    }));
+    if status.counting_repairs
+        && !found.iter().any(|problem| problem.kind.blocks() == Some(Requirement::FullRedundancy))
+    {
+        let message = "the masters are still checking the nodes for missing chunks; wait before you stop a node";
+        found.push(Problem::new(ProblemKind::RedundancyUnknown, message.to_owned()));
+    }
+    found
+}
+
+/// Returns a problem whose message states `count`, or `None` if `count` is zero.
+fn problem_with_count(kind: ProblemKind, count: u64, subject: &str, advice: &str) -> Option<Problem> {
+    (count > 0).then(|| Problem::new(kind, format!("{subject}: {count}; {advice}")))
+}
+
+/// Returns a problem whose message lists `names`, or `None` if there are no names.
+fn problem_with_names<'a>(
+    kind: ProblemKind,
+    names: impl Iterator<Item = &'a str>,
+    subject: &str,
+    advice: &str,
+) -> Option<Problem> {
+    let names = sort_by_name(names, |name| name);
+    let (shown, rest) = names.split_at(names.len().min(MAX_LISTED_NAMES));
+    let more = if rest.is_empty() { String::new() } else { format!(" and {} more", rest.len()) };
+    (!shown.is_empty()).then(|| Problem::new(kind, format!("{subject}: {}{more}; {advice}", shown.join(", "))))
+}
+
+fn unreadable_files(status: &GetStatusResponse) -> Option<Problem> {
+    let advice = "start the missing nodes; cairn fsck lists the files";
+    problem_with_count(ProblemKind::FilesLost, status.lost_blobs, "files that cannot be read", advice)
+}
+
+fn write_problems(status: &GetStatusResponse) -> Vec<Problem> {
+    let masters_full = shortage(status).map(|message| Problem::new(ProblemKind::MastersFull, message));
+    if status.older_state.is_some() {
+        // Skip the capacity checks: every node is unwritable until the older state is accepted.
+        let message = "the metadata is outdated; writes fail until you accept or replace it; see cairn orphans list";
+        return [Problem::new(ProblemKind::OlderState, message.to_owned())].into_iter().chain(masters_full).collect();
+    }
+    masters_full.into_iter().chain(capacity_problems(status)).collect()
+}
+
+fn capacity_problems(status: &GetStatusResponse) -> Vec<Problem> {
+    let WriteCapacity { writable, serving, minimum, chunks } = WriteCapacity::of(status);
+    let unwritable = match status.unwritable_nodes.as_slice() {
+        [] => String::new(),
+        nodes => format!("; not writable: {}", nodes.join(", ")),
+    };
+    if serving < minimum {
+        let message =
+            format!("too few writable nodes: {writable} available, and the layout needs {minimum}{unwritable}");
+        return vec![Problem::new(ProblemKind::TooFewNodes, message)];
+    }
+    if writable < minimum {
+        let message = format!(
+            "the cluster is full: free space is left on {}, and the layout needs {minimum}; delete files or \
+             add nodes",
+            plural(writable as u64, "node")
+        );
+        return vec![Problem::new(ProblemKind::NodesFull, message)];
+    }
+    let short = (writable < chunks).then(|| {
+        let message = format!(
+            "new files get fewer code chunks: {writable} of the {chunks} nodes that the layout needs are \
+             writable{unwritable}"
+        );
+        Problem::new(ProblemKind::NewFilesDegraded, message)
+    });
+    let nearly_full = is_nearly_full(status).then(|| {
+        let (free, total) = (size(status.free_bytes), size(status.total_bytes));
+        let message = format!("the cluster is nearly full: {free} of {total} free; delete files or add nodes");
+        Problem::new(ProblemKind::NearlyFull, message)
+    });
+    short.into_iter().chain(nearly_full).collect()
+}
+
+/// Returns whether little space is free, even without the history.
+pub(crate) fn is_nearly_full(status: &GetStatusResponse) -> bool {
+    status.free_bytes < status.total_bytes / 100 * NEARLY_FULL_PERCENT
+}
+
+fn daemon_problems(status: &GetStatusResponse) -> impl Iterator<Item = Problem> {
+    const UNREACHABLE: [NodeState; 2] = [NodeState::Dead, NodeState::Suspect];
+    // Add the id if the name is ambiguous: a node that was wiped and restarted has a new id but the same name.
+    let label = |node: &NodeInfo| match NodeId::from_wire(&node.id) {
+        Ok(id) if status.nodes.iter().any(|other| other.name == node.name && other.id != node.id) => {
+            format!("{} with the id {id}", node.name)
+        }
+        _ => node.name.clone(),
+    };
+    let in_state = |states: &[NodeState]| -> Vec<String> {
+        status.nodes.iter().filter(|node| states.contains(&node.state())).map(label).collect()
+    };
+    let (down, in_maintenance) = (in_state(&UNREACHABLE), in_state(&[NodeState::Maintenance]));
+    let mut unreachable = status.nodes.iter().filter(|node| UNREACHABLE.contains(&node.state()));
+    let masters = status.masters.iter().filter(|master| master.state() == MasterState::Unreachable);
+    // The old identity of a wiped node stays active until its heartbeats time out, although its chunks are gone.
+    let mut seats = HashSet::new();
+    let active = status.nodes.iter().filter(|node| node.state() == NodeState::Active);
+    let wiped = active.filter(|node| !seats.insert((&node.name, &node.address)));
+    [
+        problem_with_names(
+            ProblemKind::NodesDown,
+            wiped.map(|node| node.name.as_str()),
+            "nodes that restarted without their data",
+            "wait until their chunks are rebuilt",
+        ),
+        problem_with_names(
+            ProblemKind::NodesDown,
+            down.iter().map(String::as_str),
+            "unreachable nodes",
+            if unreachable.all(|node| node.intended_state() == NodeState::Maintenance) {
+                "their stop is planned, so repair waits for them; start them before you stop another node"
+            } else {
+                "the log on their host has the cause; start them, or replace lost ones with cairn server replace-disk \
+                 or cairn node remove"
+            },
+        ),
+        problem_with_names(
+            ProblemKind::NodesInMaintenance,
+            in_maintenance.iter().map(String::as_str),
+            "nodes in maintenance",
+            "start them, or run cairn node undrain",
+        ),
+        problem_with_names(
+            ProblemKind::MastersDown,
+            masters.map(|master| master.name.as_str()),
+            "unreachable masters",
+            "start or replace them before quorum is lost",
+        ),
+    ]
+    .into_iter()
+    .flatten()
+}
+
+/// Returns the problems of nodes that respond but have failed in part.
+fn hardware_problems(status: &GetStatusResponse) -> impl Iterator<Item = Problem> {
+    let (mut offline, mut slow) = (Vec::new(), Vec::new());
+    for node in status.nodes.iter().filter(|node| node.state() != NodeState::Dead) {
+        let devices = node.offline_devices.iter();
+        offline.extend(devices.map(|device| format!("{} of {} ({})", device.name, node.name, device.cause)));
+        slow.extend((!node.slow.is_empty()).then(|| format!("{} ({})", node.name, node.slow)));
+    }
+    [
+        problem_with_names(
+            ProblemKind::DevicesOffline,
+            offline.iter().map(String::as_str),
+            "offline devices",
+            "repair and mount them, or restart their nodes with --without-device",
+        ),
+        problem_with_names(
+            ProblemKind::SlowNodes,
+            slow.iter().map(String::as_str),
+            "slow nodes",
+            "new files avoid them where possible; check their disks and links",
+        ),
+    ]
+    .into_iter()
+    .flatten()
+}
+
+/// Returns the redundancy problems. Having fewer spare chunks than the default layout is not itself a problem, because
+/// a file may use its own layout.
+fn redundancy_problems(status: &GetStatusResponse) -> impl Iterator<Item = Problem> {
+    let unprotected = status.redundancy.iter().filter(|count| count.spare_chunks == 0).map(|count| count.blobs).sum();
+    let (kind, advice) = match status.default_layout {
+        Some(layout) if layout.code == 0 => {
+            (ProblemKind::NoCodeChunks, "the default layout has no code chunks; see cairn settings")
+        }
+        _ => (ProblemKind::NoSpareChunk, "do not stop any node; see cairn heal status"),
+    };
+    [
+        problem_with_count(kind, unprotected, "files that one more failed node would make unreadable", advice),
+        problem_with_count(
+            ProblemKind::RepairsPending,
+            status.pending_repairs,
+            "segments with a missing chunk",
+            "see cairn heal status",
+        ),
+        problem_with_count(
+            ProblemKind::PoorSpread,
+            status.poorly_spread_segments,
+            "segments with too many chunks in one failure domain",
+            "do not stop a host until they have moved; see cairn heal status",
+        ),
+        problem_with_count(
+            ProblemKind::OpenFilesRestoring,
+            status.restoring_writes,
+            "open files that are restoring their spread or rebuilding a lost chunk",
+            "wait before you stop another node",
+        ),
+        problem_with_count(
+            ProblemKind::OpenFilesDegraded,
+            status.degraded_writes,
+            "open files that stay poorly spread or cannot rebuild a lost chunk",
+            "no node is available, or the writer is not responding",
+        ),
+    ]
+    .into_iter()
+    .flatten()
+}
+
+fn master_problems(status: &GetStatusResponse) -> impl Iterator<Item = Problem> {
+    let low = low_disk_warnings(&status.masters).map(|message| Problem::new(ProblemKind::MasterDiskLow, message));
+    let outdated =
+        outdated_master_warnings(&status.masters).map(|message| Problem::new(ProblemKind::MasterOutdated, message));
+    let voters: Vec<_> = status.masters.iter().filter(|master| master.voter).collect();
+    let single = (voters.len() == 1).then(|| {
+        let message =
+            format!("{} is the only master, so its failure stops the cluster; use cairn master add", voters[0].name);
+        Problem::new(ProblemKind::SingleMaster, message)
+    });
+    let two = (voters.len() == 2).then(|| {
+        let message = "only two masters vote, so the failure of either stops the cluster; use cairn master add";
+        Problem::new(ProblemKind::TwoMasters, message.to_owned())
+    });
+    let learners = status.masters.iter().filter(|master| !master.voter).map(|master| master.name.as_str());
+    let advice = "wait until they have caught up; see cairn master list";
+    let joining = problem_with_names(ProblemKind::MastersJoining, learners, "masters that do not vote yet", advice);
+    low.chain(outdated).chain(single).chain(two).chain(joining)
+}

@@ -1,0 +1,55 @@
+//! The history in the output of `cairn status`.
+
+use cairn_proto::wire::HistoryStatus;
+use serde::Serialize;
+
+use crate::output::{duration, plural, precise_time, size};
+
+/// The field `history` of `cairn status --json`.
+#[derive(Debug, Serialize)]
+pub(super) struct HistoryLine {
+    /// The setting `history`; 0 if it is off.
+    period_ms: u64,
+    /// The earliest time that `--at` accepts; null if there is none.
+    oldest: Option<String>,
+    versions: u64,
+    lost_versions: u64,
+    /// User bytes that only former versions use, and the part of them that counts as free.
+    held_bytes: u64,
+    reclaimable_bytes: u64,
+    snapshots: u64,
+}
+
+impl From<HistoryStatus> for HistoryLine {
+    fn from(status: HistoryStatus) -> Self {
+        let HistoryStatus { period_ms, oldest_ms, versions, lost_versions, held_bytes, reclaimable_bytes, snapshots } =
+            status;
+        Self {
+            period_ms,
+            oldest: oldest_ms.map(precise_time),
+            versions,
+            lost_versions,
+            held_bytes,
+            reclaimable_bytes,
+            snapshots,
+        }
+    }
+}
+
+impl HistoryLine {
+    pub(super) fn text(&self) -> String {
+        let reach = match &self.oldest {
+            Some(oldest) => format!("History of {}, back to {oldest}", duration(self.period_ms.div_ceil(1000))),
+            None if self.period_ms > 0 => "History starts once all masters are running and upgraded".to_owned(),
+            None => "History off".to_owned(),
+        };
+        let held = (self.versions > 0)
+            .then(|| format!("{} in {}", size(self.held_bytes), plural(self.versions, "former version")));
+        let pinned = self.held_bytes.saturating_sub(self.reclaimable_bytes);
+        let snapshots =
+            (self.snapshots > 0).then(|| format!("{} holding {}", plural(self.snapshots, "snapshot"), size(pinned)));
+        let lost = (self.lost_versions > 0)
+            .then(|| format!("{} unreadable (cairn fsck)", plural(self.lost_versions, "version")));
+        [Some(reach), held, snapshots, lost].into_iter().flatten().collect::<Vec<_>>().join("; ")
+    }
+}

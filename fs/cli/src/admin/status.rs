@@ -1,0 +1,525 @@
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use cairn_client::{Client, ClientError};
+use cairn_proto::ids::{ClusterId, NodeId};
+use cairn_proto::wire::{
+    DomainLevel, FailingJob, GetStatusResponse, Layout, MasterStatus, NodeInfo, OlderState, SettingContradiction,
+};
+use serde::Serialize;
+use tokio::time::{Instant, interval};
+
+use super::disk_space::{shortage, warnings};
+use super::history_status::HistoryLine;
+use super::host_tolerance::host_limitation;
+use super::lost_writes::LostWritesLine;
+use super::recovery::recovery_warnings;
+use super::{Health, ProblemKind, SpaceLine};
+use crate::cluster::QueryArguments;
+use crate::output::{
+    ExitStatus, Failure, console, duration, locality, master_state, node_state, number, plain_table, plural, size,
+    sort_by_name,
+};
+
+/// Maximum time to wait for the masters to finish checking the nodes, which is brief in a small cluster.
+const SETTLE_TIMEOUT: Duration = Duration::from_millis(1500);
+const SETTLE_POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// JSON output of `cairn status`.
+#[derive(Debug, Serialize)]
+pub(crate) struct ClusterStatus {
+    cluster: String,
+    layout: Option<String>,
+    masters: Vec<MasterLine>,
+    nodes: Vec<NodeLine>,
+    /// Blob counts by number of spare chunks, plus `lost` for unreadable blobs. Every number up to the default layout's
+    /// code chunks has an entry.
+    redundancy: BTreeMap<String, u64>,
+    /// Keys of unreadable blobs. The master truncates a long list.
+    lost_keys: Vec<String>,
+    /// Impact of losing one failure domain, for each locality level that has more than one domain.
+    failure_domains: Vec<DomainLine>,
+    pending_repairs: u64,
+    keys: u64,
+    stored_bytes: u64,
+    free_bytes: u64,
+    total_bytes: u64,
+    sessions: u64,
+    open_transactions: u64,
+    /// Set while outdated metadata is waiting for an administrator to accept or replace it.
+    older_state: Option<OlderStateLine>,
+    /// Settings for which the elected master's configuration file differs from `cairn settings`.
+    setting_contradictions: Vec<SettingMismatch>,
+    /// Reason why the masters refuse new data; null while they accept it.
+    shortage: Option<String>,
+    /// Warnings about the masters' disks and unfinished recoveries.
+    warnings: Vec<String>,
+    health: Health,
+    /// Reason why the loss of a host stops the cluster however the chunks are spread; null if there is none.
+    host_limitation: Option<String>,
+    /// Omitted if the elected master is too old to keep a history.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    history: Option<HistoryLine>,
+    lost_writes: Vec<LostWritesLine>,
+    /// Null if the elected master is too old to report it.
+    space: Option<SpaceLine>,
+    /// The age of the counts of keys, bytes and redundancy; null unless they may be out of date.
+    counts_age_s: Option<u64>,
+    failing_jobs: Vec<FailingJobLine>,
+}
+
+#[derive(Debug, Serialize)]
+struct FailingJobLine {
+    job: String,
+    /// Empty if the caller may not see the names of keys.
+    cause: String,
+    next_step: String,
+    failing_s: u64,
+}
+
+impl From<FailingJob> for FailingJobLine {
+    fn from(FailingJob { job, cause, next_step, failing_s }: FailingJob) -> Self {
+        Self { job, cause, next_step, failing_s }
+    }
+}
+
+#[derive(Debug, Serialize)]
+struct SettingMismatch {
+    name: String,
+    configured: String,
+    cluster: String,
+}
+
+/// Evidence that the masters run on an older copy of the metadata.
+#[derive(Debug, Serialize)]
+pub(crate) struct OlderStateLine {
+    /// Name of the node that has seen a newer state.
+    node: String,
+    /// Log index of the newer state that the node has seen.
+    told_index: u64,
+    /// Log index of the masters when the older state was detected.
+    index: u64,
+    /// Detection time, in milliseconds since the Unix epoch.
+    noticed_at_ms: u64,
+    /// The administrative action that caused the older state; omitted if a node detected it.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    cause: String,
+}
+
+/// A master in the output of `cairn status --json`.
+#[derive(Debug, Serialize)]
+pub(crate) struct MasterLine {
+    name: String,
+    address: String,
+    state: &'static str,
+    elected: bool,
+    raft_leader: bool,
+    /// Free space on the master's data disk; null if unknown.
+    disk_free_bytes: Option<u64>,
+    /// Minimum free space that the master needs to accept new data; null if unknown.
+    disk_floor_bytes: Option<u64>,
+    /// Software version; empty if the master has not reported it.
+    version: String,
+}
+
+#[derive(Debug, Serialize)]
+struct DomainLine {
+    level: String,
+    domains: u64,
+    endangered_blobs: u64,
+}
+
+#[derive(Debug, Serialize)]
+struct NodeLine {
+    name: String,
+    id: String,
+    address: String,
+    state: &'static str,
+    intended: &'static str,
+    used_bytes: u64,
+    limit_bytes: u64,
+    locality: String,
+    version: String,
+    /// Empty if the elected master is too old to report it.
+    host: String,
+    slow: bool,
+    offline_devices: Vec<String>,
+}
+
+/// Runs `cairn status`, which prints the elected master's view of the cluster.
+pub(crate) async fn status(arguments: QueryArguments) -> Result<ExitStatus, Failure> {
+    arguments.query_and_print("status", async |client| settled_status(client).await, ClusterStatus::text).await
+}
+
+/// Fetches the status, and waits briefly for a verdict while the redundancy is unknown.
+pub(super) async fn settled_status(client: &Client) -> Result<GetStatusResponse, ClientError> {
+    let (deadline, mut ticks) = (Instant::now() + SETTLE_TIMEOUT, interval(SETTLE_POLL_INTERVAL));
+    loop {
+        ticks.tick().await;
+        let status = client.status().await?;
+        if !Health::of(&status).has(ProblemKind::RedundancyUnknown) || Instant::now() >= deadline {
+            return Ok(status);
+        }
+    }
+}
+
+impl From<GetStatusResponse> for ClusterStatus {
+    fn from(status: GetStatusResponse) -> Self {
+        let most = status.default_layout.map_or(0, |layout| layout.code);
+        let none = (0..=most).map(|spare| (spare.to_string(), 0));
+        let counts = status.redundancy.iter().map(|count| (count.spare_chunks.to_string(), count.blobs));
+        Self {
+            cluster: ClusterId::from_wire(&status.cluster).map_or_else(|error| error.to_string(), |id| id.to_string()),
+            layout: status.default_layout.map(layout_text),
+            health: Health::of(&status),
+            host_limitation: host_limitation(&status),
+            history: status.history.map(HistoryLine::from),
+            shortage: shortage(&status),
+            warnings: warnings(&status.masters).into_iter().chain(recovery_warnings(&status)).collect(),
+            redundancy: none.chain(counts).chain([("lost".to_owned(), status.lost_blobs)]).collect(),
+            masters: sort_by_name(status.masters.into_iter().map(MasterLine::from), |master| &master.name),
+            nodes: sort_by_name(status.nodes.into_iter().map(NodeLine::from), |node| &node.name),
+            lost_keys: status.lost_keys,
+            space: status.space.map(SpaceLine::from),
+            counts_age_s: status.counts_age_s,
+            failing_jobs: status.failing_jobs.into_iter().map(FailingJobLine::from).collect(),
+            lost_writes: status.lost_writes.into_iter().map(LostWritesLine::from).collect(),
+            failure_domains: status.domain_levels.into_iter().map(DomainLine::from).collect(),
+            pending_repairs: status.pending_repairs,
+            keys: status.keys,
+            stored_bytes: status.stored_bytes,
+            free_bytes: status.free_bytes,
+            total_bytes: status.total_bytes,
+            sessions: status.sessions,
+            open_transactions: status.open_transactions,
+            older_state: status.older_state.map(OlderStateLine::from),
+            setting_contradictions: status.setting_contradictions.into_iter().map(SettingMismatch::from).collect(),
+        }
+    }
+}
+
+impl From<SettingContradiction> for SettingMismatch {
+    fn from(contradiction: SettingContradiction) -> Self {
+        let SettingContradiction { name, configured, cluster } = contradiction;
+        Self { name, configured, cluster }
+    }
+}
+
+impl From<OlderState> for OlderStateLine {
+    fn from(older: OlderState) -> Self {
+        let OlderState { node, told_index, index, noticed_at_ms, cause } = older;
+        Self { node, told_index, index, noticed_at_ms, cause }
+    }
+}
+
+impl OlderStateLine {
+    pub(crate) fn text(&self) -> String {
+        let why = match (self.cause.as_str(), self.told_index) {
+            ("", 0) => format!("{} has received commands from a later election", self.node),
+            ("", reported) => format!(
+                "{} has seen a state (log index {reported}) that is not in the masters' history (log index {})",
+                self.node, self.index
+            ),
+            (cause, _) => cause.to_owned(),
+        };
+        format!(
+            "The metadata is outdated: {why}.\n\
+             Files can be read, but writes and deletions on the nodes are suspended.\n\
+             Either start the masters with their latest data, or recover the newer files (cairn orphans list,\n\
+             cairn orphans adopt --all) and permanently delete the rest: cairn master accept-older-state --yes"
+        )
+    }
+}
+
+impl From<DomainLevel> for DomainLine {
+    fn from(level: DomainLevel) -> Self {
+        Self { level: level.label, domains: level.domains, endangered_blobs: level.endangered_blobs }
+    }
+}
+
+impl From<MasterStatus> for MasterLine {
+    fn from(master: MasterStatus) -> Self {
+        Self {
+            state: master_state(master.state()),
+            name: master.name,
+            address: master.address,
+            elected: master.elected,
+            raft_leader: master.raft_leader,
+            disk_free_bytes: master.room.as_ref().map(|room| room.free_bytes),
+            disk_floor_bytes: master.room.as_ref().map(|room| room.floor_bytes),
+            version: master.program,
+        }
+    }
+}
+
+impl MasterLine {
+    pub(crate) fn name(&self) -> &str {
+        &self.name
+    }
+}
+
+impl From<NodeInfo> for NodeLine {
+    fn from(node: NodeInfo) -> Self {
+        Self {
+            state: node_state(node.state()),
+            intended: node_state(node.intended_state()),
+            id: NodeId::from_wire(&node.id).map_or_else(|error| error.to_string(), |id| id.to_string()),
+            name: node.name,
+            address: node.address,
+            used_bytes: node.devices.iter().map(|device| device.used_bytes).sum(),
+            limit_bytes: node.devices.iter().map(|device| device.limit_bytes).sum(),
+            locality: locality(&node.locality),
+            version: node.program,
+            host: node.host,
+            slow: !node.slow.is_empty(),
+            offline_devices: node.offline_devices.into_iter().map(|device| device.name).collect(),
+        }
+    }
+}
+
+fn layout_text(layout: Layout) -> String {
+    format!("{}+{}", layout.data, layout.code)
+}
+
+impl ClusterStatus {
+    pub(crate) fn health(&self) -> &Health {
+        &self.health
+    }
+
+    /// Removes all key names, so that the status can be shown to non-administrators.
+    pub(crate) fn hide_key_names(&mut self) {
+        self.lost_keys.clear();
+        self.failing_jobs.iter_mut().for_each(|job| job.cause.clear());
+        self.lost_writes.iter_mut().for_each(LostWritesLine::hide_names);
+    }
+
+    fn text(&self) -> String {
+        let layout = self.layout.as_deref().unwrap_or("unknown");
+        let older = self.older_state.iter().flat_map(|older| [older.text(), String::new()]);
+        let summary = [
+            format!("Cluster {}   layout {layout}   {}", self.cluster, self.health.level().name()),
+            format!("{}, {} stored, {} free", plural(self.keys, "key"), size(self.stored_bytes), size(self.free_bytes)),
+        ];
+        let age = self.counts_age_s.map(|age| format!("The counts are {} old and may be out of date", duration(age)));
+        let details = [self.space.as_ref().map(SpaceLine::text), self.history.as_ref().map(HistoryLine::text), age];
+        let summary = summary.into_iter().chain(details.into_iter().flatten());
+        let lines = [
+            String::new(),
+            self.master_table(),
+            String::new(),
+            self.node_table(),
+            String::new(),
+            self.redundancy_line(),
+        ];
+        let problems = self.health.messages().map(|line| format!("Attention: {line}"));
+        let causes = self.failing_jobs.iter().filter(|line| !line.cause.is_empty());
+        let problems =
+            problems.chain(causes.map(|line| format!("Latest error of the job \"{}\": {}", line.job, line.cause)));
+        let problems = problems.chain(self.lost_writes.iter().map(LostWritesLine::text));
+        let tolerance = self.domain_lines().chain(self.host_limitation.clone());
+        let after = tolerance.chain(self.setting_mismatch_lines()).chain(self.lost_lines()).chain(problems);
+        older.chain(summary).chain(lines).chain(after).collect::<Vec<_>>().join("\n")
+    }
+
+    /// Returns one line per locality level that describes the impact of losing a failure domain.
+    fn domain_lines(&self) -> impl Iterator<Item = String> {
+        // The counts exclude lost files, and include chunks on nodes that are down but not yet declared dead.
+        let disqualifying = [
+            ProblemKind::FilesLost,
+            ProblemKind::NodesDown,
+            ProblemKind::NodesInMaintenance,
+            ProblemKind::DevicesOffline,
+            ProblemKind::RedundancyUnknown,
+        ];
+        let is_certain = !disqualifying.into_iter().any(|kind| self.health.has(kind));
+        self.failure_domains.iter().filter_map(move |line| match line.endangered_blobs {
+            0 => is_certain
+                .then(|| format!("Can tolerate the loss of any one of {} {} domains", line.domains, line.level)),
+            blobs => {
+                let blobs = plural(blobs, "blob");
+                Some(format!("Losing one of {} {} domains would lose up to {blobs}", line.domains, line.level))
+            }
+        })
+    }
+
+    /// Returns one line per value in the elected master's configuration file that a cluster setting overrides.
+    fn setting_mismatch_lines(&self) -> impl Iterator<Item = String> {
+        self.setting_contradictions.iter().map(|SettingMismatch { name, configured, cluster }| {
+            format!(
+                "The elected master's configuration sets {name} = {configured}, but the cluster uses {cluster}; \
+             see cairn settings"
+            )
+        })
+    }
+
+    /// Returns lines that list the keys of unreadable blobs.
+    fn lost_lines(&self) -> impl Iterator<Item = String> {
+        let lost = self.redundancy.get("lost").copied().unwrap_or_default();
+        let unnamed = lost.saturating_sub(self.lost_keys.len() as u64);
+        let names = self.lost_keys.iter().map(|key| format!("Lost   {}", console::name(key)));
+        names.chain((unnamed > 0).then(|| format!("... and {unnamed} more")))
+    }
+
+    fn master_table(&self) -> String {
+        let mut table = plain_table(&["MASTER", "STATE", "ADDRESS", "VERSION", "ROLE"]);
+        for master in &self.masters {
+            let role = match (master.elected, master.raft_leader) {
+                (true, true) => "elected",
+                (true, false) => "elected, not Raft leader",
+                (false, true) => "Raft leader, not elected",
+                (false, false) => "",
+            };
+            table.add_row([master.name.as_str(), master.state, &master.address, &master.version, role]);
+        }
+        table.trim_fmt()
+    }
+
+    fn node_table(&self) -> String {
+        let mut table = plain_table(&["NODE", "STATE", "ADDRESS", "VERSION", "USED", "LIMIT", "LOCALITY"]);
+        for node in &self.nodes {
+            let state = if node.state == node.intended {
+                node.state.to_owned()
+            } else {
+                format!("{} ({})", node.state, node.intended)
+            };
+            table.add_row([
+                node.name.as_str().into(),
+                state.into(),
+                node.address.as_str().into(),
+                node.version.as_str().into(),
+                number(size(node.used_bytes)),
+                number(size(node.limit_bytes)),
+                node.locality.as_str().into(),
+            ]);
+        }
+        table.trim_fmt()
+    }
+
+    fn redundancy_line(&self) -> String {
+        let counts = self.redundancy.iter().rev().map(|(spare, blobs)| match spare.as_str() {
+            "lost" => format!("lost: {blobs}"),
+            spare => format!("{spare} spare: {blobs}"),
+        });
+        format!(
+            "Blobs by spare chunks   {}   repairs pending: {}",
+            counts.collect::<Vec<_>>().join("   "),
+            self.pending_repairs
+        )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::ClusterStatus;
+    use cairn_proto::wire::{
+        Device, DomainLevel, GetStatusResponse, Label, Layout, MasterState, MasterStatus, NodeInfo, NodeState,
+        OlderState, RedundancyCount, SettingContradiction,
+    };
+
+    fn response() -> GetStatusResponse {
+        let device = Device { limit_bytes: 100, used_bytes: 7, ..Device::default() };
+        GetStatusResponse {
+            cluster: vec![1; 16].into(),
+            masters: vec![MasterStatus {
+                id: 1,
+                name: "master-1".to_owned(),
+                address: "127.0.0.1:7001".to_owned(),
+                state: MasterState::Active.into(),
+                elected: true,
+                raft_leader: true,
+                applied_index: Some(9),
+                ..MasterStatus::default()
+            }],
+            nodes: vec![NodeInfo {
+                id: vec![2; 16].into(),
+                name: "node-1".to_owned(),
+                address: "127.0.0.1:7011".to_owned(),
+                locality: vec![Label { key: "rack".to_owned(), value: "r1".to_owned() }],
+                devices: vec![device.clone(), device],
+                state: NodeState::Dead.into(),
+                intended_state: NodeState::Active.into(),
+                ..NodeInfo::default()
+            }],
+            redundancy: vec![
+                RedundancyCount { spare_chunks: 2, blobs: 4 },
+                RedundancyCount { spare_chunks: 1, blobs: 3 },
+            ],
+            lost_blobs: 1,
+            lost_keys: vec!["a b".to_owned()],
+            domain_levels: vec![DomainLevel { label: "dc".to_owned(), domains: 3, endangered_blobs: 2 }],
+            keys: 8,
+            default_layout: Some(Layout { data: 4, code: 2, cell_size_bytes: 65_536, stripe_size_bytes: 1 << 26 }),
+            pending_repairs: 3,
+            older_state: Some(OlderState {
+                node: "node-1".to_owned(),
+                told_index: 9,
+                index: 5,
+                noticed_at_ms: 7,
+                ..OlderState::default()
+            }),
+            setting_contradictions: vec![SettingContradiction {
+                name: "layout".to_owned(),
+                configured: "4+1".to_owned(),
+                cluster: "4+2".to_owned(),
+            }],
+            ..GetStatusResponse::default()
+        }
+    }
+
+    #[test]
+    fn json_fields_are_stable() {
+        let json = serde_json::to_string(&ClusterStatus::from(response())).unwrap();
+        let (fields, health) = json.split_once(r#","health":"#).unwrap();
+        assert!(health.starts_with(r#"{"level":"critical","problems":[{"kind":"files_lost","#), "{health}");
+        assert_eq!(
+            fields,
+            concat!(
+                r#"{"cluster":"01010101-0101-0101-0101-010101010101","layout":"4+2","#,
+                r#""masters":[{"name":"master-1","address":"127.0.0.1:7001","state":"active","elected":true,"raft_leader":true,"#,
+                r#""disk_free_bytes":null,"disk_floor_bytes":null,"version":""}],"#,
+                r#""nodes":[{"name":"node-1","id":"02020202-0202-0202-0202-020202020202","address":"127.0.0.1:7011","#,
+                r#""state":"dead","intended":"active","used_bytes":14,"limit_bytes":200,"locality":"rack=r1","version":"","#,
+                r#""host":"","slow":false,"offline_devices":[]}],"#,
+                r#""redundancy":{"0":0,"1":3,"2":4,"lost":1},"lost_keys":["a b"],"#,
+                r#""failure_domains":[{"level":"dc","domains":3,"endangered_blobs":2}],"pending_repairs":3,"keys":8,"stored_bytes":0,"free_bytes":0,"#,
+                r#""total_bytes":0,"sessions":0,"open_transactions":0,"older_state":{"node":"node-1","told_index":9,"#,
+                r#""index":5,"noticed_at_ms":7},"#,
+                r#""setting_contradictions":[{"name":"layout","configured":"4+1","cluster":"4+2"}],"shortage":null,"warnings":[]"#
+            )
+        );
+    }
+
+    #[test]
+    fn domain_tolerance_is_hidden_if_files_are_lost() {
+        let domain_levels = vec![DomainLevel { label: "rack".to_owned(), domains: 3, endangered_blobs: 0 }];
+        for lost_blobs in [0, 1] {
+            let status =
+                GetStatusResponse { lost_blobs, domain_levels: domain_levels.clone(), nodes: Vec::new(), ..response() };
+            assert_eq!(ClusterStatus::from(status).text().contains("Can tolerate"), lost_blobs == 0);
+        }
+    }
+
+    #[test]
+    fn nodes_are_sorted_by_name_and_number() {
+        let named = |name: &str| NodeInfo { name: name.to_owned(), ..NodeInfo::default() };
+        let nodes = ["node-10", "node-2", "annex", "node-1"].map(named).to_vec();
+        let status = ClusterStatus::from(GetStatusResponse { nodes, ..GetStatusResponse::default() });
+        let shown: Vec<&str> = status.nodes.iter().map(|node| node.name.as_str()).collect();
+        assert_eq!(shown, ["annex", "node-1", "node-2", "node-10"]);
+    }
+
+    #[test]
+    fn text_shows_deviations_from_the_intended_state() {
+        let text = ClusterStatus::from(response()).text();
+        assert!(text.starts_with("The metadata is outdated: node-1 has seen"), "{text}");
+        assert!(
+            text.contains("Losing one of 3 dc domains would lose up to 2 blobs") && text.contains("Lost   a b"),
+            "{text}"
+        );
+        assert!(text.contains("configuration sets layout = 4+1, but the cluster uses 4+2"), "{text}");
+        assert!(
+            text.contains("dead (active)") && text.contains("lost: 1   2 spare: 4   1 spare: 3   0 spare: 0"),
+            "{text}"
+        );
+    }
+}

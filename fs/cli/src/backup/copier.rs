@@ -1,0 +1,254 @@
+//! Copying of the selected files into a backup directory.
+//!
+//! The files are read from a temporary snapshot. If the masters grant none, a [`KeySnapshot`] determines the keys of
+//! the backup, and each file is saved as it is at its turn. A file that is renamed before then is found by its blob id
+//! or file number, and saved under its key in the listing.
+
+use std::io::{self, Write};
+use std::path::Path;
+use std::pin::pin;
+use std::sync::Arc;
+
+use cairn_client::{Client, ClientError, FoundBlob, KeyView};
+use cairn_disk::{AtomicFile, create_data_dir, parent_of};
+use cairn_proto::records::Key;
+use futures_util::{StreamExt, TryStreamExt, stream};
+use serde::{Deserialize, Serialize};
+
+use super::directory::BackupDirectory;
+use super::fingerprint::CopyError;
+use super::key_snapshot::{KeySnapshot, LIST_PAGE_SIZE, ListedEntry};
+use super::list_format::Unsaved;
+use super::report::affects_every_key;
+use super::saved_file::SavedFile;
+use super::scope::Scope;
+use super::sorter::{SortedRecords, Sorter};
+use crate::output::{Failure, console};
+use crate::sparse_file::append_hole;
+
+/// Number of files saved concurrently. Copying small files is dominated by request latency.
+const CONCURRENT_FILES: usize = 16;
+/// Maximum number of extra snapshots taken to locate files that were renamed and rewritten during the backup.
+const MAX_SEARCH_ROUNDS: u32 = 5;
+
+/// The result of backing up one key.
+pub(super) enum CopyOutcome {
+    /// The backup directory already had an intact copy.
+    Reused(SavedFile),
+    Copied(SavedFile),
+    Unsaved(Unsaved),
+}
+
+pub(super) struct Copier<'a> {
+    pub(super) client: &'a Client,
+    pub(super) directory: &'a BackupDirectory,
+    pub(super) scope: &'a Scope,
+}
+
+/// A pending copy of one key.
+struct CopyJob {
+    key: String,
+    /// The file's last known key and entry. `None` if the file was deleted, in which case any file now under `key` is
+    /// saved instead.
+    source: Option<(String, ListedEntry)>,
+}
+
+enum CopyAttempt {
+    Finished(CopyOutcome),
+    Deleted,
+    /// The file with this number is no longer at its last known key.
+    Moved(u64, String),
+}
+
+/// One side of the join between moved files and a new snapshot, by file number. `Current` sorts first.
+#[derive(PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+enum JoinRecord {
+    Current(String, ListedEntry),
+    Wanted(String),
+}
+
+impl Copier<'_> {
+    /// Saves every file in the scope and passes each outcome to `record`. Fails on an error from the masters or the
+    /// backup directory.
+    pub(super) async fn save_all(
+        &self,
+        mut record: impl FnMut(CopyOutcome) -> Result<(), Failure>,
+    ) -> Result<(), Failure> {
+        let snapshot = match self.client.view().hold(self.scope.start()).await {
+            // The right to read one key is not enough for a snapshot.
+            Err(ClientError::AccessDenied { .. }) => None,
+            held => held?,
+        };
+        let Some(snapshot) = snapshot else { return self.save_current(record).await };
+        self.save_snapshot(&snapshot, &mut record).await?;
+        if snapshot.release().await? {
+            return Ok(());
+        }
+        let why = "the temporary snapshot expired with the session, so files may be missing; run the backup again";
+        record(CopyOutcome::Unsaved(Unsaved { key: None, why: why.to_owned() }))
+    }
+
+    async fn save_snapshot(
+        &self,
+        snapshot: &KeyView,
+        record: &mut impl FnMut(CopyOutcome) -> Result<(), Failure>,
+    ) -> Result<(), Failure> {
+        let save = async |key: Key| {
+            let saved = async {
+                let found = snapshot.look_up(&key).await?;
+                self.save(key.as_str(), found.ok_or_else(|| ClientError::KeyNotFound { key: key.to_string() })?).await
+            };
+            saved.await.or_else(|failure| unsaved(key.to_string(), failure))
+        };
+        let (pattern, mut after) = (self.scope.pattern(), None);
+        loop {
+            let page = snapshot.list(&pattern, after.as_ref(), LIST_PAGE_SIZE).await?;
+            let mut outcomes = stream::iter(page.keys).map(|(key, _)| save(key)).buffer_unordered(CONCURRENT_FILES);
+            while let Some(outcome) = outcomes.try_next().await? {
+                record(outcome)?;
+            }
+            after = page.continue_after;
+            if after.is_none() {
+                return Ok(());
+            }
+        }
+    }
+
+    async fn save_current(&self, mut record: impl FnMut(CopyOutcome) -> Result<(), Failure>) -> Result<(), Failure> {
+        let job = |(key, entry): (String, ListedEntry)| CopyJob { key: key.clone(), source: Some((key, entry)) };
+        let mut moved = self.run(self.snapshot().await?.map(|listed| listed.map(job)), &mut record).await?;
+        for _ in 0..MAX_SEARCH_ROUNDS {
+            if moved.is_empty() {
+                return Ok(());
+            }
+            for listed in self.snapshot().await? {
+                let (key, entry) = listed?;
+                moved.push((entry.file, JoinRecord::Current(key, entry)))?;
+            }
+            moved = self.run(relocate_jobs(moved.finish()?), &mut record).await?;
+        }
+        for job in relocate_jobs(moved.finish()?) {
+            let why = format!(
+                "the file was renamed and rewritten during each of {MAX_SEARCH_ROUNDS} attempts; run the backup again"
+            );
+            record(CopyOutcome::Unsaved(Unsaved { key: Some(job?.key), why }))?;
+        }
+        Ok(())
+    }
+
+    async fn snapshot(&self) -> Result<KeySnapshot, Failure> {
+        KeySnapshot::read(self.client, self.scope, self.directory.root()).await
+    }
+
+    /// Runs the copy jobs and returns the jobs whose files were renamed.
+    async fn run(
+        &self,
+        jobs: impl Iterator<Item = Result<CopyJob, Failure>>,
+        record: &mut impl FnMut(CopyOutcome) -> Result<(), Failure>,
+    ) -> Result<Sorter<(u64, JoinRecord)>, Failure> {
+        let mut moved = Sorter::new(self.directory.root());
+        let attempts = stream::iter(jobs).map(|job| async { self.attempt(job?).await });
+        let mut attempts = pin!(attempts.buffer_unordered(CONCURRENT_FILES));
+        while let Some(attempt) = attempts.try_next().await? {
+            match attempt {
+                CopyAttempt::Finished(outcome) => record(outcome)?,
+                CopyAttempt::Deleted => {}
+                CopyAttempt::Moved(file, key) => moved.push((file, JoinRecord::Wanted(key)))?,
+            }
+        }
+        Ok(moved)
+    }
+
+    async fn attempt(&self, job: CopyJob) -> Result<CopyAttempt, Failure> {
+        let attempt = async {
+            Ok(match (self.find(&job).await?, &job.source) {
+                (Some(found), _) => CopyAttempt::Finished(self.save(&job.key, found).await?),
+                (None, Some((_, entry))) => CopyAttempt::Moved(entry.file, job.key.clone()),
+                (None, None) => CopyAttempt::Deleted,
+            })
+        };
+        attempt.await.or_else(|failure| unsaved(job.key, failure).map(CopyAttempt::Finished))
+    }
+
+    async fn find(&self, job: &CopyJob) -> Result<Option<FoundBlob>, ClientError> {
+        let Some((key, entry)) = &job.source else {
+            return self.client.look_up(&Key::try_from(job.key.as_str())?).await;
+        };
+        let found = self.client.look_up(&Key::try_from(key.as_str())?).await?;
+        if let Some(found) = found.filter(|found| found.entry().file == entry.file) {
+            return Ok(Some(found));
+        }
+        match self.client.look_up_live_blob((*entry).into()).await {
+            // Access to a blob is checked against the key that it was committed under. If that is denied, the next
+            // snapshot finds the file's current key.
+            Err(ClientError::AccessDenied { .. }) => Ok(None),
+            found => found,
+        }
+    }
+
+    /// Ensures that the backup directory has an intact copy of the blob. An existing copy is verified in full.
+    async fn save(&self, key: &str, found: FoundBlob) -> Result<CopyOutcome, Failure> {
+        let file = SavedFile::of(key, &found);
+        let path = self.directory.blob(&file.uuid);
+        match file.fingerprint().check_copy_in_background(&path).await {
+            Ok(()) => return Ok(CopyOutcome::Reused(file)),
+            Err(CopyError::Unreadable(error)) if error.kind() == io::ErrorKind::NotFound => {}
+            Err(fault) => {
+                console::message(format_args!(
+                    "cairn: backup create {key:?}: {}: {fault}; copying again",
+                    path.display()
+                ));
+            }
+        }
+        // Skip unreadable files now; otherwise each read would wait for its full timeout.
+        if !found.is_readable() {
+            let why = "too many chunks are lost or on dead nodes; start those nodes, or run cairn fsck";
+            return Ok(CopyOutcome::Unsaved(Unsaved { key: Some(file.key), why: why.to_owned() }));
+        }
+        self.download(found, &path).await?;
+        Ok(CopyOutcome::Copied(file))
+    }
+
+    /// Downloads the blob to `path`. The file appears only after it is verified and synced.
+    async fn download(&self, found: FoundBlob, path: &Path) -> Result<(), Failure> {
+        let draft = create_data_dir(parent_of(path)).and_then(|()| AtomicFile::create(path));
+        let mut draft = draft.map_err(Failure::file("create", path))?;
+        let reader = self.client.reader(Arc::new(found));
+        let mut rows = reader.verified_rows();
+        loop {
+            match rows.skip_hole() {
+                0 => {}
+                length => append_hole(draft.as_file(), length).map_err(Failure::file("extend", path))?,
+            }
+            let Some(row) = rows.next().await? else { break };
+            draft.write_all(&row).map_err(Failure::file("write", path))?;
+        }
+        let published = tokio::task::spawn_blocking(move || draft.as_file().sync_data().and_then(|()| draft.publish()));
+        published.await.unwrap_or_else(|error| Err(error.into())).map_err(Failure::file("write", path))
+    }
+}
+
+/// Turns a failure that concerns only `key` into an outcome, so that the backup continues.
+fn unsaved(key: String, failure: Failure) -> Result<CopyOutcome, Failure> {
+    match failure {
+        Failure::Client(error) if !affects_every_key(&error) => {
+            Ok(CopyOutcome::Unsaved(Unsaved { key: Some(key), why: error.to_string() }))
+        }
+        failure => Err(failure),
+    }
+}
+
+/// Returns a copy job for each moved file. The job's source is the file's current key, if the file still exists.
+fn relocate_jobs(places: SortedRecords<(u64, JoinRecord)>) -> impl Iterator<Item = Result<CopyJob, Failure>> {
+    let mut current = None;
+    places.filter_map(move |place| match place {
+        Ok((_, JoinRecord::Current(key, entry))) => {
+            current = Some((key, entry));
+            None
+        }
+        Ok((file, JoinRecord::Wanted(key))) => {
+            Some(Ok(CopyJob { key, source: current.clone().filter(|(_, entry)| entry.file == file) }))
+        }
+        Err(failure) => Some(Err(failure)),
+    })
+}

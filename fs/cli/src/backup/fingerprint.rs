@@ -1,0 +1,206 @@
+//! Comparison of a local copy with the size and digest of a blob.
+
+use std::cell::LazyCell;
+use std::fs::File;
+use std::io;
+use std::path::Path;
+
+use cairn_client::FoundBlob;
+use cairn_codec::{Digest, HashedRow, row_digest};
+use serde::{Deserialize, Serialize};
+
+use crate::sparse_file::{HoleCursor, Piece};
+
+/// Maximum read buffer size.
+const MAX_READ_BYTES: usize = 1 << 20;
+/// Minimum read buffer size, used even if the expected file is smaller.
+const MIN_READ_BYTES: usize = 4096;
+
+/// Size and digest of a blob. The digest is a sum over rows, so it depends on the row length. Holes count as rows
+/// of zeros, so that a copy matches whether or not it has the same holes.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) struct Fingerprint {
+    pub(super) size: u64,
+    pub(super) digest: String,
+    /// Row length in bytes; 0 for an empty blob.
+    pub(super) row_bytes: u64,
+}
+
+/// The reason that a blob's backup copy is unusable.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum CopyError {
+    #[error("the copy cannot be read: {0}")]
+    Unreadable(#[from] io::Error),
+    #[error("the copy is damaged: its size or digest differs from the recorded one")]
+    Damaged,
+}
+
+/// A streaming verifier that compares data with a [`Fingerprint`].
+pub(super) struct CopyVerifier<'a> {
+    expected: &'a Fingerprint,
+    row: Vec<u8>,
+    rows: u64,
+    size: u64,
+    digest: Digest,
+}
+
+impl Fingerprint {
+    pub(super) fn of(found: &FoundBlob) -> Self {
+        let size = found.blob().size_bytes;
+        let row_bytes = found.layout().copied().unwrap_or_default().row_size_bytes() as u64;
+        let (mut digest, mut hole_start) = (Digest::from_bytes(found.blob().digest), 0);
+        let full_row = LazyCell::new(|| zero_row(row_bytes));
+        for data in found.data_ranges().iter().chain([&(size..size)]) {
+            let (rows, rest) = (hole_start / row_bytes..data.start / row_bytes, (data.start - hole_start) % row_bytes);
+            if rest > 0 {
+                digest.add(&zero_row(rest).digest_at(rows.end));
+            }
+            if !rows.is_empty() {
+                digest.add(&full_row.digest_over(rows));
+            }
+            hole_start = data.end;
+        }
+        Self { size, digest: hex(*digest.as_bytes()), row_bytes: if size == 0 { 0 } else { row_bytes } }
+    }
+
+    /// Returns a buffer size for reading a copy.
+    pub(super) fn read_bytes(&self) -> usize {
+        usize::try_from(self.size).unwrap_or(MAX_READ_BYTES).clamp(MIN_READ_BYTES, MAX_READ_BYTES)
+    }
+
+    pub(super) fn check(&self) -> CopyVerifier<'_> {
+        CopyVerifier { expected: self, row: Vec::new(), rows: 0, size: 0, digest: Digest::ZERO }
+    }
+
+    /// Reads the whole file at `path`, and fails unless it matches. Calls `on_read` with the length of each read.
+    pub(super) fn check_copy(&self, path: &Path, mut on_read: impl FnMut(usize)) -> Result<(), CopyError> {
+        let mut copy = File::open(path)?;
+        let (mut cursor, mut buffer) = (HoleCursor::new(&copy.metadata()?), vec![0; self.read_bytes()]);
+        let mut check = self.check();
+        loop {
+            match cursor.read(&mut copy, &mut buffer)? {
+                Piece::Data(length) => {
+                    check.add(&buffer[..length]);
+                    on_read(length);
+                }
+                Piece::Hole(length) => {
+                    check.add_zeros(length)?;
+                    on_read(usize::try_from(length).unwrap_or(usize::MAX));
+                }
+                Piece::End => return check.finish(),
+            }
+        }
+    }
+
+    /// Runs [`Self::check_copy`] on the blocking thread pool.
+    pub(super) async fn check_copy_in_background(&self, path: &Path) -> Result<(), CopyError> {
+        let (expected, path) = (self.clone(), path.to_owned());
+        tokio::task::spawn_blocking(move || expected.check_copy(&path, drop)).await.map_err(io::Error::from)?
+    }
+}
+
+impl CopyVerifier<'_> {
+    pub(super) fn add(&mut self, mut bytes: &[u8]) {
+        let row_bytes = usize::try_from(self.expected.row_bytes).unwrap_or(usize::MAX).max(1);
+        self.size += bytes.len() as u64;
+        while !bytes.is_empty() {
+            let (taken, rest) = bytes.split_at(bytes.len().min(row_bytes - self.row.len()));
+            self.row.extend_from_slice(taken);
+            bytes = rest;
+            if self.row.len() == row_bytes {
+                self.end_row();
+            }
+        }
+    }
+
+    /// Adds `length` zeros, hashing whole rows of them only once. Fails if they exceed the expected size.
+    pub(super) fn add_zeros(&mut self, length: u64) -> Result<(), CopyError> {
+        if self.size.saturating_add(length) > self.expected.size {
+            return Err(CopyError::Damaged);
+        }
+        let row_bytes = self.expected.row_bytes.max(1);
+        let head = length.min(row_bytes - self.row.len() as u64);
+        self.add(&zeros(head));
+        let rows = (length - head) / row_bytes;
+        if rows > 0 {
+            self.digest.add(&zero_row(row_bytes).digest_over(self.rows..self.rows + rows));
+            (self.rows, self.size) = (self.rows + rows, self.size + rows * row_bytes);
+        }
+        self.add(&zeros((length - head) % row_bytes));
+        Ok(())
+    }
+
+    fn end_row(&mut self) {
+        self.digest.add(&row_digest(self.rows, &self.row));
+        self.rows += 1;
+        self.row.clear();
+    }
+
+    /// Fails unless the added bytes have the expected size and digest.
+    pub(super) fn finish(mut self) -> Result<(), CopyError> {
+        if !self.row.is_empty() {
+            self.end_row();
+        }
+        let matches = self.size == self.expected.size && hex(*self.digest.as_bytes()) == self.expected.digest;
+        if matches { Ok(()) } else { Err(CopyError::Damaged) }
+    }
+}
+
+fn zeros(length: u64) -> Vec<u8> {
+    vec![0; usize::try_from(length).expect("a row fits in memory")]
+}
+
+fn zero_row(length: u64) -> HashedRow {
+    HashedRow::new(&zeros(length))
+}
+
+fn hex(digest: [u8; 32]) -> String {
+    blake3::Hash::from_bytes(digest).to_hex().to_string()
+}
+
+#[cfg(test)]
+mod tests {
+    use cairn_codec::{Digest, row_digest};
+
+    use super::{Fingerprint, hex};
+
+    fn fingerprint(bytes: &[u8], row_bytes: usize) -> Fingerprint {
+        let mut digest = Digest::ZERO;
+        for (row, piece) in (0..).zip(bytes.chunks(row_bytes)) {
+            digest.add(&row_digest(row, piece));
+        }
+        Fingerprint { size: bytes.len() as u64, digest: hex(*digest.as_bytes()), row_bytes: row_bytes as u64 }
+    }
+
+    #[test]
+    fn a_hole_matches_the_zeros_that_it_stands_for() {
+        for (before, hole, after) in [(0, 48, 0), (5, 3, 5), (5, 70, 9), (16, 32, 1), (3, 60, 0)] {
+            let expected = fingerprint(&[vec![1; before], vec![0; hole], vec![2; after]].concat(), 16);
+            let mut check = expected.check();
+            check.add(&vec![1; before]);
+            check.add_zeros(hole as u64).unwrap();
+            check.add(&vec![2; after]);
+            assert!(check.finish().is_ok(), "{before} + {hole} + {after}");
+            assert!(expected.check().add_zeros(1 << 60).is_err());
+        }
+    }
+
+    #[test]
+    fn fingerprint_matches_only_identical_data() {
+        let bytes: Vec<u8> = (0..100).collect();
+        let expected = fingerprint(&bytes, 16);
+        for piece in [1, 7, 16, 33, 100] {
+            let mut check = expected.check();
+            bytes.chunks(piece).for_each(|piece| check.add(piece));
+            assert!(check.finish().is_ok(), "pieces of {piece}");
+        }
+        let mut short = expected.check();
+        short.add(&bytes[..99]);
+        assert!(short.finish().is_err());
+        let mut changed = expected.check();
+        changed.add(&[bytes[0] ^ 1]);
+        changed.add(&bytes[1..]);
+        assert!(changed.finish().is_err());
+        assert!(fingerprint(&[], 16).check().finish().is_ok());
+    }
+}

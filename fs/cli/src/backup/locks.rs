@@ -1,0 +1,97 @@
+//! File locks on a backup directory. A lock is held until its `File` is dropped.
+//!
+//! One writer (`create`, `prune`) runs at a time. Readers (`restore`, `verify`) run concurrently with the writer,
+//! except while it deletes.
+
+use std::fs::{File, TryLockError};
+use std::io;
+use std::os::unix::fs::OpenOptionsExt;
+
+use super::directory::BackupDirectory;
+use crate::output::{Failure, console};
+
+/// Lock file that the writer holds exclusively. Release 7cf1506 uses the same file.
+const WRITER_LOCK_FILE: &str = "lock";
+/// Lock file that readers hold shared, and that the writer holds exclusively while it deletes.
+const READERS_LOCK_FILE: &str = "readers";
+
+/// Acquires the writer lock. Fails if another writer holds it.
+pub(super) fn lock_for_writing(directory: &BackupDirectory) -> Result<File, Failure> {
+    let busy = || directory.failure("another backup command is using the directory; retry when it has finished");
+    let lock = try_lock(directory, WRITER_LOCK_FILE)?.ok_or_else(busy)?;
+    open_or_create(directory, READERS_LOCK_FILE)?;
+    Ok(lock)
+}
+
+/// Acquires the readers' lock exclusively. Returns `None` if a reader holds it.
+pub(super) fn try_lock_for_deleting(directory: &BackupDirectory) -> Result<Option<File>, Failure> {
+    try_lock(directory, READERS_LOCK_FILE)
+}
+
+/// Acquires a shared lock that blocks deletions, waiting for any deletion in progress. Needs no write access.
+///
+/// A failure to lock is only a warning: a reader whose blob is deleted fails, but destroys nothing.
+pub(super) fn lock_for_reading(directory: &BackupDirectory) -> Option<File> {
+    let root = directory.root();
+    let lock = || -> io::Result<Option<File>> {
+        // A directory with only format 1 backups has no readers' lock file, so fall back to the writer lock.
+        let Some(path) =
+            [READERS_LOCK_FILE, WRITER_LOCK_FILE].map(|name| root.join(name)).into_iter().find(|path| path.exists())
+        else {
+            return Ok(None);
+        };
+        let file = File::open(path)?;
+        match file.try_lock_shared() {
+            Ok(()) => {}
+            Err(TryLockError::WouldBlock) => {
+                console::message(format_args!(
+                    "cairn: backup: waiting for another backup command to unlock {}",
+                    root.display()
+                ));
+                file.lock_shared()?;
+            }
+            Err(TryLockError::Error(error)) => return Err(error),
+        }
+        Ok(Some(file))
+    };
+    lock().unwrap_or_else(|error| {
+        console::message(format_args!("cairn: backup: cannot lock {}: {error}; continuing", root.display()));
+        None
+    })
+}
+
+fn open_or_create(directory: &BackupDirectory, name: &str) -> Result<File, Failure> {
+    let path = directory.root().join(name);
+    File::options()
+        .write(true)
+        .create(true)
+        .truncate(false)
+        .mode(0o600)
+        .open(&path)
+        .map_err(Failure::file("open", path))
+}
+
+fn try_lock(directory: &BackupDirectory, name: &str) -> Result<Option<File>, Failure> {
+    let file = open_or_create(directory, name)?;
+    match file.try_lock() {
+        Ok(()) => Ok(Some(file)),
+        Err(TryLockError::WouldBlock) => Ok(None),
+        Err(TryLockError::Error(error)) => Err(Failure::file("lock", directory.root().join(name))(error)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{BackupDirectory, lock_for_reading, lock_for_writing, try_lock_for_deleting};
+
+    #[test]
+    fn writer_lock_is_exclusive_and_readers_block_deletion() {
+        let root = tempfile::tempdir().unwrap();
+        let directory = BackupDirectory::new(root.path());
+        let _writer = lock_for_writing(&directory).unwrap();
+        assert!(lock_for_writing(&directory).unwrap_err().to_string().contains("another backup"));
+        assert!(try_lock_for_deleting(&directory).unwrap().is_some());
+        let _readers = [lock_for_reading(&directory).unwrap(), lock_for_reading(&directory).unwrap()];
+        assert!(try_lock_for_deleting(&directory).unwrap().is_none());
+    }
+}

@@ -1,0 +1,139 @@
+//! Restores the directories above the selected keys. A directory without a marker would be open to all users.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+
+use cairn_client::{Client, ClientError, Precondition};
+use cairn_proto::records::{Attributes, DEFAULT_OWNER, DELIMITER, Key, prefix_pattern};
+use serde::Serialize;
+
+use super::list_reader::{ListInfo, ListReader};
+use super::restore_plan::RestorePlan;
+use super::restorer::{RestoreOutcome, Restorer};
+use super::saved_file::SavedFile;
+use super::scope::Scope;
+use crate::output::{Failure, console};
+
+/// The mode of a directory whose attributes are unknown.
+const CLOSED_MODE: u32 = 0o700;
+
+/// Markers by key, each with the attributes that it gets if no backup has its own.
+type Placeholders = BTreeMap<String, Attributes>;
+
+/// The part of the output of `backup restore --json` that describes parent directories.
+#[derive(Debug, Default, Serialize)]
+pub(super) struct RestoredParents {
+    /// Number of markers that were restored from a backup.
+    pub(super) parents: u64,
+    /// Markers that were created with mode 700, because no backup covers them.
+    closed_directories: Vec<String>,
+}
+
+/// Creates the missing markers above the files that `plan` restores, from `lists` if possible. Changes no existing one.
+pub(super) async fn restore_parents(
+    restorer: &Restorer<'_>,
+    plan: &RestorePlan,
+    lists: &[PathBuf],
+    wanted: &Scope,
+) -> Result<RestoredParents, Failure> {
+    let (restorer, mut report) = (Restorer { overwrite: false, ..*restorer }, RestoredParents::default());
+    let mut missing = Placeholders::new();
+    for (key, attributes) in unselected_parents(plan, wanted)? {
+        let entry = restorer.client.entry(&Key::try_from(key.as_str())?).await;
+        if unless_denied(&key, entry.map_err(Failure::from))?.is_some_and(|entry| entry.is_none()) {
+            missing.insert(key, attributes);
+        }
+    }
+    let saved = take_saved(lists, &mut missing)?;
+    // Innermost last, because a marker makes the directories above it exist.
+    for (key, attributes) in missing {
+        if unless_denied(&key, close_if_absent(restorer.client, &key, attributes).await)? == Some(true) {
+            console::message(format_args!(
+                "cairn: backup restore: no backup covers {key:?}, so it has mode 700; change it with chown and chmod"
+            ));
+            report.closed_directories.push(key);
+        }
+    }
+    for marker in saved {
+        let outcome = unless_denied(&marker.key, restorer.store_file(&marker).await)?;
+        report.parents += u64::from(matches!(outcome, Some(RestoreOutcome::StoredFile { .. })));
+    }
+    Ok(report)
+}
+
+/// Returns the parents of the restored files that lie above `wanted` or above the scope of a list. A placeholder
+/// belongs to the owner of the files below it, and has no owner if theirs differ.
+fn unselected_parents(plan: &RestorePlan, wanted: &Scope) -> Result<Placeholders, Failure> {
+    let mut parents = Placeholders::new();
+    for list in &plan.sources {
+        let start = if wanted.covers(list.scope()) { list.scope().start() } else { wanted.start() };
+        let markers = start.match_indices(DELIMITER).map(|(at, _)| &start[..=at]);
+        let markers: Vec<&str> = markers.filter(|marker| *marker != start).collect();
+        if markers.is_empty() {
+            continue;
+        }
+        // Only a salvaged list has damaged lines, and the restore of its files reports them.
+        for file in ListReader::open(&list.path)?.files().flatten().filter(|file| wanted.contains(&file.key)) {
+            let closed = Attributes { mode: CLOSED_MODE, ..file.attributes() };
+            for marker in &markers {
+                let parent = parents.entry((*marker).to_owned()).or_insert(closed);
+                if parent.uid != closed.uid {
+                    (parent.uid, parent.gid) = (DEFAULT_OWNER, DEFAULT_OWNER);
+                }
+            }
+        }
+    }
+    Ok(parents)
+}
+
+/// Returns the newest saved marker of each `missing` directory. Leaves in `missing` those that no intact list covers.
+fn take_saved(lists: &[PathBuf], missing: &mut Placeholders) -> Result<Vec<SavedFile>, Failure> {
+    let mut saved = Vec::new();
+    for path in lists {
+        if missing.is_empty() {
+            break;
+        }
+        let list = ListInfo::read(path);
+        if list.damage.is_some() || !missing.keys().any(|key| list.scope().contains(key)) {
+            continue;
+        }
+        let mut unmarked = BTreeSet::new();
+        for file in ListReader::open(path)?.files() {
+            let file = file?;
+            let is_covered_parent = |key: &&String| file.key.starts_with(*key) && list.scope().contains(key);
+            unmarked.extend(missing.keys().filter(is_covered_parent).cloned());
+            if missing.remove(&file.key).is_some() {
+                saved.push(file);
+            }
+        }
+        // These directories existed without a marker, and return that way.
+        missing.retain(|key, _| list.is_partial || !unmarked.contains(key));
+    }
+    Ok(saved)
+}
+
+/// Creates the marker unless its directory exists. Returns whether it did.
+async fn close_if_absent(client: &Client, marker: &str, attributes: Attributes) -> Result<bool, Failure> {
+    match client.list(&prefix_pattern(marker), None, 1).await {
+        Ok(page) if !page.keys.is_empty() => return Ok(false),
+        // A restore does not need the right to list.
+        Ok(_) | Err(ClientError::AccessDenied { .. }) => {}
+        Err(error) => return Err(error.into()),
+    }
+    match client.writer(Key::try_from(marker)?, Precondition::Absent, None).commit(attributes).await {
+        Ok(_) => Ok(true),
+        Err(ClientError::KeyExists { .. }) => Ok(false),
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// Warns and returns `None` if the access key's rights begin below `marker`.
+fn unless_denied<T>(marker: &str, result: Result<T, Failure>) -> Result<Option<T>, Failure> {
+    if let Err(Failure::Client(ClientError::AccessDenied { .. })) = result {
+        console::message(format_args!(
+            "cairn: backup restore: this access key may not restore the parent {marker:?}; check its mode and owner"
+        ));
+        return Ok(None);
+    }
+    result.map(Some)
+}

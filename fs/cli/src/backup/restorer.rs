@@ -1,0 +1,256 @@
+//! Restore of a single file or key-value entry.
+
+use std::path::Path;
+
+use cairn_client::{BlobWriter, Client, ClientError, FoundBlob, Precondition, UserAttributeError};
+use cairn_codec::Layout;
+use cairn_proto::records::{ETag, Key, UserAttributeChange, UserAttributes};
+use tokio::fs::File;
+
+use super::directory::BackupDirectory;
+use super::fingerprint::{CopyError, Fingerprint};
+use super::list_format::SavedValue;
+use super::saved_file::SavedFile;
+use crate::output::Failure;
+use crate::sparse_file::{HoleCursor, Piece};
+
+pub(super) struct Restorer<'a> {
+    pub(super) client: &'a Client,
+    pub(super) directory: &'a BackupDirectory,
+    pub(super) overwrite: bool,
+    pub(super) is_write_once: bool,
+    /// Maximum number of chunks in a usable saved layout. Files with wider layouts get the cluster's default layout.
+    pub(super) chunks_limit: usize,
+}
+
+pub(super) enum RestoreOutcome {
+    StoredFile {
+        size: u64,
+        /// Whether the file got the default layout instead of its saved layout.
+        lost_layout: bool,
+    },
+    StoredValue,
+    /// The cluster already had exactly the saved data.
+    Present,
+    /// The key exists and was left unchanged. The message gives the reason and the next step.
+    Conflict(&'static str),
+}
+
+/// The result of comparing an existing file with its backup.
+#[derive(Debug, Clone, Copy)]
+struct Comparison {
+    same_bytes: bool,
+    same_attributes: bool,
+    is_readable: bool,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+enum Action {
+    Keep,
+    SetAttributes,
+    Replace,
+    Refuse,
+}
+
+const CONFLICT_MESSAGE: &str = "the key exists and differs from the backup; replace it with --overwrite";
+const WRITE_ONCE_MESSAGE: &str =
+    "the key exists and the cluster is write-once; delete it with cairn rm, then restore again";
+
+/// Decides what to do with an existing file. Only `overwrite` permits a change of bytes or attributes.
+fn choose_action(existing: Comparison, overwrite: bool) -> Action {
+    match existing {
+        Comparison { same_bytes: true, same_attributes: true, is_readable: true } => Action::Keep,
+        Comparison { same_bytes: true, same_attributes: true, is_readable: false } => Action::Replace,
+        _ if !overwrite => Action::Refuse,
+        Comparison { same_bytes: true, is_readable: true, .. } => Action::SetAttributes,
+        _ => Action::Replace,
+    }
+}
+
+impl Restorer<'_> {
+    pub(super) async fn store_value(&self, saved: &SavedValue) -> Result<RestoreOutcome, Failure> {
+        let key = Key::try_from(saved.key.as_str())?;
+        let value = saved.bytes().map_err(|why| self.directory.failure(why))?;
+        match self.client.get_value(&key).await? {
+            Some(existing) if existing == value => Ok(RestoreOutcome::Present),
+            Some(_) if !self.overwrite => Ok(RestoreOutcome::Conflict(CONFLICT_MESSAGE)),
+            _ => {
+                self.client.put_value(&key, value.into()).await?;
+                Ok(RestoreOutcome::StoredValue)
+            }
+        }
+    }
+
+    /// Restores a file. A precondition ensures that only the version that was compared is replaced.
+    pub(super) async fn store_file(&self, file: &SavedFile) -> Result<RestoreOutcome, Failure> {
+        let key = Key::try_from(file.key.as_str())?;
+        let Some(found) = self.client.look_up(&key).await? else { return self.create(key, file).await };
+        match choose_action(self.compare(file, &found).await?, self.overwrite) {
+            Action::Keep => Ok(RestoreOutcome::Present),
+            Action::Refuse => Ok(RestoreOutcome::Conflict(CONFLICT_MESSAGE)),
+            Action::Replace if self.is_write_once => Ok(RestoreOutcome::Conflict(WRITE_ONCE_MESSAGE)),
+            Action::Replace => self.upload(key, file, Precondition::Blob(found.entry().blob)).await,
+            Action::SetAttributes => {
+                self.client.set_attributes(&key, found.entry().blob, file.attributes()).await?;
+                self.set_user_attributes(&key, file, &found).await?;
+                Ok(RestoreOutcome::StoredFile { size: file.size, lost_layout: false })
+            }
+        }
+    }
+
+    fn user_attributes(&self, file: &SavedFile) -> Result<UserAttributes, Failure> {
+        file.user_attributes().map_err(|why| self.directory.failure(why))
+    }
+
+    fn etag(&self, file: &SavedFile) -> Result<Option<ETag>, Failure> {
+        file.etag().map_err(|why| self.directory.failure(why))
+    }
+
+    async fn set_user_attributes(&self, key: &Key, file: &SavedFile, found: &FoundBlob) -> Result<(), Failure> {
+        let saved = self.user_attributes(file)?;
+        if saved == *found.user_attributes() {
+            return Ok(());
+        }
+        let change = UserAttributeChange::ReplaceAll(saved);
+        match self.client.change_user_attributes(key, found.entry().file, &change).await {
+            Ok(_) => Ok(()),
+            Err(UserAttributeError::Client(error)) => Err(error.into()),
+            Err(UserAttributeError::Fault(fault)) => Err(self.directory.failure(fault.to_string())),
+        }
+    }
+
+    /// Restores a file whose key is missing. Also succeeds if a concurrent restore has stored the same file.
+    async fn create(&self, key: Key, file: &SavedFile) -> Result<RestoreOutcome, Failure> {
+        let outcome = self.upload(key.clone(), file, Precondition::Absent).await;
+        if matches!(outcome, Err(Failure::Client(ClientError::KeyExists { .. })))
+            && let Some(found) = self.client.look_up(&key).await?
+            && choose_action(self.compare(file, &found).await?, false) == Action::Keep
+        {
+            return Ok(RestoreOutcome::Present);
+        }
+        outcome
+    }
+
+    async fn compare(&self, file: &SavedFile, found: &FoundBlob) -> Result<Comparison, Failure> {
+        // Only a commit changes the type or sets an ETag, so a difference in either counts as other contents.
+        let same_type = found.entry().attributes.kind() == file.attributes().kind();
+        let has_etag = self.etag(file)?.is_none_or(|saved| found.stamped_entry().etag == Some(saved));
+        let same_bytes = self.has_same_bytes(file, found).await? && same_type && has_etag;
+        let (existing, mut saved) = (found.entry().attributes, file.attributes());
+        // Deleting a file changes the time of its directory, which must not make the file's restore report a conflict.
+        if !self.overwrite && file.key.ends_with('/') && file.size == 0 {
+            (saved.mtime_seconds, saved.mtime_nanoseconds) = (existing.mtime_seconds, existing.mtime_nanoseconds);
+        }
+        Ok(Comparison {
+            same_bytes,
+            same_attributes: existing == saved && *found.user_attributes() == self.user_attributes(file)?,
+            is_readable: same_bytes && self.has_enough_chunks(found).await?,
+        })
+    }
+
+    /// Returns true if enough chunks of an existing file are readable. Reads the chunks, because restored metadata can
+    /// list files whose chunks were deleted.
+    async fn has_enough_chunks(&self, found: &FoundBlob) -> Result<bool, Failure> {
+        for segment in found.segments().iter().filter(|segment| segment.contents.is_none()) {
+            let empty = segment.chunks.iter().filter(|chunk| chunk.cells == 0).count();
+            let mut needed = (segment.layout.data as usize).saturating_sub(empty);
+            for (index, chunk) in segment.chunks.iter().enumerate() {
+                if needed > 0 && chunk.cells > 0 && found.chunk_state(chunk).can_be_read() {
+                    needed -= usize::from(self.client.check_chunk(found, segment, index).await?.is_ok());
+                }
+            }
+            if needed > 0 {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// Returns true if the existing file has the same contents as the backup. Fails if the sizes match and the backup
+    /// copy is damaged, so that a restore that stores nothing still reports a damaged backup.
+    async fn has_same_bytes(&self, file: &SavedFile, found: &FoundBlob) -> Result<bool, Failure> {
+        let (saved, existing) = (file.fingerprint(), Fingerprint::of(found));
+        if saved.size != existing.size {
+            return Ok(false);
+        }
+        let path = self.directory.blob(&file.uuid);
+        saved.check_copy_in_background(&path).await.map_err(map_copy_error(&path))?;
+        if saved.row_bytes == existing.row_bytes {
+            return Ok(saved == existing);
+        }
+        // Digests over rows of different lengths cannot be compared, so the copy is digested with both lengths.
+        match existing.check_copy_in_background(&path).await {
+            Ok(()) => Ok(true),
+            Err(CopyError::Damaged) => Ok(false),
+            Err(fault) => Err(map_copy_error(&path)(fault)),
+        }
+    }
+
+    async fn upload(&self, key: Key, file: &SavedFile, precondition: Precondition) -> Result<RestoreOutcome, Failure> {
+        let saved = file.layout().map_err(|error| ClientError::InvalidLayout { why: error.to_string() })?;
+        let layout = saved.filter(|layout: &Layout| layout.chunks() <= self.chunks_limit);
+        let default = self.client.default_layout().await?;
+        // Opening with `Absent` would reserve the key, so a killed restore would block the next restore until its
+        // session expires.
+        let mut writer = self.client.writer(key, Precondition::None, layout);
+        writer.set_user_attributes(self.user_attributes(file)?);
+        if let Some(etag) = self.etag(file)? {
+            writer.set_etag(etag);
+        }
+        if let Err(failure) = self.write_verified(file, &mut writer).await {
+            writer.abort().await;
+            return Err(failure);
+        }
+        writer.commit_if(precondition, file.attributes()).await?;
+        let lost_layout = saved.is_some_and(|saved| saved != layout.unwrap_or(default));
+        Ok(RestoreOutcome::StoredFile { size: file.size, lost_layout })
+    }
+
+    /// Streams the backup copy to `writer`. Fails if the copy does not match its digest.
+    async fn write_verified(&self, file: &SavedFile, writer: &mut BlobWriter) -> Result<(), Failure> {
+        let (path, expected) = (self.directory.blob(&file.uuid), file.fingerprint());
+        let mut copy = File::open(&path).await.map_err(Failure::file("open", &path))?;
+        let (mut check, mut buffer) = (expected.check(), vec![0; expected.read_bytes()]);
+        let mut cursor = HoleCursor::new(&copy.metadata().await.map_err(Failure::file("stat", &path))?);
+        loop {
+            match cursor.read_async(&mut copy, &mut buffer).await.map_err(Failure::file("read", &path))? {
+                Piece::Data(length) => {
+                    check.add(&buffer[..length]);
+                    writer.write(&buffer[..length]).await?;
+                }
+                Piece::Hole(length) => {
+                    check.add_zeros(length).map_err(map_copy_error(&path))?;
+                    writer.write_zeros(length).await?;
+                }
+                Piece::End => return check.finish().map_err(map_copy_error(&path)),
+            }
+        }
+    }
+}
+
+fn map_copy_error(path: &Path) -> impl FnOnce(CopyError) -> Failure {
+    move |fault| Failure::Backup { path: path.to_owned(), why: format!("{fault}; try an earlier backup") }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Action::{Keep, Refuse, Replace, SetAttributes};
+    use super::{Comparison, choose_action};
+
+    #[test]
+    fn only_overwrite_changes_bytes_or_attributes() {
+        for (same_bytes, same_attributes, is_readable, actions) in [
+            (true, true, true, [Keep, Keep]),
+            (true, true, false, [Replace, Replace]),
+            (true, false, true, [Refuse, SetAttributes]),
+            (true, false, false, [Refuse, Replace]),
+            (false, true, true, [Refuse, Replace]),
+            (false, true, false, [Refuse, Replace]),
+            (false, false, true, [Refuse, Replace]),
+            (false, false, false, [Refuse, Replace]),
+        ] {
+            let existing = Comparison { same_bytes, same_attributes, is_readable };
+            assert_eq!([false, true].map(|overwrite| choose_action(existing, overwrite)), actions, "{existing:?}");
+        }
+    }
+}

@@ -1,0 +1,261 @@
+//! Deletion of expired backups and unreferenced blobs.
+//!
+//! A *series* is the set of backups with the same cluster and scope. Only newer backups in the same series can expire a
+//! backup.
+
+use std::collections::{HashMap, HashSet};
+use std::fs;
+use std::path::Path;
+
+use cairn_disk::sync_dir;
+use cairn_proto::ids::BlobId;
+use serde::{Deserialize, Serialize};
+
+use super::directory::{BackupDirectory, is_temporary, list_time};
+use super::list_reader::{ListInfo, ListReader};
+use super::locks;
+use super::scope::Scope;
+use super::sorter::Sorter;
+use crate::output::{Failure, console};
+
+/// One pruning pass over a backup directory. The caller must hold the writer lock.
+pub(super) struct Pruner<'a> {
+    pub(super) directory: &'a BackupDirectory,
+    /// Directory for temporary files.
+    pub(super) scratch: &'a Path,
+    /// Number of complete backups to keep in each series.
+    pub(super) keep: u32,
+    /// Whether to prune only the series of the newest backup, whose copies the caller has just verified.
+    pub(super) only_newest_series: bool,
+    /// Whether to delete files; false for a dry run.
+    pub(super) deletes: bool,
+}
+
+pub(super) enum PruneOutcome {
+    Done(PruneSummary),
+    /// Nothing was deleted, for this reason.
+    Blocked(String),
+}
+
+/// The backups and blobs that a pruning pass deleted, or would delete in a dry run.
+#[derive(Debug, Default, Serialize)]
+pub(super) struct PruneSummary {
+    /// Paths of the expired lists.
+    pub(super) backups: Vec<String>,
+    pub(super) blobs: u64,
+    pub(super) bytes: u64,
+}
+
+/// The set that a blob id came from, in a merge of two sets. `First` sorts first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+enum MergeSide {
+    First,
+    Second,
+}
+
+impl Pruner<'_> {
+    pub(super) fn run(&self) -> Result<PruneOutcome, Failure> {
+        let lists: Vec<ListInfo> = self.directory.required_lists()?.iter().map(|path| ListInfo::read(path)).collect();
+        if let Some(damage) = lists.iter().find_map(|list| list.damage.as_ref()) {
+            return Ok(PruneOutcome::Blocked(format!(
+                "{damage}; cannot determine which blobs it needs, so repair or remove that list"
+            )));
+        }
+        let series = assign_series(&lists, |one, other| self.share_a_blob(one, other))?;
+        let mut is_expired =
+            find_expired(series.iter().zip(&lists).map(|(series, list)| (*series, list.is_partial)), self.keep);
+        if self.only_newest_series {
+            is_expired.iter_mut().zip(&series).for_each(|(is_expired, series)| *is_expired &= *series == 0);
+            report_other_clusters(&lists, &series);
+        } else if let Some(fault) = self.verify_newest_backups(&lists, &series, &is_expired)? {
+            return Ok(PruneOutcome::Blocked(fault));
+        }
+
+        let lock = if self.deletes { locks::try_lock_for_deleting(self.directory)? } else { None };
+        if self.deletes && lock.is_none() {
+            return Ok(PruneOutcome::Blocked(
+                "a restore or verify is reading the directory; try again later".to_owned(),
+            ));
+        }
+        let (mut removal, mut blobs) = (PruneSummary::default(), Sorter::new(self.scratch));
+        let selected =
+            |wanted| lists.iter().zip(&is_expired).filter(move |(_, is)| **is == wanted).map(|(list, _)| list);
+        for list in selected(false) {
+            add_blobs(&mut blobs, list, MergeSide::First)?;
+        }
+        // Lists are deleted first and durably, so that a crash leaves no list without its blobs.
+        for list in selected(true) {
+            self.delete(&list.path)?;
+            removal.backups.push(list.path.display().to_string());
+        }
+        sync_dir(self.directory.root()).map_err(Failure::file("sync", self.directory.root()))?;
+        self.sweep(blobs, &mut removal)?;
+        Ok(PruneOutcome::Done(removal))
+    }
+
+    /// Verifies the newest complete backup of each series that has expired backups. Returns a message for the first
+    /// damaged copy, if any.
+    fn verify_newest_backups(
+        &self,
+        lists: &[ListInfo],
+        series: &[usize],
+        is_expired: &[bool],
+    ) -> Result<Option<String>, Failure> {
+        let mut unchecked: HashSet<usize> =
+            series.iter().zip(is_expired).filter(|(_, is_expired)| **is_expired).map(|(series, _)| *series).collect();
+        for (list, _) in lists.iter().zip(series).filter(|(list, series)| !list.is_partial && unchecked.remove(series))
+        {
+            for file in ListReader::open(&list.path)?.files() {
+                let file = file?;
+                if let Err(fault) = file.fingerprint().check_copy(&self.directory.blob(&file.uuid), drop) {
+                    return Ok(Some(format!(
+                        "{} cannot restore {:?}: {fault}; make a new backup, or remove that list",
+                        list.path.display(),
+                        file.key
+                    )));
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    /// Deletes temporary files and the blob copies that are not in `blobs`. Files with unrecognized names are kept.
+    fn sweep(&self, mut blobs: Sorter<(String, MergeSide)>, removal: &mut PruneSummary) -> Result<(), Failure> {
+        for shard in self.directory.shards()? {
+            for entry in fs::read_dir(&shard).map_err(Failure::file("read", &shard))? {
+                let entry = entry.map_err(Failure::file("read", &shard))?;
+                let name = entry.file_name().to_string_lossy().into_owned();
+                if is_temporary(&name) {
+                    self.delete_blob(&entry.path(), removal)?;
+                } else if name.parse::<BlobId>().is_ok() && self.directory.blob(&name) == entry.path() {
+                    blobs.push((name, MergeSide::Second))?;
+                }
+            }
+        }
+        let mut named = None;
+        for blob in blobs.finish()? {
+            match blob? {
+                (uuid, MergeSide::First) => named = Some(uuid),
+                (uuid, MergeSide::Second) if named.as_ref() == Some(&uuid) => {}
+                (uuid, MergeSide::Second) => self.delete_blob(&self.directory.blob(&uuid), removal)?,
+            }
+        }
+        Ok(())
+    }
+
+    fn delete_blob(&self, path: &Path, removal: &mut PruneSummary) -> Result<(), Failure> {
+        removal.blobs += 1;
+        removal.bytes += fs::symlink_metadata(path).map_err(Failure::file("read", path))?.len();
+        self.delete(path)
+    }
+
+    fn delete(&self, path: &Path) -> Result<(), Failure> {
+        if self.deletes { fs::remove_file(path).map_err(Failure::file("remove", path)) } else { Ok(()) }
+    }
+
+    fn share_a_blob(&self, one: &ListInfo, other: &ListInfo) -> Result<bool, Failure> {
+        let mut blobs = Sorter::new(self.scratch);
+        add_blobs(&mut blobs, one, MergeSide::First)?;
+        add_blobs(&mut blobs, other, MergeSide::Second)?;
+        let mut blobs = blobs.finish()?;
+        while let Some((uuid, side)) = blobs.next().transpose()? {
+            if blobs.peek().is_some_and(|(next, next_side)| *next == uuid && *next_side != side) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+}
+
+fn add_blobs(blobs: &mut Sorter<(String, MergeSide)>, list: &ListInfo, side: MergeSide) -> Result<(), Failure> {
+    ListReader::open(&list.path)?.files().try_for_each(|file| blobs.push((file?.uuid, side)))
+}
+
+/// Returns the series of each list, as the index of the newest list in that series. `lists` is ordered newest first.
+///
+/// A format 1 list has no cluster id. It joins the series of the next newer full backup if the two share a blob, which
+/// proves that they come from the same cluster. A renamed list forms its own series and never expires.
+fn assign_series(
+    lists: &[ListInfo],
+    share_a_blob: impl Fn(&ListInfo, &ListInfo) -> Result<bool, Failure>,
+) -> Result<Vec<usize>, Failure> {
+    let mut series: Vec<usize> = Vec::new();
+    for (index, list) in lists.iter().enumerate() {
+        let newer = &lists[..index];
+        let joined = if list_time(&list.path).is_none() {
+            None
+        } else if list.header.is_some() {
+            newer.iter().position(|other| other.header == list.header)
+        } else {
+            match newer.iter().rposition(|other| *other.scope() == Scope::All) {
+                Some(next) if share_a_blob(list, &newer[next])? => Some(next),
+                _ => None,
+            }
+        };
+        series.push(joined.map_or(index, |joined| series[joined]));
+    }
+    Ok(series)
+}
+
+/// Returns, for each backup, whether its series has at least `keep` newer complete backups. `backups` yields `(series,
+/// is_partial)`, newest first.
+fn find_expired(backups: impl Iterator<Item = (usize, bool)>, keep: u32) -> Vec<bool> {
+    let mut newer_complete: HashMap<usize, u32> = HashMap::new();
+    let is_expired = |(series, is_partial): (usize, bool)| {
+        let count = newer_complete.entry(series).or_default();
+        let is_expired = *count >= keep;
+        *count += u32::from(!is_partial);
+        is_expired
+    };
+    backups.map(is_expired).collect()
+}
+
+/// Reports the backups that have the newest backup's scope, but that `--keep` skips because they may belong to another
+/// cluster.
+fn report_other_clusters(lists: &[ListInfo], series: &[usize]) {
+    for (list, series) in lists.iter().zip(series) {
+        if *series != 0 && list.scope() == lists[0].scope() && list_time(&list.path).is_some() {
+            console::message(format_args!(
+                "cairn: backup create: keeping {}, which may belong to another cluster; remove it when it is \
+                 no longer needed",
+                list.path.display()
+            ));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{ListInfo, Scope, assign_series, find_expired};
+    use crate::backup::list_format::{FORMAT, Header};
+
+    #[test]
+    fn only_complete_backups_of_the_same_series_expire_a_backup() {
+        let backups = [(0, true), (1, false), (0, false), (0, true), (0, false), (0, true), (1, false)];
+        assert_eq!(find_expired(backups.into_iter(), 1), [false, false, false, true, true, true, true]);
+        assert_eq!(find_expired(backups.into_iter(), 2), [false, false, false, false, false, true, false]);
+    }
+
+    #[test]
+    fn backups_are_grouped_by_cluster_and_scope() {
+        let list = |name: &str, header: Option<(&str, Scope)>| ListInfo {
+            path: format!("keys-{name}.jsonl").into(),
+            header: header.map(|(cluster, scope)| Header { format: FORMAT, cluster: cluster.into(), scope }),
+            damage: None,
+            is_partial: false,
+        };
+        let dated = |second: u32, header| list(&format!("2026-01-01T00-00-0{second}.000Z"), header);
+        let lists = [
+            dated(7, Some(("new", Scope::All))),
+            dated(6, Some(("old", Scope::All))),
+            dated(5, Some(("new", Scope::All))),
+            dated(4, Some(("new", Scope::Prefix("p".into())))),
+            dated(3, None),
+            dated(2, None),
+            dated(1, None),
+            list("pinned", Some(("new", Scope::All))),
+        ];
+        let series = assign_series(&lists, |older, _| Ok(*older != lists[5])).unwrap();
+        assert_eq!(series, [0, 1, 0, 3, 0, 5, 5, 7]);
+    }
+}

@@ -1,0 +1,156 @@
+//! External merge sort, which keeps the memory of backup commands independent of the number of files.
+
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
+use std::fs::File;
+use std::io::{self, BufRead, BufReader, BufWriter, Lines, Seek, Write};
+use std::path::{Path, PathBuf};
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use crate::output::Failure;
+
+/// Maximum number of records held in memory. A record takes at most about 1.2 KiB, mostly for the key.
+const MAX_RECORDS_IN_MEMORY: usize = if cfg!(test) { 4 } else { 8192 };
+/// Number of runs per level that are merged into one longer run. This limits the number of open files.
+const MERGE_FAN_IN: usize = if cfg!(test) { 3 } else { 32 };
+/// The action for error messages, which read "cannot ACTION DIRECTORY".
+const ACTION: &str = "use a temporary file in";
+
+/// An external sorter that spills sorted runs of records to unnamed temporary files.
+pub(super) struct Sorter<T> {
+    scratch: PathBuf,
+    pending: Vec<T>,
+    /// A run of level N + 1 is merged from [`MERGE_FAN_IN`] runs of level N.
+    levels: Vec<Vec<File>>,
+}
+
+/// An iterator that merges sorted runs and yields the records in ascending order.
+pub(super) struct SortedRecords<T> {
+    scratch: PathBuf,
+    runs: Vec<Run<T>>,
+    /// The first unread record of each run, with the run's index.
+    heads: BinaryHeap<Reverse<(T, usize)>>,
+}
+
+enum Run<T> {
+    Memory(std::vec::IntoIter<T>),
+    Disk(Lines<BufReader<File>>),
+}
+
+impl<T: Ord + Serialize + DeserializeOwned> Sorter<T> {
+    /// Creates a sorter whose temporary files are in the directory `scratch`.
+    pub(super) fn new(scratch: &Path) -> Self {
+        Self { scratch: scratch.to_owned(), pending: Vec::new(), levels: Vec::new() }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.pending.is_empty() && self.levels.is_empty()
+    }
+
+    pub(super) fn push(&mut self, record: T) -> Result<(), Failure> {
+        self.pending.push(record);
+        if self.pending.len() < MAX_RECORDS_IN_MEMORY {
+            return Ok(());
+        }
+        self.spill().map_err(Failure::file(ACTION, &self.scratch))
+    }
+
+    pub(super) fn finish(mut self) -> Result<SortedRecords<T>, Failure> {
+        self.pending.sort_unstable();
+        let runs = self.levels.into_iter().flatten().map(Run::from_file).chain([Run::Memory(self.pending.into_iter())]);
+        SortedRecords::new(&self.scratch, runs.collect()).map_err(Failure::file(ACTION, &self.scratch))
+    }
+
+    fn spill(&mut self) -> io::Result<()> {
+        self.pending.sort_unstable();
+        let mut run = write_run(&self.scratch, self.pending.drain(..).map(Ok))?;
+        for level in &mut self.levels {
+            level.push(run);
+            if level.len() < MERGE_FAN_IN {
+                return Ok(());
+            }
+            let mut merged = SortedRecords::<T>::new(&self.scratch, level.drain(..).map(Run::from_file).collect())?;
+            run = write_run(&self.scratch, std::iter::from_fn(|| merged.pop().transpose()))?;
+        }
+        self.levels.push(vec![run]);
+        Ok(())
+    }
+}
+
+fn write_run<T: Serialize>(scratch: &Path, records: impl Iterator<Item = io::Result<T>>) -> io::Result<File> {
+    let mut run = BufWriter::new(tempfile::tempfile_in(scratch)?);
+    for record in records {
+        serde_json::to_writer(&mut run, &record?)?;
+        run.write_all(b"\n")?;
+    }
+    let mut file = run.into_inner().map_err(io::IntoInnerError::into_error)?;
+    file.rewind()?;
+    Ok(file)
+}
+
+impl<T: DeserializeOwned> Run<T> {
+    fn from_file(file: File) -> Self {
+        Self::Disk(BufReader::new(file).lines())
+    }
+
+    fn read(&mut self) -> io::Result<Option<T>> {
+        match self {
+            Self::Memory(records) => Ok(records.next()),
+            Self::Disk(lines) => lines.next().map(|line| Ok(serde_json::from_str(&line?)?)).transpose(),
+        }
+    }
+}
+
+impl<T: Ord + DeserializeOwned> SortedRecords<T> {
+    fn new(scratch: &Path, mut runs: Vec<Run<T>>) -> io::Result<Self> {
+        let mut heads = BinaryHeap::new();
+        for (index, run) in runs.iter_mut().enumerate() {
+            heads.extend(run.read()?.map(|record| Reverse((record, index))));
+        }
+        Ok(Self { scratch: scratch.to_owned(), runs, heads })
+    }
+
+    /// Returns the next record without consuming it.
+    pub(super) fn peek(&self) -> Option<&T> {
+        self.heads.peek().map(|Reverse((record, _))| record)
+    }
+
+    fn pop(&mut self) -> io::Result<Option<T>> {
+        let Some(Reverse((record, index))) = self.heads.pop() else { return Ok(None) };
+        self.heads.extend(self.runs[index].read()?.map(|next| Reverse((next, index))));
+        Ok(Some(record))
+    }
+}
+
+impl<T: Ord + DeserializeOwned> Iterator for SortedRecords<T> {
+    type Item = Result<T, Failure>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        self.pop().map_err(|error| Failure::file(ACTION, &self.scratch)(error)).transpose()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::{prop_assert, prop_assert_eq, proptest};
+
+    use super::{MAX_RECORDS_IN_MEMORY, MERGE_FAN_IN, Sorter};
+
+    proptest! {
+        #[test]
+        fn sorter_sorts_within_memory_and_file_limits(mut records in proptest::collection::vec("[ab\n]{0,3}", 0..200)) {
+            let scratch = tempfile::tempdir().unwrap();
+            let mut sorter = Sorter::new(scratch.path());
+            for record in &records {
+                sorter.push(record.clone()).unwrap();
+                prop_assert!(sorter.pending.len() < MAX_RECORDS_IN_MEMORY);
+                prop_assert!(sorter.levels.iter().all(|level| level.len() < MERGE_FAN_IN));
+            }
+            prop_assert_eq!(sorter.is_empty(), records.is_empty());
+            records.sort();
+            prop_assert_eq!(sorter.finish().unwrap().map(Result::unwrap).collect::<Vec<_>>(), records);
+        }
+    }
+}

@@ -1,0 +1,358 @@
+use std::ffi::OsString;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::pin::pin;
+use std::time::Duration;
+
+use bytesize::ByteSize;
+use cairn_client::{Client, ClientError, ClientOptions};
+use cairn_proto::RateLimit;
+use cairn_proto::security::{Credentials, CredentialsError, Protection, redact};
+use cairn_proto::values;
+use cairn_proto::wire::{GetStatusResponse, Label, NodeState};
+use clap::Args;
+use serde::Serialize;
+use tokio::time::timeout;
+
+use crate::config_file::{self, ClientConfigFile, ConfigFileError, NoMasters};
+use crate::mount::description::MountDescription;
+use crate::output::{ExitStatus, Failure, console};
+
+/// Environment variable that holds the contents of an access key file.
+const ACCESS_KEY_VARIABLE: &str = "CAIRN_ACCESS_KEY";
+/// Delay before a command reports that it is still waiting for a master.
+const WAIT_NOTICE_DELAY: Duration = Duration::from_secs(3);
+/// Timeout for a command when no master responds at all. It is long enough for masters that are just starting. A mount
+/// waits for its full deadline instead.
+const NO_RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The value of one `--masters`. Without an alias, clap would read the inner `Vec` as a group of values.
+type Addresses = Vec<String>;
+/// The value of one `--locality`.
+type Labels = Vec<Label>;
+
+/// Options shared by all commands that connect to a cluster.
+#[derive(Debug, Clone, Default, Args)]
+pub(crate) struct ClusterArguments {
+    /// Comma-separated master addresses (host:port); a DNS name expands to all its addresses
+    #[arg(long, env = "CAIRN_MASTERS", value_name = "LIST", value_parser = values::addresses)]
+    masters: Vec<Addresses>,
+
+    /// Configuration file that lists the masters
+    #[arg(long, env = "CAIRN_CONFIG", value_name = "FILE")]
+    pub(super) config: Option<PathBuf>,
+
+    /// Access key file for a secured cluster; alternatively, put the file's contents in `CAIRN_ACCESS_KEY`
+    #[arg(long, env = "CAIRN_ACCESS_KEY_FILE", hide_env_values = true, value_name = "FILE")]
+    pub(super) access_key: Option<PathBuf>,
+
+    /// Locality labels of this machine (key=value, widest first); reads prefer nodes that share more labels
+    #[arg(long, env = "CAIRN_LOCALITY", value_name = "LABELS", value_parser = values::labels)]
+    locality: Vec<Labels>,
+
+    /// Bandwidth limit in bytes per second, set by commands that copy data.
+    #[arg(skip)]
+    bandwidth: Option<ByteSize>,
+}
+
+/// Options shared by commands that upload or download files.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct CopyArguments {
+    /// Limit the transfer rate to SIZE per second; 0 for no limit
+    #[arg(long, value_name = "SIZE", value_parser = values::bandwidth)]
+    bandwidth: Option<ByteSize>,
+
+    #[command(flatten)]
+    cluster: ClusterArguments,
+}
+
+impl CopyArguments {
+    /// Returns the cluster arguments with the bandwidth limit applied.
+    pub(crate) fn cluster(self) -> ClusterArguments {
+        ClusterArguments { bandwidth: self.bandwidth, ..self.cluster }
+    }
+}
+
+impl ClusterArguments {
+    /// Returns the client options: masters, credentials, locality and bandwidth limit. Timeouts keep their defaults,
+    /// which suit a daemon.
+    pub(crate) fn client_options(&self, purpose: &str) -> Result<ClientOptions, Failure> {
+        let found = self.resolve_config()?;
+        let named = self.locality.concat();
+        let locality = if named.is_empty() { found.locality.iter().map(Label::from).collect() } else { named };
+        let bandwidth = self.bandwidth.and_then(|limit| RateLimit::unless_zero(limit.as_u64()));
+        let protection = self.protection(found.access_key.as_deref())?;
+        Ok(ClientOptions { protection, locality, bandwidth, ..ClientOptions::new(found.masters, purpose) })
+    }
+
+    /// Returns command-line arguments that let a child process with the same environment connect to the same cluster
+    /// from any working directory.
+    pub(crate) fn resolved_arguments(&self) -> Result<Vec<OsString>, Failure> {
+        let found = self.resolve_config()?;
+        let mut arguments = vec!["--masters".into(), found.masters.join(",").into()];
+        // The child must not find another access key in a default file.
+        arguments.extend(["--config".into(), "/dev/null".into()]);
+        if let Some(file) = self.access_key_file()? {
+            arguments.extend(["--access-key".into(), file.into()]);
+        }
+        Ok(arguments)
+    }
+
+    /// Returns the absolute path of the access key, if it is read from a file.
+    pub(crate) fn access_key_file(&self) -> Result<Option<PathBuf>, Failure> {
+        let configured = self.resolve_config()?.access_key.filter(|_| access_key_text().is_none());
+        let file = self.access_key.clone().or(configured).map(std::path::absolute).transpose();
+        file.map_err(|source| Failure::System { action: "resolve the path of the access key", source })
+    }
+
+    /// Loads the access key from the command line, else the environment, else the configuration file.
+    fn protection(&self, configured: Option<&Path>) -> Result<Option<Protection>, CredentialsError> {
+        let credentials = match (&self.access_key, access_key_text()) {
+            (Some(file), _) => Credentials::read(file)?,
+            (None, Some(text)) => Credentials::of_variable(ACCESS_KEY_VARIABLE, &text.to_string_lossy())?,
+            (None, None) => match configured {
+                Some(file) => Credentials::read(file)?,
+                None => return Ok(None),
+            },
+        };
+        if credentials.has_extra_key() {
+            console::message(format_args!("cairn: warning: {}", Credentials::EXTRA_KEY_WARNING));
+        }
+        Protection::new(&credentials, false).map(Some)
+    }
+
+    /// Resolves the client configuration. The masters come from the command line, else the environment, else the first
+    /// configuration file that lists any, else the mount that contains the working directory.
+    fn resolve_config(&self) -> Result<ClientConfigFile, Failure> {
+        let files = match &self.config {
+            Some(path) => vec![path.clone()],
+            None => default_files(|name| std::env::var_os(name).map(PathBuf::from)),
+        };
+        let required = self.config.is_some();
+        let masters = self.named_masters();
+        if masters.is_empty() {
+            return match find_masters(&files, |path| read(path, required)) {
+                Err(none @ Failure::NoMasters(_)) if !required => config_of_current_mount().ok_or(none),
+                found => found,
+            };
+        }
+        // The masters are known without a file, so an invalid file is only a warning.
+        let mut parsed = files.iter().filter_map(|path| {
+            let file =
+                read(path, required).and_then(|text| text.map(|text| ClientConfigFile::parse(path, &text)).transpose());
+            file.unwrap_or_else(|error| {
+                let error = redact(&error.to_string());
+                console::message(format_args!("cairn: warning: ignoring a configuration file: {error}"));
+                None
+            })
+        });
+        let file = if required { parsed.next() } else { select_config_file(&masters, parsed) };
+        Ok(ClientConfigFile { masters, ..file.unwrap_or_default() })
+    }
+
+    /// Returns the masters from the command line or the environment.
+    pub(super) fn named_masters(&self) -> Vec<String> {
+        self.masters.concat()
+    }
+
+    /// Connects to the elected master, with the shorter timeout of a one-off command.
+    pub(crate) async fn connect(&self, purpose: &str) -> Result<Client, Failure> {
+        Self::connect_with(self.client_options(purpose)?, purpose).await
+    }
+
+    /// Connects like [`Self::connect`], but with the given options.
+    pub(crate) async fn connect_with(mut options: ClientOptions, purpose: &str) -> Result<Client, Failure> {
+        options.unanswered_limit = NO_RESPONSE_TIMEOUT;
+        let masters = options.masters.join(", ");
+        let [deadline, limit] = [options.deadline, NO_RESPONSE_TIMEOUT].map(humantime::Duration::from);
+        let mut connecting = pin!(Client::connect(options));
+        if let Ok(connected) = timeout(WAIT_NOTICE_DELAY, &mut connecting).await {
+            return Ok(connected?);
+        }
+        console::message(format_args!(
+            "cairn: {purpose}: no response from an elected master yet at {masters}; retrying for {deadline}, or for \
+             {limit} if no master responds"
+        ));
+        Ok(connecting.await?)
+    }
+
+    /// Creates a client without waiting for an elected master, for requests that any master can serve.
+    pub(crate) async fn open(&self, purpose: &str) -> Result<Client, Failure> {
+        Ok(Client::open(self.client_options(purpose)?).await?)
+    }
+
+    /// Connects, runs `act`, and closes the session even if `act` fails.
+    pub(crate) async fn with_client<T, E>(
+        &self,
+        purpose: &str,
+        act: impl AsyncFnOnce(&Client) -> Result<T, E>,
+    ) -> Result<T, Failure>
+    where
+        Failure: From<E>,
+    {
+        let client = self.connect(purpose).await?;
+        let outcome = act(&client).await;
+        client.close().await;
+        Ok(outcome?)
+    }
+
+    /// Connects to the elected master, with `deadline` as the timeout of each request.
+    pub(crate) async fn connect_within(&self, purpose: &str, deadline: Duration) -> Result<Client, Failure> {
+        let mut options = self.client_options(purpose)?;
+        options.deadline = deadline;
+        Ok(Client::connect(options).await?)
+    }
+}
+
+/// Returns the number of active nodes, and the number that the default layout needs (one node per chunk).
+pub(crate) fn active_and_needed_nodes(status: &GetStatusResponse) -> (usize, usize) {
+    let needed = status.default_layout.map_or(1, |layout| layout.data + layout.code) as usize;
+    (status.nodes.iter().filter(|node| node.state() == NodeState::Active).count(), needed)
+}
+
+/// Options of a command that sends one request and prints the response.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct QueryArguments {
+    /// Print the result as JSON
+    #[arg(long)]
+    json: bool,
+
+    #[command(flatten)]
+    cluster: ClusterArguments,
+}
+
+impl QueryArguments {
+    /// Sends the request and prints the response as one line of JSON or as text.
+    pub(crate) async fn query_and_print<A, S: From<A> + Serialize>(
+        self,
+        purpose: &str,
+        request: impl AsyncFnOnce(&Client) -> Result<A, ClientError>,
+        to_text: impl FnOnce(&S) -> String,
+    ) -> Result<ExitStatus, Failure> {
+        let output = S::from(self.cluster.with_client(purpose, request).await?);
+        console::print_result(self.json, &output, || to_text(&output))
+    }
+}
+
+/// Returns the default configuration file paths, in search order.
+fn default_files(variable: impl Fn(&str) -> Option<PathBuf>) -> Vec<PathBuf> {
+    let user = variable("XDG_CONFIG_HOME").or_else(|| variable("HOME").map(|home| home.join(".config")));
+    user.map(|directory| directory.join("cairn/cairn.toml"))
+        .into_iter()
+        .chain(["/etc/cairn/cairn.toml", "cairn-dev/cairn.toml", "cairn.toml"].map(PathBuf::from))
+        .collect()
+}
+
+/// Reads a configuration file. Returns `None` if the file is missing and not `required`.
+fn read(path: &Path, required: bool) -> Result<Option<String>, ConfigFileError> {
+    match config_file::read(path) {
+        Ok(text) => Ok(Some(text)),
+        Err(ConfigFileError::Unreadable { source, .. }) if source.kind() == io::ErrorKind::NotFound && !required => {
+            Ok(None)
+        }
+        Err(error) => Err(error),
+    }
+}
+
+/// Returns the first file that lists one of `masters`, else the first that lists none. A file with only other masters
+/// describes another cluster, whose access key would be refused.
+fn select_config_file(masters: &[String], files: impl Iterator<Item = ClientConfigFile>) -> Option<ClientConfigFile> {
+    let mut general = None;
+    for file in files {
+        if file.masters.iter().any(|master| masters.contains(master)) {
+            return Some(file);
+        }
+        general = general.or(file.masters.is_empty().then_some(file));
+    }
+    general
+}
+
+/// Returns the first configuration file that lists any masters.
+fn find_masters(
+    files: &[PathBuf],
+    read: impl Fn(&Path) -> Result<Option<String>, ConfigFileError>,
+) -> Result<ClientConfigFile, Failure> {
+    for path in files {
+        let Some(text) = read(path)? else { continue };
+        let file = ClientConfigFile::parse(path, &text)?;
+        if !file.masters.is_empty() {
+            return Ok(file);
+        }
+    }
+    Err(NoMasters { searched_files: files.to_vec() }.into())
+}
+
+/// Returns the configuration of the mount that contains the working directory.
+fn config_of_current_mount() -> Option<ClientConfigFile> {
+    // After `rm -r`, the working directory may no longer exist.
+    let directory = std::env::current_dir().or_else(|_| std::fs::read_link("/proc/self/cwd")).ok()?;
+    let (MountDescription { masters, access_key, .. }, _) = MountDescription::containing(&directory)?;
+    Some(ClientConfigFile { masters, access_key, ..ClientConfigFile::default() })
+}
+
+/// Returns the access key in the environment. An empty variable counts as unset, like the other variables.
+fn access_key_text() -> Option<std::ffi::OsString> {
+    std::env::var_os(ACCESS_KEY_VARIABLE).filter(|text| !text.is_empty())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{ClientConfigFile, default_files, find_masters, select_config_file};
+    use crate::output::{ExitStatus, Failure};
+    use std::path::{Path, PathBuf};
+
+    fn files() -> Vec<PathBuf> {
+        default_files(|name| (name == "HOME").then(|| PathBuf::from("/h/me")))
+    }
+
+    #[test]
+    fn explicit_masters_use_access_key_of_matching_config() {
+        let key_of = |texts: &[&str]| {
+            let files = texts.iter().map(|text| ClientConfigFile::parse(Path::new("/etc/cairn.toml"), text).unwrap());
+            select_config_file(&["a:1".to_owned()], files).and_then(|file| file.access_key)
+        };
+        let other = "masters = 'c:3'\naccess_key = 'other.pem'";
+        let general = "access_key = 'general.pem'";
+        let own = "masters = 'b:2,a:1'\naccess_key = 'own.pem'";
+        assert_eq!(key_of(&[other, general, own]), Some("/etc/own.pem".into()));
+        assert_eq!(key_of(&[other, general]), Some("/etc/general.pem".into()));
+        assert_eq!(key_of(&[other]), None);
+        assert_eq!(key_of(&[general, "masters = 'a:1'"]), None);
+    }
+
+    #[test]
+    fn first_file_with_masters_is_used() {
+        let found = find_masters(&files(), |path| {
+            Ok(match path.to_str().unwrap() {
+                "/h/me/.config/cairn/cairn.toml" => Some(String::new()),
+                "cairn-dev/cairn.toml" => Some("masters = [\"dev:1\"]\nlocality = [\"dc=a\"]".to_owned()),
+                "cairn.toml" => Some("masters = [\"later:1\"]".to_owned()),
+                _ => None,
+            })
+        });
+        let found = found.unwrap();
+        assert_eq!(found.masters, ["dev:1"]);
+        assert_eq!(found.locality, ["dc=a".parse().unwrap()]);
+    }
+
+    #[test]
+    fn user_configuration_precedes_system_configuration() {
+        let files = default_files(|name| (name == "XDG_CONFIG_HOME").then(|| PathBuf::from("/x")));
+        assert_eq!(files[0], Path::new("/x/cairn/cairn.toml"));
+        assert_eq!(files[1], Path::new("/etc/cairn/cairn.toml"));
+    }
+
+    #[test]
+    fn missing_masters_exit_as_unreachable() {
+        let failure = find_masters(&files(), |_| Ok(None)).unwrap_err();
+        assert_eq!(failure.exit_status(), ExitStatus::Unreachable);
+        assert!(failure.report("ls").contains("cairn-dev/cairn.toml"), "{}", failure.report("ls"));
+    }
+
+    #[test]
+    fn invalid_file_is_an_error_and_not_skipped() {
+        let failure = find_masters(&files(), |_| Ok(Some("masters = 3".to_owned()))).unwrap_err();
+        assert!(matches!(failure, Failure::ConfigFile(_)));
+        assert_eq!(failure.exit_status(), ExitStatus::Usage);
+    }
+}

@@ -1,0 +1,60 @@
+//! The listing of deleted files, shared by `cairn ls --deleted` and `cairn undelete`.
+
+use cairn_client::{Client, HistoryError, KeyVersion, Point};
+use cairn_proto::records::Key;
+
+use super::key_streams::{Keys, paged};
+use crate::output::Failure;
+
+/// The pages of the deleted files that match a pattern.
+pub(super) struct DeletedFiles<'a> {
+    client: &'a Client,
+    pattern: &'a str,
+    after_index: u64,
+    cursor: Option<Key>,
+    is_done: bool,
+}
+
+impl<'a> DeletedFiles<'a> {
+    /// Starts a listing of the files that were deleted after `since`, or at any time.
+    pub(super) async fn new(client: &'a Client, pattern: &'a str, since: Option<&Point>) -> Result<Self, Failure> {
+        let after_index = match since {
+            None => None,
+            Some(point) => match client.view_at(point).await {
+                // Every deletion that the history still has is then recent enough.
+                Err(HistoryError::TooEarly { .. }) => None,
+                view => view?.index(),
+            },
+        };
+        Ok(Self { client, pattern, after_index: after_index.unwrap_or(0), cursor: None, is_done: false })
+    }
+
+    /// Lists all files from the start, each with its last version.
+    pub(super) fn stream(&self) -> Keys<'_, KeyVersion> {
+        paged(move |after| async move {
+            let page = self.client.deleted(self.pattern, after.as_ref(), self.after_index).await?;
+            Ok((page.versions.into_iter().map(|last| (last.key.clone(), last)).collect(), page.continue_after))
+        })
+    }
+
+    /// Returns the last version of the next files, or `None` after the last page. A page may be empty.
+    pub(super) async fn next_page(&mut self) -> Result<Option<Vec<KeyVersion>>, Failure> {
+        if self.is_done {
+            return Ok(None);
+        }
+        let page = self.client.deleted(self.pattern, self.cursor.as_ref(), self.after_index).await?;
+        (self.is_done, self.cursor) = (page.continue_after.is_none(), page.continue_after);
+        Ok(Some(page.versions))
+    }
+}
+
+/// Returns the error for a pattern that matches no deleted file.
+pub(super) async fn nothing_deleted(client: &Client) -> Failure {
+    match client.cluster_settings().await {
+        Ok(settings) if settings.history_ms() == 0 => HistoryError::Off.into(),
+        Ok(_) => Failure::NotFound(
+            r"no deleted file matches; write \ before each * ? [ { in a name (cairn ls --deleted)".to_owned(),
+        ),
+        Err(error) => error.into(),
+    }
+}

@@ -1,0 +1,56 @@
+//! Messages about a directory argument that may not mean what the user expects.
+
+use cairn_client::Client;
+use cairn_proto::records::DELIMITER;
+use futures_util::{StreamExt, TryStreamExt};
+
+use super::key_streams::{contents_pattern, entries, keys_in_history};
+use super::tree_copy::directory_prefix;
+use crate::mount::description::key_of_path;
+use crate::output::{console, quote};
+
+/// The keys that a command would affect with `-r`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Contents {
+    Current,
+    CurrentAndFormer,
+}
+
+/// Warns and returns true if `name` is also an existing path inside a mount, and that path has another key.
+pub(super) fn warn_if_other_path(name: &str) -> bool {
+    let path = if name.is_empty() { "./" } else { name };
+    let key = std::fs::symlink_metadata(path).ok().and_then(|_| key_of_path(path));
+    let Some(key) = key.filter(|key| key != name) else { return false };
+    let subject = if name.is_empty() { "all keys".to_owned() } else { format!("the key {}", quote(name)) };
+    let (path, key) = (quote(path), quote(&key));
+    console::message(format_args!("cairn: warning: this acts on {subject}, but the path {path} is the key {key}"));
+    true
+}
+
+/// Prints that the contents of the directory `name` were not affected, if it has any. A name without the final `/`
+/// counts as a directory only if the command has not found it as a key. Returns whether it printed that.
+pub(super) async fn note_contents(
+    client: &Client,
+    command: &str,
+    name: &str,
+    was_found: bool,
+    contents: Contents,
+) -> bool {
+    let is_marker = name.ends_with(DELIMITER);
+    if was_found && !is_marker {
+        return false;
+    }
+    let (view, prefix) = (client.view(), directory_prefix(name));
+    let pattern = contents_pattern(&prefix);
+    let former = keys_in_history(client, &pattern).take(usize::from(contents == Contents::CurrentAndFormer));
+    let first = entries(&view, &pattern).map_ok(drop).chain(former.map_ok(drop)).try_next().await;
+    // The access key may lack the right to list. The message is true for an empty directory too.
+    let has_contents = first.map_or(is_marker, |first| first.is_some());
+    if has_contents {
+        let name = console::name_in_message(&prefix);
+        console::message(format_args!(
+            "cairn: {command}: the contents of {name} were not affected; add -r to include them"
+        ));
+    }
+    has_contents
+}

@@ -1,0 +1,211 @@
+use std::fs::{File, OpenOptions, Permissions};
+use std::io::{self, Write};
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
+
+use cairn_client::VerifiedRows;
+use cairn_disk::AtomicFile;
+use cairn_proto::records::Attributes;
+
+use crate::output::{Failure, console};
+use crate::sparse_file::append_hole;
+use crate::special_file::SpecialFile;
+
+/// The destination of `cairn get`. A regular file is replaced atomically.
+#[derive(Debug)]
+pub(crate) enum GetTarget {
+    /// Standard output.
+    Stdout,
+    /// A pipe or device. Writes cannot be undone.
+    Special { file: File, path: PathBuf },
+    /// A regular file.
+    Regular(RegularTarget),
+}
+
+/// A regular file that is being written.
+#[derive(Debug)]
+pub(crate) struct RegularTarget {
+    file: AtomicFile,
+    path: PathBuf,
+    attributes: Attributes,
+}
+
+impl GetTarget {
+    /// Opens the target; `-` is standard output, the only target for a symbolic link or a special file.
+    pub(crate) fn create(path: &Path, attributes: &Attributes) -> Result<Self, Failure> {
+        if path == Path::new("-") {
+            return Ok(Self::Stdout);
+        }
+        // A regular file would hide the type, and a later download would write through a link.
+        if attributes.is_symlink() {
+            let why =
+                "the key is a symbolic link; show its target with cairn stat, or download its directory with get -r";
+            return Err(Failure::file("create", path)(io::Error::other(why)));
+        }
+        if let Some(special) = SpecialFile::of(attributes) {
+            let why = format!("the key is a {}, which has no data; download its directory with get -r", special.noun());
+            return Err(Failure::file("create", path)(io::Error::other(why)));
+        }
+        match std::fs::metadata(path) {
+            Ok(metadata) if !metadata.is_file() => {
+                let file = OpenOptions::new().write(true).open(path).map_err(Failure::file("open", path))?;
+                Ok(Self::Special { file, path: path.to_owned() })
+            }
+            // Replace the target of a symbolic link, not the link itself.
+            Ok(_) => {
+                let real = path.canonicalize().map_err(Failure::file("resolve", path))?;
+                RegularTarget::create(real, attributes).map(Self::Regular)
+            }
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                RegularTarget::create(path.to_owned(), attributes).map(Self::Regular)
+            }
+            Err(error) => Err(Failure::file("stat", path)(error)),
+        }
+    }
+
+    /// Appends bytes.
+    pub(crate) fn write(&mut self, bytes: &[u8]) -> Result<(), Failure> {
+        match self {
+            Self::Stdout => console::bytes(bytes),
+            Self::Special { file, path } => {
+                file.write_all(bytes).map_err(|source| Failure::file("write", path.as_path())(source))
+            }
+            Self::Regular(target) => {
+                target.file.write_all(bytes).map_err(|source| Failure::file("write", target.path.as_path())(source))
+            }
+        }
+    }
+
+    /// Skips the hole at the position of `rows`, if the target can have holes. Returns the number of bytes skipped.
+    pub(crate) fn skip_hole(&mut self, rows: &mut VerifiedRows<'_>) -> Result<u64, Failure> {
+        let Self::Regular(target) = self else { return Ok(0) };
+        let length = rows.skip_hole();
+        if length > 0 {
+            append_hole(target.file.as_file(), length).map_err(Failure::file("extend", target.path.as_path()))?;
+        }
+        Ok(length)
+    }
+
+    /// Completes the download: flushes standard output, or publishes the file. Call only after all data is verified.
+    pub(crate) fn finish(self) -> Result<(), Failure> {
+        match self {
+            Self::Stdout => console::flush(),
+            Self::Special { .. } => Ok(()),
+            Self::Regular(target) => target.finish(),
+        }
+    }
+}
+
+impl RegularTarget {
+    /// Starts a file that will replace whatever is at `path`. A symbolic link there is replaced, not followed.
+    pub(super) fn create(path: PathBuf, attributes: &Attributes) -> Result<Self, Failure> {
+        let file = AtomicFile::create(&path);
+        Ok(Self { file: file.map_err(Failure::file("create", path.clone()))?, path, attributes: *attributes })
+    }
+
+    /// Returns the file, which has no name yet.
+    pub(super) fn as_file(&self) -> &File {
+        self.file.as_file()
+    }
+
+    fn finish(self) -> Result<(), Failure> {
+        let Self { file, path, attributes } = self;
+        let finish = || {
+            file.as_file().set_permissions(Permissions::from_mode(attributes.mode & 0o777))?;
+            file.as_file().set_modified(modified(&attributes))?;
+            file.publish()
+        };
+        finish().map_err(Failure::file("write", path.clone()))
+    }
+}
+
+/// Returns the modification time, or the start of 1970 if the system cannot represent it.
+pub(super) fn modified(attributes: &Attributes) -> SystemTime {
+    let nanoseconds = Duration::from_nanos(attributes.mtime_nanoseconds.into());
+    let seconds = Duration::from_secs(attributes.mtime_seconds.unsigned_abs());
+    let epoch = SystemTime::UNIX_EPOCH;
+    let whole = if attributes.mtime_seconds < 0 { epoch.checked_sub(seconds) } else { epoch.checked_add(seconds) };
+    whole.and_then(|time| time.checked_add(nanoseconds)).unwrap_or(epoch)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::GetTarget;
+    use cairn_proto::records::Attributes;
+    use std::os::unix::fs::MetadataExt;
+    use std::path::Path;
+
+    const ATTRIBUTES: Attributes =
+        Attributes { mode: 0o640, uid: 0, gid: 0, mtime_seconds: 1_700_000_000, mtime_nanoseconds: 5 };
+
+    #[test]
+    fn file_is_replaced_atomically_with_mode_and_mtime() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("f");
+        std::fs::write(&path, "old").unwrap();
+        let mut target = GetTarget::create(&path, &ATTRIBUTES).unwrap();
+        target.write(b"new").unwrap();
+        assert_eq!(std::fs::read(&path).unwrap(), b"old");
+        target.finish().unwrap();
+        assert_eq!(std::fs::read(&path).unwrap(), b"new");
+        let metadata = std::fs::metadata(&path).unwrap();
+        assert_eq!((metadata.mode() & 0o7777, metadata.mtime(), metadata.mtime_nsec()), (0o640, 1_700_000_000, 5));
+        assert_eq!(std::fs::read_dir(directory.path()).unwrap().count(), 1);
+    }
+
+    #[test]
+    fn concurrent_downloads_to_one_file_do_not_interleave() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("f");
+        let mut targets = [(); 2].map(|()| GetTarget::create(&path, &ATTRIBUTES).unwrap());
+        for bytes in [b"first", b"whole"] {
+            for target in &mut targets {
+                target.write(bytes).unwrap();
+            }
+        }
+        for target in targets {
+            target.finish().unwrap();
+            assert_eq!(std::fs::read(&path).unwrap(), b"firstwhole");
+        }
+    }
+
+    #[test]
+    fn failed_get_leaves_the_old_file_and_no_partial_one() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("f");
+        std::fs::write(&path, "old").unwrap();
+        let mut target = GetTarget::create(&path, &ATTRIBUTES).unwrap();
+        target.write(b"half").unwrap();
+        drop(target);
+        assert_eq!(std::fs::read(&path).unwrap(), b"old");
+        assert_eq!(std::fs::read_dir(directory.path()).unwrap().count(), 1);
+    }
+
+    #[test]
+    fn symbolic_link_is_kept_and_its_target_replaced() {
+        let directory = tempfile::tempdir().unwrap();
+        let (real, link) = (directory.path().join("real"), directory.path().join("link"));
+        std::fs::write(&real, "old").unwrap();
+        std::os::unix::fs::symlink(&real, &link).unwrap();
+        let mut target = GetTarget::create(&link, &ATTRIBUTES).unwrap();
+        target.write(b"new").unwrap();
+        target.finish().unwrap();
+        assert!(std::fs::symlink_metadata(&link).unwrap().is_symlink());
+        assert_eq!(std::fs::read(&real).unwrap(), b"new");
+    }
+
+    #[test]
+    fn device_is_written_in_place() {
+        let mut target = GetTarget::create(Path::new("/dev/null"), &ATTRIBUTES).unwrap();
+        target.write(b"gone").unwrap();
+        target.finish().unwrap();
+        assert!(!std::fs::metadata("/dev/null").unwrap().is_file());
+    }
+
+    #[test]
+    fn missing_directory_is_reported_by_name() {
+        let failure = GetTarget::create(Path::new("/no/such/f"), &ATTRIBUTES).unwrap_err();
+        assert!(failure.to_string().contains("/no/such/"), "{failure}");
+    }
+}

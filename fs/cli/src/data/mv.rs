@@ -1,0 +1,57 @@
+use cairn_client::{Client, DirectoryChange};
+use cairn_proto::records::Key;
+use clap::Args;
+
+use super::tree_copy::directory_prefix;
+use crate::cluster::ClusterArguments;
+use crate::output::{ExitStatus, Failure, console};
+
+/// Arguments of `cairn mv`.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  cairn mv draft.txt final.txt\n  cairn mv -r photos/new photos/2026")]
+pub(crate) struct MvArguments {
+    /// Key to rename
+    old: String,
+
+    /// New key; replaced atomically if it exists
+    new: String,
+
+    /// Rename the directory OLD/ to NEW/ with all its keys, atomically; NEW/ must be absent or empty
+    #[arg(short, long)]
+    recursive: bool,
+
+    /// Fail if the new key exists
+    #[arg(short = 'n')]
+    no_replace: bool,
+
+    #[command(flatten)]
+    cluster: ClusterArguments,
+}
+
+impl MvArguments {
+    pub(crate) fn subject(&self) -> String {
+        format!("mv {} {}", console::name_in_message(&self.old), console::name_in_message(&self.new))
+    }
+
+    pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
+        if self.recursive {
+            return self.rename_directory().await;
+        }
+        let (old, new) = (Key::try_from(self.old)?, Key::try_from(self.new)?);
+        let rename = async |client: &Client| client.rename(&old, &new, self.no_replace).await;
+        self.cluster.with_client("mv", rename).await?;
+        Ok(ExitStatus::Done)
+    }
+
+    async fn rename_directory(&self) -> Result<ExitStatus, Failure> {
+        let (old, new) = (Key::try_from(directory_prefix(&self.old))?, Key::try_from(directory_prefix(&self.new))?);
+        let rename = async |client: &Client| client.rename_directory(&old, &new, self.no_replace).await;
+        match self.cluster.with_client("mv", rename).await? {
+            DirectoryChange::Done => Ok(ExitStatus::Done),
+            DirectoryChange::NotEmpty => {
+                Err(Failure::Exists(format!("the directory {:?} is not empty; choose another name", new.as_str())))
+            }
+            DirectoryChange::TooLarge => Err(Failure::DirectoryTooLarge),
+        }
+    }
+}

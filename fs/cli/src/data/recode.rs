@@ -1,0 +1,158 @@
+use std::cell::RefCell;
+
+use cairn_client::{Client, ClientError, Recoded};
+use cairn_codec::Layout;
+use cairn_proto::records::{Key, KeyEntry, wire_layout};
+use cairn_proto::wire;
+use clap::Args;
+use futures_util::{StreamExt, stream};
+use serde::Serialize;
+
+use super::du::total_usage;
+use crate::cluster::CopyArguments;
+use crate::output::{ExitStatus, Failure, Progress, console, plural, size};
+
+/// Number of keys per list request.
+const LIST_PAGE_SIZE: u32 = 1000;
+/// Number of files rewritten concurrently.
+const CONCURRENT_FILES: usize = 8;
+/// Maximum number of times that a file is copied, if writers keep changing it.
+const ATTEMPTS_PER_FILE: usize = 3;
+
+/// Arguments of `cairn recode`.
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Examples:\n  cairn recode '*' --layout 6+3\n  cairn recode 'archive/*' --layout 10+4 --bandwidth 50MiB"
+)]
+pub(crate) struct RecodeArguments {
+    /// Glob pattern matched against the whole key
+    #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    pattern: String,
+
+    /// Number of data and code chunks [default: the cluster's layout]
+    #[arg(long, value_name = "N+M")]
+    layout: Option<Layout>,
+
+    /// Print the result as JSON
+    #[arg(long)]
+    json: bool,
+
+    #[command(flatten)]
+    copying: CopyArguments,
+}
+
+/// The output of `recode --json`.
+#[derive(Debug, Default, Serialize)]
+struct RecodeReport {
+    recoded_files: u64,
+    recoded_bytes: u64,
+    /// Files that already had the layout, or have no data.
+    skipped_files: u64,
+    /// Files that were deleted or renamed after they were listed.
+    vanished_files: u64,
+    failed_files: u64,
+}
+
+impl RecodeArguments {
+    pub(crate) fn subject(&self) -> String {
+        format!("recode {}", console::name_in_message(&self.pattern))
+    }
+
+    pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
+        self.copying.clone().cluster().with_client("recode", async |client| self.recode_all(client).await).await
+    }
+
+    /// Recodes the files, continuing after a failure of one. The last failure determines the exit code.
+    async fn recode_all(&self, client: &Client) -> Result<ExitStatus, Failure> {
+        let layout = with_sizes_of(self.layout, client.default_layout().await?)?;
+        let total = total_usage(&client.view(), &self.pattern).await?;
+        if total.keys == 0 {
+            return Err(ClientError::KeyNotFound { key: self.pattern.clone() }.into());
+        }
+        let progress = RefCell::new(Progress::new("recode", Some(total.size_bytes)));
+        let (mut report, mut status, mut after) = (RecodeReport::default(), ExitStatus::Done, None);
+        loop {
+            let page = client.list(&self.pattern, after.as_ref(), LIST_PAGE_SIZE).await?;
+            let recode = async |(key, entry): &(Key, KeyEntry)| {
+                (recode_file(client, key, entry.size_bytes, layout, &progress).await, key.clone(), entry.size_bytes)
+            };
+            let mut files = stream::iter(&page.keys).map(&recode).buffer_unordered(CONCURRENT_FILES);
+            while let Some((outcome, key, size_bytes)) = files.next().await {
+                match outcome {
+                    Ok(Recoded::Rewritten) => {
+                        report.recoded_files += 1;
+                        report.recoded_bytes += size_bytes;
+                    }
+                    Ok(Recoded::Unchanged) => report.skipped_files += 1,
+                    Err(ClientError::KeyNotFound { .. }) => report.vanished_files += 1,
+                    Err(error) if stops_all_files(&error) => return Err(error.into()),
+                    Err(error) => {
+                        status = Failure::from(error).print_for("recode", key.as_str());
+                        report.failed_files += 1;
+                    }
+                }
+            }
+            drop(files);
+            after = page.continue_after;
+            if after.is_none() {
+                drop(progress);
+                return console::print_result(self.json, &report, || report.text(layout)).map(|_| status);
+            }
+        }
+    }
+}
+
+/// Returns the `requested` numbers of chunks with the cluster's cell and stripe sizes.
+fn with_sizes_of(requested: Option<Layout>, cluster: Layout) -> Result<Layout, ClientError> {
+    let wire::Layout { data, code, .. } = wire_layout(&requested.unwrap_or(cluster));
+    let wire::Layout { cell_size_bytes, stripe_size_bytes, .. } = wire_layout(&cluster);
+    Layout::new(data, code, cell_size_bytes, stripe_size_bytes)
+        .map_err(|error| ClientError::InvalidLayout { why: error.to_string() })
+}
+
+/// Recodes one file, and advances `progress` by exactly its listed size.
+async fn recode_file(
+    client: &Client,
+    key: &Key,
+    listed_bytes: u64,
+    layout: Layout,
+    progress: &RefCell<Progress>,
+) -> Result<Recoded, ClientError> {
+    let mut unreported = listed_bytes;
+    let mut advance = |bytes: u64| {
+        let bytes = bytes.min(unreported);
+        unreported -= bytes;
+        progress.borrow_mut().advance(usize::try_from(bytes).unwrap_or(usize::MAX));
+    };
+    let mut outcome = client.recode(key, layout, &mut advance).await;
+    for _ in 1..ATTEMPTS_PER_FILE {
+        if !matches!(outcome, Err(ClientError::KeyChanged { .. } | ClientError::TargetsLost { .. })) {
+            break;
+        }
+        outcome = client.recode(key, layout, &mut advance).await;
+    }
+    advance(u64::MAX);
+    outcome
+}
+
+/// Returns whether the next file would fail for the same reason.
+pub(super) fn stops_all_files(error: &ClientError) -> bool {
+    let is_full = matches!(error, ClientError::NoSpace { .. }) && !error.is_quota_exceeded();
+    is_full
+        || error.is_no_answer()
+        || matches!(
+            error,
+            ClientError::TooFewNodes { .. } | ClientError::Refused { .. } | ClientError::NotAuthenticated { .. }
+        )
+}
+
+impl RecodeReport {
+    fn text(&self, layout: Layout) -> String {
+        let done = format!("{} ({}) recoded to {layout}", plural(self.recoded_files, "file"), size(self.recoded_bytes));
+        let skipped = (self.skipped_files > 0).then(|| format!("{} needed no change", self.skipped_files));
+        let failed = (self.failed_files > 0).then(|| format!("{} failed; run the command again", self.failed_files));
+        let vanished =
+            (self.vanished_files > 0).then(|| format!("{} were deleted or renamed meanwhile", self.vanished_files));
+        [Some(done), skipped, vanished, failed].into_iter().flatten().collect::<Vec<_>>().join("; ")
+    }
+}

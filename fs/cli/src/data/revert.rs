@@ -1,0 +1,138 @@
+use cairn_client::{Client, Point, Precondition, Scope};
+use cairn_proto::records::{Key, KeyEntry};
+use cairn_proto::wire::VersionEnd;
+use clap::Args;
+use serde::Serialize;
+
+use super::difference::Comparison;
+use super::directory_note::{Contents, note_contents};
+use super::parents::ParentRestorer;
+use super::revert_tree::TreeRevert;
+use super::tree_copy::directory_prefix;
+use crate::cluster::ClusterArguments;
+use crate::output::{ExitStatus, Failure, console, size};
+use crate::point::{POINT_FORMS, VERSION_PREFIX, check_version, inexactness, parse_point};
+
+/// Arguments of `cairn revert`.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  cairn revert notes.txt --at 10m\n  cairn revert -r project --at 14:05\n  \
+    cairn revert -r '' --at before-upgrade --yes")]
+pub(crate) struct RevertArguments {
+    /// Key to revert; with -r, a directory, or '' for all keys
+    pub(crate) key: String,
+
+    /// Make the directory KEY/ exactly what it was, which also deletes the keys that were created since
+    #[arg(short, long)]
+    recursive: bool,
+
+    #[arg(long, value_name = "POINT", value_parser = parse_point, help = format!("The version to bring back: {POINT_FORMS}"))]
+    at: Point,
+
+    /// Confirm -r, a state that the history no longer has exactly, or losing the current file while the history is off
+    #[arg(long)]
+    yes: bool,
+
+    /// Print the result as JSON
+    #[arg(long)]
+    json: bool,
+
+    #[command(flatten)]
+    cluster: ClusterArguments,
+}
+
+/// The output of `revert --json`.
+#[derive(Debug, Serialize)]
+struct RevertReport {
+    key: String,
+    size: u64,
+    uuid: String,
+    /// False if the key already had that version.
+    changed: bool,
+    /// The value for `--at` that undoes the change; null if no version was replaced or none is kept.
+    replaced: Option<String>,
+}
+
+impl RevertArguments {
+    pub(crate) fn subject(&self) -> String {
+        format!("revert {}", console::name_in_message(&self.key))
+    }
+
+    pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
+        if self.recursive {
+            return self.cluster.with_client("revert", async |client| Box::pin(self.revert_tree(client)).await).await;
+        }
+        let key = Key::try_from(self.key.as_str())?;
+        let revert = async |client: &Client| {
+            let result = Box::pin(self.revert(client, &key)).await;
+            let was_found = !matches!(result, Err(Failure::NotFound(_)));
+            note_contents(client, "revert", &self.key, was_found, Contents::CurrentAndFormer).await;
+            result
+        };
+        let report = self.cluster.with_client("revert", revert).await?;
+        console::print_result(self.json, &report, || report.text())
+    }
+
+    async fn revert_tree(&self, client: &Client) -> Result<ExitStatus, Failure> {
+        let (target, prefix) = (client.view_at(&self.at).await?, directory_prefix(&self.key));
+        let revert =
+            async |second: &Client| TreeRevert::new(&target, second, &prefix).await?.run(self.yes, self.json).await;
+        self.cluster.with_client("revert", revert).await
+    }
+
+    async fn revert(&self, client: &Client, key: &Key) -> Result<RevertReport, Failure> {
+        let view = client.view_at(&self.at).await?;
+        let absent = || Failure::NotFound("the key did not exist at that point (cairn versions)".to_owned());
+        let wanted = view.entry(key).await?;
+        check_version(client, key, Some(&self.at)).await?;
+        // A version number names one version, whose existence is checked above.
+        if !matches!(self.at, Point::Index(_))
+            && let Some(why) = inexactness(&view, Scope::Key(key)).await?
+        {
+            if !self.yes && wanted.is_some() {
+                return Err(Failure::Unconfirmed(why));
+            }
+            console::message(format_args!("cairn: warning: {why}"));
+        }
+        let (wanted, at_index) = wanted.zip(view.index()).ok_or_else(absent)?;
+        let current = client.versions(key).await?.into_iter().find(|version| version.end == VersionEnd::Current);
+        let report = |entry: KeyEntry, changed, replaced| RevertReport {
+            key: key.to_string(),
+            size: entry.size_bytes,
+            uuid: entry.blob.to_string(),
+            changed,
+            replaced,
+        };
+        let parents = ParentRestorer::new(client);
+        let Some(current) = current else {
+            parents.restore_above(key, at_index).await?;
+            return Ok(report(client.restore(key, at_index, Precondition::Absent).await?, true, None));
+        };
+        let entry = current.entry.entry;
+        let comparison = Comparison { wanted: &view, current: &client.view() };
+        if entry.attributes == wanted.entry.attributes
+            && comparison.has_same_contents(key, &wanted, &current.entry).await?
+        {
+            return Ok(report(entry, false, None));
+        }
+        client.check_replace(key, "revert the file").await?;
+        let is_kept = !current.snapshots.is_empty() || client.cluster_settings().await?.history_ms() > 0;
+        if !is_kept && !self.yes {
+            let why = format!("the history is off, so the current file ({}) would be lost", size(entry.size_bytes));
+            return Err(Failure::Unconfirmed(why));
+        }
+        parents.restore_above(key, at_index).await?;
+        let restored = client.restore(key, at_index, Precondition::Blob(entry.blob)).await?;
+        Ok(report(restored, true, is_kept.then(|| format!("{VERSION_PREFIX}{}", current.since_index))))
+    }
+}
+
+impl RevertReport {
+    fn text(&self) -> String {
+        let key = console::name(&self.key);
+        match &self.replaced {
+            _ if !self.changed => format!("{key} has not changed since that point"),
+            Some(replaced) => format!("{key} reverted ({}); the file that it replaced is {replaced}", size(self.size)),
+            None => format!("{key} reverted ({})", size(self.size)),
+        }
+    }
+}

@@ -1,0 +1,344 @@
+//! `cairn revert -r`: makes a tree what it was at an earlier point.
+//!
+//! Each step streams the differences between that point and the state at the start. A file is replaced only if it still
+//! has the blob of that state, so the undo point has all contents that the command removes.
+
+use std::collections::BTreeSet;
+
+use cairn_client::{Client, ClientError, DirectoryChange, KeyView};
+use cairn_proto::records::{Attributes, Key, Precondition, prefix_pattern};
+use cairn_proto::security::Right;
+use futures_util::{StreamExt, TryStreamExt, stream};
+use serde::Serialize;
+
+use super::difference::{Comparison, Difference};
+use super::directory_note::warn_if_other_path;
+use super::held_state::HeldState;
+use super::key_streams::{CONCURRENT_KEYS, ancestors, children_first, entries, is_marker, parents_first};
+use super::parents::{CLOSED_MODE, ParentRestorer};
+use crate::admin::is_nearly_full;
+use crate::output::{ExitStatus, Failure, Progress, console, plural, quote};
+
+/// Number of keys that the preview names for each kind of change.
+const PREVIEW_KEYS: u64 = 10;
+/// Number of failed keys at which the command stops.
+const FAILED_KEYS_LIMIT: usize = 10_000;
+
+/// The steps, in their order. Quota is freed before it is used, and no file is ever in a directory that is more open
+/// than in the state to which the file belongs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Step {
+    /// Deletes the new files, and the new directories that become empty.
+    Delete,
+    /// Restores the missing markers, and restricts the others to the access that both states allow.
+    Protect,
+    Shrink,
+    Grow,
+    /// Reverts the remaining markers. Mounts set their times with a delay, so it compares with the present.
+    Finish,
+}
+
+impl Step {
+    /// Returns the first step that changes `key`.
+    fn of(key: &Key, difference: &Difference) -> Self {
+        let Some(wanted) = difference.wanted else { return Self::Delete };
+        match difference.current {
+            Some(current) if is_marker(key) => {
+                let old = current.entry.attributes;
+                if common_access(old, wanted.entry.attributes) == old { Self::Finish } else { Self::Protect }
+            }
+            None if is_marker(key) => Self::Protect,
+            Some(current) if wanted.stored_bytes() <= current.stored_bytes() => Self::Shrink,
+            _ => Self::Grow,
+        }
+    }
+}
+
+/// Returns `current` without the access that `wanted` does not allow.
+fn common_access(current: Attributes, wanted: Attributes) -> Attributes {
+    let shared = if (current.uid, current.gid) == (wanted.uid, wanted.gid) { wanted.mode } else { 0 };
+    let uid = if current.uid == wanted.uid { current.uid } else { 0 };
+    Attributes { mode: current.mode & (shared | CLOSED_MODE), uid, ..current }
+}
+
+/// Numbers of keys, including markers.
+#[derive(Debug, Default, Serialize)]
+struct Counts {
+    #[serde(rename = "created_keys")]
+    created: u64,
+    #[serde(rename = "changed_keys")]
+    changed: u64,
+    #[serde(rename = "deleted_keys")]
+    deleted: u64,
+}
+
+impl Counts {
+    /// Counts a key, and returns the verb for its change and the new count.
+    fn add(&mut self, difference: &Difference) -> (&'static str, u64) {
+        let (verb, count) = match (difference.wanted, difference.current) {
+            (None, _) => ("delete", &mut self.deleted),
+            (_, None) => ("restore", &mut self.created),
+            _ => ("change", &mut self.changed),
+        };
+        *count += 1;
+        (verb, *count)
+    }
+
+    fn total(&self) -> u64 {
+        self.created + self.changed + self.deleted
+    }
+}
+
+/// The output of `revert -r --json`.
+#[derive(Debug, Default, Serialize)]
+struct TreeReport {
+    /// True if the counts are those of a preview.
+    preview: bool,
+    /// False if the history no longer has the exact state of some keys.
+    exact: bool,
+    #[serde(flatten)]
+    counts: Counts,
+    failed_keys: usize,
+    /// The value for `--at` that repeats the command.
+    at: String,
+    /// The value for `--at` that undoes the command; null if nothing was changed or the history is off.
+    undo: Option<String>,
+}
+
+/// The results of the steps so far.
+struct Outcome {
+    counts: Counts,
+    progress: Progress,
+    /// The exit code of the last failure.
+    status: ExitStatus,
+    failed: BTreeSet<String>,
+    /// The failed keys that exist. Their directories must not become more open.
+    remaining: BTreeSet<String>,
+}
+
+impl Outcome {
+    /// Prints the first failure of a key. Returns an error if the command must stop.
+    fn fail(&mut self, key: &Key, difference: &Difference, error: ClientError) -> Result<(), Failure> {
+        let failure = match error {
+            ClientError::KeyChanged { .. } | ClientError::KeyExists { .. } | ClientError::KeyNotFound { .. } => {
+                Failure::Incomplete("another client changed the key meanwhile; stop it and resume".to_owned())
+            }
+            error if error.is_no_answer() => return Err(error.into()),
+            error => error.into(),
+        };
+        self.remaining.extend(difference.current.map(|_| key.to_string()));
+        if self.failed.insert(key.to_string()) {
+            self.status = failure.print_for("revert", key.as_str());
+        }
+        if self.failed.len() < FAILED_KEYS_LIMIT { Ok(()) } else { Err(failure) }
+    }
+
+    /// Fails if changing `key` in `step` could expose a file, because of an earlier failure.
+    fn check(&self, step: Step, key: &Key, difference: &Difference) -> Result<(), ClientError> {
+        let access = |file: Attributes| (file.mode, file.uid, file.gid);
+        let [wanted, current] =
+            [difference.wanted, difference.current].map(|file| file.map(|file| access(file.entry.attributes)));
+        let above = ancestors(key).find(|marker| wanted.is_some() && self.failed.contains(*marker));
+        let below = self.remaining.range(key.to_string()..).next().map(String::as_str);
+        let below = below.filter(|other| step == Step::Finish && wanted != current && other.starts_with(key.as_str()));
+        let Some(other) = above.or(below) else { return Ok(()) };
+        Err(ClientError::Refused { what: "revert the key", why: format!("{other:?} must be reverted first") })
+    }
+}
+
+/// The revert of one tree.
+pub(super) struct TreeRevert<'a> {
+    client: &'a Client,
+    prefix: &'a str,
+    pattern: String,
+    target: HeldState,
+    start: HeldState,
+}
+
+impl<'a> TreeRevert<'a> {
+    /// Holds the state `target` and, in the session of `second`, the present.
+    pub(super) async fn new(target: &'a KeyView, second: &Client, prefix: &'a str) -> Result<Self, Failure> {
+        let (client, pattern) = (target.client(), prefix_pattern(prefix));
+        let (target, start) =
+            (HeldState::new(target, &pattern).await?, HeldState::new(&second.view(), &pattern).await?);
+        let first = entries(&start.view, &pattern).chain(entries(&target.view, &pattern)).try_next().await?;
+        if prefix.is_empty() || first.is_some() {
+            return Ok(Self { client, prefix, pattern, target, start });
+        }
+        let why = "no such directory exists now or existed at that point; omit -r for a file, or write '' for all keys";
+        Err(Failure::NotFound(why.to_owned()))
+    }
+
+    /// Reverts the tree. Unless `is_confirmed`, prints the changes and fails instead.
+    pub(super) async fn run(self, is_confirmed: bool, as_json: bool) -> Result<ExitStatus, Failure> {
+        warn_if_other_path(self.prefix);
+        let result = Box::pin(self.preview_or_apply(is_confirmed, as_json)).await;
+        if matches!(result, Ok(_) | Err(Failure::Unconfirmed(_))) {
+            // A temporary snapshot briefly outlasts its session, and would keep versions from a purge that follows.
+            self.target.release().await?;
+            self.start.view.release().await?;
+        }
+        result
+    }
+
+    async fn preview_or_apply(&self, is_confirmed: bool, as_json: bool) -> Result<ExitStatus, Failure> {
+        let is_exact = self.target.check_exact(&self.pattern).await?;
+        let (counts, steps) = self.survey(!is_confirmed && !as_json).await?;
+        let mut report = TreeReport {
+            preview: !is_confirmed,
+            exact: is_exact,
+            counts,
+            at: self.target.point(),
+            ..TreeReport::default()
+        };
+        if steps.is_empty() && (is_exact || is_confirmed) {
+            return console::print_result(as_json, &report, || "nothing differs from that point");
+        }
+        let undo = (self.client.cluster_settings().await?.history_ms() > 0).then(|| self.start.point());
+        let no_undo = "the history is off, so only a snapshot of the present can undo this";
+        if undo.is_some() && report.counts.changed + report.counts.deleted > 0 {
+            self.warn_if_nearly_full().await;
+        }
+        if !is_confirmed {
+            console::print_result(as_json, &report, || format!("to apply: {}", self.command(&report.at)))?;
+            let Counts { created, changed, deleted } = report.counts;
+            let why = format!("this would restore {}, change {changed} and delete {deleted}", plural(created, "key"));
+            return Err(Failure::Unconfirmed(if undo.is_some() { why } else { format!("{why}; {no_undo}") }));
+        }
+        console::message(undo.as_ref().map_or(no_undo.to_owned(), |undo| format!("to undo:   {}", self.command(undo))));
+        console::message(format_args!("to resume: {}", self.command(&report.at)));
+        let Outcome { counts, status, failed, .. } = self.apply(&report.counts, &steps).await?;
+        (report.counts, report.failed_keys, report.undo) = (counts, failed.len(), undo);
+        console::print_result(as_json, &report, || report.text()).map(|_| status)
+    }
+
+    /// Warns if the masters may soon drop the replaced files from the history.
+    async fn warn_if_nearly_full(&self) {
+        let why = match self.client.status().await {
+            Ok(status) if !is_nearly_full(&status) => return,
+            Ok(_) => "the cluster is nearly full".to_owned(),
+            Err(error) => format!("the free space is unknown ({error})"),
+        };
+        console::message(format_args!(
+            "cairn: warning: {why}, so the history may drop the replaced files at once; only a snapshot of the present \
+             keeps them (cairn snapshot create)"
+        ));
+    }
+
+    fn command(&self, point: &str) -> String {
+        let separator = if self.prefix.starts_with('-') { "-- " } else { "" };
+        format!("cairn revert -r --at {point} --yes {separator}{}", quote(self.prefix))
+    }
+
+    /// Counts the differences, and returns the steps that they need. Fails if a right or `worm` forbids one of them.
+    async fn survey(&self, names_keys: bool) -> Result<(Counts, BTreeSet<Step>), Failure> {
+        let (mut counts, mut steps) = (Counts::default(), BTreeSet::new());
+        let (mut progress, mut lines) = (Progress::counter("keys differ"), Vec::new());
+        let mut differences = self.compare(&self.start.view).differences(&self.pattern, |_, _| true);
+        while let Some((key, difference)) = differences.try_next().await? {
+            if difference.wanted.is_none() {
+                self.client.check_rights(&key, &[Right::Delete]).await?;
+            } else if difference.current.is_none() || difference.is_in_attributes {
+                self.client.check_rights(&key, &[Right::Write]).await?;
+            } else {
+                self.client.check_replace(&key, "revert the tree").await?;
+            }
+            steps.insert(Step::of(&key, &difference));
+            match counts.add(&difference) {
+                (verb, ..=PREVIEW_KEYS) => lines.push((verb, console::name(key.as_str()).into_owned())),
+                (verb, count) if count == PREVIEW_KEYS + 1 => lines.push((verb, "...".to_owned())),
+                _ => {}
+            }
+            progress.set(counts.total());
+        }
+        drop(progress);
+        if names_keys {
+            lines.sort_by_key(|(verb, _)| *verb);
+            lines.iter().try_for_each(|(verb, name)| console::line(format_args!("{verb:7} {name}")))?;
+        }
+        Ok((counts, steps))
+    }
+
+    fn compare<'b>(&'b self, current: &'b KeyView) -> Comparison<'b> {
+        Comparison { wanted: &self.target.view, current }
+    }
+
+    async fn apply(&self, planned: &Counts, steps: &BTreeSet<Step>) -> Result<Outcome, Failure> {
+        let mut outcome = Outcome {
+            counts: Counts::default(),
+            progress: Progress::counter(&format!("of {} reverted", plural(planned.total(), "key"))),
+            status: ExitStatus::Done,
+            failed: BTreeSet::new(),
+            remaining: BTreeSet::new(),
+        };
+        if !self.prefix.is_empty() && planned.created + planned.changed > 0 {
+            ParentRestorer::new(self.client).restore_above(&Key::try_from(self.prefix)?, self.target.index).await?;
+        }
+        for step in steps.range(..Step::Finish) {
+            self.run_step(*step, &self.start.view, &mut outcome).await?;
+        }
+        let present = self.client.view();
+        let mut files = self.compare(&present).differences(&self.pattern, |key, _| !is_marker(key));
+        while let Some((key, difference)) = files.try_next().await? {
+            outcome.fail(&key, &difference, ClientError::KeyChanged { key: key.to_string() })?;
+        }
+        self.run_step(Step::Finish, &present, &mut outcome).await?;
+        Ok(outcome)
+    }
+
+    async fn run_step(&self, step: Step, current: &KeyView, outcome: &mut Outcome) -> Result<(), Failure> {
+        let keys = self.compare(current).differences(&self.pattern, move |key, difference| {
+            if step == Step::Finish { is_marker(key) } else { Step::of(key, difference) == step }
+        });
+        let mut batches = if step == Step::Delete { children_first(keys) } else { parents_first(keys) };
+        while let Some(batch) = batches.try_next().await? {
+            let checks: Vec<_> = batch.iter().map(|(key, difference)| outcome.check(step, key, difference)).collect();
+            let changes = stream::iter(batch.iter().zip(checks)).map(|((key, difference), check)| async move {
+                let result = if let Err(error) = check { Err(error) } else { self.change(step, key, difference).await };
+                (key, difference, result)
+            });
+            let mut changes = changes.buffer_unordered(CONCURRENT_KEYS);
+            while let Some((key, difference, result)) = changes.next().await {
+                match result {
+                    Ok(true) => _ = outcome.counts.add(difference),
+                    Ok(false) => {}
+                    Err(error) => outcome.fail(key, difference, error)?,
+                }
+                outcome.progress.set(outcome.counts.total());
+            }
+        }
+        Ok(())
+    }
+
+    /// Changes one key. Returns false if [`Step::Finish`] has to complete the change.
+    async fn change(&self, step: Step, key: &Key, difference: &Difference) -> Result<bool, ClientError> {
+        let client = self.client;
+        let [wanted, current] = [difference.wanted, difference.current].map(|file| file.map(|file| file.entry));
+        let unchanged = current.map_or(Precondition::Absent, |current| Precondition::Blob(current.blob));
+        match (wanted, current) {
+            (None, _) if step == Step::Delete && is_marker(key) => {
+                Ok(client.allows_links_and_user_attributes().await?
+                    && client.remove_directory(key).await? == DirectoryChange::Done)
+            }
+            (None, _) => client.delete(key, unchanged).await.map(|()| true),
+            (Some(wanted), Some(current)) if step == Step::Protect => {
+                let common = common_access(current.attributes, wanted.attributes);
+                client.set_attributes(key, current.blob, common).await?;
+                Ok(difference.is_in_attributes && common == wanted.attributes)
+            }
+            (Some(wanted), Some(current)) if difference.is_in_attributes => {
+                client.set_attributes(key, current.blob, wanted.attributes).await.map(|_| true)
+            }
+            (Some(_), _) => client.restore(key, self.target.index, unchanged).await.map(|_| true),
+        }
+    }
+}
+
+impl TreeReport {
+    fn text(&self) -> String {
+        let Counts { created, changed, deleted } = self.counts;
+        let failed = if self.failed_keys == 0 { String::new() } else { format!(", {} failed", self.failed_keys) };
+        let undo = self.undo.as_ref().map(|undo| format!("; the previous state is {undo}")).unwrap_or_default();
+        format!("{} restored, {changed} changed, {deleted} deleted{failed}{undo}", plural(created, "key"))
+    }
+}

@@ -1,0 +1,97 @@
+use cairn_client::{Client, ClientError, NameChange, NameChangeKind};
+use cairn_proto::records::Key;
+use clap::{ArgGroup, Args};
+use futures_util::{StreamExt, stream};
+
+use super::directory_note::{Contents, note_contents};
+use super::purge::purge;
+use super::rm_tree::TreeRemoval;
+use crate::cluster::ClusterArguments;
+use crate::output::{ExitStatus, Failure, console};
+
+/// Number of keys purged concurrently.
+const CONCURRENT_PURGES: usize = 16;
+
+/// Arguments of `cairn rm`.
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Examples:\n  cairn rm photo.jpg notes.txt\n  cairn rm -r photos/2020\n  cairn rm --purge --yes passwords.txt"
+)]
+#[command(group(ArgGroup::new("confirmable").args(["purge", "recursive"]).multiple(true)))]
+#[expect(clippy::struct_excessive_bools, reason = "each is a command-line flag")]
+pub(crate) struct RmArguments {
+    /// Keys to delete
+    #[arg(required = true)]
+    keys: Vec<String>,
+
+    /// Also delete the directory KEY/ with all its keys
+    #[arg(short, long)]
+    recursive: bool,
+
+    /// Ignore keys that do not exist
+    #[arg(short)]
+    force: bool,
+
+    /// Also delete the keys' history permanently, except what snapshots hold; needs an administrator
+    #[arg(long)]
+    purge: bool,
+
+    /// Confirm --purge; also -r if the history is off, or if KEY is a path with another key
+    #[arg(long, requires = "confirmable")]
+    yes: bool,
+
+    #[command(flatten)]
+    cluster: ClusterArguments,
+}
+
+impl RmArguments {
+    /// Deletes the keys, continuing after failures. The last failure determines the exit code.
+    pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
+        let client = self.cluster.connect("rm").await?;
+        let keys: Vec<_> = self.keys.iter().map(|text| Key::try_from(text.as_str())).collect();
+        let single_keys = keys.iter().flatten().filter(|_| !self.recursive);
+        let mut results = self.remove(&client, single_keys).await.into_iter();
+        let contents = if self.purge { Contents::CurrentAndFormer } else { Contents::Current };
+        let mut status = ExitStatus::Done;
+        for (text, key) in self.keys.iter().zip(keys) {
+            let result = match key {
+                Ok(key) if self.recursive => {
+                    TreeRemoval { client: &client, name: &key, purges: self.purge }.run(self.yes).await
+                }
+                Ok(_) => results.next().unwrap_or(Ok(())).map(|()| ExitStatus::Done),
+                Err(invalid) => Err(invalid.into()),
+            };
+            let is_missing = matches!(result, Err(Failure::Client(ClientError::KeyNotFound { .. })));
+            let is_deleted = result.is_ok();
+            match result {
+                Ok(ExitStatus::Done) => {}
+                Ok(failed) => status = failed,
+                Err(_) if is_missing && self.force => {}
+                Err(failure) => status = failure.print_for("rm", text),
+            }
+            if !self.recursive && note_contents(&client, "rm", text, !is_missing, contents).await && is_deleted {
+                let name = console::name_in_message(text);
+                console::message(format_args!(
+                    "cairn: warning: {name} has lost its mode and owner, so all users of a mount can enter it; \
+                     to close it, use chown and chmod"
+                ));
+            }
+        }
+        client.close().await;
+        Ok(status)
+    }
+
+    /// Returns the result for each key, in order.
+    async fn remove(&self, client: &Client, keys: impl Iterator<Item = &Key>) -> Vec<Result<(), Failure>> {
+        if self.purge {
+            return stream::iter(keys)
+                .map(|key| purge(client, key, self.yes))
+                .buffered(CONCURRENT_PURGES)
+                .collect()
+                .await;
+        }
+        let deletion = |key: &Key| NameChange { kind: NameChangeKind::Delete(key.clone()), file: 0, serial: 0 };
+        let results = client.change_names(&keys.map(deletion).collect::<Vec<_>>()).await;
+        results.into_iter().map(|result| Ok(result?)).collect()
+    }
+}

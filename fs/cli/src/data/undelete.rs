@@ -1,0 +1,200 @@
+use std::io::{self, IsTerminal};
+
+use cairn_client::{Client, ClientError, KeyVersion, Point, Precondition};
+use clap::Args;
+use futures_util::{StreamExt, TryStreamExt, stream};
+use serde::Serialize;
+
+use super::deleted_files::{DeletedFiles, nothing_deleted};
+use super::difference::Comparison;
+use super::directory_note::{Contents, note_contents, warn_if_other_path};
+use super::held_state::HeldState;
+use super::key_streams::{CONCURRENT_KEYS, Keys, is_marker, parents_first};
+use super::parents::{ParentRestorer, Span, span_at, span_of};
+use super::tree_copy::directory_prefix;
+use crate::cluster::ClusterArguments;
+use crate::output::{ExitStatus, Failure, Progress, console, plural, precise_time, size};
+use crate::point::{POINT_FORMS, parse_point};
+
+/// Deletions that are further apart than this cause a warning.
+const SAME_TIME_MS: u64 = 1000;
+
+/// Arguments of `cairn undelete`.
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Examples:\n  cairn undelete notes.txt\n  cairn undelete '*.jpg' --at 10m\n  cairn undelete -r photos --at 14:05"
+)]
+pub(crate) struct UndeleteArguments {
+    /// Glob pattern matched against the whole key, as in `cairn ls --deleted`
+    #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    pub(crate) pattern: String,
+
+    /// Restore the directory PATTERN/ with all its keys
+    #[arg(short, long)]
+    recursive: bool,
+
+    #[arg(long, value_name = "POINT", value_parser = parse_point, conflicts_with = "since")]
+    #[arg(help = format!("Restore only the keys that existed at POINT, as they were then: {POINT_FORMS}"))]
+    at: Option<Point>,
+
+    /// Only the files that were deleted after POINT, such as 10m or 14:05
+    #[arg(long, value_name = "POINT", value_parser = parse_point)]
+    since: Option<Point>,
+
+    /// Confirm files that were deleted at different times, or a state that the history no longer has exactly
+    #[arg(long)]
+    yes: bool,
+
+    /// Print the result as JSON
+    #[arg(long)]
+    json: bool,
+
+    #[command(flatten)]
+    cluster: ClusterArguments,
+}
+
+/// The output of `undelete --json`.
+#[derive(Debug, Default, Serialize)]
+struct UndeleteReport {
+    restored_files: u64,
+    restored_bytes: u64,
+    /// Keys that were created or restored by another client after they were listed.
+    existing_files: u64,
+    failed_files: u64,
+}
+
+impl UndeleteArguments {
+    pub(crate) fn subject(&self) -> String {
+        format!("undelete {}", console::name_in_message(&self.pattern))
+    }
+
+    pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
+        self.cluster.with_client("undelete", async |client| Box::pin(self.undelete(client)).await).await
+    }
+
+    async fn undelete(&self, client: &Client) -> Result<ExitStatus, Failure> {
+        let pattern = if self.recursive { directory_prefix(&self.pattern) + "*" } else { self.pattern.clone() };
+        if self.recursive {
+            warn_if_other_path(&self.pattern);
+        }
+        let (report, status) = if let Some(point) = &self.at {
+            self.restore_state(client, &pattern, point).await?
+        } else {
+            let deleted = DeletedFiles::new(client, &pattern, self.since.as_ref()).await?;
+            self.confirm_times(deleted.stream()).await?;
+            restore_all(client, deleted.stream().map_ok(|(key, last)| (key, span_of(&last))).boxed_local()).await?
+        };
+        let was_found = report.restored_files + report.existing_files + report.failed_files > 0;
+        if !self.recursive {
+            note_contents(client, "undelete", &pattern, was_found, Contents::CurrentAndFormer).await;
+        }
+        if !was_found {
+            return Err(self.explain_no_match(client, &pattern).await?);
+        }
+        console::print_result(self.json, &report, || report.text()).map(|_| status)
+    }
+
+    /// Restores the matching keys that existed at `point` and are missing now.
+    async fn restore_state(
+        &self,
+        client: &Client,
+        pattern: &str,
+        point: &Point,
+    ) -> Result<(UndeleteReport, ExitStatus), Failure> {
+        let (past, present) = (HeldState::new(&client.view_at(point).await?, pattern).await?, client.view());
+        if !past.check_exact(pattern).await? && !self.yes {
+            return Err(Failure::Unconfirmed("this may restore files in an earlier state".to_owned()));
+        }
+        let comparison = Comparison { wanted: &past.view, current: &present };
+        let missing = comparison.differences(pattern, |_, difference| difference.current.is_none());
+        let result = restore_all(client, missing.map_ok(|(key, _)| (key, span_at(past.index))).boxed_local()).await?;
+        past.release().await.map(|()| result)
+    }
+
+    /// Warns if the files were deleted at different times. On a terminal, fails unless the user then agrees.
+    async fn confirm_times(&self, mut deleted: Keys<'_, KeyVersion>) -> Result<(), Failure> {
+        let (mut count, mut first_ms, mut last_ms, mut together) = (0_u64, u64::MAX, 0, 0..u64::MAX);
+        while let Some((key, version)) = deleted.try_next().await? {
+            let (at_ms, span) = (version.ended_at_ms.unwrap_or_default(), span_of(&version));
+            (count, first_ms, last_ms) = (count + 1, first_ms.min(at_ms), last_ms.max(at_ms));
+            // Deleting a file begins a new version of its directory.
+            if !is_marker(&key) {
+                together = together.start.max(span.start)..together.end.min(span.end);
+            }
+        }
+        if last_ms.saturating_sub(first_ms) <= SAME_TIME_MS && !together.is_empty() {
+            return Ok(());
+        }
+        let [first, last] = [first_ms, last_ms].map(precise_time);
+        console::message(format_args!(
+            "cairn: warning: these {count} keys were deleted at different times, from {first} to {last}; an old journal \
+             or lock file among them can damage a database; to restore one state, use --at POINT (cairn changes)"
+        ));
+        if self.yes || !io::stdin().is_terminal() || !io::stderr().is_terminal() {
+            return Ok(());
+        }
+        console::message("Restore all of them? [y/N]");
+        let reply = tokio::task::spawn_blocking(|| io::stdin().lines().next().transpose()).await;
+        let reply = reply.unwrap_or_else(|error| Err(error.into())).map_err(Failure::Input)?.unwrap_or_default();
+        let agrees = ["y", "yes"].contains(&reply.trim().to_lowercase().as_str());
+        if agrees { Ok(()) } else { Err(Failure::Unconfirmed("the restore was not confirmed".to_owned())) }
+    }
+
+    async fn explain_no_match(&self, client: &Client, pattern: &str) -> Result<Failure, Failure> {
+        let existing = client.list(pattern, None, 1).await?.keys;
+        if existing.iter().any(|(key, _)| key.as_str() == pattern) {
+            let why =
+                "the key exists and was left unchanged; for an earlier version, see cairn versions and cairn revert";
+            return Ok(Failure::Exists(why.to_owned()));
+        }
+        if self.at.is_some() {
+            return Ok(Failure::NotFound(
+                "no matching key existed at that point and is missing now (cairn changes)".to_owned(),
+            ));
+        }
+        Ok(nothing_deleted(client).await)
+    }
+}
+
+/// Restores the keys, continuing after a failure of one. The last failure determines the exit code.
+async fn restore_all(client: &Client, keys: Keys<'_, Span>) -> Result<(UndeleteReport, ExitStatus), Failure> {
+    let (mut report, mut status) = (UndeleteReport::default(), ExitStatus::Done);
+    let (mut batches, parents) = (parents_first(keys), ParentRestorer::new(client));
+    let mut progress = Progress::counter("files restored");
+    while let Some(batch) = batches.try_next().await? {
+        let failed_parents = &parents.restore(&batch).await;
+        let restores = stream::iter(batch).map(|(key, span)| async move {
+            match failed_parents.check(&key) {
+                Ok(()) => (client.restore(&key, span.start, Precondition::Absent).await, key),
+                Err(error) => (Err(error), key),
+            }
+        });
+        let mut restores = restores.buffer_unordered(CONCURRENT_KEYS);
+        while let Some((restored, key)) = restores.next().await {
+            match restored {
+                Ok(entry) => {
+                    report.restored_files += 1;
+                    report.restored_bytes += entry.size_bytes;
+                    progress.set(report.restored_files);
+                }
+                Err(ClientError::KeyExists { .. }) => report.existing_files += 1,
+                Err(error) if error.is_no_answer() => return Err(error.into()),
+                Err(error) => {
+                    status = Failure::from(error).print_for("undelete", key.as_str());
+                    report.failed_files += 1;
+                }
+            }
+        }
+    }
+    Ok((report, status))
+}
+
+impl UndeleteReport {
+    fn text(&self) -> String {
+        let restored = format!("{} restored ({})", plural(self.restored_files, "file"), size(self.restored_bytes));
+        match self.existing_files {
+            0 => restored,
+            existing => format!("{restored}; {existing} had returned meanwhile and were left unchanged"),
+        }
+    }
+}

@@ -1,0 +1,228 @@
+use cairn_proto::ids::{BlobId, SegmentId};
+use cairn_proto::wire::{FsckProblem, FsckProblemKind, FsckProgress, FsckResponse};
+use comfy_table::Cell;
+use serde::Serialize;
+
+use crate::output::{console, number, plain_table, plural};
+
+/// Maximum number of problems in a report. Further problems are only counted.
+const MAX_PROBLEMS: usize = 100_000;
+/// Maximum number of problems in the text output.
+const MAX_PRINTED_PROBLEMS: usize = 1_000;
+
+/// Result of a consistency check, and the JSON output of `cairn fsck`.
+#[derive(Debug, Default, Serialize)]
+pub(super) struct Report {
+    ok: bool,
+    problems: Vec<Problem>,
+    /// Number of problems left out of `problems` because of the size limit.
+    problems_omitted: u64,
+    keys: u64,
+    blobs: u64,
+    segments: u64,
+    /// Number of chunks that the nodes listed and the master compared with the metadata.
+    chunks: u64,
+    /// Number of chunks that were not checked because their node is unreachable.
+    unchecked_chunks: u64,
+    /// Number of deleted blobs awaiting garbage collection.
+    deleted_blobs: u64,
+    /// Number of chunks whose deletion a node has not confirmed yet.
+    garbage_chunks: u64,
+    /// Number of segments awaiting repair, as in `cairn heal status`.
+    pending_repairs: u64,
+    /// Number of blobs that `--deep` read completely.
+    read_blobs: u64,
+    read_bytes: u64,
+}
+
+/// An inconsistency found by `fsck`. Fields that do not apply are null.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub(super) struct Problem {
+    pub(super) kind: &'static str,
+    pub(super) key: Option<String>,
+    pub(super) blob: Option<String>,
+    pub(super) segment: Option<String>,
+    pub(super) chunk: Option<usize>,
+    pub(super) node: Option<String>,
+    pub(super) detail: String,
+    pub(super) next_step: &'static str,
+}
+
+impl Report {
+    /// Adds the problems and progress counters from one response of the master.
+    pub(super) fn merge(&mut self, message: FsckResponse) {
+        for problem in message.problems {
+            self.add(problem.into());
+        }
+        let progress = message.progress.unwrap_or_default();
+        let FsckProgress { keys, blobs, segments, chunks, unchecked_chunks, .. } = progress;
+        (self.keys, self.blobs, self.segments) = (keys, blobs, segments);
+        (self.chunks, self.unchecked_chunks) = (chunks, unchecked_chunks);
+        (self.deleted_blobs, self.garbage_chunks) = (progress.deleted_blobs, progress.garbage_chunks);
+        self.pending_repairs = progress.pending_repairs;
+        self.update_ok();
+    }
+
+    pub(super) fn add(&mut self, problem: Problem) {
+        if self.problems.len() < MAX_PROBLEMS {
+            self.problems.push(problem);
+        } else {
+            self.problems_omitted += 1;
+        }
+        self.update_ok();
+    }
+
+    /// Records that a blob of the given size was read completely.
+    pub(super) fn count_read(&mut self, bytes: u64) {
+        self.read_blobs += 1;
+        self.read_bytes += bytes;
+    }
+
+    pub(super) fn ok(&self) -> bool {
+        self.ok
+    }
+
+    fn update_ok(&mut self) {
+        self.ok = self.problems.is_empty();
+    }
+
+    pub(super) fn text(&self) -> String {
+        let mut lines = vec![format!(
+            "{}, {}, {}, {} compared, {} not checked",
+            plural(self.keys, "key"),
+            plural(self.blobs, "blob"),
+            plural(self.segments, "segment"),
+            plural(self.chunks, "chunk"),
+            self.unchecked_chunks
+        )];
+        if self.read_blobs > 0 {
+            lines.push(format!("{} read, {}", plural(self.read_blobs, "blob"), bytesize::ByteSize::b(self.read_bytes)));
+        }
+        lines.push(format!(
+            "Pending   {} to collect   {} to delete   {}",
+            plural(self.deleted_blobs, "deleted blob"),
+            plural(self.garbage_chunks, "chunk"),
+            plural(self.pending_repairs, "repair")
+        ));
+        if self.ok() {
+            lines.push("No problems found".to_owned());
+        } else {
+            lines.push(format!("Problems  {}", self.problems.len() as u64 + self.problems_omitted));
+            lines.push(String::new());
+            lines.push(self.table());
+            let hidden = self.problems.len().saturating_sub(MAX_PRINTED_PROBLEMS) as u64 + self.problems_omitted;
+            if hidden > 0 {
+                lines.push(format!("... and {hidden} more"));
+            }
+        }
+        lines.join("\n")
+    }
+
+    fn table(&self) -> String {
+        let mut rows = plain_table(&["PROBLEM", "OBJECT", "CHUNK", "NODE", "DETAIL", "NEXT STEP"]);
+        for problem in self.problems.iter().take(MAX_PRINTED_PROBLEMS) {
+            let ids = [&problem.key, &problem.blob, &problem.segment];
+            let subject = ids.into_iter().flatten().next().map(|subject| console::name(subject)).unwrap_or_default();
+            rows.add_row(vec![
+                Cell::new(problem.kind),
+                Cell::new(subject),
+                number(problem.chunk.map_or_else(String::new, |chunk| chunk.to_string())),
+                Cell::new(problem.node.as_deref().unwrap_or_default()),
+                Cell::new(&problem.detail),
+                Cell::new(problem.next_step),
+            ]);
+        }
+        rows.trim_fmt()
+    }
+}
+
+impl From<FsckProblem> for Problem {
+    fn from(problem: FsckProblem) -> Self {
+        let (kind, next_step) = name_and_next_step(problem.kind());
+        let text = |text: String| Some(text).filter(|text| !text.is_empty());
+        Self {
+            kind,
+            key: text(problem.key),
+            blob: BlobId::from_wire(&problem.blob).ok().map(|id| id.to_string()),
+            segment: SegmentId::from_wire(&problem.segment).ok().map(|id| id.to_string()),
+            chunk: problem.chunk_index.map(|chunk| chunk as usize),
+            node: text(problem.node),
+            detail: problem.detail,
+            next_step,
+        }
+    }
+}
+
+/// Returns the display name of a problem kind and the recommended next step.
+fn name_and_next_step(kind: FsckProblemKind) -> (&'static str, &'static str) {
+    const REPORT_BUG: &str = "this should never happen; leave the data untouched and report a bug";
+    match kind {
+        FsckProblemKind::Unspecified => ("unknown", "use the same version of cairn as the masters"),
+        FsckProblemKind::MissingChunk => ("missing", "cairn heal status"),
+        FsckProblemKind::DifferentChunk => ("different", "cairn fsck --deep"),
+        FsckProblemKind::Orphan => ("orphan", "none; during a recovery: cairn orphans list"),
+        FsckProblemKind::UnreachableNode => ("unreachable", "restart the node"),
+        FsckProblemKind::LostSegment => {
+            ("lost", "start the missing nodes; if all are up, run cairn backup restore or cairn rm")
+        }
+        FsckProblemKind::Hole => ("hole", "cairn heal status"),
+        FsckProblemKind::WrongUses => ("uses", REPORT_BUG),
+        FsckProblemKind::KeyWithoutBlob => ("key-without-blob", REPORT_BUG),
+        FsckProblemKind::BlobWithoutKey => ("blob-without-key", REPORT_BUG),
+        FsckProblemKind::BlobWithoutSegment => ("blob-without-segment", REPORT_BUG),
+        FsckProblemKind::WrongExtents => ("extents", REPORT_BUG),
+        FsckProblemKind::Garbage => ("garbage", "restart the node, or remove it"),
+        FsckProblemKind::WrongHistory => ("history", REPORT_BUG),
+        FsckProblemKind::WrongUsage => ("quota", "cairn quota set"),
+        FsckProblemKind::WrongFileNumber => ("file-number", "cairn heal start"),
+        FsckProblemKind::DamagedRecord => ("damaged-record", REPORT_BUG),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use cairn_proto::ids::SegmentId;
+    use cairn_proto::wire::{FsckProblem, FsckProblemKind, FsckProgress, FsckResponse};
+
+    use super::Report;
+
+    fn response() -> FsckResponse {
+        let problem = FsckProblem {
+            kind: FsckProblemKind::MissingChunk.into(),
+            key: "a b".to_owned(),
+            segment: SegmentId::from_bytes([1; 16]).to_wire(),
+            chunk_index: Some(0),
+            node: "node-3".to_owned(),
+            detail: "its node does not have it".to_owned(),
+            ..FsckProblem::default()
+        };
+        let progress = FsckProgress { keys: 1, blobs: 1, segments: 1, chunks: 5, ..FsckProgress::default() };
+        FsckResponse { problems: vec![problem], progress: Some(progress) }
+    }
+
+    #[test]
+    fn json_fields_are_stable() {
+        let mut report = Report::default();
+        report.merge(response());
+        assert_eq!(
+            serde_json::to_string(&report).unwrap(),
+            concat!(
+                r#"{"ok":false,"problems":[{"kind":"missing","key":"a b","blob":null,"#,
+                r#""segment":"01010101-0101-0101-0101-010101010101","chunk":0,"node":"node-3","#,
+                r#""detail":"its node does not have it","next_step":"cairn heal status"}],"problems_omitted":0,"#,
+                r#""keys":1,"blobs":1,"segments":1,"chunks":5,"unchecked_chunks":0,"deleted_blobs":0,"#,
+                r#""garbage_chunks":0,"pending_repairs":0,"read_blobs":0,"read_bytes":0}"#
+            )
+        );
+    }
+
+    #[test]
+    fn text_shows_problems_with_next_steps() {
+        let mut report = Report::default();
+        report.merge(FsckResponse { problems: Vec::new(), ..response() });
+        assert!(report.ok() && report.text().contains("No problems found"), "{}", report.text());
+        report.merge(response());
+        let text = report.text();
+        assert!(text.contains("Problems  1") && text.contains("a b") && text.contains("node-3"), "{text}");
+    }
+}

@@ -1,0 +1,356 @@
+//! `cairn heal`: shows and starts the repair of missing chunks.
+
+use bytesize::ByteSize;
+use cairn_client::{Client, ClientError};
+use cairn_proto::ids::SegmentId;
+use cairn_proto::wire::{GetHealStatusResponse, GetStatusResponse, HealItem, StartHealingResponse};
+use clap::{Args, Subcommand};
+use comfy_table::Cell;
+use serde::Serialize;
+
+use crate::cluster::{QueryArguments, active_and_needed_nodes};
+use crate::output::{ExitStatus, Failure, duration, number, plain_table, plural};
+
+/// Arguments of `cairn heal`.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  cairn heal status\n  cairn heal start")]
+pub(crate) struct HealArguments {
+    #[command(subcommand)]
+    command: HealCommand,
+}
+
+#[derive(Debug, Subcommand)]
+enum HealCommand {
+    /// Show pending repairs, the repair rate and the estimated time remaining
+    #[command(after_help = "Example:\n  cairn heal status --json")]
+    Status(QueryArguments),
+    /// Scan for missing chunks and repair them now, including postponed repairs
+    #[command(after_help = "Example:\n  cairn heal start")]
+    Start(QueryArguments),
+}
+
+impl HealArguments {
+    pub(crate) fn subject(&self) -> &'static str {
+        match &self.command {
+            HealCommand::Status(_) => "heal status",
+            HealCommand::Start(_) => "heal start",
+        }
+    }
+
+    pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
+        let purpose = self.subject();
+        match self.command {
+            HealCommand::Status(query) => query.query_and_print(purpose, fetch_status, HealStatus::text).await,
+            HealCommand::Start(query) => {
+                query.query_and_print(purpose, async |client| client.start_healing().await, HealStartOutput::text).await
+            }
+        }
+    }
+}
+
+/// Fetches the repair status and, if repairs are stalled for lack of nodes, a message that says so.
+async fn fetch_status(client: &Client) -> Result<(GetHealStatusResponse, Option<String>), ClientError> {
+    let heal = client.heal_status().await?;
+    let blocked = if is_stalled(&heal) { missing_nodes(&client.status().await?) } else { None };
+    Ok((heal, blocked))
+}
+
+/// Returns whether repairs are due but none is running.
+fn is_stalled(heal: &GetHealStatusResponse) -> bool {
+    heal.items.is_empty() && heal.pending > heal.awaited
+}
+
+fn missing_nodes(status: &GetStatusResponse) -> Option<String> {
+    let (active, needed) = active_and_needed_nodes(status);
+    (active < needed).then(|| {
+        format!("the layout needs {needed} active nodes but the cluster has {active}; start or add {}", needed - active)
+    })
+}
+
+/// JSON output of `cairn heal status`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub(crate) struct HealStatus {
+    /// Number of segments with a missing chunk.
+    pending: u64,
+    pending_bytes: u64,
+    rate_bytes_per_s: u64,
+    /// Estimated seconds remaining; null while no repair is running.
+    eta_s: Option<u64>,
+    rebuilt_chunks: u64,
+    rebuilt_bytes: u64,
+    read_bytes: u64,
+    /// Number of complete segments that have a chunk on a draining node.
+    moving: u64,
+    moving_bytes: u64,
+    moved_chunks: u64,
+    /// Number of pending segments whose missing chunks are all on nodes that may still return.
+    awaited: u64,
+    /// Seconds until the first awaited node's grace period ends and its chunks are rebuilt.
+    awaited_s: Option<u64>,
+    /// Number of pending segments with too few chunks left to rebuild the rest.
+    unreadable: u64,
+    /// Number of complete segments that could be spread better over the failure domains.
+    poorly_spread: u64,
+    /// Reason why due repairs cannot start.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    blocked: Option<String>,
+    items: Vec<RebuildLine>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+struct RebuildLine {
+    segment: String,
+    chunk: u32,
+    node: String,
+    cells: u64,
+    total_cells: u64,
+    spare_chunks: i64,
+    /// Reason for the rebuild: `missing`, `corrupt` (repair in place) or `moved` (still readable).
+    reason: &'static str,
+}
+
+/// Estimates the remaining repair time in seconds. Returns `None` while no repair is running, because segments may be
+/// waiting for nodes to return.
+fn eta_s(response: &GetHealStatusResponse) -> Option<u64> {
+    let left_bytes = response.pending_bytes + response.moving_bytes;
+    left_bytes.checked_div(response.rate_bytes_per_s).filter(|_| !response.items.is_empty())
+}
+
+impl From<(GetHealStatusResponse, Option<String>)> for HealStatus {
+    fn from((response, blocked): (GetHealStatusResponse, Option<String>)) -> Self {
+        Self {
+            pending: response.pending,
+            pending_bytes: response.pending_bytes,
+            rate_bytes_per_s: response.rate_bytes_per_s,
+            eta_s: eta_s(&response),
+            rebuilt_chunks: response.rebuilt_chunks,
+            rebuilt_bytes: response.rebuilt_bytes,
+            read_bytes: response.read_bytes,
+            moving: response.moving,
+            moving_bytes: response.moving_bytes,
+            moved_chunks: response.moved_chunks,
+            awaited: response.awaited,
+            awaited_s: response.awaited_s,
+            unreadable: response.unreadable,
+            poorly_spread: response.poorly_spread,
+            blocked,
+            items: response.items.into_iter().map(RebuildLine::from).collect(),
+        }
+    }
+}
+
+impl From<HealItem> for RebuildLine {
+    fn from(item: HealItem) -> Self {
+        Self {
+            segment: SegmentId::from_wire(&item.segment).map_or_else(|error| error.to_string(), |id| id.to_string()),
+            chunk: item.chunk_index,
+            node: item.node,
+            cells: item.cells,
+            total_cells: item.total_cells,
+            spare_chunks: item.spare_chunks,
+            reason: match (item.corrupt, item.moved) {
+                (true, _) => "corrupt",
+                (false, true) => "moved",
+                (false, false) => "missing",
+            },
+        }
+    }
+}
+
+impl HealStatus {
+    /// Combines the repair status with a cluster status fetched at the same time.
+    pub(crate) fn new(heal: GetHealStatusResponse, status: &GetStatusResponse) -> Self {
+        let blocked = if is_stalled(&heal) { missing_nodes(status) } else { None };
+        Self::from((heal, blocked))
+    }
+
+    fn text(&self) -> String {
+        let eta = self.eta_s.map_or_else(|| "unknown".to_owned(), duration);
+        let mut lines = vec![if self.pending == 0 {
+            "No chunks are missing".to_owned()
+        } else {
+            let (missing, rate) = (ByteSize::b(self.pending_bytes), ByteSize::b(self.rate_bytes_per_s));
+            let progress = match &self.blocked {
+                Some(why) => format!("repair blocked: {why}"),
+                None if self.unreadable == self.pending => "cannot be repaired".to_owned(),
+                None => format!("repairing at {rate}/s   time left {eta}"),
+            };
+            format!("Missing   {}, {missing}   {progress}", plural(self.pending, "segment"))
+        }];
+        if self.awaited > 0 {
+            let when = self.awaited_s.map(|seconds| format!("in {}", duration(seconds)));
+            let when = when.as_deref().unwrap_or("later");
+            lines.push(format!(
+                "Waiting   {} for a node that may return; repair starts {when}, or immediately with \
+                 cairn node drain NODE --yes",
+                plural(self.awaited, "segment")
+            ));
+        }
+        if self.poorly_spread > 0 {
+            lines.push(format!(
+                "Spread    {} with too many chunks in one failure domain; moving them needs writable nodes with free \
+                 space in the others",
+                plural(self.poorly_spread, "segment")
+            ));
+        }
+        if self.unreadable > 0 {
+            lines.push(format!(
+                "Lost      {} with too few chunks left; cairn fsck lists the affected files and nodes",
+                plural(self.unreadable, "segment")
+            ));
+        }
+        let (bytes, read) = (ByteSize::b(self.rebuilt_bytes), ByteSize::b(self.read_bytes));
+        lines.push(format!("Rebuilt   {}, {bytes} written, {read} read", plural(self.rebuilt_chunks, "chunk")));
+        if self.moving > 0 || self.moved_chunks > 0 {
+            let left = ByteSize::b(self.moving_bytes);
+            let (segments, chunks) = (plural(self.moving, "segment"), plural(self.moved_chunks, "chunk"));
+            lines.push(format!("Moving    {segments}, {left}   moved {chunks}"));
+        }
+        if !self.items.is_empty() {
+            lines.push(String::new());
+            lines.push(self.table());
+        }
+        lines.join("\n")
+    }
+
+    fn table(&self) -> String {
+        let mut rows = plain_table(&["SEGMENT", "CHUNK", "NODE", "CELLS", "TOTAL", "SPARE", "REASON"]);
+        for item in &self.items {
+            let mut row = vec![Cell::new(&item.segment), number(item.chunk), Cell::new(&item.node)];
+            row.extend([number(item.cells), number(item.total_cells), number(item.spare_chunks)]);
+            row.push(Cell::new(item.reason));
+            rows.add_row(row);
+        }
+        rows.to_string()
+    }
+}
+
+/// JSON output of `cairn heal start`.
+#[derive(Debug, Serialize)]
+struct HealStartOutput {
+    pending: u64,
+    pending_bytes: u64,
+}
+
+impl From<StartHealingResponse> for HealStartOutput {
+    fn from(response: StartHealingResponse) -> Self {
+        Self { pending: response.pending, pending_bytes: response.pending_bytes }
+    }
+}
+
+impl HealStartOutput {
+    fn text(&self) -> String {
+        let found = if self.pending == 0 {
+            "The metadata shows no missing chunks".to_owned()
+        } else {
+            format!("Missing   {}, {}", plural(self.pending, "segment"), ByteSize::b(self.pending_bytes))
+        };
+        format!("{found}; now comparing the nodes' chunks with the metadata\nProgress  cairn heal status")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use cairn_proto::ids::SegmentId;
+    use cairn_proto::wire::{GetHealStatusResponse, GetStatusResponse, HealItem, Layout, NodeInfo, NodeState};
+
+    use super::{HealStartOutput, HealStatus, missing_nodes};
+
+    fn status() -> HealStatus {
+        let response = GetHealStatusResponse {
+            pending: 3,
+            pending_bytes: 300 << 20,
+            rate_bytes_per_s: 100 << 20,
+            rebuilt_chunks: 7,
+            rebuilt_bytes: 70,
+            read_bytes: 280,
+            moving: 2,
+            moving_bytes: 0,
+            moved_chunks: 4,
+            awaited: 1,
+            awaited_s: Some(90),
+            unreadable: 1,
+            poorly_spread: 5,
+            items: vec![HealItem {
+                segment: SegmentId::from_bytes([1; 16]).to_wire(),
+                chunk_index: 2,
+                node: "node-7".to_owned(),
+                cells: 10,
+                total_cells: 40,
+                spare_chunks: 1,
+                moved: false,
+                corrupt: true,
+            }],
+        };
+        HealStatus::from((response, None))
+    }
+
+    #[test]
+    fn json_fields_are_stable() {
+        let expected = concat!(
+            r#"{"pending":3,"pending_bytes":314572800,"rate_bytes_per_s":104857600,"eta_s":3,"#,
+            r#""rebuilt_chunks":7,"rebuilt_bytes":70,"read_bytes":280,"moving":2,"moving_bytes":0,"moved_chunks":4,"awaited":1,"awaited_s":90,"unreadable":1,"poorly_spread":5,"items":["#,
+            r#"{"segment":"01010101-0101-0101-0101-010101010101","chunk":2,"node":"node-7","cells":10,"total_cells":40,"#,
+            r#""spare_chunks":1,"reason":"corrupt"}]}"#
+        );
+        assert_eq!(serde_json::to_string(&status()).unwrap(), expected);
+    }
+
+    #[test]
+    fn text_shows_progress_and_time_left() {
+        let shown = status().text();
+        for part in [
+            "3 segments",
+            "Spread    5 segments",
+            "300.0 MiB",
+            "100.0 MiB/s",
+            "time left 3s",
+            "node-7",
+            "moved 4 chunks",
+            "repair starts in 1m 30s",
+            "corrupt",
+            "1 segment with too few chunks left",
+        ] {
+            assert!(shown.contains(part), "{part} is not in {shown}");
+        }
+        let waiting = GetHealStatusResponse {
+            pending: 7,
+            pending_bytes: 1 << 30,
+            rate_bytes_per_s: 1,
+            ..GetHealStatusResponse::default()
+        };
+        assert!(HealStatus::from((waiting, None)).text().contains("time left unknown"));
+        let lost = GetHealStatusResponse { pending: 2, unreadable: 2, ..GetHealStatusResponse::default() };
+        let lost = HealStatus::from((lost, None)).text();
+        assert!(lost.contains("cannot be repaired\nLost      2 segments"), "{lost}");
+        let idle = HealStatus::from((GetHealStatusResponse::default(), None)).text();
+        assert!(idle.starts_with("No chunks are missing"), "{idle}");
+    }
+
+    #[test]
+    fn text_reports_repair_blocked_by_too_few_nodes() {
+        let node = |state: NodeState| NodeInfo { state: state.into(), ..NodeInfo::default() };
+        let status = GetStatusResponse {
+            default_layout: Some(Layout { data: 4, code: 2, cell_size_bytes: 65_536, stripe_size_bytes: 1 << 26 }),
+            nodes: [&[NodeState::Active; 5][..], &[NodeState::Dead]].concat().into_iter().map(node).collect(),
+            ..GetStatusResponse::default()
+        };
+        let blocked = missing_nodes(&status);
+        let waiting = GetHealStatusResponse { pending: 7, ..GetHealStatusResponse::default() };
+        let shown = HealStatus::from((waiting, blocked)).text();
+        let why = "repair blocked: the layout needs 6 active nodes but the cluster has 5; start or add 1";
+        assert!(shown.contains(why) && !shown.contains("time left"), "{shown}");
+        let whole = GetStatusResponse { nodes: vec![node(NodeState::Active); 6], ..status };
+        assert_eq!(missing_nodes(&whole), None);
+    }
+
+    #[test]
+    fn start_reports_pending_segments() {
+        let started = HealStartOutput { pending: 3, pending_bytes: 300 << 20 };
+        assert!(started.text().starts_with("Missing   3 segments, 300.0 MiB; "), "{}", started.text());
+        assert_eq!(serde_json::to_string(&started).unwrap(), r#"{"pending":3,"pending_bytes":314572800}"#);
+        assert!(
+            HealStartOutput { pending: 0, pending_bytes: 0 }.text().starts_with("The metadata shows no missing chunks")
+        );
+    }
+}

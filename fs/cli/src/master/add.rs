@@ -1,0 +1,67 @@
+use std::time::Duration;
+
+use cairn_client::Client;
+use cairn_proto::values;
+use clap::Args;
+use tokio::time::{Instant, sleep};
+
+use super::list::MasterLine;
+use crate::cluster::ClusterArguments;
+use crate::output::{ExitStatus, Failure, console};
+
+/// Interval between checks of whether the new master has become a voter.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// Arguments of `cairn master add`.
+#[derive(Debug, Args)]
+#[command(after_help = "Example:\n  cairn master add 10.0.0.4:7001")]
+pub(crate) struct AddArguments {
+    /// Address of the new master, as HOST:PORT
+    #[arg(value_parser = values::address)]
+    address: String,
+
+    /// Do not wait for the new master to become a voter
+    #[arg(long)]
+    no_wait: bool,
+
+    /// Maximum time to wait for the new master to become a voter
+    #[arg(long, value_name = "TIME", default_value = "60s", value_parser = values::duration)]
+    timeout: Duration,
+
+    /// Print one JSON object
+    #[arg(long)]
+    json: bool,
+
+    #[command(flatten)]
+    cluster: ClusterArguments,
+}
+
+impl AddArguments {
+    pub(crate) fn subject(&self) -> String {
+        format!("master add {}", self.address)
+    }
+
+    pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
+        let add = async |client: &Client| self.add(client).await;
+        let added = self.cluster.with_client("master add", add).await?;
+        let words = || format!("master {} ({}) is now a {}", added.id, added.name, added.role);
+        console::print_result(self.json, &added, words)
+    }
+
+    async fn add(&self, client: &Client) -> Result<MasterLine, Failure> {
+        let id = client.add_master(&self.address).await?;
+        let deadline = Instant::now() + self.timeout;
+        loop {
+            let masters = client.masters().await?.into_iter().map(MasterLine::from);
+            let added = masters.into_iter().find(|line| line.id == id);
+            match added {
+                Some(line) if self.no_wait || line.role == "voter" => return Ok(line),
+                _ if Instant::now() >= deadline => {
+                    let why = format!("master {id} is still catching up, and will become a voter automatically");
+                    return Err(Failure::NotReady(why));
+                }
+                _ => sleep(POLL_INTERVAL).await,
+            }
+        }
+    }
+}

@@ -1,0 +1,85 @@
+use std::path::PathBuf;
+
+use cairn_master::store::BackupReader;
+use clap::Args;
+use serde::Serialize;
+
+use super::backup_summary::BackupSummary;
+use super::verify::open_failure;
+use crate::config_file;
+use crate::maintenance::LOST_CHANGES;
+use crate::output::{ExitStatus, Failure, console};
+use crate::service::become_directory_owner;
+
+/// Arguments of `cairn master restore`.
+#[derive(Debug, Args)]
+#[command(after_help = "Example:\n  \
+    cairn master restore --config /etc/cairn/master-1.toml /srv/backup/masters")]
+pub(crate) struct RestoreArguments {
+    /// Configuration file of the master to restore; its data directory must be empty
+    #[arg(long, value_name = "FILE")]
+    config: PathBuf,
+
+    /// Backup file written by `cairn master backup`
+    backup: PathBuf,
+
+    /// Print one JSON object
+    #[arg(long)]
+    json: bool,
+}
+
+/// JSON output of `cairn master restore`.
+#[derive(Debug, Serialize)]
+struct RestoreOutput {
+    master: String,
+    #[serde(flatten)]
+    backup: BackupSummary,
+    /// Ids of the access keys that have the S3 secret of the backup again.
+    access_keys_with_s3_secret: Vec<String>,
+}
+
+impl RestoreArguments {
+    pub(crate) fn subject(&self) -> String {
+        format!("master restore {}", self.backup.display())
+    }
+
+    pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
+        let config: cairn_master::Config = config_file::load_daemon(&self.config, "master")?;
+        // Open the backup before dropping privileges: it may be readable only by root.
+        let backup = BackupReader::open(&self.backup).map_err(|error| open_failure(&self.backup, error))?;
+        become_directory_owner(&config.dir)?;
+        let (contents, s3_keys) = cairn_master::restore_and_list_s3_keys(&config, backup).await?;
+        let access_keys_with_s3_secret = s3_keys.iter().map(ToString::to_string).collect();
+        let restored = RestoreOutput { master: config.name, backup: contents.into(), access_keys_with_s3_secret };
+        if self.json {
+            console::message(restored.warnings());
+        }
+        console::print_result(self.json, &restored, || restored.text())
+    }
+}
+
+impl RestoreOutput {
+    fn warnings(&self) -> String {
+        let mut warnings = vec![LOST_CHANGES.to_owned(), self.backup.access_key_warning()];
+        if !self.access_keys_with_s3_secret.is_empty() {
+            warnings.push(format!(
+                "S3 secrets that were replaced or removed since the backup are valid again, and newer ones are not.\n\
+                 Access keys with an S3 secret in the backup:\n  {}\n\
+                 Stop the gateways until you have replaced the revoked secrets: cairn key s3-secret ID [--remove].",
+                self.access_keys_with_s3_secret.join("\n  ")
+            ));
+        }
+        warnings.join("\n\n")
+    }
+
+    fn text(&self) -> String {
+        let (master, backup, warnings) = (&self.master, self.backup.description(), self.warnings());
+        format!(
+            "{master} was restored from the {backup}, and is the only master of the group.\n\
+             Start it and every node, including those that joined after the backup.\n\
+             Newer files and S3 objects are still on the nodes:\n\
+             list them with cairn orphans list, and recover them with cairn orphans adopt --all.\n\
+             Then accept the metadata with cairn orphans delete --yes, and add new masters: cairn master add\n\n{warnings}"
+        )
+    }
+}

@@ -1,0 +1,112 @@
+use std::io;
+use std::path::{Path, PathBuf};
+
+use cairn_disk::parent_of;
+use cairn_master::store::{BackupFileError, BackupReader, UnpackError};
+use cairn_master::{BackupContents, verify_backup};
+use clap::Args;
+use serde::Serialize;
+use tokio::task::{JoinError, spawn_blocking};
+use tokio_util::sync::CancellationToken;
+
+use super::backup_summary::BackupSummary;
+use crate::output::{ExitStatus, Failure, console};
+
+/// Arguments of `cairn master verify`.
+#[derive(Debug, Args)]
+#[command(after_help = "Example:\n  cairn master verify /srv/backup/masters")]
+pub(crate) struct VerifyArguments {
+    /// Backup file to check. It is unpacked temporarily in TMPDIR, or next to the file if that fails; no cluster is
+    /// needed
+    file: PathBuf,
+
+    /// Print one JSON object
+    #[arg(long)]
+    json: bool,
+}
+
+/// JSON output of `cairn master verify`.
+#[derive(Debug, Serialize)]
+struct VerifyOutput {
+    file: PathBuf,
+    #[serde(flatten)]
+    backup: BackupSummary,
+}
+
+impl VerifyArguments {
+    pub(crate) fn subject(&self) -> String {
+        format!("master verify {}", self.file.display())
+    }
+
+    pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
+        let contents = verify(&self.file, || BackupReader::open(&self.file)).await;
+        let contents = contents.map_err(|error| error.into_failure(&self.file, "use another backup"))?;
+        let verified = VerifyOutput { file: self.file, backup: contents.into() };
+        console::print_result(self.json, &verified, || {
+            format!("{}: verified {}", verified.file.display(), verified.backup.description())
+        })
+    }
+}
+
+/// Reason why a backup file was not verified.
+pub(super) enum VerifyError {
+    Open(BackupFileError),
+    Unpack(UnpackError),
+    /// Both scratch directories are unusable.
+    NoScratch(String),
+    Task(JoinError),
+}
+
+impl VerifyError {
+    /// Returns whether the file certainly holds no usable backup. After any other error it may still be valid.
+    pub(super) fn proves_no_backup(&self) -> bool {
+        match self {
+            Self::Open(BackupFileError::File(error)) => error.kind() == io::ErrorKind::NotFound,
+            Self::Open(BackupFileError::Foreign | BackupFileError::Damaged { .. })
+            | Self::Unpack(UnpackError::Damaged { .. }) => true,
+            Self::Open(BackupFileError::UnknownFormat(_)) | Self::Unpack(_) | Self::NoScratch(_) | Self::Task(_) => {
+                false
+            }
+        }
+    }
+
+    /// Converts the error for the file at `path`. `advice` is the next step, for the errors that have none of their
+    /// own.
+    pub(super) fn into_failure(self, path: &Path, advice: &str) -> Failure {
+        let why = match self {
+            Self::Open(BackupFileError::File(source)) => return Failure::file("read", path)(source),
+            Self::Task(error) => {
+                return Failure::System { action: "verify the backup", source: io::Error::other(error) };
+            }
+            Self::Open(error) => format!("{error}; {advice}"),
+            Self::Unpack(error) => format!("{error}; {advice}"),
+            Self::NoScratch(why) => format!("{why}; set TMPDIR to a writable directory with enough free space"),
+        };
+        Failure::Backup { path: path.to_owned(), why }
+    }
+}
+
+/// Verifies the backup that `open` returns by unpacking it in the temporary directory, or next to `path` if that
+/// directory is too small or not writable.
+pub(super) async fn verify(
+    path: &Path,
+    mut open: impl FnMut() -> Result<BackupReader, BackupFileError>,
+) -> Result<BackupContents, VerifyError> {
+    let mut attempt = async |scratch: PathBuf| {
+        let backup = open().map_err(VerifyError::Open)?;
+        let verifying = spawn_blocking(move || verify_backup(backup, &scratch, &CancellationToken::new()));
+        verifying.await.map_err(VerifyError::Task)
+    };
+    match attempt(std::env::temp_dir()).await? {
+        Err(first @ UnpackError::Scratch { .. }) => match attempt(parent_of(path).to_owned()).await? {
+            Err(second @ UnpackError::Scratch { .. }) => Err(VerifyError::NoScratch(format!("{first}; {second}"))),
+            result => result.map_err(VerifyError::Unpack),
+        },
+        result => result.map_err(VerifyError::Unpack),
+    }
+}
+
+/// Converts an error from opening the backup at `path` into a `Failure`.
+pub(super) fn open_failure(path: &Path, error: BackupFileError) -> Failure {
+    VerifyError::Open(error).into_failure(path, "use another backup")
+}

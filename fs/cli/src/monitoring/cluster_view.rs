@@ -1,0 +1,129 @@
+use bytes::Bytes;
+use cairn_client::ClientError;
+use cairn_master::clock::{SystemClock, WallClock};
+use cairn_proto::VERSION;
+use cairn_proto::wire::{GetHealStatusResponse, GetStatusResponse, LeaderLease, MasterStatus, NamedNodeEvent};
+use serde::Serialize;
+
+use super::throughput::{POINT_INTERVAL, Throughput, ThroughputPoint};
+use crate::admin::{ClusterStatus, Health, MasterLine};
+use crate::maintenance::HealStatus;
+use crate::node::Event;
+use crate::output::sort_by_name;
+
+/// Group state that a master knows locally, without contacting the elected master.
+pub(super) struct LocalState<'a> {
+    /// Name of the local master.
+    pub(super) name: &'a str,
+    pub(super) masters: Vec<MasterStatus>,
+    pub(super) lease: Option<LeaderLease>,
+    pub(super) term: u64,
+}
+
+/// Status, repair progress and node events fetched from the elected master.
+pub(super) struct ClusterReport {
+    pub(super) status: GetStatusResponse,
+    pub(super) heal: GetHealStatusResponse,
+    pub(super) events: Vec<NamedNodeEvent>,
+}
+
+/// Data for the status page, served at `/status`. Its parts have the same format as the commands' `--json` output.
+#[derive(Debug, Serialize)]
+pub(super) struct ClusterView {
+    /// Time of this view by the serving master's clock, in milliseconds since the Unix epoch.
+    at_ms: u64,
+    /// Name of the master that served the request.
+    master: String,
+    version: &'static str,
+    /// Error from the request to the elected master, if it failed.
+    trouble: Option<String>,
+    /// Cluster health; present even if `cluster` is null.
+    health: Health,
+    masters: Vec<MasterLine>,
+    lease: Option<Lease>,
+    cluster: Option<ClusterStatus>,
+    heal: Option<HealStatus>,
+    /// Recent node events, newest first.
+    events: Vec<NodeEvent>,
+    point_interval_s: u64,
+    /// Throughput history, oldest first.
+    throughput: Vec<Option<ThroughputPoint>>,
+}
+
+/// A serialized [`ClusterView`].
+#[derive(Debug, Clone)]
+pub(super) struct ViewJson {
+    pub(super) full: Bytes,
+    /// The view without key names, for non-administrators.
+    pub(super) public: Bytes,
+}
+
+#[derive(Debug, Serialize)]
+struct Lease {
+    epoch: u64,
+    term: u64,
+    since_ms: u64,
+}
+
+#[derive(Debug, Serialize)]
+struct NodeEvent {
+    node: String,
+    #[serde(flatten)]
+    event: Event,
+}
+
+impl ClusterView {
+    pub(super) fn new(
+        local: LocalState<'_>,
+        report: Result<ClusterReport, ClientError>,
+        throughput: &Throughput,
+    ) -> Self {
+        let (trouble, report) = match report {
+            Ok(report) => (None, Some(report)),
+            Err(error) => (Some(error.to_string()), None),
+        };
+        let masters = report.as_ref().map_or(local.masters, |report| report.status.masters.clone());
+        let (cluster, heal, events) = match report {
+            Some(ClusterReport { status, heal, events }) => {
+                let heal = HealStatus::new(heal, &status);
+                (Some(ClusterStatus::from(status)), Some(heal), events)
+            }
+            None => (None, None, Vec::new()),
+        };
+        let health = match &cluster {
+            Some(cluster) => cluster.health().clone(),
+            None => Health::without_status(trouble.as_deref().unwrap_or_default()),
+        };
+        Self {
+            health,
+            at_ms: SystemClock.unix_ms(),
+            master: local.name.to_owned(),
+            version: VERSION,
+            trouble,
+            masters: sort_by_name(masters.into_iter().map(MasterLine::from), MasterLine::name),
+            lease: local.lease.map(|lease| Lease { epoch: lease.epoch, term: local.term, since_ms: lease.start_at_ms }),
+            cluster,
+            heal,
+            events: events.into_iter().filter_map(NodeEvent::of).collect(),
+            point_interval_s: POINT_INTERVAL.as_secs(),
+            throughput: throughput.points().collect(),
+        }
+    }
+
+    /// Serializes the view with and without key names.
+    pub(super) fn into_json(mut self) -> ViewJson {
+        let json =
+            |view: &Self| Bytes::from(serde_json::to_vec(view).expect("a cluster view always serializes to JSON"));
+        let full = json(&self);
+        if let Some(cluster) = &mut self.cluster {
+            cluster.hide_key_names();
+        }
+        ViewJson { full, public: json(&self) }
+    }
+}
+
+impl NodeEvent {
+    fn of(named: NamedNodeEvent) -> Option<Self> {
+        Some(Self { node: named.node, event: named.event?.into() })
+    }
+}

@@ -1,0 +1,154 @@
+use std::io;
+use std::net::SocketAddr;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use http::Method;
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use tokio::net::{TcpListener, TcpStream, lookup_host};
+use tokio::sync::Semaphore;
+use tokio::time::sleep;
+use tokio_util::task::AbortOnDropHandle;
+
+use super::MonitoredDaemon;
+use super::handlers::{LOG_PATH, handle_put_log, handle_request};
+use super::http_caller::HttpCaller;
+
+/// Maximum number of concurrent connections. Further connections wait.
+const MAX_CONNECTIONS: usize = 64;
+/// Time after which an idle connection is closed to free its slot.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(20);
+/// Delay before retrying after `accept` fails.
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
+
+/// An error from starting the HTTP server.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum HttpError {
+    /// The address is not a loopback address, and `public_http` is not set.
+    #[error(
+        "http = {0} is reachable from other machines and would expose cluster information without \
+         authentication; use 127.0.0.1, or allow it with public_http = true (--public-http, mount -o \
+         public_http)"
+    )]
+    NotLoopback(String),
+    /// The address cannot be resolved or bound.
+    #[error("cannot listen on http = {http}: {source}")]
+    Listen {
+        /// The configured address.
+        http: String,
+        /// The underlying I/O error.
+        source: io::Error,
+    },
+}
+
+/// HTTP server for the monitoring endpoints of a daemon of type `D`. Stops accepting connections when dropped.
+pub(crate) struct HttpServer<D> {
+    daemon: Arc<OnceLock<D>>,
+    _serving: AbortOnDropHandle<()>,
+}
+
+impl<D: MonitoredDaemon> HttpServer<D> {
+    /// Starts the server without a daemon attached. Returns `None` if no address is configured.
+    ///
+    /// If the daemon `has_credentials`, only administrators may change the log levels and see key names.
+    pub(crate) async fn start(
+        http: Option<&str>,
+        is_public: bool,
+        has_credentials: bool,
+    ) -> Result<Option<Self>, HttpError> {
+        let Some(http) = http else { return Ok(None) };
+        let failed = |source| HttpError::Listen { http: http.to_owned(), source };
+        let addresses = http_addresses(http, is_public).await?;
+        let listener = TcpListener::bind(addresses.as_slice()).await.map_err(failed)?;
+        tracing::info!(http, "serving metrics and health checks");
+        let daemon = Arc::new(OnceLock::new());
+        let serving = tokio::spawn(serve(listener, Arc::clone(&daemon), has_credentials));
+        Ok(Some(Self { daemon, _serving: AbortOnDropHandle::new(serving) }))
+    }
+
+    /// Attaches the daemon once it has started. Panics if called twice.
+    pub(crate) fn started(&self, daemon: D) {
+        assert!(self.daemon.set(daemon).is_ok(), "the daemon is attached only once");
+    }
+}
+
+/// Resolves `http`. Fails for an address outside loopback unless `is_public`.
+pub(crate) async fn http_addresses(http: &str, is_public: bool) -> Result<Vec<SocketAddr>, HttpError> {
+    let failed = |source| HttpError::Listen { http: http.to_owned(), source };
+    let addresses: Vec<SocketAddr> = lookup_host(http).await.map_err(failed)?.collect();
+    if !is_public && addresses.iter().any(|address| !address.ip().is_loopback()) {
+        return Err(HttpError::NotLoopback(http.to_owned()));
+    }
+    Ok(addresses)
+}
+
+async fn serve<D: MonitoredDaemon>(listener: TcpListener, daemon: Arc<OnceLock<D>>, has_credentials: bool) {
+    let places = Arc::new(Semaphore::new(MAX_CONNECTIONS));
+    loop {
+        let place = Arc::clone(&places).acquire_owned().await.expect("the semaphore is never closed");
+        match listener.accept().await {
+            Ok((stream, _)) => {
+                let daemon = Arc::clone(&daemon);
+                tokio::spawn(async move {
+                    if let Err(error) = serve_connection(stream, daemon, has_credentials).await {
+                        tracing::debug!(%error, "HTTP connection failed");
+                    }
+                    drop(place);
+                });
+            }
+            Err(error) => {
+                tracing::warn!(%error, "cannot accept an HTTP connection");
+                sleep(ACCEPT_RETRY_DELAY).await;
+            }
+        }
+    }
+}
+
+async fn serve_connection<D: MonitoredDaemon>(
+    stream: TcpStream,
+    daemon: Arc<OnceLock<D>>,
+    has_credentials: bool,
+) -> io::Result<()> {
+    let (client, server) = (stream.peer_addr()?, stream.local_addr()?);
+    let service = service_fn(|request: http::Request<hyper::body::Incoming>| {
+        let daemon = Arc::clone(&daemon);
+        let caller = HttpCaller::new(client, server, has_credentials, request.headers());
+        async move {
+            if (request.method(), request.uri().path()) == (&Method::PUT, LOG_PATH) {
+                return Ok(handle_put_log(caller, request.into_body()).await);
+            }
+            handle_request(daemon.get(), caller, request.method(), request.uri()).await
+        }
+    });
+    let mut connections = http1::Builder::new();
+    connections.timer(TokioTimer::new()).header_read_timeout(IDLE_TIMEOUT);
+    connections.serve_connection(TokioIo::new(stream), service).await.map_err(io::Error::other)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{HttpError, HttpServer};
+    use crate::monitoring::{MetricsSnapshot, MonitoredDaemon};
+
+    struct StubDaemon;
+
+    impl MonitoredDaemon for StubDaemon {
+        async fn readiness(&self) -> Result<String, String> {
+            Ok(String::new())
+        }
+
+        async fn collect_metrics(&self) -> MetricsSnapshot {
+            MetricsSnapshot::default()
+        }
+    }
+
+    #[tokio::test]
+    async fn non_loopback_address_requires_public_http() {
+        let refused = HttpServer::<StubDaemon>::start(Some("0.0.0.0:0"), false, false).await;
+        assert!(matches!(refused, Err(HttpError::NotLoopback(_))));
+        assert!(HttpServer::<StubDaemon>::start(Some("127.0.0.1:0"), false, false).await.unwrap().is_some());
+        assert!(HttpServer::<StubDaemon>::start(None, false, false).await.unwrap().is_none());
+    }
+}

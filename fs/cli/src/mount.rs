@@ -1,0 +1,204 @@
+//! `cairn mount`: mounts the cluster as a directory, with one file per key.
+
+mod background;
+mod control;
+pub(crate) mod description;
+pub(crate) mod failure;
+mod guard;
+mod mount_helper;
+mod mount_point;
+mod options;
+mod prefix;
+mod shutdown;
+mod umount;
+
+use std::path::{Path, PathBuf};
+
+use cairn_client::{Client, ClientOptions, Point, Scope};
+use cairn_mount::filesystem::ClientStore;
+use cairn_mount::fuse::{Mount, MountOptions, mounted_at};
+use cairn_proto::records::prefix_pattern;
+use clap::Args;
+
+use crate::cluster::ClusterArguments;
+use crate::monitoring::{HttpServer, MountMonitor};
+use crate::output::{ExitStatus, Failure, console};
+use crate::point::{AtArguments, warn_if_inexact};
+use crate::service::{LogArguments, StopSignals, prepare_process, systemd};
+use background::READY_PREFIX;
+use control::ControlSocket;
+use description::MountDescription;
+use failure::MountFailure;
+use options::MountOption;
+use prefix::Prefix;
+
+pub(crate) use guard::MountGuardArguments;
+pub(crate) use mount_helper::translate_mount_arguments;
+pub(crate) use mount_point::{is_stale_mount, mount_point};
+pub(crate) use umount::UmountArguments;
+
+/// Number of attempts to claim a mount point while its previous mount shuts down.
+const CLAIM_ATTEMPTS: usize = 3;
+
+/// Arguments of `cairn mount`.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  \
+    cairn mount /mnt/blobs --daemon\n  \
+    cairn mount /mnt/trees -o directories\n  \
+    cairn mount /mnt/photos --prefix photos/ -o ro,allow_other\n  \
+    cairn mount /mnt/before --at 10m")]
+pub(crate) struct MountArguments {
+    /// Mount point
+    path: PathBuf,
+
+    /// Comma-separated mount options: `directories` (show the key `a/b/c` as a path), `allow_other`, `ro`, `noexec`,
+    /// `uid=ID`, `gid=ID`, `umask=MODE`, `layout=N+M`, `cache_size=SIZE` (read cache), `write_memory=SIZE` (write
+    /// buffers), `bandwidth=SIZE` (per second), `on_killed_writer=commit|abort` (for a file whose writer is killed
+    /// before closing it), `locks=cluster|local` (whether other mounts see file locks), `user_xattr` and `nouser_xattr`
+    /// (store extended attributes; on with `directories` or `xattrs`), `xattrs` (show blob metadata as extended
+    /// attributes), `access_key=FILE`, `prefix=PREFIX`, `at=POINT`, `http=HOST:PORT` (metrics and health),
+    /// `hardlinks=refuse|copy` (whether `link` fails, or creates an independent file that shares the data),
+    /// `public_http` (allow a non-loopback HTTP address),
+    /// `commit=DURATION` (commit files that are open for appending this often; by default only at close).
+    /// Generic fstab options are accepted and ignored
+    #[arg(short, value_name = "OPTIONS", value_delimiter = ',')]
+    options: Vec<MountOption>,
+
+    /// Mount only the keys with this prefix, and strip it: with `photos/`, the key `photos/a.jpg` is the file `a.jpg`
+    #[arg(long, value_name = "PREFIX", default_value = "", hide_default_value = true)]
+    prefix: Prefix,
+
+    #[command(flatten)]
+    at: AtArguments,
+
+    /// Exit once the mount is ready, and leave it running in the background
+    #[arg(long)]
+    daemon: bool,
+
+    /// Log file for --daemon [default: a file in `$XDG_STATE_HOME/cairn` or `~/.local/state/cairn`]
+    #[arg(long, value_name = "FILE")]
+    log_file: Option<PathBuf>,
+
+    /// Source name to show in the mount table
+    #[arg(long, hide = true, value_name = "NAME")]
+    source: Option<String>,
+
+    #[command(flatten)]
+    log: LogArguments,
+
+    #[command(flatten)]
+    cluster: ClusterArguments,
+}
+
+impl MountArguments {
+    pub(crate) fn subject(&self) -> String {
+        format!("mount {}", self.path.display())
+    }
+
+    pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
+        let path = mount_point(&self.path)?;
+        if self.daemon { self.start_in_background(&path).await } else { self.run_in_foreground(&path).await }
+    }
+
+    async fn start_in_background(self, path: &Path) -> Result<ExitStatus, Failure> {
+        let default = || background::default_log(path, |name| std::env::var_os(name).map(PathBuf::from));
+        background::start(&self.log_file.unwrap_or_else(default)).await?;
+        console::line(format_args!("{READY_PREFIX}{}", path.display()))?;
+        Ok(ExitStatus::Done)
+    }
+
+    async fn run_in_foreground(self, path: &Path) -> Result<ExitStatus, Failure> {
+        prepare_process()?;
+        let mut control = claim(path).await?;
+        self.log.install()?;
+        let signals = StopSignals::listen()?;
+        let is_public = self.options.contains(&MountOption::PublicHttp);
+        let (client, mut options) = self.client_and_mount_options(path)?;
+        let http = HttpServer::start(
+            self.options.iter().rev().find_map(MountOption::http),
+            is_public,
+            client.protection.is_some(),
+        )
+        .await?;
+        let (masters, access_key) = (client.masters.clone(), self.cluster().access_key_file()?);
+        let client = Client::connect(client).await?;
+        let cluster = self.cluster().resolved_arguments()?;
+        let prefix = self.options.iter().rev().find_map(MountOption::prefix).unwrap_or(&self.prefix);
+        let point = self.options.iter().rev().find_map(MountOption::point).or(self.at.point());
+        options.read_only |= point.is_some();
+        let store = store_at(&client, point, prefix.as_str()).await?;
+        let mounted = Mount::with_features(store, options, MountOption::features(&self.options), path).await;
+        let mount = mounted.map_err(MountFailure::from)?;
+        let (prefix, directories) = (prefix.as_str().to_owned(), MountOption::features(&self.options).directories);
+        if let Err(error) = control.describe(path, &MountDescription { masters, access_key, prefix, directories }) {
+            tracing::warn!(%error, "cannot publish the mount's description; commands inside it need --masters");
+        }
+        if let Some(http) = &http {
+            http.started(MountMonitor::new(client.clone()));
+        }
+        // Start the guard on this thread: it aborts the connection as soon as the thread that spawned it exits.
+        let abort = mount.abort_switch().inspect_err(|error| {
+            tracing::warn!(%error, "cannot open the FUSE abort file; applications may hang if this process is killed");
+        });
+        let guard = guard::start(abort.ok(), &cluster, client.session_ids()).inspect_err(|error| {
+            tracing::warn!(%error, "cannot start the mount guard; there will be no cleanup if this process is killed");
+        });
+        console::line(format_args!("{READY_PREFIX}{}", path.display()))?;
+        console::flush()?;
+        systemd::notify_ready();
+        let outcome = shutdown::serve_until_shutdown(mount, control, signals, client).await?;
+        if let Ok(guard) = guard {
+            guard.release();
+        }
+        if outcome.failures.is_empty() {
+            return Ok(ExitStatus::Done);
+        }
+        Err(MountFailure::DataNotStored(outcome.failures).into())
+    }
+
+    /// Returns the cluster arguments. The `access_key` mount option overrides `--access-key`.
+    fn cluster(&self) -> ClusterArguments {
+        let mut cluster = self.cluster.clone();
+        if let Some(file) = self.options.iter().rev().find_map(MountOption::access_key) {
+            cluster.access_key = Some(file.to_owned());
+        }
+        cluster
+    }
+
+    fn client_and_mount_options(&self, path: &Path) -> Result<(ClientOptions, MountOptions), Failure> {
+        let mut client = self.cluster().client_options(&format!("mount {}", path.display()))?;
+        let mut mount = MountOptions { source: self.source.clone(), ..MountOptions::default() };
+        for option in &self.options {
+            option.apply(&mut client, &mut mount);
+        }
+        Ok((client, mount))
+    }
+}
+
+/// Returns the store for the keys under `prefix`. A past state is held in a temporary snapshot, so that it neither
+/// expires nor is thinned out while it is mounted.
+async fn store_at(client: &Client, point: Option<&Point>, prefix: &str) -> Result<ClientStore, Failure> {
+    let Some(point) = point else { return Ok(ClientStore::new(client.clone(), prefix)) };
+    client.keep_open_files();
+    let view = client.view_at(point).await?;
+    let view = view.hold(prefix).await?.unwrap_or(view);
+    warn_if_inexact(&view, Scope::Pattern(&prefix_pattern(prefix))).await?;
+    Ok(ClientStore::of_view(view, prefix))
+}
+
+/// Claims the mount point by binding its control socket. Waits for a previous mount that is shutting down.
+async fn claim(path: &Path) -> Result<ControlSocket, MountFailure> {
+    for _ in 0..CLAIM_ATTEMPTS {
+        let control = ControlSocket::bind(path);
+        let entry = mounted_at(path).map_err(MountFailure::MountTable)?;
+        // A stale mount is replaced; a live mount of another process is left alone.
+        if entry.is_some_and(|entry| entry.is_cairn()) && !is_stale_mount(path) {
+            break;
+        }
+        match control {
+            Err(error) if error.kind() == std::io::ErrorKind::AddrInUse => control::wait_for_release(path).await,
+            other => return other.map_err(MountFailure::Start),
+        }
+    }
+    Err(MountFailure::AlreadyMounted(path.to_owned()))
+}

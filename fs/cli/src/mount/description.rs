@@ -1,0 +1,103 @@
+//! Lets a command find the cluster and the key of a path inside a mount.
+
+use std::convert::Infallible;
+use std::io::{self, Read};
+use std::os::linux::net::SocketAddrExt;
+use std::os::unix::net::{SocketAddr, UnixListener as BlockingListener, UnixStream};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use cairn_mount::fuse::mounted_at;
+use cairn_mount::tree_names;
+use cairn_proto::records::DELIMITER;
+use nix::sys::socket::{getsockopt, sockopt};
+use nix::unistd::geteuid;
+use serde::{Deserialize, Serialize};
+use tokio::io::AsyncWriteExt;
+use tokio::net::UnixListener;
+use tokio::time::{sleep, timeout};
+
+/// Timeout for sending or receiving a description, and the delay after a failure to accept a connection.
+const TIMEOUT: Duration = Duration::from_secs(10);
+/// Maximum size of a description.
+const LIMIT_BYTES: u64 = 64 << 10;
+
+/// The settings that a mount sends to every local process that connects. They include no secret.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct MountDescription {
+    pub(crate) masters: Vec<String>,
+    /// The absolute path of the access key file.
+    pub(crate) access_key: Option<PathBuf>,
+    pub(super) prefix: String,
+    pub(super) directories: bool,
+}
+
+/// The abstract Unix socket on which a mount sends its description.
+#[derive(Debug)]
+pub(super) struct DescriptionSocket {
+    listener: UnixListener,
+    json: Vec<u8>,
+}
+
+impl DescriptionSocket {
+    pub(super) fn bind(mount_point: &Path, description: &MountDescription) -> io::Result<Self> {
+        let listener = BlockingListener::bind_addr(&address(mount_point)?)?;
+        listener.set_nonblocking(true)?;
+        Ok(Self { listener: UnixListener::from_std(listener)?, json: serde_json::to_vec(description)? })
+    }
+
+    /// Sends the description to each peer, and reads nothing.
+    pub(super) async fn serve(&self) -> Infallible {
+        loop {
+            match self.listener.accept().await {
+                // A failure concerns only the peer, which notices it.
+                Ok((mut peer, _)) => drop(timeout(TIMEOUT, peer.write_all(&self.json)).await),
+                Err(error) => {
+                    tracing::warn!(%error, "cannot accept a request for the mount's description");
+                    sleep(TIMEOUT).await;
+                }
+            }
+        }
+    }
+}
+
+impl MountDescription {
+    /// Returns the mount that contains the canonical `path`, and the rest of the path. Returns `None` outside a mount,
+    /// and if the mount does not respond or belongs to neither this user nor root.
+    pub(crate) fn containing(path: &Path) -> Option<(Self, &Path)> {
+        let (root, mount) = path.ancestors().find_map(|root| Some((root, mounted_at(root).ok()??)))?;
+        let stream = UnixStream::connect_addr(&address(root).ok().filter(|_| mount.is_cairn())?).ok()?;
+        let owner = getsockopt(&stream, sockopt::PeerCredentials).ok()?.uid();
+        let is_own = owner == geteuid().as_raw();
+        if !is_own && owner != 0 {
+            return None;
+        }
+        stream.set_read_timeout(Some(TIMEOUT)).ok()?;
+        let mut description: Self = serde_json::from_reader(stream.take(LIMIT_BYTES)).ok()?;
+        description.access_key.take_if(|_| !is_own);
+        Some((description, path.strip_prefix(root).ok()?))
+    }
+}
+
+/// Returns the key of the local path `text`, if that is inside a mount. The path need not exist.
+pub(crate) fn key_of_path(text: &str) -> Option<String> {
+    let path = std::path::absolute(text).ok()?;
+    // A symbolic link at the end has a key of its own.
+    let real = path
+        .ancestors()
+        .skip(usize::from(path.is_symlink()))
+        .find_map(|existing| Some(existing.canonicalize().ok()?.join(path.strip_prefix(existing).ok()?)))?;
+    let (mount, rest) = MountDescription::containing(&real)?;
+    let parts = rest.iter().map(|name| match name.to_str()? {
+        name if mount.directories => tree_names::parse(name).filter(|name| !name.is_shortened).map(|name| name.text),
+        name => Some(name),
+    });
+    let mut parts: Vec<&str> = parts.collect::<Option<_>>()?;
+    parts.extend(text.ends_with(DELIMITER).then_some(""));
+    Some(format!("{}{}", mount.prefix, parts.join("/")))
+}
+
+fn address(mount_point: &Path) -> io::Result<SocketAddr> {
+    let digest = blake3::hash(mount_point.as_os_str().as_encoded_bytes());
+    SocketAddr::from_abstract_name(format!("cairn/description/{}", digest.to_hex()))
+}

@@ -1,0 +1,81 @@
+use std::io;
+use std::path::PathBuf;
+
+use cairn_mount::fuse::MountError;
+
+use crate::output::ExitStatus;
+
+/// An error in mounting or unmounting.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum MountFailure {
+    /// An operation on a file or directory failed.
+    #[error("cannot {action} {}: {source}", .path.display())]
+    File { action: &'static str, path: PathBuf, source: io::Error },
+    /// The mount table could not be read.
+    #[error("cannot read the mount table: {0}")]
+    MountTable(io::Error),
+    /// The kernel refused to mount or unmount.
+    #[error(transparent)]
+    Kernel(#[from] MountError),
+    /// Cairn is already mounted at the path.
+    #[error("Cairn is already mounted at {}", .0.display())]
+    AlreadyMounted(PathBuf),
+    /// The path is not a Cairn mount.
+    #[error("Cairn is not mounted at {}", .0.display())]
+    NotMounted(PathBuf),
+    /// The mount's process is alive, but its control socket is not reachable from this namespace.
+    #[error("cannot reach the process that serves the mount at {}", .0.display())]
+    ProcessUnreachable(PathBuf),
+    /// The background process or the control socket could not be set up.
+    #[error("cannot start the mount: {0}")]
+    Start(io::Error),
+    /// The background process exited before the mount was ready.
+    #[error("the mount exited before it was ready; last lines of {}:\n{tail}", .log.display())]
+    Background {
+        /// The exit code, or `None` if a signal killed the process.
+        exit_code: Option<i32>,
+        log: PathBuf,
+        /// The last lines of the log.
+        tail: String,
+    },
+    /// The control connection failed before the unmount result arrived.
+    #[error("lost the connection to the mount process, so the outcome is unknown: {0}")]
+    ConnectionLost(io::Error),
+    /// The unmount succeeded, but some files could not be stored.
+    #[error("unmounted, but some data was not stored: {}", .0.join("; "))]
+    DataNotStored(Vec<String>),
+}
+
+impl MountFailure {
+    /// Returns the exit code for this error.
+    pub(crate) fn exit_status(&self) -> ExitStatus {
+        match self {
+            Self::AlreadyMounted(_) => ExitStatus::Exists,
+            Self::NotMounted(_) => ExitStatus::NotFound,
+            Self::Background { exit_code: Some(code), .. } => ExitStatus::from_code(*code),
+            Self::File { .. }
+            | Self::MountTable(_)
+            | Self::Kernel(_)
+            | Self::ProcessUnreachable(_)
+            | Self::Start(_)
+            | Self::Background { exit_code: None, .. }
+            | Self::ConnectionLost(_)
+            | Self::DataNotStored(_) => ExitStatus::Failed,
+        }
+    }
+
+    /// Returns a suggested next step for the user, if there is one.
+    pub(crate) fn next_step(&self) -> Option<&'static str> {
+        match self {
+            Self::AlreadyMounted(_) => Some("unmount it with: cairn umount PATH"),
+            Self::ProcessUnreachable(_) => Some("run umount PATH in the namespace of that process"),
+            _ => None,
+        }
+    }
+
+    /// Returns a `map_err` closure that wraps an I/O error as [`Self::File`].
+    pub(crate) fn file(action: &'static str, path: impl Into<PathBuf>) -> impl FnOnce(io::Error) -> Self {
+        let path = path.into();
+        move |source| Self::File { action, path, source }
+    }
+}

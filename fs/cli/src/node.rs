@@ -1,0 +1,156 @@
+//! `cairn node`: runs a storage node, or manages the cluster's nodes.
+
+mod change;
+mod drain;
+mod events;
+mod list;
+mod maintenance;
+mod rebalance;
+mod remove;
+mod selector;
+mod undrain;
+
+use std::path::PathBuf;
+
+use bytesize::ByteSize;
+use cairn_node::DeviceConfig;
+use cairn_proto::values;
+use clap::{Args, Subcommand};
+
+use crate::config::preflight;
+use crate::config_file;
+use crate::monitoring::{HttpServer, NodeMonitor};
+use crate::output::{ExitStatus, Failure};
+use crate::service::{LogArguments, StopSignals, become_directory_owner, prepare_process, systemd};
+use drain::DrainArguments;
+use events::EventsArguments;
+use list::ListArguments;
+use maintenance::MaintenanceArguments;
+use rebalance::RebalanceArguments;
+use remove::RemoveArguments;
+use undrain::UndrainArguments;
+
+pub(crate) use events::Event;
+
+/// Arguments of `cairn node`.
+#[derive(Debug, Args)]
+#[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
+#[command(after_help = "Examples:\n  \
+    cairn node --config /etc/cairn/node-1.toml\n  \
+    cairn node list")]
+pub(crate) struct NodeArguments {
+    #[command(subcommand)]
+    command: Option<NodeCommand>,
+
+    /// Configuration file
+    #[arg(long, value_name = "FILE", required = true)]
+    config: Option<PathBuf>,
+
+    /// Allow listening on a non-loopback address without encryption or authentication
+    #[arg(long)]
+    insecure: bool,
+
+    /// Address for metrics and health checks; overrides the configuration file
+    #[arg(long, value_name = "HOST:PORT", value_parser = values::listen_address)]
+    http: Option<String>,
+
+    /// Allow the unencrypted HTTP server to listen on a non-loopback address
+    #[arg(long)]
+    public_http: bool,
+
+    /// Store chunks in DIR as device NAME; repeat for each device. Overrides the configuration file
+    #[arg(long = "device", value_name = "NAME=DIR[:LIMIT]")]
+    devices: Vec<DeviceConfig>,
+
+    /// Permanently drop a failed device and all chunks on it; the chunks are rebuilt from other nodes
+    #[arg(long = "without-device", value_name = "NAME")]
+    without_devices: Vec<String>,
+
+    /// Maximum bytes per second for repair, rebalancing and scrubbing on this node; overrides the configuration file
+    #[arg(long, value_name = "SIZE", value_parser = values::bandwidth)]
+    background_bandwidth: Option<ByteSize>,
+
+    #[command(flatten)]
+    log: LogArguments,
+}
+
+#[derive(Debug, Subcommand)]
+enum NodeCommand {
+    /// List the nodes with their state, disk usage and drain progress
+    List(ListArguments),
+    /// Show a node's event history
+    Events(EventsArguments),
+    /// Move all chunks off a node
+    Drain(DrainArguments),
+    /// Return a draining node or a node in maintenance to service
+    Undrain(UndrainArguments),
+    /// Put a node into maintenance, so that its chunks are not rebuilt while it is down
+    Maintenance(MaintenanceArguments),
+    /// Show, stop or start the rebalancing of chunks from fuller to emptier nodes
+    Rebalance(RebalanceArguments),
+    /// Permanently remove a node from the cluster; chunks still on it are lost, and it can never rejoin
+    Remove(RemoveArguments),
+}
+
+impl NodeArguments {
+    pub(crate) fn subject(&self) -> String {
+        match (&self.command, &self.config) {
+            (Some(NodeCommand::List(_)), _) => "node list".to_owned(),
+            (Some(NodeCommand::Events(events)), _) => events.subject(),
+            (Some(NodeCommand::Drain(drain)), _) => drain.subject(),
+            (Some(NodeCommand::Undrain(undrain)), _) => undrain.subject(),
+            (Some(NodeCommand::Maintenance(maintenance)), _) => maintenance.subject(),
+            (Some(NodeCommand::Rebalance(_)), _) => "node rebalance".to_owned(),
+            (Some(NodeCommand::Remove(remove)), _) => remove.subject(),
+            (None, Some(config)) => format!("node {}", config.display()),
+            (None, None) => "node".to_owned(),
+        }
+    }
+
+    /// Returns whether the command runs a node daemon instead of a subcommand.
+    pub(crate) fn is_daemon(&self) -> bool {
+        self.command.is_none()
+    }
+
+    pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
+        match self.command {
+            Some(NodeCommand::List(list)) => list.run().await,
+            Some(NodeCommand::Events(events)) => events.run().await,
+            Some(NodeCommand::Drain(drain)) => drain.run().await,
+            Some(NodeCommand::Undrain(undrain)) => undrain.run().await,
+            Some(NodeCommand::Maintenance(maintenance)) => maintenance.run().await,
+            Some(NodeCommand::Rebalance(rebalance)) => rebalance.run().await,
+            Some(NodeCommand::Remove(remove)) => remove.run().await,
+            None => self.run_daemon().await,
+        }
+    }
+
+    async fn run_daemon(self) -> Result<ExitStatus, Failure> {
+        prepare_process()?;
+        let mut config: cairn_node::Config = config_file::load_daemon(&self.config.ok_or(Failure::NoConfig)?, "node")?;
+        config.insecure |= self.insecure;
+        config.public_http |= self.public_http;
+        config.http = self.http.or(config.http);
+        if !self.devices.is_empty() {
+            config.devices = self.devices;
+        }
+        if !self.without_devices.is_empty() {
+            // Root may run this one-off command, but the service's user must be able to open the files afterwards.
+            become_directory_owner(&config.dir)?;
+        }
+        config.without_devices = self.without_devices;
+        config.background_bandwidth = self.background_bandwidth.unwrap_or(config.background_bandwidth);
+        self.log.install()?;
+        let signals = StopSignals::listen()?;
+        preflight::node(&config).await?;
+        let is_public = config.public_http || config.insecure;
+        let http = HttpServer::start(config.http.as_deref(), is_public, config.credentials.is_some()).await?;
+        let node = cairn_node::RunningNode::start(config).await?;
+        if let Some(http) = &http {
+            http.started(NodeMonitor::new(node.metrics()));
+        }
+        systemd::notify_ready();
+        node.run_until(signals.first()).await?;
+        Ok(ExitStatus::Done)
+    }
+}

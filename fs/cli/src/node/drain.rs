@@ -1,0 +1,122 @@
+use std::time::Duration;
+
+use cairn_client::{Client, ClientError};
+use cairn_proto::wire::{NodeState, PlanDrainResponse};
+use clap::Args;
+use serde::Serialize;
+
+use super::selector::NodeSelector;
+use crate::cluster::ClusterArguments;
+use crate::output::{ExitStatus, Failure, console, number, plain_table, plural, size};
+
+/// Arguments of `cairn node drain`.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  cairn node drain node-3\n  cairn node drain node-3 --yes")]
+pub(crate) struct DrainArguments {
+    #[command(flatten)]
+    node: NodeSelector,
+
+    /// Start the drain; without this option only the plan is shown
+    #[arg(long)]
+    yes: bool,
+
+    /// Print one JSON object
+    #[arg(long)]
+    json: bool,
+
+    #[command(flatten)]
+    cluster: ClusterArguments,
+}
+
+/// JSON output of `cairn node drain`.
+#[derive(Debug, Serialize)]
+struct DrainReport {
+    name: String,
+    id: String,
+    chunks: u64,
+    bytes: u64,
+    free_bytes: u64,
+    targets: Vec<TargetLine>,
+    /// Reason why the node cannot be drained, if any.
+    hindrance: Option<String>,
+    started: bool,
+}
+
+#[derive(Debug, Serialize)]
+struct TargetLine {
+    name: String,
+    chunks: u64,
+    bytes: u64,
+    free_bytes: u64,
+}
+
+impl DrainArguments {
+    pub(crate) fn subject(&self) -> String {
+        format!("node drain {}", self.node.text())
+    }
+
+    pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
+        let drain = self.cluster.with_client("node drain", async |client| self.drain(client).await).await?;
+        match drain.hindrance.clone() {
+            Some(why) if !self.json => Err(ClientError::NodeRefused { why }.into()),
+            hindrance => {
+                console::print_result(self.json, &drain, || drain.text())?;
+                Ok(if hindrance.is_some() { ExitStatus::NotReady } else { ExitStatus::Done })
+            }
+        }
+    }
+
+    async fn drain(&self, client: &Client) -> Result<DrainReport, Failure> {
+        let node = self.node.find(client).await?;
+        let plan = client.plan_drain(node.id).await?;
+        let mut drain = DrainReport::of(node.name, node.id.to_string(), plan);
+        if self.yes && drain.hindrance.is_none() {
+            client.set_node_intent(node.id, NodeState::Draining, Duration::ZERO).await?;
+            drain.started = true;
+        }
+        Ok(drain)
+    }
+}
+
+impl DrainReport {
+    fn of(name: String, id: String, plan: PlanDrainResponse) -> Self {
+        let target = |target: cairn_proto::wire::DrainTarget| TargetLine {
+            name: target.name,
+            chunks: target.chunks,
+            bytes: target.bytes,
+            free_bytes: target.free_bytes,
+        };
+        Self {
+            name,
+            id,
+            chunks: plan.chunks,
+            bytes: plan.bytes,
+            free_bytes: plan.free_bytes,
+            targets: plan.targets.into_iter().map(target).collect(),
+            hindrance: Some(plan.hindrance).filter(|why| !why.is_empty()),
+            started: false,
+        }
+    }
+
+    fn text(&self) -> String {
+        let (name, bytes, free) = (&self.name, size(self.bytes), size(self.free_bytes));
+        let mut lines = vec![format!(
+            "{name} has {} ({bytes}) to move; the other nodes have {free} free",
+            plural(self.chunks, "chunk")
+        )];
+        if !self.targets.is_empty() {
+            let mut table = plain_table(&["LIKELY TARGET", "CHUNKS", "BYTES", "FREE NOW"]);
+            for target in &self.targets {
+                let (bytes, free) = (number(size(target.bytes)), number(size(target.free_bytes)));
+                table.add_row([target.name.as_str().into(), number(target.chunks), bytes, free]);
+            }
+            lines.push(table.trim_fmt());
+        }
+        lines.push(if self.started {
+            format!("{name} is being drained; follow the progress with cairn node list")
+        } else {
+            format!("nothing was changed; to start the drain, run cairn node drain {name} --yes")
+        });
+        lines.join("\n")
+    }
+}

@@ -1,0 +1,62 @@
+use cairn_client::Client;
+use clap::{Args, ValueEnum};
+use serde::Serialize;
+
+use crate::cluster::ClusterArguments;
+use crate::output::{ExitStatus, Failure, console, plural};
+
+/// Arguments of `cairn node rebalance`.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  cairn node rebalance\n  cairn node rebalance stop")]
+pub(crate) struct RebalanceArguments {
+    /// Action to perform
+    #[arg(value_enum, default_value = "status", ignore_case = true)]
+    action: RebalanceAction,
+
+    /// Print one JSON object
+    #[arg(long)]
+    json: bool,
+
+    #[command(flatten)]
+    cluster: ClusterArguments,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum RebalanceAction {
+    /// Show the state of rebalancing
+    Status,
+    /// Resume rebalancing
+    Start,
+    /// Pause rebalancing
+    Stop,
+}
+
+/// JSON output of `cairn node rebalance`.
+#[derive(Debug, Serialize)]
+struct RebalanceStatus {
+    stopped: bool,
+    running: bool,
+    moved_chunks: u64,
+}
+
+impl RebalanceArguments {
+    pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
+        let act = async |client: &Client| {
+            if self.action != RebalanceAction::Status {
+                client.set_rebalance(self.action == RebalanceAction::Stop).await?;
+            }
+            client.rebalance().await
+        };
+        let response = self.cluster.with_client("node rebalance", act).await?;
+        let (stopped, running, moved_chunks) = (response.stopped, response.running, response.moved_chunks);
+        let words = || {
+            let how = match (stopped, running) {
+                (true, _) => "rebalancing is stopped; resume it with cairn node rebalance start",
+                (false, true) => "moving chunks from fuller to emptier nodes",
+                (false, false) => "the nodes are balanced, or no more chunks can be moved",
+            };
+            format!("{how}; {} moved since the last election", plural(moved_chunks, "chunk"))
+        };
+        console::print_result(self.json, &RebalanceStatus { stopped, running, moved_chunks }, words)
+    }
+}

@@ -1,0 +1,126 @@
+use cairn_client::{Client, ClientError};
+use cairn_proto::wire::GetStatusResponse;
+use clap::Args;
+use serde::Serialize;
+
+use super::selector::NodeSelector;
+use crate::cluster::ClusterArguments;
+use crate::output::{ExitStatus, Failure, console, plural};
+
+/// Arguments of `cairn node remove`.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  cairn node remove node-3\n  cairn node remove node-3 --yes")]
+pub(crate) struct RemoveArguments {
+    #[command(flatten)]
+    node: NodeSelector,
+
+    /// Permanently remove the node; without this option only the impact is shown
+    #[arg(long)]
+    yes: bool,
+
+    /// Discard the chunks of a dead node, even if that permanently loses files, including files missing from restored
+    /// metadata
+    #[arg(long)]
+    force: bool,
+
+    /// Print one JSON object
+    #[arg(long)]
+    json: bool,
+
+    #[command(flatten)]
+    cluster: ClusterArguments,
+}
+
+/// JSON output of `cairn node remove`.
+#[derive(Debug, Serialize)]
+struct RemovalReport {
+    name: String,
+    id: String,
+    /// Number of chunks that the metadata places on the node.
+    chunks: u64,
+    /// Number of blobs that lose redundancy.
+    blobs: u64,
+    /// Number of blobs that become permanently unreadable.
+    lost_blobs: u64,
+    /// Reason why the node cannot be removed, if any.
+    hindrance: Option<String>,
+    removed: bool,
+    /// Warnings about data loss that the counts do not cover during a metadata recovery.
+    warnings: Vec<String>,
+}
+
+impl RemoveArguments {
+    pub(crate) fn subject(&self) -> String {
+        format!("node remove {}", self.node.text())
+    }
+
+    pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
+        let removal = self.cluster.with_client("node remove", async |client| self.remove(client).await).await?;
+        for warning in removal.warnings.iter().filter(|_| !self.json) {
+            console::message(format_args!("cairn: {}: {warning}", self.subject()));
+        }
+        match removal.hindrance.clone() {
+            Some(why) if !self.json => Err(ClientError::NodeRefused { why }.into()),
+            hindrance => {
+                console::print_result(self.json, &removal, || removal.text(self.force))?;
+                Ok(if hindrance.is_some() { ExitStatus::NotReady } else { ExitStatus::Done })
+            }
+        }
+    }
+
+    async fn remove(&self, client: &Client) -> Result<RemovalReport, Failure> {
+        let node = self.node.find(client).await?;
+        let plan = client.plan_removal(node.id).await?;
+        let is_accepted = self.force && plan.can_be_forced;
+        let mut removal = RemovalReport {
+            warnings: recovery_warnings(&client.status().await?, &node.name),
+            name: node.name,
+            id: node.id.to_string(),
+            chunks: plan.chunks,
+            blobs: plan.blobs,
+            lost_blobs: plan.lost_blobs,
+            hindrance: Some(plan.hindrance).filter(|why| !why.is_empty() && !is_accepted),
+            removed: false,
+        };
+        if self.yes && removal.hindrance.is_none() {
+            client.remove_node(node.id, self.force).await?;
+            removal.removed = true;
+        }
+        Ok(removal)
+    }
+}
+
+/// Returns warnings about removing the node `name` while restored metadata is incomplete.
+fn recovery_warnings(status: &GetStatusResponse, name: &str) -> Vec<String> {
+    let is_unreviewed = status.unreviewed_nodes.iter().any(|node| node == name);
+    let uncounted = (is_unreviewed || status.older_state.is_some()).then(|| {
+        format!(
+            "the metadata was restored, so the counts may be wrong: removal also discards newer files' chunks \
+             on {name}, and files counted as lost may have moved to nodes that are not started yet"
+        )
+    });
+    let last = (is_unreviewed && status.unreviewed_nodes.len() == 1).then(|| {
+        format!("{name} is the last unreviewed node; its removal deletes the orphans that cairn orphans list shows")
+    });
+    uncounted.into_iter().chain(last).collect()
+}
+
+impl RemovalReport {
+    fn text(&self, force: bool) -> String {
+        let (name, chunks, blobs, lost) = (&self.name, self.chunks, self.blobs, self.lost_blobs);
+        let cost = if chunks == 0 {
+            String::new()
+        } else {
+            let (chunks, blobs) = (plural(chunks, "chunk"), plural(blobs, "blob"));
+            format!(" with {chunks} (reduced redundancy: {blobs}, of which permanently lost: {lost})")
+        };
+        if self.removed {
+            return format!("{name} was permanently removed{cost}");
+        }
+        let force = if force { " --force" } else { "" };
+        format!(
+            "{name} can be removed{cost}; nothing was changed; to remove it, run cairn node remove {name} \
+         --yes{force}"
+        )
+    }
+}

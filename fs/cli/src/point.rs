@@ -1,0 +1,214 @@
+//! The option `--at`, which names a point in the history.
+
+use std::sync::Arc;
+
+use cairn_client::{Client, ClientError, FoundBlob, KeyVersion, KeyView, Point, Scope};
+use cairn_proto::records::{Key, check_snapshot_name};
+use cairn_proto::values;
+use cairn_proto::wire::GapCause;
+use chrono::{DateTime, Local, TimeZone};
+use clap::Args;
+
+use crate::output::{Failure, console, plural};
+use crate::time::parse_time;
+
+/// The prefix of a point that is the number of a version, as `cairn versions` shows it.
+pub(crate) const VERSION_PREFIX: &str = "version:";
+/// The prefix of a point that is a state of all keys, as `cairn changes` shows it.
+const STATE_PREFIX: &str = "point:";
+/// The accepted forms of a point, for help texts and errors.
+pub(crate) const POINT_FORMS: &str = "a span before now (10m, yesterday), a local time (2026-01-31 14:05, or 14:05 for today), a time \
+     with a zone (2026-01-31 14:05 UTC), a snapshot's name, point:N from cairn changes, or version:N from cairn versions";
+/// The start of a warning about a past state.
+pub(crate) const WARNING_PREFIX: &str = "cairn: warning: ";
+/// Maximum number of keys that a message about an inexact state names.
+const NAMED_KEYS_LIMIT: usize = 5;
+
+/// The option of the commands that can read a past state.
+#[derive(Debug, Clone, Default, Args)]
+pub(crate) struct AtArguments {
+    #[arg(long, value_name = "POINT", value_parser = parse_point, help = format!("Read the files as they were at POINT: {POINT_FORMS}"))]
+    at: Option<Point>,
+}
+
+impl AtArguments {
+    pub(crate) fn point(&self) -> Option<&Point> {
+        self.at.as_ref()
+    }
+
+    /// Returns a view of the requested state, or of the present.
+    pub(crate) async fn view(&self, client: &Client) -> Result<KeyView, Failure> {
+        Ok(match &self.at {
+            Some(point) => client.view_at(point).await?,
+            None => client.view(),
+        })
+    }
+
+    /// Looks up the blob of `key` in `view`, which is the result of [`Self::view`].
+    pub(crate) async fn find(&self, view: &KeyView, key: &Key) -> Result<Arc<FoundBlob>, Failure> {
+        let found = if let Some(refused) = refused_version(view.client(), key, self.point()).await? {
+            view.client().look_up_version(&refused).await?
+        } else {
+            let found = view.look_up(key).await?;
+            check_version(view.client(), key, self.point()).await?;
+            if !matches!(self.at, Some(Point::Index(_))) {
+                warn_if_inexact(view, Scope::Key(key)).await?;
+            }
+            found
+        };
+        Ok(Arc::new(found.ok_or_else(|| ClientError::KeyNotFound { key: key.to_string() })?))
+    }
+}
+
+/// Formats the value for `--at` that selects the state at log `index`.
+pub(crate) fn exact_point(index: u64) -> String {
+    format!("{STATE_PREFIX}{index}")
+}
+
+/// Describes the keys in `scope` whose state in `view` is no longer known. Returns `None` if there are none, or after
+/// a warning that the master cannot report them.
+///
+/// Versions may be thinned out at any time, so call this after reading or holding the view.
+pub(crate) async fn inexactness(view: &KeyView, scope: Scope<'_>) -> Result<Option<String>, Failure> {
+    let (mut count, mut named, mut after) = (0, Vec::new(), String::new());
+    loop {
+        let Some(page) = view.gaps(scope, &after).await? else {
+            console::message(format_args!("{WARNING_PREFIX}the elected master is too old to confirm an exact state"));
+            break;
+        };
+        count += page.gaps.len();
+        for gap in page.gaps.iter().take(NAMED_KEYS_LIMIT - named.len()) {
+            let cause = match gap.cause() {
+                GapCause::Thinned => "thinned out",
+                GapCause::Lost => "data lost",
+                GapCause::Unrecorded => "possibly thinned out by an earlier release",
+            };
+            named.push(format!("{} ({cause})", console::name_in_message(&gap.key)));
+        }
+        after = page.continue_after;
+        if after.is_empty() {
+            break;
+        }
+    }
+    if count > named.len() {
+        named.push(format!("and {} more", count - named.len()));
+    }
+    let (keys, named) = (plural(count as u64, "key"), named.join(", "));
+    Ok((count > 0).then(|| format!("the exact state of {keys} at that point is no longer known: {named}")))
+}
+
+/// Prints the result of [`inexactness`] as a warning.
+pub(crate) async fn warn_if_inexact(view: &KeyView, scope: Scope<'_>) -> Result<(), Failure> {
+    if let Some(why) = inexactness(view, scope).await? {
+        console::message(format_args!("{WARNING_PREFIX}{why}; such a key is older here, or missing (cairn versions)"));
+    }
+    Ok(())
+}
+
+/// Returns the refused version of `key` whose number is `point`, if there is one.
+async fn refused_version(client: &Client, key: &Key, point: Option<&Point>) -> Result<Option<KeyVersion>, Failure> {
+    let Some(Point::Index(index)) = point else { return Ok(None) };
+    Ok(client.refused_versions(key).await?.into_iter().find(|version| version.since_index == *index))
+}
+
+/// Fails if `point` is a version number and `key` has no such version. The state at that log index may then show another
+/// version of the key, because the requested one was thinned out.
+pub(crate) async fn check_version(client: &Client, key: &Key, point: Option<&Point>) -> Result<(), Failure> {
+    let Some(Point::Index(index)) = point else { return Ok(()) };
+    if client.versions(key).await?.iter().any(|version| version.since_index == *index) {
+        return Ok(());
+    }
+    if refused_version(client, key, point).await?.is_some() {
+        let why = format!("{VERSION_PREFIX}{index} was refused and never current; read it with cairn get --at");
+        return Err(Failure::NotFound(why));
+    }
+    Err(Failure::NotFound(format!("the history of this key has no {VERSION_PREFIX}{index} (cairn versions)")))
+}
+
+/// Parses a point. A time without a zone is local.
+pub(crate) fn parse_point(text: &str) -> Result<Point, String> {
+    parse_in_zone(text.trim(), &Local::now())
+}
+
+fn parse_in_zone<Zone: TimeZone>(text: &str, now: &DateTime<Zone>) -> Result<Point, String> {
+    let invalid = || format!("{text:?} is not a point in the history; write {POINT_FORMS}");
+    let index = |number: &str| number.parse::<u64>().ok().filter(|index| *index > 0).ok_or_else(invalid);
+    if let Some(number) = text.strip_prefix(VERSION_PREFIX) {
+        return index(number).map(Point::Index);
+    }
+    if let Some(number) = text.strip_prefix(STATE_PREFIX) {
+        return index(number).map(Point::State);
+    }
+    if text == "yesterday" {
+        return Ok(Point::Yesterday);
+    }
+    if check_snapshot_name(text).is_ok() {
+        return Ok(Point::Snapshot(text.to_owned()));
+    }
+    if text.starts_with(|first: char| first.is_ascii_digit()) && !text.contains(['-', ':']) {
+        let span = values::duration(text.strip_suffix("ago").unwrap_or(text));
+        return span.map(Point::Ago).map_err(|error| error.to_string());
+    }
+    parse_time(text, now)?.map(Point::Time).ok_or_else(invalid)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::{Duration, SystemTime};
+
+    use super::{DateTime, Point, parse_in_zone};
+
+    /// 2026-01-31T12:00:00Z
+    const NOON: u64 = 1_769_860_800;
+
+    fn parse(text: &str) -> Result<Point, String> {
+        parse_in_zone(text, &DateTime::parse_from_rfc3339("2026-01-31T20:00:00+02:00").unwrap())
+    }
+
+    fn at(seconds: u64, milliseconds: u64) -> Point {
+        Point::Time(SystemTime::UNIX_EPOCH + Duration::from_secs(seconds) + Duration::from_millis(milliseconds))
+    }
+
+    #[test]
+    fn times_are_local_unless_they_have_a_zone() {
+        let noon =
+            ["2026-01-31T12:00:00Z", "2026-01-31 13:00+01:00", "2026-01-31t14:00", "14:00", "14:00:00", "@1769860800"];
+        for text in noon {
+            assert_eq!(parse(text), Ok(at(NOON, 0)), "{text}");
+        }
+        for text in ["2026-01-31T12:00:00,250000000+00:00", "2026-01-31 14:00:00.25", "@1769860800.25"] {
+            assert_eq!(parse(text), Ok(at(NOON, 250)), "{text}");
+        }
+        assert_eq!(parse("@1769860800.123"), Ok(at(NOON, 123)));
+        assert_eq!(parse("2026-01-31"), Ok(at(NOON - 14 * 3600, 0)));
+    }
+
+    #[test]
+    fn printed_times_and_named_days_are_accepted() {
+        let printed = ["2026-01-31 12:00:00Z", "2026-01-31T12-00-00.000Z", "2026-01-31 12:00:00 UTC"];
+        for text in printed.into_iter().chain(["12:00 utc", "2026-01-31 07:00:00 -0500", "today 14:00"]) {
+            assert_eq!(parse(text), Ok(at(NOON, 0)), "{text}");
+        }
+        assert_eq!(parse("2026-01-31 UTC"), Ok(at(NOON - 12 * 3600, 0)));
+        assert_eq!(parse("yesterday 14:00"), Ok(at(NOON - 24 * 3600, 0)));
+        assert_eq!([parse("yesterday"), parse("point:7")], [Ok(Point::Yesterday), Ok(Point::State(7))]);
+        for text in ["26-12-27", "20-12-27Z", "26-12-27 10:00Z", "2026-01-31-05", "12:00 CET", "12:00 UTC+2", "+01:00"]
+        {
+            assert!(parse(text).is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn spans_snapshots_and_versions_cannot_be_confused() {
+        for text in ["90m", "1h 30m", "90 minutes ago"] {
+            assert_eq!(parse(text), Ok(Point::Ago(Duration::from_mins(90))), "{text}");
+        }
+        assert_eq!(parse("daily-2026-01-31"), Ok(Point::Snapshot("daily-2026-01-31".to_owned())));
+        assert_eq!(parse("version:12"), Ok(Point::Index(12)));
+        for text in
+            ["", "10", "-10m", "2026-02-30", "25:00", "version:0", "version:x", "@-1", "@1e99", "a b", "31/01/2026"]
+        {
+            assert!(parse(text).is_err(), "{text}");
+        }
+    }
+}

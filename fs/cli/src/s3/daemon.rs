@@ -1,0 +1,104 @@
+//! Startup and shutdown of a gateway.
+
+use std::future::pending;
+use std::pin::pin;
+use std::time::Duration;
+
+use cairn_client::{Client, ClientError};
+use cairn_s3::Gateway;
+use futures_util::FutureExt;
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
+
+use super::config::GatewayConfig;
+use super::connection::Server;
+use super::error::GatewayError;
+use super::listener::Listener;
+use crate::config::preflight;
+use crate::monitoring::{GatewayMonitor, HttpServer};
+use crate::output::Failure;
+use crate::service::systemd;
+
+/// Time that a starting gateway waits for the masters to accept its credentials. It then starts without that result.
+const FIRST_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
+/// Delay before the credentials are checked again if no elected master responded.
+const CHECK_RETRY_DELAY: Duration = Duration::from_secs(1);
+/// Time in which requests in flight may finish after a stop signal. It is below the stop timeouts of `cairn dev` and of
+/// the systemd unit.
+const STOP_GRACE: Duration = Duration::from_secs(10);
+
+/// Runs a gateway until `stop` completes. Fails if it cannot start, or if the masters' first response refuses its
+/// credentials.
+pub(super) async fn run(config: &GatewayConfig, stop: impl Future<Output = ()>) -> Result<(), Failure> {
+    preflight::gateway(config).await?;
+    let client = Client::open(config.client_options()?).await?;
+    let served = serve(config, Gateway::new(client.clone(), config.gateway_options()), stop).await;
+    client.close().await;
+    served
+}
+
+async fn serve(config: &GatewayConfig, gateway: Gateway, stop: impl Future<Output = ()>) -> Result<(), Failure> {
+    let is_public = config.public_http || config.insecure;
+    let http = HttpServer::start(config.http.as_deref(), is_public, config.access_key.is_some()).await?;
+    // After its result, a fused future stays pending.
+    let mut checked = pin!(check_credentials(&gateway, config).fuse());
+    if timeout(FIRST_CHECK_TIMEOUT, &mut checked).await.ok().transpose()?.is_none() {
+        tracing::warn!("no elected master has responded yet; S3 requests fail until one does");
+    }
+
+    let tls = config.tls()?;
+    let cannot_listen = |source| GatewayError::Listen { address: config.listen, source };
+    let listener = Listener::bind(config.listen, config.max_connections).map_err(cannot_listen)?;
+    let scheme = if tls.is_some() { "https" } else { "http" };
+    let endpoint = format!("{scheme}://{}", listener.address().map_err(cannot_listen)?);
+    tracing::info!(endpoint, "serving S3 requests");
+    if let Some(http) = &http {
+        http.started(GatewayMonitor::new(gateway.clone(), endpoint));
+    }
+    systemd::notify_ready();
+
+    let expire_uploads = async {
+        gateway.clone().expire_uploads().await;
+        pending().await
+    };
+    let end = async {
+        tokio::select! {
+            () = stop => {
+                tracing::info!("stopping");
+                Ok(())
+            }
+            Err(refused) = checked => Err(refused),
+            never = expire_uploads => never,
+        }
+    };
+    let (client_timeout, stopping) = (config.client_timeout, CancellationToken::new());
+    listener.serve_until(Server { handler: gateway.clone(), tls, client_timeout, stopping }, end, STOP_GRACE).await
+}
+
+/// Waits until an elected master accepts or refuses the gateway's credentials.
+async fn check_credentials(gateway: &Gateway, config: &GatewayConfig) -> Result<(), Failure> {
+    let mut last_error = None;
+    loop {
+        match gateway.check_ready().await {
+            Ok(()) => return Ok(()),
+            Err(ClientError::AccessDenied { .. }) => {
+                let why = match &config.access_key {
+                    Some(file) => format!("{} is not an administrator's", file.display()),
+                    None => "access_key is not set".to_owned(),
+                };
+                return Err(GatewayError::NotAdministrator(why).into());
+            }
+            Err(ClientError::NotAuthenticated { .. }) if config.access_key.is_none() => {
+                return Err(GatewayError::NotAdministrator("access_key is not set".to_owned()).into());
+            }
+            Err(error @ ClientError::NotAuthenticated { .. }) => return Err(error.into()),
+            Err(error) => {
+                let kind = Some(std::mem::discriminant(&error));
+                if std::mem::replace(&mut last_error, kind) != kind {
+                    tracing::warn!(%error, "cannot serve S3 requests yet; retrying");
+                }
+            }
+        }
+        sleep(CHECK_RETRY_DELAY).await;
+    }
+}

@@ -1,0 +1,289 @@
+use std::path::{Path, PathBuf};
+
+use cairn_client::{Client, ClientError, ClientOptions};
+use cairn_proto::ids::AccessKeyId;
+use cairn_proto::security::{Authority, Peer, write_secret};
+use cairn_proto::wire::{AccessKey, Grant};
+use clap::Args;
+use serde::Serialize;
+
+use super::expiry::Expiry;
+use super::handshake_check::check_accepted;
+use super::keys::find;
+use super::s3_secret::S3Credentials;
+use crate::cluster::ClusterArguments;
+use crate::output::{ExitStatus, Failure, console};
+
+const DEFAULT_AUTHORITY: &str = "./cairn-security/authority.pem";
+
+/// Options for signing and saving a new access key.
+#[derive(Debug, Args)]
+struct SecretArguments {
+    /// Certificate authority file, written by `cairn security init` [default: ./cairn-security/authority.pem]
+    #[arg(long, value_name = "FILE")]
+    authority: Option<PathBuf>,
+
+    /// File for the new access key [default: NAME.pem]
+    #[arg(long, short, value_name = "FILE")]
+    output: Option<PathBuf>,
+
+    /// Expiry of the access key: a duration (90d), a date in UTC (2031-05-01), or never [default: never; rotation keeps
+    /// the old expiry]
+    #[arg(long, value_name = "WHEN")]
+    expires: Option<Expiry>,
+
+    /// Give the new access key an S3 secret and print it once; write a certificate only with --authority or --output
+    #[arg(long)]
+    s3: bool,
+
+    /// Print the result as JSON
+    #[arg(long)]
+    json: bool,
+
+    #[command(flatten)]
+    cluster: ClusterArguments,
+}
+
+/// Arguments of `cairn key create`.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  \
+    cairn key create web --read photos/ --list photos/\n  \
+    cairn key create backups --all backups/ --s3\n  \
+    cairn key create alice --administrator --expires 90d")]
+pub(crate) struct CreateArguments {
+    /// Name of the new access key
+    name: String,
+
+    #[command(flatten)]
+    rights: RightsArguments,
+
+    #[command(flatten)]
+    secret: SecretArguments,
+}
+
+/// Arguments of `cairn key rotate`.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  cairn key rotate web --output web-new.pem\n  cairn key rotate backups --s3")]
+pub(crate) struct RotateArguments {
+    /// Name or id of the access key
+    name: String,
+
+    #[command(flatten)]
+    secret: SecretArguments,
+}
+
+/// Permissions of a new access key. Each applies to all keys with the given prefix; `''` matches every key.
+#[derive(Debug, Args)]
+#[group(required = true, multiple = true)]
+struct RightsArguments {
+    /// Allow reading keys with this prefix
+    #[arg(long, value_name = "PREFIX")]
+    read: Vec<String>,
+
+    /// Allow creating files, changing their attributes, and overwriting key-value entries with this prefix
+    #[arg(long, value_name = "PREFIX")]
+    write: Vec<String>,
+
+    /// Allow deleting keys with this prefix, and together with --write overwriting them
+    #[arg(long, value_name = "PREFIX")]
+    delete: Vec<String>,
+
+    /// Allow listing keys with this prefix
+    #[arg(long, value_name = "PREFIX")]
+    list: Vec<String>,
+
+    /// Allow reading, creating, deleting and listing keys with this prefix
+    #[arg(long, value_name = "PREFIX")]
+    all: Vec<String>,
+
+    /// Allow full access to all keys, and administrative commands
+    #[arg(long)]
+    administrator: bool,
+}
+
+impl RightsArguments {
+    fn grants(&self) -> Vec<Grant> {
+        let mut grants: Vec<Grant> = Vec::new();
+        let mut give = |prefixes: &[String], set: fn(&mut Grant)| {
+            for prefix in prefixes {
+                let known = grants.iter().position(|grant| grant.prefix == *prefix);
+                let at = known.unwrap_or_else(|| {
+                    grants.push(Grant { prefix: prefix.clone(), ..Grant::default() });
+                    grants.len() - 1
+                });
+                set(&mut grants[at]);
+            }
+        };
+        give(&self.read, |grant| grant.read = true);
+        give(&self.write, |grant| grant.write = true);
+        give(&self.delete, |grant| grant.delete = true);
+        give(&self.list, |grant| grant.list = true);
+        give(&self.all, |grant| (grant.read, grant.write, grant.delete, grant.list) = (true, true, true, true));
+        grants
+    }
+}
+
+impl CreateArguments {
+    pub(crate) fn name(&self) -> &str {
+        &self.name
+    }
+
+    pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
+        let key = AccessKey {
+            name: self.name,
+            grants: self.rights.grants(),
+            administrator: self.rights.administrator,
+            ..AccessKey::default()
+        };
+        self.secret.issue("key create", async |_| Ok(key)).await
+    }
+}
+
+impl RotateArguments {
+    pub(crate) fn name(&self) -> &str {
+        &self.name
+    }
+
+    pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
+        let template = async |client: &Client| {
+            let key = find(client, &self.name).await?;
+            if key.id == Peer::ADMINISTRATOR_KEY.to_wire() {
+                let why =
+                    "administrator.cairn cannot be rotated; run cairn key create NAME --administrator, then disable it";
+                return Err(Failure::Security(why.to_owned()));
+            }
+            if !self.secret.s3 && client.access_key_listing().await?.ids_with_s3_secret.contains(&key.id) {
+                console::message(
+                    "cairn: warning: the old access key has an S3 secret; the new one gets one only with --s3",
+                );
+            }
+            Ok(key)
+        };
+        self.secret.issue("key rotate", template).await
+    }
+}
+
+impl SecretArguments {
+    /// Creates an access key with the name and permissions of the key that `template` returns.
+    async fn issue(
+        &self,
+        purpose: &str,
+        template: impl AsyncFnOnce(&Client) -> Result<AccessKey, Failure>,
+    ) -> Result<ExitStatus, Failure> {
+        let options = self.cluster.client_options(purpose)?;
+        let client = ClusterArguments::connect_with(options.clone(), purpose).await?;
+        let outcome = async { self.record(&client, &options, template(&client).await?).await }.await;
+        client.close().await;
+        outcome
+    }
+
+    /// Writes the certificate to disk, registers the access key with the masters, and then gives it its S3 secret.
+    async fn record(
+        &self,
+        client: &Client,
+        options: &ClientOptions,
+        template: AccessKey,
+    ) -> Result<ExitStatus, Failure> {
+        let id = AccessKeyId::generate();
+        let certificate = self.sign_certificate(options, id).await?;
+        let expires_at_ms = match self.expires {
+            Some(expiry) => Some(expiry.resolve(client).await?),
+            None => template.expires_at_ms,
+        };
+        let mut file = None;
+        if let Some(certificate) = certificate {
+            let path = self.output.clone().unwrap_or_else(|| format!("{}.pem", template.name).into());
+            write_secret(&path, &certificate).map_err(Failure::file("write", &path))?;
+            file = Some(path);
+        }
+        let (name, was_disabled) = (template.name.clone(), template.disabled);
+        let recorded =
+            client.put_access_key(AccessKey { id: id.to_wire(), disabled: false, expires_at_ms, ..template }).await;
+        if let (Some(path), Err(ClientError::InvalidRequest { .. } | ClientError::AccessDenied { .. })) =
+            (&file, &recorded)
+        {
+            // Remove the unusable file, which would make a corrected command fail.
+            std::fs::remove_file(path).map_err(Failure::file("remove", path))?;
+        }
+        recorded?;
+        if was_disabled {
+            console::message(format_args!(
+                "cairn: warning: the old access key is disabled, but the new one is enabled; to revoke it too, run cairn \
+                 key disable {id}"
+            ));
+        }
+        let explain = |_: &Failure| {
+            console::message(format_args!(
+                "cairn: the access key was created, but setting its S3 secret failed; retry with: cairn key s3-secret {id}"
+            ));
+        };
+        let s3 = if self.s3 { Some(S3Credentials::issue(client, id).await.inspect_err(explain)?) } else { None };
+        let file = file.map(|path| path.display().to_string());
+        CreatedKey { id: id.to_string(), name, file, s3 }.print(self.json)
+    }
+
+    /// Returns a certificate with its private key, or `None` if the access key is only for S3.
+    async fn sign_certificate(&self, options: &ClientOptions, id: AccessKeyId) -> Result<Option<String>, Failure> {
+        if self.s3 && self.authority.is_none() && self.output.is_none() {
+            return Ok(None);
+        }
+        let authority = self.authority.as_deref().unwrap_or(Path::new(DEFAULT_AUTHORITY));
+        let certificate = Authority::read(authority)?.issue(Peer::Key(id))?;
+        check_accepted(options, &certificate, authority).await?;
+        Ok(Some(certificate))
+    }
+}
+
+/// The output of `cairn key create` and `cairn key rotate`.
+#[derive(Serialize)]
+struct CreatedKey {
+    id: String,
+    name: String,
+    /// The file with the certificate; null if none was written.
+    file: Option<String>,
+    #[serde(flatten)]
+    s3: Option<S3Credentials>,
+}
+
+impl CreatedKey {
+    fn print(&self, json: bool) -> Result<ExitStatus, Failure> {
+        console::print_result(json, self, || match (&self.s3, &self.file) {
+            (None, file) => format!("{}  {}", self.id, file.as_deref().unwrap_or_default()),
+            // Standard output holds only the assignments, so that a shell can read it.
+            (Some(s3), file) => {
+                if let Some(file) = file {
+                    console::message(format_args!("cairn: wrote the certificate to {file}"));
+                }
+                s3.variables().join("\n")
+            }
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use cairn_proto::wire::Grant;
+
+    use super::RightsArguments;
+
+    #[test]
+    fn rights_on_same_prefix_merge_into_one_grant() {
+        let prefixes = |prefixes: &[&str]| prefixes.iter().map(|prefix| (*prefix).to_owned()).collect::<Vec<_>>();
+        let rights = RightsArguments {
+            read: prefixes(&["photos/", ""]),
+            write: prefixes(&["photos/"]),
+            delete: Vec::new(),
+            list: Vec::new(),
+            all: prefixes(&["mine/"]),
+            administrator: false,
+        };
+        let grant =
+            |prefix: &str, read, write, delete, list| Grant { prefix: prefix.into(), read, write, delete, list };
+        let expected = [
+            grant("photos/", true, true, false, false),
+            grant("", true, false, false, false),
+            grant("mine/", true, true, true, true),
+        ];
+        assert_eq!(rights.grants(), expected);
+    }
+}

@@ -1,0 +1,209 @@
+use cairn_client::Client;
+use cairn_master::format_time;
+use cairn_proto::ids::AccessKeyId;
+use cairn_proto::wire::{AccessKey, Grant, ListAccessKeysResponse};
+use clap::Args;
+use serde::Serialize;
+
+use super::expiry::Expiry;
+use crate::cluster::ClusterArguments;
+use crate::output::{ExitStatus, Failure, console, plain_table};
+
+/// Arguments of `cairn key list`.
+#[derive(Debug, Args)]
+#[command(after_help = "Example:\n  cairn key list")]
+pub(crate) struct ListArguments {
+    /// Print one JSON object per line
+    #[arg(long)]
+    json: bool,
+
+    #[command(flatten)]
+    cluster: ClusterArguments,
+}
+
+/// Arguments shared by `cairn key disable` and `cairn key enable`.
+#[derive(Debug, Args)]
+pub(crate) struct ChangeArguments {
+    /// Name or id of the access key; administrator.cairn for the credentials in administrator.pem
+    name: String,
+
+    #[command(flatten)]
+    cluster: ClusterArguments,
+}
+
+/// Arguments of `cairn key enable`.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  cairn key enable web\n  cairn key enable web --expires 90d")]
+pub(crate) struct EnableArguments {
+    #[command(flatten)]
+    key: ChangeArguments,
+
+    /// New expiry of the access key: a duration (90d), a date in UTC (2031-05-01), or never [default: unchanged]
+    #[arg(long, value_name = "WHEN")]
+    expires: Option<Expiry>,
+}
+
+/// An access key in the output of `cairn key list --json`.
+#[derive(Debug, Serialize)]
+#[allow(clippy::struct_excessive_bools, reason = "each is a field of the JSON output")]
+struct KeyLine {
+    id: String,
+    name: String,
+    /// Permissions and prefix of each grant, such as `read,list photos/`.
+    grants: Vec<String>,
+    administrator: bool,
+    disabled: bool,
+    /// Expiry in milliseconds since the Unix epoch; null if the access key never expires.
+    expires_at_ms: Option<u64>,
+    expired: bool,
+    has_s3_secret: bool,
+}
+
+impl KeyLine {
+    fn of(key: &AccessKey, listing: &ListAccessKeysResponse) -> Self {
+        Self {
+            id: id_text(key),
+            name: key.name.clone(),
+            grants: key.grants.iter().map(grant_text).collect(),
+            administrator: key.administrator,
+            disabled: key.disabled,
+            expires_at_ms: key.expiry_ms(),
+            expired: key.is_expired(listing.now_ms),
+            has_s3_secret: listing.ids_with_s3_secret.contains(&key.id),
+        }
+    }
+}
+
+fn id_text(key: &AccessKey) -> String {
+    AccessKeyId::from_wire(&key.id).map_or_else(|error| error.to_string(), |id| id.to_string())
+}
+
+fn grant_text(grant: &Grant) -> String {
+    let rights = [(grant.read, "read"), (grant.write, "write"), (grant.delete, "delete"), (grant.list, "list")];
+    let given: Vec<&str> = rights.iter().filter(|(given, _)| *given).map(|(_, name)| *name).collect();
+    let prefix = if grant.prefix.is_empty() { "every key" } else { &grant.prefix };
+    format!("{} {prefix}", given.join(","))
+}
+
+/// Quotes the prefix in a formatted grant for display on a terminal.
+fn quote_prefix(grant: &str) -> String {
+    match grant.split_once(' ') {
+        Some((rights, prefix)) if prefix != "every key" => format!("{rights} {}", console::name(prefix)),
+        _ => grant.to_owned(),
+    }
+}
+
+impl ListArguments {
+    pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
+        let listing = self.cluster.with_client("key list", async |client| client.access_key_listing().await).await?;
+        let lines: Vec<KeyLine> = listing.keys.iter().map(|key| KeyLine::of(key, &listing)).collect();
+        if self.json {
+            lines.iter().try_for_each(console::json)?;
+            return Ok(ExitStatus::Done);
+        }
+        let mut table = plain_table(&["NAME", "PERMISSIONS", "STATE", "ID", "EXPIRES", "S3"]);
+        for line in lines {
+            let may = if line.administrator {
+                "everything".to_owned()
+            } else {
+                line.grants.iter().map(|grant| quote_prefix(grant)).collect::<Vec<_>>().join("; ")
+            };
+            let state = match (line.expired, line.disabled) {
+                (true, _) => "expired",
+                (false, true) => "disabled",
+                (false, false) => "enabled",
+            };
+            let expires = line.expires_at_ms.map_or_else(|| "never".to_owned(), format_time);
+            let s3 = if line.has_s3_secret { "yes" } else { "no" }.to_owned();
+            table.add_row([console::name(&line.name).into_owned(), may, state.to_owned(), line.id, expires, s3]);
+        }
+        console::line(table.trim_fmt())?;
+        Ok(ExitStatus::Done)
+    }
+}
+
+impl ChangeArguments {
+    pub(crate) fn name(&self) -> &str {
+        &self.name
+    }
+
+    pub(crate) async fn disable(self) -> Result<ExitStatus, Failure> {
+        self.change(true, None).await
+    }
+
+    async fn change(self, disabled: bool, expires: Option<Expiry>) -> Result<ExitStatus, Failure> {
+        let change = async |client: &Client| -> Result<AccessKey, Failure> {
+            let mut key = AccessKey { disabled, ..find(client, &self.name).await? };
+            if let Some(expiry) = expires {
+                key.expires_at_ms = Some(expiry.resolve(client).await?);
+            }
+            client.put_access_key(key.clone()).await?;
+            Ok(key)
+        };
+        let key = self.cluster.with_client("key", change).await?;
+        let state = if disabled { "disabled" } else { "enabled" };
+        let until = key.expiry_ms().filter(|_| !disabled).map(|at_ms| format!(" until {}", format_time(at_ms)));
+        console::line(format_args!("{} ({}) is {state}{}", key.name, id_text(&key), until.unwrap_or_default()))?;
+        Ok(ExitStatus::Done)
+    }
+}
+
+impl EnableArguments {
+    pub(crate) fn name(&self) -> &str {
+        self.key.name()
+    }
+
+    pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
+        self.key.change(false, self.expires).await
+    }
+}
+
+/// Finds an access key by name or id, preferring enabled access keys if several share the name. Fails unless exactly
+/// one matches.
+pub(super) async fn find(client: &Client, name: &str) -> Result<AccessKey, Failure> {
+    let mut named = client.access_keys().await?;
+    let initial = AccessKey::of_initial_administrator();
+    if named.iter().all(|key| key.id != initial.id) {
+        named.push(initial);
+    }
+    named.retain(|key| key.name == name || id_text(key) == name);
+    if named.iter().any(|key| !key.disabled) {
+        named.retain(|key| !key.disabled);
+    }
+    match named.len() {
+        1 => Ok(named.remove(0)),
+        0 if name.starts_with("administrator") => Err(Failure::UnknownAccessKey(format!(
+            "no access key {name:?}; the credentials in administrator.pem are called administrator.cairn"
+        ))),
+        0 => Err(Failure::UnknownAccessKey(format!("no access key {name:?}; see cairn key list"))),
+        _ => Err(Failure::UnknownAccessKey(format!("several access keys are named {name:?}; specify the id instead"))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use cairn_proto::ids::AccessKeyId;
+    use cairn_proto::wire::{AccessKey, Grant, ListAccessKeysResponse};
+
+    use super::KeyLine;
+
+    #[test]
+    fn json_fields_are_stable() {
+        let grant = Grant { prefix: "photos/".to_owned(), read: true, list: true, ..Grant::default() };
+        let key = AccessKey {
+            id: AccessKeyId::from_bytes([1; 16]).to_wire(),
+            name: "web".to_owned(),
+            grants: vec![grant, Grant { write: true, ..Grant::default() }],
+            ..AccessKey::default()
+        };
+        let listing = ListAccessKeysResponse { ids_with_s3_secret: vec![key.id.clone()], ..Default::default() };
+        assert_eq!(
+            serde_json::to_string(&KeyLine::of(&key, &listing)).unwrap(),
+            concat!(
+                r#"{"id":"01010101-0101-0101-0101-010101010101","name":"web","#,
+                r#""grants":["read,list photos/","write every key"],"administrator":false,"disabled":false,"#,
+                r#""expires_at_ms":null,"expired":false,"has_s3_secret":true}"#
+            )
+        );
+    }
+}

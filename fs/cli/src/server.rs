@@ -1,0 +1,132 @@
+//! `cairn server`: runs and supervises all daemons of one host of a production cluster.
+
+mod agreement;
+mod config;
+mod daemon;
+mod daemon_config;
+mod disk;
+mod disk_plan;
+pub(crate) mod failure;
+mod fstab;
+mod greeting;
+mod host;
+mod host_list;
+mod install;
+mod label;
+mod layout;
+mod master;
+mod retry;
+mod startup;
+mod state;
+mod summary;
+mod supervisor;
+mod upkeep;
+
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand};
+
+use crate::output::{ExitStatus, Failure, console};
+use crate::service::{LogArguments, StopSignals, prepare_process};
+use config::ConfigFlags;
+pub(crate) use config::ServerConfig;
+use daemon::Launcher;
+use disk::Disk;
+use host::Host;
+
+/// Arguments of `cairn server`.
+#[derive(Debug, Args)]
+#[command(args_conflicts_with_subcommands = true)]
+#[command(after_help = "Examples:\n  \
+    cairn server /mnt/disk{1..4}\n  \
+    cairn server --hosts a,b,c --security /etc/cairn/security /mnt/disk{1..4}\n  \
+    cairn server --config /etc/cairn/server.toml")]
+pub(crate) struct ServerArguments {
+    #[command(subcommand)]
+    command: Option<ServerCommand>,
+
+    /// Configuration file, which the other arguments override; `cairn config reference server` lists its settings
+    #[arg(long, value_name = "FILE")]
+    config: Option<PathBuf>,
+
+    #[command(flatten)]
+    flags: ConfigFlags,
+
+    #[command(flatten)]
+    log: LogArguments,
+}
+
+#[derive(Debug, Subcommand)]
+enum ServerCommand {
+    /// Run the server as the systemd service `cairn-server`, or change the service's settings and restart it
+    ///
+    /// Saves the arguments in /etc/cairn/server.toml, whose other settings stay. Copies the daemons' credentials to
+    /// /etc/cairn/security, and makes the user `cairn` the owner of the disks. Needs root.
+    #[command(after_help = "Example:\n  \
+        cairn server install --hosts a,b,c --security ./cairn-security /mnt/disk{1..4}")]
+    Install(ConfigFlags),
+    /// Allow an empty disk to replace the lost disk that was mounted at the same path
+    ///
+    /// The server needs no restart. The lost disk's chunks, and its master if it had one, are rebuilt from the rest of
+    /// the cluster.
+    #[command(after_help = "Example:\n  cairn server replace-disk /mnt/disk2")]
+    ReplaceDisk {
+        /// Mount point of the new, empty disk
+        #[arg(value_name = "DISK", required = true)]
+        disks: Vec<PathBuf>,
+
+        /// Accept a directory that is not a mount point; its data goes to the parent directory's disk
+        #[arg(long)]
+        force: bool,
+    },
+}
+
+impl ServerArguments {
+    pub(crate) fn subject(&self) -> &'static str {
+        match self.command {
+            None => "server",
+            Some(ServerCommand::Install(_)) => "server install",
+            Some(ServerCommand::ReplaceDisk { .. }) => "server replace-disk",
+        }
+    }
+
+    /// Returns whether the command runs the server instead of a subcommand.
+    pub(crate) fn is_daemon(&self) -> bool {
+        self.command.is_none()
+    }
+
+    pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
+        match self.command {
+            None => self.serve().await?,
+            Some(ServerCommand::Install(flags)) => install::run(flags).await?,
+            Some(ServerCommand::ReplaceDisk { disks, force }) => {
+                for path in disks {
+                    let disk = Disk::at(config::absolute(&path)?);
+                    disk.mark_as_replacement(force).await?;
+                    console::line(format_args!(
+                        "cairn server may now initialize {disk}; follow the rebuild with: cairn heal status"
+                    ))?;
+                }
+            }
+        }
+        Ok(ExitStatus::Done)
+    }
+
+    async fn serve(self) -> Result<(), Failure> {
+        prepare_process()?;
+        let config = self.flags.apply(ServerConfig::load(self.config.as_deref())?)?;
+        self.log.install()?;
+        let launcher = Launcher::new(self.log)?;
+        let mut signals = StopSignals::listen()?;
+        let state = tokio::select! {
+            state = Box::pin(startup::start(config)) => state?,
+            () = signals.next() => return Ok(()),
+        };
+        Box::pin(supervisor::run(&state, &launcher, signals.first())).await
+    }
+}
+
+/// Fails if a server cannot start with `config` on this host. Does not access the disks or the other hosts.
+pub(crate) async fn check(config: ServerConfig) -> Result<(), Failure> {
+    daemon_config::check(&Host::resolve(config).await?)
+}

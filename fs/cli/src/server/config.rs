@@ -1,0 +1,180 @@
+//! The server's configuration file, and the flags that override it.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use toml::{Table, Value};
+
+use super::failure::ServerFailure;
+use super::host_list::HostList;
+use super::layout::ChunkCounts;
+use crate::config_file;
+use crate::output::Failure;
+
+/// Maximum number of disks of one host, which the block of ports limits.
+pub(super) const MAX_DISKS: u16 = 80;
+const DEFAULT_BASE_PORT: u16 = 7000;
+/// Highest base port that leaves space for all ports of a host.
+const MAX_BASE_PORT: u16 = 65_000;
+
+/// The configuration of `cairn server`, as read from `server.toml`.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct ServerConfig {
+    /// Names or IP addresses of all hosts, in the same order on each. The first three run the masters. By default, the
+    /// cluster has one host and listens only on loopback.
+    #[serde(default)]
+    #[schemars(with = "Vec<String>")]
+    pub(super) hosts: HostList,
+    /// This host's entry in `hosts`. By default, the entry that has an address of this host.
+    pub(super) host: Option<String>,
+    /// One directory for each disk. The first directory of the first start also holds the master. Paths are relative
+    /// to this file.
+    #[serde(default)]
+    pub(super) disks: Vec<PathBuf>,
+    /// Directory with `master.pem` and `node.pem` from `cairn security init`, and `administrator.pem` for `s3`.
+    pub(super) security: Option<PathBuf>,
+    /// Allows a cluster without `security` outside loopback. Anyone who reaches it can read and delete all data.
+    #[serde(default)]
+    pub(super) insecure: bool,
+    /// Layout of a new cluster, such as `6+3`. By default, the layout follows the numbers of hosts and disks.
+    #[schemars(with = "Option<String>")]
+    pub(super) layout: Option<ChunkCounts>,
+    /// Runs an S3 gateway on port 9000. It listens only on loopback unless it has a certificate or is `insecure`.
+    #[serde(default)]
+    pub(super) s3: bool,
+    /// Serves the status page and the metrics, which need no authentication, only on loopback.
+    #[serde(default)]
+    pub(super) private_http: bool,
+    /// First port of a block of 200. It must be the same on all hosts, and cannot be changed later.
+    #[serde(default = "default_base_port")]
+    pub(super) base_port: u16,
+    /// Further settings of the master; see `cairn config reference master`.
+    #[serde(default)]
+    #[schemars(with = "BTreeMap<String, serde_json::Value>")]
+    pub(super) master: Table,
+    /// Further settings of every node; see `cairn config reference node`.
+    #[serde(default)]
+    #[schemars(with = "BTreeMap<String, serde_json::Value>")]
+    pub(super) node: Table,
+    /// Further settings of the S3 gateway; see `cairn config reference s3`.
+    #[serde(default)]
+    #[schemars(with = "BTreeMap<String, serde_json::Value>")]
+    pub(super) gateway: Table,
+}
+
+fn default_base_port() -> u16 {
+    DEFAULT_BASE_PORT
+}
+
+/// The settings that can be given on the command line.
+#[derive(Debug, Args)]
+pub(super) struct ConfigFlags {
+    /// One directory for each disk; at the first start they must be empty, and the first also gets the master
+    #[arg(value_name = "DISK")]
+    disks: Vec<PathBuf>,
+
+    /// Names or IP addresses of all hosts, in the same order on each [default: only this host, on loopback]
+    #[arg(long, value_name = "LIST")]
+    hosts: Option<HostList>,
+
+    /// This host's entry in the list [default: the entry that has an address of this host]
+    #[arg(long, value_name = "HOST")]
+    host: Option<String>,
+
+    /// Directory with the credentials from `cairn security init`
+    #[arg(long, value_name = "DIR")]
+    security: Option<PathBuf>,
+
+    /// Allow listening on a non-loopback address without encryption or authentication
+    #[arg(long)]
+    insecure: bool,
+
+    /// Data and code chunks of a new cluster [default: chosen to fit the hosts and disks]
+    #[arg(long, value_name = "N+M")]
+    layout: Option<ChunkCounts>,
+
+    /// Also run an S3 gateway, on port 9000
+    #[arg(long)]
+    s3: bool,
+
+    /// First port of a block of 200; the master listens on the next port [default: 7000]
+    #[arg(long, value_name = "PORT")]
+    base_port: Option<u16>,
+}
+
+impl ConfigFlags {
+    /// Returns `file` with the given flags in place of its settings.
+    pub(super) fn apply(self, file: ServerConfig) -> Result<ServerConfig, Failure> {
+        let config = ServerConfig {
+            disks: if self.disks.is_empty() { file.disks } else { self.disks },
+            hosts: self.hosts.unwrap_or(file.hosts),
+            host: self.host.or(file.host),
+            security: self.security.or(file.security),
+            insecure: self.insecure || file.insecure,
+            layout: self.layout.or(file.layout),
+            s3: self.s3 || file.s3,
+            base_port: self.base_port.unwrap_or(file.base_port),
+            ..file
+        };
+        config.relative_to(Path::new(""))
+    }
+}
+
+impl ServerConfig {
+    /// Reads the file, if any, and applies the `CAIRN_SERVER_*` variables.
+    pub(crate) fn load(path: Option<&Path>) -> Result<Self, Failure> {
+        let config: Self = config_file::load_daemon(path.unwrap_or(Path::new("/dev/null")), "server")?;
+        config.relative_to(path.and_then(Path::parent).unwrap_or(Path::new("")))
+    }
+
+    fn relative_to(mut self, directory: &Path) -> Result<Self, Failure> {
+        for path in self.disks.iter_mut().chain(&mut self.security) {
+            *path = absolute(&directory.join(&*path))?;
+        }
+        for key in ["access_key", "tls_certificate", "tls_key"] {
+            if let Some(Value::String(path)) = self.gateway.get_mut(key) {
+                *path = absolute(&directory.join(&*path))?.display().to_string();
+            }
+        }
+        Ok(self)
+    }
+
+    /// Validates the server's own settings without opening any file or socket.
+    pub(super) fn check(&self) -> Result<(), ServerFailure> {
+        let invalid = |why| Err(ServerFailure::Settings(why));
+        if !(1..=usize::from(MAX_DISKS)).contains(&self.disks.len()) {
+            let count = self.disks.len();
+            return invalid(format!(
+                "{count} disks are listed; list 1 to {MAX_DISKS} directories, as in: cairn server /mnt/disk1 /mnt/disk2"
+            ));
+        }
+        for (index, disk) in self.disks.iter().enumerate() {
+            let path = disk.display().to_string();
+            if path.contains(['{', '*']) {
+                return invalid(format!("{path} is a pattern that no shell has expanded; list each directory"));
+            }
+            if let Some(other) =
+                self.disks[..index].iter().find(|other| other.starts_with(disk) || disk.starts_with(other))
+            {
+                return invalid(format!("{} and {path} overlap; list each disk once", other.display()));
+            }
+        }
+        if !(1..=MAX_BASE_PORT).contains(&self.base_port) {
+            return invalid(format!("the base port {} is out of range; use 1 to {MAX_BASE_PORT}", self.base_port));
+        }
+        Ok(())
+    }
+}
+
+/// Makes a path absolute without accessing it, because its disk may hang. Fails unless it is UTF-8, as TOML requires.
+pub(super) fn absolute(path: &Path) -> Result<PathBuf, Failure> {
+    let path: PathBuf = std::path::absolute(path).map_err(Failure::file("resolve", path))?.components().collect();
+    if path.to_str().is_none() {
+        return Err(ServerFailure::Settings(format!("{} is not valid UTF-8; rename it", path.display())).into());
+    }
+    Ok(path)
+}

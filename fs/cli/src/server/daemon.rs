@@ -1,0 +1,155 @@
+//! Runs one daemon as a child process, restarts it, and forwards its log.
+
+use std::io::{self, Write};
+use std::path::PathBuf;
+use std::process::Stdio;
+use std::time::Duration;
+
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
+use tokio::process::{Child, ChildStderr};
+use tokio::time::{Instant, sleep};
+use tokio_util::sync::CancellationToken;
+
+use super::disk::Disk;
+use super::failure::ServerFailure;
+use super::retry::{Backoff, ProblemLog};
+use crate::output::Failure;
+use crate::service::{
+    DAEMON_STOP_TIMEOUT, LogArguments, LogFormat, Process, StopOutcome, daemon_command, kill_with_parent,
+};
+
+/// Interval between checks of whether a disk has vanished or returned.
+pub(super) const DISK_POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// Length at which a daemon's log line is split.
+const LINE_LIMIT_BYTES: u64 = 64 << 10;
+
+/// The role-specific parts of a supervised daemon.
+pub(super) trait Daemon {
+    /// The subcommand of `cairn` that runs the daemon.
+    const COMMAND: &'static str;
+
+    /// Returns the prefix of the daemon's log lines.
+    fn name(&self) -> String;
+
+    /// Writes the configuration file and returns its path. Fails if the daemon must not start now.
+    async fn prepare(&self) -> Result<PathBuf, Failure>;
+
+    /// Runs alongside the daemon's process, and returns only with a reason to kill it.
+    async fn monitor(&self, config: PathBuf) -> Failure;
+}
+
+/// The program and log options of all daemons.
+#[derive(Debug)]
+pub(super) struct Launcher {
+    /// Resolved once, because `/proc/self/exe` names a deleted file after an upgrade.
+    program: PathBuf,
+    log: LogArguments,
+}
+
+impl Launcher {
+    pub(super) fn new(log: LogArguments) -> Result<Self, Failure> {
+        let program =
+            std::env::current_exe().map_err(|source| Failure::System { action: "find this program", source })?;
+        Ok(Self { program, log })
+    }
+
+    /// Keeps `daemon` running until `stop`. Fails if it then has to be killed.
+    pub(super) async fn supervise<D: Daemon>(&self, daemon: D, stop: &CancellationToken) -> Result<(), ServerFailure> {
+        let (name, mut backoff) = (daemon.name(), Backoff::default());
+        while let Some(config) = stop.run_until_cancelled(prepare(&daemon)).await {
+            let started = Instant::now();
+            let cause = match self.spawn(D::COMMAND, &name, &config) {
+                Err(error) => format!("could not be started: {error}"),
+                // Dropping the child kills it without waiting, which a hung disk would block.
+                Ok(mut child) => tokio::select! {
+                    exit = child.wait() => match exit {
+                        Ok(status) => format!("exited ({status})"),
+                        Err(error) => format!("could not be monitored: {error}"),
+                    },
+                    failure = daemon.monitor(config) => format!("was killed: {failure}"),
+                    () = stop.cancelled() => return stop_child(&name, &child).await,
+                },
+            };
+            let delay = backoff.after(started.elapsed());
+            tracing::warn!("{name} {cause}; restarting it in {}", humantime::format_duration(delay));
+            stop.run_until_cancelled(sleep(delay)).await;
+        }
+        Ok(())
+    }
+
+    /// Starts a daemon that dies with the calling thread, which must be the main thread.
+    fn spawn(&self, subcommand: &str, name: &str, config: &std::path::Path) -> io::Result<Child> {
+        let is_json = self.log.log_format == LogFormat::Json;
+        let mut command = daemon_command(&self.program);
+        command.args([subcommand, "--config"]).arg(config);
+        command.args(["--log", &self.log.log, "--log-format", if is_json { "json" } else { "text" }]);
+        kill_with_parent(&mut command);
+        let mut child = command.stdout(Stdio::null()).stderr(Stdio::piped()).kill_on_drop(true).spawn()?;
+        tracing::info!(pid = child.id(), "started {name}");
+        tokio::spawn(forward_log(name.to_owned(), child.stderr.take().expect("standard error is a pipe"), is_json));
+        Ok(child)
+    }
+}
+
+/// Retries until the daemon can start.
+async fn prepare(daemon: &impl Daemon) -> PathBuf {
+    let mut problems = ProblemLog::default();
+    loop {
+        match daemon.prepare().await {
+            Ok(config) => return config,
+            Err(failure) => problems.warn(format_args!("cannot start {}: {failure}", daemon.name())),
+        }
+        sleep(DISK_POLL_INTERVAL).await;
+    }
+}
+
+async fn stop_child(name: &str, child: &Child) -> Result<(), ServerFailure> {
+    let failed = |error| ServerFailure::Daemon(format!("cannot stop {name}: {error}"));
+    let Some(process) = child.id().map_or(Ok(None), Process::open).map_err(failed)? else { return Ok(()) };
+    match process.stop(DAEMON_STOP_TIMEOUT).await.map_err(failed)? {
+        StopOutcome::Exited => Ok(()),
+        StopOutcome::Killed => Err(ServerFailure::Daemon(format!("killed {name} after the shutdown timeout"))),
+    }
+}
+
+/// Returns once a daemon's configuration file is gone. The daemon would otherwise keep using a detached disk. I/O
+/// errors are left to the daemon, which can judge them.
+pub(super) async fn wait_until_unmounted(disk: &Disk, config: PathBuf) -> Failure {
+    loop {
+        sleep(DISK_POLL_INTERVAL).await;
+        let config = config.clone();
+        if disk.access("read", move |_| config.try_exists()).await == Ok(false) {
+            return ServerFailure::Disk(format!("{disk} was unmounted or erased")).into();
+        }
+    }
+}
+
+async fn forward_log(name: String, log: ChildStderr, is_json: bool) {
+    let (mut log, mut line) = (BufReader::new(log), Vec::new());
+    while let Ok(1..) = (&mut log).take(LINE_LIMIT_BYTES).read_until(b'\n', &mut line).await {
+        let text = attributed(&name, String::from_utf8_lossy(&line).trim_end(), is_json);
+        // A failure to log cannot be reported anywhere.
+        drop(io::stderr().write_all(text.as_bytes()));
+        line.clear();
+    }
+}
+
+/// Adds the daemon's name to one of its log lines.
+fn attributed(name: &str, line: &str, is_json: bool) -> String {
+    if !is_json {
+        return format!("{name}: {line}\n");
+    }
+    // A daemon's fatal error is plain text.
+    let object = serde_json::from_str(line).ok().filter(serde_json::Value::is_object);
+    let mut object = object.unwrap_or_else(|| serde_json::json!({ "level": "ERROR", "fields": { "message": line } }));
+    object["daemon"] = name.into();
+    format!("{object}\n")
+}
+
+#[test]
+fn json_log_lines_stay_json() {
+    for line in [r#"{"fields":{"message":"full"}}"#, "full"] {
+        let object: serde_json::Value = serde_json::from_str(&attributed("disk1", line, true)).unwrap();
+        assert!(object["daemon"] == "disk1" && object["fields"]["message"] == "full", "{object}");
+    }
+}

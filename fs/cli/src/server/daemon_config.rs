@@ -1,0 +1,166 @@
+//! Generates the daemons' configuration files from the server's.
+
+use std::net::{Ipv4Addr, SocketAddr};
+use std::path::Path;
+
+use serde::de::DeserializeOwned;
+use toml::{Table, Value};
+
+use super::disk::{MASTER_DIR, NODE_DIR};
+use super::failure::ServerFailure;
+use super::host::{Host, Port};
+use super::layout::ChunkCounts;
+use crate::output::Failure;
+
+/// Default time for which a cleanly stopped host may be down before its chunks are rebuilt.
+const PLANNED_STOP: &str = "10m";
+const GATEWAY_PORT: u16 = 9000;
+/// Settings that `[master]` and `[node]` must not have, because the server derives them.
+const DERIVED_SETTINGS: [&str; 13] = [
+    "id",
+    "name",
+    "dir",
+    "devices",
+    "listen",
+    "advertise",
+    "address",
+    "http",
+    "members",
+    "join",
+    "masters",
+    "credentials",
+    "layout",
+];
+
+/// A master's relation to its group.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Group {
+    /// The master creates the cluster, with this layout.
+    New(Option<ChunkCounts>),
+    Existing,
+}
+
+fn set(table: &mut Table, key: &str, value: impl Into<Value>) {
+    table.insert(key.to_owned(), value.into());
+}
+
+fn set_default(table: &mut Table, key: &str, value: impl Into<Value>) {
+    table.entry(key).or_insert(value.into());
+}
+
+fn text(path: &Path) -> String {
+    path.display().to_string()
+}
+
+/// Returns the operator's `settings` with those that all daemons share.
+fn base(host: &Host, settings: &Table, http: Port) -> Table {
+    let mut table = settings.clone();
+    set_default(&mut table, "http", host.listen(http).to_string());
+    set_default(&mut table, "public_http", true);
+    set_default(&mut table, "insecure", host.config.insecure);
+    table
+}
+
+pub(super) fn master(host: &Host, disk: &Path, id: u64, group: Group, backups: Option<&Path>) -> Table {
+    let mut table = base(host, &host.config.master, Port::MasterHttp);
+    set(&mut table, "id", id.cast_signed());
+    set(&mut table, "name", host.name.as_str());
+    set(&mut table, "dir", text(&disk.join(MASTER_DIR)));
+    set(&mut table, "listen", host.listen(Port::Master).to_string());
+    if let Some(credentials) = host.credentials() {
+        set(&mut table, "credentials", text(&credentials.master()));
+    }
+    if let Group::New(layout) = group {
+        let members = host.config.hosts.masters().iter().zip(1_i64..).map(|(name, id)| {
+            let mut member = Table::new();
+            set(&mut member, "id", id);
+            set(&mut member, "name", name.as_str());
+            set(&mut member, "address", host.address(name, Port::Master));
+            member
+        });
+        set(&mut table, "members", members.collect::<Vec<_>>());
+        table.extend(layout.map(|layout| ("layout".to_owned(), layout.to_string().into())));
+    } else {
+        set(&mut table, "join", host.master_addresses());
+        set(&mut table, "address", host.address(&host.name, Port::Master));
+    }
+    if let Some(directory) = backups
+        && let Value::Table(backup) = table.entry("backup").or_insert(Table::new().into())
+    {
+        set_default(backup, "dir", text(directory));
+    }
+    table
+}
+
+pub(super) fn node(host: &Host, disk: &Path, number: u16, name: &str) -> Table {
+    let mut table = base(host, &host.config.node, Port::NodeHttp(number));
+    set(&mut table, "name", name);
+    set(&mut table, "dir", text(&disk.join(NODE_DIR)));
+    set(&mut table, "listen", host.listen(Port::Node(number)).to_string());
+    set(&mut table, "advertise", host.address(&host.name, Port::Node(number)));
+    set(&mut table, "masters", host.master_addresses());
+    set_default(&mut table, "planned_stop", PLANNED_STOP);
+    if let Some(credentials) = host.credentials() {
+        set(&mut table, "credentials", text(&credentials.node()));
+    }
+    let mut labels = match table.remove("locality") {
+        Some(Value::Array(labels)) => labels,
+        labels => labels.into_iter().collect(),
+    };
+    labels.push(format!("host={}", host.name).into());
+    set(&mut table, "locality", labels);
+    table
+}
+
+pub(super) fn gateway(host: &Host) -> Table {
+    let mut table = base(host, &host.config.gateway, Port::GatewayHttp);
+    let is_public = table.contains_key("tls_certificate") || table["insecure"] == Value::Boolean(true);
+    let ip = if is_public { host.ip } else { Ipv4Addr::LOCALHOST.into() };
+    set_default(&mut table, "listen", SocketAddr::new(ip, GATEWAY_PORT).to_string());
+    set_default(&mut table, "masters", host.master_addresses());
+    if let Some(credentials) = host.credentials() {
+        set_default(&mut table, "access_key", text(&credentials.administrator()));
+    }
+    table
+}
+
+/// Fails if a daemon would refuse its settings or credentials, so that the server does not restart it endlessly.
+pub(super) fn check(host: &Host) -> Result<(), Failure> {
+    for (section, settings) in [("master", &host.config.master), ("node", &host.config.node)] {
+        if let Some(key) = DERIVED_SETTINGS.iter().find(|key| settings.contains_key(**key)) {
+            return Err(invalid(section, format_args!("the server derives `{key}` from its own settings; remove it")));
+        }
+    }
+    let disk = &host.config.disks[0];
+    let master: cairn_master::Config = parse("master", master(host, disk, 1, Group::New(host.config.layout), None))?;
+    master.check().map_err(|error| invalid("master", error))?;
+    master.protection()?;
+    let node: cairn_node::Config = parse("node", node(host, disk, 1, &host.name))?;
+    node.check().map_err(|error| invalid("node", error))?;
+    node.protection()?;
+    if node.labels().iter().filter(|label| label.key == "host").count() > 1 {
+        return Err(invalid("node", "the server sets the label `host`; remove it from locality"));
+    }
+    if host.config.s3 { check_gateway(host) } else { Ok(()) }
+}
+
+#[cfg(feature = "s3")]
+fn check_gateway(host: &Host) -> Result<(), Failure> {
+    let gateway: crate::s3::GatewayConfig = parse("gateway", gateway(host))?;
+    gateway.check().map_err(|error| invalid("gateway", error))?;
+    gateway.tls()?;
+    gateway.client_options().map(drop)
+}
+
+#[cfg(not(feature = "s3"))]
+fn check_gateway(_: &Host) -> Result<(), Failure> {
+    Err(Failure::BuiltWithoutS3)
+}
+
+fn parse<T: DeserializeOwned>(section: &str, table: Table) -> Result<T, Failure> {
+    table.try_into().map_err(|error: toml::de::Error| invalid(section, error.to_string().trim_end().replace('\n', " ")))
+}
+
+fn invalid(section: &str, why: impl std::fmt::Display) -> Failure {
+    ServerFailure::Settings(format!("[{section}] is not valid: {why}")).into()
+}

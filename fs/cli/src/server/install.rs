@@ -1,0 +1,129 @@
+//! `cairn server install`: configures and restarts the systemd service.
+
+use std::fs::{self, Permissions};
+use std::io::{self, Write};
+use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
+use std::path::Path;
+
+use cairn_disk::{parent_of, sync_dir};
+use futures_util::future::join_all;
+use nix::unistd::{Uid, User};
+use tokio::process::Command;
+
+use super::config::{ConfigFlags, ServerConfig};
+use super::disk::{Contents, Disk, if_exists};
+use super::failure::ServerFailure;
+use super::greeting::{self, Greeting};
+use super::host::Host;
+use super::{agreement, daemon_config, disk_plan};
+use crate::output::{Failure, console};
+use crate::security::CredentialsDirectory;
+
+const CONFIG_FILE: &str = "/etc/cairn/server.toml";
+const SECURITY_DIR: &str = "/etc/cairn/security";
+const UNIT: &str = "cairn-server";
+const USER: &str = "cairn";
+/// Directories that the unit hides from the service or makes read-only.
+const PROTECTED_DIRS: [&str; 7] = ["/home", "/root", "/tmp", "/var/tmp", "/usr", "/etc", "/boot"];
+
+/// Runs the server's startup checks first, so that a mistake does not stop a running service.
+pub(super) async fn run(flags: ConfigFlags) -> Result<(), Failure> {
+    let user = service_user()?;
+    let file = Path::new(CONFIG_FILE);
+    let previous = if_exists(fs::read(file)).map_err(Failure::file("read", file))?;
+    let mut host = Host::resolve(flags.apply(ServerConfig::load(previous.as_ref().map(|_| file))?)?).await?;
+    daemon_config::check(&host)?;
+    let disks: Vec<Disk> = host.config.disks.iter().cloned().map(Disk::at).collect();
+    if let Some(disk) = disks.iter().find(|disk| PROTECTED_DIRS.iter().any(|dir| disk.path.starts_with(dir))) {
+        let why = format!("the service may not write to {disk}; mount the disk below /mnt, /srv or /var/lib");
+        return Err(ServerFailure::Settings(why).into());
+    }
+    let contents = join_all(disks.iter().map(Disk::contents)).await;
+    let plan = disk_plan::plan(&host, &contents)?;
+    let (own, (peers, _)) = (Greeting::new(&plan.record, host.config.layout), greeting::fetch_all(&host).await);
+    agreement::decide(&own, plan.stored.as_ref().map(|stored| &stored.hosts), &peers)?;
+
+    for ((disk, contents), known) in disks.iter().zip(&contents).zip(&plan.record.disks) {
+        // The empty mount point of a missing disk keeps its owner.
+        if plan.new.contains(&known.number) || matches!(contents, Contents::Labelled(_) | Contents::Replacement) {
+            disk.create().await?;
+            if disk.access("read", |path| fs::metadata(path)).await?.uid() != user.uid.as_raw() {
+                let owner = format!("{}:{}", user.uid, user.gid);
+                run_program("chown", &["-R", &owner, &format!("{disk}/")], "check the disk").await?;
+            }
+        }
+    }
+    create_public_dir(parent_of(file))?;
+    copy_credentials(&mut host, &user)?;
+    let text = toml::to_string(&host.config).expect("the configuration has only UTF-8 paths and TOML values");
+    if let Some(previous) = previous.filter(|previous| previous != text.as_bytes()) {
+        write(&file.with_added_extension("old"), &previous, None)?;
+    }
+    write(file, text.as_bytes(), None)?;
+    let log = format!("see its log with: journalctl -u {UNIT}");
+    run_program("systemctl", &["enable", UNIT], "check that the package is installed and systemd is running").await?;
+    run_program("systemctl", &["restart", UNIT], &log).await?;
+    console::line(format_args!("{UNIT} is running with {CONFIG_FILE}; {log}"))
+}
+
+fn service_user() -> Result<User, Failure> {
+    if !Uid::effective().is_root() {
+        return Err(ServerFailure::Settings("only root can install the service; use sudo".to_owned()).into());
+    }
+    let user =
+        User::from_name(USER).map_err(|errno| Failure::System { action: "read the users", source: errno.into() })?;
+    let missing =
+        || ServerFailure::Settings(format!("the user {USER} does not exist; install the package, or run make install"));
+    Ok(user.ok_or_else(missing)?)
+}
+
+/// Copies the credentials that the daemons need, and never the authority. Points the configuration at the copies.
+fn copy_credentials(host: &mut Host, user: &User) -> Result<(), Failure> {
+    let Some(source) = host.credentials() else { return Ok(()) };
+    let target = CredentialsDirectory::at(SECURITY_DIR);
+    let mut files = vec![(source.master(), target.master()), (source.node(), target.node())];
+    if host.config.s3 && !host.config.gateway.contains_key("access_key") {
+        files.push((source.administrator(), target.administrator()));
+    }
+    create_public_dir(Path::new(SECURITY_DIR))?;
+    for (from, to) in files {
+        write(&to, &fs::read(&from).map_err(Failure::file("read", &from))?, Some(user))?;
+    }
+    host.config.security = Some(SECURITY_DIR.into());
+    Ok(())
+}
+
+/// Creates a directory that the service can enter, regardless of root's umask.
+fn create_public_dir(path: &Path) -> Result<(), Failure> {
+    let create = || {
+        fs::create_dir_all(path)?;
+        fs::set_permissions(path, Permissions::from_mode(fs::metadata(path)?.mode() | 0o111))?;
+        sync_dir(parent_of(path))
+    };
+    create().map_err(Failure::file("create", path))
+}
+
+/// Replaces a file atomically and durably. With an `owner`, no other user can read it.
+fn write(path: &Path, contents: &[u8], owner: Option<&User>) -> Result<(), Failure> {
+    let replace = || -> io::Result<()> {
+        let mut file = tempfile::NamedTempFile::new_in(parent_of(path))?;
+        file.write_all(contents)?;
+        match owner {
+            Some(user) => fchown(&file, Some(user.uid.as_raw()), Some(user.gid.as_raw()))?,
+            None => file.as_file().set_permissions(Permissions::from_mode(0o644))?,
+        }
+        file.as_file().sync_all()?;
+        file.persist(path)?;
+        sync_dir(parent_of(path))
+    };
+    replace().map_err(Failure::file("write", path))
+}
+
+async fn run_program(program: &str, arguments: &[&str], next_step: &str) -> Result<(), ServerFailure> {
+    let cause = match Command::new(program).args(arguments).status().await {
+        Ok(status) if status.success() => return Ok(()),
+        Ok(status) => status.to_string(),
+        Err(error) => error.to_string(),
+    };
+    Err(ServerFailure::Daemon(format!("`{program} {}` failed ({cause}); {next_step}", arguments.join(" "))))
+}

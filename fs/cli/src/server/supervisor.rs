@@ -1,0 +1,137 @@
+//! Runs the daemons of a host independently of each other, and stops them in order.
+
+use std::path::PathBuf;
+
+use futures_util::future::join_all;
+use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
+
+use super::daemon::{DISK_POLL_INTERVAL, Daemon, Launcher, wait_until_unmounted};
+use super::disk::{NODE_DIR, read_identity};
+use super::failure::ServerFailure;
+use super::master::Master;
+use super::retry::ProblemLog;
+use super::state::ServerState;
+use super::{daemon_config, upkeep};
+use crate::output::Failure;
+
+/// Runs all daemons until `stop`. The gateway stops first, so that it can finish its writes. The nodes stop next, while
+/// they can still announce their planned stop to the master.
+pub(super) async fn run(
+    state: &ServerState,
+    launcher: &Launcher,
+    stop: impl Future<Output = ()>,
+) -> Result<(), Failure> {
+    let [stop_gateway, stop_nodes, stop_master] = std::array::from_fn(|_| CancellationToken::new());
+    let background = async {
+        let labels = join_all(state.disks.keys().map(|number| keep_label_current(state, *number)));
+        tokio::select! {
+            () = stop => {}
+            _ = labels => {}
+            () = upkeep::run(state) => {}
+        }
+        tracing::info!("stopping the daemons");
+        stop_gateway.cancel();
+    };
+    let gateway = async {
+        let results = supervise_all(launcher, state.host.config.s3.then_some(Gateway(state)), &stop_gateway).await;
+        stop_nodes.cancel();
+        results
+    };
+    let nodes = async {
+        let results =
+            supervise_all(launcher, state.disks.keys().map(|&number| Node { state, number }), &stop_nodes).await;
+        stop_master.cancel();
+        results
+    };
+    let master = state.host.initial_master_id().map(|initial_id| Master { state, initial_id });
+    let ((), gateway, nodes, master) =
+        tokio::join!(background, gateway, nodes, supervise_all(launcher, master, &stop_master));
+    let errors = [gateway, nodes, master].concat();
+    if errors.is_empty() { Ok(()) } else { Err(ServerFailure::Daemon(errors.join("; ")).into()) }
+}
+
+/// Runs `daemons` until `stop`, and returns the errors in stopping them.
+async fn supervise_all<D: Daemon>(
+    launcher: &Launcher,
+    daemons: impl IntoIterator<Item = D>,
+    stop: &CancellationToken,
+) -> Vec<String> {
+    let results = join_all(daemons.into_iter().map(|daemon| launcher.supervise(daemon, stop))).await;
+    stop.cancelled().await;
+    results.into_iter().filter_map(Result::err).map(|failure| failure.to_string()).collect()
+}
+
+/// Copies each version of the host's record to one disk, as soon as that disk is usable. Never returns.
+async fn keep_label_current(state: &ServerState, number: u16) {
+    let (mut record, mut problems) = (state.record.subscribe(), ProblemLog::default());
+    loop {
+        // The node's supervisor reports an unusable disk.
+        if let Ok(disk) = state.usable_disk(number).await {
+            let label = record.borrow_and_update().label(number);
+            match disk.update_label(label).await {
+                Ok(()) => {
+                    record.changed().await.expect("`state` owns the sender");
+                    continue;
+                }
+                Err(failure) => problems.warn(failure),
+            }
+        }
+        sleep(DISK_POLL_INTERVAL).await;
+    }
+}
+
+struct Node<'a> {
+    state: &'a ServerState,
+    number: u16,
+}
+
+impl Daemon for Node<'_> {
+    const COMMAND: &'static str = "node";
+
+    fn name(&self) -> String {
+        format!("disk{}", self.number)
+    }
+
+    async fn prepare(&self) -> Result<PathBuf, Failure> {
+        let disk = self.state.usable_disk(self.number).await?;
+        if disk.access("read", |path| read_identity::<toml::Table>(path, NODE_DIR)).await?.is_none() {
+            self.state.started.notify_one();
+        }
+        let name = self.state.record.borrow().node_name(self.number);
+        let config = daemon_config::node(&self.state.host, &disk.path, self.number, &name);
+        Ok(disk.write_config(Self::COMMAND, config.to_string()).await?)
+    }
+
+    async fn monitor(&self, config: PathBuf) -> Failure {
+        wait_until_unmounted(&self.state.disks[&self.number], config).await
+    }
+}
+
+struct Gateway<'a>(&'a ServerState);
+
+impl Daemon for Gateway<'_> {
+    const COMMAND: &'static str = "s3";
+
+    fn name(&self) -> String {
+        Self::COMMAND.to_owned()
+    }
+
+    /// Writes the configuration to the first disk that works.
+    async fn prepare(&self) -> Result<PathBuf, Failure> {
+        let (config, mut errors) = (daemon_config::gateway(&self.0.host), Vec::new());
+        for number in self.0.disks.keys() {
+            match async { self.0.usable_disk(*number).await?.write_config(Self::COMMAND, config.to_string()).await }
+                .await
+            {
+                Ok(path) => return Ok(path),
+                Err(failure) => errors.push(failure.to_string()),
+            }
+        }
+        Err(ServerFailure::Disk(errors.join("; ")).into())
+    }
+
+    async fn monitor(&self, _: PathBuf) -> Failure {
+        std::future::pending().await
+    }
+}

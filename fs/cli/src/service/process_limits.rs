@@ -1,0 +1,37 @@
+use nix::sys::resource::{Resource, getrlimit, setrlimit};
+
+use crate::output::Failure;
+
+/// Allocation size from which glibc uses `mmap`, so that freeing the block returns its memory to the system.
+const MMAP_THRESHOLD_BYTES: libc::c_int = 32 << 20;
+
+/// Amount of free memory at the top of the heap above which glibc returns memory to the system.
+const TRIM_THRESHOLD_BYTES: libc::c_int = 256 << 20;
+
+/// Checks the required CPU features, tunes the allocator and raises the open file limit.
+pub(crate) fn prepare_process() -> Result<(), Failure> {
+    cairn_codec::require_cpu_features()?;
+    set_memory_thresholds();
+    raise_open_file_limit()
+}
+
+/// Sets fixed `malloc` thresholds. Cells and rows are allocated and freed constantly, and glibc's dynamic thresholds
+/// would grow until freed memory is never returned to the system.
+fn set_memory_thresholds() {
+    #[cfg(target_env = "gnu")]
+    #[allow(unsafe_code)]
+    // SAFETY: `mallopt` takes two integers, holds the allocator's lock and changes only the allocator's settings.
+    unsafe {
+        libc::mallopt(libc::M_MMAP_THRESHOLD, MMAP_THRESHOLD_BYTES);
+        libc::mallopt(libc::M_TRIM_THRESHOLD, TRIM_THRESHOLD_BYTES);
+    }
+}
+
+/// Raises the open file limit to the hard limit. `RocksDB` keeps its table files open, and every peer needs a socket.
+fn raise_open_file_limit() -> Result<(), Failure> {
+    let raise = || {
+        let (_, most) = getrlimit(Resource::RLIMIT_NOFILE)?;
+        setrlimit(Resource::RLIMIT_NOFILE, most, most)
+    };
+    raise().map_err(|errno| Failure::System { action: "raise the open file limit", source: errno.into() })
+}

@@ -1,0 +1,67 @@
+//! Listing and updating access keys.
+
+use cairn_proto::ids::AccessKeyId;
+use cairn_proto::security::Peer;
+use cairn_proto::wire;
+use cairn_proto::wire::access_client::AccessClient;
+
+use crate::error::ClientError;
+use crate::shared::Client;
+
+impl Client {
+    /// Lists the cluster's access keys, oldest first.
+    pub async fn access_keys(&self) -> Result<Vec<wire::AccessKey>, ClientError> {
+        Ok(self.access_key_listing().await?.keys)
+    }
+
+    /// Returns the access keys together with the elected master's time, which decides whether they have expired.
+    pub async fn access_key_listing(&self) -> Result<wire::ListAccessKeysResponse, ClientError> {
+        let request = wire::ListAccessKeysRequest {};
+        self.connection.overview("list access keys", AccessClient::LIST_ACCESS_KEYS, request).await
+    }
+
+    /// Returns the elected master's clock, which decides key expiry, in milliseconds since the Unix epoch. Fails with
+    /// [`ClientError::Unavailable`] if that master's version does not support expiry.
+    pub async fn access_clock_ms(&self) -> Result<u64, ClientError> {
+        match self.access_key_listing().await?.now_ms {
+            0 => {
+                let why = "the elected master runs an older version that would not enforce it; upgrade all masters \
+                     first";
+                Err(ClientError::Unavailable {
+                    what: "set an expiry or disable administrator.cairn",
+                    why: why.to_owned(),
+                })
+            }
+            now_ms => Ok(now_ms),
+        }
+    }
+
+    /// Creates an access key or changes its rights. On return, the change is in effect and on stable storage at a
+    /// majority of the masters. Fails if the elected master's version would ignore one of the key's restrictions.
+    pub async fn put_access_key(&self, key: wire::AccessKey) -> Result<(), ClientError> {
+        let is_initial_administrator = key.id == Peer::ADMINISTRATOR_KEY.to_wire();
+        if (key.disabled && is_initial_administrator) || (!key.disabled && key.expiry_ms().is_some()) {
+            self.access_clock_ms().await?;
+        }
+        let request = wire::PutAccessKeyRequest { key: Some(key) };
+        self.connection.send_idempotent("change the access key", AccessClient::PUT_ACCESS_KEY, request).await?;
+        Ok(())
+    }
+
+    /// Gives an access key an S3 secret of 16 to 128 printable ASCII characters, or removes its secret. Gateways apply
+    /// the change to their next request. Fails with [`ClientError::Refused`] unless all masters support S3.
+    pub async fn set_s3_secret(&self, id: AccessKeyId, secret: Option<&str>) -> Result<(), ClientError> {
+        if secret == Some("") {
+            return Err(ClientError::InvalidRequest { why: "an S3 secret must not be empty".to_owned() });
+        }
+        let request = wire::SetS3SecretRequest { id: id.to_wire(), secret: secret.unwrap_or_default().to_owned() };
+        self.connection.send_idempotent("change the S3 secret", AccessClient::SET_S3_SECRET, request).await?;
+        Ok(())
+    }
+
+    /// Returns an access key with its S3 secret.
+    pub(crate) async fn s3_secret(&self, id: AccessKeyId) -> Result<wire::GetS3SecretResponse, ClientError> {
+        let request = wire::GetS3SecretRequest { id: id.to_wire() };
+        self.connection.send_idempotent("look up the access key", AccessClient::GET_S3_SECRET, request).await
+    }
+}

@@ -1,0 +1,42 @@
+//! Cluster status, and control of repairs and scrubs.
+
+use cairn_proto::wire;
+use cairn_proto::wire::metadata_client::MetadataClient;
+
+use crate::error::ClientError;
+use crate::shared::Client;
+
+impl Client {
+    /// Returns the cluster's status from the elected master.
+    pub async fn status(&self) -> Result<wire::GetStatusResponse, ClientError> {
+        self.connection.overview("get the status", MetadataClient::GET_STATUS, wire::GetStatusRequest {}).await
+    }
+
+    /// Returns the number of missing chunks and the progress of their repair.
+    pub async fn heal_status(&self) -> Result<wire::GetHealStatusResponse, ClientError> {
+        let request = wire::GetHealStatusRequest {};
+        self.connection.overview("get the repair status", MetadataClient::GET_HEAL_STATUS, request).await
+    }
+
+    /// Starts a scan for missing chunks, and their repair, immediately.
+    pub async fn start_healing(&self) -> Result<wire::StartHealingResponse, ClientError> {
+        let request = wire::StartHealingRequest {};
+        self.connection.overview("start repairs", MetadataClient::START_HEALING, request).await
+    }
+
+    /// Returns the scrub progress of each node.
+    pub async fn scrub_status(&self) -> Result<wire::GetScrubStatusResponse, ClientError> {
+        let request = wire::GetScrubStatusRequest {};
+        self.connection.overview("get the scrub status", MetadataClient::GET_SCRUB_STATUS, request).await
+    }
+
+    /// Starts a scrub on the nodes with the given names or ids, or on all serving nodes if `nodes` is empty.
+    pub async fn start_scrubs(
+        &self,
+        nodes: Vec<String>,
+        bytes_per_second: u64,
+    ) -> Result<wire::StartScrubsResponse, ClientError> {
+        let request = wire::StartScrubsRequest { nodes, bytes_per_second };
+        self.connection.overview("start scrubs", MetadataClient::START_SCRUBS, request).await
+    }
+}

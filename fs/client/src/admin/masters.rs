@@ -1,0 +1,68 @@
+//! Listing, adding and removing masters, and transferring leadership.
+
+use cairn_proto::wire;
+use cairn_proto::wire::admin_client::AdminClient;
+use cairn_proto::wire::metadata_client::MetadataClient;
+
+use crate::error::ClientError;
+use crate::master::{Call, CallKind};
+use crate::shared::Client;
+
+impl Client {
+    /// Lists the masters. Prefers the Raft leader's view, because only the leader is in contact with all of them. Falls
+    /// back to another master's partial view if the leader does not respond.
+    pub async fn masters(&self) -> Result<Vec<wire::MasterStatus>, ClientError> {
+        let call = Call { what: "list the masters", deadline: self.connection.deadline(), kind: CallKind::Overview };
+        let masters = &self.connection.masters;
+        let mut seen = masters.send_to_any(call, AdminClient::LIST_MASTERS, wire::ListMastersRequest {}).await?.masters;
+        let some_unknown = seen.iter().any(|master| master.state() == wire::MasterState::Unknown);
+        if let Some(leader) = seen.iter_mut().find(|master| some_unknown && master.raft_leader) {
+            let (leading, request) = (std::slice::from_ref(&leader.address), wire::ListMastersRequest {});
+            match masters.send_in_turn(call, leading, AdminClient::LIST_MASTERS, request).await {
+                Ok(response) => return Ok(response.masters),
+                Err(error) => {
+                    tracing::debug!(%error, leader = leader.name, "cannot get the list of masters from the Raft leader");
+                    leader.set_state(wire::MasterState::Unknown);
+                }
+            }
+        }
+        Ok(seen)
+    }
+
+    /// Adds the master that waits at `address`, and returns its id. It becomes a voter once it has caught up.
+    pub async fn add_master(&self, address: &str) -> Result<u64, ClientError> {
+        let request = wire::AddMasterRequest { address: address.to_owned() };
+        let response = self.connection.send_as(CallKind::Mutation, "add the master", AdminClient::ADD_MASTER, request);
+        Ok(response.await?.master)
+    }
+
+    /// Removes a master permanently.
+    pub async fn remove_master(&self, master: u64) -> Result<(), ClientError> {
+        let response = self.connection.send_as(
+            CallKind::Mutation,
+            "remove the master",
+            AdminClient::REMOVE_MASTER,
+            wire::RemoveMasterRequest { master },
+        );
+        response.await.map(drop)
+    }
+
+    /// Transfers leadership to another master.
+    pub async fn transfer_elected(&self, master: u64) -> Result<(), ClientError> {
+        let response = self.connection.send_as(
+            CallKind::Mutation,
+            "transfer the leadership",
+            AdminClient::TRANSFER_ELECTED,
+            wire::TransferElectedRequest { master },
+        );
+        response.await.map(drop)
+    }
+
+    /// Returns the elected master, according to the first master that responds.
+    pub async fn leader(&self) -> Result<wire::GetLeaderResponse, ClientError> {
+        let call =
+            Call { what: "find the elected master", deadline: self.connection.deadline(), kind: CallKind::Overview };
+        let masters = &self.connection.masters;
+        masters.send_to_any(call, MetadataClient::GET_LEADER, wire::GetLeaderRequest {}).await
+    }
+}

@@ -1,0 +1,88 @@
+//! The write limits from the last heartbeat. They decide whether a writer needs to request any figures.
+
+use std::sync::Arc;
+
+use cairn_proto::ids::NodeId;
+use cairn_proto::wire;
+use parking_lot::Mutex;
+
+use crate::node::NodeSpace;
+
+/// The limits that may apply to this client's writes.
+#[derive(Debug)]
+pub(crate) struct KnownLimits {
+    state: Mutex<LimitState>,
+    nodes: Arc<NodeSpace>,
+}
+
+#[derive(Debug, Default)]
+struct LimitState {
+    index: u64,
+    /// The rights for which the masters selected the prefixes.
+    rights: Option<wire::Rights>,
+    quota_prefixes: Vec<String>,
+    masters_are_full: bool,
+    generation: u64,
+}
+
+impl KnownLimits {
+    pub(super) fn new(nodes: Arc<NodeSpace>) -> Self {
+        Self { state: Mutex::default(), nodes }
+    }
+
+    /// Returns the log index to report in the next heartbeat.
+    pub(super) fn index(&self) -> u64 {
+        self.state.lock().index
+    }
+
+    /// Applies a response. An older master reports only `has_quotas`, so a quota may then cover any key.
+    pub(super) fn update(&self, limits: Option<wire::WriteLimits>, has_quotas: bool, rights: Option<&wire::Rights>) {
+        let limits = limits.unwrap_or_else(|| wire::WriteLimits {
+            quota_prefixes: has_quotas.then(String::new).into_iter().collect(),
+            ..wire::WriteLimits::default()
+        });
+        self.nodes.set_low_nodes(limits.low_nodes.iter().filter_map(|id| NodeId::from_wire(id).ok()));
+        let mut state = self.state.lock();
+        state.generation += u64::from(!limits.has_same_quotas || limits.masters_are_full != state.masters_are_full);
+        state.masters_are_full = limits.masters_are_full;
+        if !limits.has_same_quotas {
+            (state.quota_prefixes, state.rights) = (limits.quota_prefixes, rights.cloned());
+        }
+        state.index = if state.rights.as_ref() == rights { limits.index } else { 0 };
+    }
+
+    /// Records that the masters refused a commit for lack of disk space.
+    pub(crate) fn mark_masters_full(&self) {
+        let mut state = self.state.lock();
+        (state.masters_are_full, state.generation) = (true, state.generation + 1);
+    }
+
+    /// Returns a number that changes with the limits, or `None` if none applies to the key `prefix` + `name`.
+    pub(crate) fn generation(&self, prefix: &str, name: &str) -> Option<u64> {
+        let covers = |quota: &String| {
+            quota.strip_prefix(prefix).map_or_else(|| prefix.starts_with(quota), |rest| name.starts_with(rest))
+        };
+        let state = self.state.lock();
+        (state.masters_are_full || state.quota_prefixes.iter().any(covers)).then_some(state.generation)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Arc, KnownLimits, wire};
+
+    #[test]
+    fn only_keys_under_a_quota_need_figures() {
+        let known = KnownLimits::new(Arc::default());
+        let limited = || {
+            [("", "a/b/c"), ("a/", "b/c"), ("a/b/c/", "d"), ("a/", "c"), ("x/", "a/b/")]
+                .map(|(prefix, name)| known.generation(prefix, name).is_some())
+        };
+        assert_eq!(limited(), [false; 5]);
+        known.update(Some(wire::WriteLimits { quota_prefixes: vec!["a/b/".into()], ..Default::default() }), true, None);
+        known.update(Some(wire::WriteLimits { has_same_quotas: true, ..Default::default() }), true, None);
+        assert_eq!(limited(), [true, true, true, false, false]);
+        known.update(None, true, None);
+        assert_eq!(limited(), [true; 5]);
+    }
+}

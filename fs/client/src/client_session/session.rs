@@ -1,0 +1,201 @@
+use std::collections::{BTreeMap, HashMap};
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
+
+use cairn_codec::Layout;
+use cairn_proto::ids::{SessionId, TransactionId};
+use cairn_proto::records::Key;
+use cairn_proto::security::{Right, is_granted};
+use cairn_proto::wire;
+use parking_lot::{Mutex, MutexGuard};
+use tokio_util::sync::CancellationToken;
+
+use super::aborts::Aborts;
+use super::open_transaction::OpenTransaction;
+use super::prepared_writes::PreparedWrites;
+use super::request_slots::RequestSlots;
+use super::reserved_keys::ReservedKeys;
+use crate::coding::wire_layout;
+use crate::error::ClientError;
+
+/// The peer named in protocol errors.
+const PEER: &str = "master";
+
+/// A client's registration with the masters.
+#[derive(Debug)]
+pub(crate) struct ClientSession {
+    id: SessionId,
+    heartbeat_interval: Duration,
+    default_layout: Mutex<Layout>,
+    write_once: AtomicBool,
+    serves_history: AtomicBool,
+    has_quotas: AtomicBool,
+    allows_file_tree: AtomicBool,
+    allows_file_identity: AtomicBool,
+    /// Key prefixes on which the client had all rights when the session was opened.
+    own_prefixes: Vec<String>,
+    /// The client's grants; `None` if its access is unrestricted.
+    rights: Mutex<Option<wire::Rights>>,
+    requests: RequestSlots,
+    last_transaction: AtomicU64,
+    transactions: Mutex<BTreeMap<u64, Arc<OpenTransaction>>>,
+    prepared_writes: Mutex<PreparedWrites>,
+    aborts: Aborts,
+    reserved_keys: ReservedKeys,
+    expired: CancellationToken,
+}
+
+impl ClientSession {
+    pub(crate) fn from_wire(response: &wire::OpenSessionResponse) -> Result<Self, ClientError> {
+        if response.session == 0 || response.heartbeat_interval_ms == 0 {
+            return Err(ClientError::protocol(PEER, "the session has no id or no heartbeat interval"));
+        }
+        let id = SessionId(response.session);
+        Ok(Self {
+            id,
+            heartbeat_interval: Duration::from_millis(response.heartbeat_interval_ms),
+            default_layout: Mutex::new(wire_layout::from_wire(PEER, response.default_layout.as_ref())?),
+            write_once: AtomicBool::new(response.write_once),
+            serves_history: AtomicBool::new(response.serves_history),
+            has_quotas: AtomicBool::new(response.has_quotas),
+            allows_file_tree: AtomicBool::new(response.allows_file_tree),
+            allows_file_identity: AtomicBool::new(response.allows_file_identity),
+            own_prefixes: response.own_prefixes.clone(),
+            rights: Mutex::new(response.rights.clone()),
+            requests: RequestSlots::new(id),
+            last_transaction: AtomicU64::new(0),
+            transactions: Mutex::default(),
+            prepared_writes: Mutex::default(),
+            aborts: Aborts::default(),
+            reserved_keys: ReservedKeys::default(),
+            expired: CancellationToken::new(),
+        })
+    }
+
+    pub(crate) fn id(&self) -> SessionId {
+        self.id
+    }
+
+    pub(crate) fn heartbeat_interval(&self) -> Duration {
+        self.heartbeat_interval
+    }
+
+    pub(crate) fn default_layout(&self) -> Layout {
+        *self.default_layout.lock()
+    }
+
+    /// Returns whether the cluster forbids overwriting keys.
+    pub(crate) fn is_write_once(&self) -> bool {
+        self.write_once.load(Ordering::Relaxed)
+    }
+
+    /// Returns whether the elected master implements history, quotas and recoding.
+    pub(crate) fn serves_history(&self) -> bool {
+        self.serves_history.load(Ordering::Relaxed)
+    }
+
+    /// Returns whether any quota exists.
+    pub(crate) fn has_quotas(&self) -> bool {
+        self.has_quotas.load(Ordering::Relaxed)
+    }
+
+    /// Returns whether all masters support state format 6, in which they find a file by its number.
+    pub(crate) fn allows_file_identity(&self) -> bool {
+        self.allows_file_identity.load(Ordering::Relaxed)
+    }
+
+    /// Returns whether all masters support directory commands, symbolic links, extended attributes and locks.
+    pub(crate) fn allows_file_tree(&self) -> bool {
+        self.allows_file_tree.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn owns(&self, key: &Key) -> bool {
+        self.own_prefixes.iter().any(|prefix| key.as_str().starts_with(prefix))
+    }
+
+    /// Returns false if the masters reported that the client lacks `right` on `key`.
+    pub(crate) fn may(&self, right: Right, key: &Key) -> bool {
+        self.rights.lock().as_ref().is_none_or(|rights| is_granted(&rights.grants, right, key.as_str()))
+    }
+
+    /// Updates the cluster's settings from a heartbeat response. Settings that an older master omits keep their values.
+    pub(crate) fn follow(&self, response: &wire::HeartbeatResponse) -> Result<(), ClientError> {
+        if response.default_layout.is_some() {
+            *self.default_layout.lock() = wire_layout::from_wire(PEER, response.default_layout.as_ref())?;
+        }
+        self.rights.lock().clone_from(&response.rights);
+        self.serves_history.store(response.serves_history, Ordering::Relaxed);
+        self.has_quotas.store(response.has_quotas, Ordering::Relaxed);
+        self.allows_file_tree.store(response.allows_file_tree, Ordering::Relaxed);
+        self.allows_file_identity.store(response.allows_file_identity, Ordering::Relaxed);
+        if let Some(write_once) = response.write_once {
+            self.write_once.store(write_once, Ordering::Relaxed);
+        }
+        Ok(())
+    }
+
+    pub(crate) fn requests(&self) -> &RequestSlots {
+        &self.requests
+    }
+
+    pub(crate) fn reserved_keys(&self) -> &ReservedKeys {
+        &self.reserved_keys
+    }
+
+    pub(crate) fn aborts(&self) -> &Aborts {
+        &self.aborts
+    }
+
+    /// Allocates `count` transaction ids, which are never reused.
+    pub(crate) fn next_transactions(&self, count: u64) -> Range<TransactionId> {
+        let first = self.last_transaction.fetch_add(count, Ordering::Relaxed) + 1;
+        let id = |sequence| TransactionId { session: self.id, sequence };
+        id(first)..id(first + count)
+    }
+
+    pub(crate) fn prepared_writes(&self) -> MutexGuard<'_, PreparedWrites> {
+        self.prepared_writes.lock()
+    }
+
+    /// Marks the session as expired. None of its transactions can commit afterwards.
+    pub(crate) fn mark_expired(&self) {
+        self.expired.cancel();
+    }
+
+    pub(crate) fn check_alive(&self) -> Result<(), ClientError> {
+        if self.expired.is_cancelled() { Err(ClientError::SessionLost { session: self.id }) } else { Ok(()) }
+    }
+
+    pub(crate) fn is_expired(&self) -> bool {
+        self.expired.is_cancelled()
+    }
+
+    pub(crate) fn add(&self, transaction: Arc<OpenTransaction>) {
+        self.transactions.lock().insert(transaction.id.sequence, transaction);
+    }
+
+    pub(crate) fn remove(&self, transaction: TransactionId) -> Option<Arc<OpenTransaction>> {
+        self.transactions.lock().remove(&transaction.sequence)
+    }
+
+    /// Returns whether `transaction` stays open after a commit conflict, so that its writer can read the rows back.
+    pub(crate) fn survives_conflict(&self, transaction: TransactionId) -> bool {
+        let transactions = self.transactions.lock();
+        transactions.get(&transaction.sequence).is_some_and(|open| open.survives_conflict.load(Ordering::Relaxed))
+    }
+
+    /// Returns the state of every open transaction for the heartbeat.
+    pub(crate) fn transactions(&self) -> Vec<wire::OpenTransactionState> {
+        self.transactions.lock().values().map(|transaction| transaction.to_wire()).collect()
+    }
+
+    /// Passes the degraded segments of a heartbeat's response to their writers, and wakes the other writers too.
+    pub(crate) fn notify_writers(&self, degraded: Vec<wire::DegradedSegment>) {
+        let mut degraded: HashMap<u64, _> = degraded.into_iter().map(|segment| (segment.sequence, segment)).collect();
+        for (sequence, transaction) in self.transactions.lock().iter() {
+            transaction.degraded.send_replace(degraded.remove(sequence).unwrap_or_default());
+        }
+    }
+}

@@ -1,0 +1,349 @@
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use cairn_proto::ids::{SessionId, TransactionId};
+use cairn_proto::wire::metadata_client::MetadataClient;
+use cairn_proto::{MESSAGE_LIMIT_BYTES, Refusal, wire};
+use prost::Message;
+use tokio::sync::watch;
+use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+use super::known_limits::KnownLimits;
+use super::lock_fence::LockFence;
+use super::lost_writes::LostWrites;
+use super::open_segments::OpenSegments;
+use super::session::ClientSession;
+use crate::error::ClientError;
+use crate::master::{Call, CallError, CallKind, MasterClient};
+use crate::node::{MasterContact, NodePool};
+use crate::retry_log::RetryLog;
+
+/// Timeout of one heartbeat. A lost heartbeat needs no retry, because the next one repeats its contents.
+const HEARTBEAT_DEADLINE: Duration = Duration::from_secs(5);
+/// File that contains the host name on Linux.
+const HOST_NAME_FILE: &str = "/proc/sys/kernel/hostname";
+/// Timeout for closing a session. The masters eventually expire a session that was not closed.
+const CLOSE_DEADLINE: Duration = Duration::from_secs(3);
+
+/// Opens the client's session on demand, sends its heartbeats, and replaces it after it expires.
+#[derive(Debug)]
+pub(crate) struct SessionManager {
+    shared: Arc<ManagerState>,
+    /// Stops the heartbeats when the client is dropped.
+    _stop: DropGuard,
+}
+
+#[derive(Debug)]
+struct ManagerState {
+    masters: Arc<MasterClient>,
+    open_segments: Arc<OpenSegments>,
+    contact: Arc<MasterContact>,
+    purpose: String,
+    keeps_open_files: AtomicBool,
+    /// Whether the masters accept paged blobs, as of their last response.
+    allows_pages: AtomicBool,
+    lock_fence: LockFence,
+    limits: KnownLimits,
+    lost_writes: LostWrites,
+    latest_id: watch::Sender<Option<SessionId>>,
+    current: tokio::sync::Mutex<Option<Arc<ClientSession>>>,
+    stop: CancellationToken,
+}
+
+impl SessionManager {
+    pub(crate) fn new(
+        masters: Arc<MasterClient>,
+        open_segments: Arc<OpenSegments>,
+        nodes: &NodePool,
+        purpose: String,
+    ) -> Self {
+        let stop = CancellationToken::new();
+        let guard = stop.clone().drop_guard();
+        let state = ManagerState {
+            masters,
+            open_segments,
+            contact: Arc::clone(&nodes.master_contact),
+            limits: KnownLimits::new(Arc::clone(&nodes.space)),
+            lost_writes: LostWrites::default(),
+            purpose,
+            keeps_open_files: AtomicBool::new(false),
+            allows_pages: AtomicBool::new(false),
+            lock_fence: LockFence::default(),
+            latest_id: watch::Sender::default(),
+            current: tokio::sync::Mutex::default(),
+            stop,
+        };
+        Self { shared: Arc::new(state), _stop: guard }
+    }
+
+    /// Requests that the masters protect the open files of future sessions during a long gap in heartbeats.
+    pub(crate) fn keep_open_files(&self) {
+        self.shared.keeps_open_files.store(true, Ordering::Relaxed);
+    }
+
+    /// Returns whether the masters accept paged blobs. False until the first session is open.
+    pub(crate) fn allows_pages(&self) -> bool {
+        self.shared.allows_pages.load(Ordering::Relaxed)
+    }
+
+    /// Returns a receiver for the id of the current session and of each later one.
+    pub(crate) fn ids(&self) -> watch::Receiver<Option<SessionId>> {
+        self.shared.latest_id.subscribe()
+    }
+
+    /// Returns the current session, opening one if there is none or it has expired.
+    pub(crate) async fn current(&self, deadline: Instant) -> Result<Arc<ClientSession>, ClientError> {
+        self.shared.current(deadline).await
+    }
+
+    /// Works like [`Self::current`], but fails while programs rely on locks of an earlier session.
+    pub(crate) async fn current_for_change(
+        &self,
+        what: &'static str,
+        deadline: Instant,
+    ) -> Result<Arc<ClientSession>, ClientError> {
+        let session = self.current(deadline).await?;
+        self.lock_fence().check(what).map(|()| session)
+    }
+
+    pub(crate) fn limits(&self) -> &KnownLimits {
+        &self.shared.limits
+    }
+
+    /// Returns the report of this client's lost writes, if it has any.
+    pub(crate) fn lost_writes(&self) -> Option<wire::LostWrites> {
+        self.shared.lost_writes.report()
+    }
+
+    /// Adds a lost write to all later heartbeats. From then on, the client always keeps a session.
+    pub(crate) fn add_lost_write(&self, key: String, cause: String) {
+        // Without a runtime the process is ending.
+        if self.shared.lost_writes.add(key, cause)
+            && let Ok(runtime) = tokio::runtime::Handle::try_current()
+        {
+            // The end of the session may have caused the loss.
+            let shared = Arc::clone(&self.shared);
+            runtime.spawn(async move {
+                if let Some(session) = shared.replace_lost(&mut tokio::time::interval(HEARTBEAT_DEADLINE)).await {
+                    shared.keep_alive(session).await;
+                }
+            });
+        }
+    }
+
+    pub(crate) fn lock_fence(&self) -> &LockFence {
+        &self.shared.lock_fence
+    }
+
+    /// Ends `session` if it holds locks from before `cluster_epoch`.
+    pub(crate) async fn end_if_locks_are_outdated(&self, session: &ClientSession, cluster_epoch: u64) {
+        self.shared.end_if_locks_are_outdated(session, cluster_epoch).await;
+    }
+
+    /// Returns the session of `transaction`. Fails with [`ClientError::SessionLost`] if that session has expired.
+    pub(crate) async fn of(&self, transaction: TransactionId) -> Result<Arc<ClientSession>, ClientError> {
+        let current = self.shared.current.lock().await.clone();
+        current
+            .filter(|session| session.id() == transaction.session && !session.is_expired())
+            .ok_or(ClientError::SessionLost { session: transaction.session })
+    }
+
+    /// Closes the session immediately, so that the masters need not wait for its timeout.
+    pub(crate) async fn close(&self) {
+        self.shared.stop.cancel();
+        let Some(session) = self.shared.current.lock().await.take() else { return };
+        session.mark_expired();
+        if let Err(error) = self.send_close(session.id(), self.lost_writes(), Instant::now() + CLOSE_DEADLINE).await {
+            tracing::debug!(session = %session.id(), %error, "cannot close the session; it will time out");
+        }
+    }
+
+    /// Requests the end of a session, which need not be this client's.
+    pub(crate) async fn close_by_id(&self, session: SessionId, deadline: Instant) -> Result<(), ClientError> {
+        self.send_close(session, None, deadline).await
+    }
+
+    async fn send_close(
+        &self,
+        session: SessionId,
+        lost_writes: Option<wire::LostWrites>,
+        deadline: Instant,
+    ) -> Result<(), ClientError> {
+        const OPERATION: &str = "close the session";
+        let call = Call { what: OPERATION, deadline, kind: CallKind::Mutation };
+        let request = wire::CloseSessionRequest { session: session.0, lost_writes };
+        let response = self.shared.masters.call(call, MetadataClient::CLOSE_SESSION, request).await;
+        response.map(drop).map_err(|error| error.into_client_error(OPERATION))
+    }
+}
+
+impl ManagerState {
+    async fn current(self: &Arc<Self>, deadline: Instant) -> Result<Arc<ClientSession>, ClientError> {
+        let mut current = self.current.lock().await;
+        if let Some(session) = current.as_ref().filter(|session| !session.is_expired()) {
+            return Ok(Arc::clone(session));
+        }
+        let session = Arc::new(self.open(deadline).await?);
+        *current = Some(Arc::clone(&session));
+        tokio::spawn(Arc::clone(self).keep_alive(Arc::clone(&session)));
+        Ok(session)
+    }
+
+    async fn open(&self, deadline: Instant) -> Result<ClientSession, ClientError> {
+        const OPERATION: &str = "open a session";
+        // Shown to administrators only, so a missing host name does no harm.
+        let host = tokio::fs::read_to_string(HOST_NAME_FILE).await.unwrap_or_default().trim().to_owned();
+        let keeps_open_files = self.keeps_open_files.load(Ordering::Relaxed);
+        let request = wire::OpenSessionRequest { host, purpose: self.purpose.clone(), keeps_open_files };
+        // Retrying is safe: a session whose response was lost is never used and times out.
+        let call = Call { what: OPERATION, deadline, kind: CallKind::Idempotent };
+        let response = self.masters.call(call, MetadataClient::OPEN_SESSION, request);
+        let response = response.await.map_err(|error| error.into_client_error(OPERATION))?;
+        self.open_segments.observe_index(response.applied_index);
+        let session = ClientSession::from_wire(&response)?;
+        self.limits.update(response.limits, response.has_quotas, response.rights.as_ref());
+        self.allows_pages.store(response.allows_pages, Ordering::Relaxed);
+        let open_file_timeout = Duration::from_millis(response.open_file_timeout_ms);
+        self.contact.start_session(session.heartbeat_interval(), open_file_timeout, Instant::now());
+        self.latest_id.send_replace(Some(session.id()));
+        Ok(session)
+    }
+
+    async fn keep_alive(self: Arc<Self>, mut session: Arc<ClientSession>) {
+        loop {
+            let interval = session.heartbeat_interval();
+            let mut beats = interval_at(Instant::now() + interval, interval);
+            beats.set_missed_tick_behavior(MissedTickBehavior::Delay);
+            let mut log = RetryLog::default();
+            while !session.is_expired() {
+                tokio::select! {
+                    () = self.stop.cancelled() => return,
+                    _ = beats.tick() => self.beat(&session, &mut log).await,
+                    () = session.reserved_keys().released() => self.report_reservations(&session, false).await,
+                }
+            }
+            match self.replace_lost(&mut beats).await {
+                Some(replacement) => session = replacement,
+                None => return,
+            }
+        }
+    }
+
+    /// Opens a replacement for an expired session, because readers need heartbeats to protect their segments. Returns
+    /// `None` if there are neither readers nor lost writes, or if another task has already opened a session.
+    async fn replace_lost(&self, pause: &mut Interval) -> Option<Arc<ClientSession>> {
+        let mut log = RetryLog::default();
+        while !self.open_segments.is_empty() || self.lost_writes.report().is_some() {
+            tokio::select! {
+                () = self.stop.cancelled() => return None,
+                _ = pause.tick() => {}
+            }
+            let mut current = self.current.lock().await;
+            if current.as_ref().is_some_and(|session| !session.is_expired()) {
+                return None;
+            }
+            match self.open(Instant::now() + HEARTBEAT_DEADLINE).await {
+                Ok(session) => {
+                    let session = Arc::new(session);
+                    *current = Some(Arc::clone(&session));
+                    return Some(session);
+                }
+                Err(error) => log.record_failure("cannot open a new session for the open files", &error),
+            }
+        }
+        None
+    }
+
+    async fn end_if_locks_are_outdated(&self, session: &ClientSession, cluster_epoch: u64) {
+        const OPERATION: &str = "close the session";
+        if !self.lock_fence.is_outdated(session, cluster_epoch) {
+            return;
+        }
+        tracing::warn!(session = %session.id(), "the masters were restored, which ends all locks; closing the session");
+        session.mark_expired();
+        let call = Call { what: OPERATION, deadline: Instant::now() + CLOSE_DEADLINE, kind: CallKind::Mutation };
+        let request = wire::CloseSessionRequest { session: session.id().0, lost_writes: None };
+        if let Err(error) = self.masters.call(call, MetadataClient::CLOSE_SESSION, request).await {
+            let error = error.into_client_error(OPERATION);
+            tracing::warn!(session = %session.id(), %error, "cannot close the session; it will time out");
+        }
+    }
+
+    /// Reports the session's reserved keys. After a failure, the response to the next heartbeat asks for them again.
+    async fn report_reservations(&self, session: &ClientSession, is_periodic: bool) {
+        let deadline = Instant::now() + HEARTBEAT_DEADLINE;
+        let call = Call { what: "report the reserved keys", deadline, kind: CallKind::Idempotent };
+        if let Err(error) = session.reserved_keys().report(&self.masters, call, session.id(), is_periodic).await {
+            tracing::warn!(session = %session.id(), "{}; retrying", error.into_client_error(call.what));
+        }
+    }
+
+    async fn beat(&self, session: &ClientSession, log: &mut RetryLog) {
+        let (segments, as_of_index, blobs) = self.open_segments.report();
+        let mut request = wire::HeartbeatRequest {
+            session: session.id().0,
+            transactions: session.transactions(),
+            open_segments: segments.into_iter().map(cairn_proto::ids::SegmentId::to_wire).collect(),
+            open_blobs: blobs.into_iter().map(cairn_proto::ids::BlobId::to_wire).collect(),
+            as_of_index,
+            limits_index: Some(self.limits.index()),
+            lost_writes: self.lost_writes.report(),
+        };
+        fit_into_message(&mut request);
+        let deadline = Instant::now() + HEARTBEAT_DEADLINE;
+        let call = Call { what: "send a heartbeat", deadline, kind: CallKind::Idempotent };
+        let response = self.masters.call(call, MetadataClient::HEARTBEAT, request);
+        match response.await {
+            Ok(mut response) => {
+                log.record_success();
+                self.contact.record_response(Instant::now());
+                if response.delays_writes {
+                    self.contact.record_delay();
+                }
+                self.open_segments.observe_index(response.applied_index);
+                self.allows_pages.store(response.allows_pages, Ordering::Relaxed);
+                self.limits.update(response.limits.take(), response.has_quotas, response.rights.as_ref());
+                self.masters.learn(std::mem::take(&mut response.masters));
+                session.notify_writers(std::mem::take(&mut response.degraded));
+                if let Err(error) = session.follow(&response) {
+                    tracing::warn!(session = %session.id(), %error, "the heartbeat response contains invalid cluster settings");
+                }
+                self.end_if_locks_are_outdated(session, response.cluster_epoch).await;
+                if response.wants_reservations {
+                    self.report_reservations(session, true).await;
+                }
+                // Stop retrying when the next heartbeat is due.
+                session.aborts().retry_queued(&self.masters, Instant::now() + session.heartbeat_interval()).await;
+            }
+            Err(CallError::Refused { refusal: Refusal::SessionExpired { .. }, .. }) => {
+                tracing::warn!(session = %session.id(), "the session expired; its uncommitted writes are lost");
+                session.mark_expired();
+            }
+            Err(error) => {
+                let error = error.into_client_error(call.what);
+                log.record_failure(format_args!("session {}: heartbeat failed", session.id()), &error);
+            }
+        }
+    }
+}
+
+/// Drops the node roles of the newest transactions while the heartbeat is too long: the masters would refuse it, and
+/// all open files would be lost with the session. Those transactions are not restored in the background meanwhile.
+fn fit_into_message(request: &mut wire::HeartbeatRequest) {
+    if request.encoded_len() > MESSAGE_LIMIT_BYTES {
+        // The open segments protect these blobs too.
+        request.open_blobs.clear();
+    }
+    let mut length = request.encoded_len();
+    for transaction in request.transactions.iter_mut().rev() {
+        if length <= MESSAGE_LIMIT_BYTES {
+            return;
+        }
+        let before = transaction.encoded_len();
+        (transaction.chunks, transaction.boots, transaction.roles) = (0, Vec::new(), Vec::new());
+        (transaction.chunk_indexes, transaction.code_chunks) = (Vec::new(), None);
+        length -= before - transaction.encoded_len();
+    }
+}

@@ -1,0 +1,126 @@
+use cairn_proto::records::{ChangeTime, Key};
+use cairn_proto::wire::directories_client::DirectoriesClient;
+use cairn_proto::wire::{self, DirectoryOutcome};
+
+use crate::error::ClientError;
+use crate::shared::{Client, Connection};
+
+/// The outcome of removing or renaming a directory.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[must_use]
+pub enum DirectoryChange {
+    /// The change is committed.
+    Done,
+    /// Nothing changed: the directory to remove or replace has other keys, or its marker has data.
+    NotEmpty,
+    /// Nothing changed: the directory has more than [`DIRECTORY_RENAME_LIMIT`](crate::DIRECTORY_RENAME_LIMIT)
+    /// keys, or their records do not fit in one command.
+    TooLarge,
+}
+
+/// A new time for the marker of a directory in which names were created or deleted.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DirectoryTouch {
+    /// The key of the marker.
+    pub marker: Key,
+    /// The file number that the marker must still have.
+    pub file: u64,
+    /// The new mtime and ctime.
+    pub time: ChangeTime,
+}
+
+impl Client {
+    /// Deletes the marker of a directory if, in the same command, the directory is empty. Fails with
+    /// [`ClientError::KeyNotFound`] if no key has the prefix.
+    pub async fn remove_directory(&self, marker: &Key) -> Result<DirectoryChange, ClientError> {
+        let connection = &self.connection;
+        let request = |id| wire::RemoveDirectoryRequest { request: Some(id), marker: marker.to_string() };
+        let remove = || connection.mutate("remove the directory", DirectoriesClient::REMOVE_DIRECTORY, request);
+        let response = connection.invalidate_on_error(&[marker], connection.call_directories(remove).await)?;
+        connection.key_cache.mark_changed(marker, response.applied_index);
+        connection.record_outcome(response)
+    }
+
+    /// Renames all keys that begin with `from` atomically. Both names must end in `/`, and `to` must not be inside
+    /// `from`. The entries stay the same, except that the change time of the marker rises.
+    ///
+    /// An empty directory at `to` is replaced.
+    ///
+    /// # Errors
+    /// - [`ClientError::KeyNotFound`] if no key begins with `from`.
+    /// - [`ClientError::KeyExists`] if a file has the name of `to`. Also if the directory `to` exists, and `no_replace`
+    ///   is set, the access key may not delete its marker, or the cluster forbids overwriting.
+    /// - [`ClientError::InvalidKey`] if a new key would be too long.
+    pub async fn rename_directory(
+        &self,
+        from: &Key,
+        to: &Key,
+        no_replace: bool,
+    ) -> Result<DirectoryChange, ClientError> {
+        self.rename_directory_into(from, to, no_replace, None).await
+    }
+
+    /// Works like [`Client::rename_directory`]. With `parent_file`, fails with [`ClientError::KeyChanged`] unless the
+    /// marker of the parent of `to` has that file number.
+    pub async fn rename_directory_into(
+        &self,
+        from: &Key,
+        to: &Key,
+        no_replace: bool,
+        parent_file: Option<u64>,
+    ) -> Result<DirectoryChange, ClientError> {
+        let connection = &self.connection;
+        let request = |id| wire::RenameDirectoryRequest {
+            request: Some(id),
+            from: from.to_string(),
+            to: to.to_string(),
+            no_replace,
+            parent_file: parent_file.unwrap_or_default(),
+        };
+        let rename = || connection.mutate("rename the directory", DirectoriesClient::RENAME_DIRECTORY, request);
+        let response = connection.call_directories(rename).await;
+        // After an error, the command may still have been applied.
+        let index = response.as_ref().ok().map(|response| response.applied_index);
+        connection.key_cache.mark_prefixes_changed(&[from.as_str(), to.as_str()], index);
+        connection.record_outcome(response?)
+    }
+
+    /// Sets the mtime and ctime of up to [`DIRECTORY_TOUCHES_LIMIT`](crate::DIRECTORY_TOUCHES_LIMIT) markers in
+    /// one command. Skips a marker that is missing, has another file number, or whose ctime is not older.
+    pub async fn touch_directories(&self, touches: &[DirectoryTouch]) -> Result<(), ClientError> {
+        if touches.is_empty() {
+            return Ok(());
+        }
+        let connection = &self.connection;
+        let to_wire = |touch: &DirectoryTouch| wire::DirectoryTouch {
+            marker: touch.marker.to_string(),
+            file: touch.file,
+            time_ns: touch.time.0,
+        };
+        let request =
+            |id| wire::TouchDirectoriesRequest { request: Some(id), touches: touches.iter().map(to_wire).collect() };
+        let touch = || connection.mutate("set the times of directories", DirectoriesClient::TOUCH_DIRECTORIES, request);
+        let markers: Vec<&Key> = touches.iter().map(|touch| &touch.marker).collect();
+        let response = connection.invalidate_on_error(&markers, connection.call_directories(touch).await)?;
+        connection.changed(response.applied_index);
+        for marker in markers {
+            connection.key_cache.mark_changed(marker, response.applied_index);
+        }
+        Ok(())
+    }
+}
+
+impl Connection {
+    /// Records that this client sent the command of `response`, and returns its outcome.
+    fn record_outcome(&self, response: wire::DirectoryChangeResponse) -> Result<DirectoryChange, ClientError> {
+        self.changed(response.applied_index);
+        match response.outcome() {
+            DirectoryOutcome::Done => Ok(DirectoryChange::Done),
+            DirectoryOutcome::NotEmpty => Ok(DirectoryChange::NotEmpty),
+            DirectoryOutcome::TooLarge => Ok(DirectoryChange::TooLarge),
+            DirectoryOutcome::Unspecified => {
+                Err(ClientError::protocol("master", "unknown outcome of a directory change"))
+            }
+        }
+    }
+}

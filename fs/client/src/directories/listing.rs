@@ -1,0 +1,119 @@
+use cairn_proto::records::{DELIMITER, Key, StampedEntry};
+use cairn_proto::transport::{Method, WireMessage};
+use cairn_proto::wire;
+use cairn_proto::wire::directories_client::DirectoriesClient;
+
+use crate::error::ClientError;
+use crate::history::KeyView;
+use crate::keys::{checked_cursor, checked_entry};
+use crate::master::CallKind;
+
+/// A directory that exists.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct FoundDirectory {
+    /// The entry of the marker, or `None` if the directory exists only through the keys in it.
+    pub marker: Option<StampedEntry>,
+}
+
+/// The file and the directory with one name. Both may exist.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct FoundName {
+    /// The entry of the key without the final `/`.
+    pub file: Option<StampedEntry>,
+    /// The directory, if any key has its prefix.
+    pub directory: Option<FoundDirectory>,
+}
+
+/// One page of the listing of a directory.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct DirectoryPage {
+    /// The full keys that have no `/` after the prefix, in order. A key equal to the prefix is one of them.
+    pub keys: Vec<(Key, StampedEntry)>,
+    /// The full prefixes of the subdirectories, including the final `/`, in order.
+    pub directories: Vec<(Key, FoundDirectory)>,
+    /// Cursor to pass as `start_after` for the next page; `None` on the last page.
+    pub continue_after: Option<Key>,
+}
+
+impl KeyView {
+    /// Looks up the directory `marker`, which must end in `/`, and the file of the same name, in one request. The file
+    /// is `None` if the access key's rights begin at the directory.
+    pub async fn find_name(&self, marker: &Key) -> Result<FoundName, ClientError> {
+        let request = wire::FindNameRequest {
+            marker: marker.to_string(),
+            min_applied_index: self.client().observed_index(),
+            at_index: self.index().unwrap_or(0),
+        };
+        let response =
+            self.send(CallKind::Idempotent, "look up the name", DirectoriesClient::FIND_NAME, request).await?;
+        let connection = &self.client().connection;
+        connection.open_segments.observe_index(response.applied_index);
+        let file_name = marker.as_str().strip_suffix(DELIMITER).unwrap_or_default();
+        let file = response.file.map(|entry| checked_entry(file_name, Some(entry))).transpose()?.map(|(_, file)| file);
+        let directory = response.directory.map(checked_directory).transpose()?.map(|(_, found)| found);
+        if self.index().is_none() {
+            let file = Key::try_from(file_name).ok().map(|key| (key, file));
+            for (key, entry) in file.into_iter().chain([(marker.clone(), directory.and_then(|found| found.marker))]) {
+                match entry {
+                    Some(entry) => connection.key_cache.insert(&key, response.applied_index, entry),
+                    None => connection.key_cache.invalidate(&key),
+                }
+            }
+        }
+        Ok(FoundName { file, directory })
+    }
+
+    /// Lists one page of at most `limit` keys and subdirectories under the literal `prefix`, which may be empty and need
+    /// not end in `/`. If `start_after` is a subdirectory or a key in one, the page starts after that subdirectory.
+    ///
+    /// The cost follows the entries shown. A page of a past state may be empty and still have a cursor.
+    pub async fn list_directory(
+        &self,
+        prefix: &str,
+        start_after: Option<&Key>,
+        limit: u32,
+    ) -> Result<DirectoryPage, ClientError> {
+        let request = wire::ListDirectoryRequest {
+            prefix: prefix.to_owned(),
+            start_after: start_after.map(Key::to_string).unwrap_or_default(),
+            limit,
+            min_applied_index: self.client().observed_index(),
+            at_index: self.index().unwrap_or(0),
+        };
+        let response =
+            self.send(CallKind::Overview, "list the directory", DirectoriesClient::LIST_DIRECTORY, request).await?;
+        let connection = &self.client().connection;
+        connection.open_segments.observe_index(response.applied_index);
+        let keys = response.keys.into_iter().map(|listed| checked_entry(&listed.key, listed.entry));
+        let page = DirectoryPage {
+            keys: keys.collect::<Result<_, _>>()?,
+            directories: response.directories.into_iter().map(checked_directory).collect::<Result<_, _>>()?,
+            continue_after: checked_cursor(response.continue_after)?,
+        };
+        if self.index().is_none() {
+            let markers = page.directories.iter().filter_map(|(key, found)| Some((key.clone(), found.marker?)));
+            connection.key_cache.insert_listed(response.applied_index, &page.keys);
+            connection.key_cache.insert_listed(response.applied_index, &markers.collect::<Vec<_>>());
+        }
+        Ok(page)
+    }
+
+    /// Sends a read. For a past state it gets the timeout of a scan, because the master may have to pass many keys that
+    /// did not exist then.
+    async fn send<Q: WireMessage + Clone, A: WireMessage>(
+        &self,
+        kind: CallKind,
+        what: &'static str,
+        method: Method<Q, A>,
+        request: Q,
+    ) -> Result<A, ClientError> {
+        let (connection, kind) = (&self.client().connection, self.index().map_or(kind, |_| CallKind::Scan));
+        connection.call_directories(|| connection.send_as(kind, what, method, request.clone())).await
+    }
+}
+
+fn checked_directory(listed: wire::ListedDirectory) -> Result<(Key, FoundDirectory), ClientError> {
+    let key = Key::try_from(listed.prefix).map_err(|error| ClientError::protocol("master", error))?;
+    let marker = listed.marker.map(|entry| checked_entry(key.as_str(), Some(entry))).transpose()?;
+    Ok((key, FoundDirectory { marker: marker.map(|(_, entry)| entry) }))
+}

@@ -1,0 +1,73 @@
+use cairn_proto::records::check_snapshot_name;
+use cairn_proto::wire;
+use cairn_proto::wire::history_client::HistoryClient;
+
+use super::KeyView;
+use crate::error::ClientError;
+use crate::shared::Client;
+
+const CREATE: &str = "create the snapshot";
+const DELETE: &str = "delete the snapshot";
+
+impl Client {
+    /// Creates a snapshot of all keys. Returns false if the name exists. Needs an administrator.
+    pub async fn create_snapshot(&self, name: &str) -> Result<bool, ClientError> {
+        check_snapshot_name(name).map_err(|refusal| ClientError::from_refusal(CREATE, refusal))?;
+        let request = wire::CreateSnapshotRequest { name: name.to_owned(), ..wire::CreateSnapshotRequest::default() };
+        Ok(self.send_create(request).await?.is_some())
+    }
+
+    /// Lists the snapshots, oldest first, including the temporary ones of backups and mounts.
+    pub async fn snapshots(&self) -> Result<Vec<wire::Snapshot>, ClientError> {
+        const OPERATION: &str = "list the snapshots";
+        self.connection.require_history(OPERATION).await?;
+        let request = wire::ListSnapshotsRequest { min_applied_index: self.observed_index() };
+        Ok(self.connection.overview(OPERATION, HistoryClient::LIST_SNAPSHOTS, request).await?.snapshots)
+    }
+
+    /// Deletes a snapshot. Returns false if it does not exist. Needs an administrator.
+    pub async fn delete_snapshot(&self, name: &str) -> Result<bool, ClientError> {
+        check_snapshot_name(name).map_err(|refusal| ClientError::from_refusal(DELETE, refusal))?;
+        self.send_delete(name).await
+    }
+
+    /// Returns the log index of the command, or `None` if it created nothing.
+    async fn send_create(&self, request: wire::CreateSnapshotRequest) -> Result<Option<u64>, ClientError> {
+        self.connection.require_history(CREATE).await?;
+        let with_id = |id| wire::CreateSnapshotRequest { request: Some(id), ..request.clone() };
+        let response = self.connection.mutate(CREATE, HistoryClient::CREATE_SNAPSHOT, with_id).await?;
+        self.connection.open_segments.observe_index(response.applied_index);
+        Ok(response.created.then_some(response.applied_index))
+    }
+
+    async fn send_delete(&self, name: &str) -> Result<bool, ClientError> {
+        self.connection.require_history(DELETE).await?;
+        let request = |id| wire::DeleteSnapshotRequest { request: Some(id), name: name.to_owned() };
+        let response = self.connection.mutate(DELETE, HistoryClient::DELETE_SNAPSHOT, request).await?;
+        self.connection.open_segments.observe_index(response.applied_index);
+        Ok(response.existed)
+    }
+}
+
+impl KeyView {
+    /// Keeps this state of the keys under `prefix` in a temporary snapshot, and returns a view of that snapshot. The
+    /// snapshot ends with [`Self::release`] or with the client's session.
+    ///
+    /// Returns `None` if the session already has one, or if an upgraded cluster has never used history: its first use
+    /// would prevent a downgrade of the masters.
+    pub async fn hold(&self, prefix: &str) -> Result<Option<Self>, ClientError> {
+        let connection = &self.client.connection;
+        if !connection.sessions.current(connection.deadline()).await?.serves_history() {
+            return Ok(None);
+        }
+        let (prefix, index) = (prefix.to_owned(), self.index.unwrap_or(0));
+        let request = wire::CreateSnapshotRequest { prefix, index, ..wire::CreateSnapshotRequest::default() };
+        let created_at = self.client.send_create(request).await?;
+        Ok(created_at.map(|now| Self { client: self.client.clone(), index: self.index.or(Some(now)) }))
+    }
+
+    /// Deletes the snapshot of [`Self::hold`]. Returns false if it had already ended with an expired session.
+    pub async fn release(self) -> Result<bool, ClientError> {
+        self.client.send_delete("").await
+    }
+}

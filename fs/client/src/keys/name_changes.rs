@@ -1,0 +1,188 @@
+use std::collections::HashMap;
+
+use cairn_proto::ids::BlobId;
+use cairn_proto::records::{Attributes, Key, Precondition};
+use cairn_proto::wire::metadata_client::MetadataClient;
+use cairn_proto::wire::name_change::Change;
+use cairn_proto::{Refusal, wire};
+
+use crate::error::ClientError;
+use crate::shared::{Client, Connection};
+
+/// Maximum number of name changes that the masters apply in one command.
+pub const NAME_CHANGES_LIMIT: usize = 256;
+
+pub(super) const OPERATION: &str = "apply deletions, renames or attribute changes";
+
+/// A deletion, rename or attribute change of a committed file.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct NameChange {
+    /// The operation and its keys.
+    pub kind: NameChangeKind,
+    /// Precondition: the file number that the key (for a rename, the source) must still have. 0 matches any file.
+    pub file: u64,
+    /// Precondition: the change is refused if the file was overwritten after the blob with this serial. 0 matches any
+    /// version.
+    pub serial: u64,
+}
+
+/// The operation of a [`NameChange`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum NameChangeKind {
+    /// Deletes the key.
+    Delete(Key),
+    /// Renames the first key to the second, replacing any file there.
+    Rename(Key, Key),
+    /// Replaces all attributes of the key.
+    Attributes(Key, Attributes),
+}
+
+impl NameChange {
+    /// Returns the keys that the change affects.
+    pub fn keys(&self) -> impl Iterator<Item = &Key> {
+        let (first, second) = match &self.kind {
+            NameChangeKind::Delete(key) | NameChangeKind::Attributes(key, _) => (key, None),
+            NameChangeKind::Rename(from, to) => (from, Some(to)),
+        };
+        std::iter::once(first).chain(second)
+    }
+
+    /// Returns a copy of the change with each key mapped through `other`.
+    pub fn with_keys<E>(&self, other: impl Fn(&Key) -> Result<Key, E>) -> Result<Self, E> {
+        let kind = match &self.kind {
+            NameChangeKind::Delete(key) => NameChangeKind::Delete(other(key)?),
+            NameChangeKind::Rename(from, to) => NameChangeKind::Rename(other(from)?, other(to)?),
+            NameChangeKind::Attributes(key, attributes) => NameChangeKind::Attributes(other(key)?, *attributes),
+        };
+        Ok(Self { kind, ..*self })
+    }
+
+    pub(crate) fn to_wire(&self) -> wire::NameChange {
+        let text = |key: &Key| key.as_str().to_owned();
+        let change = match &self.kind {
+            NameChangeKind::Delete(key) => {
+                Change::Delete(wire::DeleteRequest { key: text(key), ..wire::DeleteRequest::default() })
+            }
+            NameChangeKind::Rename(from, to) => {
+                let (from, to) = (text(from), text(to));
+                Change::Rename(wire::RenameRequest { from, to, ..wire::RenameRequest::default() })
+            }
+            NameChangeKind::Attributes(key, attributes) => {
+                let (key, attributes) = (text(key), Some((*attributes).into()));
+                Change::Attributes(wire::SetAttributesRequest {
+                    key,
+                    attributes,
+                    ..wire::SetAttributesRequest::default()
+                })
+            }
+        };
+        wire::NameChange { change: Some(change), file: self.file, serial: self.serial, changed_at_ns: 0 }
+    }
+}
+
+impl Client {
+    /// Returns whether this client has all rights on all `keys`, which is required to batch changes to them.
+    pub async fn owns(&self, keys: &[&Key]) -> bool {
+        let session = self.connection.sessions.current(self.connection.deadline()).await;
+        session.is_ok_and(|session| keys.iter().all(|key| session.owns(key)))
+    }
+
+    /// Applies name changes in order, batched where possible, and returns the result of each. A failed change does not
+    /// stop the others.
+    ///
+    /// On return, the successful changes are on stable storage at a majority of the masters.
+    pub async fn change_names(&self, changes: &[NameChange]) -> Vec<Result<(), ClientError>> {
+        let mut results = Vec::with_capacity(changes.len());
+        for batch in changes.chunks(NAME_CHANGES_LIMIT) {
+            let keys: Vec<&Key> = batch.iter().flat_map(NameChange::keys).collect();
+            if self.owns(&keys).await {
+                results.extend(self.connection.change_as_batch(batch).await);
+            } else {
+                for change in batch {
+                    results.push(self.change_individually(change).await);
+                }
+            }
+        }
+        results
+    }
+
+    /// Sends one change as a separate request. Such requests identify a blob and not a file, so the file number is
+    /// checked here.
+    async fn change_individually(&self, change: &NameChange) -> Result<(), ClientError> {
+        match &change.kind {
+            NameChangeKind::Delete(key) if change.file == 0 => self.delete(key, Precondition::None).await,
+            NameChangeKind::Delete(key) => {
+                self.delete(key, Precondition::Blob(self.target_of(key, change).await?)).await
+            }
+            NameChangeKind::Rename(from, to) => {
+                if change.file != 0 {
+                    self.target_of(from, change).await?;
+                }
+                self.rename(from, to, false).await
+            }
+            NameChangeKind::Attributes(key, attributes) => {
+                self.set_attributes(key, self.target_of(key, change).await?, *attributes).await.map(drop)
+            }
+        }
+    }
+
+    /// Returns the blob of `key`. Fails if the file does not meet the preconditions of `change`.
+    async fn target_of(&self, key: &Key, change: &NameChange) -> Result<BlobId, ClientError> {
+        let entry = self.entry(key).await?.ok_or_else(|| ClientError::KeyNotFound { key: key.to_string() })?;
+        let is_overwritten = change.serial != 0 && entry.grown_since > change.serial;
+        if change.file != 0 && (entry.file != change.file || is_overwritten) {
+            return Err(ClientError::KeyChanged { key: key.to_string() });
+        }
+        Ok(entry.blob)
+    }
+}
+
+impl Connection {
+    async fn change_as_batch(&self, changes: &[NameChange]) -> Vec<Result<(), ClientError>> {
+        let wanted: Vec<wire::NameChange> = changes.iter().map(NameChange::to_wire).collect();
+        let request = |id| wire::ChangeNamesRequest { request: Some(id), changes: wanted.clone() };
+        self.batch_results(changes, self.mutate(OPERATION, MetadataClient::CHANGE_NAMES, request).await)
+    }
+
+    /// Returns the result of each change of a batch, and updates the key cache.
+    pub(super) fn batch_results(
+        &self,
+        changes: &[NameChange],
+        response: Result<wire::ChangeNamesResponse, ClientError>,
+    ) -> Vec<Result<(), ClientError>> {
+        let keys: Vec<&Key> = changes.iter().flat_map(NameChange::keys).collect();
+        let response = match self.invalidate_on_error(&keys, response) {
+            Ok(response) => response,
+            Err(error) => return vec![Err(error); changes.len()],
+        };
+        let index = response.applied_index;
+        self.changed_names(changes, Some(response), index)
+    }
+
+    /// Returns the result of each change from the response to their batch.
+    pub(crate) fn changed_names(
+        &self,
+        changes: &[NameChange],
+        response: Option<wire::ChangeNamesResponse>,
+        applied_index: u64,
+    ) -> Vec<Result<(), ClientError>> {
+        let Some(response) = response else {
+            let why = || "the elected master runs an older version; upgrade all masters".to_owned();
+            return changes.iter().map(|_| Err(ClientError::Unavailable { what: OPERATION, why: why() })).collect();
+        };
+        self.changed(applied_index);
+        for key in changes.iter().flat_map(NameChange::keys) {
+            self.key_cache.mark_changed(key, applied_index);
+        }
+        let mut refused: HashMap<u32, ClientError> =
+            response.refused.into_iter().map(|refused| (refused.position, reason(refused))).collect();
+        (0..).zip(changes).map(|(position, _)| refused.remove(&position).map_or(Ok(()), Err)).collect()
+    }
+}
+
+fn reason(refused: wire::RefusedChange) -> ClientError {
+    match Refusal::from_details(refused.details) {
+        Some(refusal) => ClientError::from_refusal(OPERATION, refusal),
+        None => ClientError::protocol("master", "a refused change has no reason"),
+    }
+}

@@ -1,0 +1,381 @@
+use std::collections::HashMap;
+use std::future::Future;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use cairn_proto::security::Rejection;
+use cairn_proto::transport::{AnyMessage, Connector, DirectChannel, Liveness, Method, RpcClient, WireMessage};
+use cairn_proto::{Refusal, WireRefusal};
+use futures_util::future::join_all;
+use parking_lot::Mutex;
+use tokio::time::{Instant, timeout, timeout_at};
+use tonic::{Code, Response, Status};
+
+use super::call::{AttemptFailure, Call, CallError, CallKind, UnansweredLimits};
+use super::call_history::CallHistory;
+use super::master_ring::MasterRing;
+use super::outage::Outage;
+use crate::backoff::Backoff;
+use crate::error::ClientError;
+use crate::transport;
+
+/// Time without progress after which an attempt moves to another master. It also limits the wait for a connection, and
+/// is the delay that a stopped master causes.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
+/// Like [`ATTEMPT_TIMEOUT`], for requests that scan every file. It equals the longest time that a master gives any
+/// request.
+const SCAN_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(20);
+/// Timeout of a read-only call while masters respond but none is elected. The timeout is shorter if no master responds.
+const OVERVIEW_TIMEOUT: Duration = Duration::from_secs(9);
+/// A call that starts after other calls have timed out gets this fraction of its timeout. Otherwise, calls made in
+/// sequence during an outage would wait for the sum of all timeouts.
+const OUTAGE_TIMEOUT_DIVISOR: u32 = 6;
+/// Maximum wait for a key that another client reserves. Longer than a new master waits for reports of reservations.
+const RESERVED_KEY_TIMEOUT: Duration = Duration::from_secs(15);
+/// Timeout for resolving a host name.
+const RESOLVE_TIMEOUT: Duration = Duration::from_secs(2);
+/// The start of the gRPC paths of the directory calls, which older masters do not serve.
+const DIRECTORY_CALLS: &str = "/cairn.v1.Directories/";
+/// The reason with which such a call then fails.
+pub(crate) const UNSUPPORTED: &str = "the elected master does not support directories; upgrade all masters";
+/// The end of the gRPC paths of the calls for S3, which need support from every master.
+const S3_CALLS: &str = "S3Secret";
+
+/// Outcome of one attempt of a call.
+enum Attempt<T> {
+    Done(T),
+    Refused(Refusal),
+    NotElected(String),
+    NoResponse { why: String, maybe_ran: bool, failure: AttemptFailure },
+}
+
+/// Sends requests to the elected master, following redirects and retrying at other masters.
+#[derive(Debug)]
+pub(crate) struct MasterClient {
+    configured: Vec<String>,
+    connector: Arc<dyn Connector>,
+    unanswered_limits: UnansweredLimits,
+    ring: Mutex<MasterRing>,
+    outage: Mutex<Outage>,
+    channels: Mutex<HashMap<String, DirectChannel>>,
+    /// Master addresses from the last heartbeat response, used in addition to the configured ones.
+    learned: Mutex<Vec<String>>,
+}
+
+impl MasterClient {
+    /// Creates the client and resolves the host names. They are resolved again whenever a round over all masters fails.
+    pub(crate) async fn new(
+        configured: Vec<String>,
+        connector: Arc<dyn Connector>,
+        unanswered_limits: UnansweredLimits,
+    ) -> Result<Self, ClientError> {
+        if configured.is_empty() {
+            return Err(ClientError::InvalidRequest { why: "no master address was given".to_owned() });
+        }
+        let addresses = resolve(&configured).await;
+        let ring = Mutex::new(MasterRing::new(addresses));
+        let (channels, learned) = (Mutex::default(), Mutex::default());
+        Ok(Self { configured, connector, unanswered_limits, ring, outage: Mutex::default(), channels, learned })
+    }
+
+    /// Replaces the learned master addresses. They keep the client connected after all configured masters have been
+    /// replaced.
+    pub(crate) fn learn(&self, masters: Vec<String>) {
+        if !masters.is_empty() {
+            *self.learned.lock() = masters;
+        }
+    }
+
+    /// Returns the start of the current outage, or `None` if an elected master is reachable.
+    pub(crate) fn outage_since(&self) -> Option<Instant> {
+        self.outage.lock().since(Instant::now())
+    }
+
+    /// Sends a request to the elected master. Also follows redirects to the Raft leader.
+    pub(crate) async fn call<Q, A>(&self, call: Call, method: Method<Q, A>, request: Q) -> Result<A, CallError>
+    where
+        Q: WireMessage,
+        A: WireMessage,
+    {
+        read(self.send(call, method.path(), Arc::new(request)).await?).map_err(CallError::GaveUp)
+    }
+
+    /// Like [`Self::call`], with type-erased messages.
+    async fn send(&self, call: Call, path: &'static str, request: AnyMessage) -> Result<Bytes, CallError> {
+        self.call_by(call, |channel| send(channel, path, Arc::clone(&request))).await
+    }
+
+    /// Like [`Self::call`], for arbitrary requests such as streams. `request` is invoked once per attempt.
+    pub(crate) async fn call_by<T, F, R>(&self, call: Call, request: F) -> Result<T, CallError>
+    where
+        F: Fn(DirectChannel) -> R,
+        R: Future<Output = Result<Response<T>, Status>>,
+    {
+        let start = Instant::now();
+        let (limit, deadline) = match call.kind {
+            CallKind::Overview => (self.unanswered_limits.overviews, call.deadline.min(start + OVERVIEW_TIMEOUT)),
+            CallKind::Idempotent | CallKind::Scan | CallKind::Mutation => {
+                (self.unanswered_limits.others, call.deadline)
+            }
+        };
+        let call = Call { deadline, ..call };
+        let unanswered = deadline.min(start + limit);
+        let mut backoff = Backoff::new();
+        let mut reserved_until = None;
+        let mut history = CallHistory::default();
+        loop {
+            let Some(address) = self.target() else { return Err(self.gave_up(call, history)) };
+            let channel = self.channel(&address).map_err(CallError::GaveUp)?;
+            let others = || self.channels_to(self.ring.lock().addresses().iter().filter(|other| **other != address));
+            let started = Instant::now();
+            let outcome = attempt(&channel, others, pin!(request(channel.clone())), call).await;
+            self.record(&outcome, started);
+            match outcome {
+                Attempt::Done(response) => {
+                    self.ring.lock().responded(&address);
+                    return Ok(response);
+                }
+                Attempt::Refused(refusal) => {
+                    self.ring.lock().responded(&address);
+                    if refusal.is_key_reserved() {
+                        let end = *reserved_until.get_or_insert(deadline.min(Instant::now() + RESERVED_KEY_TIMEOUT));
+                        if backoff.wait(end).await {
+                            continue;
+                        }
+                    }
+                    return Err(CallError::Refused { refusal, maybe_ran: history.maybe_ran() });
+                }
+                Attempt::NotElected(elected) => {
+                    history.not_elected(&address, &elected);
+                    if self.ring.lock().redirected(&address, &elected, Instant::now()) {
+                        continue;
+                    }
+                }
+                Attempt::NoResponse { why, maybe_ran, failure } => {
+                    history.no_response(&address, &why, maybe_ran, failure);
+                    if self.should_retry_same_master(&address, failure, &mut history) {
+                        continue;
+                    }
+                    // A mutation keeps retrying in case the masters' credentials are corrected, because failing loses
+                    // its data.
+                    if call.kind != CallKind::Mutation && history.is_rejected_by_all(self.ring.lock().addresses()) {
+                        return Err(self.gave_up(call, history));
+                    }
+                }
+            }
+            let end = self.end(call.kind, start, if history.reached() { deadline } else { unanswered });
+            if Instant::now() >= end || !self.pace(&mut backoff, end).await {
+                return Err(self.gave_up(call, history));
+            }
+        }
+    }
+
+    fn record<T>(&self, attempt: &Attempt<T>, started: Instant) {
+        let mut outage = self.outage.lock();
+        match attempt {
+            Attempt::Done(_) | Attempt::Refused(_) => outage.record_success(),
+            Attempt::NotElected(_) | Attempt::NoResponse { .. } => outage.record_failure(started, Instant::now()),
+        }
+    }
+
+    /// Returns the effective deadline of a call that started at `start` with the deadline `end`. A mutation's deadline
+    /// is never shortened, because failing loses its data.
+    fn end(&self, kind: CallKind, start: Instant, end: Instant) -> Instant {
+        let limit = end.duration_since(start);
+        match self.ring.lock().failing_since() {
+            Some(since) if kind != CallKind::Mutation => {
+                end.min((since + limit).max(start + limit / OUTAGE_TIMEOUT_DIVISOR))
+            }
+            _ => end,
+        }
+    }
+
+    /// Sends the request to each master in turn until one responds, whether or not it is elected.
+    pub(crate) async fn send_to_any<Q, A>(&self, call: Call, method: Method<Q, A>, request: Q) -> Result<A, ClientError>
+    where
+        Q: WireMessage,
+        A: WireMessage,
+    {
+        let addresses = self.ring.lock().addresses().to_vec();
+        self.send_in_turn(call, &addresses, method, request).await
+    }
+
+    /// Sends the request once to each of `addresses` in turn until one responds.
+    pub(crate) async fn send_in_turn<Q, A>(
+        &self,
+        call: Call,
+        addresses: &[String],
+        method: Method<Q, A>,
+        request: Q,
+    ) -> Result<A, ClientError>
+    where
+        Q: WireMessage,
+        A: WireMessage,
+    {
+        let request: AnyMessage = Arc::new(request);
+        let mut history = CallHistory::default();
+        for (index, address) in addresses.iter().enumerate() {
+            let channel = self.channel(address)?;
+            let responding = pin!(send(channel.clone(), method.path(), Arc::clone(&request)));
+            match attempt(&channel, || self.channels_to(&addresses[index + 1..]), responding, call).await {
+                Attempt::Done(response) => return read(response),
+                Attempt::Refused(refusal) => return Err(ClientError::from_refusal(call.what, refusal)),
+                Attempt::NotElected(elected) => history.not_elected(address, &elected),
+                Attempt::NoResponse { why, maybe_ran, failure } => {
+                    history.no_response(address, &why, maybe_ran, failure);
+                }
+            }
+        }
+        Err(self.gave_up(call, history).into_client_error(call.what))
+    }
+
+    /// Returns whether to retry immediately at the same master, which is the case after a single lost message.
+    /// Otherwise advances to the next master.
+    fn should_retry_same_master(&self, address: &str, failure: AttemptFailure, history: &mut CallHistory) -> bool {
+        if history.is_first_loss(address, failure) {
+            return true;
+        }
+        match failure {
+            AttemptFailure::Lost | AttemptFailure::NotReady | AttemptFailure::Connecting => {
+                self.ring.lock().unanswered(address, Instant::now());
+            }
+            AttemptFailure::Unresponsive | AttemptFailure::Rejected(_) => {
+                self.ring.lock().failed(address, Instant::now());
+            }
+        }
+        false
+    }
+
+    /// After each failed round over all masters, backs off and resolves their names again. Returns false if the
+    /// deadline is too close for another attempt.
+    async fn pace(&self, backoff: &mut Backoff, deadline: Instant) -> bool {
+        if !self.ring.lock().round_ended() {
+            return true;
+        }
+        if !backoff.wait(deadline).await {
+            return false;
+        }
+        let mut addresses = resolve(&self.configured).await;
+        for learned in self.learned.lock().iter() {
+            if !addresses.contains(learned) {
+                addresses.push(learned.clone());
+            }
+        }
+        self.ring.lock().replace(addresses);
+        true
+    }
+
+    fn target(&self) -> Option<String> {
+        self.ring.lock().target(Instant::now())
+    }
+
+    fn channel(&self, address: &str) -> Result<DirectChannel, ClientError> {
+        let mut channels = self.channels.lock();
+        if let Some(channel) = channels.get(address) {
+            return Ok(channel.clone());
+        }
+        let made = DirectChannel::new(Arc::clone(&self.connector), address, Liveness::STANDARD)?;
+        channels.insert(address.to_owned(), made.clone());
+        Ok(made)
+    }
+
+    /// Returns the channels to `addresses`. Skips invalid addresses, which are reported when they are tried.
+    fn channels_to<'a>(&self, addresses: impl IntoIterator<Item = &'a String>) -> Vec<DirectChannel> {
+        addresses.into_iter().filter_map(|address| self.channel(address).ok()).collect()
+    }
+
+    fn gave_up(&self, call: Call, history: CallHistory) -> CallError {
+        CallError::GaveUp(history.into_error(call, &self.configured))
+    }
+}
+
+async fn send(channel: DirectChannel, path: &'static str, request: AnyMessage) -> Result<Response<Bytes>, Status> {
+    RpcClient::new(channel).send(path, request).await.map_err(|status| match status.code() {
+        // Without a refusal, the call would be retried until its deadline.
+        Code::Unimplemented if path.starts_with(DIRECTORY_CALLS) => {
+            Refusal::GroupRefused { why: UNSUPPORTED.to_owned() }.into()
+        }
+        Code::Unimplemented if path.ends_with(S3_CALLS) => {
+            Refusal::GroupRefused { why: "a master does not support S3; upgrade all masters".to_owned() }.into()
+        }
+        _ => status,
+    })
+}
+
+fn read<A: WireMessage>(response: Bytes) -> Result<A, ClientError> {
+    A::read_from(response).map_err(|status| ClientError::protocol("master", status.message()))
+}
+
+/// Connects and sends one request. `others` returns the masters to try if this one is slow to connect.
+async fn attempt<T>(
+    channel: &DirectChannel,
+    others: impl FnOnce() -> Vec<DirectChannel>,
+    request: impl Future<Output = Result<Response<T>, Status>>,
+    call: Call,
+) -> Attempt<T> {
+    let connecting = channel.race_connect(others);
+    let why = match timeout_at(call.deadline.min(Instant::now() + ATTEMPT_TIMEOUT), connecting).await {
+        Ok(Ok(())) => return exchange(channel, request, call).await,
+        Ok(Err(error)) => {
+            if let Some(rejection) = Rejection::find(&error) {
+                let failure = AttemptFailure::Rejected(rejection);
+                return Attempt::NoResponse { why: rejection.to_string(), maybe_ran: false, failure };
+            }
+            transport::describe(&Status::from_error(error.into()))
+        }
+        Err(_) => "connection timed out".to_owned(),
+    };
+    let failure = if channel.is_connecting() { AttemptFailure::Connecting } else { AttemptFailure::Unresponsive };
+    Attempt::NoResponse { why, maybe_ran: false, failure }
+}
+
+async fn exchange<T>(
+    channel: &DirectChannel,
+    request: impl Future<Output = Result<Response<T>, Status>>,
+    call: Call,
+) -> Attempt<T> {
+    let limit = if call.kind == CallKind::Scan { SCAN_ATTEMPT_TIMEOUT } else { ATTEMPT_TIMEOUT };
+    let Ok(Some(result)) = timeout_at(call.deadline, channel.unless_stalled(limit, request)).await else {
+        let why = "request timed out".to_owned();
+        return Attempt::NoResponse { why, maybe_ran: true, failure: AttemptFailure::Unresponsive };
+    };
+    let status = match result {
+        Ok(response) => return Attempt::Done(response.into_inner()),
+        Err(status) => status,
+    };
+    let maybe_ran = !transport::never_sent(&status);
+    match WireRefusal::from(status) {
+        WireRefusal::Refused(Refusal::NotElected { elected: named } | Refusal::NotLeading { leader: named }) => {
+            Attempt::NotElected(named)
+        }
+        WireRefusal::Refused(refusal) if refusal.is_key_reserved() || refusal.is_freeing_space() => {
+            Attempt::Refused(refusal)
+        }
+        // A master may lose its lease after proposing a command, so the command may still be applied.
+        WireRefusal::Refused(Refusal::NotReady { why }) => {
+            Attempt::NoResponse { why, maybe_ran: true, failure: AttemptFailure::NotReady }
+        }
+        WireRefusal::Refused(refusal) => Attempt::Refused(refusal),
+        WireRefusal::Transport(status) => {
+            let failure = if maybe_ran { AttemptFailure::Lost } else { AttemptFailure::Unresponsive };
+            Attempt::NoResponse { why: transport::describe(&status), maybe_ran, failure }
+        }
+    }
+}
+
+/// Resolves the configured host names to addresses. A name that fails to resolve is returned unchanged.
+async fn resolve(configured: &[String]) -> Vec<String> {
+    let mut addresses = Vec::new();
+    let lookups = configured.iter().map(|name| timeout(RESOLVE_TIMEOUT, tokio::net::lookup_host(name)));
+    for (name, found) in configured.iter().zip(join_all(lookups).await) {
+        match found {
+            Ok(Ok(found)) => addresses.extend(found.map(|address| address.to_string())),
+            _ => addresses.push(name.clone()),
+        }
+    }
+    let mut seen = std::collections::HashSet::new();
+    addresses.retain(|address| seen.insert(address.clone()));
+    addresses
+}

@@ -1,0 +1,353 @@
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::{Arc, LazyLock};
+
+use bytes::Bytes;
+use cairn_codec::{Digest, Layout, MAX_CELL_BYTES, Piece, row_digest};
+use cairn_proto::records::InlineData;
+use parking_lot::Mutex;
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::Instant;
+
+use super::blob_view::BlobView;
+use super::cell_fetch::{CellFetch, Wanted};
+use super::found_blob::FoundBlob;
+use super::read_ahead::ReadAhead;
+use crate::cache::{Admission, CellKey};
+use crate::error::ClientError;
+use crate::shared::{CellSlot, Client, Connection};
+
+/// The payload of every cell in a hole. No cell is longer.
+static ZERO_CELL: LazyLock<Bytes> = LazyLock::new(|| vec![0; MAX_CELL_BYTES as usize].into());
+
+/// Random-access reader of one blob, with read-ahead. Reads may run concurrently, and unavailable cells are decoded
+/// from other chunks.
+#[derive(Debug)]
+pub struct BlobReader {
+    connection: Arc<Connection>,
+    view: Arc<BlobView>,
+    ahead: Mutex<ReadAhead>,
+    /// Read-ahead cells by row and chunk, retained until the reader has passed them.
+    held: Mutex<BTreeMap<(u64, usize), HeldCell>>,
+}
+
+#[derive(Debug)]
+struct HeldCell {
+    cell: CellSource,
+    memory: Option<OwnedSemaphorePermit>,
+}
+
+/// A cell's payload, or the slot that will receive it.
+#[derive(Debug, Clone)]
+enum CellSource {
+    Available(Bytes),
+    Slot(Arc<CellSlot>),
+}
+
+/// Whether a fetch serves a waiting read or read-ahead.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Purpose {
+    Waiting { sequential: bool, deadline: Instant },
+    Ahead,
+}
+
+impl Client {
+    /// Creates a reader for a blob returned by [`Client::look_up`]. Each reader has its own read-ahead state, so use
+    /// one per open handle.
+    pub fn reader(&self, blob: Arc<FoundBlob>) -> BlobReader {
+        BlobReader::new(Arc::clone(&self.connection), blob)
+    }
+
+    /// Like [`Client::reader`], for a caller that reads nothing at or after `end`. Read-ahead stops there.
+    pub(crate) fn reader_until(&self, blob: Arc<FoundBlob>, end: u64) -> BlobReader {
+        BlobReader { ahead: Mutex::new(ReadAhead::new(end)), ..self.reader(blob) }
+    }
+}
+
+impl BlobReader {
+    fn new(connection: Arc<Connection>, found: Arc<FoundBlob>) -> Self {
+        let ahead = Mutex::new(ReadAhead::new(found.blob().size_bytes));
+        Self { connection, view: Arc::new(BlobView::new(found)), ahead, held: Mutex::default() }
+    }
+
+    /// Returns the size of the blob in bytes.
+    pub fn size_bytes(&self) -> u64 {
+        self.view.current().blob().size_bytes
+    }
+
+    /// Returns the latest metadata of the blob.
+    pub(super) fn found(&self) -> Arc<FoundBlob> {
+        self.view.current()
+    }
+
+    /// Reads `length` bytes at `offset`. The result is shorter only if the blob ends first.
+    pub async fn read(&self, offset: u64, length: usize) -> Result<Bytes, ClientError> {
+        let found = self.view.current();
+        let size = found.blob().size_bytes;
+        let range = offset..offset.saturating_add(length as u64).min(size);
+        if range.is_empty() {
+            return Ok(Bytes::new());
+        }
+        // A blob that is one hole has no layout, and any layout reads it as zeros.
+        let layout = found.layout().copied().unwrap_or_default();
+        let plan = self.ahead.lock().on_read(&range);
+        let bytes = usize::try_from(range.end - range.start).unwrap_or(length);
+        let _memory = self.connection.read_budget.take(bytes).await;
+        let deadline = self.connection.deadline();
+        let pieces: Vec<Piece> = layout.pieces(size, range).collect();
+        let purpose = Purpose::Waiting { sequential: plan.sequential, deadline };
+        let (sources, fetch) = self.claim(&found, &layout, pieces.iter().map(cell_of), purpose);
+        if plan.sequential {
+            self.hold(&layout, pieces.iter().map(cell_of).zip(sources.iter().cloned()));
+        }
+        self.forget(&layout, plan.keep_from);
+        if let Some(ahead) = plan.ahead {
+            self.fetch_ahead(&found, &layout, ahead);
+        }
+        // Fetching in this task avoids waking another one.
+        run(fetch).await;
+        let read = self.gather(&found, &layout, &pieces, sources, deadline).await;
+        self.connection.spend(bytes).await;
+        read
+    }
+
+    /// Reads the whole blob row by row, and verifies its digest after the last row.
+    pub fn verified_rows(&self) -> VerifiedRows<'_> {
+        VerifiedRows { reader: self, offset: 0, digest: Digest::ZERO }
+    }
+
+    /// Starts fetching `range` in the background, or postpones it if the read-ahead budget is exhausted.
+    fn fetch_ahead(&self, found: &FoundBlob, layout: &Layout, range: Range<u64>) {
+        let bytes = usize::try_from(range.end - range.start).unwrap_or(usize::MAX);
+        let Some(mut memory) = self.connection.read_ahead_budget.try_take(bytes) else {
+            return self.ahead.lock().postpone(range.start);
+        };
+        let cells: Vec<_> = layout.pieces(found.blob().size_bytes, range).map(|piece| cell_of(&piece)).collect();
+        let (sources, fetch) = self.claim(found, layout, cells.iter().copied(), Purpose::Ahead);
+        tokio::spawn(run(fetch));
+        let mut held = self.held.lock();
+        for (cell, source) in cells.into_iter().zip(sources) {
+            let share = memory.split(memory.num_permits().min(layout.cell_size_bytes()));
+            held.entry(cell).or_insert(HeldCell { cell: source, memory: share });
+        }
+    }
+
+    /// Returns the source of each cell, and a fetch that the caller must run for the cells that are not held, cached or
+    /// in flight.
+    fn claim(
+        &self,
+        found: &FoundBlob,
+        layout: &Layout,
+        cells: impl Iterator<Item = (u64, usize)>,
+        purpose: Purpose,
+    ) -> (Vec<CellSource>, Option<CellFetch>) {
+        let mut wanted = Wanted::new();
+        let sources = cells.map(|cell| self.source(found, layout, cell, &mut wanted)).collect();
+        if wanted.is_empty() {
+            return (sources, None);
+        }
+        let (deadline, admission) = match purpose {
+            Purpose::Waiting { sequential: false, deadline } => (Some(deadline), Admission::Warm),
+            Purpose::Waiting { sequential: true, deadline } => (Some(deadline), Admission::Streaming),
+            Purpose::Ahead => (None, Admission::Streaming),
+        };
+        let (connection, view) = (Arc::clone(&self.connection), Arc::clone(&self.view));
+        (sources, Some(CellFetch::new(connection, view, *layout, wanted, deadline, admission)))
+    }
+
+    fn source(&self, found: &FoundBlob, layout: &Layout, cell: (u64, usize), wanted: &mut Wanted) -> CellSource {
+        let held = self.held.lock().get(&cell).map(|held| held.cell.clone());
+        if let Some(source) = held.filter(|source| !source.is_broken()) {
+            return source;
+        }
+        let (row, chunk) = cell;
+        if found.is_hole(row) {
+            return CellSource::Available(ZERO_CELL.clone());
+        }
+        let place = found.place(layout, row);
+        if let Some(contents) = &found.segments()[place.segment].contents {
+            return CellSource::Available(inline_cell(contents, layout, place.row, chunk));
+        }
+        let chunk = u8::try_from(chunk).expect("a layout has at most 255 chunks");
+        let key = CellKey { segment: found.segments()[place.segment].id, row: place.row, chunk };
+        if let Some(payload) = self.connection.cache.get(&key) {
+            return CellSource::Available(payload);
+        }
+        let (slot, filler) = self.connection.slots.join(key);
+        wanted.entry(row).or_default().extend(filler);
+        if wanted.get(&row).is_some_and(Vec::is_empty) {
+            wanted.remove(&row);
+        }
+        CellSource::Slot(slot)
+    }
+
+    /// Waits for the cells and concatenates the requested pieces. Fetches a cell again if another task failed to fetch
+    /// it.
+    async fn gather(
+        &self,
+        found: &FoundBlob,
+        layout: &Layout,
+        pieces: &[Piece],
+        sources: Vec<CellSource>,
+        deadline: Instant,
+    ) -> Result<Bytes, ClientError> {
+        let mut payloads = Vec::with_capacity(pieces.len());
+        // Cells arrive in order, so waiting for the last one first usually needs only one wakeup.
+        for (piece, source) in pieces.iter().zip(sources).rev() {
+            let payload = match source.payload().await {
+                Some(Ok(payload)) => payload,
+                Some(Err(error)) if Instant::now() >= deadline => return Err(error),
+                Some(Err(_)) | None => self.fetch_again(found, layout, cell_of(piece), deadline).await?,
+            };
+            payloads.push(payload.slice(piece.within.clone()));
+        }
+        payloads.reverse();
+        if payloads.len() == 1 {
+            return Ok(payloads.swap_remove(0));
+        }
+        let mut bytes = Vec::with_capacity(payloads.iter().map(Bytes::len).sum());
+        for payload in &payloads {
+            bytes.extend_from_slice(payload);
+        }
+        Ok(bytes.into())
+    }
+
+    async fn fetch_again(
+        &self,
+        found: &FoundBlob,
+        layout: &Layout,
+        cell: (u64, usize),
+        deadline: Instant,
+    ) -> Result<Bytes, ClientError> {
+        loop {
+            self.held.lock().remove(&cell);
+            let purpose = Purpose::Waiting { sequential: false, deadline };
+            let (sources, fetch) = self.claim(found, layout, std::iter::once(cell), purpose);
+            let is_own = fetch.is_some();
+            run(fetch).await;
+            for source in sources {
+                match source.payload().await {
+                    // The other task may have had an earlier deadline.
+                    Some(Err(_)) if !is_own && Instant::now() < deadline => {}
+                    Some(outcome) => return outcome,
+                    None if Instant::now() >= deadline => {
+                        let why = "the fetch of a cell was cancelled repeatedly until the deadline".to_owned();
+                        return Err(ClientError::protocol("this client", why));
+                    }
+                    None => {}
+                }
+            }
+        }
+    }
+
+    /// Retains cells for out-of-order reads, within the read-ahead budget. The last cell is always retained, because
+    /// the next read may continue in it.
+    fn hold(&self, layout: &Layout, cells: impl Iterator<Item = ((u64, usize), CellSource)>) {
+        let (mut held, mut cells) = (self.held.lock(), cells.peekable());
+        while let Some((cell, source)) = cells.next() {
+            if held.contains_key(&cell) {
+                continue;
+            }
+            let memory = self.connection.read_ahead_budget.try_take(layout.cell_size_bytes());
+            if memory.is_none() {
+                if cells.peek().is_some() {
+                    continue;
+                }
+                held.retain(|_, held| held.memory.is_some());
+            }
+            held.insert(cell, HeldCell { cell: source, memory });
+        }
+    }
+
+    fn forget(&self, layout: &Layout, keep_from: u64) {
+        let row_size = layout.row_size_bytes() as u64;
+        let chunk = usize::try_from(keep_from % row_size).unwrap_or(0) / layout.cell_size_bytes();
+        let mut held = self.held.lock();
+        let kept = held.split_off(&(keep_from / row_size, chunk));
+        let passed = std::mem::replace(&mut *held, kept);
+        drop(held);
+        drop(passed);
+    }
+}
+
+impl CellSource {
+    async fn payload(&self) -> Option<Result<Bytes, ClientError>> {
+        match self {
+            Self::Available(payload) => Some(Ok(payload.clone())),
+            Self::Slot(slot) => slot.wait().await,
+        }
+    }
+
+    fn is_broken(&self) -> bool {
+        matches!(self, Self::Slot(slot) if slot.is_broken())
+    }
+}
+
+async fn run(fetch: Option<CellFetch>) {
+    if let Some(fetch) = fetch {
+        fetch.run().await;
+    }
+}
+
+/// Returns a data cell of an inline segment. `row` must be within the segment.
+fn inline_cell(contents: &InlineData, layout: &Layout, row: u64, chunk: usize) -> Bytes {
+    let length = contents.bytes().len();
+    let row_start = usize::try_from(row).unwrap_or(length).saturating_mul(layout.row_size_bytes());
+    let start = row_start.saturating_add(chunk * layout.cell_size_bytes()).min(length);
+    contents.bytes().slice(start..length.min(start + layout.cell_size_bytes()))
+}
+
+fn cell_of(piece: &Piece) -> (u64, usize) {
+    (piece.row, piece.chunk)
+}
+
+/// A full sequential read that ends with a check of the blob's digest.
+#[derive(Debug)]
+pub struct VerifiedRows<'a> {
+    reader: &'a BlobReader,
+    offset: u64,
+    digest: Digest,
+}
+
+impl VerifiedRows<'_> {
+    /// Skips the hole at the current position and returns its length, or 0 if there is none. A hole that is not skipped
+    /// is read as rows of zeros.
+    pub fn skip_hole(&mut self) -> u64 {
+        let found = self.reader.view.current();
+        let end = found.next_data(self.offset).map_or(found.blob().size_bytes, |data| data.start.max(self.offset));
+        end - std::mem::replace(&mut self.offset, end)
+    }
+
+    /// Reads all rows, and returns their digest if it is not the recorded one.
+    pub(crate) async fn differing_digest(mut self) -> Result<Option<Digest>, ClientError> {
+        let found = self.reader.view.current();
+        self.skip_hole();
+        while self.offset < found.blob().size_bytes {
+            self.next().await?;
+            self.skip_hole();
+        }
+        Ok(Some(self.digest).filter(|digest| *digest.as_bytes() != found.blob().digest))
+    }
+
+    /// Returns the next row, or `None` after the last. Fails with [`ClientError::Corrupt`] if the blob's digest does
+    /// not match.
+    pub async fn next(&mut self) -> Result<Option<Bytes>, ClientError> {
+        let found = self.reader.view.current();
+        let blob = found.blob();
+        let row_size = found.layout().copied().unwrap_or_default().row_size_bytes();
+        if self.offset < blob.size_bytes {
+            let (index, row) = (self.offset / row_size as u64, self.reader.read(self.offset, row_size).await?);
+            if !found.is_hole(index) {
+                self.digest.add(&row_digest(index, &row));
+            }
+            self.offset += row.len() as u64;
+            return Ok(Some(row));
+        }
+        if *self.digest.as_bytes() == blob.digest {
+            return Ok(None);
+        }
+        let recorded = Digest::from_bytes(blob.digest);
+        let why = format!("its data has digest {}, but the metadata has {recorded}", self.digest);
+        Err(ClientError::Corrupt { blob: blob.id, why })
+    }
+}

@@ -1,0 +1,128 @@
+use std::collections::HashSet;
+
+use cairn_proto::ids::{BlobId, PageId, SegmentId};
+use cairn_proto::records::{BlobState, Key, KeyEntry, PAGES_LIMIT, StampedEntry, Trim};
+use cairn_proto::wire;
+use cairn_proto::wire::metadata_client::MetadataClient;
+
+use super::BlobReader;
+use super::fetched_metadata::FetchedMetadata;
+use super::found_blob::FoundBlob;
+use crate::error::ClientError;
+use crate::keys::none_if_not_found;
+use crate::shared::{Client, Connection};
+
+/// Maximum number of requests in one lookup. Each response has at least one new page, and the rest of the limit is for
+/// a key that changes meanwhile.
+const LOOKUP_REQUESTS_LIMIT: usize = 4 * PAGES_LIMIT;
+
+impl Client {
+    /// Looks up the blob of `key` for reading with [`Client::reader`]. Returns `None` if the key does not exist. The
+    /// blob stays readable until the result is dropped, even if the key is deleted or overwritten.
+    pub async fn look_up(&self, key: &Key) -> Result<Option<FoundBlob>, ClientError> {
+        none_if_not_found(self.connection.look_up_key(key, FetchedMetadata::default()).await)
+    }
+
+    /// Like [`Client::look_up`], but does not fetch the extent pages that the blob shares with the blob of `earlier`.
+    /// The chunk locations and states of those pages may be outdated; readers refresh them on demand.
+    pub async fn look_up_after(&self, key: &Key, earlier: &BlobReader) -> Result<Option<FoundBlob>, ClientError> {
+        none_if_not_found(self.connection.look_up_key(key, earlier.found().reusable_metadata()).await)
+    }
+
+    /// Looks up the blob of `entry` under its current key. Returns `None` if no key points to it any more.
+    pub(crate) async fn look_up_live_blob(&self, entry: KeyEntry) -> Result<Option<FoundBlob>, ClientError> {
+        Ok(self.look_up_blob(entry).await?.filter(|found| found.blob().state == BlobState::Live))
+    }
+
+    /// Looks up the blob of `entry`, whether or not a key points to it. Returns `None` once it has been collected.
+    pub(crate) async fn look_up_blob(&self, entry: KeyEntry) -> Result<Option<FoundBlob>, ClientError> {
+        let target = wire::look_up_request::Target::Blob(entry.blob.to_wire());
+        match self
+            .connection
+            .look_up(self.connection.lookup_request(target), Some(entry.into()), FetchedMetadata::default())
+            .await
+        {
+            Ok((found, _)) => Ok(Some(found)),
+            Err(ClientError::BlobNotFound { .. }) => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+}
+
+impl Connection {
+    /// Looks up the blob of `key` and caches its entry.
+    async fn look_up_key(&self, key: &Key, fetched: FetchedMetadata) -> Result<FoundBlob, ClientError> {
+        let target = wire::look_up_request::Target::Key(key.as_str().to_owned());
+        let (found, applied_index) =
+            self.invalidate_on_error(&[key], self.look_up(self.lookup_request(target), None, fetched).await)?;
+        self.key_cache.insert(key, applied_index, found.stamped_entry());
+        Ok(found)
+    }
+
+    /// Looks up the blob that `key` pointed at, at log index `at_index`.
+    pub(crate) async fn look_up_at(&self, key: &Key, at_index: u64) -> Result<Option<FoundBlob>, ClientError> {
+        let target = wire::look_up_request::Target::Key(key.as_str().to_owned());
+        let request = wire::LookUpRequest { at_index, ..self.lookup_request(target) };
+        Ok(none_if_not_found(self.look_up(request, None, FetchedMetadata::default()).await)?.map(|(found, _)| found))
+    }
+
+    /// Looks up a blob and returns it with the log index of the response. A session is opened first, so that its next
+    /// heartbeat reports the blob's segments.
+    async fn look_up(
+        &self,
+        request: wire::LookUpRequest,
+        known: Option<StampedEntry>,
+        mut fetched: FetchedMetadata,
+    ) -> Result<(FoundBlob, u64), ClientError> {
+        // Register the lookup first, so that a session that expires from now on is replaced.
+        let _in_flight = self.open_segments.start_lookup();
+        self.sessions.current(self.deadline()).await?;
+        for _ in 0..LOOKUP_REQUESTS_LIMIT {
+            // The response must not be older than the session, because the masters assume that nothing was open before
+            // it.
+            let (known_pages, min_applied_index) = (fetched.known_pages(), self.open_segments.applied_index());
+            let request = wire::LookUpRequest { known_pages, min_applied_index, ..request.clone() };
+            let mut response = self.send_idempotent("look up the blob", MetadataClient::LOOK_UP, request).await?;
+            let applied_index = response.applied_index;
+            self.open_segments.observe_index(applied_index);
+            fetched.add(&mut response).map_err(|error| ClientError::protocol("master", error))?;
+            if response.blob.as_ref().is_none_or(|blob| fetched.has_pages_of(blob)) {
+                return Ok((FoundBlob::from_wire(response, fetched, known, &self.open_segments)?, applied_index));
+            }
+        }
+        Err(ClientError::protocol("master", format!("{LOOKUP_REQUESTS_LIMIT} responses did not complete the lookup")))
+    }
+
+    fn lookup_request(&self, target: wire::look_up_request::Target) -> wire::LookUpRequest {
+        let min_applied_index = self.open_segments.applied_index();
+        wire::LookUpRequest { target: Some(target), min_applied_index, reads_pages: true, ..Default::default() }
+    }
+
+    /// Returns the ids of a blob's extent pages, or none if the blob is gone or this client may not read it.
+    pub(crate) async fn page_ids(&self, blob: BlobId) -> Result<HashSet<PageId>, ClientError> {
+        let target = wire::look_up_request::Target::Blob(blob.to_wire());
+        let request = wire::LookUpRequest { omits_pages: true, ..self.lookup_request(target) };
+        let blob = match self.send_idempotent("look up the blob", MetadataClient::LOOK_UP, request).await {
+            Err(ClientError::BlobNotFound { .. } | ClientError::AccessDenied { .. }) => None,
+            response => response?.blob,
+        };
+        let ids = blob.iter().flat_map(|blob| &blob.pages).map(|id| PageId::from_wire(id));
+        ids.collect::<Result<_, _>>().map_err(|error| ClientError::protocol("master", error))
+    }
+
+    /// Returns the trim of one of a blob's segments, or `None` if the segment is whole.
+    pub(crate) async fn trim_of(&self, blob: BlobId, segment: SegmentId) -> Result<Option<Trim>, ClientError> {
+        let request = self.lookup_request(wire::look_up_request::Target::Blob(blob.to_wire()));
+        let request = wire::LookUpRequest { omits_pages: true, trim_of: segment.to_wire(), ..request };
+        let response = self.send_idempotent("look up the blob", MetadataClient::LOOK_UP, request).await?;
+        response.trim.map(Trim::try_from).transpose().map_err(|error| ClientError::protocol("master", error))
+    }
+
+    /// Looks up a blob again by its id, regardless of later changes to its key.
+    pub(crate) async fn refresh_blob(&self, found: &FoundBlob) -> Result<FoundBlob, ClientError> {
+        let target = wire::look_up_request::Target::Blob(found.blob().id.to_wire());
+        self.look_up(self.lookup_request(target), Some(found.stamped_entry()), FetchedMetadata::default())
+            .await
+            .map(|(found, _)| found)
+    }
+}

@@ -1,0 +1,68 @@
+use std::sync::Arc;
+
+use cairn_proto::ids::SessionId;
+use cairn_proto::wire;
+use cairn_proto::wire::metadata_client::MetadataClient;
+use tokio::sync::watch;
+
+use super::connection::Connection;
+use crate::error::ClientError;
+use crate::options::ClientOptions;
+
+/// Handle to a cluster. Cloning is cheap: all clones share one session, the node connections, the memory budgets and
+/// the cell cache.
+///
+/// See the [crate documentation](crate) for an example.
+#[derive(Debug, Clone)]
+pub struct Client {
+    pub(crate) connection: Arc<Connection>,
+}
+
+impl Client {
+    /// Creates a client without contacting the cluster. Unlike [`Self::connect`], this works while no master is
+    /// elected, which is enough for [`Self::masters`] and [`Self::leader`].
+    pub async fn open(options: ClientOptions) -> Result<Self, ClientError> {
+        Ok(Self { connection: Connection::open(options).await? })
+    }
+
+    /// Creates a client and waits until the elected master responds. A session is opened later, on first use.
+    pub async fn connect(options: ClientOptions) -> Result<Self, ClientError> {
+        let client = Self::open(options).await?;
+        let connection = &client.connection;
+        // The listing only checks that an elected master responds.
+        let probe = wire::ListRequest { limit: 1, ..wire::ListRequest::default() };
+        match connection.send_idempotent("connect to the cluster", MetadataClient::LIST, probe).await {
+            Ok(response) => connection.open_segments.observe_index(response.applied_index),
+            // The access key is valid, but may list only some prefixes.
+            Err(ClientError::AccessDenied { .. }) => {}
+            Err(error) => return Err(error),
+        }
+        Ok(client)
+    }
+
+    /// Makes open files survive a pause or disconnection of this client for the masters' `open_file_timeout`, instead
+    /// of their `session_timeout`. If the process dies, its uncommitted chunks stay for the same time. A mount enables
+    /// this automatically.
+    ///
+    /// Applies only to sessions opened later, so call it before the first read or write.
+    pub fn keep_open_files(&self) {
+        self.connection.sessions.keep_open_files();
+    }
+
+    /// Returns a receiver for the id of the current session and of each later one.
+    pub(crate) fn session_ids(&self) -> watch::Receiver<Option<SessionId>> {
+        self.connection.sessions.ids()
+    }
+
+    /// Ends the session of a process that has died. Retries until the client's deadline, which outlasts an election.
+    pub(crate) async fn close_session_of_dead_process(&self, session: SessionId) -> Result<(), ClientError> {
+        self.connection.sessions.close_by_id(session, self.connection.deadline()).await
+    }
+
+    /// Closes the session that all clones share, so that the masters need not wait for its timeout. Writes that have
+    /// already opened a transaction fail with [`ClientError::SessionLost`]. Call this last: a clone that is used
+    /// afterwards opens a new session without heartbeats, which soon expires.
+    pub async fn close(self) {
+        self.connection.sessions.close().await;
+    }
+}

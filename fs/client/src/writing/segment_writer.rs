@@ -1,0 +1,232 @@
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+use cairn_codec::{Coder, Layout};
+use cairn_proto::ids::{SegmentId, TransactionId};
+use cairn_proto::records::Segment;
+use tokio::sync::Mutex;
+use tokio_util::task::AbortOnDropHandle;
+
+use super::blob_commit::{BlobCommit, CommitCopy};
+use super::restorer;
+use super::unsealed_segment::{UnsealedSegment, read_back};
+use crate::client_session::{ClientSession, OpenTransaction};
+use crate::error::ClientError;
+use crate::node::PlannedTarget;
+use crate::shared::Connection;
+
+/// Length of a segment at which the quotas are first checked. The interval then doubles, up to the second value.
+const FIRST_QUOTA_CHECK_BYTES: u64 = 4 << 20;
+const QUOTA_CHECK_INTERVAL_BYTES: u64 = 64 << 20;
+
+/// Writes one segment: encodes rows and streams their cells to the target nodes.
+///
+/// Rows are numbered from 0 within the segment. Before the seal they may be written in any order and rewritten. At the
+/// seal, the written rows must be contiguous from row 0, and all but the last must be full. A row that is rewritten
+/// with fewer bytes is padded with zeros to its old length; to truncate, shorten the extent. A segment of one short row
+/// is stored inline at the masters and uses no node.
+///
+/// Until the seal, a background task rebuilds any chunks that nodes lose, even while the writer is idle.
+#[derive(Debug)]
+pub struct SegmentWriter {
+    /// Segment state, shared with the background restorer.
+    unsealed: Arc<Mutex<UnsealedSegment>>,
+    restorer: AbortOnDropHandle<()>,
+    connection: Arc<Connection>,
+    session: Arc<ClientSession>,
+    transaction: Arc<OpenTransaction>,
+    layout: Layout,
+    /// Whether the segment was sealed or aborted, so that dropping the writer must not abort it.
+    has_ended: bool,
+    failed: Option<ClientError>,
+    /// The length of the segment at which the quotas are checked next.
+    quota_check_at: u64,
+}
+
+impl SegmentWriter {
+    pub(crate) fn new(
+        connection: Arc<Connection>,
+        session: Arc<ClientSession>,
+        transaction: Arc<OpenTransaction>,
+        coder: Coder,
+        targets: Vec<Option<PlannedTarget>>,
+    ) -> Self {
+        let layout = *coder.layout();
+        let unsealed = UnsealedSegment::new(
+            Arc::clone(&connection),
+            Arc::clone(&session),
+            Arc::clone(&transaction),
+            coder,
+            targets,
+        );
+        let unsealed = Arc::new(Mutex::new(unsealed));
+        let restorer = tokio::spawn(restorer::run(Arc::clone(&unsealed), transaction.degraded.subscribe()));
+        let restorer = AbortOnDropHandle::new(restorer);
+        Self {
+            unsealed,
+            restorer,
+            connection,
+            session,
+            transaction,
+            layout,
+            has_ended: false,
+            failed: None,
+            quota_check_at: FIRST_QUOTA_CHECK_BYTES,
+        }
+    }
+
+    /// Returns the segment's erasure coding layout.
+    pub fn layout(&self) -> &Layout {
+        &self.layout
+    }
+
+    /// Returns the segment's id.
+    pub fn segment(&self) -> SegmentId {
+        self.transaction.segment
+    }
+
+    /// Returns the file number to pass in [`crate::FileChange::number`] if the key is new, or 0 if the masters
+    /// assigned none.
+    pub fn new_file(&self) -> u64 {
+        self.transaction.file
+    }
+
+    /// Returns the id of the segment's transaction.
+    pub fn transaction(&self) -> TransactionId {
+        self.transaction.id
+    }
+
+    /// Sends one row, which must be full unless it is the last. Returns once its cells are queued, and waits while the
+    /// write budget or a node's queue is full. After an error, all later calls fail with the same error.
+    pub async fn write_row(&mut self, row: u64, data: Bytes) -> Result<(), ClientError> {
+        self.check()?;
+        let bytes = data.len();
+        let allowed = self
+            .check_quotas(row.saturating_mul(self.layout.row_size_bytes() as u64).saturating_add(bytes as u64))
+            .await;
+        self.record_error(allowed).await?;
+        let result = self.unsealed.lock().await.write_row(row, data).await;
+        self.connection.spend(bytes).await;
+        self.record_error(result).await
+    }
+
+    /// Checks the quotas at intervals, so that a file that is never committed cannot fill the cluster.
+    async fn check_quotas(&mut self, length_bytes: u64) -> Result<(), ClientError> {
+        if length_bytes < self.quota_check_at || !self.session.has_quotas() {
+            return Ok(());
+        }
+        self.quota_check_at = length_bytes.saturating_add(length_bytes.min(QUOTA_CHECK_INTERVAL_BYTES));
+        self.connection.check_quotas(&self.transaction.key, length_bytes).await
+    }
+
+    /// Reads back the first `row_length` bytes of a row written before.
+    pub async fn read_row(&mut self, row: u64, row_length: usize) -> Result<Bytes, ClientError> {
+        self.check()?;
+        let unsealed = self.unsealed.lock().await;
+        let missing = || ClientError::InvalidRequest {
+            why: format!("cannot read back {row_length} bytes of row {row}: they were not written"),
+        };
+        if let Some(bytes) = unsealed.unsent.as_ref().filter(|bytes| row == 0 && row_length <= bytes.len()) {
+            return Ok(bytes.slice(..row_length));
+        }
+        let length = unsealed.rows.length(row).filter(|length| row_length <= *length).ok_or_else(missing)?;
+        let bytes = read_back::read(&unsealed, row, length).await;
+        drop(unsealed);
+        self.record_error(bytes).await.map(|bytes| bytes.slice(..row_length))
+    }
+
+    /// Makes the rows durable on their nodes. The transaction stays open until [`crate::Client::commit`] or
+    /// [`crate::Client::discard`].
+    pub async fn seal(self) -> Result<Segment, ClientError> {
+        self.seal_and_finish(None).await
+    }
+
+    /// Like [`Self::seal`], but the nodes also store `commit` with their chunks. An administrator can then recover the
+    /// blob if the masters lose the commit.
+    pub async fn seal_for(self, commit: &BlobCommit) -> Result<Segment, ClientError> {
+        self.seal_and_finish(Some(CommitCopy::of(commit))).await
+    }
+
+    /// Like [`Self::seal_for`], but the rows stay readable, even if the commit is refused because its key has changed.
+    /// Dropping the writer aborts the segment unless it was committed.
+    pub(crate) async fn seal_readable(&mut self, commit: &BlobCommit) -> Result<Segment, ClientError> {
+        self.transaction.survives_conflict.store(true, Ordering::Relaxed);
+        self.seal_rows(Some(CommitCopy::of(commit))).await
+    }
+
+    pub(super) async fn seal_and_finish(mut self, commit: Option<CommitCopy<'_>>) -> Result<Segment, ClientError> {
+        let segment = self.seal_rows(commit).await?;
+        self.has_ended = true;
+        Ok(segment)
+    }
+
+    async fn seal_rows(&mut self, commit: Option<CommitCopy<'_>>) -> Result<Segment, ClientError> {
+        self.check()?;
+        self.restorer.abort();
+        let result = self.unsealed.lock().await.seal(commit).await;
+        let segment = self.record_error(result).await?;
+        self.stop_restoring().await;
+        Ok(segment)
+    }
+
+    /// Aborts the segment. Dropping the writer does the same in the background.
+    pub async fn abort(mut self) {
+        self.restorer.abort();
+        let mut unsealed = self.unsealed.lock().await;
+        self.has_ended = true;
+        unsealed.abort().await;
+    }
+
+    fn check(&self) -> Result<(), ClientError> {
+        self.failed.clone().map_or(Ok(()), Err)?;
+        self.session.check_alive()
+    }
+
+    async fn record_error<T>(&mut self, result: Result<T, ClientError>) -> Result<T, ClientError> {
+        if let Err(error) = &result {
+            self.failed = Some(error.clone());
+            self.stop_restoring().await;
+        }
+        result
+    }
+
+    /// Stops the restorer, and reports to the masters that `cairn ready` need not wait for this segment.
+    async fn stop_restoring(&self) {
+        self.restorer.abort();
+        // Holding the lock prevents the restorer from updating the report again.
+        let _unsealed = self.unsealed.lock().await;
+        self.transaction.report.lock().chunks = 0;
+    }
+}
+
+impl SegmentWriter {
+    /// Leaves the quotas to the caller, which knows the file's size and current key.
+    pub(crate) fn without_quota_checks(mut self) -> Self {
+        self.quota_check_at = u64::MAX;
+        self
+    }
+
+    /// Returns whether a node might refuse the written rows, or `length` more bytes.
+    pub(crate) async fn may_lack_space(&self, length: usize) -> bool {
+        self.unsealed.lock().await.may_lack_space(length)
+    }
+
+    /// Waits until enough nodes have stored the written rows. That does not make them durable.
+    pub(crate) async fn flush(&mut self) -> Result<(), ClientError> {
+        self.check()?;
+        let result = self.unsealed.lock().await.flush().await;
+        self.record_error(result).await
+    }
+}
+
+impl Drop for SegmentWriter {
+    fn drop(&mut self) {
+        // Without a runtime the process is ending, and so is the session.
+        if let (false, Ok(runtime)) = (self.has_ended, tokio::runtime::Handle::try_current()) {
+            self.restorer.abort();
+            let unsealed = Arc::clone(&self.unsealed);
+            runtime.spawn(async move { unsealed.lock().await.abort().await });
+        }
+    }
+}

@@ -1,0 +1,360 @@
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use cairn_proto::records::Chunk;
+use cairn_proto::{WireRefusal, wire};
+use tokio::sync::mpsc::error::TryRecvError;
+use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
+use tokio::time::{Instant, sleep_until};
+use tokio_util::task::AbortOnDropHandle;
+use tonic::{Response, Status};
+
+use super::outgoing_stream::{OutgoingMessage, OutgoingStream, QueuedCell};
+use super::unacknowledged_cells::{ATTEMPTS_PER_SENDER, UnacknowledgedCells};
+use crate::backoff::Backoff;
+use crate::node::{NodePool, TargetFailure, WriteTarget};
+use crate::transport;
+
+/// Maximum bytes of cells in one stream message.
+const MESSAGE_BYTES: usize = 512 << 10;
+/// Cells are buffered up to this size, so that a small blob is sent in one request together with its seal.
+const HELD_BYTES: usize = 512 << 10;
+/// Cells are sent after this delay even without a seal, to release the write budget.
+const LINGER: Duration = Duration::from_millis(50);
+/// A stream is closed after this much idle time, so that idle files hold no streams.
+const IDLE: Duration = Duration::from_millis(100);
+/// While all streams to a node are in use, each is closed at this age, so that long writes do not starve other files.
+const TURN: Duration = Duration::from_secs(1);
+/// Time for which a seal is retried after a connection error. The node may already have applied it.
+const SEAL_RETRY_PERIOD: Duration = Duration::from_secs(3);
+/// A seal request with more cell bytes than this uses the bulk connection.
+const SMALL_SEAL_BYTES: usize = 64 << 10;
+
+const _: () = assert!(HELD_BYTES <= 1 << 20, "the buffered cells must fit in one seal request");
+
+/// Command from the writer to the sender task of one target.
+#[derive(Debug)]
+pub(crate) enum SenderCommand {
+    Cell(QueuedCell),
+    /// Completes when the node has stored all earlier cells.
+    Flush(oneshot::Sender<()>),
+    /// Completes with the chunk's read token once the chunk is durable and matches `expected`.
+    Seal {
+        expected: Chunk,
+        /// The encoded commit request, which the node stores with the chunk.
+        commit: Bytes,
+        done: oneshot::Sender<Bytes>,
+    },
+}
+
+/// Sends the cells of one chunk to its node. It buffers a few cells, streams larger amounts, and sends the rest with
+/// the seal.
+///
+/// A new stream starts only after the node has acknowledged the previous one, so a rewritten row always arrives after
+/// its earlier version. Requests have no timeout; they fail when the failure detector declares the node dead.
+pub(crate) struct TargetSender {
+    target: WriteTarget,
+    relays: Vec<wire::RelayTarget>,
+    nodes: Arc<NodePool>,
+    commands: mpsc::UnboundedReceiver<SenderCommand>,
+    pending: VecDeque<QueuedCell>,
+    pending_bytes: usize,
+    stream: Option<OpenStream>,
+    unacknowledged: UnacknowledgedCells,
+    idle_since: Instant,
+}
+
+struct OpenStream {
+    messages: mpsc::Sender<OutgoingMessage>,
+    response: AbortOnDropHandle<Result<Response<wire::PutChunkResponse>, Status>>,
+    sent_cells: u64,
+    opened: Instant,
+    _slot: OwnedSemaphorePermit,
+}
+
+impl TargetSender {
+    pub(crate) fn new(
+        target: WriteTarget,
+        relays: Vec<wire::RelayTarget>,
+        nodes: Arc<NodePool>,
+        commands: mpsc::UnboundedReceiver<SenderCommand>,
+    ) -> Self {
+        let (pending, pending_bytes, stream) = (VecDeque::new(), 0, None);
+        let (unacknowledged, idle_since) = (UnacknowledgedCells::new(), Instant::now());
+        Self { target, relays, nodes, commands, pending, pending_bytes, stream, unacknowledged, idle_since }
+    }
+
+    /// Runs until the writer is dropped or the target fails.
+    pub(crate) async fn run(mut self) -> Result<(), TargetFailure> {
+        let result = loop {
+            match self.serve().await {
+                Err(cause) if self.prepare_resend(&cause).await => {}
+                result => break result,
+            }
+        };
+        if let Err(cause) = &result {
+            let node = self.target.node;
+            tracing::warn!(%node, name = self.target.name, %cause, "node failed during a write");
+            if cause.is_node_failure() {
+                self.target.mark_unreachable(&self.nodes);
+            } else if cause.is_full() {
+                self.nodes.refusing_writes.add(node, Instant::now());
+            }
+        }
+        result
+    }
+
+    /// Queues the cells of a failed stream again under the next attempt. Returns false if the target is lost.
+    async fn prepare_resend(&mut self, cause: &TargetFailure) -> bool {
+        self.stream = None;
+        let attempt = self.target.chunk.attempt.wrapping_add(1);
+        if attempt.is_multiple_of(ATTEMPTS_PER_SENDER) {
+            return false;
+        }
+        let Some(cells) = self.unacknowledged.take_after(cause, &self.nodes).await else { return false };
+        tracing::debug!(node = self.target.name, %cause, "resending the cells of a broken stream");
+        self.target.chunk.attempt = attempt;
+        for cell in cells.into_iter().rev() {
+            self.pending_bytes += cell.frame.len();
+            self.pending.push_front(cell);
+        }
+        true
+    }
+
+    async fn serve(&mut self) -> Result<(), TargetFailure> {
+        loop {
+            while self.pending_bytes < MESSAGE_BYTES {
+                match self.commands.try_recv() {
+                    Ok(command) => self.handle(command).await?,
+                    Err(TryRecvError::Empty) => break,
+                    Err(TryRecvError::Disconnected) => return Ok(()),
+                }
+            }
+            if self.stream.is_some() && !self.pending.is_empty() {
+                self.send_message().await?;
+                if self.has_had_its_turn() {
+                    self.end_stream().await?;
+                }
+            } else if self.pending_bytes >= HELD_BYTES {
+                self.open_stream().await?;
+            } else if !self.wait().await? {
+                return Ok(());
+            }
+        }
+    }
+
+    fn has_had_its_turn(&self) -> bool {
+        let is_old = self.stream.as_ref().is_some_and(|stream| stream.opened.elapsed() >= TURN);
+        is_old && self.target.connections.write_streams.available_permits() == 0
+    }
+
+    /// Waits for a command, or for the linger or idle timeout. Returns false if the writer was dropped.
+    async fn wait(&mut self) -> Result<bool, TargetFailure> {
+        let delay = if self.stream.is_some() { IDLE } else { LINGER };
+        let limited = self.stream.is_some() || !self.pending.is_empty();
+        tokio::select! {
+            biased;
+            command = self.commands.recv() => match command {
+                Some(command) => self.handle(command).await?,
+                None => return Ok(false),
+            },
+            failure = early_response(&mut self.stream) => return Err(failure),
+            () = sleep_until(self.idle_since + delay), if limited => {
+                if self.stream.is_some() { self.end_stream().await? } else { self.open_stream().await? }
+            }
+        }
+        Ok(true)
+    }
+
+    async fn handle(&mut self, command: SenderCommand) -> Result<(), TargetFailure> {
+        match command {
+            SenderCommand::Cell(cell) => {
+                if self.pending.is_empty() {
+                    self.idle_since = Instant::now();
+                }
+                self.pending_bytes += cell.frame.len();
+                self.pending.push_back(cell);
+            }
+            SenderCommand::Flush(done) => {
+                self.drain().await?;
+                // The writer may have stopped waiting.
+                let _ = done.send(());
+            }
+            SenderCommand::Seal { expected, commit, done } => {
+                if self.stream.is_some() || self.pending_bytes > HELD_BYTES {
+                    self.drain().await?;
+                }
+                // A seal has its own retries, and `run` could not repeat this command.
+                self.unacknowledged.discard();
+                let token = self.seal(&expected, commit).await?;
+                // The writer may have stopped waiting.
+                let _ = done.send(token);
+            }
+        }
+        Ok(())
+    }
+
+    /// Sends all pending cells and waits until the node has stored them.
+    async fn drain(&mut self) -> Result<(), TargetFailure> {
+        loop {
+            match self.drain_once().await {
+                Err(cause) if self.prepare_resend(&cause).await => {}
+                result => return result,
+            }
+        }
+    }
+
+    async fn drain_once(&mut self) -> Result<(), TargetFailure> {
+        while !self.pending.is_empty() {
+            if self.stream.is_none() {
+                self.open_stream().await?;
+            }
+            self.send_message().await?;
+        }
+        self.end_stream().await
+    }
+
+    async fn open_stream(&mut self) -> Result<(), TargetFailure> {
+        let slots = Arc::clone(&self.target.connections.write_streams);
+        let slot = self.target.connections.unless_write_fails(slots.acquire_owned()).await?;
+        let slot = slot.expect("a node's stream semaphore is never closed");
+        let (messages, outgoing) = mpsc::channel(1);
+        let mut client = self.target.connections.bulk_writes();
+        let response = tokio::spawn(async move { client.put_chunk(OutgoingStream::new(outgoing)).await });
+        let response = AbortOnDropHandle::new(response);
+        self.stream = Some(OpenStream { messages, response, sent_cells: 0, opened: Instant::now(), _slot: slot });
+        self.idle_since = Instant::now();
+        Ok(())
+    }
+
+    /// Sends the oldest pending cells as one message, as soon as the stream has capacity.
+    async fn send_message(&mut self) -> Result<(), TargetFailure> {
+        let Some(stream) = self.stream.as_mut() else { return Ok(()) };
+        let place = async {
+            tokio::select! {
+                biased;
+                response = &mut stream.response => Err(failure_of(response)),
+                Ok(place) = stream.messages.reserve() => Ok(place),
+            }
+        };
+        let place = self.target.connections.unless_write_fails(place).await??;
+        let is_first = stream.sent_cells == 0;
+        let target = is_first.then(|| self.target.chunk.clone());
+        let relays = if is_first { self.relays.clone() } else { Vec::new() };
+        let (mut cells, mut memory, mut bytes) = (Vec::new(), Vec::new(), 0);
+        while let Some(cell) = self.pending.front() {
+            if !cells.is_empty() && bytes + cell.frame.len() > MESSAGE_BYTES {
+                break;
+            }
+            bytes += cell.frame.len();
+            let Some(mut cell) = self.pending.pop_front() else { break };
+            self.unacknowledged.add(&mut cell, &self.nodes);
+            memory.push((cell.queue_permit, cell.budget));
+            cells.push(cell.frame);
+        }
+        stream.sent_cells += cells.len() as u64;
+        place.send(OutgoingMessage { request: wire::PutChunkRequest { target, cells, relays }, memory });
+        self.pending_bytes -= bytes;
+        self.idle_since = Instant::now();
+        Ok(())
+    }
+
+    async fn end_stream(&mut self) -> Result<(), TargetFailure> {
+        let Some(stream) = self.stream.take() else { return Ok(()) };
+        let OpenStream { messages, response, sent_cells, _slot, .. } = stream;
+        drop(messages);
+        match self.target.connections.unless_write_fails(response).await? {
+            Ok(Ok(response)) if response.get_ref().attempt != self.target.chunk.attempt => {
+                Err(TargetFailure::InvalidResponse(
+                    "the attempt number is missing; the node's version cannot receive a chunk twice".to_owned(),
+                ))
+            }
+            Ok(Ok(response)) if response.get_ref().stored_cells == sent_cells => {
+                // The figure does not include cells that are still queued.
+                if self.pending.is_empty() && self.commands.is_empty() {
+                    self.nodes.space.record_free(self.target.node, response.get_ref().free_bytes.unwrap_or(u64::MAX));
+                }
+                self.unacknowledged = UnacknowledgedCells::new();
+                Ok(())
+            }
+            Ok(Ok(response)) => {
+                let stored = response.get_ref().stored_cells;
+                Err(TargetFailure::InvalidResponse(format!("the node stored {stored} of {sent_cells} cells")))
+            }
+            failed => Err(failure_of(failed)),
+        }
+    }
+
+    /// Seals the chunk and returns its read token. Sealing is idempotent, so connection errors are retried.
+    async fn seal(&mut self, expected: &Chunk, commit: Bytes) -> Result<Bytes, TargetFailure> {
+        let cells: Vec<Bytes> = self.pending.iter().map(|cell| cell.frame.clone()).collect();
+        let request = wire::SealBlobRequest {
+            target: Some(self.target.chunk.clone()),
+            relays: if cells.is_empty() { Vec::new() } else { self.relays.clone() },
+            cells,
+            expected: Some(wire::Chunk::from(expected)),
+            commit,
+        };
+        let is_small = self.pending_bytes <= SMALL_SEAL_BYTES;
+        let connections = &self.target.connections;
+        let mut node = if is_small { connections.small() } else { connections.bulk_writes() };
+        let (mut backoff, mut end) = (Backoff::new(), None);
+        loop {
+            let cause = match connections.unless_write_fails(node.seal_blob(request.clone())).await? {
+                Ok(response) => {
+                    let wire::SealBlobResponse { chunk, token } = response.into_inner();
+                    check_seal(chunk, expected)?;
+                    self.nodes.unreachable.remove(&self.target.node);
+                    self.pending.clear();
+                    self.pending_bytes = 0;
+                    return Ok(token);
+                }
+                Err(status) => failure_of_status(status),
+            };
+            let end = *end.get_or_insert_with(|| Instant::now() + SEAL_RETRY_PERIOD);
+            if !matches!(cause, TargetFailure::Transport(_)) || !backoff.wait(end).await {
+                return Err(cause);
+            }
+        }
+    }
+}
+
+fn check_seal(response: Option<wire::Chunk>, expected: &Chunk) -> Result<(), TargetFailure> {
+    let chunk = response.ok_or_else(|| TargetFailure::InvalidResponse("the seal response has no chunk".to_owned()))?;
+    let sealed = Chunk::try_from(chunk).map_err(|error| TargetFailure::InvalidResponse(error.to_string()))?;
+    if sealed == *expected {
+        return Ok(());
+    }
+    let (cells, length) = (sealed.cells, sealed.length_bytes);
+    Err(TargetFailure::InvalidResponse(format!(
+        "the sealed chunk (cells: {cells}, bytes: {length}) differs from the chunk sent (cells: {}, bytes: {})",
+        expected.cells, expected.length_bytes
+    )))
+}
+
+/// Waits for a response on a stream that is still open. A node responds early only to report an error.
+async fn early_response(stream: &mut Option<OpenStream>) -> TargetFailure {
+    match stream {
+        Some(stream) => failure_of((&mut stream.response).await),
+        None => std::future::pending().await,
+    }
+}
+
+fn failure_of(
+    response: Result<Result<Response<wire::PutChunkResponse>, Status>, tokio::task::JoinError>,
+) -> TargetFailure {
+    match response {
+        Ok(Ok(_)) => TargetFailure::InvalidResponse("the node responded before the end of the stream".to_owned()),
+        Ok(Err(status)) => failure_of_status(status),
+        Err(error) => TargetFailure::Transport(error.to_string()),
+    }
+}
+
+fn failure_of_status(status: Status) -> TargetFailure {
+    match WireRefusal::from(status) {
+        WireRefusal::Refused(refusal) => TargetFailure::Refused(refusal),
+        WireRefusal::Transport(status) => TargetFailure::Transport(transport::describe(&status)),
+    }
+}

@@ -1,0 +1,240 @@
+//! Starts a write: opens a transaction at the masters, which place its segment on nodes.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::time::Duration;
+
+use cairn_codec::Layout;
+use cairn_proto::ids::{NodeId, SegmentId, TransactionId};
+use cairn_proto::records::{Key, Precondition};
+use cairn_proto::wire::metadata_client::MetadataClient;
+use cairn_proto::{Refusal, SPACE_WAIT_LIMIT, wire};
+use parking_lot::Mutex;
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use super::segment_writer::SegmentWriter;
+use crate::backoff::Backoff;
+use crate::client_session::{ClientSession, OpenTransaction, PreparedWrite};
+use crate::coding::wire_layout;
+use crate::error::ClientError;
+use crate::master::{Call, CallError, CallKind};
+use crate::node::{WriteTarget, with_transfer_plan};
+use crate::shared::{Client, Connection};
+
+/// Timeout of a request that opens transactions in advance.
+const PREPARE_DEADLINE: Duration = Duration::from_secs(1);
+const PEER: &str = "master";
+
+impl Client {
+    /// Opens a write transaction. The masters check `precondition`, place a new segment and reserve space for it. With
+    /// `layout` set to `None`, the segment uses [`Client::default_layout`].
+    pub async fn begin(
+        &self,
+        key: &Key,
+        precondition: Precondition,
+        layout: Option<Layout>,
+    ) -> Result<SegmentWriter, ClientError> {
+        self.connection.begin(key, precondition, layout).await
+    }
+}
+
+impl Connection {
+    pub(crate) async fn begin(
+        self: &Arc<Self>,
+        key: &Key,
+        precondition: Precondition,
+        layout: Option<Layout>,
+    ) -> Result<SegmentWriter, ClientError> {
+        let (session, opened) = match self.take_prepared(key, precondition, layout).await? {
+            Some(found) => found,
+            None => self.open_transaction(key, precondition, layout).await?,
+        };
+        let PreparedWrite { id, segment, layout, file, targets } = opened;
+        let transaction = Arc::new(OpenTransaction {
+            id,
+            segment,
+            key: key.clone(),
+            file,
+            code_chunks: layout.code(),
+            exclusive: precondition == Precondition::Absent,
+            sent_bytes_per_node: AtomicU64::new(0),
+            survives_conflict: AtomicBool::new(false),
+            has_rows: AtomicBool::new(false),
+            report: Mutex::default(),
+            degraded: watch::Sender::default(),
+        });
+        let (connection, coder) = (Arc::clone(self), self.coder(layout));
+        let writer = SegmentWriter::new(connection, Arc::clone(&session), Arc::clone(&transaction), coder, targets);
+        // After the writer has filled in the report, so that no heartbeat omits the nodes.
+        session.add(transaction);
+        Ok(writer)
+    }
+
+    /// Returns a prepared write if there is no precondition. Prepared writes neither reserve nor check a key.
+    async fn take_prepared(
+        self: &Arc<Self>,
+        key: &Key,
+        precondition: Precondition,
+        layout: Option<Layout>,
+    ) -> Result<Option<(Arc<ClientSession>, PreparedWrite)>, ClientError> {
+        if precondition != Precondition::None {
+            return Ok(None);
+        }
+        let layout = layout.or(self.options.layout);
+        let session = self.sessions.current(self.deadline()).await?;
+        let avoided: Vec<NodeId> = self.nodes.avoided_for_writing().into_iter().map(|(node, _)| node).collect();
+        let (taken, wanted) = {
+            let (mut ahead, now) = (session.prepared_writes(), Instant::now());
+            (ahead.take(layout, &avoided, now), ahead.count_to_request(now))
+        };
+        if wanted > 0 {
+            tokio::spawn(Arc::clone(self).prepare_writes(Arc::clone(&session), key.clone(), layout, wanted));
+        }
+        Ok(taken.map(|opened| (session, opened)))
+    }
+
+    /// Opens `count` transactions for the next files. Unused ones never appear in a heartbeat, so the masters drop
+    /// them.
+    async fn prepare_writes(
+        self: Arc<Self>,
+        session: Arc<ClientSession>,
+        key: Key,
+        layout: Option<Layout>,
+        count: usize,
+    ) {
+        const OPERATION: &str = "open transactions in advance";
+        let since = Instant::now();
+        let ids = session.next_transactions(count as u64);
+        let further = u32::try_from(count - 1).expect("a batch is small");
+        let request = self.open_request(ids.start, &key, Precondition::None, layout, further);
+        let call = Call { what: OPERATION, deadline: since + PREPARE_DEADLINE, kind: CallKind::Idempotent };
+        let response = self.masters.call(call, MetadataClient::OPEN_TRANSACTION, request);
+        let opened = response.await.map_err(|error| error.into_client_error(OPERATION));
+        let opened = opened.and_then(|response| self.check_all_opened(response, ids.start));
+        // The next file opens its own transaction and reports the error.
+        let opened = opened.inspect_err(|error| tracing::debug!(%error, "cannot prepare writes")).unwrap_or_default();
+        session.prepared_writes().add(opened, layout, since);
+    }
+
+    /// Opens a transaction, in a new session if the old one has expired. If too few nodes serve and some are only
+    /// suspect, waits until the masters know their state, because busy nodes also miss heartbeats. Also waits for
+    /// space that is about to be freed.
+    async fn open_transaction(
+        &self,
+        key: &Key,
+        precondition: Precondition,
+        layout: Option<Layout>,
+    ) -> Result<(Arc<ClientSession>, PreparedWrite), ClientError> {
+        const OPERATION: &str = "open the key for writing";
+        let mut call = Call { what: OPERATION, deadline: self.deadline(), kind: CallKind::Idempotent };
+        let (mut backoff, space_deadline) = (Backoff::new(), Instant::now() + SPACE_WAIT_LIMIT);
+        loop {
+            let session = self.sessions.current(call.deadline).await?;
+            let id = session.next_transactions(1).start;
+            let request = self.open_request(id, key, precondition, layout.or(self.options.layout), 0);
+            let response = self.masters.call(call, MetadataClient::OPEN_TRANSACTION, request).await;
+            if let Err(CallError::Refused { refusal, .. }) = &response
+                && refusal.waits_for_late_nodes()
+                && backoff.wait(call.deadline).await
+            {
+                continue;
+            }
+            match response {
+                Ok(response) => {
+                    let layout = wire_layout::from_wire(PEER, response.layout.as_ref())?;
+                    return Ok((session, self.check_opened(layout, &first_opened(response).0, id)?));
+                }
+                Err(CallError::Refused { refusal: Refusal::SessionExpired { .. }, .. })
+                    if Instant::now() < call.deadline =>
+                {
+                    session.mark_expired();
+                }
+                Err(CallError::Refused { refusal, .. }) if refusal.is_freeing_space() => {
+                    self.nodes.master_contact.record_delay();
+                    if !backoff.wait(space_deadline).await {
+                        let why = "the nodes are still full after a wait for deleted data; delete files or add nodes";
+                        return Err(ClientError::NoSpace { why: why.to_owned() });
+                    }
+                    call.deadline = self.deadline();
+                }
+                Err(error) => return Err(error.into_client_error(OPERATION)),
+            }
+        }
+    }
+
+    fn open_request(
+        &self,
+        id: TransactionId,
+        key: &Key,
+        precondition: Precondition,
+        layout: Option<Layout>,
+        further: u32,
+    ) -> wire::OpenTransactionRequest {
+        let (avoid_nodes, avoid_boots) = self.nodes.avoided_on_wire();
+        wire::OpenTransactionRequest {
+            transaction: Some(id.into()),
+            key: key.as_str().to_owned(),
+            precondition: precondition.to_wire(),
+            layout: layout.map(|layout| wire_layout::to_wire(&layout)),
+            avoid_nodes,
+            avoid_boots,
+            further,
+            locality: self.options.locality.clone(),
+        }
+    }
+
+    /// Validates all transactions in a response, numbering them from `first`.
+    fn check_all_opened(
+        &self,
+        response: wire::OpenTransactionResponse,
+        first: TransactionId,
+    ) -> Result<Vec<PreparedWrite>, ClientError> {
+        let layout = wire_layout::from_wire(PEER, response.layout.as_ref())?;
+        let (opened, further) = first_opened(response);
+        let sequences = first.sequence..;
+        let checked = std::iter::once(opened)
+            .chain(further)
+            .zip(sequences)
+            .map(|(opened, sequence)| self.check_opened(layout, &opened, TransactionId { sequence, ..first }));
+        checked.collect()
+    }
+
+    fn check_opened(
+        &self,
+        layout: Layout,
+        opened: &wire::OpenedSegment,
+        id: TransactionId,
+    ) -> Result<PreparedWrite, ClientError> {
+        let wire::OpenedSegment { segment, targets, relayed, file } = opened;
+        let segment = SegmentId::from_wire(segment).map_err(|error| ClientError::protocol(PEER, error))?;
+        if targets.len() != layout.chunks() {
+            let why = format!("the placement does not match layout {layout} (targets: {})", targets.len());
+            return Err(ClientError::protocol(PEER, why));
+        }
+        let targets = targets
+            .iter()
+            .enumerate()
+            .map(|(chunk, node)| WriteTarget::from_wire(&self.nodes, node, chunk, segment, id));
+        let targets = targets.collect::<Result<Vec<_>, _>>()?;
+        let mut distinct = HashSet::new();
+        if !targets.iter().flatten().all(|target| distinct.insert(target.node)) {
+            return Err(ClientError::protocol(PEER, "two chunks of a segment are placed on the same node"));
+        }
+        if layout.chunks() - distinct.len() > layout.most_holes() {
+            return Err(ClientError::protocol(
+                PEER,
+                format!("the placement has too few nodes ({}) for layout {layout}", distinct.len()),
+            ));
+        }
+        let targets = with_transfer_plan(&layout, targets, relayed).map_err(|why| ClientError::protocol(PEER, why))?;
+        Ok(PreparedWrite { id, segment, layout, file: *file, targets })
+    }
+}
+
+/// Splits a response into the requested transaction and the additional prepared ones.
+fn first_opened(response: wire::OpenTransactionResponse) -> (wire::OpenedSegment, Vec<wire::OpenedSegment>) {
+    let wire::OpenTransactionResponse { segment, targets, relayed, file, further, .. } = response;
+    (wire::OpenedSegment { segment, targets, relayed, file }, further)
+}

@@ -1,0 +1,392 @@
+//! The state of a segment between its opening and its seal.
+
+pub(super) mod read_back;
+mod replacement;
+mod space;
+
+pub(super) use replacement::ROWS_READ_BACK;
+
+use std::num::NonZeroUsize;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use bytes::{Bytes, BytesMut};
+use cairn_codec::{CellMark, Coder, Tally};
+use cairn_proto::records::{Chunk, ChunkPlace, INLINE_DATA_LIMIT_BYTES, InlineData, Segment};
+use cairn_proto::wire;
+use futures_util::future::join_all;
+use lru::LruCache;
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::Instant;
+
+use self::replacement::{REPLACEMENTS_LIMIT, Replacement};
+use super::blob_commit::CommitCopy;
+use super::outgoing_stream::QueuedCell;
+use super::sent_rows::SentRows;
+use super::target_state::TargetState;
+use super::target_stream::TargetStream;
+use super::used_nodes::UsedNodes;
+use crate::client_session::{ClientSession, OpenTransaction};
+use crate::coding::{ChunkHealth, EncodedCell, encode_row, wire_layout};
+use crate::error::ClientError;
+use crate::node::{PlannedTarget, TargetFailure, WriteTarget};
+use crate::shared::Connection;
+
+/// Number of recent rows whose checksums are remembered, so that rewriting them needs no read.
+const REMEMBERED_ROWS: NonZeroUsize = NonZeroUsize::new(64).expect("not 0");
+
+/// The write targets, written rows and chunk totals of an open segment.
+pub(crate) struct UnsealedSegment {
+    pub(crate) connection: Arc<Connection>,
+    pub(crate) session: Arc<ClientSession>,
+    pub(crate) transaction: Arc<OpenTransaction>,
+    pub(crate) coder: Coder,
+    pub(crate) targets: Vec<TargetState>,
+    pub(crate) tallies: Vec<Tally>,
+    pub(crate) rows: SentRows,
+    pub(crate) has_rewritten_rows: bool,
+    pub(crate) used_nodes: UsedNodes,
+    /// The chunk that is being rebuilt or moved.
+    pub(crate) replacement: Option<Replacement>,
+    /// No chunk is moved before this time, because the last move failed.
+    moves_paused_until: Option<Instant>,
+    pub(crate) remembered: LruCache<u64, Vec<CellMark>>,
+    /// Row 0, held back while it is the only row and small enough to be stored inline.
+    pub(crate) unsent: Option<Bytes>,
+}
+
+impl std::fmt::Debug for UnsealedSegment {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.debug_struct("UnsealedSegment").field("transaction", &self.transaction).finish_non_exhaustive()
+    }
+}
+
+/// The queue space for one cell, for each of the streams that [`UnsealedSegment::streams`] returns.
+type QueuePermits = [Option<OwnedSemaphorePermit>; 2];
+
+/// A chunk that has cells but no live node.
+#[derive(Debug)]
+pub(crate) struct Loss {
+    pub(crate) name: String,
+    pub(crate) failure: TargetFailure,
+}
+
+impl UnsealedSegment {
+    pub(crate) fn new(
+        connection: Arc<Connection>,
+        session: Arc<ClientSession>,
+        transaction: Arc<OpenTransaction>,
+        coder: Coder,
+        targets: Vec<Option<PlannedTarget>>,
+    ) -> Self {
+        let layout = *coder.layout();
+        let targets: Vec<_> =
+            targets.into_iter().map(|planned| planned.map_or(TargetState::Hole, TargetState::from)).collect();
+        let tallies = vec![Tally::EMPTY; layout.chunks()];
+        let (rows, remembered) = (SentRows::new(layout), LruCache::new(REMEMBERED_ROWS));
+        let used_nodes = UsedNodes::of(&targets);
+        let unsealed = Self {
+            connection,
+            session,
+            transaction,
+            coder,
+            targets,
+            tallies,
+            rows,
+            has_rewritten_rows: false,
+            used_nodes,
+            replacement: None,
+            moves_paused_until: None,
+            remembered,
+            unsent: None,
+        };
+        unsealed.update_report();
+        unsealed
+    }
+
+    /// Fails if more chunks are missing than the layout allows.
+    pub(crate) fn check_losses(&self) -> Result<(), ClientError> {
+        let losses = self.losses();
+        if losses.len() <= self.coder.layout().most_holes() {
+            return Ok(());
+        }
+        let describe = |loss: &Loss| format!("{} ({})", loss.name, loss.failure);
+        let failures = losses.iter().map(describe).collect::<Vec<_>>().join(", ");
+        let unplaced = losses.iter().filter(|loss| matches!(loss.failure, TargetFailure::NotPlaced)).count();
+        let full = losses.iter().filter(|loss| loss.failure.is_full()).count();
+        Err(if full > 0 && full + unplaced == losses.len() {
+            ClientError::NoSpace { why: failures }
+        } else {
+            let layout = self.coder.layout().to_string();
+            ClientError::TargetsLost { segment: self.transaction.segment, layout, failures }
+        })
+    }
+
+    pub(crate) fn losses(&self) -> Vec<Loss> {
+        let chunks = self.targets.iter().zip(&self.tallies).enumerate();
+        let with_cells = chunks.filter(|(_, (_, tally))| tally.cells > 0);
+        let loss = |(chunk, (state, _)): (usize, (&TargetState, _))| {
+            let name = state.target().map_or_else(|| format!("chunk {chunk}"), |target| target.name.clone());
+            Some(Loss { name, failure: state.failure()? })
+        };
+        with_cells.filter_map(loss).collect()
+    }
+
+    /// Returns the targets to which the node of `chunk` relays its cells.
+    pub(crate) fn relays_of(&self, chunk: usize) -> Vec<wire::RelayTarget> {
+        let relayed = |state: &TargetState| match state {
+            TargetState::Relayed { target, via_chunk } if *via_chunk == chunk => Some(target.as_relay()),
+            _ => None,
+        };
+        self.targets.iter().filter_map(relayed).collect()
+    }
+
+    /// Switches relayed chunks to direct streams, for their seal. Returns whether there were any.
+    pub(crate) fn start_relayed(&mut self) -> bool {
+        let mut some = false;
+        for state in &mut self.targets {
+            if let TargetState::Relayed { target, .. } = &*state {
+                let stream = TargetStream::start(target.clone(), Vec::new(), Arc::clone(&self.connection.nodes));
+                *state = TargetState::Started(target.clone(), stream);
+                some = true;
+            }
+        }
+        some
+    }
+
+    /// Marks a chunk as lost if its relay node has failed, because some of its cells may not have arrived.
+    pub(crate) fn mark_failed_relays(&mut self) {
+        let lost_entry = |via_chunk: usize| {
+            let entry = &self.targets[via_chunk];
+            entry.failure().map(|_| entry.target().map(|target| target.name.clone()).unwrap_or_default())
+        };
+        let entry_of = |state: &TargetState| match state {
+            TargetState::Relayed { via_chunk, .. } => lost_entry(*via_chunk),
+            _ => None,
+        };
+        let entries: Vec<Option<String>> = self.targets.iter().map(entry_of).collect();
+        for (state, entry) in self.targets.iter_mut().zip(entries) {
+            if let (TargetState::Relayed { target, .. }, Some(entry)) = (&*state, entry) {
+                *state = TargetState::RelayFailed { target: target.clone(), entry };
+            }
+        }
+    }
+
+    /// Stops sending and aborts the transaction at the masters.
+    pub(crate) async fn abort(&mut self) {
+        self.targets.clear();
+        self.replacement = None;
+        self.connection.abort_transaction(&self.session, self.transaction.id).await;
+    }
+
+    /// Rates a chunk as a source of cells.
+    fn health(&self, chunk: usize) -> ChunkHealth {
+        let rate = |target: &WriteTarget| {
+            let has_failed = self.connection.nodes.unreachable.contains(&target.node, Instant::now());
+            if has_failed { ChunkHealth::RecentlyFailed } else { ChunkHealth::Good { distance: 0 } }
+        };
+        match &self.targets[chunk] {
+            TargetState::Started(target, stream) if stream.failure().is_none() => rate(target),
+            TargetState::Sealed { target, .. } => rate(target),
+            // A relayed cell may not have arrived. One that did is current, unless its row was written again.
+            TargetState::Relayed { .. } | TargetState::RelayFailed { .. } if !self.has_rewritten_rows => {
+                ChunkHealth::RecentlyFailed
+            }
+            TargetState::Started(..)
+            | TargetState::Unstarted(_)
+            | TargetState::Relayed { .. }
+            | TargetState::RelayFailed { .. }
+            | TargetState::Lost { .. }
+            | TargetState::Hole => ChunkHealth::Gone,
+        }
+    }
+
+    /// Writes a row. A first row that is small enough to be inline is held back until it grows or another row is
+    /// written.
+    pub(super) async fn write_row(&mut self, row: u64, mut data: Bytes) -> Result<(), ClientError> {
+        let layout = *self.coder.layout();
+        let last_row = layout.row_count(layout.largest_length_bytes());
+        if data.is_empty() || data.len() > layout.row_size_bytes() || row >= last_row {
+            let why = format!("row {row} with {} bytes does not fit a segment of layout {layout}", data.len());
+            return Err(ClientError::InvalidRequest { why });
+        }
+        self.transaction.has_rows.store(true, Ordering::Relaxed);
+        if row == 0 && self.rows.is_empty() {
+            data = pad_with_zeros(data, self.unsent.as_ref().map_or(0, Bytes::len));
+            if data.len() <= self.connection.options.kept_contents_bytes.min(INLINE_DATA_LIMIT_BYTES) {
+                self.unsent = Some(data);
+                return Ok(());
+            }
+        } else if let Some(first) = self.unsent.clone() {
+            self.send_row(0, first).await?;
+        }
+        self.send_row(row, data).await?;
+        self.unsent = None;
+        Ok(())
+    }
+
+    async fn send_row(&mut self, row: u64, data: Bytes) -> Result<(), ClientError> {
+        let old_length = self.rows.length(row);
+        let replaced = match old_length {
+            Some(length) => self.marks(row, length).await?,
+            None => Vec::new(),
+        };
+        let data = pad_with_zeros(data, old_length.unwrap_or(0));
+        self.start_streams(data.len());
+        let (queue_permits, budget) = self.reserve(row, data.len()).await;
+        // There is no await from here to the send, so cancellation cannot leave the totals and the queues inconsistent.
+        let cells = encode_row(&self.coder, self.transaction.segment, row, &data);
+        for mark in &replaced {
+            self.tallies[usize::from(mark.id.chunk)].remove(mark);
+        }
+        for cell in &cells {
+            self.tallies[cell.chunk()].add(&cell.mark);
+            if let Some(target) = self.targets[cell.chunk()].target() {
+                self.connection.nodes.space.record_sent(target.node, cell.frame.len() as u64);
+            }
+        }
+        self.rows.insert(row, data.len());
+        self.has_rewritten_rows |= old_length.is_some();
+        self.remembered.put(row, cells.iter().map(|cell| cell.mark).collect());
+        self.send(row, cells, queue_permits, budget);
+        let sent = self.tallies.iter().map(|tally| tally.length_bytes).max().unwrap_or(0);
+        self.transaction.sent_bytes_per_node.store(sent, Ordering::Relaxed);
+        let mut replacements_left = REPLACEMENTS_LIMIT;
+        self.replace_lost_targets(&mut replacements_left).await
+    }
+
+    /// Returns the marks of the cells of a written row. Unless they are remembered, the row is read back and encoded
+    /// again, which also works if the nodes of the code cells have failed.
+    async fn marks(&mut self, row: u64, length: usize) -> Result<Vec<CellMark>, ClientError> {
+        if let Some(marks) = self.remembered.get(&row) {
+            return Ok(marks.clone());
+        }
+        let data = read_back::read(self, row, length).await?;
+        Ok(encode_row(&self.coder, self.transaction.segment, row, &data).iter().map(|cell| cell.mark).collect())
+    }
+
+    /// Starts the streams of the chunks that get their first cell from a row of this length.
+    fn start_streams(&mut self, row_length: usize) {
+        for chunk in 0..self.targets.len() {
+            if let TargetState::Unstarted(target) = &self.targets[chunk]
+                && self.coder.layout().cell_length(row_length, chunk) > 0
+            {
+                let nodes = Arc::clone(&self.connection.nodes);
+                let stream = TargetStream::start(target.clone(), self.relays_of(chunk), nodes);
+                self.targets[chunk] = TargetState::Started(target.clone(), stream);
+            }
+        }
+    }
+
+    /// Waits for space in the queue of every live target, then in the write budget.
+    async fn reserve(&self, row: u64, row_length: usize) -> (Vec<QueuePermits>, OwnedSemaphorePermit) {
+        let layout = *self.coder.layout();
+        let (mut queue_permits, mut total) = (Vec::new(), 0);
+        for chunk in 0..layout.chunks() {
+            let (length, mut permits) = (layout.cell_length(row_length, chunk), QueuePermits::default());
+            for (permit, stream) in permits.iter_mut().zip(self.streams(row, chunk)) {
+                let Some(stream) = stream.filter(|_| length > 0) else { continue };
+                *permit = stream.reserve(length).await;
+                total += if permit.is_some() { length } else { 0 };
+            }
+            queue_permits.push(permits);
+        }
+        (queue_permits, self.connection.write_budget.take(total).await)
+    }
+
+    /// Returns the streams for a cell: that of its target, and that of a replacement whose rebuild has passed the row.
+    fn streams(&self, row: u64, chunk: usize) -> [Option<&TargetStream>; 2] {
+        let current = if let TargetState::Started(_, stream) = &self.targets[chunk] { Some(stream) } else { None };
+        let replacement = self.replacement.as_ref().filter(|new| new.chunk == chunk && row < new.next_row);
+        [current, replacement.map(|new| &new.stream)]
+    }
+
+    fn send(
+        &self,
+        row: u64,
+        cells: Vec<EncodedCell>,
+        mut queue_permits: Vec<QueuePermits>,
+        mut budget: OwnedSemaphorePermit,
+    ) {
+        for cell in cells {
+            for (permit, stream) in queue_permits[cell.chunk()].iter_mut().zip(self.streams(row, cell.chunk())) {
+                if let (Some(queue_permit), Some(stream)) = (permit.take(), stream) {
+                    let share = budget.split(budget.num_permits().min(cell.mark.length as usize));
+                    stream.send(QueuedCell { frame: cell.frame.clone(), queue_permit, budget: share });
+                }
+            }
+        }
+    }
+
+    pub(super) async fn seal(&mut self, commit: Option<CommitCopy<'_>>) -> Result<Segment, ClientError> {
+        if let Some(row) = self.unsent.take_if(|_| commit.is_some_and(|commit| commit.is_composed)) {
+            self.send_row(0, row).await?;
+        }
+        let layout = wire_layout::to_wire(self.coder.layout());
+        if let Some(contents) = self.unsent.clone().and_then(InlineData::new) {
+            return Ok(Segment::inline(self.transaction.segment, layout, contents, self.transaction.id));
+        }
+        let length_bytes =
+            self.rows.segment_length().map_err(|error| ClientError::InvalidRequest { why: error.to_string() })?;
+        if length_bytes == 0 {
+            return Err(ClientError::InvalidRequest { why: "cannot seal an empty segment".to_owned() });
+        }
+        let (id, transaction) = (self.transaction.segment, self.transaction.id);
+        let segment =
+            |chunks| Segment { id, layout, length_bytes, chunks, contents: None, uses: 0, version: 0, transaction };
+        let unplaced = self.tallies.iter().map(|tally| chunk_record(tally, None)).collect();
+        let encoded_commit = commit.map(|commit| commit.encode_with(&segment(unplaced))).unwrap_or_default();
+        let mut replacements_left = REPLACEMENTS_LIMIT;
+        loop {
+            self.seal_targets(&encoded_commit).await;
+            if self.check_losses().is_ok() {
+                break;
+            }
+            self.replace_lost_targets(&mut replacements_left).await?;
+        }
+        let chunks = self.targets.iter().zip(&self.tallies).map(|(state, tally)| {
+            let place = state.live_target().map(WriteTarget::place);
+            chunk_record(tally, place)
+        });
+        Ok(segment(chunks.collect()))
+    }
+
+    /// Seals every unsealed chunk. Chunks that were sent directly go first, so that their relayed cells have arrived.
+    /// Failures are recorded in the target states for `check_losses`.
+    async fn seal_targets(&mut self, encoded_commit: &Bytes) {
+        self.seal_started(encoded_commit).await;
+        self.mark_failed_relays();
+        if self.start_relayed() {
+            self.seal_started(encoded_commit).await;
+        }
+    }
+
+    async fn seal_started(&mut self, encoded_commit: &Bytes) {
+        let seals = self.targets.iter_mut().zip(&self.tallies).map(async |(state, tally)| {
+            if let TargetState::Started(target, stream) = state {
+                let expected = chunk_record(tally, Some(target.place()));
+                if let Some(token) = stream.seal(expected.clone(), encoded_commit.clone()).await {
+                    *state = TargetState::Sealed { target: target.clone(), chunk: expected, token };
+                }
+            }
+        });
+        join_all(seals).await;
+    }
+}
+
+/// Pads `data` with zeros to `length`. A row cannot shrink, because its earlier cells are already on the nodes.
+fn pad_with_zeros(data: Bytes, length: usize) -> Bytes {
+    if data.len() >= length {
+        return data;
+    }
+    let mut filled = BytesMut::with_capacity(length);
+    filled.extend_from_slice(&data);
+    filled.resize(length, 0);
+    filled.freeze()
+}
+
+/// Returns the metadata record of a chunk stored at `place`. A chunk without cells has no place.
+fn chunk_record(tally: &Tally, place: Option<ChunkPlace>) -> Chunk {
+    let place = place.filter(|_| tally.cells > 0);
+    Chunk { place, cells: tally.cells, length_bytes: tally.length_bytes, digest: *tally.digest.as_bytes() }
+}

@@ -1,0 +1,101 @@
+//! Reads back a row that was sent to the nodes but is not committed yet.
+
+use std::sync::Arc;
+
+use bytes::{Bytes, BytesMut};
+use cairn_proto::wire;
+use cairn_proto::wire::get_chunk_request::Version;
+use futures_util::future::join_all;
+
+use super::UnsealedSegment;
+use crate::coding::{GatherStep, RowGather};
+use crate::error::ClientError;
+use crate::node::{ChunkFailure, ChunkStream, ExpectedCell};
+use crate::writing::target_state::TargetState;
+
+/// Reads the `length` bytes of a written row, decoding them if a node has failed.
+pub(crate) async fn read(unsealed: &UnsealedSegment, row: u64, length: usize) -> Result<Bytes, ClientError> {
+    let layout = *unsealed.coder.layout();
+    let wanted: Vec<usize> = (0..layout.data_cells(length)).collect();
+    let mut gather = RowGather::new(layout, length, wanted);
+    let mut failures = Vec::new();
+    loop {
+        match gather.step(|chunk| unsealed.health(chunk)) {
+            GatherStep::Finish => break,
+            GatherStep::Request(chunks) => {
+                let fetches = chunks.iter().map(|chunk| fetch(unsealed, row, length, *chunk));
+                for (chunk, cell) in chunks.iter().zip(join_all(fetches).await) {
+                    match cell {
+                        Ok(payload) => gather.arrived(*chunk, payload),
+                        Err(why) => {
+                            failures.push(format!("chunk {chunk} ({why})"));
+                            gather.failed(*chunk);
+                        }
+                    }
+                }
+            }
+            GatherStep::Wait | GatherStep::TooFew { .. } => {
+                let (segment, layout) = (unsealed.transaction.segment, layout.to_string());
+                return Err(ClientError::TargetsLost { segment, layout, failures: failures.join(", ") });
+            }
+        }
+    }
+    let mut cells = gather.finish(&unsealed.coder);
+    cells.sort_unstable_by_key(|(chunk, _)| *chunk);
+    let mut bytes = BytesMut::with_capacity(length);
+    for (_, payload) in &cells {
+        bytes.extend_from_slice(payload);
+    }
+    Ok(bytes.freeze())
+}
+
+/// Returns a read token from any seal. A token is valid for all chunks of a segment, and a repeated seal returns none.
+fn read_token(targets: &[TargetState]) -> Bytes {
+    let token = targets.iter().find_map(|state| match state {
+        TargetState::Sealed { token, .. } if !token.is_empty() => Some(token.clone()),
+        _ => None,
+    });
+    token.unwrap_or_default()
+}
+
+/// Fetches one cell of the row, after the node has stored all queued cells.
+async fn fetch(unsealed: &UnsealedSegment, row: u64, length: usize, chunk: usize) -> Result<Bytes, String> {
+    let (target, version, token) = match &unsealed.targets[chunk] {
+        TargetState::Hole | TargetState::Unstarted(_) => return Err("never sent".to_owned()),
+        TargetState::Lost { failure, .. } => return Err(failure.to_string()),
+        TargetState::Started(_, stream) if !stream.flush().await => {
+            return Err(stream.failure().map_or_else(|| "lost".to_owned(), ToString::to_string));
+        }
+        TargetState::Started(target, _)
+        | TargetState::Relayed { target, .. }
+        | TargetState::RelayFailed { target, .. } => (target, Version::Unsealed(target.chunk.clone()), Bytes::new()),
+        TargetState::Sealed { target, chunk, .. } => {
+            (target, Version::Digest(Bytes::copy_from_slice(&chunk.digest)), read_token(&unsealed.targets))
+        }
+    };
+    let segment = unsealed.transaction.segment;
+    let request = wire::GetChunkRequest {
+        segment: segment.to_wire(),
+        chunk_index: target.chunk.chunk_index,
+        ranges: Vec::new(),
+        version: Some(version),
+        background: false,
+        token,
+    };
+    let expected = ExpectedCell::new(unsealed.coder.layout(), segment, row, length, chunk);
+    let response = async {
+        let mut cells = ChunkStream::open(Arc::clone(&target.connections), request, vec![expected]).await?;
+        cells.next().await
+    };
+    match response.await {
+        Ok(Some(cell)) => cell.map(|cell| cell.payload),
+        Ok(None) => Err(ChunkFailure::EndedEarly.to_string()),
+        Err(failure) => {
+            if failure.is_node_failure() {
+                // An idle stream does not notice the failure, so every further row would wait for the node again.
+                target.mark_unreachable(&unsealed.connection.nodes);
+            }
+            Err(failure.to_string())
+        }
+    }
+}

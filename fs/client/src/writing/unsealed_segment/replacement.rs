@@ -1,0 +1,308 @@
+//! Replacement of nodes that fail during a write. The client rebuilds a lost chunk from the remaining ones, on a free
+//! node or on a failed node that is available again. The writer waits for this only while more chunks are missing than
+//! the layout allows; otherwise `restorer` does it in the background.
+//!
+//! A chunk in a crowded failure domain moves in the same way. Its old node receives all cells until the move ends.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use cairn_proto::ids::NodeId;
+use cairn_proto::wire;
+use cairn_proto::wire::metadata_client::MetadataClient;
+use futures_util::{StreamExt, stream};
+use tokio::time::Instant;
+
+use super::{UnsealedSegment, read_back};
+use crate::backoff::Backoff;
+use crate::client_session::NodeReport;
+use crate::coding::{ChunkHealth, EncodedCell, encode_row};
+use crate::error::ClientError;
+use crate::master::{Call, CallError, CallKind};
+use crate::node::{TargetFailure, WriteTarget};
+use crate::writing::outgoing_stream::QueuedCell;
+use crate::writing::target_state::TargetState;
+use crate::writing::target_stream::TargetStream;
+use crate::writing::unacknowledged_cells::ATTEMPTS_PER_SENDER;
+
+/// Maximum number of replacements that one write or seal may start. A client that loses more nodes is probably
+/// disconnected itself.
+pub(super) const REPLACEMENTS_LIMIT: usize = 16;
+/// Number of rows read back concurrently to fill a replacement.
+pub(crate) const ROWS_READ_BACK: usize = 4;
+/// Rows rebuilt in one step. A writer adds one row between two steps, so the rebuild always catches up.
+const ROWS_PER_STEP: usize = 16;
+/// Timeout of the request for a replacement node. It is short because the writer waits for the segment's lock
+/// meanwhile.
+const REQUEST_DEADLINE: Duration = Duration::from_secs(2);
+/// Time for which no chunk of a segment is moved after a replacement has failed.
+const MOVE_PAUSE: Duration = Duration::from_secs(5);
+const OPERATION: &str = "replace a lost node";
+
+/// A chunk that is being rebuilt. The old target stays in place until the new one has all cells, so nothing is
+/// read back from a node that is still being filled.
+#[derive(Debug)]
+pub(crate) struct Replacement {
+    pub(super) chunk: usize,
+    pub(super) target: WriteTarget,
+    pub(super) stream: TargetStream,
+    /// The cells of all earlier rows are queued. The writer sends its changes of those rows to this target too.
+    pub(super) next_row: u64,
+}
+
+impl UnsealedSegment {
+    /// Replaces lost nodes until no more chunks are missing than the layout allows. On failure, the error names the
+    /// lost nodes and the reason why there is no replacement.
+    pub(crate) async fn replace_lost_targets(&mut self, replacements_left: &mut usize) -> Result<(), ClientError> {
+        self.mark_failed_relays();
+        while let Err(lost) = self.check_losses() {
+            if self.replacement.is_none() {
+                let Some(left) = replacements_left.checked_sub(1) else { return Err(lost) };
+                *replacements_left = left;
+                let started = self.start_urgent_replacement().await;
+                started.map_err(|error| lost.clone().without_replacement(&error))?;
+            }
+            self.fill_replacement().await.map_err(|error| lost.without_replacement(&error))?;
+        }
+        Ok(())
+    }
+
+    /// Starts a replacement. If no node is free but some are only suspect, waits until the masters know their state.
+    async fn start_urgent_replacement(&mut self) -> Result<(), ClientError> {
+        let (deadline, mut backoff) = (self.connection.deadline(), Backoff::new());
+        loop {
+            let response = self.request_node(self.node_request(None), deadline).await;
+            if let Err(CallError::Refused { refusal, .. }) = &response
+                && refusal.waits_for_late_nodes()
+                && backoff.wait(deadline).await
+            {
+                continue;
+            }
+            return self.start_replacement(&response.map_err(|error| error.into_client_error(OPERATION))?, None);
+        }
+    }
+
+    /// Starts a replacement for a missing chunk, or for the chunk `dead`. That chunk is marked as lost only once
+    /// another node is found, since a dead node may return with its cells.
+    pub(super) async fn start_early_replacement(
+        &mut self,
+        dead: Option<usize>,
+        deadline: Instant,
+    ) -> Result<(), ClientError> {
+        let node = self
+            .request_node(self.node_request(dead), deadline)
+            .await
+            .map_err(|error| error.into_client_error(OPERATION))?;
+        if let Some(chunk) = dead {
+            self.mark_lost(chunk, TargetFailure::Dead);
+        }
+        self.start_replacement(&node, None)
+    }
+
+    /// Starts moving the chunk on the node `crowded`, if the masters find a better node that this client can reach.
+    async fn start_move(&mut self, crowded: &[u8], deadline: Instant) -> Result<(), ClientError> {
+        let is_crowded = |state: &TargetState| state.target().is_some_and(|target| target.node.to_wire() == crowded);
+        let Some(chunk) = self.targets.iter().position(is_crowded) else { return Ok(()) };
+        if self.moves_paused_until > Some(Instant::now()) || self.has_missing_chunk() {
+            return Ok(());
+        }
+        let request = wire::ReplaceTargetRequest { moves_chunk: true, ..self.node_request(Some(chunk)) };
+        let node = self.request_node(request, deadline).await.map_err(|error| error.into_client_error(OPERATION))?;
+        if node.id.is_empty() { Ok(()) } else { self.start_replacement(&node, Some(chunk)) }
+    }
+
+    fn has_missing_chunk(&self) -> bool {
+        self.targets.iter().any(|state| state.failure().is_some())
+    }
+
+    pub(super) fn mark_lost(&mut self, chunk: usize, failure: TargetFailure) {
+        if let Some(target) = self.targets[chunk].live_target().cloned() {
+            tracing::warn!(segment = %self.transaction.segment, node = target.name, %failure, "lost an unsealed chunk");
+            self.targets[chunk] = TargetState::Lost { target, failure };
+            self.mark_failed_relays();
+        }
+    }
+
+    /// Builds the request for a node in a failure domain apart from the live chunks other than `replaced`.
+    fn node_request(&self, replaced: Option<usize>) -> wire::ReplaceTargetRequest {
+        self.update_report();
+        let others = self.targets.iter().enumerate().filter(|(chunk, _)| Some(*chunk) != replaced);
+        let (avoid_nodes, avoid_boots) = self.connection.nodes.avoided_on_wire();
+        wire::ReplaceTargetRequest {
+            open: Some(self.transaction.to_wire()),
+            kept_nodes: others.filter_map(|(_, state)| Some(state.live_target()?.node.to_wire())).collect(),
+            avoid_nodes,
+            avoid_boots,
+            boots: self.used_nodes.boots(),
+            moves_chunk: false,
+        }
+    }
+
+    async fn request_node(
+        &self,
+        request: wire::ReplaceTargetRequest,
+        deadline: Instant,
+    ) -> Result<wire::NodeInfo, CallError> {
+        let call = Call { what: OPERATION, deadline, kind: CallKind::Idempotent };
+        let response = self.connection.masters.call(call, MetadataClient::REPLACE_TARGET, request).await?;
+        Ok(response.target.unwrap_or_default())
+    }
+
+    /// Assigns the chunk `moved`, or else a missing chunk, to the node that the masters chose.
+    fn start_replacement(&mut self, node: &wire::NodeInfo, moved: Option<usize>) -> Result<(), ClientError> {
+        let unusable = || ClientError::protocol("master", "the replacement node cannot store any missing chunk");
+        let id = NodeId::from_wire(&node.id).map_err(|_| unusable())?;
+        let (chunk, attempt) = self.choose_chunk(id, &node.boot, moved).ok_or_else(unusable)?;
+        // If the chunk relayed cells, its copies must be marked before the new target hides the loss.
+        self.mark_failed_relays();
+        let nodes = &self.connection.nodes;
+        let target = WriteTarget::from_wire(nodes, node, chunk, self.transaction.segment, self.transaction.id)?;
+        let mut target = target.ok_or_else(unusable)?;
+        target.chunk.attempt = attempt;
+        self.used_nodes.add(&target);
+        let stream = TargetStream::start(target.clone(), Vec::new(), Arc::clone(nodes));
+        self.replacement = Some(Replacement { chunk, target, stream, next_row: 0 });
+        self.update_report();
+        Ok(())
+    }
+
+    /// Returns the chunk to store on `node` and the attempt number to use, or `None` if the node can store none.
+    fn choose_chunk(&self, node: NodeId, boot: &[u8], moved: Option<usize>) -> Option<(usize, u32)> {
+        if self.targets.iter().filter_map(TargetState::live_target).any(|target| target.node == node) {
+            return None;
+        }
+        let used = self.used_nodes.get(node);
+        let needs_node =
+            |chunk: &usize| moved.map_or_else(|| self.targets[*chunk].failure().is_some(), |moved| moved == *chunk);
+        let has_cells = |chunk: usize| self.tallies[chunk].cells > 0;
+        if let Some(used) = used.filter(|used| used.boot == boot) {
+            // Cells of the broken stream may still arrive; a higher attempt makes the node refuse them.
+            let attempt = used.attempt.checked_add(if has_cells(used.chunk) { ATTEMPTS_PER_SENDER } else { 0 })?;
+            return needs_node(&used.chunk).then_some((used.chunk, attempt));
+        }
+        // A restarted node gets its own chunk back, which leaves the other lost nodes reusable for theirs.
+        let priority = |chunk: &usize| (!has_cells(*chunk), used.is_none_or(|used| used.chunk != *chunk));
+        (0..self.targets.len()).filter(needs_node).min_by_key(priority).map(|chunk| (chunk, 0))
+    }
+
+    /// Rebuilds the next rows of the replacement, and ends it when it is complete or its node is lost. Fails if the
+    /// other chunks cannot be read. A call that fails or is cancelled can be repeated.
+    pub(crate) async fn fill_replacement(&mut self) -> Result<(), ClientError> {
+        let Some(Replacement { chunk, next_row, stream, .. }) = &self.replacement else { return Ok(()) };
+        let first = self.rows.first_from(*next_row);
+        let rows = std::iter::successors(first, |(row, _)| self.rows.first_from(row + 1));
+        let rows: Vec<(u64, usize)> = rows.take(ROWS_PER_STEP).collect();
+        let Some(&(last_row, _)) = rows.last().filter(|_| stream.failure().is_none()) else {
+            let is_stored = stream.flush().await;
+            self.end_replacement(is_stored);
+            return Ok(());
+        };
+        // A repeated step sends cells again. They are current, and the node stores the latest cell of each row.
+        let is_queued = self.send_rebuilt_cells(*chunk, rows, stream).await?;
+        match &mut self.replacement {
+            Some(replacement) if is_queued => replacement.next_row = last_row + 1,
+            _ => self.end_replacement(false),
+        }
+        Ok(())
+    }
+
+    /// Rebuilds the chunk's cells of `rows` and queues them. Returns false if the target has failed.
+    async fn send_rebuilt_cells(
+        &self,
+        chunk: usize,
+        mut rows: Vec<(u64, usize)>,
+        target: &TargetStream,
+    ) -> Result<bool, ClientError> {
+        rows.retain(|(_, length)| self.coder.layout().cell_length(*length, chunk) > 0);
+        let mut cells = stream::iter(rows).map(|(row, length)| self.cell(row, length, chunk)).buffered(ROWS_READ_BACK);
+        while let Some(cell) = cells.next().await {
+            let EncodedCell { mark, frame } = cell?;
+            let length = mark.length as usize;
+            let Some(queue_permit) = target.reserve(length).await else { return Ok(false) };
+            let budget = self.connection.write_budget.take(length).await;
+            target.send(QueuedCell { frame, queue_permit, budget: Some(budget) });
+        }
+        Ok(true)
+    }
+
+    async fn cell(&self, row: u64, length: usize, chunk: usize) -> Result<EncodedCell, ClientError> {
+        let data = read_back::read(self, row, length).await?;
+        let cells = encode_row(&self.coder, self.transaction.segment, row, &data);
+        let cell = cells.into_iter().find(|cell| cell.chunk() == chunk);
+        Ok(cell.expect("the row is long enough to have a cell in this chunk"))
+    }
+
+    /// Makes the replacement the chunk's target if it stored all cells, and drops it otherwise.
+    pub(super) fn end_replacement(&mut self, is_stored: bool) {
+        let Some(Replacement { chunk, target, stream, .. }) = self.replacement.take() else { return };
+        if is_stored {
+            tracing::info!(segment = %self.transaction.segment, chunk, node = target.name, "restored an unsealed chunk");
+            // The new node relays nothing, so the copies that the old one supplied must be restored.
+            if let Some(old) = self.targets[chunk].live_target().cloned() {
+                self.targets[chunk] = TargetState::Lost { target: old, failure: TargetFailure::NotPlaced };
+            }
+            self.mark_failed_relays();
+            let has_cells = self.tallies[chunk].cells > 0;
+            self.targets[chunk] =
+                if has_cells { TargetState::Started(target, stream) } else { TargetState::Unstarted(target) };
+        } else {
+            self.moves_paused_until = Some(Instant::now() + MOVE_PAUSE);
+            if target.chunk.attempt > 0 {
+                self.used_nodes.mark_failed(target.node, Instant::now());
+            }
+        }
+        self.update_report();
+    }
+
+    /// Returns whether enough chunks are left to rebuild the others.
+    pub(crate) fn is_restorable(&self) -> bool {
+        let is_gone = |chunk: &usize| self.tallies[*chunk].cells > 0 && self.health(*chunk) == ChunkHealth::Gone;
+        let layout = self.coder.layout();
+        (0..layout.chunks()).filter(is_gone).count() <= layout.chunks() - layout.data()
+    }
+
+    /// Updates the nodes that heartbeats report.
+    pub(super) fn update_report(&self) {
+        let filling = self.replacement.as_ref().map(|replacement| replacement.target.node);
+        let nodes = self.used_nodes.roles(&self.targets, filling, Instant::now());
+        let chunks = if self.is_restorable() { self.targets.len() } else { 0 };
+        *self.transaction.report.lock() = NodeReport { nodes, chunks };
+    }
+
+    /// Marks the chunks of restarted nodes as lost, and starts a replacement or a move if a node is free.
+    pub(crate) async fn apply_heartbeat(&mut self, degraded: &wire::DegradedSegment) -> Result<(), ClientError> {
+        let has_restarted = |target: &WriteTarget| degraded.ended_boots.contains(&target.chunk.boot);
+        for chunk in 0..self.targets.len() {
+            if self.targets[chunk].target().is_some_and(has_restarted) {
+                self.mark_lost(chunk, TargetFailure::Restarted);
+            }
+        }
+        if self.replacement.as_ref().is_some_and(|replacement| has_restarted(&replacement.target)) {
+            self.end_replacement(false);
+        }
+        self.mark_failed_relays();
+        self.update_report();
+        if self.replacement.is_some() || !self.is_restorable() {
+            return Ok(());
+        }
+        let deadline = Instant::now() + REQUEST_DEADLINE;
+        if !degraded.crowded_node.is_empty() {
+            return self.start_move(&degraded.crowded_node, deadline).await;
+        }
+        if !degraded.has_free_node {
+            return Ok(());
+        }
+        if self.has_missing_chunk() {
+            return self.start_early_replacement(None, deadline).await;
+        }
+        // Replace a dead node only if the segment is complete, and only one at a time, because several may return
+        // together.
+        let is_dead = |target: &WriteTarget| degraded.dead_boots.contains(&target.chunk.boot);
+        match self.targets.iter().position(|state| state.target().is_some_and(is_dead)) {
+            Some(dead) if self.coder.layout().chunks() > self.coder.layout().data() => {
+                self.start_early_replacement(Some(dead), deadline).await
+            }
+            Some(_) | None => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,109 @@
+use std::collections::{HashMap, VecDeque};
+use std::time::Duration;
+
+use cairn_client::{ClientError, NAME_CHANGES_LIMIT};
+use cairn_proto::records::{Key, KeyChange, StampedEntry};
+use tokio::time::Instant;
+
+use super::change::DeferredChange;
+use super::failures::Failures;
+
+/// The maximum number of changes that are queued or in flight. Further callers wait.
+const QUEUE_LIMIT: usize = 4 * NAME_CHANGES_LIMIT;
+/// Delay before a change is sent, so that more changes can join its batch.
+const BATCH_DELAY: Duration = Duration::from_millis(5);
+/// The age of the oldest queued change beyond which callers wait for the masters. This bounds the acknowledged changes
+/// that an outage can lose.
+pub(super) const MAX_QUEUE_AGE: Duration = Duration::from_secs(1);
+
+/// Acknowledged changes that are not settled yet, in order. Changes are numbered from 1. Does no I/O.
+#[derive(Debug, Default)]
+pub(super) struct Queue {
+    /// The changes and the times at which they were queued. The batch in flight stays at the front until it is settled.
+    changes: VecDeque<(Instant, DeferredChange)>,
+    /// The number of the last change that was applied or failed.
+    settled: u64,
+    /// The resulting entry of each changed key, with the number of its last change.
+    shown: HashMap<Key, (StampedEntry, u64)>,
+    pub(super) failures: Failures,
+    /// The number of times that the kernel's caches had to be invalidated.
+    invalidations: u64,
+    /// The kernel's caches must be invalidated when the change with this number is settled.
+    invalidate_after: Option<u64>,
+}
+
+impl Queue {
+    pub(super) fn has_capacity(&self, now: Instant) -> bool {
+        let is_late = self.changes.front().is_some_and(|(since, _)| now.duration_since(*since) > MAX_QUEUE_AGE);
+        !is_late && self.changes.len() < QUEUE_LIMIT
+    }
+
+    /// Adds a change. Returns true if a full batch is queued.
+    pub(super) fn push(&mut self, change: DeferredChange, now: Instant) -> bool {
+        self.shown.insert(change.key.clone(), (change.result, self.last() + 1));
+        self.changes.push_back((now, change));
+        self.changes.len() >= NAME_CHANGES_LIMIT
+    }
+
+    /// Returns the number of the last change.
+    pub(super) fn last(&self) -> u64 {
+        self.settled + self.changes.len() as u64
+    }
+
+    /// Returns the number of the last unsettled change of `key`.
+    pub(super) fn last_change(&self, key: &Key) -> Option<u64> {
+        self.shown.get(key).map(|(_, number)| *number)
+    }
+
+    pub(super) fn is_settled(&self, number: u64) -> bool {
+        number <= self.settled
+    }
+
+    pub(super) fn shown_entry(&self, key: &Key) -> Option<StampedEntry> {
+        self.shown.get(key).map(|(shown, _)| *shown)
+    }
+
+    /// Returns when the next batch must be sent, or `None` if the queue is empty.
+    pub(super) fn due(&self) -> Option<Instant> {
+        self.changes.front().map(|(since, _)| *since + BATCH_DELAY)
+    }
+
+    /// Iterates over the unsettled changes, oldest first.
+    pub(super) fn changes(&self) -> impl Iterator<Item = &DeferredChange> {
+        self.changes.iter().map(|(_, change)| change)
+    }
+
+    /// Removes the oldest changes, one for each result.
+    pub(super) fn settle(&mut self, results: Vec<Result<(), ClientError>>) {
+        let mut must_invalidate = false;
+        for ((_, change), result) in self.changes.drain(..results.len()).zip(results) {
+            self.settled += 1;
+            if self.shown.get(&change.key).is_some_and(|(_, number)| *number == self.settled) {
+                self.shown.remove(&change.key);
+            }
+            if let Err(error) = result {
+                self.failures.add(change.key, error);
+                must_invalidate = true;
+            }
+        }
+        must_invalidate |= self.invalidate_after.take_if(|last| *last <= self.settled).is_some();
+        self.invalidations += u64::from(must_invalidate);
+    }
+
+    /// Schedules an invalidation of the kernel's caches for when the currently queued changes are settled.
+    pub(super) fn invalidate_when_settled(&mut self) {
+        self.invalidate_after = Some(self.last());
+    }
+
+    pub(super) fn invalidations(&self) -> u64 {
+        self.invalidations
+    }
+
+    /// Returns true if a change from the watch is the result of a queued change.
+    pub(super) fn expects(&self, change: &KeyChange) -> bool {
+        let matches = |shown: StampedEntry| change.event.entry() == Some(&shown.entry);
+        self.shown_entry(&change.key).is_some_and(|shown| {
+            matches(shown) || self.changes().any(|queued| queued.key == change.key && matches(queued.result))
+        })
+    }
+}

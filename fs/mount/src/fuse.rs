@@ -1,0 +1,258 @@
+//! Mounts a Cairn cluster as a local directory through FUSE.
+//!
+//! [`Mount::new`] mounts the cluster's blobs as the files of one flat directory and serves them in the background on
+//! the current Tokio runtime. [`Mount::unmount`] commits the files that are still being written and reports any lost
+//! data. Mounting needs Linux, access to `/dev/fuse`, and either root or `fusermount3`. `SEMANTICS.md` specifies the
+//! behavior of each system call.
+//!
+//! ```no_run
+//! use std::path::Path;
+//!
+//! use cairn_client::{Client, ClientOptions};
+//! use cairn_mount::fuse::{Mount, MountOptions};
+//!
+//! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+//! let client = Client::connect(ClientOptions::new(vec!["127.0.0.1:7001".to_owned()], "example mount")).await?;
+//! let mount = Mount::new(client.clone(), MountOptions::default(), Path::new("/mnt/cairn")).await?;
+//!
+//! // This runtime serves the mount, so its threads must not block on the mounted directory.
+//! tokio::task::spawn_blocking(|| std::fs::write("/mnt/cairn/hello.txt", "hello")).await??;
+//!
+//! for file in mount.unmount().await?.lost {
+//!     eprintln!("lost {}: {}", file.key, file.error);
+//! }
+//! client.close().await;
+//! # Ok(())
+//! # }
+//! ```
+
+mod adapter;
+mod deadline;
+mod error;
+mod fusermount;
+mod handle_writers;
+mod kernel_notifier;
+mod metrics;
+mod mount_point;
+mod mount_source;
+mod mount_table;
+mod options;
+mod request_runner;
+#[cfg(test)]
+mod tests;
+
+use std::fs::File;
+use std::io;
+use std::os::fd::OwnedFd;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use fuser::{BackgroundSession, Config, Session, SessionACL};
+use tokio::runtime::Handle;
+use tokio::select;
+use tokio::sync::watch;
+use tokio_util::task::AbortOnDropHandle;
+
+use crate::filesystem::{BlobStore, DeferredNames, Drained, FileSystem, LostFile};
+use adapter::Adapter;
+use deadline::Deadline;
+use kernel_notifier::KernelNotifier;
+use mount_point::MountPoint;
+use request_runner::{PollingPermit, RequestRunner};
+
+pub use crate::filesystem::{LockScope, MountFeatures};
+pub use error::MountError;
+#[doc(hidden)]
+pub use mount_point::clear_stale;
+#[doc(hidden)]
+pub use mount_point::is_disconnected;
+pub use mount_source::MountSource;
+#[doc(hidden)]
+pub use mount_table::mounted_at;
+pub use options::{MountOptions, ShownAttributes};
+
+/// The number of threads that read FUSE requests.
+const REQUEST_THREADS: usize = 2;
+/// Timeout for the watch of a new mount to connect. The mount also works without the watch, but the kernel then
+/// caches names for only one second.
+const WATCH_CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+/// Timeout of [`Mount::unmount`] for programs to close their files.
+const UNMOUNT_GRACE_PERIOD: Duration = Duration::from_secs(10);
+
+/// A mounted directory. Dropping it without calling [`Mount::unmount`] also unmounts it, but loses uncommitted data.
+pub struct Mount<S: MountSource> {
+    files: Arc<FileSystem<DeferredNames<S::Store>>>,
+    point: MountPoint,
+    session: BackgroundSession,
+    ended: watch::Receiver<bool>,
+    /// The task that watches the store, invalidates the kernel's caches and makes the periodic commits.
+    following: AbortOnDropHandle<()>,
+    polling: PollingPermit,
+}
+
+/// A mount that has been removed from the directory tree. Files that are already open keep working until this value is
+/// dropped.
+pub struct Detached<S: MountSource> {
+    files: Arc<FileSystem<DeferredNames<S::Store>>>,
+    is_in_use: bool,
+    ended: watch::Receiver<bool>,
+    _session: BackgroundSession,
+    /// The watch task, which keeps running for the files that are still open.
+    _following: AbortOnDropHandle<()>,
+    _polling: PollingPermit,
+}
+
+impl<S: MountSource> Mount<S> {
+    /// Mounts `store` at `path`, and returns when the directory is ready for use. A dead Cairn mount at `path` is
+    /// cleared first.
+    ///
+    /// `store` is usually a [`Client`](cairn_client::Client), which mounts all keys, or a
+    /// [`ClientStore`](crate::filesystem::ClientStore), which mounts the keys under a prefix.
+    pub async fn new(store: S, options: MountOptions, path: &Path) -> Result<Self, MountError> {
+        Self::with_features(store, options, MountFeatures::default(), path).await
+    }
+
+    /// Works like [`Mount::new`], with optional features such as directories.
+    pub async fn with_features(
+        store: S,
+        options: MountOptions,
+        features: MountFeatures,
+        path: &Path,
+    ) -> Result<Self, MountError> {
+        let store = store.into_store();
+        let deadline = Deadline::new(options.deadline, store.activity());
+        let files = Arc::new(FileSystem::with_features(DeferredNames::new(store), options.files.clone(), features));
+        let store_error = |source| MountError::Store { path: path.to_path_buf(), source };
+        files.check_features().await.map_err(store_error)?;
+        files.load_directory_attributes().await.map_err(store_error)?;
+        let (ended_sender, ended) = watch::channel(false);
+        let (runner, polling) = RequestRunner::new(Handle::current(), deadline);
+        let adapter = Adapter {
+            files: files.clone(),
+            runner,
+            ended: ended_sender,
+            shows_extended_attributes: options.shows_extended_attributes,
+            shown: options.shown,
+            writers_by_handle: Arc::default(),
+            lock_waits: Arc::default(),
+            supports_direct_mmap: false,
+        };
+        let place = path.to_path_buf();
+        let mounting = tokio::task::spawn_blocking(move || {
+            clear_stale(&place)?;
+            let (point, device) = MountPoint::mount_at(&place, &options)?;
+            let session = start(adapter, device).map_err(|source| MountError::Mount { path: place, source })?;
+            point.raise_read_ahead();
+            Ok((point, session))
+        });
+        let (point, session) = mounting
+            .await
+            .map_err(|panic| MountError::BadPath { path: path.to_path_buf(), why: panic.to_string() })??;
+        files.set_name_cache(Arc::new(KernelNotifier::start(session.notifier(), point.path())?));
+        let watcher = files.clone();
+        let following = AbortOnDropHandle::new(tokio::spawn(async move {
+            tokio::join!(watcher.watch_changes(), watcher.commit_periodically());
+        }));
+        if tokio::time::timeout(WATCH_CONNECT_TIMEOUT, files.wait_for_watch()).await.is_err() {
+            tracing::warn!("watch not connected yet; caching names for 1 s until it connects");
+        }
+        Ok(Self { files, point, session, ended, following, polling })
+    }
+
+    /// Returns the canonical path of the mount point.
+    pub fn path(&self) -> &Path {
+        self.point.path()
+    }
+
+    /// Returns true if this mount is still attached at its path. Another process may have detached it.
+    pub fn is_there(&self) -> io::Result<bool> {
+        self.point.is_there()
+    }
+
+    /// Returns a future that completes when the kernel ends the mount, for example after an external `umount`.
+    pub fn ended(&self) -> impl Future<Output = ()> + Send + 'static {
+        wait_for_end(self.ended.clone())
+    }
+
+    /// Returns the files whose last writes could not be committed when they were closed.
+    pub fn lost_files(&self) -> Vec<LostFile> {
+        self.files.lost_files()
+    }
+
+    /// Unmounts the directory, commits the files that are still being written, and reports the result.
+    ///
+    /// A directory that is in use is detached, so it disappears immediately. Programs then have ten seconds to close
+    /// their files, which stop working when this process exits.
+    pub async fn unmount(self) -> Result<Drained, MountError> {
+        let detached = self.detach().await?;
+        if tokio::time::timeout(UNMOUNT_GRACE_PERIOD, detached.unused()).await.is_err() {
+            tracing::warn!("timed out waiting for programs to close their files in the detached directory");
+        }
+        Ok(detached.drain().await)
+    }
+
+    /// Opens the connection's `abort` file in `/sys/fs/fuse/connections`. Writing to it makes the kernel end the
+    /// connection and fail all pending requests.
+    pub fn abort_switch(&self) -> io::Result<File> {
+        self.point.abort_switch()
+    }
+
+    /// Removes the mount from the directory tree immediately, even if programs are using it.
+    pub async fn detach(self) -> Result<Detached<S>, MountError> {
+        let Self { files, point, session, ended, following, polling } = self;
+        let taking = tokio::task::spawn_blocking(move || point.unmount());
+        let is_in_use = taking.await.unwrap_or_else(|panic| std::panic::resume_unwind(panic.into_panic()))?;
+        Ok(Detached { files, is_in_use, ended, _session: session, _following: following, _polling: polling })
+    }
+}
+
+impl<S: MountSource> Detached<S> {
+    /// Returns the number of files and directories that programs still have open, or 0 if the mount was not busy when
+    /// it was detached.
+    pub fn open_handles(&self) -> usize {
+        if self.is_in_use { self.files.open_handles() } else { 0 }
+    }
+
+    /// Waits until programs have closed all their files.
+    pub async fn unused(&self) {
+        let ended = wait_for_end(self.ended.clone());
+        // If the mount was not busy, handles that the kernel never released belong to no program.
+        if self.is_in_use {
+            select! {
+                () = ended => {}
+                () = self.files.all_closed() => {}
+            }
+        } else {
+            ended.await;
+        }
+    }
+
+    /// Lists the files and attribute changes that are lost so far. Waits up to ten seconds for deferred
+    /// changes.
+    pub async fn losses(&self) -> Vec<LostFile> {
+        self.files.losses().await
+    }
+
+    /// Commits every file that is still being written, in its current state, and reports the result.
+    pub async fn drain(self) -> Drained {
+        self.files.drain().await
+    }
+}
+
+async fn wait_for_end(mut ended: watch::Receiver<bool>) {
+    // A dropped adapter also means that the mount has ended.
+    if ended.wait_for(|ended| *ended).await.is_err() {
+        tracing::debug!("the FUSE session has ended");
+    }
+}
+
+/// Starts the FUSE session, and returns after the INIT handshake with the kernel.
+fn start<S: BlobStore>(adapter: Adapter<S>, device: OwnedFd) -> io::Result<BackgroundSession> {
+    let mut config = Config::default();
+    config.n_threads = Some(REQUEST_THREADS);
+    // A user who mounts through `fusermount3` may be unable to open the device. The threads then share one descriptor.
+    config.clone_fd = std::fs::OpenOptions::new().read(true).write(true).open("/dev/fuse").is_ok();
+    // The kernel already enforces `allow_other`. A second check here would refuse users who were passed a descriptor.
+    Session::from_fd(adapter, device, SessionACL::All, config)?.spawn()
+}

@@ -1,0 +1,80 @@
+//! The properties of objects, uploads and parts, which are stored as the extended attributes `user.s3.*`.
+
+use bytes::Bytes;
+use cairn_client::{UserAttributeChange, UserAttributeName, UserAttributes};
+use s3s::{S3Result, s3_error};
+
+use super::checksum::Checksum;
+use super::names::UploadId;
+use super::part_sizes::PartSizes;
+use super::stored_headers::StoredHeaders;
+
+const PREFIX: &str = "user.s3.";
+pub(crate) const HEADERS: &str = "headers";
+pub(crate) const CHECKSUM: &str = "checksum";
+const UPLOAD: &str = "upload";
+const PART_SIZES: &str = "parts";
+
+/// Everything that is stored about an object, except its size, time and ETag.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Properties {
+    pub headers: StoredHeaders,
+    pub checksum: Option<Checksum>,
+    /// The upload that created the object, so that a repeated completion succeeds.
+    pub upload: Option<UploadId>,
+    pub part_sizes: PartSizes,
+}
+
+impl Properties {
+    /// Reads the properties. Treats invalid ones as absent, because users of a mount can edit them.
+    pub(crate) fn decode(attributes: &UserAttributes) -> Self {
+        Self {
+            headers: StoredHeaders::decode(read(attributes, HEADERS)),
+            checksum: Checksum::decode(read_text(attributes, CHECKSUM)),
+            upload: UploadId::parse(read_text(attributes, UPLOAD)),
+            part_sizes: PartSizes::decode(read_text(attributes, PART_SIZES)),
+        }
+    }
+
+    /// Returns `others` with these properties instead of its own.
+    pub(crate) fn encode_into(&self, others: &UserAttributes) -> S3Result<UserAttributes> {
+        let values = [
+            (HEADERS, self.headers.encode()),
+            (CHECKSUM, self.checksum.as_ref().map(Checksum::encode).unwrap_or_default().into()),
+            (UPLOAD, self.upload.map(|id| id.to_string()).unwrap_or_default().into()),
+            (PART_SIZES, self.part_sizes.to_string().into()),
+        ];
+        write(others.clone(), values)
+    }
+}
+
+/// Returns the value of the attribute `user.s3.<name>`, which is empty if it is absent.
+pub(crate) fn read<'a>(attributes: &'a UserAttributes, name: &str) -> &'a [u8] {
+    attributes.get(&attribute_name(name)).map_or(&[], Bytes::as_ref)
+}
+
+/// Like [`read`], for a value that must be text.
+pub(crate) fn read_text<'a>(attributes: &'a UserAttributes, name: &str) -> &'a str {
+    std::str::from_utf8(read(attributes, name)).unwrap_or_default()
+}
+
+/// Sets the attributes `user.s3.<name>`, and removes those whose value is empty.
+pub(crate) fn write(
+    mut attributes: UserAttributes,
+    values: impl IntoIterator<Item = (&'static str, Vec<u8>)>,
+) -> S3Result<UserAttributes> {
+    for (name, value) in values {
+        let name = attribute_name(name);
+        let change = match attributes.get(&name) {
+            _ if !value.is_empty() => UserAttributeChange::Set(name, value.into()),
+            Some(_) => UserAttributeChange::Remove(name),
+            None => continue,
+        };
+        attributes = attributes.with_change(&change).map_err(|fault| s3_error!(MetadataTooLarge, "{fault}"))?;
+    }
+    Ok(attributes)
+}
+
+fn attribute_name(name: &str) -> UserAttributeName {
+    [PREFIX, name].concat().as_bytes().try_into().expect("the names are short constants")
+}

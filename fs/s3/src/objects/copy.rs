@@ -1,0 +1,95 @@
+//! `CopyObject`. The copy shares the chunks of its source, except for the last row.
+
+use std::sync::Arc;
+use std::time::SystemTime;
+
+use cairn_client::{Composition, FoundBlob, Precondition, UserAttributes};
+use cairn_proto::security::Right;
+use http::HeaderMap;
+use s3s::dto::{CopyObjectInput, CopyObjectOutput, CopyObjectResult, CopySource, MetadataDirective};
+use s3s::{S3Request, S3Response, S3Result, s3_error};
+
+use crate::error::precondition_failed;
+use crate::model::checksum::{Algorithm, Checksum, Hasher, checksum_fields};
+use crate::model::conditions::{Verdict, WriteCondition, check_read};
+use crate::model::names::ObjectName;
+use crate::model::object::{etag_of, last_modified, modified_at, properties_of, to_s3_etag};
+use crate::model::stored_headers::StoredHeaders;
+use crate::store::{Caller, Contents, Store, WritePlan};
+
+pub(crate) async fn copy(
+    store: &Store,
+    caller: &Caller,
+    request: S3Request<CopyObjectInput>,
+) -> S3Result<S3Response<CopyObjectOutput>> {
+    let S3Request { input, headers, .. } = request;
+    let name = ObjectName::new(&input.bucket, &input.key)?;
+    let new_headers = match input.metadata_directive.as_ref().map(MetadataDirective::as_str) {
+        None | Some(MetadataDirective::COPY) => None,
+        Some(MetadataDirective::REPLACE) => Some(StoredHeaders::of_request(&headers)?),
+        Some(_) => return Err(s3_error!(InvalidArgument, "x-amz-metadata-directive must be COPY or REPLACE")),
+    };
+    let algorithm = input.checksum_algorithm.map(|name| Algorithm::parse(name.as_str())).transpose()?;
+    let mut plan = WritePlan::object(store, caller, &name, &WriteCondition::of_request(&headers)?).await?;
+    let (source_name, source) = open_source(store, caller, &input.copy_source, &headers).await?;
+    let (file, mut other_attributes) = (source.stamped_entry(), UserAttributes::default());
+    if source_name == name {
+        if new_headers.is_none() && algorithm.is_none() {
+            return Err(s3_error!(InvalidRequest, "a copy of an object onto itself must replace its metadata"));
+        }
+        // Only the metadata changes, so the file keeps its owner, and a concurrent write must not be undone.
+        plan = plan.updating(&file.entry, modified_at(file.entry.attributes, SystemTime::now()));
+        other_attributes = source.user_attributes().clone();
+    }
+    let mut properties = properties_of(&file, source.user_attributes());
+    properties.headers = new_headers.unwrap_or(properties.headers);
+    let stored_algorithm = properties.checksum.as_ref().map(|checksum| checksum.algorithm);
+    if let Some(algorithm) = algorithm.filter(|algorithm| Some(*algorithm) != stored_algorithm) {
+        properties.checksum = Some(compute_checksum(store, &source, algorithm).await?);
+    }
+    let is_inline = source.segments().iter().all(|segment| segment.contents.is_some());
+    let copy = Composition::of_blob(source);
+    let copy = if is_inline { copy } else { copy.adoptable(name.key.clone(), Precondition::None) };
+    let (contents, etag) = (Contents::Shared(copy), etag_of(&file));
+    let entry = plan.commit(store, contents, Some(etag), properties.encode_into(&other_attributes)?).await?;
+    let mut result = CopyObjectResult {
+        e_tag: Some(to_s3_etag(etag)),
+        last_modified: Some(last_modified(&entry.attributes)),
+        ..Default::default()
+    };
+    if let Some(checksum) = properties.checksum {
+        checksum.write_to(checksum_fields!(result));
+    }
+    Ok(S3Response::new(CopyObjectOutput { copy_object_result: Some(result), ..Default::default() }))
+}
+
+/// Looks up the source of a copy, and checks the caller's right and the `x-amz-copy-source-if-*` headers.
+pub(crate) async fn open_source(
+    store: &Store,
+    caller: &Caller,
+    source: &CopySource,
+    headers: &HeaderMap,
+) -> S3Result<(ObjectName, Arc<FoundBlob>)> {
+    let name = match source {
+        CopySource::Bucket { bucket, key, version_id } if version_id.as_deref().is_none_or(|id| id == "null") => {
+            ObjectName::new(bucket, key)?
+        }
+        _ => return Err(s3_error!(NotImplemented, "the source of a copy must be bucket/key, without a version")),
+    };
+    caller.require(Right::Read, name.key.as_str())?;
+    let blob = store.open(&name).await?;
+    let (etag, modified) = (etag_of(&blob.stamped_entry()), last_modified(&blob.entry().attributes));
+    match check_read(headers, "x-amz-copy-source-", etag, &modified) {
+        Verdict::Proceed => Ok((name, blob)),
+        Verdict::NotModified | Verdict::Failed => Err(precondition_failed()),
+    }
+}
+
+async fn compute_checksum(store: &Store, source: &Arc<FoundBlob>, algorithm: Algorithm) -> S3Result<Checksum> {
+    let (reader, mut hasher) = (store.client.reader(Arc::clone(source)), Hasher::new(algorithm));
+    let mut rows = reader.verified_rows();
+    while let Some(row) = rows.next().await? {
+        hasher.update(&row);
+    }
+    Ok(hasher.finish())
+}

@@ -1,0 +1,161 @@
+//! `GetObject`, `HeadObject` and `GetObjectTagging`.
+
+use std::ops::Range;
+
+use cairn_client::UserAttributes;
+use cairn_proto::records::StampedEntry;
+use cairn_proto::security::Right;
+use http::header::{
+    ACCEPT_RANGES, CACHE_CONTROL, CONTENT_LENGTH, CONTENT_RANGE, CONTENT_TYPE, ETAG, EXPIRES, LAST_MODIFIED,
+};
+use http::{HeaderMap, HeaderValue};
+use s3s::dto::{
+    self, GetObjectInput, GetObjectOutput, GetObjectTaggingInput, GetObjectTaggingOutput, HeadObjectInput,
+    HeadObjectOutput, TimestampFormat,
+};
+use s3s::{S3Error, S3Request, S3Response, S3Result, s3_error};
+
+use crate::error::{no_such_key, precondition_failed};
+use crate::model::conditions::{Verdict, allows_range, check_read};
+use crate::model::names::{ObjectName, part_number};
+use crate::model::object::{etag_of, last_modified, properties_of};
+use crate::model::part_sizes::PartSizes;
+use crate::model::stored_headers::CONTENT_HEADERS;
+use crate::request::Parameters;
+use crate::store::{Caller, Store};
+
+pub(crate) async fn get(
+    store: &Store,
+    caller: &Caller,
+    request: S3Request<GetObjectInput>,
+) -> S3Result<S3Response<GetObjectOutput>> {
+    let GetObjectInput { bucket, key, range, part_number, .. } = &request.input;
+    let name = ObjectName::new(bucket, key)?;
+    caller.require(Right::Read, name.key.as_str())?;
+    let blob = store.open(&name).await?;
+    let selection = Selection::new(*range, *part_number)?;
+    let (headers, range) = describe(&request, selection, &blob.stamped_entry(), blob.user_attributes())?;
+    let body = store.download(caller, blob, range).await?;
+    Ok(S3Response::with_headers(GetObjectOutput { body: Some(body.into()), ..Default::default() }, headers))
+}
+
+pub(crate) async fn head(
+    store: &Store,
+    caller: &Caller,
+    request: S3Request<HeadObjectInput>,
+) -> S3Result<S3Response<HeadObjectOutput>> {
+    let HeadObjectInput { bucket, key, range, part_number, .. } = &request.input;
+    let (file, attributes) = find(store, caller, bucket, key).await?;
+    let (headers, _) = describe(&request, Selection::new(*range, *part_number)?, &file, &attributes)?;
+    Ok(S3Response::with_headers(HeadObjectOutput::default(), headers))
+}
+
+/// Reports that an object has no tags. The AWS CLI asks before it copies a large object.
+pub(crate) async fn tagging(
+    store: &Store,
+    caller: &Caller,
+    request: S3Request<GetObjectTaggingInput>,
+) -> S3Result<S3Response<GetObjectTaggingOutput>> {
+    find(store, caller, &request.input.bucket, &request.input.key).await?;
+    Ok(S3Response::new(GetObjectTaggingOutput::default()))
+}
+
+async fn find(store: &Store, caller: &Caller, bucket: &str, key: &str) -> S3Result<(StampedEntry, UserAttributes)> {
+    let name = ObjectName::new(bucket, key)?;
+    caller.require(Right::Read, name.key.as_str())?;
+    let find = async { store.client.user_attributes(&name.key).await?.ok_or_else(no_such_key) };
+    store.in_bucket(&name.marker, find).await
+}
+
+/// The bytes that a request asks for.
+#[derive(Debug, Clone, Copy)]
+enum Selection {
+    All,
+    Range(dto::Range),
+    Part(u16),
+}
+
+impl Selection {
+    fn new(range: Option<dto::Range>, part: Option<i32>) -> S3Result<Self> {
+        match (range, part) {
+            (None, None) => Ok(Self::All),
+            (Some(range), None) => Ok(Self::Range(range)),
+            (None, Some(number)) => Ok(Self::Part(part_number(number)?)),
+            (Some(_), Some(_)) => {
+                Err(s3_error!(InvalidRequest, "a request cannot have both a range and a part number"))
+            }
+        }
+    }
+}
+
+/// Evaluates a request for a file. Returns the headers of the response and the bytes of its body.
+fn describe<T>(
+    request: &S3Request<T>,
+    selection: Selection,
+    file: &StampedEntry,
+    attributes: &UserAttributes,
+) -> S3Result<(HeaderMap, Range<u64>)> {
+    let (properties, size) = (properties_of(file, attributes), file.entry.size_bytes);
+    let (etag, modified) = (etag_of(file), last_modified(&file.entry.attributes));
+    let mut headers = properties.headers.into_headers();
+    let mut date = Vec::new();
+    modified.format(TimestampFormat::HttpDate, &mut date).map_err(S3Error::internal_error)?;
+    headers.insert(LAST_MODIFIED, header_value(date)?);
+    headers.insert(ETAG, header_value(format!("\"{etag}\""))?);
+    match check_read(&request.headers, "", etag, &modified) {
+        Verdict::Proceed => {}
+        Verdict::Failed => return Err(precondition_failed()),
+        Verdict::NotModified => return Err(not_modified(&headers)),
+    }
+    let range = match selection {
+        Selection::Range(range) if allows_range(&request.headers, file) => {
+            let range = range.check(size).ok().filter(|range| !range.is_empty());
+            Some(range.ok_or_else(|| s3_error!(InvalidRange, "the range is outside the object's {size} bytes"))?)
+        }
+        Selection::All | Selection::Range(_) => None,
+        Selection::Part(number) => {
+            if etag.parts > 0 {
+                headers.insert("x-amz-mp-parts-count", etag.parts.into());
+            }
+            Some(range_of_part(number, etag.parts, &properties.part_sizes, size)?)
+        }
+    };
+    if let Some(Range { start, end }) = range.as_ref().filter(|range| !range.is_empty()) {
+        headers.insert(CONTENT_RANGE, header_value(format!("bytes {start}-{}/{size}", end - 1))?);
+    }
+    let wants_checksum = range.is_none() && request.headers.contains_key("x-amz-checksum-mode");
+    if let Some(checksum) = properties.checksum.filter(|_| wants_checksum) {
+        checksum.add_to(&mut headers);
+    }
+    let range = range.unwrap_or(0..size);
+    headers.insert(CONTENT_LENGTH, (range.end - range.start).into());
+    headers.insert(ACCEPT_RANGES, HeaderValue::from_static("bytes"));
+    headers.entry(CONTENT_TYPE).or_insert(HeaderValue::from_static("binary/octet-stream"));
+    for (name, value) in Parameters::of(&request.uri).iter() {
+        if let Some(header) = CONTENT_HEADERS.into_iter().find(|header| name.strip_prefix("response-") == Some(header))
+        {
+            headers.insert(header, header_value(value)?);
+        }
+    }
+    Ok((headers, range))
+}
+
+/// Returns the bytes of part `number` of an object with `count` parts. Any other object is one part.
+fn range_of_part(number: u16, count: u16, sizes: &PartSizes, size: u64) -> S3Result<Range<u64>> {
+    if number > count.max(1) {
+        return Err(s3_error!(InvalidPart, "the object has no part {number}"));
+    }
+    let range = if count <= 1 { Some(0..size) } else { sizes.range_of(number).filter(|range| range.end <= size) };
+    range.ok_or_else(|| s3_error!(NotImplemented, "the sizes of this object's parts are not stored; request a range"))
+}
+
+fn not_modified(headers: &HeaderMap) -> S3Error {
+    let kept = [CACHE_CONTROL, ETAG, EXPIRES, LAST_MODIFIED].into_iter();
+    let mut error = s3_error!(NotModified);
+    error.set_headers(kept.filter_map(|name| headers.get(&name).cloned().map(|value| (name, value))).collect());
+    error
+}
+
+fn header_value(text: impl AsRef<[u8]>) -> S3Result<HeaderValue> {
+    HeaderValue::from_bytes(text.as_ref()).map_err(|_| s3_error!(InvalidArgument, "a header value is not valid"))
+}

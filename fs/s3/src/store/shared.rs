@@ -1,0 +1,88 @@
+use std::sync::Arc;
+use std::time::Duration;
+
+use cairn_client::{Client, ClientError, FoundBlob, Key, NameChange, NameChangeKind};
+use futures_util::future::join;
+use s3s::S3Result;
+
+use super::memory::Budget;
+use crate::error::{no_such_bucket, no_such_key};
+use crate::model::names::ObjectName;
+
+const BUFFERS_LIMIT_BYTES: usize = 64 << 20;
+const DOCUMENTS_LIMIT_BYTES: usize = 64 << 20;
+const PART_RECORDS_LIMIT_BYTES: usize = 128 << 20;
+
+/// The settings of a gateway.
+#[derive(Debug, Clone)]
+pub(crate) struct GatewayOptions {
+    /// The region that buckets report. Signatures may name any valid region.
+    pub region: String,
+    /// The domains under which a host name selects a bucket.
+    pub domains: Vec<String>,
+    /// The time after which an upload without new parts is deleted.
+    pub upload_expiry: Duration,
+    /// The longest pause in a request's body.
+    pub client_timeout: Duration,
+}
+
+/// The state that all requests share. Cloning is cheap.
+#[derive(Debug, Clone)]
+pub(crate) struct Store {
+    pub client: Client,
+    pub options: Arc<GatewayOptions>,
+    /// Large buffers that make transfers faster. A transfer that gets none uses small ones, so slow clients that hold
+    /// them all block nobody.
+    pub buffers: Budget,
+    /// Large XML bodies of requests.
+    pub request_documents: Budget,
+    /// Large XML bodies of responses, until they are sent.
+    pub response_documents: Budget,
+    /// The metadata of the parts of uploads that are being completed.
+    pub part_records: Budget,
+}
+
+impl Store {
+    pub(crate) fn new(client: Client, options: GatewayOptions) -> Self {
+        Self {
+            client,
+            options: Arc::new(options),
+            buffers: Budget::new(BUFFERS_LIMIT_BYTES),
+            request_documents: Budget::new(DOCUMENTS_LIMIT_BYTES),
+            response_documents: Budget::new(DOCUMENTS_LIMIT_BYTES),
+            part_records: Budget::new(PART_RECORDS_LIMIT_BYTES),
+        }
+    }
+
+    /// Fails unless the bucket with `marker` exists.
+    pub(crate) async fn require_bucket(&self, marker: &Key) -> S3Result {
+        self.client.entry(marker).await?.map(drop).ok_or_else(no_such_bucket)
+    }
+
+    /// Runs a read while it checks that the bucket with `marker` exists.
+    pub(crate) async fn in_bucket<T>(&self, marker: &Key, read: impl Future<Output = S3Result<T>>) -> S3Result<T> {
+        let (bucket, result) = join(self.require_bucket(marker), read).await;
+        bucket.and(result)
+    }
+
+    /// Looks up an object for reading.
+    pub(crate) async fn open(&self, name: &ObjectName) -> S3Result<Arc<FoundBlob>> {
+        let find = async { self.client.look_up(&name.key).await?.map(Arc::new).ok_or_else(no_such_key) };
+        self.in_bucket(&name.marker, find).await
+    }
+
+    /// Deletes `keys` in batches, and returns the result of each. A key that does not exist counts as deleted.
+    pub(crate) async fn delete_all(&self, keys: impl IntoIterator<Item = Key>) -> Vec<Result<(), ClientError>> {
+        let changes: Vec<_> = keys.into_iter().map(Self::deletion).collect();
+        let forgive_absence = |result| match result {
+            Err(ClientError::KeyNotFound { .. }) => Ok(()),
+            result => result,
+        };
+        self.client.change_names(&changes).await.into_iter().map(forgive_absence).collect()
+    }
+
+    /// Returns the unconditional deletion of `key`.
+    pub(crate) const fn deletion(key: Key) -> NameChange {
+        NameChange { kind: NameChangeKind::Delete(key), file: 0, serial: 0 }
+    }
+}

@@ -1,0 +1,159 @@
+//! Checks a write before its data is received, and commits it under the same conditions.
+
+use std::time::SystemTime;
+
+use cairn_client::{
+    Attributes, BlobWriter, ClientError, CommitOptions, CommitTarget, Composition, ETag, Key, KeyEntry, Precondition,
+    UserAttributes,
+};
+use cairn_proto::security::Right;
+use cairn_proto::wire::OverwritePolicy;
+use s3s::{S3Error, S3Result, s3_error};
+
+use super::caller::Caller;
+use super::shared::Store;
+use crate::error::{no_such_bucket, no_such_upload, precondition_failed};
+use crate::model::conditions::WriteCondition;
+use crate::model::names::{ObjectName, UPLOADS};
+use crate::model::object::new_attributes;
+
+/// The data of a new blob.
+pub(crate) enum Contents {
+    Written(Box<BlobWriter>),
+    Shared(Composition),
+}
+
+/// A commit whose contents are still missing. The masters check all its conditions in one command.
+#[derive(Debug, Clone)]
+pub(crate) struct WritePlan {
+    key: Key,
+    /// The marker of the bucket.
+    marker: Key,
+    precondition: Precondition,
+    options: CommitOptions,
+    /// The file's attributes, if they are not those of a new object.
+    attributes: Option<Attributes>,
+    /// Whether a concurrent change of the key makes the request's condition false.
+    conflict_fails_condition: bool,
+    /// Whether the caller has the right to replace an existing object.
+    may_replace: bool,
+}
+
+impl WritePlan {
+    /// Plans the creation of `key`, which belongs to the bucket with `marker`, without checking the caller's rights.
+    pub(crate) fn internal(caller: &Caller, marker: &Key, key: Key) -> Self {
+        let required_keys = if key == *marker { Vec::new() } else { vec![marker.clone()] };
+        Self {
+            key,
+            marker: marker.clone(),
+            precondition: Precondition::Absent,
+            options: CommitOptions { required_keys, on_behalf_of: Some(caller.signer()), ..CommitOptions::default() },
+            attributes: None,
+            conflict_fails_condition: false,
+            may_replace: true,
+        }
+    }
+
+    /// Plans the write of an object. Fails now if the commit would fail now, so that no data is sent in vain.
+    pub(crate) async fn object(
+        store: &Store,
+        caller: &Caller,
+        name: &ObjectName,
+        condition: &WriteCondition,
+    ) -> S3Result<Self> {
+        caller.require(Right::Write, name.key.as_str())?;
+        caller.require_for(condition, &name.key)?;
+        let may_replace = caller.may(Right::Delete, name.key.as_str());
+        // This is the setting as of the last heartbeat, so only the masters' answer refuses a write.
+        let was_write_once = store.client.is_write_once().await?;
+        let conflict_fails_condition = matches!(condition, WriteCondition::Absent | WriteCondition::Matches(_));
+        let needs_entry = *condition != WriteCondition::None || !may_replace || was_write_once;
+        let find = async { Ok(if needs_entry { store.client.stamped_entry(&name.key).await? } else { None }) };
+        let current = store.in_bucket(&name.marker, find).await?;
+        condition.check(current.as_ref())?;
+        if current.is_some() {
+            if !may_replace {
+                return Err(needs_delete_right());
+            }
+            if was_write_once && store.client.cluster_settings().await?.overwrite() == OverwritePolicy::Worm {
+                return Err(write_once());
+            }
+        }
+        let mut plan =
+            Self { conflict_fails_condition, may_replace, ..Self::internal(caller, &name.marker, name.key.clone()) };
+        plan.precondition = match (condition, current) {
+            (WriteCondition::Matches(_) | WriteCondition::Differs(_), Some(current)) => {
+                Precondition::Blob(current.entry.blob)
+            }
+            (WriteCondition::Absent | WriteCondition::Differs(_), _) => Precondition::Absent,
+            _ if !may_replace => Precondition::Absent,
+            _ => Precondition::None,
+        };
+        Ok(if *condition == WriteCondition::Exists { plan.requiring(name.key.clone()) } else { plan })
+    }
+
+    /// Makes the commit fail unless `key` exists.
+    pub(crate) fn requiring(mut self, key: Key) -> Self {
+        self.options.required_keys.push(key);
+        self
+    }
+
+    /// Makes the commit first delete `key`, if it exists.
+    pub(crate) fn deleting(mut self, key: Key) -> Self {
+        self.options.before.push(Store::deletion(key));
+        self
+    }
+
+    /// Makes the commit replace only the version `current`, and give the file `attributes`.
+    pub(crate) fn updating(mut self, current: &KeyEntry, attributes: Attributes) -> Self {
+        if self.precondition == Precondition::None {
+            self.precondition = Precondition::Blob(current.blob);
+        }
+        Self { attributes: Some(attributes), ..self }
+    }
+
+    /// Commits `contents`. An error other than a 5xx means that nothing has changed.
+    pub(crate) async fn commit(
+        &self,
+        store: &Store,
+        contents: Contents,
+        etag: Option<ETag>,
+        user_attributes: UserAttributes,
+    ) -> S3Result<KeyEntry> {
+        let target = CommitTarget {
+            key: self.key.clone(),
+            precondition: self.precondition,
+            attributes: self.attributes.unwrap_or_else(|| new_attributes(&self.key, SystemTime::now())),
+            options: CommitOptions { etag, user_attributes: Some(user_attributes), ..self.options.clone() },
+        };
+        let committed = match contents {
+            Contents::Written(writer) => writer.commit_to(target).await,
+            Contents::Shared(composition) => store.client.commit_composition(composition, target).await,
+        };
+        committed.map_err(|error| self.explain(error))
+    }
+
+    /// Converts an error of this write.
+    pub(crate) fn explain(&self, error: ClientError) -> S3Error {
+        match &error {
+            ClientError::KeyNotFound { key } if key == self.marker.as_str() => no_such_bucket(),
+            ClientError::KeyNotFound { key } if key.starts_with(UPLOADS) => no_such_upload(),
+            // The commit allowed an existing key, so the masters' policy refused it.
+            ClientError::KeyExists { .. } if self.precondition != Precondition::Absent => write_once(),
+            ClientError::KeyExists { .. } | ClientError::KeyChanged { .. } if self.conflict_fails_condition => {
+                precondition_failed()
+            }
+            ClientError::KeyExists { .. } if !self.may_replace => needs_delete_right(),
+            ClientError::NotAuthenticated { why, .. } => s3_error!(AccessDenied, "{why}"),
+            _ => error.into(),
+        }
+    }
+}
+
+fn needs_delete_right() -> S3Error {
+    s3_error!(AccessDenied, "the object exists, and replacing it needs the delete right")
+}
+
+fn write_once() -> S3Error {
+    s3_error!(AccessDenied, "the object exists, and the setting overwrite = worm forbids replacing it")
+}

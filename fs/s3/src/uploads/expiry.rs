@@ -1,0 +1,77 @@
+//! Deletes abandoned uploads. Every gateway does this, and any number may do it at the same time.
+
+use std::time::Duration;
+
+use cairn_client::{ClientError, Key};
+use cairn_proto::records::{ChangeTime, DELIMITER};
+
+use super::upload::{delete_parts, stored_parts};
+use crate::model::names::{PARTS, UPLOADS, UploadId, uploads_of};
+use crate::store::{Query, Store};
+
+/// Limits of the interval between sweeps, which is a quarter of the expiry.
+const SHORTEST_INTERVAL: Duration = Duration::from_secs(1);
+const LONGEST_INTERVAL: Duration = Duration::from_hours(1);
+/// Number of uploads that are listed at a time.
+const PAGE_LIMIT: usize = 1000;
+
+/// Sweeps at intervals, until it is dropped.
+pub(crate) async fn run(store: &Store) {
+    let expiry = store.options.upload_expiry;
+    loop {
+        if let Err(error) = sweep(store, expiry).await {
+            tracing::warn!(%error, "cannot delete expired uploads; retrying at the next sweep");
+        }
+        tokio::time::sleep((expiry / 4).clamp(SHORTEST_INTERVAL, LONGEST_INTERVAL)).await;
+    }
+}
+
+async fn sweep(store: &Store, expiry: Duration) -> Result<(), ClientError> {
+    // The masters' clock, so that one gateway whose clock is ahead cannot delete the uploads of the others.
+    let cutoff = Duration::from_millis(store.client.access_clock_ms().await?).saturating_sub(expiry);
+    let cutoff = ChangeTime(u64::try_from(cutoff.as_nanos()).unwrap_or(u64::MAX));
+    delete_uploads(store, UPLOADS, cutoff).await?;
+    // A gateway that died while it ended an upload has left parts without a record.
+    let (delimiter, mut next) = (DELIMITER.to_string(), Some(String::new()));
+    while let Some(after) = next {
+        let query = Query { root: PARTS, delimiter: &delimiter, after: &after, limit: PAGE_LIMIT, ..Query::default() };
+        let page = store.list(query).await?;
+        for id in page.groups.iter().filter_map(|group| UploadId::parse(group.trim_end_matches(DELIMITER))) {
+            if has_only_parts_before(store, id, cutoff).await? {
+                delete_parts(store, id).await?;
+            }
+        }
+        next = page.next;
+    }
+    Ok(())
+}
+
+/// Deletes the uploads of a bucket that was deleted, so that they do not appear in a new one with its name.
+pub(crate) async fn abort_uploads_of(store: &Store, bucket: &str) {
+    if let Err(error) = delete_uploads(store, &uploads_of(bucket), ChangeTime(u64::MAX)).await {
+        tracing::warn!(%error, bucket, "cannot delete the uploads of a deleted bucket; they will expire");
+    }
+}
+
+/// Deletes the uploads under `root` that have not changed since `cutoff`.
+async fn delete_uploads(store: &Store, root: &str, cutoff: ChangeTime) -> Result<(), ClientError> {
+    let mut next = Some(String::new());
+    while let Some(after) = next {
+        let page = store.list(Query { root, after: &after, limit: PAGE_LIMIT, ..Query::default() }).await?;
+        for (name, record) in &page.files {
+            let Some((_, id)) = UploadId::split_from(name) else { continue };
+            if record.changed < cutoff && has_only_parts_before(store, id, cutoff).await? {
+                let key = Key::try_from([root, name].concat()).expect("the key was listed");
+                store.delete_all([key]).await.into_iter().collect::<Result<(), _>>()?;
+                delete_parts(store, id).await?;
+                tracing::info!(upload = %id, "deleted an abandoned upload");
+            }
+        }
+        next = page.next;
+    }
+    Ok(())
+}
+
+async fn has_only_parts_before(store: &Store, id: UploadId, cutoff: ChangeTime) -> Result<bool, ClientError> {
+    Ok(stored_parts(store, id).await?.iter().all(|(_, part)| part.changed < cutoff))
+}

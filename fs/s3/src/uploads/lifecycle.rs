@@ -1,0 +1,68 @@
+//! `CreateMultipartUpload` and `AbortMultipartUpload`.
+
+use cairn_client::{ClientError, Precondition};
+use s3s::dto::{
+    AbortMultipartUploadInput, AbortMultipartUploadOutput, ChecksumType, CreateMultipartUploadInput,
+    CreateMultipartUploadOutput,
+};
+use s3s::{S3Request, S3Response, S3Result, s3_error};
+
+use super::upload::{Upload, UploadRecord, delete_parts, layout_for_parts};
+use crate::error::no_such_upload;
+use crate::model::checksum::ChecksumScheme;
+use crate::model::conditions::WriteCondition;
+use crate::model::names::{ObjectName, UploadId};
+use crate::model::stored_headers::StoredHeaders;
+use crate::store::{Caller, Contents, Store, WritePlan};
+
+pub(crate) async fn create(
+    store: &Store,
+    caller: &Caller,
+    request: S3Request<CreateMultipartUploadInput>,
+) -> S3Result<S3Response<CreateMultipartUploadOutput>> {
+    let S3Request { input, headers, .. } = request;
+    let (name, id) = (ObjectName::new(&input.bucket, &input.key)?, UploadId::generate());
+    let key = name.upload(id)?;
+    let checksum = match (input.checksum_algorithm, input.checksum_type.as_ref().map(ChecksumType::as_str)) {
+        (Some(algorithm), kind) => Some(ChecksumScheme::new(algorithm.as_str(), kind)?),
+        (None, Some(_)) => return Err(s3_error!(InvalidRequest, "x-amz-checksum-type needs x-amz-checksum-algorithm")),
+        (None, None) => None,
+    };
+    // Refuse an upload that could not be completed before its parts are sent.
+    WritePlan::object(store, caller, &name, &WriteCondition::of_request(&headers)?).await?;
+    let layout = layout_for_parts(store.client.default_layout().await?);
+    let record = UploadRecord { headers: StoredHeaders::of_request(&headers)?, checksum, layout };
+    let empty = Contents::Written(store.client.writer(key.clone(), Precondition::None, None).into());
+    WritePlan::internal(caller, &name.marker, key).commit(store, empty, None, record.encode()?).await?;
+    Ok(S3Response::new(CreateMultipartUploadOutput {
+        bucket: Some(input.bucket),
+        key: Some(input.key),
+        upload_id: Some(id.to_string()),
+        checksum_algorithm: checksum.map(|scheme| scheme.algorithm.to_s3()),
+        checksum_type: checksum.map(|scheme| ChecksumType::from_static(scheme.kind())),
+        ..Default::default()
+    }))
+}
+
+pub(crate) async fn abort(
+    store: &Store,
+    caller: &Caller,
+    request: S3Request<AbortMultipartUploadInput>,
+) -> S3Result<S3Response<AbortMultipartUploadOutput>> {
+    let input = request.input;
+    let upload = Upload::new(caller, &input.bucket, &input.key, &input.upload_id)?;
+    store.require_bucket(&upload.name.marker).await?;
+    match store.client.delete(&upload.key, Precondition::None).await {
+        Err(ClientError::KeyNotFound { .. }) => return Err(no_such_upload()),
+        deleted => deleted?,
+    }
+    clean_up(store, upload.id).await;
+    Ok(S3Response::new(AbortMultipartUploadOutput::default()))
+}
+
+/// Deletes the parts of an upload that has ended. If that fails, the masters or the expiry delete them.
+pub(super) async fn clean_up(store: &Store, id: UploadId) {
+    if let Err(error) = delete_parts(store, id).await {
+        tracing::warn!(%error, upload = %id, "cannot delete the parts of an ended upload; they will be deleted later");
+    }
+}
