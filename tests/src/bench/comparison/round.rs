@@ -160,7 +160,7 @@ impl<'subject> Round<'subject> {
             self.subject.prepare_writes(if synced { Durability::Fsync } else { Durability::CloseOnly })?;
         }
         let prepared = self.prepare(row)?;
-        nix::unistd::sync();
+        self.subject.flush_dirty_pages();
         let stored_before = if row.unit() == Unit::Stored { self.subject.stored_bytes() } else { 0 };
         let device = self.device.filter(|_| row.counts_device_bytes());
         let device_before = device.map(|device| self.final_device_bytes(device)).transpose()?;

@@ -40,6 +40,11 @@ pub(super) trait SystemUnderTest {
         Ok(())
     }
 
+    /// Writes the dirty pages of all file systems to their disks.
+    fn flush_dirty_pages(&self) {
+        nix::unistd::sync();
+    }
+
     /// Restarts all daemons and the mount, and drops the page cache.
     fn restart_and_drop_caches(&mut self) -> Result<(), SystemError>;
 

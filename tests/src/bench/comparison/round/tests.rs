@@ -30,6 +30,9 @@ impl SystemUnderTest for CorruptingSystem {
         Ok(Vec::new())
     }
 
+    /// A real flush would save the unsynced data that a concurrent test of a power cut expects to lose.
+    fn flush_dirty_pages(&self) {}
+
     fn restart_and_drop_caches(&mut self) -> Result<(), SystemError> {
         let victim = self.directory.join(self.victim);
         if victim.is_file() {
