@@ -1,8 +1,7 @@
-//! Cairn's test harness: test clusters, fault injection, load generators, a linearizability checker, the soak test and
-//! benchmarks. `DESIGN.md` describes how they fit together.
+//! Cairn's test harness: test clusters, fault injection, load generators, a linearizability checker and the soak
+//! test. `DESIGN.md` describes how they fit together.
 
 pub mod bare_cluster;
-pub mod bench;
 pub mod binary;
 pub mod blob_load;
 pub mod churn;
@@ -19,6 +18,7 @@ pub mod http;
 pub mod linearizability;
 pub mod network;
 pub mod node_stats;
+pub mod numbered_keys;
 pub mod offset_clock;
 pub mod orphan_chunk;
 pub mod power_cut_disk;
@@ -42,6 +42,7 @@ pub mod tools;
 pub mod value_load;
 pub mod vote_request;
 pub mod wait;
+pub mod watchdog;
 pub mod workload;
 
 mod dev_cluster;
@@ -52,7 +53,6 @@ mod mount;
 mod options;
 mod stop_on_drop;
 mod two_mounts;
-mod watchdog;
 
 pub use command_output::CommandOutput;
 pub use dev_cluster::{COMMAND_DEADLINE, DevCluster};

@@ -41,7 +41,7 @@ pub fn in_private_network(test: impl FnOnce() + Send) {
 }
 
 /// Runs `work` in the existing network namespace `file`. Threads that `work` starts inherit the namespace.
-pub(crate) fn in_existing_network<T: Send>(file: &Path, work: impl FnOnce() -> T + Send) -> io::Result<T> {
+pub fn in_existing_network<T: Send>(file: &Path, work: impl FnOnce() -> T + Send) -> io::Result<T> {
     let namespace = File::open(file)?;
     let in_this_thread = || {
         #[allow(unsafe_code)]

@@ -161,7 +161,7 @@ impl Process {
     }
 
     /// Returns the value of a field in `/proc/<pid>/status`.
-    pub(crate) fn status_field(self, name: &str) -> Option<String> {
+    pub fn status_field(self, name: &str) -> Option<String> {
         field(Path::new(&format!("/proc/{}/status", self.0)), name)
     }
 }

@@ -43,7 +43,7 @@ pub(crate) fn processes_of(dir: &Path) -> Vec<Process> {
 }
 
 /// Returns the live processes of a dev cluster with their names, such as `master-1`, `node-3` or `mount`.
-pub(crate) fn named_processes_of(dir: &Path) -> Vec<(String, Process)> {
+pub fn named_processes_of(dir: &Path) -> Vec<(String, Process)> {
     let files = fs::read_dir(dir.join("run")).into_iter().flatten().flatten().map(|file| file.path());
     let pid_files = files.filter(|file| file.extension().is_some_and(|extension| extension == "pid"));
     let root = dir.parent().expect("the cluster directory has no parent");
@@ -55,7 +55,7 @@ pub(crate) fn named_processes_of(dir: &Path) -> Vec<(String, Process)> {
 }
 
 /// Kills every daemon of a dev cluster and unmounts `mount`.
-pub(crate) fn kill_cluster(dir: &Path, mount: &Path) {
+pub fn kill_cluster(dir: &Path, mount: &Path) {
     for process in processes_of(dir) {
         process.kill_if_alive();
     }

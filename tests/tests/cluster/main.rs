@@ -9,7 +9,6 @@
 mod commands;
 mod compatibility;
 mod durability;
-mod harness;
 mod history;
 mod masters;
 mod model;

@@ -17,7 +17,7 @@ const ALLOWED_PATHS: [&str; 10] = [
     "fs/s3/src/objects/copy.rs",
     "fs/s3/src/store/write_plan.rs",
     "proto/src/security/authority.rs",
-    "tests/src/bench/comparison/s3/durability.rs",
+    "tests/bench/src/comparison/s3/durability.rs",
     "tests/src/s3_client/signature.rs",
 ];
 

@@ -5,7 +5,7 @@ use crate::source_tree::SourceFile;
 
 /// External crates, each with the only paths that may use it.
 const RESTRICTED_CRATES: [(&str, &[&str]); 2] =
-    [("fuser", &["fs/mount/src/fuse", "tests/src/bench/memory_mount"]), ("openraft", &["master/src/store/raft"])];
+    [("fuser", &["fs/mount/src/fuse", "tests/bench/src/memory_mount"]), ("openraft", &["master/src/store/raft"])];
 
 /// Directories, each with the modules of the same crate that it must not import.
 const FORBIDDEN_IMPORTS: [(&str, &[&str]); 6] = [

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
-use cairn_tests::bench::create_keys;
+use cairn_tests::numbered_keys::create_keys;
 use cairn_tests::scale::Scale;
 use cairn_tests::{ClusterOptions, DevCluster, Machine, StopOnDrop, fuse, tools, wait};
 

@@ -1,0 +1,140 @@
+//! `cairn-bench`: the command line of the benchmarks, which `DESIGN.md` describes.
+
+mod heartbeats;
+mod history;
+mod keys;
+mod kv;
+mod output;
+mod repair;
+mod rounds;
+mod s3;
+
+use std::io::{self, Write};
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use cairn_bench::{HeartbeatsError, HistoryBenchError, KeysError, KvError, RepairError};
+use cairn_bench::{RoundError, SimulationError, SystemError, TablesError, TablesOptions};
+use cairn_bench::{clean_up_when_stdin_closes, measure_tables, serve_memory_mount};
+use clap::{Parser, Subcommand};
+
+use heartbeats::{HeartbeatsArguments, SimulatedNodesArguments};
+use history::HistoryArguments;
+use keys::KeysArguments;
+use kv::KvArguments;
+use repair::RepairArguments;
+use rounds::{RunArguments, WorkArguments};
+use s3::S3Arguments;
+
+/// Benchmark Cairn and compare it with other systems
+#[derive(Debug, Parser)]
+struct Arguments {
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(Debug, Subcommand)]
+enum Command {
+    /// Run one round of the mount benchmark in an existing directory
+    Work(WorkArguments),
+    /// Compare a Cairn mount with the local disk and other distributed file systems
+    ///
+    /// Set `CAIRN_PROGRAM` to the absolute path of another `cairn` binary to measure that binary.
+    Run(RunArguments),
+    /// Wait until standard input closes, then stop all systems in a working directory of `run` and delete it
+    #[command(hide = true)]
+    Clear {
+        /// The directory to delete
+        dir: PathBuf,
+    },
+    /// Serve an in-memory FUSE mount as a baseline, until standard input closes
+    #[command(hide = true)]
+    MemoryMount {
+        /// The mount point
+        dir: PathBuf,
+    },
+    /// Compare PUT and GET through Cairn's S3 gateway with MinIO; needs root
+    ///
+    /// Set `CAIRN_PROGRAM` to the absolute path of another `cairn` binary to measure that binary.
+    S3(S3Arguments),
+    /// Measure the key-value service, optionally compared with etcd
+    Kv(KvArguments),
+    /// Measure creates, listings and lookups in a cluster with many keys
+    Keys(KeysArguments),
+    /// Measure snapshots, listings of a past state, and creates and deletes with the history off and on
+    History(HistoryArguments),
+    /// Measure repair after nodes lose their data
+    Repair(RepairArguments),
+    /// Measure the load that the heartbeats of many nodes put on a master
+    Heartbeats(HeartbeatsArguments),
+    /// Simulate nodes for the heartbeat benchmark
+    #[command(hide = true)]
+    SimulatedNodes(SimulatedNodesArguments),
+    /// Measure a node's store with many tables
+    Tables {
+        /// Number of tables to add, each with one small chunk
+        #[arg(long, default_value_t = 20_000)]
+        tables: u32,
+        /// Keep the store in this directory; a further run measures its start and adds more tables
+        #[arg(long)]
+        dir: Option<PathBuf>,
+        /// Also run the scrubber's check of all tables
+        #[arg(long)]
+        check: bool,
+    },
+}
+
+#[derive(Debug, thiserror::Error)]
+enum BenchError {
+    #[error(transparent)]
+    Round(#[from] RoundError),
+    #[error(transparent)]
+    System(#[from] SystemError),
+    #[error(transparent)]
+    Kv(#[from] KvError),
+    #[error(transparent)]
+    Keys(#[from] KeysError),
+    #[error(transparent)]
+    History(#[from] HistoryBenchError),
+    #[error(transparent)]
+    Repair(#[from] RepairError),
+    #[error(transparent)]
+    Heartbeats(#[from] HeartbeatsError),
+    #[error(transparent)]
+    Simulation(#[from] SimulationError),
+    #[error(transparent)]
+    Tables(#[from] TablesError),
+    #[error("cannot write the output: {0}")]
+    Output(#[from] io::Error),
+}
+
+fn main() -> ExitCode {
+    let result = match Arguments::parse().command {
+        Command::Work(arguments) => arguments.run(),
+        Command::Run(arguments) => arguments.run(),
+        Command::Clear { dir } => clean_up_when_stdin_closes(&dir).map_err(BenchError::from),
+        Command::MemoryMount { dir } => serve_memory_mount(&dir).map_err(BenchError::from),
+        Command::S3(arguments) => arguments.run(),
+        Command::Kv(arguments) => arguments.run(),
+        Command::Keys(arguments) => arguments.run(),
+        Command::History(arguments) => arguments.run(),
+        Command::Repair(arguments) => arguments.run(),
+        Command::Heartbeats(arguments) => arguments.run(),
+        Command::SimulatedNodes(arguments) => arguments.run(),
+        Command::Tables { tables, dir, check } => run_tables_benchmark(&TablesOptions { tables, dir, check }),
+    };
+    match result {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            writeln!(io::stderr(), "cairn-bench: {error}").expect("cannot write to standard error");
+            ExitCode::FAILURE
+        }
+    }
+}
+
+fn run_tables_benchmark(options: &TablesOptions) -> Result<(), BenchError> {
+    let figures = measure_tables(options)?;
+    let document = serde_json::to_string_pretty(&figures).map_err(io::Error::from)?;
+    writeln!(io::stdout(), "{document}")?;
+    Ok(())
+}

@@ -1,0 +1,103 @@
+//! The S3 servers under test.
+
+use std::fmt;
+use std::path::Path;
+
+use cairn_tests::private_network::in_existing_network;
+use cairn_tests::s3_client::S3Endpoint;
+use cairn_tests::{ClusterOptions, DevCluster, watchdog};
+use serde::Serialize;
+
+use crate::comparison::peer::PeerScript;
+use crate::comparison::system_error::SystemError;
+use crate::comparison::system_under_test::Daemon;
+
+/// The network namespace that `minio.sh` creates.
+const MINIO_NAMESPACE: &str = "/run/netns/cairn-bench-minio";
+
+/// A system that the S3 benchmark measures.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, clap::ValueEnum)]
+#[serde(rename_all = "lowercase")]
+pub enum S3System {
+    /// Cairn with one gateway, three masters, six nodes and layout 4+2
+    Cairn,
+    /// MinIO with one server, six drives and erasure coding 4+2
+    Minio,
+}
+
+impl S3System {
+    /// All systems.
+    pub const ALL: [Self; 2] = [Self::Cairn, Self::Minio];
+
+    /// Returns the control script of a peer.
+    pub(super) fn script(self, work_directory: &Path) -> Option<PeerScript> {
+        (self == Self::Minio).then(|| PeerScript::named(&self.to_string(), work_directory))
+    }
+
+    /// Returns each kind of server process, with the text that begins the names of its daemons.
+    pub(super) fn process_kinds(self) -> &'static [(&'static str, &'static str)] {
+        match self {
+            Self::Cairn => &[("gateway", "s3"), ("masters", "master-"), ("nodes", "node-")],
+            Self::Minio => &[("server", "minio")],
+        }
+    }
+
+    pub(super) fn title(self) -> &'static str {
+        match self {
+            Self::Cairn => "Cairn",
+            Self::Minio => "MinIO",
+        }
+    }
+}
+
+impl fmt::Display for S3System {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.pad(&self.title().to_lowercase())
+    }
+}
+
+/// A running system. Dropping it stops the system and removes its data.
+pub(super) struct Server {
+    pub(super) system: S3System,
+    pub(super) endpoint: S3Endpoint,
+    pub(super) daemons: Vec<Daemon>,
+    _cluster: Option<DevCluster>,
+    peer: Option<RunningPeer>,
+}
+
+struct RunningPeer(PeerScript);
+
+impl Drop for RunningPeer {
+    fn drop(&mut self) {
+        self.0.shut_down();
+    }
+}
+
+impl Server {
+    /// Starts an empty system with its data under `work_directory`.
+    pub(super) fn start(system: S3System, work_directory: &Path) -> Result<Self, SystemError> {
+        if let Some(peer) = system.script(work_directory).map(RunningPeer) {
+            peer.0.run("up")?;
+            let endpoint = S3Endpoint::from_env_file(&work_directory.join(system.to_string()).join("s3.env"));
+            return Ok(Self { system, endpoint, daemons: peer.0.daemons()?, _cluster: None, peer: Some(peer) });
+        }
+        let cluster = DevCluster::start_in(work_directory, ClusterOptions::default().s3());
+        let endpoint = S3Endpoint::from_env_file(&cluster.dir().join("s3.env"));
+        let processes = watchdog::named_processes_of(&cluster.dir()).into_iter();
+        let daemons = processes.map(|(name, process)| Daemon { name, process }).collect();
+        Ok(Self { system, endpoint, daemons, _cluster: Some(cluster), peer: None })
+    }
+
+    /// Runs `work` in the network namespace in which the endpoint is reachable.
+    pub(super) fn in_its_network(
+        &self,
+        work: impl FnOnce() -> Result<(), SystemError> + Send,
+    ) -> Result<(), SystemError> {
+        if self.peer.is_none() {
+            return work();
+        }
+        in_existing_network(Path::new(MINIO_NAMESPACE), work).map_err(|error| {
+            SystemError::failed(format!("cannot join the network namespace {MINIO_NAMESPACE}"), &error)
+        })?
+    }
+}

@@ -1,0 +1,6 @@
+//! Tests of the benchmarks themselves.
+
+#![allow(clippy::unwrap_used, reason = "the whole binary is test code, including its helper functions")]
+
+mod key_value_benchmark;
+mod killed_benchmark;
