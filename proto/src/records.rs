@@ -33,8 +33,8 @@ pub use extent_page::{
 pub use file_kind::FileKind;
 pub use inline_data::{INLINE_DATA_LIMIT_BYTES, InlineData};
 pub use key::{
-    Attributes, DEFAULT_OWNER, InvalidKey, KEY_LIMIT_BYTES, Key, KeyEntry, LINK_TARGET_LIMIT_BYTES, common_directory,
-    escape_pattern, literal_start, prefix_pattern,
+    Attributes, CLOSED_MODE, DEFAULT_OWNER, InvalidKey, KEY_LIMIT_BYTES, Key, KeyEntry, LINK_TARGET_LIMIT_BYTES,
+    OPEN_BITS, common_directory, escape_pattern, literal_start, parent_markers, prefix_pattern,
 };
 pub use key_change::{KeyChange, KeyEvent};
 pub use layout::{checked_layout, wire_layout};

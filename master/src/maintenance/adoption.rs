@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 use cairn_codec::{Digest, Layout};
 use cairn_proto::ids::{BlobId, NodeId, SegmentId};
-use cairn_proto::records::{Attributes, ChunkPlace, Key, Node, Precondition, Trim};
+use cairn_proto::records::{Attributes, ChunkPlace, Key, Node, Precondition, Trim, parent_markers};
 use cairn_proto::{Refusal, wire};
 use futures_util::future::join_all;
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -40,6 +40,27 @@ const CHUNKS_PER_PAGE: u32 = 1024;
 const CONCURRENT_FINDS: usize = 16;
 /// Maximum number of earlier segments that one command records.
 const SEGMENTS_PER_COMMAND: usize = 256;
+
+/// The orphans that an adoption accepts. Each mode includes the one before it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum AdoptionMode {
+    /// Fails with `KeyExists` if the key has a newer file.
+    OwnKey,
+    /// An orphan whose key has a newer file gets a recovery key.
+    KeepBoth,
+    /// An orphan that lacks trimmed rows gets a recovery key.
+    Salvage,
+}
+
+impl From<&wire::AdoptOrphanRequest> for AdoptionMode {
+    fn from(request: &wire::AdoptOrphanRequest) -> Self {
+        match (request.salvage, request.keep_both) {
+            (true, _) => Self::Salvage,
+            (false, true) => Self::KeepBoth,
+            (false, false) => Self::OwnKey,
+        }
+    }
+}
 
 /// Finds orphaned files and commits them again.
 pub(crate) struct Adoption {
@@ -95,29 +116,27 @@ impl Adoption {
         })
     }
 
-    /// Recovers a file by replaying the commit of its segment. If the key has a newer file, fails with `KeyExists`
-    /// unless `keep_both` is set. A file with trimmed rows needs `salvage`.
+    /// Recovers a file by replaying the commit of its segment.
     pub(crate) async fn adopt(
         &self,
         segment: SegmentId,
-        keep_both: bool,
-        salvage: bool,
+        mode: AdoptionMode,
     ) -> Result<wire::AdoptOrphanResponse, Failure> {
         self.nodes.wait_for_first_round().await;
         let _turn = self.turn.lock().await;
         let (own, _) = self.find(segment).await?;
-        let mut commit = CommitRequest { may_lack_rows: salvage, ..own.commit()? };
+        let mut commit = CommitRequest { may_lack_rows: mode == AdoptionMode::Salvage, ..own.commit()? };
         let earlier = self.find_earlier_segments(&mut commit, segment).await?;
         let unreadable = self.unreadable_blob(&commit).await?;
         let context = CommitContext {
             origin: CommitPermissions::default(),
             client: own.writer()?,
-            serial: self.serials.range(1 + parents::markers_over(&commit.key).count() as u64).await?.start,
+            serial: self.serials.range(1 + parent_markers(commit.key.as_str()).count() as u64).await?.start,
             now_ms: self.clock.unix_ms(),
             assigned_places: Vec::new(),
             allowed_holes: Layout::code,
         };
-        let file = AdoptedFile { commit, own, earlier, unreadable, keep_both };
+        let file = AdoptedFile { commit, own, earlier, unreadable, keep_both: mode != AdoptionMode::OwnKey };
         self.hold_excess_segments(&file, &context).await?;
         let plan = |session: &mut StoreSession| {
             self.ledger.check_free_space()?;

@@ -273,6 +273,16 @@ pub fn common_directory<'a>(one: &'a str, other: &str) -> &'a str {
     &one[..one.as_bytes()[..shared].iter().rposition(|byte| *byte == b'/').map_or(0, |slash| slash + 1)]
 }
 
+/// Returns the markers of the directories above `key`, outermost first.
+pub fn parent_markers(key: &str) -> impl Iterator<Item = &str> {
+    key.match_indices('/').map(move |(slash, _)| &key[..=slash]).filter(move |marker| *marker != key)
+}
+
+/// The mode of a restored directory whose own mode is unknown. Only its owner can use it.
+pub const CLOSED_MODE: u32 = 0o700;
+/// The permission bits with which the group and other users list and enter a directory. One without a marker has all.
+pub const OPEN_BITS: u32 = 0o055;
+
 #[cfg(test)]
 mod tests {
     use super::{Attributes, InvalidKey, KEY_LIMIT_BYTES, Key, KeyEntry};

@@ -4,7 +4,9 @@
 //! belongs to the owner of the adopted files below it, and has no owner if theirs differ.
 
 use cairn_proto::ids::SessionId;
-use cairn_proto::records::{Attributes, ChangeTime, DEFAULT_OWNER, DELIMITER, Key, KeyEntry, StampedEntry};
+use cairn_proto::records::{
+    Attributes, CLOSED_MODE, ChangeTime, DEFAULT_OWNER, DELIMITER, Key, KeyEntry, StampedEntry, parent_markers,
+};
 
 use super::empty_commit;
 use crate::metadata::access::RemovalCause;
@@ -13,16 +15,8 @@ use crate::state::failure::{Failure, StateError};
 use crate::state::{State, keys};
 use crate::store::StoreSession;
 
-const CLOSED_MODE: u32 = 0o700;
 /// The writer of placeholders. Other markers have it only if they come from a gateway, which uses another mode.
 const NO_SESSION: SessionId = SessionId(0);
-
-/// Returns the markers of the directories that contain `key`, outermost first.
-pub(super) fn markers_over(key: &Key) -> impl Iterator<Item = Key> {
-    let text = key.as_str();
-    let prefixes = text.match_indices(DELIMITER).map(move |(at, _)| &text[..=at]).filter(move |prefix| *prefix != text);
-    prefixes.map(|prefix| Key::try_from(prefix).expect("a prefix of a key is a key"))
-}
 
 /// Returns whether `key` is a placeholder that no client has changed.
 pub(super) fn is_placeholder(state: &State<'_>, key: &Key) -> Result<bool, StateError> {
@@ -40,7 +34,8 @@ pub(super) fn plan_parents(
     key_changes: &mut KeyChanges,
 ) -> Result<Vec<String>, Failure> {
     let mut created = Vec::new();
-    for (serial, key) in (context.serial + 1..).zip(markers_over(&file.key)) {
+    for (serial, marker) in (context.serial + 1..).zip(parent_markers(file.key.as_str())) {
+        let key = Key::try_from(marker).expect("a prefix of a key is a key");
         if let Some(old) = State(session).stamped_entry(&key)? {
             let has_other_owner = ![file.attributes.uid, DEFAULT_OWNER].contains(&old.entry.attributes.uid);
             if has_other_owner && is_placeholder(&State(session), &key)? {

@@ -6,6 +6,7 @@ use cairn_proto::ids::{BlobId, NodeId, SegmentId, SessionId};
 use cairn_proto::records::{DEFAULT_OWNER, Extent, ExtentPage, KEY_LIMIT_BYTES, Key, Precondition};
 use cairn_proto::{Refusal, wire};
 
+use super::AdoptionMode::{KeepBoth, OwnKey};
 use super::SEGMENTS_PER_COMMAND;
 use super::plan::recovery_key;
 use crate::fakes::{TestCluster, refusal};
@@ -39,13 +40,13 @@ async fn adoption_keeps_a_readable_file_under_a_recovery_key() {
         let world = TestCluster::new(6).await;
         let old = world.put(world.session().await, 1, "a").await;
         let new = lose_commit(&world, "a", precondition).await;
-        let adopted = world.leader.adoption().adopt(segment(&new), false, false).await.unwrap();
+        let adopted = world.leader.adoption().adopt(segment(&new), OwnKey).await.unwrap();
         assert_eq!(
             (blob_of(&world, "a").await, blob_of(&world, &adopted.displaced_to).await),
             (new.blob.clone(), old.blob)
         );
         assert_eq!(
-            world.leader.adoption().adopt(segment(&new), false, false).await.unwrap().key,
+            world.leader.adoption().adopt(segment(&new), OwnKey).await.unwrap().key,
             "a",
             "adoption must be idempotent"
         );
@@ -62,7 +63,7 @@ async fn adoption_replaces_a_superseded_or_unreadable_file() {
         for node in (1..=3).filter(|_| !is_named) {
             world.nodes.with(node, |node| node.sealed.remove(&segment(&old)));
         }
-        let adopted = world.leader.adoption().adopt(segment(&new), false, false).await.unwrap();
+        let adopted = world.leader.adoption().adopt(segment(&new), OwnKey).await.unwrap();
         assert_eq!((adopted.displaced_to.as_str(), blob_of(&world, "a").await), ("", new.blob));
     }
 }
@@ -72,11 +73,8 @@ async fn orphan_never_replaces_a_newer_file() {
     let world = TestCluster::new(6).await;
     let old = lose_commit(&world, "a", Precondition::None).await;
     let new = world.put(world.session().await, 1, "a").await;
-    assert!(matches!(
-        refusal(world.leader.adoption().adopt(segment(&old), false, false).await),
-        Refusal::KeyExists { .. }
-    ));
-    let adopted = world.leader.adoption().adopt(segment(&old), true, false).await.unwrap();
+    assert!(matches!(refusal(world.leader.adoption().adopt(segment(&old), OwnKey).await), Refusal::KeyExists { .. }));
+    let adopted = world.leader.adoption().adopt(segment(&old), KeepBoth).await.unwrap();
     assert_eq!((blob_of(&world, "a").await, blob_of(&world, &adopted.key).await), (new.blob, old.blob));
 }
 
@@ -88,7 +86,7 @@ async fn last_closed_file_gets_the_key() {
     let slow = wire::CommitBlobRequest { blob: BlobId::generate().to_wire(), ..slow };
     world.nodes.store_commit(&slow);
     for commit in [&slow, &quick] {
-        world.leader.adoption().adopt(segment(commit), true, false).await.unwrap();
+        world.leader.adoption().adopt(segment(commit), KeepBoth).await.unwrap();
     }
     assert_eq!(blob_of(&world, "a").await, slow.blob);
 }
@@ -101,7 +99,7 @@ async fn lost_parents_are_closed_and_belong_to_the_only_owner_below() {
         let mut commit = lose_commit(&world, key, Precondition::None).await;
         commit.attributes.as_mut().unwrap().uid = uid;
         world.nodes.store_commit(&commit);
-        let adopted = world.leader.adoption().adopt(segment(&commit), false, false).await.unwrap();
+        let adopted = world.leader.adoption().adopt(segment(&commit), OwnKey).await.unwrap();
         assert_eq!(adopted.closed_directories.join(" "), closed);
     }
     for (marker, uid) in [("open/x/", DEFAULT_OWNER), ("open/x/a/", 1), ("open/x/b/", 2)] {
@@ -114,7 +112,7 @@ async fn lost_parents_are_closed_and_belong_to_the_only_owner_below() {
 async fn part_of_an_unknown_upload_becomes_an_ordinary_file() {
     let (world, name) = (TestCluster::new(6).await, format!("{:032}/00001", 1));
     let part = lose_commit(&world, &format!(".s3/parts/{name}"), Precondition::Absent).await;
-    let adopted = world.leader.adoption().adopt(segment(&part), true, false).await.unwrap();
+    let adopted = world.leader.adoption().adopt(segment(&part), KeepBoth).await.unwrap();
     assert_eq!(adopted.key, format!(".s3/recovered/{name}"));
 }
 
@@ -135,7 +133,7 @@ async fn object_with_more_parts_than_fit_a_command_is_adopted() {
     object.pages = ExtentPage::split(&extents).iter().map(Into::into).collect();
     object.size_bytes = extents.iter().map(|extent| extent.length_bytes).sum();
     world.nodes.store_commit(&object);
-    world.leader.adoption().adopt(segment(&object), false, false).await.unwrap();
+    world.leader.adoption().adopt(segment(&object), OwnKey).await.unwrap();
     assert_eq!(world.leader.adoption().list(None).await.unwrap().orphans, []);
     let mut collection = world.leader.collection();
     for _ in 0..3 {

@@ -133,11 +133,10 @@ impl NodeAdmin for NodeAdminService {
 
     async fn adopt_orphan(&self, request: Request<wire::AdoptOrphanRequest>) -> RpcResult<wire::AdoptOrphanResponse> {
         let caller = Caller::of(&request);
-        let wire::AdoptOrphanRequest { segment, keep_both, salvage } = request.into_inner();
-        let segment = SegmentId::from_wire(&segment).map_err(Refusal::from)?;
+        let mode = request.get_ref().into();
+        let segment = SegmentId::from_wire(&request.get_ref().segment).map_err(Refusal::from)?;
         caller.log_command("adopt", segment);
-        let adopt =
-            move |leader: Arc<LeaderState>| async move { leader.adoption().adopt(segment, keep_both, salvage).await };
+        let adopt = move |leader: Arc<LeaderState>| async move { leader.adoption().adopt(segment, mode).await };
         self.0.change(adopt).await
     }
 
