@@ -197,7 +197,6 @@ mod tests {
     use std::time::Duration;
 
     use super::{PowerCutDisk, ProcessState};
-    use crate::Machine;
     use crate::binary::profile_directory;
     use crate::fuse::UNMOUNT_OTHER_TESTS;
     use crate::wait;
@@ -207,7 +206,6 @@ mod tests {
         if !PowerCutDisk::is_usable() {
             return;
         }
-        let _machine = Machine::shared();
         let directory = tempfile::tempdir_in(profile_directory()).unwrap();
         let disk = PowerCutDisk::new(&directory.path().join("disk"));
         for round in 0..3 {
@@ -234,7 +232,6 @@ mod tests {
         if !PowerCutDisk::is_usable() {
             return;
         }
-        let _machine = Machine::shared();
         let directory = tempfile::tempdir_in(profile_directory()).unwrap();
         let disk = PowerCutDisk::new(&directory.path().join("disk"));
         let up = directory.path().join("up");

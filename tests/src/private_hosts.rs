@@ -85,11 +85,9 @@ mod tests {
     use std::net::ToSocketAddrs;
 
     use super::PrivateHosts;
-    use crate::Machine;
 
     #[test]
     fn hosts_changes_are_private_to_the_test() {
-        let _machine = Machine::shared();
         let resolve = || {
             let mut found: Vec<_> = ("one.cairn.test", 7).to_socket_addrs().into_iter().flatten().collect();
             found.sort_unstable();

@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use crate::{ClusterOptions, CommandOutput, DevCluster, Machine, Mount, fuse, tools};
+use crate::{ClusterOptions, CommandOutput, DevCluster, Mount, fuse, tools};
 
 /// Definitions that every script gets. `here` and `there` are the two mounts, and the script runs in `here`.
 const PRELUDE: &str = r#"
@@ -77,7 +77,6 @@ pub struct TwoMounts {
     here: Mount,
     there: Mount,
     cluster: DevCluster,
-    _machine: Machine,
 }
 
 impl TwoMounts {
@@ -87,9 +86,8 @@ impl TwoMounts {
         if !fuse::is_usable() {
             return None;
         }
-        let machine = Machine::shared();
         let cluster = DevCluster::start(ClusterOptions::small());
-        Some(Self { here: cluster.mount("here"), there: cluster.mount("there"), cluster, _machine: machine })
+        Some(Self { here: cluster.mount("here"), there: cluster.mount("there"), cluster })
     }
 
     /// Returns the cluster.

@@ -17,7 +17,7 @@ use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::thread;
 
-use cairn_tests::{Machine, fuse, sample};
+use cairn_tests::{fuse, sample};
 use parking_lot::Mutex;
 
 use state::{Model, within};
@@ -32,7 +32,6 @@ fn cluster_agrees_with_the_model() {
     if !fuse::is_usable() {
         return;
     }
-    let _machine = Machine::shared();
     let seeds = Mutex::new(sample::seeds("CAIRN_MODEL_SEEDS").unwrap_or(DEFAULT_SEEDS));
     let failed = Mutex::new(Vec::new());
     let work = || {

@@ -3,26 +3,23 @@
 pub(crate) mod extra_gateway;
 mod script_runner;
 
-use cairn_tests::{ClusterOptions, Machine, fuse};
+use cairn_tests::{ClusterOptions, fuse};
 
 use extra_gateway::ExtraGateway;
 use script_runner::ScriptRunner;
 
 #[test]
 fn real_clients_round_trip_over_http_and_https() {
-    let _machine = Machine::shared();
     ScriptRunner::start(ClusterOptions::one_master()).run(&["round_trips", "backup_programs"]);
 }
 
 #[test]
 fn requests_get_the_responses_of_s3() {
-    let _machine = Machine::shared();
     ScriptRunner::start(ClusterOptions::small()).run(&["listings", "objects", "signatures", "bodies", "refusals"]);
 }
 
 #[test]
 fn uploads_become_ordinary_files_or_expire() {
-    let _machine = Machine::shared();
     let runner = ScriptRunner::start(ClusterOptions::one_master());
     let options = ["--prefix", "mounted/", "-o", "directories"];
     let mount = fuse::is_usable().then(|| runner.cluster.mount_with(script_runner::MOUNT, &options));
@@ -41,7 +38,6 @@ fn uploads_are_safe_beside_general_commands() {
     if !fuse::is_usable() {
         return;
     }
-    let _machine = Machine::shared();
     let runner = ScriptRunner::start(ClusterOptions::one_master());
     let _mount = runner.cluster.mount_with(script_runner::MOUNT, &["-o", "directories"]);
     runner.run(&["internal_keys"]);
@@ -49,25 +45,21 @@ fn uploads_are_safe_beside_general_commands() {
 
 #[test]
 fn rights_quotas_and_worm_apply() {
-    let _machine = Machine::shared();
     ScriptRunner::start(ClusterOptions::small().secure()).run(&["rights"]);
 }
 
 #[test]
 fn killed_daemons_lose_no_acknowledged_upload() {
-    let _machine = Machine::shared();
     ScriptRunner::start(ClusterOptions::small().masters(3).nodes(4)).run(&["crashes"]);
 }
 
 #[test]
 fn objects_return_after_a_restore_of_the_masters() {
-    let _machine = Machine::shared();
     ScriptRunner::start(ClusterOptions::small()).run(&["master_restore"]);
 }
 
 #[test]
 #[ignore = "full size"]
 fn upload_of_10000_parts_reads_right() {
-    let _machine = Machine::exclusive();
     ScriptRunner::start(ClusterOptions::one_master()).run(&["most_parts"]);
 }

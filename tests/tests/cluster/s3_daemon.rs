@@ -10,7 +10,7 @@ use std::process::Command;
 
 use cairn_proto::security::{Authority, Peer};
 use cairn_proto::transport::ReservedAddress;
-use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, CommandOutput, DevCluster, ForegroundDaemon, Machine, http, wait};
+use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, CommandOutput, DevCluster, ForegroundDaemon, http, wait};
 use nix::sys::signal::Signal;
 use serde_json::Value;
 
@@ -96,7 +96,6 @@ impl OwnGateway {
 
 #[test]
 fn gateway_works_in_a_cluster_without_credentials() {
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small());
     let endpoint = check_gateway_is_added_to_running_cluster(&cluster);
     check_key_commands(&cluster, &endpoint);
@@ -193,7 +192,6 @@ fn check_start_without_masters(cluster: &DevCluster, endpoint: &str) {
 
 #[test]
 fn gateway_works_in_a_secure_cluster() {
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small().secure().s3());
     assert_eq!(Signer::of_cluster(&cluster).list_buckets(&cluster.s3_environment()["AWS_ENDPOINT_URL"], &[]), 200);
     check_only_administrators_run_gateways(&cluster);

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use cairn_tests::Machine;
 use cairn_tests::history::History;
 use cairn_tests::linearizability::{STEPS_LIMIT, check};
 use cairn_tests::network::FaultRates;
@@ -40,7 +39,6 @@ async fn test_unreliable() {
 async fn test_unreliable_one_key() {
     const CLIENTS: u64 = 5;
     const APPENDS: u64 = 10;
-    let _machine = Machine::exclusive_at_full_size();
     let options = GroupOptions { size: 3, limits: LONG_LOG, seed: rand::random() };
     println!("network seed: {}", options.seed);
     let group = StoreGroup::start(&options).await;
@@ -78,7 +76,6 @@ async fn test_unreliable_one_key() {
 /// An append must be replicated immediately instead of waiting for the next heartbeat.
 #[tokio::test(flavor = "multi_thread")]
 async fn test_speed() {
-    let _machine = Machine::exclusive();
     let group = StoreGroup::start(&GroupOptions { size: 3, limits: LONG_LOG, seed: 1 }).await;
     group.elected().await;
     let client = RecordingClient::new(1, group.client(1).await, &History::default());

@@ -1,7 +1,6 @@
 use std::time::Duration;
 
 use cairn_master::store::LogLimits;
-use cairn_tests::Machine;
 use cairn_tests::history::History;
 use cairn_tests::linearizability::{STEPS_LIMIT, check};
 use cairn_tests::network::FaultRates;
@@ -50,7 +49,6 @@ impl GenericTest {
     /// Runs the test. Each client appends tokens to its own key and checks that every read returns exactly those
     /// tokens. After each iteration, another client verifies every key.
     pub(crate) async fn run(self) {
-        let _machine = Machine::exclusive_at_full_size();
         let scale = Scale::from_environment();
         let options = GroupOptions { size: self.servers, limits: self.limits(), seed: rand::random() };
         println!("network seed: {}", options.seed);

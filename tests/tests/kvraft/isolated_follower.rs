@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use cairn_master::store::Store;
-use cairn_tests::Machine;
 use cairn_tests::history::History;
 use cairn_tests::recording_client::RecordingClient;
 use cairn_tests::store_group::{GroupOptions, StoreGroup, WAIT_TIMEOUT};
@@ -18,7 +17,6 @@ const ATTEMPTS: usize = 3;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn test_returning_follower_causes_no_election() {
-    let _machine = Machine::shared();
     let group = StoreGroup::start(&GroupOptions { size: 3, limits: LONG_LOG, seed: rand::random() }).await;
     let client = RecordingClient::new(0, group.client(0).await, &History::default());
     let progress = |id| group.store(id).unwrap().raft_progress();

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use cairn_tests::Machine;
 use cairn_tests::history::History;
 use cairn_tests::linearizability::{STEPS_LIMIT, check};
 use cairn_tests::recording_client::RecordingClient;
@@ -33,7 +32,6 @@ pub(crate) async fn run<W>(faults: GenericTest, work: impl Fn(RecordingClient, L
 where
     W: Future<Output = BTreeSet<String>> + Send + 'static,
 {
-    let _machine = Machine::exclusive_at_full_size();
     let scale = Scale::from_environment();
     let options = GroupOptions { size: faults.servers, limits: faults.limits(), seed: rand::random() };
     println!("network seed: {}", options.seed);

@@ -4,7 +4,6 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use cairn_tests::Machine;
 use cairn_tests::history::History;
 use cairn_tests::linearizability::{STEPS_LIMIT, check};
 use cairn_tests::network::Peer;
@@ -37,7 +36,6 @@ async fn test_failover_if_elected_master_cannot_send() {
 }
 
 async fn cut_one_way(direction: impl Fn(Peer, Peer) -> (Peer, Peer)) {
-    let _machine = Machine::exclusive();
     let group = StoreGroup::start(&GroupOptions { size: 5, limits: LONG_LOG, seed: rand::random() }).await;
     let history = History::default();
     group.elected().await;

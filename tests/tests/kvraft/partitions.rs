@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use cairn_tests::Machine;
 use cairn_tests::history::History;
 use cairn_tests::linearizability::{STEPS_LIMIT, check};
 use cairn_tests::recording_client::RecordingClient;
@@ -29,7 +28,6 @@ const MAX_BRIDGE_ELECTIONS: u64 = 2;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn test_one_partition() {
-    let _machine = Machine::exclusive();
     let group = StoreGroup::start(&GroupOptions { size: 5, limits: LONG_LOG, seed: rand::random() }).await;
     let history = History::default();
     let client = async |id| RecordingClient::new(id, group.client(id).await, &history);
@@ -78,7 +76,6 @@ fn split_off(group: &StoreGroup, elected: u64) -> (Vec<u64>, Vec<u64>) {
 /// pair and then the bridge, so it has a majority in both cases.
 #[tokio::test(flavor = "multi_thread")]
 async fn test_bridge() {
-    let _machine = Machine::exclusive();
     let group = StoreGroup::start(&GroupOptions { size: 5, limits: LONG_LOG, seed: rand::random() }).await;
     let history = History::default();
     group.elected().await;

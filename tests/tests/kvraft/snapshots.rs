@@ -4,7 +4,6 @@ use std::path::Path;
 use std::sync::Arc;
 
 use cairn_master::store::Store;
-use cairn_tests::Machine;
 use cairn_tests::history::History;
 use cairn_tests::linearizability::{STEPS_LIMIT, check};
 use cairn_tests::recording_client::RecordingClient;
@@ -59,7 +58,6 @@ fn directory_bytes(directory: &Path) -> u64 {
 #[tokio::test(flavor = "multi_thread")]
 async fn test_snapshot_rpc() {
     const PUTS: u64 = 5 * SHORT_LOG_ENTRIES / 2;
-    let _machine = Machine::exclusive_at_full_size();
     let group = start_three_masters(1).await;
     let history = History::default();
     let (client_one, writer) = (client(&group, 1, &history).await, client(&group, 2, &history).await);
@@ -102,7 +100,6 @@ async fn test_snapshot_rpc() {
 #[tokio::test(flavor = "multi_thread")]
 async fn test_snapshot_size() {
     const KEYS: u64 = 10;
-    let _machine = Machine::exclusive_at_full_size();
     let puts = Scale::from_environment().puts;
     let group = start_three_masters(2).await;
     let history = History::default();

@@ -11,7 +11,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use cairn_tests::Machine;
 use cairn_tests::simulation::{Plan, RunStats, run};
 use cairn_tests::store_group::ServiceVariant;
 use parking_lot::Mutex;
@@ -70,7 +69,6 @@ impl Runs {
 
 #[test]
 fn all_seeds_pass() {
-    let _machine = Machine::exclusive();
     let (seeds, started) = (seeds(), Instant::now());
     let next = AtomicU64::new(seeds.start);
     let runs = Runs { next, end: seeds.end, passed: Mutex::default(), failures: Mutex::default() };

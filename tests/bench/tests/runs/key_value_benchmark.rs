@@ -3,11 +3,9 @@
 use std::time::Duration;
 
 use cairn_bench::{KvOptions, compare_kv};
-use cairn_tests::Machine;
 
 #[test]
 fn benchmark_reports_every_workload_and_applies_changes_once() {
-    let _machine = Machine::shared();
     let options = KvOptions {
         etcd: false,
         members: vec![1],

@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use cairn_tests::binary::profile_directory;
-use cairn_tests::{CommandOutput, Machine, Process, fuse, wait};
+use cairn_tests::{CommandOutput, Process, fuse, wait};
 use nix::unistd::Uid;
 
 /// Time allowed for a benchmark to mount a cluster, and for the cleanup after it is killed.
@@ -42,7 +42,6 @@ fn killed_benchmark_is_cleaned_up() {
         fuse::notice("skipped: the benchmark needs root and FUSE");
         return;
     }
-    let _machine = Machine::shared();
     kill_while_mounted(&["run", "--quick", "--rows", "write-synced", "--rounds", "100"]);
 
     let output = tempfile::tempdir().unwrap();

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use cairn_tests::bare_cluster::{BareCluster, DaemonMode};
 use cairn_tests::binary::cairn_binary;
-use cairn_tests::{COMMAND_DEADLINE, CommandOutput, Machine, wait};
+use cairn_tests::{COMMAND_DEADLINE, CommandOutput, wait};
 
 /// Time allowed for an election after a master dies, with slack for a busy machine.
 const ELECTION_DEADLINE: Duration = Duration::from_secs(30);
@@ -15,7 +15,6 @@ const EXISTS: i32 = 4;
 
 #[test]
 fn write_once_setting_overrides_master_configuration() {
-    let _machine = Machine::shared();
     let mut cluster = BareCluster::with_masters(3, "1+0", DaemonMode::Cairn);
     for name in cluster.names() {
         cluster.configure(&name, "overwrite", "worm");

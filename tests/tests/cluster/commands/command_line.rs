@@ -6,11 +6,10 @@ use std::time::Duration;
 
 use cairn_tests::binary::cairn_binary;
 use cairn_tests::status::{ClusterStatus, KeyStatus, ListedKey, MasterStatus};
-use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, CommandOutput, DevCluster, Machine, fuse, tools, wait, workload};
+use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, CommandOutput, DevCluster, fuse, tools, wait, workload};
 
 #[test]
 fn put_get_and_cat_round_trip_files() {
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small());
     let directory = cluster.scratch_dir("source");
     let file = workload::random_file(&directory, "file", 3_000_000, 1);
@@ -39,7 +38,6 @@ fn put_get_and_cat_round_trip_files() {
 
 #[test]
 fn commands_accept_keys_that_are_not_file_names() {
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small());
     let file = cluster.scratch_dir("source").join("file");
     fs::write(&file, "bytes").unwrap();
@@ -54,7 +52,6 @@ fn commands_accept_keys_that_are_not_file_names() {
 
 #[test]
 fn listings_are_sorted_filtered_and_current() {
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small());
     let file = cluster.scratch_dir("source").join("file");
     fs::write(&file, "12345").unwrap();
@@ -80,7 +77,6 @@ fn listings_are_sorted_filtered_and_current() {
 
 #[test]
 fn stat_shows_chunk_locations() {
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small());
     let file = workload::random_file(&cluster.scratch_dir("source"), "file", 1_000_000, 1);
     cluster.run(&["put", file.path.to_str().unwrap(), "file"]).expect_success();
@@ -102,7 +98,6 @@ fn stat_shows_chunk_locations() {
 
 #[test]
 fn status_shows_live_and_dead_daemons() {
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::default());
     let file = workload::random_file(&cluster.scratch_dir("source"), "file", 1_000_000, 1);
     cluster.run(&["put", file.path.to_str().unwrap(), "file"]).expect_success();
@@ -156,7 +151,6 @@ fn master_states(cluster: &DevCluster, asked: &str) -> Vec<(String, String)> {
 
 #[test]
 fn ready_fails_if_too_few_nodes_are_writable() {
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small());
     cluster.run(&["ready"]).expect_success();
     for name in ["node-1", "node-2"] {
@@ -174,7 +168,6 @@ fn daemon_mount_returns_when_ready_and_umount_removes_it() {
     if !fuse::is_usable() {
         return;
     }
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small());
     let path = cluster.scratch_dir("by-hand");
     let text = path.to_str().unwrap();

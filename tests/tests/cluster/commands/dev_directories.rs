@@ -2,14 +2,13 @@
 
 use std::fs;
 
-use cairn_tests::{ClusterOptions, DevCluster, Machine, fuse};
+use cairn_tests::{ClusterOptions, DevCluster, fuse};
 
 #[test]
 fn dev_cluster_keeps_directories_until_they_are_turned_off() {
     if !fuse::is_usable() {
         return;
     }
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small().mounted_with_directories());
     let (mount, directory) = (cluster.mount_path(), cluster.dir());
     let start =

@@ -7,7 +7,7 @@ use cairn_fs::client::{
     WatchEvent,
 };
 use cairn_proto::records::ChangeTime;
-use cairn_tests::{ClusterOptions, DevCluster, Machine};
+use cairn_tests::{ClusterOptions, DevCluster};
 use futures_util::{StreamExt, stream};
 
 fn key(text: &str) -> Key {
@@ -26,7 +26,6 @@ async fn started_watch(client: &Client) -> KeyWatch {
 
 #[test]
 fn largest_directory_is_renamed_in_one_watched_command() {
-    let _machine = Machine::exclusive();
     let cluster = DevCluster::start(ClusterOptions::default().nodes(1).layout("1+0"));
     tokio::runtime::Runtime::new().unwrap().block_on(async {
         let client = connect(&cluster).await;

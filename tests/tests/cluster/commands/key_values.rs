@@ -5,7 +5,7 @@ use std::process::Stdio;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc;
 
-use cairn_tests::{ClusterOptions, DevCluster, Machine};
+use cairn_tests::{ClusterOptions, DevCluster};
 use serde::Deserialize;
 
 const NOT_FOUND: i32 = 3;
@@ -23,7 +23,6 @@ struct KvOutput {
 
 #[test]
 fn kv_put_append_and_get_preserve_bytes() {
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small());
     let _ = cluster.run(&["kv", "get", "a"]).expect_code(NOT_FOUND);
     cluster.run(&["kv", "put", "a", "-x"]).expect_success();
@@ -44,7 +43,6 @@ fn kv_put_append_and_get_preserve_bytes() {
 
 #[test]
 fn kv_stays_consistent_when_elected_master_is_killed() {
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small().masters(3));
     let elected = cluster.elected();
     let acknowledged: [AtomicUsize; WRITERS] = Default::default();

@@ -7,7 +7,7 @@ use std::time::Duration;
 use cairn_fs::client::{Attributes, Client, ClientError, ClientOptions, Key, Layout, Part, Precondition, PutOptions};
 use cairn_tests::scale::{FULL, Scale};
 use cairn_tests::workload::random_bytes;
-use cairn_tests::{ClusterOptions, DevCluster, Machine, fuse};
+use cairn_tests::{ClusterOptions, DevCluster, fuse};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
@@ -16,7 +16,6 @@ fn library_and_mount_see_the_same_blobs() {
     if !fuse::is_usable() {
         return;
     }
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::one_master());
     let mount = cluster.mount("mount");
     let large: Vec<u8> = (0..3_000_000_u32).map(|index| (index % 251) as u8).collect();
@@ -55,7 +54,6 @@ fn library_and_mount_see_the_same_blobs() {
 #[test]
 fn many_parts_are_composed_without_copying() {
     const PART_BYTES: usize = 8 << 10;
-    let _machine = Machine::shared();
     let count: usize = if Scale::from_environment() == FULL { 10_000 } else { 1000 };
     let cluster = DevCluster::start(ClusterOptions::one_master()).without_history();
     let layout = Some(Layout::new(2, 4, 4096, 1 << 20).unwrap());

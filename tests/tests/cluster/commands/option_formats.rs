@@ -4,7 +4,7 @@ use std::fs;
 use std::process::Command;
 
 use cairn_tests::binary::cairn_binary;
-use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, CommandOutput, DevCluster, Machine, fuse, tools, workload};
+use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, CommandOutput, DevCluster, fuse, tools, workload};
 use nix::unistd::Uid;
 use serde_json::{Value, json};
 
@@ -14,7 +14,6 @@ fn smallest() -> ClusterOptions {
 
 #[test]
 fn flags_accept_common_value_formats() {
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(smallest());
     let file = workload::random_file(&cluster.scratch_dir("source"), "file", 300_000, 1);
     for bandwidth in ["0", "100MB/s"] {
@@ -43,7 +42,6 @@ fn flags_accept_common_value_formats() {
 
 #[test]
 fn node_joins_with_the_intended_addresses_and_labels() {
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(smallest());
     let path = cluster.dir().join("config/node-1.toml");
     let mut config: toml::Table = fs::read_to_string(&path).unwrap().parse().unwrap();
@@ -58,7 +56,6 @@ fn node_joins_with_the_intended_addresses_and_labels() {
 
 #[test]
 fn configured_access_key_applies_when_masters_are_named_elsewhere() {
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(smallest().secure());
     let home = cluster.scratch_dir("home");
     fs::create_dir(home.join("cairn")).unwrap();
@@ -83,7 +80,6 @@ fn configured_access_key_applies_when_masters_are_named_elsewhere() {
 
 #[test]
 fn new_dev_cluster_reuses_ports_of_stopped_cluster() {
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(smallest());
     let master_port: u16 = cluster.masters().rsplit_once(':').unwrap().1.parse().unwrap();
     let (dir, base_port) = (cluster.scratch_dir("second"), (master_port - 1).to_string());

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use cairn_fs::client::{Client, ClientOptions, Credentials, Protection};
-use cairn_tests::{ClusterOptions, CommandOutput, DevCluster, Machine};
+use cairn_tests::{ClusterOptions, CommandOutput, DevCluster};
 
 const DEADLINE: Duration = Duration::from_mins(3);
 
@@ -154,7 +154,6 @@ assert len(files('pages')) == 1002 and {'p%file', 'p/f'} < files('pages').keys()
 
 #[test]
 fn trees_are_copied_listed_and_renamed() {
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small());
     for (name, script) in [("round-trip", ROUND_TRIP), ("failed", FAILED_UPLOADS), ("odd", ODD_KEYS)] {
         run_script(&cluster, name, script);
@@ -163,7 +162,6 @@ fn trees_are_copied_listed_and_renamed() {
 
 #[test]
 fn directory_commands_need_the_rights_of_both_ends() {
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small().secure());
     let (file, authority) = (cluster.scratch_dir("keys").join("team"), cluster.credentials("authority"));
     let file = file.to_str().unwrap();

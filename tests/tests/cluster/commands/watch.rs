@@ -5,7 +5,7 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, DevCluster, KeyWatcher, Machine, Mount, fuse, tools, wait};
+use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, DevCluster, KeyWatcher, Mount, fuse, tools, wait};
 
 /// Time allowed for a change to appear on another mount. Far below the ten minutes for which a name is cached.
 const NOTIFY_DEADLINE: Duration = Duration::from_mins(1);
@@ -23,7 +23,6 @@ fn put(cluster: &DevCluster, key: &str, contents: &str) {
 
 #[test]
 fn watcher_receives_changes_in_order() {
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small());
     put(&cluster, "before", "1");
     let all = KeyWatcher::start(&cluster, &["--json"]);
@@ -56,7 +55,6 @@ fn watcher_receives_changes_in_order() {
 
 #[test]
 fn watcher_receives_each_change_once_across_failover() {
-    let _machine = Machine::exclusive_at_full_size();
     let cluster = DevCluster::start(ClusterOptions::default());
     let watcher = KeyWatcher::start(&cluster, &["--json"]);
     let elected = cluster.elected();
@@ -82,7 +80,6 @@ fn watcher_receives_each_change_once_across_failover() {
 
 #[test]
 fn watcher_reports_missed_changes_and_continues() {
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small().masters(1));
     let watcher = KeyWatcher::start(&cluster, &[]);
     put(&cluster, "a", "1");
@@ -123,7 +120,6 @@ fn s50_mount_sees_remote_changes() {
     if !fuse::is_usable() {
         return;
     }
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small());
     let mount = cluster.mount("told");
     for key in ["replaced", "removed", "renamed", "touched"] {
@@ -156,7 +152,6 @@ fn s50_cached_file_is_invalidated_by_changes_on_another_mount() {
     if !fuse::is_usable() {
         return;
     }
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small());
     let mounts = [cluster.mount("one"), cluster.mount("two")];
     mounts.iter().for_each(wait_for_watch);
@@ -196,7 +191,6 @@ fn s49_listing_shows_local_changes_immediately_and_remote_changes_eventually() {
     if !fuse::is_usable() {
         return;
     }
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small());
     let mount = cluster.mount("listed");
     wait_for_watch(&mount);
@@ -229,7 +223,6 @@ fn s49_unchanged_listing_is_served_from_kernel_cache() {
     if !fuse::is_usable() {
         return;
     }
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small());
     let mount = cluster.mount_with("kept", &["--log", "info,cairn_fs=trace"]);
     wait_for_watch(&mount);

@@ -11,7 +11,7 @@ use cairn_tests::binary::profile_directory;
 use cairn_tests::private_network::in_private_network;
 use cairn_tests::status::ListedKey;
 use cairn_tests::tools::BULK_DEADLINE;
-use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, CommandOutput, DevCluster, Machine, fuse, wait};
+use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, CommandOutput, DevCluster, fuse, wait};
 use serde_json::Value;
 
 #[test]
@@ -40,7 +40,6 @@ fn format_2_master_backup_verifies_and_restores() {
     if !fuse::is_usable() {
         return;
     }
-    let _machine = Machine::shared();
     in_private_network(|| {
         let cluster = start_sample("formats/2/stopped", ClusterOptions::default().devices(2));
         let sums = file("formats/2/masters", "sha256");
@@ -89,7 +88,6 @@ fn check_sample(format: u32, name: &str) {
     if !fuse::is_usable() {
         return;
     }
-    let _machine = Machine::shared();
     in_private_network(|| {
         let cluster = start_sample(sample, ClusterOptions::default().devices(devices).mounted());
         let mount = cluster.mount_path();

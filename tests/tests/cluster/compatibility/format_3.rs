@@ -8,7 +8,7 @@ use std::process::Command;
 use cairn_tests::private_network::in_private_network;
 use cairn_tests::s3_client::{Condition, PayloadSigning, S3Client, S3Endpoint};
 use cairn_tests::status::ListedKey;
-use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, DevCluster, Machine, Mount, fuse, wait};
+use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, DevCluster, Mount, fuse, wait};
 use serde_json::Value;
 
 use super::earlier_formats::{restore_masters, run, start_sample};
@@ -56,7 +56,6 @@ fn file_backup_verifies_and_restores() {
 /// The samples have fixed ports, and record what a mount shows to root.
 fn as_root_with_mounts(test: impl FnOnce() + Send) {
     if fuse::is_usable() {
-        let _machine = Machine::shared();
         in_private_network(test);
     }
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use cairn_tests::binary::{cairn_binary, profile_directory};
 use cairn_tests::workload::{self, SourceFile};
-use cairn_tests::{CommandOutput, Machine, StopOnDrop, fuse};
+use cairn_tests::{CommandOutput, StopOnDrop, fuse};
 
 /// The release that wrote `formats/1`.
 const EARLIER_RELEASE: &str = "b327958";
@@ -98,7 +98,6 @@ impl Cluster<'_> {
 #[ignore = "full size"]
 fn rolling_upgrade_and_downgrade_succeed_under_load() {
     let earlier = earlier_binary();
-    let _machine = Machine::exclusive();
     let root = tempfile::Builder::new().prefix("upgrade-").tempdir_in(profile_directory()).unwrap();
     let (dir, source) = (root.path().join("dev"), root.path().join("source"));
     std::fs::create_dir_all(&source).unwrap();

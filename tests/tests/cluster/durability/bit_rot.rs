@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use cairn_tests::scale::Scale;
 use cairn_tests::workload::SourceFile;
-use cairn_tests::{ClusterOptions, DevCluster, Machine, tools, wait, workload};
+use cairn_tests::{ClusterOptions, DevCluster, tools, wait, workload};
 use serde::Deserialize;
 
 /// Time limit for repairing all damage on a busy machine.
@@ -205,7 +205,6 @@ fn assert_all_readable(cluster: &DevCluster, files: &[SourceFile]) {
 
 #[test]
 fn one_scrub_finds_and_repairs_bit_flips_on_two_nodes() {
-    let _machine = Machine::shared();
     let (cluster, files) = cluster_with_files();
     flush_logs(&cluster, &DAMAGED);
     flip_bits(&cluster, &DAMAGED, Scale::from_environment().bit_flips);
@@ -226,7 +225,6 @@ fn one_scrub_finds_and_repairs_bit_flips_on_two_nodes() {
 fn node_with_both_record_mirrors_damaged_is_rebuilt_after_following_its_advice() {
     /// A bit in the first data block of any table.
     const DATA_BIT: u64 = 20 * 8;
-    let _machine = Machine::shared();
     let (cluster, files) = cluster_with_files();
     let [name, _] = DAMAGED;
     flush_logs(&cluster, &[name]);
@@ -242,7 +240,6 @@ fn node_with_both_record_mirrors_damaged_is_rebuilt_after_following_its_advice()
 
 #[test]
 fn node_with_damaged_manifest_refuses_to_start_and_its_chunks_are_rebuilt() {
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::one_master().nodes(7));
     let source = cluster.scratch_dir("source");
     let files: Vec<SourceFile> = (0..20)

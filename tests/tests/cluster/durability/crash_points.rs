@@ -11,8 +11,8 @@ use cairn_tests::bare_cluster::{BareCluster, DaemonMode};
 use cairn_tests::node_stats::node_stats;
 use cairn_tests::orphan_chunk::create_orphan_chunk;
 use cairn_tests::sample::sample_cases;
+use cairn_tests::wait;
 use cairn_tests::workload::random_bytes;
-use cairn_tests::{Machine, wait};
 use rand::RngExt;
 use tokio::runtime::{Builder, Runtime};
 
@@ -208,7 +208,6 @@ async fn put(client: &Client, key: &Key, bytes: &[u8]) -> Result<(), ClientError
 
 #[test]
 fn crash_at_any_step_leaves_old_or_new_contents() {
-    let _machine = Machine::exclusive_at_full_size();
     let mut fixture = Fixture::start();
     for point in sample_cases(1, &MASTER_WRITES) {
         let size_bytes = if rand::rng().random_bool(0.5) { SMALL } else { LARGE };

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use cairn_tests::bare_cluster::{BareCluster, DaemonMode};
 use cairn_tests::blob_load::BlobLoad;
-use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, DevCluster, Machine, tools, wait, workload};
+use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, DevCluster, tools, wait, workload};
 
 /// Large enough to get its own table files on each node with layout 2+1.
 const FILE_BYTES: u64 = 64 << 20;
@@ -27,7 +27,6 @@ const REPAIR_DEADLINE: Duration = Duration::from_mins(2);
 
 #[test]
 fn corrupt_cell_is_logged_and_read_succeeds() {
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small());
     let file = workload::random_file(&cluster.scratch_dir("source"), "file", FILE_BYTES, 1);
     cluster.run(&["put", file.path.to_str().unwrap(), "file"]).expect_success();
@@ -55,7 +54,6 @@ fn corrupt_cell_is_logged_and_read_succeeds() {
 
 #[test]
 fn chunks_lost_to_a_corrupt_write_ahead_log_are_rebuilt() {
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::one_master());
     let source = cluster.scratch_dir("source");
     let files: Vec<_> = (0..LOGGED_FILES)
@@ -138,7 +136,6 @@ pub(crate) fn flip_bit(path: &Path, offset: u64) {
 /// The log's disk may be full or missing.
 #[test]
 fn daemons_work_with_unwritable_log_files() {
-    let _machine = Machine::shared();
     let mut cluster = BareCluster::with_masters(1, "1+0", DaemonMode::Cairn);
     cluster.add_node("node-1", DaemonMode::Cairn);
     for name in cluster.names() {
@@ -171,7 +168,6 @@ fn copy_directory(from: &Path, to: &Path) {
 
 #[test]
 fn data_directory_of_another_cluster_is_refused() {
-    let _machine = Machine::shared();
     let ours = DevCluster::start(ClusterOptions::small());
     let theirs = DevCluster::start(ClusterOptions::small());
     let file = workload::random_file(&ours.scratch_dir("source"), "file", 2_000_000, 1);
@@ -193,7 +189,6 @@ fn data_directory_of_another_cluster_is_refused() {
 
 #[test]
 fn truncated_current_file_prevents_start() {
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::default());
     let file = workload::random_file(&cluster.scratch_dir("source"), "file", 2_000_000, 1);
     cluster.run(&["put", file.path.to_str().unwrap(), "file"]).expect_success();
@@ -213,7 +208,6 @@ fn truncated_current_file_prevents_start() {
 
 #[test]
 fn truncated_manifest_prevents_start_until_restored() {
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::default());
     let file = workload::random_file(&cluster.scratch_dir("source"), "file", FILE_BYTES, 1);
     cluster.run(&["put", file.path.to_str().unwrap(), "file"]).expect_success();

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use cairn_tests::churn::Churn;
 use cairn_tests::workload::SourceFile;
-use cairn_tests::{ClusterOptions, CommandOutput, DevCluster, Machine, tools, wait, workload};
+use cairn_tests::{ClusterOptions, CommandOutput, DevCluster, tools, wait, workload};
 
 use super::damaged_data::{flip_bit, kill_node_with_cell};
 
@@ -40,7 +40,6 @@ fn copy_directory(from: &Path, to: &Path) {
 
 #[test]
 fn fsck_under_load_reports_only_the_unreachable_node() {
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::one_master());
     let files = put_files(&cluster, "file", 6);
     let load = Churn::start(cluster.addresses(), WRITERS, LOAD_BYTES);
@@ -70,7 +69,6 @@ fn fsck_under_load_reports_only_the_unreachable_node() {
 
 #[test]
 fn rolled_back_node_is_repaired_and_swept() {
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::one_master()).without_history();
     let kept = put_files(&cluster, "kept", 4);
     let deleted = put_files(&cluster, "deleted", 4);
@@ -106,7 +104,6 @@ fn rolled_back_node_is_repaired_and_swept() {
 
 #[test]
 fn deep_fsck_reports_a_flipped_bit() {
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small());
     let file = workload::random_file(&cluster.scratch_dir("source"), "file", TABLE_FILE_BYTES, 1);
     cluster.run(&["put", file.path.to_str().unwrap(), "file"]).expect_success();

@@ -10,8 +10,8 @@ use cairn_proto::records::{Attributes, Key};
 use cairn_proto::wire::{NodeState, NodeStatus};
 use cairn_tests::bare_cluster::{BareCluster, DaemonMode};
 use cairn_tests::sample::sample_cases;
+use cairn_tests::wait;
 use cairn_tests::workload::random_bytes;
-use cairn_tests::{Machine, wait};
 use tokio::runtime::{Builder, Runtime};
 
 /// Time limit for an armed daemon to crash, and for a command to complete.
@@ -187,7 +187,6 @@ impl Fixture {
 #[test]
 #[ignore = "full size"]
 fn drain_and_removal_complete_after_a_crash_at_any_step() {
-    let _machine = Machine::shared();
     let mut fixture = Fixture::start();
     fixture.put("first");
     let id = fixture.id("node-1");
@@ -215,7 +214,6 @@ fn drain_and_removal_complete_after_a_crash_at_any_step() {
 
 #[test]
 fn repair_completes_without_leaks_after_a_crash_at_any_step() {
-    let _machine = Machine::shared();
     let mut fixture = Fixture::start();
     for (step, name) in sample_cases(1, &REPAIR_STEPS).into_iter().zip(["node-1", "node-2", "node-3"]) {
         fixture.restart_with_failpoint("master-1", step);

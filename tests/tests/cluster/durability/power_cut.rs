@@ -10,7 +10,7 @@ use cairn_tests::power_cut_disk::{PowerCutDisk, ProcessState};
 use cairn_tests::scale::Scale;
 use cairn_tests::value_load::ValueLoad;
 use cairn_tests::vote_request::VoteRequester;
-use cairn_tests::{Machine, Process, wait};
+use cairn_tests::{Process, wait};
 use rand::RngExt;
 
 const CLIENTS: u64 = 8;
@@ -60,7 +60,6 @@ fn assert_data_lost(outcome: Result<(), CutFailure>) {
 #[test]
 fn acknowledged_values_survive_power_cuts_of_all_masters() {
     if PowerCutDisk::is_usable() {
-        let _machine = Machine::shared();
         let cuts = Scale::from_environment().power_cuts;
         cut_masters(3, DaemonMode::Cairn, cuts).unwrap_or_else(|failure| panic!("{failure}"));
     }
@@ -70,7 +69,6 @@ fn acknowledged_values_survive_power_cuts_of_all_masters() {
 #[test]
 fn acknowledged_values_survive_power_cuts_of_a_single_master() {
     if PowerCutDisk::is_usable() {
-        let _machine = Machine::shared();
         let cuts = Scale::from_environment().power_cuts;
         cut_masters(1, DaemonMode::Cairn, cuts).unwrap_or_else(|failure| panic!("{failure}"));
     }
@@ -80,7 +78,6 @@ fn acknowledged_values_survive_power_cuts_of_a_single_master() {
 #[ignore = "full size"]
 fn masters_without_sync_lose_data() {
     if PowerCutDisk::is_usable() {
-        let _machine = Machine::shared();
         for masters in [3, 1] {
             assert_data_lost(cut_masters(masters, DaemonMode::Unsynced, CONTROL_CUTS));
         }
@@ -142,7 +139,6 @@ fn cut_and_restart(
 #[test]
 fn granted_vote_survives_a_power_cut() {
     if PowerCutDisk::is_usable() {
-        let _machine = Machine::shared();
         cut_voter(DaemonMode::Cairn).unwrap_or_else(|failure| panic!("{failure}"));
     }
 }
@@ -150,7 +146,6 @@ fn granted_vote_survives_a_power_cut() {
 #[test]
 fn voter_without_sync_loses_its_vote() {
     if PowerCutDisk::is_usable() {
-        let _machine = Machine::shared();
         assert_data_lost(cut_voter(DaemonMode::Unsynced));
     }
 }
@@ -188,7 +183,6 @@ fn cut_voter(program: DaemonMode) -> Result<(), CutFailure> {
 #[test]
 fn sealed_blobs_survive_power_cuts() {
     if PowerCutDisk::is_usable() {
-        let _machine = Machine::shared();
         let cuts = Scale::from_environment().power_cuts;
         cut_node(DaemonMode::Cairn, cuts, ProcessState::Stopped).unwrap_or_else(|failure| panic!("{failure}"));
     }
@@ -198,7 +192,6 @@ fn sealed_blobs_survive_power_cuts() {
 #[test]
 fn sealed_blobs_survive_power_cuts_under_running_daemons() {
     if PowerCutDisk::is_usable() {
-        let _machine = Machine::shared();
         let cuts = Scale::from_environment().power_cuts;
         cut_node(DaemonMode::Cairn, cuts, ProcessState::Running).unwrap_or_else(|failure| panic!("{failure}"));
     }
@@ -208,7 +201,6 @@ fn sealed_blobs_survive_power_cuts_under_running_daemons() {
 #[ignore = "full size"]
 fn node_without_sync_loses_data() {
     if PowerCutDisk::is_usable() {
-        let _machine = Machine::shared();
         assert_data_lost(cut_node(DaemonMode::Unsynced, CONTROL_CUTS, ProcessState::Stopped));
     }
 }

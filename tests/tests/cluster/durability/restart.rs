@@ -4,7 +4,7 @@ use std::fs;
 
 use cairn_tests::status::ListedNode;
 use cairn_tests::{
-    COMMAND_DEADLINE, ClusterOptions, DevCluster, ForegroundDaemon, Machine, Process, fuse, tools, wait, workload,
+    COMMAND_DEADLINE, ClusterOptions, DevCluster, ForegroundDaemon, Process, fuse, tools, wait, workload,
 };
 
 #[test]
@@ -12,7 +12,6 @@ fn files_survive_killing_all_daemons() {
     if !fuse::is_usable() {
         return;
     }
-    let _machine = Machine::shared();
     let scale = cairn_tests::scale::Scale::from_environment();
     let cluster = DevCluster::start(ClusterOptions::default().mounted());
     let (big, tree) = tools::copy_big_file_and_tree(&cluster, scale);
@@ -30,7 +29,6 @@ const COPIED_BYTES: u64 = 64 << 20;
 
 #[test]
 fn daemons_restart_after_repeated_kills_during_a_copy() {
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small());
     let kept = workload::random_file(&cluster.scratch_dir("source"), "kept", COPIED_BYTES, 1);
     cluster.run(&["put", kept.path.to_str().unwrap(), "kept"]).expect_success();
@@ -53,7 +51,6 @@ fn daemons_restart_after_repeated_kills_during_a_copy() {
 
 #[test]
 fn restarted_cluster_keeps_its_keys() {
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small());
     let file = workload::random_file(&cluster.scratch_dir("source"), "file", 3_000_000, 1);
     cluster.run(&["put", file.path.to_str().unwrap(), "file"]).expect_success();
@@ -83,7 +80,6 @@ fn drain(cluster: &DevCluster, name: &str) {
 
 #[test]
 fn cluster_starts_if_a_removed_node_exits_early() {
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small().nodes(4).layout("2+1"));
     let first_process = cluster.process("node-3");
     drain(&cluster, "node-3");
@@ -106,7 +102,6 @@ fn cluster_starts_if_a_removed_node_exits_early() {
 
 #[test]
 fn cluster_restarts_with_drained_and_removed_daemons() {
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::default().nodes(6).layout("2+1"));
     let file = workload::random_file(&cluster.scratch_dir("source"), "file", 3_000_000, 1);
     cluster.run(&["put", file.path.to_str().unwrap(), "file"]).expect_success();
@@ -159,7 +154,6 @@ fn assert_removal_is_reported_while_no_master_responds(cluster: &DevCluster, rem
 
 #[test]
 fn dev_kills_and_starts_single_daemons() {
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small());
     let before = cluster.process("node-2");
     cluster.dev_kill("node-2").expect_success();

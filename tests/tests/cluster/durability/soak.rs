@@ -4,7 +4,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use cairn_tests::binary::has_gateway;
-use cairn_tests::{CommandOutput, Machine, fuse};
+use cairn_tests::{CommandOutput, fuse};
 
 /// Longer than the soak test's own limits, so that it reports a hang itself.
 const DEADLINE: Duration = Duration::from_mins(20);
@@ -25,7 +25,6 @@ fn one_minute_soak_has_no_findings() {
     if !fuse::is_usable() {
         return;
     }
-    let _machine = Machine::exclusive();
     let seed = std::env::var("CAIRN_SEED").unwrap_or_else(|_| "1".to_owned());
     let report = soak(&["--minutes", "1", "--seed", &seed]).expect_success().text();
     // The line names only the kinds that occurred.
@@ -40,7 +39,6 @@ fn planted_faults_are_found() {
     if !fuse::is_usable() {
         return;
     }
-    let _machine = Machine::shared();
     let summary = soak(&["--minutes", "0", "--plant"]).expect_code(1).text();
     let directory = summary.trim_end().rsplit_once(" are in ").unwrap().1;
     let report = std::fs::read_to_string(format!("{directory}/report.txt")).unwrap();

@@ -3,14 +3,13 @@
 use std::fs;
 use std::time::Duration;
 
-use cairn_tests::{ClusterOptions, DevCluster, Machine, tools, wait, workload};
+use cairn_tests::{ClusterOptions, DevCluster, tools, wait, workload};
 use serde_json::Value;
 
 const DEADLINE: Duration = Duration::from_mins(2);
 
 #[test]
 fn versions_survive_the_replacement_of_more_nodes_than_the_layout_tolerates() {
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small().nodes(5));
     let source = cluster.scratch_dir("source");
     let files: Vec<_> = (0..8).map(|seed| workload::random_file(&source, &format!("f{seed}"), 300_000, seed)).collect();
@@ -40,7 +39,6 @@ fn versions_survive_the_replacement_of_more_nodes_than_the_layout_tolerates() {
 
 #[test]
 fn version_outlasts_an_outage_but_not_the_loss_of_its_nodes() {
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small());
     let file = workload::random_file(&cluster.scratch_dir("source"), "file", 300_000, 1);
     cluster.run(&["put", file.path.to_str().unwrap()]).expect_success();

@@ -1,10 +1,9 @@
 //! Goal: the history gives an access key no more than it has on current files.
 
-use cairn_tests::{ClusterOptions, DevCluster, Machine};
+use cairn_tests::{ClusterOptions, DevCluster};
 
 #[test]
 fn history_needs_the_rights_of_the_key_and_destroying_it_an_administrator() {
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small().secure());
     let directory = cluster.scratch_dir("keys");
     let authority = cluster.credentials("authority");

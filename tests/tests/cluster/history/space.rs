@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use cairn_tests::scale::Scale;
-use cairn_tests::{ClusterOptions, DevCluster, Machine, fuse, tools, wait, workload};
+use cairn_tests::{ClusterOptions, DevCluster, fuse, tools, wait, workload};
 use serde_json::Value;
 
 /// Three nodes with this limit hold 192 MiB in layout 2+1.
@@ -33,7 +33,6 @@ fn cluster_is_filled_and_emptied_repeatedly_without_a_refused_write() {
     if !fuse::is_usable() {
         return;
     }
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small().mounted());
     let _nodes = cluster.restart_nodes_with_limit(LIMIT);
     cluster.run(&["settings", "set", "--collection-grace", &format!("{}ms", GRACE.as_millis())]).expect_success();

@@ -3,7 +3,7 @@
 use std::thread;
 use std::time::Duration;
 
-use cairn_tests::{ClusterOptions, CommandOutput, DevCluster, Machine, fuse, tools, wait, workload};
+use cairn_tests::{ClusterOptions, CommandOutput, DevCluster, fuse, tools, wait, workload};
 
 /// A command retries for 10 s; the rest is slack for a busy machine.
 const LIMIT: Duration = Duration::from_secs(20);
@@ -17,7 +17,6 @@ fn s42_mount_requests_fail_in_time_without_elected_master() {
     if !fuse::is_usable() {
         return;
     }
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::default().nodes(3).layout("2+1").mounted());
     let mount = cluster.mount_path();
     let run = |script: &str| tools::shell(&format!("export LC_ALL=C; {script}"), &mount, tools::BULK_DEADLINE);
@@ -53,7 +52,6 @@ fn s42_mount_requests_fail_in_time_without_elected_master() {
 
 #[test]
 fn commands_exit_with_6_if_all_masters_are_dead() {
-    let _machine = Machine::exclusive_at_full_size();
     let cluster = DevCluster::start(ClusterOptions::default());
     let file = workload::random_file(&cluster.scratch_dir("source"), "file", 100_000, 1);
     let path = file.path.to_str().unwrap();

@@ -6,7 +6,7 @@ use std::time::Duration;
 use cairn_tests::churn::Churn;
 use cairn_tests::scale::Scale;
 use cairn_tests::workload::SourceFile;
-use cairn_tests::{ClusterOptions, DevCluster, Machine, tools, wait, workload};
+use cairn_tests::{ClusterOptions, DevCluster, tools, wait, workload};
 use rand::RngExt;
 
 const FILES: u64 = 12;
@@ -49,7 +49,6 @@ fn has_full_redundancy(cluster: &DevCluster) -> bool {
 #[test]
 #[ignore = "full size"]
 fn failover_during_repair_loses_and_leaks_nothing() {
-    let _machine = Machine::exclusive_at_full_size();
     let cluster = DevCluster::start(ClusterOptions::default().nodes(7)).without_history();
     let files = put_files(&cluster);
     let load = Churn::start(cluster.addresses(), WRITERS, LOAD_BYTES);

@@ -10,7 +10,7 @@ use cairn_tests::binary::cairn_binary;
 use cairn_tests::power_cut_disk::{PowerCutDisk, ProcessState};
 use cairn_tests::status::ClusterStatus;
 use cairn_tests::value_load::ValueLoad;
-use cairn_tests::{COMMAND_DEADLINE, CommandOutput, ForegroundDaemon, Machine, tools, wait};
+use cairn_tests::{COMMAND_DEADLINE, CommandOutput, ForegroundDaemon, tools, wait};
 
 /// The master with the faulty disk.
 const VICTIM: &str = "master-1";
@@ -87,7 +87,6 @@ fn with_elected_victim(test: impl FnOnce(&mut BareCluster, &PowerCutDisk, &Value
     if !PowerCutDisk::is_usable() {
         return;
     }
-    let _machine = Machine::shared();
     let mut cluster = BareCluster::with_masters(3, "1+0", DaemonMode::Cairn);
     let disk = PowerCutDisk::new(&cluster.root().join("faulty"));
     fs::create_dir(disk.path().join(VICTIM)).unwrap();

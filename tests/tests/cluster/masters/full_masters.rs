@@ -13,7 +13,7 @@ use cairn_tests::bare_cluster::{BareCluster, DaemonMode};
 use cairn_tests::binary::cairn_binary;
 use cairn_tests::small_disk::SmallDisk;
 use cairn_tests::workload::random_bytes;
-use cairn_tests::{CommandOutput, Machine, Mount, fuse, tools, wait};
+use cairn_tests::{CommandOutput, Mount, fuse, tools, wait};
 use tokio::runtime::{Builder, Runtime};
 
 /// Disk size of each master: the smallest for which the free space minimum covers a master's peak demand.
@@ -92,7 +92,6 @@ fn full_masters_refuse_writes_until_space_is_freed() {
     if !fuse::is_usable() || !SmallDisk::is_usable() {
         return;
     }
-    let _machine = Machine::shared();
     let mut fixture = SmallDiskCluster::new();
     let (directory, log) = (fixture.cluster.root().join("mount"), fixture.cluster.root().join("mount.log"));
     let mount = Mount::start(&directory, &fixture.cluster.addresses().join(","), &[], &log);
@@ -149,7 +148,6 @@ fn s63_with_full_masters_a_mount_refuses_only_what_needs_space() {
     if !fuse::is_usable() || !SmallDisk::is_usable() {
         return;
     }
-    let _machine = Machine::shared();
     let fixture = SmallDiskCluster::new();
     let (directory, log) = (fixture.cluster.root().join("mount"), fixture.cluster.root().join("mount.log"));
     let mount = Mount::start(&directory, &fixture.cluster.addresses().join(","), &[], &log);
@@ -190,7 +188,6 @@ fn writes_fail_only_while_majority_of_masters_is_full() {
     if !SmallDisk::is_usable() {
         return;
     }
-    let _machine = Machine::shared();
     let mut fixture = SmallDiskCluster::new();
     let client = fixture.client();
     let elected = fixture.cluster.master_at(&fixture.runtime.block_on(client.leader()).unwrap().address);

@@ -5,7 +5,6 @@ use std::time::Instant;
 use bytes::Bytes;
 use cairn_fs::client::{Client, ClientOptions};
 use cairn_proto::records::Key;
-use cairn_tests::Machine;
 use cairn_tests::bare_cluster::{BareCluster, DaemonMode};
 use futures_util::future::join_all;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
@@ -18,7 +17,6 @@ const ELECTED: &str = "is elected and serving";
 #[test]
 #[ignore = "full size"]
 fn thousand_clients_reconnect_without_a_second_election() {
-    let _machine = Machine::exclusive();
     let (_, descriptors) = getrlimit(Resource::RLIMIT_NOFILE).unwrap();
     setrlimit(Resource::RLIMIT_NOFILE, descriptors, descriptors).unwrap();
     let mut cluster = BareCluster::with_masters(3, "1+0", DaemonMode::Cairn);

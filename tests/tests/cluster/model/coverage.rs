@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::process::Command;
 
 use cairn_tests::binary::cairn_binary;
-use cairn_tests::{COMMAND_DEADLINE, CommandOutput, Machine};
+use cairn_tests::{COMMAND_DEADLINE, CommandOutput};
 
 use super::generator;
 use super::step::{Point, Step, Via};
@@ -103,7 +103,6 @@ fn s3_operations() -> impl Iterator<Item = String> {
 
 #[test]
 fn every_operation_is_drawn_or_exempt() {
-    let _machine = Machine::shared();
     let offered: Vec<String> = commands(&[]).into_iter().chain(s3_operations()).collect();
     let offered: BTreeSet<&str> = offered.iter().map(String::as_str).collect();
     let steps = (0..SEEDS).flat_map(generator::steps);

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, DevCluster, Machine, fuse, tools, wait};
+use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, DevCluster, fuse, tools, wait};
 use nix::unistd::Uid;
 
 /// Script that repeatedly mounts, copies and unmounts. The last remount happens while the previous mount process still
@@ -18,11 +18,11 @@ const REMOUNTS: &str = r#"
     exec 3> m/open; echo >&3; umount -l m; "$CAIRN" mount m --daemon > /dev/null; exec 3>&-; umount m
     } 2>&1 | grep -v '^unmounted' || true"#;
 
-fn cluster() -> Option<(Machine, DevCluster)> {
+fn cluster() -> Option<DevCluster> {
     if !fuse::is_usable() {
         return None;
     }
-    Some((Machine::shared(), DevCluster::start(ClusterOptions::small().mounted())))
+    Some(DevCluster::start(ClusterOptions::small().mounted()))
 }
 
 #[track_caller]
@@ -41,7 +41,7 @@ fn is_root() -> bool {
 
 #[test]
 fn df_shows_free_inodes_and_ls_shows_dates_before_1970() {
-    let Some((_machine, cluster)) = cluster() else { return };
+    let Some(cluster) = cluster() else { return };
     let mount = cluster.mount_path();
     run_script("seq 9 > old; touch -d '1965-04-03 02:01:00.5' old; sync .", &mount);
     wait::until_true("df shows one used inode and many free inodes", COMMAND_DEADLINE, || {
@@ -53,7 +53,7 @@ fn df_shows_free_inodes_and_ls_shows_dates_before_1970() {
 
 #[test]
 fn s51_directory_owner_and_mode_persist_across_mounts() {
-    let Some((_machine, cluster)) = cluster() else { return };
+    let Some(cluster) = cluster() else { return };
     let change = if is_root() { "chown 12:34 .; chmod 2775 ." } else { "chmod 2775 ." };
     let shown = "stat -c '%a %u %g %Y' .";
     run_script(&format!("touch -d @1000000000 .; {change}"), &cluster.mount_path());
@@ -64,7 +64,7 @@ fn s51_directory_owner_and_mode_persist_across_mounts() {
 
 #[test]
 fn directory_can_be_remounted_immediately_after_unmount() {
-    let Some((_machine, cluster)) = cluster() else { return };
+    let Some(cluster) = cluster() else { return };
     if !Uid::effective().is_root() {
         fuse::notice("skipped: only root may use umount");
         return;
@@ -80,7 +80,7 @@ fn directory_can_be_remounted_immediately_after_unmount() {
 
 #[test]
 fn s56_files_in_a_setgid_directory_get_its_group() {
-    let Some((_machine, cluster)) = cluster() else { return };
+    let Some(cluster) = cluster() else { return };
     if !is_root() {
         return;
     }
@@ -92,7 +92,7 @@ fn s56_files_in_a_setgid_directory_get_its_group() {
 
 #[test]
 fn s55_fallocate_behaves_as_on_local_disk() {
-    let Some((_machine, cluster)) = cluster() else { return };
+    let Some(cluster) = cluster() else { return };
     tools::assert_installed("fallocate");
     let (mount, local) = (cluster.mount_path(), cluster.scratch_dir("local"));
     let script = "fallocate -l 3000000 f; stat -c %s f; printf end | dd of=f bs=1 seek=2999997 conv=notrunc status=none
@@ -112,7 +112,7 @@ fn s57_owner_and_mode_options_control_access_but_are_not_stored() {
     if !fuse::is_usable() || !is_root() {
         return;
     }
-    let Some((_machine, cluster)) = cluster() else { return };
+    let Some(cluster) = cluster() else { return };
     let stored = "stat -c '%u %g %a' f";
     run_script("echo text > f; chmod 604 f; cp $(command -v id) id; chmod 4755 id; sync .", &cluster.mount_path());
     let before = run_script(stored, &cluster.mount_path());

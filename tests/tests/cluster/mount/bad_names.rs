@@ -11,7 +11,7 @@ use nix::sys::stat::{Mode, SFlag, mknod};
 
 use cairn_proto::transport::ReservedAddress;
 use cairn_tests::binary::cairn_binary;
-use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, CommandOutput, DevCluster, Machine, fuse};
+use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, CommandOutput, DevCluster, fuse};
 
 #[track_caller]
 fn assert_errno<T>(result: io::Result<T>, expected: Errno) {
@@ -24,7 +24,6 @@ fn mount_rejects_unsupported_operations() {
     if !fuse::is_usable() {
         return;
     }
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small().mounted());
     let mount = cluster.mount_path();
     let file = mount.join("file");
@@ -57,7 +56,6 @@ fn assert_long_names(mount: &Path) {
 
 #[test]
 fn exit_codes_identify_the_error() {
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small());
     for command in [
         &["get", "missing", "-"][..],

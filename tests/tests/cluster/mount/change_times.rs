@@ -5,7 +5,7 @@ use std::io::Write;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, DevCluster, Machine, fuse, tools, wait};
+use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, DevCluster, fuse, tools, wait};
 
 fn ctime(path: &Path) -> Option<(i64, i64)> {
     fs::metadata(path).ok().map(|file| (file.ctime(), file.ctime_nsec()))
@@ -16,7 +16,6 @@ fn s35_ctime_advances_with_every_change_and_is_the_same_on_every_mount() {
     if !fuse::is_usable() {
         return;
     }
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small());
     let (here, there) = (cluster.mount("here"), cluster.mount("there"));
     let run = |script: &str| tools::shell(script, here.path(), COMMAND_DEADLINE).expect_success();

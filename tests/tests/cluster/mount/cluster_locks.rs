@@ -4,9 +4,7 @@ use std::process::Command;
 
 use cairn_tests::bare_cluster::{BareCluster, DaemonMode};
 use cairn_tests::binary::cairn_binary;
-use cairn_tests::{
-    COMMAND_DEADLINE, ClusterOptions, CommandOutput, DevCluster, Machine, Mount, TwoMounts, fuse, tools,
-};
+use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, CommandOutput, DevCluster, Mount, TwoMounts, fuse, tools};
 
 /// Runs a Python script. Its arguments are the paths and the process ids of two mounts, followed by `more`.
 #[track_caller]
@@ -127,7 +125,6 @@ with ThreadPoolExecutor(4) as pool:
     if !fuse::is_usable() {
         return;
     }
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small().masters(3));
     let (here, there, elected) = (cluster.mount("here"), cluster.mount("there"), cluster.elected());
     run_python(SCRIPT, [&here, &there], &cluster.process(&elected).id().to_string());
@@ -174,7 +171,6 @@ assert sorted(os.listdir(there)) == ["data", "lock"], os.listdir(there)
     if !fuse::is_usable() {
         return;
     }
-    let _machine = Machine::shared();
     let mut cluster = BareCluster::with_masters(1, "1+1", DaemonMode::Cairn);
     let timing = ["session_timeout", "open_file_timeout"].map(|key| (key.to_owned(), "5s".into()));
     cluster.configure("master-1", "timing", toml::Table::from_iter(timing));

@@ -1,14 +1,13 @@
 //! Goal: files copied into one mount read back identically on another.
 
 use cairn_tests::scale::Scale;
-use cairn_tests::{ClusterOptions, DevCluster, Machine, fuse, tools, workload};
+use cairn_tests::{ClusterOptions, DevCluster, fuse, tools, workload};
 
 #[test]
 fn copied_files_read_back_on_second_mount() {
     if !fuse::is_usable() {
         return;
     }
-    let _machine = Machine::shared();
     let scale = Scale::from_environment();
     let cluster = DevCluster::start(ClusterOptions::default().mounted());
     let (big, tree) = tools::copy_big_file_and_tree(&cluster, scale);
@@ -29,7 +28,6 @@ fn files_read_back_in_narrow_and_wide_layouts() {
     if !fuse::is_usable() {
         return;
     }
-    let _machine = Machine::shared();
     for (layout, nodes) in [("1+0", 1), ("1+2", 3), ("6+3", 9)] {
         let cluster = DevCluster::start(ClusterOptions::small().nodes(nodes).layout(layout).mounted());
         let files = workload::tree(&cluster.scratch_dir("tree"), 20, 3);

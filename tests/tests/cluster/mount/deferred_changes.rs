@@ -12,9 +12,7 @@ use cairn_fs::client::{Client, ClientOptions};
 use cairn_proto::records::{Attributes, Key};
 use cairn_tests::bare_cluster::{BareCluster, DaemonMode};
 use cairn_tests::binary::cairn_binary;
-use cairn_tests::{
-    COMMAND_DEADLINE, ClusterOptions, CommandOutput, DevCluster, Machine, Mount, TwoMounts, fuse, tools, wait,
-};
+use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, CommandOutput, DevCluster, Mount, TwoMounts, fuse, tools, wait};
 use nix::sys::signal::Signal;
 use tokio::runtime::Runtime;
 
@@ -30,7 +28,6 @@ fn s65_changes_survive_killed_mount_after_directory_sync() {
     if !fuse::is_usable() {
         return;
     }
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small().mounted());
     let mount = cluster.mount("second");
     tools::shell(CHANGE, mount.path(), tools::BULK_DEADLINE).expect_success();
@@ -132,7 +129,6 @@ fn s65_change_applies_once_after_lost_response() {
     if !fuse::is_usable() {
         return;
     }
-    let _machine = Machine::shared();
     lose_response_to_chmod(BareCluster::with_masters(1, "1+1", DaemonMode::Cairn), false).unwrap();
 }
 
@@ -141,7 +137,6 @@ fn s65_change_applies_once_after_lost_response_and_expired_session() {
     if !fuse::is_usable() {
         return;
     }
-    let _machine = Machine::shared();
     let cluster = BareCluster::with_masters(1, "1+1", DaemonMode::Cairn);
     let timing = ["session_timeout", "open_file_timeout"].map(|key| (key.to_owned(), "5s".into()));
     cluster.configure("master-1", "timing", toml::Table::from_iter(timing));
@@ -154,7 +149,6 @@ fn s43_umount_reports_lost_deferred_changes() {
     if !fuse::is_usable() {
         return;
     }
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small());
     let mut mount = mount_with_cached(&cluster, &["private"]);
     cluster.freeze("master-1");
@@ -171,7 +165,6 @@ fn s65_fsync_of_a_file_waits_for_its_attributes_and_reports_their_loss() {
     if !fuse::is_usable() {
         return;
     }
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small());
     let mount = mount_with_cached(&cluster, &["read", "written"]);
     let reader = File::open(mount.path().join("read")).unwrap();

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use cairn_tests::sample::seeds;
 use cairn_tests::tools::BULK_DEADLINE;
-use cairn_tests::{ClusterOptions, CommandOutput, DevCluster, Machine, fuse};
+use cairn_tests::{ClusterOptions, CommandOutput, DevCluster, fuse};
 
 const QUICK_SEEDS: Range<u64> = 0..4;
 /// The time that each seed adds to the cluster's watchdog.
@@ -18,7 +18,6 @@ fn two_mounts_behave_like_a_local_directory() {
     if !fuse::is_usable() {
         return;
     }
-    let _machine = Machine::shared();
     let seeds = seeds("CAIRN_DIFFERENTIAL_SEEDS").unwrap_or(QUICK_SEEDS);
     let lifetime = seeds.clone().map(|_| LIFETIME_PER_SEED).sum();
     let cluster = DevCluster::start(ClusterOptions::small().extend_lifetime(lifetime));

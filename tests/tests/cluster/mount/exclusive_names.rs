@@ -1,6 +1,6 @@
 //! Goal: an exclusive create that succeeded has no second winner, and a loser finds the name.
 
-use cairn_tests::{ClusterOptions, DevCluster, Machine, TwoMounts, fuse};
+use cairn_tests::{ClusterOptions, DevCluster, TwoMounts, fuse};
 
 use super::cluster_locks::run_python;
 use super::directories::run_on_trees;
@@ -115,7 +115,6 @@ fn s02_names_stay_reserved_through_a_rename_and_an_election() {
     if !fuse::is_usable() {
         return;
     }
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small().masters(3));
     let [here, there] = ["here", "there"].map(|name| cluster.mount_with(name, &["-o", "directories"]));
     let elected = cluster.elected();

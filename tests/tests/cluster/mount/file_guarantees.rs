@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use cairn_tests::scale::{FULL, Scale};
 use cairn_tests::status::KeyStatus;
 use cairn_tests::workload::{checksum, random_file};
-use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, DevCluster, Machine, fuse, tools, wait};
+use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, DevCluster, fuse, tools, wait};
 
 /// Maximum number of extents in a file.
 const EXTENT_LIMIT: usize = 64;
@@ -28,7 +28,6 @@ fn children_sharing_a_descriptor_lose_no_line() {
     if !fuse::is_usable() {
         return;
     }
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small().mounted());
     let script = "exec 3> lines; for n in $(seq 1000); do /bin/echo line $n >&3 || exit; done; exec 3>&-";
     tools::shell(script, &cluster.mount_path(), tools::BULK_DEADLINE).expect_success();
@@ -44,7 +43,6 @@ fn deleted_file_stays_readable_until_closed() {
     if !fuse::is_usable() {
         return;
     }
-    let _machine = Machine::shared();
     let rounds = if Scale::from_environment() == FULL { 10 } else { 1 };
     let cluster = DevCluster::start(ClusterOptions::small().mounted()).without_history();
     let (source, mount, other) = (cluster.scratch_dir("source"), cluster.mount_path(), cluster.mount("other"));
@@ -82,7 +80,6 @@ fn mount_fails_fast_without_masters_and_recovers() {
     if !fuse::is_usable() {
         return;
     }
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small().mounted());
     let (source, mount) = (cluster.scratch_dir("source"), cluster.mount_path());
     let file = random_file(&source, "file", 100_000, 1);

@@ -5,7 +5,7 @@ use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
-use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, DevCluster, Machine, fuse, tools, wait};
+use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, DevCluster, fuse, tools, wait};
 
 #[track_caller]
 fn run_script(script: &str, directory: &Path) -> String {
@@ -50,7 +50,6 @@ fn s09_tail_continues_after_appends_and_truncation() {
     if !fuse::is_usable() {
         return;
     }
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small().mounted());
     let (mount, second, output) = (cluster.mount_path(), cluster.mount("second"), cluster.scratch_dir("output"));
     let mut expected = String::from("first\n");
@@ -80,7 +79,6 @@ fn s39_tail_by_name_follows_log_truncated_before_first_append() {
     if !fuse::is_usable() {
         return;
     }
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small().mounted());
     let (mount, second, output) = (cluster.mount_path(), cluster.mount("second"), cluster.scratch_dir("output"));
     let mut expected = String::from("a long first line\n");
@@ -101,7 +99,6 @@ fn reader_descriptor_can_be_reopened_for_writing() {
     if !fuse::is_usable() {
         return;
     }
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small().mounted());
     let mount = cluster.mount_path();
     assert_eq!(run_script("echo 1 > f; exec 3< f; echo x > f; echo 2 > /proc/self/fd/3; cat f", &mount), "2\n");
@@ -140,7 +137,6 @@ fn open_file_can_be_overwritten_through_o_path_descriptor() {
     if !fuse::is_usable() {
         return;
     }
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small().mounted());
     let (mount, local) = (cluster.mount_path(), cluster.scratch_dir("local"));
     let script = format!("python3 - <<'END'{OVERWRITE_SCRIPT}END");
@@ -168,7 +164,6 @@ fn inotify_reports_every_change() {
     if !fuse::is_usable() {
         return;
     }
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small().mounted());
     let script = format!("echo 1 > f; cat f > /dev/null; python3 - <<'END'{INOTIFY_SCRIPT}END");
     assert_eq!(run_script(&script, &cluster.mount_path()), "notified\n");
@@ -179,7 +174,6 @@ fn inode_number_is_stable_across_mounts_and_writes() {
     if !fuse::is_usable() {
         return;
     }
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small().mounted());
     let mount = cluster.mount_path();
     let number = run_script("exec 3> f; stat -L -c %i /proc/self/fd/3; echo 1 >&3", &mount);

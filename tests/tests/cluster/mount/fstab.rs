@@ -1,6 +1,6 @@
 //! Goal: a cluster can be mounted from `fstab` with the common mount options.
 
-use cairn_tests::{ClusterOptions, DevCluster, Machine, fuse, tools};
+use cairn_tests::{ClusterOptions, DevCluster, fuse, tools};
 use nix::unistd::Uid;
 
 /// Script that mounts a writable and a read-only `fstab` entry, and tries to modify both.
@@ -21,7 +21,7 @@ const FSTAB_SCRIPT: &str = r#"
 
 const EXPECTED_OUTPUT: &str = "ran\necho ran\n12 34 750\n12 34 750\n";
 
-fn cluster() -> Option<(Machine, DevCluster)> {
+fn cluster() -> Option<DevCluster> {
     if !fuse::is_usable() {
         return None;
     }
@@ -30,12 +30,12 @@ fn cluster() -> Option<(Machine, DevCluster)> {
         return None;
     }
     tools::assert_installed("mount.fuse3");
-    Some((Machine::shared(), DevCluster::start(ClusterOptions::small())))
+    Some(DevCluster::start(ClusterOptions::small()))
 }
 
 #[test]
 fn s58_fstab_entry_accepts_common_options() {
-    let Some((_machine, cluster)) = cluster() else { return };
+    let Some(cluster) = cluster() else { return };
     let text = tools::shell_in_namespace(FSTAB_SCRIPT, &cluster.scratch_dir("work"), &cluster).expect_success().text();
     let refusals = "Read-only file system\n".repeat(7) + "Permission denied\n";
     assert_eq!(text, format!("{EXPECTED_OUTPUT}{refusals}closed:\n\nopen:\n"));
@@ -43,7 +43,7 @@ fn s58_fstab_entry_accepts_common_options() {
 
 #[test]
 fn mount_at_boot_waits_for_masters_that_start_at_the_same_time() {
-    let Some((_machine, cluster)) = cluster() else { return };
+    let Some(cluster) = cluster() else { return };
     let script = "mkdir place; mount -t fuse.cairn $CAIRN_MASTERS \"$PWD/place\" -o _netdev > /dev/null
         echo here > place/f; cat place/f; umount place";
     let work = cluster.scratch_dir("work");

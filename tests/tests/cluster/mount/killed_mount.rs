@@ -4,7 +4,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use cairn_tests::scale::{FULL, Scale};
-use cairn_tests::{ClusterOptions, CommandOutput, DevCluster, KeyWatcher, Machine, fuse, tools, wait, workload};
+use cairn_tests::{ClusterOptions, CommandOutput, DevCluster, KeyWatcher, fuse, tools, wait, workload};
 use nix::sys::signal::Signal;
 
 /// The session timeout of `cairn dev`. The guard of a killed mount closes the session sooner.
@@ -29,7 +29,6 @@ fn s44_new_mount_replaces_dead_mount() {
     if !fuse::is_usable() {
         return;
     }
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small());
     let kept = workload::random_file(&cluster.scratch_dir("source"), "kept", 1_000_000, 1);
     let mount = cluster.mount("second");
@@ -52,7 +51,6 @@ fn programs_exit_if_mount_dies_during_invalidation() {
     if !fuse::is_usable() {
         return;
     }
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small());
     let source = cluster.scratch_dir("source");
     let files = ["gone", "kept"].map(|name| workload::random_file(&source, name, 1000, 1));
@@ -87,7 +85,6 @@ fn mount_killed_during_copy_leaves_no_key_or_data() {
     if !fuse::is_usable() {
         return;
     }
-    let _machine = Machine::exclusive_at_full_size();
     let cluster = DevCluster::start(ClusterOptions::default().mounted());
     let source = cluster.scratch_dir("source");
     let kept = workload::random_file(&source, "kept", 5_000_000, 1);

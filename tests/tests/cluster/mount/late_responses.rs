@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::Write;
 use std::time::Duration;
 
-use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, DevCluster, Machine, fuse, tools, wait};
+use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, DevCluster, fuse, tools, wait};
 
 /// A mount responds within 30 s; the rest is slack for a busy machine.
 const RESPONSE_DEADLINE: Duration = Duration::from_mins(2);
@@ -18,7 +18,6 @@ fn timed_out_truncation_is_not_applied_later() {
     if !fuse::is_usable() {
         return;
     }
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small().mounted());
     let (first, second) = (cluster.mount("first"), cluster.mount("second"));
     let make = "for name in log cut; do echo precious > $name; done";
@@ -63,7 +62,6 @@ fn s22_chunks_of_timed_out_commit_are_deleted() {
     if !fuse::is_usable() {
         return;
     }
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small().mounted());
     let mut file = File::create(cluster.mount_path().join("file")).unwrap();
     file.write_all(&vec![7; 1 << 20]).unwrap();

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::{fs, thread};
 
-use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, DevCluster, Machine, fuse, tools, wait, workload};
+use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, DevCluster, fuse, tools, wait, workload};
 
 const LIMIT_BYTES: u64 = 256 << 20;
 const WRITERS: usize = 8;
@@ -36,7 +36,6 @@ fn eight_writers_and_their_mount_fit_into_256_mib() {
     if !fuse::is_usable() {
         return;
     }
-    let _machine = Machine::shared();
     let Some(group) = MemoryGroup::create() else {
         fuse::notice("skipped: limiting memory requires root and the memory controller of cgroup version 1");
         return;

@@ -1,6 +1,6 @@
 //! Goal: shared and memory-mapped open files behave as on a local disk.
 
-use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, CommandOutput, DevCluster, Machine, fuse, tools};
+use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, CommandOutput, DevCluster, fuse, tools};
 use nix::unistd::Uid;
 
 #[track_caller]
@@ -27,7 +27,6 @@ fn mmap_write_stays_in_place_on_a_file_opened_for_append() {
     if !fuse::is_usable() {
         return;
     }
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small().mounted());
     run(&format!("python3 - <<'END'{MMAP_SCRIPT}END"), &cluster).expect_success();
     let elsewhere = tools::shell("wc -c < f", cluster.mount("second").path(), COMMAND_DEADLINE);
@@ -52,7 +51,6 @@ fn exclusively_created_file_can_be_overwritten_while_open() {
     if !fuse::is_usable() {
         return;
     }
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small().mounted());
     run(&format!("python3 - <<'END'{EXCLUSIVE_OVERWRITE_SCRIPT}END"), &cluster).expect_success();
 }
@@ -66,7 +64,6 @@ fn s62_other_user_can_use_inherited_descriptor() {
         fuse::notice("skipped: only root can run programs as another user");
         return;
     }
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small().mounted());
     let script = "setpriv --reuid 65534 --clear-groups dd if=/etc/hostname status=none > f && cmp /etc/hostname f";
     run(script, &cluster).expect_success();

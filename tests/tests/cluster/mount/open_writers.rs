@@ -4,7 +4,7 @@
 use std::fs::File;
 use std::io::Write;
 
-use cairn_tests::{ClusterOptions, DevCluster, Machine, TwoMounts, fuse, tools, wait};
+use cairn_tests::{ClusterOptions, DevCluster, TwoMounts, fuse, tools, wait};
 
 #[test]
 fn s90_open_appender_hides_no_line() {
@@ -125,7 +125,6 @@ fn s91_open_log_is_committed_periodically_and_survives_an_outage() {
     if !fuse::is_usable() {
         return;
     }
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small());
     let mount = cluster.mount_with("mount", &["-o", "commit=200ms"]);
     let wait_for_log = |text| wait::until_true(text, tools::BULK_DEADLINE, || mount.read_log().contains(text));

@@ -1,6 +1,6 @@
 //! Goal: an unprivileged user can mount, unmount and clean up a dead mount, just like root.
 
-use cairn_tests::{ClusterOptions, DevCluster, Machine, fuse, tools};
+use cairn_tests::{ClusterOptions, DevCluster, fuse, tools};
 use nix::unistd::Uid;
 
 /// Script that unmounts while a file is open, mounts the same directory again, and then closes the file.
@@ -35,7 +35,6 @@ fn run_as_root_and_user(script: &str) -> Option<[String; 2]> {
         fuse::notice("skipped: only root can switch users");
         return None;
     }
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small());
     Some(["root", "nobody"].map(|user| {
         // Outside the cluster's directory, which other users cannot traverse.

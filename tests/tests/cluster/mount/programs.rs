@@ -4,7 +4,7 @@ use std::path::Path;
 use std::process::Command;
 
 use cairn_tests::sample::sample_cases;
-use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, CommandOutput, DevCluster, Machine, fuse, tools, wait};
+use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, CommandOutput, DevCluster, fuse, tools, wait};
 use nix::unistd::Uid;
 
 /// Script in which four concurrent writers insert rows into one database.
@@ -16,14 +16,14 @@ for writer in $writers; do wait $writer || exit 1; done";
 /// Number of rows to acknowledge before the mount is killed.
 const ACKNOWLEDGED_ROWS: usize = 5;
 
-fn cluster(programs: &[&str]) -> Option<(Machine, DevCluster)> {
+fn cluster(programs: &[&str]) -> Option<DevCluster> {
     if !fuse::is_usable() {
         return None;
     }
     for program in programs {
         tools::assert_installed(program);
     }
-    Some((Machine::shared(), DevCluster::start(ClusterOptions::small().mounted())))
+    Some(DevCluster::start(ClusterOptions::small().mounted()))
 }
 
 #[track_caller]
@@ -42,7 +42,7 @@ fn fio(how: &str, block: &str, further: &str, directory: &Path) -> CommandOutput
 
 #[test]
 fn fio_verifies_sequential_and_random_writes() {
-    let Some((_machine, cluster)) = cluster(&["fio"]) else { return };
+    let Some(cluster) = cluster(&["fio"]) else { return };
     let (mount, second) = (cluster.mount_path(), cluster.mount("second"));
     let further = ["write", "randwrite"].map(|how| ["4k", "24k", "96k", "1m"].map(|block| (how, block))).concat();
     for (how, block) in [("write", "4k")].into_iter().chain(sample_cases(2, &further[1..])) {
@@ -56,7 +56,7 @@ fn fio_verifies_sequential_and_random_writes() {
 
 #[test]
 fn git_repository_can_be_stored_only_as_archive() {
-    let Some((_machine, cluster)) = cluster(&["git"]) else { return };
+    let Some(cluster) = cluster(&["git"]) else { return };
     let (mount, second, work) = (cluster.mount_path(), cluster.mount("second"), cluster.scratch_dir("work"));
     let git =
         "export GIT_CONFIG_GLOBAL=/dev/null GIT_CONFIG_SYSTEM=/dev/null; git=(git -c user.name=a -c user.email=a@b)";
@@ -83,7 +83,7 @@ fn git_repository_can_be_stored_only_as_archive() {
 
 #[test]
 fn vim_saves_with_swap_and_backup_files() {
-    let Some((_machine, cluster)) = cluster(&["vim"]) else { return };
+    let Some(cluster) = cluster(&["vim"]) else { return };
     let (mount, scripts) = (cluster.mount_path(), cluster.scratch_dir("scripts"));
     let script = "set swapfile directory=. updatecount=1
         %s/2/two/
@@ -111,7 +111,7 @@ fn vim_saves_with_swap_and_backup_files() {
 
 #[test]
 fn s52_s53_locks_and_transactions_exclude_programs_on_one_mount() {
-    let Some((_machine, cluster)) = cluster(&["sqlite3", "flock"]) else { return };
+    let Some(cluster) = cluster(&["sqlite3", "flock"]) else { return };
     let mount = cluster.mount_path();
     let locked = "exec 3> lock; flock 3; flock -n lock true && exit 1; echo excluded; flock -u 3; flock -n lock true";
     assert_eq!(run_script(locked, &mount), "excluded\n");
@@ -124,7 +124,7 @@ fn s52_s53_locks_and_transactions_exclude_programs_on_one_mount() {
 
 #[test]
 fn s53_acknowledged_sqlite_rows_survive_a_killed_mount() {
-    let Some((_machine, cluster)) = cluster(&["sqlite3"]) else { return };
+    let Some(cluster) = cluster(&["sqlite3"]) else { return };
     let (first, acknowledged) = (cluster.mount("first"), cluster.scratch_dir("acknowledged").join("rows"));
     run_script("sqlite3 db 'create table t(a)'", first.path());
     let script = format!(
@@ -152,7 +152,7 @@ fn s53_acknowledged_sqlite_rows_survive_a_killed_mount() {
 
 #[test]
 fn s81_conflicting_sqlite_commit_from_a_mount_with_local_locks_fails() {
-    let Some((_machine, cluster)) = cluster(&["sqlite3"]) else { return };
+    let Some(cluster) = cluster(&["sqlite3"]) else { return };
     let (mount, second) = (cluster.mount_path(), cluster.mount_with("second", &["-o", "locks=local"]));
     run_script("sqlite3 db 'create table t(a)'", &mount);
     let between = format!(".shell sqlite3 '{}/db' 'insert into t values(2)' && echo inserted", second.path().display());
@@ -166,7 +166,7 @@ fn s81_conflicting_sqlite_commit_from_a_mount_with_local_locks_fails() {
 
 #[test]
 fn s47_second_rsync_transfers_nothing() {
-    let Some((_machine, cluster)) = cluster(&["rsync"]) else { return };
+    let Some(cluster) = cluster(&["rsync"]) else { return };
     let (mount, source) = (cluster.mount_path(), cluster.scratch_dir("source"));
     let make = "for n in $(seq 100); do
             seq $n > f$n
@@ -188,7 +188,7 @@ fn s47_second_rsync_transfers_nothing() {
 
 #[test]
 fn tar_preserves_mode_owner_and_time() {
-    let Some((_machine, cluster)) = cluster(&["setpriv"]) else { return };
+    let Some(cluster) = cluster(&["setpriv"]) else { return };
     if !Uid::effective().is_root() {
         fuse::notice("skipped: only root can change owners");
         return;

@@ -5,7 +5,7 @@ use std::io::{ErrorKind, Write};
 use std::path::Path;
 use std::sync::Barrier;
 
-use cairn_tests::{ClusterOptions, DevCluster, Machine, fuse};
+use cairn_tests::{ClusterOptions, DevCluster, fuse};
 
 const ROUNDS: usize = 20;
 
@@ -14,7 +14,6 @@ fn s27_only_one_of_two_mounts_claims_a_file_by_renaming_it() {
     if !fuse::is_usable() {
         return;
     }
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small());
     let (first, second) = (cluster.mount("first"), cluster.mount("second"));
     for round in 0..ROUNDS {
@@ -42,7 +41,6 @@ fn s27_s28_another_mount_opens_the_new_file_as_soon_as_the_rename_returns() {
     if !fuse::is_usable() {
         return;
     }
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small());
     let (writer, reader) = (cluster.mount("writer"), cluster.mount("reader"));
     for round in 0..ROUNDS {

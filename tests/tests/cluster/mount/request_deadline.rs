@@ -6,7 +6,7 @@ use std::thread;
 use std::time::Duration;
 
 use cairn_tests::tools::{BULK_DEADLINE, assert_get_matches, shell};
-use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, DevCluster, Machine, fuse, wait, workload};
+use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, DevCluster, fuse, wait, workload};
 
 /// The deadline is 30 s. The rest allows for a busy machine.
 const REQUEST_LIMIT: Duration = Duration::from_secs(45);
@@ -20,7 +20,6 @@ fn s42_waiting_for_the_bandwidth_limit_is_progress() {
     if !fuse::is_usable() {
         return;
     }
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small());
     let file = workload::random_file(&cluster.scratch_dir("source"), "file", FILE_BYTES, 1);
     let source = file.path.to_str().unwrap();
@@ -49,7 +48,6 @@ fn s42_queued_requests_time_out_while_a_transfer_continues() {
     if !fuse::is_usable() {
         return;
     }
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small());
     let file = workload::random_file(&cluster.scratch_dir("source"), "file", FILE_BYTES, 1);
     cluster.run(&["put", file.path.to_str().unwrap(), "file"]).expect_success();

@@ -6,7 +6,7 @@ use std::io;
 use std::path::Path;
 use std::time::Duration;
 
-use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, DevCluster, Machine, fuse, tools, wait};
+use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, DevCluster, fuse, tools, wait};
 
 /// Time allowed for a commit on one mount to appear on another.
 const VISIBLE_DEADLINE: Duration = Duration::from_secs(10);
@@ -178,7 +178,6 @@ fn shell_commands_behave_the_same_on_the_mount_and_a_local_directory() {
     if !fuse::is_usable() {
         return;
     }
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small().mounted());
     let (mount, second) = (cluster.mount_path(), cluster.mount("second"));
     let mut different = Vec::new();

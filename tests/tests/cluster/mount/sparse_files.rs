@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use cairn_tests::status::KeyStatus;
 use cairn_tests::workload::random_bytes;
-use cairn_tests::{ClusterOptions, DevCluster, Machine, TwoMounts, fuse, wait};
+use cairn_tests::{ClusterOptions, DevCluster, TwoMounts, fuse, wait};
 
 const COLLECTED_DEADLINE: Duration = Duration::from_mins(2);
 
@@ -98,7 +98,6 @@ fn s24_scattered_synced_writes_keep_the_original_rows_and_free_overwritten_ones(
     if !fuse::is_usable() {
         return;
     }
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small().mounted()).without_history();
     let mut bytes = random_bytes(1, 2 * WRITES * ROW_BYTES);
     let path = cluster.mount_path().join("database");

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
 use cairn_tests::numbered_keys::create_keys;
 use cairn_tests::scale::Scale;
-use cairn_tests::{ClusterOptions, DevCluster, Machine, StopOnDrop, fuse, tools, wait};
+use cairn_tests::{ClusterOptions, DevCluster, StopOnDrop, fuse, tools, wait};
 
 const LISTINGS: u32 = 5;
 /// Suffix that makes temporary keys sort between the stable keys.
@@ -41,7 +41,6 @@ fn listing_shows_stable_keys_once_during_changes() {
     if !fuse::is_usable() {
         return;
     }
-    let _machine = Machine::shared();
     let keys = Scale::from_environment().listed_keys;
     let cluster = DevCluster::start(ClusterOptions::small().nodes(1).layout("1+0").mounted());
     create_keys(&cluster.addresses(), 0..keys).unwrap();

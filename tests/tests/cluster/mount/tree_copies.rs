@@ -6,7 +6,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use cairn_tests::scale::Scale;
-use cairn_tests::{ClusterOptions, CommandOutput, DevCluster, Machine, fuse, tools};
+use cairn_tests::{ClusterOptions, CommandOutput, DevCluster, fuse, tools};
 
 /// Timeout for one copy of the full-size tree by an unoptimized build.
 const COPY_DEADLINE: Duration = Duration::from_mins(20);
@@ -111,7 +111,6 @@ fn cp_rsync_and_tar_copy_a_tree_exactly() {
         return;
     }
     tools::assert_installed("rsync");
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small().mounted_with_directories().extend_lifetime(COPY_DEADLINE));
     let (source, file_count) = (cluster.scratch_dir("source"), Scale::from_environment().copied_tree_files);
     python(GENERATE, &[&file_count.to_string()], &source);

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use cairn_tests::scale::Scale;
-use cairn_tests::{ClusterOptions, DevCluster, Machine, fuse, tools};
+use cairn_tests::{ClusterOptions, DevCluster, fuse, tools};
 
 /// Creates a repository with a small C project and five commits.
 const CREATE_PROJECT: &str = r#"
@@ -39,7 +39,6 @@ fn git_make_and_venv_work_on_a_mount() {
     for program in ["git", "make", "cc"] {
         tools::assert_installed(program);
     }
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small().mounted_with_directories());
     let (mount, origin) = (cluster.mount_path(), cluster.scratch_dir("origin"));
     run(CREATE_PROJECT, &origin);

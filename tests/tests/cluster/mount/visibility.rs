@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use cairn_tests::scale::Scale;
 use cairn_tests::workload::{self, Checksum};
-use cairn_tests::{ClusterOptions, DevCluster, Machine, fuse, tools, wait};
+use cairn_tests::{ClusterOptions, DevCluster, fuse, tools, wait};
 
 /// Time allowed for a finished copy to appear on another mount.
 const VISIBLE_DEADLINE: Duration = Duration::from_secs(10);
@@ -59,7 +59,6 @@ fn new_file_appears_atomically() {
     if !fuse::is_usable() {
         return;
     }
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::one_master().mounted());
     let size = Scale::from_environment().big_file_bytes;
     let file = workload::random_file(&cluster.scratch_dir("source"), "big", size, 1);
@@ -75,7 +74,6 @@ fn overwrite_appears_atomically() {
     if !fuse::is_usable() {
         return;
     }
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small().mounted());
     let source = cluster.scratch_dir("source");
     let old = workload::random_file(&source, "old", 5_000_000, 1);
@@ -94,7 +92,6 @@ fn open_reader_is_unaffected_by_overwrite_and_delete() {
     if !fuse::is_usable() {
         return;
     }
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small().mounted());
     let source = cluster.scratch_dir("source");
     let old = workload::random_file(&source, "old", 30_000_000, 1);

@@ -2,14 +2,13 @@
 
 use std::fs;
 
-use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, DevCluster, Machine, fuse, tools};
+use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, DevCluster, fuse, tools};
 
 #[test]
 fn s48_modifying_a_file_fails_with_eexist() {
     if !fuse::is_usable() {
         return;
     }
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small().write_once().mounted());
     let mount = cluster.mount_path();
     let run = |script: &str| tools::shell(script, &mount, COMMAND_DEADLINE);
@@ -26,7 +25,6 @@ fn s48_modifying_a_file_fails_with_eexist() {
 
 #[test]
 fn commands_exit_with_4_if_key_exists() {
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small().write_once());
     let source = cluster.scratch_dir("source").join("file");
     fs::write(&source, "one").unwrap();

@@ -3,7 +3,7 @@
 use std::fs::{self, File};
 use std::io::{ErrorKind, Write};
 
-use cairn_tests::{ClusterOptions, DevCluster, Machine, TwoMounts, fuse};
+use cairn_tests::{ClusterOptions, DevCluster, TwoMounts, fuse};
 
 #[test]
 fn s21_refused_write_or_truncation_commits_no_fragment() {
@@ -31,7 +31,6 @@ fn s21_write_that_timed_out_commits_no_fragment() {
     if !fuse::is_usable() {
         return;
     }
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small());
     let mount = cluster.mount("mount");
     let mut file = File::create(mount.path().join("f")).unwrap();

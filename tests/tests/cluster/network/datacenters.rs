@@ -11,7 +11,7 @@ use cairn_tests::binary::cairn_binary;
 use cairn_tests::datacenters::{Datacenters, Traffic};
 use cairn_tests::status::{ClusterStatus, KeyStatus};
 use cairn_tests::workload::{SourceFile, checksum, random_file, tree};
-use cairn_tests::{COMMAND_DEADLINE, CommandOutput, ForegroundDaemon, Machine, fuse, tools, wait};
+use cairn_tests::{COMMAND_DEADLINE, CommandOutput, ForegroundDaemon, fuse, tools, wait};
 use tempfile::TempDir;
 
 const DATACENTERS: usize = 3;
@@ -153,7 +153,6 @@ fn writes_cross_each_link_once_and_reads_stay_local() {
     if !Datacenters::is_supported() {
         return;
     }
-    let _machine = Machine::shared();
     tools::assert_installed("ip");
     let cluster = MultiSiteCluster::start("1+2", 1);
     let file = one_file(&cluster.directory("source"));
@@ -181,7 +180,6 @@ fn s54_two_remote_copies_cross_the_link_once() {
     if !Datacenters::is_supported() || !fuse::is_usable() {
         return;
     }
-    let _machine = Machine::shared();
     tools::assert_installed("ip");
     let cluster = MultiSiteCluster::start("1+5", 2);
     let file = one_file(&cluster.directory("source"));
@@ -209,7 +207,6 @@ fn files_stay_readable_with_any_datacenter_disconnected() {
     if !Datacenters::is_supported() {
         return;
     }
-    let _machine = Machine::shared();
     tools::assert_installed("ip");
     let cluster = MultiSiteCluster::start("4+2", 2);
     let files = tree(&cluster.directory("source"), 6, 1);
@@ -236,7 +233,6 @@ fn status_reports_endangered_and_lost_files() {
     if !Datacenters::is_supported() {
         return;
     }
-    let _machine = Machine::shared();
     tools::assert_installed("ip");
     // With five chunks in three datacenters, some datacenter holds two, but the layout tolerates the loss of only one.
     let cluster = MultiSiteCluster::start("4+1", 2);

@@ -7,7 +7,7 @@ use cairn_tests::bare_cluster::{BareCluster, DaemonMode};
 use cairn_tests::binary::cairn_binary;
 use cairn_tests::private_hosts::PrivateHosts;
 use cairn_tests::value_load::ValueLoad;
-use cairn_tests::{ForegroundDaemon, Machine, wait};
+use cairn_tests::{ForegroundDaemon, wait};
 
 const CLIENTS: u64 = 4;
 const MASTERS: u8 = 3;
@@ -22,7 +22,6 @@ type HostBytes = [u8; MASTERS as usize];
 
 #[test]
 fn clients_and_masters_follow_dns_changes() {
-    let _machine = Machine::exclusive_at_full_size();
     PrivateHosts::with(|hosts| {
         let port = free_port();
         let mut host_bytes: HostBytes = [1, 2, 3];

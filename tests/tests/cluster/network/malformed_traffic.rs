@@ -4,7 +4,7 @@ use std::io::Write;
 use std::net::{Shutdown, TcpStream};
 use std::time::Duration;
 
-use cairn_tests::{ClusterOptions, DevCluster, Machine, resident_memory, tools, workload};
+use cairn_tests::{ClusterOptions, DevCluster, resident_memory, tools, workload};
 
 const HTTP2_PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 const WRITE_DEADLINE: Duration = Duration::from_secs(5);
@@ -30,7 +30,6 @@ fn messages() -> Vec<Vec<u8>> {
 
 #[test]
 fn daemons_survive_malformed_traffic() {
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small());
     let file = workload::random_file(&cluster.scratch_dir("source"), "file", 2_000_000, 1);
     cluster.run(&["put", file.path.to_str().unwrap(), "before"]).expect_success();

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use cairn_tests::host_cluster::{FIRST_NODE_PORT, HostCluster};
 use cairn_tests::hosts::Hosts;
-use cairn_tests::{COMMAND_DEADLINE, Machine, wait, workload};
+use cairn_tests::{COMMAND_DEADLINE, wait, workload};
 use nix::sys::signal::Signal;
 
 const HOSTS: [usize; 3] = [1, 2, 3];
@@ -37,7 +37,6 @@ fn elected_master_hands_over_only_to_a_master_that_reaches_more_nodes() {
     if !Hosts::is_supported() {
         return;
     }
-    let _machine = Machine::shared();
     let mut cluster = start();
     let content = workload::random_bytes(1, 300_000);
     fs::write(cluster.dir().join("file"), &content).unwrap();
@@ -75,7 +74,6 @@ fn client_that_is_cut_off_from_the_elected_master_names_it() {
     if !Hosts::is_supported() {
         return;
     }
-    let _machine = Machine::shared();
     let cluster = start();
     // An election on a busy machine lets the command succeed.
     let (elected, failed) = wait::until("a command fails", COMMAND_DEADLINE, || {
@@ -95,7 +93,6 @@ fn dead_host_is_logged_once_and_so_is_its_return() {
     if !Hosts::is_supported() {
         return;
     }
-    let _machine = Machine::shared();
     let mut cluster = start();
     // An election on a busy machine interrupts background jobs, which is not caused by the dead host.
     let is_warning =

@@ -12,7 +12,7 @@ use cairn_proto::transport::{ByteStream, Connector, Dialling, TcpConnector, lazy
 use cairn_tests::bare_cluster::{BareCluster, DaemonMode};
 use cairn_tests::binary::cairn_binary;
 use cairn_tests::slow_resolver::with_slow_resolver;
-use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, CommandOutput, DevCluster, Machine, workload};
+use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, CommandOutput, DevCluster, workload};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, duplex, split};
 use tokio::runtime::Runtime;
 use tokio::time::sleep;
@@ -63,7 +63,6 @@ async fn forward(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unp
 
 #[test]
 fn tls_client_works_with_high_latency_and_dead_master() {
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small().masters(3).secure());
     let credentials = Credentials::read(&cluster.credentials("administrator")).unwrap();
     let options = ClientOptions {
@@ -87,7 +86,6 @@ fn tls_client_works_with_high_latency_and_dead_master() {
 
 #[test]
 fn cluster_starts_and_serves_with_a_slow_resolver() {
-    let _machine = Machine::shared();
     with_slow_resolver(RESOLVER_DELAY, || {
         let addresses = |host: &str| (1..=3).map(|id| (id, format!("{host}:{}", 7000 + id))).collect::<Vec<_>>();
         let members = addresses("masters.cairn.test");

@@ -4,7 +4,7 @@ use std::process::Command;
 
 use cairn_tests::private_network::in_private_network;
 use cairn_tests::tools::{self, BULK_DEADLINE};
-use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, CommandOutput, DevCluster, Machine, fuse, workload};
+use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, CommandOutput, DevCluster, fuse, workload};
 
 /// Sending this file and its code chunks takes 36 s; the failure detector allows 20 s without progress.
 const FILE_BYTES: u64 = 12_000_000;
@@ -17,7 +17,6 @@ fn throttle() {
 
 #[test]
 fn put_over_a_slow_link_loses_no_node() {
-    let _machine = Machine::shared();
     tools::assert_installed("tc");
     in_private_network(|| {
         let cluster = DevCluster::start(ClusterOptions::one_master());
@@ -37,7 +36,6 @@ fn s42_reads_that_share_a_slow_link_outlast_the_deadline() {
     if !fuse::is_usable() {
         return;
     }
-    let _machine = Machine::shared();
     tools::assert_installed("tc");
     in_private_network(|| {
         let cluster = DevCluster::start(ClusterOptions::one_master().mounted());

@@ -8,7 +8,7 @@ use cairn_tests::bare_cluster::{BareCluster, DaemonMode};
 use cairn_tests::binary::cairn_binary;
 use cairn_tests::private_hosts::PrivateHosts;
 use cairn_tests::private_network::in_private_network;
-use cairn_tests::{COMMAND_DEADLINE, CommandOutput, ForegroundDaemon, Machine, fuse, wait, workload};
+use cairn_tests::{COMMAND_DEADLINE, CommandOutput, ForegroundDaemon, fuse, wait, workload};
 use nix::sys::signal::Signal;
 
 const IDS: [u64; 3] = [1, 2, 3];
@@ -53,7 +53,6 @@ fn nodes_with_swapped_addresses_serve_masters_and_a_running_mount() {
 
 /// Runs `test` on three masters and three nodes that know each other only by name.
 fn with_cluster(test: impl FnOnce(&PrivateHosts, &mut BareCluster) + Send) {
-    let _machine = Machine::shared();
     PrivateHosts::with(|hosts| {
         in_private_network(|| {
             publish(hosts, None);

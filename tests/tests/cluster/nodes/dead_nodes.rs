@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use cairn_tests::sample::sample_cases;
 use cairn_tests::scale::Scale;
-use cairn_tests::{ClusterOptions, DevCluster, Machine, fuse, tools, workload};
+use cairn_tests::{ClusterOptions, DevCluster, fuse, tools, workload};
 
 /// Time allowed for `cairn status` to report a killed node as dead: 5 s plus a few heartbeats.
 const KNOWN_DEAD_DEADLINE: Duration = Duration::from_secs(15);
@@ -26,7 +26,6 @@ fn files_stay_readable_with_any_two_nodes_dead() {
     if !fuse::is_usable() {
         return;
     }
-    let _machine = Machine::shared();
     let scale = Scale::from_environment();
     let cluster = DevCluster::start(ClusterOptions::one_master().mounted());
     let (big, tree) = tools::copy_big_file_and_tree(&cluster, scale);
@@ -53,7 +52,6 @@ fn writes_succeed_with_one_of_six_nodes_dead() {
     if !fuse::is_usable() {
         return;
     }
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::one_master().mounted());
     let source = cluster.scratch_dir("source");
     let files: Vec<_> =
@@ -75,7 +73,6 @@ fn create_fails_immediately_with_two_of_six_nodes_dead() {
     if !fuse::is_usable() {
         return;
     }
-    let _machine = Machine::exclusive_at_full_size();
     let cluster = DevCluster::start(ClusterOptions::one_master().mounted());
     let file = workload::random_file(&cluster.scratch_dir("source"), "file", 1 << 20, 1);
     tools::copy(&file.path, &cluster.mount_path()).expect_success();

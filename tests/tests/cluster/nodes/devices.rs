@@ -7,7 +7,7 @@ use std::fs;
 use std::time::Duration;
 
 use cairn_tests::workload::SourceFile;
-use cairn_tests::{ClusterOptions, DevCluster, ForegroundDaemon, Machine, tools, wait, workload};
+use cairn_tests::{ClusterOptions, DevCluster, ForegroundDaemon, tools, wait, workload};
 use serde::Deserialize;
 
 /// Time allowed for repair after a disk is lost, with slack for a busy machine.
@@ -65,7 +65,6 @@ fn wait_healed(cluster: &DevCluster, blobs: usize) {
 
 #[test]
 fn node_survives_lost_disk_and_accepts_replacement() {
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small().devices(2));
     let files = put_files(&cluster);
     let before = wait::until("the masters have the node's current usage", START_DEADLINE, || {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use cairn_tests::status::ListedNode;
 use cairn_tests::workload::SourceFile;
-use cairn_tests::{ClusterOptions, DevCluster, Machine, StopOnDrop, tools, wait, workload};
+use cairn_tests::{ClusterOptions, DevCluster, StopOnDrop, tools, wait, workload};
 
 /// Time allowed for a drain or repair to finish, with slack for a busy machine.
 const DEADLINE: Duration = Duration::from_mins(5);
@@ -57,7 +57,6 @@ fn wait_drained(cluster: &DevCluster, name: &str) {
 
 #[test]
 fn node_can_be_drained_and_removed_during_writes() {
-    let _machine = Machine::shared();
     let (cluster, mut files) = cluster_with_files(24);
     assert!(node(&cluster, "node-3").chunks > 0);
     let planned: serde_json::Value = cluster.run(&["node", "drain", "node-3", "--json"]).expect_success().json();
@@ -97,7 +96,6 @@ fn node_can_be_drained_and_removed_during_writes() {
 
 #[test]
 fn wiped_node_can_be_removed_by_its_old_id() {
-    let _machine = Machine::shared();
     let (cluster, files) = cluster_with_files(6);
     let old = node(&cluster, "node-2").id;
     cluster.kill("node-2");
@@ -119,7 +117,6 @@ fn wiped_node_can_be_removed_by_its_old_id() {
 
 #[test]
 fn repair_waits_until_maintenance_ends() {
-    let _machine = Machine::shared();
     let (cluster, files) = cluster_with_files(6);
     cluster.run(&["node", "maintenance", "node-5", "--for", "20s"]).expect_success();
     assert_eq!(node(&cluster, "node-5").intended, "maintenance");

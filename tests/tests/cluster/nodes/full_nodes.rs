@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use cairn_tests::{ClusterOptions, DevCluster, Machine, TwoMounts, fuse, tools, wait, workload};
+use cairn_tests::{ClusterOptions, DevCluster, TwoMounts, fuse, tools, wait, workload};
 
 /// Storage limit of each node.
 const LIMIT: &str = "96MiB";
@@ -16,7 +16,6 @@ fn full_nodes_refuse_with_enospc_and_lose_nothing() {
     if !fuse::is_usable() {
         return;
     }
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small().mounted());
     let _nodes = cluster.restart_nodes_with_limit(LIMIT);
     let limit = cluster.status().node("node-1").limit_bytes;

@@ -2,7 +2,7 @@
 
 use cairn_tests::host_cluster::HostCluster;
 use cairn_tests::hosts::Hosts;
-use cairn_tests::{COMMAND_DEADLINE, Machine, wait, workload};
+use cairn_tests::{COMMAND_DEADLINE, wait, workload};
 use nix::sys::signal::Signal;
 use serde_json::Value;
 
@@ -76,7 +76,6 @@ fn files_survive_a_reboot_of_each_host_in_turn() {
     if !Hosts::is_supported() {
         return;
     }
-    let _machine = Machine::shared();
     let mut fixture = Fixture::start(&[1, 2, 3]);
     fixture.write();
     // The nodes must announce their planned stop although the elected master stops with them.
@@ -100,7 +99,6 @@ fn files_of_a_single_host_spread_when_two_hosts_join() {
     if !Hosts::is_supported() {
         return;
     }
-    let _machine = Machine::shared();
     let mut fixture = Fixture::start(&[1, 1]);
     fixture.write();
     wait::until_true("one host is healthy", COMMAND_DEADLINE, || fixture.status().contains("healthy"));

@@ -8,7 +8,7 @@ use std::process::{Child, ChildStdout, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use cairn_tests::private_network::in_private_network;
-use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, CommandOutput, DevCluster, Machine, fuse, wait, workload};
+use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, CommandOutput, DevCluster, fuse, wait, workload};
 use nix::sys::signal::Signal;
 
 /// One row of the default layout.
@@ -106,7 +106,6 @@ fn s47_open_files_survive_a_rolling_restart_of_all_nodes() {
     if !fuse::is_usable() {
         return;
     }
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::one_master().mounted());
     let mount = cluster.mount_path();
     let mut busy = OpenFile::start(&mount, "busy", 4 * ROW_BYTES);
@@ -133,7 +132,6 @@ fn s47_ready_waits_until_open_files_are_restored() {
     if !fuse::is_usable() {
         return;
     }
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small());
     let mount = cluster.mount("first");
     let mut program = Program::start(mount.path());
@@ -167,7 +165,6 @@ fn s47_open_file_survives_successive_node_pauses() {
     if !fuse::is_usable() {
         return;
     }
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::one_master().mounted());
     let mut open_file = OpenFile::start(&cluster.mount_path(), "log", 4 * ROW_BYTES);
     let losses = || cluster.log("mount").matches("node failed during a write").count();
@@ -195,7 +192,6 @@ fn s66_a_paused_mount_keeps_its_open_files() {
     if !fuse::is_usable() {
         return;
     }
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small()).without_history();
     let (paused, other) = (cluster.mount("paused"), cluster.mount("other"));
     let content = workload::random_bytes(1, 4 * ROW_BYTES);
@@ -231,7 +227,6 @@ fn s66_disconnected_mount_keeps_open_files_and_new_writes() {
     if !fuse::is_usable() {
         return;
     }
-    let _machine = Machine::shared();
     in_private_network(|| {
         let cluster = DevCluster::start(ClusterOptions::small().mounted());
         let mut log = OpenFile::start(&cluster.mount_path(), "log", ROW_BYTES);
@@ -257,7 +252,6 @@ fn s66_a_killed_mount_releases_its_reserved_names_without_the_timeout() {
     if !fuse::is_usable() {
         return;
     }
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small().secure().mounted());
     let key = cluster.credentials("administrator");
     let other = cluster.mount_with("other", &["--access-key", key.to_str().unwrap()]);

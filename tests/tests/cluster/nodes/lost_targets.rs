@@ -9,7 +9,7 @@ use cairn_tests::disk_usage::allocated_bytes;
 use cairn_tests::process::Process;
 use cairn_tests::scale::Scale;
 use cairn_tests::workload::SourceFile;
-use cairn_tests::{ClusterOptions, DevCluster, Machine, fuse, tools, wait, workload};
+use cairn_tests::{ClusterOptions, DevCluster, fuse, tools, wait, workload};
 use nix::sys::signal::Signal;
 
 /// Time allowed for a process to stop after `SIGSTOP`.
@@ -61,7 +61,6 @@ fn copy_survives_loss_of_two_of_seven_nodes() {
     if !fuse::is_usable() {
         return;
     }
-    let _machine = Machine::exclusive_at_full_size();
     let cluster = DevCluster::start(ClusterOptions::one_master().nodes(7).mounted());
     let file =
         workload::random_file(&cluster.scratch_dir("source"), "file", Scale::from_environment().big_file_bytes, 1);
@@ -84,7 +83,6 @@ fn writer_replaces_killed_node_if_layout_has_one_code_chunk() {
     if !fuse::is_usable() {
         return;
     }
-    let _machine = Machine::exclusive_at_full_size();
     let cluster = DevCluster::start(ClusterOptions::small().nodes(4).mounted());
     let file = workload::random_file(&cluster.scratch_dir("source"), "file", 4 * STRIPE_BYTES, 1);
     let copy = copy_stopped_at(&cluster, &file, 3 * STRIPE_BYTES / 2);

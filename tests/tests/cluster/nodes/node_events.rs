@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use cairn_tests::{ClusterOptions, DevCluster, Machine, wait};
+use cairn_tests::{ClusterOptions, DevCluster, wait};
 use serde::Deserialize;
 
 /// Time allowed for a node's death to appear in its events: 5 s plus a few heartbeats.
@@ -36,7 +36,6 @@ fn event_kinds(events: &[Event]) -> Vec<&str> {
 
 #[test]
 fn node_events_survive_master_failover() {
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::default().nodes(3).layout("2+1"));
     cluster.kill("node-2");
     wait_for_events(&cluster, "node-2", &["joined", "missed", "dead"]);

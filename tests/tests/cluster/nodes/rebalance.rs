@@ -8,7 +8,7 @@ use cairn_tests::bare_cluster::{BareCluster, DaemonMode};
 use cairn_tests::binary::cairn_binary;
 use cairn_tests::command_output::CommandOutput;
 use cairn_tests::status::ListedNode;
-use cairn_tests::{Machine, wait, workload};
+use cairn_tests::{wait, workload};
 use serde_json::Value;
 
 /// Time allowed for rebalancing, with slack for a busy machine.
@@ -44,7 +44,6 @@ fn usage_gap(cluster: &BareCluster) -> u64 {
 
 #[test]
 fn rebalance_fills_new_nodes_evenly() {
-    let _machine = Machine::shared();
     let mut cluster = BareCluster::with_masters(1, "2+1", DaemonMode::Cairn).with_short_timeouts();
     for name in ["node-1", "node-2", "node-3", "node-4", "node-5"] {
         cluster.add_node(name, DaemonMode::Cairn);

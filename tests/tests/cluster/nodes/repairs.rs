@@ -9,7 +9,7 @@ use cairn_tests::sample::sample_cases;
 use cairn_tests::scale::Scale;
 use cairn_tests::status::ListedNode;
 use cairn_tests::workload::SourceFile;
-use cairn_tests::{ClusterOptions, DevCluster, Machine, tools, wait, workload};
+use cairn_tests::{ClusterOptions, DevCluster, tools, wait, workload};
 use serde::Deserialize;
 
 /// Time allowed for repair after a loss, with slack for a busy machine.
@@ -105,7 +105,6 @@ fn assigned_bytes(cluster: &DevCluster, name: &str) -> u64 {
 
 #[test]
 fn repair_restores_successively_wiped_nodes() {
-    let _machine = Machine::shared();
     let (cluster, files) = cluster_with_files();
     let stored = cluster.stored_bytes();
     for name in sample_cases(2, &["node-2", "node-5", "node-7"]) {
@@ -132,7 +131,6 @@ fn repair_restores_successively_wiped_nodes() {
 
 #[test]
 fn dead_node_chunks_are_rebuilt_and_stale_copies_deleted() {
-    let _machine = Machine::shared();
     let (cluster, files) = cluster_with_files();
     lose_node(&cluster, || cluster.kill("node-3"));
     wait_healed(&cluster, files.len());

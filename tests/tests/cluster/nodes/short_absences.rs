@@ -12,7 +12,7 @@ use cairn_tests::binary::cairn_binary;
 use cairn_tests::scale::{FULL, Scale};
 use cairn_tests::status::{ClusterStatus, KeyStatus};
 use cairn_tests::workload::{SourceFile, checksum, random_file};
-use cairn_tests::{COMMAND_DEADLINE, CommandOutput, Machine, StopOnDrop, wait};
+use cairn_tests::{COMMAND_DEADLINE, CommandOutput, StopOnDrop, wait};
 use nix::sys::signal::Signal;
 
 /// Time allowed for repair after the node returns. A repair that found no target is retried after a minute.
@@ -67,7 +67,6 @@ impl Cairn {
 
 #[test]
 fn short_node_outage_moves_no_chunks() {
-    let _machine = Machine::shared();
     let mut cluster = BareCluster::with_masters(1, "2+2", DaemonMode::Cairn);
     for number in 1..=NODES {
         cluster.add_node(&format!("node-{number}"), DaemonMode::Cairn);

@@ -11,7 +11,7 @@ use cairn_tests::node_stats::node_stats;
 use cairn_tests::scale::Scale;
 use cairn_tests::status::KeyStatus;
 use cairn_tests::workload::random_bytes;
-use cairn_tests::{ClusterOptions, DevCluster, Machine, wait, workload};
+use cairn_tests::{ClusterOptions, DevCluster, wait, workload};
 use futures_util::{StreamExt, stream};
 use tokio::runtime::{Builder, Runtime};
 
@@ -43,7 +43,6 @@ async fn put(client: &Client, number: u64) -> Result<(), ClientError> {
 
 #[test]
 fn small_files_fill_equal_nodes_evenly() {
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::one_master());
     let files = Scale::from_environment().small_files;
     let chunks: BTreeMap<String, u64> = runtime().block_on(async {
@@ -77,7 +76,6 @@ fn recorded_bytes(cluster: &DevCluster, keys: &[String]) -> BTreeMap<String, u64
 
 #[test]
 fn used_bytes_follow_the_chunks_and_the_disk_after_deletions() {
-    let _machine = Machine::exclusive_at_full_size();
     let cluster = DevCluster::start(ClusterOptions::one_master()).without_history();
     let source = cluster.scratch_dir("source");
     let mut names = Vec::new();

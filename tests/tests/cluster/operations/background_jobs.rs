@@ -6,7 +6,7 @@ use std::os::unix::fs::FileExt;
 use std::time::Duration;
 
 use cairn_tests::s3_client::{Condition, PayloadSigning, S3Client, S3Endpoint};
-use cairn_tests::{ClusterOptions, DevCluster, ForegroundDaemon, Machine, fuse, http, wait, workload};
+use cairn_tests::{ClusterOptions, DevCluster, ForegroundDaemon, fuse, http, wait, workload};
 use serde_json::{Value, json};
 
 const DEADLINE: Duration = Duration::from_mins(3);
@@ -30,7 +30,6 @@ fn deletion_whose_records_exceed_one_command_is_collected() {
     if !fuse::is_usable() {
         return;
     }
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small().nodes(2).layout("1+1")).without_history();
     cluster.run(&["settings", "set", "--cell-size", "4KiB", "--collection-grace", "1s"]).expect_success();
     let mount = cluster.mount("mount");
@@ -59,7 +58,6 @@ fn deletion_whose_records_exceed_one_command_is_collected() {
 
 #[test]
 fn failing_backups_degrade_the_health_until_one_succeeds() {
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small());
     cluster.kill("master-1");
     let (dir, config) = (cluster.scratch_dir("backup").join("blocked"), cluster.dir().join("config/master-1.toml"));
@@ -113,7 +111,6 @@ fn writers_on_a_full_cluster_wait_for_deleted_data() {
     if !fuse::is_usable() {
         return;
     }
-    let _machine = Machine::shared();
     std::thread::scope(|scope| {
         scope.spawn(|| writers_wait_for_deleted_data("off"));
         writers_wait_for_deleted_data("1h");
@@ -125,7 +122,6 @@ fn status_accounts_for_each_byte_once() {
     if !fuse::is_usable() {
         return;
     }
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small().s3());
     cluster.run(&["settings", "set", "--cell-size", "64KiB", "--collection-grace", "1h"]).expect_success();
     let mount = cluster.mount("mount");

@@ -6,7 +6,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use cairn_tests::{
-    COMMAND_DEADLINE, ClusterOptions, CommandOutput, DevCluster, ForegroundDaemon, Machine, http, wait, workload,
+    COMMAND_DEADLINE, ClusterOptions, CommandOutput, DevCluster, ForegroundDaemon, http, wait, workload,
 };
 use serde_json::{Value, json};
 
@@ -238,7 +238,6 @@ fn test_rules(files: &[PathBuf]) {
 
 #[test]
 fn all_five_views_agree_in_each_state() {
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::default().nodes(4).layout("2+2"));
     let mut fixture = Fixture { limited_nodes: Vec::new(), cluster, follower: String::new() };
     let mut alert_tests = Vec::new();
@@ -260,13 +259,11 @@ fn all_five_views_agree_in_each_state() {
 
 #[test]
 fn alert_rules_pass_their_tests() {
-    let _machine = Machine::shared();
     test_rules(&["alerts_test.yml", "alerts_hours_test.yml"].map(package_file));
 }
 
 #[test]
 fn ready_redundant_waits_for_a_wiped_node_to_be_repaired() {
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small());
     let file = workload::random_file(&cluster.scratch_dir("source"), "file", 3 << 20, 1);
     cluster.run(&["put", file.path.to_str().unwrap()]).expect_success();

@@ -10,7 +10,7 @@ use std::time::Duration;
 use cairn_proto::transport::ReservedAddress;
 use cairn_tests::binary::cairn_binary;
 use cairn_tests::status::ClusterStatus;
-use cairn_tests::{COMMAND_DEADLINE, CommandOutput, ForegroundDaemon, Machine, wait};
+use cairn_tests::{COMMAND_DEADLINE, CommandOutput, ForegroundDaemon, wait};
 
 const START_DEADLINE: Duration = Duration::from_secs(20);
 
@@ -72,7 +72,6 @@ fn start_service(manager: &UnixDatagram, directory: &Path, kind: &str, config: &
 
 #[test]
 fn example_daemons_notify_systemd_when_ready() {
-    let _machine = Machine::shared();
     let directory = tempfile::tempdir().unwrap();
     let manager = UnixDatagram::bind(directory.path().join("notify")).unwrap();
     manager.set_read_timeout(Some(START_DEADLINE)).unwrap();

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use cairn_tests::workload::SourceFile;
-use cairn_tests::{ClusterOptions, DevCluster, Machine, fuse, tools, wait, workload};
+use cairn_tests::{ClusterOptions, DevCluster, fuse, tools, wait, workload};
 
 /// Each reader has its own file, so that readers do not share cell requests.
 const READERS: u64 = 100;
@@ -20,7 +20,6 @@ fn readers_keep_connections_to_a_slow_node() {
     if !fuse::is_usable() {
         return;
     }
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::one_master());
     let source = cluster.scratch_dir("source");
     let file = |number| workload::random_file(&source, &format!("file-{number}"), FILE_BYTES, number);

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use cairn_tests::scale::{FULL, Scale};
 use cairn_tests::workload::SourceFile;
-use cairn_tests::{ClusterOptions, DevCluster, Machine, fuse, tools, workload};
+use cairn_tests::{ClusterOptions, DevCluster, fuse, tools, workload};
 
 const FILE_BYTES: u64 = 8 << 20;
 /// Number of rounds for each writer count at full size.
@@ -36,7 +36,6 @@ fn many_concurrent_writers_all_succeed() {
     if !fuse::is_usable() {
         return;
     }
-    let _machine = Machine::exclusive_at_full_size();
     let cluster = DevCluster::start(ClusterOptions::one_master().mounted());
     let source = workload::random_file(&cluster.scratch_dir("source"), "file", FILE_BYTES, 1);
     let writer_counts = if Scale::from_environment() == FULL { [16, 64, 256].repeat(ROUNDS) } else { vec![24] };
@@ -50,7 +49,6 @@ fn concurrent_writers_succeed_with_a_frozen_node() {
     if !fuse::is_usable() {
         return;
     }
-    let _machine = Machine::exclusive_at_full_size();
     let cluster = DevCluster::start(ClusterOptions::one_master().mounted());
     let source = workload::random_file(&cluster.scratch_dir("source"), "file", FILE_BYTES, 1);
     let writers = if Scale::from_environment() == FULL { 256 } else { 24 };

@@ -6,7 +6,7 @@ use std::io::Write;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
 use cairn_tests::scale::Scale;
-use cairn_tests::{ClusterOptions, DevCluster, Machine, fuse, resident_memory, tools, workload};
+use cairn_tests::{ClusterOptions, DevCluster, fuse, resident_memory, tools, workload};
 
 const MOUNT_LIMIT_BYTES: u64 = 512 << 20;
 const NODE_LIMIT_BYTES: u64 = 256 << 20;
@@ -35,7 +35,6 @@ fn concurrent_large_writes_stay_within_memory_limits() {
     if !fuse::is_usable() {
         return;
     }
-    let _machine = Machine::exclusive_at_full_size();
     let cluster = DevCluster::start(ClusterOptions::default().mounted());
     let size = Scale::from_environment().parallel_file_bytes;
     let file = workload::random_file(&cluster.scratch_dir("source"), "file", size, 1);
@@ -59,7 +58,6 @@ fn many_open_files_stay_within_memory_limits() {
     if !fuse::is_usable() {
         return;
     }
-    let _machine = Machine::exclusive_at_full_size();
     raise_open_file_limit();
     let cluster = DevCluster::start(ClusterOptions::default().mounted());
     let source = cluster.scratch_dir("source");

@@ -8,7 +8,7 @@ use std::time::Duration;
 use std::{fs, path::Path};
 
 use cairn_tests::status::DaemonStatus;
-use cairn_tests::{ClusterOptions, CommandOutput, DevCluster, Machine, fuse, http, wait, workload};
+use cairn_tests::{ClusterOptions, CommandOutput, DevCluster, fuse, http, wait, workload};
 use serde_json::Value;
 
 /// Time limit for the page to show a dead node, which takes 5 s and a few heartbeats.
@@ -37,7 +37,6 @@ fn state_of(status: &Value, node: &str) -> Option<String> {
 
 #[test]
 fn every_master_shows_a_killed_node_within_seconds() {
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::default().nodes(3).layout("2+1"));
     for name in cluster.node_names() {
         cluster.kill(&name);
@@ -131,7 +130,6 @@ fn expressions(dashboard: &Value) -> Vec<&str> {
 
 #[test]
 fn dashboard_and_alerts_use_only_exported_metrics() {
-    let _machine = Machine::shared();
     let options = ClusterOptions::small().s3();
     let is_mounted = fuse::is_usable();
     let cluster = DevCluster::start(if is_mounted { options.mounted() } else { options });

@@ -4,8 +4,8 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
+use cairn_tests::fuse;
 use cairn_tests::simulated_machines::SimulatedMachines;
-use cairn_tests::{Machine, fuse};
 
 /// Time limit for one command of the guide on a busy machine.
 const DEADLINE: Duration = Duration::from_mins(4);
@@ -76,7 +76,6 @@ fn server_commands_of_the_guide_succeed() {
 
 /// Runs the more than `min_steps` commands of the machines whose names begin with one of `kinds`.
 fn run_guide(kinds: &[char], min_steps: usize) {
-    let _machine = Machine::shared();
     if !fuse::is_usable() {
         return;
     }

@@ -5,7 +5,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use cairn_tests::binary::cairn_binary;
-use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, CommandOutput, DevCluster, Machine, fuse, tools, workload};
+use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, CommandOutput, DevCluster, fuse, tools, workload};
 
 /// Short, because a refusal does not wait for anything.
 const REFUSAL_DEADLINE: Duration = Duration::from_secs(20);
@@ -87,7 +87,6 @@ fn mount_with_too_wide_a_layout_refuses_writes_at_open() {
     if !fuse::is_usable() {
         return;
     }
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small());
     let file = workload::random_file(&cluster.scratch_dir("source"), "file", 100_000, 1);
     cluster.run(&["put", file.path.to_str().unwrap(), "file"]).expect_success();
@@ -121,7 +120,6 @@ fn dev_does_not_mount_until_nodes_are_ready() {
     if !fuse::is_usable() {
         return;
     }
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small().mounted());
     cluster.dev_stop().expect_success();
     fs::remove_dir_all(cluster.data("node-3")).unwrap();

@@ -5,7 +5,6 @@ mod hosts;
 
 use std::time::Duration;
 
-use cairn_tests::Machine;
 use cairn_tests::simulated_machines::SimulatedMachines;
 
 const DEADLINE: Duration = Duration::from_mins(3);
@@ -27,7 +26,6 @@ struct Hosts(SimulatedMachines);
 
 impl Hosts {
     fn with(count: u8, test: impl FnOnce(&mut Self) + Send) {
-        let _machine = Machine::shared();
         let parent = cairn_tests::binary::profile_directory();
         let root = tempfile::Builder::new().prefix("server-").tempdir_in(parent).unwrap();
         SimulatedMachines::with(root.path(), |machines| {

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use cairn_tests::simulated_machines::SimulatedMachines;
-use cairn_tests::{Machine, wait};
+use cairn_tests::wait;
 
 const DEADLINE: Duration = Duration::from_mins(2);
 /// More starts than the default limit of systemd allows.
@@ -34,7 +34,6 @@ struct Host(SimulatedMachines);
 
 impl Host {
     fn with(test: impl FnOnce(&Self) + Send) {
-        let _machine = Machine::shared();
         let parent = cairn_tests::binary::profile_directory();
         let root = tempfile::Builder::new().prefix("services-").tempdir_in(parent).unwrap();
         SimulatedMachines::with(root.path(), |mut machines| {

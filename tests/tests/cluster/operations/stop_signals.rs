@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use cairn_tests::bare_cluster::{BareCluster, DaemonMode};
-use cairn_tests::{Machine, wait};
+use cairn_tests::wait;
 use nix::sys::signal::Signal;
 
 const MASTER: &str = "master-1";
@@ -15,7 +15,6 @@ const FORCED_EXIT_CODE: i32 = 130;
 
 /// Sends the signals to a running master, `ROUNDS` times. Returns the exit codes, with `None` if a signal killed it.
 fn exit_codes(signals: &[Signal]) -> Vec<Option<i32>> {
-    let _machine = Machine::shared();
     let mut cluster = BareCluster::with_masters(1, "1+0", DaemonMode::Cairn);
     let stop = |round: usize| {
         cluster.start(MASTER);

@@ -15,7 +15,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use cairn_tests::workload::{self, SourceFile};
-use cairn_tests::{ClusterOptions, CommandOutput, DevCluster, Machine, tools};
+use cairn_tests::{ClusterOptions, CommandOutput, DevCluster, tools};
 use serde_json::Value;
 
 /// Too large to be stored inline.
@@ -38,7 +38,6 @@ fn keys(text: &str) -> Vec<Value> {
 
 #[test]
 fn restored_masters_recover_old_and_newer_files() {
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::default().nodes(3).layout("2+1"));
     let before = put_files(&cluster, "before", 3);
     let backup = cluster.scratch_dir("backup").join("masters");
@@ -92,7 +91,6 @@ fn long_listing(cluster: &DevCluster) -> String {
 
 #[test]
 fn backup_restores_to_another_cluster() {
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small());
     let mut files = put_files(&cluster, "large", 2);
     files.push(workload::random_file(&cluster.scratch_dir("source"), "small", 1000, 7));
@@ -134,7 +132,6 @@ fn backup_restores_to_another_cluster() {
 
 #[test]
 fn debug_bundle_contains_status_configuration_and_logs() {
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small());
     let bundle = cluster.scratch_dir("bundle").join("bundle.tar");
     let (file, dir) = (bundle.to_str().unwrap(), cluster.dir());

@@ -3,7 +3,7 @@
 use std::fs;
 use std::time::Duration;
 
-use cairn_tests::{ClusterOptions, CommandOutput, DevCluster, Machine, tools, wait, workload};
+use cairn_tests::{ClusterOptions, CommandOutput, DevCluster, tools, wait, workload};
 
 const FILES: u64 = 8;
 /// Too large to be stored inline.
@@ -13,7 +13,6 @@ const DEADLINE: Duration = Duration::from_mins(1);
 
 #[test]
 fn last_master_recovers_with_every_file() {
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::default().nodes(3).layout("2+1"));
     let source = cluster.scratch_dir("source");
     let file = |number| workload::random_file(&source, &format!("file-{number}"), FILE_BYTES, number);
@@ -60,7 +59,6 @@ fn recover(cluster: &DevCluster, name: &str, arguments: &[&str]) -> CommandOutpu
 
 #[test]
 fn excluded_masters_delete_nothing_and_stop_permanently() {
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::default().nodes(3).layout("2+1"));
     let file = workload::random_file(&cluster.scratch_dir("source"), "file", FILE_BYTES, 1);
     let put = |key| cluster.run(&["put", file.path.to_str().unwrap(), key]);
@@ -104,7 +102,6 @@ fn excluded_masters_delete_nothing_and_stop_permanently() {
 
 #[test]
 fn recover_previews_the_stored_group_and_refuses_unsafe_cases() {
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::default().nodes(3).layout("2+1"));
     let address = cluster.address("master-2");
     cluster.run(&["master", "remove", "3"]).expect_success();

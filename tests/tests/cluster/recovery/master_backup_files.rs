@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use cairn_tests::sample::sample_cases;
 use cairn_tests::workload::{self, SourceFile};
-use cairn_tests::{ClusterOptions, CommandOutput, DevCluster, Machine, tools, wait};
+use cairn_tests::{ClusterOptions, CommandOutput, DevCluster, tools, wait};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use serde_json::Value;
@@ -122,7 +122,6 @@ fn damage(good: &[u8], random: &mut StdRng) -> Vec<u8> {
 
 #[test]
 fn damaged_backup_restores_correctly_or_reports_the_cause() {
-    let _machine = Machine::shared();
     let fixture = BackupFixture::new();
     fixture.lose_master();
     let good = fs::read(&fixture.backup).unwrap();
@@ -149,7 +148,6 @@ fn damaged_backup_restores_correctly_or_reports_the_cause() {
 
 #[test]
 fn backup_and_restore_are_safe_to_interrupt() {
-    let _machine = Machine::shared();
     let fixture = BackupFixture::new();
     let back_up = ["master", "backup", text(&fixture.backup)];
     let took = fixture.cluster.run(&back_up).expect_success().elapsed;
@@ -175,7 +173,6 @@ fn backup_and_restore_are_safe_to_interrupt() {
 
 #[test]
 fn an_interrupted_recovery_prevents_a_start_and_can_be_repeated() {
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small().masters(3));
     for name in cluster.master_names() {
         cluster.kill(&name);
@@ -200,7 +197,6 @@ fn an_interrupted_recovery_prevents_a_start_and_can_be_repeated() {
 
 #[test]
 fn a_new_cluster_does_not_replace_the_backup_of_the_lost_one() {
-    let _machine = Machine::shared();
     let backed_up = BackupFixture::new();
     let good = fs::read(&backed_up.backup).unwrap();
     backed_up.lose_master();

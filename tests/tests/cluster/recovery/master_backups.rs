@@ -7,7 +7,7 @@ use std::os::unix::fs::{FileExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use cairn_tests::{ClusterOptions, DevCluster, ForegroundDaemon, Machine, fuse, http, tools, wait, workload};
+use cairn_tests::{ClusterOptions, DevCluster, ForegroundDaemon, fuse, http, tools, wait, workload};
 use serde_json::Value;
 
 const DEADLINE: Duration = Duration::from_mins(1);
@@ -28,7 +28,6 @@ fn with_extension(dir: &Path, extension: &str) -> BTreeSet<PathBuf> {
 
 #[test]
 fn a_damaged_state_does_not_replace_a_good_backup() {
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small());
     // No background job reads values, so only the backup detects the damage.
     for number in 0..5 {
@@ -63,7 +62,6 @@ fn a_backup_waits_for_a_slow_disk_and_needs_no_temporary_directory() {
         return;
     }
     tools::assert_installed("strace");
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small());
     let dir = cluster.scratch_dir("backup");
     // A checkpoint links each table.
@@ -81,7 +79,6 @@ fn a_backup_waits_for_a_slow_disk_and_needs_no_temporary_directory() {
 
 #[test]
 fn a_restore_lists_the_access_keys_that_it_enables() {
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small().secure());
     let dir = cluster.scratch_dir("backup");
     let authority = cluster.credentials("authority");
@@ -119,7 +116,6 @@ fn a_restore_lists_the_access_keys_that_it_enables() {
 
 #[test]
 fn master_rotates_its_own_backups_and_exports_metrics() {
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small());
     let http = cluster.daemons().into_iter().find(|daemon| daemon.name == "master-1").unwrap().http;
     let metric = |name: &str| {
@@ -168,7 +164,6 @@ fn master_rotates_its_own_backups_and_exports_metrics() {
 #[test]
 fn backup_replaces_a_damaged_file_but_not_one_of_a_newer_format() {
     const FORMAT_BYTE: usize = 7;
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small());
     let backup = cluster.scratch_dir("backup").join("masters");
     let run_backup = || cluster.run(&["master", "backup", text(&backup)]);

@@ -10,8 +10,8 @@ use std::io::Write;
 use std::os::unix::fs::FileExt;
 
 use cairn_tests::Mount;
+use cairn_tests::wait;
 use cairn_tests::workload::random_bytes;
-use cairn_tests::{Machine, wait};
 use serde_json::Value;
 
 use fixture::{DEADLINE, Fixture, HISTORY_OFF, HISTORY_ON};
@@ -20,7 +20,6 @@ const FILE_BYTES: usize = 300_000;
 
 #[test]
 fn files_with_moved_chunks_survive_a_restore() {
-    let _machine = Machine::shared();
     let mut fixture = Fixture::start("2+1", 3, HISTORY_ON);
     let files = [("before", FILE_BYTES), ("one-cell", 5_000), ("since", FILE_BYTES + 1), ("one-cell-since", 5_001)];
     let files = files.map(|(key, length)| (key, random_bytes(length as u64, length)));
@@ -61,7 +60,6 @@ fn files_with_moved_chunks_survive_a_restore() {
 
 #[test]
 fn late_nodes_keep_newer_files_until_they_are_reviewed() {
-    let _machine = Machine::shared();
     let mut fixture = Fixture::start("2+1", 3, HISTORY_ON);
     let (before, since) = (random_bytes(1, FILE_BYTES), random_bytes(2, FILE_BYTES));
     fixture.put("before", &before);
@@ -107,7 +105,6 @@ fn late_nodes_keep_newer_files_until_they_are_reviewed() {
 
 #[test]
 fn adoption_keeps_renamed_and_repeatedly_synced_files() {
-    let _machine = Machine::shared();
     let mut fixture = Fixture::start("2+1", 3, HISTORY_OFF);
     let versions = [1, 2, 3].map(|seed| random_bytes(seed, FILE_BYTES));
     fixture.put("report", &versions[0]);
@@ -142,7 +139,6 @@ fn adoption_keeps_renamed_and_repeatedly_synced_files() {
 fn adoption_recovers_a_sparse_file_with_many_extent_pages() {
     const ROW_BYTES: usize = 128 << 10;
     const ROWS: usize = 900;
-    let _machine = Machine::shared();
     let mut fixture = Fixture::start("2+1", 3, HISTORY_OFF);
     let Some(mount) = fixture.mount() else { return };
     let file = OpenOptions::new().write(true).create_new(true).open(mount.path().join("image")).unwrap();
@@ -173,7 +169,6 @@ fn adoption_recovers_a_sparse_file_with_many_extent_pages() {
 
 #[test]
 fn file_restore_replaces_an_entry_without_chunks() {
-    let _machine = Machine::shared();
     let mut fixture = Fixture::start("2+1", 3, HISTORY_OFF);
     let (bytes, files) = (random_bytes(1, FILE_BYTES), fixture.path("files"));
     let restore = ["backup", "restore", files.to_str().unwrap()];

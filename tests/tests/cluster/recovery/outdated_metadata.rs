@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use cairn_tests::status::ListedNode;
 use cairn_tests::workload::SourceFile;
-use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, CommandOutput, DevCluster, Machine, tools, wait, workload};
+use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, CommandOutput, DevCluster, tools, wait, workload};
 
 /// Time limit for one step on a busy machine.
 const DEADLINE: Duration = Duration::from_mins(3);
@@ -45,7 +45,6 @@ fn data_and_copy_paths(cluster: &DevCluster) -> Vec<(PathBuf, PathBuf)> {
 
 #[test]
 fn rolled_back_masters_delete_nothing_until_accepted() {
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::default().nodes(7)).without_history();
     let older = put_files(&cluster, "older");
     let deleted = put_files(&cluster, "deleted");

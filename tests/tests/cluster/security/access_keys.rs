@@ -13,9 +13,7 @@ use std::sync::Arc;
 use cairn_fs::client::{Client, ClientError, ClientOptions, FoundBlob};
 use cairn_proto::security::{Credentials, Protection};
 use cairn_tests::workload::SourceFile;
-use cairn_tests::{
-    COMMAND_DEADLINE, ClusterOptions, CommandOutput, DevCluster, Machine, Mount, fuse, tools, wait, workload,
-};
+use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, CommandOutput, DevCluster, Mount, fuse, tools, wait, workload};
 use tokio::runtime::Runtime;
 
 fn start() -> (DevCluster, SourceFile) {
@@ -44,7 +42,6 @@ fn assert_refused(response: CommandOutput, message: &str) {
 
 #[test]
 fn access_key_grants_only_its_rights() {
-    let _machine = Machine::shared();
     let (cluster, file) = start();
     let source = file.path.to_str().unwrap();
     for key in ["photos/a", "letters/b"] {
@@ -88,7 +85,6 @@ fn access_key_grants_only_its_rights() {
 
 #[test]
 fn disabled_access_key_cannot_read_an_open_file() {
-    let _machine = Machine::shared();
     let (cluster, file) = start();
     cluster.run(&["put", file.path.to_str().unwrap(), "a"]).expect_success();
     let key = create_key(&cluster, "reader", &["--read", ""]);
@@ -121,7 +117,6 @@ fn prefix_mount_sees_only_keys_below_its_prefix() {
     if !fuse::is_usable() {
         return;
     }
-    let _machine = Machine::shared();
     let (cluster, file) = start();
     let source = file.path.to_str().unwrap();
     for key in ["photos/a", "letters/a"] {
@@ -154,7 +149,6 @@ fn s05_missing_right_fails_open_or_write_before_close() {
     if !fuse::is_usable() {
         return;
     }
-    let _machine = Machine::shared();
     let (cluster, file) = start();
     for key in ["add-old", "own-old", "see-old"] {
         cluster.run(&["put", file.path.to_str().unwrap(), key]).expect_success();

@@ -12,7 +12,7 @@ use cairn_proto::records::{Attributes, Key};
 use cairn_proto::security::{Authority, Credentials, Peer, Protection, write_secret};
 use cairn_proto::wire::{MasterState, NodeState};
 use cairn_tests::bare_cluster::{BareCluster, DaemonMode};
-use cairn_tests::{Machine, wait};
+use cairn_tests::wait;
 use nix::sys::signal::Signal;
 use parking_lot::Mutex;
 use tokio::runtime::Runtime;
@@ -160,7 +160,6 @@ impl CredentialFiles {
 #[test]
 #[ignore = "full size"]
 fn no_request_fails_while_tls_is_enabled_rotated_and_disabled() {
-    let _machine = Machine::exclusive();
     let mut cluster = BareCluster::with_masters(MASTERS, "2+2", DaemonMode::Cairn);
     for number in 1..=NODES {
         cluster.add_node(&format!("node-{number}"), DaemonMode::Cairn);

@@ -5,7 +5,7 @@ use std::os::unix::process::CommandExt;
 use std::process::Command;
 
 use cairn_tests::binary::cairn_binary;
-use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, CommandOutput, DevCluster, Machine, fuse, wait, workload};
+use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, CommandOutput, DevCluster, fuse, wait, workload};
 
 const KEY: &str = "private\n\x1b[2J name";
 const QUOTED: &str = r"'private'$'\n\033''[2J name'";
@@ -66,7 +66,6 @@ fn unprivileged_callers() -> Vec<(&'static [&'static str], Option<u32>)> {
 
 #[test]
 fn names_are_quoted_on_terminals_and_unchanged_elsewhere() {
-    let _machine = Machine::shared();
     let cluster = cluster_with_lost_key(ClusterOptions::small(), |cluster| {
         for arguments in ["ls", "ls -l", "stat \"$KEY\"", "kv get \"$KEY\"", "mv missing \"$KEY\""] {
             assert_quoted(cluster, arguments);
@@ -89,7 +88,6 @@ fn names_are_quoted_on_terminals_and_unchanged_elsewhere() {
 
 #[test]
 fn with_credentials_only_administrators_change_logs_and_see_names_over_http() {
-    let _machine = Machine::shared();
     let cluster = cluster_with_lost_key(ClusterOptions::small().secure(), |_| {});
     assert!(curl(&cluster, "master-1", "/status", &[], None).contains("private"));
     for (options, user) in unprivileged_callers() {

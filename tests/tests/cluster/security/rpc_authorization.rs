@@ -9,7 +9,7 @@ use cairn_proto::Refusal;
 use cairn_proto::security::{Authority, Credentials, Peer, Protection};
 use cairn_proto::transport::{Connector, Liveness, TcpConnector, channel};
 use cairn_proto::wire::PATHS;
-use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, DevCluster, Machine};
+use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, DevCluster};
 use tokio::runtime::Runtime;
 use tokio::time::timeout;
 use tonic::client::Grpc;
@@ -257,7 +257,6 @@ fn every_rpc_accepts_only_its_intended_callers() {
     let served: BTreeSet<String> = PATHS.iter().map(|path| (*path).to_owned()).collect();
     assert_eq!(listed, served, "every RPC must be listed in CALLS");
 
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small().secure());
     let [master, node] = ["master-1", "node-1"].map(|name| cluster.address(name));
     let runtime = Runtime::new().unwrap();

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use cairn_tests::host_cluster::HostCluster;
 use cairn_tests::hosts::Hosts;
-use cairn_tests::{COMMAND_DEADLINE, Machine, StopOnDrop, fuse, wait, workload};
+use cairn_tests::{COMMAND_DEADLINE, StopOnDrop, fuse, wait, workload};
 use nix::sys::signal::Signal;
 
 const HOSTS: [usize; 3] = [1, 2, 3];
@@ -24,7 +24,6 @@ fn open_files_survive_a_power_cut_or_clean_stop_of_each_host() {
     if !fuse::is_usable() || !Hosts::is_supported() {
         return;
     }
-    let _machine = Machine::shared();
     let mut cluster = HostCluster::new(HOSTS.len());
     cluster.start_masters(&HOSTS, "");
     for host in HOSTS.repeat(NODES_PER_HOST) {

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use cairn_tests::scale::Scale;
 use cairn_tests::value_load::ValueLoad;
-use cairn_tests::{ClusterOptions, DevCluster, Machine, Process};
+use cairn_tests::{ClusterOptions, DevCluster, Process};
 use nix::sys::signal::Signal;
 use rand::RngExt;
 use rand::seq::IndexedRandom;
@@ -17,7 +17,6 @@ const END_DEADLINE: Duration = Duration::from_secs(20);
 
 #[test]
 fn history_is_consistent_while_two_of_five_masters_are_killed() {
-    let _machine = Machine::exclusive();
     let cluster = DevCluster::start(ClusterOptions::default().masters(5).nodes(1).layout("1+0"));
     let load = ValueLoad::start(cluster.addresses(), CLIENTS);
     load.warm_up();

@@ -3,7 +3,7 @@
 use std::sync::mpsc;
 use std::time::Duration;
 
-use cairn_tests::{ClusterOptions, DevCluster, Machine, fuse, tools, workload};
+use cairn_tests::{ClusterOptions, DevCluster, fuse, tools, workload};
 
 const COPY_LIMIT: Duration = Duration::from_secs(8);
 const FILES: usize = 100;
@@ -14,7 +14,6 @@ fn copies_survive_death_of_elected_master() {
     if !fuse::is_usable() {
         return;
     }
-    let _machine = Machine::exclusive();
     let cluster = DevCluster::start(ClusterOptions::default().mounted());
     let files = workload::tree(&cluster.scratch_dir("tree"), FILES, 5);
     let elected = cluster.elected();

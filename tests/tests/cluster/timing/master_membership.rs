@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use cairn_proto::transport::ReservedAddress;
 use cairn_tests::value_load::ValueLoad;
-use cairn_tests::{ClusterOptions, DevCluster, ForegroundDaemon, Machine, wait, workload};
+use cairn_tests::{ClusterOptions, DevCluster, ForegroundDaemon, wait, workload};
 use rand::RngExt;
 use serde::Deserialize;
 
@@ -60,7 +60,6 @@ fn masters(cluster: &DevCluster) -> Vec<MasterLine> {
 
 #[test]
 fn dead_master_is_replaced_online_and_cannot_rejoin() {
-    let _machine = Machine::exclusive();
     let cluster = DevCluster::start(ClusterOptions::default());
     let files = workload::tree(&cluster.scratch_dir("tree"), 5, 5);
     let elected = cluster.elected();
@@ -149,7 +148,6 @@ impl MembershipTest<'_> {
 #[test]
 #[ignore = "full size"]
 fn membership_changes_survive_failover_under_load() {
-    let _machine = Machine::exclusive();
     let cluster = DevCluster::start(ClusterOptions::default().nodes(1).layout("1+0"));
     let load = ValueLoad::start(cluster.addresses(), CLIENTS);
     load.warm_up();

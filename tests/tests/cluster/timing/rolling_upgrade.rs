@@ -9,7 +9,7 @@ use cairn_tests::binary::cairn_binary;
 use cairn_tests::churn::Churn;
 use cairn_tests::sample::sample_cases;
 use cairn_tests::value_load::ValueLoad;
-use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, CommandOutput, DevCluster, Machine, wait};
+use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, CommandOutput, DevCluster, wait};
 use nix::sys::signal::Signal;
 
 const CLIENTS: u64 = 4;
@@ -23,7 +23,6 @@ const BETWEEN_CHANGES: usize = 100;
 #[test]
 #[ignore = "full size"]
 fn rolling_upgrade_and_downgrade_keep_history_consistent() {
-    let _machine = Machine::exclusive();
     let other = std::env::var_os("CAIRN_OTHER").map_or_else(cairn_binary, PathBuf::from);
     let cluster = DevCluster::start(ClusterOptions::default().nodes(3).layout("2+1"));
     let load = ValueLoad::start(cluster.addresses(), CLIENTS);

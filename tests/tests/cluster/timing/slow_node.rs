@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use cairn_tests::host_cluster::{FIRST_NODE_PORT, HostCluster};
 use cairn_tests::hosts::Hosts;
 use cairn_tests::status::KeyStatus;
-use cairn_tests::{ForegroundDaemon, Machine, fuse, tools, wait, workload};
+use cairn_tests::{ForegroundDaemon, fuse, tools, wait, workload};
 
 /// The faulty node, which is the only daemon on its host.
 const NODE: &str = "node-1";
@@ -80,7 +80,6 @@ fn delay_syncs(cluster: &HostCluster) -> ForegroundDaemon {
 #[test]
 fn node_with_a_slow_link_is_avoided_by_writers_and_readers_until_it_recovers() {
     const LARGE_BYTES: u64 = 8 << 20;
-    let _machine = Machine::shared();
     let Some(cluster) = start() else { return };
     let large = workload::random_file(cluster.dir(), "large", LARGE_BYTES, 2);
     wait::until_true("the node has a data chunk", DEADLINE, || {
@@ -103,7 +102,6 @@ fn node_with_a_slow_link_is_avoided_by_writers_and_readers_until_it_recovers() {
 
 #[test]
 fn node_with_slow_syncs_is_avoided_until_it_recovers() {
-    let _machine = Machine::shared();
     let Some(cluster) = start() else { return };
     let tracer = delay_syncs(&cluster);
     assert_named_and_avoided(&cluster);
@@ -115,7 +113,6 @@ fn node_with_slow_syncs_is_avoided_until_it_recovers() {
 fn client_waits_only_once_for_a_node_that_it_cannot_reach() {
     /// Longer than a client avoids a failed node that responds to pings.
     const OBSERVED: Duration = Duration::from_secs(13);
-    let _machine = Machine::shared();
     let Some(cluster) = start() else { return };
     let mount = cluster.mount("mount", &[]);
     let write = || drop(tools::copy(&cluster.dir().join("source"), mount.path()).expect_success());
@@ -169,7 +166,6 @@ fn measure_recovery<T>(fault: &str, slow_down: impl FnOnce(&HostCluster) -> T) {
 #[test]
 #[ignore = "full size"]
 fn write_rate_recovers_within_30_seconds() {
-    let _machine = Machine::exclusive();
     measure_recovery("link of 1 MB/s", |cluster| {
         cluster.hosts().limit_rate(HOST, &[FIRST_NODE_PORT], SLOW_BYTES_PER_SECOND);
     });

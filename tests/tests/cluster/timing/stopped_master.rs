@@ -6,7 +6,7 @@ use cairn_tests::direct_requests::{DirectKind, DirectOutcome, DirectRequest, Dir
 use cairn_tests::file_load::FileLoad;
 use cairn_tests::scale::Scale;
 use cairn_tests::value_load::ValueLoad;
-use cairn_tests::{ClusterOptions, DevCluster, Machine, Process, wait};
+use cairn_tests::{ClusterOptions, DevCluster, Process, wait};
 use nix::sys::signal::Signal;
 
 const CLIENTS: u64 = 8;
@@ -21,7 +21,6 @@ const MIN_REFUSED: usize = 20;
 
 #[test]
 fn paused_master_serves_no_stale_data_after_resuming() {
-    let _machine = Machine::exclusive();
     let cluster = DevCluster::start(ClusterOptions::default().nodes(1).layout("1+0"));
     let masters = cluster.addresses();
     let elected = cluster.elected();

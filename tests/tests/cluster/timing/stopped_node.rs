@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use cairn_tests::{ClusterOptions, DevCluster, Machine, fuse, tools, workload};
+use cairn_tests::{ClusterOptions, DevCluster, fuse, tools, workload};
 
 const COPY_LIMIT: Duration = Duration::from_secs(6);
 const SMALL_COPIES: u64 = 30;
@@ -13,7 +13,6 @@ fn paused_node_delays_copies_by_at_most_six_seconds() {
     if !fuse::is_usable() {
         return;
     }
-    let _machine = Machine::exclusive();
     let cluster = DevCluster::start(ClusterOptions::default().mounted());
     let source = cluster.scratch_dir("source");
     let large = workload::random_file(&source, "large", 64 << 20, 1);
@@ -41,7 +40,6 @@ fn copy_in_progress_survives_paused_node() {
     if !fuse::is_usable() {
         return;
     }
-    let _machine = Machine::exclusive();
     let cluster = DevCluster::start(ClusterOptions::default().mounted());
     let file = workload::random_file(&cluster.scratch_dir("source"), "file", 256 << 20, 1);
     let data = cluster.data("node-3");

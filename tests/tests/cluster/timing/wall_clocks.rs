@@ -7,7 +7,7 @@ use cairn_master::clock::{SystemClock, WallClock};
 use cairn_proto::wire;
 use cairn_tests::bare_cluster::{BareCluster, DaemonMode};
 use cairn_tests::value_load::ValueLoad;
-use cairn_tests::{Machine, wait};
+use cairn_tests::wait;
 
 const CLIENTS: u64 = 8;
 const SECOND_MS: i64 = 1000;
@@ -27,7 +27,6 @@ const TRIES: usize = 3;
 #[test]
 #[ignore = "full size"]
 fn wall_clock_jumps_do_not_affect_cluster() {
-    let _machine = Machine::exclusive();
     let mut cluster = BareCluster::with_masters(3, "1+0", DaemonMode::OffsetClock);
     cluster.start_all();
     let load = ValueLoad::start(cluster.addresses(), CLIENTS);

@@ -8,7 +8,7 @@ use std::process::Stdio;
 
 use cairn_tests::power_cut_disk::PowerCutDisk;
 use cairn_tests::workload::SourceFile;
-use cairn_tests::{ClusterOptions, DevCluster, ForegroundDaemon, Machine, fuse, tools, wait, workload};
+use cairn_tests::{ClusterOptions, DevCluster, ForegroundDaemon, fuse, tools, wait, workload};
 use nix::sys::signal::Signal;
 
 use super::{HEAL_DEADLINE, SMALL_FILE_BYTES, START_DEADLINE, node_devices};
@@ -127,7 +127,6 @@ fn start_node(cluster: &DevCluster, flags: &[&str]) -> ForegroundDaemon {
 
 #[test]
 fn disk_with_io_errors_is_rebuilt_and_can_be_remounted() {
-    let _machine = Machine::shared();
     let Some(mut fixture) = Fixture::start(OnDisk::DeviceAndNodeDirectory) else { return };
     fixture.disk.shut_down();
     fixture.put_files();
@@ -143,7 +142,6 @@ fn disk_with_io_errors_is_rebuilt_and_can_be_remounted() {
 
 #[test]
 fn open_write_survives_failed_disk_which_is_then_removed() {
-    let _machine = Machine::shared();
     let Some(mut fixture) = Fixture::start(OnDisk::Device) else { return };
     // The node chooses the device, so a write may miss the disk.
     let has_hit_disk = (0..3).any(|missed: u64| {
@@ -178,7 +176,6 @@ fn open_write_survives_failed_disk_which_is_then_removed() {
 
 #[test]
 fn nothing_is_written_beneath_a_vanished_mount_point() {
-    let _machine = Machine::shared();
     let Some(mut fixture) = Fixture::start(OnDisk::Device) else { return };
     fuse::detach(fixture.disk.path());
     fixture.put_files();
@@ -194,7 +191,6 @@ fn nothing_is_written_beneath_a_vanished_mount_point() {
 
 #[test]
 fn store_that_cannot_be_opened_is_rebuilt_and_replaced() {
-    let _machine = Machine::shared();
     let Some(mut fixture) = Fixture::start(OnDisk::Device) else { return };
     fixture.stop_node();
     let database = fixture.disk.path().join("data/db");
@@ -210,7 +206,6 @@ fn store_that_cannot_be_opened_is_rebuilt_and_replaced() {
 
 #[test]
 fn hung_disk_fails_neither_heartbeats_nor_writes() {
-    let _machine = Machine::shared();
     let Some(mut fixture) = Fixture::start(OnDisk::Device) else { return };
     fixture.disk.freeze();
     fixture.put_files();
@@ -226,7 +221,6 @@ fn hung_disk_fails_neither_heartbeats_nor_writes() {
 #[test]
 #[ignore = "full size"]
 fn node_restarts_beside_a_hung_disk() {
-    let _machine = Machine::shared();
     // Declared first, so that the old process is killed after the disk is thawed.
     let mut old;
     let Some(mut fixture) = Fixture::start(OnDisk::Device) else { return };
@@ -244,7 +238,6 @@ fn node_restarts_beside_a_hung_disk() {
 
 #[test]
 fn node_acknowledges_nothing_and_exits_after_its_only_disk_fails() {
-    let _machine = Machine::shared();
     let Some(mut fixture) = Fixture::start(OnDisk::Everything) else { return };
     fixture.disk.shut_down();
     let refused = fixture.cluster.run(&["put", fixture.files[0].path.to_str().unwrap(), "late"]).expect_failure();
@@ -258,7 +251,6 @@ fn node_acknowledges_nothing_and_exits_after_its_only_disk_fails() {
 
 #[test]
 fn idle_node_exits_when_its_only_disk_vanishes() {
-    let _machine = Machine::shared();
     let Some(mut fixture) = Fixture::start(OnDisk::Everything) else { return };
     fuse::detach(fixture.disk.path());
     fixture.assert_node_exits();
@@ -267,7 +259,6 @@ fn idle_node_exits_when_its_only_disk_vanishes() {
 
 #[test]
 fn idle_node_is_dead_when_its_only_disk_hangs() {
-    let _machine = Machine::shared();
     let Some(mut fixture) = Fixture::start(OnDisk::Everything) else { return };
     fixture.disk.freeze();
     fixture.wait_logged("the node stopped after a storage error: the disk has not responded");

@@ -3,14 +3,12 @@
 use std::fs;
 use std::process::Stdio;
 
-use cairn_tests::Machine;
 use serde_json::{Value, json};
 
 use super::fixture::{Contents, Fixture, assert_stderr_contains, flip_bit, large};
 
 #[test]
 fn damaged_list_is_detected_and_blocks_no_other_backup() {
-    let _machine = Machine::shared();
     let fixture = Fixture::small();
     let earlier = Contents::from([("first".into(), large(1)), ("second".into(), b"2".to_vec())]);
     fixture.put_all(&earlier);
@@ -51,7 +49,6 @@ fn damaged_list_is_detected_and_blocks_no_other_backup() {
 
 #[test]
 fn the_next_backup_replaces_a_damaged_copy() {
-    let _machine = Machine::shared();
     let fixture = Fixture::small();
     fixture.put("file", &large(1));
     fixture.backup("create", &[]).expect_success();

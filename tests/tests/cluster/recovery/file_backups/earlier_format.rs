@@ -9,7 +9,7 @@ use std::process::Command;
 use cairn_proto::ids::BlobId;
 use cairn_tests::scale::Scale;
 use cairn_tests::tools::BULK_DEADLINE;
-use cairn_tests::{COMMAND_DEADLINE, CommandOutput, Machine, wait};
+use cairn_tests::{COMMAND_DEADLINE, CommandOutput, wait};
 
 use super::fixture::{Fixture, assert_stderr_contains, files_of, key, paths_in};
 
@@ -20,7 +20,6 @@ const ADDED_MEMORY_LIMIT_BYTES: u64 = 8 << 20;
 
 #[test]
 fn sample_backup_verifies_restores_and_accepts_new_backups() {
-    let _machine = Machine::shared();
     let fixture = Fixture::small();
     let sample = std::path::absolute("formats/2/files").unwrap();
     fs::create_dir(&fixture.directory).unwrap();
@@ -86,7 +85,6 @@ fn peak_bytes_of_create(fixture: &Fixture) -> u64 {
 
 #[test]
 fn format_1_directory_is_reused_in_bounded_memory() {
-    let _machine = Machine::shared();
     let mut fixture = Fixture::small();
     fixture.put("kept", b"kept");
     let mut peaks = Vec::new();

@@ -4,7 +4,7 @@ use std::fs;
 
 use cairn_tests::power_cut_disk::{PowerCutDisk, ProcessState};
 use cairn_tests::small_disk::SmallDisk;
-use cairn_tests::{COMMAND_DEADLINE, Machine, wait};
+use cairn_tests::{COMMAND_DEADLINE, wait};
 use nix::sys::signal::Signal;
 use serde_json::Value;
 
@@ -19,7 +19,6 @@ fn copies_and_finished_backups_survive_a_power_cut() {
     if !PowerCutDisk::is_usable() {
         return;
     }
-    let _machine = Machine::shared();
     let mut fixture = Fixture::small();
     let disk = PowerCutDisk::new(&fixture.cluster.scratch_dir("disks").join("backup"));
     fixture.directory = disk.path().join("files");
@@ -45,7 +44,6 @@ fn a_full_disk_fails_the_run_and_prune_frees_it() {
     if !SmallDisk::is_usable() {
         return;
     }
-    let _machine = Machine::shared();
     let mut fixture = Fixture::small();
     let mount = fixture.cluster.scratch_dir("disks").join("backup");
     let _disk = SmallDisk::new(&mount, 800_000);
@@ -69,7 +67,6 @@ fn a_full_disk_fails_the_run_and_prune_frees_it() {
 
 #[test]
 fn locks_block_a_second_writer_and_pruning_during_a_restore() {
-    let _machine = Machine::shared();
     let fixture = Fixture::small();
     let files = large_files(24);
     fixture.put_all(&files);
@@ -98,7 +95,6 @@ fn locks_block_a_second_writer_and_pruning_during_a_restore() {
 
 #[test]
 fn a_killed_restore_can_be_repeated_immediately() {
-    let _machine = Machine::shared();
     let fixture = Fixture::small();
     let files = large_files(24);
     fixture.put_all(&files);

@@ -4,7 +4,7 @@ use std::thread;
 
 use cairn_tests::private_network::in_private_network;
 use cairn_tests::status::ListedKey;
-use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, Machine};
+use cairn_tests::{COMMAND_DEADLINE, ClusterOptions};
 use nix::sys::signal::Signal;
 
 use super::fixture::{Contents, Fixture, large};
@@ -60,7 +60,6 @@ fn back_up_during_renames(fixture: &Fixture) -> Contents {
 
 #[test]
 fn backup_saves_the_files_as_they_were_at_its_start() {
-    let _machine = Machine::shared();
     let saved = back_up_during_renames(&Fixture::small());
     for name in CHANGED_FILES {
         assert_eq!(saved[name], name.as_bytes());
@@ -70,7 +69,6 @@ fn backup_saves_the_files_as_they_were_at_its_start() {
 
 #[test]
 fn backup_of_an_upgraded_cluster_saves_a_file_that_is_renamed_to_an_earlier_key() {
-    let _machine = Machine::shared();
     in_private_network(|| {
         // Such a cluster grants no temporary snapshot.
         let fixture = Fixture::of(start_sample("formats/1/stopped", ClusterOptions::default()));

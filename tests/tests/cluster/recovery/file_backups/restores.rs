@@ -4,14 +4,13 @@ use std::os::unix::fs::PermissionsExt;
 
 use cairn_proto::VALUE_LIMIT_BYTES;
 use cairn_proto::records::Attributes;
-use cairn_tests::{ClusterOptions, Machine, workload};
+use cairn_tests::{ClusterOptions, workload};
 use serde_json::Value;
 
 use super::fixture::{Contents, Fixture, PRIVATE, assert_stderr_contains, key, large, paths_in};
 
 #[test]
 fn overwrite_replaces_wrong_bytes_of_the_same_size_and_attributes() {
-    let _machine = Machine::shared();
     let fixture = Fixture::small();
     let names = ["wrong", "wrong-in-other-layout", "right-in-other-layout", "other-mode"];
     let files: Contents = names.into_iter().map(|name| (name.to_owned(), large(1))).collect();
@@ -33,7 +32,6 @@ fn overwrite_replaces_wrong_bytes_of_the_same_size_and_attributes() {
 
 #[test]
 fn restored_key_gets_its_saved_parents_or_closed_ones() {
-    let _machine = Machine::shared();
     let fixture = Fixture::small();
     for name in ["home/", "home/a/", "home/a/unmarked/file", "home/a/other"] {
         fixture.put(name, b"");
@@ -60,7 +58,6 @@ fn restored_key_gets_its_saved_parents_or_closed_ones() {
 
 #[test]
 fn only_the_owner_can_read_a_backup() {
-    let _machine = Machine::shared();
     let fixture = Fixture::small();
     fixture.put("secret", b"secret");
     fixture.backup("create", &[]).expect_success();
@@ -71,7 +68,6 @@ fn only_the_owner_can_read_a_backup() {
 
 #[test]
 fn layouts_values_and_odd_keys_are_restored_to_a_write_once_cluster() {
-    let _machine = Machine::shared();
     let source = Fixture::start(ClusterOptions::small().nodes(4));
     let odd = ["../up", "-dash", "line\nbreak", "quote\"\\", "*", "ü/{a,b}[1]", " ", &"k".repeat(1024)];
     for name in odd {

@@ -2,14 +2,13 @@
 
 use std::fs;
 
-use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, Machine};
+use cairn_tests::{COMMAND_DEADLINE, ClusterOptions};
 use serde_json::{Value, json};
 
 use super::fixture::{Contents, Fixture, assert_stderr_contains, files_of, flip_bit, key, large};
 
 #[test]
 fn unreadable_file_is_reported_and_its_earlier_version_is_kept() {
-    let _machine = Machine::shared();
     let fixture = Fixture::small();
     fixture.put("a-scratch", b"earlier");
     fixture.backup("create", &[]).expect_success();
@@ -47,7 +46,6 @@ fn unreadable_file_is_reported_and_its_earlier_version_is_kept() {
 
 #[test]
 fn a_directory_refuses_another_cluster_until_it_is_switched() {
-    let _machine = Machine::shared();
     let old = Fixture::small();
     let files = Contents::from([("a".into(), large(1)), ("b".into(), b"small".to_vec())]);
     old.put_all(&files);
@@ -74,7 +72,6 @@ fn a_directory_refuses_another_cluster_until_it_is_switched() {
 
 #[test]
 fn prefix_backup_expires_only_backups_of_the_same_scope() {
-    let _machine = Machine::shared();
     let fixture = Fixture::small();
     for name in ["letters/a", "photos/deleted", "photos/x"] {
         fixture.put(name, name.as_bytes());
@@ -105,7 +102,6 @@ fn prefix_backup_expires_only_backups_of_the_same_scope() {
 
 #[test]
 fn a_backup_of_restored_masters_is_partial_and_expires_nothing() {
-    let _machine = Machine::shared();
     let fixture = Fixture::small();
     let (cluster, masters) = (&fixture.cluster, fixture.cluster.scratch_dir("backups").join("masters"));
     cluster.run(&["master", "backup", masters.to_str().unwrap()]).expect_success();
@@ -128,7 +124,6 @@ fn a_backup_of_restored_masters_is_partial_and_expires_nothing() {
 
 #[test]
 fn damaged_copy_fails_prune_and_restore() {
-    let _machine = Machine::shared();
     let fixture = Fixture::small();
     for version in 0..2 {
         fixture.put("file", &large(version));

@@ -8,7 +8,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use cairn_tests::sample::sample_cases;
-use cairn_tests::{CommandOutput, Machine, wait, workload};
+use cairn_tests::{CommandOutput, wait, workload};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
@@ -34,7 +34,6 @@ struct History<'a> {
 
 #[test]
 fn damaged_directory_restores_correctly_or_reports_the_cause() {
-    let _machine = Machine::shared();
     let mut fixture = Fixture::small();
     for seed in sample_cases(DRAWN_SEEDS, &(0..ALL_SEEDS).collect::<Vec<_>>()) {
         fixture.directory.set_file_name(format!("seed-{seed}"));

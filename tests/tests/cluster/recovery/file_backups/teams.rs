@@ -2,13 +2,12 @@
 
 use std::fs;
 
-use cairn_tests::{ClusterOptions, Machine};
+use cairn_tests::ClusterOptions;
 
 use super::fixture::{Fixture, assert_stderr_contains, key, large};
 
 #[test]
 fn a_team_backs_up_and_restores_its_prefix_with_its_own_access_key() {
-    let _machine = Machine::shared();
     let fixture = Fixture::start(ClusterOptions::small().secure());
     let (authority, access_key) =
         (fixture.cluster.credentials("authority"), fixture.cluster.scratch_dir("keys").join("team"));

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use cairn_tests::status::ListedKey;
 use cairn_tests::workload::random_bytes;
-use cairn_tests::{COMMAND_DEADLINE, CommandOutput, Machine, wait};
+use cairn_tests::{COMMAND_DEADLINE, CommandOutput, wait};
 use serde_json::Value;
 
 use super::FILE_BYTES;
@@ -17,7 +17,6 @@ const NO_EXPIRY_WINDOW: Duration = Duration::from_secs(4);
 
 #[test]
 fn past_states_deleted_files_and_quotas_survive_a_restore() {
-    let _machine = Machine::shared();
     let mut fixture = Fixture::start("2+1", 3, HISTORY_ON);
     let [first, second, third, early, late, added] =
         [1, 2, 3, 4, 5, 6].map(|number| random_bytes(number as u64, FILE_BYTES + number));
@@ -78,7 +77,6 @@ fn past_states_deleted_files_and_quotas_survive_a_restore() {
 
 #[test]
 fn versions_expire_only_after_the_metadata_is_accepted() {
-    let _machine = Machine::shared();
     let mut fixture = Fixture::start("2+1", 3, HISTORY_ON);
     let bytes = random_bytes(1, FILE_BYTES);
     fixture.put("deleted", &bytes);

@@ -6,7 +6,7 @@ use std::ops::Range;
 use std::thread;
 
 use cairn_tests::workload::random_bytes;
-use cairn_tests::{Machine, sample, wait};
+use cairn_tests::{sample, wait};
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom, SliceRandom};
@@ -54,7 +54,6 @@ struct Run {
 
 #[test]
 fn no_history_loses_a_file_in_a_restore() {
-    let _machine = Machine::shared();
     let seeds = Mutex::new(sample::seeds("CAIRN_RECOVERY_SEEDS").unwrap_or(DEFAULT_SEEDS));
     let failed = Mutex::new(Vec::new());
     let work = || {

@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
 
 use cairn_tests::workload::random_bytes;
-use cairn_tests::{Machine, Mount, wait};
+use cairn_tests::{Mount, wait};
 use serde_json::Value;
 
 use super::fixture::{DEADLINE, Fixture, HISTORY_OFF};
@@ -61,7 +61,6 @@ fn replace_a_node(fixture: &mut Fixture) {
 
 #[test]
 fn overwritten_rows_of_an_open_file_are_freed_except_for_snapshots() {
-    let _machine = Machine::shared();
     let mut fixture = Fixture::start("2+1", 3, HISTORY_OFF);
     let Some(mount) = fixture.mount() else { return };
     for (name, length) in [("tiny", 10), ("short", ROW - 10), ("two-rows", 2 * ROW)] {
@@ -89,7 +88,6 @@ fn overwritten_rows_of_an_open_file_are_freed_except_for_snapshots() {
 
 #[test]
 fn trims_survive_crashes_and_a_restore_of_older_metadata() {
-    let _machine = Machine::shared();
     let mut fixture = Fixture::start("2+1", 3, HISTORY_OFF);
     let crashes = [("master-1", "trim-recorded"), ("node-2", "cells-trimmed")];
     for (daemon, point) in crashes {
@@ -130,7 +128,6 @@ fn trims_survive_crashes_and_a_restore_of_older_metadata() {
 
 #[test]
 fn rest_of_a_truncated_file_survives_a_restore_of_older_metadata() {
-    let _machine = Machine::shared();
     let mut fixture = Fixture::start("2+1", 3, HISTORY_OFF);
     let Some(mount) = fixture.mount() else { return };
     let (old, backup) = (Image::create(&mount, "old"), fixture.path("files"));

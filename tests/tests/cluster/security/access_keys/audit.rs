@@ -6,7 +6,7 @@ use std::net::TcpStream;
 use cairn_proto::transport::{Liveness, TcpConnector, channel};
 use cairn_proto::wire::GetLeaderRequest;
 use cairn_proto::wire::metadata_client::MetadataClient;
-use cairn_tests::{COMMAND_DEADLINE, DevCluster, Machine, fuse, tools, wait};
+use cairn_tests::{COMMAND_DEADLINE, DevCluster, fuse, tools, wait};
 use tokio::runtime::Runtime;
 
 use super::{assert_refused, create_key, run_with, start};
@@ -29,7 +29,6 @@ fn identity(cluster: &DevCluster, name: &str) -> String {
 #[test]
 fn refusals_are_logged_or_counted_and_probes_are_not() {
     const FLOOD: usize = 200;
-    let _machine = Machine::shared();
     let (cluster, file) = start();
     for daemon in ["master-1", "node-1"] {
         drop(TcpStream::connect(cluster.address(daemon)).unwrap());
@@ -72,7 +71,6 @@ fn refusals_are_logged_or_counted_and_probes_are_not() {
 
 #[test]
 fn administrative_calls_are_logged_with_identity_address_and_failure() {
-    let _machine = Machine::shared();
     let (cluster, _) = start();
     create_key(&cluster, "web", &["--read", ""]);
     for (arguments, command) in [
@@ -91,7 +89,6 @@ fn administrative_calls_are_logged_with_identity_address_and_failure() {
 
 #[test]
 fn deletions_and_overwrites_are_logged_on_request() {
-    let _machine = Machine::shared();
     let (cluster, file) = start();
     let (key, source) = (create_key(&cluster, "user", &["--all", ""]), file.path.to_str().unwrap());
     let run = |commands: &[&[&str]]| {

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::process::Command;
 
 use cairn_proto::security::write_secret;
-use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, CommandOutput, DevCluster, Machine, tools};
+use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, CommandOutput, DevCluster, tools};
 
 use super::{assert_refused, create_key, run_with};
 
@@ -27,7 +27,6 @@ fn certificates(file: &Path) -> Vec<String> {
 
 #[test]
 fn foreign_credentials_and_authorities_are_reported_as_such() {
-    let _machine = Machine::shared();
     let (cluster, second) = start_with_second_authority();
     let foreign = Path::new(&second).join("administrator.pem");
     // These credentials trust the master, so it is the master that rejects the connection.
@@ -76,7 +75,6 @@ fn openssl_accepts_two_authorities_side_by_side() {
 
 #[test]
 fn authority_is_replaced_without_copying_its_private_key() {
-    let _machine = Machine::shared();
     let (cluster, second) = start_with_second_authority();
     let team = create_key(&cluster, "team", &["--all", ""]);
     let (old, new) = (cluster.credentials("authority").display().to_string(), format!("{second}/authority.pem"));

@@ -11,7 +11,7 @@ use cairn_proto::records::{KeyEntry, Precondition};
 use cairn_proto::security::{Credentials, Peer, Protection};
 use cairn_proto::transport::{Liveness, TcpConnector, channel};
 use cairn_proto::wire::{self, look_up_request::Target};
-use cairn_tests::{COMMAND_DEADLINE, DevCluster, Machine, Mount, fuse, tools, wait};
+use cairn_tests::{COMMAND_DEADLINE, DevCluster, Mount, fuse, tools, wait};
 use tokio::runtime::Runtime;
 use tonic::Request;
 use tonic::client::Grpc;
@@ -83,7 +83,6 @@ fn mount_team(cluster: &DevCluster, key: &Path) -> Mount {
 
 #[test]
 fn tenant_can_neither_take_a_foreign_file_number_nor_lock_a_foreign_key() {
-    let _machine = Machine::shared();
     let (cluster, file) = start();
     cluster.run(&["put", file.path.to_str().unwrap(), "private/log"]).expect_success();
     let owner = RawClient::connect(&cluster, &cluster.credentials("administrator"));
@@ -126,7 +125,6 @@ fn s97_rights_follow_the_current_key() {
     if !fuse::is_usable() {
         return;
     }
-    let _machine = Machine::shared();
     let (cluster, file) = start();
     let key = create_key(&cluster, "team", &["--all", "team/"]);
     cluster.run(&["put", file.path.to_str().unwrap(), "staging/a"]).expect_success();
@@ -152,7 +150,6 @@ fn s92_writer_keeps_only_its_own_bytes_of_a_file_that_leaves_its_rights() {
     if !fuse::is_usable() {
         return;
     }
-    let _machine = Machine::shared();
     let (cluster, file) = start();
     let key = create_key(&cluster, "team", &["--all", "team/"]);
     // The refusal comes from the commit, from the transaction for it, or from the transaction for a full row.
@@ -190,7 +187,6 @@ fn purge_drops_the_temporary_names_of_all_saves() {
     if !fuse::is_usable() {
         return;
     }
-    let _machine = Machine::shared();
     let (cluster, _) = start();
     let key = cluster.credentials("administrator");
     let mount = mount_team(&cluster, &key);

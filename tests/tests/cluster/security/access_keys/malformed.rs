@@ -7,7 +7,7 @@ use std::process::Command;
 
 use cairn_proto::security::write_secret;
 use cairn_tests::binary::cairn_binary;
-use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, CommandOutput, DevCluster, Machine, tools};
+use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, CommandOutput, DevCluster, tools};
 
 use super::run_with;
 
@@ -104,7 +104,6 @@ fn pass_as_file_name(cluster: &DevCluster, directory: &Path, value: &str) -> Vec
 
 #[test]
 fn no_output_or_log_contains_a_part_of_a_malformed_key() {
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small().secure());
     let directory = cluster.scratch_dir("ways");
     for name in ["config", "point"] {
@@ -149,7 +148,6 @@ fn no_output_or_log_contains_a_part_of_a_malformed_key() {
 
 #[test]
 fn reformatted_credentials_are_accepted() {
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small().secure());
     let forms: [fn(&str) -> String; 7] = [
         |pem| format!("\u{feff}{pem}"),

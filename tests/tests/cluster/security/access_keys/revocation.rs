@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use cairn_fs::client::{Client, ClientError, ClientOptions, FoundBlob};
 use cairn_proto::security::{Credentials, Protection};
-use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, DevCluster, Machine, fuse, tools, wait};
+use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, DevCluster, fuse, tools, wait};
 use tokio::runtime::Runtime;
 
 use super::{assert_refused, create_key, run_with, start};
@@ -43,7 +43,6 @@ impl OpenFile {
 
 #[test]
 fn expired_key_is_refused_by_masters_nodes_and_its_mount_until_it_is_extended() {
-    let _machine = Machine::shared();
     let (cluster, file) = start();
     cluster.run(&["put", file.path.to_str().unwrap(), "a"]).expect_success();
     let key = create_key(&cluster, "job", &["--all", "", "--expires", "1h"]);
@@ -81,7 +80,6 @@ fn expired_key_is_refused_by_masters_nodes_and_its_mount_until_it_is_extended() 
 
 #[test]
 fn initial_administrator_can_be_revoked_but_not_the_last_one() {
-    let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small().masters(3).secure());
     let file = cairn_tests::workload::random_file(&cluster.scratch_dir("source"), "file", 300_000, 1);
     cluster.run(&["put", file.path.to_str().unwrap(), "a"]).expect_success();
