@@ -12,7 +12,7 @@ mod reserved_keys;
 mod session;
 mod session_manager;
 
-pub(crate) use lock_fence::{LockLease, locks_lost};
+pub use lock_fence::{LockLease, locks_lost};
 pub(crate) use open_segments::OpenSegments;
 pub(crate) use open_transaction::{NodeReport, OpenTransaction};
 pub(crate) use prepared_writes::PreparedWrite;

@@ -243,7 +243,8 @@ impl ClientError {
     }
 
     /// Returns whether the call ended without a definite response from a master, so that a retry may get one.
-    pub(crate) fn is_no_answer(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_no_answer(&self) -> bool {
         matches!(
             self,
             Self::Unreachable { .. }
@@ -271,7 +272,8 @@ impl ClientError {
     }
 
     /// Converts a master's refusal of the operation `what` into a client error.
-    pub(crate) fn from_refusal(what: &'static str, refusal: Refusal) -> Self {
+    #[doc(hidden)]
+    pub fn from_refusal(what: &'static str, refusal: Refusal) -> Self {
         match refusal {
             Refusal::KeyExists { key } => Self::KeyExists { key },
             Refusal::KeyNotFound { key } => Self::KeyNotFound { key },

@@ -6,5 +6,5 @@ mod timeline;
 mod versions;
 
 pub use key_view::{HistoryError, KeyView, Point};
-pub(crate) use timeline::Scope;
+pub use timeline::Scope;
 pub use versions::{KeyVersion, VersionPage};

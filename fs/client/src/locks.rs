@@ -9,7 +9,7 @@ use cairn_proto::wire::locks_client::LocksClient;
 use crate::error::ClientError;
 use crate::shared::Client;
 
-pub(crate) use requests::{Acquired, ReleaseError};
+pub use requests::{Acquired, ReleaseError};
 
 impl Client {
     /// Lists the mounts that hold locks on the file under `key`. The list is empty if the masters do not support locks.

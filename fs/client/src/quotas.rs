@@ -61,7 +61,8 @@ impl Client {
     }
 
     /// Fails if a file of `size_bytes` under `key` would exceed a quota. Sends no request if the cluster has no quotas.
-    pub(crate) async fn check_quotas(&self, key: &Key, size_bytes: u64) -> Result<(), ClientError> {
+    #[doc(hidden)]
+    pub async fn check_quotas(&self, key: &Key, size_bytes: u64) -> Result<(), ClientError> {
         let connection = &self.connection;
         let has_quotas = connection.sessions.current(connection.deadline()).await?.has_quotas();
         if has_quotas { connection.check_quotas(key, size_bytes).await } else { Ok(()) }
@@ -70,18 +71,21 @@ impl Client {
 
 impl Client {
     /// Returns a number that changes with the limits, or `None` if none is known to apply to the key `prefix` + `name`.
-    pub(crate) fn limits_generation(&self, prefix: &str, name: &Key) -> Option<u64> {
+    #[doc(hidden)]
+    pub fn limits_generation(&self, prefix: &str, name: &Key) -> Option<u64> {
         self.connection.sessions.limits().generation(prefix, name.as_str())
     }
 
     /// Fetches the quotas over `key`, its usage, and the state of the masters' disks.
-    pub(crate) async fn limits_of(&self, key: &Key) -> Result<wire::GetQuotasResponse, ClientError> {
+    #[doc(hidden)]
+    pub async fn limits_of(&self, key: &Key) -> Result<wire::GetQuotasResponse, ClientError> {
         let request = self.connection.quotas_request(Target::Key(key.to_string()));
         self.connection.send_idempotent(READ, QuotasClient::GET_QUOTAS, request).await
     }
 
     /// Returns whether any node is nearly full.
-    pub(crate) fn has_low_nodes(&self) -> bool {
+    #[doc(hidden)]
+    pub fn has_low_nodes(&self) -> bool {
         self.connection.nodes.space.has_low_nodes()
     }
 }

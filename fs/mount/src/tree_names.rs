@@ -6,7 +6,7 @@
 use std::borrow::Cow;
 
 /// The maximum length of a file name.
-pub(crate) const NAME_LIMIT_BYTES: usize = 255;
+pub const NAME_LIMIT_BYTES: usize = 255;
 
 /// Follows a component that is empty, `.` or `..`, or that ends in a reserved suffix.
 const ESCAPED: &str = "%key";
@@ -21,17 +21,17 @@ const HASH_DIGITS: usize = 32;
 
 /// The meaning of a file name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct ParsedName<'a> {
+pub struct ParsedName<'a> {
     /// The component, or only its start if `is_shortened` is set.
-    pub(crate) text: &'a str,
+    pub text: &'a str,
     /// Whether the component must be found by comparing the names of all components that start with `text`.
-    pub(crate) is_shortened: bool,
+    pub is_shortened: bool,
     /// Whether the name is that of a file beside a directory with the same component.
-    pub(crate) is_shadowed: bool,
+    pub is_shadowed: bool,
 }
 
 /// Returns the name of a directory, or of a file that has no directory with the same component beside it.
-pub(crate) fn name_of(component: &str) -> Cow<'_, str> {
+pub fn name_of(component: &str) -> Cow<'_, str> {
     if needs_escape(component) {
         return fit(component, &format!("{component}{ESCAPED}"), "").into();
     }
@@ -40,12 +40,12 @@ pub(crate) fn name_of(component: &str) -> Cow<'_, str> {
 
 /// Returns the name of a file beside a directory with the same component. The empty component gives the name of a
 /// directory's own marker key, which is shown inside that directory if it has data.
-pub(crate) fn shadowed_name_of(component: &str) -> String {
+pub fn shadowed_name_of(component: &str) -> String {
     fit(component, &if component.is_empty() { "".into() } else { name_of(component) }, SHADOWED)
 }
 
 /// Parses a file name. Returns `None` if it has a reserved suffix but is not the name of any component.
-pub(crate) fn parse(name: &str) -> Option<ParsedName<'_>> {
+pub fn parse(name: &str) -> Option<ParsedName<'_>> {
     let unshadowed = name.strip_suffix(SHADOWED);
     let (plain, is_shadowed) = (unshadowed.unwrap_or(name), unshadowed.is_some());
     if let Some(hashed) = plain.strip_suffix(SHORTENED) {

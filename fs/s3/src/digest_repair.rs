@@ -12,7 +12,7 @@ const OPERATION: &str = "repair the digest";
 
 /// Records the digest of the data under `key`, and returns false if it was right already. The data must match its ETag.
 /// If that cannot be computed and `allows_no_etag` is set, all chunks must match their own digests instead.
-pub(crate) async fn repair_digest(client: &Client, key: &Key, allows_no_etag: bool) -> Result<bool, ClientError> {
+pub async fn repair_digest(client: &Client, key: &Key, allows_no_etag: bool) -> Result<bool, ClientError> {
     let found = Arc::new(client.look_up(key).await?.ok_or_else(|| ClientError::KeyNotFound { key: key.to_string() })?);
     let reader = client.reader(Arc::clone(&found));
     let Some(digest) = reader.verified_rows().differing_digest().await? else { return Ok(false) };

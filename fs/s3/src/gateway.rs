@@ -31,11 +31,11 @@ const REFUSALS: [&str; 3] = ["AccessDenied", "InvalidAccessKeyId", "SignatureDoe
 
 /// An extension of each response: the name of the S3 operation, from a fixed set.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct OperationName(pub &'static str);
+pub struct OperationName(pub &'static str);
 
 /// Serves S3 requests. It stores nothing, so several may serve one cluster. Cloning is cheap.
 #[derive(Clone)]
-pub(crate) struct Gateway {
+pub struct Gateway {
     store: Store,
     config: Arc<StaticConfigProvider>,
     refusals: Arc<RefusalLog>,

@@ -151,7 +151,8 @@ impl MountOption {
     pub(super) fn features(options: &[Self]) -> MountFeatures {
         let directories = options.contains(&Self::Directories);
         let user_attributes = directories || options.contains(&Self::Xattrs);
-        let mut features = MountFeatures { directories, user_attributes, ..MountFeatures::default() };
+        let mut features = MountFeatures::default();
+        (features.directories, features.user_attributes) = (directories, user_attributes);
         for option in options {
             match option {
                 Self::UserXattr(is_wanted) => features.user_attributes = *is_wanted,

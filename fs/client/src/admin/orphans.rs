@@ -38,7 +38,8 @@ impl Client {
     }
 
     /// Like [`Self::recover_orphan`], but also commits an orphan that lacks trimmed rows, under a recovery key.
-    pub(crate) async fn salvage_orphan(&self, segment: SegmentId) -> Result<wire::AdoptOrphanResponse, ClientError> {
+    #[doc(hidden)]
+    pub async fn salvage_orphan(&self, segment: SegmentId) -> Result<wire::AdoptOrphanResponse, ClientError> {
         self.send_adoption(segment, true, true).await
     }
 

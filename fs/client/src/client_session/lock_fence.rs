@@ -21,8 +21,9 @@ pub(crate) struct LockFence {
 /// Evidence that programs rely on locks of one session. If the session ends, the client can change nothing until the
 /// lease is dropped.
 #[derive(Debug)]
-pub(crate) struct LockLease {
-    pub(crate) session: Arc<ClientSession>,
+#[doc(hidden)]
+pub struct LockLease {
+    pub session: Arc<ClientSession>,
     /// The cluster epoch in which the first lock was granted.
     cluster_epoch: AtomicU64,
 }
@@ -59,7 +60,7 @@ impl LockFence {
 }
 
 /// Returns the error of an operation that is refused because locks were lost.
-pub(crate) fn locks_lost(what: &'static str) -> ClientError {
+pub fn locks_lost(what: &'static str) -> ClientError {
     let why = "this mount lost its file locks with its session; unlock or close the locked files".to_owned();
     ClientError::Refused { what, why }
 }

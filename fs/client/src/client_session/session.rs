@@ -25,7 +25,7 @@ const PEER: &str = "master";
 
 /// A client's registration with the masters.
 #[derive(Debug)]
-pub(crate) struct ClientSession {
+pub struct ClientSession {
     id: SessionId,
     heartbeat_interval: Duration,
     default_layout: Mutex<Layout>,
@@ -168,7 +168,8 @@ impl ClientSession {
         if self.expired.is_cancelled() { Err(ClientError::SessionLost { session: self.id }) } else { Ok(()) }
     }
 
-    pub(crate) fn is_expired(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_expired(&self) -> bool {
         self.expired.is_cancelled()
     }
 

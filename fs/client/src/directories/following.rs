@@ -28,6 +28,13 @@ pub struct FollowedKey {
     pub exists: bool,
 }
 
+impl FollowedKey {
+    /// Creates the value from its fields.
+    pub const fn new(key: Option<Key>, exists: bool) -> Self {
+        Self { key, exists }
+    }
+}
+
 impl From<Anchor> for wire::KeyAnchor {
     fn from(anchor: Anchor) -> Self {
         let number = match anchor {

@@ -12,7 +12,8 @@ use crate::shared::Client;
 
 /// The keys that a command reads. A single key needs no right to list.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Scope<'a> {
+#[doc(hidden)]
+pub enum Scope<'a> {
     Key(&'a Key),
     Pattern(&'a str),
 }
@@ -20,7 +21,8 @@ pub(crate) enum Scope<'a> {
 impl KeyView {
     /// Lists one page of the keys whose state in this view is no longer known. Returns `None` if the elected master is
     /// too old to report them.
-    pub(crate) async fn gaps(
+    #[doc(hidden)]
+    pub async fn gaps(
         &self,
         scope: Scope<'_>,
         start_after: &str,
@@ -43,11 +45,8 @@ impl KeyView {
 
 impl Client {
     /// Lists one page of the commands up to `through_index` that changed keys under `prefix`, newest first.
-    pub(crate) async fn changes(
-        &self,
-        prefix: &str,
-        through_index: u64,
-    ) -> Result<wire::ListChangesResponse, ClientError> {
+    #[doc(hidden)]
+    pub async fn changes(&self, prefix: &str, through_index: u64) -> Result<wire::ListChangesResponse, ClientError> {
         let (what, min_applied_index) = ("list the changes", self.observed_index());
         let call = Call { what, deadline: self.connection.deadline(), kind: CallKind::Overview };
         let response = self.connection.masters.call_by(call, |channel| {

@@ -40,7 +40,8 @@ impl Client {
     }
 
     /// Like [`Client::change_names_once`], but each attribute change sets only the attributes in its mask.
-    pub(crate) async fn change_names_masked(
+    #[doc(hidden)]
+    pub async fn change_names_masked(
         &self,
         changes: &[(StampedChange, AttributeMask)],
     ) -> Vec<Result<(), ClientError>> {

@@ -17,7 +17,8 @@ impl Client {
 
     /// Fails if this client may not replace the file under `key`, with the reason why it cannot do `what`. The masters
     /// would only answer that the key exists.
-    pub(crate) async fn check_replace(&self, key: &Key, what: &'static str) -> Result<(), ClientError> {
+    #[doc(hidden)]
+    pub async fn check_replace(&self, key: &Key, what: &'static str) -> Result<(), ClientError> {
         self.check_rights(key, &[Right::Write, Right::Delete]).await?;
         if self.is_write_once().await? {
             let why = "the setting overwrite = worm forbids replacing stored files".to_owned();

@@ -42,7 +42,8 @@ impl Client {
 
     /// Lists one page of the entries under `prefix` after `start_after`. Returns `None` if the elected master is of
     /// format 1 or 2, which cannot list entries.
-    pub(crate) async fn list_values(
+    #[doc(hidden)]
+    pub async fn list_values(
         &self,
         prefix: &str,
         start_after: &str,

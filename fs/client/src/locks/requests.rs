@@ -26,7 +26,8 @@ const RELEASE: &str = "unlock the file";
 
 /// The response to a request for a lock.
 #[derive(Debug)]
-pub(crate) enum Acquired<L> {
+#[doc(hidden)]
+pub enum Acquired<L> {
     Granted {
         lease: L,
         /// The log index that the watch must reach to have reported all earlier changes by other clients.
@@ -39,7 +40,7 @@ pub(crate) enum Acquired<L> {
 
 /// The reason why a release did not take place.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum ReleaseError {
+pub enum ReleaseError {
     /// The session has ended, and its locks with it.
     Lost,
     /// Splitting a range would exceed this limit.
@@ -54,25 +55,29 @@ enum Unanswered {
 
 impl ClientError {
     /// Returns true if the request failed because no master served it.
-    pub(crate) const fn is_outage(&self) -> bool {
+    #[doc(hidden)]
+    pub const fn is_outage(&self) -> bool {
         matches!(self, Self::Unreachable { .. } | Self::Unavailable { .. })
     }
 }
 
 impl Client {
     /// Returns whether all masters support locks.
-    pub(crate) async fn allows_locks(&self) -> Result<bool, ClientError> {
+    #[doc(hidden)]
+    pub async fn allows_locks(&self) -> Result<bool, ClientError> {
         self.connection.allows_file_tree().await
     }
 
     /// Fails while programs rely on locks that this client has lost.
-    pub(crate) fn check_locks(&self, what: &'static str) -> Result<(), ClientError> {
+    #[doc(hidden)]
+    pub fn check_locks(&self, what: &'static str) -> Result<(), ClientError> {
         self.connection.sessions.lock_fence().check(what)
     }
 
     /// Adds `lock` to the locks `held` on a file. After an error, the client holds no more than `held`. The call must
     /// not be cancelled.
-    pub(crate) async fn acquire_lock(
+    #[doc(hidden)]
+    pub async fn acquire_lock(
         &self,
         (target, held): (LockTarget, &LockSet),
         lock: RangeLock,
@@ -116,13 +121,15 @@ impl Client {
     }
 
     /// Reduces the locks on `file` to `keep`. Retries without a deadline.
-    pub(crate) async fn release_locks(&self, lease: &LockLease, file: u64, keep: &LockSet) -> Result<(), ReleaseError> {
+    #[doc(hidden)]
+    pub async fn release_locks(&self, lease: &LockLease, file: u64, keep: &LockSet) -> Result<(), ReleaseError> {
         self.connection.release(&lease.session, file, keep).await
     }
 
     /// Returns a lock of another client that conflicts with `lock`. If `waits` is set, the masters first wait up to a
     /// second for the conflict to end.
-    pub(crate) async fn test_lock(
+    #[doc(hidden)]
+    pub async fn test_lock(
         &self,
         target: LockTarget,
         lock: RangeLock,

@@ -59,7 +59,8 @@ impl Client {
     }
 
     /// Like [`Client::reader`], for a caller that reads nothing at or after `end`. Read-ahead stops there.
-    pub(crate) fn reader_until(&self, blob: Arc<FoundBlob>, end: u64) -> BlobReader {
+    #[doc(hidden)]
+    pub fn reader_until(&self, blob: Arc<FoundBlob>, end: u64) -> BlobReader {
         BlobReader { ahead: Mutex::new(ReadAhead::new(end)), ..self.reader(blob) }
     }
 }
@@ -319,7 +320,8 @@ impl VerifiedRows<'_> {
     }
 
     /// Reads all rows, and returns their digest if it is not the recorded one.
-    pub(crate) async fn differing_digest(mut self) -> Result<Option<Digest>, ClientError> {
+    #[doc(hidden)]
+    pub async fn differing_digest(mut self) -> Result<Option<Digest>, ClientError> {
         let found = self.reader.view.current();
         self.skip_hole();
         while self.offset < found.blob().size_bytes {

@@ -201,7 +201,8 @@ impl FoundBlob {
     }
 
     /// Returns whether `row`, which must be within the blob, is in a hole.
-    pub(crate) fn is_hole(&self, row: u64) -> bool {
+    #[doc(hidden)]
+    pub fn is_hole(&self, row: u64) -> bool {
         self.starts.get(self.extent_of(row)).is_none_or(|(_, segment)| segment.is_none())
     }
 

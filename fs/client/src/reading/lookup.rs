@@ -30,12 +30,14 @@ impl Client {
     }
 
     /// Looks up the blob of `entry` under its current key. Returns `None` if no key points to it any more.
-    pub(crate) async fn look_up_live_blob(&self, entry: KeyEntry) -> Result<Option<FoundBlob>, ClientError> {
+    #[doc(hidden)]
+    pub async fn look_up_live_blob(&self, entry: KeyEntry) -> Result<Option<FoundBlob>, ClientError> {
         Ok(self.look_up_blob(entry).await?.filter(|found| found.blob().state == BlobState::Live))
     }
 
     /// Looks up the blob of `entry`, whether or not a key points to it. Returns `None` once it has been collected.
-    pub(crate) async fn look_up_blob(&self, entry: KeyEntry) -> Result<Option<FoundBlob>, ClientError> {
+    #[doc(hidden)]
+    pub async fn look_up_blob(&self, entry: KeyEntry) -> Result<Option<FoundBlob>, ClientError> {
         let target = wire::look_up_request::Target::Blob(entry.blob.to_wire());
         match self
             .connection

@@ -50,12 +50,14 @@ impl Client {
     }
 
     /// Returns a receiver for the id of the current session and of each later one.
-    pub(crate) fn session_ids(&self) -> watch::Receiver<Option<SessionId>> {
+    #[doc(hidden)]
+    pub fn session_ids(&self) -> watch::Receiver<Option<SessionId>> {
         self.connection.sessions.ids()
     }
 
     /// Ends the session of a process that has died. Retries until the client's deadline, which outlasts an election.
-    pub(crate) async fn close_session_of_dead_process(&self, session: SessionId) -> Result<(), ClientError> {
+    #[doc(hidden)]
+    pub async fn close_session_of_dead_process(&self, session: SessionId) -> Result<(), ClientError> {
         self.connection.sessions.close_by_id(session, self.connection.deadline()).await
     }
 

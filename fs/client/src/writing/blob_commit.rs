@@ -73,7 +73,8 @@ pub struct BlobCommit {
 
 impl BlobCommit {
     /// Returns the commit of an empty blob under a key that must not exist.
-    pub(crate) fn of_new_empty_key(key: Key, attributes: Attributes) -> Self {
+    #[doc(hidden)]
+    pub fn of_new_empty_key(key: Key, attributes: Attributes) -> Self {
         Self {
             key,
             precondition: Precondition::Absent,

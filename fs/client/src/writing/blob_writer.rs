@@ -71,7 +71,9 @@ impl BlobWriter {
     }
 
     /// Makes a new writer also compute the blob's digest at each of `offsets`.
-    pub(crate) fn for_offsets(self, offsets: impl IntoIterator<Item = u64>) -> Self {
+    #[doc(hidden)]
+    #[must_use]
+    pub fn for_offsets(self, offsets: impl IntoIterator<Item = u64>) -> Self {
         Self { offset_digests: OffsetDigests::new(offsets), ..self }
     }
 
@@ -195,23 +197,22 @@ impl BlobWriter {
     }
 
     /// Sends the last row, and returns the digests for [`Self::for_offsets`]. Only a commit or an abort may follow.
-    pub(crate) async fn finish_part(&mut self) -> Result<OffsetDigests, ClientError> {
+    #[doc(hidden)]
+    pub async fn finish_part(&mut self) -> Result<OffsetDigests, ClientError> {
         self.send_last_row().await?;
         Ok(std::mem::take(&mut self.offset_digests))
     }
 
     /// Like [`Self::commit`], with `target` instead of the writer's own key, precondition and options.
-    pub(crate) async fn commit_to(self, target: CommitTarget) -> Result<KeyEntry, ClientError> {
+    #[doc(hidden)]
+    pub async fn commit_to(self, target: CommitTarget) -> Result<KeyEntry, ClientError> {
         let CommitTarget { key, precondition, attributes, options } = target;
         Self { key, precondition, options, ..self }.commit(attributes).await
     }
 
     /// Like [`Self::commit`], with `precondition` instead of the writer's own.
-    pub(crate) async fn commit_if(
-        self,
-        precondition: Precondition,
-        attributes: Attributes,
-    ) -> Result<KeyEntry, ClientError> {
+    #[doc(hidden)]
+    pub async fn commit_if(self, precondition: Precondition, attributes: Attributes) -> Result<KeyEntry, ClientError> {
         Self { precondition, ..self }.commit(attributes).await
     }
 

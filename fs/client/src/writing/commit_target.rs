@@ -8,7 +8,8 @@ use crate::keys::NameChange;
 
 /// The key and the attributes that a commit gives to a blob.
 #[derive(Debug, Clone)]
-pub(crate) struct CommitTarget {
+#[doc(hidden)]
+pub struct CommitTarget {
     pub key: Key,
     pub precondition: Precondition,
     pub attributes: Attributes,
@@ -54,7 +55,8 @@ impl From<UserAttributes> for CommitAttributes {
 
 /// The optional parts of a commit.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct CommitOptions {
+#[doc(hidden)]
+pub struct CommitOptions {
     /// Changes that the same command applies first.
     pub before: Vec<NameChange>,
     /// The new extended attributes. With `None`, an overwritten file keeps its own.

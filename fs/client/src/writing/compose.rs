@@ -39,7 +39,7 @@ impl Part {
 
 /// The contents of a future blob that consists of the extents of existing ones.
 #[derive(Debug)]
-pub(crate) struct Composition {
+pub struct Composition {
     extents: Vec<Extent>,
     size_bytes: u64,
     digest: Digest,
@@ -51,7 +51,7 @@ pub(crate) struct Composition {
 
 impl Composition {
     /// Returns the contents of a copy of `source`.
-    pub(crate) fn of_blob(source: Arc<FoundBlob>) -> Self {
+    pub fn of_blob(source: Arc<FoundBlob>) -> Self {
         let blob = source.blob();
         let (extents, size_bytes, digest) = (blob.extents.clone(), blob.size_bytes, Digest::from_bytes(blob.digest));
         Self { extents, size_bytes, digest, sources: vec![source], transaction: None }
@@ -59,14 +59,15 @@ impl Composition {
 
     /// Returns the contents of a copy of `range`, which must consist of whole rows in `layout`, the layout of `source`.
     /// `digest` covers those rows, numbered from 0.
-    pub(crate) fn of_rows(source: Arc<FoundBlob>, layout: &Layout, range: &Range<u64>, digest: Digest) -> Self {
+    pub fn of_rows(source: Arc<FoundBlob>, layout: &Layout, range: &Range<u64>, digest: Digest) -> Self {
         let extents = slice(&source.blob().extents, layout, range);
         Self { extents, size_bytes: range.end - range.start, digest, sources: vec![source], transaction: None }
     }
 
     /// Makes the commit write the last row again, because nodes keep a copy of a commit only with a segment that it
     /// seals. The composition must consist of whole sources. The arguments only serve to open the transaction.
-    pub(crate) fn adoptable(self, key: Key, precondition: Precondition) -> Self {
+    #[must_use]
+    pub fn adoptable(self, key: Key, precondition: Precondition) -> Self {
         Self { transaction: Some((key, precondition)), ..self }
     }
 }
@@ -103,11 +104,8 @@ impl Client {
 
     /// Returns the concatenation of `parts`, whose blobs are `found`. Fails with [`ClientError::InvalidRequest`] if
     /// they do not meet the conditions of [`Self::compose`].
-    pub(crate) async fn concatenation(
-        &self,
-        parts: &[Part],
-        found: &[Arc<FoundBlob>],
-    ) -> Result<Composition, ClientError> {
+    #[doc(hidden)]
+    pub async fn concatenation(&self, parts: &[Part], found: &[Arc<FoundBlob>]) -> Result<Composition, ClientError> {
         check_count("extents", found.iter().map(|part| part.blob().extents.len()).sum())?;
         let (extents, offsets) = concatenate(parts, found)?;
         let digest_of = |index: usize| self.digest_of_part(&parts[index], &found[index], offsets[index]);
@@ -126,7 +124,8 @@ impl Client {
     }
 
     /// Commits a blob that shares its chunks with other blobs.
-    pub(crate) async fn commit_composition(
+    #[doc(hidden)]
+    pub async fn commit_composition(
         &self,
         Composition { extents, size_bytes, digest, sources, transaction }: Composition,
         CommitTarget { key, precondition, attributes, options }: CommitTarget,
@@ -159,7 +158,8 @@ impl Client {
     }
 
     /// Replaces `found` under `key` with a blob that differs only in its digest.
-    pub(crate) async fn replace_digest(&self, key: &Key, found: &FoundBlob, digest: Digest) -> Result<(), ClientError> {
+    #[doc(hidden)]
+    pub async fn replace_digest(&self, key: &Key, found: &FoundBlob, digest: Digest) -> Result<(), ClientError> {
         let old = found.blob();
         let commit = BlobCommit {
             key: key.clone(),

@@ -81,7 +81,8 @@ impl KeyReservation {
     }
 
     /// Fails if the client session, and so the reservation, is known to have ended.
-    pub(crate) fn check_alive(&self) -> Result<(), ClientError> {
+    #[doc(hidden)]
+    pub fn check_alive(&self) -> Result<(), ClientError> {
         self.session.check_alive()
     }
 

@@ -12,7 +12,8 @@ use crate::shared::Client;
 impl Client {
     /// Stores a commit that lost a conflict as a refused version, and returns the version's number. Its transaction must
     /// still be open. `source` is the blob whose extents it reuses.
-    pub(crate) async fn keep_refused(
+    #[doc(hidden)]
+    pub async fn keep_refused(
         &self,
         commit: BlobCommit,
         source: Option<BlobId>,
@@ -31,7 +32,8 @@ impl Client {
     }
 
     /// Reports to the masters that an acknowledged change of `key` was not stored.
-    pub(crate) fn report_lost_write(&self, key: String, cause: String) {
+    #[doc(hidden)]
+    pub fn report_lost_write(&self, key: String, cause: String) {
         self.connection.sessions.add_lost_write(key, cause);
     }
 

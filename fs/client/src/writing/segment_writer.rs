@@ -150,7 +150,8 @@ impl SegmentWriter {
 
     /// Like [`Self::seal_for`], but the rows stay readable, even if the commit is refused because its key has changed.
     /// Dropping the writer aborts the segment unless it was committed.
-    pub(crate) async fn seal_readable(&mut self, commit: &BlobCommit) -> Result<Segment, ClientError> {
+    #[doc(hidden)]
+    pub async fn seal_readable(&mut self, commit: &BlobCommit) -> Result<Segment, ClientError> {
         self.transaction.survives_conflict.store(true, Ordering::Relaxed);
         self.seal_rows(Some(CommitCopy::of(commit))).await
     }
@@ -202,18 +203,22 @@ impl SegmentWriter {
 
 impl SegmentWriter {
     /// Leaves the quotas to the caller, which knows the file's size and current key.
-    pub(crate) fn without_quota_checks(mut self) -> Self {
+    #[doc(hidden)]
+    #[must_use]
+    pub fn without_quota_checks(mut self) -> Self {
         self.quota_check_at = u64::MAX;
         self
     }
 
     /// Returns whether a node might refuse the written rows, or `length` more bytes.
-    pub(crate) async fn may_lack_space(&self, length: usize) -> bool {
+    #[doc(hidden)]
+    pub async fn may_lack_space(&self, length: usize) -> bool {
         self.unsealed.lock().await.may_lack_space(length)
     }
 
     /// Waits until enough nodes have stored the written rows. That does not make them durable.
-    pub(crate) async fn flush(&mut self) -> Result<(), ClientError> {
+    #[doc(hidden)]
+    pub async fn flush(&mut self) -> Result<(), ClientError> {
         self.check()?;
         let result = self.unsealed.lock().await.flush().await;
         self.record_error(result).await

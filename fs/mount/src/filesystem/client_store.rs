@@ -351,7 +351,7 @@ impl BlobStore for ClientStore {
             return Ok(None);
         }
         let followed = self.client.follow_key(&self.prefixed(key)?, anchor).await?;
-        Ok(followed.map(|found| FollowedKey { key: found.key.and_then(|key| self.strip_prefix(&key)), ..found }))
+        Ok(followed.map(|found| FollowedKey::new(found.key.and_then(|key| self.strip_prefix(&key)), found.exists)))
     }
 
     async fn open_anchored(&self, key: &Key, anchor: Anchor) -> Result<Option<Self::Blob>, ClientError> {

@@ -117,7 +117,7 @@ impl<S: BlobStore> SessionTable<S> {
         let gets_key = match anchor {
             _ if followed.key.is_none() || session.has_failed() => false,
             Anchor::File(_) => followed.exists && rival.is_none_or(|rival| rival.anchor() != Some(anchor)),
-            Anchor::Directory(_) => rival.is_none(),
+            _ => rival.is_none(),
         };
         if gets_key {
             sessions.rebind(key, session);

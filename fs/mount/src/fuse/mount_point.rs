@@ -100,12 +100,12 @@ impl Drop for MountPoint {
 }
 
 /// Returns true if `error` means that the process serving a FUSE mount has died.
-pub(crate) fn is_disconnected(error: &io::Error) -> bool {
+pub fn is_disconnected(error: &io::Error) -> bool {
     matches!(error.raw_os_error(), Some(nix::libc::ENOTCONN | nix::libc::ECONNABORTED))
 }
 
 /// Unmounts a dead Cairn mount at `path`. Fails if the dead mount belongs to another file system.
-pub(crate) fn clear_stale(path: &Path) -> Result<(), MountError> {
+pub fn clear_stale(path: &Path) -> Result<(), MountError> {
     if !std::fs::metadata(path).is_err_and(|error| is_disconnected(&error)) {
         return Ok(());
     }

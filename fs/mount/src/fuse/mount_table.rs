@@ -31,7 +31,7 @@ impl MountEntry {
 }
 
 /// Returns the topmost mount at `path`.
-pub(crate) fn mounted_at(path: &Path) -> io::Result<Option<MountEntry>> {
+pub fn mounted_at(path: &Path) -> io::Result<Option<MountEntry>> {
     let table = std::fs::read_to_string(MOUNT_TABLE)?;
     Ok(table.lines().filter_map(parse).rfind(|entry| entry.path == path))
 }

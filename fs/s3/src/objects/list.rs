@@ -8,6 +8,7 @@ use s3s::dto::{
 };
 use s3s::{S3Request, S3Response, S3Result, s3_error};
 
+use crate::error::from_client;
 use crate::model::names::bucket_marker;
 use crate::model::object::{etag_of, last_modified, owner, signed, to_s3_etag};
 use crate::model::page_format::PageFormat;
@@ -116,7 +117,9 @@ pub(crate) fn query(format: PageFormat, texts: [&Option<String>; 3]) -> Query<'_
 async fn list(store: &Store, caller: &Caller, bucket: &str, query: Query<'_>) -> S3Result<Page> {
     let marker = bucket_marker(bucket)?;
     caller.require(Right::List, &[marker.as_str(), query.prefix].concat())?;
-    store.in_bucket(&marker, async { Ok(store.list(Query { root: marker.as_str(), ..query }).await?) }).await
+    store
+        .in_bucket(&marker, async { store.list(Query { root: marker.as_str(), ..query }).await.map_err(from_client) })
+        .await
 }
 
 fn objects(page: &Page, format: PageFormat, with_owner: bool) -> Vec<Object> {

@@ -80,7 +80,7 @@ impl<S: BlobStore> FileSystem<S> {
             return Ok(false);
         };
         let followed = while_caller_waits(self.store.follow_key(&key, Anchor::File(marker.entry.file))).await?;
-        if let Some(FollowedKey { key: Some(current), exists: true }) = &followed
+        if let Some(FollowedKey { key: Some(current), exists: true, .. }) = &followed
             && current.as_str().ends_with('/')
         {
             self.move_directory(inode, &DirectoryPath::of_marker(current), stamp);
@@ -100,7 +100,7 @@ impl<S: BlobStore> FileSystem<S> {
             if let Some(anchor) = session.anchor().filter(|anchor| anchors.contains(anchor))
                 && known.key.as_str().starts_with(from.as_str())
             {
-                let followed = FollowedKey { key: moved(&known.key), exists: true };
+                let followed = FollowedKey::new(moved(&known.key), true);
                 if self.sessions.relocate(&session, (&known, anchor), &followed) && !session.name().is_displaced {
                     self.inodes.relocate(session.inode(), &session.key());
                 }

@@ -128,7 +128,9 @@ impl<S: BlobStore> FileSystem<S> {
     /// Returns the conditions for creating `key`. An escaped name, such as `a%file`, may be used beside a directory.
     pub(super) fn anchoring_of_new_file(&self, (parent, name): (Inode, &OsStr), key: &Key) -> Anchoring {
         let excludes_namesake = self.features.directories && key.as_str().as_bytes().ends_with(name.as_bytes());
-        Anchoring { excludes_namesake, ..self.anchor_in(parent).into() }
+        let mut anchoring = Anchoring::from(self.anchor_in(parent));
+        anchoring.excludes_namesake = excludes_namesake;
+        anchoring
     }
 }
 

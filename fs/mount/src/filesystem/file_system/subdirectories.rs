@@ -104,7 +104,8 @@ impl<S: BlobStore> FileSystem<S> {
         let inherited = self.known_directory(parent)?.attributes.mode & S_ISGID;
         let stamp = self.directories.stamp();
         let attributes = new_attributes(permissions | inherited, owner.0, owner.1);
-        let anchoring = Anchoring { excludes_namesake: true, ..self.anchor_in(parent).into() };
+        let mut anchoring = Anchoring::from(self.anchor_in(parent));
+        anchoring.excludes_namesake = true;
         let written = self.write_marker(&marker, attributes, anchoring).await;
         // Also after a failure: the response may have been lost.
         self.kernel.names_changed();
@@ -181,7 +182,9 @@ impl<S: BlobStore> FileSystem<S> {
         let record = self.directories.get(directory)?;
         let Some(marker) = record.path.marker().filter(|_| record.marker.is_none()) else { return Ok(()) };
         let marks_existing_directory = self.sessions.below(&marker).is_empty();
-        match self.mark_directory(directory, Anchoring { marks_existing_directory, ..Anchoring::default() }).await {
+        let mut anchoring = Anchoring::default();
+        anchoring.marks_existing_directory = marks_existing_directory;
+        match self.mark_directory(directory, anchoring).await {
             Err(FsError::Store(ClientError::KeyNotFound { .. })) => Ok(()),
             result => result,
         }

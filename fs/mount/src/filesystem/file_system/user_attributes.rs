@@ -144,6 +144,7 @@ impl<S: BlobStore> FileSystem<S> {
                 Ok(changed) => Ok(Ok(changed)),
                 Err(UserAttributeError::Fault(fault)) => Ok(Err(fault)),
                 Err(UserAttributeError::Client(error)) => Err(error),
+                Err(error) => Err(ClientError::Protocol { peer: "the store".to_owned(), why: error.to_string() }),
             }
         };
         let changed = while_caller_waits(request).await;

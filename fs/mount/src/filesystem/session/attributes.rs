@@ -64,7 +64,9 @@ impl<S: BlobStore> SessionState<S> {
     pub(super) fn commit_attributes(&self) -> CommitAttributes {
         let (base, user_attributes) = self.user_attributes.clone().map(|pending| (pending.base, pending.new)).unzip();
         let merge = self.stored.map(|stored| AttributeMerge::new(stored.file, self.own_attributes, base));
-        CommitAttributes { user_attributes, merge }
+        let mut attributes = user_attributes.map(CommitAttributes::from).unwrap_or_default();
+        attributes.merge = merge;
+        attributes
     }
 
     /// Sets the modification time and the change time, as a write does.

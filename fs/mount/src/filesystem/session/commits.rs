@@ -69,7 +69,8 @@ impl<S: BlobStore> SessionState<S> {
         let source = self.contents.source().filter(|blob| self.target.precondition != Precondition::Blob(*blob));
         let change = FileChange { number: self.new_file, appends, source };
         let attributes = self.commit_attributes();
-        let anchoring = Anchoring { is_displaced: self.is_displaced, ..self.target.anchor.into() };
+        let mut anchoring = Anchoring::from(self.target.anchor);
+        anchoring.is_displaced = self.is_displaced;
         let committed = self.store.commit_anchored(commit.clone(), change, Some(&attributes), anchoring).await;
         let entry = match committed {
             Ok(entry) => entry,

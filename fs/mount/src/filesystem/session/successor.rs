@@ -55,7 +55,8 @@ async fn open_or_create<S: BlobStore>(
             break;
         }
         // This mount learns of the name from its watch, like any other.
-        let anchoring = Anchoring { excludes_namesake: true, is_displaced: true, ..Anchoring::default() };
+        let mut anchoring = Anchoring::default();
+        (anchoring.excludes_namesake, anchoring.is_displaced) = (true, true);
         let commit = BlobCommit::of_new_empty_key(key.clone(), attributes);
         match store.commit_anchored(commit, FileChange::default(), None, anchoring).await {
             Ok(_) | Err(ClientError::KeyExists { .. }) => {}

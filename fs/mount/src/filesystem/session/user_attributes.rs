@@ -34,7 +34,7 @@ impl<S: BlobStore> SessionState<S> {
         match self.store.change_user_attributes(&key, file, &UserAttributeChange::ReplaceAll(pending.new)).await {
             Ok(changed) => self.note_user_attribute_change(&changed),
             Err(UserAttributeError::Client(error)) => return Err(error.into()),
-            Err(UserAttributeError::Fault(fault)) => return Err(FsError::Internal { why: fault.to_string() }),
+            Err(fault) => return Err(FsError::Internal { why: fault.to_string() }),
         }
         Ok(())
     }
