@@ -13,7 +13,7 @@ pub mod transport;
 pub mod values;
 
 pub use rate_limit::RateLimit;
-pub use refusal::{KEY_RESERVED, QUOTA_EXCEEDED, Refusal, SPACE_WAIT_LIMIT, WireRefusal, late_node};
+pub use refusal::{QUOTA_EXCEEDED, Refusal, RefusalCause, SPACE_WAIT_LIMIT, WireRefusal, late_node};
 pub use stats_versions::StatsVersions;
 
 /// Messages and services generated from `proto/cairn/v1`. These types are not validated.

@@ -16,7 +16,7 @@ const DOMAIN: &str = "cairn";
 const FIELD_LIMIT_BYTES: usize = 2048;
 /// Suffix of a truncated field.
 const TRUNCATION_MARK: &str = "…";
-/// The beginning of the reason of a [`Refusal::NoSpace`] that a quota caused. Clients match the exact text.
+/// The label of [`RefusalCause::QuotaExceeded`].
 pub const QUOTA_EXCEEDED: &str = "quota exceeded";
 
 /// Reasons why a node is temporarily unavailable for placement. [`Refusal::TooFewNodes`] lists them in parentheses
@@ -199,36 +199,71 @@ refusals! {
     CellCorrupt(cell) = "CELL_CORRUPT", DataLoss, "stored cell is corrupt: {cell}";
 }
 
-/// The start of the reason of a `NotReady` refusal whose cause is another session's reservation of a key.
-pub const KEY_RESERVED: &str = "another client is creating";
 /// Maximum time that a writer waits for the space of deleted data.
 pub const SPACE_WAIT_LIMIT: std::time::Duration = std::time::Duration::from_mins(2);
-/// The reason of [`Refusal::freeing_space`]. Clients compare it, so it must not change.
-const FREEING_SPACE: &str = "the nodes are full until deleted data has been freed; try again later";
+
+/// A cause that shares its variant of [`Refusal`] with other causes.
+///
+/// The released error enums cannot gain a variant or a field, so the variant's reason begins with a label, which older
+/// masters and clients rely on too. Only this type knows the labels, and they must not change.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum RefusalCause {
+    /// `NoSpace`: a quota is full.
+    QuotaExceeded,
+    /// `NotReady`: another session reserves the key. The request had no effect.
+    KeyReserved,
+    /// `NotReady`: the write must wait for the space of deleted data. The request had no effect.
+    FreeingSpace,
+}
+
+impl RefusalCause {
+    const fn label(self) -> &'static str {
+        match self {
+            Self::QuotaExceeded => QUOTA_EXCEEDED,
+            Self::KeyReserved => "another client is creating",
+            Self::FreeingSpace => "the nodes are full until deleted data has been freed; try again later",
+        }
+    }
+
+    /// Returns whether `reason`, the field of a refusal or of the client error made from it, has this cause.
+    #[must_use]
+    pub fn labels(self, reason: &str) -> bool {
+        reason.starts_with(self.label())
+    }
+
+    /// Returns the refusal with this cause. `details` continues the label.
+    pub(crate) fn refusal(self, details: &str) -> Refusal {
+        let why = format!("{}{details}", self.label());
+        match self {
+            Self::QuotaExceeded => Refusal::NoSpace { what: why },
+            Self::KeyReserved | Self::FreeingSpace => Refusal::NotReady { why },
+        }
+    }
+}
 
 impl Refusal {
     /// Returns the refusal of a write that must wait for space. Clients of all releases retry it.
     #[must_use]
     pub fn freeing_space() -> Self {
-        Self::NotReady { why: FREEING_SPACE.to_owned() }
-    }
-
-    /// Returns whether this is a refusal from [`Self::freeing_space`]. The request had no effect.
-    #[must_use]
-    pub fn is_freeing_space(&self) -> bool {
-        matches!(self, Self::NotReady { why } if why == FREEING_SPACE)
+        RefusalCause::FreeingSpace.refusal("")
     }
 
     /// Returns the refusal to create a key that another session reserves. Clients of all releases retry it.
     #[must_use]
     pub fn key_reserved(key: &str) -> Self {
-        Self::NotReady { why: format!("{KEY_RESERVED} {key:?} exclusively; try again when it has closed the file") }
+        RefusalCause::KeyReserved.refusal(&format!(" {key:?} exclusively; try again when it has closed the file"))
     }
 
-    /// Returns whether this is a refusal from [`Self::key_reserved`]. The request had no effect.
+    /// Returns the cause, if it is more specific than the variant.
     #[must_use]
-    pub fn is_key_reserved(&self) -> bool {
-        matches!(self, Self::NotReady { why } if why.starts_with(KEY_RESERVED))
+    pub fn specific_cause(&self) -> Option<RefusalCause> {
+        let (causes, reason) = match self {
+            Self::NoSpace { what } => (&[RefusalCause::QuotaExceeded][..], what),
+            Self::NotReady { why } => (&[RefusalCause::KeyReserved, RefusalCause::FreeingSpace][..], why),
+            _ => return None,
+        };
+        causes.iter().copied().find(|cause| cause.labels(reason))
     }
 
     /// Returns whether this is `TooFewNodes` and some node is only temporarily unavailable, so that a retry may
@@ -244,7 +279,7 @@ impl Refusal {
     /// Returns whether this is `NoSpace` because of a quota.
     #[must_use]
     pub fn is_quota_exceeded(&self) -> bool {
-        matches!(self, Self::NoSpace { what } if what.starts_with(QUOTA_EXCEEDED))
+        self.specific_cause() == Some(RefusalCause::QuotaExceeded)
     }
 
     /// Returns whether a daemon would refuse in this way a request that was meant for another daemon.
@@ -307,8 +342,23 @@ impl From<crate::ids::InvalidId> for Refusal {
 
 #[cfg(test)]
 mod tests {
-    use super::{Refusal, WireRefusal};
+    use super::{Refusal, RefusalCause, WireRefusal};
     use tonic::Status;
+
+    #[test]
+    fn causes_keep_the_reasons_of_older_versions() {
+        let not_ready = |why: &str| Refusal::NotReady { why: why.to_owned() };
+        let freeing = "the nodes are full until deleted data has been freed; try again later";
+        for (cause, older) in [
+            (RefusalCause::QuotaExceeded, Refusal::NoSpace { what: "quota exceeded".to_owned() }),
+            (RefusalCause::KeyReserved, not_ready("another client is creating")),
+            (RefusalCause::FreeingSpace, not_ready(freeing)),
+        ] {
+            assert_eq!(cause.refusal(""), older);
+            assert_eq!(cause.refusal(" and details").specific_cause(), Some(cause));
+        }
+        assert_eq!(not_ready("quota exceeded").specific_cause(), None);
+    }
 
     #[test]
     fn every_refusal_round_trips() {

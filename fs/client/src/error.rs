@@ -1,7 +1,7 @@
 use std::io;
 
 use cairn_proto::ids::{BlobId, SegmentId, SessionId};
-use cairn_proto::{KEY_RESERVED, QUOTA_EXCEEDED, Refusal};
+use cairn_proto::{Refusal, RefusalCause};
 
 /// Error of a client call. Its message names the operation, the cause and, where there is one, the next step.
 ///
@@ -188,7 +188,7 @@ pub enum ClientError {
 }
 
 fn describe_lack_of_space(why: &str) -> String {
-    if why.starts_with(QUOTA_EXCEEDED) {
+    if RefusalCause::QuotaExceeded.labels(why) {
         format!("{why}; delete files, or have the quota raised")
     } else {
         format!("no space left: {why}; delete files or add space")
@@ -198,12 +198,12 @@ fn describe_lack_of_space(why: &str) -> String {
 impl ClientError {
     /// Returns whether this is [`Self::Refused`] because another client has reserved the key for an exclusive create.
     pub fn is_key_reserved(&self) -> bool {
-        matches!(self, Self::Refused { why, .. } if why.starts_with(KEY_RESERVED))
+        matches!(self, Self::Refused { why, .. } if RefusalCause::KeyReserved.labels(why))
     }
 
     /// Returns whether this is [`Self::NoSpace`] because of a quota.
     pub fn is_quota_exceeded(&self) -> bool {
-        matches!(self, Self::NoSpace { why } if why.starts_with(QUOTA_EXCEEDED))
+        matches!(self, Self::NoSpace { why } if RefusalCause::QuotaExceeded.labels(why))
     }
 
     /// Returns whether the cause is temporary and the operation had no effect, so that it is safe and useful to repeat
@@ -292,7 +292,7 @@ impl ClientError {
                 let why = "the history no longer includes that point; choose a later time or a snapshot".to_owned();
                 Self::Refused { what, why }
             }
-            Refusal::NotReady { why } if why.starts_with(KEY_RESERVED) => Self::Refused { what, why },
+            Refusal::NotReady { why } if RefusalCause::KeyReserved.labels(&why) => Self::Refused { what, why },
             Refusal::OutcomeUnknown { why } => Self::OutcomeUnknown { what, why },
             Refusal::SessionExpired { session } => match session.parse() {
                 Ok(number) => Self::SessionLost { session: SessionId(number) },

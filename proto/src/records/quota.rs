@@ -1,7 +1,7 @@
 use bytesize::ByteSize;
 
 use super::StampedEntry;
-use crate::{QUOTA_EXCEEDED, Refusal, wire};
+use crate::{Refusal, RefusalCause, wire};
 
 /// An amount that counts against a quota, or a change of that amount.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -53,7 +53,7 @@ impl wire::Quota {
         } else {
             return Ok(());
         };
-        Err(Refusal::NoSpace { what: format!("{QUOTA_EXCEEDED} for prefix {:?}: {why}", self.prefix) })
+        Err(RefusalCause::QuotaExceeded.refusal(&format!(" for prefix {:?}: {why}", self.prefix)))
     }
 }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use cairn_proto::security::Rejection;
 use cairn_proto::transport::{AnyMessage, Connector, DirectChannel, Liveness, Method, RpcClient, WireMessage};
-use cairn_proto::{Refusal, WireRefusal};
+use cairn_proto::{Refusal, RefusalCause, WireRefusal};
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout, timeout_at};
@@ -139,7 +139,7 @@ impl MasterClient {
                 }
                 Attempt::Refused(refusal) => {
                     self.ring.lock().responded(&address);
-                    if refusal.is_key_reserved() {
+                    if refusal.specific_cause() == Some(RefusalCause::KeyReserved) {
                         let end = *reserved_until.get_or_insert(deadline.min(Instant::now() + RESERVED_KEY_TIMEOUT));
                         if backoff.wait(end).await {
                             continue;
@@ -350,9 +350,7 @@ async fn exchange<T>(
         WireRefusal::Refused(Refusal::NotElected { elected: named } | Refusal::NotLeading { leader: named }) => {
             Attempt::NotElected(named)
         }
-        WireRefusal::Refused(refusal) if refusal.is_key_reserved() || refusal.is_freeing_space() => {
-            Attempt::Refused(refusal)
-        }
+        WireRefusal::Refused(refusal) if refusal.specific_cause().is_some() => Attempt::Refused(refusal),
         // A master may lose its lease after proposing a command, so the command may still be applied.
         WireRefusal::Refused(Refusal::NotReady { why }) => {
             Attempt::NoResponse { why, maybe_ran: true, failure: AttemptFailure::NotReady }

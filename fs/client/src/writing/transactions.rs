@@ -9,7 +9,7 @@ use cairn_codec::Layout;
 use cairn_proto::ids::{NodeId, SegmentId, TransactionId};
 use cairn_proto::records::{Key, Precondition};
 use cairn_proto::wire::metadata_client::MetadataClient;
-use cairn_proto::{Refusal, SPACE_WAIT_LIMIT, wire};
+use cairn_proto::{Refusal, RefusalCause, SPACE_WAIT_LIMIT, wire};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -151,7 +151,9 @@ impl Connection {
                 {
                     session.mark_expired();
                 }
-                Err(CallError::Refused { refusal, .. }) if refusal.is_freeing_space() => {
+                Err(CallError::Refused { refusal, .. })
+                    if refusal.specific_cause() == Some(RefusalCause::FreeingSpace) =>
+                {
                     self.nodes.master_contact.record_delay();
                     if !backoff.wait(space_deadline).await {
                         let why = "the nodes are still full after a wait for deleted data; delete files or add nodes";

@@ -3,7 +3,7 @@ use std::time::Duration;
 
 use cairn_proto::ids::SessionId;
 use cairn_proto::records::Key;
-use cairn_proto::{Refusal, wire};
+use cairn_proto::{Refusal, RefusalCause, wire};
 
 use super::ReservationManager;
 use crate::fakes::ledger;
@@ -27,7 +27,7 @@ fn outcome<T>(result: Result<T, Failure>) -> Outcome {
     match result {
         Ok(_) => Done,
         Err(Failure::Refused(Refusal::KeyExists { .. })) => Exists,
-        Err(Failure::Refused(refusal)) if refusal.is_key_reserved() => Waits,
+        Err(Failure::Refused(refusal)) if refusal.specific_cause() == Some(RefusalCause::KeyReserved) => Waits,
         Err(failure) => panic!("{failure}"),
     }
 }
