@@ -12,7 +12,7 @@ const ALLOWED_PATHS: [&str; 10] = [
     "fs/client/src/blobs/put_options.rs",
     "master/src/clock.rs",
     "fs/mount/src/fuse/adapter.rs",
-    "fs/mount/src/filesystem/attributes.rs",
+    "fs/mount/src/filesystem/posix/attributes.rs",
     "fs/cli/src/",
     "fs/s3/src/objects/copy.rs",
     "fs/s3/src/store/write_plan.rs",

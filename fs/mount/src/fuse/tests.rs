@@ -13,7 +13,7 @@ use nix::libc::{getxattr, removexattr, setxattr};
 use tempfile::TempDir;
 
 use super::{Mount, MountOptions};
-use crate::filesystem::fake_store::{Call, FakeStore};
+use crate::filesystem::testing::{Call, FakeStore};
 use crate::filesystem::{FileSystemOptions, KilledWriter};
 
 struct TestMount {

@@ -12,7 +12,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::kernel::{Kernel, READ, TRUNCATE, WRITE};
-use crate::filesystem::fake_locks::{FakeLockState, FakeLocks};
+use crate::filesystem::testing::{FakeLockState, FakeLocks};
 use crate::filesystem::{
     DeferredNames, FileSystem, FileSystemOptions, FsError, Lock, LockError, LockFailure, LockFamily, LockKind,
     LockOwner, LockRange, Unlock, run_for_caller,

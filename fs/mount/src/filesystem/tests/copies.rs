@@ -1,7 +1,7 @@
 //! Tests of `copy_file_range`.
 
 use super::kernel::{Kernel, READ, ROW, TRUNCATE, WRITE, pattern};
-use crate::filesystem::fake_store::Call;
+use crate::filesystem::testing::Call;
 
 #[tokio::test]
 async fn s45_whole_file_copy_transfers_no_data() {

@@ -6,7 +6,7 @@ use rand::{RngExt, SeedableRng};
 
 use super::kernel::{APPEND, Kernel, READ, ROW, WRITE, pattern};
 use crate::filesystem::SeekTarget;
-use crate::filesystem::fake_store::Call;
+use crate::filesystem::testing::Call;
 
 const ROW_BYTES: u64 = ROW as u64;
 

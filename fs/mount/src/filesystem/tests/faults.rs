@@ -6,7 +6,7 @@ use cairn_client::ClientError;
 use nix::errno::Errno;
 
 use super::kernel::{APPEND, Kernel, ROW, TRUNCATE, WRITE, pattern};
-use crate::filesystem::fake_store::Call;
+use crate::filesystem::testing::Call;
 
 fn no_space() -> ClientError {
     ClientError::NoSpace { why: "node-1 is full".to_owned() }

@@ -9,7 +9,7 @@ use cairn_client::WatchEvent;
 use cairn_codec::Layout;
 use parking_lot::Mutex;
 
-use crate::filesystem::fake_store::FakeStore;
+use crate::filesystem::testing::FakeStore;
 use crate::filesystem::{
     AttributeChange, CopyRange, DeferredNames, FileAttributes, FileSystem, FileSystemOptions, FsError, OpenMode,
 };

@@ -9,7 +9,7 @@ use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 
 use super::kernel::{CALLER, CELL_BYTES, Kernel, ROW, WRITE, pattern};
-use crate::filesystem::fake_store::{Call, FakeStore};
+use crate::filesystem::testing::{Call, FakeStore};
 use crate::filesystem::{FileSystemOptions, Inode, Invalidation, NameCache};
 
 fn small(row_memory_bytes: usize) -> Kernel {

@@ -14,11 +14,10 @@ use proptest::prelude::{Just, ProptestConfig, Strategy, any, prop_assert, prop_a
 use proptest::test_runner::TestCaseError;
 use tokio::runtime::Runtime;
 
-use file::File;
-
 use super::kernel::{APPEND, Kernel, READ, ROW, TRUNCATE, WRITE, pattern};
-use crate::filesystem::fake_store::FakeStore;
+use crate::filesystem::testing::FakeStore;
 use crate::filesystem::{AttributeChange, FileSystemOptions, FsError, SeekTarget};
+use file::File;
 
 const NAMES: [&str; 2] = ["a", "b"];
 /// The permission bits of a new file.

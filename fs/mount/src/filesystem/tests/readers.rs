@@ -13,7 +13,7 @@ use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
 use super::kernel::{APPEND, CALLER, Kernel, READ, ROW, TRUNCATE, WRITE, pattern};
-use crate::filesystem::fake_store::Call;
+use crate::filesystem::testing::Call;
 use crate::filesystem::{
     AttributeChange, FsError, Inode, Invalidation, Lock, LockFamily, LockKind, LockOwner, LockRange, NameCache,
     OpenMode, Pages,

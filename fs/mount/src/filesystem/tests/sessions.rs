@@ -6,7 +6,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use nix::errno::Errno;
 
 use super::kernel::{APPEND, CALLER, EXCLUSIVE, Kernel, READ, ROW, TRUNCATE, WRITE, pattern};
-use crate::filesystem::fake_store::Call;
+use crate::filesystem::testing::Call;
 use crate::filesystem::{AttributeChange, FsError, Inode, OpenMode};
 
 fn mode(mode: u32) -> AttributeChange {

@@ -8,7 +8,7 @@ use futures_util::poll;
 use tokio_util::sync::CancellationToken;
 
 use super::kernel::{APPEND, CALLER, Kernel, READ, ROW, TRUNCATE, WRITE, pattern};
-use crate::filesystem::fake_store::Call;
+use crate::filesystem::testing::Call;
 use crate::filesystem::{AttributeChange, FsError, run_for_caller};
 
 /// Runs `operation`, lets `completed_requests` store requests complete, and delays the next request until the caller

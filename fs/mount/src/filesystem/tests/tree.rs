@@ -11,7 +11,7 @@ use proptest::prelude::{ProptestConfig, prop_assert_eq, proptest};
 
 use super::kernel::{EXCLUSIVE, Kernel, WRITE};
 use super::tree_kernel::TreeKernel;
-use crate::filesystem::fake_store::Call;
+use crate::filesystem::testing::Call;
 use crate::filesystem::{AttributeChange, FsError, Inode};
 
 const DONE: Result<DirectoryChange, FsError> = Ok(DirectoryChange::Done);

@@ -12,8 +12,7 @@ use tokio::sync::watch;
 
 use super::cluster_locks::request;
 use super::kernel::{CALLER, CELL_BYTES, READ, TRUNCATE};
-use crate::filesystem::fake_locks::FakeLocks;
-use crate::filesystem::fake_store::FakeStore;
+use crate::filesystem::testing::{FakeLocks, FakeStore};
 use crate::filesystem::{
     DeferredNames, FileAttributes, FileSystem, FileSystemOptions, FsError, Inode, LockError, LockFailure, LockKind,
     MountFeatures, OpenMode, Unlock,

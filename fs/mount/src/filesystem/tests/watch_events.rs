@@ -15,7 +15,7 @@ use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::kernel::{APPEND, CALLER, Kernel, READ, WRITE};
-use crate::filesystem::fake_store::Call;
+use crate::filesystem::testing::Call;
 use crate::filesystem::{BlobStore, Inode, Invalidation, NameCache, OpenedDirectory};
 
 /// A serial number that no test file uses.

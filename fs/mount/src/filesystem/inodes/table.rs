@@ -1,0 +1,395 @@
+//! The inodes that the kernel knows, and the version of a file that each one shows.
+//!
+//! A file normally has one kernel inode, its *home*, whose number is the file's. While a reader is pinned to an
+//! overwritten version there, the new version gets another inode. All inodes of a file form its *family*.
+//!
+//! The table does no I/O. When the bytes that an inode shows change, the table marks its pages as stale, and the file
+//! system drops them before the kernel gets the new length or a new handle.
+
+mod readers;
+mod record;
+mod sessions;
+
+use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::sync::Arc;
+
+use cairn_proto::records::{ChangeTime, Key, KeyEntry, StampedEntry};
+use parking_lot::Mutex;
+use tokio::sync::Mutex as AsyncMutex;
+
+use super::pages::{StalePages, extends};
+use crate::filesystem::kernel::Invalidation;
+use crate::filesystem::posix::{FileAttributes, FsError, Inode};
+use crate::filesystem::store::BlobStore;
+use record::InodeRecord;
+
+pub(crate) use readers::ReadSource;
+pub(crate) use record::{InodeFile, SwitchCause, VersionSwitch};
+
+/// The inodes of a mount.
+pub(crate) struct InodeTable<S: BlobStore> {
+    limit: usize,
+    nodes: Mutex<InodeRecords<S>>,
+}
+
+struct InodeRecords<S: BlobStore> {
+    by_inode: HashMap<Inode, InodeRecord<S>>,
+    /// The inode that each key last resolved to.
+    by_key: BTreeMap<Key, Inode>,
+    /// The additional inodes of each file, indexed by the file's home inode.
+    extra_inodes: HashMap<Inode, Vec<Inode>>,
+    /// The inodes in insertion order. May still contain inodes that have been removed.
+    order: VecDeque<Inode>,
+    next_local_number: u64,
+}
+
+impl<S: BlobStore> InodeTable<S> {
+    pub(crate) fn new(limit: usize) -> Self {
+        let nodes = InodeRecords {
+            by_inode: HashMap::new(),
+            by_key: BTreeMap::new(),
+            extra_inodes: HashMap::new(),
+            order: VecDeque::new(),
+            next_local_number: 0,
+        };
+        Self { limit, nodes: Mutex::new(nodes) }
+    }
+
+    /// Allocates an inode number that is local to this mount.
+    pub(crate) fn allocate_local(&self) -> Inode {
+        self.nodes.lock().allocate_local()
+    }
+
+    pub(crate) fn get(&self, inode: Inode) -> Option<InodeFile<S>> {
+        self.nodes.lock().by_inode.get(&inode).map(|record| record.node.clone())
+    }
+
+    /// Returns the attributes of the version that `inode` shows.
+    pub(crate) fn attributes(&self, inode: Inode) -> Result<FileAttributes, FsError> {
+        self.nodes.lock().by_inode.get(&inode).ok_or(FsError::LookAgain)?.file_attributes(inode)
+    }
+
+    /// Records the change time and the holes that the store has reported for the file of `inode`. Returns the latest
+    /// known change time, so that a late response cannot lower it.
+    pub(crate) fn record_stamp(&self, inode: Inode, found: &StampedEntry) -> ChangeTime {
+        let mut nodes = self.nodes.lock();
+        let Some(record) = nodes.by_inode.get_mut(&inode) else { return found.changed };
+        if record.node.entry().is_some_and(|shown| shown.blob == found.entry.blob) {
+            record.holes = Some((found.entry.blob, found.hole_bytes));
+        }
+        record.changed = record.changed.max(found.changed);
+        record.changed
+    }
+
+    /// Works like [`InodeTable::record_stamp`], and returns `file` with what is now known.
+    pub(crate) fn with_stamp(&self, file: FileAttributes, found: &StampedEntry) -> FileAttributes {
+        let changed = self.record_stamp(file.inode, found);
+        let shown = self.attributes(file.inode).ok().filter(|shown| shown.size_bytes == file.size_bytes);
+        FileAttributes { changed, hole_bytes: shown.map_or(0, |shown| shown.hole_bytes), ..file }
+    }
+
+    /// Returns the file's home inode, which identifies the file for locking.
+    pub(crate) fn home(&self, inode: Inode) -> Inode {
+        self.nodes.lock().by_inode.get(&inode).map_or(inode, |record| record.home)
+    }
+
+    /// Switches `inode` to the version `entry`, unless a pinned reader prevents it. `blob` is that version, if it is
+    /// open.
+    pub(crate) fn show(
+        &self,
+        inode: Inode,
+        key: &Key,
+        entry: KeyEntry,
+        blob: Option<&Arc<S::Blob>>,
+        cause: SwitchCause,
+    ) -> VersionSwitch {
+        let mut nodes = self.nodes.lock();
+        nodes.by_inode.get_mut(&inode).map_or(VersionSwitch::Occupied, |record| record.show(key, entry, blob, cause))
+    }
+
+    /// Chooses the inode for a committed file and counts a lookup of it. Returns `None` if the inode has readers and
+    /// `blob` is needed to move them to `entry`.
+    pub(crate) fn count_committed(
+        &self,
+        key: &Key,
+        entry: KeyEntry,
+        blob: Option<&Arc<S::Blob>>,
+    ) -> Result<Option<FileAttributes>, FsError> {
+        self.nodes.lock().count_committed(key, entry, blob)
+    }
+
+    /// Increments the lookup count of a listed file. A listing cannot wait for pages to be dropped, so if the file is
+    /// open or known in a later version, this returns the attributes that the kernel already has, marked as
+    /// uncacheable.
+    pub(crate) fn count_listed(&self, key: &Key, entry: KeyEntry) -> Result<FileAttributes, FsError> {
+        let home = Inode::of_file(entry.file)?;
+        let mut nodes = self.nodes.lock();
+        for inode in nodes.candidates(key, home) {
+            if let Some(record) = nodes.by_inode.get_mut(&inode).filter(|record| record.ignores_listed(&entry)) {
+                record.lookups += 1;
+                return record.uncached_attributes(inode);
+            }
+        }
+        let counted = nodes.count_committed(key, entry, None)?;
+        counted.ok_or_else(|| FsError::Internal {
+            why: format!("cannot list {key}: its inode is pinned to an older version of the file"),
+        })
+    }
+
+    /// Returns the invalidations that are required after another client committed `entry` under `key`.
+    pub(crate) fn invalidations_for_commit(
+        &self,
+        key: &Key,
+        name: Option<Invalidation>,
+        entry: &KeyEntry,
+    ) -> Vec<Invalidation> {
+        let nodes = self.nodes.lock();
+        let Some(named) = nodes.by_key.get(key).copied() else { return name.into_iter().collect() };
+        let (mut keeps_name, mut outdated) = (false, Vec::new());
+        for inode in nodes.family(named) {
+            let record = &nodes.by_inode[&inode];
+            let known = record.node.entry().filter(|known| known.file == entry.file);
+            let stays = known.is_some() && record.pages.retained_version().is_some_and(|kept| !extends(entry, &kept));
+            keeps_name |= inode == named && known.is_some() && !stays;
+            // An unnecessary invalidation would make the kernel discard the length in a reply that is in flight.
+            if !stays && known != Some(*entry) {
+                outdated.push(Invalidation::Attributes(inode));
+            }
+        }
+        name.filter(|_| !keeps_name).into_iter().chain(outdated).collect()
+    }
+
+    /// Returns the lock to hold while dropping the stale pages of `inode`, or `None` if there is nothing to drop. With
+    /// `if_in_use`, pages that no open handle can read are left for the next open.
+    pub(crate) fn invalidation_lock(&self, inode: Inode, if_in_use: bool) -> Option<Arc<AsyncMutex<()>>> {
+        let mut nodes = self.nodes.lock();
+        let pages = &mut nodes.by_inode.get_mut(&inode)?.pages;
+        if if_in_use && !pages.are_in_use() { None } else { pages.invalidation_lock() }
+    }
+
+    /// Returns the stale pages of `inode` and the file's length. The length is omitted while a session is overwriting
+    /// the file, because a truncation could reach the kernel first.
+    pub(crate) fn stale_pages(&self, inode: Inode) -> Option<(StalePages, Option<u64>)> {
+        let nodes = self.nodes.lock();
+        let record = nodes.by_inode.get(&inode)?;
+        let is_overwritten = matches!(&record.node, InodeFile::Session(session) if session.extended_commit().is_none());
+        Some((record.pages.stale()?, (!is_overwritten).then(|| record.size_bytes())))
+    }
+
+    pub(crate) fn mark_dropped(&self, inode: Inode, dropped: StalePages) {
+        if let Some(record) = self.nodes.lock().by_inode.get_mut(&inode) {
+            record.pages.mark_dropped(dropped);
+        }
+    }
+
+    /// Records a rename by this mount.
+    pub(crate) fn rename(&self, from: &Key, to: &Key) {
+        let mut nodes = self.nodes.lock();
+        if let Some(inode) = nodes.by_key.get(from).copied() {
+            nodes.set_key(inode, to);
+        }
+    }
+
+    /// Records that this mount has renamed the keys that start with `from`. `moved` returns the new key of each. Returns
+    /// the new keys, each with its inode and whether a handle has that open.
+    pub(crate) fn rename_below(&self, from: &Key, moved: impl Fn(&Key) -> Option<Key>) -> Vec<(Key, Inode, bool)> {
+        let mut nodes = self.nodes.lock();
+        let below = nodes.by_key.range(from..).take_while(|(key, _)| key.as_str().starts_with(from.as_str()));
+        let renamed: Vec<_> = below
+            .filter_map(|(key, inode)| Some((moved(key)?, *inode, nodes.by_inode.get(inode)?.pages.has_handles())))
+            .collect();
+        for (key, inode, _) in &renamed {
+            nodes.set_key(*inode, key);
+        }
+        renamed
+    }
+
+    /// Records that another client has renamed the file of `inode` to `to`.
+    pub(crate) fn relocate(&self, inode: Inode, to: &Key) {
+        let mut nodes = self.nodes.lock();
+        if nodes.by_inode.contains_key(&inode) {
+            nodes.set_key(inode, to);
+        }
+    }
+
+    /// Records that another client has taken its name from the file of `inode`.
+    pub(crate) fn mark_moved(&self, inode: Inode) {
+        let mut nodes = self.nodes.lock();
+        for member in nodes.family(inode) {
+            nodes.record(member).has_moved = true;
+        }
+    }
+
+    /// Returns true if [`InodeTable::mark_moved`] has marked `inode`, which has been open at each call since.
+    pub(crate) fn has_moved_while_open(&self, inode: Inode) -> bool {
+        self.nodes.lock().by_inode.get_mut(&inode).is_some_and(|record| {
+            record.has_moved &= record.pages.has_handles();
+            record.has_moved
+        })
+    }
+
+    /// Returns the inodes of the file identified by `home` that have a handle or a session.
+    pub(crate) fn in_use(&self, home: Inode) -> Vec<(Inode, InodeFile<S>)> {
+        let nodes = self.nodes.lock();
+        let family = [&home].into_iter().chain(nodes.extra_inodes.get(&home).into_iter().flatten());
+        let records = family.filter_map(|inode| Some((*inode, nodes.by_inode.get(inode)?)));
+        let used = records.filter(|(_, record)| record.pages.has_handles() || record.node.entry().is_none());
+        used.map(|(inode, record)| (inode, record.node.clone())).collect()
+    }
+
+    /// Returns the keys in the table that start with `marker`.
+    pub(crate) fn keys_below(&self, marker: &Key) -> Vec<Key> {
+        let nodes = self.nodes.lock();
+        let keys = nodes.by_key.range(marker..).map(|(key, _)| key);
+        keys.take_while(|key| key.as_str().starts_with(marker.as_str())).cloned().collect()
+    }
+
+    /// Subtracts lookups that the kernel has forgotten.
+    pub(crate) fn forget(&self, inode: Inode, lookups: u64) {
+        let mut nodes = self.nodes.lock();
+        if let Some(record) = nodes.by_inode.get_mut(&inode) {
+            record.lookups = record.lookups.saturating_sub(lookups);
+            nodes.remove_if_unused(inode);
+        }
+    }
+
+    /// Returns the inode that `key` last resolved to.
+    pub(crate) fn inode_for_key(&self, key: &Key) -> Option<Inode> {
+        self.nodes.lock().by_key.get(key).copied()
+    }
+
+    /// Returns the keys of all inodes in the table.
+    pub(crate) fn keys(&self) -> Vec<Key> {
+        self.nodes.lock().by_key.keys().cloned().collect()
+    }
+
+    /// Returns the inodes that have a reader.
+    pub(crate) fn with_readers(&self) -> Vec<Inode> {
+        let nodes = self.nodes.lock();
+        let read = nodes.by_inode.iter().filter(|(_, record)| !record.pages.readers().is_empty());
+        read.map(|(inode, _)| *inode).collect()
+    }
+
+    pub(crate) fn count(&self) -> usize {
+        self.nodes.lock().by_inode.len()
+    }
+
+    /// Returns the key of the oldest inode if the table exceeds its limit, so that the caller can have the kernel evict
+    /// it.
+    pub(crate) fn eviction_candidate(&self) -> Option<Key> {
+        let mut nodes = self.nodes.lock();
+        while nodes.by_inode.len() > self.limit {
+            let oldest = nodes.order.pop_front()?;
+            if let Some(record) = nodes.by_inode.get(&oldest) {
+                let key = record.node.key();
+                nodes.order.push_back(oldest);
+                return Some(key);
+            }
+        }
+        None
+    }
+}
+
+impl<S: BlobStore> InodeRecords<S> {
+    const fn allocate_local(&mut self) -> Inode {
+        self.next_local_number += 1;
+        Inode::mount_local(self.next_local_number)
+    }
+
+    /// Returns the existing inodes that may show the file identified by `home`, in order of preference.
+    fn candidates(&self, key: &Key, home: Inode) -> impl Iterator<Item = Inode> + use<S> {
+        let is_of_file = |inode: &Inode| self.by_inode.get(inode).is_some_and(|record| record.node.is_of(home));
+        let named = self.by_key.get(key).copied().filter(|named| *named != home);
+        [named.filter(is_of_file), Some(home).filter(is_of_file)].into_iter().flatten()
+    }
+
+    /// Chooses an unused inode for a file that no candidate can show. Returns it with the home of its family.
+    fn unused_inode(&mut self, key: &Key, home: Inode) -> (Inode, Inode) {
+        let family = self.candidates(key, home).next().map_or(home, |known| self.by_inode[&known].home);
+        (if self.by_inode.contains_key(&home) { self.allocate_local() } else { home }, family)
+    }
+
+    /// Returns the known inodes of the file that `inode` shows.
+    fn family(&self, inode: Inode) -> Vec<Inode> {
+        let Some(home) = self.by_inode.get(&inode).map(|record| record.home) else { return Vec::new() };
+        let extra = self.extra_inodes.get(&home).into_iter().flatten().copied();
+        Some(home).filter(|home| self.by_inode.contains_key(home)).into_iter().chain(extra).collect()
+    }
+
+    fn count_committed(
+        &mut self,
+        key: &Key,
+        entry: KeyEntry,
+        blob: Option<&Arc<S::Blob>>,
+    ) -> Result<Option<FileAttributes>, FsError> {
+        let home = Inode::of_file(entry.file)?;
+        let mut shown = None;
+        for inode in self.candidates(key, home) {
+            match self.record(inode).show(key, entry, blob, SwitchCause::Access) {
+                VersionSwitch::Done { .. } => {
+                    shown = Some(inode);
+                    break;
+                }
+                VersionSwitch::NeedsBlob => return Ok(None),
+                VersionSwitch::Occupied => {}
+            }
+        }
+        let inode = shown.unwrap_or_else(|| {
+            let (inode, family) = self.unused_inode(key, home);
+            self.insert(inode, family, InodeFile::Committed { key: key.clone(), entry });
+            inode
+        });
+        self.set_key(inode, key);
+        let record = self.record(inode);
+        record.lookups += 1;
+        record.file_attributes(inode).map(Some)
+    }
+
+    fn record(&mut self, inode: Inode) -> &mut InodeRecord<S> {
+        self.by_inode.get_mut(&inode).expect("the inode was found under the same lock")
+    }
+
+    /// Maps `key` to `inode`. All inodes of the file get the key, so that older versions can still find the file.
+    fn set_key(&mut self, inode: Inode, key: &Key) {
+        if self.by_key.get(key) == Some(&inode) && self.record(inode).has_key(key) {
+            return;
+        }
+        for member in self.family(inode) {
+            let old = self.record(member).set_key(key);
+            if let Some(old) = old.filter(|old| self.by_key.get(old) == Some(&member)) {
+                self.by_key.remove(&old);
+            }
+        }
+        self.by_key.insert(key.clone(), inode);
+        self.record(inode).named = Some(key.clone());
+    }
+
+    fn insert(&mut self, inode: Inode, home: Inode, node: InodeFile<S>) {
+        // Compact the queue once most of its inodes have been removed.
+        if self.order.len() > 2 * self.by_inode.len() + 64 {
+            let by_inode = &self.by_inode;
+            self.order.retain(|inode| by_inode.contains_key(inode));
+        }
+        self.order.push_back(inode);
+        if inode != home {
+            self.extra_inodes.entry(home).or_default().push(inode);
+        }
+        self.by_inode.insert(inode, InodeRecord::new(home, node));
+    }
+
+    fn remove_if_unused(&mut self, inode: Inode) {
+        if !self.by_inode.get(&inode).is_some_and(|record| record.is_unused(inode)) {
+            return;
+        }
+        let Some(record) = self.by_inode.remove(&inode) else { return };
+        if let Some(key) = record.named.filter(|key| self.by_key.get(key) == Some(&inode)) {
+            self.by_key.remove(&key);
+        }
+        if let Some(extra) = self.extra_inodes.get_mut(&record.home) {
+            extra.retain(|member| *member != inode);
+            if extra.is_empty() {
+                self.extra_inodes.remove(&record.home);
+            }
+        }
+    }
+}

@@ -1,0 +1,10 @@
+//! What the kernel may cache, and which request it will send next.
+
+mod cache;
+mod recent_lookups;
+mod repeated_opens;
+
+pub(crate) use cache::{ChangeStamp, KernelCache, ListingCachePolicy, ListingStats};
+pub use cache::{Invalidation, NameCache};
+pub(crate) use recent_lookups::RecentLookups;
+pub(crate) use repeated_opens::{REPEATED_OPEN_TIMEOUT, RepeatedOpens};

@@ -1,0 +1,127 @@
+use cairn_client::{DirectoryTouch, FoundDirectory};
+use cairn_proto::records::{Attributes, ChangeTime, DEFAULT_OWNER, StampedEntry};
+
+use super::DirectoryStamp;
+use crate::filesystem::names::directory_path::DirectoryPath;
+use crate::filesystem::posix::{FileAttributes, Inode};
+
+const NANOSECONDS_PER_SECOND: u64 = 1_000_000_000;
+
+/// The relation between a directory's inode and its path.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum DirectoryState {
+    /// The store has a key with the directory's prefix.
+    Stored,
+    /// The directory had no marker, and its last key is gone. Programs that are in it can still use it.
+    Emptied,
+    /// The directory has been removed.
+    Removed,
+    /// The path no longer leads to the directory, and no other path is known.
+    Detached,
+}
+
+/// The knowledge of a mount about one directory.
+#[derive(Debug, Clone)]
+pub(crate) struct DirectoryRecord {
+    /// The current path, or the last one if the directory is removed or detached.
+    pub(crate) path: DirectoryPath,
+    pub(crate) state: DirectoryState,
+    pub(crate) marker: Option<StampedEntry>,
+    /// Whether the directory stays visible when it is emptied, because this mount could not write its marker.
+    pub(crate) is_kept: bool,
+    /// The time at which this mount last saw a name added or removed.
+    pub(super) modified: Option<ChangeTime>,
+    pub(super) lookups: u64,
+    /// The stamp of the latest response that the record reflects.
+    pub(super) verified_at: DirectoryStamp,
+    /// The stamp of the latest change by another client that may concern the directory.
+    pub(super) outdated_at: DirectoryStamp,
+    /// The stamp of this mount's latest change of the directory.
+    pub(super) changed_here_at: DirectoryStamp,
+}
+
+impl DirectoryRecord {
+    pub(super) fn new(path: DirectoryPath, now: DirectoryStamp) -> Self {
+        Self {
+            path,
+            state: DirectoryState::Stored,
+            marker: None,
+            is_kept: false,
+            modified: None,
+            lookups: 0,
+            verified_at: DirectoryStamp::default(),
+            outdated_at: now,
+            changed_here_at: DirectoryStamp::default(),
+        }
+    }
+
+    /// Returns true if no change has been reported since the record was last compared with the store.
+    pub(crate) fn is_verified(&self) -> bool {
+        self.verified_at >= self.outdated_at
+    }
+
+    /// Returns true if `found` shows that the directory is gone or that its path belongs to another one.
+    pub(crate) fn is_replaced_by(&self, found: Option<FoundDirectory>) -> bool {
+        let now = found.and_then(|found| found.marker).map(|marker| marker.entry.file);
+        self.marker.is_some_and(|own| now != Some(own.entry.file))
+    }
+
+    pub(super) fn update(&mut self, found: Option<FoundDirectory>, stamp: DirectoryStamp) {
+        self.state = if found.is_some() { DirectoryState::Stored } else { DirectoryState::Emptied };
+        self.marker = found.and_then(|found| found.marker);
+        self.verified_at = stamp;
+    }
+
+    pub(super) fn set_own_marker(&mut self, marker: StampedEntry) {
+        self.marker = Some(marker);
+        self.modified.take_if(|modified| *modified <= marker.changed);
+        if self.state == DirectoryState::Emptied {
+            self.state = DirectoryState::Stored;
+        }
+    }
+
+    /// Returns the directory's change time.
+    pub(crate) fn changed(&self) -> ChangeTime {
+        self.marker.map(|marker| marker.changed).max(self.modified).unwrap_or_default()
+    }
+
+    /// Returns the modification time if the marker does not reflect it yet.
+    fn newer_modification(&self) -> Option<ChangeTime> {
+        self.modified.filter(|modified| self.marker.is_none_or(|marker| marker.changed < *modified))
+    }
+
+    /// Returns the request that stores the modification time in the marker, if one is needed.
+    pub(super) fn touch(&self) -> Option<DirectoryTouch> {
+        let marker = self.marker.filter(|_| self.state == DirectoryState::Stored)?;
+        Some(DirectoryTouch { marker: self.path.marker()?, file: marker.entry.file, time: self.newer_modification()? })
+    }
+
+    /// Returns the attributes that the marker would have if it were written now. `defaults` apply if there is none.
+    pub(crate) fn stored_attributes(&self, defaults: Attributes) -> Attributes {
+        let stored = self.marker.map_or(defaults, |marker| marker.entry.attributes);
+        self.newer_modification().map_or(stored, |ChangeTime(time)| Attributes {
+            mtime_seconds: (time / NANOSECONDS_PER_SECOND).cast_signed(),
+            mtime_nanoseconds: u32::try_from(time % NANOSECONDS_PER_SECOND).expect("the remainder is below 10^9"),
+            ..stored
+        })
+    }
+
+    /// Returns the attributes that programs see.
+    pub(crate) fn file_attributes(&self, inode: Inode, defaults: Attributes) -> FileAttributes {
+        let stored = self.stored_attributes(defaults);
+        let or_default = |id, default| if id == DEFAULT_OWNER { default } else { id };
+        let (uid, gid) = (or_default(stored.uid, defaults.uid), or_default(stored.gid, defaults.gid));
+        FileAttributes {
+            inode,
+            shown_inode: inode,
+            size_bytes: 0,
+            hole_bytes: 0,
+            attributes: Attributes { uid, gid, ..stored },
+            changed: self.changed(),
+            has_name: self.state != DirectoryState::Removed,
+            is_committed: inode == Inode::ROOT || self.is_verified(),
+            // Invalidating the name of a directory would make `getcwd` fail inside it, so names expire instead.
+            is_watched: false,
+        }
+    }
+}

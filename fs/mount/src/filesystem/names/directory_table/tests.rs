@@ -1,0 +1,80 @@
+use cairn_client::FoundDirectory;
+use cairn_proto::ids::BlobId;
+use cairn_proto::records::{Attributes, ChangeTime, Key, KeyEntry, StampedEntry};
+
+use super::DirectoryTable;
+use super::record::DirectoryState;
+use crate::filesystem::names::directory_path::DirectoryPath;
+use crate::filesystem::posix::FsError;
+
+fn path(text: &str) -> DirectoryPath {
+    DirectoryPath::of_marker(&Key::try_from(text).unwrap())
+}
+
+fn marker(file: u64) -> StampedEntry {
+    let (blob, attributes) = (BlobId::generate(), Attributes::default());
+    StampedEntry::from(KeyEntry { blob, serial: file, size_bytes: 0, attributes, file, grown_since: file })
+}
+
+fn marked(file: u64) -> FoundDirectory {
+    FoundDirectory { marker: Some(marker(file)) }
+}
+
+#[test]
+fn late_response_does_not_detach_a_directory_that_this_mount_created() {
+    let table = DirectoryTable::new(10);
+    let early = table.stamp();
+    let (created, _) = table.count_created(&path("a/"), marker(2), table.stamp());
+    assert_eq!(table.count_found(&path("a/"), marked(1), early).0, created);
+    let (replacement, _) = table.count_found(&path("a/"), marked(1), table.stamp());
+    assert_ne!(replacement, created);
+    assert_eq!(table.path(created), Err(FsError::LookAgain));
+}
+
+#[test]
+fn directory_that_lost_its_marker_is_detached_although_its_path_has_keys() {
+    let table = DirectoryTable::new(10);
+    let (inode, _) = table.count_found(&path("a/"), marked(1), table.stamp());
+    table.apply(&path("a/"), Some(FoundDirectory::default()), table.stamp());
+    assert_eq!(table.path(inode), Err(FsError::LookAgain));
+}
+
+#[test]
+fn response_from_before_a_reported_change_is_not_verified() {
+    let table = DirectoryTable::new(10);
+    let early = table.stamp();
+    assert_eq!(table.outdate("a/", |_| true), None);
+    assert!(!table.count_found(&path("a/"), marked(1), early).1.is_verified());
+    assert!(table.count_found(&path("a/"), marked(1), table.stamp()).1.is_verified());
+}
+
+#[test]
+fn directory_without_a_marker_stays_usable_when_it_is_emptied() {
+    let table = DirectoryTable::new(10);
+    let (inode, _) = table.count_found(&path("a/"), FoundDirectory::default(), table.stamp());
+    table.apply(&path("a/"), None, table.stamp());
+    assert_eq!((table.get(inode).unwrap().state, table.path(inode)), (DirectoryState::Emptied, Ok(path("a/"))));
+}
+
+#[test]
+fn forgotten_directory_stays_until_its_modification_time_is_taken() {
+    let table = DirectoryTable::new(10);
+    let (inode, _) = table.count_found(&path("a/"), marked(1), table.stamp());
+    table.touch(inode, |last| ChangeTime(last.0 + 1));
+    table.forget(inode, 1);
+    table.rename(&path("a/"), &path("b/"));
+    let touches = table.take_touches(10);
+    assert_eq!(touches.iter().map(|touch| touch.marker.as_str()).collect::<Vec<_>>(), ["b/"]);
+    assert_eq!(table.count(), 0);
+}
+
+#[test]
+fn only_directories_without_known_subdirectories_are_evicted() {
+    let table = DirectoryTable::new(3);
+    for (file, text) in [(1, "a/"), (2, "a/b/")] {
+        table.count_found(&path(text), marked(file), table.stamp());
+    }
+    assert_eq!(table.eviction_candidate(), None);
+    table.count_found(&path("c/"), marked(3), table.stamp());
+    assert_eq!([table.eviction_candidate(), table.eviction_candidate()], [Some(path("a/b/")), Some(path("c/"))]);
+}

@@ -1,0 +1,5 @@
+//! The open files of a mount.
+
+mod handles;
+
+pub(crate) use handles::{Handle, HandleTable, Writer};

@@ -1,0 +1,107 @@
+//! The table of open file and directory handles.
+
+use std::collections::HashMap;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
+
+use parking_lot::RwLock;
+use tokio::sync::Notify;
+
+use crate::filesystem::inodes::{Reader, WriterRecord};
+use crate::filesystem::names::DirectoryReader;
+use crate::filesystem::posix::{FsError, Inode};
+use crate::filesystem::store::BlobStore;
+use crate::filesystem::writing::{HandleRole, WriteSession};
+
+/// An open file or directory.
+pub(crate) enum Handle<S: BlobStore> {
+    /// A read-only file handle.
+    Reader {
+        /// The inode through which the file was opened.
+        inode: Inode,
+        /// The reader's state, shared with the inode table.
+        reader: Arc<Reader<S::Blob>>,
+        /// The write session that was active when the handle was opened, if any.
+        session: Option<Arc<WriteSession<S>>>,
+    },
+    /// A writable file handle.
+    Writer(Writer<S>),
+    /// A directory handle.
+    Directory(Box<DirectoryReader<S>>),
+}
+
+/// A writable handle.
+pub(crate) struct Writer<S: BlobStore> {
+    pub(crate) session: Arc<WriteSession<S>>,
+    /// The inode through which the file was opened. The session may later move to another inode.
+    pub(crate) inode: Inode,
+    pub(crate) usage: WriterRecord,
+    pub(crate) role: HandleRole,
+    /// The lack of space that ended this handle's changes but left the session intact.
+    pub(crate) refusal: OnceLock<FsError>,
+}
+
+impl<S: BlobStore> Writer<S> {
+    /// Fails if a change through this handle was refused. A later change would leave a gap in the program's output.
+    pub(crate) fn check_refusal(&self) -> Result<(), FsError> {
+        self.refusal.get().cloned().map_or(Ok(()), Err)
+    }
+
+    /// Makes `error` permanent: for this handle if the session has appends that outlive it, and otherwise for the session.
+    pub(crate) fn fail(&self, error: &FsError) {
+        if error.is_no_space() && self.session.has_appends_to_keep() {
+            self.refusal.get_or_init(|| error.clone());
+        } else if self.refusal.get() != Some(error) {
+            self.session.fail(error);
+        }
+    }
+}
+
+/// The open handles, indexed by handle number.
+pub(crate) struct HandleTable<S: BlobStore> {
+    next: AtomicU64,
+    handles: RwLock<HashMap<u64, Arc<Handle<S>>>>,
+    /// Notified when the last handle is closed.
+    emptied: Notify,
+}
+
+impl<S: BlobStore> HandleTable<S> {
+    pub(crate) fn new() -> Self {
+        Self { next: AtomicU64::new(1), handles: RwLock::new(HashMap::new()), emptied: Notify::new() }
+    }
+
+    pub(crate) fn add(&self, handle: Handle<S>) -> u64 {
+        let number = self.next.fetch_add(1, Ordering::Relaxed);
+        self.handles.write().insert(number, Arc::new(handle));
+        number
+    }
+
+    pub(crate) fn get(&self, number: u64) -> Result<Arc<Handle<S>>, FsError> {
+        self.handles.read().get(&number).cloned().ok_or(FsError::BadHandle)
+    }
+
+    pub(crate) fn remove(&self, number: u64) -> Result<Arc<Handle<S>>, FsError> {
+        let mut handles = self.handles.write();
+        let removed = handles.remove(&number);
+        if handles.is_empty() {
+            self.emptied.notify_waiters();
+        }
+        removed.ok_or(FsError::BadHandle)
+    }
+
+    pub(crate) fn count(&self) -> usize {
+        self.handles.read().len()
+    }
+
+    /// Waits until no handle is open.
+    pub(crate) async fn all_closed(&self) {
+        loop {
+            // Register before checking, so that no notification is missed.
+            let emptied = self.emptied.notified();
+            if self.count() == 0 {
+                return;
+            }
+            emptied.await;
+        }
+    }
+}

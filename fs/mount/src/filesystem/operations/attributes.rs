@@ -1,0 +1,277 @@
+//! Reading and changing attributes.
+
+use std::sync::Arc;
+
+use cairn_client::ClientError;
+use cairn_proto::records::{AttributeMask, Key, KeyEntry, StampedEntry};
+use futures_util::FutureExt;
+
+use super::invalidation::RefreshOutcome;
+use super::{FileSystem, computed_attributes, stale_if_key_changed};
+use crate::filesystem::inodes::{InodeFile, SwitchCause};
+use crate::filesystem::names::Turn;
+use crate::filesystem::open_files::Handle;
+use crate::filesystem::posix::{AttributeChange, FileAttributes, FsError, Inode, check_caller, while_caller_waits};
+use crate::filesystem::store::{BlobStore, OpenBlob};
+use crate::filesystem::writing::{SessionGuard, WriteSession};
+
+/// The caller ID of an internal open. It never matches a thread that is repeating an open.
+const NO_CALLER: u32 = u32::MAX;
+
+impl<S: BlobStore> FileSystem<S> {
+    /// Returns the attributes of `inode` for `caller`, which is a thread ID or 0. If the key now points to another
+    /// file, or a reader is pinned to an overwritten version, the last known attributes are returned.
+    pub async fn attributes(&self, inode: Inode, caller: u32) -> Result<FileAttributes, FsError> {
+        let _held = self.hold_inode(inode, Turn::AfterRenames).await?;
+        if inode.is_directory() {
+            return Ok(self.shown(inode, &self.current_directory(inode).await?));
+        }
+        if let Some(session) = self.session_of_inode(inode) {
+            self.update_for_stat(&session).await;
+        }
+        let stamp = self.kernel.stamp();
+        let refreshed = self.refresh(inode, SwitchCause::Access).await?;
+        // Read before the pages are dropped, so that the size is never newer than the pages.
+        let shown = self.inodes.attributes(inode)?;
+        let file = match refreshed {
+            RefreshOutcome::Current => {
+                FileAttributes { is_watched: shown.is_committed && self.kernel.is_unchanged_since(stamp), ..shown }
+            }
+            RefreshOutcome::Nameless => FileAttributes { has_name: false, is_committed: false, ..shown },
+            RefreshOutcome::LastCommit | RefreshOutcome::Overwritten => self.attributes_of_older_version(shown, caller),
+        };
+        self.drop_stale_pages_in_use(inode).await;
+        if self.inodes.is_renumbered_for(inode, caller) {
+            return Ok(FileAttributes { shown_inode: inode, is_committed: false, ..file });
+        }
+        Ok(file)
+    }
+
+    /// Returns `shown`, marked as uncacheable. A thread that is writing a newer version through the same inode gets the
+    /// attributes of that version instead.
+    fn attributes_of_older_version(&self, shown: FileAttributes, caller: u32) -> FileAttributes {
+        let inode = shown.inode;
+        let key = self.inodes.get(inode).map(|node| node.key());
+        if let Some(key) = key.as_ref().filter(|key| self.inodes.inode_for_key(key) == Some(inode)) {
+            // The reader was pinned after the watch had reported the new version.
+            self.forget_name(key);
+        }
+        match key.and_then(|key| self.session_of_file(inode, &key)) {
+            Some(session) if self.inodes.mark_for_foreign_writer(inode, caller) => {
+                FileAttributes { inode, ..session.file_attributes() }
+            }
+            _ => FileAttributes { is_committed: false, ..shown },
+        }
+    }
+
+    /// Changes the attributes or the size of a file, or the attributes of a directory.
+    pub async fn change(&self, inode: Inode, change: AttributeChange) -> Result<FileAttributes, FsError> {
+        if change.size_bytes.is_some() {
+            // Without a writer's handle, a truncation concerns the file that has the name now.
+            if change.handle.is_none() && self.follow_file(inode).await? {
+                return Err(FsError::LookAgain);
+            }
+            return Box::pin(self.change_at_known_key(inode, change)).await;
+        }
+        self.at_current_key(inode, || Box::pin(self.change_at_known_key(inode, change))).await
+    }
+
+    async fn change_at_known_key(&self, inode: Inode, change: AttributeChange) -> Result<FileAttributes, FsError> {
+        // A truncation blocks writeback, for which an earlier request may be waiting.
+        let _held = self.hold_inode(inode, Turn::BeforeRenames).await?;
+        if inode.is_directory() {
+            return self.change_directory(inode, &change).await;
+        }
+        let handle = change.handle.and_then(|handle| self.handles.get(handle).ok());
+        let node = match handle.as_deref() {
+            Some(Handle::Writer(writer)) => InodeFile::Session(Arc::clone(&writer.session)),
+            _ => self.current_inode_file(inode).await.ok_or(FsError::LookAgain)?,
+        };
+        let changed = match node {
+            InodeFile::Session(session) => self.change_session(inode, &session, &change).await?,
+            InodeFile::Committed { key, entry } => self.change_committed(inode, &key, entry, &change).await?,
+        };
+        // The kernel sets its length to the one in this reply, so that must be the length of the version shown here.
+        let shown = self.inodes.attributes(inode)?;
+        self.drop_stale_pages_in_use(inode).await;
+        let is_committed = changed.is_committed && changed.size_bytes == shown.size_bytes;
+        let hole_bytes = if changed.size_bytes == shown.size_bytes { changed.hole_bytes } else { shown.hole_bytes };
+        Ok(FileAttributes { inode, size_bytes: shown.size_bytes, hole_bytes, is_committed, ..changed })
+    }
+
+    /// Returns an extended attribute of the file's last commit.
+    pub async fn extended_attribute(&self, inode: Inode, name: &str) -> Result<String, FsError> {
+        if inode.is_directory() || !computed_attributes::NAMES.contains(&name) {
+            return Err(FsError::NoAttribute);
+        }
+        let last_commit = match self.inodes.get(inode).ok_or(FsError::LookAgain)? {
+            InodeFile::Session(session) => session.lock().await.last_commit(),
+            InodeFile::Committed { key, entry } => Some((key, entry.file)),
+        };
+        let (key, file) = last_commit.ok_or(FsError::NoAttribute)?;
+        // Never cached, because the state of the nodes can change at any time.
+        let found = self.store.open(&key).await?.filter(|found| found.entry().file == file);
+        found.and_then(|found| computed_attributes::value(name, &found)).ok_or(FsError::NoAttribute)
+    }
+
+    async fn change_session(
+        &self,
+        inode: Inode,
+        session: &Arc<WriteSession<S>>,
+        change: &AttributeChange,
+    ) -> Result<FileAttributes, FsError> {
+        let is_written = session.has_writers();
+        // Register as a writer, so that the change is committed even if no handle is open.
+        let is_writer = session.add_writer(NO_CALLER);
+        let changed = self.change_as_writer(inode, session, change, is_writer, is_written).await;
+        if is_writer && session.remove_writer() {
+            self.finish(session).await;
+        }
+        if session.name().is_displaced && self.inodes.has_moved_while_open(inode) {
+            // While the change is queued, lookups show the file under a key that it has left.
+            while_caller_waits(self.store.settle_names().map(Ok)).await?;
+            self.kernel.names_changed();
+            self.forget_name(&session.key());
+        }
+        changed.map(|()| session.file_attributes())
+    }
+
+    async fn change_as_writer(
+        &self,
+        inode: Inode,
+        session: &Arc<WriteSession<S>>,
+        change: &AttributeChange,
+        is_writer: bool,
+        is_written: bool,
+    ) -> Result<(), FsError> {
+        let mut state = session.lock().await;
+        if !is_writer && (change.size_bytes.is_some() || !state.is_clean()) {
+            return Err(FsError::LookAgain);
+        }
+        // Any length but 0 may have been computed from the version that the handle opened.
+        let keeps_data = change.size_bytes.is_some_and(|size_bytes| size_bytes > 0);
+        let handle = change.handle.filter(|_| keeps_data).and_then(|handle| self.handles.get(handle).ok());
+        if let Some(Handle::Writer(writer)) = handle.as_deref() {
+            writer.check_refusal()?;
+            session.check_handle(writer.role)?;
+        }
+        let shrinks = change.size_bytes.is_some_and(|size_bytes| size_bytes < session.file_attributes().size_bytes);
+        if shrinks && self.separate(session) && change.handle.is_none() && session.inode() != inode {
+            return Err(FsError::LookAgain);
+        }
+        let changed = change_locked(&mut state, change, is_written).await;
+        if changed.is_ok() {
+            session.mark_opened();
+        }
+        self.unlock_after_resize(session, state, inode).await;
+        changed
+    }
+
+    async fn change_committed(
+        &self,
+        inode: Inode,
+        key: &Key,
+        entry: KeyEntry,
+        change: &AttributeChange,
+    ) -> Result<FileAttributes, FsError> {
+        if let Some(session) = self.sessions.bound(key) {
+            if !session.is_of_file(&entry) || (change.size_bytes.is_some() && !self.inodes.attach(inode, &session)) {
+                return Err(FsError::LookAgain);
+            }
+            // A descriptor of an older version has no name to look up again.
+            return self.change_session(inode, &session, change).await;
+        }
+        // Earlier masters store all attributes together, so start from the current ones.
+        let mut current =
+            self.entry(key).await?.filter(|now| now.entry.file == entry.file).ok_or(FsError::LookAgain)?;
+        if let Some(size_bytes) = change.size_bytes.filter(|size_bytes| *size_bytes != current.entry.size_bytes) {
+            let (resized, hole_bytes) = self.resize_committed(inode, key, size_bytes, current.entry.size_bytes).await?;
+            current = StampedEntry { hole_bytes, ..StampedEntry::committed(resized, Some(current.changed)) };
+            if !change.changes_attributes() {
+                return FileAttributes::from_stamped(&current);
+            }
+        }
+        let new = self.set_attributes(key, current, change, change.mask()).await?;
+        let is_current = self.show_committed(inode, key, new, SwitchCause::Access).await? == RefreshOutcome::Current;
+        self.kernel.entry_changed();
+        Ok(FileAttributes { is_committed: is_current, ..FileAttributes::from_stamped(&new)? })
+    }
+
+    /// Changes the attributes of a committed file, and retries if a new version is committed concurrently.
+    pub(super) async fn set_attributes(
+        &self,
+        key: &Key,
+        mut current: StampedEntry,
+        change: &AttributeChange,
+        mask: AttributeMask,
+    ) -> Result<StampedEntry, FsError> {
+        loop {
+            let attributes = change.apply_to(current.entry.attributes);
+            let changed = while_caller_waits(self.store.set_masked_attributes(key, &current, attributes, mask)).await;
+            if !matches!(changed, Err(FsError::Store(ClientError::KeyChanged { .. }))) {
+                return changed.map_err(stale_if_key_changed);
+            }
+            let now = self.store.stamped_entry(key).await?.filter(|now| now.entry.file == current.entry.file);
+            current = now.ok_or(FsError::LookAgain)?;
+        }
+    }
+
+    /// Commits the file with a new length, and returns its entry and the size of its holes. Fails with
+    /// [`FsError::LookAgain`] afterwards if `inode` does not show the result.
+    async fn resize_committed(
+        &self,
+        inode: Inode,
+        key: &Key,
+        size_bytes: u64,
+        old_size_bytes: u64,
+    ) -> Result<(KeyEntry, u64), FsError> {
+        let session = self.begin_on_existing(key, size_bytes == 0, size_bytes < old_size_bytes).await?.session;
+        if !session.add_writer(NO_CALLER) {
+            return Err(FsError::LookAgain);
+        }
+        let mut state = session.lock().await;
+        let resized = resize_and_commit(&session, &mut state, size_bytes).await;
+        let committed = state.final_entry().map(|(entry, _)| (entry, state.hole_bytes()));
+        self.unlock_after_resize(&session, state, inode).await;
+        if session.remove_writer() {
+            self.finish(&session).await;
+        }
+        resized?;
+        committed.filter(|_| session.inode() == inode).ok_or(FsError::LookAgain)
+    }
+}
+
+/// Applies `change` to a locked session. If `is_written` is set, a writable handle is open, so the size may be set
+/// before the data is written.
+async fn change_locked<S: BlobStore>(
+    state: &mut SessionGuard<'_, S>,
+    change: &AttributeChange,
+    is_written: bool,
+) -> Result<(), FsError> {
+    if let Some(size_bytes) = change.size_bytes {
+        if !is_written {
+            state.check_hole(size_bytes)?;
+        }
+        state.resize(size_bytes).await?;
+    }
+    if change.changes_attributes() {
+        state.change_attributes(change).await.map_err(stale_if_key_changed)?;
+    }
+    Ok(())
+}
+
+async fn resize_and_commit<S: BlobStore>(
+    session: &WriteSession<S>,
+    state: &mut SessionGuard<'_, S>,
+    size_bytes: u64,
+) -> Result<(), FsError> {
+    state.check_hole(size_bytes)?;
+    state.resize(size_bytes).await?;
+    state.fill().await?;
+    if let Err(error) = check_caller() {
+        // A writer that has joined in the meantime must not commit the new length.
+        return Err(state.fail(error).await);
+    }
+    session.mark_opened();
+    state.commit(0).await
+}

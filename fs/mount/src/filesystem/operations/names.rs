@@ -1,0 +1,201 @@
+//! Conversion between the kernel's directory entries and keys.
+
+use std::ffi::OsStr;
+
+use cairn_proto::records::Key;
+
+use super::FileSystem;
+use crate::filesystem::kernel::Invalidation;
+use crate::filesystem::names::{DirectoryPath, SubtreeGuard, Turn, escaped_key, key_of, name_of, split_key, text_of};
+use crate::filesystem::posix::{FsError, Inode};
+use crate::filesystem::store::BlobStore;
+use crate::tree_names::{self, ParsedName};
+
+/// The number of entries fetched per request in the search for a shortened name.
+const SEARCH_PAGE_ENTRIES: u32 = 1000;
+
+/// The keys that a name in a directory stands for.
+#[derive(Debug, Clone)]
+pub(super) struct NamedKeys {
+    /// The key of a file with this name, if a file can have it.
+    pub(super) file: Option<Key>,
+    /// The marker of a directory with this name, if a directory can have it.
+    pub(super) marker: Option<Key>,
+    /// Whether this is the name of a file whose plain name belongs to a directory.
+    pub(super) is_shadowed: bool,
+}
+
+impl NamedKeys {
+    /// Returns the key for a file with this name.
+    pub(super) fn file(&self) -> Result<Key, FsError> {
+        self.file.clone().ok_or_else(|| FsError::InvalidName { why: "only a directory can have this name".to_owned() })
+    }
+
+    /// Returns the marker for a directory with this name.
+    pub(super) fn marker(&self) -> Result<Key, FsError> {
+        self.marker.clone().ok_or_else(|| match &self.file {
+            Some(file) if !self.is_shadowed => {
+                FsError::NameTooLong { length_bytes: file.as_str().len() + 1, limit_bytes: file.as_str().len() }
+            }
+            _ => FsError::InvalidName { why: "only a file can have this name".to_owned() },
+        })
+    }
+}
+
+impl<S: BlobStore> FileSystem<S> {
+    /// Returns the keys for `name` in `parent`. The caller must hold the name with [`FileSystem::hold_names`].
+    pub(super) async fn keys_of(&self, parent: Inode, name: &OsStr) -> Result<NamedKeys, FsError> {
+        let path = self.directories.path(parent)?;
+        if !self.features.directories {
+            return Ok(NamedKeys { file: Some(key_of(name)?), marker: None, is_shadowed: false });
+        }
+        let name = text_of(name)?;
+        let parsed = tree_names::parse(name).ok_or_else(reserved_name)?;
+        let component =
+            if parsed.is_shortened { self.find_shortened(&path, name, parsed).await? } else { parsed.text.to_owned() };
+        let file = self.checked_key(&format!("{path}{component}"));
+        let marker = self.checked_key(&format!("{path}{component}/"));
+        if parsed.is_shadowed {
+            let file = file?;
+            let is_shown = if component.is_empty() {
+                self.entry(&file).await?.is_some_and(|marker| marker.entry.size_bytes > 0)
+            } else if self.store.find_name(&marker?).await?.directory.is_some() {
+                self.directories.note_shadowed(&file);
+                true
+            } else {
+                // `rm -r *` removes the directory first.
+                self.directories.was_shadowed(&file)
+            };
+            let keys = NamedKeys { file: Some(file), marker: None, is_shadowed: true };
+            return if is_shown { Ok(keys) } else { Err(reserved_name()) };
+        }
+        if component.is_empty() {
+            return Ok(NamedKeys { file: None, marker: Some(marker?), is_shadowed: false });
+        }
+        Ok(NamedKeys { file: Some(file?), marker: marker.ok(), is_shadowed: false })
+    }
+
+    /// Returns the key of the existing or new file with these keys. On a flat mount that is the key with the same text
+    /// as the name if it exists, and otherwise the key whose escaped form is the name.
+    pub(super) async fn existing_key(&self, keys: &NamedKeys) -> Result<Key, FsError> {
+        let name = keys.file()?;
+        let Some(key) = self.escaped_key(&name) else { return Ok(name) };
+        if self.sessions.bound(&name).is_some() || self.store.entry(&name).await?.is_some() {
+            return Ok(name);
+        }
+        let is_shown = self.sessions.bound(&key).is_some() || self.store.entry(&key).await?.is_some();
+        Ok(if is_shown { key } else { name })
+    }
+
+    /// Returns the key that a flat mount shows under the text of `name` if there is no key with that text.
+    pub(super) fn escaped_key(&self, name: &Key) -> Option<Key> {
+        if self.features.directories { None } else { escaped_key(name) }
+    }
+
+    /// Converts a path to a key. Fails if the path is too long.
+    pub(super) fn checked_key(&self, path: &str) -> Result<Key, FsError> {
+        let limit_bytes = self.store.key_limit_bytes();
+        if path.len() > limit_bytes {
+            return Err(FsError::NameTooLong { length_bytes: path.len(), limit_bytes });
+        }
+        Key::try_from(path).map_err(|_| reserved_name())
+    }
+
+    /// Returns the component in the directory `path` whose shortened name is `name`.
+    async fn find_shortened(
+        &self,
+        path: &DirectoryPath,
+        name: &str,
+        parsed: ParsedName<'_>,
+    ) -> Result<String, FsError> {
+        let (prefix, mut after) = (self.checked_key(&format!("{path}{}", parsed.text))?, None);
+        let has_name = |component: &&str| {
+            if parsed.is_shadowed {
+                tree_names::shadowed_name_of(component) == name
+            } else {
+                tree_names::name_of(component) == name
+            }
+        };
+        loop {
+            let page = self.store.list_directory(prefix.as_str(), after.as_ref(), SEARCH_PAGE_ENTRIES).await?;
+            let keys = page.keys.iter().map(|(key, _)| key).chain(page.directories.iter().map(|(key, _)| key));
+            let mut components = keys.map(|key| key.as_str()[path.as_str().len()..].trim_end_matches('/'));
+            if let Some(component) = components.find(has_name) {
+                return Ok(component.to_owned());
+            }
+            after = Some(page.continue_after.ok_or_else(reserved_name)?);
+        }
+    }
+
+    /// Prevents the rename of any directory at or above these names until the guard is dropped.
+    pub(super) async fn hold_names(&self, names: &[(Inode, &OsStr)]) -> Result<Option<SubtreeGuard<'_>>, FsError> {
+        for (parent, _) in names {
+            self.update_path(*parent).await?;
+        }
+        let path =
+            |(parent, name): &(Inode, &OsStr)| Ok(format!("{}{}/", self.directories.path(*parent)?, name.display()));
+        self.hold(Turn::AfterRenames, || names.iter().map(path).collect()).await
+    }
+
+    /// Prevents the rename of any directory at or above `inode` until the guard is dropped.
+    pub(super) async fn hold_inode(&self, inode: Inode, turn: Turn) -> Result<Option<SubtreeGuard<'_>>, FsError> {
+        let path = || {
+            if inode.is_directory() {
+                self.directories.get(inode).ok().map(|directory| directory.path.to_string())
+            } else {
+                self.inodes.get(inode).map(|file| file.key().to_string())
+            }
+        };
+        self.hold(turn, || Ok(path().into_iter().collect())).await
+    }
+
+    async fn hold(
+        &self,
+        turn: Turn,
+        paths: impl Fn() -> Result<Vec<String>, FsError>,
+    ) -> Result<Option<SubtreeGuard<'_>>, FsError> {
+        if self.features.directories { self.subtrees.share(turn, paths).await.map(Some) } else { Ok(None) }
+    }
+
+    /// Returns the directory and the name under which the kernel may have cached the file `key`.
+    fn entry_of_file(&self, key: &Key) -> Option<(Inode, String)> {
+        if !self.features.directories {
+            return Some((Inode::ROOT, name_of(key)?));
+        }
+        let (path, component) = split_key(key.as_str());
+        let is_shadowed = component.is_empty() || self.directories.inode_at(&format!("{key}/")).is_some();
+        let name =
+            if is_shadowed { tree_names::shadowed_name_of(component) } else { tree_names::name_of(component).into() };
+        Some((self.directories.inode_at(path)?, name))
+    }
+
+    /// Returns the parent and the name of the directory at `path`, if the kernel knows the parent.
+    pub(super) fn entry_of_directory(&self, path: &str) -> Option<(Inode, String)> {
+        let (parent, component) = split_key(path.strip_suffix('/')?);
+        Some((self.directories.inode_at(parent)?, tree_names::name_of(component).into()))
+    }
+
+    /// Returns the invalidation of the name of the file `key`.
+    pub(super) fn name_invalidation(&self, key: &Key) -> Option<Invalidation> {
+        self.entry_of_file(key).map(|(parent, name)| Invalidation::name(parent, name))
+    }
+
+    /// Invalidates the name of the file `key` without waiting.
+    pub(super) fn forget_name(&self, key: &Key) {
+        self.forget_entry(self.entry_of_file(key));
+    }
+
+    /// Invalidates a directory entry without waiting.
+    pub(super) fn forget_entry(&self, entry: Option<(Inode, String)>) {
+        match self.kernel.kernel().zip(entry) {
+            Some((cache, (Inode::ROOT, name))) => cache.forget_name(&name),
+            Some((cache, (parent, name))) => cache.forget_name_in(parent, &name),
+            None => {}
+        }
+    }
+}
+
+fn reserved_name() -> FsError {
+    let why = "names that end in %key, %file or %long are reserved for keys that have no other name".to_owned();
+    FsError::InvalidName { why }
+}

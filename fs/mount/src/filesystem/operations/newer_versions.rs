@@ -1,0 +1,180 @@
+//! Shows other clients' changes of a file that is open for writing on this mount.
+//!
+//! The store is queried without the session's lock, so that a `stat` during an outage cannot make a write time out.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use cairn_client::ClientError;
+use cairn_proto::records::{KeyEntry, StampedEntry};
+use tokio::time::timeout;
+
+use super::FileSystem;
+use crate::filesystem::inodes::{InodeFile, extends};
+use crate::filesystem::posix::{FsError, Inode, OpenMode, while_caller_waits};
+use crate::filesystem::store::{BlobStore, OpenBlob};
+use crate::filesystem::writing::WriteSession;
+
+/// The time after which a `stat` reports the session's own state. The watch detects an outage within the same time.
+const STAT_TIMEOUT: Duration = Duration::from_secs(3);
+/// The maximum number of comparisons for one open. One fails only if the session commits or moves during it.
+const COMPARE_ATTEMPTS: usize = 16;
+
+/// The differences between a session and the stored file.
+struct StoredChange<B> {
+    /// The session's last commit before the store was queried.
+    base: Option<KeyEntry>,
+    current: StampedEntry,
+    /// The current version, if the session is to move there.
+    blob: Option<Arc<B>>,
+    /// The blob of `base`, if it was overwritten and readers may need it.
+    overwritten: Option<Arc<B>>,
+}
+
+impl<S: BlobStore> FileSystem<S> {
+    /// Returns the session that writes the file of `inode`.
+    pub(super) fn session_of_inode(&self, inode: Inode) -> Option<Arc<WriteSession<S>>> {
+        match self.inodes.get(inode)? {
+            InodeFile::Session(session) => Some(session),
+            InodeFile::Committed { key, .. } => self.session_of_file(inode, &key),
+        }
+    }
+
+    /// Applies the changes that the watch has reported. Never fails, because programs call `stat` between their writes,
+    /// which need no master. The caller must drop the stale pages.
+    pub(super) async fn update_for_stat(&self, session: &Arc<WriteSession<S>>) {
+        let is_current = session.compared_at().is_some_and(|stamp| self.kernel.is_unchanged_since(stamp));
+        if is_current || !self.kernel.is_watched() || !may_hide_changes(session) {
+            return;
+        }
+        let (stamp, key, base) = (self.kernel.stamp(), session.key(), session.stored());
+        let updating = async {
+            let Some(current) = self.entry(&key).await? else { return Ok(true) };
+            self.update(session, base, current, false).await
+        };
+        // Cancelling is safe because no appends are copied.
+        match timeout(STAT_TIMEOUT, Box::pin(updating)).await.unwrap_or(Ok(false)) {
+            Ok(true) => session.set_compared_at(stamp),
+            Ok(false) => {}
+            Err(error) => tracing::debug!(%key, %error, "cannot check an open file for a newer version"),
+        }
+    }
+
+    /// Makes the session of `inode` show all that is committed. Returns false if the kernel must look the name up again,
+    /// because the file is shorter or has lost the name.
+    pub(super) async fn update_for_open(&self, inode: Inode, mode: OpenMode) -> Result<bool, FsError> {
+        let Some(session) = self.session_of_inode(inode) else { return Ok(true) };
+        let is_current = !may_hide_changes(&session) || Box::pin(self.compare_for_open(&session, mode)).await?;
+        // The watch may have taken the name since the lookup. The repeated request of caller 0 cannot be recognised.
+        let is_displaced = session.name().is_displaced && session.anchor().is_some() && !session.has_ended();
+        Ok(is_current && !(is_displaced && !mode.changes() && mode.caller != 0))
+    }
+
+    async fn compare_for_open(&self, session: &Arc<WriteSession<S>>, mode: OpenMode) -> Result<bool, FsError> {
+        let is_write_only_append = mode.writes && mode.appends && mode.prefers_bypass;
+        if mode.truncates || is_write_only_append {
+            return Ok(true);
+        }
+        let size_before = session.file_attributes().size_bytes;
+        for _ in 0..COMPARE_ATTEMPTS {
+            let base = session.stored();
+            let current = while_caller_waits(self.store.stamped_entry(&session.key())).await?;
+            let Some(current) = current.filter(|current| is_version_of(base, &current.entry)) else {
+                return Ok(base.is_none() || !self.follow_session(session).await?);
+            };
+            match self.update(session, base, current, true).await {
+                Ok(false) => {}
+                // A program that may only write needs no data.
+                Err(FsError::Store(ClientError::AccessDenied { .. })) if mode.writes => break,
+                Ok(true) => break,
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(session.file_attributes().size_bytes >= size_before)
+    }
+
+    /// Moves a session whose last commit was `base` to `current` or a later version, or else adopts only the attributes.
+    /// Returns false if the session has changed in the meantime.
+    async fn update(
+        &self,
+        session: &Arc<WriteSession<S>>,
+        base: Option<KeyEntry>,
+        current: StampedEntry,
+        copies_appends: bool,
+    ) -> Result<bool, FsError> {
+        if !is_version_of(base, &current.entry) {
+            return Ok(true);
+        }
+        let is_newer = base.is_none_or(|base| !extends(&base, &current.entry) && !current.entry.is_recoding_of(&base));
+        let mut change = StoredChange { base, current, blob: None, overwritten: None };
+        if is_newer && self.may_move(session, copies_appends) {
+            let blob = while_caller_waits(self.store.open(&session.key())).await?;
+            let Some(blob) = blob.filter(|blob| is_version_of(base, &blob.entry())) else { return Ok(false) };
+            if let Some(base) = base.filter(|base| !extends(&blob.entry(), base) && self.inodes.readers_of(session).0) {
+                change.overwritten = while_caller_waits(self.store.open_former(base)).await?.map(Arc::new);
+            }
+            change.blob = Some(Arc::new(blob));
+        } else if session.knows_attributes_of(&current) {
+            return Ok(true);
+        }
+        self.apply_stored_change(session, change, copies_appends).await
+    }
+
+    async fn apply_stored_change(
+        &self,
+        session: &Arc<WriteSession<S>>,
+        change: StoredChange<S::Blob>,
+        copies_appends: bool,
+    ) -> Result<bool, FsError> {
+        let mut state = session.lock().await;
+        if !may_hide_changes(session) {
+            return Ok(true);
+        }
+        if session.stored() != change.base {
+            return Ok(false);
+        }
+        let Some(blob) = change.blob.filter(|_| self.may_move(session, copies_appends)) else {
+            state.adopt_attributes(&change.current);
+            return Ok(true);
+        };
+        let is_overwritten = change.base.is_some_and(|base| !extends(&blob.entry(), &base));
+        let moved = state.move_to(blob).await;
+        if moved.is_ok() {
+            session.outdate_handles();
+            if is_overwritten {
+                self.inodes.pin_readers_of(session, change.overwritten.as_ref());
+            }
+            self.publish(session, &mut state, None);
+        }
+        drop(state);
+        self.budget.notify_idle();
+        moved.map(|()| true)
+    }
+
+    /// Returns true if the session can continue on another version. A program that updates the file under a lock keeps
+    /// its version, so that its commit detects a writer that ignored the lock.
+    pub(super) fn may_move(&self, session: &WriteSession<S>, copies_appends: bool) -> bool {
+        session.only_appends()
+            && (copies_appends || session.is_idle())
+            && !(session.has_positional_handles() && self.is_locked_here(session))
+    }
+
+    fn is_locked_here(&self, session: &WriteSession<S>) -> bool {
+        let home = self.inodes.home(session.inode());
+        let Some(locks) = &self.cluster_locks else { return self.locks.lock().is_locked(home) };
+        let stored = session.stored().and_then(|stored| Inode::of_file(stored.file).ok());
+        let table = locks.table.lock();
+        table.is_locked(home) || stored.is_some_and(|id| table.is_locked(id))
+    }
+}
+
+/// Returns true if the session's name refers to it, and its next commit would continue the file that the key has.
+fn may_hide_changes<S: BlobStore>(session: &WriteSession<S>) -> bool {
+    let continues = session.stored().is_some() || (session.has_appending_handles() && session.only_appends());
+    continues && session.was_opened() && !session.has_ended() && !session.has_failed() && !session.name().is_displaced
+}
+
+/// Returns true if a session with the last commit `base` can continue with `entry`.
+fn is_version_of(base: Option<KeyEntry>, entry: &KeyEntry) -> bool {
+    base.map_or(entry.attributes.is_regular(), |base| base.file == entry.file)
+}

@@ -1,0 +1,183 @@
+//! The extended attributes that programs store, in the namespace `user`.
+
+use std::sync::Arc;
+
+use cairn_client::{ClientError, UserAttributeError};
+use cairn_proto::records::{Key, StampedEntry, UserAttributeChange, UserAttributeFault, UserAttributes};
+
+use super::{FileSystem, computed_attributes, stale_if_key_changed};
+use crate::filesystem::inodes::InodeFile;
+use crate::filesystem::names::Turn;
+use crate::filesystem::posix::{FsError, Inode, check_caller, while_caller_waits};
+use crate::filesystem::store::BlobStore;
+use crate::filesystem::writing::{SessionState, WriteSession};
+
+/// The place where the extended attributes of an inode are kept.
+enum AttributeOwner<S: BlobStore> {
+    /// The key-value service, because the root directory has no key.
+    Root,
+    /// The entry of the directory's marker, which may not exist yet.
+    Subdirectory,
+    /// The entry of a key, as long as it has this file number.
+    Key(Key, u64),
+    /// A write session, or else the entry of its last commit.
+    Session(Arc<WriteSession<S>>),
+}
+
+impl<S: BlobStore> FileSystem<S> {
+    /// Returns the stored extended attributes of `inode`. Fails with [`FsError::LookAgain`] if its key has another file.
+    pub async fn user_attributes(&self, inode: Inode) -> Result<UserAttributes, FsError> {
+        self.at_current_key(inode, || self.user_attributes_at_known_key(inode)).await
+    }
+
+    async fn user_attributes_at_known_key(&self, inode: Inode) -> Result<UserAttributes, FsError> {
+        let _held = self.hold_inode(inode, Turn::AfterRenames).await?;
+        match self.attribute_owner(inode).await? {
+            AttributeOwner::Root => while_caller_waits(self.store.root_user_attributes()).await,
+            AttributeOwner::Subdirectory => {
+                let record = self.current_directory(inode).await?;
+                match record.path.marker().zip(record.marker) {
+                    Some((key, marker)) => self.user_attributes_of(&key, &marker).await,
+                    None => Ok(UserAttributes::default()),
+                }
+            }
+            AttributeOwner::Key(key, file) => self.stored_user_attributes(&key, file).await,
+            AttributeOwner::Session(session) => self.session_user_attributes(&mut *session.lock().await).await,
+        }
+    }
+
+    /// Changes the extended attributes of `inode`. The change is durable on return, unless the file has uncommitted
+    /// data, with which it is then committed.
+    pub async fn change_user_attributes(&self, inode: Inode, change: &UserAttributeChange) -> Result<(), FsError> {
+        if !while_caller_waits(self.store.allows_links_and_user_attributes()).await? {
+            return Err(FsError::Unsupported { what: "storing extended attributes before all masters are upgraded" });
+        }
+        self.at_current_key(inode, || self.change_user_attributes_at_known_key(inode, change)).await
+    }
+
+    async fn change_user_attributes_at_known_key(
+        &self,
+        inode: Inode,
+        change: &UserAttributeChange,
+    ) -> Result<(), FsError> {
+        let _held = self.hold_inode(inode, Turn::BeforeRenames).await?;
+        match self.attribute_owner(inode).await? {
+            AttributeOwner::Subdirectory => {
+                // The masters would ignore a modification time that is older than the marker's new change time.
+                while_caller_waits(self.touches.flush()).await?;
+                let (key, marker) = self.ensure_marker(inode).await?;
+                let changed = self.change_stored_user_attributes(&key, marker.entry.file, change).await;
+                self.directories.outdate(key.as_str(), |_| true);
+                changed.map(drop)
+            }
+            AttributeOwner::Root => {
+                let _turn = self.directory_update_lock.lock().await;
+                let current = while_caller_waits(self.store.root_user_attributes()).await?;
+                let changed = current.with_change(change).map_err(error_of)?;
+                while_caller_waits(self.store.set_root_user_attributes(&changed)).await
+            }
+            AttributeOwner::Key(key, file) => self.change_stored_user_attributes(&key, file, change).await.map(drop),
+            AttributeOwner::Session(session) => self.change_session_user_attributes(&session, change).await,
+        }
+    }
+
+    /// Returns the names of the attributes `user.cairn.*` that have a value for `inode`. Programs fail if they cannot
+    /// read a listed one.
+    pub(crate) fn computed_attribute_names(&self, inode: Inode) -> Vec<&'static str> {
+        // The kernel allows no attribute in the namespace `user` on a link or a special file.
+        let file = self.inodes.attributes(inode).ok().filter(|file| file.attributes.is_regular());
+        file.map(|file| computed_attributes::names(file.size_bytes > file.hole_bytes)).unwrap_or_default()
+    }
+
+    async fn attribute_owner(&self, inode: Inode) -> Result<AttributeOwner<S>, FsError> {
+        if inode.is_directory() {
+            return Ok(if inode == Inode::ROOT { AttributeOwner::Root } else { AttributeOwner::Subdirectory });
+        }
+        Ok(match self.current_inode_file(inode).await.ok_or(FsError::LookAgain)? {
+            InodeFile::Session(session) => AttributeOwner::Session(session),
+            // The inode may show an older version of a file that is being written.
+            InodeFile::Committed { key, entry } => match self.sessions.bound(&key) {
+                Some(session) if session.is_of_file(&entry) => AttributeOwner::Session(session),
+                _ => AttributeOwner::Key(key, entry.file),
+            },
+        })
+    }
+
+    async fn stored_user_attributes(&self, key: &Key, file: u64) -> Result<UserAttributes, FsError> {
+        // Unlike the attributes themselves, the entry can be read without the read right, and is usually cached.
+        let current = self.entry(key).await?.filter(|current| current.entry.file == file).ok_or(FsError::LookAgain)?;
+        self.user_attributes_of(key, &current).await
+    }
+
+    async fn user_attributes_of(&self, key: &Key, current: &StampedEntry) -> Result<UserAttributes, FsError> {
+        let file = current.entry.file;
+        if !current.has_user_attributes {
+            return Ok(UserAttributes::default());
+        }
+        if let Some(cached) = self.user_attribute_cache.get(current) {
+            return Ok(cached);
+        }
+        let found = while_caller_waits(self.store.user_attributes(key)).await?;
+        let (found, attributes) = found.filter(|(found, _)| found.entry.file == file).ok_or(FsError::LookAgain)?;
+        self.user_attribute_cache.insert(&found, attributes.clone());
+        Ok(attributes)
+    }
+
+    async fn session_user_attributes(&self, state: &mut SessionState<S>) -> Result<UserAttributes, FsError> {
+        // A failed session has discarded its changes.
+        match (state.pending_user_attributes().filter(|_| state.check().is_ok()), state.last_commit()) {
+            (Some(pending), _) => Ok(pending.clone()),
+            (None, Some((key, file))) => self.stored_user_attributes(&key, file).await,
+            (None, None) => Ok(UserAttributes::default()),
+        }
+    }
+
+    async fn change_stored_user_attributes(
+        &self,
+        key: &Key,
+        file: u64,
+        change: &UserAttributeChange,
+    ) -> Result<StampedEntry, FsError> {
+        let request = async {
+            match self.store.change_user_attributes(key, file, change).await {
+                Ok(changed) => Ok(Ok(changed)),
+                Err(UserAttributeError::Fault(fault)) => Ok(Err(fault)),
+                Err(UserAttributeError::Client(error)) => Err(error),
+                Err(error) => Err(ClientError::Protocol { peer: "the store".to_owned(), why: error.to_string() }),
+            }
+        };
+        let changed = while_caller_waits(request).await;
+        // The kernel invalidates the inode's attributes itself, but replies in flight still have the old change time.
+        self.kernel.entry_changed();
+        changed.map_err(stale_if_key_changed)?.map_err(error_of)
+    }
+
+    async fn change_session_user_attributes(
+        &self,
+        session: &WriteSession<S>,
+        change: &UserAttributeChange,
+    ) -> Result<(), FsError> {
+        let mut state = session.lock().await;
+        let will_commit = state.check().is_ok() && !state.is_clean() && session.was_opened() && !session.has_ended();
+        if will_commit {
+            let current = self.session_user_attributes(&mut state).await?;
+            let changed = current.with_change(change).map_err(error_of)?;
+            check_caller()?;
+            state.set_pending_user_attributes(current, changed);
+            return Ok(());
+        }
+        let Some((key, file)) = state.last_commit() else { return state.check().and(Err(FsError::LookAgain)) };
+        let changed = self.change_stored_user_attributes(&key, file, change).await?;
+        state.note_user_attribute_change(&changed);
+        Ok(())
+    }
+}
+
+/// Returns the error that ext4 reports for `fault`.
+fn error_of(fault: UserAttributeFault) -> FsError {
+    match fault {
+        UserAttributeFault::Exists => FsError::Exists,
+        UserAttributeFault::Missing => FsError::NoAttribute,
+        UserAttributeFault::TooLarge => ClientError::NoSpace { why: fault.to_string() }.into(),
+    }
+}

@@ -1,0 +1,20 @@
+//! The terms of requests and replies: attributes, inode numbers, open flags, errors, and the calling process.
+
+mod attributes;
+mod caller;
+mod errno;
+mod error;
+mod inode_number;
+mod killed_writer;
+mod open_mode;
+
+pub use attributes::{AttributeChange, FileAttributes};
+pub(crate) use attributes::{
+    PERMISSION_BITS, new_attributes, next_change_time, with_current_mtime, with_mtime, without_privileges,
+};
+pub use caller::run_for_caller;
+pub(crate) use caller::{check_caller, while_caller_waits};
+pub use error::FsError;
+pub use inode_number::Inode;
+pub(crate) use killed_writer::terminating_signal;
+pub use open_mode::OpenMode;

@@ -1,0 +1,133 @@
+use cairn_client::ClientError;
+
+/// An error from a file system operation. [`FsError::errno`] maps it to the errno that programs receive.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum FsError {
+    /// The file does not exist.
+    #[error("no such file")]
+    NotFound,
+    /// The file already exists.
+    #[error("file already exists")]
+    Exists,
+    /// The name is too long for a directory entry.
+    #[error("file name is too long: {length_bytes} bytes, but the limit is {limit_bytes}")]
+    NameTooLong {
+        /// The length of the name.
+        length_bytes: usize,
+        /// The maximum length of a name.
+        limit_bytes: usize,
+    },
+    /// The name is not valid UTF-8.
+    #[error("file name is not valid UTF-8")]
+    NameNotUtf8,
+    /// The name is not a valid key.
+    #[error("invalid file name: {why}")]
+    InvalidName {
+        /// The reason why the name is invalid.
+        why: String,
+    },
+    /// The operation would create a kind of file that the mount does not support.
+    #[error("cannot create {what}")]
+    NotPermitted {
+        /// The kind of file that was requested.
+        what: &'static str,
+    },
+    /// The operation is not supported.
+    #[error("{what} is not supported")]
+    Unsupported {
+        /// The unsupported feature.
+        what: &'static str,
+    },
+    /// The file has no extended attribute with this name.
+    #[error("no such attribute")]
+    NoAttribute,
+    /// The writing process was killed, and the mount is configured to discard its uncommitted data.
+    #[error("the writer was killed by signal {signal}; data written since the last commit was discarded")]
+    WriterKilled {
+        /// The number of the signal that killed the writer.
+        signal: u32,
+    },
+    /// An argument is invalid.
+    #[error("{why}")]
+    InvalidArgument {
+        /// The reason why the argument is invalid.
+        why: &'static str,
+    },
+    /// A file or a hole would exceed its size limit.
+    #[error("{what} of {length_bytes} bytes exceeds the limit of {limit_bytes} bytes")]
+    TooLarge {
+        /// The object that is too large: "a file" or "a hole".
+        what: &'static str,
+        /// The requested length.
+        length_bytes: u64,
+        /// The maximum length.
+        limit_bytes: u64,
+    },
+    /// The handle does not exist or was not opened for this operation.
+    #[error("the handle is not open for this operation")]
+    BadHandle,
+    /// The operation needs a file but was given the directory.
+    #[error("is a directory")]
+    IsDirectory,
+    /// The operation needs the directory but was given a file.
+    #[error("not a directory")]
+    NotDirectory,
+    /// The inode is stale. The kernel responds by looking the name up again and repeating the call.
+    #[error("stale inode: the name may now refer to another file; look it up again")]
+    LookAgain,
+    /// Another client changed the key, so the data written on this mount cannot be committed.
+    #[error("key {key:?} was changed by another client; reopen the file and write it again")]
+    Replaced {
+        /// The key that was changed.
+        key: String,
+    },
+    /// An earlier operation on the file was interrupted and left it in an unknown state.
+    #[error("an earlier operation on the file was interrupted; reopen the file and write it again")]
+    Unfinished,
+    /// The request timed out. The operation keeps running, and its outcome is unknown.
+    #[error("request timed out after {deadline_ms} ms; the operation is still running and its outcome is unknown")]
+    DeadlinePassed {
+        /// The timeout in milliseconds.
+        deadline_ms: u64,
+    },
+    /// The operation was cancelled because its caller had already timed out.
+    #[error("the operation was cancelled because its caller timed out")]
+    Abandoned,
+    /// The operation panicked or found an inconsistent state.
+    #[error("internal error: {why}")]
+    Internal {
+        /// A description of the fault.
+        why: String,
+    },
+    /// The backing store returned an error.
+    #[error(transparent)]
+    Store(#[from] ClientError),
+}
+
+impl FsError {
+    /// Returns true if the request was not applied, and may succeed once servers or free space are back.
+    pub(crate) const fn is_temporary(&self) -> bool {
+        use ClientError::{NoSpace, TargetsLost, TooFewChunks, TooFewNodes, Unavailable, Unreachable};
+        let Self::Store(error) = self else { return false };
+        matches!(
+            error,
+            Unreachable { .. }
+                | Unavailable { .. }
+                | TooFewNodes { .. }
+                | TargetsLost { .. }
+                | TooFewChunks { .. }
+                | NoSpace { .. }
+        )
+    }
+
+    /// Returns true if a quota or a full disk caused the error.
+    pub(crate) const fn is_no_space(&self) -> bool {
+        matches!(self, Self::Store(ClientError::NoSpace { .. }))
+    }
+
+    /// Returns true for errors that occur in normal operation and are not logged.
+    #[must_use]
+    pub fn is_ordinary(&self) -> bool {
+        matches!(self, Self::NotFound | Self::Exists | Self::LookAgain | Self::NoAttribute)
+    }
+}

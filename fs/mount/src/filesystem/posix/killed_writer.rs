@@ -1,0 +1,71 @@
+//! Detects, through `/proc`, whether the process that closes a file is being killed by a signal.
+
+/// The `PF_EXITING` process flag.
+const PF_EXITING: u64 = 0x4;
+/// The positions of `flags` and `exit_code` in `/proc/PID/stat`, counted after the parenthesized command name.
+const FLAGS_FIELD: usize = 6;
+const EXIT_CODE_FIELD: usize = 49;
+/// The bits of an exit code that hold the signal number.
+const SIGNAL_BITS: u32 = 0x7f;
+
+/// A line of `/proc/PID/status` that disappears when an exiting process releases its memory, which happens before it
+/// closes its files.
+const MEMORY_LINE: &str = "VmSize:";
+
+/// Returns the signal that is killing process `pid`. Returns 0 if the process is not being killed by a signal or is not
+/// visible, for example in another PID namespace.
+///
+/// `/proc/PID/stat` is read only for an exiting process. For a process in `execve` the read would deadlock: it waits
+/// for `execve`, which waits for the flush that called this function.
+pub(crate) fn terminating_signal(pid: u32) -> u32 {
+    if pid == 0 {
+        return 0;
+    }
+    let read = |file: &str| std::fs::read_to_string(format!("/proc/{pid}/{file}")).ok();
+    let ending = read("status").filter(|status| has_no_memory(status));
+    ending.and_then(|_| read("stat")).and_then(|stat| parse_exit_signal(&stat)).unwrap_or(0)
+}
+
+fn has_no_memory(status: &str) -> bool {
+    !status.lines().any(|line| line.starts_with(MEMORY_LINE))
+}
+
+fn parse_exit_signal(stat: &str) -> Option<u32> {
+    let (_, fields) = stat.rsplit_once(')')?;
+    let mut fields = fields.split_ascii_whitespace();
+    let flags: u64 = fields.nth(FLAGS_FIELD)?.parse().ok()?;
+    let exit_code: u32 = fields.nth(EXIT_CODE_FIELD - FLAGS_FIELD - 1)?.parse().ok()?;
+    (flags & PF_EXITING != 0).then_some(exit_code & SIGNAL_BITS)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{has_no_memory, parse_exit_signal, terminating_signal};
+
+    fn stat(flags: u64, exit_code: u32) -> String {
+        let mut fields = vec!["0".to_owned(); 52];
+        (fields[0], fields[1], fields[2]) = ("7".to_owned(), "(a ) b)".to_owned(), "R".to_owned());
+        (fields[8], fields[51]) = (flags.to_string(), exit_code.to_string());
+        fields.join(" ")
+    }
+
+    #[test]
+    fn only_exiting_process_has_signal() {
+        assert_eq!(parse_exit_signal(&stat(0x4, 9)), Some(9));
+        assert_eq!(parse_exit_signal(&stat(0x4, 0x8f)), Some(15));
+        assert_eq!(parse_exit_signal(&stat(0x4, 0x100)), Some(0));
+        assert_eq!(parse_exit_signal(&stat(0x40_0040, 9)), None);
+    }
+
+    #[test]
+    fn only_exiting_process_has_no_memory() {
+        assert!(has_no_memory("Name:\tcat\nState:\tX (dead)\nThreads:\t1\n"));
+        assert!(!has_no_memory("Name:\tcat\nState:\tR (running)\nVmPeak:\t 8 kB\nVmSize:\t 8 kB\n"));
+        assert!(!has_no_memory(&std::fs::read_to_string("/proc/self/status").unwrap()));
+    }
+
+    #[test]
+    fn running_process_has_no_signal() {
+        assert_eq!(terminating_signal(std::process::id()), 0);
+    }
+}

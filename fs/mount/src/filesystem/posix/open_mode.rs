@@ -1,0 +1,30 @@
+/// The flags of an open, and the thread that requested it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[allow(clippy::struct_excessive_bools)]
+pub struct OpenMode {
+    /// Whether the file is opened for writing.
+    pub writes: bool,
+    /// Whether the handle should bypass the page cache. True if it is read-only or write-only and the kernel supports
+    /// `mmap` on such handles.
+    pub prefers_bypass: bool,
+    /// Whether writes append to the file (`O_APPEND`).
+    pub appends: bool,
+    /// Whether the open truncates the file (`O_TRUNC`).
+    pub truncates: bool,
+    /// Whether creating fails if the file exists (`O_EXCL`).
+    pub is_exclusive: bool,
+    /// The ID of the calling thread, or 0 if unknown. It identifies an open that is repeated after ESTALE.
+    pub caller: u32,
+}
+
+impl OpenMode {
+    /// Returns true if the open may modify the file.
+    pub(crate) const fn changes(self) -> bool {
+        self.writes || self.truncates
+    }
+
+    /// Returns true if the open may modify existing bytes, and not only append.
+    pub(crate) const fn overwrites(self) -> bool {
+        self.truncates || (self.writes && !self.appends)
+    }
+}

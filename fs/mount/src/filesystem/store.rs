@@ -1,0 +1,20 @@
+//! The backing store: its traits, and their implementation on a cluster client.
+
+mod blob_store;
+mod client_store;
+mod deferred_names;
+mod directory_attributes;
+mod lock_service;
+mod progress;
+
+pub(crate) use blob_store::REPLACE_RIGHTS;
+pub use blob_store::{BlobStore, Capacity, NameStore, OpenBlob, OpenSegment, Placement, StoreWatch};
+pub use client_store::{ClientBlob, ClientStore};
+pub use deferred_names::DeferredNames;
+pub use directory_attributes::DirectoryAttributes;
+pub use lock_service::SharedLocks;
+pub(crate) use lock_service::{Lease, LockService, LockTarget};
+pub use progress::StoreActivity;
+#[cfg(test)]
+pub(crate) use progress::Transfer;
+pub(crate) use progress::Transfers;

@@ -1,0 +1,645 @@
+//! The [`BlobStore`] implementation that is backed by a cluster client.
+
+mod following;
+mod locks;
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use cairn_client::{
+    Anchor, Anchoring, BlobCommit, BlobReader, Client, ClientError, CommitAttributes, DirectoryChange, DirectoryPage,
+    DirectoryTouch, FileChange, FollowedKey, FoundBlob, FoundName, KeyReservation, KeyView, KeyWatch, ListPage,
+    NameChange, Precondition, SegmentWriter, StampedChange, StampedPage, UserAttributeError, WatchEvent,
+};
+use cairn_codec::{Digest, Layout};
+use cairn_proto::ids::{BlobId, SegmentId};
+use cairn_proto::records::{
+    AttributeMask, Attributes, Chunk, Extent, KEY_LIMIT_BYTES, Key, KeyChange, KeyEntry, Segment, StampedEntry,
+    UploadKey, UserAttributeChange, UserAttributes, prefix_pattern,
+};
+use cairn_proto::security::Right;
+use cairn_proto::wire;
+use tokio::time::Instant;
+
+use super::blob_store::{BlobStore, Capacity, NameStore, OpenBlob, OpenSegment, Placement, REPLACE_RIGHTS, StoreWatch};
+use super::directory_attributes::DirectoryAttributes;
+use super::lock_service::SharedLocks;
+use super::progress::{StoreActivity, Transfer};
+
+/// The key under which the key-value service stores the directory's attributes.
+const DIRECTORY_KEY: &str = "cairn/directory";
+/// The key of the directory's extended attributes. Older mounts would drop them from the value at [`DIRECTORY_KEY`].
+const ROOT_USER_ATTRIBUTES_KEY: &str = "cairn/directory-xattrs";
+
+/// A store that exposes the cluster's keys under a prefix, with the prefix removed. The prefix may be empty.
+#[derive(Debug, Clone)]
+pub struct ClientStore {
+    client: Client,
+    view: KeyView,
+    prefix: Arc<str>,
+}
+
+/// An open blob, with a separate reader for each file handle.
+pub struct ClientBlob {
+    stamped: StampedEntry,
+    found: Arc<FoundBlob>,
+    reader: BlobReader,
+}
+
+/// A segment being written.
+pub struct ClientSegment {
+    writer: SegmentWriter,
+    store: ClientStore,
+}
+
+/// A watch of the keys under a store's prefix.
+pub struct ClientWatch {
+    source: WatchSource,
+    store: ClientStore,
+}
+
+enum WatchSource {
+    Masters(Box<KeyWatch>),
+    /// A past state, which never changes. Holds its log index until the start of the watch has been reported.
+    Past(Option<u64>),
+}
+
+impl ClientStore {
+    /// Creates a store for the keys that begin with `prefix`.
+    pub fn new(client: Client, prefix: &str) -> Self {
+        client.keep_open_files();
+        Self { view: client.view(), client, prefix: prefix.into() }
+    }
+
+    /// Creates a store that reads the keys under `prefix` from `view`. Mount a view of the past read-only, because
+    /// changes would apply to the present.
+    pub fn of_view(view: KeyView, prefix: &str) -> Self {
+        let present = Self::new(view.client().clone(), prefix);
+        Self { view, ..present }
+    }
+
+    /// Returns the cluster key for `name` by prepending the prefix.
+    fn prefixed(&self, name: &Key) -> Result<Key, ClientError> {
+        if self.prefix.is_empty() { Ok(name.clone()) } else { Ok(format!("{}{name}", self.prefix).try_into()?) }
+    }
+
+    /// Strips the prefix from `key`. Returns `None` if no name remains.
+    fn strip_prefix(&self, key: &Key) -> Option<Key> {
+        if self.prefix.is_empty() {
+            return Some(key.clone());
+        }
+        key.as_str().strip_prefix(&*self.prefix).and_then(|name| name.try_into().ok())
+    }
+
+    /// Strips the prefix from listed keys, and omits a key of which no name remains.
+    fn without_prefix<T>(&self, listed: Vec<(Key, T)>) -> Vec<(Key, T)> {
+        // An ordinary file under `.s3/` leads `rm -r` into directories whose listings have the keys of uploads.
+        let shown = listed.into_iter().filter(|(key, _)| !UploadKey::is_hidden(key.as_str(), &self.prefix));
+        shown.filter_map(|(key, value)| Some((self.strip_prefix(&key)?, value))).collect()
+    }
+
+    /// Returns a glob pattern that matches the keys under the prefix.
+    fn pattern(&self) -> String {
+        prefix_pattern(&self.prefix)
+    }
+
+    fn directory_key(&self) -> Key {
+        let key = format!("{}{DIRECTORY_KEY}", self.prefix);
+        // With a very long prefix the key would exceed the length limit, so the prefix itself is used.
+        Key::try_from(key)
+            .unwrap_or_else(|_| Key::try_from(&*self.prefix).expect("the prefix is validated before mounting"))
+    }
+
+    fn root_user_attributes_key(&self) -> Result<Key, ClientError> {
+        self.prefixed(&ROOT_USER_ATTRIBUTES_KEY.try_into()?)
+    }
+
+    fn blob_of(&self, found: FoundBlob) -> ClientBlob {
+        let found = Arc::new(found);
+        ClientBlob { stamped: found.stamped_entry(), reader: self.client.reader(found.clone()), found }
+    }
+
+    /// Opens a transaction for the cluster key `key`.
+    async fn begin_at(
+        &self,
+        key: &Key,
+        precondition: Precondition,
+        layout: Option<Layout>,
+    ) -> Result<ClientSegment, ClientError> {
+        self.client.check_locks("write the file")?;
+        // The masters check the right to replace only at the commit, and do not see the key of a prepared transaction.
+        let replaces = matches!(precondition, Precondition::Blob(_));
+        self.client.check_rights(key, if replaces { REPLACE_RIGHTS } else { &[Right::Write] }).await?;
+        let writer = self.client.begin(key, precondition, layout).await?.without_quota_checks();
+        Ok(ClientSegment { writer, store: self.clone() })
+    }
+
+    fn prefixed_changes(&self, changes: &[NameChange]) -> Result<Vec<NameChange>, ClientError> {
+        changes.iter().map(|change| change.with_keys(|name| self.prefixed(name))).collect()
+    }
+
+    fn prefixed_commit(&self, commit: &BlobCommit) -> Result<BlobCommit, ClientError> {
+        Ok(BlobCommit { key: self.prefixed(&commit.key)?, ..commit.clone() })
+    }
+}
+
+impl BlobStore for ClientStore {
+    type Segment = ClientSegment;
+    type Blob = ClientBlob;
+    type Watch = ClientWatch;
+
+    fn known_entry(&self, key: &Key) -> Option<KeyEntry> {
+        self.known_stamped_entry(key).map(|stamped| stamped.entry)
+    }
+
+    async fn entry(&self, key: &Key) -> Result<Option<KeyEntry>, ClientError> {
+        Ok(self.stamped_entry(key).await?.map(|stamped| stamped.entry))
+    }
+
+    async fn open(&self, key: &Key) -> Result<Option<ClientBlob>, ClientError> {
+        Ok(self.view.look_up(&self.prefixed(key)?).await?.map(|found| self.blob_of(found)))
+    }
+
+    async fn open_after(&self, key: &Key, earlier: &ClientBlob) -> Result<Option<ClientBlob>, ClientError> {
+        if self.view.index().is_some() {
+            return self.open(key).await;
+        }
+        Ok(self.client.look_up_after(&self.prefixed(key)?, &earlier.reader).await?.map(|found| self.blob_of(found)))
+    }
+
+    async fn open_former(&self, entry: KeyEntry) -> Result<Option<ClientBlob>, ClientError> {
+        Ok(self.client.look_up_blob(entry).await?.map(|found| self.blob_of(found)))
+    }
+
+    fn allows_extent_pages(&self) -> bool {
+        self.client.allows_extent_pages()
+    }
+
+    async fn is_write_once(&self) -> Result<bool, ClientError> {
+        self.client.is_write_once().await
+    }
+
+    async fn check_rights(&self, key: &Key, rights: &[Right]) -> Result<(), ClientError> {
+        self.client.check_rights(&self.prefixed(key)?, rights).await
+    }
+
+    async fn list(&self, start_after: Option<&Key>, limit: u32) -> Result<ListPage, ClientError> {
+        Ok(self.list_stamped(start_after, limit).await?.into())
+    }
+
+    async fn list_stamped(&self, start_after: Option<&Key>, limit: u32) -> Result<StampedPage, ClientError> {
+        let start_after = start_after.map(|name| self.prefixed(name)).transpose()?;
+        let page = self.view.list(&self.pattern(), start_after.as_ref(), limit).await?;
+        if self.prefix.is_empty() {
+            return Ok(page);
+        }
+        Ok(StampedPage {
+            keys: self.without_prefix(page.keys),
+            continue_after: page.continue_after.and_then(|key| self.strip_prefix(&key)),
+        })
+    }
+
+    async fn begin(
+        &self,
+        key: &Key,
+        precondition: Precondition,
+        layout: Option<Layout>,
+    ) -> Result<ClientSegment, ClientError> {
+        self.begin_at(&self.prefixed(key)?, precondition, layout).await
+    }
+
+    async fn commit(&self, commit: BlobCommit, file: FileChange) -> Result<KeyEntry, ClientError> {
+        self.client.commit_file(self.prefixed_commit(&commit)?, file).await
+    }
+
+    async fn reserve(&self, key: &Key, anchoring: Anchoring) -> Result<Option<KeyReservation>, ClientError> {
+        self.client.reserve_key(&self.prefixed(key)?, anchoring).await
+    }
+
+    async fn allows_special_files(&self) -> Result<bool, ClientError> {
+        self.client.allows_special_files().await
+    }
+
+    async fn discard(&self, sealed: &Segment) {
+        self.client.discard(sealed).await;
+    }
+
+    async fn delete(&self, key: &Key) -> Result<(), ClientError> {
+        self.client.delete(&self.prefixed(key)?, Precondition::None).await
+    }
+
+    async fn rename(&self, from: &Key, to: &Key, no_replace: bool) -> Result<(), ClientError> {
+        self.client.rename(&self.prefixed(from)?, &self.prefixed(to)?, no_replace).await
+    }
+
+    async fn set_attributes(
+        &self,
+        key: &Key,
+        entry: &KeyEntry,
+        attributes: Attributes,
+    ) -> Result<KeyEntry, ClientError> {
+        self.client.set_attributes(&self.prefixed(key)?, entry.blob, attributes).await
+    }
+
+    async fn capacity(&self) -> Result<Capacity, ClientError> {
+        let status = self.client.status().await?;
+        Ok(Capacity { total_bytes: status.total_bytes, free_bytes: status.free_bytes, keys: status.keys })
+    }
+
+    async fn quotas(&self) -> Result<Vec<wire::Quota>, ClientError> {
+        match self.client.quotas_over(&self.prefix).await {
+            Err(ClientError::AccessDenied { .. }) => Ok(Vec::new()),
+            quotas => quotas,
+        }
+    }
+
+    fn limits_generation(&self, key: &Key) -> Option<u64> {
+        self.client.limits_generation(&self.prefix, key)
+    }
+
+    async fn limits_of(&self, key: &Key, anchor: Option<Anchor>) -> Result<wire::GetQuotasResponse, ClientError> {
+        let key = self.prefixed(key)?;
+        let followed = match anchor {
+            Some(anchor) => self.client.follow_key(&key, anchor).await?,
+            None => None,
+        };
+        self.client.limits_of(&followed.and_then(|found| found.key).unwrap_or(key)).await
+    }
+
+    fn is_low_on_space(&self) -> bool {
+        self.client.has_low_nodes()
+    }
+
+    async fn keep_refused(
+        &self,
+        commit: BlobCommit,
+        source: Option<BlobId>,
+        anchor: Option<Anchor>,
+    ) -> Result<u64, ClientError> {
+        self.client.keep_refused(self.prefixed_commit(&commit)?, source, anchor).await
+    }
+
+    fn report_lost_write(&self, key: &Key, cause: String) {
+        self.client.report_lost_write(format!("{}{key}", self.prefix), cause);
+    }
+
+    async fn directory(&self) -> Result<DirectoryAttributes, ClientError> {
+        let key = self.directory_key();
+        let Some(kept) = self.client.get_value(&key).await? else { return Ok(DirectoryAttributes::default()) };
+        Ok(serde_json::from_slice(&kept).unwrap_or_else(|error| {
+            tracing::warn!(%key, %error, "cannot parse the stored directory attributes; using the mount's defaults");
+            DirectoryAttributes::default()
+        }))
+    }
+
+    async fn set_directory(&self, attributes: DirectoryAttributes) -> Result<(), ClientError> {
+        let text = serde_json::to_vec(&attributes).expect("integers always serialize to JSON");
+        self.client.put_value(&self.directory_key(), text.into()).await
+    }
+
+    fn watch(&self) -> ClientWatch {
+        let source = match self.view.index() {
+            None => WatchSource::Masters(Box::new(self.client.watch(&self.pattern()))),
+            index => WatchSource::Past(index),
+        };
+        ClientWatch { source, store: self.clone() }
+    }
+
+    fn shared_locks(&self) -> Option<SharedLocks> {
+        self.view.index().is_none().then(|| SharedLocks(Arc::new(self.clone())))
+    }
+
+    fn made_change(&self, index: u64) -> bool {
+        self.client.made_change(index)
+    }
+
+    fn activity(&self) -> Option<Arc<dyn StoreActivity>> {
+        Some(Arc::new(self.clone()))
+    }
+
+    fn known_stamped_entry(&self, key: &Key) -> Option<StampedEntry> {
+        self.client.known_stamped_entry(&self.prefixed(key).ok()?).filter(|_| self.view.index().is_none())
+    }
+
+    async fn stamped_entry(&self, key: &Key) -> Result<Option<StampedEntry>, ClientError> {
+        self.view.entry(&self.prefixed(key)?).await
+    }
+
+    async fn set_attributes_stamped(
+        &self,
+        key: &Key,
+        current: &StampedEntry,
+        attributes: Attributes,
+    ) -> Result<StampedEntry, ClientError> {
+        self.set_masked_attributes(key, current, attributes, AttributeMask::ALL).await
+    }
+
+    async fn set_masked_attributes(
+        &self,
+        key: &Key,
+        current: &StampedEntry,
+        attributes: Attributes,
+        mask: AttributeMask,
+    ) -> Result<StampedEntry, ClientError> {
+        self.client.set_masked_attributes(&self.prefixed(key)?, current.entry.blob, attributes, mask).await
+    }
+
+    async fn follow_key(&self, key: &Key, anchor: Anchor) -> Result<Option<FollowedKey>, ClientError> {
+        if self.view.index().is_some() {
+            return Ok(None);
+        }
+        let followed = self.client.follow_key(&self.prefixed(key)?, anchor).await?;
+        Ok(followed.map(|found| FollowedKey::new(found.key.and_then(|key| self.strip_prefix(&key)), found.exists)))
+    }
+
+    async fn open_anchored(&self, key: &Key, anchor: Anchor) -> Result<Option<Self::Blob>, ClientError> {
+        self.open_following(self.prefixed(key)?, anchor).await
+    }
+
+    async fn begin_anchored(
+        &self,
+        key: &Key,
+        anchor: Anchor,
+        precondition: Precondition,
+        layout: Option<Layout>,
+    ) -> Result<Self::Segment, ClientError> {
+        self.begin_following(self.prefixed(key)?, anchor, precondition, layout).await
+    }
+
+    async fn commit_anchored(
+        &self,
+        commit: BlobCommit,
+        file: FileChange,
+        attributes: Option<&CommitAttributes>,
+        anchoring: Anchoring,
+    ) -> Result<KeyEntry, ClientError> {
+        self.client.commit_anchored(self.prefixed_commit(&commit)?, file, attributes, anchoring).await
+    }
+
+    async fn rename_into(
+        &self,
+        from: &Key,
+        to: &Key,
+        no_replace: bool,
+        parent_file: Option<u64>,
+    ) -> Result<(), ClientError> {
+        self.client.rename_into(&self.prefixed(from)?, &self.prefixed(to)?, no_replace, parent_file).await
+    }
+
+    fn key_limit_bytes(&self) -> usize {
+        KEY_LIMIT_BYTES.saturating_sub(self.prefix.len())
+    }
+
+    async fn check_directories(&self) -> Result<(), ClientError> {
+        self.client.check_directories().await
+    }
+
+    async fn find_name(&self, marker: &Key) -> Result<FoundName, ClientError> {
+        self.view.find_name(&self.prefixed(marker)?).await
+    }
+
+    async fn list_directory(
+        &self,
+        prefix: &str,
+        start_after: Option<&Key>,
+        limit: u32,
+    ) -> Result<DirectoryPage, ClientError> {
+        let start_after = start_after.map(|name| self.prefixed(name)).transpose()?;
+        let page = self.view.list_directory(&format!("{}{prefix}", self.prefix), start_after.as_ref(), limit).await?;
+        Ok(DirectoryPage {
+            keys: self.without_prefix(page.keys),
+            directories: self.without_prefix(page.directories),
+            continue_after: page.continue_after.and_then(|key| self.strip_prefix(&key)),
+        })
+    }
+
+    async fn remove_directory(&self, marker: &Key) -> Result<DirectoryChange, ClientError> {
+        self.client.remove_directory(&self.prefixed(marker)?).await
+    }
+
+    async fn rename_directory(
+        &self,
+        from: &Key,
+        to: &Key,
+        no_replace: bool,
+        parent_file: Option<u64>,
+    ) -> Result<DirectoryChange, ClientError> {
+        self.client.rename_directory_into(&self.prefixed(from)?, &self.prefixed(to)?, no_replace, parent_file).await
+    }
+
+    async fn touch_directories(&self, touches: &[DirectoryTouch]) -> Result<(), ClientError> {
+        let full = |touch: &DirectoryTouch| {
+            Ok(DirectoryTouch { marker: self.prefixed(&touch.marker)?, file: touch.file, time: touch.time })
+        };
+        self.client.touch_directories(&touches.iter().map(full).collect::<Result<Vec<_>, ClientError>>()?).await
+    }
+
+    async fn allows_links_and_user_attributes(&self) -> Result<bool, ClientError> {
+        self.client.allows_links_and_user_attributes().await
+    }
+
+    async fn user_attributes(&self, key: &Key) -> Result<Option<(StampedEntry, UserAttributes)>, ClientError> {
+        self.view.user_attributes(&self.prefixed(key)?).await
+    }
+
+    async fn change_user_attributes(
+        &self,
+        key: &Key,
+        file: u64,
+        change: &UserAttributeChange,
+    ) -> Result<StampedEntry, UserAttributeError> {
+        self.client.change_user_attributes(&self.prefixed(key)?, file, change).await
+    }
+
+    async fn commit_with_user_attributes(
+        &self,
+        commit: BlobCommit,
+        file: FileChange,
+        user_attributes: &UserAttributes,
+    ) -> Result<KeyEntry, ClientError> {
+        self.client.commit_with_user_attributes(self.prefixed_commit(&commit)?, file, user_attributes).await
+    }
+
+    async fn root_user_attributes(&self) -> Result<UserAttributes, ClientError> {
+        // A prefix that is too long for the key cannot have stored any.
+        let Ok(key) = self.root_user_attributes_key() else { return Ok(UserAttributes::default()) };
+        let stored = self.client.get_value(&key).await?.unwrap_or_default();
+        UserAttributes::decode(&stored).map_err(|_| ClientError::Refused {
+            what: "read the directory's extended attributes",
+            why: format!("the value of {:?} is damaged; replace it with an empty one (cairn kv put)", key.as_str()),
+        })
+    }
+
+    async fn set_root_user_attributes(&self, user_attributes: &UserAttributes) -> Result<(), ClientError> {
+        self.client.put_value(&self.root_user_attributes_key()?, user_attributes.encode()).await
+    }
+}
+
+impl StoreActivity for ClientStore {
+    fn last_transfer(&self) -> Option<Instant> {
+        self.client.last_transfer()
+    }
+
+    fn outage_since(&self) -> Option<Instant> {
+        self.client.outage_since()
+    }
+}
+
+impl NameStore for ClientStore {
+    fn with_attributes(mut blob: ClientBlob, attributes: Attributes) -> ClientBlob {
+        blob.stamped.entry.attributes = attributes;
+        blob
+    }
+
+    fn with_stamped_entry(mut blob: ClientBlob, stamped: StampedEntry) -> ClientBlob {
+        blob.stamped.changed = stamped.changed;
+        Self::with_attributes(blob, stamped.entry.attributes)
+    }
+
+    async fn commit_after(
+        &self,
+        changes: &[NameChange],
+        commit: BlobCommit,
+        file: FileChange,
+    ) -> Result<(KeyEntry, Vec<Result<(), ClientError>>), ClientError> {
+        let changes = self.prefixed_changes(changes)?;
+        self.client.commit_after(&changes, self.prefixed_commit(&commit)?, file).await
+    }
+
+    async fn owns(&self, keys: &[&Key]) -> bool {
+        match keys.iter().map(|key| self.prefixed(key)).collect::<Result<Vec<_>, _>>() {
+            // After the loss of a lock, the change must fail while its caller waits.
+            Ok(_) if self.client.check_locks("defer the change").is_err() => false,
+            Ok(keys) => self.client.owns(&keys.iter().collect::<Vec<_>>()).await,
+            Err(_) => false,
+        }
+    }
+
+    async fn change_names(&self, changes: &[NameChange]) -> Vec<Result<(), ClientError>> {
+        match self.prefixed_changes(changes) {
+            Ok(changes) => self.client.change_names(&changes).await,
+            Err(error) => vec![Err(error); changes.len()],
+        }
+    }
+
+    async fn change_names_once(&self, changes: &[StampedChange]) -> Vec<Result<(), ClientError>> {
+        let masked: Vec<_> = changes.iter().map(|stamped| (stamped.clone(), AttributeMask::ALL)).collect();
+        self.change_names_masked(&masked).await
+    }
+
+    async fn change_names_masked(&self, changes: &[(StampedChange, AttributeMask)]) -> Vec<Result<(), ClientError>> {
+        let full = |(stamped, mask): &(StampedChange, AttributeMask)| {
+            Ok((StampedChange { change: stamped.change.with_keys(|name| self.prefixed(name))?, ..*stamped }, *mask))
+        };
+        match changes.iter().map(full).collect::<Result<Vec<_>, ClientError>>() {
+            Ok(changes) => self.change_names_following(&changes).await,
+            Err(error) => vec![Err(error); changes.len()],
+        }
+    }
+}
+
+impl StoreWatch for ClientWatch {
+    async fn next(&mut self) -> Result<WatchEvent, ClientError> {
+        let event = match &mut self.source {
+            WatchSource::Masters(watch) => watch.next().await?,
+            WatchSource::Past(unreported) => match unreported.take() {
+                Some(applied_index) => WatchEvent::Begun { applied_index },
+                None => std::future::pending().await,
+            },
+        };
+        let WatchEvent::Changes { changes, applied_index } = event else { return Ok(event) };
+        let named = |change: KeyChange| Some(KeyChange { key: self.store.strip_prefix(&change.key)?, ..change });
+        Ok(WatchEvent::Changes { changes: changes.into_iter().filter_map(named).collect(), applied_index })
+    }
+}
+
+impl OpenSegment for ClientSegment {
+    fn layout(&self) -> Layout {
+        *self.writer.layout()
+    }
+
+    fn id(&self) -> SegmentId {
+        self.writer.segment()
+    }
+
+    fn new_file(&self) -> u64 {
+        self.writer.new_file()
+    }
+
+    async fn write_row(&mut self, row: u64, data: Bytes) -> Result<(), ClientError> {
+        let _transfer = Transfer::begin();
+        self.writer.write_row(row, data).await
+    }
+
+    async fn read_row(&mut self, row: u64, length: usize) -> Result<Bytes, ClientError> {
+        let _transfer = Transfer::begin();
+        self.writer.read_row(row, length).await
+    }
+
+    async fn may_lack_space(&mut self, row_length: usize) -> bool {
+        self.writer.may_lack_space(row_length).await
+    }
+
+    async fn confirm_rows(&mut self) -> Result<(), ClientError> {
+        let _transfer = Transfer::begin();
+        self.writer.flush().await
+    }
+
+    async fn seal(self, commit: &BlobCommit) -> Result<Segment, ClientError> {
+        let commit = self.store.prefixed_commit(commit)?;
+        let _transfer = Transfer::begin();
+        self.writer.seal_for(&commit).await
+    }
+
+    async fn seal_readable(&mut self, commit: &BlobCommit) -> Result<Option<Segment>, ClientError> {
+        let commit = self.store.prefixed_commit(commit)?;
+        let _transfer = Transfer::begin();
+        self.writer.seal_readable(&commit).await.map(Some)
+    }
+
+    async fn abort(self) {
+        self.writer.abort().await;
+    }
+}
+
+impl OpenBlob for ClientBlob {
+    fn entry(&self) -> KeyEntry {
+        self.stamped.entry
+    }
+
+    fn stamped_entry(&self) -> StampedEntry {
+        self.stamped
+    }
+
+    fn extents(&self) -> Vec<Extent> {
+        self.found.blob().extents.clone()
+    }
+
+    fn next_data(&self, offset: u64) -> Option<Range<u64>> {
+        self.found.next_data(offset)
+    }
+
+    fn layout(&self) -> Option<Layout> {
+        self.found.layout().copied()
+    }
+
+    fn placement(&self) -> Placement {
+        let on_nodes = self.found.segments().iter().filter(|segment| segment.contents.is_none());
+        let chunks: Vec<&Chunk> = on_nodes.flat_map(|segment| &segment.chunks).collect();
+        let places = chunks.iter().filter_map(|chunk| self.found.node(chunk.place?.node));
+        let nodes: BTreeSet<String> = places.map(|node| node.name.clone()).collect();
+        let unreadable = chunks.iter().filter(|chunk| !self.found.chunk_state(chunk).can_be_read()).count();
+        Placement { nodes: nodes.into_iter().collect(), chunks: chunks.len(), unreadable }
+    }
+
+    fn digest(&self) -> Digest {
+        Digest::from_bytes(self.found.blob().digest)
+    }
+
+    async fn read(&self, offset: u64, length: usize) -> Result<Bytes, ClientError> {
+        let _transfer = Transfer::begin();
+        self.reader.read(offset, length).await
+    }
+}

@@ -1,0 +1,91 @@
+//! The task that sends deferred changes to the store, one batch at a time, until each is applied or has failed.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use cairn_client::{ClientError, NAME_CHANGES_LIMIT};
+use cairn_proto::records::AttributeMask;
+use tokio::time::{sleep, sleep_until};
+
+use super::SharedQueue;
+use super::change::{ChangeEvidence, DeferredChange, describe_failure};
+use crate::filesystem::store::blob_store::NameStore;
+
+/// The delay before retrying a request that got no response.
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
+
+/// The final result of a change, or `None` if it must be sent again.
+type Outcome = Option<Result<(), ClientError>>;
+
+/// Sends queued changes in batches until the task is aborted.
+pub(super) async fn send<S: NameStore>(store: Arc<S>, pending: Arc<SharedQueue>) {
+    loop {
+        let due = pending.queue.lock().due();
+        let Some(due) = due else {
+            pending.queued.notified().await;
+            continue;
+        };
+        tokio::select! {
+            () = pending.flush_requested.notified() => {}
+            () = sleep_until(due) => {}
+        }
+        let batch: Vec<DeferredChange> = pending.queue.lock().changes().take(NAME_CHANGES_LIMIT).cloned().collect();
+        let results = apply(store.as_ref(), &batch).await;
+        pending.queue.lock().settle(results);
+        pending.settled.notify_waiters();
+    }
+}
+
+/// Applies a batch and returns the result of each change. Retries indefinitely, because the changes have already been
+/// acknowledged to their callers.
+async fn apply<S: NameStore>(store: &S, batch: &[DeferredChange]) -> Vec<Result<(), ClientError>> {
+    let mut outcomes: Vec<Outcome> = vec![None; batch.len()];
+    loop {
+        let open: Vec<usize> = (0..batch.len()).filter(|index| outcomes[*index].is_none()).collect();
+        let request: Vec<_> = open.iter().map(|index| batch[*index].to_request()).collect();
+        for (index, response) in open.into_iter().zip(store.change_names_masked(&request).await) {
+            let change = &batch[index];
+            outcomes[index] = outcome(store, change, &batch[index + 1..], response).await;
+            if let Some(Err(error)) = &outcomes[index] {
+                let error = describe_failure(error.to_string());
+                tracing::error!(key = %change.key, %error, "an acknowledged attribute change was lost");
+                store.report_lost_write(&change.key, error.to_string());
+            }
+        }
+        if outcomes.iter().all(Option::is_some) {
+            return outcomes.into_iter().flatten().collect();
+        }
+        sleep(RETRY_PAUSE).await;
+    }
+}
+
+/// Interprets the response to a change. `later` are the changes that follow it in its batch.
+async fn outcome<S: NameStore>(
+    store: &S,
+    change: &DeferredChange,
+    later: &[DeferredChange],
+    response: Result<(), ClientError>,
+) -> Outcome {
+    match response {
+        Err(unknown @ ClientError::OutcomeUnknown { .. }) => {
+            let mask = change.mask_after(later);
+            if mask == AttributeMask::NONE {
+                return Some(Ok(()));
+            }
+            let current = loop {
+                match store.stamped_entry(&change.key).await {
+                    Ok(current) => break current,
+                    Err(error) if error.is_no_answer() => sleep(RETRY_PAUSE).await,
+                    Err(error) => return Some(Err(error)),
+                }
+            };
+            match ChangeEvidence::of(&change.result, mask, current.as_ref()) {
+                ChangeEvidence::Applied => Some(Ok(())),
+                ChangeEvidence::NotApplied => None,
+                ChangeEvidence::Inconclusive => Some(Err(unknown)),
+            }
+        }
+        Err(error) if error.is_no_answer() => None,
+        result => Some(result),
+    }
+}

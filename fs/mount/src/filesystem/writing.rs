@@ -1,0 +1,14 @@
+//! The files that are being written: their sessions, their buffered data and their commits.
+
+mod contents;
+mod quota_claims;
+mod row_budget;
+mod session;
+mod session_table;
+
+pub(crate) use contents::{CommitTarget, Contents};
+pub(crate) use row_budget::RowBudget;
+pub(crate) use session::{
+    ContentChange, HandleRole, SessionGuard, SessionName, SessionParams, SessionState, WriteSession,
+};
+pub(crate) use session_table::SessionTable;

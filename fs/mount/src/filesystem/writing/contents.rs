@@ -1,0 +1,406 @@
+//! The data of a file that is being written: the location of each row, the buffered row, and the extents for the next
+//! commit.
+
+mod checkpoint;
+mod current_row;
+mod holes;
+mod length;
+mod merge_plan;
+mod open_segment;
+mod row_map;
+mod rows;
+
+use std::sync::Arc;
+
+use bytes::{Bytes, BytesMut};
+use cairn_client::{Anchor, ClientError, Precondition};
+use cairn_codec::{Digest, Layout, row_digest};
+use cairn_proto::ids::BlobId;
+use cairn_proto::records::{EXTENTS_LIMIT, Extent, ExtentPage, Key, KeyEntry, PAGED_EXTENTS_LIMIT, Segment};
+use tokio::time::Instant;
+
+use super::row_budget::RowBudget;
+use crate::filesystem::posix::FsError;
+use crate::filesystem::store::{BlobStore, OpenBlob, OpenSegment};
+use current_row::CurrentRow;
+use merge_plan::plan_merges;
+use row_map::RowMap;
+
+/// The most zeros that one operation stores in place of holes, unless `fallocate` has reserved the range.
+const ZERO_FILL_LIMIT_BYTES: u64 = 1 << 30;
+
+/// The key and the precondition of the next commit.
+#[derive(Debug, Clone)]
+pub(crate) struct CommitTarget {
+    pub(crate) key: Key,
+    /// Leads to the file if another client has renamed `key`.
+    pub(crate) anchor: Option<Anchor>,
+    pub(crate) precondition: Precondition,
+    /// Whether all changes since the last commit are `O_APPEND` writes, which can be reapplied on another version.
+    pub(crate) only_appends: bool,
+}
+
+impl CommitTarget {
+    /// Returns the precondition for opening another transaction. The first transaction of an exclusive create may still
+    /// reserve the name, even after it was aborted, so absence is only checked at the commit.
+    const fn reopen_precondition(&self) -> Precondition {
+        match self.precondition {
+            Precondition::Absent => Precondition::None,
+            known => known,
+        }
+    }
+
+    /// Opens the blob that the next commit would replace.
+    pub(crate) async fn open<S: BlobStore>(&self, store: &S) -> Result<Option<S::Blob>, ClientError> {
+        match self.anchor {
+            Some(anchor) => Box::pin(store.open_anchored(&self.key, anchor)).await,
+            None => store.open(&self.key).await,
+        }
+    }
+
+    /// Opens a transaction for rows that are already written. If `defers_conflict` is set, it succeeds even if the file
+    /// was changed or deleted.
+    async fn begin_for_rows<S: BlobStore>(
+        &self,
+        store: &S,
+        layout: Layout,
+        defers_conflict: bool,
+    ) -> Result<S::Segment, ClientError> {
+        match self.begin(store, Some(layout), defers_conflict).await {
+            Err(ClientError::KeyNotFound { .. }) if defers_conflict => {
+                Self { precondition: Precondition::None, ..self.clone() }.begin(store, Some(layout), false).await
+            }
+            begun => begun,
+        }
+    }
+
+    /// Opens another transaction. If `accepts_any_version` is set, it succeeds even if the key has changed.
+    pub(crate) async fn begin<S: BlobStore>(
+        &self,
+        store: &S,
+        layout: Option<Layout>,
+        accepts_any_version: bool,
+    ) -> Result<S::Segment, ClientError> {
+        let begin = |precondition| async move {
+            match self.anchor {
+                Some(anchor) => Box::pin(store.begin_anchored(&self.key, anchor, precondition, layout)).await,
+                None => store.begin(&self.key, precondition, layout).await,
+            }
+        };
+        // The precondition comes first: without it, a write-once cluster refuses a file's own later commits.
+        match begin(self.reopen_precondition()).await {
+            Err(ClientError::KeyChanged { .. }) if accepts_any_version => begin(Precondition::None).await,
+            result => result,
+        }
+    }
+}
+
+/// The extents, size and digest to commit.
+#[derive(Debug)]
+pub(crate) struct FrozenContents {
+    pub(crate) extents: Vec<Extent>,
+    pub(crate) size_bytes: u64,
+    pub(crate) digest: Digest,
+}
+
+/// The data of a file that is being written. It must not be used after an error.
+///
+/// Invariants between calls:
+/// - The first `filled_bytes` are in rows, which are stored or are holes. The rest of the file is implicit zeros.
+/// - Rows have locations without gaps. Only the last row may lack a location, and then it is `current`.
+/// - Every row except the last is full.
+/// - `digest` is the sum over all rows except holes and `current`.
+/// - In the open segment, only the row `partial` is not full. At the seal it must be the last row.
+pub(crate) struct Contents<S: BlobStore> {
+    store: Arc<S>,
+    budget: Arc<RowBudget>,
+    layout: Layout,
+    size_bytes: u64,
+    filled_bytes: u64,
+    /// The file size reserved by `fallocate`.
+    reserved_bytes: u64,
+    rows: RowMap,
+    current: Option<CurrentRow>,
+    digest: Digest,
+    segment: Option<S::Segment>,
+    /// The time at which the segment was opened, if it was opened before its first row was written.
+    begun: Instant,
+    next_open_row: u64,
+    partial: Option<u64>,
+    /// The blob from which sealed rows are read: the last commit, or the source of a copy.
+    source: Option<Arc<S::Blob>>,
+    /// The previous `source` if it has extent pages, which the next `source` need not fetch again.
+    earlier_source: Option<Arc<S::Blob>>,
+    /// The entry of the last commit.
+    committed: Option<KeyEntry>,
+}
+
+impl<S: BlobStore> Contents<S> {
+    /// Creates an empty file that writes to `segment`.
+    pub(crate) fn empty(store: Arc<S>, budget: Arc<RowBudget>, segment: S::Segment) -> Self {
+        let layout = segment.layout();
+        Self { segment: Some(segment), ..Self::without_segment(store, budget, layout) }
+    }
+
+    fn without_segment(store: Arc<S>, budget: Arc<RowBudget>, layout: Layout) -> Self {
+        Self {
+            store,
+            budget,
+            layout,
+            size_bytes: 0,
+            filled_bytes: 0,
+            reserved_bytes: 0,
+            rows: RowMap::default(),
+            current: None,
+            digest: Digest::ZERO,
+            segment: None,
+            begun: Instant::now(),
+            next_open_row: 0,
+            partial: None,
+            source: None,
+            earlier_source: None,
+            committed: None,
+        }
+    }
+
+    /// Creates the contents of a committed blob. They are readable, and [`Contents::adopt`] adds a segment for writing.
+    pub(crate) fn from_blob(store: Arc<S>, budget: Arc<RowBudget>, blob: Arc<S::Blob>) -> Self {
+        let mut contents = Self::without_segment(store, budget, blob.layout().unwrap_or_default());
+        contents.committed = Some(blob.entry());
+        contents.set_source(blob);
+        contents
+    }
+
+    /// Creates the contents of `blob` with the same store and memory budget as `self`.
+    pub(super) fn with_blob(&self, blob: Arc<S::Blob>) -> Self {
+        let mut contents = Self::from_blob(Arc::clone(&self.store), Arc::clone(&self.budget), blob);
+        // A blob without rows has no layout.
+        contents.layout = contents.fixed_layout().unwrap_or(self.layout);
+        contents
+    }
+
+    /// Creates an empty file with the same store, memory budget and layout as `self`.
+    pub(super) fn new_empty(&self) -> Self {
+        Self::without_segment(Arc::clone(&self.store), Arc::clone(&self.budget), self.layout)
+    }
+
+    /// Takes the rows of `blob` as the whole file.
+    fn set_source(&mut self, blob: Arc<S::Blob>) {
+        self.rows = RowMap::from_extents(&blob.extents());
+        self.size_bytes = blob.entry().size_bytes;
+        // A blob that is one hole has no rows, so the next segment chooses the layout.
+        self.filled_bytes = if self.rows.rows() == 0 { 0 } else { self.size_bytes };
+        self.digest = blob.digest();
+        self.source = Some(blob);
+    }
+
+    pub(crate) const fn layout(&self) -> Layout {
+        self.layout
+    }
+
+    pub(crate) const fn size_bytes(&self) -> u64 {
+        self.size_bytes
+    }
+
+    /// Returns true if a row is buffered in memory.
+    pub(super) const fn holds_memory(&self) -> bool {
+        self.current.is_some()
+    }
+
+    /// Writes `data` at `offset`, and turns any gap before it into zeros or a hole.
+    pub(crate) async fn write(&mut self, target: &CommitTarget, offset: u64, mut data: Bytes) -> Result<(), FsError> {
+        let end = offset.saturating_add(data.len() as u64);
+        self.check_size(end)?;
+        // A gap within the row that contains `offset` is zero-filled when that row is written.
+        self.fill(target, offset - offset % self.row_size() as u64).await?;
+        let mut at = offset;
+        while !data.is_empty() {
+            let (row, within) = self.split(at);
+            let taken = data.len().min(self.row_size() - within);
+            let piece = data.split_to(taken);
+            if taken == self.row_size() {
+                self.replace_row(target, row, piece).await?;
+            } else {
+                self.patch_row(target, row, within, &piece).await?;
+            }
+            at += taken as u64;
+            self.filled_bytes = self.filled_bytes.max(at);
+        }
+        self.size_bytes = self.size_bytes.max(at);
+        Ok(())
+    }
+
+    /// Reads `length` bytes at `offset`, or fewer at the end of the file.
+    pub(crate) async fn read(&mut self, target: &CommitTarget, offset: u64, length: usize) -> Result<Bytes, FsError> {
+        let end = offset.saturating_add(length as u64).min(self.size_bytes);
+        let mut pieces = Vec::new();
+        let mut at = offset;
+        while at < end {
+            let (row, within) = self.split(at);
+            let piece = if at < self.filled_bytes {
+                let wanted = self.layout.row_length(end.min(self.filled_bytes), row) - within;
+                self.read_row_range(target, row, within, wanted).await?
+            } else {
+                Bytes::from(vec![0; usize::try_from(end - at).expect("the remainder is at most the requested length")])
+            };
+            at += piece.len() as u64;
+            pieces.push(piece);
+        }
+        Ok(concatenate(pieces))
+    }
+
+    /// Appends the bytes of `other` from offset `from` on, one row at a time. These bytes must be in the open segment
+    /// or the buffered row of `other`.
+    pub(super) async fn append_from(
+        &mut self,
+        target: &CommitTarget,
+        other: &mut Self,
+        from: u64,
+    ) -> Result<(), FsError> {
+        // A writer that waits for row memory must hold none.
+        other.evict_row(target).await?;
+        let mut at = from;
+        while at < other.size_bytes {
+            let piece = other.read(target, at, other.row_size() - other.split(at).1).await?;
+            at += piece.len() as u64;
+            self.write(target, self.size_bytes, piece).await?;
+        }
+        Ok(())
+    }
+
+    /// Writes the buffered row to the open segment if it is dirty, and releases its memory.
+    pub(super) async fn evict_row(&mut self, target: &CommitTarget) -> Result<(), FsError> {
+        self.begin_for_buffered_row(target, target.only_appends).await?;
+        let Some(mut current) = self.current.take() else { return Ok(()) };
+        self.digest.add(&row_digest(current.row(), current.bytes()));
+        if current.is_dirty() {
+            let bytes = current.send();
+            // From here on the bytes count against the client's own memory limit.
+            let row = current.row();
+            drop(current);
+            self.send(target, row, bytes).await?;
+        }
+        Ok(())
+    }
+
+    /// Drops the buffered row. The file must have no uncommitted changes.
+    pub(crate) fn release_buffers(&mut self) {
+        self.earlier_source = None;
+        if let Some(current) = self.current.take() {
+            debug_assert!(!current.is_dirty(), "buffers are released only after a commit");
+            self.digest.add(&row_digest(current.row(), current.bytes()));
+        }
+    }
+
+    /// Writes all remaining data to the open segment and returns the description for the commit. [`Contents::seal`]
+    /// then makes the data durable. Needs no memory from the row budget.
+    pub(crate) async fn freeze(&mut self, target: &CommitTarget) -> Result<FrozenContents, FsError> {
+        self.check_hole(self.size_bytes)?;
+        self.zero_fill_to_size(target).await?;
+        self.send_buffered_row(target).await?;
+        if self.rows.hole_rows() == self.rows.rows() {
+            (self.rows, self.filled_bytes) = (RowMap::default(), 0);
+        }
+        let limit = if self.store.allows_extent_pages() { PAGED_EXTENTS_LIMIT } else { EXTENTS_LIMIT };
+        self.merge(target, plan_merges(self.rows.runs(), self.row_size() as u64, limit)).await?;
+        if self.rows.uses_open_segment() {
+            self.pad_partial_row(self.next_open_row).await?;
+        } else {
+            self.abort_segment().await;
+        }
+        let mut digest = self.digest;
+        if let Some(current) = &self.current {
+            digest.add(&row_digest(current.row(), current.bytes()));
+        }
+        let open = self.segment.as_ref().map(OpenSegment::id);
+        let extents = self.rows.extents(self.size_bytes, self.row_size() as u64, open);
+        Ok(FrozenContents { extents, size_bytes: self.size_bytes, digest })
+    }
+
+    /// Returns the ID of the blob that contains the previously sealed rows.
+    pub(crate) fn source(&self) -> Option<BlobId> {
+        self.source.as_ref().map(|blob| blob.entry()).or(self.committed).map(|entry| entry.blob)
+    }
+
+    /// Records that the rows which [`Contents::seal`] made durable were committed as `entry`.
+    pub(crate) fn mark_committed(&mut self, entry: KeyEntry, sealed: Option<&Segment>) {
+        if let Some(sealed) = sealed {
+            self.rows.seal(sealed.id);
+            (self.segment, self.next_open_row, self.partial) = (None, 0, None);
+        }
+        self.committed = Some(entry);
+        if let Some(source) = self.source.take() {
+            self.earlier_source = ExtentPage::are_needed_for(&source.extents()).then_some(source);
+        }
+    }
+
+    /// Opens the blob that contains the sealed rows, so that they stay readable if the key is replaced or deleted.
+    pub(super) async fn pin_source_blob(&mut self, target: &CommitTarget) -> Result<Option<Arc<S::Blob>>, FsError> {
+        let (None, Some(committed)) = (&self.source, self.committed) else { return Ok(self.source.clone()) };
+        let blob = match self.earlier_source.take() {
+            Some(earlier) => self.store.open_after(&target.key, &earlier).await?,
+            None => self.store.open(&target.key).await?,
+        };
+        let is_of_file = blob.as_ref().is_some_and(|blob| blob.entry().file == committed.file);
+        let blob = if is_of_file { blob } else { target.open(&*self.store).await? };
+        let blob = match blob {
+            // The masters accept a commit that is based on the blob from which the current one was recoded.
+            Some(current) if current.entry().is_recoding_of(&committed) => self.store.open_former(committed).await?,
+            current => current.filter(|blob| blob.entry().blob == committed.blob),
+        };
+        self.source = Some(Arc::new(blob.ok_or_else(|| replaced_error(&target.key))?));
+        Ok(self.source.clone())
+    }
+
+    /// Makes an empty file a copy of `blob` by sharing its rows, without transferring data.
+    pub(crate) async fn share(&mut self, blob: Arc<S::Blob>) {
+        self.clear().await;
+        if let Some(layout) = blob.layout().filter(|layout| *layout != self.layout) {
+            self.abort_segment().await;
+            self.layout = layout;
+        }
+        self.set_source(blob);
+    }
+
+    /// Returns the layout of the existing rows, if there are any. Later segments must use the same layout.
+    pub(crate) fn fixed_layout(&self) -> Option<Layout> {
+        (self.rows.rows() > 0 || self.current.is_some()).then_some(self.layout)
+    }
+
+    /// Discards everything written since the last commit.
+    pub(super) async fn abandon(&mut self) {
+        (self.current, self.source, self.earlier_source) = (None, None, None);
+        self.abort_segment().await;
+    }
+
+    const fn row_size(&self) -> usize {
+        self.layout.row_size_bytes()
+    }
+
+    /// Splits a file offset into a row number and an offset within that row.
+    fn split(&self, offset: u64) -> (u64, usize) {
+        let row_size = self.row_size() as u64;
+        let within = usize::try_from(offset % row_size).expect("an offset within a row fits in usize");
+        (offset / row_size, within)
+    }
+
+    /// Returns the buffer size for `length` bytes of a row, rounded up to whole cells.
+    fn buffer_size(&self, length: usize) -> usize {
+        length.max(1).next_multiple_of(self.layout.cell_size_bytes()).min(self.row_size())
+    }
+}
+
+fn replaced_error(key: &Key) -> FsError {
+    FsError::Replaced { key: key.to_string() }
+}
+
+fn concatenate(mut pieces: Vec<Bytes>) -> Bytes {
+    if pieces.len() <= 1 {
+        return pieces.pop().unwrap_or_default();
+    }
+    let mut bytes = BytesMut::with_capacity(pieces.iter().map(Bytes::len).sum());
+    for piece in &pieces {
+        bytes.extend_from_slice(piece);
+    }
+    bytes.freeze()
+}

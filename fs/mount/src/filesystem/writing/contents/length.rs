@@ -1,0 +1,161 @@
+use bytes::Bytes;
+use cairn_codec::Digest;
+use cairn_proto::records::HOLES_LIMIT_BYTES;
+
+use super::row_map::{RowLocation, RowMap};
+use super::{CommitTarget, Contents, ZERO_FILL_LIMIT_BYTES};
+use crate::filesystem::posix::FsError;
+use crate::filesystem::store::{BlobStore, OpenSegment};
+
+/// Size limits, truncation and zero-filling.
+impl<S: BlobStore> Contents<S> {
+    /// Fails with [`FsError::TooLarge`] if `size_bytes` exceeds the layout's maximum file size.
+    pub(crate) fn check_size(&self, size_bytes: u64) -> Result<(), FsError> {
+        let limit_bytes = self.layout.largest_length_bytes();
+        if size_bytes > limit_bytes {
+            return Err(FsError::TooLarge { what: "a file", length_bytes: size_bytes, limit_bytes });
+        }
+        Ok(())
+    }
+
+    /// Fails with [`FsError::TooLarge`] if extending the data to `offset` would leave too large a hole.
+    pub(crate) fn check_hole(&self, offset: u64) -> Result<(), FsError> {
+        let (what, length_bytes, limit_bytes) = if self.store.allows_extent_pages() {
+            let earlier = self.hole_bytes() - (self.size_bytes - self.filled_bytes);
+            ("a total hole size", earlier.saturating_add(offset.saturating_sub(self.filled_bytes)), HOLES_LIMIT_BYTES)
+        } else {
+            let what = "not all masters are known to support holes, and a gap";
+            (what, offset.saturating_sub(self.filled_bytes.max(self.reserved_bytes)), ZERO_FILL_LIMIT_BYTES)
+        };
+        if length_bytes > limit_bytes { Err(FsError::TooLarge { what, length_bytes, limit_bytes }) } else { Ok(()) }
+    }
+
+    /// Exempts the first `size_bytes` of the file from the limit on zero-filling.
+    pub(crate) fn reserve(&mut self, size_bytes: u64) {
+        self.reserved_bytes = self.reserved_bytes.max(size_bytes);
+    }
+
+    /// Computes the digest of the rows that remain after truncating to `size_bytes`, without modifying the file.
+    pub(crate) async fn digest_after_truncation(
+        &mut self,
+        target: &CommitTarget,
+        size_bytes: u64,
+    ) -> Result<Digest, FsError> {
+        self.pin_source_blob(target).await?;
+        self.digest_without(target, self.layout.row_count(size_bytes)..u64::MAX).await
+    }
+
+    /// Truncates or extends the file. `digest` is the digest of the rows that remain after a truncation.
+    ///
+    /// An extension gets no rows until the commit, because most programs that set the size in advance have
+    /// written the data by then.
+    pub(crate) async fn resize(
+        &mut self,
+        target: &CommitTarget,
+        size_bytes: u64,
+        digest: Digest,
+    ) -> Result<(), FsError> {
+        self.check_size(size_bytes)?;
+        if size_bytes == 0 {
+            self.clear().await;
+        } else if size_bytes < self.filled_bytes {
+            self.shrink(target, size_bytes, digest).await?;
+        }
+        self.size_bytes = size_bytes;
+        self.reserved_bytes = self.reserved_bytes.min(size_bytes);
+        Ok(())
+    }
+
+    pub(super) async fn clear(&mut self) {
+        if let Some(unused) = self.drop_all() {
+            unused.abort().await;
+        }
+    }
+
+    /// Drops all data. Returns the open segment if it contained any, so that the caller can abort it.
+    pub(crate) fn drop_all(&mut self) -> Option<S::Segment> {
+        self.current = None;
+        self.rows = RowMap::default();
+        self.digest = Digest::ZERO;
+        (self.size_bytes, self.filled_bytes, self.reserved_bytes) = (0, 0, 0);
+        self.partial = None;
+        let was_used = std::mem::take(&mut self.next_open_row) > 0;
+        self.segment.take_if(|_| was_used)
+    }
+
+    /// Returns the bytes that a commit would store after an extension to `size_bytes`, including the zeros that
+    /// [`Contents::fill`] would add.
+    pub(crate) fn bytes_to_store(&self, size_bytes: u64) -> u64 {
+        let (row_size, gap) = (self.row_size() as u64, size_bytes.saturating_sub(self.filled_bytes));
+        let hole = if !self.store.allows_extent_pages() {
+            0
+        } else if self.layout.row_count(self.filled_bytes).checked_sub(1).is_some_and(|last| self.is_hole(last)) {
+            gap
+        } else {
+            let after_last_row = size_bytes.saturating_sub(self.filled_bytes.next_multiple_of(row_size));
+            if after_last_row < row_size { 0 } else { after_last_row }
+        };
+        self.size_bytes - self.hole_bytes() + gap - hole
+    }
+
+    /// Returns the bytes in stored rows after a write from `offset` to `end`.
+    pub(crate) fn stored_bytes_after_write(&self, offset: u64, end: u64) -> u64 {
+        let (first, within) = self.split(offset);
+        let growth = |row| {
+            let stored = if self.is_hole(row) { 0 } else { self.layout.row_length(self.filled_bytes, row) };
+            (self.layout.row_length(self.filled_bytes.max(end), row) - stored) as u64
+        };
+        self.bytes_to_store(offset - within as u64) + (first..self.layout.row_count(end)).map(growth).sum::<u64>()
+    }
+
+    /// Extends the rows up to the size of the file.
+    pub(crate) async fn zero_fill_to_size(&mut self, target: &CommitTarget) -> Result<(), FsError> {
+        self.fill(target, self.size_bytes).await
+    }
+
+    /// Extends the rows up to `end`: completes a stored last row with zeros, and adds a hole if the store allows that.
+    /// Commits call this, so it must not wait for the row budget.
+    pub(super) async fn fill(&mut self, target: &CommitTarget, end: u64) -> Result<(), FsError> {
+        while self.filled_bytes < end {
+            let (row, within) = self.split(self.filled_bytes);
+            // A hole below one row would save little, and would keep older clients from reading the file.
+            let starts_hole = within == 0 && end - self.filled_bytes >= self.row_size() as u64;
+            let extends_hole =
+                self.layout.row_count(self.filled_bytes).checked_sub(1).is_some_and(|last| self.is_hole(last));
+            if (starts_hole || extends_hole) && self.store.allows_extent_pages() {
+                // A buffered last row needs its location before the hole follows it.
+                self.evict_row(target).await?;
+                self.rows.replace(row..self.layout.row_count(end), RowLocation::Hole);
+                self.filled_bytes = end;
+                break;
+            }
+            let row_end = ((row + 1) * self.row_size() as u64).min(end);
+            let length = self.layout.row_length(row_end, row);
+            let mut bytes = self.read_row_range(target, row, 0, within).await?.to_vec();
+            bytes.resize(length, 0);
+            self.replace_row(target, row, Bytes::from(bytes)).await?;
+            self.filled_bytes = row_end;
+        }
+        Ok(())
+    }
+
+    async fn shrink(&mut self, target: &CommitTarget, size_bytes: u64, digest: Digest) -> Result<(), FsError> {
+        let kept = self.layout.row_count(size_bytes);
+        self.current.take_if(|current| current.row() >= kept);
+        self.digest = digest;
+        self.rows.truncate(kept);
+        // Now `kept` rows remain, and the last one still has its old length.
+        self.filled_bytes = self.filled_bytes.min(kept * self.row_size() as u64);
+        let length = self.layout.row_length(size_bytes, kept - 1);
+        if size_bytes < self.filled_bytes && !self.is_hole(kept - 1) {
+            self.load(target, kept - 1, length).await?.resize(length);
+            // A row of the open segment cannot shrink, so a tiny file would hold a whole row.
+            if kept == 1 && self.rows.uses_open_segment() {
+                self.rows = RowMap::default();
+                self.abort_segment().await;
+            }
+        }
+        self.filled_bytes = size_bytes;
+        Ok(())
+    }
+}

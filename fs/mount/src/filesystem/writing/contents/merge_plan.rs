@@ -1,0 +1,118 @@
+//! Decides which extents a commit copies into one, so that a file does not have too many.
+
+use std::ops::Range;
+
+use cairn_proto::records::EXTENTS_LIMIT;
+
+use super::row_map::{RowLocation, Run};
+
+/// An extent below this size is small.
+const SMALL_EXTENT_BYTES: u64 = 2 << 20;
+/// The numbers of small extents at the end of a file that a commit merges. With the lowest, the result is not small.
+const TAIL_EXTENTS: Range<usize> = 32..65;
+/// The number of neighbouring extents that become one if a file exceeds its limit.
+const GROUP_EXTENTS: usize = 16;
+
+/// Returns the ranges of rows that a commit must copy, each into one extent, in order. The file then has at most
+/// `limit` extents.
+pub(super) fn plan_merges(runs: &[Run], row_size_bytes: u64, limit: usize) -> Vec<Range<u64>> {
+    let tail = small_tail(runs, row_size_bytes).filter(|tail| runs.len() - tail.len() < limit);
+    let merged = tail.map_or_else(|| smallest_groups(runs, limit), |tail| vec![tail]);
+    merged.into_iter().map(|group| runs[group.start].first..runs[group.end - 1].end()).collect()
+}
+
+/// Returns the small sealed runs that repeated appends have left before the commit's own rows, if there are enough.
+/// Merging them copies each appended row once, and keeps the file quick to open and to read.
+fn small_tail(runs: &[Run], row_size_bytes: u64) -> Option<Range<usize>> {
+    let is_sealed = |run: &Run| matches!(run.place, RowLocation::Sealed { .. });
+    let (appended, earlier) = runs.split_last().filter(|_| runs.len() > EXTENTS_LIMIT)?;
+    let is_small = |run: &&Run| is_sealed(run) && run.rows * row_size_bytes < SMALL_EXTENT_BYTES;
+    let count = earlier.iter().rev().take(TAIL_EXTENTS.end - 1).take_while(is_small).count();
+    let is_append = matches!(appended.place, RowLocation::Open { .. });
+    (is_append && TAIL_EXTENTS.contains(&count)).then(|| earlier.len() - count..earlier.len())
+}
+
+/// Returns the groups of runs with the fewest rows whose merges bring the file within `limit`, in order.
+fn smallest_groups(runs: &[Run], limit: usize) -> Vec<Range<usize>> {
+    let excess = runs.len().saturating_sub(limit);
+    if excess == 0 {
+        return Vec::new();
+    }
+    // Even if every group is merged, the result must leave room for the runs of an incomplete last group.
+    let size = GROUP_EXTENTS.max(runs.len().div_ceil(limit / 2));
+    let mut groups: Vec<Range<usize>> = (0..runs.len() / size).map(|group| group * size..(group + 1) * size).collect();
+    groups.sort_by_key(|group| runs[group.end - 1].end() - runs[group.start].first);
+    groups.extend(Some(groups.len() * size..runs.len()).filter(|rest| rest.len() > 1));
+    groups.truncate(excess.div_ceil(size - 1));
+    groups.sort_by_key(|group| group.start);
+    groups
+}
+
+#[cfg(test)]
+mod tests {
+    use cairn_proto::ids::SegmentId;
+    use cairn_proto::records::{EXTENTS_LIMIT, PAGED_EXTENTS_LIMIT};
+
+    use super::{RowLocation, plan_merges};
+    use crate::filesystem::writing::contents::row_map::RowMap;
+
+    const ROW: u64 = 256 << 10;
+
+    /// Commits the rows that are open, and returns the number of rows that the commit copies.
+    fn commit(map: &mut RowMap, limit: usize) -> u64 {
+        let mut copied = 0;
+        for rows in plan_merges(map.runs(), ROW, limit) {
+            map.replace(rows.clone(), RowLocation::Open { row: (1 << 40) + 2 * copied });
+            copied += rows.end - rows.start;
+        }
+        assert!(map.runs().len() <= limit, "{} extents", map.runs().len());
+        map.seal(SegmentId::generate());
+        copied
+    }
+
+    fn file_of(rows: u64) -> RowMap {
+        let mut map = RowMap::default();
+        map.replace(0..rows, RowLocation::Sealed { segment: SegmentId::generate(), row: 0 });
+        map
+    }
+
+    #[test]
+    fn synced_appends_copy_each_row_at_most_once() {
+        for rows in [1, 5] {
+            let mut map = RowMap::default();
+            let mut append = |_| {
+                map.replace(map.rows()..map.rows() + rows, RowLocation::Open { row: 0 });
+                commit(&mut map, PAGED_EXTENTS_LIMIT)
+            };
+            assert!((0..10_000).map(&mut append).sum::<u64>() <= 10_000 * rows);
+            assert!(map.runs().len() < 400);
+        }
+    }
+
+    #[test]
+    fn scattered_writes_copy_nothing_below_the_limit() {
+        let mut map = file_of(1 << 20);
+        for write in 0..2000 {
+            map.set(write * 7919 % (1 << 19), RowLocation::Open { row: 0 });
+            assert_eq!(commit(&mut map, PAGED_EXTENTS_LIMIT), 0);
+        }
+    }
+
+    #[test]
+    fn a_file_at_its_limit_merges_small_neighbours_and_not_large_extents() {
+        let mut map = file_of(1 << 20);
+        for write in 0..2000 {
+            map.set((1 << 19) + write * 7919 % 1000, RowLocation::Open { row: 0 });
+            assert!(commit(&mut map, EXTENTS_LIMIT) < 1000);
+        }
+    }
+
+    #[test]
+    fn any_number_of_runs_ends_within_the_limit() {
+        for writes in (32..600).chain([20_000]) {
+            let mut map = file_of(2 * writes + writes % 2);
+            (0..writes).for_each(|write| map.set(2 * write, RowLocation::Open { row: write }));
+            commit(&mut map, EXTENTS_LIMIT);
+        }
+    }
+}

@@ -1,0 +1,196 @@
+use std::ops::Range;
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use cairn_client::BlobCommit;
+use cairn_codec::row_digest;
+use cairn_proto::records::Segment;
+use tokio::time::Instant;
+
+use super::current_row::CurrentRow;
+use super::row_map::RowLocation;
+use super::{CommitTarget, Contents, ZERO_FILL_LIMIT_BYTES};
+use crate::filesystem::posix::FsError;
+use crate::filesystem::store::{BlobStore, OpenSegment};
+
+/// Maximum time that an open segment stays empty before it is replaced. A restarted node refuses segments that were
+/// placed on it before the restart.
+const EMPTY_SEGMENT_LIFETIME: Duration = Duration::from_secs(5);
+
+/// Management of the open segment, which receives new rows until it is sealed.
+impl<S: BlobStore> Contents<S> {
+    /// Uses `segment` for subsequent writes. Its layout must match [`Contents::fixed_layout`], if that is set.
+    pub(crate) fn adopt(&mut self, segment: S::Segment) {
+        if self.fixed_layout().is_none() {
+            self.layout = segment.layout();
+        }
+        self.segment = Some(segment);
+        self.begun = Instant::now();
+        self.next_open_row = 0;
+        self.partial = None;
+    }
+
+    /// Returns true if a segment is open for writing.
+    pub(crate) const fn has_segment(&self) -> bool {
+        self.segment.is_some()
+    }
+
+    /// Aborts the open segment. The file must not use any of its rows.
+    pub(crate) async fn abort_segment(&mut self) {
+        if let Some(segment) = self.segment.take() {
+            segment.abort().await;
+        }
+        self.next_open_row = 0;
+        self.partial = None;
+    }
+
+    /// Writes a row to the open segment and records its location.
+    pub(super) async fn send(&mut self, target: &CommitTarget, row: u64, bytes: Bytes) -> Result<(), FsError> {
+        let open_row = match self.rows.place(row) {
+            Some(RowLocation::Open { row: open_row }) => open_row,
+            Some(RowLocation::Sealed { .. } | RowLocation::Hole) | None => self.allocate(),
+        };
+        self.send_to(target, row, open_row, bytes).await
+    }
+
+    async fn send_to(&mut self, target: &CommitTarget, row: u64, open_row: u64, bytes: Bytes) -> Result<(), FsError> {
+        let is_full = bytes.len() == self.row_size();
+        let is_old = self.next_open_row == 0 && self.begun.elapsed() > EMPTY_SEGMENT_LIFETIME;
+        // Waiting for the masters during an outage would make the write time out.
+        let has_masters = || self.store.activity().is_none_or(|activity| activity.outage_since().is_none());
+        if self.segment.is_none() || (is_old && has_masters()) {
+            match Box::pin(target.begin_for_rows(&*self.store, self.layout, target.only_appends)).await {
+                // Dropping the old segment aborts it in the background.
+                Ok(segment) => self.segment = Some(segment),
+                Err(error) if self.segment.is_none() => return Err(error.into()),
+                // The nodes may still accept the old segment.
+                Err(error) => {
+                    tracing::debug!(key = %target.key, %error, "cannot open a fresh segment; using the existing one");
+                }
+            }
+        }
+        let segment = self.segment.as_mut().expect("a segment was opened above");
+        segment.write_row(open_row, bytes).await?;
+        if is_full && self.partial == Some(open_row) {
+            self.partial = None;
+        } else if !is_full && open_row >= self.next_open_row {
+            self.partial = Some(open_row);
+        }
+        self.next_open_row = self.next_open_row.max(open_row + 1);
+        self.rows.set(row, RowLocation::Open { row: open_row });
+        Ok(())
+    }
+
+    /// Returns true unless the nodes are known to have space for the data written so far and `more_bytes` after it.
+    pub(crate) async fn may_lack_space(&mut self, more_bytes: usize) -> Result<bool, FsError> {
+        let unsent = self.current.as_ref().filter(|current| current.is_dirty() || more_bytes > 0);
+        let length = unsent.map_or(0, |current| current.bytes().len()) + more_bytes;
+        let Some(segment) = &mut self.segment else { return Ok(true) };
+        // Each copy of an unfinished row uses space, so first renew the figures with the rows that were already sent.
+        if segment.may_lack_space(length).await {
+            segment.confirm_rows().await?;
+        }
+        Ok(segment.may_lack_space(length).await)
+    }
+
+    /// Fails if the nodes have no space for the data written so far. Waits for them only if they are nearly full.
+    pub(crate) async fn confirm_space(&mut self, target: &CommitTarget) -> Result<(), FsError> {
+        if !self.store.is_low_on_space() || !self.may_lack_space(0).await? {
+            return Ok(());
+        }
+        Box::pin(self.send_buffered_row(target)).await?;
+        let Some(segment) = &mut self.segment else { return Ok(()) };
+        Ok(segment.confirm_rows().await?)
+    }
+
+    /// Writes the buffered row to the open segment if it is dirty, and keeps the buffer. Leaves a conflict to the commit,
+    /// which can then keep the contents.
+    pub(super) async fn send_buffered_row(&mut self, target: &CommitTarget) -> Result<(), FsError> {
+        self.begin_for_buffered_row(target, true).await?;
+        let Some(current) = self.current.as_mut().filter(|current| current.is_dirty()) else { return Ok(()) };
+        let (row, bytes) = (current.row(), current.send());
+        self.send(target, row, bytes).await
+    }
+
+    /// Opens a segment if the buffered row needs one. After a refusal, the row is still readable.
+    pub(super) async fn begin_for_buffered_row(
+        &mut self,
+        target: &CommitTarget,
+        defers_conflict: bool,
+    ) -> Result<(), FsError> {
+        if self.segment.is_none() && self.current.as_ref().is_some_and(CurrentRow::is_dirty) {
+            let segment = Box::pin(target.begin_for_rows(&*self.store, self.layout, defers_conflict)).await?;
+            self.adopt(segment);
+        }
+        Ok(())
+    }
+
+    /// Chooses a row of the open segment for a new file row. Reuses the partial row if the file no longer refers to it,
+    /// because only the last row of a segment may be partial.
+    fn allocate(&self) -> u64 {
+        self.partial.filter(|partial| !self.rows.uses_open_row(*partial)).unwrap_or(self.next_open_row)
+    }
+
+    /// Seals the open segment, if the file uses it, in preparation for `commit`. The segment outlives a conflict, so
+    /// that its rows can be reapplied or kept as a refused version.
+    pub(crate) async fn seal(&mut self, commit: &BlobCommit) -> Result<Option<Segment>, FsError> {
+        if !self.rows.uses_open_segment() {
+            return Ok(None);
+        }
+        if let Some(segment) = &mut self.segment
+            && let Some(sealed) = segment.seal_readable(commit).await?
+        {
+            return Ok(Some(sealed));
+        }
+        let segment = self.segment.take().ok_or(FsError::Unfinished)?;
+        Ok(Some(segment.seal(commit).await?))
+    }
+
+    /// Returns true if the bytes written since the last commit are still readable.
+    pub(crate) fn can_read_uncommitted(&self) -> bool {
+        self.segment.is_some() || !self.rows.uses_open_segment()
+    }
+
+    /// Pads the open segment's partial row with zeros unless it is the last of `open_rows`. The extent still ends
+    /// where the file ends.
+    pub(super) async fn pad_partial_row(&mut self, open_rows: u64) -> Result<(), FsError> {
+        let Some(open_row) = self.partial.filter(|row| row + 1 < open_rows) else { return Ok(()) };
+        let row_size = self.row_size();
+        let last = self.rows.rows().saturating_sub(1);
+        let length = match self.rows.place(last) {
+            Some(RowLocation::Open { row }) if row == open_row => self.layout.row_length(self.filled_bytes, last),
+            _ => 0,
+        };
+        let segment = self.segment.as_mut().ok_or(FsError::Unfinished)?;
+        let mut bytes = BytesMut::zeroed(row_size);
+        if length > 0 {
+            bytes[..length].copy_from_slice(&segment.read_row(open_row, length).await?);
+        }
+        segment.write_row(open_row, bytes.freeze()).await?;
+        self.partial = None;
+        Ok(())
+    }
+
+    /// Copies each of `ranges` to the end of the open segment, where it becomes one extent. The ranges must be in
+    /// order, and no row may be dirty.
+    pub(super) async fn merge(&mut self, target: &CommitTarget, ranges: Vec<Range<u64>>) -> Result<(), FsError> {
+        if ranges.is_empty() {
+            return Ok(());
+        }
+        let hole_rows = ranges.iter().map(|rows| rows.end - rows.start - self.data_rows(rows.clone())).sum::<u64>();
+        let length_bytes = hole_rows * self.row_size() as u64;
+        if length_bytes > ZERO_FILL_LIMIT_BYTES {
+            let what = "the file has too many extents, and filling holes";
+            return Err(FsError::TooLarge { what, length_bytes, limit_bytes: ZERO_FILL_LIMIT_BYTES });
+        }
+        self.pad_partial_row(u64::MAX).await?;
+        for row in ranges.into_iter().flatten() {
+            let bytes = self.read_row_range(target, row, 0, self.layout.row_length(self.filled_bytes, row)).await?;
+            if self.is_hole(row) {
+                self.digest.add(&row_digest(row, &bytes));
+            }
+            self.send_to(target, row, self.next_open_row, bytes).await?;
+        }
+        Ok(())
+    }
+}

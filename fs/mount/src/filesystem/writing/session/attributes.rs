@@ -1,0 +1,84 @@
+//! The attributes of a session: those that it has set, on top of the stored ones.
+
+use cairn_client::{ClientError, CommitAttributes};
+use cairn_proto::records::{AttributeMask, AttributeMerge, KeyEntry, StampedEntry};
+
+use super::SessionState;
+use crate::filesystem::posix::{
+    AttributeChange, FsError, next_change_time, while_caller_waits, with_current_mtime, without_privileges,
+};
+use crate::filesystem::store::BlobStore;
+
+/// The maximum number of attempts to send an attribute change. An attempt fails if another client commits during it.
+const SEND_ATTEMPTS: usize = 1000;
+
+impl<S: BlobStore> SessionState<S> {
+    /// Changes the file's attributes. They wait for the next commit if that creates or overwrites the file, and are
+    /// otherwise sent to the store immediately.
+    pub(crate) async fn change_attributes(&mut self, change: &AttributeChange) -> Result<(), FsError> {
+        self.check()?;
+        let is_appending = self.target.only_appends && !self.is_displaced;
+        let is_sent = self.committed.is_some() && !self.is_unlinked && (!self.is_dirty || is_appending);
+        if let Some(stored) = self.stored.filter(|_| is_sent) {
+            let new = self.send_attributes(stored, change).await?;
+            self.own_attributes = self.own_attributes.without(change.mask());
+            self.adopt_attributes(&new);
+        } else {
+            self.own_attributes = self.own_attributes.with(change.mask());
+            self.attributes = change.apply_to(self.attributes);
+            self.changed = next_change_time(self.stored_changed);
+        }
+        self.commits_if_empty = true;
+        Ok(())
+    }
+
+    /// Applies `change` to the current version of the file, which may be newer than `stored`.
+    async fn send_attributes(&mut self, stored: KeyEntry, change: &AttributeChange) -> Result<StampedEntry, FsError> {
+        let own = StampedEntry { changed: self.stored_changed, hole_bytes: self.hole_bytes(), ..stored.into() };
+        let (store, key) = (&self.store, &self.target.key);
+        let mut known = store.known_stamped_entry(key);
+        for _ in 0..SEND_ATTEMPTS {
+            let found =
+                if known.is_some() { known.take() } else { while_caller_waits(store.stamped_entry(key)).await? };
+            let found = found.filter(|found| found.entry.file == stored.file);
+            let current = found.unwrap_or(own);
+            let attributes = change.apply_to(current.entry.attributes);
+            match while_caller_waits(store.set_masked_attributes(key, &current, attributes, change.mask())).await {
+                Err(FsError::Store(ClientError::KeyChanged { .. })) if found.is_some() => {}
+                sent => return sent,
+            }
+        }
+        Err(FsError::LookAgain)
+    }
+
+    /// Shows the attributes of `current`, a version of the session's file, except for those that the session has set.
+    pub(crate) fn adopt_attributes(&mut self, current: &StampedEntry) {
+        if let Some(stored) = &mut self.stored {
+            stored.attributes = current.entry.attributes;
+            self.attributes = self.own_attributes.apply(stored.attributes, self.attributes);
+            self.note_user_attribute_change(current);
+        }
+    }
+
+    /// Returns the effect of the next commit on the stored attributes.
+    pub(super) fn commit_attributes(&self) -> CommitAttributes {
+        let (base, user_attributes) = self.user_attributes.clone().map(|pending| (pending.base, pending.new)).unzip();
+        let merge = self.stored.map(|stored| AttributeMerge::new(stored.file, self.own_attributes, base));
+        let mut attributes = user_attributes.map(CommitAttributes::from).unwrap_or_default();
+        attributes.merge = merge;
+        attributes
+    }
+
+    /// Sets the modification time and the change time, as a write does.
+    pub(super) fn touch(&mut self) {
+        self.own_attributes = self.own_attributes.with(AttributeMask::MTIME);
+        self.attributes = with_current_mtime(self.attributes);
+        self.changed = next_change_time(self.stored_changed);
+    }
+
+    /// Clears the set-user-ID and set-group-ID bits, even if another client sets them before the commit.
+    pub(super) fn drop_privileges(&mut self) {
+        self.own_attributes = self.own_attributes.with(AttributeMask::PRIVILEGES);
+        self.attributes = without_privileges(self.attributes);
+    }
+}

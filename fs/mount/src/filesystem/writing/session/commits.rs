@@ -1,0 +1,212 @@
+//! Committing a write session, and tracking its key.
+
+use std::sync::Arc;
+
+use cairn_client::{Anchor, Anchoring, BlobCommit, ClientError, FileChange, Precondition};
+use cairn_codec::Layout;
+use cairn_proto::ids::BlobId;
+use cairn_proto::records::{AttributeMask, Key, KeyEntry, StampedEntry};
+
+use super::SessionState;
+use crate::filesystem::posix::{FsError, OpenMode, while_caller_waits};
+use crate::filesystem::store::BlobStore;
+
+impl<S: BlobStore> SessionState<S> {
+    /// Commits uncommitted changes, unless the file is empty and was only opened. `killed_by` is the signal that is
+    /// killing the closing process, or 0.
+    ///
+    /// On success, the data is durable on its nodes and the key is durable on a majority of masters.
+    pub(crate) async fn flush(&mut self, killed_by: u32) -> Result<(), FsError> {
+        if self.contents.size_bytes() == 0 && !self.commits_if_empty {
+            return self.confirm_reservation().await;
+        }
+        self.commit(killed_by).await
+    }
+
+    /// Commits uncommitted changes, even if the file is empty.
+    pub(crate) async fn sync(&mut self) -> Result<(), FsError> {
+        self.commits_if_empty = true;
+        self.commit(0).await
+    }
+
+    /// Commits the file if it has uncommitted changes and is not unlinked.
+    pub(crate) async fn commit(&mut self, killed_by: u32) -> Result<(), FsError> {
+        self.check()?;
+        if self.is_unlinked || !self.is_dirty {
+            return Ok(());
+        }
+        self.is_changing = true;
+        self.pending.are_acknowledged = true;
+        let committed = self.commit_or_reapply(killed_by).await;
+        self.finish_operation(committed).await
+    }
+
+    /// Makes one attempt to commit. After a refusal the contents are as before.
+    pub(super) async fn try_commit(&mut self, killed_by: u32) -> Result<(), FsError> {
+        self.pending.refused = None;
+        let _in_flight = if self.store.limits_generation(&self.target.key).is_some() {
+            Some(self.claim.begin_commit().await)
+        } else {
+            None
+        };
+        let frozen = self.contents.freeze(&self.target).await?;
+        let mut commit = BlobCommit {
+            key: self.target.key.clone(),
+            precondition: self.commit_precondition(),
+            blob: BlobId::generate(),
+            extents: frozen.extents,
+            sealed: None,
+            size_bytes: frozen.size_bytes,
+            digest: frozen.digest,
+            attributes: self.attributes,
+            writer_killed_by_signal: killed_by,
+        };
+        commit.sealed = self.contents.seal(&commit).await?;
+        let (blob, sealed) = (commit.blob, commit.sealed.clone());
+        // After `O_TRUNC` of an empty file, the commit may replace any version.
+        let appends = self.has_only_appended() && matches!(commit.precondition, Precondition::Blob(_));
+        // The source blob can be omitted if it is the blob that the key already points to.
+        let source = self.contents.source().filter(|blob| self.target.precondition != Precondition::Blob(*blob));
+        let change = FileChange { number: self.new_file, appends, source };
+        let attributes = self.commit_attributes();
+        let mut anchoring = Anchoring::from(self.target.anchor);
+        anchoring.is_displaced = self.is_displaced;
+        let committed = self.store.commit_anchored(commit.clone(), change, Some(&attributes), anchoring).await;
+        let entry = match committed {
+            Ok(entry) => entry,
+            Err(error) => {
+                // A segment that stayed readable is aborted with the contents.
+                if let Some(sealed) = sealed.as_ref().filter(|_| !self.contents.has_segment()) {
+                    self.store.discard(sealed).await;
+                } else if matches!(
+                    error,
+                    ClientError::KeyChanged { .. } | ClientError::KeyNotFound { .. } | ClientError::KeyExists { .. }
+                ) {
+                    self.pending.refused = Some(commit);
+                }
+                return Err(error.into());
+            }
+        };
+        self.set_stored(StampedEntry::committed(entry, Some(self.stored_changed)));
+        if let Some(reservation) = self.reservation.take() {
+            reservation.finish();
+        }
+        self.claim.mark_committed();
+        self.has_overwritten |= !appends;
+        self.unchanged_bytes = self.contents.size_bytes();
+        self.contents.mark_committed(entry, sealed.as_ref());
+        self.committed = Some(blob);
+        (self.target.precondition, self.target.only_appends) = (Precondition::Blob(blob), true);
+        (self.shadows, self.pending.empties_file) = (false, false);
+        self.user_attributes = None;
+        (self.attributes, self.own_attributes) = (entry.attributes, AttributeMask::NONE);
+        self.is_dirty = false;
+        Ok(())
+    }
+
+    /// Returns true if all changes since the last commit are appends.
+    pub(super) fn has_only_appended(&self) -> bool {
+        let committed = self.stored.filter(|entry| Some(entry.blob) == self.committed);
+        committed.is_some_and(|entry| self.unchanged_bytes == entry.size_bytes)
+    }
+
+    /// Returns the file's entry in the store, and whether the session committed everything and only appended. Returns
+    /// `None` if the file is unlinked or not in the store.
+    pub(crate) fn final_entry(&self) -> Option<(KeyEntry, bool)> {
+        let entry = self.stored.filter(|_| !self.is_unlinked)?;
+        Some((entry, self.is_clean() && !self.has_overwritten))
+    }
+
+    /// Releases the row buffer and the open segment after the last writer has closed. Keeps the description of the last
+    /// commit.
+    pub(crate) async fn release_buffers(&mut self) {
+        self.claim.release();
+        self.reservation = None;
+        if self.failure.get().is_some() || self.is_dirty {
+            self.contents.abandon().await;
+        } else {
+            self.contents.abort_segment().await;
+            self.contents.release_buffers();
+        }
+    }
+
+    /// Returns true if the contents are identical to the last commit.
+    pub(crate) fn is_clean(&self) -> bool {
+        self.check().is_ok() && !self.is_dirty && !self.is_unlinked && self.committed.is_some()
+    }
+
+    /// Opens a segment for the next writes, so that errors such as a full cluster are reported at open. `layout`
+    /// applies only if the file has no data yet. If `is_compared`, the open has checked for a newer version, so a
+    /// conflict arose during the open and is left to the commit.
+    pub(crate) async fn open_segment(
+        &mut self,
+        layout: Option<Layout>,
+        mode: OpenMode,
+        is_compared: bool,
+    ) -> Result<(), FsError> {
+        if !self.contents.has_segment() && !self.is_unlinked {
+            let layout = self.contents.fixed_layout().or(layout);
+            let accepts_any_version = mode.truncates || ((mode.appends || is_compared) && self.target.only_appends);
+            let begun = self.target.begin(&*self.store, layout, accepts_any_version);
+            self.contents.adopt(while_caller_waits(begun).await?);
+        }
+        Ok(())
+    }
+
+    /// Returns the key and the file number of the last commit.
+    pub(crate) fn last_commit(&self) -> Option<(Key, u64)> {
+        self.stored.map(|entry| (self.target.key.clone(), entry.file))
+    }
+
+    /// Opens the blob of the last commit, so that it stays readable if the key is replaced or deleted.
+    pub(crate) async fn pin_last_commit(&mut self) -> Result<Option<Arc<S::Blob>>, FsError> {
+        self.check()?;
+        self.contents.pin_source_blob(&self.target).await
+    }
+
+    /// Keeps the last commit readable for open handles when no key points to it any more.
+    pub(crate) async fn keep_last_commit(&mut self) {
+        if self.check().is_ok()
+            && let Err(error) = self.contents.pin_source_blob(&self.target).await
+        {
+            // Later reads of sealed rows will fail with their own error.
+            tracing::debug!(key = %self.target.key, %error, "cannot keep the last commit of a file open");
+        }
+    }
+
+    /// Marks the file as unlinked. It is never committed again, and later writes do not require the key to exist.
+    pub(crate) fn mark_unlinked(&mut self) {
+        self.is_unlinked = true;
+        self.reservation = None;
+        self.target.precondition = Precondition::None;
+    }
+
+    /// Returns true if the file has been unlinked.
+    pub(crate) const fn is_unlinked(&self) -> bool {
+        self.is_unlinked
+    }
+
+    /// Returns true if the key exists in the store, so that a rename or deletion must be sent there.
+    pub(crate) fn is_in_store(&self) -> bool {
+        self.committed.is_some() || self.shadows
+    }
+
+    /// Returns true if the masters reserve the key for this session until its first commit.
+    pub(crate) fn reserves_key(&self) -> bool {
+        self.target.precondition == Precondition::Absent
+    }
+
+    /// Records the file's current entry in the store.
+    pub(super) fn set_stored(&mut self, stored: StampedEntry) {
+        (self.figures, self.pending.refused) = (None, None);
+        self.target.anchor = Some(Anchor::File(stored.entry.file));
+        (self.stored, self.stored_changed, self.changed) = (Some(stored.entry), stored.changed, stored.changed);
+    }
+
+    /// Takes the change time from `renamed`, the entry of the new key, if that is still the last commit.
+    pub(crate) fn note_rename(&mut self, renamed: Option<StampedEntry>) {
+        if let Some(renamed) = renamed.filter(|renamed| Some(renamed.entry.blob) == self.committed) {
+            (self.stored_changed, self.changed) = (renamed.changed, renamed.changed);
+        }
+    }
+}

@@ -1,0 +1,91 @@
+//! Preserves and reports the changes that a failed session had acknowledged.
+
+use cairn_client::{BlobCommit, ClientError, Precondition};
+use cairn_proto::records::Key;
+
+use super::SessionState;
+use crate::filesystem::posix::FsError;
+use crate::filesystem::store::BlobStore;
+use crate::filesystem::writing::contents::{CommitTarget, FrozenContents};
+
+/// The state of the changes since the last commit.
+#[derive(Debug, Default)]
+pub(super) struct PendingChanges {
+    /// Whether a change has succeeded for its program, and is neither committed nor reported as lost.
+    pub(super) are_acknowledged: bool,
+    /// Whether any change of the data was not an `O_APPEND` write.
+    pub(super) has_other_than_appends: bool,
+    /// Whether the changes are a truncation to length 0 and later `O_APPEND` writes, which fit any version.
+    pub(super) empties_file: bool,
+    /// The last attempt to commit the contents, if it lost a conflict.
+    pub(super) refused: Option<BlobCommit>,
+    /// The key and the number of the refused version that holds the contents.
+    kept_as: Option<(Key, u64)>,
+}
+
+impl<S: BlobStore> SessionState<S> {
+    /// Stores the changes as a refused version if `error` denies access to the file, or if the last attempt to commit
+    /// them lost a conflict.
+    pub(super) async fn keep_refused(&mut self, error: &FsError) {
+        let refused = self.pending.refused.take().filter(|commit| commit.size_bytes > 0);
+        let kept = if matches!(error, FsError::Store(ClientError::AccessDenied { .. })) {
+            let Some(from) = self.start_of_own_bytes() else { return };
+            self.keep_own_bytes(from).await
+        } else {
+            let Some(commit) = refused else { return };
+            let kept = self.store.keep_refused(commit, self.contents.source(), self.target.anchor).await;
+            kept.map(|version| (self.target.key.clone(), version)).map_err(FsError::from)
+        };
+        match kept {
+            Ok(kept) => self.pending.kept_as = Some(kept),
+            Err(error) => tracing::warn!(key = %self.target.key, %error, "cannot keep the refused contents"),
+        }
+    }
+
+    /// Returns the offset of the acknowledged changes, if they reach the end of the file without holes or stored bytes.
+    fn start_of_own_bytes(&self) -> Option<u64> {
+        let (from, size_bytes) = (self.unchanged_bytes, self.contents.size_bytes());
+        let replaces_all = self.pending.empties_file || !matches!(self.target.precondition, Precondition::Blob(_));
+        let are_contiguous =
+            self.target.only_appends || ((replaces_all || self.has_only_appended()) && self.contents.hole_bytes() == 0);
+        let are_pending = self.pending.are_acknowledged && !self.is_unlinked && from < size_bytes;
+        (are_pending && are_contiguous).then_some(from)
+    }
+
+    /// Copies the bytes after `from` into a refused version of the key that the program opened. The version shares
+    /// nothing with the file, which the access key may no longer read.
+    async fn keep_own_bytes(&mut self, from: u64) -> Result<(Key, u64), FsError> {
+        let key = self.opened_key.clone();
+        let target = CommitTarget { key, anchor: None, precondition: Precondition::None, only_appends: false };
+        let mut own = self.contents.new_empty();
+        own.append_from(&target, &mut self.contents, from).await?;
+        let FrozenContents { extents, size_bytes, digest } = own.freeze(&target).await?;
+        let empty = BlobCommit::of_new_empty_key(target.key.clone(), self.attributes);
+        let mut commit = BlobCommit { extents, size_bytes, digest, ..empty };
+        commit.sealed = own.seal(&commit).await?;
+        Ok((target.key, self.store.keep_refused(commit, None, None).await?))
+    }
+
+    /// Releases the quota claim if no commit will follow, and reports a loss once. Runs after every operation, so that
+    /// it covers each way in which a session can fail.
+    pub(super) fn settle_pending_changes(&mut self) {
+        let failure = self.check().err();
+        let has_changes = self.is_dirty && !self.is_unlinked;
+        if has_changes && failure.is_none() {
+            return;
+        }
+        self.claim.release();
+        let pending = std::mem::take(&mut self.pending);
+        if let Some(error) = failure.filter(|_| has_changes && pending.are_acknowledged) {
+            let key = pending.kept_as.as_ref().map_or(&self.target.key, |(key, _)| key);
+            let cause = match &pending.kept_as {
+                Some((_, version)) => format!(
+                    "another client changed the file; cairn get --at version:{version} reads the refused contents"
+                ),
+                None => error.to_string(),
+            };
+            tracing::warn!(%key, cause, "acknowledged writes were not committed");
+            self.store.report_lost_write(key, cause);
+        }
+    }
+}

@@ -1,0 +1,286 @@
+//! Reading and writing the data of a session.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use cairn_client::{ClientError, Precondition};
+use cairn_codec::Digest;
+
+use super::limits::PlannedSize;
+use super::{ContentChange, SessionState};
+use crate::filesystem::posix::{FsError, check_caller};
+use crate::filesystem::store::{BlobStore, REPLACE_RIGHTS};
+
+impl<S: BlobStore> SessionState<S> {
+    /// Writes `data` at `offset`, or appends it if `offset` is `None`. A failed session returns its first error.
+    pub(crate) async fn write(
+        &mut self,
+        offset: Option<u64>,
+        data: Bytes,
+        drops_privileges: bool,
+    ) -> Result<(), FsError> {
+        self.check()?;
+        if data.is_empty() {
+            return Ok(());
+        }
+        let is_appending = self.is_appending() && offset.is_none();
+        if is_appending {
+            self.commit_before_nodes_fill(data.len()).await?;
+        }
+        let only_appends = self.target.only_appends && offset.is_none();
+        let empties_file = self.pending.empties_file && offset.is_none();
+        let offset = offset.unwrap_or_else(|| self.contents.size_bytes());
+        let end = offset.saturating_add(data.len() as u64);
+        self.contents.check_size(end)?;
+        self.contents.check_hole(offset)?;
+        self.check_may_replace().await?;
+        let size = if only_appends {
+            PlannedSize::Appended(end)
+        } else {
+            PlannedSize::Stored(self.contents.stored_bytes_after_write(offset, end))
+        };
+        self.admit(size).await?;
+        if drops_privileges {
+            self.drop_privileges();
+        }
+        self.note_change(offset);
+        (self.target.only_appends, self.pending.empties_file) = (only_appends, empties_file);
+        self.pending.has_other_than_appends = !is_appending;
+        self.begin_change();
+        let written = match self.contents.write(&self.target, offset, data.clone()).await {
+            // The last row of the last commit could not be read, so nothing was written yet.
+            Err(FsError::Replaced { .. }) if only_appends => self.append_on_current_version(data).await,
+            written => written,
+        };
+        self.end_change(written).await
+    }
+
+    /// Makes an empty file a copy of `blob` by sharing its rows. Returns false, and changes nothing, if the file is not
+    /// empty.
+    pub(crate) async fn share(&mut self, blob: Arc<S::Blob>, drops_privileges: bool) -> Result<bool, FsError> {
+        self.check()?;
+        if self.contents.size_bytes() != 0 {
+            return Ok(false);
+        }
+        self.check_may_replace().await?;
+        if drops_privileges {
+            self.drop_privileges();
+        }
+        self.note_change(0);
+        self.begin_change();
+        self.contents.share(blob).await;
+        self.end_change(Ok(())).await?;
+        Ok(true)
+    }
+
+    /// Changes the file size. Afterwards a flush commits the file even if it is empty.
+    pub(crate) async fn resize(&mut self, size_bytes: u64) -> Result<(), FsError> {
+        self.check()?;
+        self.contents.check_size(size_bytes)?;
+        if size_bytes != self.contents.size_bytes() {
+            self.check_may_replace().await?;
+            self.admit(PlannedSize::Stored(self.contents.bytes_to_store(size_bytes).min(size_bytes))).await?;
+        }
+        // Computing the digest reads rows back. Do that first, so that a timeout leaves the file unchanged.
+        let is_cut = (1..self.contents.size_bytes()).contains(&size_bytes);
+        let digest =
+            if is_cut { self.contents.digest_after_truncation(&self.target, size_bytes).await? } else { Digest::ZERO };
+        check_caller()?;
+        self.commits_if_empty = true;
+        if size_bytes == self.contents.size_bytes() {
+            return Ok(());
+        }
+        self.note_change(size_bytes);
+        self.pending.empties_file = size_bytes == 0;
+        self.begin_change();
+        let resized = self.contents.resize(&self.target, size_bytes, digest).await;
+        self.end_change(resized).await
+    }
+
+    /// Turns `range` into zeros without changing the size. Rows that then hold only zeros become a hole.
+    pub(crate) async fn punch(&mut self, range: Range<u64>) -> Result<(), FsError> {
+        self.check()?;
+        self.check_may_replace().await?;
+        // Planning reads rows back. Do that first, so that a timeout leaves the file unchanged.
+        let Some(punch) = self.contents.plan_punch(&self.target, range.clone()).await? else { return Ok(()) };
+        let stored_bytes = self.contents.bytes_to_store(self.contents.size_bytes());
+        self.admit(PlannedSize::Stored(stored_bytes.saturating_sub(range.end - range.start))).await?;
+        check_caller()?;
+        self.note_change(range.start);
+        self.begin_change();
+        let punched = self.contents.punch(&self.target, punch).await;
+        self.end_change(punched).await
+    }
+
+    /// Returns the part of the file's size that is in holes, or 0 if the session has failed.
+    pub(crate) fn hole_bytes(&self) -> u64 {
+        if self.check().is_ok() { self.contents.hole_bytes() } else { 0 }
+    }
+
+    /// Returns the file's size, and the first range of data that ends after `offset`.
+    pub(crate) fn next_data(&self, offset: u64) -> Result<(u64, Option<Range<u64>>), FsError> {
+        self.check()?;
+        Ok((self.contents.size_bytes(), self.contents.next_data(offset)))
+    }
+
+    /// Gives the unwritten part of the file its rows immediately, for a resize without an open writer.
+    pub(crate) async fn fill(&mut self) -> Result<(), FsError> {
+        self.check()?;
+        self.begin_change();
+        let filled = self.contents.zero_fill_to_size(&self.target).await;
+        self.end_change(filled).await
+    }
+
+    /// Fails if a file of `size_bytes` would have too large a hole to be committed without further writes.
+    pub(crate) fn check_hole(&self, size_bytes: u64) -> Result<(), FsError> {
+        self.contents.check_hole(size_bytes)
+    }
+
+    /// Extends the file to at least `size_bytes`, and exempts that range from the limit on zero-filling.
+    pub(crate) async fn reserve(&mut self, size_bytes: u64) -> Result<(), FsError> {
+        if size_bytes > self.contents.size_bytes() {
+            self.resize(size_bytes).await?;
+        }
+        self.contents.reserve(size_bytes);
+        Ok(())
+    }
+
+    /// Empties the file for an open with `O_TRUNC`. Never waits, so that the file is truncated only if the caller also
+    /// receives the handle.
+    pub(crate) fn truncate_at_open(&mut self) {
+        self.target.only_appends = false;
+        if self.contents.size_bytes() > 0 || self.committed.is_some() {
+            // An open with `O_TRUNC` replaces whichever version the key has at commit time.
+            if self.committed.is_some() {
+                self.target.precondition = Precondition::None;
+            }
+            self.is_dirty = true;
+            self.note_change(0);
+            self.touch();
+            // Dropping the open segment aborts it in the background.
+            drop(self.contents.drop_all());
+            self.claim.release_bytes();
+        } else if self.shadows {
+            // The session began empty, but with the attributes of the file that it replaces.
+            self.touch();
+        }
+    }
+
+    /// Reads from the file, including uncommitted data.
+    pub(crate) async fn read(&mut self, offset: u64, length: usize) -> Result<Bytes, FsError> {
+        self.check()?;
+        self.contents.read(&self.target, offset, length).await
+    }
+
+    /// Discards uncommitted data and fails the session because `signal` killed the writer.
+    pub(crate) async fn abort_killed_writer(&mut self, signal: u32) -> Result<(), FsError> {
+        self.check()?;
+        if self.is_unlinked || !self.is_dirty {
+            return Ok(());
+        }
+        Err(self.fail(FsError::WriterKilled { signal }).await)
+    }
+
+    /// Writes out the buffered row to free its memory for other files.
+    pub(crate) async fn evict_row(&mut self) -> Result<(), FsError> {
+        if let Err(error) = self.check() {
+            return Err(self.fail(error).await);
+        }
+        // The data does not change, but an interrupted eviction would still leave the state unusable.
+        self.is_changing = true;
+        let shed = self.contents.evict_row(&self.target).await;
+        self.finish_operation(shed).await
+    }
+
+    /// Returns true if evicting the buffered row would free memory.
+    pub(crate) fn holds_memory(&self) -> bool {
+        self.contents.holds_memory()
+    }
+
+    /// Returns the session's first error, if it has failed.
+    pub(crate) fn check(&self) -> Result<(), FsError> {
+        if let Some(failure) = self.failure.get() {
+            return Err(failure.clone());
+        }
+        if self.is_changing { Err(FsError::Unfinished) } else { Ok(()) }
+    }
+
+    /// Refuses the first change after a commit if the access key may not replace that commit. The error would otherwise
+    /// arrive at `close`, where shells drop it.
+    async fn check_may_replace(&mut self) -> Result<(), FsError> {
+        if self.is_clean() {
+            self.store.check_rights(&self.target.key, REPLACE_RIGHTS).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns and clears the range of data that changed since the last call.
+    pub(crate) const fn take_change(&mut self) -> Option<ContentChange> {
+        self.change.take()
+    }
+
+    /// Records that the bytes at and after `offset` are about to change.
+    pub(super) fn note_change(&mut self, offset: u64) {
+        let size_before = self.contents.size_bytes();
+        self.unchanged_bytes = self.unchanged_bytes.min(offset);
+        self.pending.has_other_than_appends = true;
+        (self.target.only_appends, self.pending.empties_file) = (false, false);
+        self.add_change(ContentChange { from: offset.min(size_before), size_before, overwrites: offset < size_before });
+    }
+
+    pub(super) fn add_change(&mut self, change: ContentChange) {
+        self.change = Some(self.change.map_or(change, |earlier| ContentChange {
+            from: earlier.from.min(change.from),
+            size_before: earlier.size_before,
+            overwrites: earlier.overwrites || change.overwrites,
+        }));
+    }
+
+    pub(super) fn begin_change(&mut self) {
+        self.is_changing = true;
+        self.is_dirty = true;
+    }
+
+    async fn end_change(&mut self, result: Result<(), FsError>) -> Result<(), FsError> {
+        self.touch();
+        let admitted = async {
+            result?;
+            // An append was admitted before it was applied.
+            if !self.is_appending() {
+                self.check_limits().await?;
+            }
+            self.contents.confirm_space(&self.target).await
+        };
+        let result = admitted.await;
+        self.pending.are_acknowledged |= result.is_ok();
+        self.finish_operation(result).await
+    }
+
+    /// Finishes an operation. If `result` is an error, fails the session and discards uncommitted data.
+    pub(super) async fn finish_operation<T>(&mut self, result: Result<T, FsError>) -> Result<T, FsError> {
+        self.is_changing = false;
+        match result {
+            Ok(value) => Ok(value),
+            Err(error) => {
+                Box::pin(self.keep_refused(&error)).await;
+                Err(self.fail(error).await)
+            }
+        }
+    }
+
+    /// Fails the session and discards uncommitted data. Returns the session's first error.
+    pub(crate) async fn fail(&mut self, error: FsError) -> FsError {
+        let error = match error {
+            // Both errors mean that the key has changed since this file was opened.
+            FsError::Store(ClientError::KeyChanged { key } | ClientError::KeyNotFound { key }) => {
+                FsError::Replaced { key }
+            }
+            other => other,
+        };
+        let first = self.failure.get_or_init(|| error).clone();
+        self.reservation = None;
+        self.contents.abandon().await;
+        first
+    }
+}

@@ -1,0 +1,199 @@
+//! The write sessions of a mount, indexed by key.
+
+use std::collections::{BTreeMap, HashMap};
+use std::ops::Bound;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use cairn_client::{Anchor, FollowedKey};
+use cairn_proto::records::Key;
+use parking_lot::Mutex;
+
+use super::quota_claims::{QuotaClaim, QuotaClaims};
+use super::row_budget::RowBudget;
+use super::session::{SessionName, SessionParams, WriteSession};
+use crate::filesystem::kernel::{ChangeStamp, KernelCache};
+use crate::filesystem::posix::Inode;
+use crate::filesystem::store::BlobStore;
+
+/// The active write sessions of a mount.
+pub(crate) struct SessionTable<S: BlobStore> {
+    next_number: AtomicU64,
+    claims: Arc<QuotaClaims>,
+    sessions: Mutex<LiveSessions<S>>,
+    /// Notified whenever a key is bound to a session or unbound.
+    kernel: Arc<KernelCache>,
+}
+
+struct LiveSessions<S: BlobStore> {
+    /// The sessions that are bound to a key.
+    by_key: BTreeMap<Key, Arc<WriteSession<S>>>,
+    /// All sessions by number, including unlinked ones.
+    live: HashMap<u64, Arc<WriteSession<S>>>,
+}
+
+impl<S: BlobStore> LiveSessions<S> {
+    fn unbind(&mut self, session: &WriteSession<S>) {
+        let key = session.key();
+        if self.by_key.get(&key).is_some_and(|bound| bound.number() == session.number()) {
+            self.by_key.remove(&key);
+        }
+        session.set_name(SessionName { key, is_displaced: true });
+    }
+
+    fn rebind(&mut self, to: &Key, session: &Arc<WriteSession<S>>) {
+        let from = session.key();
+        if self.by_key.get(&from).is_some_and(|bound| bound.number() == session.number()) {
+            self.by_key.remove(&from);
+        }
+        if let Some(displaced) = self.by_key.insert(to.clone(), Arc::clone(session)) {
+            displaced.set_name(SessionName { key: to.clone(), is_displaced: true });
+        }
+        session.set_name(SessionName { key: to.clone(), is_displaced: false });
+    }
+}
+
+impl<S: BlobStore> SessionTable<S> {
+    pub(crate) fn new(kernel: Arc<KernelCache>) -> Self {
+        Self {
+            next_number: AtomicU64::new(0),
+            claims: Arc::default(),
+            sessions: Mutex::new(LiveSessions { by_key: BTreeMap::new(), live: HashMap::new() }),
+            kernel,
+        }
+    }
+
+    /// Creates a session and binds it to its key. Returns `None` if another session already has the key.
+    pub(crate) fn open(&self, inode: Inode, opening: SessionParams<S>) -> Option<Arc<WriteSession<S>>> {
+        let number = self.next_number.fetch_add(1, Ordering::Relaxed);
+        let session = Arc::new(WriteSession::new(number, inode, opening, QuotaClaim::new(Arc::clone(&self.claims))));
+        self.bind(&session).then_some(session)
+    }
+
+    /// Binds `session` to its key. Returns false if another session has the key and has not failed.
+    pub(crate) fn bind(&self, session: &Arc<WriteSession<S>>) -> bool {
+        let mut sessions = self.sessions.lock();
+        let key = session.key();
+        if sessions.by_key.get(&key).is_some_and(|bound| !bound.has_failed()) {
+            return false;
+        }
+        sessions.by_key.insert(key, session.clone());
+        sessions.live.insert(session.number(), session.clone());
+        self.kernel.names_changed();
+        true
+    }
+
+    /// Returns the session that is bound to `key`, unless that session has failed.
+    pub(crate) fn bound(&self, key: &Key) -> Option<Arc<WriteSession<S>>> {
+        self.sessions.lock().by_key.get(key).filter(|session| !session.has_failed()).cloned()
+    }
+
+    /// Takes its key from `session`.
+    pub(crate) fn unbind(&self, session: &WriteSession<S>) {
+        self.sessions.lock().unbind(session);
+        self.kernel.names_changed();
+    }
+
+    /// Binds `session` to the key `to`, to which this mount has renamed its file.
+    pub(crate) fn rebind(&self, to: &Key, session: &Arc<WriteSession<S>>) {
+        self.sessions.lock().rebind(to, session);
+        self.kernel.names_changed();
+    }
+
+    /// Applies what the store has reported about a session that had the name `known` and `anchor`. Returns false, and
+    /// changes nothing, if it no longer has them.
+    pub(crate) fn relocate(
+        &self,
+        session: &Arc<WriteSession<S>>,
+        (known, anchor): (&SessionName, Anchor),
+        followed: &FollowedKey,
+    ) -> bool {
+        let mut sessions = self.sessions.lock();
+        if session.has_ended() || session.name() != *known || session.anchor() != Some(anchor) {
+            return false;
+        }
+        let key = followed.key.as_ref().unwrap_or(&known.key);
+        let rival = sessions.by_key.get(key).filter(|bound| bound.number() != session.number() && !bound.has_failed());
+        let gets_key = match anchor {
+            _ if followed.key.is_none() || session.has_failed() => false,
+            Anchor::File(_) => followed.exists && rival.is_none_or(|rival| rival.anchor() != Some(anchor)),
+            _ => rival.is_none(),
+        };
+        if gets_key {
+            sessions.rebind(key, session);
+        } else {
+            sessions.unbind(session);
+            session.set_name(SessionName { key: key.clone(), is_displaced: true });
+        }
+        if session.name() != *known {
+            self.kernel.names_changed();
+        }
+        true
+    }
+
+    /// Removes a session that has ended.
+    pub(crate) fn remove(&self, session: &WriteSession<S>) {
+        self.unbind(session);
+        self.sessions.lock().live.remove(&session.number());
+    }
+
+    /// Returns the active session with this number.
+    pub(crate) fn get(&self, number: u64) -> Option<Arc<WriteSession<S>>> {
+        self.sessions.lock().live.get(&number).cloned()
+    }
+
+    /// Returns the directory's change counter, which also counts changes to session bindings.
+    pub(crate) fn stamp(&self) -> ChangeStamp {
+        self.kernel.stamp()
+    }
+
+    /// Returns true if any session is active.
+    pub(crate) fn has_live(&self) -> bool {
+        !self.sessions.lock().live.is_empty()
+    }
+
+    /// Returns all active sessions.
+    pub(crate) fn live(&self) -> Vec<Arc<WriteSession<S>>> {
+        self.sessions.lock().live.values().cloned().collect()
+    }
+
+    /// Returns the sessions whose keys are greater than `after` and at most `until`, in key order.
+    pub(crate) fn between(&self, after: Option<&Key>, until: Option<&Key>) -> Vec<(Key, Arc<WriteSession<S>>)> {
+        let start = after.map_or(Bound::Unbounded, Bound::Excluded);
+        let end = until.map_or(Bound::Unbounded, Bound::Included);
+        if let (Some(after), Some(until)) = (after, until)
+            && after >= until
+        {
+            return Vec::new();
+        }
+        let sessions = self.sessions.lock();
+        let in_range = sessions.by_key.range((start, end));
+        let sound = in_range.filter(|(_, session)| !session.has_failed());
+        sound.map(|(key, session)| (key.clone(), session.clone())).collect()
+    }
+
+    /// Returns the sessions whose keys start with `marker`.
+    pub(crate) fn below(&self, marker: &Key) -> Vec<Arc<WriteSession<S>>> {
+        let sessions = self.sessions.lock();
+        let below = sessions.by_key.range(marker..).take_while(|(key, _)| key.as_str().starts_with(marker.as_str()));
+        below.map(|(_, session)| session.clone()).filter(|session| !session.has_failed()).collect()
+    }
+
+    /// Evicts the buffered rows of idle files while writers wait for memory. Runs until dropped.
+    pub(crate) async fn reclaim_memory(self: Arc<Self>, budget: Arc<RowBudget>) {
+        loop {
+            budget.wait_for_shortage().await;
+            for session in self.live() {
+                if !budget.has_waiters() {
+                    break;
+                }
+                if let Some(mut state) = session.try_lock()
+                    && state.holds_memory()
+                    && let Err(error) = state.evict_row().await
+                {
+                    tracing::warn!(key = %session.key(), inode = %session.inode(), %error, "cannot write out a buffered row; the file's uncommitted data is lost");
+                }
+            }
+        }
+    }
+}
