@@ -291,7 +291,7 @@ pub(super) enum ComparisonKind {
     Synced(Place),
     Time,
     Snapshot,
-    /// The present, after `cairn undelete`.
+    /// The present, after `cairn undelete` or `cairn revert -r`.
     Undelete,
 }
 

@@ -24,7 +24,7 @@ pub(super) enum FindingKind {
     WrongListing,
     /// A time or a snapshot shows another state than the one that was recorded then.
     WrongPastState,
-    /// `cairn undelete` did not restore exactly the deleted files.
+    /// `cairn undelete` or `cairn revert -r` did not restore exactly the expected files.
     WrongUndelete,
     /// A tree shows a state that its steps cannot have produced.
     WrongTree,

@@ -83,6 +83,7 @@ pub(super) const OPERATIONS: &[Operation] = &[
     RECORD_STATE,
     on_one_mount("compare-past-state", 4, past_states::compare),
     UNDELETE,
+    on_one_mount("revert-tree", 2, past_states::revert_tree),
     on_one_mount("thin-out", 1, past_states::thin_out),
     on_both_mounts("open-together", 14, readers::open_together),
     on_both_mounts("fstat-between-reads", 6, readers::fstat_between_reads),

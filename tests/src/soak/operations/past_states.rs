@@ -9,7 +9,7 @@ use std::os::unix::fs::PermissionsExt;
 use rand::RngExt;
 use rand::seq::IndexedRandom;
 
-use crate::soak::client::Recorded;
+use crate::soak::client::{Client, Recorded};
 use crate::soak::clock::Time;
 use crate::soak::event::{Access, ChangeKind, ComparisonKind, Outcome, Place};
 use crate::soak::file_group::{FileGroup, GROUP_PREFIX, GroupFile};
@@ -29,6 +29,8 @@ const THINNING_WRITES: usize = UNTHINNED_VERSIONS + 4;
 /// Maximum number of points that a worker keeps.
 const MAX_POINTS: usize = 6;
 const MODES: [u32; 4] = [0o600, 0o640, 0o664, 0o755];
+/// The mode of the temporary files that workers pass to `cairn put`.
+const PUT_MODE: u32 = 0o600;
 const PERMISSION_BITS: u32 = 0o777;
 
 /// Changes the group, and records its new state as a time or a snapshot.
@@ -57,6 +59,25 @@ pub(super) fn compare(worker: &mut Worker) -> Recorded {
 
 pub(super) fn undelete(worker: &mut Worker) -> Recorded {
     change_group(worker)?.map_or(Ok(()), |group| undelete_and_remove(worker, group))
+}
+
+/// Overwrites, deletes and creates a file in a new directory, and reverts it to the point that `cairn changes` shows.
+pub(super) fn revert_tree(worker: &mut Worker) -> Recorded {
+    let mut group = FileGroup::new(worker.new_key(GROUP_PREFIX) + "/");
+    let [overwritten, deleted, created] = group.keys();
+    for key in [&overwritten, &deleted] {
+        group.insert(key.clone(), GroupFile { bytes: worker.write(Place::CommandLine, key)?, mode: PUT_MODE });
+    }
+    worker.write(Place::CommandLine, &overwritten)?;
+    worker.client.delete(Place::CommandLine, &deleted, false)?;
+    worker.write(Place::CommandLine, &created)?;
+    let target = worker.client.target(Place::CommandLine, &group.prefix, Access::Read)?;
+    let changes = target.command(&["changes", &group.prefix, "--pause", "0s", "--limit", "3", "--json"], &[])?;
+    let first = changes.json_lines::<serde_json::Value>().pop().unwrap_or_default();
+    // Without a point, the revert fails, which is a finding.
+    let point = first["before"].as_str().unwrap_or_default();
+    let command = ["revert", "-r", &group.prefix, "--at", point, "--yes", "--no-undo"];
+    restore_and_remove(&worker.client, &group, &command, Some(&created))
 }
 
 /// Overwrites a file until its versions are thinned out, which must not affect snapshots. Ends the group.
@@ -131,13 +152,19 @@ fn undelete_and_remove(worker: &Worker, mut group: FileGroup) -> Recorded {
         return Ok(());
     }
     group.files.append(&mut group.deleted);
+    restore_and_remove(client, &group, &["undelete", &group.pattern()], None)
+}
+
+/// Runs a command that must restore the files of `group` and delete the key `newer`. Then deletes the files.
+fn restore_and_remove(client: &Client, group: &FileGroup, command: &[&str], newer: Option<&String>) -> Recorded {
     let target = client.target(Place::CommandLine, &group.prefix, Access::Write)?;
-    let result = target.command(&["undelete", &group.pattern()], &[]);
+    let result = target.command(command, &[]);
     // A failed command may have restored some of the files.
     let outcome = if result.is_ok() { Outcome::Done } else { Outcome::Unknown };
-    for (key, file) in &group.files {
+    for key in group.files.keys().chain(newer) {
+        let bytes = group.files.get(key).map(|file| &file.bytes[..]);
         let restored = client.target(Place::CommandLine, key, Access::Write)?;
-        restored.record_change(target.opened, ChangeKind::Replace, Some(&file.bytes), outcome);
+        restored.record_change(target.opened, ChangeKind::Replace, bytes, outcome);
     }
     result?;
     group.compare(client, ComparisonKind::Undelete, None, target.opened)?;
