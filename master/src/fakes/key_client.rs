@@ -167,7 +167,7 @@ impl KeyClient {
     ) -> Result<wire::KeyEntry, Failure> {
         let (key, precondition) = (key.to_owned(), precondition.to_wire());
         let request = wire::RestoreVersionRequest { request: self.id(), key, at_index, precondition };
-        Ok(self.world.leader.blobs().restore(CommitPermissions::default(), request).await?.entry.unwrap())
+        Ok(self.world.leader.blobs().restore(CommitPermissions::default(), None, request).await?.entry.unwrap())
     }
 
     pub(crate) async fn purge(&self, key: &str) -> wire::PurgeResponse {

@@ -9,6 +9,7 @@ use crate::clock::Clock;
 use crate::state::State;
 use crate::state::encode;
 use crate::state::failure::Failure;
+use crate::state::history::Snapshot;
 use crate::state::keys;
 use crate::state::ledger::Ledger;
 use crate::state::records::{NumberRange, RevocationRecord, SessionRecord};
@@ -115,6 +116,11 @@ impl Sessions {
 
     /// Closes a session at its client's request. Succeeds if the session has already ended.
     pub(crate) async fn close(&self, id: SessionId) -> Result<(), Failure> {
+        // The upkeep of the history would delete the snapshot too, but too late for a purge that follows.
+        let held = Snapshot::read(&State(self.ledger.view()?.as_ref()), &keys::temporary_snapshot(id))?;
+        if let Some(snapshot) = held {
+            self.ledger.transact(|session| Ok(snapshot.plan_delete(session)?)).await?;
+        }
         if !self.table.begin_ending(id, |_| true) {
             return Ok(());
         }

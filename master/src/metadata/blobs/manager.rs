@@ -13,7 +13,7 @@ use super::list::list_refused;
 use super::namesake::check_no_namesake;
 use super::purge::purge_versions;
 use super::refused::plan_refused_version;
-use super::restore::{RestoreRequest, plan_restore};
+use super::restore::{RestoreRequest, check_parents, plan_restore};
 use super::user_attributes::{UserAttributesRequest, plan_change_user_attributes};
 use super::{
     CommitContext, CommitPermissions, CommitRequest, KeyChanges, ListRequest, LookupScope, LookupTarget, NameChange,
@@ -269,6 +269,7 @@ impl Blobs {
     pub(crate) async fn restore(
         &self,
         origin: CommitPermissions,
+        rights: Option<&wire::Rights>,
         request: wire::RestoreVersionRequest,
     ) -> Result<wire::CommitBlobResponse, Failure> {
         let id = RequestId::try_from(request.request)?;
@@ -276,8 +277,9 @@ impl Blobs {
         let context = self.commit_context(id, origin, Vec::new()).await?;
         let plan = |session: &mut StoreSession, key_changes: &mut KeyChanges| {
             self.ledger.check_free_space()?;
-            // The check reads a view, so that repairs of the segments do not conflict with the command.
+            // The checks read a view, so that repairs and the times of directories do not conflict with the command.
             let view = self.ledger.view()?;
+            check_parents(&State(view.as_ref()), &request, rights)?;
             let is_lost = |blob: &_| self.nodes.has_lost_data(&State(view.as_ref()), blob);
             plan_restore(session, &request, &context, is_lost, key_changes)
         };

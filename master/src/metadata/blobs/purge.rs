@@ -1,12 +1,12 @@
 //! Drops the history of one key.
 //!
 //! A file that was renamed has versions under its earlier keys. They are dropped too, because the data would otherwise
-//! stay readable.
+//! stay readable. A private directory whose contents remain leaves a gap, so that they do not return open to all users.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use cairn_proto::ids::BlobId;
-use cairn_proto::records::{BlobState, Key, KeyEntry};
+use cairn_proto::records::{BlobState, DELIMITER, Key, KeyEntry};
 use cairn_proto::wire::{self, GapCause, VersionEnd};
 
 use crate::state::failure::{Failure, StateError};
@@ -26,7 +26,8 @@ pub(super) async fn purge_versions(ledger: &Ledger, key: &Key) -> Result<wire::P
     let versions = ledger.scan(0, move |state| Ok(versions_to_purge(state, &purged_key)?)).await?;
     let mut purged = drop_versions(ledger, &versions, None).await?;
     // A version that remains may have been extended over a gap.
-    if purged.held_versions == 0 {
+    let keeps_gaps = purged.held_versions > 0 || has_contents(&State(ledger.view()?.as_ref()), key.as_str())?;
+    if !keeps_gaps {
         while ledger.transact(|session| Ok(plan_gap_removal(session, key)?)).await?.result {}
     }
     let view = ledger.view()?;
@@ -44,6 +45,15 @@ pub(super) async fn purge_versions(ledger: &Ledger, key: &Key) -> Result<wire::P
     Ok(purged)
 }
 
+/// Returns whether `key` is a marker with current or former keys below it.
+fn has_contents(state: &State<'_>, key: &str) -> Result<bool, StateError> {
+    let has_longer_key = |table: &[u8]| {
+        let prefix = [table, key.as_bytes()].concat();
+        state.page(&prefix, &[&prefix[..], &[1]].concat(), 1).map(|found| !found.is_empty())
+    };
+    Ok(key.ends_with(DELIMITER) && (has_longer_key(keys::KEYS)? || has_longer_key(keys::HISTORY)?))
+}
+
 /// Deletes some gaps of `key`. Returns true if more may be left.
 fn plan_gap_removal(session: &mut StoreSession, key: &Key) -> Result<bool, StateError> {
     let gaps = State(session).page(&keys::gaps(key.as_str()), &[], VERSIONS_PER_COMMAND)?;
@@ -54,7 +64,7 @@ fn plan_gap_removal(session: &mut StoreSession, key: &Key) -> Result<bool, State
 }
 
 /// Drops those of `versions` that still exist and that no snapshot holds. With a `gap`, their spans become unknown;
-/// without one, the keys are absent in them.
+/// without one, files are absent in them.
 pub(crate) async fn drop_versions(
     ledger: &Ledger,
     versions: &[Version],
@@ -114,6 +124,8 @@ fn plan_batch(session: &mut StoreSession, batch: &[Version], gap: Option<GapCaus
             purged.holders.extend(snapshots.holding(key, version.since..version.until).map(|one| one.name.clone()));
         } else {
             version.plan_drop(session)?;
+            let protected_keys = version.is_private() && has_contents(&State(session.view()), key)?;
+            let gap = gap.or(protected_keys.then_some(GapCause::Purged));
             if let Some(cause) = gap.filter(|_| version.end != VersionEnd::Refused) {
                 Gap::record(session, &version, cause, version.since)?;
             }

@@ -1,10 +1,12 @@
 use std::collections::BTreeMap;
 
 use cairn_proto::ids::{BlobId, SessionId};
-use cairn_proto::records::{Key, Precondition, StampedEntry};
+use cairn_proto::records::{Key, Precondition, StampedEntry, parent_markers};
+use cairn_proto::security::Right;
 use cairn_proto::{Refusal, wire};
 
 use super::{CommitContext, CommitRequest, KeyChanges, plan_commit};
+use crate::metadata::access::permits;
 use crate::state::blob_record::BlobRecord;
 use crate::state::failure::{Failure, StateError};
 use crate::state::overwrite::Overwrite;
@@ -28,6 +30,35 @@ impl TryFrom<wire::RestoreVersionRequest> for RestoreRequest {
         let (key, precondition) = (request.key.try_into()?, request.precondition.try_into()?);
         Ok(Self { key, at_index: request.at_index, precondition, blob: BlobId::generate() })
     }
+}
+
+/// Fails with `KeyNotFound` for a missing marker that may have protected the version, if a sender with `rights` cannot
+/// restore that marker. The sender restores the other markers itself; earlier releases do that in any order.
+pub(super) fn check_parents(
+    state: &State<'_>,
+    request: &RestoreRequest,
+    rights: Option<&wire::Rights>,
+) -> Result<(), Failure> {
+    let (key, start) = (request.key.as_str(), request.at_index);
+    // The index at which a version began stands for its whole span.
+    let version = state.version_at(key, start)?.filter(|version| version.since == start);
+    let last = version.map_or(start, |version| version.until - 1);
+    for marker in parent_markers(key) {
+        if state.exists(&[keys::KEYS, marker.as_bytes()].concat())? {
+            continue;
+        }
+        let gap = state.gap_after(marker, start.min(state.0.applied_index()))?.filter(|gap| gap.since <= last);
+        let newest = state.versions(marker, last, 1)?.pop().filter(|version| version.until > start);
+        let would_open = if [Right::Read, Right::Write].into_iter().all(|right| permits(rights, right, marker)) {
+            gap.is_some() && newest.is_none()
+        } else {
+            gap.is_some() || newest.is_some_and(|version| version.is_private())
+        };
+        if would_open {
+            return Err(Refusal::KeyNotFound { key: marker.to_owned() }.into());
+        }
+    }
+    Ok(())
 }
 
 /// Plans the commit of a new blob that shares all data with the former version.

@@ -75,7 +75,8 @@ impl History for HistoryService {
         let (origin, audit) = commit_permissions(&request, "RestoreVersion", key, precondition.as_ref());
         let restore = move |leader: Arc<LeaderState>| async move {
             let blobs = leader.blobs().on_behalf_of(Requester::of(&request));
-            blobs.restore(origin, request.into_inner()).await.inspect_err(audit)
+            let rights = leader.rights(peer_of(&request))?;
+            blobs.restore(origin, rights.as_ref(), request.into_inner()).await.inspect_err(audit)
         };
         self.0.change(restore).await
     }

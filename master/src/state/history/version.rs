@@ -1,5 +1,5 @@
 use bytes::Bytes;
-use cairn_proto::records::{BlobState, Key, KeyEntry, StampedEntry, UserAttributes};
+use cairn_proto::records::{BlobState, Key, KeyEntry, OPEN_BITS, StampedEntry, UserAttributes};
 use cairn_proto::wire::{self, VersionEnd};
 
 use super::former_key::FormerKey;
@@ -57,6 +57,11 @@ impl Version {
             user_attributes: UserAttributes::take_from(&mut entry).map_err(|error| damaged(at, &error))?,
             entry: entry.try_into().map_err(|error| damaged(at, &error))?,
         })
+    }
+
+    /// Returns whether the mode excludes users who can read a directory without a marker.
+    pub(crate) fn is_private(&self) -> bool {
+        self.entry.entry.attributes.mode & OPEN_BITS != OPEN_BITS
     }
 
     /// Returns the key of the version's record.
