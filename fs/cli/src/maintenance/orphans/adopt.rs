@@ -81,7 +81,7 @@ impl AdoptArguments {
                 break;
             }
             for (key, orphan) in due {
-                match report.adopt(client, key, orphan.segment).await {
+                match report.adopt(client, key, orphan.segment, false).await {
                     Ok(()) => drop(adopted.insert(orphan.segment)),
                     Err(failure) if failure.exit_status() == ExitStatus::Unreachable => return Err(failure),
                     Err(failure) => drop(failures.insert(orphan.segment, (failure, report.adopted))),
@@ -93,7 +93,7 @@ impl AdoptArguments {
         let failed = self.selected_orphans(&listing).filter(|(_, orphan)| failures.contains_key(&orphan.segment));
         let newest: BTreeMap<&str, SegmentId> = failed.map(|(key, orphan)| (key, orphan.segment)).collect();
         for (key, segment) in newest {
-            if let Err(failure) = report.salvage(client, key, segment).await {
+            if let Err(failure) = report.adopt(client, key, segment, true).await {
                 failures.insert(segment, (failure, report.adopted));
             }
         }
@@ -138,23 +138,15 @@ impl AdoptArguments {
 }
 
 impl AdoptionReport {
-    async fn adopt(&mut self, client: &Client, key: &str, segment: SegmentId) -> Result<(), Failure> {
-        let adopted = client.recover_orphan(segment).await?;
-        self.adopted += 1;
-        self.closed_directories.extend(adopted.closed_directories);
-        let recovery_keys = [adopted.key, adopted.displaced_to].into_iter();
-        let recovery_keys = recovery_keys.filter(|kept_as| !kept_as.is_empty() && kept_as != key);
-        self.kept.extend(recovery_keys.map(|kept_as| PreservedFile { key: key.to_owned(), kept_as }));
-        Ok(())
-    }
-
-    /// Keeps the rest of a file that was shortened by a lost commit, and then trimmed.
-    async fn salvage(&mut self, client: &Client, key: &str, segment: SegmentId) -> Result<(), Failure> {
-        let adopted = client.salvage_orphan(segment).await?;
+    /// Adopts one orphan. With `salvages`, keeps the rest of a file that a lost commit shortened, and that was trimmed.
+    async fn adopt(&mut self, client: &Client, key: &str, segment: SegmentId, salvages: bool) -> Result<(), Failure> {
+        let adopted =
+            if salvages { client.salvage_orphan(segment).await? } else { client.recover_orphan(segment).await? };
         self.adopted += 1;
         self.closed_directories.extend(adopted.closed_directories);
         let preserved = |kept_as| PreservedFile { key: key.to_owned(), kept_as };
-        self.salvaged.extend(Some(adopted.key).filter(|kept_as| kept_as != key).map(preserved));
+        let renamed = if salvages { &mut self.salvaged } else { &mut self.kept };
+        renamed.extend(Some(adopted.key).filter(|kept_as| kept_as != key).map(preserved));
         self.kept.extend(Some(adopted.displaced_to).filter(|kept_as| !kept_as.is_empty()).map(preserved));
         Ok(())
     }
@@ -163,10 +155,10 @@ impl AdoptionReport {
         let parts = self.kept.iter().filter(|file| UploadKey::parse(&file.key).is_some()).count();
         if parts > 0 {
             console::message(format_args!(
-                "cairn: orphans adopt: found no object for {} of multipart uploads. Their uploads were unfinished, or an \
-                 older gateway completed them; those objects are missing or have their earlier contents. Upload them \
-                 again, or join their parts in order (cairn ls '.s3/*'; those under .s3/parts/ expire). Then free the \
-                 space: cairn rm -r .s3/recovered/",
+                "cairn: orphans adopt: found no object for {} of multipart uploads. Their uploads were unfinished, or \
+                 were completed by an older gateway or while the nodes were full or too few; those objects are missing or \
+                 have their earlier contents. Upload them again, or join their parts in order (cairn ls '.s3/*'; those \
+                 under .s3/parts/ expire). Then free the space: cairn rm -r .s3/recovered/",
                 plural(parts as u64, "part")
             ));
         }

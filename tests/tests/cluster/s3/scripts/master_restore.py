@@ -69,6 +69,7 @@ class MasterRestore(BucketTest):
         self.assertEqual([self.describe(target) for target in targets], expected)
         for number, target in enumerate(targets):
             cairn("get", "{Bucket}/{Key}".format(**target), self.scratch / str(number))
+        self.assertIn("S3 copies and completions made while the nodes were full", restored)
         self.assertIn(DEV_KEY.id, restored.partition("S3 secrets")[2])
         self.assertEqual(adopted["closed_directories"], [f"{self.bucket}/", f"{self.bucket}/directory/"])
         part = f".s3/recovered/{self.bucket}/unfinished/{unfinished.id}/00001"
