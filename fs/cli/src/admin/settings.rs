@@ -11,7 +11,7 @@ use serde::Serialize;
 
 use crate::cluster::ClusterArguments;
 use crate::dev::settings::OverwritePolicy;
-use crate::output::{ExitStatus, Failure, console, duration, plain_table, plural, precise_time, size};
+use crate::output::{ExitStatus, Failure, console, duration, plain_table};
 
 /// Arguments of `cairn settings`, which shows or changes cluster-wide settings.
 #[derive(Debug, Args)]
@@ -138,21 +138,15 @@ impl SettingsArguments {
 
 /// Changes the settings, and reports what a shorter history drops.
 async fn apply(client: &Client, change: ClusterSettings) -> Result<ClusterSettings, ClientError> {
-    let before = if change.history_ms.is_some() { client.status().await?.history } else { None };
+    let before_ms = if change.history_ms.is_some() { client.cluster_settings().await?.history_ms() } else { 0 };
     let settings = client.change_cluster_settings(change).await?;
-    if let Some(before) = before.filter(|before| settings.history_ms() < before.period_ms)
-        && let Some(oldest_ms) = before.oldest_ms
-    {
+    if settings.history_ms() < before_ms {
         let dropped = match settings.history_ms() {
             0 => "all former versions".to_owned(),
             period_ms => format!("the versions that ended more than {} ago", duration(period_ms.div_ceil(1000))),
         };
         console::message(format_args!(
-            "cairn: settings set: this permanently drops {dropped}, except those in snapshots; the history reached back \
-             to {}, with {} in {}",
-            precise_time(oldest_ms),
-            size(before.held_bytes),
-            plural(before.versions, "version"),
+            "cairn: settings set: this permanently drops {dropped}, except those in snapshots"
         ));
     }
     Ok(settings)
