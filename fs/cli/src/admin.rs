@@ -13,7 +13,7 @@ mod snapshot;
 mod space_accounts;
 mod status;
 
-pub(crate) use health::{Health, Level, ProblemKind, Requirement, is_nearly_full};
+pub(crate) use health::{Health, Level, ProblemKind, Requirement, lacks_space_for_history};
 pub(crate) use quota::QuotaArguments;
 pub(crate) use ready::ReadyArguments;
 pub(crate) use settings::SettingsArguments;

@@ -19,8 +19,6 @@ const STATE_PREFIX: &str = "point:";
 /// The accepted forms of a point, for help texts and errors.
 pub(crate) const POINT_FORMS: &str = "a span before now (10m, yesterday), a local time (2026-01-31 14:05, or 14:05 for today), a time \
      with a zone (2026-01-31 14:05 UTC), a snapshot's name, point:N from cairn changes, or version:N from cairn versions";
-/// The start of a warning about a past state.
-pub(crate) const WARNING_PREFIX: &str = "cairn: warning: ";
 /// Maximum number of keys that a message about an inexact state names.
 const NAMED_KEYS_LIMIT: usize = 5;
 
@@ -73,7 +71,7 @@ pub(crate) async fn inexactness(view: &KeyView, scope: Scope<'_>) -> Result<Opti
     let (mut count, mut named, mut after) = (0, Vec::new(), String::new());
     loop {
         let Some(page) = view.gaps(scope, &after).await? else {
-            console::message(format_args!("{WARNING_PREFIX}the elected master is too old to confirm an exact state"));
+            console::warning("the elected master is too old to confirm an exact state");
             break;
         };
         count += page.gaps.len();
@@ -81,6 +79,7 @@ pub(crate) async fn inexactness(view: &KeyView, scope: Scope<'_>) -> Result<Opti
             let cause = match gap.cause() {
                 GapCause::Thinned => "thinned out",
                 GapCause::Lost => "data lost",
+                GapCause::Purged => "purged",
                 GapCause::Unrecorded => "possibly thinned out by an earlier release",
             };
             named.push(format!("{} ({cause})", console::name_in_message(&gap.key)));
@@ -100,7 +99,7 @@ pub(crate) async fn inexactness(view: &KeyView, scope: Scope<'_>) -> Result<Opti
 /// Prints the result of [`inexactness`] as a warning.
 pub(crate) async fn warn_if_inexact(view: &KeyView, scope: Scope<'_>) -> Result<(), Failure> {
     if let Some(why) = inexactness(view, scope).await? {
-        console::message(format_args!("{WARNING_PREFIX}{why}; such a key is older here, or missing (cairn versions)"));
+        console::warning(format_args!("{why}; such a key is older here, or missing (cairn versions)"));
     }
     Ok(())
 }

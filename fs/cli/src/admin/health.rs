@@ -11,7 +11,7 @@ use std::cmp::Reverse;
 use cairn_proto::wire::GetStatusResponse;
 use serde::Serialize;
 
-pub(crate) use checks::is_nearly_full;
+pub(crate) use checks::lacks_space_for_history;
 use problem::Problem;
 pub(crate) use problem::{Level, ProblemKind, Requirement};
 

@@ -23,7 +23,7 @@ pub(super) fn warn_if_other_path(name: &str) -> bool {
     let Some(key) = key.filter(|key| key != name) else { return false };
     let subject = if name.is_empty() { "all keys".to_owned() } else { format!("the key {}", quote(name)) };
     let (path, key) = (quote(path), quote(&key));
-    console::message(format_args!("cairn: warning: this acts on {subject}, but the path {path} is the key {key}"));
+    console::warning(format_args!("this acts on {subject}, but the path {path} is the key {key}"));
     true
 }
 

@@ -25,12 +25,12 @@ impl HeldState {
     /// Returns whether the history has the exact state of the matching keys, and prints a warning if not.
     pub(super) async fn check_exact(&self, pattern: &str) -> Result<bool, Failure> {
         let why = inexactness(&self.view, Scope::Pattern(pattern)).await?;
-        Ok(why.inspect(|why| console::message(format_args!("cairn: warning: {why}"))).is_none())
+        Ok(why.inspect(|why| console::warning(why)).is_none())
     }
 
     /// Deletes the snapshot. Fails if it ended early, because the state may then have changed while it was read.
-    pub(super) async fn release(self) -> Result<(), Failure> {
+    pub(super) async fn release(&self) -> Result<(), Failure> {
         let why = format!("the session expired meanwhile; repeat the command with --at {}", self.point());
-        if self.view.release().await? { Ok(()) } else { Err(Failure::Incomplete(why)) }
+        if self.view.clone().release().await? { Ok(()) } else { Err(Failure::Incomplete(why)) }
     }
 }

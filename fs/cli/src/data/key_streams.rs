@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::pin::Pin;
 
 use cairn_client::{Client, ClientError, KeyView};
-use cairn_proto::records::{DELIMITER, Key, StampedEntry, escape_pattern};
+use cairn_proto::records::{DELIMITER, Key, StampedEntry, escape_pattern, parent_markers};
 use futures_util::stream::{self, LocalBoxStream};
 use futures_util::{StreamExt, TryStreamExt};
 
@@ -21,12 +21,6 @@ pub(super) type Batches<'a, T> = LocalBoxStream<'a, Result<Vec<(Key, T)>, Client
 /// Returns whether `key` is the marker of a directory.
 pub(super) fn is_marker(key: &Key) -> bool {
     key.as_str().ends_with(DELIMITER)
-}
-
-/// Returns the markers of the directories above `key`, outermost first.
-pub(super) fn ancestors(key: &Key) -> impl Iterator<Item = &str> {
-    let text = key.as_str();
-    text.match_indices(DELIMITER).map(|(at, _)| &text[..=at]).filter(move |marker| *marker != text)
 }
 
 /// Returns the pattern for the keys below a directory, without its marker.
@@ -87,7 +81,7 @@ pub(super) fn merge<'a, A: 'a, B: 'a>(left: Keys<'a, A>, right: Keys<'a, B>) -> 
 pub(super) fn by_depth<T>(keys: impl IntoIterator<Item = (Key, T)>) -> Vec<Vec<(Key, T)>> {
     let mut groups: BTreeMap<usize, Vec<_>> = BTreeMap::new();
     for (key, value) in keys {
-        let depth = ancestors(&key).count();
+        let depth = parent_markers(key.as_str()).count();
         groups.entry(depth).or_default().push((key, value));
     }
     groups.into_values().collect()
@@ -121,7 +115,7 @@ mod tests {
 
     use futures_util::{StreamExt, TryStreamExt, stream};
 
-    use super::{ClientError, Key, Keys, ancestors, children_first, merge, parents_first};
+    use super::{ClientError, Key, Keys, children_first, merge, parent_markers, parents_first};
 
     fn keys<'a>(names: impl Iterator<Item = &'a str> + 'a) -> Keys<'a, ()> {
         stream::iter(names.map(|name| Ok((Key::try_from(name).unwrap(), ())))).boxed_local()
@@ -148,7 +142,7 @@ mod tests {
             }
             assert_eq!(places.len(), names.len());
             for (key, ()) in batches.iter().flatten() {
-                assert!(ancestors(key).all(|marker| places[marker] < places[key.as_str()]), "{key}");
+                assert!(parent_markers(key.as_str()).all(|marker| places[marker] < places[key.as_str()]), "{key}");
             }
         }
     }

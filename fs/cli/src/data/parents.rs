@@ -5,17 +5,14 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use cairn_client::{Client, ClientError, HistoryError, KeyVersion, Point, Scope};
-use cairn_proto::records::{Attributes, Key, Precondition};
+use cairn_proto::records::{
+    Attributes, CLOSED_MODE, DEFAULT_OWNER, Key, KeyEntry, OPEN_BITS, Precondition, parent_markers,
+};
 use cairn_proto::security::Right;
 use futures_util::{StreamExt, stream};
 
-use super::key_streams::{CONCURRENT_KEYS, ancestors, by_depth, is_marker};
+use super::key_streams::{CONCURRENT_KEYS, by_depth};
 use crate::output::console;
-
-/// The mode of a directory that only its owner can use.
-pub(super) const CLOSED_MODE: u32 = 0o700;
-/// The permission bits with which the group and other users list and enter a directory.
-const OPEN_BITS: u32 = 0o055;
 
 /// The log indexes at which a returning version was current, as far as the command refers to them.
 pub(super) type Span = Range<u64>;
@@ -37,7 +34,7 @@ pub(super) struct FailedParents(BTreeMap<String, ClientError>);
 impl FailedParents {
     /// Fails if `key` must not return, because one of its directories has not.
     pub(super) fn check(&self, key: &Key) -> Result<(), ClientError> {
-        ancestors(key).find_map(|marker| self.0.get(marker)).cloned().map_or(Ok(()), Err)
+        parent_markers(key.as_str()).find_map(|marker| self.0.get(marker)).cloned().map_or(Ok(()), Err)
     }
 }
 
@@ -59,12 +56,9 @@ impl<'a> ParentRestorer<'a> {
 
     /// Restores the directories above `keys`, outermost first.
     pub(super) async fn restore(&self, keys: &[(Key, Span)]) -> FailedParents {
-        if let Some((key, _)) = keys.first() {
-            self.warn_if_beyond_rights(key).await;
-        }
         let mut markers: BTreeMap<Key, Vec<Span>> = BTreeMap::new();
         for (key, span) in keys {
-            for marker in ancestors(key) {
+            for marker in parent_markers(key.as_str()) {
                 let marker = Key::try_from(marker).expect("the start of a key is a key");
                 markers.entry(marker).or_default().push(span.clone());
             }
@@ -80,33 +74,9 @@ impl<'a> ParentRestorer<'a> {
         failed
     }
 
-    /// Warns if the outermost directory of `key` that the access key may read is deleted, but is not the outermost one.
-    /// Those above it may be deleted too. Any other error recurs when the markers are restored.
-    async fn warn_if_beyond_rights(&self, key: &Key) {
-        let mut hidden = None;
-        for marker in ancestors(key).flat_map(Key::try_from).chain(Some(key.clone()).filter(is_marker)) {
-            if self.client.check_rights(&marker, &[Right::Read]).await.is_err() {
-                hidden = Some(marker);
-                continue;
-            }
-            if let Some(hidden) = hidden
-                && let Ok(versions) = self.client.versions(&marker).await
-                && versions.first().is_some_and(|last| last.until_index.is_some())
-                && !self.has_warned.replace(true)
-            {
-                let name = console::name_in_message(hidden.as_str());
-                console::message(format_args!(
-                    "cairn: warning: this access key cannot restore {name}; if that directory was deleted too, it is \
-                     open to all users until an administrator undeletes it"
-                ));
-            }
-            return;
-        }
-    }
-
     async fn restore_marker(&self, marker: &Key, spans: &[Span]) -> Result<(), ClientError> {
         match self.client.check_rights(marker, &[Right::Read]).await {
-            // The directory is above the access key's prefix.
+            // The directory is above the access key's prefix, so the masters check it.
             Err(ClientError::AccessDenied { .. }) => return Ok(()),
             checked => checked?,
         }
@@ -121,10 +91,12 @@ impl<'a> ParentRestorer<'a> {
             return Ok(());
         }
         let result = if self.is_unknown(marker, spans).await? {
-            self.create_closed(marker, last.entry.entry.attributes).await
+            create_closed(self.client, marker, last.entry.entry.attributes).await
         } else if let Some(newest) = former.iter().max_by_key(|version| version.since_index) {
             self.warn_if_opened(newest, &former);
-            match self.client.restore(marker, newest.since_index, Precondition::Absent).await {
+            let starts = spans.iter().map(|span| span.start).filter(|start| span_of(newest).contains(start));
+            let index = starts.max().unwrap_or(newest.since_index);
+            match restore_key(self.client, marker, index, Precondition::Absent).await {
                 Err(ClientError::AccessDenied { .. }) if open_bits(newest) == OPEN_BITS => Ok(()),
                 restored => restored.map(drop),
             }
@@ -134,7 +106,7 @@ impl<'a> ParentRestorer<'a> {
         result.or_else(|error| if matches!(error, ClientError::KeyExists { .. }) { Ok(()) } else { Err(error) })
     }
 
-    /// Returns whether the version that `marker` had at the end of `spans` was thinned out.
+    /// Returns whether the version that `marker` had at the end of `spans` was thinned out or purged.
     async fn is_unknown(&self, marker: &Key, spans: &[Span]) -> Result<bool, ClientError> {
         let index = spans.iter().map(|span| span.end - 1).max().unwrap_or_default();
         let gaps = match self.client.view_at(&Point::Index(index)).await {
@@ -149,26 +121,53 @@ impl<'a> ParentRestorer<'a> {
         }
     }
 
-    /// Creates a marker that is closed to all but the directory's last owner.
-    async fn create_closed(&self, marker: &Key, last: Attributes) -> Result<(), ClientError> {
-        let attributes = Attributes { mode: CLOSED_MODE, ..last };
-        self.client.writer(marker.clone(), Precondition::Absent, None).commit(attributes).await?;
-        let name = console::name_in_message(marker.as_str());
-        console::message(format_args!(
-            "cairn: warning: the former mode of {name} is unknown, so only its owner can enter it"
-        ));
-        Ok(())
-    }
-
     fn warn_if_opened(&self, marker: &KeyVersion, former: &[&KeyVersion]) {
         if former.iter().any(|old| open_bits(marker) & !open_bits(old) != 0) && !self.has_warned.replace(true) {
             let name = console::name_in_message(marker.key.as_str());
-            console::message(format_args!(
-                "cairn: warning: files return to directories that more users can read than before, such as {name}; \
+            console::warning(format_args!(
+                "files return to directories that more users can read than before, such as {name}; \
                  chmod or revert that directory"
             ));
         }
     }
+}
+
+/// Like [`Client::restore`], but first closes each missing directory that the masters report as possibly private.
+pub(super) async fn restore_key(
+    client: &Client,
+    key: &Key,
+    index: u64,
+    precondition: Precondition,
+) -> Result<KeyEntry, ClientError> {
+    for _ in parent_markers(key.as_str()) {
+        let marker = match client.restore(key, index, precondition).await {
+            Err(ClientError::KeyNotFound { key: marker }) if marker != key.as_str() => marker,
+            result => return result,
+        };
+        let marker = Key::try_from(marker).map_err(|error| ClientError::InvalidKey { why: error.to_string() })?;
+        let mtime_seconds = chrono::Utc::now().timestamp();
+        let unowned = Attributes { uid: DEFAULT_OWNER, gid: DEFAULT_OWNER, mtime_seconds, ..Attributes::default() };
+        create_closed(client, &marker, unowned).await?;
+    }
+    client.restore(key, index, precondition).await
+}
+
+/// Creates a marker that is closed to all but the owner in `last`, unless the marker exists.
+async fn create_closed(client: &Client, marker: &Key, last: Attributes) -> Result<(), ClientError> {
+    let (attributes, name) = (Attributes { mode: CLOSED_MODE, ..last }, console::name_in_message(marker.as_str()));
+    match client.writer(marker.clone(), Precondition::Absent, None).commit(attributes).await {
+        Ok(_) => console::warning(format_args!("the former mode of {name} is unknown, so only its owner can enter it")),
+        Err(ClientError::KeyExists { .. }) => {}
+        Err(ClientError::AccessDenied { .. }) => {
+            let why = format!(
+                "the deleted directory {name} would be open to all users, and this access key may not restore it; an \
+                 administrator must first undelete or create it"
+            );
+            return Err(ClientError::AccessDenied { what: "restore the key", why });
+        }
+        Err(error) => return Err(error),
+    }
+    Ok(())
 }
 
 fn open_bits(marker: &KeyVersion) -> u32 {

@@ -6,7 +6,7 @@ use serde::Serialize;
 
 use super::difference::Comparison;
 use super::directory_note::{Contents, note_contents};
-use super::parents::ParentRestorer;
+use super::parents::{ParentRestorer, restore_key};
 use super::revert_tree::TreeRevert;
 use super::tree_copy::directory_prefix;
 use crate::cluster::ClusterArguments;
@@ -17,6 +17,7 @@ use crate::point::{POINT_FORMS, VERSION_PREFIX, check_version, inexactness, pars
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  cairn revert notes.txt --at 10m\n  cairn revert -r project --at 14:05\n  \
     cairn revert -r '' --at before-upgrade --yes")]
+#[expect(clippy::struct_excessive_bools, reason = "each is a command-line flag")]
 pub(crate) struct RevertArguments {
     /// Key to revert; with -r, a directory, or '' for all keys
     pub(crate) key: String,
@@ -31,6 +32,10 @@ pub(crate) struct RevertArguments {
     /// Confirm -r, a state that the history no longer has exactly, or losing the current file while the history is off
     #[arg(long)]
     yes: bool,
+
+    /// With -r, continue although a nearly full cluster may permanently drop the replaced files
+    #[arg(long, requires = "recursive")]
+    no_undo: bool,
 
     /// Print the result as JSON
     #[arg(long)]
@@ -74,8 +79,10 @@ impl RevertArguments {
 
     async fn revert_tree(&self, client: &Client) -> Result<ExitStatus, Failure> {
         let (target, prefix) = (client.view_at(&self.at).await?, directory_prefix(&self.key));
-        let revert =
-            async |second: &Client| TreeRevert::new(&target, second, &prefix).await?.run(self.yes, self.json).await;
+        let revert = async |second: &Client| {
+            let revert = TreeRevert::new(&target, second, &prefix).await?;
+            Box::pin(revert.run(self.yes, self.no_undo, self.json)).await
+        };
         self.cluster.with_client("revert", revert).await
     }
 
@@ -91,7 +98,7 @@ impl RevertArguments {
             if !self.yes && wanted.is_some() {
                 return Err(Failure::Unconfirmed(why));
             }
-            console::message(format_args!("cairn: warning: {why}"));
+            console::warning(why);
         }
         let (wanted, at_index) = wanted.zip(view.index()).ok_or_else(absent)?;
         let current = client.versions(key).await?.into_iter().find(|version| version.end == VersionEnd::Current);
@@ -105,7 +112,7 @@ impl RevertArguments {
         let parents = ParentRestorer::new(client);
         let Some(current) = current else {
             parents.restore_above(key, at_index).await?;
-            return Ok(report(client.restore(key, at_index, Precondition::Absent).await?, true, None));
+            return Ok(report(restore_key(client, key, at_index, Precondition::Absent).await?, true, None));
         };
         let entry = current.entry.entry;
         let comparison = Comparison { wanted: &view, current: &client.view() };
@@ -121,7 +128,7 @@ impl RevertArguments {
             return Err(Failure::Unconfirmed(why));
         }
         parents.restore_above(key, at_index).await?;
-        let restored = client.restore(key, at_index, Precondition::Blob(entry.blob)).await?;
+        let restored = restore_key(client, key, at_index, Precondition::Blob(entry.blob)).await?;
         Ok(report(restored, true, is_kept.then(|| format!("{VERSION_PREFIX}{}", current.since_index))))
     }
 }

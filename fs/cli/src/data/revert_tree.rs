@@ -5,8 +5,8 @@
 
 use std::collections::BTreeSet;
 
-use cairn_client::{Client, ClientError, DirectoryChange, KeyView};
-use cairn_proto::records::{Attributes, Key, Precondition, prefix_pattern};
+use cairn_client::{Client, ClientError, DirectoryChange, KeyView, Point, Scope};
+use cairn_proto::records::{Attributes, CLOSED_MODE, Key, Precondition, Usage, parent_markers, prefix_pattern};
 use cairn_proto::security::Right;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use serde::Serialize;
@@ -14,9 +14,9 @@ use serde::Serialize;
 use super::difference::{Comparison, Difference};
 use super::directory_note::warn_if_other_path;
 use super::held_state::HeldState;
-use super::key_streams::{CONCURRENT_KEYS, ancestors, children_first, entries, is_marker, parents_first};
-use super::parents::{CLOSED_MODE, ParentRestorer};
-use crate::admin::is_nearly_full;
+use super::key_streams::{CONCURRENT_KEYS, children_first, entries, is_marker, parents_first};
+use super::parents::{ParentRestorer, restore_key};
+use crate::admin::lacks_space_for_history;
 use crate::output::{ExitStatus, Failure, Progress, console, plural, quote};
 
 /// Number of keys that the preview names for each kind of change.
@@ -101,8 +101,19 @@ struct TreeReport {
     failed_keys: usize,
     /// The value for `--at` that repeats the command.
     at: String,
-    /// The value for `--at` that undoes the command; null if nothing was changed or the history is off.
+    /// The value for `--at` that undoes the command; null if nothing was changed or nothing keeps the previous state.
     undo: Option<String>,
+}
+
+/// The differences, before any is reverted.
+#[derive(Default)]
+struct Survey {
+    counts: Counts,
+    steps: BTreeSet<Step>,
+    /// Whether any contents are deleted or replaced.
+    removes_contents: bool,
+    /// The size of the contents that return.
+    restored_bytes: u64,
 }
 
 /// The results of the steps so far.
@@ -138,7 +149,7 @@ impl Outcome {
         let access = |file: Attributes| (file.mode, file.uid, file.gid);
         let [wanted, current] =
             [difference.wanted, difference.current].map(|file| file.map(|file| access(file.entry.attributes)));
-        let above = ancestors(key).find(|marker| wanted.is_some() && self.failed.contains(*marker));
+        let above = parent_markers(key.as_str()).find(|marker| wanted.is_some() && self.failed.contains(*marker));
         let below = self.remaining.range(key.to_string()..).next().map(String::as_str);
         let below = below.filter(|other| step == Step::Finish && wanted != current && other.starts_with(key.as_str()));
         let Some(other) = above.or(below) else { return Ok(()) };
@@ -153,6 +164,8 @@ pub(super) struct TreeRevert<'a> {
     pattern: String,
     target: HeldState,
     start: HeldState,
+    /// Whether the history has the exact state of all keys in `target`.
+    is_exact: bool,
 }
 
 impl<'a> TreeRevert<'a> {
@@ -163,76 +176,97 @@ impl<'a> TreeRevert<'a> {
             (HeldState::new(target, &pattern).await?, HeldState::new(&second.view(), &pattern).await?);
         let first = entries(&start.view, &pattern).chain(entries(&target.view, &pattern)).try_next().await?;
         if prefix.is_empty() || first.is_some() {
-            return Ok(Self { client, prefix, pattern, target, start });
+            let is_exact = target.check_exact(&pattern).await?;
+            return Ok(Self { client, prefix, pattern, target, start, is_exact });
         }
         let why = "no such directory exists now or existed at that point; omit -r for a file, or write '' for all keys";
         Err(Failure::NotFound(why.to_owned()))
     }
 
     /// Reverts the tree. Unless `is_confirmed`, prints the changes and fails instead.
-    pub(super) async fn run(self, is_confirmed: bool, as_json: bool) -> Result<ExitStatus, Failure> {
+    pub(super) async fn run(
+        &self,
+        is_confirmed: bool,
+        waives_undo: bool,
+        as_json: bool,
+    ) -> Result<ExitStatus, Failure> {
         warn_if_other_path(self.prefix);
-        let result = Box::pin(self.preview_or_apply(is_confirmed, as_json)).await;
-        if matches!(result, Ok(_) | Err(Failure::Unconfirmed(_))) {
-            // A temporary snapshot briefly outlasts its session, and would keep versions from a purge that follows.
+        let Survey { counts, steps, removes_contents, restored_bytes } = self.survey(!is_confirmed && !as_json).await?;
+        let at = self.target.point();
+        let mut report =
+            TreeReport { preview: !is_confirmed, exact: self.is_exact, counts, at, ..TreeReport::default() };
+        if steps.is_empty() && (self.is_exact || is_confirmed) {
             self.target.release().await?;
-            self.start.view.release().await?;
-        }
-        result
-    }
-
-    async fn preview_or_apply(&self, is_confirmed: bool, as_json: bool) -> Result<ExitStatus, Failure> {
-        let is_exact = self.target.check_exact(&self.pattern).await?;
-        let (counts, steps) = self.survey(!is_confirmed && !as_json).await?;
-        let mut report = TreeReport {
-            preview: !is_confirmed,
-            exact: is_exact,
-            counts,
-            at: self.target.point(),
-            ..TreeReport::default()
-        };
-        if steps.is_empty() && (is_exact || is_confirmed) {
             return console::print_result(as_json, &report, || "nothing differs from that point");
         }
-        let undo = (self.client.cluster_settings().await?.history_ms() > 0).then(|| self.start.point());
-        let no_undo = "the history is off, so only a snapshot of the present can undo this";
-        if undo.is_some() && report.counts.changed + report.counts.deleted > 0 {
-            self.warn_if_nearly_full().await;
-        }
+        let undo = if waives_undo {
+            Err("--no-undo is set".to_owned())
+        } else {
+            self.undo_point(restored_bytes, removes_contents).await?
+        };
+        let undo = undo.map_err(|why| format!("{why}, so only a snapshot of the present can undo this"));
         if !is_confirmed {
-            console::print_result(as_json, &report, || format!("to apply: {}", self.command(&report.at)))?;
+            console::print_result(as_json, &report, || format!("to apply: {}", self.command(&report.at, waives_undo)))?;
             let Counts { created, changed, deleted } = report.counts;
-            let why = format!("this would restore {}, change {changed} and delete {deleted}", plural(created, "key"));
-            return Err(Failure::Unconfirmed(if undo.is_some() { why } else { format!("{why}; {no_undo}") }));
+            let (created, risk) =
+                (plural(created, "key"), undo.err().map(|risk| format!("; {risk}")).unwrap_or_default());
+            return Err(Failure::Unconfirmed(format!(
+                "this would restore {created}, change {changed} and delete {deleted}{risk}"
+            )));
         }
-        console::message(undo.as_ref().map_or(no_undo.to_owned(), |undo| format!("to undo:   {}", self.command(undo))));
-        console::message(format_args!("to resume: {}", self.command(&report.at)));
+        console::message(
+            undo.as_ref().map_or_else(String::clone, |undo| format!("to undo:   {}", self.command(undo, false))),
+        );
+        // No snapshot has the half-reverted tree, so a second run could be refused unless the history keeps it.
+        let resume = self.command(&report.at, undo != Ok(self.start.point()));
+        console::message(format_args!("to resume: {resume}"));
         let Outcome { counts, status, failed, .. } = self.apply(&report.counts, &steps).await?;
-        (report.counts, report.failed_keys, report.undo) = (counts, failed.len(), undo);
+        self.target.release().await?;
+        (report.counts, report.failed_keys, report.undo) = (counts, failed.len(), undo.ok());
         console::print_result(as_json, &report, || report.text()).map(|_| status)
     }
 
-    /// Warns if the masters may soon drop the replaced files from the history.
-    async fn warn_if_nearly_full(&self) {
-        let why = match self.client.status().await {
-            Ok(status) if !is_nearly_full(&status) => return,
-            Ok(_) => "the cluster is nearly full".to_owned(),
-            Err(error) => format!("the free space is unknown ({error})"),
+    /// Returns a point that keeps the present tree, or the reason why none does. Fails if the history is on, but would
+    /// drop contents that the revert removes.
+    async fn undo_point(&self, restored_bytes: u64, removes_contents: bool) -> Result<Result<String, String>, Failure> {
+        let has_history = self.client.cluster_settings().await?.history_ms() > 0;
+        let why = if has_history {
+            match self.client.status().await {
+                Ok(status) if !lacks_space_for_history(&status, restored_bytes) => return Ok(Ok(self.start.point())),
+                Ok(_) => "the cluster is nearly full".to_owned(),
+                Err(error) => format!("the free space is unknown ({error})"),
+            }
+        } else {
+            "the history is off".to_owned()
         };
-        console::message(format_args!(
-            "cairn: warning: {why}, so the history may drop the replaced files at once; only a snapshot of the present \
-             keeps them (cairn snapshot create)"
-        ));
+        if let Some(newest) = self.client.snapshots().await?.into_iter().rfind(|snapshot| !snapshot.name.is_empty()) {
+            let held = self.client.view_at(&Point::State(newest.index)).await?;
+            let comparison = Comparison { wanted: &held, current: &self.start.view };
+            if comparison.differences(&self.pattern, |_, _| true).try_next().await?.is_none() {
+                return Ok(Ok(newest.name));
+            }
+        }
+        if has_history && removes_contents {
+            return Err(Failure::Incomplete(format!(
+                "{why}, so the history may drop the replaced files within seconds; nothing was changed; to keep them, stop \
+                 the writers, run cairn snapshot create NAME and repeat this command; to lose them, add --no-undo"
+            )));
+        }
+        Ok(Err(why))
     }
 
-    fn command(&self, point: &str) -> String {
+    fn command(&self, point: &str, waives_undo: bool) -> String {
+        let option = if waives_undo { "--no-undo " } else { "" };
         let separator = if self.prefix.starts_with('-') { "-- " } else { "" };
-        format!("cairn revert -r --at {point} --yes {separator}{}", quote(self.prefix))
+        format!("cairn revert -r --at {point} --yes {option}{separator}{}", quote(self.prefix))
     }
 
-    /// Counts the differences, and returns the steps that they need. Fails if a right or `worm` forbids one of them.
-    async fn survey(&self, names_keys: bool) -> Result<(Counts, BTreeSet<Step>), Failure> {
-        let (mut counts, mut steps) = (Counts::default(), BTreeSet::new());
+    /// Examines the differences. Fails if a right or `worm` forbids one of them, or if their sum exceeds a quota.
+    async fn survey(&self, names_keys: bool) -> Result<Survey, Failure> {
+        let mut survey = Survey::default();
+        let below = self.client.quotas().await?.into_iter().filter(|quota| quota.prefix.starts_with(self.prefix));
+        let quotas = below.chain(self.client.quotas_over(self.prefix).await?);
+        let mut quotas: Vec<_> = quotas.map(|quota| (quota, Usage::default())).collect();
         let (mut progress, mut lines) = (Progress::counter("keys differ"), Vec::new());
         let mut differences = self.compare(&self.start.view).differences(&self.pattern, |_, _| true);
         while let Some((key, difference)) = differences.try_next().await? {
@@ -243,20 +277,31 @@ impl<'a> TreeRevert<'a> {
             } else {
                 self.client.check_replace(&key, "revert the tree").await?;
             }
-            steps.insert(Step::of(&key, &difference));
-            match counts.add(&difference) {
+            survey.steps.insert(Step::of(&key, &difference));
+            if !difference.is_in_attributes {
+                let [wanted, current] = [difference.wanted, difference.current].map(|file| Usage::of(file.as_ref()));
+                survey.removes_contents |= difference.current.is_some();
+                survey.restored_bytes = survey.restored_bytes.saturating_add_signed(wanted.bytes);
+                for (_, change) in quotas.iter_mut().filter(|(quota, _)| key.as_str().starts_with(&quota.prefix)) {
+                    *change = change.plus(wanted).minus(current);
+                }
+            }
+            match survey.counts.add(&difference) {
                 (verb, ..=PREVIEW_KEYS) => lines.push((verb, console::name(key.as_str()).into_owned())),
                 (verb, count) if count == PREVIEW_KEYS + 1 => lines.push((verb, "...".to_owned())),
                 _ => {}
             }
-            progress.set(counts.total());
+            progress.set(survey.counts.total());
         }
         drop(progress);
         if names_keys {
             lines.sort_by_key(|(verb, _)| *verb);
             lines.iter().try_for_each(|(verb, name)| console::line(format_args!("{verb:7} {name}")))?;
         }
-        Ok((counts, steps))
+        for (quota, change) in quotas {
+            quota.check(change).map_err(|refusal| ClientError::from_refusal("revert the tree", refusal))?;
+        }
+        Ok(survey)
     }
 
     fn compare<'b>(&'b self, current: &'b KeyView) -> Comparison<'b> {
@@ -310,12 +355,24 @@ impl<'a> TreeRevert<'a> {
         Ok(())
     }
 
-    /// Changes one key. Returns false if [`Step::Finish`] has to complete the change.
+    /// Returns whether `key` is a marker whose state at the target is no longer known.
+    async fn is_unknown_marker(&self, key: &Key) -> Result<bool, ClientError> {
+        Ok(!self.is_exact
+            && is_marker(key)
+            && self.target.view.gaps(Scope::Key(key), "").await?.is_some_and(|page| !page.gaps.is_empty()))
+    }
+
+    /// Changes one key. Returns false if the key still differs.
     async fn change(&self, step: Step, key: &Key, difference: &Difference) -> Result<bool, ClientError> {
         let client = self.client;
         let [wanted, current] = [difference.wanted, difference.current].map(|file| file.map(|file| file.entry));
         let unchanged = current.map_or(Precondition::Absent, |current| Precondition::Blob(current.blob));
         match (wanted, current) {
+            // The directory may have been private, and would be open without its marker.
+            (None, Some(current)) if self.is_unknown_marker(key).await? => {
+                let closed = Attributes { mode: current.attributes.mode & CLOSED_MODE, ..current.attributes };
+                client.set_attributes(key, current.blob, closed).await.map(|_| false)
+            }
             (None, _) if step == Step::Delete && is_marker(key) => {
                 Ok(client.allows_links_and_user_attributes().await?
                     && client.remove_directory(key).await? == DirectoryChange::Done)
@@ -329,7 +386,7 @@ impl<'a> TreeRevert<'a> {
             (Some(wanted), Some(current)) if difference.is_in_attributes => {
                 client.set_attributes(key, current.blob, wanted.attributes).await.map(|_| true)
             }
-            (Some(_), _) => client.restore(key, self.target.index, unchanged).await.map(|_| true),
+            (Some(_), _) => restore_key(client, key, self.target.index, unchanged).await.map(|_| true),
         }
     }
 }

@@ -71,8 +71,8 @@ impl RmArguments {
             }
             if !self.recursive && note_contents(&client, "rm", text, !is_missing, contents).await && is_deleted {
                 let name = console::name_in_message(text);
-                console::message(format_args!(
-                    "cairn: warning: {name} has lost its mode and owner, so all users of a mount can enter it; \
+                console::warning(format_args!(
+                    "{name} has lost its mode and owner, so all users of a mount can enter it; \
                      to close it, use chown and chmod"
                 ));
             }

@@ -10,7 +10,7 @@ use super::difference::Comparison;
 use super::directory_note::{Contents, note_contents, warn_if_other_path};
 use super::held_state::HeldState;
 use super::key_streams::{CONCURRENT_KEYS, Keys, is_marker, parents_first};
-use super::parents::{ParentRestorer, Span, span_at, span_of};
+use super::parents::{ParentRestorer, Span, restore_key, span_at, span_of};
 use super::tree_copy::directory_prefix;
 use crate::cluster::ClusterArguments;
 use crate::output::{ExitStatus, Failure, Progress, console, plural, precise_time, size};
@@ -126,8 +126,8 @@ impl UndeleteArguments {
             return Ok(());
         }
         let [first, last] = [first_ms, last_ms].map(precise_time);
-        console::message(format_args!(
-            "cairn: warning: these {count} keys were deleted at different times, from {first} to {last}; an old journal \
+        console::warning(format_args!(
+            "these {count} keys were deleted at different times, from {first} to {last}; an old journal \
              or lock file among them can damage a database; to restore one state, use --at POINT (cairn changes)"
         ));
         if self.yes || !io::stdin().is_terminal() || !io::stderr().is_terminal() {
@@ -165,7 +165,7 @@ async fn restore_all(client: &Client, keys: Keys<'_, Span>) -> Result<(UndeleteR
         let failed_parents = &parents.restore(&batch).await;
         let restores = stream::iter(batch).map(|(key, span)| async move {
             match failed_parents.check(&key) {
-                Ok(()) => (client.restore(&key, span.start, Precondition::Absent).await, key),
+                Ok(()) => (restore_key(client, &key, span.start, Precondition::Absent).await, key),
                 Err(error) => (Err(error), key),
             }
         });

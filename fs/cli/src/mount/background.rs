@@ -9,7 +9,7 @@ use tokio::process::{Child, ChildStdout, Command};
 use super::failure::MountFailure;
 use super::mount_helper::translate_mount_arguments;
 use crate::output::console;
-use crate::point::WARNING_PREFIX;
+use crate::output::console::WARNING_PREFIX;
 use crate::service::{log_tail, open_log, read_tail};
 
 /// Prefix of the line that a mount prints when it is ready.

@@ -22,7 +22,7 @@ pub(crate) fn name(name: &str) -> Cow<'_, str> {
 
 /// Formats user-supplied text like [`name`], but for standard error.
 pub(crate) fn name_in_message(name: &str) -> Cow<'_, str> {
-    if *STDERR_IS_TERMINAL { quote(name) } else { name.into() }
+    if *STDERR_IS_TERMINAL || name.is_empty() { quote(name) } else { name.into() }
 }
 
 /// Writes a line to standard output.
@@ -65,6 +65,14 @@ pub(crate) fn flush() -> Result<(), Failure> {
 /// Prints a message to standard error. Write errors are ignored, because they cannot be reported anywhere.
 pub(crate) fn message(text: impl Display) {
     drop(write_line(io::stderr().lock(), *STDERR_IS_TERMINAL, text));
+}
+
+/// The start of a warning.
+pub(crate) const WARNING_PREFIX: &str = "cairn: warning: ";
+
+/// Prints a warning to standard error.
+pub(crate) fn warning(text: impl Display) {
+    message(format_args!("{WARNING_PREFIX}{text}"));
 }
 
 /// Returns true if standard error is a terminal, so that progress bars can be drawn.

@@ -1,5 +1,8 @@
 //! Goal: the history gives an access key no more than it has on current files.
 
+use std::fs::{self, Permissions};
+use std::os::unix::fs::PermissionsExt;
+
 use cairn_tests::{ClusterOptions, DevCluster};
 
 #[test]
@@ -56,11 +59,18 @@ fn history_needs_the_rights_of_the_key_and_destroying_it_an_administrator() {
         run(&owner, line).expect_success();
     }
     let nested = create("nested", "--all home/own/");
-    for line in ["put /dev/null home/own/", "rm home/own/"] {
-        run(&nested, line).expect_success();
+    let (administrator, marker) = (|line: &[&str]| cluster.run(line).expect_success(), directory.join("marker"));
+    fs::write(&marker, "").unwrap();
+    for (mode, code) in [(0o755, 0), (0o700, 1)] {
+        fs::set_permissions(&marker, Permissions::from_mode(mode)).unwrap();
+        administrator(&["put", marker.to_str().unwrap(), "home/"]);
+        run(&nested, "put /etc/passwd home/own/file").expect_success();
+        administrator(&["rm", "-r", "home"]);
+        let restored = run(&nested, "undelete -r home/own").expect_code(code);
+        assert_eq!(restored.stderr.contains("home/ would be open to all users"), code == 1, "{restored}");
     }
-    let restored = run(&nested, "undelete -r home/own").expect_success();
-    assert!(restored.stderr.contains("cannot restore home/"), "{restored}");
+    administrator(&["undelete", "home/"]);
+    run(&nested, "undelete -r home/own").expect_success();
     let quotas = run(&owner, "quota list").expect_success().text();
     assert!(quotas.contains("a/") && !quotas.contains("b/"), "{quotas}");
     let log = cluster.log("master-1");

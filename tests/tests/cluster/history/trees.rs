@@ -93,17 +93,20 @@ assert "''" in run("revert", "-r", "t", "--at", good, code=3)
 
 # Both states fill the quota. The first attempt lacks one byte.
 run("quota", "set", "t[1]/", "--keys", "7", "--bytes", "9B")
-printed = run("revert", "-r", "t[1]", "--at", good, "--yes", code=1)
-command = lambda label: shlex.split(printed.split(label)[1].splitlines()[0])[1:]
-assert "quota exceeded" in printed, printed
+assert "quota exceeded" in run("revert", "-r", "t[1]", "--at", good, "--yes", code=1)
+assert "nothing differs" in run("revert", "-r", "t[1]", "--at", bad)
 run("quota", "set", "t[1]/", "--keys", "7", "--bytes", "10B")
+printed = run("revert", "-r", "t[1]", "--at", good, "--yes")
+command = lambda label: shlex.split(printed.split(label)[1].splitlines()[0])[1:]
+run("rm", "t[1]/a")
 run(*command("to resume:")), until(lambda: state("t[1]") == expected)
 run(*command("to undo:")), until(lambda: state("t[1]") == damaged)
 
 run("snapshot", "create", "kept"), run("settings", "set", "--history", "off")
 assert "permanently" in run("rm", "-r", "t[1]", code=2)
 run("rm", "-r", "t[1]", "--yes"), put("extra", b"")
-assert "history is off" in run("revert", "-r", "", "--at", "kept", code=2)
+preview = run("revert", "-r", "", "--at", "kept", code=2)
+assert "history is off" in preview and "revert '':" in preview, preview
 [report] = output("revert", "-r", "", "--at", "kept", "--yes")
 assert (report["created_keys"], report["deleted_keys"], report["undo"]) == (7, 1, None), report
 until(lambda: state("t[1]") == damaged)
@@ -141,6 +144,55 @@ assert keys("plain*") == ["plain/one", "plain/two"], "a directory without a mark
 change("mkdir -m 700 again; touch again/f; rm -r again; mkdir again")
 assert "more users can read" in run("undelete", "again/f")
 "#);
+}
+
+#[test]
+fn private_directory_whose_marker_was_purged_returns_closed() {
+    run(r#"
+good = change("mkdir -p top/open; mkdir -m 750 top/private; touch top/open/f top/private/f")
+change("rm -r top")
+for command in ["undelete -r top", f"revert -r top --at {good} --yes", f"revert top/private/f --at {good}"]:
+    run("rm", "-rf", "top"), run("rm", "-f", "--purge", "--yes", "top/open/", "top/private/")
+    assert "mode of top/private/ is unknown" in run(*command.split()), command
+    assert keys("top/*/") == ["top/private/"], command
+    has_mode("top/private", 0o700)
+
+change("chmod 755 top/private")
+run("revert", "-r", "top", "--at", good, "--yes"), has_mode("top/private", 0o700)
+
+# Neither a closed mount nor a failed revert keeps a version from the purge, which leaves no name behind.
+with mounted("--at", good):
+    run("revert", "-r", "top", "--at", good, code=2)
+run("rm", "-r", "--purge", "--yes", "top")
+assert run("ls", "--at", good) == ""
+"#);
+}
+
+#[test]
+fn revert_on_a_nearly_full_cluster_needs_a_snapshot_or_no_undo() {
+    let Some(mounts) = TwoMounts::start() else { return };
+    let _nodes = mounts.cluster().restart_nodes_with_limit("24MiB");
+    mounts.run(
+        r#"
+run("settings", "set", "--collection-grace", "500ms"), run("snapshot", "create", "empty")
+data = os.urandom(2 << 20)
+with contextlib.suppress(subprocess.CalledProcessError):
+    for number in range(100):
+        put(f"d/{number}", data)
+until(lambda: b"nearly_full" in subprocess.run([cairn, "status", "--json"], capture_output=True).stdout)
+revert, files = ["revert", "-r", "d", "--at", "empty", "--yes"], run("ls")
+refused = run(*revert, code=5)
+assert "snapshot create" in refused and "--no-undo" in refused and run("ls") == files, refused
+
+run("snapshot", "create", "full")
+assert "the previous state is full" in run(*revert) and run("ls") == ""
+run("revert", "-r", "d", "--at", "full", "--yes")
+assert run("ls") == files and stored("d/0") == data
+
+run("snapshot", "delete", "full", "--yes")
+assert "to undo" not in run(*revert, "--no-undo") and run("ls") == ""
+"#,
+    );
 }
 
 #[test]

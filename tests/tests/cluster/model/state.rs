@@ -324,9 +324,15 @@ impl Model {
         self.deleted.retain(|key, _| !key.starts_with(scope) && !partly.contains(key));
         self.history_bytes.retain(|key, _| !key.starts_with(scope) || partly.contains(key));
         self.partly_dropped.retain(|key| !key.starts_with(scope));
+        // A purged marker leaves a gap while keys below it remain.
+        let is_related = |one: &str, other: &str| {
+            one == other
+                || parents(one).any(|parent| parent == other)
+                || (one.starts_with(scope) && other.starts_with(one))
+        };
         self.points.retain(|point, tree| {
             matches!(point, Point::Snapshot(_)) || {
-                let is_exact = !tree.keys().any(|key| partly.contains(key));
+                let is_exact = !tree.keys().any(|key| partly.iter().any(|other| is_related(key, other)));
                 tree.retain(|key, _| !key.starts_with(scope));
                 is_exact
             }

@@ -94,7 +94,7 @@ fn capacity_problems(status: &GetStatusResponse) -> Vec<Problem> {
         );
         Problem::new(ProblemKind::NewFilesDegraded, message)
     });
-    let nearly_full = is_nearly_full(status).then(|| {
+    let nearly_full = is_nearly_full(status, 0).then(|| {
         let (free, total) = (size(status.free_bytes), size(status.total_bytes));
         let message = format!("the cluster is nearly full: {free} of {total} free; delete files or add nodes");
         Problem::new(ProblemKind::NearlyFull, message)
@@ -102,9 +102,15 @@ fn capacity_problems(status: &GetStatusResponse) -> Vec<Problem> {
     short.into_iter().chain(nearly_full).collect()
 }
 
-/// Returns whether little space is free, even without the history.
-pub(crate) fn is_nearly_full(status: &GetStatusResponse) -> bool {
-    status.free_bytes < status.total_bytes / 100 * NEARLY_FULL_PERCENT
+/// Returns whether little space is free, even without the history, once `restored_bytes` of the history are current again.
+fn is_nearly_full(status: &GetStatusResponse, restored_bytes: u64) -> bool {
+    let taken_bytes = status.history.map_or(0, |history| history.reclaimable_bytes).min(restored_bytes);
+    status.free_bytes.saturating_sub(taken_bytes) < status.total_bytes / 100 * NEARLY_FULL_PERCENT
+}
+
+/// Returns whether the masters may drop even the newest versions once `restored_bytes` are current again.
+pub(crate) fn lacks_space_for_history(status: &GetStatusResponse, restored_bytes: u64) -> bool {
+    is_nearly_full(status, restored_bytes) || low_disk_warnings(&status.masters).next().is_some()
 }
 
 fn daemon_problems(status: &GetStatusResponse) -> impl Iterator<Item = Problem> {
