@@ -1,18 +1,15 @@
 //! The listing of deleted files, shared by `cairn ls --deleted` and `cairn undelete`.
 
 use cairn_client::{Client, HistoryError, KeyVersion, Point};
-use cairn_proto::records::Key;
 
 use super::key_streams::{Keys, paged};
 use crate::output::Failure;
 
-/// The pages of the deleted files that match a pattern.
+/// The deleted files that match a pattern.
 pub(super) struct DeletedFiles<'a> {
     client: &'a Client,
     pattern: &'a str,
     after_index: u64,
-    cursor: Option<Key>,
-    is_done: bool,
 }
 
 impl<'a> DeletedFiles<'a> {
@@ -26,7 +23,7 @@ impl<'a> DeletedFiles<'a> {
                 view => view?.index(),
             },
         };
-        Ok(Self { client, pattern, after_index: after_index.unwrap_or(0), cursor: None, is_done: false })
+        Ok(Self { client, pattern, after_index: after_index.unwrap_or(0) })
     }
 
     /// Lists all files from the start, each with its last version.
@@ -35,16 +32,6 @@ impl<'a> DeletedFiles<'a> {
             let page = self.client.deleted(self.pattern, after.as_ref(), self.after_index).await?;
             Ok((page.versions.into_iter().map(|last| (last.key.clone(), last)).collect(), page.continue_after))
         })
-    }
-
-    /// Returns the last version of the next files, or `None` after the last page. A page may be empty.
-    pub(super) async fn next_page(&mut self) -> Result<Option<Vec<KeyVersion>>, Failure> {
-        if self.is_done {
-            return Ok(None);
-        }
-        let page = self.client.deleted(self.pattern, self.cursor.as_ref(), self.after_index).await?;
-        (self.is_done, self.cursor) = (page.continue_after.is_none(), page.continue_after);
-        Ok(Some(page.versions))
     }
 }
 

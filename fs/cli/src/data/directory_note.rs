@@ -4,8 +4,7 @@ use cairn_client::Client;
 use cairn_proto::records::DELIMITER;
 use futures_util::{StreamExt, TryStreamExt};
 
-use super::key_streams::{contents_pattern, entries, keys_in_history};
-use super::tree_copy::directory_prefix;
+use super::key_streams::{contents_pattern, directory_prefix, entries, keys_in_history};
 use crate::mount::description::key_of_path;
 use crate::output::{console, quote};
 

@@ -1,15 +1,20 @@
-use std::path::{Path, PathBuf};
-use std::sync::Arc;
+//! `cairn get`: downloads a file or a tree.
 
-use cairn_client::{Client, FoundBlob};
+mod listing;
+mod target;
+mod tree;
+
+use std::path::{Path, PathBuf};
+
+use cairn_client::Client;
 use cairn_proto::records::Key;
 use clap::Args;
 
-use super::get_target::GetTarget;
-use super::get_tree::TreeDownload;
 use crate::cluster::CopyArguments;
 use crate::output::{ExitStatus, Failure, Progress, console};
 use crate::point::AtArguments;
+use target::{GetTarget, download};
+use tree::TreeDownload;
 
 /// Arguments of `cairn get`.
 #[derive(Debug, Args)]
@@ -70,23 +75,6 @@ async fn fetch(client: &Client, at: &AtArguments, key: &Key, path: &Path) -> Res
     let mut progress = Progress::new(key.as_str(), Some(blob.blob().size_bytes));
     let target = GetTarget::create(path, &blob.entry().attributes)?;
     download(client, blob, target, &mut progress).await
-}
-
-/// Writes the verified contents of `blob` to `target`, and completes the target.
-pub(super) async fn download(
-    client: &Client,
-    blob: Arc<FoundBlob>,
-    mut target: GetTarget,
-    progress: &mut Progress,
-) -> Result<(), Failure> {
-    let reader = client.reader(blob);
-    let mut rows = reader.verified_rows();
-    loop {
-        progress.skip(target.skip_hole(&mut rows)?);
-        let Some(row) = rows.next().await? else { return target.finish() };
-        target.write(&row)?;
-        progress.advance(row.len());
-    }
 }
 
 #[cfg(test)]

@@ -23,6 +23,11 @@ pub(super) fn is_marker(key: &Key) -> bool {
     key.as_str().ends_with(DELIMITER)
 }
 
+/// Returns the key prefix of the directory `name`, which may lack the final `/`. An empty name is the top level.
+pub(super) fn directory_prefix(name: &str) -> String {
+    if name.is_empty() || name.ends_with(DELIMITER) { name.to_owned() } else { format!("{name}{DELIMITER}") }
+}
+
 /// Returns the pattern for the keys below a directory, without its marker.
 pub(super) fn contents_pattern(marker: &str) -> String {
     format!("{}?*", escape_pattern(marker))

@@ -4,6 +4,7 @@ use bytesize::ByteSize;
 use cairn_client::{Client, ClientError, FoundDirectory, Point, Scope};
 use cairn_proto::records::{Attributes, DELIMITER, FileKind, Key, KeyEntry, prefix_pattern};
 use clap::Args;
+use futures_util::TryStreamExt;
 use serde::Serialize;
 
 use super::deleted_files::{DeletedFiles, nothing_deleted};
@@ -172,12 +173,11 @@ impl LsArguments {
 
     /// Prints the matching deleted keys. Returns false if there are none.
     async fn list_deleted(&self, client: &Client, pattern: &str) -> Result<bool, Failure> {
-        let (mut deleted, mut found) = (DeletedFiles::new(client, pattern, self.since.as_ref()).await?, false);
-        while let Some(page) = deleted.next_page().await? {
-            found |= !page.is_empty();
-            for version in page {
-                self.print(&version.key, &version.entry.entry, version.ended_at_ms.map(precise_time))?;
-            }
+        let deleted = DeletedFiles::new(client, pattern, self.since.as_ref()).await?;
+        let (mut files, mut found) = (deleted.stream(), false);
+        while let Some((key, version)) = files.try_next().await? {
+            found = true;
+            self.print(&key, &version.entry.entry, version.ended_at_ms.map(precise_time))?;
         }
         Ok(found)
     }

@@ -2,7 +2,7 @@ use cairn_client::{Client, DirectoryChange};
 use cairn_proto::records::Key;
 use clap::Args;
 
-use super::tree_copy::directory_prefix;
+use super::key_streams::directory_prefix;
 use crate::cluster::ClusterArguments;
 use crate::output::{ExitStatus, Failure, console};
 

@@ -1,13 +1,18 @@
+//! `cairn rm`: deletes keys, trees and their history.
+
+mod purge;
+mod tree;
+
 use cairn_client::{Client, ClientError, NameChange, NameChangeKind};
 use cairn_proto::records::Key;
 use clap::{ArgGroup, Args};
 use futures_util::{StreamExt, stream};
 
 use super::directory_note::{Contents, note_contents};
-use super::purge::purge;
-use super::rm_tree::TreeRemoval;
 use crate::cluster::ClusterArguments;
 use crate::output::{ExitStatus, Failure, console};
+use purge::purge;
+use tree::TreeRemoval;
 
 /// Number of keys purged concurrently.
 const CONCURRENT_PURGES: usize = 16;

@@ -4,7 +4,6 @@ use std::cell::RefCell;
 use std::pin::pin;
 
 use cairn_client::ClientError;
-use cairn_proto::records::DELIMITER;
 use futures_util::{Stream, StreamExt};
 use serde::Serialize;
 
@@ -13,11 +12,6 @@ use crate::output::{ExitStatus, Failure, Progress, console, plural};
 
 /// Number of files copied concurrently. The client's memory budgets limit the data in flight.
 const CONCURRENT_FILES: usize = 32;
-
-/// Returns the key prefix of the directory `name`, which may lack the final `/`. An empty name is the top level.
-pub(super) fn directory_prefix(name: &str) -> String {
-    if name.is_empty() || name.ends_with(DELIMITER) { name.to_owned() } else { format!("{name}{DELIMITER}") }
-}
 
 /// An entry of a tree that was copied.
 #[derive(Debug, Clone, Copy)]

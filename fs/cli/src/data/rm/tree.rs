@@ -4,12 +4,12 @@ use cairn_client::{Client, ClientError, DirectoryChange, KeyView};
 use cairn_proto::records::{Key, Precondition, StampedEntry, prefix_pattern};
 use futures_util::{StreamExt, TryStreamExt, stream};
 
-use super::directory_note::warn_if_other_path;
-use super::key_streams::{
-    CONCURRENT_KEYS, Keys, children_first, contents_pattern, entries, is_marker, keys_in_history, merge,
-};
 use super::purge::purge_in_tree;
-use super::tree_copy::directory_prefix;
+use crate::data::directory_note::warn_if_other_path;
+use crate::data::key_streams::{
+    CONCURRENT_KEYS, Keys, children_first, contents_pattern, directory_prefix, entries, is_marker, keys_in_history,
+    merge,
+};
 use crate::output::{ExitStatus, Failure, Progress, plural, size};
 
 /// The deletion of the directory `name`, and of the file with that key.

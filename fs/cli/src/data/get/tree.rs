@@ -19,11 +19,11 @@ use nix::fcntl::AT_FDCWD;
 use nix::sys::stat::{Mode, SFlag, UtimensatFlags, mknod, utimensat};
 use nix::sys::time::TimeSpec;
 
-use super::get::download;
-use super::get_target::{GetTarget, RegularTarget, modified};
-use super::local_attributes::write_user_attributes;
-use super::tree_copy::{Copied, TreeCopy, TreeReport, directory_prefix};
-use super::tree_listing::{NamedPage, list_named};
+use super::listing::{NamedPage, list_named};
+use super::target::{GetTarget, RegularTarget, download, modified};
+use crate::data::key_streams::directory_prefix;
+use crate::data::local_attributes::write_user_attributes;
+use crate::data::tree_copy::{Copied, TreeCopy, TreeReport};
 use crate::output::Failure;
 use crate::point::warn_if_inexact;
 

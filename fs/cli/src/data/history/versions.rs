@@ -5,8 +5,8 @@ use clap::Args;
 use comfy_table::Cell;
 use serde::Serialize;
 
-use super::mtime;
 use crate::cluster::ClusterArguments;
+use crate::data::mtime;
 use crate::output::{ExitStatus, Failure, console, number, plain_table, precise_time};
 use crate::point::VERSION_PREFIX;
 

@@ -9,8 +9,8 @@ use cairn_proto::wire::ChangeSummary;
 use clap::Args;
 use serde::Serialize;
 
-use super::directory_note::warn_if_other_path;
 use crate::cluster::ClusterArguments;
+use crate::data::directory_note::warn_if_other_path;
 use crate::output::{ExitStatus, Failure, Progress, console, plain_table, precise_time};
 use crate::point::{POINT_FORMS, exact_point, parse_point};
 

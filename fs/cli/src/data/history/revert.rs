@@ -4,12 +4,12 @@ use cairn_proto::wire::VersionEnd;
 use clap::Args;
 use serde::Serialize;
 
-use super::difference::Comparison;
-use super::directory_note::{Contents, note_contents};
 use super::parents::{ParentRestorer, restore_key};
 use super::revert_tree::TreeRevert;
-use super::tree_copy::directory_prefix;
+use super::states::Comparison;
 use crate::cluster::ClusterArguments;
+use crate::data::directory_note::{Contents, note_contents};
+use crate::data::key_streams::directory_prefix;
 use crate::output::{ExitStatus, Failure, console, size};
 use crate::point::{POINT_FORMS, VERSION_PREFIX, check_version, inexactness, parse_point};
 

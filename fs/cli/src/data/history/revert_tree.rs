@@ -11,12 +11,11 @@ use cairn_proto::security::Right;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use serde::Serialize;
 
-use super::difference::{Comparison, Difference};
-use super::directory_note::warn_if_other_path;
-use super::held_state::HeldState;
-use super::key_streams::{CONCURRENT_KEYS, children_first, entries, is_marker, parents_first};
 use super::parents::{ParentRestorer, restore_key};
+use super::states::{Comparison, Difference, HeldState};
 use crate::admin::lacks_space_for_history;
+use crate::data::directory_note::warn_if_other_path;
+use crate::data::key_streams::{CONCURRENT_KEYS, children_first, entries, is_marker, parents_first};
 use crate::output::{ExitStatus, Failure, Progress, console, plural, quote};
 
 /// Number of keys that the preview names for each kind of change.

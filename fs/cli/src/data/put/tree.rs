@@ -11,10 +11,11 @@ use cairn_codec::Layout;
 use cairn_proto::records::{Attributes, DELIMITER, FileKind, Key, Precondition, UserAttributeChange, UserAttributes};
 use futures_util::{StreamExt, stream};
 
-use super::local_attributes::read_user_attributes;
-use super::put::Destination;
-use super::put_source::{PutSource, file_attributes};
-use super::tree_copy::{Copied, TreeCopy, TreeReport, directory_prefix};
+use super::destination::Destination;
+use super::source::{PutSource, file_attributes};
+use crate::data::key_streams::directory_prefix;
+use crate::data::local_attributes::read_user_attributes;
+use crate::data::tree_copy::{Copied, TreeCopy, TreeReport};
 use crate::output::Failure;
 
 /// The source and destination of an upload.

@@ -2,13 +2,14 @@ use std::fs::{File, OpenOptions, Permissions};
 use std::io::{self, Write};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use cairn_client::VerifiedRows;
+use cairn_client::{Client, FoundBlob, VerifiedRows};
 use cairn_disk::AtomicFile;
 use cairn_proto::records::Attributes;
 
-use crate::output::{Failure, console};
+use crate::output::{Failure, Progress, console};
 use crate::sparse_file::append_hole;
 use crate::special_file::SpecialFile;
 
@@ -127,6 +128,23 @@ pub(super) fn modified(attributes: &Attributes) -> SystemTime {
     let epoch = SystemTime::UNIX_EPOCH;
     let whole = if attributes.mtime_seconds < 0 { epoch.checked_sub(seconds) } else { epoch.checked_add(seconds) };
     whole.and_then(|time| time.checked_add(nanoseconds)).unwrap_or(epoch)
+}
+
+/// Writes the verified contents of `blob` to `target`, and completes the target.
+pub(super) async fn download(
+    client: &Client,
+    blob: Arc<FoundBlob>,
+    mut target: GetTarget,
+    progress: &mut Progress,
+) -> Result<(), Failure> {
+    let reader = client.reader(blob);
+    let mut rows = reader.verified_rows();
+    loop {
+        progress.skip(target.skip_hole(&mut rows)?);
+        let Some(row) = rows.next().await? else { return target.finish() };
+        target.write(&row)?;
+        progress.advance(row.len());
+    }
 }
 
 #[cfg(test)]

@@ -5,14 +5,12 @@ use clap::Args;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use serde::Serialize;
 
-use super::deleted_files::{DeletedFiles, nothing_deleted};
-use super::difference::Comparison;
-use super::directory_note::{Contents, note_contents, warn_if_other_path};
-use super::held_state::HeldState;
-use super::key_streams::{CONCURRENT_KEYS, Keys, is_marker, parents_first};
 use super::parents::{ParentRestorer, Span, restore_key, span_at, span_of};
-use super::tree_copy::directory_prefix;
+use super::states::{Comparison, HeldState};
 use crate::cluster::ClusterArguments;
+use crate::data::deleted_files::{DeletedFiles, nothing_deleted};
+use crate::data::directory_note::{Contents, note_contents, warn_if_other_path};
+use crate::data::key_streams::{CONCURRENT_KEYS, Keys, directory_prefix, is_marker, parents_first};
 use crate::output::{ExitStatus, Failure, Progress, console, plural, precise_time, size};
 use crate::point::{POINT_FORMS, parse_point};
 

@@ -1,0 +1,75 @@
+use cairn_client::{BlobWriter, Client, ClientError, Precondition};
+use cairn_codec::Layout;
+use cairn_proto::records::{Key, KeyEntry, UserAttributes};
+
+use super::source::PutSource;
+use crate::output::{Failure, Progress, console};
+use crate::sparse_file::Piece;
+
+/// Size of the buffer for reading the source.
+const READ_BYTES: usize = 1 << 20;
+/// Size of that buffer for a small file, which may still grow or report a wrong size.
+const MIN_READ_BYTES: usize = 16 << 10;
+
+/// The client, key and layout of an upload.
+pub(super) struct Destination<'a> {
+    pub(super) client: &'a Client,
+    pub(super) key: &'a Key,
+    pub(super) layout: Option<Layout>,
+    /// The file's extended attributes. With `None`, an overwritten file keeps its own.
+    pub(super) user_attributes: Option<UserAttributes>,
+}
+
+impl Destination<'_> {
+    /// Uploads the source. If the target nodes or the session are lost, retries once, provided that the source is
+    /// seekable.
+    pub(super) async fn store(&self, source: &mut PutSource, progress: &mut Progress) -> Result<KeyEntry, Failure> {
+        match self.store_once(source, progress).await {
+            Err(Failure::Client(error)) if can_retry_upload(&error) && source.can_restart() => {
+                let key = console::name_in_message(self.key.as_str());
+                console::message(format_args!("cairn: put {key}: {error}; restarting the upload"));
+                source.restart().await?;
+                progress.restart();
+                self.store_once(source, progress).await
+            }
+            result => result,
+        }
+    }
+
+    async fn store_once(&self, source: &mut PutSource, progress: &mut Progress) -> Result<KeyEntry, Failure> {
+        let mut writer = self.client.writer(self.key.clone(), Precondition::None, self.layout);
+        if let Some(user_attributes) = &self.user_attributes {
+            writer.set_user_attributes(user_attributes.clone());
+        }
+        match copy(source, &mut writer, progress).await {
+            Ok(()) => Ok(writer.commit(source.attributes()).await?),
+            Err(failure) => {
+                writer.abort().await;
+                Err(failure)
+            }
+        }
+    }
+}
+
+/// Returns true if restarting the upload may succeed: the data sent so far is lost, but a retry selects new nodes.
+pub(super) fn can_retry_upload(error: &ClientError) -> bool {
+    matches!(error, ClientError::TargetsLost { .. } | ClientError::SessionLost { .. })
+}
+
+async fn copy(source: &mut PutSource, writer: &mut BlobWriter, progress: &mut Progress) -> Result<(), Failure> {
+    let size_bytes = source.size_bytes().and_then(|size| usize::try_from(size).ok()).unwrap_or(READ_BYTES);
+    let mut buffer = vec![0; size_bytes.clamp(MIN_READ_BYTES, READ_BYTES)];
+    loop {
+        match source.read(&mut buffer).await? {
+            Piece::Data(length) => {
+                writer.write(&buffer[..length]).await?;
+                progress.advance(length);
+            }
+            Piece::Hole(length) => {
+                writer.write_zeros(length).await?;
+                progress.skip(length);
+            }
+            Piece::End => return Ok(()),
+        }
+    }
+}
