@@ -1,6 +1,7 @@
 //! A file system that shows the blobs of a store as one flat directory or as a tree. It is independent of FUSE and
 //! runs without a mount. `SEMANTICS.md` specifies each operation, and `DESIGN.md` describes the implementation.
 
+mod compat;
 mod inodes;
 mod kernel;
 mod locks;
@@ -16,6 +17,8 @@ pub(crate) mod testing;
 mod tests;
 mod writing;
 
+#[allow(deprecated)]
+pub use compat::{Created, Forgotten, Opened};
 pub use inodes::Pages;
 pub use kernel::{Invalidation, NameCache};
 pub(crate) use locks::{Lock, LockError, LockFamily, LockKind, LockOwner, LockRange};
@@ -31,18 +34,6 @@ pub use posix::{AttributeChange, FileAttributes, FsError, Inode, OpenMode, run_f
 pub(crate) use store::Transfer;
 pub(crate) use store::Transfers;
 pub use store::{
-    BlobStore, Capacity, ClientBlob, ClientStore, DeferredNames, DirectoryAttributes, NameStore, OpenBlob, OpenSegment,
-    Placement, SharedLocks, StoreActivity, StoreWatch,
+    BlobStore, Capacity, ClientBlob, ClientStore, ClusterAccess, DeferredNames, DirectoryAttributes, NameStore,
+    OpenBlob, OpenSegment, Placement, SharedLocks, StoreActivity, StoreWatch,
 };
-
-/// The former name of [`Invalidation`].
-#[deprecated(note = "renamed to `Invalidation`")]
-pub type Forgotten = Invalidation;
-
-/// The former name of [`CreatedFile`].
-#[deprecated(note = "renamed to `CreatedFile`")]
-pub type Created = CreatedFile;
-
-/// The former name of [`OpenedFile`].
-#[deprecated(note = "renamed to `OpenedFile`")]
-pub type Opened = OpenedFile;

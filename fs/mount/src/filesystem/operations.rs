@@ -2,8 +2,6 @@
 
 mod attributes;
 mod catch_up;
-mod cluster_lock;
-mod cluster_unlock;
 mod computed_attributes;
 mod directory;
 mod directory_rename;
@@ -30,12 +28,12 @@ use std::time::{Duration, Instant};
 use cairn_client::ClientError;
 use cairn_proto::records::{Attributes, Key, StampedEntry};
 use parking_lot::Mutex;
-use tokio::sync::{Mutex as AsyncMutex, Notify};
+use tokio::sync::Mutex as AsyncMutex;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::filesystem::inodes::InodeTable;
 use crate::filesystem::kernel::{KernelCache, NameCache, RecentLookups, RepeatedOpens};
-use crate::filesystem::locks::{ClusterLocks, LockTable};
+use crate::filesystem::locks::Locks;
 use crate::filesystem::names::{DirectoryTable, MoveSuspects, NameLocks, SubtreeLocks, TouchSender};
 use crate::filesystem::open_files::HandleTable;
 use crate::filesystem::options::{FileSystemOptions, LockScope, MountFeatures};
@@ -44,12 +42,11 @@ use crate::filesystem::store::{BlobStore, Capacity};
 use crate::filesystem::writing::{RowBudget, SessionTable};
 use user_attribute_cache::UserAttributeCache;
 
-pub(crate) use cluster_lock::LockFailure;
-pub(crate) use cluster_unlock::Unlock;
 pub use computed_attributes::NAMES;
 pub use directory::OpenedDirectory;
 pub use file_io::{CopyRange, Drained, LostFile};
 pub use holes::SeekTarget;
+pub(crate) use locks::{LockFailure, Unlock};
 pub use open::{CreatedFile, OpenedFile};
 pub(crate) use space::Space;
 
@@ -80,11 +77,7 @@ pub struct FileSystem<S: BlobStore> {
     name_locks: NameLocks,
     suspects: MoveSuspects,
     repeated_opens: RepeatedOpens,
-    locks: Mutex<LockTable>,
-    /// Notified when a lock or a pinned reader is released. Lock requests wait for both.
-    released: Notify,
-    /// Used instead of `locks` if locks hold across mounts.
-    cluster_locks: Option<Arc<ClusterLocks<S>>>,
+    locks: Arc<Locks<S>>,
     _memory_reclaimer: AbortOnDropHandle<()>,
     _lookup_expiry: AbortOnDropHandle<()>,
     _touch_sender: AbortOnDropHandle<()>,
@@ -108,7 +101,7 @@ impl<S: BlobStore> FileSystem<S> {
         let touches = Arc::new(TouchSender::new(Arc::clone(&store), Arc::clone(&directories)));
         let shared = store.shared_locks().filter(|_| features.locks == LockScope::Cluster);
         Self {
-            cluster_locks: shared.map(|shared| Arc::new(ClusterLocks::new(shared.0, store.clone(), sessions.clone()))),
+            locks: Arc::new(Locks::new(shared.map(|shared| shared.0), store.clone(), sessions.clone())),
             store,
             directories,
             _touch_sender: AbortOnDropHandle::new(tokio::spawn(touches.clone().run())),
@@ -125,8 +118,6 @@ impl<S: BlobStore> FileSystem<S> {
             name_locks: NameLocks::default(),
             suspects: MoveSuspects::default(),
             repeated_opens: RepeatedOpens::default(),
-            locks: Mutex::default(),
-            released: Notify::new(),
             sessions,
             budget,
             capacity: AsyncMutex::new(None),

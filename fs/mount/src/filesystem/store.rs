@@ -2,6 +2,8 @@
 
 mod blob_store;
 mod client_store;
+mod cluster;
+mod compat;
 mod deferred_names;
 mod directory_attributes;
 mod lock_service;
@@ -10,6 +12,7 @@ mod progress;
 pub(crate) use blob_store::REPLACE_RIGHTS;
 pub use blob_store::{BlobStore, Capacity, NameStore, OpenBlob, OpenSegment, Placement, StoreWatch};
 pub use client_store::{ClientBlob, ClientStore};
+pub use cluster::ClusterAccess;
 pub use deferred_names::DeferredNames;
 pub use directory_attributes::DirectoryAttributes;
 pub use lock_service::SharedLocks;

@@ -1,6 +1,5 @@
 //! Translates FUSE requests into file system operations.
 
-mod cluster_locks;
 mod extended_attributes;
 mod file_io;
 mod handshake;
@@ -291,15 +290,10 @@ impl<S: BlobStore> Filesystem for Adapter<S> {
     }
 
     fn flush(&self, request: &Request, inode: INodeNo, handle: FileHandle, process: LockOwner, reply: ReplyEmpty) {
-        if self.files.note_close_in_cluster(handle.0, process.0) {
+        if self.files.note_close(handle.0, process.0) {
             return self.flush_and_unlock((inode, handle), (request.pid(), process.0), reply);
         }
-        let files = self.files.clone();
-        // Locks are released after the commit, so that the next holder sees the committed data.
-        let respond = move |flushed| {
-            files.close_descriptor(Inode::from_raw(inode.0), handle.0, process.0);
-            reply_empty(flushed, reply);
-        };
+        let respond = move |flushed| reply_empty(flushed, reply);
         if !self.writers_by_handle.may_have_written(handle.0, request.pid()) {
             return respond(Ok(()));
         }

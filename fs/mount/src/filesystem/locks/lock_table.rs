@@ -65,8 +65,6 @@ pub(crate) enum LockError {
     TooMany,
     #[error("a signal interrupted the wait for the lock")]
     Interrupted,
-    #[error("the handle is not an open file")]
-    BadHandle,
 }
 
 /// Identifies a request in [`LockTable::wait`].
@@ -92,7 +90,6 @@ impl LockError {
             Self::Deadlock => Errno::EDEADLK,
             Self::TooMany => Errno::ENOLCK,
             Self::Interrupted => Errno::EINTR,
-            Self::BadHandle => Errno::EBADF,
         }
     }
 }

@@ -1,19 +1,32 @@
 //! Makes the mount show all that other clients did before a lock was granted.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use cairn_client::{ClientError, WatchEvent};
+use tokio::time::{Instant, sleep_until};
 
 use super::FileSystem;
-use crate::filesystem::locks::WatchProgress;
-use crate::filesystem::posix::{FsError, Inode, while_caller_waits};
+use super::invalidation::RefreshOutcome;
+use crate::filesystem::inodes::{Reader, SwitchCause};
+use crate::filesystem::locks::LockError;
+use crate::filesystem::names::Turn;
+use crate::filesystem::open_files::Handle;
+use crate::filesystem::posix::{FsError, Inode, check_caller, while_caller_waits};
 use crate::filesystem::store::BlobStore;
 use crate::filesystem::writing::WriteSession;
+
+/// Maximum time that a non-blocking request waits for a holder that has closed a descriptor. The kernel reports the
+/// last close of a handle only after `close` has returned.
+pub(super) const RELEASE_WAIT: Duration = Duration::from_millis(250);
+/// Maximum time that a blocking request waits for pinned readers to leave its inode. Readers that are about to lock
+/// need far less.
+const PINNED_READERS_WAIT: Duration = Duration::from_secs(2);
 
 impl<S: BlobStore> FileSystem<S> {
     /// Records a result of the watch whose invalidations have been queued.
     pub(super) fn record_watch_progress(&self, event: Option<&WatchEvent>) {
-        let Some(progress) = self.cluster_locks.as_ref().map(|locks| &locks.progress) else { return };
+        let progress = &self.locks.progress;
         match event {
             Some(WatchEvent::Changes { changes, applied_index }) => {
                 let foreign = changes.iter().filter(|change| !self.store.made_change(change.index));
@@ -30,7 +43,8 @@ impl<S: BlobStore> FileSystem<S> {
 
     /// Waits until the kernel caches no name or attribute from before log index `index`. The kernel locks a directory
     /// to invalidate a name, which cannot deadlock because it holds no such lock during a lock request.
-    pub(super) async fn catch_up_names(&self, progress: &WatchProgress, index: u64) -> Result<(), FsError> {
+    pub(super) async fn catch_up_names(&self, index: u64) -> Result<(), FsError> {
+        let progress = &self.locks.progress;
         let caught_up = async {
             if !progress.reach(index).await {
                 progress.mark_all_changed();
@@ -46,11 +60,8 @@ impl<S: BlobStore> FileSystem<S> {
 
     /// Moves the write sessions without uncommitted changes to their current versions, because their names refer to
     /// them (S7). `locked` is the session of the locked file, which is checked even if it has changes.
-    pub(super) async fn catch_up_sessions(
-        &self,
-        progress: &WatchProgress,
-        locked: Option<&WriteSession<S>>,
-    ) -> Result<(), FsError> {
+    pub(super) async fn catch_up_sessions(&self, locked: Option<&WriteSession<S>>) -> Result<(), FsError> {
+        let progress = &self.locks.progress;
         let _comparison = while_caller_waits(async { Ok(progress.comparison.lock().await) }).await?;
         let mut sessions = self.sessions.between(None, None);
         let is_locked = |session: &WriteSession<S>| locked.is_some_and(|locked| locked.number() == session.number());
@@ -91,9 +102,9 @@ impl<S: BlobStore> FileSystem<S> {
         let followed = if session.has_ended() { Ok(true) } else { state.follow_key().await };
         if let Some(old) = before.filter(|old| state.final_entry().is_some_and(|(new, _)| new.blob != old.blob))
             && state.final_entry().is_some_and(|(new, _)| !new.is_recoding_of(&old))
-            && let (Some(locks), Ok(id)) = (&self.cluster_locks, Inode::of_file(old.file))
+            && let Ok(id) = Inode::of_file(old.file)
         {
-            locks.mark_outdated(id);
+            self.locks.mark_outdated(id);
         }
         if followed == Ok(false) {
             self.sessions.unbind(session);
@@ -101,5 +112,95 @@ impl<S: BlobStore> FileSystem<S> {
         let is_clean = state.is_clean();
         self.unlock(session, state, None).await;
         followed.map(|_| is_clean)
+    }
+
+    /// Unpins a reader before it waits, so that waiters do not keep the lock holder on an old version.
+    pub(super) fn prepare_for_lock(&self, inode: Inode, handle: &Handle<S>) {
+        self.inodes.mark_locked(inode);
+        if let Handle::Reader { reader, .. } = handle {
+            let was_pinned = reader.is_pinned();
+            reader.unpin();
+            if was_pinned {
+                self.locks.released.notify_waiters();
+            }
+        }
+    }
+
+    /// Moves the file's write session to a version that another mount has committed, unless it has uncommitted changes.
+    pub(super) async fn reload_idle_session(&self, inode: Inode) {
+        if let Some(session) = self.session_of_inode(inode).filter(|session| session.clean_commit().is_some())
+            && let Err(error) = self.reload(&session).await
+        {
+            // The next commit still fails if the key has changed.
+            tracing::warn!(key = %session.key(), %error, "cannot check a locked file for a newer version");
+        }
+    }
+
+    async fn reload(&self, session: &Arc<WriteSession<S>>) -> Result<(), FsError> {
+        let (key, settled) = (session.key(), session.clean_commit());
+        let current = self.store.stamped_entry(&key).await?.filter(|current| session.is_of_file(&current.entry));
+        if current.is_none_or(|current| Some(current.entry.blob) == settled) {
+            session.renew_handles();
+            return Ok(());
+        }
+        let mut state = session.lock().await;
+        if !session.has_ended() {
+            state.reload().await?;
+            session.renew_handles();
+        }
+        self.unlock(session, state, None).await;
+        Ok(())
+    }
+
+    /// Makes `inode` show the current version to `reader`, which has just been granted its first lock.
+    ///
+    /// That is impossible while other readers are pinned to the pages of an older version. A non-blocking request then
+    /// fails. A blocking one keeps the lock, so that it still excludes, and its reads fail with ESTALE.
+    pub(super) async fn move_reader(
+        &self,
+        inode: Inode,
+        reader: &Reader<S::Blob>,
+        waits: bool,
+    ) -> Result<(), LockError> {
+        let deadline = Instant::now() + if waits { PINNED_READERS_WAIT } else { RELEASE_WAIT };
+        let reason = loop {
+            let (released, is_last_attempt) = (self.locks.released.notified(), Instant::now() >= deadline);
+            match self.refresh_for_lock(inode).await {
+                Ok(RefreshOutcome::Current | RefreshOutcome::Nameless) => break None,
+                Ok(RefreshOutcome::LastCommit) if self.has_nothing_uncommitted(inode) => break None,
+                Ok(RefreshOutcome::LastCommit | RefreshOutcome::Overwritten) => {}
+                Err(_) if check_caller().is_err() => return Err(LockError::Interrupted),
+                Err(error) => break Some(error.to_string()),
+            }
+            if is_last_attempt {
+                break Some("another handle still reads the overwritten version; reopen the file".to_owned());
+            }
+            tokio::select! {
+                () = released => {}
+                () = sleep_until(deadline) => {}
+            }
+        };
+        let Some(reason) = reason else {
+            reader.set_stale(false);
+            return Ok(());
+        };
+        let key = self.inodes.get(inode).map(|node| node.key().to_string());
+        tracing::warn!(key, reason, "cannot move a locking handle to the current version");
+        if !waits {
+            return Err(LockError::Conflict);
+        }
+        self.inodes.mark_reader_stale(inode, reader);
+        Ok(())
+    }
+
+    async fn refresh_for_lock(&self, inode: Inode) -> Result<RefreshOutcome, FsError> {
+        // During the rename of its directory, the file would seem to be deleted and keep its old version.
+        let _held = self.hold_inode(inode, Turn::AfterRenames).await?;
+        self.refresh(inode, SwitchCause::Lock).await
+    }
+
+    fn has_nothing_uncommitted(&self, inode: Inode) -> bool {
+        let session = self.inodes.get(inode).and_then(|node| self.session_of_file(inode, &node.key()));
+        session.is_none_or(|session| session.clean_commit().is_some())
     }
 }

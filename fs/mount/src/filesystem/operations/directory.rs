@@ -392,7 +392,7 @@ impl<S: BlobStore> FileSystem<S> {
     /// Invalidates the target of a rename if the masters moved a different file than the kernel did. That happens if
     /// another client had just replaced the source, because the watch does not report this mount's own rename.
     fn forget_if_other_file(&self, key: &Key) {
-        let moved = self.store.known_entry(key).and_then(|entry| Inode::of_file(entry.file).ok());
+        let moved = self.store.known_stamped_entry(key).and_then(|known| Inode::of_file(known.entry.file).ok());
         let shown = self.inodes.inode_for_key(key).and_then(|inode| self.inodes.get(inode));
         if moved.zip(shown).is_some_and(|(moved, shown)| !shown.is_of(moved)) {
             self.forget_name(key);
@@ -403,7 +403,7 @@ impl<S: BlobStore> FileSystem<S> {
     /// the blob if it was fetched because an open is likely to follow.
     async fn find(&self, name: &Key) -> Result<(Option<FoundFile<S>>, Option<S::Blob>), FsError> {
         let committed = |key: &Key, stamped| FoundFile::Committed(key.clone(), stamped);
-        let is_asked = self.kernel.is_watched() && self.store.known_entry(name).is_none();
+        let is_asked = self.kernel.is_watched() && self.store.known_stamped_entry(name).is_none();
         if is_asked && self.recent.predicts_open() && self.store.check_rights(name, &[Right::Read]).await.is_ok() {
             if let Some(blob) = self.store.open(name).await? {
                 return Ok((Some(committed(name, blob.stamped_entry())), Some(blob)));

@@ -357,9 +357,12 @@ impl<S: BlobStore> FileSystem<S> {
     /// cannot be returned to the program, so it is logged and recorded in [`FileSystem::lost_files`].
     pub async fn release(&self, handle: u64) -> Result<(), FsError> {
         let released = self.handles.remove(handle)?;
+        if !self.locks.are_shared() {
+            // The next holder sees the data without a commit, so it need not wait for one.
+            self.release_locks_of_handle(handle, &released).await;
+        }
         match released.as_ref() {
             Handle::Writer(writer) => {
-                self.release_locks_of_handle(writer.inode, handle);
                 self.inodes.remove_writer(writer.inode, writer.usage);
                 writer.session.remove_handle(writer.role);
                 if writer.session.remove_writer() {
@@ -369,12 +372,11 @@ impl<S: BlobStore> FileSystem<S> {
                 }
             }
             Handle::Reader { inode, reader, .. } => {
-                self.release_locks_of_handle(*inode, handle);
                 self.release_reader(*inode, reader).await;
             }
             Handle::Directory(_) => return Err(FsError::IsDirectory),
         }
-        self.release_cluster_locks(handle, &released).await;
+        self.release_locks_of_handle(handle, &released).await;
         Ok(())
     }
 
@@ -396,7 +398,7 @@ impl<S: BlobStore> FileSystem<S> {
     pub(super) async fn release_reader(&self, inode: Inode, reader: &Arc<Reader<S::Blob>>) {
         let node = self.inodes.get(inode);
         if self.inodes.remove_reader(inode, reader) {
-            self.released.notify_waiters();
+            self.locks.released.notify_waiters();
             self.invalidate(Invalidation::Attributes(inode)).await;
         }
         if let Some(InodeFile::Session(session)) = node
@@ -428,9 +430,7 @@ impl<S: BlobStore> FileSystem<S> {
         let outcomes: Vec<bool> = stream::iter(draining).buffer_unordered(CONCURRENT_COMMITS_LIMIT).collect().await;
         let committed = outcomes.into_iter().filter(|is_committed| *is_committed).count();
         let lost = self.losses().await;
-        if let Some(locks) = &self.cluster_locks {
-            locks.release_all().await;
-        }
+        self.locks.release_all().await;
         Drained { committed, lost }
     }
 

@@ -75,7 +75,8 @@ impl<S: BlobStore> FileSystem<S> {
         let Some((key, marker)) = record.and_then(|record| record.path.marker().zip(record.marker)) else {
             return Ok(false);
         };
-        let followed = while_caller_waits(self.store.follow_key(&key, Anchor::File(marker.entry.file))).await?;
+        let followed =
+            while_caller_waits(self.store.cluster().follow_key(&key, Anchor::File(marker.entry.file))).await?;
         if let Some(FollowedKey { key: Some(current), exists: true, .. }) = &followed
             && current.as_str().ends_with('/')
         {

@@ -109,7 +109,7 @@ impl<S: BlobStore> FileSystem<S> {
     pub(super) async fn follow_session(&self, session: &Arc<WriteSession<S>>) -> Result<bool, FsError> {
         let known = session.name();
         let Some(anchor) = session.anchor().filter(|_| session.was_opened()) else { return Ok(false) };
-        let Some(followed) = while_caller_waits(self.store.follow_key(&known.key, anchor)).await? else {
+        let Some(followed) = while_caller_waits(self.store.cluster().follow_key(&known.key, anchor)).await? else {
             return Ok(false);
         };
         if followed.key.as_ref() != Some(&known.key) || !followed.exists {
@@ -136,7 +136,7 @@ impl<S: BlobStore> FileSystem<S> {
             Some((_, InodeFile::Session(session))) => return self.follow_session(&session).await,
             Some((_, InodeFile::Committed { key, entry })) => (key, entry.file),
         };
-        let followed = while_caller_waits(self.store.follow_key(&key, Anchor::File(file))).await?;
+        let followed = while_caller_waits(self.store.cluster().follow_key(&key, Anchor::File(file))).await?;
         let moved = followed.filter(|followed| followed.exists).and_then(|followed| followed.key);
         let Some(moved) = moved.filter(|moved| *moved != key) else { return Ok(false) };
         if self.inodes.get(inode).is_some_and(|node| node.key() == key) {
@@ -176,8 +176,8 @@ impl<S: BlobStore> FileSystem<S> {
     /// Takes `key` from its session if there is a sign that the session's file has left it.
     pub(super) async fn release_vacated_key(&self, key: &Key) -> Result<(), FsError> {
         let Some(session) = self.sessions.bound(key) else { return Ok(()) };
-        let entries = session.stored().zip(self.store.known_entry(key));
-        if entries.is_some_and(|(own, known)| own.file != known.file)
+        let entries = session.stored().zip(self.store.known_stamped_entry(key));
+        if entries.is_some_and(|(own, known)| own.file != known.entry.file)
             || self.suspects.contains(Suspect::Session(session.number()))
         {
             self.follow_session(&session).await?;

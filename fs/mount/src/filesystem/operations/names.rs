@@ -80,10 +80,10 @@ impl<S: BlobStore> FileSystem<S> {
     pub(super) async fn existing_key(&self, keys: &NamedKeys) -> Result<Key, FsError> {
         let name = keys.file()?;
         let Some(key) = self.escaped_key(&name) else { return Ok(name) };
-        if self.sessions.bound(&name).is_some() || self.store.entry(&name).await?.is_some() {
+        if self.sessions.bound(&name).is_some() || self.store.stamped_entry(&name).await?.is_some() {
             return Ok(name);
         }
-        let is_shown = self.sessions.bound(&key).is_some() || self.store.entry(&key).await?.is_some();
+        let is_shown = self.sessions.bound(&key).is_some() || self.store.stamped_entry(&key).await?.is_some();
         Ok(if is_shown { key } else { name })
     }
 

@@ -46,7 +46,7 @@ impl<S: BlobStore> FileSystem<S> {
         if kind.is_special() && !self.features.directories {
             return Err(FsError::NotPermitted { what: "a FIFO or socket without the mount option `-o directories`" });
         }
-        if kind.is_special() && !while_caller_waits(self.store.allows_special_files()).await? {
+        if kind.is_special() && !while_caller_waits(self.store.cluster().allows_special_files()).await? {
             return Err(FsError::NotPermitted { what: "a FIFO or socket before all masters are upgraded" });
         }
         let attributes = new_attributes(permissions, owner.0, owner.1).with_kind(kind);

@@ -161,10 +161,8 @@ impl<S: BlobStore> FileSystem<S> {
 
     fn is_locked_here(&self, session: &WriteSession<S>) -> bool {
         let home = self.inodes.home(session.inode());
-        let Some(locks) = &self.cluster_locks else { return self.locks.lock().is_locked(home) };
         let stored = session.stored().and_then(|stored| Inode::of_file(stored.file).ok());
-        let table = locks.table.lock();
-        table.is_locked(home) || stored.is_some_and(|id| table.is_locked(id))
+        self.locks.is_locked(home) || stored.is_some_and(|id| self.locks.is_locked(id))
     }
 }
 

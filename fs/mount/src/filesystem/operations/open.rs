@@ -183,7 +183,7 @@ impl<S: BlobStore> FileSystem<S> {
         caller: u32,
     ) -> Result<OpenedFile, FsError> {
         // The blob of the preceding lookup is current unless the watch has reported another since.
-        let now = self.store.known_entry(key).map(|entry| entry.blob);
+        let now = self.store.known_stamped_entry(key).map(|known| known.entry.blob);
         let found = self.recent.open(caller, inode, Instant::now()).filter(|blob| Some(blob.entry().blob) == now);
         let blob = match found {
             Some(blob) => blob,
@@ -397,7 +397,7 @@ impl<S: BlobStore> FileSystem<S> {
             };
         let precondition = if must_be_new { Precondition::Absent } else { Precondition::None };
         let reservation =
-            if must_be_new { while_caller_waits(self.store.reserve(key, anchoring)).await? } else { None };
+            if must_be_new { while_caller_waits(self.store.cluster().reserve(key, anchoring)).await? } else { None };
         // Without a reservation, the transaction locks the key for as long as it is open.
         let at_open = if reservation.is_some() { Precondition::None } else { precondition };
         let segment = self.begin(key, at_open, self.options.layout).await?;
@@ -430,7 +430,7 @@ impl<S: BlobStore> FileSystem<S> {
         overwrites: bool,
     ) -> Result<StartedSession<S>, FsError> {
         if self.store.is_write_once().await? {
-            let exists = self.store.entry(key).await?.is_some();
+            let exists = self.store.stamped_entry(key).await?.is_some();
             return Err(if exists { FsError::Exists } else { FsError::LookAgain });
         }
         let removals = self.suspects.removals();
@@ -523,7 +523,9 @@ impl<S: BlobStore> FileSystem<S> {
         precondition: Precondition,
         layout: Option<Layout>,
     ) -> Result<S::Segment, FsError> {
-        while_caller_waits(self.store.begin(key, precondition, layout)).await.map_err(stale_if_key_changed)
+        while_caller_waits(self.store.begin_anchored(key, None, precondition, layout))
+            .await
+            .map_err(stale_if_key_changed)
     }
 
     /// Returns the session that a concurrent open bound to `key` while the caller waited for the name lock.

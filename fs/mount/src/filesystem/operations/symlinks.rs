@@ -37,7 +37,7 @@ impl<S: BlobStore> FileSystem<S> {
         attributes: Attributes,
     ) -> Result<KeyEntry, FsError> {
         // A precondition would lock the key, so that other callers got EEXIST before the link exists.
-        let begin = self.store.begin(&key, Precondition::None, self.options.layout);
+        let begin = self.store.begin_anchored(&key, None, Precondition::None, self.options.layout);
         // After an error, dropping the segment aborts it.
         let mut segment = while_caller_waits(begin).await?;
         let (mut digest, mut rows, size_bytes) = (Digest::ZERO, 0, target.len() as u64);

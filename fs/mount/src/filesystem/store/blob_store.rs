@@ -8,11 +8,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use cairn_client::{
     Anchor, Anchoring, BlobCommit, ClientError, CommitAttributes, DirectoryChange, DirectoryPage, DirectoryTouch,
-    FileChange, FollowedKey, FoundName, KeyReservation, ListPage, NameChange, Precondition, StampedChange, StampedPage,
-    UserAttributeError, WatchEvent,
+    FileChange, FoundName, ListPage, NameChange, Precondition, StampedChange, StampedPage, UserAttributeError,
+    WatchEvent,
 };
 use cairn_codec::{Digest, Layout};
-use cairn_proto::ids::{BlobId, SegmentId};
+use cairn_proto::ids::SegmentId;
 use cairn_proto::records::{
     AttributeMask, Attributes, Extent, KEY_LIMIT_BYTES, Key, KeyEntry, Segment, StampedEntry, UserAttributeChange,
     UserAttributes,
@@ -20,6 +20,7 @@ use cairn_proto::records::{
 use cairn_proto::security::Right;
 use cairn_proto::wire;
 
+use super::cluster::ClusterAccess;
 use super::directory_attributes::DirectoryAttributes;
 use super::lock_service::SharedLocks;
 use super::progress::StoreActivity;
@@ -58,146 +59,7 @@ pub trait BlobStore: Send + Sync + 'static {
     /// A watch of all keys.
     type Watch: StoreWatch;
 
-    /// Returns the cached entry of `key` without sending a request. An entry stays cached only while a watch is
-    /// connected and has reported no change to the key.
-    fn known_entry(&self, key: &Key) -> Option<KeyEntry>;
-    /// Fetches the current entry of `key`.
-    fn entry(&self, key: &Key) -> impl Future<Output = Result<Option<KeyEntry>, ClientError>> + Send;
-    /// Opens the blob that `key` points to. The blob stays readable until the returned value is dropped.
-    fn open(&self, key: &Key) -> impl Future<Output = Result<Option<Self::Blob>, ClientError>> + Send;
-    /// Works like [`BlobStore::open`], and may reuse the metadata of `earlier`, an earlier version of the file.
-    fn open_after(
-        &self,
-        key: &Key,
-        _earlier: &Self::Blob,
-    ) -> impl Future<Output = Result<Option<Self::Blob>, ClientError>> + Send {
-        self.open(key)
-    }
-    /// Opens the blob of `entry` although its key has changed. Returns `None` if the store no longer has it.
-    fn open_former(&self, _entry: KeyEntry) -> impl Future<Output = Result<Option<Self::Blob>, ClientError>> + Send {
-        ready(Ok(None))
-    }
-    /// Returns true if a commit may have holes or more than 64 extents. Valid once a transaction has been opened.
-    fn allows_extent_pages(&self) -> bool {
-        false
-    }
-    /// Returns true if the cluster forbids overwriting existing keys.
-    fn is_write_once(&self) -> impl Future<Output = Result<bool, ClientError>> + Send;
-    /// Fails with [`ClientError::AccessDenied`] if one of `rights` on `key` is known to be missing.
-    fn check_rights(&self, _key: &Key, _rights: &[Right]) -> impl Future<Output = Result<(), ClientError>> + Send {
-        ready(Ok(()))
-    }
-    /// Lists up to `limit` keys after `start_after`, in key order.
-    fn list(&self, start_after: Option<&Key>, limit: u32)
-    -> impl Future<Output = Result<ListPage, ClientError>> + Send;
-    /// Opens a transaction, which checks the precondition, places a segment and reserves space. A `layout` of `None`
-    /// selects the cluster's default.
-    fn begin(
-        &self,
-        key: &Key,
-        precondition: Precondition,
-        layout: Option<Layout>,
-    ) -> impl Future<Output = Result<Self::Segment, ClientError>> + Send;
-    /// Works like [`Client::reserve_key`](cairn_client::Client::reserve_key). Returns `None` if the store has no
-    /// reservations.
-    fn reserve(
-        &self,
-        _key: &Key,
-        _anchoring: Anchoring,
-    ) -> impl Future<Output = Result<Option<KeyReservation>, ClientError>> + Send {
-        ready(Ok(None))
-    }
-    /// Returns true if the store can keep FIFOs and sockets.
-    fn allows_special_files(&self) -> impl Future<Output = Result<bool, ClientError>> + Send {
-        ready(Ok(false))
-    }
-    /// Commits a blob, which makes it durable and visible.
-    fn commit(
-        &self,
-        commit: BlobCommit,
-        file: FileChange,
-    ) -> impl Future<Output = Result<KeyEntry, ClientError>> + Send;
-    /// Discards a sealed segment that will not be committed.
-    fn discard(&self, sealed: &Segment) -> impl Future<Output = ()> + Send;
-    /// Deletes a key.
-    fn delete(&self, key: &Key) -> impl Future<Output = Result<(), ClientError>> + Send;
-    /// Renames a key, atomically replacing `to` unless `no_replace`.
-    fn rename(&self, from: &Key, to: &Key, no_replace: bool) -> impl Future<Output = Result<(), ClientError>> + Send;
-    /// Sets the attributes of a key that must still point at the blob of `entry`.
-    fn set_attributes(
-        &self,
-        key: &Key,
-        entry: &KeyEntry,
-        attributes: Attributes,
-    ) -> impl Future<Output = Result<KeyEntry, ClientError>> + Send;
-    /// Waits until all acknowledged attribute changes are durable. Fails if one of them was lost and that
-    /// failure has not been reported yet.
-    fn sync_names(&self) -> impl Future<Output = Result<(), ClientError>> + Send {
-        ready(Ok(()))
-    }
-    /// Waits until all acknowledged attribute changes are applied or have failed.
-    fn settle_names(&self) -> impl Future<Output = ()> + Send {
-        ready(())
-    }
-    /// Returns the access to locks that other mounts see. Without it, locks apply only within one mount.
-    fn shared_locks(&self) -> Option<SharedLocks> {
-        None
-    }
-    /// Waits until the acknowledged attribute changes of `key` are durable. Fails once if one of them was lost.
-    fn sync_key(&self, _key: &Key) -> impl Future<Output = Result<(), ClientError>> + Send {
-        ready(Ok(()))
-    }
-    /// Lists the acknowledged attribute changes that failed, or that are not durable after `wait`.
-    fn lost_changes(&self, _wait: Duration) -> impl Future<Output = Vec<(Key, ClientError)>> + Send {
-        ready(Vec::new())
-    }
-    /// Returns the cluster's total and free space.
-    fn capacity(&self) -> impl Future<Output = Result<Capacity, ClientError>> + Send;
-    /// Returns the quotas that apply to all of the store's keys.
-    fn quotas(&self) -> impl Future<Output = Result<Vec<wire::Quota>, ClientError>> + Send {
-        ready(Ok(Vec::new()))
-    }
-    /// Returns a number that changes with the quotas, or `None` if no quota or full master disk is known to limit `key`.
-    fn limits_generation(&self, _key: &Key) -> Option<u64> {
-        None
-    }
-    /// Fetches the limits of `key`, or of its current form if `anchor` is given.
-    fn limits_of(
-        &self,
-        _key: &Key,
-        _anchor: Option<Anchor>,
-    ) -> impl Future<Output = Result<wire::GetQuotasResponse, ClientError>> + Send {
-        ready(Ok(wire::GetQuotasResponse::default()))
-    }
-    /// Returns true if some node is nearly full, so that writers should call [`OpenSegment::may_lack_space`].
-    fn is_low_on_space(&self) -> bool {
-        false
-    }
-    /// Stores a commit that lost a conflict as a refused version, and returns the version's number. Its segment must
-    /// come from [`OpenSegment::seal_readable`]. `source` is the blob whose extents it reuses.
-    fn keep_refused(
-        &self,
-        _commit: BlobCommit,
-        _source: Option<BlobId>,
-        _anchor: Option<Anchor>,
-    ) -> impl Future<Output = Result<u64, ClientError>> + Send {
-        ready(Err(ClientError::Refused { what: "keep the contents", why: "the store has no history".to_owned() }))
-    }
-    /// Reports to the store's administrators that an acknowledged change of `key` was not stored.
-    fn report_lost_write(&self, _key: &Key, _cause: String) {}
-    /// Loads the stored attributes of the directory.
-    fn directory(&self) -> impl Future<Output = Result<DirectoryAttributes, ClientError>> + Send;
-    /// Stores the attributes of the directory durably.
-    fn set_directory(&self, attributes: DirectoryAttributes) -> impl Future<Output = Result<(), ClientError>> + Send;
-    /// Starts a watch of all keys. No response from the store is older than the events that the watch has reported.
-    fn watch(&self) -> Self::Watch;
-    /// Returns true if the command at log index `index` is known to have been sent through this store.
-    fn made_change(&self, index: u64) -> bool;
-    /// Returns a view of the store's progress. Without one, a mount's deadline limits the total time of a request.
-    fn activity(&self) -> Option<Arc<dyn StoreActivity>> {
-        None
-    }
-
+    // Lookups and reads.
     /// Returns [`BlobStore::known_entry`] with the file's change time. In this and the other stamped methods, the
     /// default is the time of the last commit.
     fn known_stamped_entry(&self, key: &Key) -> Option<StampedEntry> {
@@ -215,34 +77,15 @@ pub trait BlobStore: Send + Sync + 'static {
     ) -> impl Future<Output = Result<StampedPage, ClientError>> + Send {
         async move { Ok(self.list(start_after, limit).await?.into()) }
     }
-    /// Works like [`BlobStore::set_attributes`], and also returns the file's new change time.
-    fn set_attributes_stamped(
+    /// Opens the blob that `key` points to. The blob stays readable until the returned value is dropped.
+    fn open(&self, key: &Key) -> impl Future<Output = Result<Option<Self::Blob>, ClientError>> + Send;
+    /// Works like [`BlobStore::open`], and may reuse the metadata of `earlier`, an earlier version of the file.
+    fn open_after(
         &self,
         key: &Key,
-        current: &StampedEntry,
-        attributes: Attributes,
-    ) -> impl Future<Output = Result<StampedEntry, ClientError>> + Send {
-        async move { Ok(self.set_attributes(key, &current.entry, attributes).await?.into()) }
-    }
-    /// Works like [`BlobStore::set_attributes_stamped`], for the attributes in `mask`. The default sets all.
-    fn set_masked_attributes(
-        &self,
-        key: &Key,
-        current: &StampedEntry,
-        attributes: Attributes,
-        _mask: AttributeMask,
-    ) -> impl Future<Output = Result<StampedEntry, ClientError>> + Send {
-        self.set_attributes_stamped(key, current, attributes)
-    }
-
-    /// Returns what renames of `anchor` have made of `key`, or `None` if the store cannot follow renames. The defaults
-    /// of the following methods are those of such a store.
-    fn follow_key(
-        &self,
-        _key: &Key,
-        _anchor: Anchor,
-    ) -> impl Future<Output = Result<Option<FollowedKey>, ClientError>> + Send {
-        ready(Ok(None))
+        _earlier: &Self::Blob,
+    ) -> impl Future<Output = Result<Option<Self::Blob>, ClientError>> + Send {
+        self.open(key)
     }
     /// Works like [`BlobStore::open`], at the current form of `key`, even if that is none of this store's keys.
     fn open_anchored(
@@ -252,11 +95,21 @@ pub trait BlobStore: Send + Sync + 'static {
     ) -> impl Future<Output = Result<Option<Self::Blob>, ClientError>> + Send {
         self.open(key)
     }
-    /// Works like [`BlobStore::begin`], and repeats a refused request at the current form of `key`.
+    /// Opens the blob of `entry` although its key has changed. Returns `None` if the store no longer has it.
+    fn open_former(&self, _entry: KeyEntry) -> impl Future<Output = Result<Option<Self::Blob>, ClientError>> + Send {
+        ready(Ok(None))
+    }
+    /// Starts a watch of all keys. No response from the store is older than the events that the watch has reported.
+    fn watch(&self) -> Self::Watch;
+    /// Returns true if the command at log index `index` is known to have been sent through this store.
+    fn made_change(&self, index: u64) -> bool;
+
+    // Changes.
+    /// Works like [`BlobStore::begin`], and with an anchor repeats a refused request at the current form of `key`.
     fn begin_anchored(
         &self,
         key: &Key,
-        _anchor: Anchor,
+        _anchor: Option<Anchor>,
         precondition: Precondition,
         layout: Option<Layout>,
     ) -> impl Future<Output = Result<Self::Segment, ClientError>> + Send {
@@ -277,6 +130,10 @@ pub trait BlobStore: Send + Sync + 'static {
             }
         }
     }
+    /// Discards a sealed segment that will not be committed.
+    fn discard(&self, sealed: &Segment) -> impl Future<Output = ()> + Send;
+    /// Deletes a key.
+    fn delete(&self, key: &Key) -> impl Future<Output = Result<(), ClientError>> + Send;
     /// Works like [`BlobStore::rename`]. The marker of the directory that contains `to` must have the number
     /// `parent_file`, if that is given.
     fn rename_into(
@@ -288,11 +145,75 @@ pub trait BlobStore: Send + Sync + 'static {
     ) -> impl Future<Output = Result<(), ClientError>> + Send {
         self.rename(from, to, no_replace)
     }
+    /// Works like [`BlobStore::set_attributes_stamped`], for the attributes in `mask`. The default sets all.
+    fn set_masked_attributes(
+        &self,
+        key: &Key,
+        current: &StampedEntry,
+        attributes: Attributes,
+        _mask: AttributeMask,
+    ) -> impl Future<Output = Result<StampedEntry, ClientError>> + Send {
+        self.set_attributes_stamped(key, current, attributes)
+    }
 
+    // Deferred changes.
+    /// Waits until the acknowledged attribute changes of `key` are durable. Fails once if one of them was lost.
+    fn sync_key(&self, _key: &Key) -> impl Future<Output = Result<(), ClientError>> + Send {
+        ready(Ok(()))
+    }
+    /// Waits until all acknowledged attribute changes are durable. Fails if one of them was lost and that
+    /// failure has not been reported yet.
+    fn sync_names(&self) -> impl Future<Output = Result<(), ClientError>> + Send {
+        ready(Ok(()))
+    }
+    /// Waits until all acknowledged attribute changes are applied or have failed.
+    fn settle_names(&self) -> impl Future<Output = ()> + Send {
+        ready(())
+    }
+    /// Lists the acknowledged attribute changes that failed, or that are not durable after `wait`.
+    fn lost_changes(&self, _wait: Duration) -> impl Future<Output = Vec<(Key, ClientError)>> + Send {
+        ready(Vec::new())
+    }
+
+    // Properties of the store.
+    /// Returns true if the cluster forbids overwriting existing keys.
+    fn is_write_once(&self) -> impl Future<Output = Result<bool, ClientError>> + Send;
+    /// Fails with [`ClientError::AccessDenied`] if one of `rights` on `key` is known to be missing.
+    fn check_rights(&self, _key: &Key, _rights: &[Right]) -> impl Future<Output = Result<(), ClientError>> + Send {
+        ready(Ok(()))
+    }
+    /// Returns true if a commit may have holes or more than 64 extents. Valid once a transaction has been opened.
+    fn allows_extent_pages(&self) -> bool {
+        false
+    }
     /// Returns the maximum length of the store's keys.
     fn key_limit_bytes(&self) -> usize {
         KEY_LIMIT_BYTES
     }
+    /// Returns the cluster's total and free space.
+    fn capacity(&self) -> impl Future<Output = Result<Capacity, ClientError>> + Send;
+    /// Returns the quotas that apply to all of the store's keys.
+    fn quotas(&self) -> impl Future<Output = Result<Vec<wire::Quota>, ClientError>> + Send {
+        ready(Ok(Vec::new()))
+    }
+    /// Returns a view of the store's progress. Without one, a mount's deadline limits the total time of a request.
+    fn activity(&self) -> Option<Arc<dyn StoreActivity>> {
+        None
+    }
+    /// Returns the access to locks that other mounts see. Without it, locks apply only within one mount.
+    fn shared_locks(&self) -> Option<SharedLocks> {
+        None
+    }
+    /// Returns the access to the services that only a cluster has.
+    fn cluster(&self) -> ClusterAccess<'_> {
+        ClusterAccess::default()
+    }
+
+    // Directories.
+    /// Loads the stored attributes of the directory.
+    fn directory(&self) -> impl Future<Output = Result<DirectoryAttributes, ClientError>> + Send;
+    /// Stores the attributes of the directory durably.
+    fn set_directory(&self, attributes: DirectoryAttributes) -> impl Future<Output = Result<(), ClientError>> + Send;
     /// Fails unless the store implements the following directory methods.
     fn check_directories(&self) -> impl Future<Output = Result<(), ClientError>> + Send {
         no_directories()
@@ -330,6 +251,7 @@ pub trait BlobStore: Send + Sync + 'static {
         no_directories()
     }
 
+    // Extended attributes.
     /// Returns true if the store can keep symbolic links and extended attributes. The defaults of the following methods
     /// are those of a store that cannot.
     fn allows_links_and_user_attributes(&self) -> impl Future<Output = Result<bool, ClientError>> + Send {
@@ -351,15 +273,6 @@ pub trait BlobStore: Send + Sync + 'static {
     ) -> impl Future<Output = Result<StampedEntry, UserAttributeError>> + Send {
         ready(Err(no_user_attributes().into()))
     }
-    /// Works like [`BlobStore::commit`], and replaces the file's extended attributes in the same command.
-    fn commit_with_user_attributes(
-        &self,
-        _commit: BlobCommit,
-        _file: FileChange,
-        _user_attributes: &UserAttributes,
-    ) -> impl Future<Output = Result<KeyEntry, ClientError>> + Send {
-        ready(Err(no_user_attributes()))
-    }
     /// Loads the extended attributes of the root directory.
     fn root_user_attributes(&self) -> impl Future<Output = Result<UserAttributes, ClientError>> + Send {
         ready(Ok(UserAttributes::default()))
@@ -370,6 +283,57 @@ pub trait BlobStore: Send + Sync + 'static {
         _user_attributes: &UserAttributes,
     ) -> impl Future<Output = Result<(), ClientError>> + Send {
         ready(Err(no_user_attributes()))
+    }
+
+    // Basic forms. The file system calls them only through the defaults above.
+    /// Returns the cached entry of `key` without sending a request. An entry stays cached only while a watch is
+    /// connected and has reported no change to the key.
+    fn known_entry(&self, key: &Key) -> Option<KeyEntry>;
+    /// Fetches the current entry of `key`.
+    fn entry(&self, key: &Key) -> impl Future<Output = Result<Option<KeyEntry>, ClientError>> + Send;
+    /// Lists up to `limit` keys after `start_after`, in key order.
+    fn list(&self, start_after: Option<&Key>, limit: u32)
+    -> impl Future<Output = Result<ListPage, ClientError>> + Send;
+    /// Opens a transaction, which checks the precondition, places a segment and reserves space. A `layout` of `None`
+    /// selects the cluster's default.
+    fn begin(
+        &self,
+        key: &Key,
+        precondition: Precondition,
+        layout: Option<Layout>,
+    ) -> impl Future<Output = Result<Self::Segment, ClientError>> + Send;
+    /// Commits a blob, which makes it durable and visible.
+    fn commit(
+        &self,
+        commit: BlobCommit,
+        file: FileChange,
+    ) -> impl Future<Output = Result<KeyEntry, ClientError>> + Send;
+    /// Works like [`BlobStore::commit`], and replaces the file's extended attributes in the same command.
+    fn commit_with_user_attributes(
+        &self,
+        _commit: BlobCommit,
+        _file: FileChange,
+        _user_attributes: &UserAttributes,
+    ) -> impl Future<Output = Result<KeyEntry, ClientError>> + Send {
+        ready(Err(no_user_attributes()))
+    }
+    /// Renames a key, atomically replacing `to` unless `no_replace`.
+    fn rename(&self, from: &Key, to: &Key, no_replace: bool) -> impl Future<Output = Result<(), ClientError>> + Send;
+    /// Sets the attributes of a key that must still point at the blob of `entry`.
+    fn set_attributes(
+        &self,
+        key: &Key,
+        entry: &KeyEntry,
+        attributes: Attributes,
+    ) -> impl Future<Output = Result<KeyEntry, ClientError>> + Send;
+    /// Works like [`BlobStore::set_attributes`], and also returns the file's new change time.
+    fn set_attributes_stamped(
+        &self,
+        key: &Key,
+        current: &StampedEntry,
+        attributes: Attributes,
+    ) -> impl Future<Output = Result<StampedEntry, ClientError>> + Send {
+        async move { Ok(self.set_attributes(key, &current.entry, attributes).await?.into()) }
     }
 }
 

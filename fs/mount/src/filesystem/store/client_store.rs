@@ -10,11 +10,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 use cairn_client::{
     Anchor, Anchoring, BlobCommit, BlobReader, Client, ClientError, CommitAttributes, DirectoryChange, DirectoryPage,
-    DirectoryTouch, FileChange, FollowedKey, FoundBlob, FoundName, KeyReservation, KeyView, KeyWatch, ListPage,
-    NameChange, Precondition, SegmentWriter, StampedChange, StampedPage, UserAttributeError, WatchEvent,
+    DirectoryTouch, FileChange, FoundBlob, FoundName, KeyView, KeyWatch, ListPage, NameChange, Precondition,
+    SegmentWriter, StampedChange, StampedPage, UserAttributeError, WatchEvent,
 };
 use cairn_codec::{Digest, Layout};
-use cairn_proto::ids::{BlobId, SegmentId};
+use cairn_proto::ids::SegmentId;
 use cairn_proto::records::{
     AttributeMask, Attributes, Chunk, Extent, KEY_LIMIT_BYTES, Key, KeyChange, KeyEntry, Segment, StampedEntry,
     UploadKey, UserAttributeChange, UserAttributes, prefix_pattern,
@@ -24,6 +24,8 @@ use cairn_proto::wire;
 use tokio::time::Instant;
 
 use super::blob_store::{BlobStore, Capacity, NameStore, OpenBlob, OpenSegment, Placement, REPLACE_RIGHTS, StoreWatch};
+use super::cluster::{ClusterAccess, KeyPrefix};
+use super::compat::basic_forms;
 use super::directory_attributes::DirectoryAttributes;
 use super::lock_service::SharedLocks;
 use super::progress::{StoreActivity, Transfer};
@@ -38,7 +40,7 @@ const ROOT_USER_ATTRIBUTES_KEY: &str = "cairn/directory-xattrs";
 pub struct ClientStore {
     client: Client,
     view: KeyView,
-    prefix: Arc<str>,
+    prefix: KeyPrefix,
 }
 
 /// An open blob, with a separate reader for each file handle.
@@ -70,7 +72,7 @@ impl ClientStore {
     /// Creates a store for the keys that begin with `prefix`.
     pub fn new(client: Client, prefix: &str) -> Self {
         client.keep_open_files();
-        Self { view: client.view(), client, prefix: prefix.into() }
+        Self { view: client.view(), client, prefix: KeyPrefix(prefix.into()) }
     }
 
     /// Creates a store that reads the keys under `prefix` from `view`. Mount a view of the past read-only, because
@@ -80,40 +82,22 @@ impl ClientStore {
         Self { view, ..present }
     }
 
-    /// Returns the cluster key for `name` by prepending the prefix.
-    fn prefixed(&self, name: &Key) -> Result<Key, ClientError> {
-        if self.prefix.is_empty() { Ok(name.clone()) } else { Ok(format!("{}{name}", self.prefix).try_into()?) }
-    }
-
-    /// Strips the prefix from `key`. Returns `None` if no name remains.
-    fn strip_prefix(&self, key: &Key) -> Option<Key> {
-        if self.prefix.is_empty() {
-            return Some(key.clone());
-        }
-        key.as_str().strip_prefix(&*self.prefix).and_then(|name| name.try_into().ok())
-    }
-
     /// Strips the prefix from listed keys, and omits a key of which no name remains.
     fn without_prefix<T>(&self, listed: Vec<(Key, T)>) -> Vec<(Key, T)> {
         // An ordinary file under `.s3/` leads `rm -r` into directories whose listings have the keys of uploads.
-        let shown = listed.into_iter().filter(|(key, _)| !UploadKey::is_hidden(key.as_str(), &self.prefix));
-        shown.filter_map(|(key, value)| Some((self.strip_prefix(&key)?, value))).collect()
-    }
-
-    /// Returns a glob pattern that matches the keys under the prefix.
-    fn pattern(&self) -> String {
-        prefix_pattern(&self.prefix)
+        let shown = listed.into_iter().filter(|(key, _)| !UploadKey::is_hidden(key.as_str(), &self.prefix.0));
+        shown.filter_map(|(key, value)| Some((self.prefix.strip(&key)?, value))).collect()
     }
 
     fn directory_key(&self) -> Key {
-        let key = format!("{}{DIRECTORY_KEY}", self.prefix);
+        let key = format!("{}{DIRECTORY_KEY}", self.prefix.0);
         // With a very long prefix the key would exceed the length limit, so the prefix itself is used.
         Key::try_from(key)
-            .unwrap_or_else(|_| Key::try_from(&*self.prefix).expect("the prefix is validated before mounting"))
+            .unwrap_or_else(|_| Key::try_from(&*self.prefix.0).expect("the prefix is validated before mounting"))
     }
 
     fn root_user_attributes_key(&self) -> Result<Key, ClientError> {
-        self.prefixed(&ROOT_USER_ATTRIBUTES_KEY.try_into()?)
+        self.prefix.prepend(&ROOT_USER_ATTRIBUTES_KEY.try_into()?)
     }
 
     fn blob_of(&self, found: FoundBlob) -> ClientBlob {
@@ -137,11 +121,7 @@ impl ClientStore {
     }
 
     fn prefixed_changes(&self, changes: &[NameChange]) -> Result<Vec<NameChange>, ClientError> {
-        changes.iter().map(|change| change.with_keys(|name| self.prefixed(name))).collect()
-    }
-
-    fn prefixed_commit(&self, commit: &BlobCommit) -> Result<BlobCommit, ClientError> {
-        Ok(BlobCommit { key: self.prefixed(&commit.key)?, ..commit.clone() })
+        changes.iter().map(|change| change.with_keys(|name| self.prefix.prepend(name))).collect()
     }
 }
 
@@ -150,23 +130,25 @@ impl BlobStore for ClientStore {
     type Blob = ClientBlob;
     type Watch = ClientWatch;
 
-    fn known_entry(&self, key: &Key) -> Option<KeyEntry> {
-        self.known_stamped_entry(key).map(|stamped| stamped.entry)
-    }
+    basic_forms!();
 
-    async fn entry(&self, key: &Key) -> Result<Option<KeyEntry>, ClientError> {
-        Ok(self.stamped_entry(key).await?.map(|stamped| stamped.entry))
+    fn cluster(&self) -> ClusterAccess<'_> {
+        ClusterAccess::new(&self.view, &self.prefix)
     }
 
     async fn open(&self, key: &Key) -> Result<Option<ClientBlob>, ClientError> {
-        Ok(self.view.look_up(&self.prefixed(key)?).await?.map(|found| self.blob_of(found)))
+        Ok(self.view.look_up(&self.prefix.prepend(key)?).await?.map(|found| self.blob_of(found)))
     }
 
     async fn open_after(&self, key: &Key, earlier: &ClientBlob) -> Result<Option<ClientBlob>, ClientError> {
         if self.view.index().is_some() {
             return self.open(key).await;
         }
-        Ok(self.client.look_up_after(&self.prefixed(key)?, &earlier.reader).await?.map(|found| self.blob_of(found)))
+        Ok(self
+            .client
+            .look_up_after(&self.prefix.prepend(key)?, &earlier.reader)
+            .await?
+            .map(|found| self.blob_of(found)))
     }
 
     async fn open_former(&self, entry: KeyEntry) -> Result<Option<ClientBlob>, ClientError> {
@@ -182,44 +164,19 @@ impl BlobStore for ClientStore {
     }
 
     async fn check_rights(&self, key: &Key, rights: &[Right]) -> Result<(), ClientError> {
-        self.client.check_rights(&self.prefixed(key)?, rights).await
-    }
-
-    async fn list(&self, start_after: Option<&Key>, limit: u32) -> Result<ListPage, ClientError> {
-        Ok(self.list_stamped(start_after, limit).await?.into())
+        self.client.check_rights(&self.prefix.prepend(key)?, rights).await
     }
 
     async fn list_stamped(&self, start_after: Option<&Key>, limit: u32) -> Result<StampedPage, ClientError> {
-        let start_after = start_after.map(|name| self.prefixed(name)).transpose()?;
-        let page = self.view.list(&self.pattern(), start_after.as_ref(), limit).await?;
-        if self.prefix.is_empty() {
+        let start_after = start_after.map(|name| self.prefix.prepend(name)).transpose()?;
+        let page = self.view.list(&prefix_pattern(&self.prefix.0), start_after.as_ref(), limit).await?;
+        if self.prefix.0.is_empty() {
             return Ok(page);
         }
         Ok(StampedPage {
             keys: self.without_prefix(page.keys),
-            continue_after: page.continue_after.and_then(|key| self.strip_prefix(&key)),
+            continue_after: page.continue_after.and_then(|key| self.prefix.strip(&key)),
         })
-    }
-
-    async fn begin(
-        &self,
-        key: &Key,
-        precondition: Precondition,
-        layout: Option<Layout>,
-    ) -> Result<ClientSegment, ClientError> {
-        self.begin_at(&self.prefixed(key)?, precondition, layout).await
-    }
-
-    async fn commit(&self, commit: BlobCommit, file: FileChange) -> Result<KeyEntry, ClientError> {
-        self.client.commit_file(self.prefixed_commit(&commit)?, file).await
-    }
-
-    async fn reserve(&self, key: &Key, anchoring: Anchoring) -> Result<Option<KeyReservation>, ClientError> {
-        self.client.reserve_key(&self.prefixed(key)?, anchoring).await
-    }
-
-    async fn allows_special_files(&self) -> Result<bool, ClientError> {
-        self.client.allows_special_files().await
     }
 
     async fn discard(&self, sealed: &Segment) {
@@ -227,20 +184,7 @@ impl BlobStore for ClientStore {
     }
 
     async fn delete(&self, key: &Key) -> Result<(), ClientError> {
-        self.client.delete(&self.prefixed(key)?, Precondition::None).await
-    }
-
-    async fn rename(&self, from: &Key, to: &Key, no_replace: bool) -> Result<(), ClientError> {
-        self.client.rename(&self.prefixed(from)?, &self.prefixed(to)?, no_replace).await
-    }
-
-    async fn set_attributes(
-        &self,
-        key: &Key,
-        entry: &KeyEntry,
-        attributes: Attributes,
-    ) -> Result<KeyEntry, ClientError> {
-        self.client.set_attributes(&self.prefixed(key)?, entry.blob, attributes).await
+        self.client.delete(&self.prefix.prepend(key)?, Precondition::None).await
     }
 
     async fn capacity(&self) -> Result<Capacity, ClientError> {
@@ -249,40 +193,10 @@ impl BlobStore for ClientStore {
     }
 
     async fn quotas(&self) -> Result<Vec<wire::Quota>, ClientError> {
-        match self.client.quotas_over(&self.prefix).await {
+        match self.client.quotas_over(&self.prefix.0).await {
             Err(ClientError::AccessDenied { .. }) => Ok(Vec::new()),
             quotas => quotas,
         }
-    }
-
-    fn limits_generation(&self, key: &Key) -> Option<u64> {
-        self.client.limits_generation(&self.prefix, key)
-    }
-
-    async fn limits_of(&self, key: &Key, anchor: Option<Anchor>) -> Result<wire::GetQuotasResponse, ClientError> {
-        let key = self.prefixed(key)?;
-        let followed = match anchor {
-            Some(anchor) => self.client.follow_key(&key, anchor).await?,
-            None => None,
-        };
-        self.client.limits_of(&followed.and_then(|found| found.key).unwrap_or(key)).await
-    }
-
-    fn is_low_on_space(&self) -> bool {
-        self.client.has_low_nodes()
-    }
-
-    async fn keep_refused(
-        &self,
-        commit: BlobCommit,
-        source: Option<BlobId>,
-        anchor: Option<Anchor>,
-    ) -> Result<u64, ClientError> {
-        self.client.keep_refused(self.prefixed_commit(&commit)?, source, anchor).await
-    }
-
-    fn report_lost_write(&self, key: &Key, cause: String) {
-        self.client.report_lost_write(format!("{}{key}", self.prefix), cause);
     }
 
     async fn directory(&self) -> Result<DirectoryAttributes, ClientError> {
@@ -301,7 +215,7 @@ impl BlobStore for ClientStore {
 
     fn watch(&self) -> ClientWatch {
         let source = match self.view.index() {
-            None => WatchSource::Masters(Box::new(self.client.watch(&self.pattern()))),
+            None => WatchSource::Masters(Box::new(self.client.watch(&prefix_pattern(&self.prefix.0)))),
             index => WatchSource::Past(index),
         };
         ClientWatch { source, store: self.clone() }
@@ -320,20 +234,11 @@ impl BlobStore for ClientStore {
     }
 
     fn known_stamped_entry(&self, key: &Key) -> Option<StampedEntry> {
-        self.client.known_stamped_entry(&self.prefixed(key).ok()?).filter(|_| self.view.index().is_none())
+        self.client.known_stamped_entry(&self.prefix.prepend(key).ok()?).filter(|_| self.view.index().is_none())
     }
 
     async fn stamped_entry(&self, key: &Key) -> Result<Option<StampedEntry>, ClientError> {
-        self.view.entry(&self.prefixed(key)?).await
-    }
-
-    async fn set_attributes_stamped(
-        &self,
-        key: &Key,
-        current: &StampedEntry,
-        attributes: Attributes,
-    ) -> Result<StampedEntry, ClientError> {
-        self.set_masked_attributes(key, current, attributes, AttributeMask::ALL).await
+        self.view.entry(&self.prefix.prepend(key)?).await
     }
 
     async fn set_masked_attributes(
@@ -343,29 +248,25 @@ impl BlobStore for ClientStore {
         attributes: Attributes,
         mask: AttributeMask,
     ) -> Result<StampedEntry, ClientError> {
-        self.client.set_masked_attributes(&self.prefixed(key)?, current.entry.blob, attributes, mask).await
-    }
-
-    async fn follow_key(&self, key: &Key, anchor: Anchor) -> Result<Option<FollowedKey>, ClientError> {
-        if self.view.index().is_some() {
-            return Ok(None);
-        }
-        let followed = self.client.follow_key(&self.prefixed(key)?, anchor).await?;
-        Ok(followed.map(|found| FollowedKey::new(found.key.and_then(|key| self.strip_prefix(&key)), found.exists)))
+        self.client.set_masked_attributes(&self.prefix.prepend(key)?, current.entry.blob, attributes, mask).await
     }
 
     async fn open_anchored(&self, key: &Key, anchor: Anchor) -> Result<Option<Self::Blob>, ClientError> {
-        self.open_following(self.prefixed(key)?, anchor).await
+        self.open_following(self.prefix.prepend(key)?, anchor).await
     }
 
     async fn begin_anchored(
         &self,
         key: &Key,
-        anchor: Anchor,
+        anchor: Option<Anchor>,
         precondition: Precondition,
         layout: Option<Layout>,
     ) -> Result<Self::Segment, ClientError> {
-        self.begin_following(self.prefixed(key)?, anchor, precondition, layout).await
+        let key = self.prefix.prepend(key)?;
+        match anchor {
+            Some(anchor) => Box::pin(self.begin_following(key, anchor, precondition, layout)).await,
+            None => self.begin_at(&key, precondition, layout).await,
+        }
     }
 
     async fn commit_anchored(
@@ -375,7 +276,7 @@ impl BlobStore for ClientStore {
         attributes: Option<&CommitAttributes>,
         anchoring: Anchoring,
     ) -> Result<KeyEntry, ClientError> {
-        self.client.commit_anchored(self.prefixed_commit(&commit)?, file, attributes, anchoring).await
+        self.client.commit_anchored(self.prefix.prepend_to_commit(&commit)?, file, attributes, anchoring).await
     }
 
     async fn rename_into(
@@ -385,11 +286,11 @@ impl BlobStore for ClientStore {
         no_replace: bool,
         parent_file: Option<u64>,
     ) -> Result<(), ClientError> {
-        self.client.rename_into(&self.prefixed(from)?, &self.prefixed(to)?, no_replace, parent_file).await
+        self.client.rename_into(&self.prefix.prepend(from)?, &self.prefix.prepend(to)?, no_replace, parent_file).await
     }
 
     fn key_limit_bytes(&self) -> usize {
-        KEY_LIMIT_BYTES.saturating_sub(self.prefix.len())
+        KEY_LIMIT_BYTES.saturating_sub(self.prefix.0.len())
     }
 
     async fn check_directories(&self) -> Result<(), ClientError> {
@@ -397,7 +298,7 @@ impl BlobStore for ClientStore {
     }
 
     async fn find_name(&self, marker: &Key) -> Result<FoundName, ClientError> {
-        self.view.find_name(&self.prefixed(marker)?).await
+        self.view.find_name(&self.prefix.prepend(marker)?).await
     }
 
     async fn list_directory(
@@ -406,17 +307,17 @@ impl BlobStore for ClientStore {
         start_after: Option<&Key>,
         limit: u32,
     ) -> Result<DirectoryPage, ClientError> {
-        let start_after = start_after.map(|name| self.prefixed(name)).transpose()?;
-        let page = self.view.list_directory(&format!("{}{prefix}", self.prefix), start_after.as_ref(), limit).await?;
+        let start_after = start_after.map(|name| self.prefix.prepend(name)).transpose()?;
+        let page = self.view.list_directory(&format!("{}{prefix}", self.prefix.0), start_after.as_ref(), limit).await?;
         Ok(DirectoryPage {
             keys: self.without_prefix(page.keys),
             directories: self.without_prefix(page.directories),
-            continue_after: page.continue_after.and_then(|key| self.strip_prefix(&key)),
+            continue_after: page.continue_after.and_then(|key| self.prefix.strip(&key)),
         })
     }
 
     async fn remove_directory(&self, marker: &Key) -> Result<DirectoryChange, ClientError> {
-        self.client.remove_directory(&self.prefixed(marker)?).await
+        self.client.remove_directory(&self.prefix.prepend(marker)?).await
     }
 
     async fn rename_directory(
@@ -426,12 +327,14 @@ impl BlobStore for ClientStore {
         no_replace: bool,
         parent_file: Option<u64>,
     ) -> Result<DirectoryChange, ClientError> {
-        self.client.rename_directory_into(&self.prefixed(from)?, &self.prefixed(to)?, no_replace, parent_file).await
+        self.client
+            .rename_directory_into(&self.prefix.prepend(from)?, &self.prefix.prepend(to)?, no_replace, parent_file)
+            .await
     }
 
     async fn touch_directories(&self, touches: &[DirectoryTouch]) -> Result<(), ClientError> {
         let full = |touch: &DirectoryTouch| {
-            Ok(DirectoryTouch { marker: self.prefixed(&touch.marker)?, file: touch.file, time: touch.time })
+            Ok(DirectoryTouch { marker: self.prefix.prepend(&touch.marker)?, file: touch.file, time: touch.time })
         };
         self.client.touch_directories(&touches.iter().map(full).collect::<Result<Vec<_>, ClientError>>()?).await
     }
@@ -441,7 +344,7 @@ impl BlobStore for ClientStore {
     }
 
     async fn user_attributes(&self, key: &Key) -> Result<Option<(StampedEntry, UserAttributes)>, ClientError> {
-        self.view.user_attributes(&self.prefixed(key)?).await
+        self.view.user_attributes(&self.prefix.prepend(key)?).await
     }
 
     async fn change_user_attributes(
@@ -450,16 +353,7 @@ impl BlobStore for ClientStore {
         file: u64,
         change: &UserAttributeChange,
     ) -> Result<StampedEntry, UserAttributeError> {
-        self.client.change_user_attributes(&self.prefixed(key)?, file, change).await
-    }
-
-    async fn commit_with_user_attributes(
-        &self,
-        commit: BlobCommit,
-        file: FileChange,
-        user_attributes: &UserAttributes,
-    ) -> Result<KeyEntry, ClientError> {
-        self.client.commit_with_user_attributes(self.prefixed_commit(&commit)?, file, user_attributes).await
+        self.client.change_user_attributes(&self.prefix.prepend(key)?, file, change).await
     }
 
     async fn root_user_attributes(&self) -> Result<UserAttributes, ClientError> {
@@ -505,11 +399,11 @@ impl NameStore for ClientStore {
         file: FileChange,
     ) -> Result<(KeyEntry, Vec<Result<(), ClientError>>), ClientError> {
         let changes = self.prefixed_changes(changes)?;
-        self.client.commit_after(&changes, self.prefixed_commit(&commit)?, file).await
+        self.client.commit_after(&changes, self.prefix.prepend_to_commit(&commit)?, file).await
     }
 
     async fn owns(&self, keys: &[&Key]) -> bool {
-        match keys.iter().map(|key| self.prefixed(key)).collect::<Result<Vec<_>, _>>() {
+        match keys.iter().map(|key| self.prefix.prepend(key)).collect::<Result<Vec<_>, _>>() {
             // After the loss of a lock, the change must fail while its caller waits.
             Ok(_) if self.client.check_locks("defer the change").is_err() => false,
             Ok(keys) => self.client.owns(&keys.iter().collect::<Vec<_>>()).await,
@@ -531,7 +425,10 @@ impl NameStore for ClientStore {
 
     async fn change_names_masked(&self, changes: &[(StampedChange, AttributeMask)]) -> Vec<Result<(), ClientError>> {
         let full = |(stamped, mask): &(StampedChange, AttributeMask)| {
-            Ok((StampedChange { change: stamped.change.with_keys(|name| self.prefixed(name))?, ..*stamped }, *mask))
+            Ok((
+                StampedChange { change: stamped.change.with_keys(|name| self.prefix.prepend(name))?, ..*stamped },
+                *mask,
+            ))
         };
         match changes.iter().map(full).collect::<Result<Vec<_>, ClientError>>() {
             Ok(changes) => self.change_names_following(&changes).await,
@@ -550,7 +447,7 @@ impl StoreWatch for ClientWatch {
             },
         };
         let WatchEvent::Changes { changes, applied_index } = event else { return Ok(event) };
-        let named = |change: KeyChange| Some(KeyChange { key: self.store.strip_prefix(&change.key)?, ..change });
+        let named = |change: KeyChange| Some(KeyChange { key: self.store.prefix.strip(&change.key)?, ..change });
         Ok(WatchEvent::Changes { changes: changes.into_iter().filter_map(named).collect(), applied_index })
     }
 }
@@ -588,13 +485,13 @@ impl OpenSegment for ClientSegment {
     }
 
     async fn seal(self, commit: &BlobCommit) -> Result<Segment, ClientError> {
-        let commit = self.store.prefixed_commit(commit)?;
+        let commit = self.store.prefix.prepend_to_commit(commit)?;
         let _transfer = Transfer::begin();
         self.writer.seal_for(&commit).await
     }
 
     async fn seal_readable(&mut self, commit: &BlobCommit) -> Result<Option<Segment>, ClientError> {
-        let commit = self.store.prefixed_commit(commit)?;
+        let commit = self.store.prefix.prepend_to_commit(commit)?;
         let _transfer = Transfer::begin();
         self.writer.seal_readable(&commit).await.map(Some)
     }

@@ -14,10 +14,9 @@ use std::time::Duration;
 
 use cairn_client::{
     Anchor, Anchoring, BlobCommit, ClientError, CommitAttributes, DirectoryChange, DirectoryPage, DirectoryTouch,
-    FileChange, FollowedKey, FoundName, KeyReservation, ListPage, Precondition, StampedPage, UserAttributeError,
+    FileChange, FoundName, ListPage, Precondition, StampedPage, UserAttributeError,
 };
 use cairn_codec::Layout;
-use cairn_proto::ids::BlobId;
 use cairn_proto::records::{
     AttributeMask, Attributes, Key, KeyEntry, Segment, StampedEntry, UserAttributeChange, UserAttributes,
 };
@@ -29,6 +28,8 @@ use tokio::time::{Instant, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::blob_store::{BlobStore, Capacity, NameStore, OpenBlob};
+use super::cluster::ClusterAccess;
+use super::compat::basic_forms;
 use super::directory_attributes::DirectoryAttributes;
 use super::lock_service::SharedLocks;
 use super::progress::StoreActivity;
@@ -167,21 +168,52 @@ impl SharedQueue {
     }
 }
 
+/// Implements each listed method by calling the same method of the wrapped store.
+macro_rules! forward {
+    ($(fn $name:ident($($argument:ident: $type:ty),*) -> $output:ty;)+) => {
+        $(fn $name(&self, $($argument: $type),*) -> $output { self.store.$name($($argument),*) })+
+    };
+    ($(async fn $name:ident($($argument:ident: $type:ty),*) $(-> $output:ty)?;)+) => {
+        $(async fn $name(&self, $($argument: $type),*) $(-> $output)? { self.store.$name($($argument),*).await })+
+    };
+}
+
 impl<S: NameStore> BlobStore for DeferredNames<S> {
     type Segment = S::Segment;
     type Blob = S::Blob;
     type Watch = DeferringWatch<S>;
 
-    fn known_entry(&self, key: &Key) -> Option<KeyEntry> {
-        self.known_stamped_entry(key).map(|stamped| stamped.entry)
+    basic_forms!();
+
+    // Deferred changes do not affect these.
+    forward! {
+        fn cluster() -> ClusterAccess<'_>;
+        fn allows_extent_pages() -> bool;
+        fn key_limit_bytes() -> usize;
+        fn made_change(index: u64) -> bool;
+        fn activity() -> Option<Arc<dyn StoreActivity>>;
+        fn shared_locks() -> Option<SharedLocks>;
+    }
+    forward! {
+        async fn is_write_once() -> Result<bool, ClientError>;
+        async fn check_rights(key: &Key, rights: &[Right]) -> Result<(), ClientError>;
+        async fn capacity() -> Result<Capacity, ClientError>;
+        async fn quotas() -> Result<Vec<wire::Quota>, ClientError>;
+        async fn open_former(entry: KeyEntry) -> Result<Option<S::Blob>, ClientError>;
+        async fn begin_anchored(key: &Key, anchor: Option<Anchor>, precondition: Precondition, layout: Option<Layout>)
+            -> Result<Self::Segment, ClientError>;
+        async fn discard(sealed: &Segment);
+        async fn directory() -> Result<DirectoryAttributes, ClientError>;
+        async fn set_directory(attributes: DirectoryAttributes) -> Result<(), ClientError>;
+        async fn check_directories() -> Result<(), ClientError>;
+        async fn allows_links_and_user_attributes() -> Result<bool, ClientError>;
+        async fn user_attributes(key: &Key) -> Result<Option<(StampedEntry, UserAttributes)>, ClientError>;
+        async fn root_user_attributes() -> Result<UserAttributes, ClientError>;
+        async fn set_root_user_attributes(user_attributes: &UserAttributes) -> Result<(), ClientError>;
     }
 
     fn known_stamped_entry(&self, key: &Key) -> Option<StampedEntry> {
         self.pending.shown_entry(key).or_else(|| self.store.known_stamped_entry(key))
-    }
-
-    async fn entry(&self, key: &Key) -> Result<Option<KeyEntry>, ClientError> {
-        Ok(self.stamped_entry(key).await?.map(|stamped| stamped.entry))
     }
 
     async fn stamped_entry(&self, key: &Key) -> Result<Option<StampedEntry>, ClientError> {
@@ -211,63 +243,14 @@ impl<S: NameStore> BlobStore for DeferredNames<S> {
         }
     }
 
-    async fn open_former(&self, entry: KeyEntry) -> Result<Option<S::Blob>, ClientError> {
-        self.store.open_former(entry).await
-    }
-
-    fn allows_extent_pages(&self) -> bool {
-        self.store.allows_extent_pages()
-    }
-
-    async fn is_write_once(&self) -> Result<bool, ClientError> {
-        self.store.is_write_once().await
-    }
-
-    async fn check_rights(&self, key: &Key, rights: &[Right]) -> Result<(), ClientError> {
-        self.store.check_rights(key, rights).await
-    }
-
-    async fn list(&self, start_after: Option<&Key>, limit: u32) -> Result<ListPage, ClientError> {
-        Ok(self.list_stamped(start_after, limit).await?.into())
-    }
-
     async fn list_stamped(&self, start_after: Option<&Key>, limit: u32) -> Result<StampedPage, ClientError> {
         self.wait_before_listing().await;
         self.store.list_stamped(start_after, limit).await
     }
 
-    async fn begin(
-        &self,
-        key: &Key,
-        precondition: Precondition,
-        layout: Option<Layout>,
-    ) -> Result<S::Segment, ClientError> {
-        self.store.begin(key, precondition, layout).await
-    }
-
-    async fn commit(&self, commit: BlobCommit, file: FileChange) -> Result<KeyEntry, ClientError> {
-        self.commit_anchored(commit, file, None, Anchoring::default()).await
-    }
-
-    async fn reserve(&self, key: &Key, anchoring: Anchoring) -> Result<Option<KeyReservation>, ClientError> {
-        self.store.reserve(key, anchoring).await
-    }
-
-    async fn allows_special_files(&self) -> Result<bool, ClientError> {
-        self.store.allows_special_files().await
-    }
-
-    async fn discard(&self, sealed: &Segment) {
-        self.store.discard(sealed).await;
-    }
-
     async fn delete(&self, key: &Key) -> Result<(), ClientError> {
         self.wait_for_all_changes().await?;
         self.store.delete(key).await
-    }
-
-    async fn rename(&self, from: &Key, to: &Key, no_replace: bool) -> Result<(), ClientError> {
-        self.rename_into(from, to, no_replace, None).await
     }
 
     async fn rename_into(
@@ -281,25 +264,6 @@ impl<S: NameStore> BlobStore for DeferredNames<S> {
         self.store.rename_into(from, to, no_replace, parent_file).await?;
         self.pending.queue.lock().failures.rename(from, to);
         Ok(())
-    }
-
-    async fn set_attributes(
-        &self,
-        key: &Key,
-        entry: &KeyEntry,
-        attributes: Attributes,
-    ) -> Result<KeyEntry, ClientError> {
-        let current = self.known_stamped_entry(key).filter(|known| known.entry == *entry).unwrap_or((*entry).into());
-        Ok(self.set_attributes_stamped(key, &current, attributes).await?.entry)
-    }
-
-    async fn set_attributes_stamped(
-        &self,
-        key: &Key,
-        current: &StampedEntry,
-        attributes: Attributes,
-    ) -> Result<StampedEntry, ClientError> {
-        self.set_masked_attributes(key, current, attributes, AttributeMask::ALL).await
     }
 
     async fn set_masked_attributes(
@@ -332,15 +296,6 @@ impl<S: NameStore> BlobStore for DeferredNames<S> {
         Ok(new)
     }
 
-    async fn allows_links_and_user_attributes(&self) -> Result<bool, ClientError> {
-        self.store.allows_links_and_user_attributes().await
-    }
-
-    async fn user_attributes(&self, key: &Key) -> Result<Option<(StampedEntry, UserAttributes)>, ClientError> {
-        // Deferred attribute changes do not affect extended attributes.
-        self.store.user_attributes(key).await
-    }
-
     async fn change_user_attributes(
         &self,
         key: &Key,
@@ -351,23 +306,6 @@ impl<S: NameStore> BlobStore for DeferredNames<S> {
         self.store.change_user_attributes(key, file, change).await
     }
 
-    async fn commit_with_user_attributes(
-        &self,
-        commit: BlobCommit,
-        file: FileChange,
-        user_attributes: &UserAttributes,
-    ) -> Result<KeyEntry, ClientError> {
-        self.commit_anchored(commit, file, Some(&user_attributes.clone().into()), Anchoring::default()).await
-    }
-
-    async fn root_user_attributes(&self) -> Result<UserAttributes, ClientError> {
-        self.store.root_user_attributes().await
-    }
-
-    async fn set_root_user_attributes(&self, user_attributes: &UserAttributes) -> Result<(), ClientError> {
-        self.store.set_root_user_attributes(user_attributes).await
-    }
-
     async fn sync_names(&self) -> Result<(), ClientError> {
         self.pending.wait_for_all().await;
         self.pending.queue.lock().failures.take_for_directory().map_or(Ok(()), Err)
@@ -375,10 +313,6 @@ impl<S: NameStore> BlobStore for DeferredNames<S> {
 
     async fn settle_names(&self) {
         self.pending.wait_for_all().await;
-    }
-
-    fn shared_locks(&self) -> Option<SharedLocks> {
-        self.store.shared_locks()
     }
 
     async fn sync_key(&self, key: &Key) -> Result<(), ClientError> {
@@ -399,76 +333,13 @@ impl<S: NameStore> BlobStore for DeferredNames<S> {
         lost
     }
 
-    async fn capacity(&self) -> Result<Capacity, ClientError> {
-        self.store.capacity().await
-    }
-
-    async fn quotas(&self) -> Result<Vec<wire::Quota>, ClientError> {
-        self.store.quotas().await
-    }
-
-    fn limits_generation(&self, key: &Key) -> Option<u64> {
-        self.store.limits_generation(key)
-    }
-
-    async fn limits_of(&self, key: &Key, anchor: Option<Anchor>) -> Result<wire::GetQuotasResponse, ClientError> {
-        self.store.limits_of(key, anchor).await
-    }
-
-    fn is_low_on_space(&self) -> bool {
-        self.store.is_low_on_space()
-    }
-
-    async fn keep_refused(
-        &self,
-        commit: BlobCommit,
-        source: Option<BlobId>,
-        anchor: Option<Anchor>,
-    ) -> Result<u64, ClientError> {
-        self.store.keep_refused(commit, source, anchor).await
-    }
-
-    fn report_lost_write(&self, key: &Key, cause: String) {
-        self.store.report_lost_write(key, cause);
-    }
-
-    async fn directory(&self) -> Result<DirectoryAttributes, ClientError> {
-        self.store.directory().await
-    }
-
-    async fn set_directory(&self, attributes: DirectoryAttributes) -> Result<(), ClientError> {
-        self.store.set_directory(attributes).await
-    }
-
     fn watch(&self) -> DeferringWatch<S> {
         DeferringWatch::new(Arc::clone(&self.store), Arc::clone(&self.pending))
-    }
-
-    fn made_change(&self, index: u64) -> bool {
-        self.store.made_change(index)
-    }
-
-    fn activity(&self) -> Option<Arc<dyn StoreActivity>> {
-        self.store.activity()
-    }
-
-    async fn follow_key(&self, key: &Key, anchor: Anchor) -> Result<Option<FollowedKey>, ClientError> {
-        self.store.follow_key(key, anchor).await
     }
 
     async fn open_anchored(&self, key: &Key, anchor: Anchor) -> Result<Option<Self::Blob>, ClientError> {
         self.wait_for_key_changes(key).await?;
         self.store.open_anchored(key, anchor).await
-    }
-
-    async fn begin_anchored(
-        &self,
-        key: &Key,
-        anchor: Anchor,
-        precondition: Precondition,
-        layout: Option<Layout>,
-    ) -> Result<Self::Segment, ClientError> {
-        self.store.begin_anchored(key, anchor, precondition, layout).await
     }
 
     async fn commit_anchored(
@@ -486,14 +357,6 @@ impl<S: NameStore> BlobStore for DeferredNames<S> {
             self.pending.queue.lock().failures.take_for_key(&key);
         }
         Ok(committed)
-    }
-
-    fn key_limit_bytes(&self) -> usize {
-        self.store.key_limit_bytes()
-    }
-
-    async fn check_directories(&self) -> Result<(), ClientError> {
-        self.store.check_directories().await
     }
 
     async fn find_name(&self, marker: &Key) -> Result<FoundName, ClientError> {

@@ -38,7 +38,7 @@ pub(super) const fn request(handle: u64, kind: LockKind) -> Lock {
 }
 
 async fn take(kernel: &Kernel, request: Lock, waits: bool) -> Result<(), LockFailure> {
-    Ok(kernel.files.lock_in_cluster(request, waits).await?.wait().await?)
+    Ok(kernel.files.acquire_lock(request, waits).await?.wait().await?)
 }
 
 async fn try_lock(kernel: &Kernel, handle: u64) -> Result<(), LockFailure> {
@@ -46,7 +46,7 @@ async fn try_lock(kernel: &Kernel, handle: u64) -> Result<(), LockFailure> {
 }
 
 async fn unlock(kernel: &Kernel, handle: u64) -> Result<(), LockFailure> {
-    kernel.files.unlock_in_cluster(handle, Unlock::at_close(handle)).await
+    kernel.files.release_lock(handle, Unlock::at_close(handle)).await
 }
 
 /// Increments the counter `n` 10 times, in randomly chosen ways.
@@ -95,7 +95,7 @@ async fn s52_mount_holds_the_union_of_its_programs_locks() {
     }
     here.close(first).await.unwrap();
     assert_eq!(try_lock(&there, other).await, CONFLICT);
-    let found = there.files.conflict_in_cluster(request(other, LockKind::Exclusive)).await.unwrap().unwrap();
+    let found = there.files.conflicting_lock(request(other, LockKind::Exclusive)).await.unwrap().unwrap();
     assert_eq!((found.kind, found.pid), (LockKind::Shared, 0));
     here.close(second).await.unwrap();
     assert_eq!(try_lock(&there, other).await, Ok(()));

@@ -10,7 +10,6 @@ use futures_util::future::BoxFuture;
 use futures_util::poll;
 use nix::errno::Errno;
 use tokio::sync::Semaphore;
-use tokio_util::sync::CancellationToken;
 
 use super::kernel::{APPEND, CALLER, Kernel, READ, ROW, TRUNCATE, WRITE, pattern};
 use crate::filesystem::testing::Call;
@@ -239,11 +238,11 @@ async fn s52_lock_of_a_reader_succeeds_when_a_writer_opens_the_file_meanwhile() 
     let owner = LockOwner { family: LockFamily::Flock, id: 1 };
     let lock = Lock { owner, kind: LockKind::Shared, range: LockRange::WHOLE_FILE, pid: 1, handle };
     kernel.store.pause_after(0);
-    let mut locking = Box::pin(kernel.files.lock(lock, false, CancellationToken::new()));
+    let mut locking = Box::pin(kernel.files.acquire_lock(lock, false));
     assert!(poll!(locking.as_mut()).is_pending());
     kernel.store.resume();
     let writer = kernel.files.open(inode, WRITE).await.unwrap().handle;
     kernel.write(writer, 0, b"new").await.unwrap();
-    assert_eq!(locking.await, Ok(()));
+    locking.await.unwrap();
     assert_eq!(kernel.read(handle).await.unwrap(), b"new");
 }

@@ -143,14 +143,14 @@ impl TreeKernel {
 
     /// Locks the whole file exclusively, without waiting. Returns false if another holder prevents that.
     pub(super) async fn try_lock(&self, handle: u64) -> Result<bool, LockFailure> {
-        match self.files.lock_in_cluster(request(handle, LockKind::Exclusive), false).await {
+        match self.files.acquire_lock(request(handle, LockKind::Exclusive), false).await {
             Err(LockFailure::Refused(LockError::Conflict)) => Ok(false),
             granted => Ok(granted?.wait().await.map(|()| true)?),
         }
     }
 
     pub(super) async fn unlock(&self, handle: u64) -> Result<(), LockFailure> {
-        self.files.unlock_in_cluster(handle, Unlock::at_close(handle)).await
+        self.files.release_lock(handle, Unlock::at_close(handle)).await
     }
 
     pub(super) async fn put(&self, path: &str, data: &[u8]) -> Result<(), FsError> {

@@ -81,12 +81,7 @@ impl CommitTarget {
         layout: Option<Layout>,
         accepts_any_version: bool,
     ) -> Result<S::Segment, ClientError> {
-        let begin = |precondition| async move {
-            match self.anchor {
-                Some(anchor) => Box::pin(store.begin_anchored(&self.key, anchor, precondition, layout)).await,
-                None => store.begin(&self.key, precondition, layout).await,
-            }
-        };
+        let begin = |precondition| store.begin_anchored(&self.key, self.anchor, precondition, layout);
         // The precondition comes first: without it, a write-once cluster refuses a file's own later commits.
         match begin(self.reopen_precondition()).await {
             Err(ClientError::KeyChanged { .. }) if accepts_any_version => begin(Precondition::None).await,

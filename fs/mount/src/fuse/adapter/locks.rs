@@ -1,15 +1,20 @@
 //! Lock requests, and the interrupts that end their waits.
 
 use std::collections::HashMap;
+use std::pin::pin;
 use std::sync::Arc;
 
-use fuser::{Errno, INodeNo, ReplyEmpty, ReplyLock, RequestId};
+use fuser::{Errno, FileHandle, INodeNo, ReplyEmpty, ReplyLock, RequestId};
+use futures_util::poll;
 use nix::libc::{F_RDLCK, F_UNLCK, F_WRLCK};
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 use super::Adapter;
-use crate::filesystem::{BlobStore, Inode, Lock, LockError, LockKind, LockOwner, LockRange};
+use super::replies::{errno, reply_empty};
+use crate::filesystem::{
+    BlobStore, FsError, Lock, LockError, LockFailure, LockKind, LockOwner, LockRange, Unlock, run_for_caller,
+};
 
 /// A lock request as the kernel sends it.
 #[derive(Debug, Clone, Copy)]
@@ -29,7 +34,7 @@ pub(in crate::fuse) struct LockWaits(Mutex<HashMap<RequestId, CancellationToken>
 
 impl LockRequest {
     /// Returns the requested lock, or `None` for an unlock request.
-    pub(super) fn lock(self) -> Option<Lock> {
+    fn lock(self) -> Option<Lock> {
         let kind = match self.operation {
             F_RDLCK => LockKind::Shared,
             F_WRLCK => LockKind::Exclusive,
@@ -42,11 +47,11 @@ impl LockRequest {
 impl LockWaits {
     /// Returns the token that an interrupt of `request` cancels. Call this before the request's handler returns: fuser
     /// repeats an interrupt that arrived earlier at that point.
-    pub(super) fn register(&self, request: RequestId) -> CancellationToken {
+    fn register(&self, request: RequestId) -> CancellationToken {
         self.0.lock().entry(request).or_default().clone()
     }
 
-    pub(super) fn unregister(&self, request: RequestId) {
+    fn unregister(&self, request: RequestId) {
         self.0.lock().remove(&request);
     }
 
@@ -60,32 +65,101 @@ impl LockWaits {
 
 impl<S: BlobStore> Adapter<S> {
     pub(super) fn set_lock(&self, id: RequestId, request: LockRequest, waits: bool, reply: ReplyEmpty) {
-        if self.files.shares_locks() {
-            return self.set_cluster_lock(id, request, waits, reply);
+        let files = self.files.clone();
+        match request.lock() {
+            Some(lock) if waits || !files.shares_locks() => self.lock_until_interrupted(id, lock, waits, reply),
+            Some(lock) => {
+                let (runner, operation) = (self.runner.clone(), async move { files.acquire_lock(lock, false).await });
+                // The lock is granted, so the deadline must not turn the wait for a downgrade into an error.
+                self.runner.run(Self::on_inode("lock", request.inode), split(operation), move |locked| match locked {
+                    Ok(Ok(release)) => runner.run_without_deadline(async { reply_empty(release.wait().await, reply) }),
+                    Ok(Err(refusal)) => respond(Err(refusal), reply),
+                    Err(error) => reply.error(errno(&error)),
+                });
+            }
+            None => {
+                let unlock = Unlock::Range(request.owner, request.range);
+                let operation = async move { files.release_lock(request.handle, unlock).await };
+                self.runner.run(Self::on_inode("unlock", request.inode), split(operation), |result| match result {
+                    Ok(unlocked) => respond(unlocked, reply),
+                    Err(error) => reply.error(errno(&error)),
+                });
+            }
         }
-        let Some(lock) = request.lock() else {
-            let inode = Inode::from_raw(request.inode.0);
-            return respond(self.files.unlock_range(inode, request.owner, request.range), reply);
-        };
+    }
+
+    fn lock_until_interrupted(&self, id: RequestId, lock: Lock, waits: bool, reply: ReplyEmpty) {
         let (files, lock_waits) = (self.files.clone(), Arc::clone(&self.lock_waits));
         let interrupted = lock_waits.register(id);
         self.runner.run_without_deadline(async move {
-            let locked = files.lock(lock, waits, interrupted).await;
+            let abandoned = CancellationToken::new();
+            let mut locking = pin!(run_for_caller(abandoned.clone(), files.acquire_lock(lock, waits)));
+            let locked = tokio::select! {
+                biased;
+                locked = &mut locking => locked,
+                () = interrupted.cancelled() => Err(LockError::Interrupted.into()),
+            };
             lock_waits.unregister(id);
-            respond(locked, reply);
+            match locked {
+                Ok(release) => reply_empty(release.wait().await, reply),
+                Err(LockFailure::Refused(LockError::Interrupted)) => {
+                    abandoned.cancel();
+                    // A lock in the table must be withdrawn before its owner can send another request.
+                    let is_withdrawn = poll!(&mut locking).is_ready();
+                    reply.error(Errno::EINTR);
+                    if !is_withdrawn {
+                        // The request continues until it has withdrawn what the masters may have granted.
+                        let withdrawn = locking.await;
+                        tracing::debug!(?withdrawn, "an interrupted lock request has ended");
+                    }
+                }
+                Err(LockFailure::Refused(refusal)) => respond(Err(refusal), reply),
+                Err(LockFailure::Failed(error)) => {
+                    tracing::warn!(errno = %error.errno(), reason = %error, "a lock request failed");
+                    reply.error(errno(&error));
+                }
+            }
         });
     }
 
     pub(super) fn get_lock(&self, request: LockRequest, reply: ReplyLock) {
-        let inode = Inode::from_raw(request.inode.0);
-        match request.lock() {
-            Some(lock) if self.files.shares_locks() => self.get_cluster_lock(request, lock, reply),
-            lock => reply_conflict(request, lock.and_then(|lock| self.files.conflicting_lock(inode, &lock)), reply),
-        }
+        let Some(lock) = request.lock() else { return reply_conflict(request, None, reply) };
+        let files = self.files.clone();
+        let operation = async move { files.conflicting_lock(lock).await };
+        self.runner.run(Self::on_inode("getlk", request.inode), operation, move |found| match found {
+            Ok(conflict) => reply_conflict(request, conflict, reply),
+            Err(error) => reply.error(errno(&error)),
+        });
+    }
+
+    /// Serves the flush of thread `pid`, whose process holds POSIX locks on the file. They are released after the
+    /// commit, so that the next holder sees the data.
+    pub(super) fn flush_and_unlock(
+        &self,
+        (inode, handle): (INodeNo, FileHandle),
+        (pid, process): (u32, u64),
+        reply: ReplyEmpty,
+    ) {
+        let (files, commits) = (self.files.clone(), self.writers_by_handle.may_have_written(handle.0, pid));
+        let operation = async move {
+            let flushed = if commits { files.flush(handle.0, pid).await } else { Ok(()) };
+            let unlocked = split(files.release_lock(handle.0, Unlock::at_close(process))).await;
+            flushed.and(unlocked?.map_err(|refusal| FsError::Internal { why: refusal.to_string() }))
+        };
+        self.run_for_writer((Self::on_inode("flush", inode), handle), operation, |closed| reply_empty(closed, reply));
     }
 }
 
-pub(super) fn reply_conflict(request: LockRequest, conflict: Option<Lock>, reply: ReplyLock) {
+/// Separates refusals, which are ordinary results, from the failures that are logged and counted.
+async fn split<T>(operation: impl Future<Output = Result<T, LockFailure>>) -> Result<Result<T, LockError>, FsError> {
+    match operation.await {
+        Ok(done) => Ok(Ok(done)),
+        Err(LockFailure::Refused(refusal)) => Ok(Err(refusal)),
+        Err(LockFailure::Failed(error)) => Err(error),
+    }
+}
+
+fn reply_conflict(request: LockRequest, conflict: Option<Lock>, reply: ReplyLock) {
     match conflict {
         Some(held) => {
             let operation = if held.kind == LockKind::Shared { F_RDLCK } else { F_WRLCK };
@@ -95,7 +169,7 @@ pub(super) fn reply_conflict(request: LockRequest, conflict: Option<Lock>, reply
     }
 }
 
-pub(super) fn respond(result: Result<(), LockError>, reply: ReplyEmpty) {
+fn respond(result: Result<(), LockError>, reply: ReplyEmpty) {
     match result {
         Ok(()) => reply.ok(),
         Err(error) => {

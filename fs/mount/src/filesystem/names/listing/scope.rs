@@ -133,7 +133,7 @@ impl<S: BlobStore> ListingScope<'_, S> {
             return Ok(Some(name));
         }
         let Ok(rival) = Key::try_from(name.as_str()) else { return Ok(None) };
-        let is_taken = self.sessions.bound(&rival).is_some() || self.store.entry(&rival).await?.is_some();
+        let is_taken = self.sessions.bound(&rival).is_some() || self.store.stamped_entry(&rival).await?.is_some();
         Ok((!is_taken).then_some(name))
     }
 

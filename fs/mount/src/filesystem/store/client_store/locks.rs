@@ -18,7 +18,7 @@ struct ClientLease {
 
 impl ClientStore {
     fn wire_target(&self, target: &LockTarget) -> Result<wire::LockTarget, ClientError> {
-        let key = self.prefixed(&target.key)?.to_string();
+        let key = self.prefix.prepend(&target.key)?.to_string();
         Ok(wire::LockTarget { file: target.file, key, as_writer: target.as_writer })
     }
 }
@@ -35,7 +35,7 @@ impl LockService for ClientStore {
         lock: RangeLock,
         watched: Option<u64>,
     ) -> BoxFuture<'a, Result<Acquired<Arc<dyn Lease>>, ClientError>> {
-        let watch = watched.map(|index| WatchPosition { prefix: self.prefix.to_string(), index });
+        let watch = watched.map(|index| WatchPosition { prefix: self.prefix.0.to_string(), index });
         Box::pin(async move {
             Ok(match self.client.acquire_lock((self.wire_target(target)?, held), lock, watch).await? {
                 Acquired::Granted { lease, watch_index } => {

@@ -49,7 +49,7 @@ async fn apply<S: NameStore>(store: &S, batch: &[DeferredChange]) -> Vec<Result<
             if let Some(Err(error)) = &outcomes[index] {
                 let error = describe_failure(error.to_string());
                 tracing::error!(key = %change.key, %error, "an acknowledged attribute change was lost");
-                store.report_lost_write(&change.key, error.to_string());
+                store.cluster().report_lost_write(&change.key, error.to_string());
             }
         }
         if outcomes.iter().all(Option::is_some) {

@@ -95,7 +95,7 @@ impl<S: BlobStore> Contents<S> {
 
     /// Fails if the nodes have no space for the data written so far. Waits for them only if they are nearly full.
     pub(crate) async fn confirm_space(&mut self, target: &CommitTarget) -> Result<(), FsError> {
-        if !self.store.is_low_on_space() || !self.may_lack_space(0).await? {
+        if !self.store.cluster().is_low_on_space() || !self.may_lack_space(0).await? {
             return Ok(());
         }
         Box::pin(self.send_buffered_row(target)).await?;

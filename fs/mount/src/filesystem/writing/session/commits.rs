@@ -44,7 +44,7 @@ impl<S: BlobStore> SessionState<S> {
     /// Makes one attempt to commit. After a refusal the contents are as before.
     pub(super) async fn try_commit(&mut self, killed_by: u32) -> Result<(), FsError> {
         self.pending.refused = None;
-        let _in_flight = if self.store.limits_generation(&self.target.key).is_some() {
+        let _in_flight = if self.store.cluster().limits_generation(&self.target.key).is_some() {
             Some(self.claim.begin_commit().await)
         } else {
             None

@@ -61,9 +61,9 @@ impl<S: BlobStore> SessionState<S> {
     /// is deleted, or was renamed in a store that cannot follow it. The session can then never commit.
     pub(crate) async fn follow_key(&mut self) -> Result<bool, FsError> {
         let Some(stored) = self.stored.filter(|_| self.check().is_ok() && !self.is_unlinked) else { return Ok(true) };
-        let exists = match self.store.follow_key(&self.target.key, Anchor::File(stored.file)).await? {
+        let exists = match self.store.cluster().follow_key(&self.target.key, Anchor::File(stored.file)).await? {
             Some(followed) => followed.exists,
-            None => self.store.entry(&self.target.key).await?.is_some_and(|current| current.file == stored.file),
+            None => self.store.stamped_entry(&self.target.key).await?.is_some_and(|now| now.entry.file == stored.file),
         };
         if exists {
             return self.reload().await.map(|()| true);

@@ -33,7 +33,7 @@ impl<S: BlobStore> SessionState<S> {
             self.keep_own_bytes(from).await
         } else {
             let Some(commit) = refused else { return };
-            let kept = self.store.keep_refused(commit, self.contents.source(), self.target.anchor).await;
+            let kept = self.store.cluster().keep_refused(commit, self.contents.source(), self.target.anchor).await;
             kept.map(|version| (self.target.key.clone(), version)).map_err(FsError::from)
         };
         match kept {
@@ -63,7 +63,7 @@ impl<S: BlobStore> SessionState<S> {
         let empty = BlobCommit::of_new_empty_key(target.key.clone(), self.attributes);
         let mut commit = BlobCommit { extents, size_bytes, digest, ..empty };
         commit.sealed = own.seal(&commit).await?;
-        Ok((target.key, self.store.keep_refused(commit, None, None).await?))
+        Ok((target.key, self.store.cluster().keep_refused(commit, None, None).await?))
     }
 
     /// Releases the quota claim if no commit will follow, and reports a loss once. Runs after every operation, so that
@@ -85,7 +85,7 @@ impl<S: BlobStore> SessionState<S> {
                 None => error.to_string(),
             };
             tracing::warn!(%key, cause, "acknowledged writes were not committed");
-            self.store.report_lost_write(key, cause);
+            self.store.cluster().report_lost_write(key, cause);
         }
     }
 }

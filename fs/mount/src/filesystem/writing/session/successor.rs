@@ -16,7 +16,7 @@ impl<S: BlobStore> SessionState<S> {
     pub(super) async fn open_successor(&mut self) -> Result<Option<S::Blob>, FsError> {
         let last_key = match self.target.anchor {
             None => None,
-            Some(anchor) => match self.store.follow_key(&self.target.key, anchor).await? {
+            Some(anchor) => match self.store.cluster().follow_key(&self.target.key, anchor).await? {
                 Some(followed) => followed.key.filter(|key| *key != self.opened_key),
                 // These masters cannot distinguish a deletion from a rename.
                 None => return Ok(None),

@@ -1,0 +1,77 @@
+//! The names that earlier releases used.
+
+use std::ffi::OsStr;
+
+use super::{
+    BlobStore, CreatedFile, DirectoryEntry, FileAttributes, FileSystem, FsError, Inode, Invalidation, OpenedFile,
+};
+
+/// The former name of [`Invalidation`].
+#[deprecated(note = "renamed to `Invalidation`")]
+pub type Forgotten = Invalidation;
+
+/// The former name of [`CreatedFile`].
+#[deprecated(note = "renamed to `CreatedFile`")]
+pub type Created = CreatedFile;
+
+/// The former name of [`OpenedFile`].
+#[deprecated(note = "renamed to `OpenedFile`")]
+pub type Opened = OpenedFile;
+
+impl<S: BlobStore> FileSystem<S> {
+    /// The former name of [`Self::watch_changes`].
+    #[deprecated(note = "renamed to `watch_changes`")]
+    pub async fn follow(&self) {
+        self.watch_changes().await;
+    }
+
+    /// The former name of [`Self::wait_for_watch`].
+    #[deprecated(note = "renamed to `wait_for_watch`")]
+    pub async fn followed(&self) {
+        self.wait_for_watch().await;
+    }
+
+    /// The former name of [`Self::lookup`].
+    #[deprecated(note = "renamed to `lookup`")]
+    pub async fn look_up(&self, name: &OsStr, caller: u32) -> Result<FileAttributes, FsError> {
+        self.lookup(name, caller).await
+    }
+
+    /// The former name of [`Self::load_directory_attributes`].
+    #[deprecated(note = "renamed to `load_directory_attributes`")]
+    pub async fn recall_directory(&self) -> Result<(), FsError> {
+        self.load_directory_attributes().await
+    }
+
+    /// The former name of [`Self::owner_for_new_file`].
+    #[deprecated(note = "renamed to `owner_for_new_file`")]
+    pub fn owner_of_new(&self, uid: u32, gid: u32) -> (u32, u32) {
+        self.owner_for_new_file(uid, gid)
+    }
+
+    /// The former name of [`Self::count_listed_entry`].
+    #[deprecated(note = "renamed to `count_listed_entry`")]
+    pub fn remember(&self, entry: &DirectoryEntry<S>) -> Result<FileAttributes, FsError> {
+        self.count_listed_entry(entry)
+    }
+}
+
+impl Inode {
+    /// The former name of [`Self::mount_local`].
+    #[deprecated(note = "renamed to `mount_local`")]
+    pub const fn own(number: u64) -> Self {
+        Self::mount_local(number)
+    }
+
+    /// The former name of [`Self::mount_local`].
+    #[deprecated(note = "renamed to `mount_local`")]
+    pub const fn of_session(number: u64) -> Self {
+        Self::mount_local(number)
+    }
+
+    /// The former name of [`Self::of_file`].
+    #[deprecated(note = "renamed to `of_file`")]
+    pub fn of_serial(serial: u64) -> Result<Self, FsError> {
+        Self::of_file(serial)
+    }
+}

@@ -1,0 +1,100 @@
+//! The services that only a cluster has, and the prefix under which a store uses its keys.
+
+use std::sync::Arc;
+
+use cairn_client::{Anchor, Anchoring, BlobCommit, ClientError, FollowedKey, KeyReservation, KeyView};
+use cairn_proto::ids::BlobId;
+use cairn_proto::records::Key;
+use cairn_proto::wire::GetQuotasResponse;
+
+/// Converts between the names of a store and the keys of its cluster. May be empty.
+#[derive(Debug, Clone)]
+pub(super) struct KeyPrefix(pub(super) Arc<str>);
+
+/// A store's access to reservations, limits, renames and the history. A store that wraps another passes it on
+/// unchanged. The default is that of a store without a cluster.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct ClusterAccess<'a>(Option<(&'a KeyView, &'a KeyPrefix)>);
+
+impl KeyPrefix {
+    pub(super) fn prepend(&self, name: &Key) -> Result<Key, ClientError> {
+        if self.0.is_empty() { Ok(name.clone()) } else { Ok(format!("{}{name}", self.0).try_into()?) }
+    }
+
+    pub(super) fn prepend_to_commit(&self, commit: &BlobCommit) -> Result<BlobCommit, ClientError> {
+        Ok(BlobCommit { key: self.prepend(&commit.key)?, ..commit.clone() })
+    }
+
+    /// Returns `None` if no name remains.
+    pub(super) fn strip(&self, key: &Key) -> Option<Key> {
+        if self.0.is_empty() { Some(key.clone()) } else { key.as_str().strip_prefix(&*self.0)?.try_into().ok() }
+    }
+}
+
+impl<'a> ClusterAccess<'a> {
+    pub(super) const fn new(view: &'a KeyView, prefix: &'a KeyPrefix) -> Self {
+        Self(Some((view, prefix)))
+    }
+
+    /// Reserves `key` for an exclusive create. Returns `None` if the store has no reservations.
+    pub(crate) async fn reserve(self, key: &Key, anchoring: Anchoring) -> Result<Option<KeyReservation>, ClientError> {
+        let Some((view, prefix)) = self.0 else { return Ok(None) };
+        view.client().reserve_key(&prefix.prepend(key)?, anchoring).await
+    }
+
+    /// Returns true if the store can keep FIFOs and sockets.
+    pub(crate) async fn allows_special_files(self) -> Result<bool, ClientError> {
+        let Some((view, _)) = self.0 else { return Ok(false) };
+        view.client().allows_special_files().await
+    }
+
+    /// Returns what renames of `anchor` have made of `key`, or `None` if the store cannot follow renames.
+    pub(crate) async fn follow_key(self, key: &Key, anchor: Anchor) -> Result<Option<FollowedKey>, ClientError> {
+        let Some((view, prefix)) = self.0.filter(|(view, _)| view.index().is_none()) else { return Ok(None) };
+        let followed = view.client().follow_key(&prefix.prepend(key)?, anchor).await?;
+        Ok(followed.map(|found| FollowedKey { key: found.key.and_then(|key| prefix.strip(&key)), ..found }))
+    }
+
+    /// Returns a number that changes with the quotas, or `None` if no quota or full master disk is known to limit
+    /// `key`.
+    pub(crate) fn limits_generation(self, key: &Key) -> Option<u64> {
+        self.0.and_then(|(view, prefix)| view.client().limits_generation(&prefix.0, key))
+    }
+
+    /// Fetches the limits of `key`, or of its current form if `anchor` is given.
+    pub(crate) async fn limits_of(self, key: &Key, anchor: Option<Anchor>) -> Result<GetQuotasResponse, ClientError> {
+        let Some((view, prefix)) = self.0 else { return Ok(GetQuotasResponse::default()) };
+        let key = prefix.prepend(key)?;
+        let followed = match anchor {
+            Some(anchor) => view.client().follow_key(&key, anchor).await?,
+            None => None,
+        };
+        view.client().limits_of(&followed.and_then(|found| found.key).unwrap_or(key)).await
+    }
+
+    /// Returns true if some node is nearly full, so that writers should call `OpenSegment::may_lack_space`.
+    pub(crate) fn is_low_on_space(self) -> bool {
+        self.0.is_some_and(|(view, _)| view.client().has_low_nodes())
+    }
+
+    /// Stores a commit that lost a conflict as a refused version, and returns the version's number. Its segment must
+    /// come from `OpenSegment::seal_readable`. `source` is the blob whose extents it reuses.
+    pub(crate) async fn keep_refused(
+        self,
+        commit: BlobCommit,
+        source: Option<BlobId>,
+        anchor: Option<Anchor>,
+    ) -> Result<u64, ClientError> {
+        let Some((view, prefix)) = self.0 else {
+            return Err(ClientError::Refused { what: "keep the contents", why: "the store has no history".to_owned() });
+        };
+        view.client().keep_refused(prefix.prepend_to_commit(&commit)?, source, anchor).await
+    }
+
+    /// Reports to the cluster's administrators that an acknowledged change of `key` was not stored.
+    pub(crate) fn report_lost_write(self, key: &Key, cause: String) {
+        if let Some((view, prefix)) = self.0 {
+            view.client().report_lost_write(format!("{}{key}", prefix.0), cause);
+        }
+    }
+}
