@@ -5,16 +5,16 @@ mod client_store;
 mod cluster;
 mod compat;
 mod deferred_names;
-mod directory_attributes;
 mod lock_service;
 mod progress;
 
 pub(crate) use blob_store::REPLACE_RIGHTS;
-pub use blob_store::{BlobStore, Capacity, NameStore, OpenBlob, OpenSegment, Placement, StoreWatch};
+pub use blob_store::{
+    BlobStore, Capacity, DirectoryAttributes, NameStore, OpenBlob, OpenSegment, Placement, StoreWatch,
+};
 pub use client_store::{ClientBlob, ClientStore};
 pub use cluster::ClusterAccess;
 pub use deferred_names::DeferredNames;
-pub use directory_attributes::DirectoryAttributes;
 pub use lock_service::SharedLocks;
 pub(crate) use lock_service::{Lease, LockService, LockTarget};
 pub use progress::StoreActivity;

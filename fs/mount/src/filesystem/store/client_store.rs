@@ -23,10 +23,11 @@ use cairn_proto::security::Right;
 use cairn_proto::wire;
 use tokio::time::Instant;
 
-use super::blob_store::{BlobStore, Capacity, NameStore, OpenBlob, OpenSegment, Placement, REPLACE_RIGHTS, StoreWatch};
+use super::blob_store::{
+    BlobStore, Capacity, DirectoryAttributes, NameStore, OpenBlob, OpenSegment, Placement, REPLACE_RIGHTS, StoreWatch,
+};
 use super::cluster::{ClusterAccess, KeyPrefix};
 use super::compat::basic_forms;
-use super::directory_attributes::DirectoryAttributes;
 use super::lock_service::SharedLocks;
 use super::progress::{StoreActivity, Transfer};
 

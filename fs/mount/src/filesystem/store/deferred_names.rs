@@ -9,7 +9,7 @@ mod tests;
 mod watch;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use cairn_client::{
@@ -22,20 +22,17 @@ use cairn_proto::records::{
 };
 use cairn_proto::security::Right;
 use cairn_proto::wire;
-use parking_lot::Mutex;
-use tokio::sync::Notify;
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::blob_store::{BlobStore, Capacity, NameStore, OpenBlob};
+use super::blob_store::{BlobStore, Capacity, DirectoryAttributes, NameStore, OpenBlob};
 use super::cluster::ClusterAccess;
 use super::compat::basic_forms;
-use super::directory_attributes::DirectoryAttributes;
 use super::lock_service::SharedLocks;
 use super::progress::StoreActivity;
 use crate::filesystem::posix::next_change_time;
 use change::{DeferredChange, describe_failure};
-use queue::{MAX_QUEUE_AGE, Queue};
+use queue::{MAX_QUEUE_AGE, SharedQueue};
 use watch::DeferringWatch;
 
 /// Timeout for earlier deferred changes. After it, an operation fails without having been sent.
@@ -52,23 +49,10 @@ pub struct DeferredNames<S: NameStore> {
     _sender: AbortOnDropHandle<()>,
 }
 
-/// The queue and its signals, shared with the sender and the watch.
-struct SharedQueue {
-    queue: Mutex<Queue>,
-    /// Notified when a change is queued.
-    queued: Notify,
-    /// Notified when the next batch should be sent without delay.
-    flush_requested: Notify,
-    /// Notified when every change of a batch has been applied or has failed.
-    settled: Notify,
-    /// Whether the watch is connected, which means that cached entries are current.
-    is_watching: AtomicBool,
-}
-
 impl<S: NameStore> DeferredNames<S> {
     /// Wraps `store` and starts the sender task. Must be called within a Tokio runtime.
     pub fn new(store: S) -> Self {
-        let (store, pending) = (Arc::new(store), Arc::new(SharedQueue::new()));
+        let (store, pending) = (Arc::new(store), Arc::new(SharedQueue::default()));
         let sender = tokio::spawn(sender::send(Arc::clone(&store), Arc::clone(&pending)));
         Self { store, pending, _sender: AbortOnDropHandle::new(sender) }
     }
@@ -103,69 +87,6 @@ async fn with_ordering_timeout(settled: impl Future<Output = ()>) -> Result<(), 
         what: "send the request",
         why: "no master has confirmed earlier attribute changes".to_owned(),
     })
-}
-
-impl SharedQueue {
-    fn new() -> Self {
-        let (queued, flush_requested, settled) = (Notify::new(), Notify::new(), Notify::new());
-        Self { queue: Mutex::default(), queued, flush_requested, settled, is_watching: AtomicBool::new(false) }
-    }
-
-    /// Queues a change, and waits first if the queue is full.
-    async fn push(&self, change: DeferredChange) {
-        loop {
-            let settled = self.settled.notified();
-            {
-                let mut queue = self.queue.lock();
-                if queue.has_capacity(Instant::now()) {
-                    if queue.push(change, Instant::now()) {
-                        self.flush_requested.notify_one();
-                    }
-                    self.queued.notify_one();
-                    return;
-                }
-            }
-            settled.await;
-        }
-    }
-
-    /// Waits until the change with this number and all earlier ones are settled.
-    async fn wait_for(&self, number: u64) {
-        loop {
-            let settled = self.settled.notified();
-            if self.queue.lock().is_settled(number) {
-                return;
-            }
-            self.flush_requested.notify_one();
-            settled.await;
-        }
-    }
-
-    async fn wait_for_key(&self, key: &Key) {
-        let last = self.queue.lock().last_change(key);
-        self.wait_for(last.unwrap_or(0)).await;
-    }
-
-    async fn wait_for_all(&self) {
-        let last = self.queue.lock().last();
-        self.wait_for(last).await;
-    }
-
-    /// Waits until [`Queue::invalidations`] differs from `known`, and returns it.
-    async fn wait_for_invalidation(&self, known: u64) -> u64 {
-        loop {
-            let settled = self.settled.notified();
-            let invalidations = self.queue.lock().invalidations();
-            if invalidations != known {
-                return invalidations;
-            }
-            settled.await;
-        }
-    }
-
-    fn shown_entry(&self, key: &Key) -> Option<StampedEntry> {
-        self.queue.lock().shown_entry(key)
-    }
 }
 
 /// Implements each listed method by calling the same method of the wrapped store.

@@ -1,4 +1,4 @@
-//! Tests of locks that hold across mounts.
+//! Tests of file locks.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -224,4 +224,34 @@ async fn s81_locks_are_local_until_all_masters_support_them() {
     unlock(&here, first).await.unwrap();
     unlock(&there, other).await.unwrap();
     assert_eq!((try_lock(&here, first).await, try_lock(&there, other).await), (Ok(()), CONFLICT));
+}
+
+#[tokio::test(start_paused = true)]
+async fn s81_local_lock_and_unlock_commit_nothing() {
+    let kernel = Kernel::new();
+    let (first, second) = (kernel.open("f", WRITE).await.unwrap(), kernel.open("f", WRITE).await.unwrap());
+    try_lock(&kernel, first).await.unwrap();
+    kernel.write(first, 0, b"data").await.unwrap();
+    assert_eq!(try_lock(&kernel, second).await, CONFLICT);
+    unlock(&kernel, first).await.unwrap();
+    assert_eq!(try_lock(&kernel, second).await, Ok(()));
+    assert!(kernel.committed_data("f").is_none());
+}
+
+#[tokio::test(start_paused = true)]
+async fn s81_local_lock_that_waits_for_the_store_blocks_no_unlock_and_can_be_interrupted() {
+    let kernel = Kernel::new();
+    kernel.store.put("f", b"data");
+    let (first, second) = (kernel.open("f", READ).await.unwrap(), kernel.open("f", READ).await.unwrap());
+    take(&kernel, request(first, LockKind::Shared), false).await.unwrap();
+    kernel.store.pause_after(0);
+    let interrupted = CancellationToken::new();
+    let mut locking = pin!(run_for_caller(interrupted.clone(), take(&kernel, request(second, LockKind::Shared), true)));
+    assert!(poll!(&mut locking).is_pending());
+    assert!(poll!(pin!(unlock(&kernel, first))).is_ready());
+    interrupted.cancel();
+    assert!(poll!(&mut locking).is_ready());
+    kernel.store.resume();
+    assert_eq!(try_lock(&kernel, first).await, Ok(()));
+    assert_eq!(kernel.read(second).await.unwrap(), b"data");
 }

@@ -1,8 +1,11 @@
 use std::collections::{HashMap, VecDeque};
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use cairn_client::{ClientError, NAME_CHANGES_LIMIT};
 use cairn_proto::records::{Key, KeyChange, StampedEntry};
+use parking_lot::Mutex;
+use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::change::DeferredChange;
@@ -33,29 +36,29 @@ pub(super) struct Queue {
 }
 
 impl Queue {
-    pub(super) fn has_capacity(&self, now: Instant) -> bool {
+    fn has_capacity(&self, now: Instant) -> bool {
         let is_late = self.changes.front().is_some_and(|(since, _)| now.duration_since(*since) > MAX_QUEUE_AGE);
         !is_late && self.changes.len() < QUEUE_LIMIT
     }
 
     /// Adds a change. Returns true if a full batch is queued.
-    pub(super) fn push(&mut self, change: DeferredChange, now: Instant) -> bool {
+    fn push(&mut self, change: DeferredChange, now: Instant) -> bool {
         self.shown.insert(change.key.clone(), (change.result, self.last() + 1));
         self.changes.push_back((now, change));
         self.changes.len() >= NAME_CHANGES_LIMIT
     }
 
     /// Returns the number of the last change.
-    pub(super) fn last(&self) -> u64 {
+    fn last(&self) -> u64 {
         self.settled + self.changes.len() as u64
     }
 
     /// Returns the number of the last unsettled change of `key`.
-    pub(super) fn last_change(&self, key: &Key) -> Option<u64> {
+    fn last_change(&self, key: &Key) -> Option<u64> {
         self.shown.get(key).map(|(_, number)| *number)
     }
 
-    pub(super) fn is_settled(&self, number: u64) -> bool {
+    fn is_settled(&self, number: u64) -> bool {
         number <= self.settled
     }
 
@@ -105,5 +108,77 @@ impl Queue {
         self.shown_entry(&change.key).is_some_and(|shown| {
             matches(shown) || self.changes().any(|queued| queued.key == change.key && matches(queued.result))
         })
+    }
+}
+
+/// The queue and its signals, shared with the sender and the watch.
+#[derive(Default)]
+pub(super) struct SharedQueue {
+    pub(super) queue: Mutex<Queue>,
+    /// Notified when a change is queued.
+    pub(super) queued: Notify,
+    /// Notified when the next batch should be sent without delay.
+    pub(super) flush_requested: Notify,
+    /// Notified when every change of a batch has been applied or has failed.
+    pub(super) settled: Notify,
+    /// Whether the watch is connected, which means that cached entries are current.
+    pub(super) is_watching: AtomicBool,
+}
+
+impl SharedQueue {
+    /// Queues a change, and waits first if the queue is full.
+    pub(super) async fn push(&self, change: DeferredChange) {
+        loop {
+            let settled = self.settled.notified();
+            {
+                let mut queue = self.queue.lock();
+                if queue.has_capacity(Instant::now()) {
+                    if queue.push(change, Instant::now()) {
+                        self.flush_requested.notify_one();
+                    }
+                    self.queued.notify_one();
+                    return;
+                }
+            }
+            settled.await;
+        }
+    }
+
+    /// Waits until the change with this number and all earlier ones are settled.
+    async fn wait_for(&self, number: u64) {
+        loop {
+            let settled = self.settled.notified();
+            if self.queue.lock().is_settled(number) {
+                return;
+            }
+            self.flush_requested.notify_one();
+            settled.await;
+        }
+    }
+
+    pub(super) async fn wait_for_key(&self, key: &Key) {
+        let last = self.queue.lock().last_change(key);
+        self.wait_for(last.unwrap_or(0)).await;
+    }
+
+    pub(super) async fn wait_for_all(&self) {
+        let last = self.queue.lock().last();
+        self.wait_for(last).await;
+    }
+
+    /// Waits until [`Queue::invalidations`] differs from `known`, and returns it.
+    pub(super) async fn wait_for_invalidation(&self, known: u64) -> u64 {
+        loop {
+            let settled = self.settled.notified();
+            let invalidations = self.queue.lock().invalidations();
+            if invalidations != known {
+                return invalidations;
+            }
+            settled.await;
+        }
+    }
+
+    pub(super) fn shown_entry(&self, key: &Key) -> Option<StampedEntry> {
+        self.queue.lock().shown_entry(key)
     }
 }

@@ -7,8 +7,8 @@ use cairn_client::{ClientError, NAME_CHANGES_LIMIT};
 use cairn_proto::records::AttributeMask;
 use tokio::time::{sleep, sleep_until};
 
-use super::SharedQueue;
 use super::change::{ChangeEvidence, DeferredChange, describe_failure};
+use super::queue::SharedQueue;
 use crate::filesystem::store::blob_store::NameStore;
 
 /// The delay before retrying a request that got no response.

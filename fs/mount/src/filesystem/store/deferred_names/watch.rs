@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 use cairn_client::{ClientError, WatchEvent};
 use cairn_proto::records::KeyChange;
 
-use super::SharedQueue;
+use super::queue::SharedQueue;
 use crate::filesystem::store::blob_store::{BlobStore, StoreWatch};
 
 /// A watch that filters out the events caused by queued changes. If the kernel may have cached a wrong result, the
