@@ -83,6 +83,10 @@ pub(crate) struct MountArguments {
     #[arg(long, hide = true, value_name = "NAME")]
     source: Option<String>,
 
+    /// Time without progress after which a request fails, for tests
+    #[arg(long, hide = true, value_name = "TIME")]
+    deadline: Option<humantime::Duration>,
+
     #[command(flatten)]
     log: LogArguments,
 
@@ -168,6 +172,9 @@ impl MountArguments {
     fn client_and_mount_options(&self, path: &Path) -> Result<(ClientOptions, MountOptions), Failure> {
         let mut client = self.cluster().client_options(&format!("mount {}", path.display()))?;
         let mut mount = MountOptions { source: self.source.clone(), ..MountOptions::default() };
+        if let Some(deadline) = self.deadline {
+            (client.deadline, mount.deadline) = (*deadline, *deadline);
+        }
         for option in &self.options {
             option.apply(&mut client, &mut mount);
         }

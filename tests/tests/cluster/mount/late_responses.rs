@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, DevCluster, fuse, tools, wait};
 
-/// A mount responds within 30 s; the rest is slack for a busy machine.
+use super::request_deadline::SHORT_DEADLINE;
+
+/// The mount's deadline, and ample time for a busy machine.
 const RESPONSE_DEADLINE: Duration = Duration::from_mins(2);
 
 /// Changes that each need the masters. Several affect the same file, so they queue and their timeouts overlap. None
@@ -18,8 +20,8 @@ fn timed_out_truncation_is_not_applied_later() {
     if !fuse::is_usable() {
         return;
     }
-    let cluster = DevCluster::start(ClusterOptions::small().mounted());
-    let (first, second) = (cluster.mount("first"), cluster.mount("second"));
+    let cluster = DevCluster::start(ClusterOptions::small());
+    let (first, second) = (cluster.mount_with("first", &[SHORT_DEADLINE]), cluster.mount("second"));
     let make = "for name in log cut; do echo precious > $name; done";
     tools::shell(make, first.path(), COMMAND_DEADLINE).expect_success();
     let mut logger = File::options().append(true).open(first.path().join("log")).unwrap();
@@ -62,8 +64,9 @@ fn s22_chunks_of_timed_out_commit_are_deleted() {
     if !fuse::is_usable() {
         return;
     }
-    let cluster = DevCluster::start(ClusterOptions::small().mounted());
-    let mut file = File::create(cluster.mount_path().join("file")).unwrap();
+    let cluster = DevCluster::start(ClusterOptions::small());
+    let mount = cluster.mount_with("first", &[SHORT_DEADLINE]);
+    let mut file = File::create(mount.path().join("file")).unwrap();
     file.write_all(&vec![7; 1 << 20]).unwrap();
     cluster.freeze("master-1");
     let error = file.sync_all().expect_err("fsync should fail while the master is frozen");

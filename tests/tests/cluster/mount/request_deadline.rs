@@ -8,12 +8,14 @@ use std::time::Duration;
 use cairn_tests::tools::{BULK_DEADLINE, assert_get_matches, shell};
 use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, DevCluster, fuse, wait, workload};
 
-/// The deadline is 30 s. The rest allows for a busy machine.
-const REQUEST_LIMIT: Duration = Duration::from_secs(45);
+/// The mount option that shortens the deadline. `masters/dead_masters.rs` tests the default.
+pub(super) const SHORT_DEADLINE: &str = "--deadline=10s";
+/// The deadline, and some time for a busy machine.
+const REQUEST_LIMIT: Duration = Duration::from_secs(25);
 /// Size of the largest request that the kernel sends.
 const FILE_BYTES: u64 = 1 << 20;
-/// Mount options under which one request of [`FILE_BYTES`] takes 34 s.
-const SLOW: [&str; 2] = ["-o", "bandwidth=30K"];
+/// Mount options under which one request of [`FILE_BYTES`] takes 15 s.
+const SLOW: [&str; 3] = [SHORT_DEADLINE, "-o", "bandwidth=68K"];
 
 #[test]
 fn s42_waiting_for_the_bandwidth_limit_is_progress() {
@@ -29,8 +31,8 @@ fn s42_waiting_for_the_bandwidth_limit_is_progress() {
         (cluster.mount_with("writer", &SLOW), format!("{write} of=file")),
         (cluster.mount_with("reader", &SLOW), format!("dd if=stored iflag=direct bs=1M | cmp - '{source}'")),
         (
-            cluster.mount_with("writers", &["-o", "bandwidth=1M,write_memory=1M"]),
-            format!("seq 36 | xargs -P 36 -I % {write} of=copy-%"),
+            cluster.mount_with("writers", &[SHORT_DEADLINE, "-o", "bandwidth=1M,write_memory=1M"]),
+            format!("seq 16 | xargs -P 16 -I % {write} of=copy-%"),
         ),
     ];
     thread::scope(|scope| {
@@ -39,7 +41,7 @@ fn s42_waiting_for_the_bandwidth_limit_is_progress() {
         }
     });
     assert_get_matches(&cluster, &file);
-    let compare = format!("for n in $(seq 36); do cmp copy-$n '{source}' || exit; done");
+    let compare = format!("for n in $(seq 16); do cmp copy-$n '{source}' || exit; done");
     shell(&compare, cluster.mount("fast").path(), BULK_DEADLINE).expect_success();
 }
 
