@@ -23,9 +23,9 @@ pub use inodes::Pages;
 pub use kernel::{Invalidation, NameCache};
 pub(crate) use locks::{Lock, LockError, LockFamily, LockKind, LockOwner, LockRange};
 pub use names::DirectoryEntry;
+pub use open_files::LostFile;
 pub use operations::{
-    CopyRange, CreatedFile, Drained, FileSystem, LostFile, NAMES as EXTENDED_ATTRIBUTES, OpenedDirectory, OpenedFile,
-    SeekTarget,
+    CopyRange, CreatedFile, Drained, EXTENDED_ATTRIBUTES, FileSystem, OpenedDirectory, OpenedFile, SeekTarget,
 };
 pub(crate) use operations::{LockFailure, Space, Unlock};
 pub use options::{FileSystemOptions, KilledWriter, LockScope, MountFeatures};

@@ -1,9 +1,12 @@
-//! The names that earlier releases used.
+//! The names and signatures that earlier releases used.
 
 use std::ffi::OsStr;
 
+use cairn_proto::records::FileKind;
+
 use super::{
-    BlobStore, CreatedFile, DirectoryEntry, FileAttributes, FileSystem, FsError, Inode, Invalidation, OpenedFile,
+    BlobStore, CreatedFile, DirectoryEntry, FileAttributes, FileSystem, FsError, Inode, Invalidation, OpenMode,
+    OpenedDirectory, OpenedFile,
 };
 
 /// The former name of [`Invalidation`].
@@ -53,6 +56,57 @@ impl<S: BlobStore> FileSystem<S> {
     #[deprecated(note = "renamed to `count_listed_entry`")]
     pub fn remember(&self, entry: &DirectoryEntry<S>) -> Result<FileAttributes, FsError> {
         self.count_listed_entry(entry)
+    }
+
+    /// Works like [`FileSystem::lookup_in`], in the root directory.
+    pub async fn lookup(&self, name: &OsStr, caller: u32) -> Result<FileAttributes, FsError> {
+        self.lookup_in(Inode::ROOT, name, caller).await
+    }
+
+    /// Opens the root directory.
+    pub fn open_directory(&self) -> OpenedDirectory {
+        self.open_directory_at(Inode::ROOT)
+    }
+
+    /// Works like [`FileSystem::create_in`], in the root directory.
+    pub async fn create(
+        &self,
+        name: &OsStr,
+        permissions: u32,
+        owner: (u32, u32),
+        mode: OpenMode,
+    ) -> Result<CreatedFile, FsError> {
+        self.create_in((Inode::ROOT, name), permissions, owner, mode).await
+    }
+
+    /// Works like [`FileSystem::make_file_in`], in the root directory.
+    pub async fn make_file(
+        &self,
+        name: &OsStr,
+        permissions: u32,
+        owner: (u32, u32),
+    ) -> Result<FileAttributes, FsError> {
+        self.make_file_in((Inode::ROOT, name), permissions, owner).await
+    }
+
+    /// Creates an empty file with this parent and name, and commits it.
+    pub async fn make_file_in(
+        &self,
+        entry: (Inode, &OsStr),
+        permissions: u32,
+        owner: (u32, u32),
+    ) -> Result<FileAttributes, FsError> {
+        self.make_node(entry, FileKind::Regular, permissions, owner).await
+    }
+
+    /// Works like [`FileSystem::owner_in`], in the root directory.
+    pub fn owner_for_new_file(&self, uid: u32, gid: u32) -> (u32, u32) {
+        self.owner_in(Inode::ROOT, uid, gid)
+    }
+
+    /// Works like [`FileSystem::unlink_in`], in the root directory.
+    pub async fn unlink(&self, name: &OsStr) -> Result<(), FsError> {
+        self.unlink_in(Inode::ROOT, name).await
     }
 }
 

@@ -1,23 +1,84 @@
-//! Names, directories and their listings.
+//! The names of a mount: the keys that they stand for, directories, listings, and renames by other clients.
 
+mod directories;
 mod directory_path;
-mod directory_reader;
 mod directory_table;
 mod flat_names;
-mod key_guards;
+mod guards;
+mod keys;
 mod listing;
-mod listing_prefetch;
-mod move_suspects;
-mod subtree_guards;
+mod remote_renames;
 mod touch_sender;
 
-pub(crate) use directory_path::{DirectoryPath, paths_above, split_key};
-pub(crate) use directory_reader::DirectoryReader;
-pub(crate) use directory_table::{DirectoryRecord, DirectoryStamp, DirectoryState, DirectoryTable};
-pub(crate) use flat_names::{escaped_key, key_of, name_of, text_of};
-pub(crate) use key_guards::NameLocks;
+use std::sync::Arc;
+
+use cairn_proto::records::Attributes;
+use parking_lot::Mutex;
+use tokio::sync::Mutex as AsyncMutex;
+
+use crate::filesystem::inodes::InodeTable;
+use crate::filesystem::kernel::KernelCache;
+use crate::filesystem::options::FileSystemOptions;
+use crate::filesystem::store::BlobStore;
+use crate::filesystem::writing::SessionTable;
+use directory_table::DirectoryTable;
+use guards::{NameLocks, SubtreeLocks};
+use remote_renames::MoveSuspects;
+use touch_sender::TouchSender;
+
+pub(crate) use directories::NamedObject;
+pub(crate) use directory_path::{DirectoryPath, split_key};
+pub(crate) use directory_table::DirectoryState;
+pub(crate) use guards::Turn;
+pub(crate) use keys::NamedKeys;
 pub use listing::DirectoryEntry;
-pub(crate) use listing::{ListedObject, ListingScope, dots};
-pub(crate) use move_suspects::{MoveSuspects, Suspect};
-pub(crate) use subtree_guards::{SubtreeGuard, SubtreeLocks, Turn};
-pub(crate) use touch_sender::TouchSender;
+pub(crate) use listing::{DirectoryReader, ListedObject};
+
+/// The names and the directories of a mount.
+pub(crate) struct Namespace<S: BlobStore> {
+    store: Arc<S>,
+    kernel: Arc<KernelCache>,
+    sessions: Arc<SessionTable<S>>,
+    inodes: Arc<InodeTable<S>>,
+    /// Whether `/` separates directories. Otherwise the mount is flat.
+    is_tree: bool,
+    pub(crate) directories: Arc<DirectoryTable>,
+    pub(crate) touches: Arc<TouchSender<S>>,
+    pub(crate) name_locks: NameLocks,
+    subtrees: SubtreeLocks,
+    suspects: MoveSuspects,
+    /// The attributes of a directory that has none stored.
+    defaults: Attributes,
+    root: Mutex<Attributes>,
+    root_turn: AsyncMutex<()>,
+}
+
+impl<S: BlobStore> Namespace<S> {
+    pub(crate) fn new(
+        store: Arc<S>,
+        kernel: Arc<KernelCache>,
+        sessions: Arc<SessionTable<S>>,
+        inodes: Arc<InodeTable<S>>,
+        options: &FileSystemOptions,
+        is_tree: bool,
+    ) -> Self {
+        let directories = Arc::new(DirectoryTable::new(options.inode_limit));
+        let defaults =
+            Attributes { mode: options.directory_mode, uid: options.uid, gid: options.gid, ..Attributes::default() };
+        Self {
+            touches: Arc::new(TouchSender::new(Arc::clone(&store), Arc::clone(&directories))),
+            store,
+            kernel,
+            sessions,
+            inodes,
+            is_tree,
+            directories,
+            name_locks: NameLocks::default(),
+            subtrees: SubtreeLocks::default(),
+            suspects: MoveSuspects::default(),
+            defaults,
+            root: Mutex::new(defaults),
+            root_turn: AsyncMutex::new(()),
+        }
+    }
+}

@@ -1,5 +1,53 @@
-//! The open files of a mount.
+//! The open files of a mount: their handles, the start and the end of their write sessions, and the versions that the
+//! kernel sees.
 
 mod handles;
+mod reading;
+mod session_end;
+mod session_start;
+mod versions;
+
+use std::sync::Arc;
+
+use cairn_codec::Layout;
+use parking_lot::Mutex;
+
+use crate::filesystem::inodes::InodeTable;
+use crate::filesystem::kernel::{KernelCache, RepeatedOpens};
+use crate::filesystem::names::Namespace;
+use crate::filesystem::options::FileSystemOptions;
+use crate::filesystem::store::BlobStore;
+use crate::filesystem::writing::{RowBudget, SessionTable};
 
 pub(crate) use handles::{Handle, HandleTable, Writer};
+pub use session_end::LostFile;
+pub(crate) use versions::RefreshOutcome;
+
+/// Keeps the write sessions, the inodes and the kernel's pages consistent with each other.
+pub(crate) struct OpenFiles<S: BlobStore> {
+    store: Arc<S>,
+    kernel: Arc<KernelCache>,
+    sessions: Arc<SessionTable<S>>,
+    inodes: Arc<InodeTable<S>>,
+    names: Arc<Namespace<S>>,
+    /// The layout of new files.
+    layout: Option<Layout>,
+    pub(crate) budget: Arc<RowBudget>,
+    pub(crate) repeated_opens: RepeatedOpens,
+    lost_files: Mutex<Vec<LostFile>>,
+}
+
+impl<S: BlobStore> OpenFiles<S> {
+    pub(crate) fn new(
+        store: Arc<S>,
+        kernel: Arc<KernelCache>,
+        sessions: Arc<SessionTable<S>>,
+        inodes: Arc<InodeTable<S>>,
+        names: Arc<Namespace<S>>,
+        options: &FileSystemOptions,
+    ) -> Self {
+        let (layout, budget) = (options.layout, Arc::new(RowBudget::new(options.row_memory_bytes)));
+        let (repeated_opens, lost_files) = (RepeatedOpens::default(), Mutex::default());
+        Self { store, kernel, sessions, inodes, names, layout, budget, repeated_opens, lost_files }
+    }
+}

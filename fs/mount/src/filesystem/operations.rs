@@ -1,53 +1,42 @@
-//! The [`FileSystem`] type. Its operations are grouped by topic in the submodules.
+//! The [`FileSystem`] type. Each submodule serves one family of system calls.
 
 mod attributes;
 mod catch_up;
-mod computed_attributes;
-mod directory;
-mod directory_rename;
-mod file_io;
-mod holes;
-mod invalidation;
+mod close;
+mod create;
+mod extended_attributes;
 mod locks;
-mod moved_directories;
-mod moved_files;
-mod names;
-mod new_entries;
-mod newer_versions;
+mod lookup;
 mod open;
-mod periodic_commits;
+mod read_write;
+mod remote_changes;
+mod remove;
+mod rename;
 mod space;
-mod subdirectories;
-mod symlinks;
-mod user_attribute_cache;
-mod user_attributes;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use cairn_client::ClientError;
-use cairn_proto::records::{Attributes, Key, StampedEntry};
-use parking_lot::Mutex;
 use tokio::sync::Mutex as AsyncMutex;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::filesystem::inodes::InodeTable;
-use crate::filesystem::kernel::{KernelCache, NameCache, RecentLookups, RepeatedOpens};
+use crate::filesystem::kernel::{KernelCache, NameCache, RecentLookups};
 use crate::filesystem::locks::Locks;
-use crate::filesystem::names::{DirectoryTable, MoveSuspects, NameLocks, SubtreeLocks, TouchSender};
-use crate::filesystem::open_files::HandleTable;
+use crate::filesystem::names::Namespace;
+use crate::filesystem::open_files::{HandleTable, OpenFiles};
 use crate::filesystem::options::{FileSystemOptions, LockScope, MountFeatures};
 use crate::filesystem::posix::FsError;
 use crate::filesystem::store::{BlobStore, Capacity};
-use crate::filesystem::writing::{RowBudget, SessionTable};
-use user_attribute_cache::UserAttributeCache;
+use crate::filesystem::writing::SessionTable;
+use extended_attributes::UserAttributeCache;
 
-pub use computed_attributes::NAMES;
-pub use directory::OpenedDirectory;
-pub use file_io::{CopyRange, Drained, LostFile};
-pub use holes::SeekTarget;
+pub use close::Drained;
+pub use extended_attributes::EXTENDED_ATTRIBUTES;
 pub(crate) use locks::{LockFailure, Unlock};
+pub use lookup::OpenedDirectory;
 pub use open::{CreatedFile, OpenedFile};
+pub use read_write::{CopyRange, SeekTarget};
 pub(crate) use space::Space;
 
 /// Lifetime of the cached capacity of the cluster.
@@ -60,27 +49,16 @@ pub struct FileSystem<S: BlobStore> {
     options: FileSystemOptions,
     features: MountFeatures,
     inodes: Arc<InodeTable<S>>,
-    directories: Arc<DirectoryTable>,
-    touches: Arc<TouchSender<S>>,
-    subtrees: SubtreeLocks,
+    names: Arc<Namespace<S>>,
+    files: OpenFiles<S>,
     handles: HandleTable<S>,
     sessions: Arc<SessionTable<S>>,
-    budget: Arc<RowBudget>,
     capacity: AsyncMutex<Option<(Instant, Capacity)>>,
-    directory: Mutex<Attributes>,
-    /// Serializes changes to the directory's attributes.
-    directory_update_lock: AsyncMutex<()>,
-    lost_files: Mutex<Vec<LostFile>>,
     kernel: Arc<KernelCache>,
     recent: Arc<RecentLookups<S::Blob>>,
     user_attribute_cache: UserAttributeCache,
-    name_locks: NameLocks,
-    suspects: MoveSuspects,
-    repeated_opens: RepeatedOpens,
     locks: Arc<Locks<S>>,
-    _memory_reclaimer: AbortOnDropHandle<()>,
-    _lookup_expiry: AbortOnDropHandle<()>,
-    _touch_sender: AbortOnDropHandle<()>,
+    _tasks: [AbortOnDropHandle<()>; 3],
 }
 
 impl<S: BlobStore> FileSystem<S> {
@@ -93,37 +71,39 @@ impl<S: BlobStore> FileSystem<S> {
     pub fn with_features(store: S, options: FileSystemOptions, features: MountFeatures) -> Self {
         let kernel = Arc::new(KernelCache::new(options.inode_limit));
         let sessions = Arc::new(SessionTable::new(Arc::clone(&kernel)));
-        let budget = Arc::new(RowBudget::new(options.row_memory_bytes));
+        let (store, inodes) = (Arc::new(store), Arc::new(InodeTable::new(options.inode_limit)));
+        let is_tree = features.directories;
+        let names = Arc::new(Namespace::new(
+            store.clone(),
+            kernel.clone(),
+            sessions.clone(),
+            inodes.clone(),
+            &options,
+            is_tree,
+        ));
+        let files =
+            OpenFiles::new(store.clone(), kernel.clone(), sessions.clone(), inodes.clone(), names.clone(), &options);
         let recent = Arc::new(RecentLookups::new());
-        let directory =
-            Attributes { mode: options.directory_mode, uid: options.uid, gid: options.gid, ..Attributes::default() };
-        let (store, directories) = (Arc::new(store), Arc::new(DirectoryTable::new(options.inode_limit)));
-        let touches = Arc::new(TouchSender::new(Arc::clone(&store), Arc::clone(&directories)));
+        let tasks = [
+            tokio::spawn(names.touches.clone().run()),
+            tokio::spawn(sessions.clone().reclaim_memory(files.budget.clone())),
+            tokio::spawn(recent.clone().expire()),
+        ];
         let shared = store.shared_locks().filter(|_| features.locks == LockScope::Cluster);
         Self {
             locks: Arc::new(Locks::new(shared.map(|shared| shared.0), store.clone(), sessions.clone())),
             store,
-            directories,
-            _touch_sender: AbortOnDropHandle::new(tokio::spawn(touches.clone().run())),
-            touches,
-            subtrees: SubtreeLocks::default(),
-            inodes: Arc::new(InodeTable::new(options.inode_limit)),
+            _tasks: tasks.map(AbortOnDropHandle::new),
+            inodes,
+            names,
+            files,
             options,
             features,
             handles: HandleTable::new(),
-            _memory_reclaimer: AbortOnDropHandle::new(tokio::spawn(sessions.clone().reclaim_memory(budget.clone()))),
-            _lookup_expiry: AbortOnDropHandle::new(tokio::spawn(recent.clone().expire())),
             recent,
             user_attribute_cache: UserAttributeCache::new(),
-            name_locks: NameLocks::default(),
-            suspects: MoveSuspects::default(),
-            repeated_opens: RepeatedOpens::default(),
             sessions,
-            budget,
             capacity: AsyncMutex::new(None),
-            directory: Mutex::new(directory),
-            directory_update_lock: AsyncMutex::new(()),
-            lost_files: Mutex::new(Vec::new()),
             kernel,
         }
     }
@@ -158,31 +138,11 @@ impl<S: BlobStore> FileSystem<S> {
 
     /// Returns the number of files and subdirectories that the kernel knows.
     pub fn inode_count(&self) -> usize {
-        self.inodes.count() + self.directories.count()
+        self.inodes.count() + self.names.directories.count()
     }
 
-    /// Returns the entry of `key` from the cache, or fetches it from the store.
-    async fn entry(&self, key: &Key) -> Result<Option<StampedEntry>, ClientError> {
-        match self.store.known_stamped_entry(key) {
-            Some(known) => Ok(Some(known)),
-            None => self.store.stamped_entry(key).await,
-        }
-    }
-
-    /// Asks the kernel to evict the oldest inode if the inode limit is exceeded.
-    fn limit_inodes(&self) {
-        if let Some(key) = self.inodes.eviction_candidate() {
-            self.forget_name(&key);
-        }
-    }
-}
-
-/// Maps a changed or deleted key to [`FsError::LookAgain`]. Nothing has been written yet, so the kernel can repeat the
-/// operation on the current file.
-fn stale_if_key_changed(error: FsError) -> FsError {
-    match error {
-        FsError::Store(ClientError::KeyChanged { .. } | ClientError::KeyNotFound { .. }) => FsError::LookAgain,
-        FsError::Store(ClientError::KeyExists { .. }) => FsError::Exists,
-        other => other,
+    /// Fails if directories are enabled but the store does not support them.
+    pub async fn check_features(&self) -> Result<(), FsError> {
+        if self.features.directories { Ok(self.store.check_directories().await?) } else { Ok(()) }
     }
 }

@@ -2,7 +2,6 @@
 
 mod attributes;
 mod caller;
-mod errno;
 mod error;
 mod inode_number;
 mod killed_writer;
@@ -15,6 +14,7 @@ pub(crate) use attributes::{
 pub use caller::run_for_caller;
 pub(crate) use caller::{check_caller, while_caller_waits};
 pub use error::FsError;
+pub(crate) use error::{map_key_error, stale_if_key_changed};
 pub use inode_number::Inode;
 pub(crate) use killed_writer::terminating_signal;
 pub use open_mode::OpenMode;

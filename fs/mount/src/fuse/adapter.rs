@@ -3,37 +3,42 @@
 mod extended_attributes;
 mod file_io;
 mod handshake;
-mod holes;
 mod listing;
 mod locks;
-mod names;
 mod replies;
-mod symlinks;
 
-use std::ffi::OsStr;
+use std::ffi::{OsStr, OsString};
 use std::io;
+use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::SystemTime;
 
+use cairn_proto::records::FileKind;
 use fuser::{
-    BsdFileFlags, CopyFileRangeFlags, Errno, FileHandle, Filesystem, INodeNo, IoctlFlags, KernelConfig, LockOwner,
-    OpenAccMode, OpenFlags, Owner, PollEvents, PollFlags, PollNotifier, RenameFlags, ReplyAttr, ReplyCreate, ReplyData,
-    ReplyDirectory, ReplyDirectoryPlus, ReplyEmpty, ReplyEntry, ReplyIoctl, ReplyLock, ReplyLseek, ReplyOpen,
-    ReplyPoll, ReplyStatfs, ReplyStatx, ReplyWrite, ReplyXattr, Request, RequestId, StatxMask, TimeOrNow, WriteFlags,
+    BsdFileFlags, CopyFileRangeFlags, Errno, FileHandle, Filesystem, Generation, INodeNo, IoctlFlags, KernelConfig,
+    LockOwner, OpenAccMode, OpenFlags, Owner, PollEvents, PollFlags, PollNotifier, RenameFlags, ReplyAttr, ReplyCreate,
+    ReplyData, ReplyDirectory, ReplyDirectoryPlus, ReplyEmpty, ReplyEntry, ReplyIoctl, ReplyLock, ReplyLseek,
+    ReplyOpen, ReplyPoll, ReplyStatfs, ReplyStatx, ReplyWrite, ReplyXattr, Request, RequestId, StatxMask, TimeOrNow,
+    WriteFlags,
 };
 use tokio::sync::watch;
 
 use super::handle_writers::HandleWriters;
+use super::metrics::READ_BYTES;
 use super::options::ShownAttributes;
 use super::request_runner::{RequestLabel, RequestRunner};
 use crate::filesystem::{
-    self, AttributeChange, BlobStore, CopyRange, FileSystem, FsError, Inode, LockFamily, LockRange, OpenMode,
+    self, AttributeChange, BlobStore, CopyRange, FileAttributes, FileSystem, FsError, Inode, LockFamily, LockRange,
+    OpenMode, Unlock,
 };
 use file_io::WriteRequest;
 use handshake::negotiate;
-use locks::LockRequest;
-use replies::{errno, listing_flags, open_flags, reply_attributes, reply_empty, reply_space};
+use locks::{LockRequest, split};
+use replies::{
+    attributes, errno, listing_flags, open_flags, reply_attributes, reply_directory_change, reply_empty, reply_entry,
+    reply_space, time_to_live,
+};
 
 pub(super) use locks::LockWaits;
 
@@ -52,7 +57,7 @@ pub(super) struct Adapter<S: BlobStore> {
 
 impl<S: BlobStore> Adapter<S> {
     fn on_inode(operation: &'static str, inode: INodeNo) -> RequestLabel {
-        RequestLabel { operation, on: format!("inode {}", Inode::from_raw(inode.0)) }
+        RequestLabel { operation, on: format!("inode {}", inode_of(inode)) }
     }
 
     fn on_name(operation: &'static str, name: &OsStr) -> RequestLabel {
@@ -66,6 +71,20 @@ impl<S: BlobStore> Adapter<S> {
         reply: ReplyEmpty,
     ) {
         self.runner.run(subject, operation, move |result| reply_empty(result, reply));
+    }
+
+    /// Runs a request that finds or creates the entry `name`.
+    fn run_for_entry<F: Future<Output = Result<FileAttributes, FsError>> + Send + 'static>(
+        &self,
+        label: &'static str,
+        name: &OsStr,
+        reply: ReplyEntry,
+        operation: impl FnOnce(Arc<FileSystem<S>>, OsString) -> F,
+    ) {
+        let (operation, shown) = (operation(self.files.clone(), name.to_owned()), self.shown);
+        self.runner.run(Self::on_name(label, name), operation, move |found| {
+            reply_entry(found.map(|file| shown.apply_to(file)), reply);
+        });
     }
 
     /// Runs a request that changes or commits the bytes of `handle`. An error, a timeout included, fails the handle's
@@ -105,16 +124,19 @@ impl<S: BlobStore> Filesystem for Adapter<S> {
     }
 
     fn lookup(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
-        self.lookup_name(request.pid(), parent, name, reply);
+        let caller = request.pid();
+        self.run_for_entry("lookup", name, reply, |files, name| async move {
+            files.lookup_in(inode_of(parent), &name, caller).await
+        });
     }
 
     fn forget(&self, _request: &Request, inode: INodeNo, lookups: u64) {
-        self.files.forget(Inode::from_raw(inode.0), lookups);
+        self.files.forget(inode_of(inode), lookups);
     }
 
     fn getattr(&self, request: &Request, inode: INodeNo, _handle: Option<FileHandle>, reply: ReplyAttr) {
         let (files, shown, caller) = (self.files.clone(), self.shown, request.pid());
-        let found = async move { files.attributes(Inode::from_raw(inode.0), caller).await };
+        let found = async move { files.attributes(inode_of(inode), caller).await };
         let operation = async move { found.await.map(|file| shown.apply_to(file)) };
         self.runner.run(Self::on_inode("getattr", inode), operation, move |found| reply_attributes(found, reply));
     }
@@ -156,8 +178,7 @@ impl<S: BlobStore> Filesystem for Adapter<S> {
         });
         let change = AttributeChange { mode, uid, gid, mtime, size_bytes: size, handle: handle.map(|handle| handle.0) };
         let (files, shown) = (self.files.clone(), self.shown);
-        let operation =
-            async move { files.change(Inode::from_raw(inode.0), change).await.map(|file| shown.apply_to(file)) };
+        let operation = async move { files.change(inode_of(inode), change).await.map(|file| shown.apply_to(file)) };
         let (subject, respond) = (Self::on_inode("setattr", inode), move |found| reply_attributes(found, reply));
         match handle.filter(|_| size.is_some()) {
             Some(handle) => self.run_for_writer((subject, handle), operation, respond),
@@ -176,34 +197,58 @@ impl<S: BlobStore> Filesystem for Adapter<S> {
         owner: Owner,
         reply: ReplyEntry,
     ) {
-        let owner = self.files.owner_in(Inode::from_raw(parent.0), owner.uid, owner.gid);
-        self.make_file(parent, name, mode, owner, reply);
+        let owner = self.files.owner_in(inode_of(parent), owner.uid, owner.gid);
+        self.run_for_entry("mknod", name, reply, |files, name| async move {
+            let kind = FileKind::of_mode(mode);
+            if !kind.is_special() && mode & nix::libc::S_IFMT != nix::libc::S_IFREG {
+                return Err(FsError::NotPermitted { what: "a device file" });
+            }
+            files.make_node((inode_of(parent), &name), kind, mode, owner).await
+        });
     }
 
     fn mkdir(&self, _: &Request, parent: INodeNo, name: &OsStr, mode: u32, _: u32, owner: Owner, reply: ReplyEntry) {
-        let owner = self.files.owner_in(Inode::from_raw(parent.0), owner.uid, owner.gid);
-        self.make_directory(parent, name, mode, owner, reply);
+        let owner = self.files.owner_in(inode_of(parent), owner.uid, owner.gid);
+        self.run_for_entry("mkdir", name, reply, |files, name| async move {
+            files.make_directory(inode_of(parent), &name, mode, owner).await
+        });
     }
 
     fn symlink(&self, _: &Request, parent: INodeNo, name: &OsStr, target: &Path, owner: Owner, reply: ReplyEntry) {
-        let owner = self.files.owner_in(Inode::from_raw(parent.0), owner.uid, owner.gid);
-        self.make_symlink(parent, name, target, owner, reply);
+        let owner = self.files.owner_in(inode_of(parent), owner.uid, owner.gid);
+        let target = target.as_os_str().as_bytes().to_vec();
+        self.run_for_entry("symlink", name, reply, |files, name| async move {
+            files.make_symlink((inode_of(parent), &name), &target, owner).await
+        });
     }
 
     fn link(&self, _: &Request, source: INodeNo, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
-        self.link_name(source, parent, name, reply);
+        self.run_for_entry("link", name, reply, |files, name| async move {
+            files.link_as_copy(inode_of(source), (inode_of(parent), &name)).await
+        });
     }
 
     fn rmdir(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
-        self.remove_directory(parent, name, reply);
+        let (files, name) = (self.files.clone(), name.to_owned());
+        let subject = Self::on_name("rmdir", &name);
+        let operation = async move { files.remove_directory(inode_of(parent), &name).await };
+        self.runner.run(subject, operation, move |removed| reply_directory_change(removed, reply));
     }
 
     fn readlink(&self, _: &Request, inode: INodeNo, reply: ReplyData) {
-        self.read_symlink(inode, reply);
+        let files = self.files.clone();
+        let operation = async move { files.read_symlink(inode_of(inode)).await };
+        self.runner.run(Self::on_inode("readlink", inode), operation, move |target| match target {
+            Ok(target) => reply.data(&target),
+            Err(error) => reply.error(errno(&error)),
+        });
     }
 
     fn unlink(&self, _request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
-        self.remove_name(parent, name, reply);
+        let (files, name) = (self.files.clone(), name.to_owned());
+        let subject = Self::on_name("unlink", &name);
+        let operation = async move { files.unlink_in(inode_of(parent), &name).await };
+        self.run_empty(subject, operation, reply);
     }
 
     fn rename(
@@ -217,12 +262,20 @@ impl<S: BlobStore> Filesystem for Adapter<S> {
         _owner: Option<Owner>,
         reply: ReplyEmpty,
     ) {
-        self.rename_name((parent, name), (new_parent, new_name), flags, reply);
+        let (files, from, to) = (self.files.clone(), name.to_owned(), new_name.to_owned());
+        let subject = RequestLabel { operation: "rename", on: format!("{} to {}", from.display(), to.display()) };
+        let operation = async move {
+            if !RenameFlags::RENAME_NOREPLACE.contains(flags) {
+                return Err(FsError::InvalidArgument { why: "exchanging two names is not supported" });
+            }
+            files.rename_in((inode_of(parent), &from), (inode_of(new_parent), &to), !flags.is_empty()).await
+        };
+        self.runner.run(subject, operation, move |renamed| reply_directory_change(renamed, reply));
     }
 
     fn open(&self, request: &Request, inode: INodeNo, flags: OpenFlags, _drops_privileges: bool, reply: ReplyOpen) {
         let (files, mode) = (self.files.clone(), open_mode(flags, self.supports_direct_mmap, request.pid()));
-        let operation = async move { files.open(Inode::from_raw(inode.0), mode).await };
+        let operation = async move { files.open(inode_of(inode), mode).await };
         let writers_by_handle = self.writers_by_handle.clone();
         self.runner.run(Self::on_inode("open", inode), operation, move |opened| match opened {
             Ok(opened) => {
@@ -247,14 +300,25 @@ impl<S: BlobStore> Filesystem for Adapter<S> {
         owner: Owner,
         reply: ReplyCreate,
     ) {
-        let owner = self.files.owner_in(Inode::from_raw(parent.0), owner.uid, owner.gid);
-        self.create_file(
-            parent,
-            name,
-            (mode, owner),
-            open_mode(OpenFlags(flags), self.supports_direct_mmap, request.pid()),
-            reply,
-        );
+        let owner = self.files.owner_in(inode_of(parent), owner.uid, owner.gid);
+        let mode_of_open = open_mode(OpenFlags(flags), self.supports_direct_mmap, request.pid());
+        let (files, name) = (self.files.clone(), name.to_owned());
+        let (subject, shown) = (Self::on_name("create", &name), self.shown);
+        let operation = async move { files.create_in((inode_of(parent), &name), mode, owner, mode_of_open).await };
+        let writers_by_handle = self.writers_by_handle.clone();
+        self.runner.run(subject, operation, move |created| match created {
+            Ok(created) => {
+                writers_by_handle.record_open(created.opened.handle, mode_of_open.caller);
+                reply.created(
+                    &time_to_live(&created.file),
+                    &attributes(&shown.apply_to(created.file)),
+                    Generation(0),
+                    FileHandle(created.opened.handle),
+                    open_flags(created.opened.pages),
+                );
+            }
+            Err(error) => reply.error(errno(&error)),
+        });
     }
 
     fn read(
@@ -268,7 +332,15 @@ impl<S: BlobStore> Filesystem for Adapter<S> {
         _lock_owner: Option<LockOwner>,
         reply: ReplyData,
     ) {
-        self.read_bytes(inode, handle, offset, size, reply);
+        let files = self.files.clone();
+        let operation = async move { files.read(handle.0, offset, size as usize).await };
+        self.runner.run(Self::on_inode("read", inode), operation, move |read| match read {
+            Ok(bytes) => {
+                READ_BYTES.inc_by(bytes.len() as u64);
+                reply.data(&bytes);
+            }
+            Err(error) => reply.error(errno(&error)),
+        });
     }
 
     fn write(
@@ -290,24 +362,28 @@ impl<S: BlobStore> Filesystem for Adapter<S> {
     }
 
     fn flush(&self, request: &Request, inode: INodeNo, handle: FileHandle, process: LockOwner, reply: ReplyEmpty) {
-        if self.files.note_close(handle.0, process.0) {
-            return self.flush_and_unlock((inode, handle), (request.pid(), process.0), reply);
-        }
-        let respond = move |flushed| reply_empty(flushed, reply);
-        if !self.writers_by_handle.may_have_written(handle.0, request.pid()) {
-            return respond(Ok(()));
-        }
         let (files, pid) = (self.files.clone(), request.pid());
-        let operation = async move { files.flush(handle.0, pid).await };
-        self.run_for_writer((Self::on_inode("flush", inode), handle), operation, respond);
+        let unlocks = files.note_close(handle.0, process.0);
+        let commits = self.writers_by_handle.may_have_written(handle.0, pid);
+        if !commits && !unlocks {
+            return reply.ok();
+        }
+        let operation = async move {
+            let flushed = if commits { files.flush(handle.0, pid).await } else { Ok(()) };
+            if !unlocks {
+                return flushed;
+            }
+            // Locks are released after the commit, so that the next holder sees the committed data.
+            let unlocked = split(Box::pin(files.release_lock(handle.0, Unlock::at_close(process.0)))).await;
+            flushed.and(unlocked?.map_err(|refusal| FsError::Internal { why: refusal.to_string() }))
+        };
+        self.run_for_writer((Self::on_inode("flush", inode), handle), operation, |closed| reply_empty(closed, reply));
     }
 
     fn fsync(&self, _request: &Request, inode: INodeNo, handle: FileHandle, _datasync: bool, reply: ReplyEmpty) {
         let files = self.files.clone();
         let operation = async move { files.sync(handle.0).await };
-        self.run_for_writer((Self::on_inode("fsync", inode), handle), operation, move |synced| {
-            reply_empty(synced, reply);
-        });
+        self.run_for_writer((Self::on_inode("fsync", inode), handle), operation, |synced| reply_empty(synced, reply));
     }
 
     fn release(
@@ -327,7 +403,7 @@ impl<S: BlobStore> Filesystem for Adapter<S> {
     }
 
     fn opendir(&self, _request: &Request, inode: INodeNo, _flags: OpenFlags, reply: ReplyOpen) {
-        let opened = self.files.open_directory_at(Inode::from_raw(inode.0));
+        let opened = self.files.open_directory_at(inode_of(inode));
         reply.opened(FileHandle(opened.handle), listing_flags(&opened));
     }
 
@@ -340,10 +416,7 @@ impl<S: BlobStore> Filesystem for Adapter<S> {
     }
 
     fn releasedir(&self, _: &Request, _inode: INodeNo, handle: FileHandle, _: OpenFlags, reply: ReplyEmpty) {
-        match self.files.release_directory(handle.0) {
-            Ok(()) => reply.ok(),
-            Err(error) => reply.error(errno(&error)),
-        }
+        reply_empty(self.files.release_directory(handle.0), reply);
     }
 
     fn fsyncdir(&self, _: &Request, inode: INodeNo, _: FileHandle, _: bool, reply: ReplyEmpty) {
@@ -489,6 +562,10 @@ impl<S: BlobStore> Filesystem for Adapter<S> {
 
 const fn lock_owner(family: LockFamily, owner: LockOwner) -> filesystem::LockOwner {
     filesystem::LockOwner { family, id: owner.0 }
+}
+
+const fn inode_of(number: INodeNo) -> Inode {
+    Inode::from_raw(number.0)
 }
 
 /// Converts open flags to an [`OpenMode`]. `bypasses` is true if the kernel keeps mappings consistent with writes that

@@ -21,6 +21,7 @@ use super::pages::{StalePages, extends};
 use crate::filesystem::kernel::Invalidation;
 use crate::filesystem::posix::{FileAttributes, FsError, Inode};
 use crate::filesystem::store::BlobStore;
+use crate::filesystem::writing::WriteSession;
 use record::InodeRecord;
 
 pub(crate) use readers::ReadSource;
@@ -62,6 +63,14 @@ impl<S: BlobStore> InodeTable<S> {
 
     pub(crate) fn get(&self, inode: Inode) -> Option<InodeFile<S>> {
         self.nodes.lock().by_inode.get(&inode).map(|record| record.node.clone())
+    }
+
+    pub(crate) fn key(&self, inode: Inode) -> Option<Key> {
+        self.get(inode).map(|file| file.key())
+    }
+
+    pub(crate) fn shows(&self, inode: Inode, session: &WriteSession<S>) -> bool {
+        self.get(inode).is_some_and(|file| file.is_session(session))
     }
 
     /// Returns the attributes of the version that `inode` shows.

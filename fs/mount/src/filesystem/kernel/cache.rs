@@ -246,6 +246,29 @@ impl KernelCache {
         let directories: BTreeSet<Inode> = self.state.lock().readers.keys().map(|(directory, _)| *directory).collect();
         directories.into_iter().map(Invalidation::listing).collect()
     }
+
+    /// Queues invalidations in the background, for a request whose caller may hold the locks that they need.
+    pub(crate) fn invalidate_later(&self, outdated: Vec<Invalidation>) {
+        let Some(kernel) = self.kernel().cloned() else { return };
+        tokio::spawn(async move {
+            for what in outdated {
+                kernel.forget(what).await;
+            }
+        });
+    }
+
+    pub(crate) async fn invalidate(&self, what: Invalidation) {
+        if let Some(kernel) = self.kernel() {
+            kernel.forget(what).await;
+        }
+    }
+
+    /// Queues invalidations in order, and waits while the queue is full.
+    pub(crate) async fn invalidate_all(&self, outdated: Vec<Invalidation>) {
+        for what in outdated {
+            self.invalidate(what).await;
+        }
+    }
 }
 
 impl DirectoryState {

@@ -1,3 +1,5 @@
+//! The paths of directories, as prefixes of keys.
+
 use std::fmt;
 use std::sync::Arc;
 

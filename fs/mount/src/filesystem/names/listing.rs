@@ -3,22 +3,27 @@
 mod scope;
 
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
-use cairn_client::{DirectoryPage, FoundDirectory};
+use cairn_client::{ClientError, DirectoryPage, FoundDirectory};
 use cairn_proto::records::Key;
+use tokio::sync::Mutex as AsyncMutex;
+use tokio_util::task::AbortOnDropHandle;
 
+use super::Namespace;
 use super::directory_path::DirectoryPath;
 use super::directory_table::DirectoryStamp;
-use super::listing_prefetch::PrefetchedPage;
+use super::guards::Turn;
 use crate::filesystem::inodes::InodeFile;
-use crate::filesystem::kernel::ChangeStamp;
+use crate::filesystem::kernel::{ChangeStamp, ListingCachePolicy, ListingStats};
 use crate::filesystem::posix::{FileAttributes, FsError, Inode};
 use crate::filesystem::store::BlobStore;
-
-pub(crate) use scope::ListingScope;
+use scope::ListingScope;
 
 /// The number of positions taken by `.` and `..`, which are listed first.
-pub(super) const DOT_ENTRIES: u64 = 2;
+const DOT_ENTRIES: u64 = 2;
+/// The age after which a prefetched page is fetched again. It equals the cache timeout of names without a watch.
+const PREFETCH_TTL: Duration = Duration::from_secs(1);
 
 /// An entry of a directory listing.
 pub struct DirectoryEntry<S: BlobStore> {
@@ -74,7 +79,7 @@ struct Cursor(String);
 
 /// The listing of one directory handle. Positions count entries of this listing, so they are not valid for other
 /// handles.
-pub(crate) struct Listing<S: BlobStore> {
+struct Listing<S: BlobStore> {
     /// The first position and the start of each page fetched so far.
     starts: Vec<(u64, Option<Cursor>)>,
     page: Option<EntryPage<S>>,
@@ -82,12 +87,12 @@ pub(crate) struct Listing<S: BlobStore> {
 }
 
 impl<S: BlobStore> Listing<S> {
-    pub(crate) const fn new() -> Self {
+    const fn new() -> Self {
         Self { starts: Vec::new(), page: None, prefetched: None }
     }
 
     /// Returns the entries from `position` to the end of their page, or none at the end of the directory.
-    pub(crate) async fn read(
+    async fn read(
         &mut self,
         scope: &ListingScope<'_, S>,
         position: u64,
@@ -172,12 +177,90 @@ impl<S: BlobStore> Listing<S> {
     }
 }
 
+/// The state of an open directory handle.
+pub(crate) struct DirectoryReader<S: BlobStore> {
+    directory: Inode,
+    pub(crate) listing: ListingCachePolicy,
+    state: AsyncMutex<(Listing<S>, ListingStats)>,
+}
+
+impl<S: BlobStore> DirectoryReader<S> {
+    pub(crate) fn new(directory: Inode, listing: ListingCachePolicy) -> Self {
+        Self { directory, listing, state: AsyncMutex::new((Listing::new(), ListingStats::default())) }
+    }
+
+    /// Returns the entries from `position` to the end of their page, or none at the end of the directory.
+    pub(crate) async fn read(
+        &self,
+        names: &Namespace<S>,
+        position: u64,
+        with_attributes: bool,
+    ) -> Result<Vec<Arc<DirectoryEntry<S>>>, FsError> {
+        let inode = self.directory;
+        names.update_path(inode).await?;
+        let _held = names.hold_inode(inode, Turn::AfterRenames).await?;
+        let path = names.directories.path(inode)?;
+        let parent = path.split().and_then(|(parent, _)| names.directories.inode_at(parent)).unwrap_or(Inode::ROOT);
+        let mut entries = dots(names.known_directory(inode)?, parent, position);
+        let scope = ListingScope { names, directories: names.is_tree.then_some(&names.directories), inode, path };
+        tracing::trace!(position, with_attributes, "reading directory entries");
+        let (listing, stats) = &mut *self.state.lock().await;
+        let files = listing.read(&scope, position).await?;
+        if position == 0 {
+            *stats = ListingStats::default();
+        }
+        if files.is_empty() {
+            let read = ListingStats { entries: position.saturating_sub(DOT_ENTRIES), ..*stats };
+            names.kernel.listing_read(self.listing, read);
+        } else if with_attributes {
+            stats.with_attributes += 1;
+        } else {
+            stats.without_attributes += 1;
+        }
+        entries.extend(files);
+        Ok(entries)
+    }
+}
+
+/// The next page of a directory listing, fetched in the background while the reader processes the current page.
+struct PrefetchedPage {
+    after: Key,
+    stamp: ChangeStamp,
+    asked_at: Instant,
+    listed: AbortOnDropHandle<Result<DirectoryPage, ClientError>>,
+}
+
+impl PrefetchedPage {
+    /// Starts `fetch`, which requests the page after `after`. `stamp` is the change counter from before this call.
+    fn start(
+        after: Key,
+        stamp: ChangeStamp,
+        fetch: impl Future<Output = Result<DirectoryPage, ClientError>> + Send + 'static,
+    ) -> Self {
+        let listed = tokio::spawn(fetch);
+        Self { after, stamp, asked_at: Instant::now(), listed: AbortOnDropHandle::new(listed) }
+    }
+
+    /// Returns the page and its stamp if the page starts after `after`, has not expired, and the directory has not
+    /// changed since the request. `now` returns the current stamp, and is called once the page has arrived.
+    async fn take(self, after: &Key, now: impl FnOnce() -> ChangeStamp) -> Option<(DirectoryPage, ChangeStamp)> {
+        if *after != self.after || self.asked_at.elapsed() > PREFETCH_TTL {
+            return None;
+        }
+        match self.listed.await {
+            Ok(Ok(page)) if now() == self.stamp => Some((page, self.stamp)),
+            Ok(Ok(_)) => None,
+            Ok(Err(error)) => {
+                tracing::debug!(%error, "cannot prefetch the next page of the directory listing");
+                None
+            }
+            Err(panic) => std::panic::resume_unwind(panic.into_panic()),
+        }
+    }
+}
+
 /// Returns the entries `.` and `..` that are at or after `position`.
-pub(crate) fn dots<S: BlobStore>(
-    directory: FileAttributes,
-    parent: Inode,
-    position: u64,
-) -> Vec<Arc<DirectoryEntry<S>>> {
+fn dots<S: BlobStore>(directory: FileAttributes, parent: Inode, position: u64) -> Vec<Arc<DirectoryEntry<S>>> {
     let dot = |(next_position, name, inode): (u64, &str, Inode)| {
         Arc::new(DirectoryEntry {
             next_position,

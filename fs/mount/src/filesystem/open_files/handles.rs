@@ -30,6 +30,13 @@ pub(crate) enum Handle<S: BlobStore> {
     Directory(Box<DirectoryReader<S>>),
 }
 
+impl<S: BlobStore> Handle<S> {
+    /// Returns the state of a writable handle. Fails for any other handle.
+    pub(crate) const fn writer(&self) -> Result<&Writer<S>, FsError> {
+        if let Self::Writer(writer) = self { Ok(writer) } else { Err(FsError::BadHandle) }
+    }
+}
+
 /// A writable handle.
 pub(crate) struct Writer<S: BlobStore> {
     pub(crate) session: Arc<WriteSession<S>>,

@@ -2,17 +2,18 @@
 
 use std::sync::Arc;
 
-use cairn_client::ClientError;
+use cairn_client::{Anchoring, ClientError};
 use cairn_proto::records::{AttributeMask, Key, KeyEntry, StampedEntry};
 use futures_util::FutureExt;
 
-use super::invalidation::RefreshOutcome;
-use super::{FileSystem, computed_attributes, stale_if_key_changed};
+use super::FileSystem;
 use crate::filesystem::inodes::{InodeFile, SwitchCause};
 use crate::filesystem::names::Turn;
-use crate::filesystem::open_files::Handle;
-use crate::filesystem::posix::{AttributeChange, FileAttributes, FsError, Inode, check_caller, while_caller_waits};
-use crate::filesystem::store::{BlobStore, OpenBlob};
+use crate::filesystem::open_files::{Handle, RefreshOutcome};
+use crate::filesystem::posix::{
+    AttributeChange, FileAttributes, FsError, Inode, check_caller, stale_if_key_changed, while_caller_waits,
+};
+use crate::filesystem::store::BlobStore;
 use crate::filesystem::writing::{SessionGuard, WriteSession};
 
 /// The caller ID of an internal open. It never matches a thread that is repeating an open.
@@ -22,15 +23,15 @@ impl<S: BlobStore> FileSystem<S> {
     /// Returns the attributes of `inode` for `caller`, which is a thread ID or 0. If the key now points to another
     /// file, or a reader is pinned to an overwritten version, the last known attributes are returned.
     pub async fn attributes(&self, inode: Inode, caller: u32) -> Result<FileAttributes, FsError> {
-        let _held = self.hold_inode(inode, Turn::AfterRenames).await?;
+        let _held = self.names.hold_inode(inode, Turn::AfterRenames).await?;
         if inode.is_directory() {
-            return Ok(self.shown(inode, &self.current_directory(inode).await?));
+            return Ok(self.names.shown(inode, &self.names.current_directory(inode).await?));
         }
-        if let Some(session) = self.session_of_inode(inode) {
+        if let Some(session) = self.files.session_of_inode(inode) {
             self.update_for_stat(&session).await;
         }
         let stamp = self.kernel.stamp();
-        let refreshed = self.refresh(inode, SwitchCause::Access).await?;
+        let refreshed = self.files.refresh(inode, SwitchCause::Access).await?;
         // Read before the pages are dropped, so that the size is never newer than the pages.
         let shown = self.inodes.attributes(inode)?;
         let file = match refreshed {
@@ -40,7 +41,7 @@ impl<S: BlobStore> FileSystem<S> {
             RefreshOutcome::Nameless => FileAttributes { has_name: false, is_committed: false, ..shown },
             RefreshOutcome::LastCommit | RefreshOutcome::Overwritten => self.attributes_of_older_version(shown, caller),
         };
-        self.drop_stale_pages_in_use(inode).await;
+        self.files.drop_stale_pages_in_use(inode).await;
         if self.inodes.is_renumbered_for(inode, caller) {
             return Ok(FileAttributes { shown_inode: inode, is_committed: false, ..file });
         }
@@ -51,12 +52,12 @@ impl<S: BlobStore> FileSystem<S> {
     /// attributes of that version instead.
     fn attributes_of_older_version(&self, shown: FileAttributes, caller: u32) -> FileAttributes {
         let inode = shown.inode;
-        let key = self.inodes.get(inode).map(|node| node.key());
+        let key = self.inodes.key(inode);
         if let Some(key) = key.as_ref().filter(|key| self.inodes.inode_for_key(key) == Some(inode)) {
             // The reader was pinned after the watch had reported the new version.
-            self.forget_name(key);
+            self.names.forget_name(key);
         }
-        match key.and_then(|key| self.session_of_file(inode, &key)) {
+        match key.and_then(|key| self.files.session_of_file(inode, &key)) {
             Some(session) if self.inodes.mark_for_foreign_writer(inode, caller) => {
                 FileAttributes { inode, ..session.file_attributes() }
             }
@@ -68,24 +69,24 @@ impl<S: BlobStore> FileSystem<S> {
     pub async fn change(&self, inode: Inode, change: AttributeChange) -> Result<FileAttributes, FsError> {
         if change.size_bytes.is_some() {
             // Without a writer's handle, a truncation concerns the file that has the name now.
-            if change.handle.is_none() && self.follow_file(inode).await? {
+            if change.handle.is_none() && self.names.follow_file(inode).await? {
                 return Err(FsError::LookAgain);
             }
             return Box::pin(self.change_at_known_key(inode, change)).await;
         }
-        self.at_current_key(inode, || Box::pin(self.change_at_known_key(inode, change))).await
+        self.names.at_current_key(inode, || Box::pin(self.change_at_known_key(inode, change))).await
     }
 
     async fn change_at_known_key(&self, inode: Inode, change: AttributeChange) -> Result<FileAttributes, FsError> {
         // A truncation blocks writeback, for which an earlier request may be waiting.
-        let _held = self.hold_inode(inode, Turn::BeforeRenames).await?;
+        let _held = self.names.hold_inode(inode, Turn::BeforeRenames).await?;
         if inode.is_directory() {
             return self.change_directory(inode, &change).await;
         }
         let handle = change.handle.and_then(|handle| self.handles.get(handle).ok());
         let node = match handle.as_deref() {
             Some(Handle::Writer(writer)) => InodeFile::Session(Arc::clone(&writer.session)),
-            _ => self.current_inode_file(inode).await.ok_or(FsError::LookAgain)?,
+            _ => self.files.current_inode_file(inode).await.ok_or(FsError::LookAgain)?,
         };
         let changed = match node {
             InodeFile::Session(session) => self.change_session(inode, &session, &change).await?,
@@ -93,25 +94,10 @@ impl<S: BlobStore> FileSystem<S> {
         };
         // The kernel sets its length to the one in this reply, so that must be the length of the version shown here.
         let shown = self.inodes.attributes(inode)?;
-        self.drop_stale_pages_in_use(inode).await;
+        self.files.drop_stale_pages_in_use(inode).await;
         let is_committed = changed.is_committed && changed.size_bytes == shown.size_bytes;
         let hole_bytes = if changed.size_bytes == shown.size_bytes { changed.hole_bytes } else { shown.hole_bytes };
         Ok(FileAttributes { inode, size_bytes: shown.size_bytes, hole_bytes, is_committed, ..changed })
-    }
-
-    /// Returns an extended attribute of the file's last commit.
-    pub async fn extended_attribute(&self, inode: Inode, name: &str) -> Result<String, FsError> {
-        if inode.is_directory() || !computed_attributes::NAMES.contains(&name) {
-            return Err(FsError::NoAttribute);
-        }
-        let last_commit = match self.inodes.get(inode).ok_or(FsError::LookAgain)? {
-            InodeFile::Session(session) => session.lock().await.last_commit(),
-            InodeFile::Committed { key, entry } => Some((key, entry.file)),
-        };
-        let (key, file) = last_commit.ok_or(FsError::NoAttribute)?;
-        // Never cached, because the state of the nodes can change at any time.
-        let found = self.store.open(&key).await?.filter(|found| found.entry().file == file);
-        found.and_then(|found| computed_attributes::value(name, &found)).ok_or(FsError::NoAttribute)
     }
 
     async fn change_session(
@@ -125,13 +111,13 @@ impl<S: BlobStore> FileSystem<S> {
         let is_writer = session.add_writer(NO_CALLER);
         let changed = self.change_as_writer(inode, session, change, is_writer, is_written).await;
         if is_writer && session.remove_writer() {
-            self.finish(session).await;
+            self.files.finish(session).await;
         }
         if session.name().is_displaced && self.inodes.has_moved_while_open(inode) {
             // While the change is queued, lookups show the file under a key that it has left.
             while_caller_waits(self.store.settle_names().map(Ok)).await?;
             self.kernel.names_changed();
-            self.forget_name(&session.key());
+            self.names.forget_name(&session.key());
         }
         changed.map(|()| session.file_attributes())
     }
@@ -156,14 +142,14 @@ impl<S: BlobStore> FileSystem<S> {
             session.check_handle(writer.role)?;
         }
         let shrinks = change.size_bytes.is_some_and(|size_bytes| size_bytes < session.file_attributes().size_bytes);
-        if shrinks && self.separate(session) && change.handle.is_none() && session.inode() != inode {
+        if shrinks && self.files.separate(session) && change.handle.is_none() && session.inode() != inode {
             return Err(FsError::LookAgain);
         }
         let changed = change_locked(&mut state, change, is_written).await;
         if changed.is_ok() {
             session.mark_opened();
         }
-        self.unlock_after_resize(session, state, inode).await;
+        self.files.unlock(session, state, Some(inode)).await;
         changed
     }
 
@@ -183,7 +169,7 @@ impl<S: BlobStore> FileSystem<S> {
         }
         // Earlier masters store all attributes together, so start from the current ones.
         let mut current =
-            self.entry(key).await?.filter(|now| now.entry.file == entry.file).ok_or(FsError::LookAgain)?;
+            self.names.entry(key).await?.filter(|now| now.entry.file == entry.file).ok_or(FsError::LookAgain)?;
         if let Some(size_bytes) = change.size_bytes.filter(|size_bytes| *size_bytes != current.entry.size_bytes) {
             let (resized, hole_bytes) = self.resize_committed(inode, key, size_bytes, current.entry.size_bytes).await?;
             current = StampedEntry { hole_bytes, ..StampedEntry::committed(resized, Some(current.changed)) };
@@ -192,13 +178,14 @@ impl<S: BlobStore> FileSystem<S> {
             }
         }
         let new = self.set_attributes(key, current, change, change.mask()).await?;
-        let is_current = self.show_committed(inode, key, new, SwitchCause::Access).await? == RefreshOutcome::Current;
+        let is_current =
+            self.files.show_committed(inode, key, new, SwitchCause::Access).await? == RefreshOutcome::Current;
         self.kernel.entry_changed();
         Ok(FileAttributes { is_committed: is_current, ..FileAttributes::from_stamped(&new)? })
     }
 
     /// Changes the attributes of a committed file, and retries if a new version is committed concurrently.
-    pub(super) async fn set_attributes(
+    async fn set_attributes(
         &self,
         key: &Key,
         mut current: StampedEntry,
@@ -225,19 +212,65 @@ impl<S: BlobStore> FileSystem<S> {
         size_bytes: u64,
         old_size_bytes: u64,
     ) -> Result<(KeyEntry, u64), FsError> {
-        let session = self.begin_on_existing(key, size_bytes == 0, size_bytes < old_size_bytes).await?.session;
+        let session = self.files.begin_on_existing(key, size_bytes == 0, size_bytes < old_size_bytes).await?.session;
         if !session.add_writer(NO_CALLER) {
             return Err(FsError::LookAgain);
         }
         let mut state = session.lock().await;
         let resized = resize_and_commit(&session, &mut state, size_bytes).await;
         let committed = state.final_entry().map(|(entry, _)| (entry, state.hole_bytes()));
-        self.unlock_after_resize(&session, state, inode).await;
+        self.files.unlock(&session, state, Some(inode)).await;
         if session.remove_writer() {
-            self.finish(&session).await;
+            self.files.finish(&session).await;
         }
         resized?;
         committed.filter(|_| session.inode() == inode).ok_or(FsError::LookAgain)
+    }
+
+    /// Returns the attributes of the root directory.
+    pub fn directory(&self) -> FileAttributes {
+        self.names.known_directory(Inode::ROOT).expect("the root is never forgotten")
+    }
+
+    /// Loads the directory attributes that earlier mounts have stored.
+    pub async fn load_directory_attributes(&self) -> Result<(), FsError> {
+        self.names.update_root(None).await
+    }
+
+    /// Changes the attributes of a directory. Those of the root apply to this mount and all later mounts.
+    async fn change_directory(&self, inode: Inode, change: &AttributeChange) -> Result<FileAttributes, FsError> {
+        if change.size_bytes.is_some() {
+            return Err(FsError::IsDirectory);
+        }
+        if inode != Inode::ROOT {
+            return self.change_subdirectory(inode, change).await;
+        }
+        self.names.update_root(Some(change)).await?;
+        Ok(self.directory())
+    }
+
+    /// Changes the attributes of a subdirectory.
+    async fn change_subdirectory(&self, inode: Inode, change: &AttributeChange) -> Result<FileAttributes, FsError> {
+        if change.changes_attributes() {
+            let _paused = self.names.touches.pause().await;
+            let (key, mut marker) = self.names.ensure_marker(inode, Anchoring::default()).await?;
+            let record = self.names.directories.get(inode)?;
+            let touched = record.stored_attributes(marker.entry.attributes);
+            let mut mask =
+                if change.mode.is_some() { change.mask() } else { change.mask().without(AttributeMask::MODE) };
+            if touched != marker.entry.attributes {
+                mask = mask.with(AttributeMask::MTIME);
+            }
+            marker.entry.attributes = touched;
+            marker.changed = record.changed();
+            // With an explicit mode, a change of the owner keeps the set-group-ID bit.
+            let change = AttributeChange { mode: change.mode.or(Some(marker.entry.attributes.mode)), ..*change };
+            let changed = self.set_attributes(&key, marker, &change, mask).await?;
+            self.names.directories.untouch(inode);
+            self.names.directories.set_marker(inode, changed);
+            self.kernel.entry_changed();
+        }
+        self.names.known_directory(inode)
     }
 }
 

@@ -7,11 +7,10 @@ use cairn_client::{ClientError, WatchEvent};
 use tokio::time::{Instant, sleep_until};
 
 use super::FileSystem;
-use super::invalidation::RefreshOutcome;
 use crate::filesystem::inodes::{Reader, SwitchCause};
 use crate::filesystem::locks::LockError;
 use crate::filesystem::names::Turn;
-use crate::filesystem::open_files::Handle;
+use crate::filesystem::open_files::{Handle, RefreshOutcome};
 use crate::filesystem::posix::{FsError, Inode, check_caller, while_caller_waits};
 use crate::filesystem::store::BlobStore;
 use crate::filesystem::writing::WriteSession;
@@ -90,12 +89,12 @@ impl<S: BlobStore> FileSystem<S> {
 
     /// Returns true if the session is based on the current version afterwards.
     async fn catch_up_session(&self, session: &Arc<WriteSession<S>>) -> Result<bool, FsError> {
-        let current = while_caller_waits(self.entry(&session.key())).await?.map(|current| current.entry);
+        let current = while_caller_waits(self.names.entry(&session.key())).await?.map(|current| current.entry);
         if current.map(|entry| entry.blob) == session.stored().map(|stored| stored.blob) {
             return Ok(true);
         }
         if current.map(|entry| entry.file) != session.stored().map(|stored| stored.file) {
-            self.follow_session(session).await?;
+            self.names.follow_session(session).await?;
         }
         let mut state = session.lock().await;
         let before = state.final_entry().map(|(entry, _)| entry);
@@ -110,7 +109,7 @@ impl<S: BlobStore> FileSystem<S> {
             self.sessions.unbind(session);
         }
         let is_clean = state.is_clean();
-        self.unlock(session, state, None).await;
+        self.files.unlock(session, state, None).await;
         followed.map(|_| is_clean)
     }
 
@@ -128,7 +127,7 @@ impl<S: BlobStore> FileSystem<S> {
 
     /// Moves the file's write session to a version that another mount has committed, unless it has uncommitted changes.
     pub(super) async fn reload_idle_session(&self, inode: Inode) {
-        if let Some(session) = self.session_of_inode(inode).filter(|session| session.clean_commit().is_some())
+        if let Some(session) = self.files.session_of_inode(inode).filter(|session| session.clean_commit().is_some())
             && let Err(error) = self.reload(&session).await
         {
             // The next commit still fails if the key has changed.
@@ -148,7 +147,7 @@ impl<S: BlobStore> FileSystem<S> {
             state.reload().await?;
             session.renew_handles();
         }
-        self.unlock(session, state, None).await;
+        self.files.unlock(session, state, None).await;
         Ok(())
     }
 
@@ -195,12 +194,12 @@ impl<S: BlobStore> FileSystem<S> {
 
     async fn refresh_for_lock(&self, inode: Inode) -> Result<RefreshOutcome, FsError> {
         // During the rename of its directory, the file would seem to be deleted and keep its old version.
-        let _held = self.hold_inode(inode, Turn::AfterRenames).await?;
-        self.refresh(inode, SwitchCause::Lock).await
+        let _held = self.names.hold_inode(inode, Turn::AfterRenames).await?;
+        self.files.refresh(inode, SwitchCause::Lock).await
     }
 
     fn has_nothing_uncommitted(&self, inode: Inode) -> bool {
-        let session = self.inodes.get(inode).and_then(|node| self.session_of_file(inode, &node.key()));
+        let session = self.inodes.get(inode).and_then(|node| self.files.session_of_file(inode, &node.key()));
         session.is_none_or(|session| session.clean_commit().is_some())
     }
 }

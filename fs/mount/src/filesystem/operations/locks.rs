@@ -1,5 +1,6 @@
 //! Acquires, tests and releases file locks. A lock belongs to the file and not to one of its inodes.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -188,7 +189,7 @@ impl<S: BlobStore> FileSystem<S> {
         if let Handle::Reader { reader, .. } = handle {
             self.move_reader(inode, reader, waits).await?;
         }
-        self.drop_stale_pages_in_use(inode).await;
+        self.files.drop_stale_pages_in_use(inode).await;
         Ok(check_caller()?)
     }
 
@@ -247,7 +248,7 @@ impl<S: BlobStore> FileSystem<S> {
             let mut state = session.lock().await;
             check_caller()?;
             let established = state.establish().await;
-            self.unlock(&session, state, None).await;
+            self.files.unlock(&session, state, None).await;
             established?;
         }
         let current = self.current_file(handle)?;
@@ -299,7 +300,7 @@ impl<S: BlobStore> FileSystem<S> {
     fn session_of_handle(&self, handle: &Handle<S>) -> Option<Arc<WriteSession<S>>> {
         match handle {
             Handle::Writer(writer) => Some(Arc::clone(&writer.session)),
-            _ => self.session_to_sync(file_inode(handle).ok()?).filter(|session| !session.has_failed()),
+            _ => self.files.session_to_sync(file_inode(handle).ok()?).filter(|session| !session.has_failed()),
         }
     }
 }
@@ -368,7 +369,7 @@ impl<S: BlobStore> FileSystem<S> {
             // SQLite reads a database's header without a lock, when the next holder may have replaced this version.
             state.keep_last_commit().await;
         }
-        self.unlock_after_commit(&session, state).await;
+        self.files.unlock_after_commit(&session, state).await;
         committed
     }
 }

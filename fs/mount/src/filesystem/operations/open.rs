@@ -1,4 +1,4 @@
-//! Opening and creating files, and starting their write sessions.
+//! Opening and creating files.
 //!
 //! An open fails with [`FsError::LookAgain`] (ESTALE) if the inode cannot show the current version, or if the kernel
 //! must first learn that the file became shorter. The kernel then looks the name up again and repeats the open, but
@@ -7,23 +7,20 @@
 use std::ffi::OsStr;
 use std::sync::{Arc, OnceLock};
 
-use cairn_client::{Anchoring, ClientError, Precondition};
-use cairn_codec::Layout;
-use cairn_proto::records::{Attributes, ChangeTime, Key, KeyEntry, StampedEntry};
+use cairn_client::{Anchoring, ClientError};
+use cairn_proto::records::{Key, KeyEntry};
 use tokio::time::Instant;
 
-use super::file_io::end_session;
-use super::new_entries::check_regular;
-use super::{FileSystem, stale_if_key_changed};
+use super::FileSystem;
 use crate::filesystem::inodes::{InodeFile, Pages, Reader, VersionSwitch};
-use crate::filesystem::kernel::{Invalidation, REPEATED_OPEN_TIMEOUT};
-use crate::filesystem::names::{Suspect, Turn};
+use crate::filesystem::kernel::Invalidation;
+use crate::filesystem::names::Turn;
 use crate::filesystem::open_files::{Handle, Writer};
 use crate::filesystem::posix::{
-    FileAttributes, FsError, Inode, OpenMode, check_caller, new_attributes, while_caller_waits,
+    FileAttributes, FsError, Inode, OpenMode, check_caller, new_attributes, stale_if_key_changed,
 };
-use crate::filesystem::store::{BlobStore, OpenBlob, OpenSegment, REPLACE_RIGHTS};
-use crate::filesystem::writing::{CommitTarget, Contents, HandleRole, SessionParams, WriteSession};
+use crate::filesystem::store::{BlobStore, OpenBlob};
+use crate::filesystem::writing::{HandleRole, WriteSession};
 
 /// The result of opening a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -43,36 +40,25 @@ pub struct CreatedFile {
     pub opened: OpenedFile,
 }
 
-/// The maximum number of attempts to reserve a session for a repeated open. An attempt fails only if the key's file
-/// changes during it.
-const RESERVE_SESSION_ATTEMPTS: usize = 16;
-
-/// A write session that an open has started or joined.
-pub(super) struct StartedSession<S: BlobStore> {
-    pub(super) session: Arc<WriteSession<S>>,
-    /// Whether the session's inode showed a longer version before.
-    pub(super) has_shrunk: bool,
-}
-
 impl<S: BlobStore> FileSystem<S> {
     /// Opens a file by its inode.
     pub async fn open(&self, inode: Inode, mode: OpenMode) -> Result<OpenedFile, FsError> {
         if inode.is_directory() {
             return Err(FsError::IsDirectory);
         }
-        let _held = self.hold_inode(inode, Turn::AfterRenames).await?;
-        let is_repeated = self.repeated_opens.remove(mode.caller);
+        let _held = self.names.hold_inode(inode, Turn::AfterRenames).await?;
+        let is_repeated = self.files.repeated_opens.remove(mode.caller);
         if mode.changes()
             && !is_repeated
-            && let Some(key) = self.key_if_moved(inode, mode.caller).await?
+            && let Some(key) = self.names.key_if_moved(inode, mode.caller).await?
         {
             // The caller may have come by a name that the file has lost. Its lookup decides which file it gets.
-            self.repeated_opens.add(key, mode, Instant::now());
+            self.files.repeated_opens.add(key, mode, Instant::now());
             return Err(FsError::LookAgain);
         }
-        let known_key = self.inodes.get(inode).map(|node| node.key());
+        let known_key = self.inodes.key(inode);
         let is_current = is_repeated || self.update_for_open(inode, mode).await?;
-        let (key, opened) = match self.current_inode_file(inode).await.ok_or(FsError::LookAgain)? {
+        let (key, opened) = match self.files.current_inode_file(inode).await.ok_or(FsError::LookAgain)? {
             node if !is_current => (known_key.unwrap_or_else(|| node.key()), Err(FsError::LookAgain)),
             InodeFile::Session(session) if mode.changes() => {
                 (session.key(), self.open_session(&session, Some(inode), mode).await)
@@ -84,36 +70,14 @@ impl<S: BlobStore> FileSystem<S> {
             }
         };
         if opened == Err(FsError::LookAgain) && !is_repeated {
-            self.expect_repeated_open(&key, mode).await?;
-            self.repeated_opens.add(key, mode, Instant::now());
+            self.files.expect_repeated_open(&key, mode).await?;
+            self.files.repeated_opens.add(key, mode, Instant::now());
             if mode.changes() {
                 // The watch does not report this mount's own commits, so readers must not rely on cached attributes.
-                self.invalidate(Invalidation::Attributes(inode)).await;
+                self.kernel.invalidate(Invalidation::Attributes(inode)).await;
             }
         }
         opened
-    }
-
-    /// Returns the version that `inode` shows. If its session is ending, waits for that first.
-    pub(super) async fn current_inode_file(&self, inode: Inode) -> Option<InodeFile<S>> {
-        match self.inodes.get(inode)? {
-            InodeFile::Session(session) if session.has_ended() => {
-                drop(session.lock().await);
-                self.inodes.get(inode)
-            }
-            node => Some(node),
-        }
-    }
-
-    /// Works like [`FileSystem::create_in`], in the root directory.
-    pub async fn create(
-        &self,
-        name: &OsStr,
-        permissions: u32,
-        owner: (u32, u32),
-        mode: OpenMode,
-    ) -> Result<CreatedFile, FsError> {
-        self.create_in((Inode::ROOT, name), permissions, owner, mode).await
     }
 
     /// Creates the file `name` in `parent` and opens it for writing.
@@ -124,30 +88,31 @@ impl<S: BlobStore> FileSystem<S> {
         owner: (u32, u32),
         mode: OpenMode,
     ) -> Result<CreatedFile, FsError> {
-        let _held = self.hold_names(&[(parent, name)]).await?;
-        let removals = self.suspects.removals();
-        let key = self.keys_of(parent, name).await?.file()?;
+        let _held = self.names.hold_names(&[(parent, name)]).await?;
+        let removals = self.names.removals();
+        let key = self.names.keys_of(parent, name).await?.file()?;
         // Until its first commit, the file follows the marker of its directory.
-        self.mark_directory(parent, Anchoring::default()).await?;
-        self.repeated_opens.remove(mode.caller);
+        self.names.mark_directory(parent, Anchoring::default()).await?;
+        self.files.repeated_opens.remove(mode.caller);
         let session = match self.sessions.bound(&key) {
             Some(_) if mode.is_exclusive => return Err(FsError::Exists),
             Some(session) => session,
             None => {
                 let must_be_new = mode.is_exclusive || self.store.is_write_once().await?;
-                self.begin_new(
-                    (&key, self.anchoring_of_new_file((parent, name), &key)),
-                    new_attributes(permissions, owner.0, owner.1),
-                    must_be_new,
-                )
-                .await?
+                self.files
+                    .begin_new(
+                        (&key, self.names.anchoring_of_new_file((parent, name), &key)),
+                        new_attributes(permissions, owner.0, owner.1),
+                        must_be_new,
+                    )
+                    .await?
             }
         };
         let opened = self.open_session(&session, None, OpenMode { writes: true, ..mode }).await?;
-        self.suspect_if_missed(&session, removals);
+        self.names.suspect_if_missed(&session, removals);
         let file = self.inodes.count_session(&session)?;
-        self.touch(parent);
-        self.limit_inodes();
+        self.names.touch(parent);
+        self.names.limit_inodes();
         Ok(CreatedFile { file, opened })
     }
 
@@ -165,7 +130,7 @@ impl<S: BlobStore> FileSystem<S> {
             }
             Some(_) => Err(FsError::LookAgain),
             None if mode.changes() => {
-                let begun = self.begin_on_existing(key, mode.truncates, mode.overwrites()).await?;
+                let begun = self.files.begin_on_existing(key, mode.truncates, mode.overwrites()).await?;
                 if begun.session.inode() != inode || (begun.has_shrunk && !mode.truncates) {
                     return Err(FsError::LookAgain);
                 }
@@ -199,7 +164,7 @@ impl<S: BlobStore> FileSystem<S> {
         };
         if has_shrunk {
             // Only a reply with attributes lowers the kernel's length. Until then it may pad reads with zeros.
-            self.drop_stale_pages(inode).await;
+            self.files.drop_stale_pages(inode).await;
             self.release_reader(inode, &reader).await;
             return Err(FsError::LookAgain);
         }
@@ -229,7 +194,7 @@ impl<S: BlobStore> FileSystem<S> {
                 "cannot truncate a file through /proc/self/fd while another program reads it; open it by name"
             );
             session.record_repeated_open(mode.caller);
-            self.finish(session).await;
+            self.files.finish(session).await;
             return Err(FsError::Replaced { key: session.key().to_string() });
         }
         self.open_session(session, Some(inode), mode).await
@@ -249,7 +214,7 @@ impl<S: BlobStore> FileSystem<S> {
         let was_expected = session.expects(caller);
         session.record_repeated_open(caller);
         if was_expected {
-            self.finish(session).await;
+            self.files.finish(session).await;
         }
         let (reader, follows) = added?;
         let opened = self.add_reader_handle(inode, reader, follows.then(|| Arc::clone(session))).await?;
@@ -302,7 +267,7 @@ impl<S: BlobStore> FileSystem<S> {
         reader: Arc<Reader<S::Blob>>,
         session: Option<Arc<WriteSession<S>>>,
     ) -> Result<OpenedFile, FsError> {
-        self.drop_stale_pages(inode).await;
+        self.files.drop_stale_pages(inode).await;
         if let Err(error) = check_caller() {
             self.release_reader(inode, &reader).await;
             return Err(error);
@@ -325,7 +290,7 @@ impl<S: BlobStore> FileSystem<S> {
         }
         let opened = self.add_writer_handle(session, inode, mode).await;
         if opened.is_err() && session.remove_writer() {
-            self.finish(session).await;
+            self.files.finish(session).await;
         }
         opened
     }
@@ -336,13 +301,13 @@ impl<S: BlobStore> FileSystem<S> {
         inode: Option<Inode>,
         mode: OpenMode,
     ) -> Result<OpenedFile, FsError> {
-        if mode.overwrites() && self.separate(session) && inode.is_some_and(|inode| inode != session.inode()) {
+        if mode.overwrites() && self.files.separate(session) && inode.is_some_and(|inode| inode != session.inode()) {
             return Err(FsError::LookAgain);
         }
         let inode = inode.unwrap_or_else(|| session.inode());
         let usage = self.inodes.add_writer(inode, session, mode)?;
         if usage.pages == Pages::Kept || !mode.truncates {
-            self.drop_stale_pages(inode).await;
+            self.files.drop_stale_pages(inode).await;
         }
         // There is no await between the end of this call and the reply, so a caller that gets an error has changed
         // nothing.
@@ -378,233 +343,7 @@ impl<S: BlobStore> FileSystem<S> {
             state.truncate_at_open();
         }
         // After `O_TRUNC` the kernel empties the pages of `inode` itself.
-        self.publish(session, &mut state, mode.truncates.then_some(inode));
+        self.files.publish(session, &mut state, mode.truncates.then_some(inode));
         Ok(session.add_handle(mode))
-    }
-
-    /// Starts a write session for a new file.
-    pub(super) async fn begin_new(
-        &self,
-        (key, anchoring): (&Key, Anchoring),
-        attributes: Attributes,
-        is_exclusive: bool,
-    ) -> Result<Arc<WriteSession<S>>, FsError> {
-        // Without the right to replace, losing a race for the name must fail the open and not the commit.
-        let must_be_new = is_exclusive
-            || match self.store.check_rights(key, REPLACE_RIGHTS).await {
-                Err(ClientError::AccessDenied { .. }) => true,
-                checked => checked.map(|()| false)?,
-            };
-        let precondition = if must_be_new { Precondition::Absent } else { Precondition::None };
-        let reservation =
-            if must_be_new { while_caller_waits(self.store.cluster().reserve(key, anchoring)).await? } else { None };
-        // Without a reservation, the transaction locks the key for as long as it is open.
-        let at_open = if reservation.is_some() { Precondition::None } else { precondition };
-        let segment = self.begin(key, at_open, self.options.layout).await?;
-        let new_file = segment.new_file();
-        let contents = Contents::empty(self.store.clone(), self.budget.clone(), segment);
-        let opening = SessionParams {
-            store: self.store.clone(),
-            contents,
-            key: key.clone(),
-            precondition,
-            attributes,
-            shown_inode: if new_file == 0 { self.inodes.allocate_local() } else { Inode::of_file(new_file)? },
-            new_file,
-            directory: anchoring.anchor,
-            reservation,
-            stored: None,
-            stored_changed: ChangeTime::default(),
-            committed: None,
-            shadows: false,
-        };
-        Ok(self.open_or_join(opening, None, true)?.session)
-    }
-
-    /// Starts a write session for the committed file under `key`. `empties` truncates the file, and `overwrites` allows
-    /// changes other than appends.
-    pub(super) async fn begin_on_existing(
-        &self,
-        key: &Key,
-        empties: bool,
-        overwrites: bool,
-    ) -> Result<StartedSession<S>, FsError> {
-        if self.store.is_write_once().await? {
-            let exists = self.store.stamped_entry(key).await?.is_some();
-            return Err(if exists { FsError::Exists } else { FsError::LookAgain });
-        }
-        let removals = self.suspects.removals();
-        let begun = if empties {
-            self.begin_replacement(key).await
-        } else {
-            self.begin_with_existing_data(key, true, overwrites).await
-        };
-        begun.inspect(|begun| self.suspect_if_missed(&begun.session, removals))
-    }
-
-    /// Makes a new session a suspect if the watch may have reported the rename of its file before it was bound.
-    fn suspect_if_missed(&self, session: &WriteSession<S>, removals_before: u64) {
-        if self.suspects.removals() != removals_before {
-            self.suspects.add(Suspect::Session(session.number()));
-        }
-    }
-
-    /// Starts an empty session that replaces the file under `key` and inherits its attributes.
-    async fn begin_replacement(&self, key: &Key) -> Result<StartedSession<S>, FsError> {
-        let _name = self.name_locks.lock(key).await;
-        if let Some(joined) = self.join_concurrent_session(key)? {
-            return Ok(joined);
-        }
-        let StampedEntry { entry, changed, .. } = self.store.stamped_entry(key).await?.ok_or(FsError::LookAgain)?;
-        check_regular(&entry)?;
-        self.store.check_rights(key, REPLACE_RIGHTS).await?;
-        let segment = self.begin(key, Precondition::None, self.options.layout).await?;
-        let opening = SessionParams {
-            shown_inode: Inode::of_file(entry.file)?,
-            new_file: 0,
-            store: self.store.clone(),
-            contents: Contents::empty(self.store.clone(), self.budget.clone(), segment),
-            key: key.clone(),
-            precondition: Precondition::None,
-            attributes: entry.attributes,
-            directory: None,
-            reservation: None,
-            stored: Some(entry),
-            stored_changed: changed,
-            committed: None,
-            shadows: true,
-        };
-        self.open_or_join(opening, None, true)
-    }
-
-    /// Starts a session that begins with the data of the file under `key`.
-    async fn begin_with_existing_data(
-        &self,
-        key: &Key,
-        writes: bool,
-        overwrites: bool,
-    ) -> Result<StartedSession<S>, FsError> {
-        let _name = self.name_locks.lock(key).await;
-        if let Some(joined) = self.join_concurrent_session(key)? {
-            return Ok(joined);
-        }
-        let blob = Arc::new(self.store.open(key).await?.ok_or(FsError::LookAgain)?);
-        let StampedEntry { entry, changed, .. } = blob.stamped_entry();
-        check_regular(&entry)?;
-        let precondition = Precondition::Blob(entry.blob);
-        let mut contents = Contents::from_blob(self.store.clone(), self.budget.clone(), blob.clone());
-        if writes {
-            let layout = contents.fixed_layout().or(self.options.layout);
-            let target = CommitTarget { key: key.clone(), anchor: None, precondition, only_appends: !overwrites };
-            let begun = while_caller_waits(target.begin(&*self.store, layout, target.only_appends)).await;
-            contents.adopt(begun.map_err(stale_if_key_changed)?);
-        }
-        let opening = SessionParams {
-            shown_inode: Inode::of_file(entry.file)?,
-            new_file: 0,
-            store: self.store.clone(),
-            contents,
-            key: key.clone(),
-            precondition,
-            attributes: entry.attributes,
-            directory: None,
-            reservation: None,
-            stored: Some(entry),
-            stored_changed: changed,
-            committed: Some(entry.blob),
-            shadows: false,
-        };
-        self.open_or_join(opening, Some(blob), overwrites)
-    }
-
-    async fn begin(
-        &self,
-        key: &Key,
-        precondition: Precondition,
-        layout: Option<Layout>,
-    ) -> Result<S::Segment, FsError> {
-        while_caller_waits(self.store.begin_anchored(key, None, precondition, layout))
-            .await
-            .map_err(stale_if_key_changed)
-    }
-
-    /// Returns the session that a concurrent open bound to `key` while the caller waited for the name lock.
-    fn join_concurrent_session(&self, key: &Key) -> Result<Option<StartedSession<S>>, FsError> {
-        check_caller()?;
-        Ok(self.sessions.bound(key).map(|session| StartedSession { session, has_shrunk: false }))
-    }
-
-    /// Binds a new session to its key and an inode, or joins the session of a concurrent open. `base` is the blob that
-    /// the new session begins with.
-    fn open_or_join(
-        &self,
-        opening: SessionParams<S>,
-        base: Option<Arc<S::Blob>>,
-        overwrites: bool,
-    ) -> Result<StartedSession<S>, FsError> {
-        check_caller()?;
-        let (key, home) = (opening.key.clone(), opening.shown_inode);
-        let base = base.map(|blob| (blob.entry(), blob));
-        let begun =
-            self.inodes.begin_session((&key, home), base, overwrites, |inode| self.sessions.open(inode, opening));
-        let joined = || Some((self.sessions.bound(&key)?, false));
-        let (session, has_shrunk) = begun.or_else(joined).ok_or(FsError::LookAgain)?;
-        Ok(StartedSession { session, has_shrunk })
-    }
-
-    /// Keeps a session bound to `key` until the caller repeats its open after ESTALE. Errors that prevent writing are
-    /// reported here.
-    pub(super) async fn expect_repeated_open(&self, key: &Key, mode: OpenMode) -> Result<(), FsError> {
-        for _ in 0..RESERVE_SESSION_ATTEMPTS {
-            let session = match self.sessions.bound(key) {
-                Some(session) => Ok(session),
-                None if mode.changes() => {
-                    self.begin_on_existing(key, mode.truncates, mode.overwrites()).await.map(|begun| begun.session)
-                }
-                None => self.begin_with_existing_data(key, false, false).await.map(|begun| begun.session),
-            };
-            match session {
-                Ok(session) => {
-                    if let Some(ticket) = session.expect_repeated_open(mode.caller, mode.changes()) {
-                        if mode.overwrites() {
-                            self.separate(&session);
-                        }
-                        self.expire_expected_open(session, ticket);
-                        return Ok(());
-                    }
-                    // The session is ending. Wait for that, because it frees the name.
-                    drop(session.lock().await);
-                }
-                // The file was deleted or replaced. The caller's next lookup will find that out.
-                Err(FsError::LookAgain) => {}
-                Err(error) => return Err(error),
-            }
-        }
-        Ok(())
-    }
-
-    /// Ensures that a session still waits for `caller` if this lookup precedes a repeated open. A rename may have taken
-    /// the name from the session that was waiting.
-    pub(super) async fn renew_expected_open(&self, key: &Key, caller: u32) -> Result<(), FsError> {
-        let Some(mode) = self.repeated_opens.find(key, caller, Instant::now()) else { return Ok(()) };
-        let is_expected = || self.sessions.bound(key).is_some_and(|session| session.expects(caller));
-        let expected = if is_expected() { Ok(()) } else { self.expect_repeated_open(key, mode).await };
-        if !is_expected() {
-            // The lookup fails, and no open follows.
-            self.repeated_opens.remove(caller);
-        }
-        expected
-    }
-
-    fn expire_expected_open(&self, session: Arc<WriteSession<S>>, ticket: u64) {
-        let (sessions, inodes) = (self.sessions.clone(), self.inodes.clone());
-        tokio::spawn(async move {
-            tokio::time::sleep(REPEATED_OPEN_TIMEOUT).await;
-            session.stop_expecting(ticket);
-            let mut state = session.lock().await;
-            if !session.has_ended() && session.end_if_unused() {
-                end_session(&sessions, &inodes, &session, &mut state).await;
-            }
-        });
     }
 }

@@ -1,6 +1,8 @@
+//! The attributes that `stat` reports, and changes to them.
+
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use cairn_proto::records::{AttributeMask, Attributes, ChangeTime, KeyEntry, StampedEntry};
+use cairn_proto::records::{AttributeMask, Attributes, ChangeTime, StampedEntry};
 
 use super::error::FsError;
 use super::inode_number::Inode;
@@ -33,11 +35,6 @@ pub struct FileAttributes {
 }
 
 impl FileAttributes {
-    /// Returns the attributes of a committed file, using its commit time as the change time.
-    pub(crate) fn from_entry(entry: &KeyEntry) -> Result<Self, FsError> {
-        Self::from_stamped(&(*entry).into())
-    }
-
     /// Returns the attributes of a committed file.
     pub(crate) fn from_stamped(
         StampedEntry { entry, changed, hole_bytes, .. }: &StampedEntry,

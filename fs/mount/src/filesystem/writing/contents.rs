@@ -1,7 +1,6 @@
 //! The data of a file that is being written: the location of each row, the buffered row, and the extents for the next
 //! commit.
 
-mod checkpoint;
 mod current_row;
 mod holes;
 mod length;
@@ -107,7 +106,7 @@ pub(crate) struct FrozenContents {
 /// - `digest` is the sum over all rows except holes and `current`.
 /// - In the open segment, only the row `partial` is not full. At the seal it must be the last row.
 pub(crate) struct Contents<S: BlobStore> {
-    store: Arc<S>,
+    pub(super) store: Arc<S>,
     budget: Arc<RowBudget>,
     layout: Layout,
     size_bytes: u64,

@@ -3,24 +3,17 @@
 
 mod attributes;
 mod commits;
-mod handle_counts;
+mod conflicts;
+mod data;
+mod handles;
 mod limits;
-mod locking;
 mod losses;
-mod name;
-mod newer_versions;
-mod operations;
-mod periodic_commits;
-mod rebase;
-mod reservation;
-mod successor;
-mod user_attributes;
 
 use std::sync::{Arc, OnceLock};
 
 use cairn_client::{Anchor, KeyReservation, Precondition};
 use cairn_proto::ids::BlobId;
-use cairn_proto::records::{AttributeMask, Attributes, ChangeTime, Key, KeyEntry};
+use cairn_proto::records::{AttributeMask, Attributes, ChangeTime, Key, KeyEntry, StampedEntry};
 use parking_lot::Mutex;
 use tokio::sync::{Mutex as AsyncMutex, MutexGuard};
 
@@ -29,13 +22,12 @@ use super::quota_claims::QuotaClaim;
 use crate::filesystem::kernel::ChangeStamp;
 use crate::filesystem::posix::{FileAttributes, FsError, Inode, next_change_time};
 use crate::filesystem::store::BlobStore;
-use handle_counts::HandleCounts;
+use attributes::PendingUserAttributes;
+use handles::HandleCounts;
 use limits::LimitFigures;
 use losses::PendingChanges;
-use user_attributes::PendingUserAttributes;
 
-pub(crate) use handle_counts::HandleRole;
-pub(crate) use name::SessionName;
+pub(crate) use handles::HandleRole;
 
 /// A file that is being written. All writable handles of the file on this mount share the session.
 pub(crate) struct WriteSession<S: BlobStore> {
@@ -70,6 +62,15 @@ struct StatSnapshot {
     only_appends: bool,
     has_appends_to_keep: bool,
     uncommitted: UncommittedChanges,
+}
+
+/// The key of a session's file as far as this mount knows. It can change during an operation, which still reaches
+/// the file through its anchor.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct SessionName {
+    pub(crate) key: Key,
+    /// Whether the key no longer refers to the session on this mount.
+    pub(crate) is_displaced: bool,
 }
 
 /// The kind of changes made since the last commit.
@@ -118,8 +119,6 @@ pub(crate) struct SessionState<S: BlobStore> {
     stored_changed: ChangeTime,
     /// The change time that `stat` reports. For uncommitted changes it is never later than the time of their commit.
     changed: ChangeTime,
-    /// Whether the session hides an existing file in the store that its first commit will replace.
-    shadows: bool,
     /// The file number to use if the first commit creates the file. With 0, the store chooses.
     new_file: u64,
     /// The length of the prefix that is unchanged since the last commit.
@@ -144,7 +143,6 @@ pub(crate) struct SessionState<S: BlobStore> {
 
 /// The initial state of a new write session.
 pub(crate) struct SessionParams<S: BlobStore> {
-    pub(crate) store: Arc<S>,
     pub(crate) contents: Contents<S>,
     pub(crate) key: Key,
     /// The anchor of a new file.
@@ -157,35 +155,43 @@ pub(crate) struct SessionParams<S: BlobStore> {
     /// The file number to use if the first commit creates the file. With 0, the store chooses.
     pub(crate) new_file: u64,
     /// The entry of the existing file, if there is one.
-    pub(crate) stored: Option<KeyEntry>,
-    /// The change time of `stored`.
-    pub(crate) stored_changed: ChangeTime,
-    pub(crate) committed: Option<BlobId>,
-    pub(crate) shadows: bool,
+    pub(crate) stored: Option<StampedEntry>,
+}
+
+impl<S: BlobStore> SessionParams<S> {
+    /// Describes a session of an existing file. With [`Precondition::Blob`], `contents` are those of that blob.
+    pub(crate) fn of_stored(
+        contents: Contents<S>,
+        key: &Key,
+        precondition: Precondition,
+        stored: StampedEntry,
+    ) -> Result<Self, FsError> {
+        Ok(Self {
+            contents,
+            key: key.clone(),
+            directory: None,
+            precondition,
+            reservation: None,
+            attributes: stored.entry.attributes,
+            shown_inode: Inode::of_file(stored.entry.file)?,
+            new_file: 0,
+            stored: Some(stored),
+        })
+    }
 }
 
 impl<S: BlobStore> WriteSession<S> {
     pub(crate) fn new(number: u64, inode: Inode, opening: SessionParams<S>, claim: QuotaClaim) -> Self {
-        let SessionParams {
-            store,
-            contents,
-            key,
-            directory,
-            precondition,
-            attributes,
-            shown_inode,
-            new_file,
-            stored,
-            stored_changed,
-            committed,
-            shadows,
-            reservation,
-        } = opening;
+        let SessionParams { contents, key, precondition, attributes, shown_inode, new_file, reservation, .. } = opening;
+        let stored = opening.stored.map(|stored| stored.entry);
+        let stored_changed = opening.stored.map(|stored| stored.changed).unwrap_or_default();
+        let committed = if let Precondition::Blob(blob) = precondition { Some(blob) } else { None };
+        let only_appends = precondition != Precondition::Absent && (stored.is_none() || committed.is_some());
         let failure = Arc::new(OnceLock::new());
         let name = Mutex::new(SessionName { key: key.clone(), is_displaced: false });
-        let anchor = stored.map(|stored| Anchor::File(stored.file)).or(directory);
+        let anchor = stored.map(|stored| Anchor::File(stored.file)).or(opening.directory);
         let state = SessionState {
-            store,
+            store: Arc::clone(&contents.store),
             unchanged_bytes: contents.size_bytes(),
             has_overwritten: false,
             claim,
@@ -197,18 +203,12 @@ impl<S: BlobStore> WriteSession<S> {
             new_file,
             contents,
             opened_key: key.clone(),
-            target: CommitTarget {
-                key,
-                anchor,
-                precondition,
-                only_appends: precondition != Precondition::Absent && !shadows,
-            },
+            target: CommitTarget { key, anchor, precondition, only_appends },
             attributes,
             reservation,
             own_attributes: AttributeMask::NONE,
             user_attributes: None,
             committed,
-            shadows,
             is_dirty: committed.is_none(),
             commits_if_empty: false,
             is_unlinked: false,
@@ -310,86 +310,6 @@ impl<S: BlobStore> WriteSession<S> {
         snapshot.stored.filter(|_| snapshot.uncommitted == UncommittedChanges::Nothing).map(|entry| entry.blob)
     }
 
-    /// Registers a writable handle that `caller` is opening. Returns false if the session has ended.
-    pub(crate) fn add_writer(&self, caller: u32) -> bool {
-        let mut handles = self.handles.lock();
-        if !handles.has_ended {
-            handles.writers += 1;
-            handles.record_repeated_open(caller);
-        }
-        !handles.has_ended
-    }
-
-    /// Unregisters a writable handle. Returns true if it was the last one.
-    pub(crate) fn remove_writer(&self) -> bool {
-        let mut handles = self.handles.lock();
-        handles.writers = handles.writers.saturating_sub(1);
-        handles.writers == 0
-    }
-
-    /// Records that `caller` has repeated its open.
-    pub(crate) fn record_repeated_open(&self, caller: u32) {
-        self.handles.lock().record_repeated_open(caller);
-    }
-
-    /// Keeps the session alive for `caller`, whose open failed with ESTALE and will be repeated. Returns a ticket, or
-    /// `None` if the session has ended.
-    pub(crate) fn expect_repeated_open(&self, caller: u32, writes: bool) -> Option<u64> {
-        let mut handles = self.handles.lock();
-        if handles.has_ended {
-            return None;
-        }
-        Some(handles.expect(caller, writes))
-    }
-
-    /// Returns true if the session is still waiting for `caller` to repeat its open.
-    pub(crate) fn expects(&self, caller: u32) -> bool {
-        self.handles.lock().expects(caller)
-    }
-
-    /// Stops waiting for the repeated open identified by `ticket`.
-    pub(crate) fn stop_expecting(&self, ticket: u64) {
-        self.handles.lock().stop_expecting(ticket);
-    }
-
-    /// Marks the session as used, so that its contents are committed when it ends.
-    pub(crate) fn mark_opened(&self) {
-        self.handles.lock().was_opened = true;
-    }
-
-    /// Returns true if the session was ever opened for writing or modified.
-    pub(crate) fn was_opened(&self) -> bool {
-        self.handles.lock().was_opened
-    }
-
-    /// Returns true if a writable handle is open.
-    pub(crate) fn has_writers(&self) -> bool {
-        self.handles.lock().writers > 0
-    }
-
-    /// Returns true if a writable handle is open or being opened.
-    pub(crate) fn is_written(&self) -> bool {
-        self.handles.lock().is_written()
-    }
-
-    pub(crate) fn has_ended(&self) -> bool {
-        self.handles.lock().has_ended
-    }
-
-    /// Ends the session unless it has a writer or expects a repeated open. Returns true if the session has ended.
-    pub(crate) fn end_if_unused(&self) -> bool {
-        let mut handles = self.handles.lock();
-        if handles.is_unused() {
-            handles.has_ended = true;
-        }
-        handles.has_ended
-    }
-
-    /// Ends the session even if it has writers.
-    pub(crate) fn end(&self) {
-        self.handles.lock().has_ended = true;
-    }
-
     /// Locks the session's state, waiting for any running operation.
     pub(crate) async fn lock(&self) -> SessionGuard<'_, S> {
         self.guard(self.state.lock().await)
@@ -398,6 +318,64 @@ impl<S: BlobStore> WriteSession<S> {
     /// Locks the session's state, or returns `None` if an operation is running.
     pub(crate) fn try_lock(&self) -> Option<SessionGuard<'_, S>> {
         Some(self.guard(self.state.try_lock().ok()?))
+    }
+
+    /// Returns the last commit, or the entry that the session found at open.
+    pub(crate) fn stored(&self) -> Option<KeyEntry> {
+        self.snapshot.lock().stored
+    }
+
+    /// Returns true if the session has uncommitted appends and no other changes.
+    pub(crate) fn has_appends_to_keep(&self) -> bool {
+        self.snapshot.lock().has_appends_to_keep
+    }
+
+    pub(crate) fn compared_at(&self) -> Option<ChangeStamp> {
+        *self.compared_at.lock()
+    }
+
+    pub(crate) fn set_compared_at(&self, stamp: ChangeStamp) {
+        *self.compared_at.lock() = Some(stamp);
+    }
+
+    /// Returns true if the uncommitted changes can be reapplied on another version.
+    pub(crate) fn only_appends(&self) -> bool {
+        self.snapshot.lock().only_appends
+    }
+
+    /// Returns true if the session knows the attributes and the change time of `current`.
+    pub(crate) fn knows_attributes_of(&self, current: &StampedEntry) -> bool {
+        let snapshot = self.snapshot.lock();
+        snapshot.stored.is_none_or(|stored| {
+            stored.attributes == current.entry.attributes && snapshot.stored_changed >= current.changed
+        })
+    }
+
+    /// Returns true if the session has no uncommitted data: it is clean, or an empty file that has no key yet.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.clean_commit().is_some() || (self.stored().is_none() && self.file_attributes().size_bytes == 0)
+    }
+
+    pub(crate) fn name(&self) -> SessionName {
+        self.name.lock().clone()
+    }
+
+    /// Changes the name. Only the session table may do so, under its lock.
+    pub(crate) fn set_name(&self, name: SessionName) {
+        *self.name.lock() = name;
+    }
+
+    /// Returns the anchor of the next commit, or `None` if the session has none or is unlinked.
+    pub(crate) fn anchor(&self) -> Option<Anchor> {
+        let snapshot = self.snapshot.lock();
+        snapshot.anchor.filter(|_| snapshot.has_name)
+    }
+
+    /// Gives the locked state the current name.
+    fn guard<'a>(&'a self, mut state: MutexGuard<'a, SessionState<S>>) -> SessionGuard<'a, S> {
+        let SessionName { key, is_displaced } = self.name();
+        (state.target.key, state.is_displaced) = (key, is_displaced);
+        SessionGuard { state, session: self }
     }
 }
 
@@ -448,5 +426,10 @@ impl<S: BlobStore> SessionState<S> {
                 (false, false) => UncommittedChanges::Overwrites,
             },
         }
+    }
+
+    /// Returns true if the session hides an existing file in the store that its first commit will replace.
+    const fn shadows(&self) -> bool {
+        self.stored.is_some() && self.committed.is_none()
     }
 }

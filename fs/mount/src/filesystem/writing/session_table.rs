@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use super::quota_claims::{QuotaClaim, QuotaClaims};
 use super::row_budget::RowBudget;
 use super::session::{SessionName, SessionParams, WriteSession};
-use crate::filesystem::kernel::{ChangeStamp, KernelCache};
+use crate::filesystem::kernel::KernelCache;
 use crate::filesystem::posix::Inode;
 use crate::filesystem::store::BlobStore;
 
@@ -63,24 +63,19 @@ impl<S: BlobStore> SessionTable<S> {
         }
     }
 
-    /// Creates a session and binds it to its key. Returns `None` if another session already has the key.
+    /// Creates a session and binds it to its key. Returns `None` if another session has the key and has not failed.
     pub(crate) fn open(&self, inode: Inode, opening: SessionParams<S>) -> Option<Arc<WriteSession<S>>> {
         let number = self.next_number.fetch_add(1, Ordering::Relaxed);
         let session = Arc::new(WriteSession::new(number, inode, opening, QuotaClaim::new(Arc::clone(&self.claims))));
-        self.bind(&session).then_some(session)
-    }
-
-    /// Binds `session` to its key. Returns false if another session has the key and has not failed.
-    pub(crate) fn bind(&self, session: &Arc<WriteSession<S>>) -> bool {
         let mut sessions = self.sessions.lock();
         let key = session.key();
         if sessions.by_key.get(&key).is_some_and(|bound| !bound.has_failed()) {
-            return false;
+            return None;
         }
         sessions.by_key.insert(key, session.clone());
         sessions.live.insert(session.number(), session.clone());
         self.kernel.names_changed();
-        true
+        Some(session)
     }
 
     /// Returns the session that is bound to `key`, unless that session has failed.
@@ -140,11 +135,6 @@ impl<S: BlobStore> SessionTable<S> {
     /// Returns the active session with this number.
     pub(crate) fn get(&self, number: u64) -> Option<Arc<WriteSession<S>>> {
         self.sessions.lock().live.get(&number).cloned()
-    }
-
-    /// Returns the directory's change counter, which also counts changes to session bindings.
-    pub(crate) fn stamp(&self) -> ChangeStamp {
-        self.kernel.stamp()
     }
 
     /// Returns true if any session is active.

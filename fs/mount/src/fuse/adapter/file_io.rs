@@ -1,29 +1,47 @@
+//! Handlers for writing, copying, allocating and seeking.
+
+use std::ops::Range;
+
 use bytes::Bytes;
-use fuser::{Errno, FileHandle, INodeNo, OpenFlags, ReplyData, ReplyWrite, WriteFlags};
-use nix::libc::{O_APPEND, O_DSYNC};
+use fuser::{Errno, FileHandle, INodeNo, OpenFlags, ReplyEmpty, ReplyLseek, ReplyWrite, WriteFlags};
+use nix::libc::{
+    FALLOC_FL_KEEP_SIZE, FALLOC_FL_PUNCH_HOLE, FALLOC_FL_ZERO_RANGE, O_APPEND, O_DSYNC, SEEK_DATA, SEEK_HOLE,
+};
 
 use super::Adapter;
 use super::replies::errno;
-use crate::filesystem::{BlobStore, CopyRange, FsError};
-use crate::fuse::metrics::{READ_BYTES, WRITTEN_BYTES};
+use crate::filesystem::{BlobStore, CopyRange, FsError, SeekTarget};
+use crate::fuse::metrics::WRITTEN_BYTES;
 
 /// The largest write that runs directly on the FUSE thread, provided that it does not have to wait.
 const INLINE_WRITE_LIMIT_BYTES: usize = 64 << 10;
 
-/// Handlers for reading, writing and copying file data.
-impl<S: BlobStore> Adapter<S> {
-    pub(super) fn read_bytes(&self, inode: INodeNo, handle: FileHandle, offset: u64, size: u32, reply: ReplyData) {
-        let files = self.files.clone();
-        let operation = async move { files.read(handle.0, offset, size as usize).await };
-        self.runner.run(Self::on_inode("read", inode), operation, move |read| match read {
-            Ok(bytes) => {
-                READ_BYTES.inc_by(bytes.len() as u64);
-                reply.data(&bytes);
-            }
-            Err(error) => reply.error(errno(&error)),
-        });
-    }
+/// The offset and the decoded flags of a WRITE request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct WriteRequest {
+    /// The offset to write at, or `None` to append.
+    offset: Option<u64>,
+    drops_privileges: bool,
+    /// Whether the write must be committed before it returns. The kernel sends no FSYNC after a write that bypasses the
+    /// page cache.
+    is_synchronous: bool,
+}
 
+impl WriteRequest {
+    pub(super) fn new(offset: u64, write_flags: WriteFlags, flags: OpenFlags) -> Self {
+        // The descriptor's flags do not apply to pages that a program changed in a mapping.
+        let is_mapped = write_flags.contains(WriteFlags::FUSE_WRITE_CACHE);
+        let has = |flag: i32| !is_mapped && flags.0 & flag != 0;
+        Self {
+            offset: (!has(O_APPEND)).then_some(offset),
+            drops_privileges: write_flags.contains(WriteFlags::FUSE_WRITE_KILL_SUIDGID),
+            // `O_SYNC` includes this bit.
+            is_synchronous: has(O_DSYNC),
+        }
+    }
+}
+
+impl<S: BlobStore> Adapter<S> {
     pub(super) fn write_bytes(
         &self,
         (inode, handle): (INodeNo, FileHandle),
@@ -71,30 +89,52 @@ impl<S: BlobStore> Adapter<S> {
             },
         );
     }
-}
 
-/// The offset and the decoded flags of a WRITE request.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct WriteRequest {
-    /// The offset to write at, or `None` to append.
-    offset: Option<u64>,
-    drops_privileges: bool,
-    /// Whether the write must be committed before it returns. The kernel sends no FSYNC after a write that bypasses the
-    /// page cache.
-    is_synchronous: bool,
-}
+    /// Reserves or zeroes a range. Programs try the modes and fall back to writing, so EOPNOTSUPP does not fail the
+    /// file.
+    pub(super) fn allocate(
+        &self,
+        (inode, handle): (INodeNo, FileHandle),
+        pid: u32,
+        range: Range<u64>,
+        mode: i32,
+        reply: ReplyEmpty,
+    ) {
+        let zeroes = match mode & !FALLOC_FL_KEEP_SIZE {
+            0 => false,
+            FALLOC_FL_PUNCH_HOLE | FALLOC_FL_ZERO_RANGE => true,
+            _ => return reply.error(Errno::EOPNOTSUPP),
+        };
+        self.writers_by_handle.record_write(handle.0, pid);
+        let (files, keeps_size) = (self.files.clone(), mode & FALLOC_FL_KEEP_SIZE != 0);
+        let operation = async move {
+            if zeroes {
+                return files.punch(handle.0, range, keeps_size).await;
+            }
+            files.reserve(handle.0, range.start, range.end - range.start, keeps_size).await.map(|()| true)
+        };
+        self.run_for_writer((Self::on_inode("fallocate", inode), handle), operation, move |done| match done {
+            Ok(true) => reply.ok(),
+            Ok(false) => reply.error(Errno::EOPNOTSUPP),
+            Err(error) => reply.error(errno(&error)),
+        });
+    }
 
-impl WriteRequest {
-    pub(super) fn new(offset: u64, write_flags: WriteFlags, flags: OpenFlags) -> Self {
-        // The descriptor's flags do not apply to pages that a program changed in a mapping.
-        let is_mapped = write_flags.contains(WriteFlags::FUSE_WRITE_CACHE);
-        let has = |flag: i32| !is_mapped && flags.0 & flag != 0;
-        Self {
-            offset: (!has(O_APPEND)).then_some(offset),
-            drops_privileges: write_flags.contains(WriteFlags::FUSE_WRITE_KILL_SUIDGID),
-            // `O_SYNC` includes this bit.
-            is_synchronous: has(O_DSYNC),
-        }
+    /// Searches for data or a hole. The kernel handles the other kinds of `whence` itself.
+    pub(super) fn seek(&self, (inode, handle): (INodeNo, FileHandle), offset: i64, whence: i32, reply: ReplyLseek) {
+        let target = match whence {
+            SEEK_DATA => SeekTarget::Data,
+            SEEK_HOLE => SeekTarget::Hole,
+            _ => return reply.error(Errno::EINVAL),
+        };
+        let Ok(offset) = u64::try_from(offset) else { return reply.error(Errno::ENXIO) };
+        let files = self.files.clone();
+        let operation = async move { files.seek(handle.0, offset, target).await };
+        self.runner.run(Self::on_inode("lseek", inode), operation, move |found| match found {
+            Ok(Some(position)) => reply.offset(position.cast_signed()),
+            Ok(None) => reply.error(Errno::ENXIO),
+            Err(error) => reply.error(errno(&error)),
+        });
     }
 }
 

@@ -131,27 +131,12 @@ impl<S: BlobStore> Adapter<S> {
             Err(error) => reply.error(errno(&error)),
         });
     }
-
-    /// Serves the flush of thread `pid`, whose process holds POSIX locks on the file. They are released after the
-    /// commit, so that the next holder sees the data.
-    pub(super) fn flush_and_unlock(
-        &self,
-        (inode, handle): (INodeNo, FileHandle),
-        (pid, process): (u32, u64),
-        reply: ReplyEmpty,
-    ) {
-        let (files, commits) = (self.files.clone(), self.writers_by_handle.may_have_written(handle.0, pid));
-        let operation = async move {
-            let flushed = if commits { files.flush(handle.0, pid).await } else { Ok(()) };
-            let unlocked = split(files.release_lock(handle.0, Unlock::at_close(process))).await;
-            flushed.and(unlocked?.map_err(|refusal| FsError::Internal { why: refusal.to_string() }))
-        };
-        self.run_for_writer((Self::on_inode("flush", inode), handle), operation, |closed| reply_empty(closed, reply));
-    }
 }
 
 /// Separates refusals, which are ordinary results, from the failures that are logged and counted.
-async fn split<T>(operation: impl Future<Output = Result<T, LockFailure>>) -> Result<Result<T, LockError>, FsError> {
+pub(super) async fn split<T>(
+    operation: impl Future<Output = Result<T, LockFailure>>,
+) -> Result<Result<T, LockError>, FsError> {
     match operation.await {
         Ok(done) => Ok(Ok(done)),
         Err(LockFailure::Refused(refusal)) => Ok(Err(refusal)),

@@ -75,13 +75,6 @@ impl<S: BlobStore> Clone for InodeFile<S> {
 }
 
 impl<S: BlobStore> InodeFile<S> {
-    pub(crate) fn file_attributes(&self) -> Result<FileAttributes, FsError> {
-        match self {
-            Self::Committed { entry, .. } => FileAttributes::from_entry(entry),
-            Self::Session(session) => Ok(session.file_attributes()),
-        }
-    }
-
     pub(crate) fn key(&self) -> Key {
         match self {
             Self::Committed { key, .. } => key.clone(),
@@ -135,7 +128,10 @@ impl<S: BlobStore> InodeRecord<S> {
     }
 
     pub(super) fn file_attributes(&self, inode: Inode) -> Result<FileAttributes, FsError> {
-        let file = self.node.file_attributes()?;
+        let file = match &self.node {
+            InodeFile::Committed { entry, .. } => FileAttributes::from_stamped(&(*entry).into())?,
+            InodeFile::Session(session) => session.file_attributes(),
+        };
         let holes = self.holes.filter(|(blob, _)| self.node.entry().is_some_and(|entry| entry.blob == *blob));
         let hole_bytes = holes.map_or(file.hole_bytes, |(_, bytes)| bytes);
         Ok(FileAttributes { inode, hole_bytes, changed: file.changed.max(self.changed), ..file })

@@ -6,25 +6,24 @@ use cairn_proto::records::{Attributes, ChangeTime, Key};
 use super::{DirectoryEntry, ListedObject};
 use crate::filesystem::inodes::InodeFile;
 use crate::filesystem::kernel::ChangeStamp;
+use crate::filesystem::names::Namespace;
 use crate::filesystem::names::directory_path::DirectoryPath;
 use crate::filesystem::names::directory_table::{DirectoryStamp, DirectoryTable};
 use crate::filesystem::names::flat_names::{is_escaped, name_of};
 use crate::filesystem::posix::{FileAttributes, FsError, Inode};
 use crate::filesystem::store::BlobStore;
-use crate::filesystem::writing::SessionTable;
 use crate::tree_names;
 
 /// The number of entries fetched per request.
 const PAGE_ENTRIES: u32 = 1000;
 
 /// The directory that a request lists. Turns the store's keys and this mount's sessions into its entries.
-pub(crate) struct ListingScope<'a, S: BlobStore> {
-    pub(crate) store: &'a Arc<S>,
-    pub(crate) sessions: &'a SessionTable<S>,
+pub(super) struct ListingScope<'a, S: BlobStore> {
+    pub(super) names: &'a Namespace<S>,
     /// `None` on a flat mount, where `/` is not a delimiter.
-    pub(crate) directories: Option<&'a DirectoryTable>,
-    pub(crate) inode: Inode,
-    pub(crate) path: DirectoryPath,
+    pub(super) directories: Option<&'a DirectoryTable>,
+    pub(super) inode: Inode,
+    pub(super) path: DirectoryPath,
 }
 
 type Listed<S> = (Key, FileAttributes, ListedObject<S>);
@@ -32,7 +31,7 @@ type Listed<S> = (Key, FileAttributes, ListedObject<S>);
 impl<S: BlobStore> ListingScope<'_, S> {
     /// Returns the current change counters of files and directories.
     pub(super) fn stamps(&self) -> (ChangeStamp, DirectoryStamp) {
-        (self.sessions.stamp(), self.directories.map(DirectoryTable::stamp).unwrap_or_default())
+        (self.names.kernel.stamp(), self.directories.map(DirectoryTable::stamp).unwrap_or_default())
     }
 
     /// Returns the request for the page after `after`.
@@ -40,7 +39,7 @@ impl<S: BlobStore> ListingScope<'_, S> {
         &self,
         after: Option<Key>,
     ) -> impl Future<Output = Result<DirectoryPage, ClientError>> + Send + use<S> {
-        let (store, path) = (Arc::clone(self.store), self.directories.map(|_| self.path.clone()));
+        let (store, path) = (Arc::clone(&self.names.store), self.directories.map(|_| self.path.clone()));
         async move {
             if let Some(path) = path {
                 return store.list_directory(path.as_str(), after.as_ref(), PAGE_ENTRIES).await;
@@ -87,7 +86,7 @@ impl<S: BlobStore> ListingScope<'_, S> {
             self.directories.is_none()
                 || key.as_str().strip_prefix(self.path.as_str()).is_some_and(|rest| !rest.contains('/'))
         };
-        for (key, session) in self.sessions.between(after, page.continue_after.as_ref()) {
+        for (key, session) in self.names.sessions.between(after, page.continue_after.as_ref()) {
             if is_here(&key) {
                 let found = files.binary_search_by(|(listed, ..)| listed.cmp(&key));
                 let file = (key, session.file_attributes(), ListedObject::File(InodeFile::Session(session)));
@@ -133,16 +132,17 @@ impl<S: BlobStore> ListingScope<'_, S> {
             return Ok(Some(name));
         }
         let Ok(rival) = Key::try_from(name.as_str()) else { return Ok(None) };
-        let is_taken = self.sessions.bound(&rival).is_some() || self.store.stamped_entry(&rival).await?.is_some();
+        let is_taken =
+            self.names.sessions.bound(&rival).is_some() || self.names.store.stamped_entry(&rival).await?.is_some();
         Ok((!is_taken).then_some(name))
     }
 
     /// Returns true if a directory has the same component as the file `key` of `page`.
     async fn has_directory(&self, key: &Key, page: &DirectoryPage) -> Result<bool, FsError> {
-        let marker = Some(format!("{key}/")).filter(|marker| marker.len() <= self.store.key_limit_bytes());
+        let marker = Some(format!("{key}/")).filter(|marker| marker.len() <= self.names.store.key_limit_bytes());
         let Some(marker) = marker.and_then(|marker| Key::try_from(marker).ok()) else { return Ok(false) };
         if page.continue_after.as_ref().is_some_and(|last| *last < marker) {
-            return Ok(self.store.find_name(&marker).await?.directory.is_some());
+            return Ok(self.names.store.find_name(&marker).await?.directory.is_some());
         }
         Ok(page.directories.binary_search_by(|(listed, _)| listed.cmp(&marker)).is_ok())
     }

@@ -1,14 +1,16 @@
+//! The open segment, which receives new rows until it is sealed.
+
 use std::ops::Range;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use cairn_client::BlobCommit;
-use cairn_codec::row_digest;
+use cairn_codec::{Digest, row_digest};
 use cairn_proto::records::Segment;
 use tokio::time::Instant;
 
 use super::current_row::CurrentRow;
-use super::row_map::RowLocation;
+use super::row_map::{RowLocation, RowMap};
 use super::{CommitTarget, Contents, ZERO_FILL_LIMIT_BYTES};
 use crate::filesystem::posix::FsError;
 use crate::filesystem::store::{BlobStore, OpenSegment};
@@ -17,7 +19,12 @@ use crate::filesystem::store::{BlobStore, OpenSegment};
 /// placed on it before the restart.
 const EMPTY_SEGMENT_LIFETIME: Duration = Duration::from_secs(5);
 
-/// Management of the open segment, which receives new rows until it is sealed.
+/// The parts of [`Contents`] that a commit changes.
+pub(crate) struct Checkpoint {
+    rows: RowMap,
+    digest: Digest,
+}
+
 impl<S: BlobStore> Contents<S> {
     /// Uses `segment` for subsequent writes. Its layout must match [`Contents::fixed_layout`], if that is set.
     pub(crate) fn adopt(&mut self, segment: S::Segment) {
@@ -57,8 +64,7 @@ impl<S: BlobStore> Contents<S> {
         let is_full = bytes.len() == self.row_size();
         let is_old = self.next_open_row == 0 && self.begun.elapsed() > EMPTY_SEGMENT_LIFETIME;
         // Waiting for the masters during an outage would make the write time out.
-        let has_masters = || self.store.activity().is_none_or(|activity| activity.outage_since().is_none());
-        if self.segment.is_none() || (is_old && has_masters()) {
+        if self.segment.is_none() || (is_old && self.has_masters()) {
             match Box::pin(target.begin_for_rows(&*self.store, self.layout, target.only_appends)).await {
                 // Dropping the old segment aborts it in the background.
                 Ok(segment) => self.segment = Some(segment),
@@ -192,5 +198,31 @@ impl<S: BlobStore> Contents<S> {
             self.send_to(target, row, self.next_open_row, bytes).await?;
         }
         Ok(())
+    }
+
+    /// Returns false during an outage of the masters.
+    pub(crate) fn has_masters(&self) -> bool {
+        self.store.activity().is_none_or(|activity| activity.outage_since().is_none())
+    }
+
+    /// Returns true if the open segment has rows of the file.
+    pub(crate) fn has_sent_rows(&self) -> bool {
+        self.rows.uses_open_segment()
+    }
+
+    /// Returns the state before a commit, or `None` if the file has changes outside the buffered row.
+    pub(crate) fn checkpoint(&self) -> Option<Checkpoint> {
+        let is_in_memory = !self.has_sent_rows() && self.filled_bytes == self.size_bytes;
+        is_in_memory.then(|| Checkpoint { rows: self.rows.clone(), digest: self.digest })
+    }
+
+    /// Returns to `checkpoint` after a commit that was not applied. Returns false if no row is buffered.
+    pub(crate) fn roll_back(&mut self, checkpoint: Checkpoint) -> bool {
+        let Some(current) = &mut self.current else { return false };
+        current.mark_unsent();
+        (self.rows, self.digest, self.filled_bytes) = (checkpoint.rows, checkpoint.digest, self.size_bytes);
+        // Dropping the segment aborts it in the background.
+        (self.segment, self.next_open_row, self.partial) = (None, 0, None);
+        true
     }
 }

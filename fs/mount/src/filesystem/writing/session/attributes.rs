@@ -1,7 +1,9 @@
-//! The attributes of a session: those that it has set, on top of the stored ones.
+//! The attributes and extended attributes that a session has set, on top of the stored ones.
 
-use cairn_client::{ClientError, CommitAttributes};
-use cairn_proto::records::{AttributeMask, AttributeMerge, KeyEntry, StampedEntry};
+use cairn_client::{ClientError, CommitAttributes, UserAttributeError};
+use cairn_proto::records::{
+    AttributeMask, AttributeMerge, KeyEntry, StampedEntry, UserAttributeChange, UserAttributes,
+};
 
 use super::SessionState;
 use crate::filesystem::posix::{
@@ -11,6 +13,13 @@ use crate::filesystem::store::BlobStore;
 
 /// The maximum number of attempts to send an attribute change. An attempt fails if another client commits during it.
 const SEND_ATTEMPTS: usize = 1000;
+
+/// The extended attributes before a session's first uncommitted change of them, and after its last.
+#[derive(Clone)]
+pub(super) struct PendingUserAttributes {
+    pub(super) base: UserAttributes,
+    pub(super) new: UserAttributes,
+}
 
 impl<S: BlobStore> SessionState<S> {
     /// Changes the file's attributes. They wait for the next commit if that creates or overwrites the file, and are
@@ -80,5 +89,37 @@ impl<S: BlobStore> SessionState<S> {
     pub(super) fn drop_privileges(&mut self) {
         self.own_attributes = self.own_attributes.with(AttributeMask::PRIVILEGES);
         self.attributes = without_privileges(self.attributes);
+    }
+
+    /// Returns the extended attributes that the next commit will store, if they were changed.
+    pub(crate) fn pending_user_attributes(&self) -> Option<&UserAttributes> {
+        self.user_attributes.as_ref().map(|pending| &pending.new)
+    }
+
+    /// Makes the next commit change the extended attributes from `old` to `new`. The session must not be clean, because
+    /// a clean session does not commit.
+    pub(crate) fn set_pending_user_attributes(&mut self, old: UserAttributes, new: UserAttributes) {
+        debug_assert!(!self.is_clean(), "a clean session would lose the attributes");
+        let base = self.user_attributes.take().map_or(old, |pending| pending.base);
+        self.user_attributes = Some(PendingUserAttributes { base, new });
+        self.changed = next_change_time(self.stored_changed);
+        self.commits_if_empty = true;
+    }
+
+    /// Stores the pending attributes of a session that became clean without a commit.
+    pub(super) async fn store_pending_user_attributes(&mut self) -> Result<(), FsError> {
+        let Some((pending, (key, file))) = self.user_attributes.take().zip(self.last_commit()) else { return Ok(()) };
+        match self.store.change_user_attributes(&key, file, &UserAttributeChange::ReplaceAll(pending.new)).await {
+            Ok(changed) => self.note_user_attribute_change(&changed),
+            Err(UserAttributeError::Client(error)) => return Err(error.into()),
+            Err(fault) => return Err(FsError::Internal { why: fault.to_string() }),
+        }
+        Ok(())
+    }
+
+    /// Takes the change time from `changed`, the file's entry after its stored attributes were changed.
+    pub(crate) fn note_user_attribute_change(&mut self, changed: &StampedEntry) {
+        self.stored_changed = self.stored_changed.max(changed.changed);
+        self.changed = self.changed.max(changed.changed);
     }
 }

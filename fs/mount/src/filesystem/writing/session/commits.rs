@@ -1,4 +1,4 @@
-//! Committing a write session, and tracking its key.
+//! Committing a write session.
 
 use std::sync::Arc;
 
@@ -7,20 +7,37 @@ use cairn_codec::Layout;
 use cairn_proto::ids::BlobId;
 use cairn_proto::records::{AttributeMask, Key, KeyEntry, StampedEntry};
 
-use super::SessionState;
+use super::losses::ChangeKind;
+use super::{SessionState, WriteSession};
 use crate::filesystem::posix::{FsError, OpenMode, while_caller_waits};
 use crate::filesystem::store::BlobStore;
 
-impl<S: BlobStore> SessionState<S> {
-    /// Commits uncommitted changes, unless the file is empty and was only opened. `killed_by` is the signal that is
-    /// killing the closing process, or 0.
-    ///
-    /// On success, the data is durable on its nodes and the key is durable on a majority of masters.
-    pub(crate) async fn flush(&mut self, killed_by: u32) -> Result<(), FsError> {
-        if self.contents.size_bytes() == 0 && !self.commits_if_empty {
-            return self.confirm_reservation().await;
+impl<S: BlobStore> WriteSession<S> {
+    /// Opens a segment without holding the session's lock. The session uses it unless it is filling another one.
+    pub(crate) async fn renew_segment(&self) -> Result<(), FsError> {
+        let state = self.lock().await;
+        let (store, target, layout) = (Arc::clone(&state.store), state.target.clone(), state.contents.layout());
+        drop(state);
+        let segment = target.begin(&*store, Some(layout), target.only_appends).await?;
+        let mut state = self.lock().await;
+        let is_same = state.contents.layout() == layout && state.target.precondition == target.precondition;
+        // The first transaction of an exclusive create may hold its name.
+        if is_same
+            && state.check().is_ok()
+            && !self.has_ended()
+            && !state.reserves_key()
+            && !state.contents.has_sent_rows()
+        {
+            state.contents.adopt(segment);
         }
-        self.commit(killed_by).await
+        Ok(())
+    }
+}
+
+impl<S: BlobStore> SessionState<S> {
+    /// Returns true if the file is empty and was only opened, so that `close` commits nothing.
+    pub(crate) const fn was_only_opened(&self) -> bool {
+        self.contents.size_bytes() == 0 && !self.commits_if_empty
     }
 
     /// Commits uncommitted changes, even if the file is empty.
@@ -29,7 +46,10 @@ impl<S: BlobStore> SessionState<S> {
         self.commit(0).await
     }
 
-    /// Commits the file if it has uncommitted changes and is not unlinked.
+    /// Commits the file if it has uncommitted changes and is not unlinked. `killed_by` is the signal that is killing
+    /// the closing process, or 0.
+    ///
+    /// On success, the data is durable on its nodes and the key is durable on a majority of masters.
     pub(crate) async fn commit(&mut self, killed_by: u32) -> Result<(), FsError> {
         self.check()?;
         if self.is_unlinked || !self.is_dirty {
@@ -37,7 +57,8 @@ impl<S: BlobStore> SessionState<S> {
         }
         self.is_changing = true;
         self.pending.are_acknowledged = true;
-        let committed = self.commit_or_reapply(killed_by).await;
+        let attempt = self.try_commit(killed_by).await;
+        let committed = self.resolve_conflicts(attempt, killed_by).await;
         self.finish_operation(committed).await
     }
 
@@ -97,7 +118,9 @@ impl<S: BlobStore> SessionState<S> {
         self.contents.mark_committed(entry, sealed.as_ref());
         self.committed = Some(blob);
         (self.target.precondition, self.target.only_appends) = (Precondition::Blob(blob), true);
-        (self.shadows, self.pending.empties_file) = (false, false);
+        if self.pending.kind == ChangeKind::Truncation {
+            self.pending.kind = ChangeKind::Other;
+        }
         self.user_attributes = None;
         (self.attributes, self.own_attributes) = (entry.attributes, AttributeMask::NONE);
         self.is_dirty = false;
@@ -188,7 +211,7 @@ impl<S: BlobStore> SessionState<S> {
 
     /// Returns true if the key exists in the store, so that a rename or deletion must be sent there.
     pub(crate) fn is_in_store(&self) -> bool {
-        self.committed.is_some() || self.shadows
+        self.stored.is_some()
     }
 
     /// Returns true if the masters reserve the key for this session until its first commit.
@@ -208,5 +231,31 @@ impl<S: BlobStore> SessionState<S> {
         if let Some(renamed) = renamed.filter(|renamed| Some(renamed.entry.blob) == self.committed) {
             (self.stored_changed, self.changed) = (renamed.changed, renamed.changed);
         }
+    }
+
+    /// Fails the flush of an empty lock file whose name is no longer reserved. Sends no request.
+    pub(crate) async fn confirm_reservation(&mut self) -> Result<(), FsError> {
+        self.check()?;
+        let Some(reservation) = &self.reservation else { return Ok(()) };
+        let confirmed = reservation.check_alive();
+        self.finish_operation(confirmed.map_err(Into::into)).await
+    }
+
+    /// Commits a file that has a name and uncommitted changes. A temporary error leaves the session intact if all
+    /// changes are still in memory.
+    pub(crate) async fn commit_or_postpone(&mut self) -> Result<(), FsError> {
+        self.check()?;
+        let (checkpoint, base) = (self.contents.checkpoint(), self.committed);
+        self.is_changing = true;
+        let attempt = self.try_commit(0).await;
+        let committed = self.resolve_conflicts(attempt, 0).await;
+        if committed.as_ref().is_err_and(FsError::is_temporary)
+            && self.committed == base
+            && checkpoint.is_some_and(|checkpoint| self.contents.roll_back(checkpoint))
+        {
+            (self.is_changing, self.pending.refused) = (false, None);
+            return committed;
+        }
+        self.finish_operation(committed).await
     }
 }

@@ -11,7 +11,8 @@ use cairn_proto::records::{Key, Usage, saturated};
 use cairn_proto::wire;
 use tokio::time::{Instant, timeout_at};
 
-use super::{SessionState, WriteSession};
+use super::SessionState;
+use super::losses::ChangeKind;
 use crate::filesystem::posix::FsError;
 use crate::filesystem::store::BlobStore;
 
@@ -39,20 +40,13 @@ pub(super) enum PlannedSize {
     Stored(u64),
 }
 
-impl<S: BlobStore> WriteSession<S> {
-    /// Returns true if the session has uncommitted appends and no other changes.
-    pub(crate) fn has_appends_to_keep(&self) -> bool {
-        self.snapshot.lock().has_appends_to_keep
-    }
-}
-
 impl<S: BlobStore> SessionState<S> {
     /// Returns true if the uncommitted changes, if there are any, are `O_APPEND` writes to a file with a name.
     pub(super) const fn is_appending(&self) -> bool {
-        !self.pending.has_other_than_appends && !self.shadows && !self.is_unlinked
+        matches!(self.pending.kind, ChangeKind::Appends) && !self.shadows() && !self.is_unlinked
     }
 
-    /// See [`WriteSession::has_appends_to_keep`].
+    /// Returns true if the session has uncommitted appends and no other changes.
     pub(super) const fn has_appends_to_keep(&self) -> bool {
         self.is_appending() && self.contents.size_bytes() > self.unchanged_bytes
     }
@@ -71,8 +65,7 @@ impl<S: BlobStore> SessionState<S> {
 
     /// Commits the earlier appends if a node might refuse `length` more bytes, because that would fail their segment.
     pub(super) async fn commit_before_nodes_fill(&mut self, length: usize) -> Result<(), FsError> {
-        let has_masters = || self.store.activity().is_none_or(|activity| activity.outage_since().is_none());
-        if !(self.has_appends_to_keep() && self.store.cluster().is_low_on_space() && has_masters()) {
+        if !(self.has_appends_to_keep() && self.store.cluster().is_low_on_space() && self.contents.has_masters()) {
             return Ok(());
         }
         let may_lack = self.contents.may_lack_space(length).await;

@@ -8,15 +8,23 @@ use crate::filesystem::posix::FsError;
 use crate::filesystem::store::BlobStore;
 use crate::filesystem::writing::contents::{CommitTarget, FrozenContents};
 
+/// The system calls that have changed the data since the last commit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub(super) enum ChangeKind {
+    /// Only `O_APPEND` writes, if any.
+    #[default]
+    Appends,
+    /// A truncation to length 0 and later `O_APPEND` writes, which fit any version.
+    Truncation,
+    Other,
+}
+
 /// The state of the changes since the last commit.
 #[derive(Debug, Default)]
 pub(super) struct PendingChanges {
     /// Whether a change has succeeded for its program, and is neither committed nor reported as lost.
     pub(super) are_acknowledged: bool,
-    /// Whether any change of the data was not an `O_APPEND` write.
-    pub(super) has_other_than_appends: bool,
-    /// Whether the changes are a truncation to length 0 and later `O_APPEND` writes, which fit any version.
-    pub(super) empties_file: bool,
+    pub(super) kind: ChangeKind,
     /// The last attempt to commit the contents, if it lost a conflict.
     pub(super) refused: Option<BlobCommit>,
     /// The key and the number of the refused version that holds the contents.
@@ -45,7 +53,8 @@ impl<S: BlobStore> SessionState<S> {
     /// Returns the offset of the acknowledged changes, if they reach the end of the file without holes or stored bytes.
     fn start_of_own_bytes(&self) -> Option<u64> {
         let (from, size_bytes) = (self.unchanged_bytes, self.contents.size_bytes());
-        let replaces_all = self.pending.empties_file || !matches!(self.target.precondition, Precondition::Blob(_));
+        let replaces_all =
+            self.pending.kind == ChangeKind::Truncation || !matches!(self.target.precondition, Precondition::Blob(_));
         let are_contiguous =
             self.target.only_appends || ((replaces_all || self.has_only_appended()) && self.contents.hole_bytes() == 0);
         let are_pending = self.pending.are_acknowledged && !self.is_unlinked && from < size_bytes;

@@ -1,16 +1,28 @@
-//! The extended attributes that programs store, in the namespace `user`.
+//! Extended attributes: those that programs store, and the read-only `user.cairn.*` that describe a blob.
 
+use std::num::NonZeroUsize;
 use std::sync::Arc;
 
-use cairn_client::{ClientError, UserAttributeError};
-use cairn_proto::records::{Key, StampedEntry, UserAttributeChange, UserAttributeFault, UserAttributes};
+use cairn_client::{Anchoring, ClientError, UserAttributeError};
+use cairn_proto::records::{ChangeTime, Key, StampedEntry, UserAttributeChange, UserAttributeFault, UserAttributes};
+use lru::LruCache;
+use parking_lot::Mutex;
 
-use super::{FileSystem, computed_attributes, stale_if_key_changed};
+use super::FileSystem;
 use crate::filesystem::inodes::InodeFile;
 use crate::filesystem::names::Turn;
-use crate::filesystem::posix::{FsError, Inode, check_caller, while_caller_waits};
-use crate::filesystem::store::BlobStore;
+use crate::filesystem::posix::{FsError, Inode, check_caller, stale_if_key_changed, while_caller_waits};
+use crate::filesystem::store::{BlobStore, OpenBlob, Placement};
 use crate::filesystem::writing::{SessionState, WriteSession};
+
+/// Maximum number of files in the cache. Each has at most 4 KiB of names and values.
+const FILES_LIMIT: NonZeroUsize = NonZeroUsize::new(256).unwrap();
+/// The names of all supported extended attributes.
+pub const EXTENDED_ATTRIBUTES: [&str; 4] = [UUID, LAYOUT, NODES, HEALTH];
+const UUID: &str = "user.cairn.uuid";
+const LAYOUT: &str = "user.cairn.layout";
+const NODES: &str = "user.cairn.nodes";
+const HEALTH: &str = "user.cairn.health";
 
 /// The place where the extended attributes of an inode are kept.
 enum AttributeOwner<S: BlobStore> {
@@ -27,15 +39,15 @@ enum AttributeOwner<S: BlobStore> {
 impl<S: BlobStore> FileSystem<S> {
     /// Returns the stored extended attributes of `inode`. Fails with [`FsError::LookAgain`] if its key has another file.
     pub async fn user_attributes(&self, inode: Inode) -> Result<UserAttributes, FsError> {
-        self.at_current_key(inode, || self.user_attributes_at_known_key(inode)).await
+        self.names.at_current_key(inode, || self.user_attributes_at_known_key(inode)).await
     }
 
     async fn user_attributes_at_known_key(&self, inode: Inode) -> Result<UserAttributes, FsError> {
-        let _held = self.hold_inode(inode, Turn::AfterRenames).await?;
+        let _held = self.names.hold_inode(inode, Turn::AfterRenames).await?;
         match self.attribute_owner(inode).await? {
             AttributeOwner::Root => while_caller_waits(self.store.root_user_attributes()).await,
             AttributeOwner::Subdirectory => {
-                let record = self.current_directory(inode).await?;
+                let record = self.names.current_directory(inode).await?;
                 match record.path.marker().zip(record.marker) {
                     Some((key, marker)) => self.user_attributes_of(&key, &marker).await,
                     None => Ok(UserAttributes::default()),
@@ -52,7 +64,7 @@ impl<S: BlobStore> FileSystem<S> {
         if !while_caller_waits(self.store.allows_links_and_user_attributes()).await? {
             return Err(FsError::Unsupported { what: "storing extended attributes before all masters are upgraded" });
         }
-        self.at_current_key(inode, || self.change_user_attributes_at_known_key(inode, change)).await
+        self.names.at_current_key(inode, || self.change_user_attributes_at_known_key(inode, change)).await
     }
 
     async fn change_user_attributes_at_known_key(
@@ -60,18 +72,18 @@ impl<S: BlobStore> FileSystem<S> {
         inode: Inode,
         change: &UserAttributeChange,
     ) -> Result<(), FsError> {
-        let _held = self.hold_inode(inode, Turn::BeforeRenames).await?;
+        let _held = self.names.hold_inode(inode, Turn::BeforeRenames).await?;
         match self.attribute_owner(inode).await? {
             AttributeOwner::Subdirectory => {
                 // The masters would ignore a modification time that is older than the marker's new change time.
-                while_caller_waits(self.touches.flush()).await?;
-                let (key, marker) = self.ensure_marker(inode).await?;
+                while_caller_waits(self.names.touches.flush()).await?;
+                let (key, marker) = self.names.ensure_marker(inode, Anchoring::default()).await?;
                 let changed = self.change_stored_user_attributes(&key, marker.entry.file, change).await;
-                self.directories.outdate(key.as_str(), |_| true);
+                self.names.directories.outdate(key.as_str(), |_| true);
                 changed.map(drop)
             }
             AttributeOwner::Root => {
-                let _turn = self.directory_update_lock.lock().await;
+                let _turn = self.names.lock_root().await;
                 let current = while_caller_waits(self.store.root_user_attributes()).await?;
                 let changed = current.with_change(change).map_err(error_of)?;
                 while_caller_waits(self.store.set_root_user_attributes(&changed)).await
@@ -86,14 +98,14 @@ impl<S: BlobStore> FileSystem<S> {
     pub(crate) fn computed_attribute_names(&self, inode: Inode) -> Vec<&'static str> {
         // The kernel allows no attribute in the namespace `user` on a link or a special file.
         let file = self.inodes.attributes(inode).ok().filter(|file| file.attributes.is_regular());
-        file.map(|file| computed_attributes::names(file.size_bytes > file.hole_bytes)).unwrap_or_default()
+        file.map(|file| computed_names(file.size_bytes > file.hole_bytes)).unwrap_or_default()
     }
 
     async fn attribute_owner(&self, inode: Inode) -> Result<AttributeOwner<S>, FsError> {
         if inode.is_directory() {
             return Ok(if inode == Inode::ROOT { AttributeOwner::Root } else { AttributeOwner::Subdirectory });
         }
-        Ok(match self.current_inode_file(inode).await.ok_or(FsError::LookAgain)? {
+        Ok(match self.files.current_inode_file(inode).await.ok_or(FsError::LookAgain)? {
             InodeFile::Session(session) => AttributeOwner::Session(session),
             // The inode may show an older version of a file that is being written.
             InodeFile::Committed { key, entry } => match self.sessions.bound(&key) {
@@ -105,7 +117,8 @@ impl<S: BlobStore> FileSystem<S> {
 
     async fn stored_user_attributes(&self, key: &Key, file: u64) -> Result<UserAttributes, FsError> {
         // Unlike the attributes themselves, the entry can be read without the read right, and is usually cached.
-        let current = self.entry(key).await?.filter(|current| current.entry.file == file).ok_or(FsError::LookAgain)?;
+        let current =
+            self.names.entry(key).await?.filter(|current| current.entry.file == file).ok_or(FsError::LookAgain)?;
         self.user_attributes_of(key, &current).await
     }
 
@@ -171,6 +184,42 @@ impl<S: BlobStore> FileSystem<S> {
         state.note_user_attribute_change(&changed);
         Ok(())
     }
+
+    /// Returns an extended attribute of the file's last commit.
+    pub async fn extended_attribute(&self, inode: Inode, name: &str) -> Result<String, FsError> {
+        if inode.is_directory() || !EXTENDED_ATTRIBUTES.contains(&name) {
+            return Err(FsError::NoAttribute);
+        }
+        let last_commit = match self.inodes.get(inode).ok_or(FsError::LookAgain)? {
+            InodeFile::Session(session) => session.lock().await.last_commit(),
+            InodeFile::Committed { key, entry } => Some((key, entry.file)),
+        };
+        let (key, file) = last_commit.ok_or(FsError::NoAttribute)?;
+        // Never cached, because the state of the nodes can change at any time.
+        let found = self.store.open(&key).await?.filter(|found| found.entry().file == file);
+        found.and_then(|found| computed_value(name, &found)).ok_or(FsError::NoAttribute)
+    }
+}
+
+/// The extended attributes of recently read files. Every change raises a file's change time, so an entry is found only
+/// while it is current, and nothing is invalidated. Programs send several requests per attribute.
+pub(super) struct UserAttributeCache(Mutex<LruCache<u64, (ChangeTime, UserAttributes)>>);
+
+impl UserAttributeCache {
+    pub(super) fn new() -> Self {
+        Self(Mutex::new(LruCache::new(FILES_LIMIT)))
+    }
+
+    /// Returns the attributes of the file at the change time of `current`.
+    pub(super) fn get(&self, current: &StampedEntry) -> Option<UserAttributes> {
+        let mut files = self.0.lock();
+        files.get(&current.entry.file).filter(|(changed, _)| *changed == current.changed).map(|(_, all)| all.clone())
+    }
+
+    /// Caches the `attributes` that the store returned together with `found`.
+    pub(super) fn insert(&self, found: &StampedEntry, attributes: UserAttributes) {
+        self.0.lock().put(found.entry.file, (found.changed, attributes));
+    }
 }
 
 /// Returns the error that ext4 reports for `fault`.
@@ -179,5 +228,46 @@ fn error_of(fault: UserAttributeFault) -> FsError {
         UserAttributeFault::Exists => FsError::Exists,
         UserAttributeFault::Missing => FsError::NoAttribute,
         UserAttributeFault::TooLarge => ClientError::NoSpace { why: fault.to_string() }.into(),
+    }
+}
+
+/// Returns the names of a blob's attributes. A blob without stored data has no layout.
+fn computed_names(has_data: bool) -> Vec<&'static str> {
+    EXTENDED_ATTRIBUTES.into_iter().filter(|name| has_data || *name != LAYOUT).collect()
+}
+
+/// Returns the value of the attribute `name`, or `None` if the blob has no such attribute.
+fn computed_value(name: &str, blob: &impl OpenBlob) -> Option<String> {
+    match name {
+        UUID => Some(blob.entry().blob.to_string()),
+        LAYOUT => blob.layout().map(|layout| format!("{}+{}", layout.data(), layout.code())),
+        NODES => Some(blob.placement().nodes.join(",")),
+        HEALTH => Some(health(&blob.placement())),
+        _ => None,
+    }
+}
+
+fn health(placement: &Placement) -> String {
+    match placement {
+        Placement { chunks: 0, .. } => "kept by the masters".to_owned(),
+        Placement { unreadable: 0, chunks: 1, .. } => "the only chunk can be read".to_owned(),
+        Placement { chunks: 1, .. } => "the only chunk cannot be read".to_owned(),
+        Placement { unreadable: 0, chunks, .. } => format!("all of {chunks} chunks can be read"),
+        Placement { unreadable, chunks, .. } => format!("{unreadable} of {chunks} chunks cannot be read"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Placement, health};
+
+    #[test]
+    fn health_reports_unreadable_chunks() {
+        let placement = |chunks, unreadable| Placement { nodes: Vec::new(), chunks, unreadable };
+        assert_eq!(health(&placement(6, 0)), "all of 6 chunks can be read");
+        assert_eq!(health(&placement(6, 2)), "2 of 6 chunks cannot be read");
+        assert_eq!(health(&placement(1, 0)), "the only chunk can be read");
+        assert_eq!(health(&placement(1, 1)), "the only chunk cannot be read");
+        assert_eq!(health(&placement(0, 0)), "kept by the masters");
     }
 }

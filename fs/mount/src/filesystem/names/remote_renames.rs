@@ -1,18 +1,24 @@
-//! Gives sessions and open files the names to which other clients have renamed them.
+//! Follows the files and directories that other clients have renamed or removed.
 //!
-//! Only names depend on this. A commit reaches its file through its anchor, whatever the mount knows.
+//! The watch makes an object a *suspect* until the store has been asked. Only names depend on this: a commit reaches
+//! its file through its anchor, whatever the mount knows. A directory is identified by its marker.
 
+use std::collections::HashMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use cairn_client::Anchor;
+use cairn_client::{Anchor, FollowedKey, FoundName};
 use cairn_proto::records::{Key, KeyChange, KeyEvent};
+use parking_lot::Mutex;
 use tokio::time::timeout;
 
-use super::FileSystem;
+use super::Namespace;
+use super::directory_path::DirectoryPath;
+use super::directory_table::{DirectoryRecord, DirectoryStamp, DirectoryState};
+use super::guards::Turn;
 use crate::filesystem::inodes::InodeFile;
 use crate::filesystem::kernel::Invalidation;
-use crate::filesystem::names::{Suspect, Turn};
 use crate::filesystem::posix::{FsError, Inode, while_caller_waits};
 use crate::filesystem::store::BlobStore;
 use crate::filesystem::writing::WriteSession;
@@ -20,9 +26,53 @@ use crate::filesystem::writing::WriteSession;
 /// The longest time for which suspects delay the watch. The remaining ones are followed after its next message.
 const FOLLOW_TIME_LIMIT: Duration = Duration::from_millis(500);
 
-impl<S: BlobStore> FileSystem<S> {
+/// An object whose key may be outdated.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+enum Suspect {
+    /// The write session with this number.
+    Session(u64),
+    /// A directory, or a committed file that is open.
+    Inode(Inode),
+}
+
+/// The suspects of a mount, each with the ticket of its latest report.
+#[derive(Default)]
+pub(super) struct MoveSuspects {
+    tickets: Mutex<HashMap<Suspect, u64>>,
+    next_ticket: AtomicU64,
+    removals: AtomicU64,
+}
+
+impl MoveSuspects {
+    fn add(&self, suspect: Suspect) {
+        self.tickets.lock().insert(suspect, self.next_ticket.fetch_add(1, Ordering::Relaxed));
+    }
+
+    fn contains(&self, suspect: Suspect) -> bool {
+        self.tickets.lock().contains_key(&suspect)
+    }
+
+    fn list(&self) -> Vec<(Suspect, u64)> {
+        self.tickets.lock().iter().map(|(suspect, ticket)| (*suspect, *ticket)).collect()
+    }
+
+    /// Removes a suspect, unless it has been reported again since it got `ticket`.
+    fn clear(&self, suspect: Suspect, ticket: u64) {
+        let mut tickets = self.tickets.lock();
+        if tickets.get(&suspect) == Some(&ticket) {
+            tickets.remove(&suspect);
+        }
+    }
+
+    /// Counts a report that a key may have lost its file.
+    fn count_removal(&self) {
+        self.removals.fetch_add(1, Ordering::SeqCst);
+    }
+}
+
+impl<S: BlobStore> Namespace<S> {
     /// Records the objects that another client's change may have renamed or deleted.
-    pub(super) fn suspect_moves(&self, change: &KeyChange) {
+    pub(crate) fn suspect_moves(&self, change: &KeyChange) {
         let key = &change.key;
         let file = match &change.event {
             KeyEvent::Attributes(_) => return,
@@ -51,7 +101,7 @@ impl<S: BlobStore> FileSystem<S> {
     }
 
     /// Records all sessions and open files as suspects. Directories are compared with the store when they are used.
-    pub(super) fn suspect_all_files(&self) {
+    pub(crate) fn suspect_all_files(&self) {
         self.suspects.count_removal();
         let sessions = self.sessions.live().into_iter().map(|session| Suspect::Session(session.number()));
         for suspect in sessions.chain(self.inodes.with_readers().into_iter().map(Suspect::Inode)) {
@@ -60,7 +110,7 @@ impl<S: BlobStore> FileSystem<S> {
     }
 
     /// Asks the store about the suspects, for a limited time.
-    pub(super) async fn follow_suspects(&self) {
+    pub(crate) async fn follow_suspects(&self) {
         let mut suspects = self.suspects.list();
         // A session that only waits for a repeated open must keep its name until then.
         suspects.retain(|(suspect, _)| match suspect {
@@ -106,7 +156,7 @@ impl<S: BlobStore> FileSystem<S> {
     }
 
     /// Updates the name of a session. Returns true if it has changed.
-    pub(super) async fn follow_session(&self, session: &Arc<WriteSession<S>>) -> Result<bool, FsError> {
+    pub(crate) async fn follow_session(&self, session: &Arc<WriteSession<S>>) -> Result<bool, FsError> {
         let known = session.name();
         let Some(anchor) = session.anchor().filter(|_| session.was_opened()) else { return Ok(false) };
         let Some(followed) = while_caller_waits(self.store.cluster().follow_key(&known.key, anchor)).await? else {
@@ -130,7 +180,7 @@ impl<S: BlobStore> FileSystem<S> {
 
     /// Updates the key of a file that is open. Returns true if it has changed. Any other file is reached by its name,
     /// which the kernel must look up again.
-    pub(super) async fn follow_file(&self, inode: Inode) -> Result<bool, FsError> {
+    pub(crate) async fn follow_file(&self, inode: Inode) -> Result<bool, FsError> {
         let (key, file) = match self.inodes.in_use(self.inodes.home(inode)).into_iter().find(|used| used.0 == inode) {
             None => return Ok(false),
             Some((_, InodeFile::Session(session))) => return self.follow_session(&session).await,
@@ -143,28 +193,28 @@ impl<S: BlobStore> FileSystem<S> {
             self.forget_name(&key);
             self.inodes.mark_moved(inode);
             self.inodes.relocate(inode, &moved);
-            self.invalidate_later(vec![Invalidation::Attributes(inode)]);
+            self.kernel.invalidate_later(vec![Invalidation::Attributes(inode)]);
         }
         Ok(true)
     }
 
     /// Returns the key of `inode` if another client has taken a name from the file while it was open.
-    pub(super) async fn key_if_moved(&self, inode: Inode, caller: u32) -> Result<Option<Key>, FsError> {
+    pub(crate) async fn key_if_moved(&self, inode: Inode, caller: u32) -> Result<Option<Key>, FsError> {
         let has_just_moved = match self.inodes.get(inode) {
             Some(InodeFile::Session(session)) if session.stored().is_some() => self.follow_session(&session).await?,
             _ => false,
         };
         // The repeated request of caller 0 cannot be recognised, and would be refused again.
         let has_moved = has_just_moved || (caller != 0 && self.inodes.has_moved_while_open(inode));
-        Ok(if has_moved { self.inodes.get(inode).map(|node| node.key()) } else { None })
+        Ok(if has_moved { self.inodes.key(inode) } else { None })
     }
 
     /// Runs a request on `inode`, and repeats it if it failed because the file is open and has been renamed.
-    pub(super) async fn at_current_key<T, F>(&self, inode: Inode, request: impl Fn() -> F) -> Result<T, FsError>
+    pub(crate) async fn at_current_key<T, F>(&self, inode: Inode, request: impl Fn() -> F) -> Result<T, FsError>
     where
         F: Future<Output = Result<T, FsError>>,
     {
-        let key = || self.inodes.get(inode).map(|node| node.key());
+        let key = || self.inodes.key(inode);
         let known = key();
         match request().await {
             Err(FsError::LookAgain) => {}
@@ -174,7 +224,7 @@ impl<S: BlobStore> FileSystem<S> {
     }
 
     /// Takes `key` from its session if there is a sign that the session's file has left it.
-    pub(super) async fn release_vacated_key(&self, key: &Key) -> Result<(), FsError> {
+    pub(crate) async fn release_vacated_key(&self, key: &Key) -> Result<(), FsError> {
         let Some(session) = self.sessions.bound(key) else { return Ok(()) };
         let entries = session.stored().zip(self.store.known_stamped_entry(key));
         if entries.is_some_and(|(own, known)| own.file != known.entry.file)
@@ -186,7 +236,7 @@ impl<S: BlobStore> FileSystem<S> {
     }
 
     /// Moves the session of `file` to `key`, under which a lookup has found the file.
-    pub(super) async fn fetch_session(&self, key: &Key, file: u64) -> Result<(), FsError> {
+    pub(crate) async fn fetch_session(&self, key: &Key, file: u64) -> Result<(), FsError> {
         for (_, node) in self.used_elsewhere(key, file) {
             if let InodeFile::Session(session) = node {
                 self.follow_session(&session).await?;
@@ -204,5 +254,110 @@ impl<S: BlobStore> FileSystem<S> {
             node => node.key() != *key,
         });
         used
+    }
+
+    /// Returns the number of reports that a key may have lost its file. A session that starts during one may have been
+    /// missed by it.
+    pub(crate) fn removals(&self) -> u64 {
+        self.suspects.removals.load(Ordering::SeqCst)
+    }
+
+    /// Makes a new session a suspect if the watch may have reported the rename of its file before it was bound.
+    pub(crate) fn suspect_if_missed(&self, session: &WriteSession<S>, removals_before: u64) {
+        if self.removals() != removals_before {
+            self.suspects.add(Suspect::Session(session.number()));
+        }
+    }
+
+    /// Updates the path of a directory that is detached or a suspect. The caller must hold no path.
+    pub(super) async fn update_path(&self, inode: Inode) -> Result<(), FsError> {
+        if inode == Inode::ROOT {
+            return Ok(());
+        }
+        if self.directories.get(inode)?.state == DirectoryState::Detached {
+            let _held = self.hold_inode(inode, Turn::AfterRenames).await?;
+            self.current_directory(inode).await?;
+        } else if self.suspects.contains(Suspect::Inode(inode)) {
+            let _held = self.hold_inode(inode, Turn::AfterRenames).await?;
+            self.follow_directory(inode).await?;
+        }
+        Ok(())
+    }
+
+    /// Moves a directory to the current path of its marker. Returns true if it has moved.
+    pub(crate) async fn follow_directory(&self, inode: Inode) -> Result<bool, FsError> {
+        let path = || self.directories.path(inode).ok();
+        let known = path();
+        self.follow_marker(inode).await?;
+        Ok(path() != known)
+    }
+
+    /// Finds out what became of a directory if `found`, which the store has under its name, is something else. A
+    /// replaced directory does not count as removed, because only ESTALE makes the kernel look its name up again.
+    pub(super) async fn trace_directory(
+        &self,
+        (inode, record): (Inode, &DirectoryRecord),
+        found: &FoundName,
+    ) -> Result<(), FsError> {
+        if (record.state == DirectoryState::Detached || record.is_replaced_by(found.directory))
+            && self.follow_marker(inode).await?
+            && found.directory.is_none()
+            && found.file.is_none()
+        {
+            self.directories.mark_removed(inode);
+            self.kernel.invalidate_later(self.directory_invalidations(record.path.as_str(), inode));
+        }
+        Ok(())
+    }
+
+    /// Moves a directory to the current path of its marker. Returns true if the marker is deleted.
+    async fn follow_marker(&self, inode: Inode) -> Result<bool, FsError> {
+        let (stamp, record) = (self.directories.stamp(), self.directories.get(inode).ok());
+        let Some((key, marker)) = record.and_then(|record| record.path.marker().zip(record.marker)) else {
+            return Ok(false);
+        };
+        let followed =
+            while_caller_waits(self.store.cluster().follow_key(&key, Anchor::File(marker.entry.file))).await?;
+        if let Some(FollowedKey { key: Some(current), exists: true, .. }) = &followed
+            && current.as_str().ends_with('/')
+        {
+            self.move_directory(inode, &DirectoryPath::of_marker(current), stamp);
+        }
+        Ok(followed.is_some_and(|followed| !followed.exists))
+    }
+
+    pub(super) fn move_directory(&self, inode: Inode, to: &DirectoryPath, stamp: DirectoryStamp) {
+        let Some((from, directories)) = self.directories.relocate(inode, to, stamp) else { return };
+        let Some(marker) = from.marker() else { return };
+        self.kernel.names_changed();
+        let moved = |key: &Key| self.checked_key(&from.moved(key.as_str(), to)).ok();
+        let anchors: Vec<Anchor> = directories.iter().filter_map(|inode| self.anchor_in(*inode)).collect();
+        for session in self.sessions.below(&marker) {
+            // The store does not have a new file, so no lookup would bring its session along.
+            let known = session.name();
+            if let Some(anchor) = session.anchor().filter(|anchor| anchors.contains(anchor))
+                && known.key.as_str().starts_with(from.as_str())
+            {
+                let followed = FollowedKey::new(moved(&known.key), true);
+                if self.sessions.relocate(&session, (&known, anchor), &followed) && !session.name().is_displaced {
+                    self.inodes.relocate(session.inode(), &session.key());
+                }
+            }
+            self.suspects.add(Suspect::Session(session.number()));
+        }
+        let new_parent = self.entry_of_directory(to.as_str()).map(|(parent, _)| parent);
+        let old_name = self.entry_of_directory(from.as_str()).map(|(parent, name)| {
+            // During a rename the kernel cannot move a cached name to another parent, so that name must go.
+            if Some(parent) == new_parent {
+                Invalidation::DirectoryName(parent, name)
+            } else {
+                Invalidation::name(parent, name)
+            }
+        });
+        let old_name = old_name.filter(|_| self.directories.inode_at(from.as_str()).is_none());
+        // The watch reports the files under their old keys, which no longer lead to the kernel's names.
+        let files = self.inodes.keys_below(&marker).into_iter().filter_map(|key| self.name_invalidation(&moved(&key)?));
+        let attributes = directories.into_iter().map(Invalidation::Attributes);
+        self.kernel.invalidate_later(old_name.into_iter().chain(attributes).chain(files).collect());
     }
 }

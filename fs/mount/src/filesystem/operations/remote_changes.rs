@@ -1,20 +1,25 @@
-//! Shows other clients' changes of a file that is open for writing on this mount.
+//! Shows other clients' changes: invalidates the kernel's caches for watch events, and moves write sessions to newer
+//! versions.
 //!
-//! The store is queried without the session's lock, so that a `stat` during an outage cannot make a write time out.
+//! The store is queried without a session's lock, so that a `stat` during an outage cannot make a write time out.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cairn_client::ClientError;
-use cairn_proto::records::{KeyEntry, StampedEntry};
+use cairn_client::{ClientError, WatchEvent};
+use cairn_proto::records::{Key, KeyChange, KeyEntry, KeyEvent, StampedEntry};
 use tokio::time::timeout;
 
 use super::FileSystem;
-use crate::filesystem::inodes::{InodeFile, extends};
+use crate::filesystem::inodes::extends;
+use crate::filesystem::kernel::Invalidation;
 use crate::filesystem::posix::{FsError, Inode, OpenMode, while_caller_waits};
-use crate::filesystem::store::{BlobStore, OpenBlob};
+use crate::filesystem::store::{BlobStore, OpenBlob, StoreWatch};
 use crate::filesystem::writing::WriteSession;
 
+/// The delay before retrying a failed watch.
+const WATCH_RETRY_DELAY: Duration = Duration::from_secs(5);
 /// The time after which a `stat` reports the session's own state. The watch detects an outage within the same time.
 const STAT_TIMEOUT: Duration = Duration::from_secs(3);
 /// The maximum number of comparisons for one open. One fails only if the session commits or moves during it.
@@ -32,12 +37,121 @@ struct StoredChange<B> {
 }
 
 impl<S: BlobStore> FileSystem<S> {
-    /// Returns the session that writes the file of `inode`.
-    pub(super) fn session_of_inode(&self, inode: Inode) -> Option<Arc<WriteSession<S>>> {
-        match self.inodes.get(inode)? {
-            InodeFile::Session(session) => Some(session),
-            InodeFile::Committed { key, .. } => self.session_of_file(inode, &key),
+    /// Watches the store and invalidates the kernel's caches for each change by another client. Runs until dropped.
+    pub async fn watch_changes(&self) {
+        let mut watch = self.store.watch();
+        loop {
+            match watch.next().await {
+                Ok(event) => {
+                    self.apply_watch_event(&event).await;
+                    self.record_watch_progress(Some(&event));
+                }
+                Err(error) => {
+                    tracing::warn!(%error, "watch failed; retrying, and caching names for only 1 s until it succeeds");
+                    self.handle_watch_gap().await;
+                    self.record_watch_progress(None);
+                    tokio::time::sleep(WATCH_RETRY_DELAY).await;
+                }
+            }
         }
+    }
+
+    /// Waits until the watch of [`FileSystem::watch_changes`] is connected. From then on the kernel may cache names for
+    /// longer.
+    pub async fn wait_for_watch(&self) {
+        self.kernel.wait_for_watch().await;
+    }
+
+    async fn apply_watch_event(&self, event: &WatchEvent) {
+        match event {
+            WatchEvent::Begun { .. } => {}
+            WatchEvent::Changes { changes, .. } => self.apply_remote_changes(changes).await,
+            WatchEvent::HistoryLost { applied_index } => {
+                tracing::info!(applied_index, "watch missed some changes; invalidating all cached names");
+                self.names.suspect_all_files();
+                // Any of these files may have been recoded meanwhile.
+                self.sessions.live().into_iter().for_each(WriteSession::keep_last_commit);
+                self.handle_watch_gap().await;
+            }
+            WatchEvent::CutOff => {
+                tracing::warn!("watch disconnected; caching names for 1 s until it reconnects");
+                self.handle_watch_gap().await;
+                return;
+            }
+        }
+        if !self.kernel.is_watched() {
+            self.kernel.set_watched(true);
+            tracing::info!("watch connected");
+        }
+        self.names.follow_suspects().await;
+    }
+
+    async fn apply_remote_changes(&self, changes: &[KeyChange]) {
+        let (mut listing_changed, mut of_directories) = (false, HashSet::new());
+        for change in changes.iter().filter(|change| !self.store.made_change(change.index)) {
+            self.names.suspect_moves(change);
+            listing_changed |= change.event.changes_listing();
+            // First make the responses in flight uncacheable, then invalidate what is already cached.
+            if change.event.changes_listing() {
+                self.kernel.names_changed();
+            } else {
+                self.kernel.entry_changed();
+            }
+            if let KeyEvent::Replaced(entry) = &change.event
+                && let Some(session) = self.sessions.bound(&change.key).filter(|open| open.was_recoded_to(entry))
+            {
+                session.keep_last_commit();
+            }
+            if self.features.directories {
+                of_directories.extend(self.names.outdate_directories(change));
+            }
+            self.kernel.invalidate_all(self.invalidations_for(change)).await;
+        }
+        let listings = if listing_changed { self.kernel.open_listings() } else { Vec::new() };
+        for what in of_directories.into_iter().chain(listings) {
+            self.kernel.invalidate(what).await;
+        }
+    }
+
+    /// Returns the invalidations that `change` requires. An inode moves to a new version when the kernel next requests
+    /// its attributes.
+    fn invalidations_for(&self, change: &KeyChange) -> Vec<Invalidation> {
+        let inode = self.inodes.inode_for_key(&change.key);
+        let attributes = || inode.map(Invalidation::Attributes).into_iter();
+        let name = || self.names.name_invalidation(&change.key);
+        let written = self.sessions.bound(&change.key);
+        match &change.event {
+            KeyEvent::Attributes(entry) => {
+                let inode = inode.or_else(|| Inode::of_file(entry.file).ok());
+                inode.map(Invalidation::Attributes).into_iter().collect()
+            }
+            // The kernel does not cache missing names, but an escaped key may have been shown under this name.
+            KeyEvent::Created(_) => self.names.escaped_key(&change.key).and_then(|_| name()).into_iter().collect(),
+            // A file with a write session on this mount keeps its name as long as the key still points to that file.
+            KeyEvent::Replaced(entry) if written.as_ref().is_some_and(|session| session.is_of_file(entry)) => {
+                attributes().collect()
+            }
+            KeyEvent::Replaced(entry) => self.inodes.invalidations_for_commit(&change.key, name(), entry),
+            KeyEvent::Removed => name().into_iter().chain(attributes()).collect(),
+        }
+    }
+
+    /// Handles a gap in the watch: switches to short cache timeouts and invalidates everything that is cached.
+    pub(super) async fn handle_watch_gap(&self) {
+        self.kernel.set_watched(false);
+        for (path, inode) in self.names.directories.outdate_all().into_iter().filter(|(_, inode)| *inode != Inode::ROOT)
+        {
+            self.kernel.invalidate_all(self.names.directory_invalidations(path.as_str(), inode)).await;
+        }
+        let keys: Vec<Key> = self.inodes.keys();
+        for name in keys.iter().filter_map(|key| self.names.name_invalidation(key)) {
+            self.kernel.invalidate(name).await;
+        }
+        // A descriptor needs no name, and would keep its cached length.
+        for inode in self.inodes.with_readers() {
+            self.kernel.invalidate(Invalidation::Attributes(inode)).await;
+        }
+        self.kernel.invalidate_all(self.kernel.open_listings()).await;
     }
 
     /// Applies the changes that the watch has reported. Never fails, because programs call `stat` between their writes,
@@ -49,7 +163,7 @@ impl<S: BlobStore> FileSystem<S> {
         }
         let (stamp, key, base) = (self.kernel.stamp(), session.key(), session.stored());
         let updating = async {
-            let Some(current) = self.entry(&key).await? else { return Ok(true) };
+            let Some(current) = self.names.entry(&key).await? else { return Ok(true) };
             self.update(session, base, current, false).await
         };
         // Cancelling is safe because no appends are copied.
@@ -63,7 +177,7 @@ impl<S: BlobStore> FileSystem<S> {
     /// Makes the session of `inode` show all that is committed. Returns false if the kernel must look the name up again,
     /// because the file is shorter or has lost the name.
     pub(super) async fn update_for_open(&self, inode: Inode, mode: OpenMode) -> Result<bool, FsError> {
-        let Some(session) = self.session_of_inode(inode) else { return Ok(true) };
+        let Some(session) = self.files.session_of_inode(inode) else { return Ok(true) };
         let is_current = !may_hide_changes(&session) || Box::pin(self.compare_for_open(&session, mode)).await?;
         // The watch may have taken the name since the lookup. The repeated request of caller 0 cannot be recognised.
         let is_displaced = session.name().is_displaced && session.anchor().is_some() && !session.has_ended();
@@ -80,7 +194,7 @@ impl<S: BlobStore> FileSystem<S> {
             let base = session.stored();
             let current = while_caller_waits(self.store.stamped_entry(&session.key())).await?;
             let Some(current) = current.filter(|current| is_version_of(base, &current.entry)) else {
-                return Ok(base.is_none() || !self.follow_session(session).await?);
+                return Ok(base.is_none() || !self.names.follow_session(session).await?);
             };
             match self.update(session, base, current, true).await {
                 Ok(false) => {}
@@ -144,10 +258,10 @@ impl<S: BlobStore> FileSystem<S> {
             if is_overwritten {
                 self.inodes.pin_readers_of(session, change.overwritten.as_ref());
             }
-            self.publish(session, &mut state, None);
+            self.files.publish(session, &mut state, None);
         }
         drop(state);
-        self.budget.notify_idle();
+        self.files.budget.notify_idle();
         moved.map(|()| true)
     }
 

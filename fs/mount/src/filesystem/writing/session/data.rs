@@ -8,6 +8,7 @@ use cairn_client::{ClientError, Precondition};
 use cairn_codec::Digest;
 
 use super::limits::PlannedSize;
+use super::losses::ChangeKind;
 use super::{ContentChange, SessionState};
 use crate::filesystem::posix::{FsError, check_caller};
 use crate::filesystem::store::{BlobStore, REPLACE_RIGHTS};
@@ -29,7 +30,8 @@ impl<S: BlobStore> SessionState<S> {
             self.commit_before_nodes_fill(data.len()).await?;
         }
         let only_appends = self.target.only_appends && offset.is_none();
-        let empties_file = self.pending.empties_file && offset.is_none();
+        let keeps_kind = is_appending || (self.pending.kind == ChangeKind::Truncation && offset.is_none());
+        let kind = if keeps_kind { self.pending.kind } else { ChangeKind::Other };
         let offset = offset.unwrap_or_else(|| self.contents.size_bytes());
         let end = offset.saturating_add(data.len() as u64);
         self.contents.check_size(end)?;
@@ -45,8 +47,7 @@ impl<S: BlobStore> SessionState<S> {
             self.drop_privileges();
         }
         self.note_change(offset);
-        (self.target.only_appends, self.pending.empties_file) = (only_appends, empties_file);
-        self.pending.has_other_than_appends = !is_appending;
+        (self.target.only_appends, self.pending.kind) = (only_appends, kind);
         self.begin_change();
         let written = match self.contents.write(&self.target, offset, data.clone()).await {
             // The last row of the last commit could not be read, so nothing was written yet.
@@ -92,7 +93,7 @@ impl<S: BlobStore> SessionState<S> {
             return Ok(());
         }
         self.note_change(size_bytes);
-        self.pending.empties_file = size_bytes == 0;
+        self.pending.kind = if size_bytes == 0 { ChangeKind::Truncation } else { ChangeKind::Other };
         self.begin_change();
         let resized = self.contents.resize(&self.target, size_bytes, digest).await;
         self.end_change(resized).await
@@ -161,7 +162,7 @@ impl<S: BlobStore> SessionState<S> {
             // Dropping the open segment aborts it in the background.
             drop(self.contents.drop_all());
             self.claim.release_bytes();
-        } else if self.shadows {
+        } else if self.shadows() {
             // The session began empty, but with the attributes of the file that it replaces.
             self.touch();
         }
@@ -224,8 +225,7 @@ impl<S: BlobStore> SessionState<S> {
     pub(super) fn note_change(&mut self, offset: u64) {
         let size_before = self.contents.size_bytes();
         self.unchanged_bytes = self.unchanged_bytes.min(offset);
-        self.pending.has_other_than_appends = true;
-        (self.target.only_appends, self.pending.empties_file) = (false, false);
+        (self.target.only_appends, self.pending.kind) = (false, ChangeKind::Other);
         self.add_change(ContentChange { from: offset.min(size_before), size_before, overwrites: offset < size_before });
     }
 

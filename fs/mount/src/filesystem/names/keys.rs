@@ -2,11 +2,14 @@
 
 use std::ffi::OsStr;
 
-use cairn_proto::records::Key;
+use cairn_client::ClientError;
+use cairn_proto::records::{Key, StampedEntry};
 
-use super::FileSystem;
+use super::Namespace;
+use super::directory_path::{DirectoryPath, split_key};
+use super::flat_names::{escaped_key, key_of, name_of, text_of};
+use super::guards::{SubtreeGuard, Turn};
 use crate::filesystem::kernel::Invalidation;
-use crate::filesystem::names::{DirectoryPath, SubtreeGuard, Turn, escaped_key, key_of, name_of, split_key, text_of};
 use crate::filesystem::posix::{FsError, Inode};
 use crate::filesystem::store::BlobStore;
 use crate::tree_names::{self, ParsedName};
@@ -16,23 +19,23 @@ const SEARCH_PAGE_ENTRIES: u32 = 1000;
 
 /// The keys that a name in a directory stands for.
 #[derive(Debug, Clone)]
-pub(super) struct NamedKeys {
+pub(crate) struct NamedKeys {
     /// The key of a file with this name, if a file can have it.
-    pub(super) file: Option<Key>,
+    pub(crate) file: Option<Key>,
     /// The marker of a directory with this name, if a directory can have it.
-    pub(super) marker: Option<Key>,
+    pub(crate) marker: Option<Key>,
     /// Whether this is the name of a file whose plain name belongs to a directory.
-    pub(super) is_shadowed: bool,
+    pub(crate) is_shadowed: bool,
 }
 
 impl NamedKeys {
     /// Returns the key for a file with this name.
-    pub(super) fn file(&self) -> Result<Key, FsError> {
+    pub(crate) fn file(&self) -> Result<Key, FsError> {
         self.file.clone().ok_or_else(|| FsError::InvalidName { why: "only a directory can have this name".to_owned() })
     }
 
     /// Returns the marker for a directory with this name.
-    pub(super) fn marker(&self) -> Result<Key, FsError> {
+    pub(crate) fn marker(&self) -> Result<Key, FsError> {
         self.marker.clone().ok_or_else(|| match &self.file {
             Some(file) if !self.is_shadowed => {
                 FsError::NameTooLong { length_bytes: file.as_str().len() + 1, limit_bytes: file.as_str().len() }
@@ -42,11 +45,11 @@ impl NamedKeys {
     }
 }
 
-impl<S: BlobStore> FileSystem<S> {
-    /// Returns the keys for `name` in `parent`. The caller must hold the name with [`FileSystem::hold_names`].
-    pub(super) async fn keys_of(&self, parent: Inode, name: &OsStr) -> Result<NamedKeys, FsError> {
+impl<S: BlobStore> Namespace<S> {
+    /// Returns the keys for `name` in `parent`. The caller must hold the name with [`Namespace::hold_names`].
+    pub(crate) async fn keys_of(&self, parent: Inode, name: &OsStr) -> Result<NamedKeys, FsError> {
         let path = self.directories.path(parent)?;
-        if !self.features.directories {
+        if !self.is_tree {
             return Ok(NamedKeys { file: Some(key_of(name)?), marker: None, is_shadowed: false });
         }
         let name = text_of(name)?;
@@ -77,7 +80,7 @@ impl<S: BlobStore> FileSystem<S> {
 
     /// Returns the key of the existing or new file with these keys. On a flat mount that is the key with the same text
     /// as the name if it exists, and otherwise the key whose escaped form is the name.
-    pub(super) async fn existing_key(&self, keys: &NamedKeys) -> Result<Key, FsError> {
+    pub(crate) async fn existing_key(&self, keys: &NamedKeys) -> Result<Key, FsError> {
         let name = keys.file()?;
         let Some(key) = self.escaped_key(&name) else { return Ok(name) };
         if self.sessions.bound(&name).is_some() || self.store.stamped_entry(&name).await?.is_some() {
@@ -88,12 +91,12 @@ impl<S: BlobStore> FileSystem<S> {
     }
 
     /// Returns the key that a flat mount shows under the text of `name` if there is no key with that text.
-    pub(super) fn escaped_key(&self, name: &Key) -> Option<Key> {
-        if self.features.directories { None } else { escaped_key(name) }
+    pub(crate) fn escaped_key(&self, name: &Key) -> Option<Key> {
+        if self.is_tree { None } else { escaped_key(name) }
     }
 
     /// Converts a path to a key. Fails if the path is too long.
-    pub(super) fn checked_key(&self, path: &str) -> Result<Key, FsError> {
+    pub(crate) fn checked_key(&self, path: &str) -> Result<Key, FsError> {
         let limit_bytes = self.store.key_limit_bytes();
         if path.len() > limit_bytes {
             return Err(FsError::NameTooLong { length_bytes: path.len(), limit_bytes });
@@ -128,7 +131,7 @@ impl<S: BlobStore> FileSystem<S> {
     }
 
     /// Prevents the rename of any directory at or above these names until the guard is dropped.
-    pub(super) async fn hold_names(&self, names: &[(Inode, &OsStr)]) -> Result<Option<SubtreeGuard<'_>>, FsError> {
+    pub(crate) async fn hold_names(&self, names: &[(Inode, &OsStr)]) -> Result<Option<SubtreeGuard<'_>>, FsError> {
         for (parent, _) in names {
             self.update_path(*parent).await?;
         }
@@ -138,7 +141,7 @@ impl<S: BlobStore> FileSystem<S> {
     }
 
     /// Prevents the rename of any directory at or above `inode` until the guard is dropped.
-    pub(super) async fn hold_inode(&self, inode: Inode, turn: Turn) -> Result<Option<SubtreeGuard<'_>>, FsError> {
+    pub(crate) async fn hold_inode(&self, inode: Inode, turn: Turn) -> Result<Option<SubtreeGuard<'_>>, FsError> {
         let path = || {
             if inode.is_directory() {
                 self.directories.get(inode).ok().map(|directory| directory.path.to_string())
@@ -154,12 +157,12 @@ impl<S: BlobStore> FileSystem<S> {
         turn: Turn,
         paths: impl Fn() -> Result<Vec<String>, FsError>,
     ) -> Result<Option<SubtreeGuard<'_>>, FsError> {
-        if self.features.directories { self.subtrees.share(turn, paths).await.map(Some) } else { Ok(None) }
+        if self.is_tree { self.subtrees.share(turn, paths).await.map(Some) } else { Ok(None) }
     }
 
     /// Returns the directory and the name under which the kernel may have cached the file `key`.
     fn entry_of_file(&self, key: &Key) -> Option<(Inode, String)> {
-        if !self.features.directories {
+        if !self.is_tree {
             return Some((Inode::ROOT, name_of(key)?));
         }
         let (path, component) = split_key(key.as_str());
@@ -176,12 +179,12 @@ impl<S: BlobStore> FileSystem<S> {
     }
 
     /// Returns the invalidation of the name of the file `key`.
-    pub(super) fn name_invalidation(&self, key: &Key) -> Option<Invalidation> {
+    pub(crate) fn name_invalidation(&self, key: &Key) -> Option<Invalidation> {
         self.entry_of_file(key).map(|(parent, name)| Invalidation::name(parent, name))
     }
 
     /// Invalidates the name of the file `key` without waiting.
-    pub(super) fn forget_name(&self, key: &Key) {
+    pub(crate) fn forget_name(&self, key: &Key) {
         self.forget_entry(self.entry_of_file(key));
     }
 
@@ -191,6 +194,29 @@ impl<S: BlobStore> FileSystem<S> {
             Some((cache, (Inode::ROOT, name))) => cache.forget_name(&name),
             Some((cache, (parent, name))) => cache.forget_name_in(parent, &name),
             None => {}
+        }
+    }
+
+    /// Waits until no request uses a key below the result of `paths`, and keeps further requests out.
+    pub(crate) async fn hold_for_rename(
+        &self,
+        paths: impl Fn() -> Result<Vec<String>, FsError>,
+    ) -> Result<SubtreeGuard<'_>, FsError> {
+        self.subtrees.exclude(paths).await
+    }
+
+    /// Returns the entry of `key` from the cache, or fetches it from the store.
+    pub(crate) async fn entry(&self, key: &Key) -> Result<Option<StampedEntry>, ClientError> {
+        match self.store.known_stamped_entry(key) {
+            Some(known) => Ok(Some(known)),
+            None => self.store.stamped_entry(key).await,
+        }
+    }
+
+    /// Asks the kernel to evict the oldest inode if the inode limit is exceeded.
+    pub(crate) fn limit_inodes(&self) {
+        if let Some(key) = self.inodes.eviction_candidate() {
+            self.forget_name(&key);
         }
     }
 }

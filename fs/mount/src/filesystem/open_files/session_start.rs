@@ -1,0 +1,216 @@
+//! Starts write sessions, and keeps them for the opens that the kernel will repeat.
+
+use std::sync::Arc;
+
+use cairn_client::{Anchoring, ClientError, Precondition};
+use cairn_proto::records::{Attributes, Key, KeyEntry};
+use tokio::time::Instant;
+
+use super::OpenFiles;
+use super::session_end::end_session;
+use crate::filesystem::kernel::REPEATED_OPEN_TIMEOUT;
+use crate::filesystem::posix::{FsError, Inode, OpenMode, check_caller, stale_if_key_changed, while_caller_waits};
+use crate::filesystem::store::{BlobStore, OpenBlob, OpenSegment, REPLACE_RIGHTS};
+use crate::filesystem::writing::{CommitTarget, Contents, SessionParams, WriteSession};
+
+/// The maximum number of attempts to reserve a session for a repeated open. An attempt fails only if the key's file
+/// changes during it.
+const RESERVE_SESSION_ATTEMPTS: usize = 16;
+
+/// A write session that an open has started or joined.
+pub(crate) struct StartedSession<S: BlobStore> {
+    pub(crate) session: Arc<WriteSession<S>>,
+    /// Whether the session's inode showed a longer version before.
+    pub(crate) has_shrunk: bool,
+}
+
+impl<S: BlobStore> OpenFiles<S> {
+    /// Starts a write session for a new file.
+    pub(crate) async fn begin_new(
+        &self,
+        (key, anchoring): (&Key, Anchoring),
+        attributes: Attributes,
+        is_exclusive: bool,
+    ) -> Result<Arc<WriteSession<S>>, FsError> {
+        // Without the right to replace, losing a race for the name must fail the open and not the commit.
+        let must_be_new = is_exclusive
+            || match self.store.check_rights(key, REPLACE_RIGHTS).await {
+                Err(ClientError::AccessDenied { .. }) => true,
+                checked => checked.map(|()| false)?,
+            };
+        let precondition = if must_be_new { Precondition::Absent } else { Precondition::None };
+        let reservation =
+            if must_be_new { while_caller_waits(self.store.cluster().reserve(key, anchoring)).await? } else { None };
+        // Without a reservation, the transaction locks the key for as long as it is open.
+        let at_open = if reservation.is_some() { Precondition::None } else { precondition };
+        let segment = self.begin(key, at_open).await?;
+        let new_file = segment.new_file();
+        let contents = Contents::empty(self.store.clone(), self.budget.clone(), segment);
+        let opening = SessionParams {
+            contents,
+            key: key.clone(),
+            precondition,
+            attributes,
+            shown_inode: if new_file == 0 { self.inodes.allocate_local() } else { Inode::of_file(new_file)? },
+            new_file,
+            directory: anchoring.anchor,
+            reservation,
+            stored: None,
+        };
+        Ok(self.open_or_join(opening, None, true)?.session)
+    }
+
+    /// Starts a write session for the committed file under `key`. `empties` truncates the file, and `overwrites` allows
+    /// changes other than appends.
+    pub(crate) async fn begin_on_existing(
+        &self,
+        key: &Key,
+        empties: bool,
+        overwrites: bool,
+    ) -> Result<StartedSession<S>, FsError> {
+        if self.store.is_write_once().await? {
+            let exists = self.store.stamped_entry(key).await?.is_some();
+            return Err(if exists { FsError::Exists } else { FsError::LookAgain });
+        }
+        let removals = self.names.removals();
+        let begun = if empties {
+            self.begin_replacement(key).await
+        } else {
+            self.begin_with_existing_data(key, true, overwrites).await
+        };
+        begun.inspect(|begun| self.names.suspect_if_missed(&begun.session, removals))
+    }
+
+    /// Starts an empty session that replaces the file under `key` and inherits its attributes.
+    async fn begin_replacement(&self, key: &Key) -> Result<StartedSession<S>, FsError> {
+        let _name = self.names.name_locks.lock(key).await;
+        if let Some(joined) = self.join_concurrent_session(key)? {
+            return Ok(joined);
+        }
+        let stored = self.store.stamped_entry(key).await?.ok_or(FsError::LookAgain)?;
+        check_regular(&stored.entry)?;
+        self.store.check_rights(key, REPLACE_RIGHTS).await?;
+        let segment = self.begin(key, Precondition::None).await?;
+        let contents = Contents::empty(self.store.clone(), self.budget.clone(), segment);
+        let opening = SessionParams::of_stored(contents, key, Precondition::None, stored)?;
+        self.open_or_join(opening, None, true)
+    }
+
+    /// Starts a session that begins with the data of the file under `key`.
+    async fn begin_with_existing_data(
+        &self,
+        key: &Key,
+        writes: bool,
+        overwrites: bool,
+    ) -> Result<StartedSession<S>, FsError> {
+        let _name = self.names.name_locks.lock(key).await;
+        if let Some(joined) = self.join_concurrent_session(key)? {
+            return Ok(joined);
+        }
+        let blob = Arc::new(self.store.open(key).await?.ok_or(FsError::LookAgain)?);
+        let stored = blob.stamped_entry();
+        check_regular(&stored.entry)?;
+        let precondition = Precondition::Blob(stored.entry.blob);
+        let mut contents = Contents::from_blob(self.store.clone(), self.budget.clone(), blob.clone());
+        if writes {
+            let layout = contents.fixed_layout().or(self.layout);
+            let target = CommitTarget { key: key.clone(), anchor: None, precondition, only_appends: !overwrites };
+            let begun = while_caller_waits(target.begin(&*self.store, layout, target.only_appends)).await;
+            contents.adopt(begun.map_err(stale_if_key_changed)?);
+        }
+        let opening = SessionParams::of_stored(contents, key, precondition, stored)?;
+        self.open_or_join(opening, Some(blob), overwrites)
+    }
+
+    async fn begin(&self, key: &Key, precondition: Precondition) -> Result<S::Segment, FsError> {
+        while_caller_waits(self.store.begin_anchored(key, None, precondition, self.layout))
+            .await
+            .map_err(stale_if_key_changed)
+    }
+
+    /// Returns the session that a concurrent open bound to `key` while the caller waited for the name lock.
+    fn join_concurrent_session(&self, key: &Key) -> Result<Option<StartedSession<S>>, FsError> {
+        check_caller()?;
+        Ok(self.sessions.bound(key).map(|session| StartedSession { session, has_shrunk: false }))
+    }
+
+    /// Binds a new session to its key and an inode, or joins the session of a concurrent open. `base` is the blob that
+    /// the new session begins with.
+    fn open_or_join(
+        &self,
+        opening: SessionParams<S>,
+        base: Option<Arc<S::Blob>>,
+        overwrites: bool,
+    ) -> Result<StartedSession<S>, FsError> {
+        check_caller()?;
+        let (key, home) = (opening.key.clone(), opening.shown_inode);
+        let base = base.map(|blob| (blob.entry(), blob));
+        let begun =
+            self.inodes.begin_session((&key, home), base, overwrites, |inode| self.sessions.open(inode, opening));
+        let joined = || Some((self.sessions.bound(&key)?, false));
+        let (session, has_shrunk) = begun.or_else(joined).ok_or(FsError::LookAgain)?;
+        Ok(StartedSession { session, has_shrunk })
+    }
+
+    /// Keeps a session bound to `key` until the caller repeats its open after ESTALE. Errors that prevent writing are
+    /// reported here.
+    pub(crate) async fn expect_repeated_open(&self, key: &Key, mode: OpenMode) -> Result<(), FsError> {
+        for _ in 0..RESERVE_SESSION_ATTEMPTS {
+            let session = match self.sessions.bound(key) {
+                Some(session) => Ok(session),
+                None if mode.changes() => {
+                    self.begin_on_existing(key, mode.truncates, mode.overwrites()).await.map(|begun| begun.session)
+                }
+                None => self.begin_with_existing_data(key, false, false).await.map(|begun| begun.session),
+            };
+            match session {
+                Ok(session) => {
+                    if let Some(ticket) = session.expect_repeated_open(mode.caller, mode.changes()) {
+                        if mode.overwrites() {
+                            self.separate(&session);
+                        }
+                        self.expire_expected_open(session, ticket);
+                        return Ok(());
+                    }
+                    // The session is ending. Wait for that, because it frees the name.
+                    drop(session.lock().await);
+                }
+                // The file was deleted or replaced. The caller's next lookup will find that out.
+                Err(FsError::LookAgain) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(())
+    }
+
+    /// Ensures that a session still waits for `caller` if this lookup precedes a repeated open. A rename may have taken
+    /// the name from the session that was waiting.
+    pub(crate) async fn renew_expected_open(&self, key: &Key, caller: u32) -> Result<(), FsError> {
+        let Some(mode) = self.repeated_opens.find(key, caller, Instant::now()) else { return Ok(()) };
+        let is_expected = || self.sessions.bound(key).is_some_and(|session| session.expects(caller));
+        let expected = if is_expected() { Ok(()) } else { self.expect_repeated_open(key, mode).await };
+        if !is_expected() {
+            // The lookup fails, and no open follows.
+            self.repeated_opens.remove(caller);
+        }
+        expected
+    }
+
+    fn expire_expected_open(&self, session: Arc<WriteSession<S>>, ticket: u64) {
+        let (sessions, inodes) = (self.sessions.clone(), self.inodes.clone());
+        tokio::spawn(async move {
+            tokio::time::sleep(REPEATED_OPEN_TIMEOUT).await;
+            session.stop_expecting(ticket);
+            let mut state = session.lock().await;
+            if !session.has_ended() && session.end_if_unused() {
+                end_session(&sessions, &inodes, &session, &mut state).await;
+            }
+        });
+    }
+}
+
+/// Fails with [`FsError::LookAgain`] if another client has replaced the file that is being opened by a link or a special
+/// file. A session would inherit its type.
+const fn check_regular(entry: &KeyEntry) -> Result<(), FsError> {
+    if entry.attributes.is_regular() { Ok(()) } else { Err(FsError::LookAgain) }
+}

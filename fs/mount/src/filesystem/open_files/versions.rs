@@ -1,0 +1,207 @@
+//! Moves inodes to new versions of their files, and drops the pages that this makes stale.
+
+use std::sync::Arc;
+
+use cairn_proto::records::{Key, StampedEntry};
+
+use super::OpenFiles;
+use crate::filesystem::inodes::{InodeFile, SwitchCause, VersionSwitch};
+use crate::filesystem::posix::{FsError, Inode};
+use crate::filesystem::store::{BlobStore, OpenBlob};
+use crate::filesystem::writing::{SessionGuard, WriteSession};
+
+/// The version that an inode shows after [`OpenFiles::refresh`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum RefreshOutcome {
+    /// The current version.
+    Current,
+    /// The last commit, while a session writes a newer version under another inode.
+    LastCommit,
+    /// An overwritten version that a handle still needs.
+    Overwritten,
+    /// The last known version of a file that is no longer under its key.
+    Nameless,
+}
+
+impl<S: BlobStore> OpenFiles<S> {
+    /// Returns the version that `inode` shows. If its session is ending, waits for that first.
+    pub(crate) async fn current_inode_file(&self, inode: Inode) -> Option<InodeFile<S>> {
+        match self.inodes.get(inode)? {
+            InodeFile::Session(session) if session.has_ended() => {
+                drop(session.lock().await);
+                self.inodes.get(inode)
+            }
+            node => Some(node),
+        }
+    }
+
+    /// Returns the session that writes the file of `inode`.
+    pub(crate) fn session_of_inode(&self, inode: Inode) -> Option<Arc<WriteSession<S>>> {
+        match self.inodes.get(inode)? {
+            InodeFile::Session(session) => Some(session),
+            InodeFile::Committed { key, .. } => self.session_of_file(inode, &key),
+        }
+    }
+
+    /// Returns the session under `key` if it writes the file of `inode`.
+    pub(crate) fn session_of_file(&self, inode: Inode, key: &Key) -> Option<Arc<WriteSession<S>>> {
+        self.sessions.bound(key).filter(|session| self.inodes.home(session.inode()) == self.inodes.home(inode))
+    }
+
+    /// Returns the session that writes the file of `inode`. Ignores a session that no writer has opened yet, because it
+    /// has nothing to commit.
+    pub(crate) fn session_to_sync(&self, inode: Inode) -> Option<Arc<WriteSession<S>>> {
+        self.session_of_inode(inode).filter(|session| session.was_opened())
+    }
+
+    /// Makes `inode` show the current version of its file, unless a pinned reader prevents it. The caller must drop the
+    /// stale pages before the kernel gets the new length.
+    pub(crate) async fn refresh(&self, inode: Inode, cause: SwitchCause) -> Result<RefreshOutcome, FsError> {
+        let node = self.current_inode_file(inode).await.ok_or(FsError::LookAgain)?;
+        let is_final = |session: &WriteSession<S>| !session.file_attributes().has_name;
+        let is_live = |session: &WriteSession<S>| !session.has_failed() && !session.has_ended();
+        if matches!(&node, InodeFile::Session(session) if is_live(session) || is_final(session)) {
+            return Ok(RefreshOutcome::Current);
+        }
+        let key = node.key();
+        let written = self.session_of_file(inode, &key);
+        if written.as_ref().is_some_and(|session| self.inodes.attach(inode, session)) {
+            return Ok(RefreshOutcome::Current);
+        }
+        let entry = match cause {
+            SwitchCause::Access => self.names.entry(&key).await?,
+            SwitchCause::Lock => self.store.stamped_entry(&key).await?,
+        };
+        let is_of_file = |found: &StampedEntry| Inode::of_file(found.entry.file).is_ok_and(|home| node.is_of(home));
+        let Some(entry) = entry.filter(is_of_file) else { return Ok(RefreshOutcome::Nameless) };
+        Ok(match self.show_committed(inode, &key, entry, cause).await? {
+            RefreshOutcome::Current if written.is_some() => RefreshOutcome::LastCommit,
+            // A session started on this inode during the store request.
+            RefreshOutcome::Overwritten if matches!(self.inodes.get(inode), Some(InodeFile::Session(new)) if is_live(&new)) => {
+                RefreshOutcome::Current
+            }
+            refreshed => refreshed,
+        })
+    }
+
+    /// Makes `inode` show `found` or a later version of the same file, unless a pinned reader prevents it.
+    pub(crate) async fn show_committed(
+        &self,
+        inode: Inode,
+        key: &Key,
+        mut found: StampedEntry,
+        cause: SwitchCause,
+    ) -> Result<RefreshOutcome, FsError> {
+        let entry = found.entry;
+        let mut switch = self.inodes.show(inode, key, entry, None, cause);
+        if switch == VersionSwitch::NeedsBlob {
+            let blob = self.store.open(key).await?.filter(|blob| blob.entry().file == entry.file);
+            let Some(blob) = blob.map(Arc::new) else { return Ok(RefreshOutcome::Nameless) };
+            switch = self.inodes.show(inode, key, blob.entry(), Some(&blob), cause);
+            found = blob.stamped_entry();
+        }
+        if switch == VersionSwitch::Occupied {
+            return Ok(RefreshOutcome::Overwritten);
+        }
+        self.inodes.record_stamp(inode, &found);
+        Ok(RefreshOutcome::Current)
+    }
+
+    /// Moves `session` to a new inode if a pinned reader shares its current inode. Must be called before overwriting
+    /// data. Returns true if there was such a reader.
+    pub(crate) fn separate(&self, session: &Arc<WriteSession<S>>) -> bool {
+        let is_separated = self.inodes.separate(session);
+        if is_separated {
+            self.names.forget_name(&session.key());
+        }
+        is_separated
+    }
+
+    /// Passes the changes made under `state` to the inode table. Must be called before the lock is released, so that no
+    /// request sees a new length without its stale pages. `cached` is an inode whose pages the kernel has updated
+    /// itself. Returns the inodes that have stale pages in use.
+    pub(crate) fn publish(
+        &self,
+        session: &Arc<WriteSession<S>>,
+        state: &mut SessionGuard<'_, S>,
+        cached: Option<Inode>,
+    ) -> Vec<Inode> {
+        let Some(change) = state.take_change() else { return Vec::new() };
+        let (is_separated, outdated) = self.inodes.apply_change(session, change, cached);
+        if is_separated {
+            self.names.forget_name(&session.key());
+        }
+        outdated
+    }
+
+    /// Publishes the changes made under `state`, releases the lock, and drops the stale pages.
+    ///
+    /// A request that changed the file size passes its inode as `cached`. The kernel truncates those pages itself and
+    /// blocks mapped writes until it has the reply, so dropping them here could deadlock.
+    pub(crate) async fn unlock(
+        &self,
+        session: &Arc<WriteSession<S>>,
+        mut state: SessionGuard<'_, S>,
+        cached: Option<Inode>,
+    ) {
+        let outdated = self.publish(session, &mut state, cached);
+        drop(state);
+        self.budget.notify_idle();
+        for inode in outdated {
+            self.drop_stale_pages_in_use(inode).await;
+        }
+    }
+
+    pub(crate) async fn unlock_after_commit(&self, session: &Arc<WriteSession<S>>, mut state: SessionGuard<'_, S>) {
+        let outdated = self.publish(session, &mut state, None);
+        // Pinned readers must keep the appended bytes even if the key is later replaced or deleted.
+        if let (_, true) = self.inodes.readers_of(session) {
+            self.pin_commit_for_readers(session, &mut state).await;
+        }
+        drop(state);
+        self.budget.notify_idle();
+        for inode in outdated {
+            self.drop_stale_pages_in_use(inode).await;
+        }
+    }
+
+    /// Opens the last commit for the readers of `session`. If that fails, the readers keep their current blob.
+    pub(super) async fn pin_commit_for_readers(&self, session: &WriteSession<S>, state: &mut SessionGuard<'_, S>) {
+        if !state.is_clean() {
+            return;
+        }
+        match state.pin_last_commit().await {
+            Ok(Some(blob)) => self.inodes.set_reader_blob(session, &blob),
+            Ok(None) => {}
+            Err(error) => tracing::debug!(key = %session.key(), %error, "cannot open the last commit for its readers"),
+        }
+    }
+
+    /// Makes the kernel drop the stale pages of `inode`, and waits until it has done so.
+    ///
+    /// The kernel waits for pages that are being read, and such a read may need a session's lock. So the caller must
+    /// not hold a session lock, and must not be serving a READ request.
+    pub(crate) async fn drop_stale_pages(&self, inode: Inode) {
+        self.drop_pages(inode, false).await;
+    }
+
+    /// Drops the stale pages of `inode` if an open handle can read them. Otherwise the next open drops them.
+    pub(crate) async fn drop_stale_pages_in_use(&self, inode: Inode) {
+        self.drop_pages(inode, true).await;
+    }
+
+    async fn drop_pages(&self, inode: Inode, if_in_use: bool) {
+        let Some(turn) = self.inodes.invalidation_lock(inode, if_in_use) else { return };
+        let _turn = turn.lock().await;
+        let Some((stale, size_bytes)) = self.inodes.stale_pages(inode) else { return };
+        if let Some(kernel) = self.kernel.kernel() {
+            kernel.drop_pages(inode, stale.from).await;
+            // After an invalidation the kernel discards the length in every reply that was requested before it, and
+            // would end reads at the old length.
+            if let Some(size_bytes) = size_bytes {
+                kernel.extend(inode, size_bytes);
+            }
+        }
+        self.inodes.mark_dropped(inode, stale);
+    }
+}

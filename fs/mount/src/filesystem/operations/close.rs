@@ -1,0 +1,241 @@
+//! The operations that commit: `close`, `fsync`, the release of a handle, periodic commits and unmounting.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt, stream};
+use tokio::sync::Semaphore;
+use tokio::time::{MissedTickBehavior, interval};
+
+use super::FileSystem;
+use crate::filesystem::inodes::{InodeFile, Reader};
+use crate::filesystem::kernel::Invalidation;
+use crate::filesystem::open_files::{Handle, LostFile};
+use crate::filesystem::options::KilledWriter;
+use crate::filesystem::posix::{FsError, Inode, terminating_signal, while_caller_waits};
+use crate::filesystem::store::BlobStore;
+use crate::filesystem::writing::WriteSession;
+
+/// The maximum number of concurrent commits during unmount. In an outage, each commit waits for its timeout.
+const CONCURRENT_COMMITS_LIMIT: usize = 64;
+/// Timeout for sending the deferred changes at unmount.
+const DEFERRED_CHANGES_TIMEOUT: Duration = Duration::from_secs(10);
+/// The maximum number of concurrent periodic commits. They leave most of the client's request slots to programs.
+const PERIODIC_COMMITS_LIMIT: usize = 16;
+
+/// The result of committing the files that were still open for writing at unmount.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Drained {
+    /// The number of files that were committed.
+    pub committed: usize,
+    /// The files whose last writes or attribute change were lost, including earlier losses on this mount.
+    pub lost: Vec<LostFile>,
+}
+
+impl<S: BlobStore> FileSystem<S> {
+    /// Commits the written data when process `pid` closes a descriptor of `handle`.
+    ///
+    /// On success the data is durable and visible on all mounts. An empty file that was only opened is not committed
+    /// yet.
+    pub async fn flush(&self, handle: u64, pid: u32) -> Result<(), FsError> {
+        let handle = self.handles.get(handle)?;
+        let Handle::Writer(writer) = handle.as_ref() else { return Ok(()) };
+        let (session, signal) = (&writer.session, terminating_signal(pid));
+        let mut state = session.lock().await;
+        let discards = signal != 0 && self.options.killed_writer == KilledWriter::Aborts;
+        if signal != 0 && !discards {
+            tracing::warn!(key = %session.key(), pid, signal, "the writer was killed by a signal; committing the data written so far");
+        }
+        let flushed = if discards {
+            state.abort_killed_writer(signal).await
+        } else if state.was_only_opened() {
+            state.confirm_reservation().await
+        } else {
+            state.commit(signal).await
+        };
+        self.files.unlock_after_commit(session, state).await;
+        flushed.and_then(|()| writer.check_refusal())
+    }
+
+    /// Commits everything that was written to the file on this mount, through any handle, even if the file is empty.
+    /// Waits for the file's deferred attribute changes, and fails if one was lost.
+    ///
+    /// On success the data is durable and visible on all mounts.
+    pub async fn sync(&self, handle: u64) -> Result<(), FsError> {
+        let handle = self.handles.get(handle)?;
+        let (inode, session) = match handle.as_ref() {
+            Handle::Writer(writer) => (writer.inode, Some(Arc::clone(&writer.session))),
+            Handle::Reader { inode, session: Some(own), .. } if own.has_failed() => (*inode, Some(Arc::clone(own))),
+            Handle::Reader { inode, .. } => (*inode, self.files.session_to_sync(*inode)),
+            Handle::Directory(_) => return Ok(()),
+        };
+        if let Some(session) = session {
+            let mut state = session.lock().await;
+            let synced = state.sync().await;
+            self.files.unlock_after_commit(&session, state).await;
+            synced?;
+        }
+        let key = match handle.as_ref() {
+            Handle::Writer(writer) => writer.check_refusal().map(|()| Some(writer.session.key()))?,
+            _ => self.inodes.key(inode),
+        };
+        let Some(key) = key else { return Ok(()) };
+        if self.inodes.has_moved_while_open(inode) {
+            // A change may be queued under a former key.
+            while_caller_waits(self.store.settle_names().map(Ok)).await?;
+        }
+        while_caller_waits(self.store.sync_key(&key)).await
+    }
+
+    /// Waits until all acknowledged attribute changes are durable, and stores the modification times of
+    /// directories.
+    pub async fn sync_names(&self) -> Result<(), FsError> {
+        while_caller_waits(self.store.sync_names()).await?;
+        while_caller_waits(self.names.touches.flush()).await
+    }
+
+    /// Releases a handle. Releasing the last writable handle commits the remaining data. A failure of that commit
+    /// cannot be returned to the program, so it is logged and recorded in [`FileSystem::lost_files`].
+    pub async fn release(&self, handle: u64) -> Result<(), FsError> {
+        let released = self.handles.remove(handle)?;
+        if !self.locks.are_shared() {
+            // The next holder sees the data without a commit, so it need not wait for one.
+            self.release_locks_of_handle(handle, &released).await;
+        }
+        match released.as_ref() {
+            Handle::Writer(writer) => {
+                self.inodes.remove_writer(writer.inode, writer.usage);
+                writer.session.remove_handle(writer.role);
+                if writer.session.remove_writer() {
+                    self.files.finish(&writer.session).await;
+                } else if writer.session.was_last_truncated_by(writer.role) {
+                    self.files.commit_truncation(writer).await;
+                }
+            }
+            Handle::Reader { inode, reader, .. } => {
+                self.release_reader(*inode, reader).await;
+            }
+            Handle::Directory(_) => return Err(FsError::IsDirectory),
+        }
+        self.release_locks_of_handle(handle, &released).await;
+        Ok(())
+    }
+
+    /// Removes a reader from its inode, and ends a deleted file's session that only this reader kept alive.
+    pub(super) async fn release_reader(&self, inode: Inode, reader: &Arc<Reader<S::Blob>>) {
+        let node = self.inodes.get(inode);
+        if self.inodes.remove_reader(inode, reader) {
+            self.locks.released.notify_waiters();
+            self.kernel.invalidate(Invalidation::Attributes(inode)).await;
+        }
+        if let Some(InodeFile::Session(session)) = node
+            && !session.file_attributes().has_name
+            && !session.has_ended()
+        {
+            self.files.finish(&session).await;
+        }
+    }
+
+    /// Returns the files whose last writes could not be committed on release.
+    pub fn lost_files(&self) -> Vec<LostFile> {
+        self.files.lost_files()
+    }
+
+    /// Returns the number of open file and directory handles.
+    pub fn open_handles(&self) -> usize {
+        self.handles.count()
+    }
+
+    /// Waits until all handles are released.
+    pub async fn all_closed(&self) {
+        self.handles.all_closed().await;
+    }
+
+    /// Commits every file that is still being written, and lists everything that was lost. No operation may follow.
+    pub async fn drain(&self) -> Drained {
+        let draining: Vec<_> =
+            self.sessions.live().into_iter().map(|session| self.files.drain_session(session)).collect();
+        let outcomes: Vec<bool> = stream::iter(draining).buffer_unordered(CONCURRENT_COMMITS_LIMIT).collect().await;
+        let committed = outcomes.into_iter().filter(|is_committed| *is_committed).count();
+        let lost = self.losses().await;
+        self.locks.release_all().await;
+        Drained { committed, lost }
+    }
+
+    /// Waits a limited time for deferred changes. Returns [`FileSystem::lost_files`], followed by the
+    /// attribute changes that failed or are still unconfirmed.
+    pub async fn losses(&self) -> Vec<LostFile> {
+        self.names.touches.flush_within(DEFERRED_CHANGES_TIMEOUT / 2).await;
+        let changes = self.store.lost_changes(DEFERRED_CHANGES_TIMEOUT).await;
+        let mut lost = self.lost_files();
+        for change in changes.into_iter().map(|(key, error)| LostFile { key, error: error.into() }) {
+            if !lost.contains(&change) {
+                lost.push(change);
+            }
+        }
+        lost
+    }
+
+    /// Commits the appended files once per interval, until dropped. Returns immediately if there is no interval.
+    pub async fn commit_periodically(&self) {
+        let Some(period) = self.features.commit_interval.filter(|period| !period.is_zero()) else { return };
+        let (mut ticks, turns) = (interval(period), &Semaphore::new(PERIODIC_COMMITS_LIMIT));
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let (mut commits, mut started) = (FuturesUnordered::new(), HashSet::new());
+        loop {
+            tokio::select! {
+                Some(number) = commits.next() => {
+                    started.remove(&number);
+                    continue;
+                }
+                _ = ticks.tick() => {}
+            }
+            for session in self.sessions.live() {
+                if is_due(&session) && started.insert(session.number()) {
+                    commits.push(async move {
+let _turn = turns.acquire().await;
+if let Err(error) = self.commit_appends(&session).await {
+                            tracing::warn!(key = %session.key(), %error, "periodic commit postponed; the file keeps its uncommitted data");
+}
+
+session.number()
+});
+                }
+            }
+        }
+    }
+
+    /// Commits a session, or records its loss. Fails if the commit has to wait for the next interval.
+    async fn commit_appends(&self, session: &Arc<WriteSession<S>>) -> Result<(), FsError> {
+        // During an outage this fails without blocking the writer. The commit reports all other errors.
+        if let Err(error) = session.renew_segment().await
+            && error.is_temporary()
+        {
+            return Err(error);
+        }
+        let mut state = session.lock().await;
+        if !is_due(session) {
+            return Ok(());
+        }
+        let committed = state.commit_or_postpone().await;
+        self.files.unlock_after_commit(session, state).await;
+        match committed {
+            Err(error) if session.has_failed() => self.files.record_lost_file(session.key(), error),
+            Err(error) => return Err(error),
+            // With an open segment, the next writes need no master.
+            Ok(()) => {
+                if let Err(error) = session.renew_segment().await {
+                    tracing::debug!(key = %session.key(), %error, "cannot open a segment; the next full row retries");
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+fn is_due<S: BlobStore>(session: &WriteSession<S>) -> bool {
+    let can_commit = !session.has_failed() && !session.has_ended() && session.file_attributes().has_name;
+    can_commit && session.has_appending_handles() && session.clean_commit().is_none()
+}

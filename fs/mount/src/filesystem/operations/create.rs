@@ -1,0 +1,210 @@
+//! Entries that one commit creates, without a write session: those of `mkdir`, `mknod`, `link` and `symlink`.
+//! A symbolic link is a blob whose contents are the target.
+//!
+//! They reserve nothing, and their commit waits for another mount's reservation. So EEXIST always means a visible name.
+
+use std::ffi::OsStr;
+
+use bytes::Bytes;
+use cairn_client::{Anchoring, BlobCommit, FileChange, Precondition};
+use cairn_codec::{Digest, row_digest};
+use cairn_proto::records::{Attributes, Extent, FileKind, Key, KeyEntry, LINK_TARGET_LIMIT_BYTES, StampedEntry};
+use nix::libc::S_ISGID;
+
+use super::FileSystem;
+use crate::filesystem::inodes::InodeFile;
+use crate::filesystem::names::{DirectoryPath, Turn};
+use crate::filesystem::posix::{
+    FileAttributes, FsError, Inode, check_caller, new_attributes, stale_if_key_changed, while_caller_waits,
+};
+use crate::filesystem::store::{BlobStore, OpenBlob, OpenSegment};
+
+impl<S: BlobStore> FileSystem<S> {
+    /// Creates and commits an empty file, a FIFO or a socket.
+    pub(crate) async fn make_node(
+        &self,
+        entry: (Inode, &OsStr),
+        kind: FileKind,
+        permissions: u32,
+        owner: (u32, u32),
+    ) -> Result<FileAttributes, FsError> {
+        if kind.is_special() && !self.features.directories {
+            return Err(FsError::NotPermitted { what: "a FIFO or socket without the mount option `-o directories`" });
+        }
+        if kind.is_special() && !while_caller_waits(self.store.cluster().allows_special_files()).await? {
+            return Err(FsError::NotPermitted { what: "a FIFO or socket before all masters are upgraded" });
+        }
+        let attributes = new_attributes(permissions, owner.0, owner.1).with_kind(kind);
+        self.create_entry(entry, 0, |key, anchoring| {
+            let commit = BlobCommit::of_new_empty_key(key, attributes);
+            while_caller_waits(self.store.commit_anchored(commit, FileChange::default(), None, anchoring))
+        })
+        .await
+    }
+
+    /// Implements `link`: creates an independent file with the rows and all attributes of `source`.
+    pub(crate) async fn link_as_copy(&self, source: Inode, entry: (Inode, &OsStr)) -> Result<FileAttributes, FsError> {
+        if !self.features.copies_hard_links {
+            return Err(FsError::NotPermitted { what: "a hard link without the mount option `-o hardlinks=copy`" });
+        }
+        // While the blob is open, the masters keep its rows.
+        let blob = self.commit_and_open(source).await?;
+        let user_attributes =
+            if blob.stamped_entry().has_user_attributes { Some(self.user_attributes(source).await?) } else { None };
+        let user_attributes = user_attributes.map(Into::into);
+        self.create_entry(entry, blob.stamped_entry().hole_bytes, |key, anchoring| {
+            let KeyEntry { blob: id, size_bytes, attributes, .. } = blob.entry();
+            let empty = BlobCommit::of_new_empty_key(key, attributes);
+            let commit = BlobCommit { extents: blob.extents(), size_bytes, digest: blob.digest(), ..empty };
+            let file = FileChange { source: Some(id), ..FileChange::default() };
+            while_caller_waits(self.store.commit_anchored(commit, file, user_attributes.as_ref(), anchoring))
+        })
+        .await
+    }
+
+    /// Commits what this mount has written to the file of `inode`, and opens the file's current version.
+    async fn commit_and_open(&self, inode: Inode) -> Result<S::Blob, FsError> {
+        let _held = self.names.hold_inode(inode, Turn::AfterRenames).await?;
+        if let Some(session) = self.files.session_to_sync(inode) {
+            let mut state = session.lock().await;
+            check_caller()?;
+            let committed = state.commit(0).await;
+            self.files.unlock_after_commit(&session, state).await;
+            committed?;
+        }
+        let (key, entry) = match self.files.current_inode_file(inode).await.ok_or(FsError::LookAgain)? {
+            InodeFile::Session(session) => (session.key(), session.stored().ok_or(FsError::NotFound)?),
+            InodeFile::Committed { key, entry } => (key, entry),
+        };
+        let current = while_caller_waits(self.store.open(&key)).await?;
+        current.filter(|blob| blob.entry().file == entry.file).ok_or(FsError::LookAgain)
+    }
+
+    /// Creates `name` in `parent` with `commit`, which must fail if its key exists. Increments the lookup count.
+    async fn create_entry<F: Future<Output = Result<KeyEntry, FsError>>>(
+        &self,
+        (parent, name): (Inode, &OsStr),
+        hole_bytes: u64,
+        commit: impl FnOnce(Key, Anchoring) -> F,
+    ) -> Result<FileAttributes, FsError> {
+        let _held = self.names.hold_names(&[(parent, name)]).await?;
+        let key = self.names.keys_of(parent, name).await?.file()?;
+        let _name = self.names.name_locks.lock(&key).await;
+        if self.sessions.bound(&key).is_some() {
+            return Err(FsError::Exists);
+        }
+        let committed = commit(key.clone(), self.names.anchoring_of_new_file((parent, name), &key)).await;
+        // Also after a failure: the response may have been lost.
+        self.kernel.names_changed();
+        let entry = committed.map_err(stale_if_key_changed)?;
+        self.names.touch(parent);
+        check_caller()?;
+        // A reader that has found the file under a later name may already have opened it.
+        let created = self.inodes.count_listed(&key, entry)?;
+        self.names.limit_inodes();
+        Ok(self.inodes.with_stamp(created, &StampedEntry { hole_bytes, ..entry.into() }))
+    }
+
+    /// Returns the owner and group for an entry that `uid` and `gid` create in `parent`, which may be set-group-ID.
+    pub fn owner_in(&self, parent: Inode, uid: u32, gid: u32) -> (u32, u32) {
+        let directory = self.names.known_directory(parent).ok().map(|directory| directory.attributes);
+        (uid, directory.filter(|directory| directory.mode & S_ISGID != 0).map_or(gid, |directory| directory.gid))
+    }
+
+    /// Creates the directory `name` in `parent`, and increments its lookup count.
+    pub async fn make_directory(
+        &self,
+        parent: Inode,
+        name: &OsStr,
+        permissions: u32,
+        owner: (u32, u32),
+    ) -> Result<FileAttributes, FsError> {
+        if !self.features.directories {
+            return Err(FsError::NotPermitted { what: "a directory without the mount option `-o directories`" });
+        }
+        let _held = self.names.hold_names(&[(parent, name)]).await?;
+        let marker = self.names.keys_of(parent, name).await?.marker()?;
+        let inherited = self.names.known_directory(parent)?.attributes.mode & S_ISGID;
+        let stamp = self.names.directories.stamp();
+        let attributes = new_attributes(permissions | inherited, owner.0, owner.1);
+        let mut anchoring = Anchoring::from(self.names.anchor_in(parent));
+        anchoring.excludes_namesake = true;
+        let written = self.names.write_marker(&marker, attributes, anchoring).await;
+        // Also after a failure: the response may have been lost.
+        self.kernel.names_changed();
+        let (inode, record) = self.names.directories.count_created(&DirectoryPath::of_marker(&marker), written?, stamp);
+        self.names.touch(parent);
+        self.names.limit_directories();
+        Ok(self.names.shown(inode, &record))
+    }
+
+    /// Creates and commits the symbolic link `name` in `parent`, and increments its lookup count. Fails if it exists.
+    pub async fn make_symlink(
+        &self,
+        entry: (Inode, &OsStr),
+        target: &[u8],
+        owner: (u32, u32),
+    ) -> Result<FileAttributes, FsError> {
+        check_target(target)?;
+        if !while_caller_waits(self.store.allows_links_and_user_attributes()).await? {
+            tracing::warn!("symbolic links need support from all masters; start and upgrade them");
+            return Err(FsError::NotPermitted { what: "a symbolic link" });
+        }
+        let attributes = new_attributes(0, owner.0, owner.1).into_symlink();
+        self.create_entry(entry, 0, |key, anchoring| self.commit_symlink(key, anchoring, target, attributes)).await
+    }
+
+    async fn commit_symlink(
+        &self,
+        key: Key,
+        anchoring: Anchoring,
+        target: &[u8],
+        attributes: Attributes,
+    ) -> Result<KeyEntry, FsError> {
+        // A precondition would lock the key, so that other callers got EEXIST before the link exists.
+        let begin = self.store.begin_anchored(&key, None, Precondition::None, self.options.layout);
+        // After an error, dropping the segment aborts it.
+        let mut segment = while_caller_waits(begin).await?;
+        let (mut digest, mut rows, size_bytes) = (Digest::ZERO, 0, target.len() as u64);
+        for row in target.chunks(segment.layout().row_size_bytes()) {
+            digest.add(&row_digest(rows, row));
+            segment.write_row(rows, Bytes::copy_from_slice(row)).await?;
+            rows += 1;
+        }
+        let extents = vec![Extent { segment: segment.id(), first_row: 0, rows, length_bytes: size_bytes }];
+        let commit = BlobCommit { extents, size_bytes, digest, ..BlobCommit::of_new_empty_key(key, attributes) };
+        let file = FileChange { number: segment.new_file(), ..FileChange::default() };
+        let sealed = segment.seal(&commit).await?;
+        let commit = BlobCommit { sealed: Some(sealed.clone()), ..commit };
+        let committed = while_caller_waits(self.store.commit_anchored(commit, file, None, anchoring)).await;
+        if committed.is_err() {
+            self.store.discard(&sealed).await;
+        }
+        committed
+    }
+
+    /// Returns the target of the symbolic link `inode`. It never changes, because a new link gets a new file number.
+    pub async fn read_symlink(&self, inode: Inode) -> Result<Bytes, FsError> {
+        let (key, entry) = match self.inodes.get(inode) {
+            Some(InodeFile::Committed { key, entry }) if entry.attributes.is_symlink() => (key, entry),
+            _ => return Err(FsError::InvalidArgument { why: "not a symbolic link" }),
+        };
+        let blob = match self.store.open(&key).await?.filter(|blob| blob.entry().file == entry.file) {
+            Some(blob) => blob,
+            // The kernel repeats a path walk only once after ESTALE, which is too little for a link that is replaced
+            // repeatedly.
+            None => self.store.open_former(entry).await?.ok_or(FsError::LookAgain)?,
+        };
+        Ok(blob.read(0, LINK_TARGET_LIMIT_BYTES).await?)
+    }
+}
+
+fn check_target(target: &[u8]) -> Result<(), FsError> {
+    if target.is_empty() || target.contains(&0) {
+        return Err(FsError::InvalidArgument { why: "the target of a link must not be empty or contain NUL" });
+    }
+    if target.len() > LINK_TARGET_LIMIT_BYTES {
+        return Err(FsError::NameTooLong { length_bytes: target.len(), limit_bytes: LINK_TARGET_LIMIT_BYTES });
+    }
+    Ok(())
+}

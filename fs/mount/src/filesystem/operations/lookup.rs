@@ -1,0 +1,196 @@
+//! Looking up names, and listing directories.
+
+use std::ffi::OsStr;
+use std::sync::Arc;
+use std::time::Instant;
+
+use cairn_proto::records::{Key, StampedEntry};
+use cairn_proto::security::Right;
+
+use super::FileSystem;
+use crate::filesystem::inodes::InodeFile;
+use crate::filesystem::names::{DirectoryEntry, DirectoryPath, DirectoryReader, ListedObject, NamedKeys, NamedObject};
+use crate::filesystem::open_files::Handle;
+use crate::filesystem::posix::{FileAttributes, FsError, Inode, check_caller};
+use crate::filesystem::store::{BlobStore, OpenBlob};
+use crate::filesystem::writing::WriteSession;
+
+/// The result of opening a directory.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct OpenedDirectory {
+    /// The directory handle.
+    pub handle: u64,
+    /// Whether the kernel may cache the listing that is read through this handle.
+    pub caches: bool,
+    /// Whether the listing that the kernel cached earlier is still valid.
+    pub keeps: bool,
+}
+
+/// The file that a name refers to.
+enum FoundFile<S: BlobStore> {
+    Committed(Key, StampedEntry),
+    Session(Arc<WriteSession<S>>),
+}
+
+impl<S: BlobStore> FileSystem<S> {
+    /// Looks up `name` in `parent` for `caller`, which is a thread ID or 0. Increments the inode's lookup count, which
+    /// [`FileSystem::forget`] decrements.
+    pub async fn lookup_in(&self, parent: Inode, name: &OsStr, caller: u32) -> Result<FileAttributes, FsError> {
+        let held = self.names.hold_names(&[(parent, name)]).await?;
+        let keys = match self.names.keys_of(parent, name).await {
+            Err(FsError::InvalidName { .. }) if self.features.directories => return Err(FsError::NotFound),
+            keys => keys?,
+        };
+        if let Some(key) = &keys.file {
+            self.names.release_vacated_key(key).await?;
+            if let Some(session) = self.sessions.bound(key) {
+                self.update_for_stat(&session).await;
+            }
+            self.files.renew_expected_open(key, caller).await?;
+        }
+        let stamp = self.kernel.stamp();
+        let (file, blob) = self.lookup_and_count(&keys).await?;
+        drop(held);
+        if file.inode.is_directory() {
+            return check_caller().map(|()| file).inspect_err(|_| self.forget(file.inode, 1));
+        }
+        self.files.drop_stale_pages_in_use(file.inode).await;
+        check_caller().inspect_err(|_| self.inodes.forget(file.inode, 1))?;
+        if !file.is_committed {
+            return Ok(file);
+        }
+        self.names.limit_inodes();
+        self.recent.add(caller, file.inode, blob, tokio::time::Instant::now());
+        // Checked after the lookup is counted, so that a watch that disconnects now finds the inode in the table.
+        Ok(FileAttributes { is_watched: self.kernel.is_unchanged_since(stamp) && !keys.is_shadowed, ..file })
+    }
+
+    /// Finds the file or directory with `keys` and increments the lookup count of its inode. Also returns a file's blob
+    /// if it was opened.
+    async fn lookup_and_count(&self, keys: &NamedKeys) -> Result<(FileAttributes, Option<Arc<S::Blob>>), FsError> {
+        if let Some(session) = keys.file.as_ref().and_then(|key| self.sessions.bound(key)) {
+            return Ok((self.inodes.count_session(&session)?, None));
+        }
+        let fetched = match &keys.marker {
+            Some(marker) => match self.names.find_directory_or_file(marker).await? {
+                NamedObject::Directory(directory) => return Ok((directory, None)),
+                NamedObject::File(file) => Some(file),
+            },
+            None => None,
+        };
+        let name = keys.file.as_ref().ok_or(FsError::NotFound)?;
+        let (mut found, blob) = match fetched {
+            Some(file) => (file.map(|stamped| FoundFile::Committed(name.clone(), stamped)), None),
+            None => self.find(name).await?,
+        };
+        let mut blob = blob.map(Arc::new);
+        if let Some(FoundFile::Committed(key, stamped)) = &found {
+            self.names.fetch_session(key, stamped.entry.file).await?;
+        }
+        // The second iteration has a blob, so the loop runs at most twice.
+        loop {
+            // A session may have started during the store request.
+            match self.sessions.bound(name).map(FoundFile::Session).or(found).ok_or(FsError::NotFound)? {
+                FoundFile::Session(session) => return Ok((self.inodes.count_session(&session)?, None)),
+                FoundFile::Committed(key, stamped) => {
+                    if let Some(file) = self.inodes.count_committed(&key, stamped.entry, blob.as_ref())? {
+                        return Ok((self.inodes.with_stamp(file, &stamped), blob));
+                    }
+                    blob = self.store.open(&key).await?.map(Arc::new);
+                    found = blob.as_ref().map(|blob| FoundFile::Committed(key, blob.stamped_entry()));
+                }
+            }
+        }
+    }
+
+    /// Decrements the lookup count of `inode` by `lookups`.
+    pub fn forget(&self, inode: Inode, lookups: u64) {
+        if inode.is_directory() {
+            self.names.directories.forget(inode, lookups)
+        } else {
+            self.inodes.forget(inode, lookups)
+        }
+    }
+
+    /// Increments the lookup count of a listed entry, and returns its latest known attributes.
+    pub fn count_listed_entry(&self, entry: &DirectoryEntry<S>) -> Result<FileAttributes, FsError> {
+        match &entry.object {
+            ListedObject::File(InodeFile::Session(session)) => self.inodes.count_listed_session(session),
+            ListedObject::File(InodeFile::Committed { key, entry: found }) => {
+                let file = self.inodes.count_listed(&self.listed_key(entry, key)?, *found)?;
+                // An uncached reply may repeat an older version than the listed one.
+                let listed =
+                    StampedEntry { changed: entry.file.changed, hole_bytes: entry.file.hole_bytes, ..(*found).into() };
+                let file = if file.is_committed { self.inodes.with_stamp(file, &listed) } else { file };
+                self.names.limit_inodes();
+                Ok(FileAttributes {
+                    is_watched: file.is_committed
+                        && entry.stamp.is_some_and(|stamp| self.kernel.is_unchanged_since(stamp)),
+                    ..file
+                })
+            }
+            ListedObject::Directory { marker, found, stamp } => Ok(self.names.count_directory(
+                &DirectoryPath::of_marker(&self.listed_key(entry, marker)?),
+                *found,
+                *stamp,
+            )),
+            ListedObject::Dot => Ok(entry.file),
+        }
+    }
+
+    /// Returns the current form of a listed key, whose directory may have been renamed since it was fetched.
+    fn listed_key(&self, entry: &DirectoryEntry<S>, key: &Key) -> Result<Key, FsError> {
+        let (directory, listed_under) = &entry.parent;
+        if *directory == Inode::ROOT {
+            return Ok(key.clone());
+        }
+        self.names.checked_key(&listed_under.moved(key.as_str(), &self.names.directories.get(*directory)?.path))
+    }
+
+    /// Opens a directory.
+    pub fn open_directory_at(&self, inode: Inode) -> OpenedDirectory {
+        let listing = self.kernel.begin_listing(inode, Instant::now(), self.sessions.has_live());
+        let handle = self.handles.add(Handle::Directory(Box::new(DirectoryReader::new(inode, listing))));
+        OpenedDirectory { handle, caches: listing.caches, keeps: listing.keeps }
+    }
+
+    /// Returns the next entries from `position` on, in key order, or none at the end of the directory.
+    /// `with_attributes` is true for a READDIRPLUS request.
+    pub async fn read_directory(
+        &self,
+        handle: u64,
+        position: u64,
+        with_attributes: bool,
+    ) -> Result<Vec<Arc<DirectoryEntry<S>>>, FsError> {
+        let handle = self.handles.get(handle)?;
+        let Handle::Directory(reader) = handle.as_ref() else { return Err(FsError::NotDirectory) };
+        reader.read(&self.names, position, with_attributes).await
+    }
+
+    /// Closes a directory.
+    pub fn release_directory(&self, handle: u64) -> Result<(), FsError> {
+        let handle = self.handles.remove(handle)?;
+        let Handle::Directory(reader) = handle.as_ref() else { return Err(FsError::NotDirectory) };
+        self.kernel.end_listing(reader.listing);
+        Ok(())
+    }
+
+    /// Finds the file under `name`, trying the key with the same text first and then the unescaped key. Also returns
+    /// the blob if it was fetched because an open is likely to follow.
+    async fn find(&self, name: &Key) -> Result<(Option<FoundFile<S>>, Option<S::Blob>), FsError> {
+        let committed = |key: &Key, stamped| FoundFile::Committed(key.clone(), stamped);
+        let is_asked = self.kernel.is_watched() && self.store.known_stamped_entry(name).is_none();
+        if is_asked && self.recent.predicts_open() && self.store.check_rights(name, &[Right::Read]).await.is_ok() {
+            if let Some(blob) = self.store.open(name).await? {
+                return Ok((Some(committed(name, blob.stamped_entry())), Some(blob)));
+            }
+        } else if let Some(entry) = self.names.entry(name).await? {
+            return Ok((Some(committed(name, entry)), None));
+        }
+        let Some(key) = self.names.escaped_key(name) else { return Ok((None, None)) };
+        if let Some(session) = self.sessions.bound(&key) {
+            return Ok((Some(FoundFile::Session(session)), None));
+        }
+        Ok((self.names.entry(&key).await?.map(|entry| committed(&key, entry)), None))
+    }
+}

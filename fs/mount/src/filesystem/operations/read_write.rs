@@ -1,0 +1,210 @@
+//! The data of open files: `read`, `write`, `copy_file_range`, `fallocate` and `lseek`.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use cairn_client::ClientError;
+use cairn_proto::records::{Usage, saturated};
+
+use super::FileSystem;
+use crate::filesystem::inodes::{InodeFile, Pages};
+use crate::filesystem::open_files::{Handle, Writer};
+use crate::filesystem::posix::FsError;
+use crate::filesystem::store::{BlobStore, OpenBlob};
+
+/// The arguments of `copy_file_range`.
+#[derive(Debug, Clone, Copy)]
+pub struct CopyRange {
+    /// The source handle.
+    pub from: u64,
+    /// The offset in the source file.
+    pub from_offset: u64,
+    /// The destination handle.
+    pub to: u64,
+    /// The offset in the destination file.
+    pub to_offset: u64,
+    /// The maximum number of bytes to copy.
+    pub length: u64,
+}
+
+/// The kind of position that `lseek` searches for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum SeekTarget {
+    /// The next byte that is not in a hole (`SEEK_DATA`).
+    Data,
+    /// The next hole, or the end of the file (`SEEK_HOLE`).
+    Hole,
+}
+
+impl<S: BlobStore> FileSystem<S> {
+    /// Reads `length` bytes at `offset`, or fewer at the end of the file.
+    pub async fn read(&self, handle: u64, offset: u64, length: usize) -> Result<Bytes, FsError> {
+        match self.handles.get(handle)?.as_ref() {
+            // The reader may have seen bytes that were never committed, so it receives the session's error too.
+            Handle::Reader { session: Some(session), .. } if session.has_failed() => {
+                session.lock().await.read(offset, length).await
+            }
+            Handle::Reader { inode, reader, .. } => {
+                let bytes = self.files.read_inode(*inode, reader, offset, length).await?;
+                reader.note_read(offset, length, bytes.len());
+                Ok(bytes)
+            }
+            Handle::Writer(writer) => {
+                let read = writer.session.lock().await.read(offset, length).await;
+                self.files.budget.notify_idle();
+                read
+            }
+            Handle::Directory(_) => Err(FsError::IsDirectory),
+        }
+    }
+
+    /// Writes `data` at `offset`, or appends it if `offset` is `None`. `drops_privileges` clears the file's set-user-ID
+    /// and set-group-ID bits.
+    pub async fn write(
+        &self,
+        handle: u64,
+        offset: Option<u64>,
+        data: Bytes,
+        drops_privileges: bool,
+    ) -> Result<(), FsError> {
+        let handle = self.handles.get(handle)?;
+        let writer = handle.writer()?;
+        let end = offset.map(|offset| offset.saturating_add(data.len() as u64));
+        let mut state = writer.session.lock().await;
+        writer.check_refusal()?;
+        if offset.is_some() {
+            writer.session.check_handle(writer.role)?;
+        }
+        let written = state.write(offset, data, drops_privileges).await;
+        // The kernel keeps the written pages locked until it has the reply, so they cannot be dropped here.
+        let cached = (writer.usage.pages == Pages::Kept).then_some(writer.inode);
+        self.files.unlock(&writer.session, state, cached).await;
+        if written.is_ok() && cached.is_none() && self.inodes.note_foreign_write(writer.inode, &writer.session, end) {
+            self.files.drop_stale_pages_in_use(writer.inode).await;
+        }
+        written
+    }
+
+    /// Fails the write session of `handle`, whose program is about to get `error`. The program cannot know which of its
+    /// bytes were written, so none may be committed. Does not wait for the operation that failed, which may still be
+    /// running. A lack of space fails only the handle if the session has nothing but appends to commit.
+    pub fn fail_writer(&self, handle: u64, error: &FsError) {
+        if let Ok(handle) = self.handles.get(handle)
+            && let Handle::Writer(writer) = handle.as_ref()
+        {
+            writer.fail(error);
+        }
+    }
+
+    /// Copies a whole committed file into an empty file by sharing its rows, and returns the number of bytes copied.
+    /// Returns `None` for any other copy, which the caller must perform by reading and writing.
+    pub async fn copy(&self, range: CopyRange, drops_privileges: bool) -> Result<Option<u64>, FsError> {
+        let Some(blob) = self.committed_blob(range.from).await? else { return Ok(None) };
+        let size_bytes = blob.entry().size_bytes;
+        if size_bytes == 0 {
+            return Ok(Some(0));
+        }
+        let target = self.handles.get(range.to)?;
+        let writer @ Writer { session, inode, role, .. } = target.writer()?;
+        writer.check_refusal()?;
+        let is_whole = range.from_offset == 0 && range.to_offset == 0 && range.length >= size_bytes;
+        // The kernel would give the copy's length to an inode that shows an older version.
+        if !is_whole || !self.inodes.shows(*inode, session) {
+            return Ok(None);
+        }
+        let mut state = session.lock().await;
+        session.check_handle(*role)?;
+        let is_shared = state.share(blob, drops_privileges).await;
+        self.files.unlock(session, state, None).await;
+        Ok(is_shared?.then_some(size_bytes))
+    }
+
+    /// Returns the blob that contains all data of an open file, or `None` if the file has uncommitted changes.
+    async fn committed_blob(&self, handle: u64) -> Result<Option<Arc<S::Blob>>, FsError> {
+        let session = match self.handles.get(handle)?.as_ref() {
+            Handle::Reader { reader, .. } if reader.is_stale() => return Ok(None),
+            Handle::Reader { session: Some(session), .. } if session.has_failed() => return Ok(None),
+            Handle::Reader { inode, .. } => match self.inodes.get(*inode) {
+                Some(InodeFile::Session(session)) if !self.inodes.readers_of(&session).1 => session,
+                _ => return Ok(self.inodes.shown_blob(*inode)),
+            },
+            Handle::Writer(writer) => Arc::clone(&writer.session),
+            Handle::Directory(_) => return Err(FsError::IsDirectory),
+        };
+        let mut state = session.lock().await;
+        if state.is_clean() { state.pin_last_commit().await } else { Ok(None) }
+    }
+
+    /// Implements `fallocate`: checks that the cluster and the quotas have space for the range, and extends the file to cover it
+    /// unless `keeps_size` is set.
+    ///
+    /// Nodes do not reserve space before data arrives. Any part of the range that is unwritten at the next commit
+    /// becomes a hole.
+    pub async fn reserve(&self, handle: u64, offset: u64, length: u64, keeps_size: bool) -> Result<(), FsError> {
+        let handle = self.handles.get(handle)?;
+        let writer @ Writer { session, inode, .. } = handle.writer()?;
+        writer.check_refusal()?;
+        let end = offset.saturating_add(length);
+        let missing = end.saturating_sub(session.file_attributes().size_bytes);
+        if missing > 0 {
+            let growth = Usage { bytes: saturated(missing), keys: 0 };
+            for quota in self.store.quotas().await? {
+                quota.check(growth).map_err(|refusal| ClientError::from_refusal("reserve space", refusal))?;
+            }
+            let free = self.capacity().await?.free_bytes;
+            if missing > free {
+                let why = format!("the file must grow by {missing} B, but the cluster has only {free} B of free space");
+                return Err(ClientError::NoSpace { why }.into());
+            }
+        }
+        if keeps_size {
+            return Ok(());
+        }
+        let mut state = session.lock().await;
+        let reserved = state.reserve(end).await;
+        self.files.unlock(session, state, Some(*inode)).await;
+        if reserved.is_ok() && self.inodes.note_foreign_write(*inode, session, Some(end)) {
+            self.files.drop_stale_pages_in_use(*inode).await;
+        }
+        reserved
+    }
+
+    /// Returns the first position of `target` at or after `offset`, or `None` if the file has none.
+    pub async fn seek(&self, handle: u64, offset: u64, target: SeekTarget) -> Result<Option<u64>, FsError> {
+        let (size_bytes, data) = match self.handles.get(handle)?.as_ref() {
+            Handle::Reader { session: Some(session), .. } if session.has_failed() => {
+                session.lock().await.next_data(offset)?
+            }
+            Handle::Reader { inode, reader, .. } => self.files.next_data_of_inode(*inode, reader, offset).await?,
+            Handle::Writer(writer) => writer.session.lock().await.next_data(offset)?,
+            Handle::Directory(_) => return Err(FsError::IsDirectory),
+        };
+        let position = match target {
+            SeekTarget::Data => data.map(|data| data.start.max(offset)),
+            SeekTarget::Hole => Some(data.filter(|data| data.start <= offset).map_or(offset, |data| data.end)),
+        };
+        Ok(position.filter(|_| offset < size_bytes))
+    }
+
+    /// Turns `range` into zeros, and its whole rows into a hole. Extends the file to cover the range unless
+    /// `keeps_size` is set. Returns false, and changes nothing, if the caller must write the zeros instead.
+    pub async fn punch(&self, handle: u64, range: Range<u64>, keeps_size: bool) -> Result<bool, FsError> {
+        let handle = self.handles.get(handle)?;
+        let writer @ Writer { session, inode, role, .. } = handle.writer()?;
+        writer.check_refusal()?;
+        let mut state = session.lock().await;
+        // The kernel zeroes the range in the cached pages of `inode`, so no reader may have another version there.
+        let is_shown = self.inodes.shows(*inode, session);
+        if !is_shown || self.inodes.readers_of(session).1 || !self.store.allows_extent_pages() {
+            return Ok(false);
+        }
+        session.check_handle(*role)?;
+        let mut punched = state.punch(range.clone()).await;
+        if punched.is_ok() && !keeps_size {
+            punched = state.reserve(range.end).await;
+        }
+        self.files.unlock(session, state, Some(*inode)).await;
+        punched.map(|()| true)
+    }
+}
