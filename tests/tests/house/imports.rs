@@ -7,14 +7,16 @@ use crate::source_tree::SourceFile;
 const RESTRICTED_CRATES: [(&str, &[&str]); 2] =
     [("fuser", &["fs/mount/src/fuse", "tests/bench/src/memory_mount"]), ("openraft", &["master/src/store/raft"])];
 
-/// Directories, each with the modules of the same crate that it must not import.
-const FORBIDDEN_IMPORTS: [(&str, &[&str]); 6] = [
-    ("master/src/store", &["state", "cluster", "metadata", "maintenance", "server"]),
-    ("master/src/state", &["cluster", "metadata", "maintenance", "server"]),
-    ("master/src/cluster", &["metadata", "maintenance", "server"]),
-    ("master/src/metadata", &["maintenance", "server"]),
-    ("master/src/maintenance", &["server"]),
-    ("fs/mount/src/filesystem", &["fuse"]),
+/// Source directories, each with its path in imports and its modules from the lowest layer to the highest. A module must
+/// not import a later one.
+const LAYERS: [(&str, &str, &[&str]); 3] = [
+    ("master/src", "crate", &["store", "state", "cluster", "metadata", "maintenance", "server"]),
+    ("fs/mount/src", "crate", &["filesystem", "fuse"]),
+    (
+        "fs/mount/src/filesystem",
+        "crate::filesystem",
+        &["posix", "options", "store", "kernel", "writing", "inodes", "names", "open_files", "locks", "operations"],
+    ),
 ];
 
 /// Returns each `use` statement with its first line number. Multi-line statements are joined.
@@ -84,11 +86,14 @@ fn is_in(path: &str, directory: &str) -> bool {
 
 fn layering_violations(tree: &SourceTree) -> Vec<String> {
     let mut found = Vec::new();
-    for (directory, unknown) in FORBIDDEN_IMPORTS {
+    let layers = LAYERS.into_iter().flat_map(|(root, parent, layers)| {
+        layers.iter().enumerate().map(move |(at, layer)| (format!("{root}/{layer}"), parent, &layers[at + 1..]))
+    });
+    for (directory, parent, higher) in layers {
         // Unit tests may set up their subject with any layer.
-        for file in tree.rust_files().filter(|file| is_in(&file.path, directory) && !file.path.contains("/tests")) {
-            for module in unknown {
-                let path = format!("crate::{module}::");
+        for file in tree.rust_files().filter(|file| is_in(&file.path, &directory) && !file.path.contains("/tests")) {
+            for module in higher {
+                let path = format!("{parent}::{module}::");
                 let lines = file.code_lines().filter(|(_, line)| line.contains(&path));
                 found.extend(
                     lines.map(|(number, _)| format!("{}:{number}: {directory} must not import {module}", file.path)),
@@ -144,6 +149,9 @@ fn imports_respect_layering() {
 
 #[test]
 fn detects_layering_violation() {
+    let import = "use crate::filesystem::names::Namespace;";
+    crate::assert_violation(layering_violations, "fs/mount/src/filesystem/writing.rs", import);
+    crate::assert_allowed(layering_violations, "fs/mount/src/filesystem/open_files.rs", import);
     crate::assert_violation(layering_violations, "fs/mount/src/filesystem.rs", "use crate::fuse::Adapter;");
     crate::assert_allowed(layering_violations, "fs/mount/src/filesystem.rs", "use crate::tree_names::parse;");
 }
