@@ -238,7 +238,8 @@ impl ClientError {
         }
     }
 
-    pub(crate) fn protocol(peer: &str, why: impl std::fmt::Display) -> Self {
+    #[doc(hidden)]
+    pub fn protocol(peer: &str, why: impl std::fmt::Display) -> Self {
         Self::Protocol { peer: peer.to_owned(), why: why.to_string() }
     }
 

@@ -43,7 +43,7 @@ pub struct Gateway {
 
 impl Gateway {
     /// Creates a gateway. In a secured cluster, `client` needs an administrator's credentials.
-    pub(crate) fn new(client: Client, options: GatewayOptions) -> Self {
+    pub fn new(client: Client, options: GatewayOptions) -> Self {
         let mut config = S3Config::default();
         config.xml_max_body_size = DOCUMENT_LIMIT_BYTES;
         let config = Arc::new(StaticConfigProvider::new(Arc::new(config)));
@@ -51,7 +51,7 @@ impl Gateway {
     }
 
     /// Responds to a request from `remote`.
-    pub(crate) async fn handle(&self, request: Request<Incoming>, remote: SocketAddr) -> Response<Body> {
+    pub async fn handle(&self, request: Request<Incoming>, remote: SocketAddr) -> Response<Body> {
         let (started, id) = (Instant::now(), format!("{:016X}", rand::random::<u64>()));
         let (head, body) = request.into_parts();
         // The query may hold a signature, so it is not logged.
@@ -134,19 +134,19 @@ impl Gateway {
     }
 
     /// Returns the response for a connection that is not served.
-    pub(crate) fn slow_down(why: &'static str) -> Response<Body> {
+    pub fn slow_down(why: &'static str) -> Response<Body> {
         let mut response = error_response(s3_error!(SlowDown, "{why}"));
         response.extensions_mut().insert(OperationName(OTHER_OPERATION));
         response
     }
 
     /// Deletes abandoned uploads at intervals, until the future is dropped.
-    pub(crate) async fn expire_uploads(self) {
+    pub async fn expire_uploads(self) {
         uploads::expiry::run(&self.store).await;
     }
 
     /// Fails unless the elected master lets this gateway look up access keys.
-    pub(crate) async fn check_ready(&self) -> Result<(), ClientError> {
+    pub async fn check_ready(&self) -> Result<(), ClientError> {
         self.store.client.s3_secret(AccessKeyId::generate()).await.map(drop)
     }
 }

@@ -115,7 +115,7 @@ impl Restorer<'_> {
         match self.client.change_user_attributes(key, found.entry().file, &change).await {
             Ok(_) => Ok(()),
             Err(UserAttributeError::Client(error)) => Err(error.into()),
-            Err(UserAttributeError::Fault(fault)) => Err(self.directory.failure(fault.to_string())),
+            Err(fault) => Err(self.directory.failure(fault.to_string())),
         }
     }
 

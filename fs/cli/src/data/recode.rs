@@ -83,7 +83,7 @@ impl RecodeArguments {
                         report.recoded_files += 1;
                         report.recoded_bytes += size_bytes;
                     }
-                    Ok(Recoded::Unchanged) => report.skipped_files += 1,
+                    Ok(_) => report.skipped_files += 1,
                     Err(ClientError::KeyNotFound { .. }) => report.vanished_files += 1,
                     Err(error) if stops_all_files(&error) => return Err(error.into()),
                     Err(error) => {

@@ -166,6 +166,7 @@ impl From<HistoryError> for Failure {
             HistoryError::NoSnapshot(_) => format!("{error} (cairn snapshot list)"),
             HistoryError::Off => format!("{error} (cairn settings set --history 1d)"),
             HistoryError::TooEarly { oldest_ms } => format!("{error}; it begins at {}", precise_time(oldest_ms)),
+            _ => error.to_string(),
         })
     }
 }

@@ -137,7 +137,8 @@ impl Client {
     }
 
     /// Lists one page of the matching keys that have former versions or, with `refused`, refused ones.
-    pub(crate) async fn keys_with_versions(
+    #[doc(hidden)]
+    pub async fn keys_with_versions(
         &self,
         pattern: &str,
         start_after: Option<&Key>,

@@ -98,7 +98,8 @@ impl Client {
     }
 
     /// Returns the highest log index in any response so far. No page that this client has listed is newer.
-    pub(crate) fn observed_index(&self) -> u64 {
+    #[doc(hidden)]
+    pub fn observed_index(&self) -> u64 {
         self.connection.open_segments.applied_index()
     }
 

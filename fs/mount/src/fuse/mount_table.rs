@@ -14,7 +14,7 @@ const MOUNT_TABLE: &str = "/proc/self/mountinfo";
 
 /// One mounted file system.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct MountEntry {
+pub struct MountEntry {
     /// The device number as `major:minor`. It is unique while the file system is mounted.
     pub(super) device: String,
     pub(super) path: PathBuf,
@@ -24,7 +24,8 @@ pub(crate) struct MountEntry {
 
 impl MountEntry {
     /// Returns true if this is a Cairn mount, served by any process.
-    pub(crate) fn is_cairn(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_cairn(&self) -> bool {
         // A mount from fstab has the source given there, so only its subtype identifies it.
         self.kind.strip_prefix(KIND).is_some_and(|kind| self.source == NAME || kind.strip_prefix('.') == Some(NAME))
     }

@@ -180,7 +180,7 @@ impl Uploader<'_> {
         {
             Ok(_) => Ok(()),
             Err(UserAttributeError::Client(error)) => Err(error.into()),
-            Err(UserAttributeError::Fault(fault)) => Err(ClientError::InvalidRequest { why: fault.to_string() }.into()),
+            Err(fault) => Err(ClientError::InvalidRequest { why: fault.to_string() }.into()),
         }
     }
 }
