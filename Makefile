@@ -47,9 +47,10 @@ quick-build: setup-build ## build `cairn` with the S3 gateway in the quick profi
 bench-build: setup-load ## build `cairn-bench`; its --help lists the benchmarks
 	$(CARGO) build --release $(WORKSPACE) --bin cairn --bin cairn-bench
 
-# The demo omits the S3 gateway, whose dependencies take minutes to compile.
+# The demo saves minutes of compilation: it omits the S3 gateway and does not optimize the daemons.
+UNOPTIMIZED := $(foreach crate,client master mount node,--config profile.quick.package.cairn-$(crate).opt-level=0)
 demo: setup-build ## start a local cluster, copy a file in and out, kill two nodes and read it again
-	$(CARGO) build $(QUICK_WITHOUT_S3) --bin cairn
+	$(CARGO) build $(QUICK_WITHOUT_S3) --exclude cairn-s3 $(UNOPTIMIZED) --bin cairn
 	@.demo/run $(CARGO_TARGET_DIR)/quick/cairn
 
 test: setup quick-build ## run all tests, or a subset: TESTS='--test cluster dead_nodes'; CAIRN_NO_FUSE=1 skips tests that mount

@@ -131,7 +131,7 @@ impl MountArguments {
         let point = self.options.iter().rev().find_map(MountOption::point).or(self.at.point());
         options.read_only |= point.is_some();
         let store = store_at(&client, point, prefix.as_str()).await?;
-        let mounted = Mount::with_features(store, options, MountOption::features(&self.options), path).await;
+        let mounted = Mount::of_cluster(store, options, MountOption::features(&self.options), path).await;
         let mount = mounted.map_err(MountFailure::from)?;
         let (prefix, directories) = (prefix.as_str().to_owned(), MountOption::features(&self.options).directories);
         if let Err(error) = control.describe(path, &MountDescription { masters, access_key, prefix, directories }) {

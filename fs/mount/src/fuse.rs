@@ -49,12 +49,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use fuser::{BackgroundSession, Config, Session, SessionACL};
+use futures_util::future::BoxFuture;
 use tokio::runtime::Handle;
 use tokio::select;
 use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::filesystem::{BlobStore, DeferredNames, Drained, FileSystem, LostFile};
+use crate::filesystem::{BlobStore, ClientStore, DeferredNames, Drained, FileSystem, LostFile};
 use adapter::Adapter;
 use deadline::Deadline;
 use kernel_notifier::KernelNotifier;
@@ -103,12 +104,26 @@ pub struct Detached<S: MountSource> {
     _polling: PollingPermit,
 }
 
+impl Mount<ClientStore> {
+    /// Works like [`Mount::with_features`]. The box makes the compiler generate the file system's code in this crate
+    /// and with its optimization level, so a change to the caller does not compile it again.
+    #[doc(hidden)]
+    pub fn of_cluster(
+        store: ClientStore,
+        options: MountOptions,
+        features: MountFeatures,
+        path: &Path,
+    ) -> BoxFuture<'_, Result<Self, MountError>> {
+        Box::pin(Self::with_features(store, options, features, path))
+    }
+}
+
 impl<S: MountSource> Mount<S> {
     /// Mounts `store` at `path`, and returns when the directory is ready for use. A dead Cairn mount at `path` is
     /// cleared first.
     ///
     /// `store` is usually a [`Client`](cairn_client::Client), which mounts all keys, or a
-    /// [`ClientStore`](crate::filesystem::ClientStore), which mounts the keys under a prefix.
+    /// [`ClientStore`], which mounts the keys under a prefix.
     pub async fn new(store: S, options: MountOptions, path: &Path) -> Result<Self, MountError> {
         Self::with_features(store, options, MountFeatures::default(), path).await
     }
