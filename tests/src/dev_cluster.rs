@@ -6,9 +6,10 @@ mod inspection;
 use std::collections::BTreeMap;
 use std::fs;
 use std::io::{self, Write};
+use std::os::linux::net::SocketAddrExt;
+use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::thread;
 use std::time::Duration;
 
@@ -34,10 +35,28 @@ pub const COMMAND_DEADLINE: Duration = Duration::from_mins(1);
 /// The lowest base port of a test cluster. Base ports are 100 apart; by default, `cairn dev` tries lower ports first.
 const FIRST_BASE_PORT: u16 = 10_000;
 const PORT_RANGES: u16 = 220;
-/// Number of clusters that this process has started.
-static NEXT_CLUSTER: AtomicU32 = AtomicU32::new(0);
 /// Number of bytes of each log that a failed test prints.
 const LOG_TAIL_BYTES: usize = 3000;
+
+/// A range of ports that is claimed against all other test processes.
+#[derive(Debug)]
+struct PortRange {
+    base: u16,
+    /// Like a port, an abstract socket belongs to the network namespace and is released when the process ends.
+    _claim: UnixDatagram,
+}
+
+impl PortRange {
+    /// Returns `None` if another cluster has claimed the range.
+    fn claim(number: u16) -> Option<Self> {
+        let base = FIRST_BASE_PORT + 100 * number;
+        let name = SocketAddr::from_abstract_name(format!("cairn-test-ports-{base}")).expect("the name is short");
+        match UnixDatagram::bind_addr(&name) {
+            Err(error) if error.kind() == io::ErrorKind::AddrInUse => None,
+            claim => Some(Self { base, _claim: claim.expect("failed to claim a port range") }),
+        }
+    }
+}
 
 /// A `cairn dev` cluster in a temporary directory.
 ///
@@ -47,7 +66,7 @@ const LOG_TAIL_BYTES: usize = 3000;
 pub struct DevCluster {
     root: Option<TempDir>,
     options: ClusterOptions,
-    base_port: Option<u16>,
+    ports: Option<PortRange>,
     masters: String,
     _watchdog: Watchdog,
 }
@@ -101,7 +120,7 @@ impl DevCluster {
         // An existing cluster already has its ports in `cairn.toml`.
         let is_new = !dir.join("cairn.toml").exists();
         let mut cluster = Self {
-            base_port: None,
+            ports: None,
             masters: String::new(),
             _watchdog: Watchdog::start(&dir, &root.path().join("mount"), options.max_lifetime),
             root: Some(root),
@@ -116,15 +135,14 @@ impl DevCluster {
         cluster
     }
 
-    /// Starts the cluster on a port range that no other cluster of this process uses, so that the ports stay free while
+    /// Starts the cluster on a port range that no other test cluster has claimed, so that the ports stay free while
     /// the cluster is stopped.
     #[track_caller]
     fn start_on_free_ports(&mut self) {
-        for _ in 0..PORT_RANGES {
-            // The process ID makes concurrent test processes start at different ranges.
-            let number = NEXT_CLUSTER.fetch_add(1, Ordering::Relaxed) + std::process::id();
-            let base_port = number % u32::from(PORT_RANGES) * 100 + u32::from(FIRST_BASE_PORT);
-            self.base_port = Some(u16::try_from(base_port).expect("base port out of range"));
+        // A random start avoids the range that the previous test has just left.
+        let first = rand::random_range(0..PORT_RANGES);
+        for ports in (first..PORT_RANGES).chain(0..first).filter_map(PortRange::claim) {
+            self.ports = Some(ports);
             let started = self.start_command(START_DEADLINE);
             if started.succeeded() || !started.stderr.contains("is not free") {
                 started.expect_success();
@@ -152,8 +170,8 @@ impl DevCluster {
         if self.options.write_once {
             command.args(["--overwrite", "worm"]);
         }
-        if let Some(base_port) = self.base_port {
-            command.arg("--base-port").arg(base_port.to_string());
+        if let Some(ports) = &self.ports {
+            command.arg("--base-port").arg(ports.base.to_string());
         }
         if self.options.secure {
             command.arg("--secure");
