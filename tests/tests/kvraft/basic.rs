@@ -18,19 +18,16 @@ use crate::generic::{GenericTest, connect};
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(100);
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "full size"]
 async fn test_basic() {
     GenericTest { clients: 1, ..GenericTest::RELIABLE }.run().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "full size"]
 async fn test_concurrent() {
     GenericTest::RELIABLE.run().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "full size"]
 async fn test_unreliable() {
     GenericTest { unreliable: true, ..GenericTest::RELIABLE }.run().await;
 }

@@ -78,7 +78,7 @@ impl GenericTest {
         duration: Duration,
     ) {
         group.network().set_rates(if self.unreliable { FaultRates::UNRELIABLE } else { FaultRates::RELIABLE });
-        load.require_min_rate().await;
+        load.warm_up().await;
         let end = Instant::now() + duration;
         if self.crashes {
             self.crash_elected(group).await;

@@ -1,17 +1,12 @@
-use std::time::Duration;
-
 use cairn_tests::recording_client::RecordingClient;
+use cairn_tests::store_group::WAIT_TIMEOUT;
 use rand::RngExt;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep};
+use tokio::time::timeout;
 
-/// Minimum operations per second before a fault. A run with less load is inconclusive.
-const MIN_RATE: f64 = 50.0;
-/// Duration of one rate measurement.
-const MEASUREMENT_PERIOD: Duration = Duration::from_secs(1);
-/// Maximum number of rate measurements.
-const MAX_MEASUREMENTS: usize = 5;
+/// Number of operations that must complete before a fault.
+const WARM_UP_OPERATIONS: u64 = 50;
 
 /// A set of client tasks that send requests until they are stopped.
 pub(crate) struct Load<T> {
@@ -50,26 +45,9 @@ impl<T: Send + 'static> Load<T> {
         Self { stop, tasks, operations }
     }
 
-    /// Waits for a second in which the load reaches the minimum rate, and panics if there is none. Tries several times,
-    /// because the machine may stall for a second.
-    pub(crate) async fn require_min_rate(&self) {
-        let mut rates = Vec::new();
-        while rates.len() < MAX_MEASUREMENTS && rates.iter().all(|rate| *rate < MIN_RATE) {
-            rates.push(self.measure_rate().await);
-        }
-        println!("operations per second before the fault: {rates:.0?}");
-        assert!(
-            rates.iter().any(|rate| *rate >= MIN_RATE),
-            "inconclusive: {rates:.0?} operations per second, need {MIN_RATE}"
-        );
-    }
-
-    async fn measure_rate(&self) -> f64 {
-        let (before, started) = (*self.operations.borrow(), Instant::now());
-        sleep(MEASUREMENT_PERIOD).await;
-        #[allow(clippy::cast_precision_loss, reason = "the count for one second is small")]
-        let operations = (*self.operations.borrow() - before) as f64;
-        operations / started.elapsed().as_secs_f64()
+    /// Waits until the group serves the load, so that a fault hits requests in flight.
+    pub(crate) async fn warm_up(&self) {
+        timeout(WAIT_TIMEOUT, self.wait_for_operations(WARM_UP_OPERATIONS)).await.expect("the group does not serve");
     }
 
     /// Waits until `more` further operations have completed.

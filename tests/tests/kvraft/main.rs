@@ -1,7 +1,8 @@
 //! The tests of the KVRaft lab and of 6.824, under their original names. They run on real Raft, gRPC and disks, over a
 //! simulated network with the same faults as the originals. `DESIGN.md` lists the additional checks.
 //!
-//! A test whose servers, clients and faults are a subset of another test's runs only at full size.
+//! The twelve tests of the lab always run. Any other whose faults are a subset of another test's runs only at full
+//! size.
 
 #![allow(clippy::unwrap_used, reason = "this whole binary is test code, including its helper functions")]
 #![allow(clippy::print_stdout, reason = "the seed is needed to reproduce a failure")]

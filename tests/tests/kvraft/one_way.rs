@@ -41,7 +41,7 @@ async fn cut_one_way(direction: impl Fn(Peer, Peer) -> (Peer, Peer)) {
     group.elected().await;
     let load = Load::start(connect(&group, 0, CLIENTS, &history).await, use_shared_keys);
     let witness = RecordingClient::new(0, group.client(0).await, &history);
-    load.require_min_rate().await;
+    load.warm_up().await;
     let mut all = Vec::new();
     while all.len() < ATTEMPTS && all.iter().all(|took| *took > FAILOVER_LIMIT) {
         all.push(measure_failover(&group, &load, &witness, &direction).await);

@@ -80,7 +80,7 @@ async fn test_bridge() {
     let history = History::default();
     group.elected().await;
     let load = Load::start(connect(&group, 0, 5, &history).await, use_shared_keys);
-    load.require_min_rate().await;
+    load.warm_up().await;
     for elected_place in [0, 4] {
         let (elected, epoch) = (group.elected().await, epoch(&group));
         let mut ids = group.ids();
@@ -109,13 +109,11 @@ fn epoch(group: &StoreGroup) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "full size"]
 async fn test_many_partitions_one_client() {
     GenericTest { clients: 1, partitions: true, ..GenericTest::RELIABLE }.run().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "full size"]
 async fn test_many_partitions_many_clients() {
     GenericTest { partitions: true, ..GenericTest::RELIABLE }.run().await;
 }
