@@ -4,16 +4,20 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
+use std::process::Command;
 use std::time::Duration;
 
 use nix::errno::Errno;
 use nix::sys::signal::{self, Signal};
 use nix::unistd::Pid;
 
-use crate::wait;
+use crate::{COMMAND_DEADLINE, CommandOutput, wait};
 
 /// Timeout for a process to exit after SIGKILL, including its pending disk writes.
 const KILL_DEADLINE: Duration = Duration::from_secs(20);
+
+/// The niceness of a prioritized process.
+const HIGH_PRIORITY: &str = "-15";
 
 /// The state code of an established connection in `/proc/net/tcp`.
 const ESTABLISHED: &str = "01";
@@ -32,6 +36,16 @@ impl Process {
         let pid = i32::try_from(pid).expect("process ID out of range");
         assert!(pid > 1, "{pid} cannot be the process ID of a daemon");
         Self(Pid::from_raw(pid))
+    }
+
+    /// Raises the priority, which needs root. With only an equal share of a busy machine's processors, a master would
+    /// keep losing its lease.
+    pub fn prioritize(self) {
+        let threads = fs::read_dir(format!("/proc/{}/task", self.id())).into_iter().flatten().flatten();
+        let mut renice = Command::new("renice");
+        renice.args([HIGH_PRIORITY, "-p"]).args(threads.map(|thread| thread.file_name()));
+        // Fails if a thread has just exited, but still changes the others.
+        CommandOutput::run(&mut renice, COMMAND_DEADLINE);
     }
 
     /// Reads a PID file. Returns `None` if the file cannot be read.
@@ -185,6 +199,7 @@ fn field(status: &Path, name: &str) -> Option<String> {
 mod tests {
     use super::{Process, has_exited, wait};
     use std::path::Path;
+    use std::process::Command;
     use std::process::Command;
     use std::time::Duration;
 

@@ -30,7 +30,6 @@ pub(in crate::soak) const NODE_PORTS: RangeInclusive<u16> = FIRST_NODE_PORT..=FI
 const DISKS_PER_HOST: u16 = 4;
 /// Timeout for a daemon to become ready, including the backoff of `cairn server`.
 const START_TIMEOUT: Duration = Duration::from_secs(30);
-const MASTER_NICENESS: &str = "-15";
 /// The output that a daemon can write while its `cairn server` is paused.
 const LOG_PIPE_BYTES: i32 = 1 << 20;
 
@@ -246,7 +245,7 @@ impl Cluster for Reference {
         });
         let process = ready.ok_or_else(|| format!("{name} is not ready: {state}"))?;
         if daemon.subcommand == "master" {
-            prioritize(process);
+            process.prioritize();
         }
         self.expected.borrow_mut().insert(name.to_owned(), process);
         Ok(())
@@ -276,15 +275,6 @@ impl Drop for Reference {
         self.disks.clear();
         remove_disks(&self.directory);
     }
-}
-
-/// Raises a master's priority. With only an equal share of a busy machine's processors, it would keep losing its lease.
-fn prioritize(master: Process) {
-    let threads = fs::read_dir(format!("/proc/{}/task", master.id())).into_iter().flatten().flatten();
-    let mut renice = Command::new("renice");
-    renice.args([MASTER_NICENESS, "-p"]).args(threads.map(|thread| thread.file_name()));
-    // Fails if a thread has just exited, but still changes the others.
-    CommandOutput::run(&mut renice, COMMAND_DEADLINE);
 }
 
 /// Sends SIGSTOP and waits until it has taken effect.

@@ -72,12 +72,16 @@ pub(super) fn restore_masters(cluster: &DevCluster, sample: &str) -> Value {
 pub(crate) fn start_sample(sample: &str, options: ClusterOptions) -> DevCluster {
     let parent = profile_directory().join("clusters");
     fs::create_dir_all(&parent).unwrap();
-    DevCluster::start_with_data(&parent, options.nodes(7), |dir| {
+    let cluster = DevCluster::start_with_data(&parent, options.nodes(7), |dir| {
         run(Command::new("tar").arg("-xJf").arg(file(sample, "tar.xz")).arg("-C").arg(dir));
         // A gateway with the default expiry would delete the sample's open upload.
         let config = dir.join("cairn.toml");
         fs::write(&config, fs::read_to_string(&config).unwrap().replace("s3 = true", "s3 = false")).unwrap();
-    })
+    });
+    for master in cluster.master_names() {
+        cluster.process(&master).prioritize();
+    }
+    cluster
 }
 
 /// Starts a sample cluster, checks its files, and checks that it accepts changes. Each sample is an archived dev

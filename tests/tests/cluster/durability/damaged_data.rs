@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::fs::{self, OpenOptions};
+use std::io::BufRead;
 use std::os::unix::fs::{FileExt, symlink};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -12,9 +13,9 @@ use cairn_tests::blob_load::BlobLoad;
 use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, DevCluster, tools, wait, workload};
 
 /// Large enough to get its own table files on each node with layout 2+1.
-const FILE_BYTES: u64 = 64 << 20;
+pub(super) const FILE_BYTES: u64 = 64 << 20;
 /// Offset of a row whose cells are in those tables.
-const ROW_START: usize = 40 << 20;
+const ROW_START: u64 = 40 << 20;
 /// Number of bytes that identify the first cell of that row.
 const SIGNATURE_BYTES: usize = 64;
 /// Offset of the flipped bit from the signature, within the same cell.
@@ -30,16 +31,7 @@ fn corrupt_cell_is_logged_and_read_succeeds() {
     let cluster = DevCluster::start(ClusterOptions::small());
     let file = workload::random_file(&cluster.scratch_dir("source"), "file", FILE_BYTES, 1);
     cluster.run(&["put", file.path.to_str().unwrap(), "file"]).expect_success();
-    let signature = fs::read(&file.path).unwrap()[ROW_START..ROW_START + SIGNATURE_BYTES].to_vec();
-    // The node keeps running, because the scrub after a restart could repair the cell before it is read.
-    let found = cluster.node_names().into_iter().find_map(|node| {
-        let (table, offset) = find_cell(&cluster.data(&node), &signature)?;
-        Some((node, table, offset))
-    });
-    let (node, table, offset) = found.expect("no node stores the signature");
-    assert_eq!(table.extension().and_then(|extension| extension.to_str()), Some("sst"), "{}", table.display());
-
-    flip_bit(&table, offset + FLIPPED_OFFSET);
+    let node = damage_unread_cell(&cluster, &file.path);
     let log_before = cluster.log(&node).len();
     tools::assert_get_matches(&cluster, &file);
 
@@ -93,29 +85,33 @@ fn segment_of(cluster: &DevCluster, key: &str) -> String {
     segment.unwrap_or_else(|| panic!("the extent has no segment: {status}")).to_owned()
 }
 
-/// Kills the node that stores a cell starting with `signature`. Returns the node's name, and the cell's file and
-/// offset.
+/// Flips a bit in a stored cell of `original`, a file of [`FILE_BYTES`], and returns the name of the cell's node.
 ///
-/// A running node could move the cell during the search, or serve the intact bytes from its cache.
-pub(crate) fn kill_node_with_cell(cluster: &DevCluster, signature: &[u8]) -> (String, PathBuf, u64) {
-    let found = cluster.node_names().into_iter().find_map(|node| {
-        cluster.dev_kill(&node).expect_success();
-        let place = find_cell(&cluster.data(&node), signature);
-        if place.is_none() {
-            cluster.restart_daemons(&[&node]);
-        }
-        place.map(|(path, offset)| (node, path, offset))
-    });
-    found.expect("no node stores the signature")
+/// The node keeps running, because the scrub after a restart would race with the test to find the damage. The file must
+/// not have been read yet, or the node could serve it from its cache.
+pub(super) fn damage_unread_cell(cluster: &DevCluster, original: &Path) -> String {
+    let mut signature = [0; SIGNATURE_BYTES];
+    fs::File::open(original).unwrap().read_exact_at(&mut signature, ROW_START).unwrap();
+    let mut nodes = cluster.node_names().into_iter();
+    let found = nodes.find_map(|node| Some((find_cell(&cluster.data(&node), &signature)?, node)));
+    let ((table, offset), node) = found.expect("no table contains the signature");
+    flip_bit(&table, offset + FLIPPED_OFFSET);
+    node
 }
 
-/// Returns the file below `directory` that contains `signature`, and the signature's offset.
+/// Returns the table below `directory` that contains `signature`, and the signature's offset.
 fn find_cell(directory: &Path, signature: &[u8]) -> Option<(PathBuf, u64)> {
-    files_below(directory).into_iter().find_map(|path| {
+    tables_below(directory).into_iter().find_map(|path| {
         // A running node may remove a file after it was listed.
         let bytes = fs::read(&path).ok()?;
-        let offset = bytes.windows(signature.len()).position(|window| window == signature)?;
-        Some((path, offset as u64))
+        let mut rest = bytes.as_slice();
+        // Unlike a loop over all offsets, `skip_until` is fast in an unoptimized build.
+        while rest.skip_until(signature[0]).unwrap() > 0 {
+            if rest.starts_with(&signature[1..]) {
+                return Some((path, (bytes.len() - rest.len() - 1) as u64));
+            }
+        }
+        None
     })
 }
 

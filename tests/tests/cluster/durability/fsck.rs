@@ -9,7 +9,7 @@ use cairn_tests::churn::Churn;
 use cairn_tests::workload::SourceFile;
 use cairn_tests::{ClusterOptions, CommandOutput, DevCluster, tools, wait, workload};
 
-use super::damaged_data::{flip_bit, kill_node_with_cell};
+use super::damaged_data::{FILE_BYTES, damage_unread_cell};
 
 /// Number of concurrent writers. Their blobs are small, so they are numerous and go through the write-ahead log.
 const WRITERS: u64 = 4;
@@ -18,9 +18,6 @@ const LOAD_BYTES: usize = 200_000;
 const BLOBS_BETWEEN_CHECKS: u64 = 20;
 /// Time limit for sweeping orphans and collecting garbage. It exceeds the grace period of a dev cluster.
 const CLEAN_DEADLINE: Duration = Duration::from_mins(2);
-/// A file of this size gets its own table files on each node, which include the row at [`TABLE_ROW_START`].
-const TABLE_FILE_BYTES: u64 = 64 << 20;
-const TABLE_ROW_START: usize = 40 << 20;
 const COPY_DEADLINE: Duration = Duration::from_mins(1);
 
 fn put_files(cluster: &DevCluster, prefix: &str, count: u64) -> Vec<SourceFile> {
@@ -105,15 +102,12 @@ fn rolled_back_node_is_repaired_and_swept() {
 #[test]
 fn deep_fsck_reports_a_flipped_bit() {
     let cluster = DevCluster::start(ClusterOptions::small());
-    let file = workload::random_file(&cluster.scratch_dir("source"), "file", TABLE_FILE_BYTES, 1);
-    cluster.run(&["put", file.path.to_str().unwrap(), "file"]).expect_success();
     let small = workload::random_file(&cluster.scratch_dir("source"), "small", 100_000, 2);
     cluster.run(&["put", small.path.to_str().unwrap(), "small"]).expect_success();
     assert!(cluster.fsck(&["--deep"]).ok);
-    let signature = std::fs::read(&file.path).unwrap()[TABLE_ROW_START..TABLE_ROW_START + 64].to_vec();
-    let (node, table, offset) = kill_node_with_cell(&cluster, &signature);
-    flip_bit(&table, offset + 1000);
-    cluster.restart_daemons(&[&node]);
+    let file = workload::random_file(&cluster.scratch_dir("source"), "file", FILE_BYTES, 1);
+    cluster.run(&["put", file.path.to_str().unwrap(), "file"]).expect_success();
+    let node = damage_unread_cell(&cluster, &file.path);
     assert!(cluster.fsck(&[]).ok, "a shallow check must not read cells");
     let report = cluster.fsck(&["--deep"]);
     let damaged = report.problems.iter().find(|problem| problem.kind == "damaged").expect("no damage was reported");

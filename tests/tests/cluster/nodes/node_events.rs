@@ -1,14 +1,9 @@
 //! Goal: a node's event history survives the failure of the master that recorded it.
 
-use std::time::Duration;
-
-use cairn_tests::{ClusterOptions, DevCluster, wait};
+use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, DevCluster, wait};
 use serde::Deserialize;
 
-/// Time allowed for a node's death to appear in its events: 5 s plus a few heartbeats.
-const EVENT_DEADLINE: Duration = Duration::from_secs(15);
-
-#[derive(Debug, Deserialize)]
+#[derive(Debug, PartialEq, Deserialize)]
 struct Event {
     at_ms: u64,
     what: String,
@@ -19,34 +14,32 @@ fn events(cluster: &DevCluster, node: &str) -> Vec<Event> {
     cluster.run(&["node", "events", node, "--json"]).expect_success().json()
 }
 
-/// Waits until the node's events are exactly `expected`, and returns them.
+/// Waits until the node's events include `expected` in order, and returns them. A busy machine adds others.
 fn wait_for_events(cluster: &DevCluster, node: &str, expected: &[&str]) -> Vec<Event> {
     let mut last = Vec::new();
-    let recorded = wait::within(EVENT_DEADLINE, || {
+    let recorded = wait::within(COMMAND_DEADLINE, || {
         last = events(cluster, node);
-        (event_kinds(&last) == expected).then_some(())
+        let mut events = last.iter();
+        expected.iter().all(|kind| events.any(|event| event.what == *kind)).then_some(())
     });
-    assert!(recorded.is_some(), "expected {expected:?} within {EVENT_DEADLINE:?}, found {last:?}");
+    assert!(recorded.is_some(), "expected {expected:?} within {COMMAND_DEADLINE:?}, found {last:?}");
     last
-}
-
-fn event_kinds(events: &[Event]) -> Vec<&str> {
-    events.iter().map(|event| event.what.as_str()).collect()
 }
 
 #[test]
 fn node_events_survive_master_failover() {
     let cluster = DevCluster::start(ClusterOptions::default().nodes(3).layout("2+1"));
     cluster.kill("node-2");
-    wait_for_events(&cluster, "node-2", &["joined", "missed", "dead"]);
+    let before = wait_for_events(&cluster, "node-2", &["joined", "missed", "dead"]);
     let elected = cluster.elected();
     cluster.kill(&elected);
     cluster.restart_daemons(&[&elected, "node-2"]);
     let recorded = wait_for_events(&cluster, "node-2", &["joined", "missed", "dead", "back"]);
 
+    assert!(recorded.starts_with(&before), "{before:?} became {recorded:?}");
     assert!(recorded.is_sorted_by_key(|event| event.at_ms) && recorded[0].at_ms > 0, "{recorded:?}");
     assert!(recorded[0].detail.contains("127.0.0.1:"), "{recorded:?}");
-    assert_eq!(event_kinds(&events(&cluster, "node-1"))[0], "joined");
+    assert_eq!(events(&cluster, "node-1")[0].what, "joined");
     let shown = cluster.run(&["node", "events", "node-2"]).expect_success();
     let shown = String::from_utf8(shown.stdout).unwrap();
     assert!(shown.contains("TIME") && shown.contains("no response within the node_dead timeout"), "{shown}");

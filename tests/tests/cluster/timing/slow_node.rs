@@ -89,12 +89,14 @@ fn node_with_a_slow_link_is_avoided_by_writers_and_readers_until_it_recovers() {
     cluster.hosts().limit_rate(HOST, &[FIRST_NODE_PORT], SLOW_BYTES_PER_SECOND);
     assert_named_and_avoided(&cluster);
 
-    let before = cluster.hosts().traffic(HOST).sent_bytes;
-    for _ in 0..FILES {
+    let mut sent = [(); FILES].map(|()| {
+        let before = cluster.hosts().traffic(HOST).sent_bytes;
         assert!(cluster.run(&["get", "large", "-"]).expect_success().stdout == fs::read(&large.path).unwrap());
-    }
-    let sent = cluster.hosts().traffic(HOST).sent_bytes - before;
-    assert!(sent < LARGE_BYTES / 4, "the slow node sent {sent} bytes");
+        cluster.hosts().traffic(HOST).sent_bytes - before
+    });
+    // The median, because a reader does turn to the slow node when a busy machine delays the others.
+    sent.sort_unstable();
+    assert!(sent[FILES / 2] < LARGE_BYTES / 32, "the slow node sent {sent:?} bytes");
 
     cluster.hosts().remove_rate_limits(HOST);
     assert_used_again(&cluster);

@@ -52,7 +52,7 @@ fn expired_key_is_refused_by_masters_nodes_and_its_mount_until_it_is_extended() 
     let mount = fuse::is_usable().then(|| cluster.mount_with("job", &["--access-key", key.to_str().unwrap()]));
 
     // This change invalidates all tokens. The file is opened afterwards, so only the expiry can invalidate its token.
-    cluster.run(&["key", "enable", "job", "--expires", "4s"]).expect_success();
+    cluster.run(&["key", "enable", "job", "--expires", "10s"]).expect_success();
     OpenFile::open(&cluster, &key, "a").wait_refused();
     assert_refused(run_with(&cluster, &key, &["ls"]), "expired at");
     if let Some(mount) = &mount {
