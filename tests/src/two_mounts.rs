@@ -26,10 +26,11 @@ def stored(key):
     return None if result.returncode else result.stdout
 
 def until(holds):
-    deadline = time.monotonic() + 60
+    deadline, pause = time.monotonic() + 60, 0.01
     while not holds():
         assert time.monotonic() < deadline, "the condition never held"
-        time.sleep(0.01)
+        time.sleep(pause)
+        pause = min(2 * pause, 0.2)
 
 def fails_with(code, call, *arguments):
     try:

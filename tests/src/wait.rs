@@ -8,7 +8,7 @@ const PROBE_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The pause after a probe, as a multiple of the probe's duration. This stops expensive probes from starving the
 /// processes under test.
-const PAUSE_PER_PROBE: u32 = 4;
+const PAUSE_PER_PROBE: u32 = 10;
 
 /// Maximum pause between two probes. Also the fixed pause while a measurement is running that polling would disturb.
 const MAX_PROBE_INTERVAL: Duration = Duration::from_millis(200);

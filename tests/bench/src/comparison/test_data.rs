@@ -53,7 +53,7 @@ mod tests {
     #[test]
     fn big_file_data_is_verified_at_any_offset() {
         let data = TestData::new();
-        let start: Vec<u8> = data.sequential_pieces().take(66).flatten().copied().collect();
+        let start = data.sequential_pieces().take(66).collect::<Vec<_>>().concat();
         for offset in [0, 17, PIECE_BYTES - 5, 64 * PIECE_BYTES - 1] {
             let mut read = start[offset..offset + 1000].to_vec();
             assert!(data.matches_at(offset as u64, &read));

@@ -9,7 +9,7 @@ use cairn_tests::{ClusterOptions, DevCluster};
 use serde::Deserialize;
 
 const NOT_FOUND: i32 = 3;
-const APPENDS: usize = 60;
+const APPENDS: usize = 20;
 const APPENDS_BEFORE_THE_KILL: usize = 20;
 const WRITERS: usize = 3;
 

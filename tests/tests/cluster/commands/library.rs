@@ -56,6 +56,7 @@ fn many_parts_are_composed_without_copying() {
     const PART_BYTES: usize = 8 << 10;
     let count: usize = if Scale::from_environment() == FULL { 10_000 } else { 1000 };
     let cluster = DevCluster::start(ClusterOptions::one_master()).without_history();
+    cluster.run(&["settings", "set", "--collection-grace", "1s"]).expect_success();
     let layout = Some(Layout::new(2, 4, 4096, 1 << 20).unwrap());
     let bytes = random_bytes(1, count * PART_BYTES - 1000);
     let key = |text: &str| Key::try_from(text).unwrap();

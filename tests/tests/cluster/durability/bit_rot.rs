@@ -248,6 +248,7 @@ fn node_with_damaged_manifest_refuses_to_start_and_its_chunks_are_rebuilt() {
     for file in &files {
         cluster.run(&["put", file.path.to_str().unwrap()]).expect_success();
     }
+    cluster.run(&["settings", "set", "--repair-grace", "1s"]).expect_success();
     cluster.dev_kill("node-4").expect_success();
     let database = cluster.data("node-4").join("db");
     let current = fs::read_to_string(database.join("CURRENT")).unwrap();

@@ -3,14 +3,14 @@
 use std::process::Command;
 use std::time::Duration;
 
-use cairn_tests::binary::has_gateway;
+use cairn_tests::binary::{has_gateway, profile_directory};
 use cairn_tests::{CommandOutput, fuse};
 
 /// Longer than the soak test's own limits, so that it reports a hang itself.
 const DEADLINE: Duration = Duration::from_mins(20);
 
 fn soak(arguments: &[&str]) -> CommandOutput {
-    let finished = CommandOutput::run(Command::new(env!("CARGO_BIN_EXE_cairn-soak")).args(arguments), DEADLINE);
+    let finished = CommandOutput::run(Command::new(profile_directory().join("cairn-soak")).args(arguments), DEADLINE);
     println!("{}", finished.text());
     finished
 }

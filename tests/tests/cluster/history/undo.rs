@@ -19,14 +19,14 @@ def now():
 "#;
 
 #[test]
-fn s72_thousand_files_come_back_after_rm() {
+fn s72_all_files_come_back_after_rm() {
     let Some(mounts) = TwoMounts::start() else { return };
     let script = r#"
-local = tempfile.TemporaryDirectory()
-for number in range(1000):
+local, count = tempfile.TemporaryDirectory(), 1000 if os.environ.get("CAIRN_FULL") == "1" else 300
+for number in range(count):
     write(f"{local.name}/file {number}", os.urandom([0, 100, 5000, 70000][number % 4]))
 shell(f"cp -p {local.name}/* .")
-for number in range(0, 1000, 7):
+for number in range(0, count, 7):
     write(f"{local.name}/file {number}", os.urandom(9000))
     os.chmod(f"{local.name}/file {number}", 0o600)
 shell(f"rsync -a {local.name}/ {here}/")
@@ -39,12 +39,12 @@ with mounted("--at", before) as past:
     assert state(past) == expected
     fails_with(errno.EROFS, write, f"{past}/new", b"")
     fails_with(errno.EROFS, os.unlink, f"{past}/file 1")
-    assert json.loads(run("undelete", "*", "--json").splitlines()[0])["restored_files"] == 1000
-    until(lambda: len(os.listdir(here)) == len(os.listdir(there)) == 1000)
+    assert json.loads(run("undelete", "*", "--json").splitlines()[0])["restored_files"] == count
+    until(lambda: len(os.listdir(here)) == len(os.listdir(there)) == count)
     assert state(here) == state(there) == expected
     write("file 1", b"later")
     run("settings", "set", "--history", "off")
-    until(lambda: json.loads(run("status", "--json"))["history"]["versions"] == 1000)
+    until(lambda: json.loads(run("status", "--json"))["history"]["versions"] == count)
     assert state(past) == expected, "the mount holds its state"
 until(lambda: json.loads(run("status", "--json"))["history"]["versions"] == 0)
 run("fsck", "--deep")

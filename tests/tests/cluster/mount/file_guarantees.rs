@@ -29,9 +29,11 @@ fn children_sharing_a_descriptor_lose_no_line() {
         return;
     }
     let cluster = DevCluster::start(ClusterOptions::small().mounted());
-    let script = "exec 3> lines; for n in $(seq 1000); do /bin/echo line $n >&3 || exit; done; exec 3>&-";
-    tools::shell(script, &cluster.mount_path(), tools::BULK_DEADLINE).expect_success();
-    let counted = tools::shell("seq -f 'line %g' 1000 | cmp - lines", &cluster.mount_path(), COMMAND_DEADLINE);
+    let lines = if Scale::from_environment() == FULL { 1000 } else { 4 * EXTENT_LIMIT };
+    let script = format!("exec 3> lines; for n in $(seq {lines}); do /bin/echo line $n >&3 || exit; done; exec 3>&-");
+    tools::shell(&script, &cluster.mount_path(), tools::BULK_DEADLINE).expect_success();
+    let compare = format!("seq -f 'line %g' {lines} | cmp - lines");
+    let counted = tools::shell(&compare, &cluster.mount_path(), COMMAND_DEADLINE);
     counted.expect_success();
     let status: KeyStatus = cluster.run(&["stat", "lines", "--json"]).expect_success().json();
     let extents = status.extents.as_array().map_or(0, Vec::len);

@@ -36,7 +36,7 @@ fn many_concurrent_writers_all_succeed() {
     if !fuse::is_usable() {
         return;
     }
-    let cluster = DevCluster::start(ClusterOptions::one_master().mounted());
+    let cluster = DevCluster::start(ClusterOptions::one_master().mounted()).without_history();
     let source = workload::random_file(&cluster.scratch_dir("source"), "file", FILE_BYTES, 1);
     let writer_counts = if Scale::from_environment() == FULL { [16, 64, 256].repeat(ROUNDS) } else { vec![24] };
     for writers in writer_counts {
@@ -49,7 +49,7 @@ fn concurrent_writers_succeed_with_a_frozen_node() {
     if !fuse::is_usable() {
         return;
     }
-    let cluster = DevCluster::start(ClusterOptions::one_master().mounted());
+    let cluster = DevCluster::start(ClusterOptions::one_master().mounted()).without_history();
     let source = workload::random_file(&cluster.scratch_dir("source"), "file", FILE_BYTES, 1);
     let writers = if Scale::from_environment() == FULL { 256 } else { 24 };
     cluster.freeze("node-3");

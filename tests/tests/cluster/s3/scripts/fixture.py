@@ -36,7 +36,7 @@ CERTIFICATE = os.environ["TEST_CERTIFICATE"]
 DEV_DIR = Path(os.environ["TEST_DEV_DIR"])
 # Timeout for one request, command or awaited condition on a busy machine.
 DEADLINE_S = 300
-PROBE_INTERVAL_S = 0.05
+PROBE_INTERVAL_S = 0.2
 EXIT_NOT_FOUND = 3
 
 

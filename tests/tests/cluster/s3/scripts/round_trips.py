@@ -14,6 +14,8 @@ from fixture import client, content, crc32, etag, multipart_etag, run
 # Both clients switch to multipart uploads at this size, and use it for their parts.
 DEFAULT_PART = 8 * MIB
 SIZES = [0, 1, DEFAULT_PART + 1]
+# More than the ten parts that a client uploads at once.
+MANY_PARTS = 100 if FULL else 12
 
 
 def aws(endpoint, *arguments, **environment):
@@ -81,10 +83,10 @@ class RoundTrips(BucketTest):
         self.assertIn(self.bucket, buckets)
         self.assertNotIn(original, buckets)
 
-    def check_100_parts(self, round_trip):
+    def check_many_parts(self, round_trip):
         etags, filler = [], content(PART)
         with self.source.open("wb") as file:
-            for number in range(100):
+            for number in range(MANY_PARTS):
                 # Each part is a different rotation of the same bytes, which is quicker than generating them.
                 part = filler[number:] + filler[:number]
                 file.write(part)
@@ -93,34 +95,34 @@ class RoundTrips(BucketTest):
         self.assertTrue(filecmp.cmp(self.source, self.copy, shallow=False))
         self.assertEqual(self.head("object")["ETag"], multipart_etag(etags))
 
-    def boto3_100_parts(self, endpoint):
+    def boto3_many_parts(self, endpoint):
         def round_trip():
             s3 = client(endpoint)
             s3.upload_file(self.source, self.bucket, "object", Config=TransferConfig(multipart_chunksize=PART))
             s3.download_file(self.bucket, "object", self.copy)
 
-        self.check_100_parts(round_trip)
+        self.check_many_parts(round_trip)
 
-    def aws_cli_100_parts(self, endpoint):
+    def aws_cli_many_parts(self, endpoint):
         def round_trip():
             config = self.scratch / "config"
             config.write_text(f"[default]\ns3 =\n  multipart_chunksize = {PART}\n")
             aws(endpoint, "s3", "cp", self.source, f"s3://{self.bucket}/object", AWS_CONFIG_FILE=str(config))
             aws(endpoint, "s3", "cp", f"s3://{self.bucket}/object", self.copy)
 
-        self.check_100_parts(round_trip)
+        self.check_many_parts(round_trip)
 
-    def test_100_parts_with_boto3_over_https(self):
-        self.boto3_100_parts(HTTPS)
-
-    @unittest.skipUnless(FULL, "full size")
-    def test_100_parts_with_boto3_over_http(self):
-        self.boto3_100_parts(HTTP)
+    def test_many_parts_with_boto3_over_https(self):
+        self.boto3_many_parts(HTTPS)
 
     @unittest.skipUnless(FULL, "full size")
-    def test_100_parts_with_aws_cli_over_https(self):
-        self.aws_cli_100_parts(HTTPS)
+    def test_many_parts_with_boto3_over_http(self):
+        self.boto3_many_parts(HTTP)
 
     @unittest.skipUnless(FULL, "full size")
-    def test_100_parts_with_aws_cli_over_http(self):
-        self.aws_cli_100_parts(HTTP)
+    def test_many_parts_with_aws_cli_over_https(self):
+        self.aws_cli_many_parts(HTTPS)
+
+    @unittest.skipUnless(FULL, "full size")
+    def test_many_parts_with_aws_cli_over_http(self):
+        self.aws_cli_many_parts(HTTP)
