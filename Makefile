@@ -18,7 +18,10 @@ QUICK_WITHOUT_S3 := $(WORKSPACE) --profile quick --no-default-features --feature
 QUICK := $(QUICK_WITHOUT_S3),cairn-fs/s3
 
 # Cluster tests mostly wait for heartbeats, elections and grace periods, so run more tests than there are CPUs.
-export RUST_TEST_THREADS ?= $(shell echo $$((2 * $$(nproc) + 2)))
+export NEXTEST_TEST_THREADS ?= $(shell echo $$((3 * $$(nproc) + 4)))
+NEXTEST := .setup/rocksdb tests/run
+NEXTEST_QUICK := $(subst --profile,--cargo-profile,$(QUICK))
+DOC_TESTS := $(CARGO) test $(QUICK) --doc
 
 .DEFAULT_GOAL := help
 .PHONY: help setup setup-build setup-package setup-load build install deb quick-build bench-build demo test test-all sim soak differential model recovery fuzz verify bench bench-peers bench-files bench-trees bench-amplification bench-kv bench-keys bench-history bench-repair bench-s3 fmt fix
@@ -54,10 +57,13 @@ demo: setup-build ## start a local cluster, copy a file in and out, kill two nod
 	@.demo/run $(CARGO_TARGET_DIR)/quick/cairn
 
 test: setup quick-build ## run all tests, or a subset: TESTS='--test cluster dead_nodes'; CAIRN_NO_FUSE=1 skips tests that mount
-	$(CARGO) test $(QUICK) $(TESTS)
+	$(NEXTEST) default $(NEXTEST_QUICK) $(TESTS)
+	$(if $(TESTS),,$(DOC_TESTS))
 
-test-all: setup quick-build ## run all tests at full size; needs 40 GiB of disk
-	CAIRN_FULL=1 CAIRN_SEEDS=200 $(CARGO) test $(QUICK) -- --include-ignored
+test-all: NEXTEST_TEST_THREADS := $(shell echo $$(($$(nproc) + 4)))
+test-all: setup quick-build ## run all tests at full size, or the subset TESTS; needs 25 GiB of disk
+	CAIRN_FULL=1 CAIRN_SEEDS=200 $(NEXTEST) full $(NEXTEST_QUICK) --run-ignored all $(TESTS)
+	$(if $(TESTS),,$(DOC_TESTS))
 
 sim: setup-build ## run masters in simulated time under seeded faults: SEEDS=1000, or SEEDS=17..18 for one seed
 	CAIRN_SEEDS=$(or $(SEEDS),1000) $(CARGO) test $(QUICK) --test simulation -- --nocapture
@@ -83,8 +89,7 @@ verify: setup ## run the CI checks: formatting, lints, documentation, the librar
 	$(CARGO) clippy $(QUICK) --all-targets -- --deny warnings
 	RUSTDOCFLAGS="--deny warnings" $(CARGO) doc $(QUICK) --no-deps --document-private-items
 	.ci/library
-	$(CARGO) build $(QUICK) --bin cairn
-	$(CARGO) test $(QUICK)
+	$(MAKE) test
 
 bench: bench-build ## benchmark the codec against ISA-L, a mount against the local disk, repair, and the key-value service against etcd (needs root)
 	@.setup/isal

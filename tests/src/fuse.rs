@@ -30,7 +30,7 @@ pub fn is_usable() -> bool {
     false
 }
 
-/// Prints a `NOTICE` line that bypasses the test runner's output capture, for example to report a skipped test.
+/// Prints a `NOTICE` line that `make test` shows even if the test passes, for example to report a skipped test.
 ///
 /// # Panics
 /// Panics if standard error is closed.

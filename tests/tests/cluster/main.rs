@@ -1,7 +1,6 @@
 //! End-to-end tests with real daemons, real kernel mounts and common applications.
 //!
-//! The tests form one binary so that one lock can coordinate their use of the machine. `DESIGN.md` explains how to run
-//! them at full size.
+//! The tests form one binary so that they are linked once. `DESIGN.md` explains how to run them at full size.
 
 #![allow(clippy::unwrap_used, reason = "the whole binary is test code, including its helper functions")]
 #![allow(clippy::print_stdout, reason = "the effects of injected faults are printed when a test fails")]

@@ -1,5 +1,4 @@
-//! Tests with time limits, which need exclusive use of the machine. Tests start in name order, so keeping these in one
-//! module means that the other tests have to drain only once.
+//! Tests of delays under faults. `.config/nextest.toml` keeps those with time limits apart from other tests.
 
 mod host_reboots;
 mod killed_masters;

@@ -99,6 +99,7 @@ fn s24_scattered_synced_writes_keep_the_original_rows_and_free_overwritten_ones(
         return;
     }
     let cluster = DevCluster::start(ClusterOptions::small().mounted()).without_history();
+    cluster.run(&["settings", "set", "--collection-grace", "2s"]).expect_success();
     let mut bytes = random_bytes(1, 2 * WRITES * ROW_BYTES);
     let path = cluster.mount_path().join("database");
     std::fs::write(&path, &bytes).unwrap();
