@@ -2,14 +2,11 @@
 
 mod access_keys;
 mod chunk_check;
-mod cluster_settings;
-mod cluster_status;
-mod inspection;
-mod master_backup;
+mod cluster;
 mod masters;
+mod metadata_scans;
 mod nodes;
 mod orphans;
 
 pub use chunk_check::ChunkFault;
-pub use inspection::Inspection;
-pub use master_backup::MasterBackup;
+pub use metadata_scans::{Inspection, MasterBackup};

@@ -18,9 +18,9 @@ use bytes::Bytes;
 use cairn_proto::records::{Key, KeyEntry, Precondition};
 use tokio::io::AsyncWriteExt;
 
+use crate::client::Client;
 use crate::error::ClientError;
 use crate::reading::BlobReader;
-use crate::shared::Client;
 
 /// Size of the reads that a large range is split into, so that each stays within the client's read budget.
 const READ_BYTES: usize = 1 << 20;

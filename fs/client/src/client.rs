@@ -4,8 +4,9 @@ use cairn_proto::ids::SessionId;
 use cairn_proto::wire;
 use cairn_proto::wire::metadata_client::MetadataClient;
 use tokio::sync::watch;
+use tokio::time::Instant;
 
-use super::connection::Connection;
+use crate::connection::Connection;
 use crate::error::ClientError;
 use crate::options::ClientOptions;
 
@@ -58,7 +59,7 @@ impl Client {
     /// Ends the session of a process that has died. Retries until the client's deadline, which outlasts an election.
     #[doc(hidden)]
     pub async fn close_session_of_dead_process(&self, session: SessionId) -> Result<(), ClientError> {
-        self.connection.sessions.close_by_id(session, self.connection.deadline()).await
+        self.connection.sessions.send_close(session, None, self.connection.deadline()).await
     }
 
     /// Closes the session that all clones share, so that the masters need not wait for its timeout. Writes that have
@@ -66,5 +67,37 @@ impl Client {
     /// afterwards opens a new session without heartbeats, which soon expires.
     pub async fn close(self) {
         self.connection.sessions.close().await;
+    }
+
+    /// Returns the last time that file data was sent to or received from any node. Waiting for the bandwidth limit
+    /// or for the space of deleted data counts as a transfer.
+    #[doc(hidden)]
+    pub fn last_transfer(&self) -> Option<Instant> {
+        let limit = self.connection.options.bandwidth.as_ref();
+        let throttled = limit.map(|limit| limit.busy_until().min(Instant::now()));
+        throttled.max(self.connection.nodes.last_progress()).max(self.connection.nodes.master_contact.last_delay())
+    }
+
+    /// Returns the start of the current outage, or `None` if an elected master is reachable.
+    #[doc(hidden)]
+    pub fn outage_since(&self) -> Option<Instant> {
+        self.connection.masters.outage_since()
+    }
+
+    /// Returns the highest log index in any response so far. No page that this client has listed is newer.
+    #[doc(hidden)]
+    pub fn observed_index(&self) -> u64 {
+        self.connection.open_segments.applied_index()
+    }
+
+    /// Reports to the masters that an acknowledged change of `key` was not stored.
+    #[doc(hidden)]
+    pub fn report_lost_write(&self, key: String, cause: String) {
+        self.connection.sessions.add_lost_write(key, cause);
+    }
+
+    /// Returns the number of acknowledged changes that a mount on this client could not store.
+    pub fn lost_writes(&self) -> u64 {
+        self.connection.sessions.lost_writes.report().map_or(0, |report| report.count)
     }
 }

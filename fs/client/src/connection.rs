@@ -1,24 +1,26 @@
+//! The state that all clones of a client share, and the ways in which they send requests.
+
 use std::num::NonZeroUsize;
 use std::sync::Arc;
 
 use cairn_codec::{Coder, Layout};
+use cairn_proto::records::{Key, StampedEntry};
 use cairn_proto::security::{Peer, Protection};
 use cairn_proto::transport::{Method, WireMessage};
 use cairn_proto::wire;
 use lru::LruCache;
 use parking_lot::Mutex;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
+use tokio_util::sync::DropGuard;
 
-use super::cell_slot::SlotTable;
-use super::key_cache::KeyCache;
-use super::memory_budget::MemoryBudget;
-use super::own_changes::OwnChanges;
-use crate::cache::CellCache;
-use crate::client_session::{OpenSegments, SessionManager};
+use crate::cache::{CellCache, KeyCache, OwnChanges, SlotTable};
 use crate::error::ClientError;
-use crate::master::{Call, CallError, CallKind, MasterClient, UnansweredLimits};
-use crate::node::NodePool;
+use crate::master_calls::{Call, CallError, CallKind, MasterClient, UnansweredLimits};
+use crate::node_connections::NodePool;
 use crate::options::ClientOptions;
+use crate::responses::checked_entry;
+use crate::session::{ClientSession, OpenSegments, SessionManager};
 
 /// Memory limit for key-value writes in flight. It is enough to keep a connection busy; further callers wait.
 const VALUES_IN_FLIGHT_BYTES: usize = 4 << 20;
@@ -35,7 +37,9 @@ pub(crate) struct Connection {
     pub(crate) open_segments: Arc<OpenSegments>,
     pub(crate) own_changes: OwnChanges,
     pub(crate) key_cache: KeyCache,
-    pub(crate) sessions: SessionManager,
+    pub(crate) sessions: Arc<SessionManager>,
+    /// Stops the heartbeats when the client is dropped.
+    _heartbeats: DropGuard,
     pub(crate) nodes: Arc<NodePool>,
     pub(crate) write_budget: MemoryBudget,
     /// Budget for rows that are read back in the background.
@@ -62,13 +66,15 @@ impl Connection {
         let open_segments = Arc::new(OpenSegments::default());
         let nodes = Arc::new(NodePool::new(connector(Peer::Node)));
         let purpose = options.purpose.clone();
-        let sessions = SessionManager::new(Arc::clone(&masters), Arc::clone(&open_segments), &nodes, purpose);
+        let (sessions, heartbeats) =
+            SessionManager::new(Arc::clone(&masters), Arc::clone(&open_segments), &nodes, purpose);
         Ok(Arc::new(Self {
             masters,
             open_segments,
             own_changes: OwnChanges::default(),
             key_cache: KeyCache::new(),
             sessions,
+            _heartbeats: heartbeats,
             nodes,
             write_budget: MemoryBudget::new(options.write_memory_bytes),
             restore_budget: MemoryBudget::new(RESTORE_BYTES),
@@ -97,86 +103,58 @@ impl Connection {
         self.coders.lock().get_or_insert(layout, || Coder::new(layout)).clone()
     }
 
-    /// Fails if the elected master is too old for history, quotas and recoding. It would ignore or not answer them.
-    pub(crate) async fn require_history(&self, what: &'static str) -> Result<(), ClientError> {
-        if self.sessions.current(self.deadline()).await?.serves_history() {
-            return Ok(());
-        }
-        Err(ClientError::Refused {
-            what,
-            why: "the elected master does not support it; upgrade all masters".to_owned(),
-        })
+    /// Returns the current session, opening one if there is none or it has expired.
+    pub(crate) async fn session(&self) -> Result<Arc<ClientSession>, ClientError> {
+        self.sessions.current(self.deadline()).await
     }
 
-    /// Returns whether all masters support state format 6, in which they find a file by its number.
-    pub(crate) async fn allows_file_identity(&self) -> Result<bool, ClientError> {
-        Ok(self.sessions.current(self.deadline()).await?.allows_file_identity())
-    }
-
-    /// Returns whether all masters support directory commands, symbolic links, extended attributes and locks.
-    pub(crate) async fn allows_file_tree(&self) -> Result<bool, ClientError> {
-        Ok(self.sessions.current(self.deadline()).await?.allows_file_tree())
+    /// Describes a call that starts now and has the client's deadline.
+    pub(crate) fn call(&self, kind: CallKind, what: &'static str) -> Call {
+        Call { what, deadline: self.deadline(), kind }
     }
 
     /// Sends an idempotent request.
-    pub(crate) async fn send_idempotent<Q, A>(
+    pub(crate) async fn send_idempotent<Q: WireMessage, A: WireMessage>(
         &self,
         what: &'static str,
         method: Method<Q, A>,
         request: Q,
-    ) -> Result<A, ClientError>
-    where
-        Q: WireMessage,
-        A: WireMessage,
-    {
+    ) -> Result<A, ClientError> {
         self.send_as(CallKind::Idempotent, what, method, request).await
     }
 
     /// Sends a read-only request with a short timeout.
-    pub(crate) async fn overview<Q, A>(
+    pub(crate) async fn overview<Q: WireMessage, A: WireMessage>(
         &self,
         what: &'static str,
         method: Method<Q, A>,
         request: Q,
-    ) -> Result<A, ClientError>
-    where
-        Q: WireMessage,
-        A: WireMessage,
-    {
+    ) -> Result<A, ClientError> {
         self.send_as(CallKind::Overview, what, method, request).await
     }
 
-    pub(crate) async fn send_as<Q, A>(
+    pub(crate) async fn send_as<Q: WireMessage, A: WireMessage>(
         &self,
         kind: CallKind,
         what: &'static str,
         method: Method<Q, A>,
         request: Q,
-    ) -> Result<A, ClientError>
-    where
-        Q: WireMessage,
-        A: WireMessage,
-    {
-        let call = Call { what, deadline: self.deadline(), kind };
-        self.masters.call(call, method, request).await.map_err(|error| error.into_client_error(what))
+    ) -> Result<A, ClientError> {
+        self.masters.call(self.call(kind, what), method, request).await.map_err(|error| error.into_client_error(what))
     }
 
     /// Sends a mutation in the current session. Retries in a new session if that one expired before any attempt was
     /// applied.
-    pub(crate) async fn mutate<Q, A>(
+    pub(crate) async fn mutate<Q: WireMessage, A: WireMessage>(
         &self,
         what: &'static str,
         method: Method<Q, A>,
         request: impl Fn(wire::RequestId) -> Q,
-    ) -> Result<A, ClientError>
-    where
-        Q: WireMessage,
-        A: WireMessage,
-    {
-        let call = Call { what, deadline: self.deadline(), kind: CallKind::Mutation };
+    ) -> Result<A, ClientError> {
+        let call = self.call(CallKind::Mutation, what);
         loop {
             let session = self.sessions.current_for_change(what, call.deadline).await?;
-            let slot = session.requests().take_before(call.deadline, what).await?;
+            let slot = session.requests.take_before(call.deadline, what).await?;
             match self.masters.call(call, method, request(slot.id())).await {
                 Err(CallError::Refused { refusal: cairn_proto::Refusal::SessionExpired { .. }, maybe_ran: false })
                     if Instant::now() < call.deadline =>
@@ -186,5 +164,101 @@ impl Connection {
                 response => return response.map_err(|error| error.into_client_error(what)),
             }
         }
+    }
+
+    /// Records that this client's command at `applied_index` changed a key.
+    pub(crate) fn changed(&self, applied_index: u64) {
+        self.own_changes.add(applied_index);
+        self.open_segments.observe_index(applied_index);
+    }
+
+    /// Checks and caches the entry of `key` in a response.
+    pub(crate) fn cache_entry(
+        &self,
+        key: &Key,
+        applied_index: u64,
+        entry: Option<wire::KeyEntry>,
+    ) -> Result<StampedEntry, ClientError> {
+        let (_, entry) = checked_entry(key.as_str(), entry)?;
+        self.key_cache.insert(key, applied_index, entry);
+        Ok(entry)
+    }
+
+    /// Returns the result of a mutation unchanged. On an error, drops the cached entries of `keys`, because the
+    /// mutation may have been applied.
+    pub(crate) fn invalidate_on_error<T>(
+        &self,
+        keys: &[&Key],
+        response: Result<T, ClientError>,
+    ) -> Result<T, ClientError> {
+        if response.is_err() {
+            for key in keys {
+                self.key_cache.invalidate(key);
+            }
+        }
+        response
+    }
+
+    /// Records that this client's command at `applied_index` set `key` to `entry`, and returns the validated entry.
+    pub(crate) fn changed_to(
+        &self,
+        key: &Key,
+        applied_index: u64,
+        entry: Option<wire::KeyEntry>,
+    ) -> Result<StampedEntry, ClientError> {
+        self.changed(applied_index);
+        self.cache_entry(key, applied_index, entry)
+    }
+}
+
+/// A memory limit shared by all users of a client. Callers wait while it is exhausted.
+#[derive(Debug)]
+pub(crate) struct MemoryBudget {
+    free: Arc<Semaphore>,
+    limit: u32,
+}
+
+impl MemoryBudget {
+    pub(crate) fn new(limit_bytes: usize) -> Self {
+        let limit = u32::try_from(limit_bytes).unwrap_or(u32::MAX).max(1);
+        Self { free: Arc::new(Semaphore::new(limit as usize)), limit }
+    }
+
+    /// Waits for `bytes` of the budget. A request above the limit acquires the whole budget.
+    pub(crate) async fn take(&self, bytes: usize) -> OwnedSemaphorePermit {
+        let taken = Arc::clone(&self.free).acquire_many_owned(self.clamp(bytes)).await;
+        taken.expect("the budget is never closed")
+    }
+
+    /// Acquires `bytes` if they are available immediately.
+    pub(crate) fn try_take(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
+        Arc::clone(&self.free).try_acquire_many_owned(self.clamp(bytes)).ok()
+    }
+
+    fn clamp(&self, bytes: usize) -> u32 {
+        u32::try_from(bytes).unwrap_or(u32::MAX).min(self.limit)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt;
+
+    use super::MemoryBudget;
+
+    #[tokio::test]
+    async fn exhausted_budget_makes_callers_wait() {
+        let budget = MemoryBudget::new(10);
+        let most = budget.take(8).await;
+        assert!(budget.try_take(4).is_none());
+        let mut waiting = Box::pin(budget.take(4));
+        assert!(waiting.as_mut().now_or_never().is_none());
+        drop(most);
+        assert_eq!(waiting.await.num_permits(), 4);
+    }
+
+    #[tokio::test]
+    async fn request_above_the_limit_takes_the_whole_budget() {
+        assert_eq!(MemoryBudget::new(10).take(usize::MAX).await.num_permits(), 10);
     }
 }

@@ -243,16 +243,21 @@ impl ClientError {
         Self::Protocol { peer: peer.to_owned(), why: why.to_string() }
     }
 
+    /// Returns the error for an invalid response from a master.
+    pub(crate) fn invalid_response(why: impl std::fmt::Display) -> Self {
+        Self::protocol("master", why)
+    }
+
+    /// Returns true if the request failed because no master served it.
+    #[doc(hidden)]
+    pub const fn is_outage(&self) -> bool {
+        matches!(self, Self::Unreachable { .. } | Self::Unavailable { .. })
+    }
+
     /// Returns whether the call ended without a definite response from a master, so that a retry may get one.
     #[doc(hidden)]
     pub fn is_no_answer(&self) -> bool {
-        matches!(
-            self,
-            Self::Unreachable { .. }
-                | Self::Unavailable { .. }
-                | Self::OutcomeUnknown { .. }
-                | Self::SessionLost { .. }
-        )
+        self.is_outage() || matches!(self, Self::OutcomeUnknown { .. } | Self::SessionLost { .. })
     }
 
     /// Appends to the error the reason why the failed nodes could not be replaced, unless that is the loss itself.
@@ -297,7 +302,7 @@ impl ClientError {
             Refusal::OutcomeUnknown { why } => Self::OutcomeUnknown { what, why },
             Refusal::SessionExpired { session } => match session.parse() {
                 Ok(number) => Self::SessionLost { session: SessionId(number) },
-                Err(_) => Self::protocol("master", format!("the id {session:?} of an expired session is not a number")),
+                Err(_) => Self::invalid_response(format!("the id {session:?} of an expired session is not a number")),
             },
             other => Self::Refused { what, why: other.to_string() },
         }

@@ -1,10 +1,8 @@
 //! The history of keys: reading past states, restoring former versions, and snapshots.
 
-mod key_view;
 mod snapshots;
 mod timeline;
 mod versions;
 
-pub use key_view::{HistoryError, KeyView, Point};
-pub use timeline::Scope;
-pub use versions::{KeyVersion, VersionPage};
+pub use timeline::{HistoryError, Point, Scope};
+pub use versions::{FormerKeys, KeyVersion, VersionPage};

@@ -5,11 +5,10 @@ use cairn_proto::records::Key;
 use cairn_proto::wire::key_value_client::KeyValueClient;
 use cairn_proto::{VALUE_LIMIT_BYTES, wire};
 use tokio::sync::OwnedSemaphorePermit;
-use tonic::{Code, Response};
 
+use crate::client::Client;
 use crate::error::ClientError;
-use crate::master::{Call, CallKind};
-use crate::shared::Client;
+use crate::master_calls::CallKind;
 
 impl Client {
     /// Reads the value of `key` from the key-value service, or `None` if it has none. The read is linearizable.
@@ -49,18 +48,8 @@ impl Client {
         start_after: &str,
     ) -> Result<Option<wire::ListValuesResponse>, ClientError> {
         let request = wire::ListValuesRequest { prefix: prefix.to_owned(), start_after: start_after.to_owned() };
-        let what = "list key-value entries";
-        let call = Call { what, deadline: self.connection.deadline(), kind: CallKind::Idempotent };
-        let response = self.connection.masters.call_by(call, |channel| {
-            let request = request.clone();
-            async move {
-                match KeyValueClient::new(channel).list(request).await {
-                    Err(status) if status.code() == Code::Unimplemented => Ok(Response::new(None)),
-                    response => response.map(|response| response.map(Some)),
-                }
-            }
-        });
-        response.await.map_err(|error| error.into_client_error(what))
+        let call = self.connection.call(CallKind::Idempotent, "list key-value entries");
+        self.connection.masters.call_if_implemented(call, KeyValueClient::LIST, request).await
     }
 
     /// Acquires memory budget for sending `value`. An oversized value is refused here, because a request over the

@@ -4,28 +4,31 @@
 //! documentation of `cairn-fs` has an example.
 
 mod admin;
-mod backoff;
 mod blobs;
 pub mod cache;
-mod client_session;
-mod coding;
+mod capabilities;
+mod client;
+mod commit;
+mod compat;
+mod connection;
 mod directories;
 mod error;
 mod history;
+mod key_value;
 mod keys;
 mod locks;
-mod master;
-mod node;
+mod master_calls;
+mod node_connections;
 mod options;
 mod quotas;
 mod reading;
-mod retry_log;
-mod shared;
+mod responses;
+mod retry;
+mod session;
 #[cfg(test)]
 mod testing;
 #[cfg(test)]
 mod tests;
-mod transport;
 mod writing;
 
 /// Erasure coding and digests, for the low-level calls of [`Client`].
@@ -44,25 +47,26 @@ pub use cairn_proto::records::{
 };
 pub use cairn_proto::records::{UserAttributeChange, UserAttributeFault, UserAttributeName, UserAttributes};
 pub use cairn_proto::security::{Credentials, Protection};
+pub use client::Client;
+pub use commit::{Anchoring, BlobCommit, CommitAttributes, FileChange, KeyReservation};
+pub use compat::ListPage;
 pub use directories::{Anchor, DirectoryChange, DirectoryPage, DirectoryTouch, FollowedKey, FoundDirectory, FoundName};
 pub use error::ClientError;
-#[doc(hidden)]
-pub use history::Scope;
-pub use history::{HistoryError, KeyVersion, KeyView, Point, VersionPage};
-pub use keys::UserAttributeError;
+pub use history::{FormerKeys, HistoryError, KeyVersion, Point, VersionPage};
 pub use keys::{
-    KeyWatch, ListPage, NAME_CHANGES_LIMIT, NameChange, NameChangeKind, StampedChange, StampedPage, WatchEvent,
+    KeyView, KeyWatch, NAME_CHANGES_LIMIT, NameChange, NameChangeKind, StampedChange, StampedPage, UserAttributeError,
+    WatchEvent,
 };
 pub use options::ClientOptions;
 pub use reading::{BlobReader, ChunkState, FoundBlob, VerifiedRows};
-pub use shared::Client;
-pub use writing::{
-    Anchoring, BlobCommit, BlobWriter, CommitAttributes, FileChange, KeyReservation, Part, Recoded, SegmentWriter,
-};
-#[doc(hidden)]
-pub use writing::{CommitOptions, CommitTarget, Composition, OffsetDigests};
+pub use writing::{BlobWriter, Part, Recoded, SegmentWriter};
+
+// Only for the other crates of `cairn-fs`.
 #[doc(hidden)]
 pub use {
-    client_session::{LockLease, locks_lost},
+    commit::{CommitOptions, CommitTarget},
+    history::Scope,
     locks::{Acquired, ReleaseError},
+    session::{LockLease, locks_lost},
+    writing::{Composition, OffsetDigests},
 };

@@ -8,9 +8,11 @@ use cairn_proto::wire::get_quotas_request::Target;
 use cairn_proto::wire::quotas_client::QuotasClient;
 use tokio::time::Instant;
 
-use super::error::ClientError;
-use super::master::{Call, CallKind};
-use super::shared::{Client, Connection};
+use crate::capabilities::Feature;
+use crate::client::Client;
+use crate::connection::Connection;
+use crate::error::ClientError;
+use crate::master_calls::{Call, CallKind};
 
 const READ: &str = "read the quotas";
 /// Timeout of the check during a write. It is short, because the write can continue without the masters.
@@ -23,7 +25,7 @@ impl Client {
     /// quota existed. A new quota applies once it is [`wire::Quota::counted`]. Needs an administrator.
     pub async fn set_quota(&self, prefix: &str, limits: Option<wire::QuotaLimits>) -> Result<bool, ClientError> {
         const OPERATION: &str = "change the quota";
-        self.connection.require_history(OPERATION).await?;
+        self.connection.require(Feature::History, OPERATION).await?;
         let request = |id| wire::SetQuotaRequest { request: Some(id), prefix: prefix.to_owned(), limits };
         let response = self.connection.mutate(OPERATION, QuotasClient::SET_QUOTA, request).await?;
         self.connection.open_segments.observe_index(response.applied_index);
@@ -32,7 +34,7 @@ impl Client {
 
     /// Lists the quotas whose prefixes this client may list.
     pub async fn quotas(&self) -> Result<Vec<wire::Quota>, ClientError> {
-        self.connection.require_history(READ).await?;
+        self.connection.require(Feature::History, READ).await?;
         let request = wire::ListQuotasRequest { min_applied_index: self.observed_index() };
         Ok(self.connection.overview(READ, QuotasClient::LIST_QUOTAS, request).await?.quotas)
     }
@@ -53,7 +55,7 @@ impl Client {
     /// Returns the quotas that apply to all keys under `prefix`, shortest prefix first.
     pub async fn quotas_over(&self, prefix: &str) -> Result<Vec<wire::Quota>, ClientError> {
         let connection = &self.connection;
-        if !connection.sessions.current(connection.deadline()).await?.serves_history() {
+        if !connection.supports(Feature::History).await? {
             return Ok(Vec::new());
         }
         let request = connection.quotas_request(Target::Prefix(prefix.to_owned()));
@@ -64,16 +66,14 @@ impl Client {
     #[doc(hidden)]
     pub async fn check_quotas(&self, key: &Key, size_bytes: u64) -> Result<(), ClientError> {
         let connection = &self.connection;
-        let has_quotas = connection.sessions.current(connection.deadline()).await?.has_quotas();
+        let has_quotas = connection.session().await?.cluster().has_quotas;
         if has_quotas { connection.check_quotas(key, size_bytes).await } else { Ok(()) }
     }
-}
 
-impl Client {
     /// Returns a number that changes with the limits, or `None` if none is known to apply to the key `prefix` + `name`.
     #[doc(hidden)]
     pub fn limits_generation(&self, prefix: &str, name: &Key) -> Option<u64> {
-        self.connection.sessions.limits().generation(prefix, name.as_str())
+        self.connection.sessions.limits.generation(prefix, name.as_str())
     }
 
     /// Fetches the quotas over `key`, its usage, and the state of the masters' disks.

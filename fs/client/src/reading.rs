@@ -1,16 +1,15 @@
 //! The read path: looks up a blob, fetches its cells and decodes missing ones.
 
 mod blob_reader;
-mod blob_view;
 mod cell_fetch;
 mod cell_request;
 mod chunk_state;
-mod fetched_metadata;
 mod found_blob;
-mod locality;
 mod lookup;
 mod read_ahead;
+mod row_gather;
 
 pub use blob_reader::{BlobReader, VerifiedRows};
 pub use chunk_state::ChunkState;
 pub use found_blob::FoundBlob;
+pub(crate) use row_gather::{ChunkHealth, GatherStep, RowGather};

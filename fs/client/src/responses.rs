@@ -1,29 +1,58 @@
+//! Validates the parts that many responses of the masters share, and interprets failed calls.
+
 use std::error::Error;
 
+use cairn_codec::Layout;
+use cairn_proto::records::{Key, StampedEntry};
+use cairn_proto::wire;
 use tonic::Status;
+
+use crate::error::ClientError;
 
 /// Returns whether the call failed before anything was sent.
 pub(crate) fn never_sent(status: &Status) -> bool {
-    let mut cause: Option<&(dyn Error + 'static)> = status.source();
-    while let Some(error) = cause {
-        if error.is::<tonic::ConnectError>() {
-            return true;
-        }
-        cause = error.source();
-    }
-    false
+    causes(status).any(<dyn Error>::is::<tonic::ConnectError>)
 }
 
 /// Formats a failed call as one line, including the causes that tonic's own message omits.
-pub(crate) fn describe(status: &Status) -> String {
+pub(crate) fn describe_status(status: &Status) -> String {
     let mut text = status.message().to_owned();
-    let mut cause: Option<&(dyn Error + 'static)> = status.source();
-    while let Some(error) = cause {
-        let part = error.to_string();
+    for part in causes(status).map(ToString::to_string) {
         if !text.contains(&part) {
             text = format!("{text}: {part}");
         }
-        cause = error.source();
     }
     if text.is_empty() { status.code().to_string() } else { text }
+}
+
+/// Validates a key and its entry from a listing or lookup.
+pub(crate) fn checked_entry(key: &str, entry: Option<wire::KeyEntry>) -> Result<(Key, StampedEntry), ClientError> {
+    let key = Key::try_from(key).map_err(ClientError::invalid_response)?;
+    let entry = entry.ok_or_else(|| ClientError::invalid_response("a key has no entry"))?;
+    Ok((key, StampedEntry::try_from(entry).map_err(ClientError::invalid_response)?))
+}
+
+/// Validates a key that is empty if there is none, such as the cursor after the last page.
+pub(crate) fn optional_key(key: String) -> Result<Option<Key>, ClientError> {
+    Some(key).filter(|key| !key.is_empty()).map(Key::try_from).transpose().map_err(ClientError::invalid_response)
+}
+
+/// Turns `KeyNotFound` into `None`.
+pub(crate) fn none_if_not_found<T>(response: Result<T, ClientError>) -> Result<Option<T>, ClientError> {
+    match response {
+        Ok(found) => Ok(Some(found)),
+        Err(ClientError::KeyNotFound { .. }) => Ok(None),
+        Err(error) => Err(error),
+    }
+}
+
+/// Validates a layout.
+pub(crate) fn checked_layout(layout: Option<&wire::Layout>) -> Result<Layout, ClientError> {
+    let layout = layout.ok_or_else(|| ClientError::invalid_response("the response has no layout"))?;
+    cairn_proto::records::checked_layout(layout).map_err(ClientError::invalid_response)
+}
+
+/// Returns the chain of errors that caused `status`.
+fn causes(status: &Status) -> impl Iterator<Item = &(dyn Error + 'static)> {
+    std::iter::successors(status.source(), |&error| error.source())
 }

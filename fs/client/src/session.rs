@@ -1,20 +1,18 @@
 //! The client's session with the masters, and the state that its heartbeats report.
 
-mod aborts;
+mod client_session;
 mod known_limits;
 mod lock_fence;
-mod lost_writes;
 mod open_segments;
 mod open_transaction;
 mod prepared_writes;
 mod request_slots;
 mod reserved_keys;
-mod session;
 mod session_manager;
 
+pub(crate) use client_session::ClientSession;
 pub use lock_fence::{LockLease, locks_lost};
 pub(crate) use open_segments::OpenSegments;
 pub(crate) use open_transaction::{NodeReport, OpenTransaction};
 pub(crate) use prepared_writes::PreparedWrite;
-pub(crate) use session::ClientSession;
 pub(crate) use session_manager::SessionManager;

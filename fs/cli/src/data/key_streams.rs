@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::pin::Pin;
 
-use cairn_client::{Client, ClientError, KeyView};
+use cairn_client::{Client, ClientError, FormerKeys, KeyView};
 use cairn_proto::records::{DELIMITER, Key, StampedEntry, escape_pattern, parent_markers};
 use futures_util::stream::{self, LocalBoxStream};
 use futures_util::{StreamExt, TryStreamExt};
@@ -43,9 +43,9 @@ pub(super) fn entries<'a>(view: &'a KeyView, pattern: &'a str) -> Keys<'a, Stamp
 
 /// Lists the matching keys that have former or refused versions.
 pub(super) fn keys_in_history<'a>(client: &'a Client, pattern: &'a str) -> Keys<'a, ()> {
-    let [former, refused] = [false, true].map(|refused| {
+    let [former, refused] = [FormerKeys::WithVersions, FormerKeys::WithRefusedVersions].map(|selection| {
         paged(move |after| async move {
-            let page = client.keys_with_versions(pattern, after.as_ref(), refused).await?;
+            let page = client.former_keys(selection, pattern, after.as_ref()).await?;
             Ok((page.versions.into_iter().map(|version| (version.key, ())).collect(), page.continue_after))
         })
     });

@@ -5,8 +5,8 @@ use cairn_proto::security::Peer;
 use cairn_proto::wire;
 use cairn_proto::wire::access_client::AccessClient;
 
+use crate::client::Client;
 use crate::error::ClientError;
-use crate::shared::Client;
 
 impl Client {
     /// Lists the cluster's access keys, oldest first.

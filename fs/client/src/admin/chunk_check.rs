@@ -6,13 +6,14 @@ use bytes::Bytes;
 use cairn_codec::{Digest, Layout};
 use cairn_proto::records::{Chunk, RowSet, Segment, Trim};
 use cairn_proto::wire;
+use cairn_proto::wire::get_chunk_request::Version;
 
-use crate::backoff::Backoff;
-use crate::coding::wire_layout;
+use crate::client::Client;
 use crate::error::ClientError;
-use crate::node::{ChunkFailure, ChunkStream, ExpectedCell};
+use crate::node_connections::{ChunkFailure, ChunkStream, ExpectedCell, chunk_request};
 use crate::reading::FoundBlob;
-use crate::shared::Client;
+use crate::responses::checked_layout;
+use crate::retry::Backoff;
 
 /// Maximum number of rows in one read request.
 const ROWS_PER_REQUEST: usize = 1_024;
@@ -64,7 +65,7 @@ impl Client {
         chunk: usize,
         trim: Option<&Trim>,
     ) -> Result<Result<u64, ChunkFault>, ClientError> {
-        let layout = wire_layout::from_wire("master", Some(&segment.layout))?;
+        let layout = checked_layout(Some(&segment.layout))?;
         let record = &segment.chunks[chunk];
         let Some(node) = record.place.and_then(|place| found.node(place.node)) else {
             return Ok(Err(ChunkFault::Unreachable("no registered node stores the chunk".to_owned())));
@@ -83,7 +84,7 @@ impl Client {
             let mut stream = open(&token).await;
             // The read token may have expired since the lookup.
             while matches!(&stream, Err(failure) if failure.needs_token()) && backoff.wait(deadline).await {
-                token = self.connection.refresh_blob(found).await?.token(segment.id);
+                token = self.connection.look_up_by_id(found.stamped_entry()).await?.token(segment.id);
                 stream = open(&token).await;
             }
             let added = match stream {
@@ -140,15 +141,7 @@ impl From<ChunkFailure> for ChunkFault {
 }
 
 fn request(segment: &Segment, chunk: usize, token: Bytes) -> wire::GetChunkRequest {
-    let digest = Bytes::copy_from_slice(&segment.chunks[chunk].digest);
-    wire::GetChunkRequest {
-        segment: segment.id.to_wire(),
-        chunk_index: u32::try_from(chunk).expect("a layout has at most 255 chunks"),
-        ranges: Vec::new(),
-        version: Some(wire::get_chunk_request::Version::Digest(digest)),
-        background: false,
-        token,
-    }
+    chunk_request(segment.id, chunk, Version::Digest(Bytes::copy_from_slice(&segment.chunks[chunk].digest)), token)
 }
 
 /// Returns the cells that a chunk must contain, one for each kept row that is long enough.

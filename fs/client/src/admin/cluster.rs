@@ -1,10 +1,11 @@
-//! Cluster status, and control of repairs and scrubs.
+//! Cluster status and settings, and control of repairs and scrubs.
 
 use cairn_proto::wire;
 use cairn_proto::wire::metadata_client::MetadataClient;
+use cairn_proto::wire::settings_client::SettingsClient;
 
+use crate::client::Client;
 use crate::error::ClientError;
-use crate::shared::Client;
 
 impl Client {
     /// Returns the cluster's status from the elected master.
@@ -38,5 +39,27 @@ impl Client {
     ) -> Result<wire::StartScrubsResponse, ClientError> {
         let request = wire::StartScrubsRequest { nodes, bytes_per_second };
         self.connection.overview("start scrubs", MetadataClient::START_SCRUBS, request).await
+    }
+
+    /// Returns the cluster-wide settings.
+    pub async fn cluster_settings(&self) -> Result<wire::ClusterSettings, ClientError> {
+        let request = wire::GetSettingsRequest {};
+        Ok(self
+            .connection
+            .overview("get the settings", SettingsClient::GET_SETTINGS, request)
+            .await?
+            .settings
+            .unwrap_or_default())
+    }
+
+    /// Applies the settings that are set in `change`, exactly once, and returns all settings. On return, the change is
+    /// in effect and on stable storage at a majority of the masters.
+    pub async fn change_cluster_settings(
+        &self,
+        change: wire::ClusterSettings,
+    ) -> Result<wire::ClusterSettings, ClientError> {
+        let request = |id| wire::ChangeSettingsRequest { request: Some(id), change: Some(change) };
+        let response = self.connection.mutate("change the settings", SettingsClient::CHANGE_SETTINGS, request);
+        Ok(response.await?.settings.unwrap_or_default())
     }
 }

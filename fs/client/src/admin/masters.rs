@@ -4,15 +4,15 @@ use cairn_proto::wire;
 use cairn_proto::wire::admin_client::AdminClient;
 use cairn_proto::wire::metadata_client::MetadataClient;
 
+use crate::client::Client;
 use crate::error::ClientError;
-use crate::master::{Call, CallKind};
-use crate::shared::Client;
+use crate::master_calls::CallKind;
 
 impl Client {
     /// Lists the masters. Prefers the Raft leader's view, because only the leader is in contact with all of them. Falls
     /// back to another master's partial view if the leader does not respond.
     pub async fn masters(&self) -> Result<Vec<wire::MasterStatus>, ClientError> {
-        let call = Call { what: "list the masters", deadline: self.connection.deadline(), kind: CallKind::Overview };
+        let call = self.connection.call(CallKind::Overview, "list the masters");
         let masters = &self.connection.masters;
         let mut seen = masters.send_to_any(call, AdminClient::LIST_MASTERS, wire::ListMastersRequest {}).await?.masters;
         let some_unknown = seen.iter().any(|master| master.state() == wire::MasterState::Unknown);
@@ -38,30 +38,23 @@ impl Client {
 
     /// Removes a master permanently.
     pub async fn remove_master(&self, master: u64) -> Result<(), ClientError> {
-        let response = self.connection.send_as(
-            CallKind::Mutation,
-            "remove the master",
-            AdminClient::REMOVE_MASTER,
-            wire::RemoveMasterRequest { master },
-        );
-        response.await.map(drop)
+        let request = wire::RemoveMasterRequest { master };
+        self.connection.send_as(CallKind::Mutation, "remove the master", AdminClient::REMOVE_MASTER, request).await?;
+        Ok(())
     }
 
     /// Transfers leadership to another master.
     pub async fn transfer_elected(&self, master: u64) -> Result<(), ClientError> {
-        let response = self.connection.send_as(
-            CallKind::Mutation,
-            "transfer the leadership",
-            AdminClient::TRANSFER_ELECTED,
-            wire::TransferElectedRequest { master },
-        );
-        response.await.map(drop)
+        let request = wire::TransferElectedRequest { master };
+        self.connection
+            .send_as(CallKind::Mutation, "transfer the leadership", AdminClient::TRANSFER_ELECTED, request)
+            .await?;
+        Ok(())
     }
 
     /// Returns the elected master, according to the first master that responds.
     pub async fn leader(&self) -> Result<wire::GetLeaderResponse, ClientError> {
-        let call =
-            Call { what: "find the elected master", deadline: self.connection.deadline(), kind: CallKind::Overview };
+        let call = self.connection.call(CallKind::Overview, "find the elected master");
         let masters = &self.connection.masters;
         masters.send_to_any(call, MetadataClient::GET_LEADER, wire::GetLeaderRequest {}).await
     }

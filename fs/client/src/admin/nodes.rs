@@ -6,20 +6,15 @@ use cairn_proto::ids::NodeId;
 use cairn_proto::wire;
 use cairn_proto::wire::node_admin_client::NodeAdminClient;
 
+use crate::client::Client;
 use crate::error::ClientError;
-use crate::master::CallKind;
-use crate::shared::Client;
+use crate::master_calls::CallKind;
 
 impl Client {
     /// Lists all nodes that have not been removed, with their state and usage.
     pub async fn nodes(&self) -> Result<Vec<wire::NodeStatus>, ClientError> {
-        let response = self.connection.send_as(
-            CallKind::Overview,
-            "list the nodes",
-            NodeAdminClient::LIST_NODES,
-            wire::ListNodesRequest {},
-        );
-        Ok(response.await?.nodes)
+        let request = wire::ListNodesRequest {};
+        Ok(self.connection.overview("list the nodes", NodeAdminClient::LIST_NODES, request).await?.nodes)
     }
 
     /// Returns the client traffic of each node and the latest `events` node events, newest first.
@@ -30,24 +25,14 @@ impl Client {
 
     /// Returns the latest events of a node, oldest first. The node may have been removed.
     pub async fn node_events(&self, node: NodeId) -> Result<Vec<wire::NodeEvent>, ClientError> {
-        let response = self.connection.send_as(
-            CallKind::Overview,
-            "list the node's events",
-            NodeAdminClient::LIST_NODE_EVENTS,
-            wire::ListNodeEventsRequest { node: node.to_wire() },
-        );
-        Ok(response.await?.events)
+        let request = wire::ListNodeEventsRequest { node: node.to_wire() };
+        Ok(self.connection.overview("list the node's events", NodeAdminClient::LIST_NODE_EVENTS, request).await?.events)
     }
 
     /// Returns the chunks that draining a node would move and their destinations, without changing anything.
     pub async fn plan_drain(&self, node: NodeId) -> Result<wire::PlanDrainResponse, ClientError> {
-        let response = self.connection.send_as(
-            CallKind::Scan,
-            "plan the drain",
-            NodeAdminClient::PLAN_DRAIN,
-            wire::PlanDrainRequest { node: node.to_wire() },
-        );
-        response.await
+        let request = wire::PlanDrainRequest { node: node.to_wire() };
+        self.connection.send_as(CallKind::Scan, "plan the drain", NodeAdminClient::PLAN_DRAIN, request).await
     }
 
     /// Sets the intended state of a node. `maintenance` is the duration of the maintenance state, and is otherwise
@@ -61,79 +46,34 @@ impl Client {
         let maintenance_ms = u64::try_from(maintenance.as_millis()).unwrap_or(u64::MAX);
         let request = wire::SetNodeIntentRequest { node: node.to_wire(), intent: intent.into(), maintenance_ms };
         // Retrying is safe, because the request sets a state.
-        let response = self.connection.send_as(
-            CallKind::Scan,
-            "change the node's state",
-            NodeAdminClient::SET_NODE_INTENT,
-            request,
-        );
-        response.await.map(drop)
+        self.connection
+            .send_as(CallKind::Scan, "change the node's state", NodeAdminClient::SET_NODE_INTENT, request)
+            .await?;
+        Ok(())
     }
 
     /// Returns the data that removing a node would lose, without changing anything.
     pub async fn plan_removal(&self, node: NodeId) -> Result<wire::PlanRemovalResponse, ClientError> {
-        let response = self.connection.send_as(
-            CallKind::Scan,
-            "plan the removal",
-            NodeAdminClient::PLAN_REMOVAL,
-            wire::PlanRemovalRequest { node: node.to_wire() },
-        );
-        response.await
+        let request = wire::PlanRemovalRequest { node: node.to_wire() };
+        self.connection.send_as(CallKind::Scan, "plan the removal", NodeAdminClient::PLAN_REMOVAL, request).await
     }
 
     /// Removes a node permanently. With `accept_loss`, a dead node is removed even if that loses data.
     pub async fn remove_node(&self, node: NodeId, accept_loss: bool) -> Result<wire::RemoveNodeResponse, ClientError> {
-        let response = self.connection.send_as(
-            CallKind::Scan,
-            "remove the node",
-            NodeAdminClient::REMOVE_NODE,
-            wire::RemoveNodeRequest { node: node.to_wire(), accept_loss },
-        );
-        response.await
-    }
-
-    /// Accepts restored metadata although nodes have seen a newer state, and allows the orphans on the responding nodes
-    /// to be deleted. No orphan is deleted while any node is unreviewed.
-    pub async fn accept_older_state(&self) -> Result<(), ClientError> {
-        self.send_acceptance(None).await
-    }
-
-    /// Like [`Self::accept_older_state`], but covers only the `reviewed` nodes, which must appear in every page of
-    /// [`Self::orphans_page`].
-    pub async fn accept_older_state_of(&self, reviewed: &[NodeId]) -> Result<(), ClientError> {
-        let nodes = reviewed.iter().map(|node| node.to_wire()).collect();
-        self.send_acceptance(Some(wire::ReviewedNodes { nodes })).await
-    }
-
-    async fn send_acceptance(&self, reviewed: Option<wire::ReviewedNodes>) -> Result<(), ClientError> {
-        let response = self.connection.send_as(
-            CallKind::Idempotent,
-            "accept the restored metadata",
-            NodeAdminClient::ACCEPT_OLDER_STATE,
-            wire::AcceptOlderStateRequest { reviewed },
-        );
-        response.await.map(drop)
+        let request = wire::RemoveNodeRequest { node: node.to_wire(), accept_loss };
+        self.connection.send_as(CallKind::Scan, "remove the node", NodeAdminClient::REMOVE_NODE, request).await
     }
 
     /// Returns the status of the rebalancer, which moves chunks from fuller nodes to emptier ones.
     pub async fn rebalance(&self) -> Result<wire::GetRebalanceResponse, ClientError> {
-        let response = self.connection.send_as(
-            CallKind::Overview,
-            "get the rebalance status",
-            NodeAdminClient::GET_REBALANCE,
-            wire::GetRebalanceRequest {},
-        );
-        response.await
+        let request = wire::GetRebalanceRequest {};
+        self.connection.overview("get the rebalance status", NodeAdminClient::GET_REBALANCE, request).await
     }
 
     /// Stops rebalancing, or resumes it.
     pub async fn set_rebalance(&self, stopped: bool) -> Result<(), ClientError> {
-        let response = self.connection.send_as(
-            CallKind::Idempotent,
-            "start or stop rebalancing",
-            NodeAdminClient::SET_REBALANCE,
-            wire::SetRebalanceRequest { stopped },
-        );
-        response.await.map(drop)
+        let request = wire::SetRebalanceRequest { stopped };
+        self.connection.send_idempotent("start or stop rebalancing", NodeAdminClient::SET_REBALANCE, request).await?;
+        Ok(())
     }
 }

@@ -1,25 +1,15 @@
 //! Listing and adopting orphans: segments that are stored on nodes but missing from the metadata.
 
-use cairn_proto::ids::SegmentId;
+use cairn_proto::ids::{NodeId, SegmentId};
 use cairn_proto::wire;
 use cairn_proto::wire::node_admin_client::NodeAdminClient;
 
+use crate::client::Client;
 use crate::error::ClientError;
-use crate::master::CallKind;
-use crate::shared::Client;
+use crate::master_calls::CallKind;
 
 impl Client {
-    /// Lists one page of orphans after `start_after`, and returns the next cursor. A page may be empty before the end.
-    pub async fn orphans(
-        &self,
-        start_after: Option<SegmentId>,
-    ) -> Result<(Vec<wire::Orphan>, Option<SegmentId>), ClientError> {
-        let page = self.orphans_page(start_after).await?;
-        let next = SegmentId::from_wire_opt(&page.continue_after);
-        Ok((page.orphans, next.map_err(|error| ClientError::protocol("master", error))?))
-    }
-
-    /// Like [`Self::orphans`], but also returns the nodes that the page covers and the nodes that did not respond.
+    /// Lists one page of orphans after `start_after`, with the nodes that it covers and those that did not respond.
     pub async fn orphans_page(&self, start_after: Option<SegmentId>) -> Result<wire::ListOrphansResponse, ClientError> {
         let request = wire::ListOrphansRequest { start_after: start_after.map(SegmentId::to_wire).unwrap_or_default() };
         self.connection.send_idempotent("list orphans", NodeAdminClient::LIST_ORPHANS, request).await
@@ -51,5 +41,26 @@ impl Client {
     ) -> Result<wire::AdoptOrphanResponse, ClientError> {
         let request = wire::AdoptOrphanRequest { segment: segment.to_wire(), keep_both, salvage };
         self.connection.send_as(CallKind::Mutation, "adopt the orphan", NodeAdminClient::ADOPT_ORPHAN, request).await
+    }
+
+    /// Accepts restored metadata although nodes have seen a newer state, and allows the orphans on the responding nodes
+    /// to be deleted. No orphan is deleted while any node is unreviewed.
+    pub async fn accept_older_state(&self) -> Result<(), ClientError> {
+        self.send_acceptance(None).await
+    }
+
+    /// Like [`Self::accept_older_state`], but covers only the `reviewed` nodes, which must appear in every page of
+    /// [`Self::orphans_page`].
+    pub async fn accept_older_state_of(&self, reviewed: &[NodeId]) -> Result<(), ClientError> {
+        let nodes = reviewed.iter().map(|node| node.to_wire()).collect();
+        self.send_acceptance(Some(wire::ReviewedNodes { nodes })).await
+    }
+
+    async fn send_acceptance(&self, reviewed: Option<wire::ReviewedNodes>) -> Result<(), ClientError> {
+        let request = wire::AcceptOlderStateRequest { reviewed };
+        self.connection
+            .send_idempotent("accept the restored metadata", NodeAdminClient::ACCEPT_OLDER_STATE, request)
+            .await?;
+        Ok(())
     }
 }

@@ -7,8 +7,8 @@ use futures_util::stream::{self, BoxStream};
 use futures_util::{Stream, StreamExt, TryStreamExt};
 
 use super::task;
+use crate::client::Client;
 use crate::error::ClientError;
-use crate::shared::Client;
 
 /// Number of keys requested at a time.
 const PAGE_KEYS: u32 = 1000;
@@ -33,11 +33,14 @@ impl KeyStream {
         let pages =
             stream::try_unfold((client, pattern, Cursor::After(None)), |(client, pattern, cursor)| async move {
                 let Cursor::After(start_after) = cursor else { return Ok::<_, ClientError>(None) };
-                let (lister, matching) = (client.clone(), pattern.clone());
+                let (lister, matching) = (client.view(), pattern.clone());
                 let page =
                     task::run(async move { lister.list(&matching, start_after.as_ref(), PAGE_KEYS).await }).await?;
                 let next = page.continue_after.map_or(Cursor::End, |last| Cursor::After(Some(last)));
-                Ok(Some((stream::iter(page.keys).map(Ok), (client, pattern, next))))
+                Ok(Some((
+                    stream::iter(page.keys).map(|(key, stamped)| Ok((key, stamped.entry))),
+                    (client, pattern, next),
+                )))
             });
         Self { keys: pages.try_flatten().fuse().boxed() }
     }

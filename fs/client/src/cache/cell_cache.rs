@@ -1,10 +1,9 @@
 use std::hash::{BuildHasher, RandomState};
 
 use bytes::Bytes;
-use cairn_proto::ids::SegmentId;
 use parking_lot::Mutex;
 
-use super::shard::Shard;
+use super::shard::{Admission, CellKey, Shard};
 
 /// Number of independently locked shards.
 const SHARDS: usize = 16;
@@ -12,27 +11,6 @@ const SHARDS: usize = 16;
 const LARGEST_SHARE: usize = 8;
 /// A payload is copied if the buffer that it is a slice of is more than this many times its size.
 const PINNING_LIMIT: usize = 2;
-
-/// Identifies a cell in the cache.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct CellKey {
-    /// Segment that contains the cell.
-    pub segment: SegmentId,
-    /// Row index within the segment.
-    pub row: u64,
-    /// Chunk index within the layout.
-    pub chunk: u8,
-}
-
-/// Insertion policy for a cell.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Admission {
-    /// Insert as the most recently used entry, evicting the least recently used ones if necessary.
-    Warm,
-    /// Insert only if there is free space, as the first entry to evict. One long sequential read then does not evict
-    /// the cells that other readers use.
-    Streaming,
-}
 
 /// LRU cache of cell payloads with a fixed size in bytes. Cells are immutable, so entries never become stale.
 #[derive(Debug)]

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use crate::cache::CellKey;
+use super::shard::CellKey;
 use crate::error::ClientError;
 
 /// Cells that are in flight or held by a reader. Concurrent reads of a cell share one fetch through this table.
@@ -22,12 +22,8 @@ pub(crate) struct CellSlot {
     table: Arc<SlotTable>,
 }
 
-#[derive(Debug, Clone)]
-enum SlotState {
-    InFlight,
-    Available(Bytes),
-    Failed(ClientError),
-}
+/// The result of a fetch, or `None` while it is in flight.
+type SlotState = Option<Result<Bytes, ClientError>>;
 
 /// Write end of a slot, held by the task that fetches the cell. Dropping it unfilled wakes all waiters.
 #[derive(Debug)]
@@ -45,7 +41,7 @@ impl SlotTable {
         if let Some(slot) = found.as_ref().filter(|slot| !slot.is_broken()) {
             return (Arc::clone(slot), None);
         }
-        let (filler, state) = watch::channel(SlotState::InFlight);
+        let (filler, state) = watch::channel(None);
         let slot = Arc::new(CellSlot { key, state, table: Arc::clone(self) });
         slots.insert(key, Arc::downgrade(&slot));
         // `found` may be the last owner of its slot, whose drop takes the lock too.
@@ -57,22 +53,12 @@ impl SlotTable {
 impl CellSlot {
     /// Waits for the payload. Returns `None` if the fetch was cancelled.
     pub(crate) async fn wait(&self) -> Option<Result<Bytes, ClientError>> {
-        let mut state = self.state.clone();
-        let state = state.wait_for(|state| !matches!(state, SlotState::InFlight)).await.ok()?.clone();
-        match state {
-            SlotState::InFlight => None,
-            SlotState::Available(payload) => Some(Ok(payload)),
-            SlotState::Failed(error) => Some(Err(error)),
-        }
+        self.state.clone().wait_for(Option::is_some).await.ok()?.clone()
     }
 
     /// Returns whether the fetch has failed or was cancelled.
     pub(crate) fn is_broken(&self) -> bool {
-        match &*self.state.borrow() {
-            SlotState::InFlight => self.state.has_changed().is_err(),
-            SlotState::Available(_) => false,
-            SlotState::Failed(_) => true,
-        }
+        self.state.borrow().as_ref().map_or_else(|| self.state.has_changed().is_err(), Result::is_err)
     }
 }
 
@@ -91,11 +77,11 @@ impl SlotFiller {
     }
 
     pub(crate) fn fill(self, payload: Bytes) {
-        self.state.send_replace(SlotState::Available(payload));
+        self.state.send_replace(Some(Ok(payload)));
     }
 
     pub(crate) fn fail(self, error: ClientError) {
-        self.state.send_replace(SlotState::Failed(error));
+        self.state.send_replace(Some(Err(error)));
     }
 }
 

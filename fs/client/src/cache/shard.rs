@@ -1,10 +1,30 @@
 use bytes::Bytes;
+use cairn_proto::ids::SegmentId;
 use lru::LruCache;
-
-use super::{Admission, CellKey};
 
 /// Memory used by an entry in addition to its payload: map slot, list node and reference count.
 pub(super) const ENTRY_OVERHEAD_BYTES: usize = 128;
+
+/// Identifies a cell in the cache.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct CellKey {
+    /// Segment that contains the cell.
+    pub segment: SegmentId,
+    /// Row index within the segment.
+    pub row: u64,
+    /// Chunk index within the layout.
+    pub chunk: u8,
+}
+
+/// Insertion policy for a cell.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Admission {
+    /// Insert as the most recently used entry, evicting the least recently used ones if necessary.
+    Warm,
+    /// Insert only if there is free space, as the first entry to evict. One long sequential read then does not evict
+    /// the cells that other readers use.
+    Streaming,
+}
 
 /// One independently locked part of the cache.
 #[derive(Debug)]

@@ -1,10 +1,74 @@
-//! The arguments of a commit that do not depend on the blob's contents.
+//! The arguments of a commit.
 
-use cairn_proto::records::{AttributeMerge, Attributes, ETag, Key, Precondition, UserAttributes};
+use cairn_codec::Digest;
+use cairn_proto::ids::BlobId;
+use cairn_proto::records::{
+    AttributeMerge, Attributes, ETag, Extent, ExtentPage, Key, Precondition, Segment, UserAttributes,
+};
 use cairn_proto::wire::S3Signer;
 
 use crate::directories::Anchor;
 use crate::keys::NameChange;
+
+/// Arguments of [`crate::Client::commit`], which makes a blob visible under a key.
+#[derive(Debug, Clone)]
+pub struct BlobCommit {
+    /// The key that will point to the blob.
+    pub key: Key,
+    /// Condition on the key's current state; the commit fails if it does not hold.
+    pub precondition: Precondition,
+    /// Id of the new blob. Use a fresh [`BlobId::generate`] for every commit with new contents.
+    pub blob: BlobId,
+    /// The blob's extents in order; empty if the blob is empty or is one hole. All extents share one layout, every row
+    /// except the blob's last is full, and no two holes are neighbours. Holes and more than 64 extents need
+    /// [`crate::Client::allows_extent_pages`].
+    pub extents: Vec<Extent>,
+    /// The newly sealed segment; `None` if all extents belong to committed segments.
+    pub sealed: Option<Segment>,
+    /// Size of the blob, which must equal the total length of the extents.
+    pub size_bytes: u64,
+    /// Sum of [`cairn_codec::row_digest`] over the blob's rows that are not holes.
+    pub digest: Digest,
+    /// The file's mode, owner and modification time.
+    pub attributes: Attributes,
+    /// Signal that killed the writer before it closed the file, or 0.
+    pub writer_killed_by_signal: u32,
+}
+
+impl BlobCommit {
+    /// Returns the commit of an empty blob under a key that must not exist.
+    #[doc(hidden)]
+    pub fn of_new_empty_key(key: Key, attributes: Attributes) -> Self {
+        Self {
+            key,
+            precondition: Precondition::Absent,
+            blob: BlobId::generate(),
+            extents: Vec::new(),
+            sealed: None,
+            size_bytes: 0,
+            digest: Digest::ZERO,
+            attributes,
+            writer_killed_by_signal: 0,
+        }
+    }
+
+    /// Returns the blob's extent pages, or none if its record can hold the extents.
+    pub(super) fn pages(&self) -> Vec<ExtentPage> {
+        if ExtentPage::are_needed_for(&self.extents) { ExtentPage::split(&self.extents) } else { Vec::new() }
+    }
+}
+
+/// Relation between a commit and the file that mounts show under its key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct FileChange {
+    /// File number to use if the key is new, from [`crate::SegmentWriter::new_file`]. With 0, the masters
+    /// assign one.
+    pub number: u64,
+    /// Whether the new blob starts with all bytes of the blob in the precondition.
+    pub appends: bool,
+    /// The blob whose extents are reused, if it is not the key's current blob.
+    pub source: Option<BlobId>,
+}
 
 /// The key and the attributes that a commit gives to a blob.
 #[derive(Debug, Clone)]

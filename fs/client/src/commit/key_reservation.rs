@@ -7,11 +7,12 @@ use cairn_proto::wire::reservations_client::ReservationsClient;
 use cairn_proto::{Refusal, wire};
 use tokio::time::Instant;
 
-use crate::client_session::ClientSession;
+use super::arguments::Anchoring;
+use crate::client::Client;
+use crate::directories::Anchor;
 use crate::error::ClientError;
-use crate::master::{Call, CallError, CallKind};
-use crate::shared::Client;
-use crate::{Anchor, Anchoring};
+use crate::master_calls::{Call, CallError, CallKind};
+use crate::session::ClientSession;
 
 const OPERATION: &str = "reserve the key";
 
@@ -28,16 +29,16 @@ impl Client {
     /// `excludes_namesake` also if the marker `key/` exists. The reservation follows an [`Anchor::Directory`]. Returns
     /// `None` until all masters support reservations.
     pub async fn reserve_key(&self, key: &Key, anchoring: Anchoring) -> Result<Option<KeyReservation>, ClientError> {
-        let call = Call { what: OPERATION, deadline: self.connection.deadline(), kind: CallKind::Idempotent };
+        let call = self.connection.call(CallKind::Idempotent, OPERATION);
         let directory = if let Some(Anchor::Directory(number)) = anchoring.anchor { number } else { 0 };
         loop {
             let session = self.connection.sessions.current_for_change(OPERATION, call.deadline).await?;
-            if !session.allows_file_identity() {
+            if !session.cluster().allows_file_identity {
                 return Ok(None);
             }
-            let sequence = session.reserved_keys().add(key.to_string(), directory);
+            let sequence = session.reserved_keys.add(key.to_string(), directory);
             let request = wire::ReserveKeyRequest {
-                session: session.id().0,
+                session: session.id.0,
                 epoch: 0,
                 sequence,
                 key: key.to_string(),
@@ -69,7 +70,7 @@ impl KeyReservation {
         call: Call,
         mut request: wire::ReserveKeyRequest,
     ) -> Result<(), CallError> {
-        let keys = self.session.reserved_keys();
+        let keys = &self.session.reserved_keys;
         loop {
             request.epoch = keys.epoch();
             let response =
@@ -88,12 +89,12 @@ impl KeyReservation {
 
     /// Ends the reservation without a request. Call it after committing the key, which has ended it on the masters.
     pub fn finish(self) {
-        self.session.reserved_keys().remove(self.sequence);
+        self.session.reserved_keys.remove(self.sequence);
     }
 }
 
 impl Drop for KeyReservation {
     fn drop(&mut self) {
-        self.session.reserved_keys().release(self.sequence);
+        self.session.reserved_keys.release(self.sequence);
     }
 }

@@ -2,8 +2,9 @@ use cairn_proto::records::{ChangeTime, Key};
 use cairn_proto::wire::directories_client::DirectoriesClient;
 use cairn_proto::wire::{self, DirectoryOutcome};
 
+use crate::client::Client;
+use crate::connection::Connection;
 use crate::error::ClientError;
-use crate::shared::{Client, Connection};
 
 /// The outcome of removing or renaming a directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -51,17 +52,7 @@ impl Client {
     /// - [`ClientError::KeyExists`] if a file has the name of `to`. Also if the directory `to` exists, and `no_replace`
     ///   is set, the access key may not delete its marker, or the cluster forbids overwriting.
     /// - [`ClientError::InvalidKey`] if a new key would be too long.
-    pub async fn rename_directory(
-        &self,
-        from: &Key,
-        to: &Key,
-        no_replace: bool,
-    ) -> Result<DirectoryChange, ClientError> {
-        self.rename_directory_into(from, to, no_replace, None).await
-    }
-
-    /// Works like [`Client::rename_directory`]. With `parent_file`, fails with [`ClientError::KeyChanged`] unless the
-    /// marker of the parent of `to` has that file number.
+    /// - [`ClientError::KeyChanged`] if `parent_file` is set and is not the file number of the marker above `to`.
     pub async fn rename_directory_into(
         &self,
         from: &Key,
@@ -119,7 +110,7 @@ impl Connection {
             DirectoryOutcome::NotEmpty => Ok(DirectoryChange::NotEmpty),
             DirectoryOutcome::TooLarge => Ok(DirectoryChange::TooLarge),
             DirectoryOutcome::Unspecified => {
-                Err(ClientError::protocol("master", "unknown outcome of a directory change"))
+                Err(ClientError::invalid_response("unknown outcome of a directory change"))
             }
         }
     }

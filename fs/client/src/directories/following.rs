@@ -4,9 +4,10 @@ use cairn_proto::records::Key;
 use cairn_proto::wire::directories_client::DirectoriesClient;
 use cairn_proto::wire::{self, key_anchor};
 
+use crate::capabilities::Feature;
+use crate::client::Client;
 use crate::error::ClientError;
-use crate::keys::checked_cursor;
-use crate::shared::Client;
+use crate::responses::optional_key;
 
 /// The file whose renames a key follows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -49,7 +50,7 @@ impl Client {
     /// Returns what renames of `anchor` have made of `key`, or `None` until all masters can find files by number.
     pub async fn follow_key(&self, key: &Key, anchor: Anchor) -> Result<Option<FollowedKey>, ClientError> {
         let connection = &self.connection;
-        if !connection.allows_file_identity().await? {
+        if !connection.supports(Feature::FileIdentity).await? {
             return Ok(None);
         }
         let min_applied_index = connection.open_segments.applied_index();
@@ -59,6 +60,6 @@ impl Client {
         if !response.exists || response.key != key.as_str() {
             connection.key_cache.invalidate(key);
         }
-        Ok(Some(FollowedKey { key: checked_cursor(response.key)?, exists: response.exists }))
+        Ok(Some(FollowedKey { key: optional_key(response.key)?, exists: response.exists }))
     }
 }

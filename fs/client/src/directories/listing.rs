@@ -4,9 +4,9 @@ use cairn_proto::wire;
 use cairn_proto::wire::directories_client::DirectoriesClient;
 
 use crate::error::ClientError;
-use crate::history::KeyView;
-use crate::keys::{checked_cursor, checked_entry};
-use crate::master::CallKind;
+use crate::keys::KeyView;
+use crate::master_calls::CallKind;
+use crate::responses::{checked_entry, optional_key};
 
 /// A directory that exists.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -88,7 +88,7 @@ impl KeyView {
         let page = DirectoryPage {
             keys: keys.collect::<Result<_, _>>()?,
             directories: response.directories.into_iter().map(checked_directory).collect::<Result<_, _>>()?,
-            continue_after: checked_cursor(response.continue_after)?,
+            continue_after: optional_key(response.continue_after)?,
         };
         if self.index().is_none() {
             let markers = page.directories.iter().filter_map(|(key, found)| Some((key.clone(), found.marker?)));
@@ -113,7 +113,7 @@ impl KeyView {
 }
 
 fn checked_directory(listed: wire::ListedDirectory) -> Result<(Key, FoundDirectory), ClientError> {
-    let key = Key::try_from(listed.prefix).map_err(|error| ClientError::protocol("master", error))?;
+    let key = Key::try_from(listed.prefix).map_err(ClientError::invalid_response)?;
     let marker = listed.marker.map(|entry| checked_entry(key.as_str(), Some(entry))).transpose()?;
     Ok((key, FoundDirectory { marker: marker.map(|(_, entry)| entry) }))
 }

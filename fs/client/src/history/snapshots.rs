@@ -2,9 +2,10 @@ use cairn_proto::records::check_snapshot_name;
 use cairn_proto::wire;
 use cairn_proto::wire::history_client::HistoryClient;
 
-use super::KeyView;
+use crate::capabilities::Feature;
+use crate::client::Client;
 use crate::error::ClientError;
-use crate::shared::Client;
+use crate::keys::KeyView;
 
 const CREATE: &str = "create the snapshot";
 const DELETE: &str = "delete the snapshot";
@@ -20,7 +21,7 @@ impl Client {
     /// Lists the snapshots, oldest first, including the temporary ones of backups and mounts.
     pub async fn snapshots(&self) -> Result<Vec<wire::Snapshot>, ClientError> {
         const OPERATION: &str = "list the snapshots";
-        self.connection.require_history(OPERATION).await?;
+        self.connection.require(Feature::History, OPERATION).await?;
         let request = wire::ListSnapshotsRequest { min_applied_index: self.observed_index() };
         Ok(self.connection.overview(OPERATION, HistoryClient::LIST_SNAPSHOTS, request).await?.snapshots)
     }
@@ -33,7 +34,7 @@ impl Client {
 
     /// Returns the log index of the command, or `None` if it created nothing.
     async fn send_create(&self, request: wire::CreateSnapshotRequest) -> Result<Option<u64>, ClientError> {
-        self.connection.require_history(CREATE).await?;
+        self.connection.require(Feature::History, CREATE).await?;
         let with_id = |id| wire::CreateSnapshotRequest { request: Some(id), ..request.clone() };
         let response = self.connection.mutate(CREATE, HistoryClient::CREATE_SNAPSHOT, with_id).await?;
         self.connection.open_segments.observe_index(response.applied_index);
@@ -41,7 +42,7 @@ impl Client {
     }
 
     async fn send_delete(&self, name: &str) -> Result<bool, ClientError> {
-        self.connection.require_history(DELETE).await?;
+        self.connection.require(Feature::History, DELETE).await?;
         let request = |id| wire::DeleteSnapshotRequest { request: Some(id), name: name.to_owned() };
         let response = self.connection.mutate(DELETE, HistoryClient::DELETE_SNAPSHOT, request).await?;
         self.connection.open_segments.observe_index(response.applied_index);
@@ -57,7 +58,7 @@ impl KeyView {
     /// would prevent a downgrade of the masters.
     pub async fn hold(&self, prefix: &str) -> Result<Option<Self>, ClientError> {
         let connection = &self.client.connection;
-        if !connection.sessions.current(connection.deadline()).await?.serves_history() {
+        if !connection.supports(Feature::History).await? {
             return Ok(None);
         }
         let (prefix, index) = (prefix.to_owned(), self.index.unwrap_or(0));

@@ -1,14 +1,56 @@
-//! The changes that led to a past state, and the gaps in that state.
+//! Points in the history: their states, the gaps in those states, and the changes that led to them.
+
+use std::time::{Duration, SystemTime};
 
 use cairn_proto::records::Key;
 use cairn_proto::wire;
 use cairn_proto::wire::history_client::HistoryClient;
-use tonic::{Code, Response, Status};
+use cairn_proto::wire::resolve_point_request::Point as WirePoint;
 
-use super::KeyView;
+use crate::capabilities::{Feature, MASTER_TOO_OLD};
+use crate::client::Client;
 use crate::error::ClientError;
-use crate::master::{Call, CallKind};
-use crate::shared::Client;
+use crate::keys::KeyView;
+use crate::master_calls::CallKind;
+
+/// A point in the history of a cluster.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Point {
+    /// A time, which is compared with the elected master's clock to the millisecond.
+    Time(SystemTime),
+    /// A time span before now.
+    Ago(Duration),
+    /// A named snapshot.
+    Snapshot(String),
+    /// A log index, such as [`super::KeyVersion::since_index`].
+    Index(u64),
+    /// A log index that names a state of all keys, and need not be the start of any version.
+    State(u64),
+    /// The snapshot named `yesterday` if there is one, and otherwise 24 hours before now.
+    Yesterday,
+}
+
+/// Error of [`Client::view_at`].
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum HistoryError {
+    /// The request failed.
+    #[error(transparent)]
+    Client(#[from] ClientError),
+    /// No snapshot has this name.
+    #[error("snapshot {0:?} not found")]
+    NoSnapshot(String),
+    /// The cluster setting `history` is off.
+    #[error("the cluster keeps no history")]
+    Off,
+    /// The time is before the history begins.
+    #[error("the history does not reach back that far")]
+    TooEarly {
+        /// The earliest time that can be read, in milliseconds since 1970.
+        oldest_ms: u64,
+    },
+}
 
 /// The keys that a command reads. A single key needs no right to list.
 #[derive(Debug, Clone, Copy)]
@@ -34,12 +76,11 @@ impl KeyView {
         };
         let (connection, what, start_after) = (&self.client.connection, "read the history", start_after.to_owned());
         let list = Some(wire::ListRequest { start_after, at_index, ..connection.list_request(pattern, None, 0) });
-        let call = Call { what, deadline: connection.deadline(), kind: CallKind::Overview };
-        let response = connection.masters.call_by(call, |channel| {
-            let request = wire::ListGapsRequest { list: list.clone(), key: key.clone() };
-            async move { if_implemented(HistoryClient::new(channel).list_gaps(request).await) }
-        });
-        response.await.map_err(|error| error.into_client_error(what))
+        let call = connection.call(CallKind::Overview, what);
+        connection
+            .masters
+            .call_if_implemented(call, HistoryClient::LIST_GAPS, wire::ListGapsRequest { list, key })
+            .await
     }
 }
 
@@ -47,21 +88,35 @@ impl Client {
     /// Lists one page of the commands up to `through_index` that changed keys under `prefix`, newest first.
     #[doc(hidden)]
     pub async fn changes(&self, prefix: &str, through_index: u64) -> Result<wire::ListChangesResponse, ClientError> {
-        let (what, min_applied_index) = ("list the changes", self.observed_index());
-        let call = Call { what, deadline: self.connection.deadline(), kind: CallKind::Overview };
-        let response = self.connection.masters.call_by(call, |channel| {
-            let request = wire::ListChangesRequest { prefix: prefix.to_owned(), through_index, min_applied_index };
-            async move { if_implemented(HistoryClient::new(channel).list_changes(request).await) }
-        });
-        let why = "the elected master does not support it; upgrade all masters".to_owned();
-        response.await.map_err(|error| error.into_client_error(what))?.ok_or(ClientError::Refused { what, why })
+        let (connection, what, min_applied_index) = (&self.connection, "list the changes", self.observed_index());
+        let request = wire::ListChangesRequest { prefix: prefix.to_owned(), through_index, min_applied_index };
+        let call = connection.call(CallKind::Overview, what);
+        let response = connection.masters.call_if_implemented(call, HistoryClient::LIST_CHANGES, request).await?;
+        response.ok_or_else(|| ClientError::Refused { what, why: MASTER_TOO_OLD.to_owned() })
     }
-}
 
-/// Maps the error of a master that lacks the method to `None`, so that the call is not retried.
-fn if_implemented<T>(response: Result<Response<T>, Status>) -> Result<Response<Option<T>>, Status> {
-    match response {
-        Err(status) if status.code() == Code::Unimplemented => Ok(Response::new(None)),
-        response => response.map(|response| response.map(Some)),
+    /// Returns a view of the keys as they were at `point`.
+    pub async fn view_at(&self, point: &Point) -> Result<KeyView, HistoryError> {
+        const OPERATION: &str = "read the history";
+        self.connection.require(Feature::History, OPERATION).await?;
+        let whole_ms = |span: Duration| u64::try_from(span.as_millis()).unwrap_or(u64::MAX);
+        let wire_point = match point {
+            Point::Time(time) => WirePoint::AtMs(time.duration_since(SystemTime::UNIX_EPOCH).map_or(0, whole_ms)),
+            Point::Ago(span) => WirePoint::AgoMs(whole_ms(*span)),
+            Point::Snapshot(name) => WirePoint::Snapshot(name.clone()),
+            Point::Yesterday => match self.snapshots().await?.into_iter().find(|one| one.name == "yesterday") {
+                Some(snapshot) => WirePoint::Snapshot(snapshot.name),
+                None => WirePoint::AgoMs(whole_ms(Duration::from_hours(24))),
+            },
+            Point::Index(index) | Point::State(index) => WirePoint::Index((*index).max(1)),
+        };
+        let request = wire::ResolvePointRequest { point: Some(wire_point), min_applied_index: self.observed_index() };
+        let response = self.connection.send_idempotent(OPERATION, HistoryClient::RESOLVE_POINT, request).await?;
+        match (response.index, point, response.oldest_ms) {
+            (0, Point::Snapshot(name), _) => Err(HistoryError::NoSnapshot(name.clone())),
+            (0, _, None) => Err(HistoryError::Off),
+            (0, _, Some(oldest_ms)) => Err(HistoryError::TooEarly { oldest_ms }),
+            (index, ..) => Ok(KeyView { client: self.clone(), index: Some(index) }),
+        }
     }
 }

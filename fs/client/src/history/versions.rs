@@ -2,12 +2,13 @@ use cairn_proto::records::{Key, KeyEntry, Precondition, StampedEntry};
 use cairn_proto::wire;
 use cairn_proto::wire::history_client::HistoryClient;
 
+use crate::capabilities::Feature;
+use crate::client::Client;
 use crate::error::ClientError;
-use crate::keys::{checked_cursor, checked_entry};
 use crate::reading::FoundBlob;
-use crate::shared::Client;
+use crate::responses::{checked_entry, optional_key};
 
-/// Number of keys in one page of [`Client::deleted`].
+/// Number of keys in one page of [`Client::former_keys`].
 const KEYS_PER_PAGE: u32 = 1000;
 
 /// The current or a former entry of a key.
@@ -33,6 +34,18 @@ pub struct KeyVersion {
     pub renamed_to: Option<Key>,
 }
 
+/// The keys that [`Client::former_keys`] lists.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum FormerKeys {
+    /// Keys that were deleted after this log index and do not exist now. A renamed key does not count as deleted.
+    DeletedAfter(u64),
+    /// Keys that have former versions.
+    WithVersions,
+    /// Keys that have refused versions, each with the oldest of them.
+    WithRefusedVersions,
+}
+
 /// One page of keys, each with its newest former version.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
@@ -49,8 +62,6 @@ impl KeyVersion {
             let end = version.end();
             let (key, entry) = checked_entry(&version.key, version.entry)?;
             let ended_at_ms = (version.until_index != 0).then_some(version.ended_at_ms);
-            let renamed_to = Some(version.renamed_to).filter(|key| !key.is_empty()).map(Key::try_from);
-            let renamed_to = renamed_to.transpose().map_err(|error| ClientError::protocol("master", error))?;
             Ok(Self {
                 key,
                 entry,
@@ -59,7 +70,7 @@ impl KeyVersion {
                 end,
                 ended_at_ms,
                 snapshots: version.snapshots,
-                renamed_to,
+                renamed_to: optional_key(version.renamed_to)?,
             })
         };
         versions.into_iter().map(checked).collect()
@@ -69,17 +80,9 @@ impl KeyVersion {
 impl Client {
     /// Lists the versions of `key`, newest first, beginning with its current entry if it has one.
     pub async fn versions(&self, key: &Key) -> Result<Vec<KeyVersion>, ClientError> {
-        const OPERATION: &str = "list the versions";
-        self.connection.require_history(OPERATION).await?;
         let (mut versions, mut before_index) = (Vec::new(), 0);
         loop {
-            let request = wire::ListVersionsRequest {
-                key: key.to_string(),
-                before_index,
-                refused: false,
-                min_applied_index: self.observed_index(),
-            };
-            let page = self.connection.overview(OPERATION, HistoryClient::LIST_VERSIONS, request).await?;
+            let page = self.versions_before(key, before_index, false).await?;
             versions.extend(KeyVersion::all_from_wire(page.versions)?);
             before_index = page.continue_before;
             if before_index == 0 {
@@ -88,31 +91,23 @@ impl Client {
         }
     }
 
-    /// Lists one page of the matching keys that were deleted after log index `after_index` and do not exist now. A key
-    /// that was renamed does not count as deleted.
-    pub async fn deleted(
+    async fn versions_before(
         &self,
-        pattern: &str,
-        start_after: Option<&Key>,
-        after_index: u64,
-    ) -> Result<VersionPage, ClientError> {
-        let list = Some(self.connection.list_request(pattern, start_after, KEYS_PER_PAGE));
-        self.former_keys(wire::ListDeletedRequest { list, after_index, all_keys: false, refused: false }).await
-    }
-
-    /// Lists one page of all keys that have former versions.
-    pub async fn keys_with_history(&self, start_after: Option<&Key>) -> Result<VersionPage, ClientError> {
-        self.keys_with_versions("", start_after, false).await
+        key: &Key,
+        before_index: u64,
+        refused: bool,
+    ) -> Result<wire::ListVersionsResponse, ClientError> {
+        const OPERATION: &str = "list the versions";
+        self.connection.require(Feature::History, OPERATION).await?;
+        let (key, min_applied_index) = (key.to_string(), self.observed_index());
+        let request = wire::ListVersionsRequest { key, before_index, min_applied_index, refused };
+        self.connection.overview(OPERATION, HistoryClient::LIST_VERSIONS, request).await
     }
 
     /// Lists the contents of `key` that lost a conflict on a mount, newest first. They belong to no past state, so read
     /// them with [`Client::look_up_version`].
     pub async fn refused_versions(&self, key: &Key) -> Result<Vec<KeyVersion>, ClientError> {
-        const OPERATION: &str = "list the versions";
-        self.connection.require_history(OPERATION).await?;
-        let (key, min_applied_index) = (key.to_string(), self.observed_index());
-        let request = wire::ListVersionsRequest { key, before_index: 0, min_applied_index, refused: true };
-        let mut page = self.connection.overview(OPERATION, HistoryClient::LIST_VERSIONS, request).await?;
+        let mut page = self.versions_before(key, 0, true).await?;
         // An older master lists the other versions.
         page.versions.retain(|version| version.end() == wire::VersionEnd::Refused);
         KeyVersion::all_from_wire(page.versions)
@@ -131,32 +126,27 @@ impl Client {
         self.look_up_blob(version.entry.entry).await
     }
 
-    /// Lists one page of all keys that have refused versions, each with the oldest of them.
-    pub async fn keys_with_refused_versions(&self, start_after: Option<&Key>) -> Result<VersionPage, ClientError> {
-        self.keys_with_versions("", start_after, true).await
-    }
-
-    /// Lists one page of the matching keys that have former versions or, with `refused`, refused ones.
-    #[doc(hidden)]
-    pub async fn keys_with_versions(
+    /// Lists one page of the keys in `selection` that match `pattern`.
+    pub async fn former_keys(
         &self,
+        selection: FormerKeys,
         pattern: &str,
         start_after: Option<&Key>,
-        refused: bool,
     ) -> Result<VersionPage, ClientError> {
-        let list = Some(self.connection.list_request(pattern, start_after, KEYS_PER_PAGE));
-        // With the highest index, an older master that ignores `refused` lists nothing.
-        let after_index = if refused { u64::MAX } else { 0 };
-        self.former_keys(wire::ListDeletedRequest { list, after_index, all_keys: true, refused }).await
-    }
-
-    async fn former_keys(&self, request: wire::ListDeletedRequest) -> Result<VersionPage, ClientError> {
         const OPERATION: &str = "list the history";
-        self.connection.require_history(OPERATION).await?;
+        let (after_index, all_keys, refused) = match selection {
+            FormerKeys::DeletedAfter(index) => (index, false, false),
+            FormerKeys::WithVersions => (0, true, false),
+            // With the highest index, an older master that ignores `refused` lists nothing.
+            FormerKeys::WithRefusedVersions => (u64::MAX, true, true),
+        };
+        let list = Some(self.connection.list_request(pattern, start_after, KEYS_PER_PAGE));
+        let request = wire::ListDeletedRequest { list, after_index, all_keys, refused };
+        self.connection.require(Feature::History, OPERATION).await?;
         let page = self.connection.overview(OPERATION, HistoryClient::LIST_DELETED, request).await?;
         Ok(VersionPage {
             versions: KeyVersion::all_from_wire(page.versions)?,
-            continue_after: checked_cursor(page.continue_after)?,
+            continue_after: optional_key(page.continue_after)?,
         })
     }
 
@@ -165,7 +155,7 @@ impl Client {
     pub async fn restore(&self, key: &Key, at_index: u64, precondition: Precondition) -> Result<KeyEntry, ClientError> {
         const OPERATION: &str = "restore the version";
         let connection = &self.connection;
-        connection.require_history(OPERATION).await?;
+        connection.require(Feature::History, OPERATION).await?;
         let request = |id| wire::RestoreVersionRequest {
             request: Some(id),
             key: key.to_string(),
@@ -174,14 +164,14 @@ impl Client {
         };
         let response = connection.mutate(OPERATION, HistoryClient::RESTORE_VERSION, request).await;
         let response = connection.invalidate_on_error(&[key], response)?;
-        connection.changed_to(key, response.applied_index, response.entry)
+        Ok(connection.changed_to(key, response.applied_index, response.entry)?.entry)
     }
 
     /// Permanently deletes `key` and its former versions, except those that snapshots hold. Needs an administrator.
     pub async fn purge(&self, key: &Key) -> Result<wire::PurgeResponse, ClientError> {
         const OPERATION: &str = "purge the key";
         let connection = &self.connection;
-        connection.require_history(OPERATION).await?;
+        connection.require(Feature::History, OPERATION).await?;
         let request = |id| wire::PurgeRequest { request: Some(id), key: key.to_string() };
         let response = connection
             .invalidate_on_error(&[key], connection.mutate(OPERATION, HistoryClient::PURGE, request).await)?;

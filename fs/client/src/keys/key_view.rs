@@ -1,52 +1,24 @@
-use std::time::{Duration, SystemTime};
+//! Reads entries and listings, of the present or of a past state.
+
+use std::sync::Arc;
 
 use cairn_proto::records::{Key, StampedEntry, UserAttributes};
 use cairn_proto::wire;
-use cairn_proto::wire::history_client::HistoryClient;
-use cairn_proto::wire::resolve_point_request::Point as WirePoint;
+use cairn_proto::wire::metadata_client::MetadataClient;
 
+use crate::client::Client;
+use crate::connection::Connection;
 use crate::error::ClientError;
-use crate::keys::{StampedPage, checked_entry};
 use crate::reading::FoundBlob;
-use crate::shared::Client;
+use crate::responses::{checked_entry, none_if_not_found, optional_key};
 
-/// A point in the history of a cluster.
+/// One page of a listing, in key order, with the change time of each file.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum Point {
-    /// A time, which is compared with the elected master's clock to the millisecond.
-    Time(SystemTime),
-    /// A time span before now.
-    Ago(Duration),
-    /// A named snapshot.
-    Snapshot(String),
-    /// A log index, such as [`super::KeyVersion::since_index`].
-    Index(u64),
-    /// A log index that names a state of all keys, and need not be the start of any version.
-    State(u64),
-    /// The snapshot named `yesterday` if there is one, and otherwise 24 hours before now.
-    Yesterday,
-}
-
-/// Error of [`Client::view_at`].
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
-pub enum HistoryError {
-    /// The request failed.
-    #[error(transparent)]
-    Client(#[from] ClientError),
-    /// No snapshot has this name.
-    #[error("snapshot {0:?} not found")]
-    NoSnapshot(String),
-    /// The cluster setting `history` is off.
-    #[error("the cluster keeps no history")]
-    Off,
-    /// The time is before the history begins.
-    #[error("the history does not reach back that far")]
-    TooEarly {
-        /// The earliest time that can be read, in milliseconds since 1970.
-        oldest_ms: u64,
-    },
+pub struct StampedPage {
+    /// The listed keys and their entries.
+    pub keys: Vec<(Key, StampedEntry)>,
+    /// Cursor to pass as `start_after` for the next page; `None` on the last page.
+    pub continue_after: Option<Key>,
 }
 
 /// Read access to the keys, either as they are now or as they were at one point.
@@ -54,40 +26,15 @@ pub enum HistoryError {
 /// A past state stays readable until the history drops it. Reads then fail with [`ClientError::Refused`].
 #[derive(Debug, Clone)]
 pub struct KeyView {
-    pub(super) client: Client,
+    pub(crate) client: Client,
     /// The log index of the state, or `None` for the present.
-    pub(super) index: Option<u64>,
+    pub(crate) index: Option<u64>,
 }
 
 impl Client {
     /// Returns a view that follows the current keys.
     pub fn view(&self) -> KeyView {
         KeyView { client: self.clone(), index: None }
-    }
-
-    /// Returns a view of the keys as they were at `point`.
-    pub async fn view_at(&self, point: &Point) -> Result<KeyView, HistoryError> {
-        const OPERATION: &str = "read the history";
-        self.connection.require_history(OPERATION).await?;
-        let whole_ms = |span: Duration| u64::try_from(span.as_millis()).unwrap_or(u64::MAX);
-        let wire_point = match point {
-            Point::Time(time) => WirePoint::AtMs(time.duration_since(SystemTime::UNIX_EPOCH).map_or(0, whole_ms)),
-            Point::Ago(span) => WirePoint::AgoMs(whole_ms(*span)),
-            Point::Snapshot(name) => WirePoint::Snapshot(name.clone()),
-            Point::Yesterday => match self.snapshots().await?.into_iter().find(|one| one.name == "yesterday") {
-                Some(snapshot) => WirePoint::Snapshot(snapshot.name),
-                None => WirePoint::AgoMs(whole_ms(Duration::from_hours(24))),
-            },
-            Point::Index(index) | Point::State(index) => WirePoint::Index((*index).max(1)),
-        };
-        let request = wire::ResolvePointRequest { point: Some(wire_point), min_applied_index: self.observed_index() };
-        let response = self.connection.send_idempotent(OPERATION, HistoryClient::RESOLVE_POINT, request).await?;
-        match (response.index, point, response.oldest_ms) {
-            (0, Point::Snapshot(name), _) => Err(HistoryError::NoSnapshot(name.clone())),
-            (0, _, None) => Err(HistoryError::Off),
-            (0, _, Some(oldest_ms)) => Err(HistoryError::TooEarly { oldest_ms }),
-            (index, ..) => Ok(KeyView { client: self.clone(), index: Some(index) }),
-        }
     }
 }
 
@@ -102,16 +49,35 @@ impl KeyView {
         self.index
     }
 
-    /// Like [`Client::stamped_entry`].
+    /// Returns the entry of `key`, or `None` if the key does not exist.
     pub async fn entry(&self, key: &Key) -> Result<Option<StampedEntry>, ClientError> {
-        let Some(index) = self.index else { return self.client.stamped_entry(key).await };
-        let response = self.client.connection.look_up_entry(key, index).await?;
-        response.map(|response| Ok(checked_entry(key.as_str(), response.entry)?.1)).transpose()
+        let connection = &self.client.connection;
+        match (self.look_up_entry("look up the key", key, false).await?, self.index) {
+            (Some(response), None) => connection.cache_entry(key, response.applied_index, response.entry).map(Some),
+            (Some(response), Some(_)) => Ok(Some(checked_entry(key.as_str(), response.entry)?.1)),
+            (None, None) => {
+                connection.key_cache.invalidate(key);
+                Ok(None)
+            }
+            (None, Some(_)) => Ok(None),
+        }
     }
 
-    /// Like [`Client::user_attributes`].
+    /// Returns the cached entry of `key` without sending a request. Only the present is cached, and only while a
+    /// [`crate::KeyWatch`] of all keys is connected. An entry is never older than that watch's last event.
+    pub fn known_entry(&self, key: &Key) -> Option<StampedEntry> {
+        self.client.connection.key_cache.get(key).filter(|_| self.index.is_none())
+    }
+
+    /// Returns the entry of `key` with its extended attributes, or `None` if the key does not exist. Needs the read
+    /// right.
     pub async fn user_attributes(&self, key: &Key) -> Result<Option<(StampedEntry, UserAttributes)>, ClientError> {
-        self.client.connection.user_attributes(key, self.index.unwrap_or(0)).await
+        let Some(mut response) = self.look_up_entry("read the extended attributes", key, true).await? else {
+            return Ok(None);
+        };
+        let attributes = response.entry.as_mut().map(UserAttributes::take_from).transpose();
+        let attributes = attributes.map_err(ClientError::invalid_response)?.unwrap_or_default();
+        Ok(Some((checked_entry(key.as_str(), response.entry)?.1, attributes)))
     }
 
     /// Like [`Client::look_up`].
@@ -122,11 +88,66 @@ impl KeyView {
         }
     }
 
-    /// Like [`Client::list_stamped`].
+    /// Lists one page of at most `limit` keys after `start_after`, in key order. `pattern` is a shell pattern; an empty
+    /// pattern matches all keys. [`Blobs::list`](crate::Blobs::list) returns all pages as a stream.
     pub async fn list(&self, pattern: &str, start_after: Option<&Key>, limit: u32) -> Result<StampedPage, ClientError> {
-        let Some(at_index) = self.index else { return self.client.list_stamped(pattern, start_after, limit).await };
-        let connection = &self.client.connection;
+        let (connection, at_index) = (&self.client.connection, self.index.unwrap_or(0));
         let request = wire::ListRequest { at_index, ..connection.list_request(pattern, start_after, limit) };
-        Ok(connection.list_page(request).await?.0)
+        let (page, applied_index) = connection.list_page(request).await?;
+        if self.index.is_some() {
+            return Ok(page);
+        }
+        if page.continue_after.is_some() {
+            // Fill the cache in the background, so that the next page is not delayed. The cache accepts responses in
+            // any order.
+            let (connection, keys) = (Arc::clone(connection), page.keys.clone());
+            tokio::spawn(async move { connection.key_cache.insert_listed(applied_index, &keys) });
+        } else {
+            connection.key_cache.insert_listed(applied_index, &page.keys);
+        }
+        Ok(page)
+    }
+
+    async fn look_up_entry(
+        &self,
+        what: &'static str,
+        key: &Key,
+        with_user_attributes: bool,
+    ) -> Result<Option<wire::LookUpResponse>, ClientError> {
+        let connection = &self.client.connection;
+        let request = wire::LookUpRequest {
+            target: Some(wire::look_up_request::Target::Key(key.to_string())),
+            min_applied_index: self.client.observed_index(),
+            entry_only: true,
+            with_user_attributes,
+            at_index: self.index.unwrap_or(0),
+            ..Default::default()
+        };
+        let response = none_if_not_found(connection.send_idempotent(what, MetadataClient::LOOK_UP, request).await)?;
+        Ok(response.inspect(|response| connection.open_segments.observe_index(response.applied_index)))
+    }
+}
+
+impl Connection {
+    /// Returns the request for one page of the current keys.
+    pub(crate) fn list_request(&self, pattern: &str, start_after: Option<&Key>, limit: u32) -> wire::ListRequest {
+        wire::ListRequest {
+            pattern: pattern.to_owned(),
+            start_after: start_after.map(|key| key.as_str().to_owned()).unwrap_or_default(),
+            limit,
+            min_applied_index: self.open_segments.applied_index(),
+            at_index: 0,
+        }
+    }
+
+    /// Lists one page, and returns it with the log index of the response.
+    pub(crate) async fn list_page(&self, request: wire::ListRequest) -> Result<(StampedPage, u64), ClientError> {
+        let response = self.overview("list keys", MetadataClient::LIST, request).await?;
+        self.open_segments.observe_index(response.applied_index);
+        let mut keys = Vec::with_capacity(response.keys.len());
+        for listed in response.keys {
+            keys.push(checked_entry(&listed.key, listed.entry)?);
+        }
+        Ok((StampedPage { keys, continue_after: optional_key(response.continue_after)? }, response.applied_index))
     }
 }

@@ -8,11 +8,12 @@ use cairn_proto::{Refusal, WireRefusal, wire};
 use tokio::time::{Instant, timeout, timeout_at};
 use tonic::Status;
 
-use crate::backoff::Backoff;
+use crate::client::Client;
+use crate::connection::Connection;
 use crate::error::ClientError;
-use crate::master::{Call, CallError, CallKind};
-use crate::shared::{Client, Connection};
-use crate::transport;
+use crate::master_calls::{Call, CallError, CallKind};
+use crate::responses::describe_status;
+use crate::retry::Backoff;
 
 /// Name of the operation in error messages.
 const OPERATION: &str = "watch keys";
@@ -146,7 +147,7 @@ impl KeyWatch {
                 }
                 if self.parts.len() > JOINED_CHANGES_LIMIT {
                     self.messages = None;
-                    return Err(ClientError::protocol("master", "a response of the watch has too many parts"));
+                    return Err(ClientError::invalid_response("a response of the watch has too many parts"));
                 }
                 self.received_at = Instant::now();
                 continue;
@@ -177,7 +178,7 @@ impl KeyWatch {
             }
             WireRefusal::Refused(refusal) => return Err(ClientError::from_refusal(OPERATION, refusal)),
             WireRefusal::Transport(status) => {
-                tracing::debug!(why = transport::describe(&status), "watch disconnected; reconnecting");
+                tracing::debug!(why = describe_status(&status), "watch disconnected; reconnecting");
             }
         }
         Ok(())
@@ -247,7 +248,7 @@ async fn open(
 
 /// Checks that the changes in a message are in order and come after `position`.
 fn checked(message: wire::WatchResponse, position: Option<u64>) -> Result<(Vec<KeyChange>, u64), ClientError> {
-    let broken = |why: String| ClientError::protocol("master", why);
+    let broken = |why: String| ClientError::invalid_response(why);
     let applied_index = message.applied_index;
     let mut changes = Vec::with_capacity(message.changes.len());
     let (reported, mut last) = (position.unwrap_or(0), 0);

@@ -1,18 +1,28 @@
+//! Batches of deletions, renames and attribute changes. Those that a mount has already acknowledged are applied at most
+//! once, even across a long outage of the masters.
+
 use std::collections::HashMap;
+use std::time::Duration;
 
 use cairn_proto::ids::BlobId;
-use cairn_proto::records::{Attributes, Key, Precondition};
+use cairn_proto::records::{AttributeMask, Attributes, ChangeTime, Key, Precondition};
 use cairn_proto::wire::metadata_client::MetadataClient;
 use cairn_proto::wire::name_change::Change;
 use cairn_proto::{Refusal, wire};
+use tokio::time::sleep;
 
+use crate::client::Client;
+use crate::connection::Connection;
 use crate::error::ClientError;
-use crate::shared::{Client, Connection};
+use crate::master_calls::{CallError, CallKind};
+use crate::retry::RetryLog;
 
 /// Maximum number of name changes that the masters apply in one command.
 pub const NAME_CHANGES_LIMIT: usize = 256;
 
-pub(super) const OPERATION: &str = "apply deletions, renames or attribute changes";
+/// Pause after a call that ended without a response.
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
+const OPERATION: &str = "apply deletions, renames or attribute changes";
 
 /// A deletion, rename or attribute change of a committed file.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -35,6 +45,15 @@ pub enum NameChangeKind {
     Rename(Key, Key),
     /// Replaces all attributes of the key.
     Attributes(Key, Attributes),
+}
+
+/// A name change together with the change time that the mount already reports for the file.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct StampedChange {
+    /// The change to apply.
+    pub change: NameChange,
+    /// The masters raise the file's change time to at least this. Zero selects their own clock.
+    pub changed: ChangeTime,
 }
 
 impl NameChange {
@@ -81,12 +100,6 @@ impl NameChange {
 }
 
 impl Client {
-    /// Returns whether this client has all rights on all `keys`, which is required to batch changes to them.
-    pub async fn owns(&self, keys: &[&Key]) -> bool {
-        let session = self.connection.sessions.current(self.connection.deadline()).await;
-        session.is_ok_and(|session| keys.iter().all(|key| session.owns(key)))
-    }
-
     /// Applies name changes in order, batched where possible, and returns the result of each. A failed change does not
     /// stop the others.
     ///
@@ -118,22 +131,42 @@ impl Client {
                 if change.file != 0 {
                     self.target_of(from, change).await?;
                 }
-                self.rename(from, to, false).await
+                self.rename_into(from, to, false, None).await
             }
             NameChangeKind::Attributes(key, attributes) => {
-                self.set_attributes(key, self.target_of(key, change).await?, *attributes).await.map(drop)
+                let blob = self.target_of(key, change).await?;
+                self.set_masked_attributes(key, blob, *attributes, AttributeMask::ALL).await.map(drop)
             }
         }
     }
 
     /// Returns the blob of `key`. Fails if the file does not meet the preconditions of `change`.
     async fn target_of(&self, key: &Key, change: &NameChange) -> Result<BlobId, ClientError> {
-        let entry = self.entry(key).await?.ok_or_else(|| ClientError::KeyNotFound { key: key.to_string() })?;
+        let entry =
+            self.view().entry(key).await?.ok_or_else(|| ClientError::KeyNotFound { key: key.to_string() })?.entry;
         let is_overwritten = change.serial != 0 && entry.grown_since > change.serial;
         if change.file != 0 && (entry.file != change.file || is_overwritten) {
             return Err(ClientError::KeyChanged { key: key.to_string() });
         }
         Ok(entry.blob)
+    }
+
+    /// Like [`Client::change_names_once`], but each attribute change sets only the attributes in its mask.
+    #[doc(hidden)]
+    pub async fn change_names_masked(
+        &self,
+        changes: &[(StampedChange, AttributeMask)],
+    ) -> Vec<Result<(), ClientError>> {
+        let to_wire = |(stamped, mask): &(StampedChange, AttributeMask)| {
+            let mut sent = wire::NameChange { changed_at_ns: stamped.changed.0, ..stamped.change.to_wire() };
+            if let Some(Change::Attributes(request)) = &mut sent.change {
+                request.mask = Some(mask.to_wire());
+            }
+            sent
+        };
+        let response = self.connection.send_batch(changes.iter().map(to_wire).collect()).await;
+        let changes: Vec<NameChange> = changes.iter().map(|(stamped, _)| stamped.change.clone()).collect();
+        self.connection.batch_results(&changes, response)
     }
 }
 
@@ -145,7 +178,7 @@ impl Connection {
     }
 
     /// Returns the result of each change of a batch, and updates the key cache.
-    pub(super) fn batch_results(
+    fn batch_results(
         &self,
         changes: &[NameChange],
         response: Result<wire::ChangeNamesResponse, ClientError>,
@@ -178,11 +211,42 @@ impl Connection {
             response.refused.into_iter().map(|refused| (refused.position, reason(refused))).collect();
         (0..).zip(changes).map(|(position, _)| refused.remove(&position).map_or(Ok(()), Err)).collect()
     }
+
+    /// Sends a batch in the current client session, and again in a new one if no attempt can have been applied.
+    async fn send_batch(&self, changes: Vec<wire::NameChange>) -> Result<wire::ChangeNamesResponse, ClientError> {
+        loop {
+            let session = self.sessions.current_for_change(OPERATION, self.deadline()).await?;
+            let slot = session.requests.take().await;
+            let mut log = RetryLog::default();
+            let mut may_be_applied = false;
+            loop {
+                let call = self.call(CallKind::Mutation, OPERATION);
+                let request = wire::ChangeNamesRequest { request: Some(slot.id()), changes: changes.clone() };
+                let error = match self.masters.call(call, MetadataClient::CHANGE_NAMES, request).await {
+                    Ok(response) => return Ok(response),
+                    Err(CallError::Refused { refusal: refusal @ Refusal::SessionExpired { .. }, maybe_ran }) => {
+                        session.mark_expired();
+                        if may_be_applied || maybe_ran {
+                            return Err(CallError::Refused { refusal, maybe_ran: true }.into_client_error(OPERATION));
+                        }
+                        break;
+                    }
+                    Err(error) => error.into_client_error(OPERATION),
+                };
+                if !error.is_no_answer() {
+                    return Err(error);
+                }
+                may_be_applied |= matches!(error, ClientError::OutcomeUnknown { .. });
+                log.record_failure("cannot send deferred changes to the masters", &error);
+                sleep(RETRY_PAUSE).await;
+            }
+        }
+    }
 }
 
 fn reason(refused: wire::RefusedChange) -> ClientError {
     match Refusal::from_details(refused.details) {
         Some(refusal) => ClientError::from_refusal(OPERATION, refusal),
-        None => ClientError::protocol("master", "a refused change has no reason"),
+        None => ClientError::invalid_response("a refused change has no reason"),
     }
 }

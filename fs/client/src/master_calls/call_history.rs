@@ -124,7 +124,7 @@ mod tests {
 
     use super::CallHistory;
     use crate::ClientError;
-    use crate::master::call::{AttemptFailure, Call, CallKind};
+    use crate::master_calls::call::{AttemptFailure, Call, CallKind};
 
     fn message(history: CallHistory, kind: CallKind) -> String {
         history.into_error(Call { what: "act", deadline: Instant::now(), kind }, &["a:1".to_owned()]).to_string()

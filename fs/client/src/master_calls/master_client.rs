@@ -15,11 +15,10 @@ use tonic::{Code, Response, Status};
 
 use super::call::{AttemptFailure, Call, CallError, CallKind, UnansweredLimits};
 use super::call_history::CallHistory;
-use super::master_ring::MasterRing;
-use super::outage::Outage;
-use crate::backoff::Backoff;
+use super::master_ring::{MasterRing, Outage};
 use crate::error::ClientError;
-use crate::transport;
+use crate::responses::{describe_status, never_sent};
+use crate::retry::Backoff;
 
 /// Time without progress after which an attempt moves to another master. It also limits the wait for a connection, and
 /// is the delay that a stopped master causes.
@@ -94,12 +93,30 @@ impl MasterClient {
     }
 
     /// Sends a request to the elected master. Also follows redirects to the Raft leader.
-    pub(crate) async fn call<Q, A>(&self, call: Call, method: Method<Q, A>, request: Q) -> Result<A, CallError>
-    where
-        Q: WireMessage,
-        A: WireMessage,
-    {
+    pub(crate) async fn call<Q: WireMessage, A: WireMessage>(
+        &self,
+        call: Call,
+        method: Method<Q, A>,
+        request: Q,
+    ) -> Result<A, CallError> {
         read(self.send(call, method.path(), Arc::new(request)).await?).map_err(CallError::GaveUp)
+    }
+
+    /// Like [`Self::call`], but returns `None` instead of retrying if a master is too old to have the method.
+    pub(crate) async fn call_if_implemented<Q: WireMessage, A: WireMessage>(
+        &self,
+        call: Call,
+        method: Method<Q, A>,
+        request: Q,
+    ) -> Result<Option<A>, ClientError> {
+        let (path, request) = (method.path(), &(Arc::new(request) as AnyMessage));
+        let response = self.call_by(call, |channel| async move {
+            match send(channel, path, Arc::clone(request)).await {
+                Err(status) if status.code() == Code::Unimplemented => Ok(Response::new(None)),
+                response => response.map(|response| response.map(Some)),
+            }
+        });
+        response.await.map_err(|error| error.into_client_error(call.what))?.map(read).transpose()
     }
 
     /// Like [`Self::call`], with type-erased messages.
@@ -193,27 +210,24 @@ impl MasterClient {
     }
 
     /// Sends the request to each master in turn until one responds, whether or not it is elected.
-    pub(crate) async fn send_to_any<Q, A>(&self, call: Call, method: Method<Q, A>, request: Q) -> Result<A, ClientError>
-    where
-        Q: WireMessage,
-        A: WireMessage,
-    {
+    pub(crate) async fn send_to_any<Q: WireMessage, A: WireMessage>(
+        &self,
+        call: Call,
+        method: Method<Q, A>,
+        request: Q,
+    ) -> Result<A, ClientError> {
         let addresses = self.ring.lock().addresses().to_vec();
         self.send_in_turn(call, &addresses, method, request).await
     }
 
     /// Sends the request once to each of `addresses` in turn until one responds.
-    pub(crate) async fn send_in_turn<Q, A>(
+    pub(crate) async fn send_in_turn<Q: WireMessage, A: WireMessage>(
         &self,
         call: Call,
         addresses: &[String],
         method: Method<Q, A>,
         request: Q,
-    ) -> Result<A, ClientError>
-    where
-        Q: WireMessage,
-        A: WireMessage,
-    {
+    ) -> Result<A, ClientError> {
         let request: AnyMessage = Arc::new(request);
         let mut history = CallHistory::default();
         for (index, address) in addresses.iter().enumerate() {
@@ -305,7 +319,7 @@ async fn send(channel: DirectChannel, path: &'static str, request: AnyMessage) -
 }
 
 fn read<A: WireMessage>(response: Bytes) -> Result<A, ClientError> {
-    A::read_from(response).map_err(|status| ClientError::protocol("master", status.message()))
+    A::read_from(response).map_err(|status| ClientError::invalid_response(status.message()))
 }
 
 /// Connects and sends one request. `others` returns the masters to try if this one is slow to connect.
@@ -323,7 +337,7 @@ async fn attempt<T>(
                 let failure = AttemptFailure::Rejected(rejection);
                 return Attempt::NoResponse { why: rejection.to_string(), maybe_ran: false, failure };
             }
-            transport::describe(&Status::from_error(error.into()))
+            describe_status(&Status::from_error(error.into()))
         }
         Err(_) => "connection timed out".to_owned(),
     };
@@ -345,7 +359,7 @@ async fn exchange<T>(
         Ok(response) => return Attempt::Done(response.into_inner()),
         Err(status) => status,
     };
-    let maybe_ran = !transport::never_sent(&status);
+    let maybe_ran = !never_sent(&status);
     match WireRefusal::from(status) {
         WireRefusal::Refused(Refusal::NotElected { elected: named } | Refusal::NotLeading { leader: named }) => {
             Attempt::NotElected(named)
@@ -358,7 +372,7 @@ async fn exchange<T>(
         WireRefusal::Refused(refusal) => Attempt::Refused(refusal),
         WireRefusal::Transport(status) => {
             let failure = if maybe_ran { AttemptFailure::Lost } else { AttemptFailure::Unresponsive };
-            Attempt::NoResponse { why: transport::describe(&status), maybe_ran, failure }
+            Attempt::NoResponse { why: describe_status(&status), maybe_ran, failure }
         }
     }
 }

@@ -3,14 +3,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use cairn_codec::{CellId, Frame, Layout};
+use cairn_proto::ids::SegmentId;
 use cairn_proto::transport::{MessageStream, PeerFailure};
+use cairn_proto::wire::get_chunk_request::Version;
 use cairn_proto::{Refusal, WireRefusal, wire};
 
-use cairn_proto::ids::SegmentId;
-
 use super::node_pool::NodeConnections;
-use crate::coding::cell_id;
-use crate::transport;
+use crate::responses::describe_status;
 
 /// Reads smaller than this use the small-request connection, so that they do not queue behind bulk transfers.
 const SMALL_READ_BYTES: usize = 512 << 10;
@@ -69,7 +68,7 @@ impl From<tonic::Status> for ChunkFailure {
     fn from(status: tonic::Status) -> Self {
         match WireRefusal::from(status) {
             WireRefusal::Refused(refusal) => Self::Refused(refusal),
-            WireRefusal::Transport(status) => Self::Transport(transport::describe(&status)),
+            WireRefusal::Transport(status) => Self::Transport(describe_status(&status)),
         }
     }
 }
@@ -152,6 +151,19 @@ fn ranges(cells: &[ExpectedCell]) -> Vec<wire::CellRange> {
         }
     }
     ranges
+}
+
+/// Returns the id of the cell at `row` of `chunk`.
+pub(crate) fn cell_id(layout: &Layout, segment: SegmentId, row: u64, chunk: usize) -> CellId {
+    let position = layout.position(row);
+    let chunk = u8::try_from(chunk).expect("a layout has at most 255 chunks");
+    CellId { segment: *segment.as_bytes(), stripe: position.stripe, row: position.row, chunk }
+}
+
+/// Returns the request for one version of a chunk, without its ranges.
+pub(crate) fn chunk_request(segment: SegmentId, chunk: usize, version: Version, token: Bytes) -> wire::GetChunkRequest {
+    let (segment, chunk_index) = (segment.to_wire(), u32::try_from(chunk).expect("a layout has at most 255 chunks"));
+    wire::GetChunkRequest { segment, chunk_index, ranges: Vec::new(), version: Some(version), background: false, token }
 }
 
 #[cfg(test)]

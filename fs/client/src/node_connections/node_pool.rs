@@ -14,11 +14,9 @@ use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, sleep};
 
-use super::failed_nodes::FailedNodes;
-use super::latency_estimate::LatencyEstimate;
+use super::estimates::{LatencyEstimate, NodeSpace};
+use super::failed_nodes::{FailedNodes, RecentFailures};
 use super::master_contact::MasterContact;
-use super::node_space::NodeSpace;
-use super::recent_failures::RecentFailures;
 use crate::error::ClientError;
 
 /// Maximum number of nodes that a request may ask the masters to avoid.
@@ -73,7 +71,7 @@ pub(crate) struct NodeConnections {
     bulk_reads: DirectChannel,
     bulk_writes: DirectChannel,
     pub(crate) write_streams: Arc<Semaphore>,
-    vigil: FailureDetector,
+    detector: FailureDetector,
     master_contact: Arc<MasterContact>,
     pub(crate) latency: Arc<LatencyEstimate>,
     /// The pool's connections, used to probe other nodes.
@@ -105,7 +103,7 @@ impl NodePool {
         let connect = || DirectChannel::new(Arc::clone(&self.connector), address, Liveness::MONITORED);
         let (small, bulk_reads, bulk_writes) = (connect()?, connect()?, connect()?);
         let made = Arc::new(NodeConnections {
-            vigil: FailureDetector::over(small.clone(), STALL_TIMEOUT)
+            detector: FailureDetector::over(small.clone(), STALL_TIMEOUT)
                 .with_bulk([bulk_reads.clone(), bulk_writes.clone()]),
             small,
             bulk_reads,
@@ -121,7 +119,7 @@ impl NodePool {
 
     /// Returns the last time that any node finished a request or transferred data.
     pub(crate) fn last_progress(&self) -> Option<Instant> {
-        self.connections.lock().iter().map(|(_, node)| node.vigil.last_progress()).max()
+        self.connections.lock().iter().map(|(_, node)| node.detector.last_progress()).max()
     }
 
     /// Reserves memory to retain a sent cell. Returns `None` instead of waiting.
@@ -157,12 +155,12 @@ impl NodePool {
 impl NodeConnections {
     /// Awaits `work` without a timeout, and fails only if the failure detector declares the node dead.
     pub(crate) async fn unless_gone<T>(&self, work: impl Future<Output = T>) -> Result<T, PeerFailure> {
-        self.vigil.unless_failed(|| self.others(), work).await
+        self.detector.unless_failed(|| self.others(), work).await
     }
 
     /// Like [`Self::unless_gone`], for a write, which a full node may delay.
     pub(crate) async fn unless_write_fails<T>(&self, work: impl Future<Output = T>) -> Result<T, PeerFailure> {
-        self.vigil.unless_write_failed(|| self.others(), || self.master_contact.last_delay(), work).await
+        self.detector.unless_write_failed(|| self.others(), || self.master_contact.last_delay(), work).await
     }
 
     /// Returns a future that pings the node until it responds.

@@ -33,7 +33,7 @@ impl WriteTarget {
         if node.id.is_empty() {
             return Ok(None);
         }
-        let node = Node::try_from(node.clone()).map_err(|error| ClientError::protocol("master", error))?;
+        let node = Node::try_from(node.clone()).map_err(ClientError::invalid_response)?;
         Ok(Some(Self {
             node: node.id,
             incarnation: node.incarnation,

@@ -9,13 +9,13 @@ use parking_lot::Mutex;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
-use super::blob_view::BlobView;
-use super::cell_fetch::{CellFetch, Wanted};
+use super::cell_fetch::{BlobView, CellFetch, Wanted};
 use super::found_blob::FoundBlob;
 use super::read_ahead::ReadAhead;
-use crate::cache::{Admission, CellKey};
+use crate::cache::{Admission, CellKey, CellSlot};
+use crate::client::Client;
+use crate::connection::Connection;
 use crate::error::ClientError;
-use crate::shared::{CellSlot, Client, Connection};
 
 /// The payload of every cell in a hole. No cell is longer.
 static ZERO_CELL: LazyLock<Bytes> = LazyLock::new(|| vec![0; MAX_CELL_BYTES as usize].into());
@@ -55,22 +55,19 @@ impl Client {
     /// Creates a reader for a blob returned by [`Client::look_up`]. Each reader has its own read-ahead state, so use
     /// one per open handle.
     pub fn reader(&self, blob: Arc<FoundBlob>) -> BlobReader {
-        BlobReader::new(Arc::clone(&self.connection), blob)
+        let end = blob.blob().size_bytes;
+        self.reader_until(blob, end)
     }
 
     /// Like [`Client::reader`], for a caller that reads nothing at or after `end`. Read-ahead stops there.
     #[doc(hidden)]
     pub fn reader_until(&self, blob: Arc<FoundBlob>, end: u64) -> BlobReader {
-        BlobReader { ahead: Mutex::new(ReadAhead::new(end)), ..self.reader(blob) }
+        let (connection, view) = (Arc::clone(&self.connection), Arc::new(BlobView::new(blob)));
+        BlobReader { connection, view, ahead: Mutex::new(ReadAhead::new(end)), held: Mutex::default() }
     }
 }
 
 impl BlobReader {
-    fn new(connection: Arc<Connection>, found: Arc<FoundBlob>) -> Self {
-        let ahead = Mutex::new(ReadAhead::new(found.blob().size_bytes));
-        Self { connection, view: Arc::new(BlobView::new(found)), ahead, held: Mutex::default() }
-    }
-
     /// Returns the size of the blob in bytes.
     pub fn size_bytes(&self) -> u64 {
         self.view.current().blob().size_bytes

@@ -1,26 +1,27 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use arc_swap::ArcSwap;
 use bytes::Bytes;
 use cairn_codec::{Coder, Layout};
+use cairn_proto::Refusal;
 use cairn_proto::ids::SegmentId;
 use cairn_proto::transport::stalled;
-use cairn_proto::{Refusal, wire};
+use cairn_proto::wire::Label;
+use cairn_proto::wire::get_chunk_request::Version;
 use futures_util::StreamExt;
 use futures_util::future::{BoxFuture, FutureExt};
 use futures_util::stream::FuturesUnordered;
 use tokio::time::{Instant, sleep_until};
 
-use super::blob_view::BlobView;
 use super::cell_request::{CellEvent, CellRequest};
 use super::found_blob::{FoundBlob, RowPlace};
-use super::locality;
-use crate::backoff::Backoff;
-use crate::cache::Admission;
-use crate::coding::{ChunkHealth, GatherStep, RowGather};
+use super::row_gather::{ChunkHealth, GatherStep, RowGather};
+use crate::cache::{Admission, SlotFiller};
+use crate::connection::Connection;
 use crate::error::ClientError;
-use crate::node::{ChunkFailure, ExpectedCell, FailedNodes};
-use crate::shared::{Connection, SlotFiller};
+use crate::node_connections::{ChunkFailure, ExpectedCell, FailedNodes, chunk_request};
+use crate::retry::Backoff;
 
 /// Slots that a fetch must fill, by blob row.
 pub(crate) type Wanted = BTreeMap<u64, Vec<SlotFiller>>;
@@ -164,7 +165,7 @@ impl CellFetch {
             }
         }
         for ((segment, chunk), rows) in requests {
-            self.send_idempotent(segment, chunk, rows);
+            self.request_cells(segment, chunk, rows);
         }
     }
 
@@ -184,7 +185,7 @@ impl CellFetch {
     }
 
     /// Requests the cells of `rows` from the node that stores `chunk`.
-    fn send_idempotent(&mut self, segment: usize, chunk: usize, rows: Vec<u64>) {
+    fn request_cells(&mut self, segment: usize, chunk: usize, rows: Vec<u64>) {
         let record = &self.found.segments()[segment];
         let connections = self.found.chunk_node(segment, chunk).map(|node| self.connection.nodes.at(&node.address));
         let connections = match connections {
@@ -196,16 +197,8 @@ impl CellFetch {
             let place = &self.rows[number].place;
             ExpectedCell::new(&self.layout, record.id, place.row, place.length, chunk)
         });
-        let request = wire::GetChunkRequest {
-            segment: record.id.to_wire(),
-            chunk_index: u32::try_from(chunk).expect("a layout has at most 255 chunks"),
-            ranges: Vec::new(),
-            version: Some(wire::get_chunk_request::Version::Digest(Bytes::copy_from_slice(
-                &record.chunks[chunk].digest,
-            ))),
-            background: false,
-            token: self.found.token(record.id),
-        };
+        let version = Version::Digest(Bytes::copy_from_slice(&record.chunks[chunk].digest));
+        let request = chunk_request(record.id, chunk, version, self.found.token(record.id));
         let expected = expected.collect();
         let request = CellRequest::new(connections, request, chunk, rows, expected);
         self.requests.push(pending(request));
@@ -411,5 +404,88 @@ fn health(connection: &Connection, found: &FoundBlob, segment: usize, chunk: usi
     {
         return ChunkHealth::RecentlyFailed;
     }
-    ChunkHealth::Good { distance: locality::distance(&connection.options.locality, &node.locality) }
+    ChunkHealth::Good { distance: distance(&connection.options.locality, &node.locality) }
+}
+
+/// Returns the number of our labels, widest first, from the first one that differs from `theirs`. A client without
+/// labels is equally far from every node.
+fn distance(ours: &[Label], theirs: &[Label]) -> usize {
+    let shared = ours.iter().zip(theirs).take_while(|(our, their)| our == their).count();
+    ours.len() - shared
+}
+
+/// A reader's metadata for one blob. The contents are immutable, but chunk locations and tokens can be refreshed.
+#[derive(Debug)]
+pub(crate) struct BlobView {
+    current: ArcSwap<FoundBlob>,
+    refreshing: tokio::sync::Mutex<()>,
+}
+
+impl BlobView {
+    pub(crate) fn new(found: Arc<FoundBlob>) -> Self {
+        Self { current: ArcSwap::new(found), refreshing: tokio::sync::Mutex::default() }
+    }
+
+    pub(crate) fn current(&self) -> Arc<FoundBlob> {
+        self.current.load_full()
+    }
+
+    /// Fetches current chunk locations and tokens from the master, unless another task has done so since `seen`. If the
+    /// lookup fails or is inconsistent, the old metadata is kept, so that an open blob stays readable after its
+    /// deletion.
+    ///
+    /// # Errors
+    /// Fails if the client is no longer allowed to read the blob.
+    pub(crate) async fn refresh(
+        &self,
+        connection: &Arc<Connection>,
+        seen: &Arc<FoundBlob>,
+    ) -> Result<Arc<FoundBlob>, ClientError> {
+        let _one_at_a_time = self.refreshing.lock().await;
+        let current = self.current();
+        if !Arc::ptr_eq(&current, seen) {
+            return Ok(current);
+        }
+        match connection.look_up_by_id(current.stamped_entry()).await {
+            Ok(found) if found.blob().extents == current.blob().extents && found.layout() == current.layout() => {
+                let found = Arc::new(found);
+                self.current.store(Arc::clone(&found));
+                Ok(found)
+            }
+            Err(denied @ (ClientError::AccessDenied { .. } | ClientError::NotAuthenticated { .. })) => Err(denied),
+            Ok(_) => {
+                tracing::warn!(blob = %current.blob().id, "the masters returned different extents for an immutable blob; keeping the old ones");
+                Ok(current)
+            }
+            Err(error) => {
+                tracing::debug!(blob = %current.blob().id, %error, "cannot refresh chunk locations; keeping the old ones");
+                Ok(current)
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use cairn_proto::wire::Label;
+
+    use super::distance;
+
+    fn labels(values: [&str; 3]) -> Vec<Label> {
+        let keys = ["region", "datacenter", "rack"];
+        keys.into_iter()
+            .zip(values)
+            .map(|(key, value)| Label { key: key.to_owned(), value: value.to_owned() })
+            .collect()
+    }
+
+    #[test]
+    fn distance_counts_labels_from_the_first_difference() {
+        let origin = labels(["eu", "a", "r1"]);
+        assert_eq!(distance(&origin, &origin), 0);
+        assert_eq!(distance(&origin, &labels(["eu", "a", "r2"])), 1);
+        assert_eq!(distance(&origin, &labels(["us", "a", "r1"])), 3);
+        assert_eq!(distance(&[], &origin), 0);
+        assert_eq!(distance(&origin, &[]), 3);
+    }
 }

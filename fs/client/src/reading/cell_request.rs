@@ -8,7 +8,9 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use tokio::time::{Instant, timeout};
 
-use crate::node::{ChunkFailure, ChunkStream, ExpectedCell, LatencyEstimate, NextCell, NodeConnections, ReceivedCell};
+use crate::node_connections::{
+    ChunkFailure, ChunkStream, ExpectedCell, LatencyEstimate, NextCell, NodeConnections, ReceivedCell,
+};
 
 /// Progress or failure of a cell request.
 #[derive(Debug)]

@@ -8,15 +8,12 @@ use cairn_proto::ids::{BlobId, NodeId, PageId, SegmentId};
 use cairn_proto::records::{
     Blob, Chunk, Extent, ExtentPage, KeyEntry, Node, Segment, StampedEntry, UserAttributes, open_id_of_paged_blob,
 };
-use cairn_proto::wire;
+use cairn_proto::{Refusal, wire};
 
 use super::chunk_state::ChunkState;
-use super::fetched_metadata::FetchedMetadata;
-use crate::client_session::OpenSegments;
-use crate::coding::wire_layout;
 use crate::error::ClientError;
-
-const PEER: &str = "master";
+use crate::responses::checked_layout;
+use crate::session::OpenSegments;
 
 /// The result of a lookup: a blob's validated metadata, including its chunk locations. Its segments are protected from
 /// garbage collection until this value is dropped.
@@ -135,26 +132,26 @@ impl FoundBlob {
         known: Option<StampedEntry>,
         registry: &Arc<OpenSegments>,
     ) -> Result<Self, ClientError> {
-        let broken = |error: cairn_proto::Refusal| ClientError::protocol(PEER, error);
+        let broken = |error: cairn_proto::Refusal| ClientError::invalid_response(error);
         let user_attributes = response.entry.as_mut().map(UserAttributes::take_from).transpose();
         let user_attributes = user_attributes.map_err(broken)?.unwrap_or_default();
         let stamped = response.entry.map(StampedEntry::try_from).transpose().map_err(broken)?.or(known);
-        let stamped = stamped.ok_or_else(|| ClientError::protocol(PEER, "the lookup response has no entry"))?;
-        let mut blob = response.blob.ok_or_else(|| ClientError::protocol(PEER, "the lookup response has no blob"))?;
+        let stamped = stamped.ok_or_else(|| ClientError::invalid_response("the lookup response has no entry"))?;
+        let mut blob = response.blob.ok_or_else(|| ClientError::invalid_response("the lookup response has no blob"))?;
         let page_ids = std::mem::take(&mut blob.pages);
         let mut blob = Blob::try_from(blob).map_err(broken)?;
         if stamped.entry.blob != blob.id || stamped.entry.size_bytes != blob.size_bytes {
-            return Err(ClientError::protocol(PEER, "the entry in the lookup response belongs to another blob"));
+            return Err(ClientError::invalid_response("the entry in the lookup response belongs to another blob"));
         }
         let is_paged = ExtentPage::are_used_by(&blob.extents, blob.size_bytes);
         if is_paged && page_ids.is_empty() && stamped.hole_bytes != blob.size_bytes && known.is_none() {
-            return Err(ClientError::protocol(PEER, format!("blob {} has data but no extents", blob.id)));
+            return Err(ClientError::invalid_response(format!("blob {} has data but no extents", blob.id)));
         }
         let FetchedMetadata { pages: page_extents, segments, mut tokens, nodes, slow_nodes } = fetched;
         let mut pages = Vec::with_capacity(page_ids.len());
         for id in page_ids {
             let page = PageId::from_wire(&id).ok().and_then(|id| page_extents.get_key_value(&id));
-            let (id, extents) = page.ok_or_else(|| ClientError::protocol(PEER, "an extent page is missing"))?;
+            let (id, extents) = page.ok_or_else(|| ClientError::invalid_response("an extent page is missing"))?;
             pages.push((*id, blob.extents.len()..blob.extents.len() + extents.len()));
             blob.extents.extend_from_slice(extents);
         }
@@ -249,13 +246,13 @@ fn map(blob: &Blob, mut records: HashMap<SegmentId, Segment>) -> Result<Map, Cli
     }
     let first = blob.extents.iter().find_map(|extent| records.get(&extent.segment)).map(|segment| segment.layout);
     let first =
-        first.ok_or_else(|| ClientError::protocol(PEER, format!("blob {}: its segments are missing", blob.id)))?;
-    let layout = wire_layout::from_wire(PEER, Some(&first))?;
+        first.ok_or_else(|| ClientError::invalid_response(format!("blob {}: its segments are missing", blob.id)))?;
+    let layout = checked_layout(Some(&first))?;
     let row_size = layout.row_size_bytes() as u64;
     let (mut segments, mut starts, mut indexes) = (Vec::<Segment>::new(), Vec::new(), HashMap::new());
     let (mut rows, mut length) = (0_u64, 0_u64);
     for (number, extent) in blob.extents.iter().enumerate() {
-        let broken = |why: &str| ClientError::protocol(PEER, format!("blob {}, extent {number}: {why}", blob.id));
+        let broken = |why: &str| ClientError::invalid_response(format!("blob {}, extent {number}: {why}", blob.id));
         if let Some(record) = records.remove(&extent.segment) {
             if record.layout != first {
                 return Err(broken("its layout differs from that of the first extent"));
@@ -289,7 +286,56 @@ fn map(blob: &Blob, mut records: HashMap<SegmentId, Segment>) -> Result<Map, Cli
     }
     if length != blob.size_bytes {
         let why = format!("blob {} has size {}, but its extents add up to {length}", blob.id, blob.size_bytes);
-        return Err(ClientError::protocol(PEER, why));
+        return Err(ClientError::invalid_response(why));
     }
     Ok((Some(layout), segments, starts))
+}
+
+/// The pages, segments and nodes that one lookup has received. A paged blob may need several responses.
+#[derive(Debug, Default)]
+pub(super) struct FetchedMetadata {
+    pub(super) pages: HashMap<PageId, Vec<Extent>>,
+    pub(super) segments: HashMap<SegmentId, Segment>,
+    pub(super) tokens: HashMap<SegmentId, Bytes>,
+    pub(super) nodes: HashMap<NodeId, Node>,
+    /// The nodes that the masters have marked as slow.
+    pub(super) slow_nodes: HashSet<NodeId>,
+}
+
+impl FetchedMetadata {
+    /// Moves the pages, segments, tokens and nodes out of `response`, and validates them. Drops the pages that the
+    /// response's blob does not list, because the key may have changed since the previous response.
+    pub(super) fn add(&mut self, response: &mut wire::LookUpResponse) -> Result<(), Refusal> {
+        let mut earlier = std::mem::take(&mut self.pages);
+        for id in response.blob.iter().flat_map(|blob| &blob.pages) {
+            self.pages.extend(earlier.remove_entry(&PageId::from_wire(id)?));
+        }
+        for page in response.pages.drain(..) {
+            let page = ExtentPage::try_from(page)?;
+            self.pages.insert(page.id(), page.extents().to_vec());
+        }
+        let mut tokens = response.tokens.drain(..);
+        for segment in response.segments.drain(..) {
+            let segment = Segment::try_from(segment)?;
+            self.tokens.extend(tokens.next().map(|token| (segment.id, token)));
+            self.segments.insert(segment.id, segment);
+        }
+        for node in response.nodes.drain(..) {
+            let is_slow = !node.slow.is_empty();
+            let node = Node::try_from(node)?;
+            self.slow_nodes.extend(is_slow.then_some(node.id));
+            self.nodes.insert(node.id, node);
+        }
+        Ok(())
+    }
+
+    /// Returns the ids of the pages that a further request need not fetch.
+    pub(super) fn known_pages(&self) -> Vec<Bytes> {
+        self.pages.keys().map(|id| id.to_wire()).collect()
+    }
+
+    /// Returns whether all pages of `blob` have been received.
+    pub(super) fn has_pages_of(&self, blob: &wire::Blob) -> bool {
+        blob.pages.iter().all(|id| PageId::from_wire(id).is_ok_and(|id| self.pages.contains_key(&id)))
+    }
 }

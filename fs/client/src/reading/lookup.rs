@@ -5,12 +5,12 @@ use cairn_proto::records::{BlobState, Key, KeyEntry, PAGES_LIMIT, StampedEntry, 
 use cairn_proto::wire;
 use cairn_proto::wire::metadata_client::MetadataClient;
 
-use super::BlobReader;
-use super::fetched_metadata::FetchedMetadata;
-use super::found_blob::FoundBlob;
+use super::blob_reader::BlobReader;
+use super::found_blob::{FetchedMetadata, FoundBlob};
+use crate::client::Client;
+use crate::connection::Connection;
 use crate::error::ClientError;
-use crate::keys::none_if_not_found;
-use crate::shared::{Client, Connection};
+use crate::responses::none_if_not_found;
 
 /// Maximum number of requests in one lookup. Each response has at least one new page, and the rest of the limit is for
 /// a key that changes meanwhile.
@@ -38,13 +38,8 @@ impl Client {
     /// Looks up the blob of `entry`, whether or not a key points to it. Returns `None` once it has been collected.
     #[doc(hidden)]
     pub async fn look_up_blob(&self, entry: KeyEntry) -> Result<Option<FoundBlob>, ClientError> {
-        let target = wire::look_up_request::Target::Blob(entry.blob.to_wire());
-        match self
-            .connection
-            .look_up(self.connection.lookup_request(target), Some(entry.into()), FetchedMetadata::default())
-            .await
-        {
-            Ok((found, _)) => Ok(Some(found)),
+        match self.connection.look_up_by_id(entry.into()).await {
+            Ok(found) => Ok(Some(found)),
             Err(ClientError::BlobNotFound { .. }) => Ok(None),
             Err(error) => Err(error),
         }
@@ -78,7 +73,7 @@ impl Connection {
     ) -> Result<(FoundBlob, u64), ClientError> {
         // Register the lookup first, so that a session that expires from now on is replaced.
         let _in_flight = self.open_segments.start_lookup();
-        self.sessions.current(self.deadline()).await?;
+        self.session().await?;
         for _ in 0..LOOKUP_REQUESTS_LIMIT {
             // The response must not be older than the session, because the masters assume that nothing was open before
             // it.
@@ -87,12 +82,12 @@ impl Connection {
             let mut response = self.send_idempotent("look up the blob", MetadataClient::LOOK_UP, request).await?;
             let applied_index = response.applied_index;
             self.open_segments.observe_index(applied_index);
-            fetched.add(&mut response).map_err(|error| ClientError::protocol("master", error))?;
+            fetched.add(&mut response).map_err(ClientError::invalid_response)?;
             if response.blob.as_ref().is_none_or(|blob| fetched.has_pages_of(blob)) {
                 return Ok((FoundBlob::from_wire(response, fetched, known, &self.open_segments)?, applied_index));
             }
         }
-        Err(ClientError::protocol("master", format!("{LOOKUP_REQUESTS_LIMIT} responses did not complete the lookup")))
+        Err(ClientError::invalid_response(format!("{LOOKUP_REQUESTS_LIMIT} responses did not complete the lookup")))
     }
 
     fn lookup_request(&self, target: wire::look_up_request::Target) -> wire::LookUpRequest {
@@ -109,7 +104,7 @@ impl Connection {
             response => response?.blob,
         };
         let ids = blob.iter().flat_map(|blob| &blob.pages).map(|id| PageId::from_wire(id));
-        ids.collect::<Result<_, _>>().map_err(|error| ClientError::protocol("master", error))
+        ids.collect::<Result<_, _>>().map_err(ClientError::invalid_response)
     }
 
     /// Returns the trim of one of a blob's segments, or `None` if the segment is whole.
@@ -117,14 +112,12 @@ impl Connection {
         let request = self.lookup_request(wire::look_up_request::Target::Blob(blob.to_wire()));
         let request = wire::LookUpRequest { omits_pages: true, trim_of: segment.to_wire(), ..request };
         let response = self.send_idempotent("look up the blob", MetadataClient::LOOK_UP, request).await?;
-        response.trim.map(Trim::try_from).transpose().map_err(|error| ClientError::protocol("master", error))
+        response.trim.map(Trim::try_from).transpose().map_err(ClientError::invalid_response)
     }
 
-    /// Looks up a blob again by its id, regardless of later changes to its key.
-    pub(crate) async fn refresh_blob(&self, found: &FoundBlob) -> Result<FoundBlob, ClientError> {
-        let target = wire::look_up_request::Target::Blob(found.blob().id.to_wire());
-        self.look_up(self.lookup_request(target), Some(found.stamped_entry()), FetchedMetadata::default())
-            .await
-            .map(|(found, _)| found)
+    /// Looks up the blob of `known` by its id, regardless of later changes to its key.
+    pub(crate) async fn look_up_by_id(&self, known: StampedEntry) -> Result<FoundBlob, ClientError> {
+        let request = self.lookup_request(wire::look_up_request::Target::Blob(known.entry.blob.to_wire()));
+        Ok(self.look_up(request, Some(known), FetchedMetadata::default()).await?.0)
     }
 }

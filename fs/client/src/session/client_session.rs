@@ -1,7 +1,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use cairn_codec::Layout;
@@ -9,59 +9,68 @@ use cairn_proto::ids::{SessionId, TransactionId};
 use cairn_proto::records::Key;
 use cairn_proto::security::{Right, is_granted};
 use cairn_proto::wire;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
-use super::aborts::Aborts;
-use super::open_transaction::OpenTransaction;
+use super::open_transaction::{Aborts, OpenTransaction};
 use super::prepared_writes::PreparedWrites;
 use super::request_slots::RequestSlots;
 use super::reserved_keys::ReservedKeys;
-use crate::coding::wire_layout;
 use crate::error::ClientError;
+use crate::responses::checked_layout;
 
-/// The peer named in protocol errors.
-const PEER: &str = "master";
+/// The cluster's settings and abilities, as of the last response to a session.
+#[derive(Debug, Clone, Copy)]
+#[allow(clippy::struct_excessive_bools, reason = "the masters report them independently")]
+pub(crate) struct ClusterProperties {
+    pub(crate) default_layout: Layout,
+    /// Whether the cluster forbids overwriting keys.
+    pub(crate) is_write_once: bool,
+    pub(crate) has_quotas: bool,
+    /// Whether the elected master implements history, quotas and recoding.
+    pub(crate) serves_history: bool,
+    /// Whether all masters support directory commands, symbolic links, extended attributes and locks.
+    pub(crate) allows_file_tree: bool,
+    /// Whether all masters support state format 6, in which they find a file by its number.
+    pub(crate) allows_file_identity: bool,
+}
 
 /// A client's registration with the masters.
 #[derive(Debug)]
 pub struct ClientSession {
-    id: SessionId,
-    heartbeat_interval: Duration,
-    default_layout: Mutex<Layout>,
-    write_once: AtomicBool,
-    serves_history: AtomicBool,
-    has_quotas: AtomicBool,
-    allows_file_tree: AtomicBool,
-    allows_file_identity: AtomicBool,
+    pub(crate) id: SessionId,
+    pub(crate) heartbeat_interval: Duration,
+    cluster: Mutex<ClusterProperties>,
     /// Key prefixes on which the client had all rights when the session was opened.
     own_prefixes: Vec<String>,
     /// The client's grants; `None` if its access is unrestricted.
     rights: Mutex<Option<wire::Rights>>,
-    requests: RequestSlots,
+    pub(crate) requests: RequestSlots,
     last_transaction: AtomicU64,
     transactions: Mutex<BTreeMap<u64, Arc<OpenTransaction>>>,
-    prepared_writes: Mutex<PreparedWrites>,
-    aborts: Aborts,
-    reserved_keys: ReservedKeys,
+    pub(crate) prepared_writes: Mutex<PreparedWrites>,
+    pub(crate) aborts: Aborts,
+    pub(crate) reserved_keys: ReservedKeys,
     expired: CancellationToken,
 }
 
 impl ClientSession {
     pub(crate) fn from_wire(response: &wire::OpenSessionResponse) -> Result<Self, ClientError> {
         if response.session == 0 || response.heartbeat_interval_ms == 0 {
-            return Err(ClientError::protocol(PEER, "the session has no id or no heartbeat interval"));
+            return Err(ClientError::invalid_response("the session has no id or no heartbeat interval"));
         }
         let id = SessionId(response.session);
         Ok(Self {
             id,
             heartbeat_interval: Duration::from_millis(response.heartbeat_interval_ms),
-            default_layout: Mutex::new(wire_layout::from_wire(PEER, response.default_layout.as_ref())?),
-            write_once: AtomicBool::new(response.write_once),
-            serves_history: AtomicBool::new(response.serves_history),
-            has_quotas: AtomicBool::new(response.has_quotas),
-            allows_file_tree: AtomicBool::new(response.allows_file_tree),
-            allows_file_identity: AtomicBool::new(response.allows_file_identity),
+            cluster: Mutex::new(ClusterProperties {
+                default_layout: checked_layout(response.default_layout.as_ref())?,
+                is_write_once: response.write_once,
+                serves_history: response.serves_history,
+                has_quotas: response.has_quotas,
+                allows_file_tree: response.allows_file_tree,
+                allows_file_identity: response.allows_file_identity,
+            }),
             own_prefixes: response.own_prefixes.clone(),
             rights: Mutex::new(response.rights.clone()),
             requests: RequestSlots::new(id),
@@ -74,41 +83,8 @@ impl ClientSession {
         })
     }
 
-    pub(crate) fn id(&self) -> SessionId {
-        self.id
-    }
-
-    pub(crate) fn heartbeat_interval(&self) -> Duration {
-        self.heartbeat_interval
-    }
-
-    pub(crate) fn default_layout(&self) -> Layout {
-        *self.default_layout.lock()
-    }
-
-    /// Returns whether the cluster forbids overwriting keys.
-    pub(crate) fn is_write_once(&self) -> bool {
-        self.write_once.load(Ordering::Relaxed)
-    }
-
-    /// Returns whether the elected master implements history, quotas and recoding.
-    pub(crate) fn serves_history(&self) -> bool {
-        self.serves_history.load(Ordering::Relaxed)
-    }
-
-    /// Returns whether any quota exists.
-    pub(crate) fn has_quotas(&self) -> bool {
-        self.has_quotas.load(Ordering::Relaxed)
-    }
-
-    /// Returns whether all masters support state format 6, in which they find a file by its number.
-    pub(crate) fn allows_file_identity(&self) -> bool {
-        self.allows_file_identity.load(Ordering::Relaxed)
-    }
-
-    /// Returns whether all masters support directory commands, symbolic links, extended attributes and locks.
-    pub(crate) fn allows_file_tree(&self) -> bool {
-        self.allows_file_tree.load(Ordering::Relaxed)
+    pub(crate) fn cluster(&self) -> ClusterProperties {
+        *self.cluster.lock()
     }
 
     pub(crate) fn owns(&self, key: &Key) -> bool {
@@ -122,30 +98,17 @@ impl ClientSession {
 
     /// Updates the cluster's settings from a heartbeat response. Settings that an older master omits keep their values.
     pub(crate) fn follow(&self, response: &wire::HeartbeatResponse) -> Result<(), ClientError> {
+        let mut cluster = self.cluster.lock();
         if response.default_layout.is_some() {
-            *self.default_layout.lock() = wire_layout::from_wire(PEER, response.default_layout.as_ref())?;
+            cluster.default_layout = checked_layout(response.default_layout.as_ref())?;
         }
+        cluster.is_write_once = response.write_once.unwrap_or(cluster.is_write_once);
+        cluster.serves_history = response.serves_history;
+        cluster.has_quotas = response.has_quotas;
+        cluster.allows_file_tree = response.allows_file_tree;
+        cluster.allows_file_identity = response.allows_file_identity;
         self.rights.lock().clone_from(&response.rights);
-        self.serves_history.store(response.serves_history, Ordering::Relaxed);
-        self.has_quotas.store(response.has_quotas, Ordering::Relaxed);
-        self.allows_file_tree.store(response.allows_file_tree, Ordering::Relaxed);
-        self.allows_file_identity.store(response.allows_file_identity, Ordering::Relaxed);
-        if let Some(write_once) = response.write_once {
-            self.write_once.store(write_once, Ordering::Relaxed);
-        }
         Ok(())
-    }
-
-    pub(crate) fn requests(&self) -> &RequestSlots {
-        &self.requests
-    }
-
-    pub(crate) fn reserved_keys(&self) -> &ReservedKeys {
-        &self.reserved_keys
-    }
-
-    pub(crate) fn aborts(&self) -> &Aborts {
-        &self.aborts
     }
 
     /// Allocates `count` transaction ids, which are never reused.
@@ -153,10 +116,6 @@ impl ClientSession {
         let first = self.last_transaction.fetch_add(count, Ordering::Relaxed) + 1;
         let id = |sequence| TransactionId { session: self.id, sequence };
         id(first)..id(first + count)
-    }
-
-    pub(crate) fn prepared_writes(&self) -> MutexGuard<'_, PreparedWrites> {
-        self.prepared_writes.lock()
     }
 
     /// Marks the session as expired. None of its transactions can commit afterwards.

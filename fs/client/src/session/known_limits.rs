@@ -6,7 +6,7 @@ use cairn_proto::ids::NodeId;
 use cairn_proto::wire;
 use parking_lot::Mutex;
 
-use crate::node::NodeSpace;
+use crate::node_connections::NodeSpace;
 
 /// The limits that may apply to this client's writes.
 #[derive(Debug)]

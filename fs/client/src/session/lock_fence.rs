@@ -9,7 +9,7 @@ use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
 
-use super::session::ClientSession;
+use super::client_session::ClientSession;
 use crate::error::ClientError;
 
 /// The sessions in which programs hold locks.
@@ -28,12 +28,19 @@ pub struct LockLease {
     cluster_epoch: AtomicU64,
 }
 
+impl LockLease {
+    /// Returns whether the session, and so its locks, are known to have ended.
+    pub fn is_lost(&self) -> bool {
+        self.session.is_expired()
+    }
+}
+
 impl LockFence {
     /// Returns the lease for a lock that `session` was granted in `cluster_epoch`.
     pub(crate) fn lease(&self, session: &Arc<ClientSession>, cluster_epoch: u64) -> Arc<LockLease> {
         let mut leases = self.leases.lock();
         leases.retain(|lease| lease.strong_count() > 0);
-        if let Some(lease) = leases.iter().filter_map(Weak::upgrade).find(|lease| lease.session.id() == session.id()) {
+        if let Some(lease) = leases.iter().filter_map(Weak::upgrade).find(|lease| lease.session.id == session.id) {
             lease.cluster_epoch.fetch_min(cluster_epoch, Ordering::Relaxed);
             return lease;
         }
@@ -44,14 +51,12 @@ impl LockFence {
 
     /// Returns true if `session` holds locks from before `cluster_epoch`, which the masters no longer honour.
     pub(crate) fn is_outdated(&self, session: &ClientSession, cluster_epoch: u64) -> bool {
-        self.any(|lease| {
-            lease.session.id() == session.id() && lease.cluster_epoch.load(Ordering::Relaxed) < cluster_epoch
-        })
+        self.any(|lease| lease.session.id == session.id && lease.cluster_epoch.load(Ordering::Relaxed) < cluster_epoch)
     }
 
     /// Fails while programs rely on locks of a session that has ended.
     pub(crate) fn check(&self, what: &'static str) -> Result<(), ClientError> {
-        if self.any(|lease| lease.session.is_expired()) { Err(locks_lost(what)) } else { Ok(()) }
+        if self.any(LockLease::is_lost) { Err(locks_lost(what)) } else { Ok(()) }
     }
 
     fn any(&self, matches: impl Fn(&LockLease) -> bool) -> bool {

@@ -5,7 +5,7 @@ use cairn_codec::Layout;
 use cairn_proto::ids::{NodeId, SegmentId, TransactionId};
 use tokio::time::Instant;
 
-use crate::node::PlannedTarget;
+use crate::node_connections::PlannedTarget;
 
 /// Lifetime of an unused prepared write. It is short so that the chosen nodes are probably still healthy, and so that
 /// it ends before the masters expire a transaction that no heartbeat reports.

@@ -6,7 +6,7 @@ use cairn_proto::wire::reservations_client::ReservationsClient;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use crate::master::{Call, CallError, MasterClient};
+use crate::master_calls::{Call, CallError, MasterClient};
 
 /// The keys that a session reserves for exclusive creates, or has asked to reserve.
 #[derive(Debug, Default)]

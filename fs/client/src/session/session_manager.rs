@@ -5,20 +5,20 @@ use std::time::Duration;
 use cairn_proto::ids::{SessionId, TransactionId};
 use cairn_proto::wire::metadata_client::MetadataClient;
 use cairn_proto::{MESSAGE_LIMIT_BYTES, Refusal, wire};
+use parking_lot::Mutex;
 use prost::Message;
 use tokio::sync::watch;
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
+use super::client_session::ClientSession;
 use super::known_limits::KnownLimits;
 use super::lock_fence::LockFence;
-use super::lost_writes::LostWrites;
 use super::open_segments::OpenSegments;
-use super::session::ClientSession;
 use crate::error::ClientError;
-use crate::master::{Call, CallError, CallKind, MasterClient};
-use crate::node::{MasterContact, NodePool};
-use crate::retry_log::RetryLog;
+use crate::master_calls::{Call, CallError, CallKind, MasterClient};
+use crate::node_connections::{MasterContact, NodePool};
+use crate::retry::RetryLog;
 
 /// Timeout of one heartbeat. A lost heartbeat needs no retry, because the next one repeats its contents.
 const HEARTBEAT_DEADLINE: Duration = Duration::from_secs(5);
@@ -30,13 +30,6 @@ const CLOSE_DEADLINE: Duration = Duration::from_secs(3);
 /// Opens the client's session on demand, sends its heartbeats, and replaces it after it expires.
 #[derive(Debug)]
 pub(crate) struct SessionManager {
-    shared: Arc<ManagerState>,
-    /// Stops the heartbeats when the client is dropped.
-    _stop: DropGuard,
-}
-
-#[derive(Debug)]
-struct ManagerState {
     masters: Arc<MasterClient>,
     open_segments: Arc<OpenSegments>,
     contact: Arc<MasterContact>,
@@ -44,24 +37,25 @@ struct ManagerState {
     keeps_open_files: AtomicBool,
     /// Whether the masters accept paged blobs, as of their last response.
     allows_pages: AtomicBool,
-    lock_fence: LockFence,
-    limits: KnownLimits,
-    lost_writes: LostWrites,
+    pub(crate) lock_fence: LockFence,
+    pub(crate) limits: KnownLimits,
+    pub(crate) lost_writes: LostWrites,
     latest_id: watch::Sender<Option<SessionId>>,
     current: tokio::sync::Mutex<Option<Arc<ClientSession>>>,
     stop: CancellationToken,
 }
 
 impl SessionManager {
+    /// Creates a manager, and a guard that stops its heartbeats when it is dropped.
     pub(crate) fn new(
         masters: Arc<MasterClient>,
         open_segments: Arc<OpenSegments>,
         nodes: &NodePool,
         purpose: String,
-    ) -> Self {
+    ) -> (Arc<Self>, DropGuard) {
         let stop = CancellationToken::new();
         let guard = stop.clone().drop_guard();
-        let state = ManagerState {
+        let manager = Self {
             masters,
             open_segments,
             contact: Arc::clone(&nodes.master_contact),
@@ -75,97 +69,72 @@ impl SessionManager {
             current: tokio::sync::Mutex::default(),
             stop,
         };
-        Self { shared: Arc::new(state), _stop: guard }
+        (Arc::new(manager), guard)
     }
 
     /// Requests that the masters protect the open files of future sessions during a long gap in heartbeats.
     pub(crate) fn keep_open_files(&self) {
-        self.shared.keeps_open_files.store(true, Ordering::Relaxed);
+        self.keeps_open_files.store(true, Ordering::Relaxed);
     }
 
     /// Returns whether the masters accept paged blobs. False until the first session is open.
     pub(crate) fn allows_pages(&self) -> bool {
-        self.shared.allows_pages.load(Ordering::Relaxed)
+        self.allows_pages.load(Ordering::Relaxed)
     }
 
     /// Returns a receiver for the id of the current session and of each later one.
     pub(crate) fn ids(&self) -> watch::Receiver<Option<SessionId>> {
-        self.shared.latest_id.subscribe()
-    }
-
-    /// Returns the current session, opening one if there is none or it has expired.
-    pub(crate) async fn current(&self, deadline: Instant) -> Result<Arc<ClientSession>, ClientError> {
-        self.shared.current(deadline).await
+        self.latest_id.subscribe()
     }
 
     /// Works like [`Self::current`], but fails while programs rely on locks of an earlier session.
     pub(crate) async fn current_for_change(
-        &self,
+        self: &Arc<Self>,
         what: &'static str,
         deadline: Instant,
     ) -> Result<Arc<ClientSession>, ClientError> {
         let session = self.current(deadline).await?;
-        self.lock_fence().check(what).map(|()| session)
-    }
-
-    pub(crate) fn limits(&self) -> &KnownLimits {
-        &self.shared.limits
-    }
-
-    /// Returns the report of this client's lost writes, if it has any.
-    pub(crate) fn lost_writes(&self) -> Option<wire::LostWrites> {
-        self.shared.lost_writes.report()
+        self.lock_fence.check(what).map(|()| session)
     }
 
     /// Adds a lost write to all later heartbeats. From then on, the client always keeps a session.
-    pub(crate) fn add_lost_write(&self, key: String, cause: String) {
+    pub(crate) fn add_lost_write(self: &Arc<Self>, key: String, cause: String) {
         // Without a runtime the process is ending.
-        if self.shared.lost_writes.add(key, cause)
+        if self.lost_writes.add(key, cause)
             && let Ok(runtime) = tokio::runtime::Handle::try_current()
         {
             // The end of the session may have caused the loss.
-            let shared = Arc::clone(&self.shared);
+            let manager = Arc::clone(self);
             runtime.spawn(async move {
-                if let Some(session) = shared.replace_lost(&mut tokio::time::interval(HEARTBEAT_DEADLINE)).await {
-                    shared.keep_alive(session).await;
+                if let Some(session) = manager.replace_lost(&mut tokio::time::interval(HEARTBEAT_DEADLINE)).await {
+                    manager.keep_alive(session).await;
                 }
             });
         }
     }
 
-    pub(crate) fn lock_fence(&self) -> &LockFence {
-        &self.shared.lock_fence
-    }
-
-    /// Ends `session` if it holds locks from before `cluster_epoch`.
-    pub(crate) async fn end_if_locks_are_outdated(&self, session: &ClientSession, cluster_epoch: u64) {
-        self.shared.end_if_locks_are_outdated(session, cluster_epoch).await;
-    }
-
     /// Returns the session of `transaction`. Fails with [`ClientError::SessionLost`] if that session has expired.
     pub(crate) async fn of(&self, transaction: TransactionId) -> Result<Arc<ClientSession>, ClientError> {
-        let current = self.shared.current.lock().await.clone();
+        let current = self.current.lock().await.clone();
         current
-            .filter(|session| session.id() == transaction.session && !session.is_expired())
+            .filter(|session| session.id == transaction.session && !session.is_expired())
             .ok_or(ClientError::SessionLost { session: transaction.session })
     }
 
     /// Closes the session immediately, so that the masters need not wait for its timeout.
     pub(crate) async fn close(&self) {
-        self.shared.stop.cancel();
-        let Some(session) = self.shared.current.lock().await.take() else { return };
+        self.stop.cancel();
+        let Some(session) = self.current.lock().await.take() else { return };
         session.mark_expired();
-        if let Err(error) = self.send_close(session.id(), self.lost_writes(), Instant::now() + CLOSE_DEADLINE).await {
-            tracing::debug!(session = %session.id(), %error, "cannot close the session; it will time out");
+        if let Err(error) =
+            self.send_close(session.id, self.lost_writes.report(), Instant::now() + CLOSE_DEADLINE).await
+        {
+            tracing::debug!(session = %session.id, %error, "cannot close the session; it will time out");
         }
     }
 
     /// Requests the end of a session, which need not be this client's.
-    pub(crate) async fn close_by_id(&self, session: SessionId, deadline: Instant) -> Result<(), ClientError> {
-        self.send_close(session, None, deadline).await
-    }
-
-    async fn send_close(
+    pub(crate) async fn send_close(
         &self,
         session: SessionId,
         lost_writes: Option<wire::LostWrites>,
@@ -174,13 +143,12 @@ impl SessionManager {
         const OPERATION: &str = "close the session";
         let call = Call { what: OPERATION, deadline, kind: CallKind::Mutation };
         let request = wire::CloseSessionRequest { session: session.0, lost_writes };
-        let response = self.shared.masters.call(call, MetadataClient::CLOSE_SESSION, request).await;
+        let response = self.masters.call(call, MetadataClient::CLOSE_SESSION, request).await;
         response.map(drop).map_err(|error| error.into_client_error(OPERATION))
     }
-}
 
-impl ManagerState {
-    async fn current(self: &Arc<Self>, deadline: Instant) -> Result<Arc<ClientSession>, ClientError> {
+    /// Returns the current session, opening one if there is none or it has expired.
+    pub(crate) async fn current(self: &Arc<Self>, deadline: Instant) -> Result<Arc<ClientSession>, ClientError> {
         let mut current = self.current.lock().await;
         if let Some(session) = current.as_ref().filter(|session| !session.is_expired()) {
             return Ok(Arc::clone(session));
@@ -206,14 +174,14 @@ impl ManagerState {
         self.limits.update(response.limits, response.has_quotas, response.rights.as_ref());
         self.allows_pages.store(response.allows_pages, Ordering::Relaxed);
         let open_file_timeout = Duration::from_millis(response.open_file_timeout_ms);
-        self.contact.start_session(session.heartbeat_interval(), open_file_timeout, Instant::now());
-        self.latest_id.send_replace(Some(session.id()));
+        self.contact.start_session(session.heartbeat_interval, open_file_timeout, Instant::now());
+        self.latest_id.send_replace(Some(session.id));
         Ok(session)
     }
 
     async fn keep_alive(self: Arc<Self>, mut session: Arc<ClientSession>) {
         loop {
-            let interval = session.heartbeat_interval();
+            let interval = session.heartbeat_interval;
             let mut beats = interval_at(Instant::now() + interval, interval);
             beats.set_missed_tick_behavior(MissedTickBehavior::Delay);
             let mut log = RetryLog::default();
@@ -221,7 +189,7 @@ impl ManagerState {
                 tokio::select! {
                     () = self.stop.cancelled() => return,
                     _ = beats.tick() => self.beat(&session, &mut log).await,
-                    () = session.reserved_keys().released() => self.report_reservations(&session, false).await,
+                    () = session.reserved_keys.released() => self.report_reservations(&session, false).await,
                 }
             }
             match self.replace_lost(&mut beats).await {
@@ -256,18 +224,15 @@ impl ManagerState {
         None
     }
 
-    async fn end_if_locks_are_outdated(&self, session: &ClientSession, cluster_epoch: u64) {
-        const OPERATION: &str = "close the session";
+    /// Ends `session` if it holds locks from before `cluster_epoch`.
+    pub(crate) async fn end_if_locks_are_outdated(&self, session: &ClientSession, cluster_epoch: u64) {
         if !self.lock_fence.is_outdated(session, cluster_epoch) {
             return;
         }
-        tracing::warn!(session = %session.id(), "the masters were restored, which ends all locks; closing the session");
+        tracing::warn!(session = %session.id, "the masters were restored, which ends all locks; closing the session");
         session.mark_expired();
-        let call = Call { what: OPERATION, deadline: Instant::now() + CLOSE_DEADLINE, kind: CallKind::Mutation };
-        let request = wire::CloseSessionRequest { session: session.id().0, lost_writes: None };
-        if let Err(error) = self.masters.call(call, MetadataClient::CLOSE_SESSION, request).await {
-            let error = error.into_client_error(OPERATION);
-            tracing::warn!(session = %session.id(), %error, "cannot close the session; it will time out");
+        if let Err(error) = self.send_close(session.id, None, Instant::now() + CLOSE_DEADLINE).await {
+            tracing::warn!(session = %session.id, %error, "cannot close the session; it will time out");
         }
     }
 
@@ -275,15 +240,15 @@ impl ManagerState {
     async fn report_reservations(&self, session: &ClientSession, is_periodic: bool) {
         let deadline = Instant::now() + HEARTBEAT_DEADLINE;
         let call = Call { what: "report the reserved keys", deadline, kind: CallKind::Idempotent };
-        if let Err(error) = session.reserved_keys().report(&self.masters, call, session.id(), is_periodic).await {
-            tracing::warn!(session = %session.id(), "{}; retrying", error.into_client_error(call.what));
+        if let Err(error) = session.reserved_keys.report(&self.masters, call, session.id, is_periodic).await {
+            tracing::warn!(session = %session.id, "{}; retrying", error.into_client_error(call.what));
         }
     }
 
     async fn beat(&self, session: &ClientSession, log: &mut RetryLog) {
         let (segments, as_of_index, blobs) = self.open_segments.report();
         let mut request = wire::HeartbeatRequest {
-            session: session.id().0,
+            session: session.id.0,
             transactions: session.transactions(),
             open_segments: segments.into_iter().map(cairn_proto::ids::SegmentId::to_wire).collect(),
             open_blobs: blobs.into_iter().map(cairn_proto::ids::BlobId::to_wire).collect(),
@@ -308,22 +273,22 @@ impl ManagerState {
                 self.masters.learn(std::mem::take(&mut response.masters));
                 session.notify_writers(std::mem::take(&mut response.degraded));
                 if let Err(error) = session.follow(&response) {
-                    tracing::warn!(session = %session.id(), %error, "the heartbeat response contains invalid cluster settings");
+                    tracing::warn!(session = %session.id, %error, "the heartbeat response contains invalid cluster settings");
                 }
                 self.end_if_locks_are_outdated(session, response.cluster_epoch).await;
                 if response.wants_reservations {
                     self.report_reservations(session, true).await;
                 }
                 // Stop retrying when the next heartbeat is due.
-                session.aborts().retry_queued(&self.masters, Instant::now() + session.heartbeat_interval()).await;
+                session.aborts.retry_queued(&self.masters, Instant::now() + session.heartbeat_interval).await;
             }
             Err(CallError::Refused { refusal: Refusal::SessionExpired { .. }, .. }) => {
-                tracing::warn!(session = %session.id(), "the session expired; its uncommitted writes are lost");
+                tracing::warn!(session = %session.id, "the session expired; its uncommitted writes are lost");
                 session.mark_expired();
             }
             Err(error) => {
                 let error = error.into_client_error(call.what);
-                log.record_failure(format_args!("session {}: heartbeat failed", session.id()), &error);
+                log.record_failure(format_args!("session {}: heartbeat failed", session.id), &error);
             }
         }
     }
@@ -345,5 +310,24 @@ fn fit_into_message(request: &mut wire::HeartbeatRequest) {
         (transaction.chunks, transaction.boots, transaction.roles) = (0, Vec::new(), Vec::new());
         (transaction.chunk_indexes, transaction.code_chunks) = (Vec::new(), None);
         length -= before - transaction.encoded_len();
+    }
+}
+
+/// The report of all writes that a mount has lost, and the time of the latest.
+#[derive(Debug, Default)]
+pub(crate) struct LostWrites(Mutex<Option<(wire::LostWrites, Instant)>>);
+
+impl LostWrites {
+    /// Adds a loss. Returns true if it is the first.
+    fn add(&self, key: String, cause: String) -> bool {
+        let mut latest = self.0.lock();
+        let (reporter, count) =
+            latest.as_ref().map_or_else(|| (rand::random(), 1), |(report, _)| (report.reporter, report.count + 1));
+        latest.replace((wire::LostWrites { reporter, count, key, cause, age_ms: 0 }, Instant::now())).is_none()
+    }
+
+    pub(crate) fn report(&self) -> Option<wire::LostWrites> {
+        let (report, at) = self.0.lock().clone()?;
+        Some(wire::LostWrites { age_ms: u64::try_from(at.elapsed().as_millis()).unwrap_or(u64::MAX), ..report })
     }
 }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use cairn_codec::Layout;
 use cairn_proto::ids::{BlobId, ClusterId, SegmentId};
+use cairn_proto::records::wire_layout;
 use cairn_proto::transport::{Services, serve_all};
 use cairn_proto::wire::metadata_server::{Metadata, MetadataServer};
 use cairn_proto::{Refusal, wire};
@@ -12,8 +13,6 @@ use parking_lot::Mutex;
 use tokio::net::TcpListener;
 use tokio_util::task::AbortOnDropHandle;
 use tonic::{Request, Response, Status};
-
-use crate::coding::wire_layout;
 
 /// Fault injected into a fake master.
 #[derive(Debug, Clone, PartialEq)]
@@ -264,7 +263,7 @@ impl Metadata for Service {
             open_file_timeout_ms: 0,
             heartbeat_interval_ms: 20,
             applied_index: session,
-            default_layout: Some(wire_layout::to_wire(&state.layout)),
+            default_layout: Some(wire_layout(&state.layout)),
             write_once: state.write_once,
             own_prefixes: Vec::new(),
             rights: None,
@@ -288,7 +287,7 @@ impl Metadata for Service {
             allows_file_tree: false,
             allows_file_identity: false,
             applied_index: state.index,
-            default_layout: Some(wire_layout::to_wire(&state.layout)),
+            default_layout: Some(wire_layout(&state.layout)),
             write_once: Some(state.write_once),
             masters: Vec::new(),
             rights: None,
@@ -326,7 +325,7 @@ impl Metadata for Service {
         if exclusive && state.entries.contains_key(&request.key) {
             return Err(Refusal::KeyExists { key: request.key }.into());
         }
-        let layout = request.layout.unwrap_or_else(|| wire_layout::to_wire(&state.layout));
+        let layout = request.layout.unwrap_or_else(|| wire_layout(&state.layout));
         let chunks = (layout.data + layout.code) as usize;
         let avoided = |node: &wire::NodeInfo| request.avoid_nodes.contains(&node.id);
         let mut targets: Vec<_> = state.nodes.iter().filter(|node| !avoided(node)).cloned().collect();

@@ -5,13 +5,11 @@ use cairn_proto::records::{
     Attributes, ETag, Extent, HOLES_LIMIT_BYTES, Key, KeyEntry, PAGED_EXTENTS_LIMIT, Precondition, UserAttributes,
 };
 
-use super::blob_commit::{BlobCommit, CommitCopy, FileChange, Origin};
-use super::commit_target::{CommitOptions, CommitTarget};
 use super::compose::Part;
-use super::offset_digests::OffsetDigests;
 use super::segment_writer::SegmentWriter;
+use crate::client::Client;
+use crate::commit::{BlobCommit, CommitCopy, CommitOptions, CommitTarget, FileChange, Origin};
 use crate::error::ClientError;
-use crate::shared::Client;
 
 /// Sequential writer of one blob. The transaction opens at the first byte, so an empty blob uses no node. Dropping the
 /// writer without a commit aborts the write.
@@ -40,20 +38,8 @@ pub struct BlobWriter {
 impl Client {
     /// Creates a sequential writer for `key`. With `layout` set to `None`, it uses [`Client::default_layout`].
     pub fn writer(&self, key: Key, precondition: Precondition, layout: Option<Layout>) -> BlobWriter {
-        BlobWriter::new(self.clone(), key, precondition, layout)
-    }
-
-    /// Like [`Client::writer`], for a blob that [`Client::compose`] is expected to place at `offset` in a larger one.
-    /// Finish it with [`BlobWriter::commit_part`].
-    pub fn part_writer(&self, key: Key, precondition: Precondition, layout: Option<Layout>, offset: u64) -> BlobWriter {
-        self.writer(key, precondition, layout).for_offsets([offset])
-    }
-}
-
-impl BlobWriter {
-    fn new(client: Client, key: Key, precondition: Precondition, layout: Option<Layout>) -> Self {
-        Self {
-            client,
+        BlobWriter {
+            client: self.clone(),
             key,
             precondition,
             layout,
@@ -70,6 +56,14 @@ impl BlobWriter {
         }
     }
 
+    /// Like [`Client::writer`], for a blob that [`Client::compose`] is expected to place at `offset` in a larger one.
+    /// Finish it with [`BlobWriter::commit_part`].
+    pub fn part_writer(&self, key: Key, precondition: Precondition, layout: Option<Layout>, offset: u64) -> BlobWriter {
+        self.writer(key, precondition, layout).for_offsets([offset])
+    }
+}
+
+impl BlobWriter {
     /// Makes a new writer also compute the blob's digest at each of `offsets`.
     #[doc(hidden)]
     #[must_use]
@@ -250,5 +244,28 @@ impl BlobWriter {
         self.sent_rows += 1;
         self.add_extent(Extent { segment, first_row, rows: 1, length_bytes });
         Ok(())
+    }
+}
+
+/// The digests that a part would have at several offsets in a larger blob. A row's digest depends on its position.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct OffsetDigests(pub Vec<(u64, Digest)>);
+
+impl OffsetDigests {
+    /// Returns the digests of an empty part at `offsets`.
+    pub fn new(offsets: impl IntoIterator<Item = u64>) -> Self {
+        Self(offsets.into_iter().map(|offset| (offset, Digest::ZERO)).collect())
+    }
+
+    /// Adds the part's row with the number `index`.
+    pub fn add_row(&mut self, row: &HashedRow, index: u64, row_size: u64) {
+        for (offset, digest) in &mut self.0 {
+            digest.add(&row.digest_at(*offset / row_size + index));
+        }
+    }
+
+    /// Returns the digest at `offset`, if it was computed.
+    pub fn at(&self, offset: u64) -> Option<Digest> {
+        self.0.iter().find(|(known, _)| *known == offset).map(|(_, digest)| *digest)
     }
 }

@@ -8,11 +8,10 @@ use cairn_proto::ids::BlobId;
 use cairn_proto::records::{Attributes, Extent, Key, KeyEntry, PAGED_EXTENTS_LIMIT, Precondition};
 use futures_util::{StreamExt, TryStreamExt, stream};
 
-use super::blob_commit::{BlobCommit, CommitCopy, FileChange, Origin};
-use super::commit_target::{CommitOptions, CommitTarget};
+use crate::client::Client;
+use crate::commit::{BlobCommit, CommitCopy, CommitOptions, CommitTarget, FileChange, Origin};
 use crate::error::ClientError;
 use crate::reading::FoundBlob;
-use crate::shared::Client;
 
 /// Maximum number of parts that are looked up or read at a time.
 const CONCURRENT_PARTS: usize = 16;
@@ -130,17 +129,8 @@ impl Client {
         Composition { extents, size_bytes, digest, sources, transaction }: Composition,
         CommitTarget { key, precondition, attributes, options }: CommitTarget,
     ) -> Result<KeyEntry, ClientError> {
-        let mut commit = BlobCommit {
-            key,
-            precondition,
-            blob: BlobId::generate(),
-            extents,
-            sealed: None,
-            size_bytes,
-            digest,
-            attributes,
-            writer_killed_by_signal: 0,
-        };
+        let mut commit =
+            BlobCommit { precondition, extents, size_bytes, digest, ..BlobCommit::of_new_empty_key(key, attributes) };
         if let Some(transaction) = transaction {
             match Box::pin(self.seal_last_row(commit.clone(), &options, &sources, transaction)).await {
                 Ok(sealed) => commit = sealed,

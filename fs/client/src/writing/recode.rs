@@ -5,11 +5,12 @@ use std::sync::Arc;
 use cairn_codec::Layout;
 use cairn_proto::records::{Key, Precondition};
 
-use super::blob_commit::Origin;
 use super::blob_writer::BlobWriter;
+use crate::capabilities::Feature;
+use crate::client::Client;
+use crate::commit::Origin;
 use crate::error::ClientError;
 use crate::reading::FoundBlob;
-use crate::shared::Client;
 
 const OPERATION: &str = "recode the file";
 
@@ -29,7 +30,7 @@ impl Client {
     /// The file keeps its number and attributes. A writer that has it open can still commit, which returns the file to
     /// its old layout. Fails with [`ClientError::KeyChanged`], and changes nothing, if the file was written meanwhile.
     pub async fn recode(&self, key: &Key, layout: Layout, progress: impl FnMut(u64)) -> Result<Recoded, ClientError> {
-        self.connection.require_history(OPERATION).await?;
+        self.connection.require(Feature::History, OPERATION).await?;
         let found =
             Arc::new(self.look_up(key).await?.ok_or_else(|| ClientError::KeyNotFound { key: key.to_string() })?);
         if found.layout().is_none_or(|old| (old.data(), old.code()) == (layout.data(), layout.code())) {

@@ -1,6 +1,8 @@
 use bytes::{Bytes, BytesMut};
-use cairn_codec::{CellId, CellMark, Coder, FRAME_HEADER_BYTES, Layout, write_header};
+use cairn_codec::{CellId, CellMark, Coder, FRAME_HEADER_BYTES, write_header};
 use cairn_proto::ids::SegmentId;
+
+use crate::node_connections::cell_id;
 
 /// A framed cell that is ready to be sent.
 #[derive(Debug, Clone)]
@@ -13,13 +15,6 @@ impl EncodedCell {
     pub(crate) fn chunk(&self) -> usize {
         usize::from(self.mark.id.chunk)
     }
-}
-
-/// Returns the id of the cell at `row` of `chunk`.
-pub(crate) fn cell_id(layout: &Layout, segment: SegmentId, row: u64, chunk: usize) -> CellId {
-    let position = layout.position(row);
-    let chunk = u8::try_from(chunk).expect("a layout has at most 255 chunks");
-    CellId { segment: *segment.as_bytes(), stripe: position.stripe, row: position.row, chunk }
 }
 
 /// Splits one row into data cells, computes its code cells, and frames each cell. User data is copied once, and code

@@ -2,23 +2,25 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use cairn_codec::{Coder, Layout};
+use cairn_codec::Layout;
 use cairn_proto::ids::{SegmentId, TransactionId};
 use cairn_proto::records::Segment;
-use tokio::sync::Mutex;
+use cairn_proto::wire;
+use tokio::sync::{Mutex, watch};
 use tokio_util::task::AbortOnDropHandle;
 
-use super::blob_commit::{BlobCommit, CommitCopy};
-use super::restorer;
-use super::unsealed_segment::{UnsealedSegment, read_back};
-use crate::client_session::{ClientSession, OpenTransaction};
+use super::unsealed_segment::{ROWS_READ_BACK, UnsealedSegment, read_back};
+use crate::commit::{BlobCommit, CommitCopy};
+use crate::connection::Connection;
 use crate::error::ClientError;
-use crate::node::PlannedTarget;
-use crate::shared::Connection;
+use crate::retry::RetryLog;
+use crate::session::{ClientSession, OpenTransaction};
 
 /// Length of a segment at which the quotas are first checked. The interval then doubles, up to the second value.
 const FIRST_QUOTA_CHECK_BYTES: u64 = 4 << 20;
 const QUOTA_CHECK_INTERVAL_BYTES: u64 = 64 << 20;
+/// Copies of a row in memory while one cell is rebuilt: as received, assembled, and encoded.
+const ROW_COPIES: usize = 3;
 
 /// Writes one segment: encodes rows and streams their cells to the target nodes.
 ///
@@ -45,23 +47,11 @@ pub struct SegmentWriter {
 }
 
 impl SegmentWriter {
-    pub(crate) fn new(
-        connection: Arc<Connection>,
-        session: Arc<ClientSession>,
-        transaction: Arc<OpenTransaction>,
-        coder: Coder,
-        targets: Vec<Option<PlannedTarget>>,
-    ) -> Self {
-        let layout = *coder.layout();
-        let unsealed = UnsealedSegment::new(
-            Arc::clone(&connection),
-            Arc::clone(&session),
-            Arc::clone(&transaction),
-            coder,
-            targets,
-        );
+    pub(super) fn new(unsealed: UnsealedSegment) -> Self {
+        let (connection, session) = (Arc::clone(&unsealed.connection), Arc::clone(&unsealed.session));
+        let (transaction, layout) = (Arc::clone(&unsealed.transaction), *unsealed.coder.layout());
         let unsealed = Arc::new(Mutex::new(unsealed));
-        let restorer = tokio::spawn(restorer::run(Arc::clone(&unsealed), transaction.degraded.subscribe()));
+        let restorer = tokio::spawn(run_restorer(Arc::clone(&unsealed), transaction.degraded.subscribe()));
         let restorer = AbortOnDropHandle::new(restorer);
         Self {
             unsealed,
@@ -113,7 +103,7 @@ impl SegmentWriter {
 
     /// Checks the quotas at intervals, so that a file that is never committed cannot fill the cluster.
     async fn check_quotas(&mut self, length_bytes: u64) -> Result<(), ClientError> {
-        if length_bytes < self.quota_check_at || !self.session.has_quotas() {
+        if length_bytes < self.quota_check_at || !self.session.cluster().has_quotas {
             return Ok(());
         }
         self.quota_check_at = length_bytes.saturating_add(length_bytes.min(QUOTA_CHECK_INTERVAL_BYTES));
@@ -199,9 +189,7 @@ impl SegmentWriter {
         let _unsealed = self.unsealed.lock().await;
         self.transaction.report.lock().chunks = 0;
     }
-}
 
-impl SegmentWriter {
     /// Leaves the quotas to the caller, which knows the file's size and current key.
     #[doc(hidden)]
     #[must_use]
@@ -232,6 +220,43 @@ impl Drop for SegmentWriter {
             self.restorer.abort();
             let unsealed = Arc::clone(&self.unsealed);
             runtime.spawn(async move { unsealed.lock().await.abort().await });
+        }
+    }
+}
+
+/// Checks the segment after every heartbeat and restores what it can, until the task is aborted.
+async fn run_restorer(segment: Arc<Mutex<UnsealedSegment>>, mut heartbeats: watch::Receiver<wire::DegradedSegment>) {
+    let mut log = RetryLog::default();
+    while heartbeats.changed().await.is_ok() {
+        if let Err(error) = restore(&segment, &mut heartbeats).await {
+            let id = segment.lock().await.transaction.segment;
+            log.record_failure(format_args!("cannot restore an unsealed chunk of segment {id}"), &error);
+        } else {
+            log.record_success();
+        }
+    }
+}
+
+/// Rebuilds or moves one chunk if needed. Releases the segment between steps, so that its writer can continue.
+async fn restore(
+    segment: &Mutex<UnsealedSegment>,
+    heartbeats: &mut watch::Receiver<wire::DegradedSegment>,
+) -> Result<(), ClientError> {
+    let (connection, step_bytes) = {
+        let mut segment = segment.lock().await;
+        let degraded = heartbeats.borrow_and_update().clone();
+        segment.apply_heartbeat(&degraded).await?;
+        if segment.replacement.is_none() || !segment.is_restorable() {
+            return Ok(());
+        }
+        (Arc::clone(&segment.connection), ROW_COPIES * ROWS_READ_BACK * segment.coder.layout().row_size_bytes())
+    };
+    loop {
+        let _memory = connection.restore_budget.take(step_bytes).await;
+        let mut segment = segment.lock().await;
+        segment.fill_replacement().await?;
+        if segment.replacement.is_none() {
+            return Ok(());
         }
     }
 }

@@ -1,3 +1,10 @@
+//! Streams the cells of one chunk to its node.
+
+mod queued_cells;
+mod target_sender;
+
+pub(crate) use queued_cells::{ATTEMPTS_PER_SENDER, QueuedCell};
+
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
@@ -7,9 +14,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::outgoing_stream::QueuedCell;
-use super::target_sender::{SenderCommand, TargetSender};
-use crate::node::{NodePool, TargetFailure, WriteTarget};
+use self::target_sender::{SenderCommand, TargetSender};
+use crate::node_connections::{NodePool, TargetFailure, WriteTarget};
 
 /// Capacity of one target's send queue. The writer waits while the queue is full.
 const QUEUE_BYTES: usize = 2 << 20;

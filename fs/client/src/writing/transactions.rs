@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use cairn_codec::Layout;
 use cairn_proto::ids::{NodeId, SegmentId, TransactionId};
-use cairn_proto::records::{Key, Precondition};
+use cairn_proto::records::{Key, Precondition, wire_layout};
 use cairn_proto::wire::metadata_client::MetadataClient;
 use cairn_proto::{Refusal, RefusalCause, SPACE_WAIT_LIMIT, wire};
 use parking_lot::Mutex;
@@ -15,17 +15,18 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::segment_writer::SegmentWriter;
-use crate::backoff::Backoff;
-use crate::client_session::{ClientSession, OpenTransaction, PreparedWrite};
-use crate::coding::wire_layout;
+use super::unsealed_segment::UnsealedSegment;
+use crate::client::Client;
+use crate::connection::Connection;
 use crate::error::ClientError;
-use crate::master::{Call, CallError, CallKind};
-use crate::node::{WriteTarget, with_transfer_plan};
-use crate::shared::{Client, Connection};
+use crate::master_calls::{Call, CallError, CallKind};
+use crate::node_connections::{WriteTarget, with_transfer_plan};
+use crate::responses::checked_layout;
+use crate::retry::Backoff;
+use crate::session::{ClientSession, OpenTransaction, PreparedWrite};
 
 /// Timeout of a request that opens transactions in advance.
 const PREPARE_DEADLINE: Duration = Duration::from_secs(1);
-const PEER: &str = "master";
 
 impl Client {
     /// Opens a write transaction. The masters check `precondition`, place a new segment and reserve space for it. With
@@ -36,20 +37,10 @@ impl Client {
         precondition: Precondition,
         layout: Option<Layout>,
     ) -> Result<SegmentWriter, ClientError> {
-        self.connection.begin(key, precondition, layout).await
-    }
-}
-
-impl Connection {
-    pub(crate) async fn begin(
-        self: &Arc<Self>,
-        key: &Key,
-        precondition: Precondition,
-        layout: Option<Layout>,
-    ) -> Result<SegmentWriter, ClientError> {
-        let (session, opened) = match self.take_prepared(key, precondition, layout).await? {
+        let connection = &self.connection;
+        let (session, opened) = match connection.take_prepared(key, precondition, layout).await? {
             Some(found) => found,
-            None => self.open_transaction(key, precondition, layout).await?,
+            None => connection.open_transaction(key, precondition, layout).await?,
         };
         let PreparedWrite { id, segment, layout, file, targets } = opened;
         let transaction = Arc::new(OpenTransaction {
@@ -65,13 +56,16 @@ impl Connection {
             report: Mutex::default(),
             degraded: watch::Sender::default(),
         });
-        let (connection, coder) = (Arc::clone(self), self.coder(layout));
-        let writer = SegmentWriter::new(connection, Arc::clone(&session), Arc::clone(&transaction), coder, targets);
+        let (connection, coder) = (Arc::clone(connection), connection.coder(layout));
+        let unsealed = UnsealedSegment::new(connection, Arc::clone(&session), Arc::clone(&transaction), coder, targets);
+        let writer = SegmentWriter::new(unsealed);
         // After the writer has filled in the report, so that no heartbeat omits the nodes.
         session.add(transaction);
         Ok(writer)
     }
+}
 
+impl Connection {
     /// Returns a prepared write if there is no precondition. Prepared writes neither reserve nor check a key.
     async fn take_prepared(
         self: &Arc<Self>,
@@ -83,10 +77,10 @@ impl Connection {
             return Ok(None);
         }
         let layout = layout.or(self.options.layout);
-        let session = self.sessions.current(self.deadline()).await?;
+        let session = self.session().await?;
         let avoided: Vec<NodeId> = self.nodes.avoided_for_writing().into_iter().map(|(node, _)| node).collect();
         let (taken, wanted) = {
-            let (mut ahead, now) = (session.prepared_writes(), Instant::now());
+            let (mut ahead, now) = (session.prepared_writes.lock(), Instant::now());
             (ahead.take(layout, &avoided, now), ahead.count_to_request(now))
         };
         if wanted > 0 {
@@ -115,7 +109,7 @@ impl Connection {
         let opened = opened.and_then(|response| self.check_all_opened(response, ids.start));
         // The next file opens its own transaction and reports the error.
         let opened = opened.inspect_err(|error| tracing::debug!(%error, "cannot prepare writes")).unwrap_or_default();
-        session.prepared_writes().add(opened, layout, since);
+        session.prepared_writes.lock().add(opened, layout, since);
     }
 
     /// Opens a transaction, in a new session if the old one has expired. If too few nodes serve and some are only
@@ -128,7 +122,7 @@ impl Connection {
         layout: Option<Layout>,
     ) -> Result<(Arc<ClientSession>, PreparedWrite), ClientError> {
         const OPERATION: &str = "open the key for writing";
-        let mut call = Call { what: OPERATION, deadline: self.deadline(), kind: CallKind::Idempotent };
+        let mut call = self.call(CallKind::Idempotent, OPERATION);
         let (mut backoff, space_deadline) = (Backoff::new(), Instant::now() + SPACE_WAIT_LIMIT);
         loop {
             let session = self.sessions.current(call.deadline).await?;
@@ -143,7 +137,7 @@ impl Connection {
             }
             match response {
                 Ok(response) => {
-                    let layout = wire_layout::from_wire(PEER, response.layout.as_ref())?;
+                    let layout = checked_layout(response.layout.as_ref())?;
                     return Ok((session, self.check_opened(layout, &first_opened(response).0, id)?));
                 }
                 Err(CallError::Refused { refusal: Refusal::SessionExpired { .. }, .. })
@@ -179,7 +173,7 @@ impl Connection {
             transaction: Some(id.into()),
             key: key.as_str().to_owned(),
             precondition: precondition.to_wire(),
-            layout: layout.map(|layout| wire_layout::to_wire(&layout)),
+            layout: layout.map(|layout| wire_layout(&layout)),
             avoid_nodes,
             avoid_boots,
             further,
@@ -193,7 +187,7 @@ impl Connection {
         response: wire::OpenTransactionResponse,
         first: TransactionId,
     ) -> Result<Vec<PreparedWrite>, ClientError> {
-        let layout = wire_layout::from_wire(PEER, response.layout.as_ref())?;
+        let layout = checked_layout(response.layout.as_ref())?;
         let (opened, further) = first_opened(response);
         let sequences = first.sequence..;
         let checked = std::iter::once(opened)
@@ -210,10 +204,10 @@ impl Connection {
         id: TransactionId,
     ) -> Result<PreparedWrite, ClientError> {
         let wire::OpenedSegment { segment, targets, relayed, file } = opened;
-        let segment = SegmentId::from_wire(segment).map_err(|error| ClientError::protocol(PEER, error))?;
+        let segment = SegmentId::from_wire(segment).map_err(ClientError::invalid_response)?;
         if targets.len() != layout.chunks() {
             let why = format!("the placement does not match layout {layout} (targets: {})", targets.len());
-            return Err(ClientError::protocol(PEER, why));
+            return Err(ClientError::invalid_response(why));
         }
         let targets = targets
             .iter()
@@ -222,15 +216,13 @@ impl Connection {
         let targets = targets.collect::<Result<Vec<_>, _>>()?;
         let mut distinct = HashSet::new();
         if !targets.iter().flatten().all(|target| distinct.insert(target.node)) {
-            return Err(ClientError::protocol(PEER, "two chunks of a segment are placed on the same node"));
+            return Err(ClientError::invalid_response("two chunks of a segment are placed on the same node"));
         }
         if layout.chunks() - distinct.len() > layout.most_holes() {
-            return Err(ClientError::protocol(
-                PEER,
-                format!("the placement has too few nodes ({}) for layout {layout}", distinct.len()),
-            ));
+            let why = format!("the placement has too few nodes ({}) for layout {layout}", distinct.len());
+            return Err(ClientError::invalid_response(why));
         }
-        let targets = with_transfer_plan(&layout, targets, relayed).map_err(|why| ClientError::protocol(PEER, why))?;
+        let targets = with_transfer_plan(&layout, targets, relayed).map_err(ClientError::invalid_response)?;
         Ok(PreparedWrite { id, segment, layout, file: *file, targets })
     }
 }

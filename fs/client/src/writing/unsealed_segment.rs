@@ -2,9 +2,10 @@
 
 pub(super) mod read_back;
 mod replacement;
-mod space;
+mod sent_rows;
+mod target_state;
 
-pub(super) use replacement::ROWS_READ_BACK;
+pub(crate) use replacement::ROWS_READ_BACK;
 
 use std::num::NonZeroUsize;
 use std::sync::Arc;
@@ -12,7 +13,7 @@ use std::sync::atomic::Ordering;
 
 use bytes::{Bytes, BytesMut};
 use cairn_codec::{CellMark, Coder, Tally};
-use cairn_proto::records::{Chunk, ChunkPlace, INLINE_DATA_LIMIT_BYTES, InlineData, Segment};
+use cairn_proto::records::{Chunk, ChunkPlace, INLINE_DATA_LIMIT_BYTES, InlineData, Segment, wire_layout};
 use cairn_proto::wire;
 use futures_util::future::join_all;
 use lru::LruCache;
@@ -20,18 +21,19 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
 use self::replacement::{REPLACEMENTS_LIMIT, Replacement};
-use super::blob_commit::CommitCopy;
-use super::outgoing_stream::QueuedCell;
-use super::sent_rows::SentRows;
-use super::target_state::TargetState;
-use super::target_stream::TargetStream;
-use super::used_nodes::UsedNodes;
-use crate::client_session::{ClientSession, OpenTransaction};
-use crate::coding::{ChunkHealth, EncodedCell, encode_row, wire_layout};
+use self::sent_rows::SentRows;
+use self::target_state::{TargetState, UsedNodes};
+use super::row_encoder::{EncodedCell, encode_row};
+use super::target_stream::{QueuedCell, TargetStream};
+use crate::commit::CommitCopy;
+use crate::connection::Connection;
 use crate::error::ClientError;
-use crate::node::{PlannedTarget, TargetFailure, WriteTarget};
-use crate::shared::Connection;
+use crate::node_connections::{PlannedTarget, TargetFailure, WriteTarget};
+use crate::reading::ChunkHealth;
+use crate::session::{ClientSession, OpenTransaction};
 
+/// The free space without which a node starts no chunk.
+const NEW_CHUNK_BYTES: u64 = 1 << 20;
 /// Number of recent rows whose checksums are remembered, so that rewriting them needs no read.
 const REMEMBERED_ROWS: NonZeroUsize = NonZeroUsize::new(64).expect("not 0");
 
@@ -322,7 +324,7 @@ impl UnsealedSegment {
         if let Some(row) = self.unsent.take_if(|_| commit.is_some_and(|commit| commit.is_composed)) {
             self.send_row(0, row).await?;
         }
-        let layout = wire_layout::to_wire(self.coder.layout());
+        let layout = wire_layout(self.coder.layout());
         if let Some(contents) = self.unsent.clone().and_then(InlineData::new) {
             return Ok(Segment::inline(self.transaction.segment, layout, contents, self.transaction.id));
         }
@@ -371,6 +373,41 @@ impl UnsealedSegment {
             }
         });
         join_all(seals).await;
+    }
+
+    /// Returns whether a node might refuse the written rows, or `length` more bytes.
+    pub(crate) fn may_lack_space(&self, length: usize) -> bool {
+        let layout = self.coder.layout();
+        let (rows, rest) = (length / layout.row_size_bytes(), length % layout.row_size_bytes());
+        let may_lack = |(chunk, state): (usize, &TargetState)| {
+            let cells = (rows * layout.cell_size_bytes() + layout.cell_length(rest, chunk)) as u64;
+            let more = match state {
+                TargetState::Started(..) => cells,
+                TargetState::Unstarted(_) if cells > 0 => cells + NEW_CHUNK_BYTES,
+                _ => return false,
+            };
+            state.live_target().is_some_and(|live| self.connection.nodes.space.may_lack(live.node, more))
+        };
+        self.targets.iter().enumerate().any(may_lack) || matches!(self.check_losses(), Err(ClientError::NoSpace { .. }))
+    }
+
+    /// Waits until enough nodes have stored the written rows.
+    pub(crate) async fn flush(&mut self) -> Result<(), ClientError> {
+        let mut replacements_left = REPLACEMENTS_LIMIT;
+        loop {
+            let mut flushes = Vec::new();
+            for state in &self.targets {
+                if let TargetState::Started(_, stream) = state {
+                    flushes.push(stream.flush());
+                }
+            }
+            join_all(flushes).await;
+            self.mark_failed_relays();
+            if self.check_losses().is_ok() {
+                return Ok(());
+            }
+            self.replace_lost_targets(&mut replacements_left).await?;
+        }
     }
 }
 

@@ -4,7 +4,7 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use cairn_client::{ChunkFault, Client, ClientError, FoundBlob, HistoryError, Point};
+use cairn_client::{ChunkFault, Client, ClientError, FormerKeys, FoundBlob, HistoryError, Point};
 use cairn_proto::records::{Key, Segment, UploadKey, prefix_pattern};
 
 use super::report::{Problem, Report};
@@ -39,14 +39,14 @@ async fn verify_history(client: &Client, report: &mut Report) -> Result<(), Fail
     }
     let (mut after, mut has_more) = (None, true);
     while has_more {
-        let page = client.keys_with_history(after.as_ref()).await?;
+        let page = client.former_keys(FormerKeys::WithVersions, "", after.as_ref()).await?;
         for newest in &page.versions {
             verify_versions(client, &newest.key, report).await?;
         }
         (has_more, after) = (page.continue_after.is_some(), page.continue_after);
     }
     loop {
-        let page = client.keys_with_refused_versions(after.as_ref()).await?;
+        let page = client.former_keys(FormerKeys::WithRefusedVersions, "", after.as_ref()).await?;
         for oldest in &page.versions {
             verify_refused_versions(client, &oldest.key, report).await?;
         }

@@ -11,11 +11,10 @@ use tokio::time::{Instant, sleep_until};
 use tokio_util::task::AbortOnDropHandle;
 use tonic::{Response, Status};
 
-use super::outgoing_stream::{OutgoingMessage, OutgoingStream, QueuedCell};
-use super::unacknowledged_cells::{ATTEMPTS_PER_SENDER, UnacknowledgedCells};
-use crate::backoff::Backoff;
-use crate::node::{NodePool, TargetFailure, WriteTarget};
-use crate::transport;
+use super::queued_cells::{ATTEMPTS_PER_SENDER, OutgoingMessage, OutgoingStream, QueuedCell, UnacknowledgedCells};
+use crate::node_connections::{NodePool, TargetFailure, WriteTarget};
+use crate::responses::describe_status;
+use crate::retry::Backoff;
 
 /// Maximum bytes of cells in one stream message.
 const MESSAGE_BYTES: usize = 512 << 10;
@@ -355,6 +354,6 @@ fn failure_of(
 fn failure_of_status(status: Status) -> TargetFailure {
     match WireRefusal::from(status) {
         WireRefusal::Refused(refusal) => TargetFailure::Refused(refusal),
-        WireRefusal::Transport(status) => TargetFailure::Transport(transport::describe(&status)),
+        WireRefusal::Transport(status) => TargetFailure::Transport(describe_status(&status)),
     }
 }

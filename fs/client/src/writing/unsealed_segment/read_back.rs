@@ -3,15 +3,14 @@
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use cairn_proto::wire;
 use cairn_proto::wire::get_chunk_request::Version;
 use futures_util::future::join_all;
 
 use super::UnsealedSegment;
-use crate::coding::{GatherStep, RowGather};
+use super::target_state::TargetState;
 use crate::error::ClientError;
-use crate::node::{ChunkFailure, ChunkStream, ExpectedCell};
-use crate::writing::target_state::TargetState;
+use crate::node_connections::{ChunkFailure, ChunkStream, ExpectedCell, chunk_request};
+use crate::reading::{GatherStep, RowGather};
 
 /// Reads the `length` bytes of a written row, decoding them if a node has failed.
 pub(crate) async fn read(unsealed: &UnsealedSegment, row: u64, length: usize) -> Result<Bytes, ClientError> {
@@ -74,14 +73,7 @@ async fn fetch(unsealed: &UnsealedSegment, row: u64, length: usize, chunk: usize
         }
     };
     let segment = unsealed.transaction.segment;
-    let request = wire::GetChunkRequest {
-        segment: segment.to_wire(),
-        chunk_index: target.chunk.chunk_index,
-        ranges: Vec::new(),
-        version: Some(version),
-        background: false,
-        token,
-    };
+    let request = chunk_request(segment, chunk, version, token);
     let expected = ExpectedCell::new(unsealed.coder.layout(), segment, row, length, chunk);
     let response = async {
         let mut cells = ChunkStream::open(Arc::clone(&target.connections), request, vec![expected]).await?;

@@ -1,6 +1,6 @@
 //! Replacement of nodes that fail during a write. The client rebuilds a lost chunk from the remaining ones, on a free
 //! node or on a failed node that is available again. The writer waits for this only while more chunks are missing than
-//! the layout allows; otherwise `restorer` does it in the background.
+//! the layout allows; otherwise the writer's restorer does it in the background.
 //!
 //! A chunk in a crowded failure domain moves in the same way. Its old node receives all cells until the move ends.
 
@@ -13,17 +13,16 @@ use cairn_proto::wire::metadata_client::MetadataClient;
 use futures_util::{StreamExt, stream};
 use tokio::time::Instant;
 
+use super::target_state::TargetState;
 use super::{UnsealedSegment, read_back};
-use crate::backoff::Backoff;
-use crate::client_session::NodeReport;
-use crate::coding::{ChunkHealth, EncodedCell, encode_row};
 use crate::error::ClientError;
-use crate::master::{Call, CallError, CallKind};
-use crate::node::{TargetFailure, WriteTarget};
-use crate::writing::outgoing_stream::QueuedCell;
-use crate::writing::target_state::TargetState;
-use crate::writing::target_stream::TargetStream;
-use crate::writing::unacknowledged_cells::ATTEMPTS_PER_SENDER;
+use crate::master_calls::{Call, CallError, CallKind};
+use crate::node_connections::{TargetFailure, WriteTarget};
+use crate::reading::ChunkHealth;
+use crate::retry::Backoff;
+use crate::session::NodeReport;
+use crate::writing::row_encoder::{EncodedCell, encode_row};
+use crate::writing::target_stream::{ATTEMPTS_PER_SENDER, QueuedCell, TargetStream};
 
 /// Maximum number of replacements that one write or seal may start. A client that loses more nodes is probably
 /// disconnected itself.
@@ -150,7 +149,7 @@ impl UnsealedSegment {
 
     /// Assigns the chunk `moved`, or else a missing chunk, to the node that the masters chose.
     fn start_replacement(&mut self, node: &wire::NodeInfo, moved: Option<usize>) -> Result<(), ClientError> {
-        let unusable = || ClientError::protocol("master", "the replacement node cannot store any missing chunk");
+        let unusable = || ClientError::invalid_response("the replacement node cannot store any missing chunk");
         let id = NodeId::from_wire(&node.id).map_err(|_| unusable())?;
         let (chunk, attempt) = self.choose_chunk(id, &node.boot, moved).ok_or_else(unusable)?;
         // If the chunk relayed cells, its copies must be marked before the new target hides the loss.

@@ -1,22 +1,71 @@
-//! Lets a slow writer survive a disconnection. Without resending, every stream would fail at once and lose its cells.
+//! The cells on their way to a node, and the memory that they hold.
 
+use std::pin::Pin;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
+use bytes::Bytes;
 use cairn_proto::transport::PeerFailure;
+use cairn_proto::wire;
+use futures_util::Stream;
+use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tokio::time::{Instant, timeout};
 
-use super::outgoing_stream::QueuedCell;
-use crate::node::{NodePool, TargetFailure};
+use crate::node_connections::{NodePool, TargetFailure};
+
+/// A cell waiting to be sent, with its permits for the target's queue and the client's write budget.
+#[derive(Debug)]
+pub(crate) struct QueuedCell {
+    pub(crate) frame: Bytes,
+    pub(crate) queue_permit: OwnedSemaphorePermit,
+    pub(crate) budget: Option<OwnedSemaphorePermit>,
+}
+
+/// One message of a cell stream, with the memory permits of its cells.
+#[derive(Debug)]
+pub(crate) struct OutgoingMessage {
+    pub(crate) request: wire::PutChunkRequest,
+    pub(crate) memory: Vec<(OwnedSemaphorePermit, Option<OwnedSemaphorePermit>)>,
+}
+
+/// Request stream for HTTP/2. The transport polls for the next message when the previous one is nearly written, so the
+/// previous message's memory is released at that point.
+#[derive(Debug)]
+pub(crate) struct OutgoingStream {
+    messages: mpsc::Receiver<OutgoingMessage>,
+    memory: Vec<(OwnedSemaphorePermit, Option<OwnedSemaphorePermit>)>,
+}
+
+impl OutgoingStream {
+    pub(crate) fn new(messages: mpsc::Receiver<OutgoingMessage>) -> Self {
+        Self { messages, memory: Vec::new() }
+    }
+}
+
+impl Stream for OutgoingStream {
+    type Item = wire::PutChunkRequest;
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        self.memory.clear();
+        self.messages.poll_recv(context).map(|message| {
+            message.map(|message| {
+                self.memory = message.memory;
+                message.request
+            })
+        })
+    }
+}
 
 /// Number of attempt numbers that one sender may use. A failed node is reused with the next range.
-pub(super) const ATTEMPTS_PER_SENDER: u32 = 1 << 10;
+pub(crate) const ATTEMPTS_PER_SENDER: u32 = 1 << 10;
 /// Maximum bytes of a stream that are retained for resending. A node acknowledges cells only at the end of their
 /// stream.
 const RETAINED_LIMIT_BYTES: usize = 512 << 10;
 /// If no master and no node responds for this long, the client was disconnected.
 const DISCONNECTED_AFTER: Duration = Duration::from_secs(2);
 
-/// The cells of the current stream, until the node acknowledges them.
+/// The cells of the current stream, until the node acknowledges them. Resending them lets a slow writer survive a
+/// disconnection, in which every stream fails at once.
 #[derive(Debug)]
 pub(super) struct UnacknowledgedCells {
     /// The retained cells; `None` if any was not retained, so that the stream cannot be resent.

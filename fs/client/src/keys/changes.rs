@@ -1,0 +1,133 @@
+//! Deletes and renames single keys, and changes their attributes.
+
+use cairn_proto::ids::BlobId;
+use cairn_proto::records::{
+    AttributeMask, Attributes, Key, Precondition, StampedEntry, USER_ATTRIBUTES_LIMIT_BYTES, UserAttributeChange,
+    UserAttributeFault,
+};
+use cairn_proto::wire::metadata_client::MetadataClient;
+use cairn_proto::wire::{self, UserAttributeOutcome};
+
+use crate::capabilities::Feature;
+use crate::client::Client;
+use crate::error::ClientError;
+
+/// Error of [`Client::change_user_attributes`].
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum UserAttributeError {
+    /// The request failed.
+    #[error(transparent)]
+    Client(#[from] ClientError),
+    /// The change does not apply to the file's attributes, which are unchanged.
+    #[error(transparent)]
+    Fault(#[from] UserAttributeFault),
+}
+
+impl Client {
+    /// Deletes a key if `precondition` holds. Fails with [`ClientError::KeyNotFound`] if the key does not exist.
+    pub async fn delete(&self, key: &Key, precondition: Precondition) -> Result<(), ClientError> {
+        let request =
+            |id| wire::DeleteRequest { request: Some(id), key: key.to_string(), precondition: precondition.to_wire() };
+        let response = self.connection.mutate("delete the key", MetadataClient::DELETE, request);
+        let applied_index = self.connection.invalidate_on_error(&[key], response.await)?.applied_index;
+        self.connection.changed(applied_index);
+        self.connection.key_cache.mark_changed(key, applied_index);
+        Ok(())
+    }
+
+    /// Renames a key atomically. An existing `to` is replaced; with `no_replace`, the call fails with
+    /// [`ClientError::KeyExists`] instead.
+    ///
+    /// With `parent_file`, fails with [`ClientError::KeyChanged`] unless the marker of the directory that contains `to`
+    /// has that file number. Masters before state format 6 do not check that.
+    pub async fn rename_into(
+        &self,
+        from: &Key,
+        to: &Key,
+        no_replace: bool,
+        parent_file: Option<u64>,
+    ) -> Result<(), ClientError> {
+        let request = |id| wire::RenameRequest {
+            request: Some(id),
+            from: from.to_string(),
+            to: to.to_string(),
+            no_replace,
+            parent_file: parent_file.unwrap_or(0),
+        };
+        let response = self.connection.mutate("rename the key", MetadataClient::RENAME, request);
+        let wire::RenameResponse { applied_index, entry } =
+            self.connection.invalidate_on_error(&[from, to], response.await)?;
+        self.connection.changed(applied_index);
+        self.connection.key_cache.mark_changed(from, applied_index);
+        if entry.is_some() {
+            self.connection.key_cache.invalidate(to);
+            self.connection.cache_entry(to, applied_index, entry)?;
+        } else {
+            self.connection.key_cache.mark_changed(to, applied_index);
+        }
+        Ok(())
+    }
+
+    /// Sets the attributes in `mask`; masters before state format 6 set all. Fails with [`ClientError::KeyChanged`]
+    /// unless the key still points to `blob`.
+    pub async fn set_masked_attributes(
+        &self,
+        key: &Key,
+        blob: BlobId,
+        attributes: Attributes,
+        mask: AttributeMask,
+    ) -> Result<StampedEntry, ClientError> {
+        let request = |id| wire::SetAttributesRequest {
+            request: Some(id),
+            key: key.as_str().to_owned(),
+            blob: blob.to_wire(),
+            attributes: Some(attributes.into()),
+            mask: Some(mask.to_wire()),
+        };
+        let response = self.connection.mutate("set the attributes", MetadataClient::SET_ATTRIBUTES, request);
+        let response = self.connection.invalidate_on_error(&[key], response.await)?;
+        self.connection.changed_to(key, response.applied_index, response.entry)
+    }
+
+    /// Changes the extended attributes of `key` atomically, and returns its new entry. Fails with
+    /// [`ClientError::KeyChanged`] unless the key has the file number `file`; 0 matches any file.
+    pub async fn change_user_attributes(
+        &self,
+        key: &Key,
+        file: u64,
+        change: &UserAttributeChange,
+    ) -> Result<StampedEntry, UserAttributeError> {
+        const OPERATION: &str = "change the extended attributes";
+        use UserAttributeChange::{Create, Replace, Set};
+        // A request over the message limit could never be sent, and would be retried until the deadline.
+        if matches!(change, Set(_, value) | Create(_, value) | Replace(_, value) if value.len() > USER_ATTRIBUTES_LIMIT_BYTES)
+        {
+            return Err(UserAttributeFault::TooLarge.into());
+        }
+        let connection = &self.connection;
+        connection.require(Feature::UserAttributes, OPERATION).await?;
+        let request = |id| wire::ChangeUserAttributesRequest {
+            request: Some(id),
+            key: key.to_string(),
+            file,
+            change: Some(change.into()),
+        };
+        let response = connection.mutate(OPERATION, MetadataClient::CHANGE_USER_ATTRIBUTES, request).await;
+        let response = connection.invalidate_on_error(&[key], response)?;
+        let fault = match response.outcome() {
+            UserAttributeOutcome::Applied => {
+                return Ok(connection.changed_to(key, response.applied_index, response.entry)?);
+            }
+            UserAttributeOutcome::Exists => UserAttributeFault::Exists,
+            UserAttributeOutcome::Missing => UserAttributeFault::Missing,
+            UserAttributeOutcome::TooLarge => UserAttributeFault::TooLarge,
+            UserAttributeOutcome::Unspecified => {
+                return Err(ClientError::invalid_response("the response has no outcome").into());
+            }
+        };
+        // The fault may come from a change that the watch has not reported yet.
+        connection.key_cache.invalidate(key);
+        Err(fault.into())
+    }
+}
