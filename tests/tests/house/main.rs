@@ -6,6 +6,7 @@ mod clocks;
 mod dependencies;
 mod forbidden_patterns;
 mod guarantees;
+mod import_cycles;
 mod imports;
 mod local_paths;
 mod names;
