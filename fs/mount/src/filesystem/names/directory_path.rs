@@ -58,7 +58,7 @@ pub(crate) fn split_key(key: &str) -> (&str, &str) {
 }
 
 /// Returns the paths of the subdirectories that `key` lies in or is the marker of, outermost first.
-pub(crate) fn paths_above(key: &str) -> impl Iterator<Item = &str> {
+pub(super) fn paths_above(key: &str) -> impl Iterator<Item = &str> {
     key.match_indices('/').map(|(slash, _)| &key[..=slash])
 }
 

@@ -98,7 +98,7 @@ impl DirectoryTable {
     }
 
     /// Increments the lookup count of the directory at `path` if `accepts` is true for it.
-    pub(crate) fn count_known(
+    pub(super) fn count_known(
         &self,
         path: &str,
         accepts: impl FnOnce(&DirectoryRecord) -> bool,
@@ -111,7 +111,7 @@ impl DirectoryTable {
     }
 
     /// Records a directory that the store has reported, and increments its lookup count.
-    pub(crate) fn count_found(
+    pub(super) fn count_found(
         &self,
         path: &DirectoryPath,
         found: FoundDirectory,
@@ -156,7 +156,7 @@ impl DirectoryTable {
     }
 
     /// Records that this mount has deleted or renamed only the marker of a directory.
-    pub(crate) fn clear_marker(&self, inode: Inode) {
+    pub(super) fn clear_marker(&self, inode: Inode) {
         let mut records = self.records.lock();
         if records.by_inode.contains_key(&inode) {
             records.unindex(inode);
@@ -188,7 +188,7 @@ impl DirectoryTable {
     }
 
     /// Returns the directory whose marker has the number `file`, unless it is at `path`.
-    pub(crate) fn known_elsewhere(&self, path: &str, file: u64) -> Option<Inode> {
+    pub(super) fn known_elsewhere(&self, path: &str, file: u64) -> Option<Inode> {
         let records = self.records.lock();
         records.by_marker.get(&file).filter(|inode| records.by_path.get(path) != Some(inode)).copied()
     }
@@ -216,7 +216,7 @@ impl DirectoryTable {
     }
 
     /// Records that another client has removed a directory.
-    pub(crate) fn mark_removed(&self, inode: Inode) {
+    pub(super) fn mark_removed(&self, inode: Inode) {
         let mut records = self.records.lock();
         if let Some(path) = records.by_inode.get(&inode).map(|record| record.path.clone()) {
             records.vacate(&path, inode);
@@ -273,12 +273,12 @@ impl DirectoryTable {
     }
 
     /// Records that the file `key` is shown beside a directory with the same component.
-    pub(crate) fn note_shadowed(&self, key: &Key) {
+    pub(super) fn note_shadowed(&self, key: &Key) {
         self.shadowed.lock().put(key.clone(), ());
     }
 
     /// Returns true if [`DirectoryTable::note_shadowed`] has recently recorded `key`.
-    pub(crate) fn was_shadowed(&self, key: &Key) -> bool {
+    pub(super) fn was_shadowed(&self, key: &Key) -> bool {
         self.shadowed.lock().contains(key)
     }
 

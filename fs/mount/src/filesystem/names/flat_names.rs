@@ -13,7 +13,7 @@ pub(crate) fn key_of(name: &OsStr) -> Result<Key, FsError> {
 }
 
 /// Checks the length and the encoding of a file name from the kernel.
-pub(crate) fn text_of(name: &OsStr) -> Result<&str, FsError> {
+pub(super) fn text_of(name: &OsStr) -> Result<&str, FsError> {
     if name.len() > NAME_LIMIT_BYTES {
         return Err(FsError::NameTooLong { length_bytes: name.len(), limit_bytes: NAME_LIMIT_BYTES });
     }
@@ -21,7 +21,7 @@ pub(crate) fn text_of(name: &OsStr) -> Result<&str, FsError> {
 }
 
 /// Returns the file name for `key`, escaped if necessary, or `None` if the name would be too long.
-pub(crate) fn name_of(key: &Key) -> Option<String> {
+pub(super) fn name_of(key: &Key) -> Option<String> {
     let text = key.as_str();
     let name = if is_file_name(text) { text.to_owned() } else { escape(text) };
     (name.len() <= NAME_LIMIT_BYTES).then_some(name)

@@ -124,7 +124,7 @@ impl SubtreeLocks {
     }
 
     /// Waits until no request uses a key below the result of `paths`, and keeps further requests out.
-    pub(crate) async fn exclude(
+    pub(super) async fn exclude(
         &self,
         paths: impl Fn() -> Result<Vec<String>, FsError>,
     ) -> Result<SubtreeGuard<'_>, FsError> {

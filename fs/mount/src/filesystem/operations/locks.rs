@@ -1,6 +1,5 @@
 //! Acquires, tests and releases file locks. A lock belongs to the file and not to one of its inodes.
 
-use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 

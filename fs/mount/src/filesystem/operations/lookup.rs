@@ -106,9 +106,9 @@ impl<S: BlobStore> FileSystem<S> {
     /// Decrements the lookup count of `inode` by `lookups`.
     pub fn forget(&self, inode: Inode, lookups: u64) {
         if inode.is_directory() {
-            self.names.directories.forget(inode, lookups)
+            self.names.directories.forget(inode, lookups);
         } else {
-            self.inodes.forget(inode, lookups)
+            self.inodes.forget(inode, lookups);
         }
     }
 

@@ -52,7 +52,7 @@ impl<'a> ClusterAccess<'a> {
     pub(crate) async fn follow_key(self, key: &Key, anchor: Anchor) -> Result<Option<FollowedKey>, ClientError> {
         let Some((view, prefix)) = self.0.filter(|(view, _)| view.index().is_none()) else { return Ok(None) };
         let followed = view.client().follow_key(&prefix.prepend(key)?, anchor).await?;
-        Ok(followed.map(|found| FollowedKey { key: found.key.and_then(|key| prefix.strip(&key)), ..found }))
+        Ok(followed.map(|found| FollowedKey::new(found.key.and_then(|key| prefix.strip(&key)), found.exists)))
     }
 
     /// Returns a number that changes with the quotas, or `None` if no quota or full master disk is known to limit

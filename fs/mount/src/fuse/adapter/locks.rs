@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::pin::pin;
 use std::sync::Arc;
 
-use fuser::{Errno, FileHandle, INodeNo, ReplyEmpty, ReplyLock, RequestId};
+use fuser::{Errno, INodeNo, ReplyEmpty, ReplyLock, RequestId};
 use futures_util::poll;
 use nix::libc::{F_RDLCK, F_UNLCK, F_WRLCK};
 use parking_lot::Mutex;
