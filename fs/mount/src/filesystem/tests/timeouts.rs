@@ -1,7 +1,6 @@
 //! Tests of operations that time out while the masters do not respond.
 
 use std::ffi::OsStr;
-use std::pin::pin;
 use std::task::Poll;
 
 use futures_util::poll;
@@ -21,7 +20,7 @@ async fn run_with_timeout<T>(
 ) -> Option<(Call, Result<T, FsError>)> {
     let timed_out = CancellationToken::new();
     kernel.store.pause_after(completed_requests);
-    let mut operation = pin!(run_for_caller(timed_out.clone(), operation));
+    let mut operation = Box::pin(run_for_caller(timed_out.clone(), operation));
     let halted = loop {
         if let Poll::Ready(ended) = poll!(operation.as_mut()) {
             kernel.store.resume();
