@@ -20,12 +20,14 @@ const RESTART_DEADLINE: Duration = Duration::from_secs(30);
 const CONTROL_CUTS: u32 = 5;
 /// Log messages that indicate data loss. They come from the journal, the directory checks, `RocksDB`, or the Raft
 /// library when a leader's log is shorter than its followers expect.
-const SIGNS_OF_LOSS: [&str; 5] = [
+const SIGNS_OF_LOSS: [&str; 6] = [
     "Restore the complete",
     "restore the complete directory",
     "Corruption",
     "no data to send",
     "replicated store has failed",
+    // Even the first entries of the log are gone.
+    "the cluster has no id yet",
 ];
 
 /// A failure after a power cut.
