@@ -7,9 +7,8 @@ use std::path::Path;
 
 use cairn_client::FoundBlob;
 use cairn_codec::{Digest, HashedRow, row_digest};
+use cairn_disk::{HoleCursor, Piece};
 use serde::{Deserialize, Serialize};
-
-use crate::sparse_file::{HoleCursor, Piece};
 
 /// Maximum read buffer size.
 const MAX_READ_BYTES: usize = 1 << 20;
@@ -19,16 +18,16 @@ const MIN_READ_BYTES: usize = 4096;
 /// Size and digest of a blob. The digest is a sum over rows, so it depends on the row length. Holes count as rows
 /// of zeros, so that a copy matches whether or not it has the same holes.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(super) struct Fingerprint {
-    pub(super) size: u64,
-    pub(super) digest: String,
+pub(crate) struct Fingerprint {
+    pub(crate) size: u64,
+    pub(crate) digest: String,
     /// Row length in bytes; 0 for an empty blob.
-    pub(super) row_bytes: u64,
+    pub(crate) row_bytes: u64,
 }
 
 /// The reason that a blob's backup copy is unusable.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum CopyError {
+pub(crate) enum CopyError {
     #[error("the copy cannot be read: {0}")]
     Unreadable(#[from] io::Error),
     #[error("the copy is damaged: its size or digest differs from the recorded one")]
@@ -36,7 +35,7 @@ pub(super) enum CopyError {
 }
 
 /// A streaming verifier that compares data with a [`Fingerprint`].
-pub(super) struct CopyVerifier<'a> {
+pub(crate) struct CopyVerifier<'a> {
     expected: &'a Fingerprint,
     row: Vec<u8>,
     rows: u64,
@@ -45,7 +44,7 @@ pub(super) struct CopyVerifier<'a> {
 }
 
 impl Fingerprint {
-    pub(super) fn of(found: &FoundBlob) -> Self {
+    pub(crate) fn of(found: &FoundBlob) -> Self {
         let size = found.blob().size_bytes;
         let row_bytes = found.layout().copied().unwrap_or_default().row_size_bytes() as u64;
         let (mut digest, mut hole_start) = (Digest::from_bytes(found.blob().digest), 0);
@@ -64,16 +63,16 @@ impl Fingerprint {
     }
 
     /// Returns a buffer size for reading a copy.
-    pub(super) fn read_bytes(&self) -> usize {
+    pub(crate) fn read_bytes(&self) -> usize {
         usize::try_from(self.size).unwrap_or(MAX_READ_BYTES).clamp(MIN_READ_BYTES, MAX_READ_BYTES)
     }
 
-    pub(super) fn check(&self) -> CopyVerifier<'_> {
+    pub(crate) fn check(&self) -> CopyVerifier<'_> {
         CopyVerifier { expected: self, row: Vec::new(), rows: 0, size: 0, digest: Digest::ZERO }
     }
 
     /// Reads the whole file at `path`, and fails unless it matches. Calls `on_read` with the length of each read.
-    pub(super) fn check_copy(&self, path: &Path, mut on_read: impl FnMut(usize)) -> Result<(), CopyError> {
+    pub(crate) fn check_copy(&self, path: &Path, mut on_read: impl FnMut(u64)) -> Result<(), CopyError> {
         let mut copy = File::open(path)?;
         let (mut cursor, mut buffer) = (HoleCursor::new(&copy.metadata()?), vec![0; self.read_bytes()]);
         let mut check = self.check();
@@ -81,11 +80,11 @@ impl Fingerprint {
             match cursor.read(&mut copy, &mut buffer)? {
                 Piece::Data(length) => {
                     check.add(&buffer[..length]);
-                    on_read(length);
+                    on_read(length as u64);
                 }
                 Piece::Hole(length) => {
                     check.add_zeros(length)?;
-                    on_read(usize::try_from(length).unwrap_or(usize::MAX));
+                    on_read(length);
                 }
                 Piece::End => return check.finish(),
             }
@@ -93,14 +92,14 @@ impl Fingerprint {
     }
 
     /// Runs [`Self::check_copy`] on the blocking thread pool.
-    pub(super) async fn check_copy_in_background(&self, path: &Path) -> Result<(), CopyError> {
+    pub(crate) async fn check_copy_in_background(&self, path: &Path) -> Result<(), CopyError> {
         let (expected, path) = (self.clone(), path.to_owned());
         tokio::task::spawn_blocking(move || expected.check_copy(&path, drop)).await.map_err(io::Error::from)?
     }
 }
 
 impl CopyVerifier<'_> {
-    pub(super) fn add(&mut self, mut bytes: &[u8]) {
+    pub(crate) fn add(&mut self, mut bytes: &[u8]) {
         let row_bytes = usize::try_from(self.expected.row_bytes).unwrap_or(usize::MAX).max(1);
         self.size += bytes.len() as u64;
         while !bytes.is_empty() {
@@ -114,7 +113,7 @@ impl CopyVerifier<'_> {
     }
 
     /// Adds `length` zeros, hashing whole rows of them only once. Fails if they exceed the expected size.
-    pub(super) fn add_zeros(&mut self, length: u64) -> Result<(), CopyError> {
+    pub(crate) fn add_zeros(&mut self, length: u64) -> Result<(), CopyError> {
         if self.size.saturating_add(length) > self.expected.size {
             return Err(CopyError::Damaged);
         }
@@ -137,7 +136,7 @@ impl CopyVerifier<'_> {
     }
 
     /// Fails unless the added bytes have the expected size and digest.
-    pub(super) fn finish(mut self) -> Result<(), CopyError> {
+    pub(crate) fn finish(mut self) -> Result<(), CopyError> {
         if !self.row.is_empty() {
             self.end_row();
         }

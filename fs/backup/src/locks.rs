@@ -7,8 +7,8 @@ use std::fs::{File, TryLockError};
 use std::io;
 use std::os::unix::fs::OpenOptionsExt;
 
-use super::directory::BackupDirectory;
-use crate::output::{Failure, console};
+use crate::directory::BackupDirectory;
+use crate::error::BackupError;
 
 /// Lock file that the writer holds exclusively. Release 7cf1506 uses the same file.
 const WRITER_LOCK_FILE: &str = "lock";
@@ -16,22 +16,22 @@ const WRITER_LOCK_FILE: &str = "lock";
 const READERS_LOCK_FILE: &str = "readers";
 
 /// Acquires the writer lock. Fails if another writer holds it.
-pub(super) fn lock_for_writing(directory: &BackupDirectory) -> Result<File, Failure> {
-    let busy = || directory.failure("another backup command is using the directory; retry when it has finished");
+pub(crate) fn lock_for_writing(directory: &BackupDirectory) -> Result<File, BackupError> {
+    let busy = || directory.error("another backup command is using the directory; retry when it has finished");
     let lock = try_lock(directory, WRITER_LOCK_FILE)?.ok_or_else(busy)?;
     open_or_create(directory, READERS_LOCK_FILE)?;
     Ok(lock)
 }
 
 /// Acquires the readers' lock exclusively. Returns `None` if a reader holds it.
-pub(super) fn try_lock_for_deleting(directory: &BackupDirectory) -> Result<Option<File>, Failure> {
+pub(crate) fn try_lock_for_deleting(directory: &BackupDirectory) -> Result<Option<File>, BackupError> {
     try_lock(directory, READERS_LOCK_FILE)
 }
 
 /// Acquires a shared lock that blocks deletions, waiting for any deletion in progress. Needs no write access.
 ///
 /// A failure to lock is only a warning: a reader whose blob is deleted fails, but destroys nothing.
-pub(super) fn lock_for_reading(directory: &BackupDirectory) -> Option<File> {
+pub(crate) fn lock_for_reading(directory: &BackupDirectory) -> Option<File> {
     let root = directory.root();
     let lock = || -> io::Result<Option<File>> {
         // A directory with only format 1 backups has no readers' lock file, so fall back to the writer lock.
@@ -44,10 +44,8 @@ pub(super) fn lock_for_reading(directory: &BackupDirectory) -> Option<File> {
         match file.try_lock_shared() {
             Ok(()) => {}
             Err(TryLockError::WouldBlock) => {
-                console::message(format_args!(
-                    "cairn: backup: waiting for another backup command to unlock {}",
-                    root.display()
-                ));
+                directory
+                    .notify(format_args!("backup: waiting for another backup command to unlock {}", root.display()));
                 file.lock_shared()?;
             }
             Err(TryLockError::Error(error)) => return Err(error),
@@ -55,12 +53,12 @@ pub(super) fn lock_for_reading(directory: &BackupDirectory) -> Option<File> {
         Ok(Some(file))
     };
     lock().unwrap_or_else(|error| {
-        console::message(format_args!("cairn: backup: cannot lock {}: {error}; continuing", root.display()));
+        directory.notify(format_args!("backup: cannot lock {}: {error}; continuing", root.display()));
         None
     })
 }
 
-fn open_or_create(directory: &BackupDirectory, name: &str) -> Result<File, Failure> {
+fn open_or_create(directory: &BackupDirectory, name: &str) -> Result<File, BackupError> {
     let path = directory.root().join(name);
     File::options()
         .write(true)
@@ -68,15 +66,15 @@ fn open_or_create(directory: &BackupDirectory, name: &str) -> Result<File, Failu
         .truncate(false)
         .mode(0o600)
         .open(&path)
-        .map_err(Failure::file("open", path))
+        .map_err(BackupError::file("open", path))
 }
 
-fn try_lock(directory: &BackupDirectory, name: &str) -> Result<Option<File>, Failure> {
+fn try_lock(directory: &BackupDirectory, name: &str) -> Result<Option<File>, BackupError> {
     let file = open_or_create(directory, name)?;
     match file.try_lock() {
         Ok(()) => Ok(Some(file)),
         Err(TryLockError::WouldBlock) => Ok(None),
-        Err(TryLockError::Error(error)) => Err(Failure::file("lock", directory.root().join(name))(error)),
+        Err(TryLockError::Error(error)) => Err(BackupError::file("lock", directory.root().join(name))(error)),
     }
 }
 
@@ -87,7 +85,7 @@ mod tests {
     #[test]
     fn writer_lock_is_exclusive_and_readers_block_deletion() {
         let root = tempfile::tempdir().unwrap();
-        let directory = BackupDirectory::new(root.path());
+        let directory = BackupDirectory::new(root.path(), |_| ());
         let _writer = lock_for_writing(&directory).unwrap();
         assert!(lock_for_writing(&directory).unwrap_err().to_string().contains("another backup"));
         assert!(try_lock_for_deleting(&directory).unwrap().is_some());

@@ -11,39 +11,41 @@ use cairn_disk::sync_dir;
 use cairn_proto::ids::BlobId;
 use serde::{Deserialize, Serialize};
 
-use super::directory::{BackupDirectory, is_temporary, list_time};
-use super::list_reader::{ListInfo, ListReader};
-use super::locks;
-use super::scope::Scope;
-use super::sorter::Sorter;
-use crate::output::{Failure, console};
+use crate::directory::{BackupDirectory, is_temporary, list_time};
+use crate::error::BackupError;
+use crate::list::reader::{ListInfo, ListReader};
+use crate::locks;
+use crate::scope::Scope;
+use crate::sorter::Sorter;
 
 /// One pruning pass over a backup directory. The caller must hold the writer lock.
-pub(super) struct Pruner<'a> {
-    pub(super) directory: &'a BackupDirectory,
+pub(crate) struct Pruner<'a> {
+    pub(crate) directory: &'a BackupDirectory,
     /// Directory for temporary files.
-    pub(super) scratch: &'a Path,
+    pub(crate) scratch: &'a Path,
     /// Number of complete backups to keep in each series.
-    pub(super) keep: u32,
+    pub(crate) keep: u32,
     /// Whether to prune only the series of the newest backup, whose copies the caller has just verified.
-    pub(super) only_newest_series: bool,
+    pub(crate) only_newest_series: bool,
     /// Whether to delete files; false for a dry run.
-    pub(super) deletes: bool,
+    pub(crate) deletes: bool,
 }
 
-pub(super) enum PruneOutcome {
-    Done(PruneSummary),
+pub(crate) enum PruneOutcome {
+    Done(PruneReport),
     /// Nothing was deleted, for this reason.
     Blocked(String),
 }
 
 /// The backups and blobs that a pruning pass deleted, or would delete in a dry run.
 #[derive(Debug, Default, Serialize)]
-pub(super) struct PruneSummary {
+pub struct PruneReport {
     /// Paths of the expired lists.
-    pub(super) backups: Vec<String>,
-    pub(super) blobs: u64,
-    pub(super) bytes: u64,
+    pub backups: Vec<String>,
+    pub blobs: u64,
+    pub bytes: u64,
+    /// Whether the files were deleted; false for a dry run.
+    pub removed: bool,
 }
 
 /// The set that a blob id came from, in a merge of two sets. `First` sorts first.
@@ -53,8 +55,21 @@ enum MergeSide {
     Second,
 }
 
+/// Finds all but the newest `keep` complete backups of each series, and the blobs that only they use. Removes them if
+/// `deletes` is set. Needs neither a cluster nor free space in the directory.
+pub fn prune(directory: &BackupDirectory, keep: u32, deletes: bool) -> Result<PruneReport, BackupError> {
+    // Check first, to avoid creating lock files in a directory that holds no backups.
+    directory.required_lists()?;
+    let _lock = locks::lock_for_writing(directory)?;
+    let pruner = Pruner { directory, scratch: &std::env::temp_dir(), keep, only_newest_series: false, deletes };
+    match pruner.run()? {
+        PruneOutcome::Done(report) => Ok(report),
+        PruneOutcome::Blocked(why) => Err(directory.error(format!("nothing was deleted: {why}"))),
+    }
+}
+
 impl Pruner<'_> {
-    pub(super) fn run(&self) -> Result<PruneOutcome, Failure> {
+    pub(crate) fn run(&self) -> Result<PruneOutcome, BackupError> {
         let lists: Vec<ListInfo> = self.directory.required_lists()?.iter().map(|path| ListInfo::read(path)).collect();
         if let Some(damage) = lists.iter().find_map(|list| list.damage.as_ref()) {
             return Ok(PruneOutcome::Blocked(format!(
@@ -66,7 +81,7 @@ impl Pruner<'_> {
             find_expired(series.iter().zip(&lists).map(|(series, list)| (*series, list.is_partial)), self.keep);
         if self.only_newest_series {
             is_expired.iter_mut().zip(&series).for_each(|(is_expired, series)| *is_expired &= *series == 0);
-            report_other_clusters(&lists, &series);
+            report_other_clusters(self.directory, &lists, &series);
         } else if let Some(fault) = self.verify_newest_backups(&lists, &series, &is_expired)? {
             return Ok(PruneOutcome::Blocked(fault));
         }
@@ -77,7 +92,8 @@ impl Pruner<'_> {
                 "a restore or verify is reading the directory; try again later".to_owned(),
             ));
         }
-        let (mut removal, mut blobs) = (PruneSummary::default(), Sorter::new(self.scratch));
+        let mut removal = PruneReport { removed: self.deletes, ..PruneReport::default() };
+        let mut blobs = Sorter::new(self.scratch);
         let selected =
             |wanted| lists.iter().zip(&is_expired).filter(move |(_, is)| **is == wanted).map(|(list, _)| list);
         for list in selected(false) {
@@ -88,7 +104,7 @@ impl Pruner<'_> {
             self.delete(&list.path)?;
             removal.backups.push(list.path.display().to_string());
         }
-        sync_dir(self.directory.root()).map_err(Failure::file("sync", self.directory.root()))?;
+        sync_dir(self.directory.root()).map_err(BackupError::file("sync", self.directory.root()))?;
         self.sweep(blobs, &mut removal)?;
         Ok(PruneOutcome::Done(removal))
     }
@@ -100,7 +116,7 @@ impl Pruner<'_> {
         lists: &[ListInfo],
         series: &[usize],
         is_expired: &[bool],
-    ) -> Result<Option<String>, Failure> {
+    ) -> Result<Option<String>, BackupError> {
         let mut unchecked: HashSet<usize> =
             series.iter().zip(is_expired).filter(|(_, is_expired)| **is_expired).map(|(series, _)| *series).collect();
         for (list, _) in lists.iter().zip(series).filter(|(list, series)| !list.is_partial && unchecked.remove(series))
@@ -120,10 +136,10 @@ impl Pruner<'_> {
     }
 
     /// Deletes temporary files and the blob copies that are not in `blobs`. Files with unrecognized names are kept.
-    fn sweep(&self, mut blobs: Sorter<(String, MergeSide)>, removal: &mut PruneSummary) -> Result<(), Failure> {
+    fn sweep(&self, mut blobs: Sorter<(String, MergeSide)>, removal: &mut PruneReport) -> Result<(), BackupError> {
         for shard in self.directory.shards()? {
-            for entry in fs::read_dir(&shard).map_err(Failure::file("read", &shard))? {
-                let entry = entry.map_err(Failure::file("read", &shard))?;
+            for entry in fs::read_dir(&shard).map_err(BackupError::file("read", &shard))? {
+                let entry = entry.map_err(BackupError::file("read", &shard))?;
                 let name = entry.file_name().to_string_lossy().into_owned();
                 if is_temporary(&name) {
                     self.delete_blob(&entry.path(), removal)?;
@@ -143,17 +159,17 @@ impl Pruner<'_> {
         Ok(())
     }
 
-    fn delete_blob(&self, path: &Path, removal: &mut PruneSummary) -> Result<(), Failure> {
+    fn delete_blob(&self, path: &Path, removal: &mut PruneReport) -> Result<(), BackupError> {
         removal.blobs += 1;
-        removal.bytes += fs::symlink_metadata(path).map_err(Failure::file("read", path))?.len();
+        removal.bytes += fs::symlink_metadata(path).map_err(BackupError::file("read", path))?.len();
         self.delete(path)
     }
 
-    fn delete(&self, path: &Path) -> Result<(), Failure> {
-        if self.deletes { fs::remove_file(path).map_err(Failure::file("remove", path)) } else { Ok(()) }
+    fn delete(&self, path: &Path) -> Result<(), BackupError> {
+        if self.deletes { fs::remove_file(path).map_err(BackupError::file("remove", path)) } else { Ok(()) }
     }
 
-    fn share_a_blob(&self, one: &ListInfo, other: &ListInfo) -> Result<bool, Failure> {
+    fn share_a_blob(&self, one: &ListInfo, other: &ListInfo) -> Result<bool, BackupError> {
         let mut blobs = Sorter::new(self.scratch);
         add_blobs(&mut blobs, one, MergeSide::First)?;
         add_blobs(&mut blobs, other, MergeSide::Second)?;
@@ -167,7 +183,7 @@ impl Pruner<'_> {
     }
 }
 
-fn add_blobs(blobs: &mut Sorter<(String, MergeSide)>, list: &ListInfo, side: MergeSide) -> Result<(), Failure> {
+fn add_blobs(blobs: &mut Sorter<(String, MergeSide)>, list: &ListInfo, side: MergeSide) -> Result<(), BackupError> {
     ListReader::open(&list.path)?.files().try_for_each(|file| blobs.push((file?.uuid, side)))
 }
 
@@ -177,8 +193,8 @@ fn add_blobs(blobs: &mut Sorter<(String, MergeSide)>, list: &ListInfo, side: Mer
 /// proves that they come from the same cluster. A renamed list forms its own series and never expires.
 fn assign_series(
     lists: &[ListInfo],
-    share_a_blob: impl Fn(&ListInfo, &ListInfo) -> Result<bool, Failure>,
-) -> Result<Vec<usize>, Failure> {
+    share_a_blob: impl Fn(&ListInfo, &ListInfo) -> Result<bool, BackupError>,
+) -> Result<Vec<usize>, BackupError> {
     let mut series: Vec<usize> = Vec::new();
     for (index, list) in lists.iter().enumerate() {
         let newer = &lists[..index];
@@ -212,11 +228,11 @@ fn find_expired(backups: impl Iterator<Item = (usize, bool)>, keep: u32) -> Vec<
 
 /// Reports the backups that have the newest backup's scope, but that `--keep` skips because they may belong to another
 /// cluster.
-fn report_other_clusters(lists: &[ListInfo], series: &[usize]) {
+fn report_other_clusters(directory: &BackupDirectory, lists: &[ListInfo], series: &[usize]) {
     for (list, series) in lists.iter().zip(series) {
         if *series != 0 && list.scope() == lists[0].scope() && list_time(&list.path).is_some() {
-            console::message(format_args!(
-                "cairn: backup create: keeping {}, which may belong to another cluster; remove it when it is \
+            directory.notify(format_args!(
+                "backup create: keeping {}, which may belong to another cluster; remove it when it is \
                  no longer needed",
                 list.path.display()
             ));
@@ -227,7 +243,7 @@ fn report_other_clusters(lists: &[ListInfo], series: &[usize]) {
 #[cfg(test)]
 mod tests {
     use super::{ListInfo, Scope, assign_series, find_expired};
-    use crate::backup::list_format::{FORMAT, Header};
+    use crate::list::format::{FORMAT, Header};
 
     #[test]
     fn only_complete_backups_of_the_same_series_expire_a_backup() {

@@ -2,43 +2,20 @@
 
 use std::fmt;
 
-use cairn_proto::records::{InvalidKey, Key, escape_pattern, prefix_pattern};
-use clap::Args;
+use cairn_proto::records::{escape_pattern, prefix_pattern};
 use serde::{Deserialize, Serialize};
 
 /// A set of keys: all keys, a prefix or a single key. It applies to both files and key-value entries.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(super) enum Scope {
+pub enum Scope {
     All,
     Prefix(String),
     Key(String),
 }
 
-/// Options that select a [`Scope`].
-#[derive(Debug, Args)]
-pub(super) struct ScopeArguments {
-    /// Select only the keys with this prefix
-    #[arg(long, conflicts_with = "key")]
-    prefix: Option<String>,
-
-    /// Select only this key
-    #[arg(long)]
-    key: Option<String>,
-}
-
-impl ScopeArguments {
-    pub(super) fn scope(&self) -> Result<Scope, InvalidKey> {
-        match (&self.key, &self.prefix) {
-            (Some(key), _) => Key::check(key).map(|()| Scope::Key(key.clone())),
-            (None, Some(prefix)) if !prefix.is_empty() => Key::check(prefix).map(|()| Scope::Prefix(prefix.clone())),
-            (None, _) => Ok(Scope::All),
-        }
-    }
-}
-
 impl Scope {
-    pub(super) fn contains(&self, key: &str) -> bool {
+    pub(crate) fn contains(&self, key: &str) -> bool {
         match self {
             Self::Key(only) => key == only,
             Self::All | Self::Prefix(_) => key.starts_with(self.start()),
@@ -46,7 +23,7 @@ impl Scope {
     }
 
     /// Returns true if this scope contains every key of `other`.
-    pub(super) fn covers(&self, other: &Self) -> bool {
+    pub(crate) fn covers(&self, other: &Self) -> bool {
         match self {
             Self::Key(_) => self == other,
             Self::All | Self::Prefix(_) => self.contains(other.start()),
@@ -54,12 +31,12 @@ impl Scope {
     }
 
     /// Returns true if some key is in both scopes.
-    pub(super) fn overlaps(&self, other: &Self) -> bool {
+    pub(crate) fn overlaps(&self, other: &Self) -> bool {
         self.covers(other) || other.covers(self)
     }
 
     /// Returns the common prefix of all keys in the scope.
-    pub(super) fn start(&self) -> &str {
+    pub(crate) fn start(&self) -> &str {
         match self {
             Self::All => "",
             Self::Prefix(text) | Self::Key(text) => text,
@@ -67,7 +44,7 @@ impl Scope {
     }
 
     /// Returns the glob pattern for listing and watching the scope.
-    pub(super) fn pattern(&self) -> String {
+    pub(crate) fn pattern(&self) -> String {
         if let Self::Key(key) = self { escape_pattern(key) } else { prefix_pattern(self.start()) }
     }
 }

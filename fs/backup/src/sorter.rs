@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::output::Failure;
+use crate::error::BackupError;
 
 /// Maximum number of records held in memory. A record takes at most about 1.2 KiB, mostly for the key.
 const MAX_RECORDS_IN_MEMORY: usize = if cfg!(test) { 4 } else { 8192 };
@@ -19,7 +19,7 @@ const MERGE_FAN_IN: usize = if cfg!(test) { 3 } else { 32 };
 const ACTION: &str = "use a temporary file in";
 
 /// An external sorter that spills sorted runs of records to unnamed temporary files.
-pub(super) struct Sorter<T> {
+pub(crate) struct Sorter<T> {
     scratch: PathBuf,
     pending: Vec<T>,
     /// A run of level N + 1 is merged from [`MERGE_FAN_IN`] runs of level N.
@@ -27,7 +27,7 @@ pub(super) struct Sorter<T> {
 }
 
 /// An iterator that merges sorted runs and yields the records in ascending order.
-pub(super) struct SortedRecords<T> {
+pub(crate) struct SortedRecords<T> {
     scratch: PathBuf,
     runs: Vec<Run<T>>,
     /// The first unread record of each run, with the run's index.
@@ -41,26 +41,26 @@ enum Run<T> {
 
 impl<T: Ord + Serialize + DeserializeOwned> Sorter<T> {
     /// Creates a sorter whose temporary files are in the directory `scratch`.
-    pub(super) fn new(scratch: &Path) -> Self {
+    pub(crate) fn new(scratch: &Path) -> Self {
         Self { scratch: scratch.to_owned(), pending: Vec::new(), levels: Vec::new() }
     }
 
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.pending.is_empty() && self.levels.is_empty()
     }
 
-    pub(super) fn push(&mut self, record: T) -> Result<(), Failure> {
+    pub(crate) fn push(&mut self, record: T) -> Result<(), BackupError> {
         self.pending.push(record);
         if self.pending.len() < MAX_RECORDS_IN_MEMORY {
             return Ok(());
         }
-        self.spill().map_err(Failure::file(ACTION, &self.scratch))
+        self.spill().map_err(BackupError::file(ACTION, &self.scratch))
     }
 
-    pub(super) fn finish(mut self) -> Result<SortedRecords<T>, Failure> {
+    pub(crate) fn finish(mut self) -> Result<SortedRecords<T>, BackupError> {
         self.pending.sort_unstable();
         let runs = self.levels.into_iter().flatten().map(Run::from_file).chain([Run::Memory(self.pending.into_iter())]);
-        SortedRecords::new(&self.scratch, runs.collect()).map_err(Failure::file(ACTION, &self.scratch))
+        SortedRecords::new(&self.scratch, runs.collect()).map_err(BackupError::file(ACTION, &self.scratch))
     }
 
     fn spill(&mut self) -> io::Result<()> {
@@ -113,7 +113,7 @@ impl<T: Ord + DeserializeOwned> SortedRecords<T> {
     }
 
     /// Returns the next record without consuming it.
-    pub(super) fn peek(&self) -> Option<&T> {
+    pub(crate) fn peek(&self) -> Option<&T> {
         self.heads.peek().map(|Reverse((record, _))| record)
     }
 
@@ -125,10 +125,10 @@ impl<T: Ord + DeserializeOwned> SortedRecords<T> {
 }
 
 impl<T: Ord + DeserializeOwned> Iterator for SortedRecords<T> {
-    type Item = Result<T, Failure>;
+    type Item = Result<T, BackupError>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        self.pop().map_err(|error| Failure::file(ACTION, &self.scratch)(error)).transpose()
+        self.pop().map_err(|error| BackupError::file(ACTION, &self.scratch)(error)).transpose()
     }
 }
 

@@ -1,38 +1,22 @@
-//! `cairn backup`: backs up and restores files and key-value entries. See `fs/BACKUP.md` for the directory format.
-//!
-//! The backup directory stores each blob once, as a plain file named by its id, and one checksummed list per backup.
+//! `cairn backup`: backs up and restores files and key-value entries. The engine is in `cairn_backup`.
 
-mod copier;
-mod create;
-mod directory;
-mod fingerprint;
-#[cfg(any(test, fuzzing))]
-pub(super) mod fuzz_target;
-mod key_snapshot;
-mod list_format;
-mod list_reader;
-mod list_writer;
-mod locks;
-mod ownership;
-mod prune;
-mod report;
-mod restore;
-mod restore_parents;
-mod restore_plan;
-mod restorer;
-mod retention;
-mod saved_file;
-mod scope;
-mod sorter;
-mod verify;
+use std::fmt;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
 
+use cairn_backup::{
+    BackupDirectory, BackupError, CreateReport, PruneReport, Restore, RestoreOptions, RestoreProblem, RestoreReport,
+    Scope, VerifyReport, create, prune, verify,
+};
+use cairn_client::{Client, ClientError};
+use cairn_proto::ids::ClusterId;
+use cairn_proto::records::{InvalidKey, Key};
 use clap::{Args, Subcommand};
+use serde::Serialize;
 
-use crate::output::{ExitStatus, Failure};
-use create::CreateArguments;
-use prune::PruneArguments;
-use restore::RestoreArguments;
-use verify::VerifyArguments;
+use crate::cluster::CopyArguments;
+use crate::invocation::Invocation;
+use crate::output::{ExitStatus, Failure, Progress, console, plural, size};
 
 /// Arguments of `cairn backup`.
 #[derive(Debug, Args)]
@@ -59,22 +43,322 @@ enum BackupCommand {
     Prune(PruneArguments),
 }
 
-impl BackupArguments {
-    pub(crate) fn subject(&self) -> String {
-        match &self.command {
-            BackupCommand::Create(create) => create.subject(),
-            BackupCommand::Verify(verify) => verify.subject(),
-            BackupCommand::Restore(restore) => restore.subject(),
-            BackupCommand::Prune(prune) => prune.subject(),
-        }
-    }
+/// Arguments of `cairn backup create`.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  \
+    cairn backup create /srv/backup/files --keep 7\n  \
+    cairn backup create /srv/backup/photos --prefix photos/")]
+struct CreateArguments {
+    /// Backup directory; created if it is missing
+    directory: PathBuf,
 
-    pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
-        match self.command {
-            BackupCommand::Create(create) => create.run().await,
-            BackupCommand::Verify(verify) => verify.run(),
-            BackupCommand::Restore(restore) => restore.run().await,
-            BackupCommand::Prune(prune) => prune.run(),
+    #[command(flatten)]
+    scope: ScopeArguments,
+
+    /// After a complete backup, permanently delete all but the newest N complete backups of the same keys
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    keep: Option<u32>,
+
+    /// Continue this directory's backups with the cluster that has this id, after a restore to that cluster; backups of
+    /// the old cluster are kept
+    #[arg(long, value_name = "CLUSTER_ID")]
+    switch_to: Option<ClusterId>,
+
+    /// Print the result as JSON
+    #[arg(long)]
+    json: bool,
+
+    #[command(flatten)]
+    copying: CopyArguments,
+}
+
+/// Arguments of `cairn backup verify`.
+#[derive(Debug, Args)]
+#[command(after_help = "Example:\n  cairn backup verify /srv/backup/files")]
+struct VerifyArguments {
+    /// Backup directory
+    directory: PathBuf,
+
+    /// Print the result as JSON
+    #[arg(long)]
+    json: bool,
+}
+
+/// Arguments of `cairn backup restore`.
+#[derive(Debug, Args)]
+#[expect(clippy::struct_excessive_bools, reason = "independent command-line flags")]
+#[command(after_help = "Examples:\n  \
+    cairn backup restore /srv/backup/files\n  \
+    cairn backup restore /srv/backup/files --key photos/a.jpg --overwrite")]
+struct RestoreArguments {
+    /// Backup directory (restores its newest backup), or the keys-TIME.jsonl file of one backup
+    backup: PathBuf,
+
+    #[command(flatten)]
+    scope: ScopeArguments,
+
+    /// Permanently replace existing files and values that differ; by default they are reported and left unchanged
+    #[arg(long)]
+    overwrite: bool,
+
+    /// Store files in the cluster's default layout instead of their saved layouts
+    #[arg(long)]
+    default_layout: bool,
+
+    /// Restore the readable lines of a damaged list; keys and attributes may be wrong, and the exit code is 1
+    #[arg(long, conflicts_with = "overwrite")]
+    salvage: bool,
+
+    /// Print the result as JSON
+    #[arg(long)]
+    json: bool,
+
+    #[command(flatten)]
+    copying: CopyArguments,
+}
+
+/// Arguments of `cairn backup prune`.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  \
+    cairn backup prune /srv/backup/files --keep 3\n  \
+    cairn backup prune /srv/backup/files --keep 3 --yes")]
+struct PruneArguments {
+    /// Backup directory
+    directory: PathBuf,
+
+    /// Number of complete backups to keep for each cluster and each prefix or key
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    keep: u32,
+
+    /// Permanently delete the old backups; without this flag, only show what would be deleted
+    #[arg(long)]
+    yes: bool,
+
+    /// Print the result as JSON
+    #[arg(long)]
+    json: bool,
+}
+
+/// Options that select a [`Scope`].
+#[derive(Debug, Args)]
+struct ScopeArguments {
+    /// Select only the keys with this prefix
+    #[arg(long, conflicts_with = "key")]
+    prefix: Option<String>,
+
+    /// Select only this key
+    #[arg(long)]
+    key: Option<String>,
+}
+
+impl ScopeArguments {
+    fn scope(&self) -> Result<Scope, InvalidKey> {
+        match (&self.key, &self.prefix) {
+            (Some(key), _) => Key::check(key).map(|()| Scope::Key(key.clone())),
+            (None, Some(prefix)) if !prefix.is_empty() => Key::check(prefix).map(|()| Scope::Prefix(prefix.clone())),
+            (None, _) => Ok(Scope::All),
         }
     }
+}
+
+impl BackupArguments {
+    pub(crate) fn invocation(self) -> Invocation {
+        let subject = |verb: &str, path: &Path| format!("backup {verb} {}", path.display());
+        match self.command {
+            BackupCommand::Create(create) => Invocation::new(subject("create", &create.directory), create.run()),
+            BackupCommand::Verify(verify) => {
+                Invocation::new(subject("verify", &verify.directory), async { verify.run() })
+            }
+            BackupCommand::Restore(restore) => Invocation::new(subject("restore", &restore.backup), restore.run()),
+            BackupCommand::Prune(prune) => Invocation::new(subject("prune", &prune.directory), async { prune.run() }),
+        }
+    }
+}
+
+impl CreateArguments {
+    async fn run(self) -> Result<ExitStatus, Failure> {
+        let (directory, scope) = (BackupDirectory::new(&self.directory, notify), self.scope.scope()?);
+        let create =
+            async |client: &Client| create(client, &directory, &scope, self.switch_to, progress("backup")).await;
+        let outcome = self.copying.cluster().with_client("backup create", create).await;
+        let Some(mut backup) = outcome.map_err(|failure| add_next_step(failure, &directory, &scope))? else {
+            let path = self.directory.display();
+            notify(format_args!("backup create {path}: nothing matches {scope}; no backup was made (cairn ls)"));
+            return Ok(ExitStatus::NotFound);
+        };
+        if let Some(keep) = self.keep {
+            backup.prune(&directory, keep)?;
+        }
+        let status = if backup.report.complete { ExitStatus::Done } else { ExitStatus::NotReady };
+        finish(self.json, &backup.report, create_text, status)
+    }
+}
+
+impl VerifyArguments {
+    fn run(self) -> Result<ExitStatus, Failure> {
+        let report = verify(&BackupDirectory::new(&self.directory, notify), progress("verify"))?;
+        let status = if report.backups == 0 || report.damaged_files > 0 || !report.damaged_lists.is_empty() {
+            ExitStatus::Failed
+        } else if report.restores_partially {
+            ExitStatus::NotReady
+        } else {
+            ExitStatus::Done
+        };
+        finish(self.json, &report, verify_text, status)
+    }
+}
+
+impl RestoreArguments {
+    async fn run(self) -> Result<ExitStatus, Failure> {
+        let Self { overwrite, default_layout, salvage, .. } = self;
+        let options = RestoreOptions { wanted: self.scope.scope()?, overwrite, default_layout, salvage };
+        let mut status = ExitStatus::Done;
+        let mut on_problem = |problem: RestoreProblem| {
+            notify(format_args!("backup restore: {problem}"));
+            status = worst_status(status, status_of(problem));
+        };
+        let restore = Restore::plan(&self.backup, options, notify)?;
+        restore.skipped_lists().for_each(&mut on_problem);
+        let run = async |client: &Client| restore.run(client, on_problem, progress("restore")).await;
+        let report = self.copying.cluster().with_client("backup restore", run).await?;
+        finish(self.json, &report, restore_text, status)
+    }
+}
+
+impl PruneArguments {
+    fn run(self) -> Result<ExitStatus, Failure> {
+        let report = prune(&BackupDirectory::new(&self.directory, notify), self.keep, self.yes)?;
+        finish(self.json, &report, prune_text, ExitStatus::Done)
+    }
+}
+
+impl From<BackupError> for Failure {
+    fn from(error: BackupError) -> Self {
+        match error {
+            BackupError::Client(error) => Self::Client(error),
+            BackupError::Key(error) => Self::Key(error),
+            BackupError::File { action, path, source } => Self::File { action, path, source },
+            BackupError::Unusable { path, why } => Self::Backup { path, why },
+            BackupError::NotReady(why) => Self::NotReady(why),
+        }
+    }
+}
+
+fn add_next_step(failure: Failure, directory: &BackupDirectory, scope: &Scope) -> Failure {
+    match &failure {
+        Failure::Client(ClientError::AccessDenied { what, why }) if *scope == Scope::All => {
+            ClientError::AccessDenied { what, why: format!("{why}; back up one prefix with --prefix") }.into()
+        }
+        Failure::File { source, .. } if matches!(source.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded) => {
+            directory
+                .error(format!(
+                    "{failure}; earlier backups are unchanged. Add space, or delete old backups with cairn backup prune"
+                ))
+                .into()
+        }
+        _ => failure,
+    }
+}
+
+fn notify(message: fmt::Arguments<'_>) {
+    console::message(format_args!("cairn: {message}"));
+}
+
+/// Returns a function that advances a progress bar by some bytes. The bar disappears when the function is dropped.
+fn progress(subject: &'static str) -> impl FnMut(u64) {
+    let mut progress = Progress::new(subject, None);
+    move |bytes| progress.advance(usize::try_from(bytes).unwrap_or(usize::MAX))
+}
+
+/// Prints the report and returns `status`. A closed pipe does not turn a failure into exit code 0.
+fn finish<R: Serialize>(
+    json: bool,
+    report: &R,
+    text: fn(&R) -> String,
+    status: ExitStatus,
+) -> Result<ExitStatus, Failure> {
+    match console::print_result(json, report, || text(report)) {
+        Err(failure) if !failure.is_closed_pipe() => Err(failure),
+        _ => Ok(status),
+    }
+}
+
+fn status_of(problem: RestoreProblem) -> ExitStatus {
+    match problem {
+        RestoreProblem::Incomplete(_) => ExitStatus::NotReady,
+        RestoreProblem::DamagedLine(_) => ExitStatus::Failed,
+        RestoreProblem::Conflict(..) => ExitStatus::Exists,
+        RestoreProblem::NotStored(_, error) => Failure::from(error).exit_status(),
+        RestoreProblem::NoMatch(_) => ExitStatus::NotFound,
+    }
+}
+
+/// Returns the more serious of two statuses. `Exists` is the least serious failure, so it never hides a missing file.
+fn worst_status(one: ExitStatus, other: ExitStatus) -> ExitStatus {
+    let rank = |status: &ExitStatus| match status {
+        ExitStatus::Done => 0,
+        ExitStatus::Exists => 1,
+        ExitStatus::NotFound => 2,
+        ExitStatus::NotReady => 3,
+        ExitStatus::Usage => 4,
+        ExitStatus::Failed => 5,
+        ExitStatus::Unreachable => 6,
+    };
+    std::cmp::max_by_key(one, other, rank)
+}
+
+fn create_text(report: &CreateReport) -> String {
+    let (bytes, copied_bytes) = (size(report.bytes), size(report.copied_bytes));
+    let parts = [
+        Some(format!(
+            "{} ({bytes}) saved, {} ({copied_bytes}) copied",
+            plural(report.files, "file"),
+            report.copied_files
+        )),
+        (report.values > 0).then(|| plural(report.values, "key-value entry")),
+        (report.removed_backups > 0).then(|| format!("{} removed", plural(report.removed_backups, "old backup"))),
+        (report.removed_blobs > 0).then(|| format!("{} removed", plural(report.removed_blobs, "old blob"))),
+        (report.unsaved_files > 0).then(|| format!("{} not saved", plural(report.unsaved_files, "file"))),
+        (!report.complete).then(|| "the backup is partial".to_owned()),
+    ];
+    parts.into_iter().flatten().collect::<Vec<_>>().join("; ")
+}
+
+fn verify_text(report: &VerifyReport) -> String {
+    let VerifyReport { backups, blobs, damaged_files, .. } = report;
+    let parts = [
+        Some(format!(
+            "{}, {} ({}); damaged: {damaged_files}",
+            plural(*backups, "backup"),
+            plural(*blobs, "blob"),
+            size(report.bytes)
+        )),
+        (!report.damaged_lists.is_empty()).then(|| format!("damaged lists: {}", report.damaged_lists.len())),
+        (!report.partial_lists.is_empty()).then(|| format!("partial backups: {}", report.partial_lists.len())),
+    ];
+    parts.into_iter().flatten().collect::<Vec<_>>().join("; ")
+}
+
+fn restore_text(report: &RestoreReport) -> String {
+    let RestoreReport { present, left, .. } = report;
+    let (files, bytes) = (plural(report.files, "file"), size(report.bytes));
+    let parents = report.directories.parents;
+    let parts = [
+        Some(format!("{files} ({bytes}) restored; {present} already present; {left} not restored")),
+        (parents > 0).then(|| format!("{} restored", plural(parents, "parent directory"))),
+        (report.values > 0).then(|| format!("{} restored", plural(report.values, "key-value entry"))),
+        (report.unsaved_files > 0).then(|| format!("{} missing from the backup", plural(report.unsaved_files, "file"))),
+        (report.changed_layouts > 0)
+            .then(|| format!("{} changed to the default layout", plural(report.changed_layouts, "file"))),
+        (!report.backups.is_empty()).then(|| format!("from {}", report.backups.join(", "))),
+    ];
+    parts.into_iter().flatten().collect::<Vec<_>>().join("; ")
+}
+
+fn prune_text(report: &PruneReport) -> String {
+    let PruneReport { backups, blobs, bytes, .. } = report;
+    let outcome = if report.removed { "were deleted" } else { "would be deleted; to delete them, add --yes" };
+    let (backup_count, blob_count) = (plural(backups.len() as u64, "backup"), plural(*blobs, "blob"));
+    let total = format!("{backup_count} and {blob_count} ({}) {outcome}", size(*bytes));
+    [backups.as_slice(), &[total]].concat().join("\n")
 }

@@ -10,9 +10,9 @@ use clap::{Args, Subcommand, ValueEnum};
 
 use crate::config_file::{self, ClientConfigFile};
 use crate::output::{ExitStatus, Failure, console};
-#[cfg(feature = "s3")]
-use crate::s3::GatewayConfig;
 use crate::server::{self, ServerConfig};
+#[cfg(feature = "s3")]
+use cairn_s3::GatewayConfig;
 use reference::reference;
 
 /// The settings of an S3 gateway that a client's file does not have.
@@ -123,7 +123,7 @@ async fn check(path: &Path) -> Result<ConfigKind, Failure> {
         ConfigKind::Master => preflight::master(&config_file::load_daemon(path, "master")?).await?,
         ConfigKind::Node => preflight::node(&config_file::load_daemon(path, "node")?).await?,
         #[cfg(feature = "s3")]
-        ConfigKind::Gateway => preflight::gateway(&GatewayConfig::load(path)?).await?,
+        ConfigKind::Gateway => preflight::gateway(&config_file::load_gateway(path)?).await?,
         #[cfg(not(feature = "s3"))]
         ConfigKind::Gateway => return Err(Failure::BuiltWithoutS3),
         ConfigKind::Server => server::check(ServerConfig::load(Some(path))?).await?,

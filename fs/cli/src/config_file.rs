@@ -78,6 +78,17 @@ pub(crate) fn load_daemon<T: DeserializeOwned + JsonSchema>(path: &Path, daemon:
     file.try_into().map_err(invalid)
 }
 
+/// Reads a gateway's file, applies the `CAIRN_S3_*` variables, and resolves relative paths.
+#[cfg(feature = "s3")]
+pub(crate) fn load_gateway(path: &Path) -> Result<cairn_s3::GatewayConfig, ConfigFileError> {
+    let mut config: cairn_s3::GatewayConfig = config_file::load_daemon(path, "s3")?;
+    let directory = path.parent().unwrap_or(Path::new(""));
+    for file in [&mut config.access_key, &mut config.tls_certificate, &mut config.tls_key].into_iter().flatten() {
+        *file = directory.join(&*file);
+    }
+    Ok(config)
+}
+
 /// Reads a configuration file. Fails if it is not UTF-8.
 pub(crate) fn read(path: &Path) -> Result<String, ConfigFileError> {
     let bytes = std::fs::read(path).map_err(|source| ConfigFileError::Unreadable { path: path.to_owned(), source })?;
@@ -167,5 +178,16 @@ mod tests {
         let error = load::<ClientConfigFile>(Path::new("/nowhere/cairn.toml")).unwrap_err();
         assert!(matches!(&error, ConfigFileError::Unreadable { .. }));
         assert!(error.to_string().contains("/nowhere/cairn.toml"), "{error}");
+    }
+
+    #[cfg(feature = "s3")]
+    #[test]
+    fn gateway_paths_are_relative_to_the_file() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("s3.toml");
+        std::fs::write(&path, "masters = 'a:1'\naccess_key = 'key.pem'\ntls_key = '/etc/tls.pem'").unwrap();
+        let config = super::load_gateway(&path).unwrap();
+        assert_eq!(config.access_key, Some(directory.path().join("key.pem")));
+        assert_eq!(config.tls_key.as_deref(), Some(Path::new("/etc/tls.pem")));
     }
 }

@@ -10,7 +10,6 @@ mod debug;
 mod dev;
 #[cfg(test)]
 mod help_examples;
-mod hex;
 mod leading_options;
 mod maintenance;
 mod master;
@@ -24,12 +23,10 @@ mod s3;
 mod security;
 mod server;
 mod service;
-mod sparse_file;
-mod special_file;
 mod time;
 
-#[cfg(any(test, fuzzing))]
-pub use backup::fuzz_target::fuzz_backup_list;
+#[cfg(fuzzing)]
+pub use cairn_backup::fuzz_backup_list;
 
 use std::io;
 use std::num::NonZeroUsize;

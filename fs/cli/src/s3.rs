@@ -1,21 +1,4 @@
-//! `cairn s3`: the daemon around the S3 operations of `cairn_s3`.
-
-#[cfg(feature = "s3")]
-mod client_socket;
-#[cfg(feature = "s3")]
-mod config;
-#[cfg(feature = "s3")]
-mod connection;
-#[cfg(feature = "s3")]
-mod daemon;
-#[cfg(feature = "s3")]
-mod error;
-#[cfg(feature = "s3")]
-mod listener;
-#[cfg(feature = "s3")]
-mod metrics;
-#[cfg(feature = "s3")]
-mod tls;
+//! `cairn s3`: runs the gateway of `cairn_s3` with logging, signals and monitoring.
 
 use std::path::PathBuf;
 
@@ -24,11 +7,6 @@ use clap::Args;
 
 use crate::output::{ExitStatus, Failure};
 use crate::service::LogArguments;
-#[cfg(feature = "s3")]
-pub(crate) use {config::GatewayConfig, error::GatewayError};
-
-/// The region that a gateway reports unless another is configured. S3 clients assume it by default.
-pub(crate) const DEFAULT_REGION: &str = "us-east-1";
 
 /// Arguments of `cairn s3`.
 #[derive(Debug, Args)]
@@ -63,15 +41,28 @@ impl S3Arguments {
 
     #[cfg(feature = "s3")]
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
-        use crate::service::{StopSignals, prepare_process};
+        use crate::config::preflight;
+        use crate::config_file;
+        use crate::monitoring::{GatewayMonitor, HttpServer};
+        use crate::service::{StopSignals, notify_ready, prepare_process};
 
         prepare_process()?;
-        let mut config = GatewayConfig::load(&self.config)?;
+        let mut config = config_file::load_gateway(&self.config)?;
         config.insecure |= self.insecure;
         config.public_http |= self.public_http;
         config.http = self.http.or(config.http);
         self.log.install()?;
-        Box::pin(daemon::run(&config, StopSignals::listen()?.first())).await?;
+        let signals = StopSignals::listen()?;
+        preflight::gateway(&config).await?;
+        let is_public = config.public_http || config.insecure;
+        let http = HttpServer::start(config.http.as_deref(), is_public, config.access_key.is_some()).await?;
+        let on_ready = |gateway, endpoint| {
+            if let Some(http) = &http {
+                http.started(GatewayMonitor { gateway, endpoint });
+            }
+            notify_ready();
+        };
+        Box::pin(cairn_s3::run(&config, on_ready, signals.first())).await?;
         Ok(ExitStatus::Done)
     }
 
@@ -79,5 +70,20 @@ impl S3Arguments {
     #[expect(clippy::unused_async, reason = "the signature is the same in every build")]
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
         Err(Failure::BuiltWithoutS3)
+    }
+}
+
+/// The systemd unit does not restart a gateway after a usage error.
+#[cfg(feature = "s3")]
+impl From<cairn_s3::GatewayError> for Failure {
+    fn from(error: cairn_s3::GatewayError) -> Self {
+        use cairn_s3::GatewayError;
+
+        match error {
+            GatewayError::Client(error) => Self::Client(error),
+            GatewayError::Credentials(_) | GatewayError::NotAdministrator(_) => Self::usage(error),
+            // An address or a certificate may appear after the gateway's first start.
+            GatewayError::Listen { .. } | GatewayError::Tls { .. } => Self::new(ExitStatus::Failed, error),
+        }
     }
 }

@@ -1,23 +1,27 @@
-//! Startup and shutdown of a gateway.
+//! The process around the S3 operations: its configuration, connections, startup and shutdown.
+
+mod client_socket;
+pub(crate) mod config;
+mod connection;
+pub(crate) mod error;
+mod listener;
+mod metrics;
+mod tls;
 
 use std::future::pending;
 use std::pin::pin;
 use std::time::Duration;
 
 use cairn_client::{Client, ClientError};
-use cairn_s3::Gateway;
 use futures_util::FutureExt;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use super::config::GatewayConfig;
-use super::connection::Server;
-use super::error::GatewayError;
-use super::listener::Listener;
-use crate::config::preflight;
-use crate::monitoring::{GatewayMonitor, HttpServer};
-use crate::output::Failure;
-use crate::service::systemd;
+use crate::gateway::Gateway;
+use config::GatewayConfig;
+use connection::Server;
+use error::GatewayError;
+use listener::Listener;
 
 /// Time that a starting gateway waits for the masters to accept its credentials. It then starts without that result.
 const FIRST_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
@@ -27,19 +31,25 @@ const CHECK_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// the systemd unit.
 const STOP_GRACE: Duration = Duration::from_secs(10);
 
-/// Runs a gateway until `stop` completes. Fails if it cannot start, or if the masters' first response refuses its
-/// credentials.
-pub(super) async fn run(config: &GatewayConfig, stop: impl Future<Output = ()>) -> Result<(), Failure> {
-    preflight::gateway(config).await?;
+/// Runs a gateway until `stop` completes, and calls `on_ready` with its URL once it listens. Fails if it cannot start,
+/// or if the masters' first response refuses its credentials. `config` must have passed [`GatewayConfig::check`].
+pub async fn run(
+    config: &GatewayConfig,
+    on_ready: impl FnOnce(Gateway, String),
+    stop: impl Future<Output = ()>,
+) -> Result<(), GatewayError> {
     let client = Client::open(config.client_options()?).await?;
-    let served = serve(config, Gateway::new(client.clone(), config.gateway_options()), stop).await;
+    let served = serve(config, Gateway::new(client.clone(), config.gateway_options()), on_ready, stop).await;
     client.close().await;
     served
 }
 
-async fn serve(config: &GatewayConfig, gateway: Gateway, stop: impl Future<Output = ()>) -> Result<(), Failure> {
-    let is_public = config.public_http || config.insecure;
-    let http = HttpServer::start(config.http.as_deref(), is_public, config.access_key.is_some()).await?;
+async fn serve(
+    config: &GatewayConfig,
+    gateway: Gateway,
+    on_ready: impl FnOnce(Gateway, String),
+    stop: impl Future<Output = ()>,
+) -> Result<(), GatewayError> {
     // After its result, a fused future stays pending.
     let mut checked = pin!(check_credentials(&gateway, config).fuse());
     if timeout(FIRST_CHECK_TIMEOUT, &mut checked).await.ok().transpose()?.is_none() {
@@ -52,10 +62,7 @@ async fn serve(config: &GatewayConfig, gateway: Gateway, stop: impl Future<Outpu
     let scheme = if tls.is_some() { "https" } else { "http" };
     let endpoint = format!("{scheme}://{}", listener.address().map_err(cannot_listen)?);
     tracing::info!(endpoint, "serving S3 requests");
-    if let Some(http) = &http {
-        http.started(GatewayMonitor::new(gateway.clone(), endpoint));
-    }
-    systemd::notify_ready();
+    on_ready(gateway.clone(), endpoint);
 
     let expire_uploads = async {
         gateway.clone().expire_uploads().await;
@@ -76,7 +83,7 @@ async fn serve(config: &GatewayConfig, gateway: Gateway, stop: impl Future<Outpu
 }
 
 /// Waits until an elected master accepts or refuses the gateway's credentials.
-async fn check_credentials(gateway: &Gateway, config: &GatewayConfig) -> Result<(), Failure> {
+async fn check_credentials(gateway: &Gateway, config: &GatewayConfig) -> Result<(), GatewayError> {
     let mut last_error = None;
     loop {
         match gateway.check_ready().await {
@@ -86,10 +93,10 @@ async fn check_credentials(gateway: &Gateway, config: &GatewayConfig) -> Result<
                     Some(file) => format!("{} is not an administrator's", file.display()),
                     None => "access_key is not set".to_owned(),
                 };
-                return Err(GatewayError::NotAdministrator(why).into());
+                return Err(GatewayError::NotAdministrator(why));
             }
             Err(ClientError::NotAuthenticated { .. }) if config.access_key.is_none() => {
-                return Err(GatewayError::NotAdministrator("access_key is not set".to_owned()).into());
+                return Err(GatewayError::NotAdministrator("access_key is not set".to_owned()));
             }
             Err(error @ ClientError::NotAuthenticated { .. }) => return Err(error.into()),
             Err(error) => {

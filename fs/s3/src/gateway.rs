@@ -31,7 +31,7 @@ const REFUSALS: [&str; 3] = ["AccessDenied", "InvalidAccessKeyId", "SignatureDoe
 
 /// An extension of each response: the name of the S3 operation, from a fixed set.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct OperationName(pub &'static str);
+pub(crate) struct OperationName(pub &'static str);
 
 /// Serves S3 requests. It stores nothing, so several may serve one cluster. Cloning is cheap.
 #[derive(Clone)]
@@ -43,7 +43,7 @@ pub struct Gateway {
 
 impl Gateway {
     /// Creates a gateway. In a secured cluster, `client` needs an administrator's credentials.
-    pub fn new(client: Client, options: GatewayOptions) -> Self {
+    pub(crate) fn new(client: Client, options: GatewayOptions) -> Self {
         let mut config = S3Config::default();
         config.xml_max_body_size = DOCUMENT_LIMIT_BYTES;
         let config = Arc::new(StaticConfigProvider::new(Arc::new(config)));
@@ -51,7 +51,7 @@ impl Gateway {
     }
 
     /// Responds to a request from `remote`.
-    pub async fn handle(&self, request: Request<Incoming>, remote: SocketAddr) -> Response<Body> {
+    pub(crate) async fn handle(&self, request: Request<Incoming>, remote: SocketAddr) -> Response<Body> {
         let (started, id) = (Instant::now(), format!("{:016X}", rand::random::<u64>()));
         let (head, body) = request.into_parts();
         // The query may hold a signature, so it is not logged.
@@ -134,14 +134,14 @@ impl Gateway {
     }
 
     /// Returns the response for a connection that is not served.
-    pub fn slow_down(why: &'static str) -> Response<Body> {
+    pub(crate) fn slow_down(why: &'static str) -> Response<Body> {
         let mut response = error_response(s3_error!(SlowDown, "{why}"));
         response.extensions_mut().insert(OperationName(OTHER_OPERATION));
         response
     }
 
     /// Deletes abandoned uploads at intervals, until the future is dropped.
-    pub async fn expire_uploads(self) {
+    pub(crate) async fn expire_uploads(self) {
         uploads::expiry::run(&self.store).await;
     }
 

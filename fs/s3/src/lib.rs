@@ -4,6 +4,7 @@
 //!
 //! | module | job |
 //! |---|---|
+//! | `daemon` | the configuration, TLS, connections, metrics, startup and shutdown |
 //! | `gateway` | takes an HTTP request through `s3s`, and logs it |
 //! | `exchange` | one request: the callbacks of `s3s` for secrets, admission and operations |
 //! | `buckets`, `uploads`, `objects` | the operations |
@@ -13,7 +14,10 @@
 //! | `model` | names, checksums, stored properties and conditions, without I/O |
 //! | `error` | S3 errors |
 
+#![allow(missing_docs, reason = "the crate is not part of the public API")]
+
 mod buckets;
+mod daemon;
 mod digest_repair;
 mod error;
 mod exchange;
@@ -25,6 +29,8 @@ mod response;
 mod store;
 mod uploads;
 
+pub use daemon::config::{GatewayConfig, InvalidConfig};
+pub use daemon::error::GatewayError;
+pub use daemon::run;
 pub use digest_repair::repair_digest;
-pub use gateway::{Gateway, OperationName};
-pub use store::GatewayOptions;
+pub use gateway::Gateway;

@@ -1,14 +1,16 @@
-//! Crash-safe file operations for the daemons and the command line: atomic replacement, directory syncs, and detection
-//! of truncated RocksDB manifests.
+//! Crash-safe file operations for the daemons and the command line: atomic replacement, directory syncs, sparse
+//! files, and detection of truncated RocksDB manifests.
 
 mod atomic_file;
 mod manifest_mark;
 mod manifest_watcher;
 mod replace_file;
+mod sparse_file;
 mod torn_record;
 
 pub use atomic_file::AtomicFile;
 pub use manifest_mark::{ManifestError, check_manifest, remove_manifest_mark};
 pub use manifest_watcher::ManifestWatcher;
 pub use replace_file::{DATA_DIR_MODE, create_data_dir, parent_of, replace_file, sync_dir};
+pub use sparse_file::{HoleCursor, Piece, append_hole};
 pub use torn_record::truncate_torn_record;

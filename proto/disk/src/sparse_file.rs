@@ -13,17 +13,18 @@ const STAT_BLOCK_BYTES: u64 = 512;
 
 /// A piece of a local file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Piece {
+pub enum Piece {
     /// This many bytes were read into the buffer.
     Data(usize),
     /// A hole of this length was skipped.
     Hole(u64),
+    /// The file has ended.
     End,
 }
 
 /// The position of a sequential reader among the holes of a local file.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct HoleCursor {
+pub struct HoleCursor {
     position: u64,
     /// The offset at which to look for the next hole.
     data_end: u64,
@@ -33,13 +34,13 @@ pub(crate) struct HoleCursor {
 impl HoleCursor {
     /// Creates a cursor at the start of a file. It looks for holes only if the file has fewer blocks than its size
     /// needs.
-    pub(crate) fn new(metadata: &Metadata) -> Self {
+    pub fn new(metadata: &Metadata) -> Self {
         let is_sparse = metadata.is_file() && metadata.blocks().saturating_mul(STAT_BLOCK_BYTES) < metadata.len();
         Self { position: 0, data_end: if is_sparse { 0 } else { u64::MAX }, size_bytes: metadata.len() }
     }
 
     /// Returns the next piece of `file`.
-    pub(crate) fn read(&mut self, file: &mut File, buffer: &mut [u8]) -> io::Result<Piece> {
+    pub fn read(&mut self, file: &mut File, buffer: &mut [u8]) -> io::Result<Piece> {
         if let Some(hole) = self.skip_hole(file.as_fd())? {
             return Ok(hole);
         }
@@ -48,7 +49,7 @@ impl HoleCursor {
     }
 
     /// Like [`Self::read`], for an asynchronous file.
-    pub(crate) async fn read_async(&mut self, file: &mut tokio::fs::File, buffer: &mut [u8]) -> io::Result<Piece> {
+    pub async fn read_async(&mut self, file: &mut tokio::fs::File, buffer: &mut [u8]) -> io::Result<Piece> {
         // No read is in flight and the file has buffered nothing, so its descriptor's offset is the reader's position.
         if let Some(hole) = self.skip_hole(file.as_fd())? {
             return Ok(hole);
@@ -88,7 +89,7 @@ impl HoleCursor {
 }
 
 /// Appends a hole to a regular file that is written sequentially.
-pub(crate) fn append_hole(mut file: &File, length: u64) -> io::Result<()> {
+pub fn append_hole(mut file: &File, length: u64) -> io::Result<()> {
     let end = file.stream_position()?.saturating_add(length);
     file.set_len(end)?;
     file.seek(SeekFrom::Start(end)).map(drop)

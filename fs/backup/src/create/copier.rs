@@ -10,21 +10,19 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use cairn_client::{Client, ClientError, FoundBlob, KeyView};
-use cairn_disk::{AtomicFile, create_data_dir, parent_of};
+use cairn_disk::{AtomicFile, append_hole, create_data_dir, parent_of};
 use cairn_proto::records::Key;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use serde::{Deserialize, Serialize};
 
-use super::directory::BackupDirectory;
-use super::fingerprint::CopyError;
 use super::key_snapshot::{KeySnapshot, LIST_PAGE_SIZE, ListedEntry};
-use super::list_format::Unsaved;
-use super::report::affects_every_key;
-use super::saved_file::SavedFile;
-use super::scope::Scope;
-use super::sorter::{SortedRecords, Sorter};
-use crate::output::{Failure, console};
-use crate::sparse_file::append_hole;
+use crate::directory::BackupDirectory;
+use crate::error::{BackupError, affects_every_key};
+use crate::fingerprint::CopyError;
+use crate::list::format::Unsaved;
+use crate::list::saved_file::SavedFile;
+use crate::scope::Scope;
+use crate::sorter::{SortedRecords, Sorter};
 
 /// Number of files saved concurrently. Copying small files is dominated by request latency.
 const CONCURRENT_FILES: usize = 16;
@@ -72,8 +70,8 @@ impl Copier<'_> {
     /// backup directory.
     pub(super) async fn save_all(
         &self,
-        mut record: impl FnMut(CopyOutcome) -> Result<(), Failure>,
-    ) -> Result<(), Failure> {
+        mut record: impl FnMut(CopyOutcome) -> Result<(), BackupError>,
+    ) -> Result<(), BackupError> {
         let snapshot = match self.client.view().hold(self.scope.start()).await {
             // The right to read one key is not enough for a snapshot.
             Err(ClientError::AccessDenied { .. }) => None,
@@ -91,8 +89,8 @@ impl Copier<'_> {
     async fn save_snapshot(
         &self,
         snapshot: &KeyView,
-        record: &mut impl FnMut(CopyOutcome) -> Result<(), Failure>,
-    ) -> Result<(), Failure> {
+        record: &mut impl FnMut(CopyOutcome) -> Result<(), BackupError>,
+    ) -> Result<(), BackupError> {
         let save = async |key: Key| {
             let saved = async {
                 let found = snapshot.look_up(&key).await?;
@@ -114,7 +112,10 @@ impl Copier<'_> {
         }
     }
 
-    async fn save_current(&self, mut record: impl FnMut(CopyOutcome) -> Result<(), Failure>) -> Result<(), Failure> {
+    async fn save_current(
+        &self,
+        mut record: impl FnMut(CopyOutcome) -> Result<(), BackupError>,
+    ) -> Result<(), BackupError> {
         let job = |(key, entry): (String, ListedEntry)| CopyJob { key: key.clone(), source: Some((key, entry)) };
         let mut moved = self.run(self.snapshot().await?.map(|listed| listed.map(job)), &mut record).await?;
         for _ in 0..MAX_SEARCH_ROUNDS {
@@ -136,16 +137,16 @@ impl Copier<'_> {
         Ok(())
     }
 
-    async fn snapshot(&self) -> Result<KeySnapshot, Failure> {
+    async fn snapshot(&self) -> Result<KeySnapshot, BackupError> {
         KeySnapshot::read(self.client, self.scope, self.directory.root()).await
     }
 
     /// Runs the copy jobs and returns the jobs whose files were renamed.
     async fn run(
         &self,
-        jobs: impl Iterator<Item = Result<CopyJob, Failure>>,
-        record: &mut impl FnMut(CopyOutcome) -> Result<(), Failure>,
-    ) -> Result<Sorter<(u64, JoinRecord)>, Failure> {
+        jobs: impl Iterator<Item = Result<CopyJob, BackupError>>,
+        record: &mut impl FnMut(CopyOutcome) -> Result<(), BackupError>,
+    ) -> Result<Sorter<(u64, JoinRecord)>, BackupError> {
         let mut moved = Sorter::new(self.directory.root());
         let attempts = stream::iter(jobs).map(|job| async { self.attempt(job?).await });
         let mut attempts = pin!(attempts.buffer_unordered(CONCURRENT_FILES));
@@ -159,7 +160,7 @@ impl Copier<'_> {
         Ok(moved)
     }
 
-    async fn attempt(&self, job: CopyJob) -> Result<CopyAttempt, Failure> {
+    async fn attempt(&self, job: CopyJob) -> Result<CopyAttempt, BackupError> {
         let attempt = async {
             Ok(match (self.find(&job).await?, &job.source) {
                 (Some(found), _) => CopyAttempt::Finished(self.save(&job.key, found).await?),
@@ -187,17 +188,15 @@ impl Copier<'_> {
     }
 
     /// Ensures that the backup directory has an intact copy of the blob. An existing copy is verified in full.
-    async fn save(&self, key: &str, found: FoundBlob) -> Result<CopyOutcome, Failure> {
+    async fn save(&self, key: &str, found: FoundBlob) -> Result<CopyOutcome, BackupError> {
         let file = SavedFile::of(key, &found);
         let path = self.directory.blob(&file.uuid);
         match file.fingerprint().check_copy_in_background(&path).await {
             Ok(()) => return Ok(CopyOutcome::Reused(file)),
             Err(CopyError::Unreadable(error)) if error.kind() == io::ErrorKind::NotFound => {}
             Err(fault) => {
-                console::message(format_args!(
-                    "cairn: backup create {key:?}: {}: {fault}; copying again",
-                    path.display()
-                ));
+                self.directory
+                    .notify(format_args!("backup create {key:?}: {}: {fault}; copying again", path.display()));
             }
         }
         // Skip unreadable files now; otherwise each read would wait for its full timeout.
@@ -210,28 +209,28 @@ impl Copier<'_> {
     }
 
     /// Downloads the blob to `path`. The file appears only after it is verified and synced.
-    async fn download(&self, found: FoundBlob, path: &Path) -> Result<(), Failure> {
+    async fn download(&self, found: FoundBlob, path: &Path) -> Result<(), BackupError> {
         let draft = create_data_dir(parent_of(path)).and_then(|()| AtomicFile::create(path));
-        let mut draft = draft.map_err(Failure::file("create", path))?;
+        let mut draft = draft.map_err(BackupError::file("create", path))?;
         let reader = self.client.reader(Arc::new(found));
         let mut rows = reader.verified_rows();
         loop {
             match rows.skip_hole() {
                 0 => {}
-                length => append_hole(draft.as_file(), length).map_err(Failure::file("extend", path))?,
+                length => append_hole(draft.as_file(), length).map_err(BackupError::file("extend", path))?,
             }
             let Some(row) = rows.next().await? else { break };
-            draft.write_all(&row).map_err(Failure::file("write", path))?;
+            draft.write_all(&row).map_err(BackupError::file("write", path))?;
         }
         let published = tokio::task::spawn_blocking(move || draft.as_file().sync_data().and_then(|()| draft.publish()));
-        published.await.unwrap_or_else(|error| Err(error.into())).map_err(Failure::file("write", path))
+        published.await.unwrap_or_else(|error| Err(error.into())).map_err(BackupError::file("write", path))
     }
 }
 
 /// Turns a failure that concerns only `key` into an outcome, so that the backup continues.
-fn unsaved(key: String, failure: Failure) -> Result<CopyOutcome, Failure> {
+fn unsaved(key: String, failure: BackupError) -> Result<CopyOutcome, BackupError> {
     match failure {
-        Failure::Client(error) if !affects_every_key(&error) => {
+        BackupError::Client(error) if !affects_every_key(&error) => {
             Ok(CopyOutcome::Unsaved(Unsaved { key: Some(key), why: error.to_string() }))
         }
         failure => Err(failure),
@@ -239,7 +238,7 @@ fn unsaved(key: String, failure: Failure) -> Result<CopyOutcome, Failure> {
 }
 
 /// Returns a copy job for each moved file. The job's source is the file's current key, if the file still exists.
-fn relocate_jobs(places: SortedRecords<(u64, JoinRecord)>) -> impl Iterator<Item = Result<CopyJob, Failure>> {
+fn relocate_jobs(places: SortedRecords<(u64, JoinRecord)>) -> impl Iterator<Item = Result<CopyJob, BackupError>> {
     let mut current = None;
     places.filter_map(move |place| match place {
         Ok((_, JoinRecord::Current(key, entry))) => {

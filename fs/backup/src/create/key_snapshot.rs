@@ -13,9 +13,9 @@ use cairn_proto::records::{Attributes, Key, KeyEntry};
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
-use super::scope::Scope;
-use super::sorter::{SortedRecords, Sorter};
-use crate::output::Failure;
+use crate::error::BackupError;
+use crate::scope::Scope;
+use crate::sorter::{SortedRecords, Sorter};
 
 /// Number of keys per list request.
 pub(super) const LIST_PAGE_SIZE: u32 = 1000;
@@ -46,21 +46,21 @@ pub(super) struct KeySnapshot(SortedRecords<Version>);
 
 impl KeySnapshot {
     /// Takes a snapshot of the keys in `scope`. Temporary files are created in `scratch`.
-    pub(super) async fn read(client: &Client, scope: &Scope, scratch: &Path) -> Result<Self, Failure> {
+    pub(super) async fn read(client: &Client, scope: &Scope, scratch: &Path) -> Result<Self, BackupError> {
         for _ in 0..LISTING_ATTEMPTS {
             let mut versions = Sorter::new(scratch);
             if collect(client, &scope.pattern(), &mut versions).await? {
                 return Ok(Self(versions.finish()?));
             }
         }
-        Err(Failure::NotReady(format!(
+        Err(BackupError::NotReady(format!(
             "keys changed too fast for a consistent listing ({LISTING_ATTEMPTS} attempts); retry under less load"
         )))
     }
 }
 
 /// Adds listed entries and concurrent changes to `versions`. Returns false if the watch missed changes.
-async fn collect(client: &Client, pattern: &str, versions: &mut Sorter<Version>) -> Result<bool, Failure> {
+async fn collect(client: &Client, pattern: &str, versions: &mut Sorter<Version>) -> Result<bool, BackupError> {
     let mut watch = client.watch(pattern);
     let WatchEvent::Begun { applied_index: mut position } = next_event(&mut watch).await? else { return Ok(false) };
     let mut after: Option<Key> = None;
@@ -92,14 +92,15 @@ async fn collect(client: &Client, pattern: &str, versions: &mut Sorter<Version>)
     Ok(true)
 }
 
-async fn next_event(watch: &mut KeyWatch) -> Result<WatchEvent, Failure> {
-    let silent =
-        |_| Failure::NotReady(format!("timed out after {WATCH_TIMEOUT:?} waiting for a watch event from the masters"));
+async fn next_event(watch: &mut KeyWatch) -> Result<WatchEvent, BackupError> {
+    let silent = |_| {
+        BackupError::NotReady(format!("timed out after {WATCH_TIMEOUT:?} waiting for a watch event from the masters"))
+    };
     Ok(timeout(WATCH_TIMEOUT, watch.next()).await.map_err(silent)??)
 }
 
 /// Records the changes of an event and advances `position`. Returns false if the watch missed changes.
-fn apply(event: WatchEvent, versions: &mut Sorter<Version>, position: &mut u64) -> Result<bool, Failure> {
+fn apply(event: WatchEvent, versions: &mut Sorter<Version>, position: &mut u64) -> Result<bool, BackupError> {
     match event {
         WatchEvent::Changes { changes, applied_index } => {
             for change in changes {
@@ -115,7 +116,7 @@ fn apply(event: WatchEvent, versions: &mut Sorter<Version>, position: &mut u64) 
 }
 
 impl Iterator for KeySnapshot {
-    type Item = Result<(String, ListedEntry), Failure>;
+    type Item = Result<(String, ListedEntry), BackupError>;
 
     fn next(&mut self) -> Option<Self::Item> {
         loop {

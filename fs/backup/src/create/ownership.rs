@@ -7,11 +7,11 @@ use cairn_client::Client;
 use cairn_disk::{AtomicFile, sync_dir};
 use cairn_proto::ids::ClusterId;
 
-use super::directory::BackupDirectory;
 use super::key_snapshot::LIST_PAGE_SIZE;
-use super::list_reader::ListInfo;
-use super::scope::Scope;
-use crate::output::Failure;
+use crate::directory::BackupDirectory;
+use crate::error::BackupError;
+use crate::list::reader::ListInfo;
+use crate::scope::Scope;
 
 /// Name of the file that holds the id of the owning cluster.
 const OWNER_FILE: &str = "cluster";
@@ -24,9 +24,9 @@ pub(super) async fn claim(
     cluster: ClusterId,
     scope: &Scope,
     switch_to: Option<ClusterId>,
-) -> Result<(), Failure> {
+) -> Result<(), BackupError> {
     if let Some(named) = switch_to.filter(|named| *named != cluster) {
-        return Err(directory.failure(format!(
+        return Err(directory.error(format!(
             "--switch-to names cluster {named}, but the masters belong to cluster {cluster}; check --masters"
         )));
     }
@@ -38,7 +38,7 @@ pub(super) async fn claim(
         let lists = directory.lists()?;
         let from_lists = || lists.iter().find_map(|list| ListInfo::read(list).header?.cluster.parse().ok());
         let refuse = |fault: String| {
-            directory.failure(format!(
+            directory.error(format!(
                 "{fault}; nothing was changed. Use another directory, or restore the files first and then continue \
                  here with --switch-to {cluster}"
             ))
@@ -61,16 +61,16 @@ pub(super) async fn claim(
 
 /// Reads the owning cluster's id. Returns `None` if the owner file is missing or damaged; the caller then uses the list
 /// headers.
-fn recorded_owner(directory: &BackupDirectory) -> Result<Option<ClusterId>, Failure> {
+fn recorded_owner(directory: &BackupDirectory) -> Result<Option<ClusterId>, BackupError> {
     let path = directory.root().join(OWNER_FILE);
     match fs::read(&path) {
         Ok(bytes) => Ok(String::from_utf8_lossy(&bytes).trim().parse().ok()),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(Failure::file("read", path)(error)),
+        Err(error) => Err(BackupError::file("read", path)(error)),
     }
 }
 
-fn record_owner(directory: &BackupDirectory, cluster: ClusterId) -> Result<(), Failure> {
+fn record_owner(directory: &BackupDirectory, cluster: ClusterId) -> Result<(), BackupError> {
     let path = directory.root().join(OWNER_FILE);
     let write = || {
         let mut draft = AtomicFile::create(&path)?;
@@ -79,12 +79,12 @@ fn record_owner(directory: &BackupDirectory, cluster: ClusterId) -> Result<(), F
         draft.publish()?;
         sync_dir(directory.root())
     };
-    write().map_err(Failure::file("write", &path))
+    write().map_err(BackupError::file("write", &path))
 }
 
 /// Returns true if the directory has a copy of one of the cluster's blobs. Blob ids are unique and a restore assigns
 /// new ones, so such a copy came from this cluster.
-async fn shares_a_blob(directory: &BackupDirectory, client: &Client, scope: &Scope) -> Result<bool, Failure> {
+async fn shares_a_blob(directory: &BackupDirectory, client: &Client, scope: &Scope) -> Result<bool, BackupError> {
     let mut after = None;
     loop {
         let page = client.list(&scope.pattern(), after.as_ref(), LIST_PAGE_SIZE).await?;

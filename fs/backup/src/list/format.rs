@@ -5,25 +5,24 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::saved_file::SavedFile;
-use super::scope::Scope;
-use crate::hex::{from_hex, to_hex};
+use super::saved_file::{SavedFile, from_hex, to_hex};
+use crate::scope::Scope;
 
 /// The list format version that new backups use.
-pub(super) const FORMAT: u32 = 2;
+pub(crate) const FORMAT: u32 = 2;
 
 /// The first line of a list.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Header {
-    pub(super) format: u32,
-    pub(super) cluster: String,
-    pub(super) scope: Scope,
+pub(crate) struct Header {
+    pub(crate) format: u32,
+    pub(crate) cluster: String,
+    pub(crate) scope: Scope,
 }
 
 /// A data line of a backup list, between the header and the checksum.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(super) enum Record {
+pub(crate) enum Record {
     /// An entry of the key-value service.
     Value(SavedValue),
     /// Data that could not be backed up.
@@ -36,28 +35,28 @@ pub(super) enum Record {
 /// The header or trailer line of a format 2 list.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(super) enum Frame {
+pub(crate) enum Frame {
     Backup(Header),
     End { blake3: String },
 }
 
 /// An entry of the key-value service.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct SavedValue {
-    pub(super) key: String,
+pub(crate) struct SavedValue {
+    pub(crate) key: String,
     hex: String,
 }
 
 /// A record of data that could not be saved. Its presence marks the backup as partial.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Unsaved {
+pub(crate) struct Unsaved {
     /// The affected key, or `None` if any key in the backup's scope may be affected.
-    pub(super) key: Option<String>,
-    pub(super) why: String,
+    pub(crate) key: Option<String>,
+    pub(crate) why: String,
 }
 
 impl Record {
-    pub(super) fn key(&self) -> Option<&str> {
+    pub(crate) fn key(&self) -> Option<&str> {
         match self {
             Self::File(file) => Some(&file.key),
             Self::Value(value) => Some(&value.key),
@@ -67,12 +66,12 @@ impl Record {
 }
 
 impl SavedValue {
-    pub(super) fn new(key: String, value: &[u8]) -> Self {
+    pub(crate) fn new(key: String, value: &[u8]) -> Self {
         Self { key, hex: to_hex(value) }
     }
 
     /// Decodes the value. Fails with the reason if it is not hexadecimal.
-    pub(super) fn bytes(&self) -> Result<Vec<u8>, String> {
+    pub(crate) fn bytes(&self) -> Result<Vec<u8>, String> {
         from_hex(&self.hex).ok_or_else(|| format!("the value of {:?} is not hexadecimal", self.key))
     }
 }

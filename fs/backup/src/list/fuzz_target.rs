@@ -1,7 +1,7 @@
 //! Fuzz target for the backup list parser.
 
-use super::list_format::Record;
-use super::list_reader::ListReader;
+use super::format::Record;
+use super::reader::ListReader;
 
 /// Parses `input` as a backup list and processes each record as `verify` and `restore` do. The input also serves as the
 /// contents of every file.

@@ -6,10 +6,10 @@ use std::path::{Path, PathBuf};
 
 use cairn_proto::VALUE_LIMIT_BYTES;
 
-use super::list_format::{FORMAT, Frame, Header, Record};
+use super::format::{FORMAT, Frame, Header, Record};
 use super::saved_file::SavedFile;
-use super::scope::Scope;
-use crate::output::Failure;
+use crate::error::BackupError;
+use crate::scope::Scope;
 
 /// Maximum line length: enough for a hex-encoded value and its key.
 const LINE_LIMIT_BYTES: u64 = 3 * VALUE_LIMIT_BYTES as u64;
@@ -18,7 +18,7 @@ const LINE_LIMIT_BYTES: u64 = 3 * VALUE_LIMIT_BYTES as u64;
 ///
 /// A wrong or missing checksum is reported as the last item, so validate the list with [`ListInfo::read`] before acting
 /// on a record.
-pub(super) struct ListReader {
+pub(crate) struct ListReader {
     path: PathBuf,
     input: BufReader<File>,
     checksum: blake3::Hasher,
@@ -29,24 +29,24 @@ pub(super) struct ListReader {
 
 /// A summary of a backup list, produced by reading and validating the whole file.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct ListInfo {
-    pub(super) path: PathBuf,
+pub(crate) struct ListInfo {
+    pub(crate) path: PathBuf,
     /// The list's header. `None` in format 1, or if the first line is damaged.
-    pub(super) header: Option<Header>,
+    pub(crate) header: Option<Header>,
     /// The first error found, as a message that includes the list's path.
-    pub(super) damage: Option<String>,
+    pub(crate) damage: Option<String>,
     /// Whether the backup failed to save some data.
-    pub(super) is_partial: bool,
+    pub(crate) is_partial: bool,
 }
 
 impl ListInfo {
-    pub(super) fn read(path: &Path) -> Self {
+    pub(crate) fn read(path: &Path) -> Self {
         let mut info = Self { path: path.to_owned(), header: None, damage: None, is_partial: false };
         let mut read = || {
             let mut reader = ListReader::open(path)?;
             let outcome = reader.try_for_each(|record| {
                 info.is_partial |= matches!(record?, Record::Unsaved(_));
-                Ok::<_, Failure>(())
+                Ok::<_, BackupError>(())
             });
             info.header = reader.header;
             outcome
@@ -55,20 +55,20 @@ impl ListInfo {
         info
     }
 
-    pub(super) fn scope(&self) -> &Scope {
+    pub(crate) fn scope(&self) -> &Scope {
         self.header.as_ref().map_or(&Scope::All, |header| &header.scope)
     }
 }
 
 impl ListReader {
-    pub(super) fn open(path: &Path) -> Result<Self, Failure> {
-        let input = BufReader::new(File::open(path).map_err(Failure::file("open", path))?);
+    pub(crate) fn open(path: &Path) -> Result<Self, BackupError> {
+        let input = BufReader::new(File::open(path).map_err(BackupError::file("open", path))?);
         let checksum = blake3::Hasher::new();
         Ok(Self { path: path.to_owned(), input, checksum, lines: 0, header: None, is_finished: false })
     }
 
     /// Returns an iterator over only the file records.
-    pub(super) fn files(self) -> impl Iterator<Item = Result<SavedFile, Failure>> {
+    pub(crate) fn files(self) -> impl Iterator<Item = Result<SavedFile, BackupError>> {
         self.filter_map(|record| match record {
             Ok(Record::File(file)) => Some(Ok(file)),
             Ok(Record::Value(_) | Record::Unsaved(_)) => None,
@@ -77,11 +77,11 @@ impl ListReader {
     }
 
     /// Reads one line. Returns `None` for a line that is not a record, and at the end.
-    fn read_line(&mut self) -> Result<Option<Record>, Failure> {
+    fn read_line(&mut self) -> Result<Option<Record>, BackupError> {
         let mut line = Vec::new();
         let read = (&mut self.input).take(LINE_LIMIT_BYTES).read_until(b'\n', &mut line);
         self.is_finished = !matches!(read, Ok(1..));
-        read.map_err(|error| Failure::file("read", &self.path)(error))?;
+        read.map_err(|error| BackupError::file("read", &self.path)(error))?;
         if line.is_empty() {
             return match (self.lines, &self.header) {
                 (0, _) => Err(self.damaged("the file is empty")),
@@ -132,13 +132,13 @@ impl ListReader {
         }
     }
 
-    fn damaged(&self, why: &str) -> Failure {
-        Failure::Backup { path: self.path.clone(), why: format!("the list is damaged: {why}") }
+    fn damaged(&self, why: &str) -> BackupError {
+        BackupError::Unusable { path: self.path.clone(), why: format!("the list is damaged: {why}") }
     }
 }
 
 impl Iterator for ListReader {
-    type Item = Result<Record, Failure>;
+    type Item = Result<Record, BackupError>;
 
     fn next(&mut self) -> Option<Self::Item> {
         while !self.is_finished {
@@ -157,10 +157,10 @@ mod tests {
     use cairn_proto::ids::BlobId;
 
     use super::{ListInfo, ListReader};
-    use crate::backup::list_format::{Record, SavedValue, Unsaved};
-    use crate::backup::list_writer::ListWriter;
-    use crate::backup::saved_file::SavedFile;
-    use crate::backup::scope::Scope;
+    use crate::list::format::{Record, SavedValue, Unsaved};
+    use crate::list::saved_file::SavedFile;
+    use crate::list::writer::ListWriter;
+    use crate::scope::Scope;
 
     #[test]
     fn list_round_trips_and_corruption_is_detected() {

@@ -1,5 +1,7 @@
 //! The file record of a backup list.
 
+use std::fmt::Write;
+
 use cairn_client::FoundBlob;
 use cairn_codec::{InvalidLayout, Layout};
 use cairn_proto::ids::BlobId;
@@ -7,17 +9,15 @@ use cairn_proto::records::{Attributes, ETag, FileKind, Key, LINK_TARGET_LIMIT_BY
 use cairn_proto::wire;
 use serde::{Deserialize, Serialize};
 
-use super::fingerprint::Fingerprint;
-use crate::hex::{from_hex, to_hex};
-use crate::special_file::SpecialFile;
+use crate::fingerprint::Fingerprint;
 
 /// The metadata of one file in a backup.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct SavedFile {
-    pub(super) key: String,
-    pub(super) uuid: String,
-    pub(super) size: u64,
+pub(crate) struct SavedFile {
+    pub(crate) key: String,
+    pub(crate) uuid: String,
+    pub(crate) size: u64,
     mode: u32,
     uid: u32,
     gid: u32,
@@ -55,7 +55,7 @@ struct SavedLayout {
 }
 
 impl SavedFile {
-    pub(super) fn of(key: &str, found: &FoundBlob) -> Self {
+    pub(crate) fn of(key: &str, found: &FoundBlob) -> Self {
         let attributes = found.entry().attributes;
         let Fingerprint { size, digest, row_bytes } = Fingerprint::of(found);
         let layout = found.layout().map(wire_layout).map(|layout| SavedLayout {
@@ -87,7 +87,7 @@ impl SavedFile {
     }
 
     /// Validates the key, blob id, attributes and layout. Returns the reason if a restore would refuse the record.
-    pub(super) fn validate(&self) -> Result<(), String> {
+    pub(crate) fn validate(&self) -> Result<(), String> {
         Key::check(&self.key).map_err(|error| error.to_string())?;
         self.uuid.parse::<BlobId>().map_err(|error| format!("invalid blob id: {error}"))?;
         Attributes::try_from(wire::Attributes::from(self.attributes())).map_err(|error| error.to_string())?;
@@ -102,7 +102,7 @@ impl SavedFile {
         self.layout().map(drop).map_err(|error| error.to_string())
     }
 
-    pub(super) fn attributes(&self) -> Attributes {
+    pub(crate) fn attributes(&self) -> Attributes {
         let attributes = Attributes {
             mode: self.mode,
             uid: self.uid,
@@ -115,7 +115,7 @@ impl SavedFile {
     }
 
     /// Decodes the extended attributes. Fails with the reason if they are invalid.
-    pub(super) fn user_attributes(&self) -> Result<UserAttributes, String> {
+    pub(crate) fn user_attributes(&self) -> Result<UserAttributes, String> {
         let decode = |saved: &SavedAttribute| {
             Some(wire::UserAttribute { name: from_hex(&saved.name_hex)?.into(), value: from_hex(&saved.hex)?.into() })
         };
@@ -125,25 +125,25 @@ impl SavedFile {
     }
 
     /// Decodes the ETag of a file that was written through S3. Fails with the reason if it is invalid.
-    pub(super) fn etag(&self) -> Result<Option<ETag>, String> {
+    pub(crate) fn etag(&self) -> Result<Option<ETag>, String> {
         self.etag.as_deref().map(str::parse::<ETag>).transpose().map_err(|error| error.to_string())
     }
 
-    pub(super) fn layout(&self) -> Result<Option<Layout>, InvalidLayout> {
+    pub(crate) fn layout(&self) -> Result<Option<Layout>, InvalidLayout> {
         self.layout.map(|saved| Layout::new(saved.data, saved.code, saved.cell_bytes, saved.stripe_bytes)).transpose()
     }
 
-    pub(super) fn has_layout(&self) -> bool {
+    pub(crate) fn has_layout(&self) -> bool {
         self.layout.is_some()
     }
 
-    pub(super) fn fingerprint(&self) -> Fingerprint {
+    pub(crate) fn fingerprint(&self) -> Fingerprint {
         Fingerprint { size: self.size, digest: self.digest.clone(), row_bytes: self.row_bytes }
     }
 
     /// Returns a valid record for tests. Its digest matches no data.
     #[cfg(test)]
-    pub(super) fn example(key: &str, blob: BlobId) -> Self {
+    pub(crate) fn example(key: &str, blob: BlobId) -> Self {
         Self {
             key: key.to_owned(),
             uuid: blob.to_string(),
@@ -162,4 +162,47 @@ impl SavedFile {
             etag: None,
         }
     }
+}
+
+/// The type of a special file, as the field `special` of JSON output and backup lists names it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum SpecialFile {
+    Fifo,
+    Socket,
+}
+
+impl SpecialFile {
+    pub fn of(attributes: &Attributes) -> Option<Self> {
+        [Self::Fifo, Self::Socket].into_iter().find(|special| special.kind() == attributes.kind())
+    }
+
+    pub const fn kind(self) -> FileKind {
+        match self {
+            Self::Fifo => FileKind::Fifo,
+            Self::Socket => FileKind::Socket,
+        }
+    }
+
+    /// Returns the name of the type in messages.
+    pub const fn noun(self) -> &'static str {
+        match self {
+            Self::Fifo => "FIFO",
+            Self::Socket => "socket",
+        }
+    }
+}
+
+/// Encodes bytes for JSON.
+pub fn to_hex(bytes: &[u8]) -> String {
+    let mut hex = String::with_capacity(2 * bytes.len());
+    for byte in bytes {
+        write!(hex, "{byte:02x}").expect("writing to a string cannot fail");
+    }
+    hex
+}
+
+/// Decodes the output of [`to_hex`]. Returns `None` if `hex` is not hexadecimal.
+pub(crate) fn from_hex(hex: &str) -> Option<Vec<u8>> {
+    (0..hex.len()).step_by(2).map(|start| u8::from_str_radix(hex.get(start..start + 2)?, 16).ok()).collect()
 }

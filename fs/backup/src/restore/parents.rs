@@ -4,27 +4,25 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use cairn_client::{Client, ClientError, Precondition};
-use cairn_proto::records::{Attributes, DEFAULT_OWNER, DELIMITER, Key, prefix_pattern};
+use cairn_proto::records::{Attributes, CLOSED_MODE, DEFAULT_OWNER, Key, parent_markers, prefix_pattern};
 use serde::Serialize;
 
-use super::list_reader::{ListInfo, ListReader};
-use super::restore_plan::RestorePlan;
+use super::plan::RestorePlan;
 use super::restorer::{RestoreOutcome, Restorer};
-use super::saved_file::SavedFile;
-use super::scope::Scope;
-use crate::output::{Failure, console};
-
-/// The mode of a directory whose attributes are unknown.
-const CLOSED_MODE: u32 = 0o700;
+use crate::directory::BackupDirectory;
+use crate::error::BackupError;
+use crate::list::reader::{ListInfo, ListReader};
+use crate::list::saved_file::SavedFile;
+use crate::scope::Scope;
 
 /// Markers by key, each with the attributes that it gets if no backup has its own.
 type Placeholders = BTreeMap<String, Attributes>;
 
 /// The part of the output of `backup restore --json` that describes parent directories.
 #[derive(Debug, Default, Serialize)]
-pub(super) struct RestoredParents {
+pub struct RestoredParents {
     /// Number of markers that were restored from a backup.
-    pub(super) parents: u64,
+    pub parents: u64,
     /// Markers that were created with mode 700, because no backup covers them.
     closed_directories: Vec<String>,
 }
@@ -35,27 +33,27 @@ pub(super) async fn restore_parents(
     plan: &RestorePlan,
     lists: &[PathBuf],
     wanted: &Scope,
-) -> Result<RestoredParents, Failure> {
+) -> Result<RestoredParents, BackupError> {
     let (restorer, mut report) = (Restorer { overwrite: false, ..*restorer }, RestoredParents::default());
-    let mut missing = Placeholders::new();
+    let (directory, mut missing) = (restorer.directory, Placeholders::new());
     for (key, attributes) in unselected_parents(plan, wanted)? {
         let entry = restorer.client.entry(&Key::try_from(key.as_str())?).await;
-        if unless_denied(&key, entry.map_err(Failure::from))?.is_some_and(|entry| entry.is_none()) {
+        if unless_denied(directory, &key, entry.map_err(BackupError::from))?.is_some_and(|entry| entry.is_none()) {
             missing.insert(key, attributes);
         }
     }
     let saved = take_saved(lists, &mut missing)?;
     // Innermost last, because a marker makes the directories above it exist.
     for (key, attributes) in missing {
-        if unless_denied(&key, close_if_absent(restorer.client, &key, attributes).await)? == Some(true) {
-            console::message(format_args!(
-                "cairn: backup restore: no backup covers {key:?}, so it has mode 700; change it with chown and chmod"
+        if unless_denied(directory, &key, close_if_absent(restorer.client, &key, attributes).await)? == Some(true) {
+            directory.notify(format_args!(
+                "backup restore: no backup covers {key:?}, so it has mode 700; change it with chown and chmod"
             ));
             report.closed_directories.push(key);
         }
     }
     for marker in saved {
-        let outcome = unless_denied(&marker.key, restorer.store_file(&marker).await)?;
+        let outcome = unless_denied(directory, &marker.key, restorer.store_file(&marker).await)?;
         report.parents += u64::from(matches!(outcome, Some(RestoreOutcome::StoredFile { .. })));
     }
     Ok(report)
@@ -63,12 +61,11 @@ pub(super) async fn restore_parents(
 
 /// Returns the parents of the restored files that lie above `wanted` or above the scope of a list. A placeholder
 /// belongs to the owner of the files below it, and has no owner if theirs differ.
-fn unselected_parents(plan: &RestorePlan, wanted: &Scope) -> Result<Placeholders, Failure> {
+fn unselected_parents(plan: &RestorePlan, wanted: &Scope) -> Result<Placeholders, BackupError> {
     let mut parents = Placeholders::new();
     for list in &plan.sources {
         let start = if wanted.covers(list.scope()) { list.scope().start() } else { wanted.start() };
-        let markers = start.match_indices(DELIMITER).map(|(at, _)| &start[..=at]);
-        let markers: Vec<&str> = markers.filter(|marker| *marker != start).collect();
+        let markers: Vec<&str> = parent_markers(start).collect();
         if markers.is_empty() {
             continue;
         }
@@ -87,7 +84,7 @@ fn unselected_parents(plan: &RestorePlan, wanted: &Scope) -> Result<Placeholders
 }
 
 /// Returns the newest saved marker of each `missing` directory. Leaves in `missing` those that no intact list covers.
-fn take_saved(lists: &[PathBuf], missing: &mut Placeholders) -> Result<Vec<SavedFile>, Failure> {
+fn take_saved(lists: &[PathBuf], missing: &mut Placeholders) -> Result<Vec<SavedFile>, BackupError> {
     let mut saved = Vec::new();
     for path in lists {
         if missing.is_empty() {
@@ -113,7 +110,7 @@ fn take_saved(lists: &[PathBuf], missing: &mut Placeholders) -> Result<Vec<Saved
 }
 
 /// Creates the marker unless its directory exists. Returns whether it did.
-async fn close_if_absent(client: &Client, marker: &str, attributes: Attributes) -> Result<bool, Failure> {
+async fn close_if_absent(client: &Client, marker: &str, attributes: Attributes) -> Result<bool, BackupError> {
     match client.list(&prefix_pattern(marker), None, 1).await {
         Ok(page) if !page.keys.is_empty() => return Ok(false),
         // A restore does not need the right to list.
@@ -128,10 +125,14 @@ async fn close_if_absent(client: &Client, marker: &str, attributes: Attributes) 
 }
 
 /// Warns and returns `None` if the access key's rights begin below `marker`.
-fn unless_denied<T>(marker: &str, result: Result<T, Failure>) -> Result<Option<T>, Failure> {
-    if let Err(Failure::Client(ClientError::AccessDenied { .. })) = result {
-        console::message(format_args!(
-            "cairn: backup restore: this access key may not restore the parent {marker:?}; check its mode and owner"
+fn unless_denied<T>(
+    directory: &BackupDirectory,
+    marker: &str,
+    result: Result<T, BackupError>,
+) -> Result<Option<T>, BackupError> {
+    if let Err(BackupError::Client(ClientError::AccessDenied { .. })) = result {
+        directory.notify(format_args!(
+            "backup restore: this access key may not restore the parent {marker:?}; check its mode and owner"
         ));
         return Ok(None);
     }

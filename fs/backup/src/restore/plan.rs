@@ -1,19 +1,19 @@
 //! Selection of the lists to restore. Each key comes from the newest intact backup whose scope contains it.
 
-use super::list_reader::ListInfo;
-use super::scope::Scope;
+use crate::list::reader::ListInfo;
+use crate::scope::Scope;
 
 /// The backup lists that one restore reads, newest first.
 #[derive(Debug, Default)]
-pub(super) struct RestorePlan {
-    pub(super) sources: Vec<ListInfo>,
+pub(crate) struct RestorePlan {
+    pub(crate) sources: Vec<ListInfo>,
     /// Damaged lists that were skipped and may hold newer versions of the selected keys.
-    pub(super) skipped: Vec<ListInfo>,
+    pub(crate) skipped: Vec<ListInfo>,
 }
 
 impl RestorePlan {
     /// Builds a plan from `lists`, ordered newest first. Stops at the first intact list that covers `wanted`.
-    pub(super) fn new(lists: impl Iterator<Item = ListInfo>, wanted: &Scope) -> Self {
+    pub(crate) fn new(lists: impl Iterator<Item = ListInfo>, wanted: &Scope) -> Self {
         let mut plan = Self::default();
         for list in lists {
             let is_superseded = plan.sources.iter().any(|newer| newer.scope().covers(list.scope()));
@@ -35,7 +35,7 @@ impl RestorePlan {
     }
 
     /// Returns true if `sources[index]` is the newest source for `key`: no newer source has `key` in its scope.
-    pub(super) fn is_newest_for(&self, index: usize, key: &str) -> bool {
+    pub(crate) fn is_newest_for(&self, index: usize, key: &str) -> bool {
         !self.sources[..index].iter().any(|newer| newer.scope().contains(key))
     }
 }
@@ -43,7 +43,7 @@ impl RestorePlan {
 #[cfg(test)]
 mod tests {
     use super::{ListInfo, RestorePlan, Scope};
-    use crate::backup::list_format::{FORMAT, Header};
+    use crate::list::format::{FORMAT, Header};
 
     fn prefix(text: &str) -> Scope {
         Scope::Prefix(text.into())

@@ -4,15 +4,15 @@ use std::path::Path;
 
 use cairn_client::{BlobWriter, Client, ClientError, FoundBlob, Precondition, UserAttributeError};
 use cairn_codec::Layout;
+use cairn_disk::{HoleCursor, Piece};
 use cairn_proto::records::{ETag, Key, UserAttributeChange, UserAttributes};
 use tokio::fs::File;
 
-use super::directory::BackupDirectory;
-use super::fingerprint::{CopyError, Fingerprint};
-use super::list_format::SavedValue;
-use super::saved_file::SavedFile;
-use crate::output::Failure;
-use crate::sparse_file::{HoleCursor, Piece};
+use crate::directory::BackupDirectory;
+use crate::error::BackupError;
+use crate::fingerprint::{CopyError, Fingerprint};
+use crate::list::format::SavedValue;
+use crate::list::saved_file::SavedFile;
 
 pub(super) struct Restorer<'a> {
     pub(super) client: &'a Client,
@@ -68,9 +68,9 @@ fn choose_action(existing: Comparison, overwrite: bool) -> Action {
 }
 
 impl Restorer<'_> {
-    pub(super) async fn store_value(&self, saved: &SavedValue) -> Result<RestoreOutcome, Failure> {
+    pub(super) async fn store_value(&self, saved: &SavedValue) -> Result<RestoreOutcome, BackupError> {
         let key = Key::try_from(saved.key.as_str())?;
-        let value = saved.bytes().map_err(|why| self.directory.failure(why))?;
+        let value = saved.bytes().map_err(|why| self.directory.error(why))?;
         match self.client.get_value(&key).await? {
             Some(existing) if existing == value => Ok(RestoreOutcome::Present),
             Some(_) if !self.overwrite => Ok(RestoreOutcome::Conflict(CONFLICT_MESSAGE)),
@@ -82,7 +82,7 @@ impl Restorer<'_> {
     }
 
     /// Restores a file. A precondition ensures that only the version that was compared is replaced.
-    pub(super) async fn store_file(&self, file: &SavedFile) -> Result<RestoreOutcome, Failure> {
+    pub(super) async fn store_file(&self, file: &SavedFile) -> Result<RestoreOutcome, BackupError> {
         let key = Key::try_from(file.key.as_str())?;
         let Some(found) = self.client.look_up(&key).await? else { return self.create(key, file).await };
         match choose_action(self.compare(file, &found).await?, self.overwrite) {
@@ -98,15 +98,15 @@ impl Restorer<'_> {
         }
     }
 
-    fn user_attributes(&self, file: &SavedFile) -> Result<UserAttributes, Failure> {
-        file.user_attributes().map_err(|why| self.directory.failure(why))
+    fn user_attributes(&self, file: &SavedFile) -> Result<UserAttributes, BackupError> {
+        file.user_attributes().map_err(|why| self.directory.error(why))
     }
 
-    fn etag(&self, file: &SavedFile) -> Result<Option<ETag>, Failure> {
-        file.etag().map_err(|why| self.directory.failure(why))
+    fn etag(&self, file: &SavedFile) -> Result<Option<ETag>, BackupError> {
+        file.etag().map_err(|why| self.directory.error(why))
     }
 
-    async fn set_user_attributes(&self, key: &Key, file: &SavedFile, found: &FoundBlob) -> Result<(), Failure> {
+    async fn set_user_attributes(&self, key: &Key, file: &SavedFile, found: &FoundBlob) -> Result<(), BackupError> {
         let saved = self.user_attributes(file)?;
         if saved == *found.user_attributes() {
             return Ok(());
@@ -115,14 +115,14 @@ impl Restorer<'_> {
         match self.client.change_user_attributes(key, found.entry().file, &change).await {
             Ok(_) => Ok(()),
             Err(UserAttributeError::Client(error)) => Err(error.into()),
-            Err(fault) => Err(self.directory.failure(fault.to_string())),
+            Err(fault) => Err(self.directory.error(fault.to_string())),
         }
     }
 
     /// Restores a file whose key is missing. Also succeeds if a concurrent restore has stored the same file.
-    async fn create(&self, key: Key, file: &SavedFile) -> Result<RestoreOutcome, Failure> {
+    async fn create(&self, key: Key, file: &SavedFile) -> Result<RestoreOutcome, BackupError> {
         let outcome = self.upload(key.clone(), file, Precondition::Absent).await;
-        if matches!(outcome, Err(Failure::Client(ClientError::KeyExists { .. })))
+        if matches!(outcome, Err(BackupError::Client(ClientError::KeyExists { .. })))
             && let Some(found) = self.client.look_up(&key).await?
             && choose_action(self.compare(file, &found).await?, false) == Action::Keep
         {
@@ -131,7 +131,7 @@ impl Restorer<'_> {
         outcome
     }
 
-    async fn compare(&self, file: &SavedFile, found: &FoundBlob) -> Result<Comparison, Failure> {
+    async fn compare(&self, file: &SavedFile, found: &FoundBlob) -> Result<Comparison, BackupError> {
         // Only a commit changes the type or sets an ETag, so a difference in either counts as other contents.
         let same_type = found.entry().attributes.kind() == file.attributes().kind();
         let has_etag = self.etag(file)?.is_none_or(|saved| found.stamped_entry().etag == Some(saved));
@@ -150,7 +150,7 @@ impl Restorer<'_> {
 
     /// Returns true if enough chunks of an existing file are readable. Reads the chunks, because restored metadata can
     /// list files whose chunks were deleted.
-    async fn has_enough_chunks(&self, found: &FoundBlob) -> Result<bool, Failure> {
+    async fn has_enough_chunks(&self, found: &FoundBlob) -> Result<bool, BackupError> {
         for segment in found.segments().iter().filter(|segment| segment.contents.is_none()) {
             let empty = segment.chunks.iter().filter(|chunk| chunk.cells == 0).count();
             let mut needed = (segment.layout.data as usize).saturating_sub(empty);
@@ -168,7 +168,7 @@ impl Restorer<'_> {
 
     /// Returns true if the existing file has the same contents as the backup. Fails if the sizes match and the backup
     /// copy is damaged, so that a restore that stores nothing still reports a damaged backup.
-    async fn has_same_bytes(&self, file: &SavedFile, found: &FoundBlob) -> Result<bool, Failure> {
+    async fn has_same_bytes(&self, file: &SavedFile, found: &FoundBlob) -> Result<bool, BackupError> {
         let (saved, existing) = (file.fingerprint(), Fingerprint::of(found));
         if saved.size != existing.size {
             return Ok(false);
@@ -186,7 +186,12 @@ impl Restorer<'_> {
         }
     }
 
-    async fn upload(&self, key: Key, file: &SavedFile, precondition: Precondition) -> Result<RestoreOutcome, Failure> {
+    async fn upload(
+        &self,
+        key: Key,
+        file: &SavedFile,
+        precondition: Precondition,
+    ) -> Result<RestoreOutcome, BackupError> {
         let saved = file.layout().map_err(|error| ClientError::InvalidLayout { why: error.to_string() })?;
         let layout = saved.filter(|layout: &Layout| layout.chunks() <= self.chunks_limit);
         let default = self.client.default_layout().await?;
@@ -207,13 +212,13 @@ impl Restorer<'_> {
     }
 
     /// Streams the backup copy to `writer`. Fails if the copy does not match its digest.
-    async fn write_verified(&self, file: &SavedFile, writer: &mut BlobWriter) -> Result<(), Failure> {
+    async fn write_verified(&self, file: &SavedFile, writer: &mut BlobWriter) -> Result<(), BackupError> {
         let (path, expected) = (self.directory.blob(&file.uuid), file.fingerprint());
-        let mut copy = File::open(&path).await.map_err(Failure::file("open", &path))?;
+        let mut copy = File::open(&path).await.map_err(BackupError::file("open", &path))?;
         let (mut check, mut buffer) = (expected.check(), vec![0; expected.read_bytes()]);
-        let mut cursor = HoleCursor::new(&copy.metadata().await.map_err(Failure::file("stat", &path))?);
+        let mut cursor = HoleCursor::new(&copy.metadata().await.map_err(BackupError::file("stat", &path))?);
         loop {
-            match cursor.read_async(&mut copy, &mut buffer).await.map_err(Failure::file("read", &path))? {
+            match cursor.read_async(&mut copy, &mut buffer).await.map_err(BackupError::file("read", &path))? {
                 Piece::Data(length) => {
                     check.add(&buffer[..length]);
                     writer.write(&buffer[..length]).await?;
@@ -228,8 +233,8 @@ impl Restorer<'_> {
     }
 }
 
-fn map_copy_error(path: &Path) -> impl FnOnce(CopyError) -> Failure {
-    move |fault| Failure::Backup { path: path.to_owned(), why: format!("{fault}; try an earlier backup") }
+fn map_copy_error(path: &Path) -> impl FnOnce(CopyError) -> BackupError {
+    move |fault| BackupError::Unusable { path: path.to_owned(), why: format!("{fault}; try an earlier backup") }
 }
 
 #[cfg(test)]

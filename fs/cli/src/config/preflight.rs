@@ -37,12 +37,11 @@ pub(crate) async fn node(config: &cairn_node::Config) -> Result<(), Failure> {
 
 /// Fails if an S3 gateway cannot start with `config` on this host.
 #[cfg(feature = "s3")]
-pub(crate) async fn gateway(config: &crate::s3::GatewayConfig) -> Result<(), Failure> {
-    use crate::s3::GatewayError;
+pub(crate) async fn gateway(config: &cairn_s3::GatewayConfig) -> Result<(), Failure> {
+    use cairn_s3::GatewayError;
 
-    config.check().map_err(GatewayError::from)?;
-    config.client_options()?;
-    config.tls()?;
+    config.check().map_err(Failure::usage)?;
+    config.check_files()?;
     check_local(&[config.listen]).map_err(|source| GatewayError::Listen { address: config.listen, source })?;
     Ok(check_http(config.http.as_deref(), config.public_http || config.insecure, config.listen).await?)
 }

@@ -90,7 +90,7 @@ mod tests {
     #[cfg(feature = "s3")]
     #[test]
     fn gateway_reference_defaults_are_valid_configuration() {
-        use crate::s3::GatewayConfig;
+        use cairn_s3::GatewayConfig;
 
         let text = reference::<GatewayConfig>("s3");
         assert!(text.contains("# CAIRN_S3_CLIENT_TIMEOUT\n#client_timeout = \"30s\"\n"), "{text}");

@@ -1,6 +1,7 @@
 use std::time::{Duration, SystemTime};
 
 use bytesize::ByteSize;
+use cairn_backup::SpecialFile;
 use cairn_client::{Client, ClientError, FoundDirectory, Point, Scope};
 use cairn_proto::records::{Attributes, DELIMITER, FileKind, Key, KeyEntry, prefix_pattern};
 use clap::Args;
@@ -11,7 +12,6 @@ use super::deleted_files::{DeletedFiles, nothing_deleted};
 use crate::cluster::ClusterArguments;
 use crate::output::{ExitStatus, Failure, console, precise_time};
 use crate::point::{AtArguments, parse_point, warn_if_inexact};
-use crate::special_file::SpecialFile;
 
 /// Number of keys per list request.
 const LIST_PAGE_SIZE: u32 = 1000;

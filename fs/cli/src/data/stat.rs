@@ -4,6 +4,7 @@ mod lock_status;
 use std::collections::HashSet;
 use std::sync::Arc;
 
+use cairn_backup::{SpecialFile, to_hex};
 use cairn_client::{Client, ClientError, FoundBlob};
 use cairn_codec::Digest;
 use cairn_proto::ids::SegmentId;
@@ -13,9 +14,7 @@ use serde::Serialize;
 
 use super::ls::mtime;
 use crate::cluster::ClusterArguments;
-use crate::hex::to_hex;
 use crate::output::{ExitStatus, Failure, console, number, plain_table, plural};
-use crate::special_file::SpecialFile;
 use chunk_status::{ChunkStatus, chunks_of, spare};
 use lock_status::LockStatus;
 

@@ -13,9 +13,10 @@ use super::directory::ClusterDirectory;
 use super::failure::DevFailure;
 use super::settings::DevSettings;
 use crate::output::Failure;
-use crate::s3::DEFAULT_REGION;
 use crate::security::S3Credentials;
 
+/// The region of a gateway whose configuration names none.
+const DEFAULT_REGION: &str = "us-east-1";
 /// The name of the access key in `cairn key list`.
 const KEY_NAME: &str = "dev-s3";
 

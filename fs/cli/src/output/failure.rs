@@ -84,7 +84,7 @@ pub(crate) enum Failure {
     /// An S3 gateway could not start.
     #[cfg(feature = "s3")]
     #[error(transparent)]
-    Gateway(#[from] crate::s3::GatewayError),
+    Gateway(#[from] cairn_s3::GatewayError),
     /// The command needs the cargo feature `s3`.
     #[error(
         "this build of cairn has no S3 gateway; install the package, run `make build`, or add the cargo feature \

@@ -57,7 +57,7 @@ fn commented_settings_of_packaged_configurations_are_valid() {
 #[cfg(feature = "s3")]
 #[test]
 fn packaged_gateway_configuration_is_valid_and_used_by_its_unit() {
-    use crate::s3::GatewayConfig;
+    use cairn_s3::GatewayConfig;
 
     let example = include_str!("../../../package/s3.toml");
     let gateway: GatewayConfig = parsed(example);

@@ -146,10 +146,9 @@ pub(super) fn check(host: &Host) -> Result<(), Failure> {
 
 #[cfg(feature = "s3")]
 fn check_gateway(host: &Host) -> Result<(), Failure> {
-    let gateway: crate::s3::GatewayConfig = parse("gateway", gateway(host))?;
+    let gateway: cairn_s3::GatewayConfig = parse("gateway", gateway(host))?;
     gateway.check().map_err(|error| invalid("gateway", error))?;
-    gateway.tls()?;
-    gateway.client_options().map(drop)
+    Ok(gateway.check_files()?)
 }
 
 #[cfg(not(feature = "s3"))]

@@ -5,20 +5,18 @@ use std::time::Duration;
 
 use bytesize::ByteSize;
 use cairn_client::ClientOptions;
-use cairn_node::locality::{self, Locality};
 use cairn_proto::security::{Credentials, Peer, Protection};
 use cairn_proto::values::field;
 use cairn_proto::wire::Label;
-use cairn_s3::GatewayOptions;
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serializer};
 
-use super::DEFAULT_REGION;
 use super::error::GatewayError;
 use super::tls::ServerTls;
-use crate::config_file::{self, ConfigFileError};
-use crate::output::Failure;
+use crate::store::GatewayOptions;
 
+/// S3 clients assume this region by default.
+const DEFAULT_REGION: &str = "us-east-1";
 const DEFAULT_PORT: u16 = 9000;
 const DEFAULT_MAX_CONNECTIONS: usize = 1024;
 const DEFAULT_CLIENT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -33,43 +31,43 @@ const MIN_MEMORY: ByteSize = ByteSize::mib(1);
 /// The configuration of an S3 gateway, as read from `s3.toml`.
 #[derive(Debug, Clone, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct GatewayConfig {
+pub struct GatewayConfig {
     /// Address for S3 requests, as `host:port`. It speaks HTTPS if `tls_certificate` is set, and HTTP otherwise.
     #[serde(default = "default_listen", deserialize_with = "field::listen_socket")]
     #[schemars(with = "String")]
-    pub(crate) listen: SocketAddr,
+    pub listen: SocketAddr,
     /// Addresses of all masters, each as `host:port`.
     #[serde(deserialize_with = "field::addresses")]
-    pub(crate) masters: Vec<String>,
+    pub masters: Vec<String>,
     /// File of an administrator's access key; needed if the cluster uses credentials. This path and the two following
     /// ones are relative to the configuration file.
     #[serde(default)]
-    pub(crate) access_key: Option<PathBuf>,
+    pub access_key: Option<PathBuf>,
     /// PEM file with the certificate chain for HTTPS, the gateway's own certificate first. When this file or `tls_key`
     /// changes, new connections use the new certificate.
     #[serde(default)]
-    pub(crate) tls_certificate: Option<PathBuf>,
+    pub tls_certificate: Option<PathBuf>,
     /// PEM file with the private key of `tls_certificate`.
     #[serde(default)]
-    pub(crate) tls_key: Option<PathBuf>,
+    pub tls_key: Option<PathBuf>,
     /// Allows HTTP without encryption on a non-loopback `listen` address. Implies `public_http`.
     #[serde(default)]
-    pub(crate) insecure: bool,
+    pub insecure: bool,
     /// Address of the HTTP endpoint for metrics and health checks, as `host:port`. Disabled by default.
     #[serde(default, deserialize_with = "field::listen_address")]
-    pub(crate) http: Option<String>,
+    pub http: Option<String>,
     /// Allows a non-loopback address for `http`. That endpoint is never encrypted.
     #[serde(default)]
-    pub(crate) public_http: bool,
+    pub public_http: bool,
     /// Region that the gateway reports for its buckets.
     #[serde(default = "default_region")]
-    pub(crate) region: String,
+    pub region: String,
     /// DNS names of the gateway, without a port. A request to the host BUCKET.DOMAIN addresses that bucket.
     #[serde(default = "default_domains", deserialize_with = "domains")]
-    pub(crate) domains: Vec<String>,
+    pub domains: Vec<String>,
     /// Maximum number of client connections. Further clients get the error 503 and are disconnected.
     #[serde(default = "default_max_connections")]
-    pub(crate) max_connections: usize,
+    pub max_connections: usize,
     /// Time after which a client is disconnected if it is idle, has not finished the TLS handshake or its request
     /// headers, or makes no progress in sending or receiving a body.
     #[serde(
@@ -78,33 +76,33 @@ pub(crate) struct GatewayConfig {
         serialize_with = "duration_text"
     )]
     #[schemars(with = "String")]
-    pub(crate) client_timeout: Duration,
+    pub client_timeout: Duration,
     /// Time after which an unfinished multipart upload is deleted. Use the same value on all gateways of a cluster.
     #[serde(default = "default_upload_expiry", deserialize_with = "field::duration", serialize_with = "duration_text")]
     #[schemars(with = "String")]
-    pub(crate) upload_expiry: Duration,
+    pub upload_expiry: Duration,
     /// Labels of the form `key=value` that describe the gateway's location, widest failure domain first. Reads prefer
     /// nodes that share more labels.
-    #[serde(default, deserialize_with = "locality::labels")]
-    #[schemars(with = "Vec<String>")]
-    pub(crate) locality: Vec<Locality>,
+    #[serde(default, deserialize_with = "field::labels")]
+    #[schemars(with = "Vec<String>", extend("default" = []))]
+    pub locality: Vec<Label>,
     /// Memory limit for encoded data that waits to be sent to nodes, over all uploads.
     #[serde(default = "default_write_memory", deserialize_with = "field::capacity")]
     #[schemars(with = "String")]
-    pub(crate) write_memory: ByteSize,
+    pub write_memory: ByteSize,
     /// Memory limit for data that is being read from nodes, including read-ahead, over all downloads.
     #[serde(default = "default_read_memory", deserialize_with = "field::capacity")]
     #[schemars(with = "String")]
-    pub(crate) read_memory: ByteSize,
+    pub read_memory: ByteSize,
     /// Size of the read cache; 0 disables it.
     #[serde(default = "default_cache_size", deserialize_with = "field::capacity")]
     #[schemars(with = "String")]
-    pub(crate) cache_size: ByteSize,
+    pub cache_size: ByteSize,
 }
 
 /// An error in the gateway's configuration.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum InvalidConfig {
+pub enum InvalidConfig {
     #[error(
         "listen = {0} is reachable from other machines and traffic is not encrypted; set tls_certificate and tls_key, \
          listen on 127.0.0.1, or allow it with --insecure (insecure = true)"
@@ -130,18 +128,8 @@ pub(crate) enum InvalidConfig {
 }
 
 impl GatewayConfig {
-    /// Reads the file at `path`, applies the `CAIRN_S3_*` variables, and resolves relative paths.
-    pub(crate) fn load(path: &Path) -> Result<Self, ConfigFileError> {
-        let mut config: Self = config_file::load_daemon(path, "s3")?;
-        let directory = path.parent().unwrap_or(Path::new(""));
-        for file in [&mut config.access_key, &mut config.tls_certificate, &mut config.tls_key].into_iter().flatten() {
-            *file = directory.join(&*file);
-        }
-        Ok(config)
-    }
-
     /// Validates the configuration without opening any file or socket.
-    pub(crate) fn check(&self) -> Result<(), InvalidConfig> {
+    pub fn check(&self) -> Result<(), InvalidConfig> {
         if self.masters.is_empty() {
             return Err(InvalidConfig::NoMasters);
         }
@@ -173,18 +161,24 @@ impl GatewayConfig {
         Ok(())
     }
 
+    /// Fails if the access key, the certificate or its private key is unusable.
+    pub fn check_files(&self) -> Result<(), GatewayError> {
+        self.client_options()?;
+        self.tls().map(drop)
+    }
+
     /// Loads the certificate and key for HTTPS. Returns `None` for plain HTTP.
-    pub(crate) fn tls(&self) -> Result<Option<ServerTls>, GatewayError> {
+    pub(super) fn tls(&self) -> Result<Option<ServerTls>, GatewayError> {
         let files = self.tls_certificate.as_deref().zip(self.tls_key.as_deref());
         files.map(|(certificate, key)| ServerTls::load(certificate, key)).transpose()
     }
 
     /// Returns the options of the connection to the cluster. Fails if `access_key` is unusable.
-    pub(crate) fn client_options(&self) -> Result<ClientOptions, Failure> {
+    pub(super) fn client_options(&self) -> Result<ClientOptions, GatewayError> {
         let bytes = |size: ByteSize| usize::try_from(size.as_u64()).unwrap_or(usize::MAX);
         Ok(ClientOptions {
             protection: self.access_key.as_deref().map(protection).transpose()?,
-            locality: self.locality.iter().map(Label::from).collect(),
+            locality: self.locality.clone(),
             write_memory_bytes: bytes(self.write_memory),
             read_memory_bytes: bytes(self.read_memory),
             cache_bytes: bytes(self.cache_size),
@@ -203,11 +197,11 @@ impl GatewayConfig {
 }
 
 /// Loads an access key. Only the masters know whether it is an administrator's.
-fn protection(file: &Path) -> Result<Protection, Failure> {
+fn protection(file: &Path) -> Result<Protection, GatewayError> {
     let credentials = Credentials::read(file)?;
     if matches!(credentials.peer(), Peer::Master | Peer::Node) {
         let why = format!("{} holds the credentials of a master or node", file.display());
-        return Err(GatewayError::NotAdministrator(why).into());
+        return Err(GatewayError::NotAdministrator(why));
     }
     if credentials.has_extra_key() {
         tracing::warn!(file = %file.display(), "{}", Credentials::EXTRA_KEY_WARNING);
@@ -285,8 +279,6 @@ fn client_default(bytes: fn(&ClientOptions) -> usize) -> ByteSize {
 
 #[cfg(test)]
 mod tests {
-    use std::path::Path;
-
     use super::{GatewayConfig, InvalidConfig};
 
     fn with(extra: &str) -> GatewayConfig {
@@ -341,15 +333,5 @@ mod tests {
     fn memory_sizes_reach_the_client() {
         let options = with("write_memory = '8MiB'\nread_memory = '4MiB'\ncache_size = 0").client_options().unwrap();
         assert_eq!((options.write_memory_bytes, options.read_memory_bytes, options.cache_bytes), (8 << 20, 4 << 20, 0));
-    }
-
-    #[test]
-    fn paths_are_relative_to_the_file() {
-        let directory = tempfile::tempdir().unwrap();
-        let path = directory.path().join("s3.toml");
-        std::fs::write(&path, "masters = 'a:1'\naccess_key = 'key.pem'\ntls_key = '/etc/tls.pem'").unwrap();
-        let config = GatewayConfig::load(&path).unwrap();
-        assert_eq!(config.access_key, Some(directory.path().join("key.pem")));
-        assert_eq!(config.tls_key.as_deref(), Some(Path::new("/etc/tls.pem")));
     }
 }

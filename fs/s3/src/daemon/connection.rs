@@ -6,7 +6,6 @@ use std::net::SocketAddr;
 use std::pin::pin;
 use std::time::Duration;
 
-use cairn_s3::Gateway;
 use http::header::CONNECTION;
 use http::{HeaderValue, Request, Response};
 use http_body::Body;
@@ -22,6 +21,7 @@ use tokio_util::sync::CancellationToken;
 use super::client_socket::ClientSocket;
 use super::metrics::{METRICS, RequestRecord};
 use super::tls::ServerTls;
+use crate::gateway::Gateway;
 
 /// Limit of a connection's read buffer and of its write buffer, and so of the size of a request's headers.
 const BUFFER_LIMIT_BYTES: usize = 64 << 10;

@@ -2,15 +2,15 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use super::config::InvalidConfig;
-use crate::output::ExitStatus;
-
 /// An error that keeps the S3 gateway from starting.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum GatewayError {
-    /// The settings are out of range or contradict each other.
+pub enum GatewayError {
+    /// The masters cannot be used, or refuse the gateway.
     #[error(transparent)]
-    Config(#[from] InvalidConfig),
+    Client(#[from] cairn_client::ClientError),
+    /// The access key is unreadable or invalid.
+    #[error(transparent)]
+    Credentials(#[from] cairn_proto::security::CredentialsError),
     /// The address for S3 requests cannot be bound.
     #[error("cannot listen on {address}: {source}")]
     Listen { address: SocketAddr, source: io::Error },
@@ -23,15 +23,4 @@ pub(crate) enum GatewayError {
          create NAME --administrator`, and set access_key to its file"
     )]
     NotAdministrator(String),
-}
-
-impl GatewayError {
-    /// Returns the exit code. The systemd unit does not restart a gateway after a usage error.
-    pub(crate) fn exit_status(&self) -> ExitStatus {
-        match self {
-            Self::Config(_) | Self::NotAdministrator(_) => ExitStatus::Usage,
-            // An address or a certificate may appear after the gateway's first start.
-            Self::Listen { .. } | Self::Tls { .. } => ExitStatus::Failed,
-        }
-    }
 }

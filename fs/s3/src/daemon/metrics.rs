@@ -2,13 +2,14 @@
 
 use std::sync::LazyLock;
 
-use cairn_s3::OperationName;
 use http::Response;
 use prometheus::{
     HistogramVec, IntCounter, IntCounterVec, IntGauge, register_histogram_vec, register_int_counter,
     register_int_counter_vec, register_int_gauge,
 };
 use tokio::time::Instant;
+
+use crate::gateway::OperationName;
 
 /// Histogram buckets in seconds, from a lookup to the upload of a large object.
 const BUCKETS_S: [f64; 12] = [0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 1.0, 5.0, 30.0, 300.0];

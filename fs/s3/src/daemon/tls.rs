@@ -20,7 +20,7 @@ const FILE_LIMIT_BYTES: u64 = 1 << 20;
 
 /// The TLS configuration for new connections. If changed files are unusable, the previous certificate stays in use,
 /// which covers the moment in a renewal when only one of the two files has been replaced.
-pub(crate) struct ServerTls {
+pub(super) struct ServerTls {
     certificate: PathBuf,
     key: PathBuf,
     latest: Mutex<LoadedTls>,

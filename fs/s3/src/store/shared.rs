@@ -15,7 +15,7 @@ const PART_RECORDS_LIMIT_BYTES: usize = 128 << 20;
 
 /// The settings of a gateway.
 #[derive(Debug, Clone)]
-pub struct GatewayOptions {
+pub(crate) struct GatewayOptions {
     /// The region that buckets report. Signatures may name any valid region.
     pub region: String,
     /// The domains under which a host name selects a bucket.

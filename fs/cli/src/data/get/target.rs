@@ -5,13 +5,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use cairn_backup::SpecialFile;
 use cairn_client::{Client, FoundBlob, VerifiedRows};
-use cairn_disk::AtomicFile;
+use cairn_disk::{AtomicFile, append_hole};
 use cairn_proto::records::Attributes;
 
 use crate::output::{Failure, Progress, console};
-use crate::sparse_file::append_hole;
-use crate::special_file::SpecialFile;
 
 /// The destination of `cairn get`. A regular file is replaced atomically.
 #[derive(Debug)]

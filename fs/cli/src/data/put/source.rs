@@ -3,6 +3,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
+use cairn_disk::{HoleCursor, Piece};
 use cairn_proto::records::Attributes;
 use nix::sys::stat::{Mode, umask};
 use nix::unistd::{getegid, geteuid};
@@ -10,7 +11,6 @@ use tokio::fs::File;
 use tokio::io::{AsyncReadExt, AsyncSeekExt, Stdin, stdin};
 
 use crate::output::Failure;
-use crate::sparse_file::{HoleCursor, Piece};
 
 /// Maximum number of bytes per file read.
 const READ_LIMIT_BYTES: usize = 1 << 20;

@@ -17,7 +17,7 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use super::{Listener, REFUSALS_LIMIT};
-use crate::s3::connection::{Handler, Server};
+use crate::daemon::connection::{Handler, Server};
 
 /// A timeout that a test waits for.
 const SHORT: Duration = Duration::from_millis(300);

@@ -1,0 +1,29 @@
+//! The engine of `cairn backup`, for that program only. `fs/BACKUP.md` has the guarantees and the directory format.
+//!
+//! A backup directory stores each blob once, as a plain file named by its id, and one checksummed list per backup. The
+//! engine prints nothing: each operation returns a report, and passes messages and progress to its caller.
+
+#![allow(missing_docs, reason = "the crate is not part of the public API")]
+
+mod create;
+mod directory;
+mod error;
+mod fingerprint;
+mod list;
+mod locks;
+mod prune;
+mod restore;
+mod scope;
+mod sorter;
+mod verify;
+
+pub use create::{CreateReport, FinishedBackup, create};
+pub use directory::{BackupDirectory, Notify};
+pub use error::BackupError;
+#[cfg(any(test, fuzzing))]
+pub use list::fuzz_target::fuzz_backup_list;
+pub use list::saved_file::{SpecialFile, to_hex};
+pub use prune::{PruneReport, prune};
+pub use restore::{Restore, RestoreOptions, RestoreProblem, RestoreReport};
+pub use scope::Scope;
+pub use verify::{VerifyReport, verify};

@@ -1,0 +1,8 @@
+//! The list of one backup: its files, key-value entries and checksum.
+
+pub(crate) mod format;
+#[cfg(any(test, fuzzing))]
+pub(crate) mod fuzz_target;
+pub(crate) mod reader;
+pub(crate) mod saved_file;
+pub(crate) mod writer;
