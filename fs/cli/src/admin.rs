@@ -14,9 +14,9 @@ mod space_accounts;
 mod status;
 
 pub(crate) use health::{Health, Level, ProblemKind, Requirement, lacks_space_for_history};
+pub(crate) use history_status::{Event, SpaceLine};
 pub(crate) use quota::QuotaArguments;
 pub(crate) use ready::ReadyArguments;
 pub(crate) use settings::SettingsArguments;
 pub(crate) use snapshot::SnapshotArguments;
-pub(crate) use space_accounts::SpaceLine;
 pub(crate) use status::{ClusterStatus, MasterLine, OlderStateLine, status};

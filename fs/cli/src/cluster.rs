@@ -6,15 +6,14 @@ use std::time::Duration;
 
 use bytesize::ByteSize;
 use cairn_client::{Client, ClientError, ClientOptions};
-use cairn_proto::RateLimit;
 use cairn_proto::security::{Credentials, CredentialsError, Protection, redact};
-use cairn_proto::values;
 use cairn_proto::wire::{GetStatusResponse, Label, NodeState};
+use cairn_proto::{RateLimit, values};
 use clap::Args;
 use serde::Serialize;
 use tokio::time::timeout;
 
-use crate::config_file::{self, ClientConfigFile, ConfigFileError, NoMasters};
+use crate::config_file::{self, ClientConfigFile, ConfigFileError};
 use crate::mount::description::MountDescription;
 use crate::output::{ExitStatus, Failure, console};
 
@@ -279,7 +278,7 @@ fn find_masters(
             return Ok(file);
         }
     }
-    Err(NoMasters { searched_files: files.to_vec() }.into())
+    Err(Failure::NoMasters(files.to_vec()))
 }
 
 /// Returns the configuration of the mount that contains the working directory.
@@ -352,7 +351,7 @@ mod tests {
     #[test]
     fn invalid_file_is_an_error_and_not_skipped() {
         let failure = find_masters(&files(), |_| Ok(Some("masters = 3".to_owned()))).unwrap_err();
-        assert!(matches!(failure, Failure::ConfigFile(_)));
+        assert!(failure.to_string().contains("is not valid"), "{failure}");
         assert_eq!(failure.exit_status(), ExitStatus::Usage);
     }
 }

@@ -1,5 +1,6 @@
 //! Loading of configuration files, with environment overrides for daemons.
 
+pub(crate) mod dev_section;
 mod environment;
 pub(crate) mod schema;
 
@@ -12,7 +13,8 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
-use crate::dev::settings::DevSettings;
+use crate::output::Failure;
+use dev_section::DevSettings;
 use environment::apply_environment;
 use schema::settings_of;
 
@@ -51,9 +53,11 @@ pub(crate) enum ConfigFileError {
 #[derive(Debug, thiserror::Error)]
 #[error("no masters are configured: --masters and CAIRN_MASTERS are not set, and no masters are listed in {}",
     .searched_files.iter().map(|path| path.display().to_string()).collect::<Vec<_>>().join(", "))]
-pub(crate) struct NoMasters {
-    /// The configuration files that were searched, in order.
-    pub(crate) searched_files: Vec<PathBuf>,
+
+impl From<ConfigFileError> for Failure {
+    fn from(error: ConfigFileError) -> Self {
+        Self::usage(error)
+    }
 }
 
 /// Reads and parses a configuration file.

@@ -3,13 +3,13 @@
 mod daemon;
 mod daemon_config;
 mod directory;
-pub(crate) mod failure;
+mod failure;
 mod kill;
 mod observer;
 mod ports;
 mod readiness;
 mod s3_access;
-pub(crate) mod settings;
+mod settings;
 mod start;
 mod startup_display;
 mod status;

@@ -141,7 +141,7 @@ impl MasterArguments {
     async fn run_daemon(self) -> Result<ExitStatus, Failure> {
         prepare_process()?;
         let mut config: cairn_master::Config =
-            config_file::load_daemon(&self.config.ok_or(Failure::NoConfig)?, "master")?;
+            config_file::load_daemon(&self.config.expect("clap requires --config"), "master")?;
         config.insecure |= self.insecure;
         config.public_http |= self.public_http;
         config.http = self.http.or(config.http);

@@ -3,7 +3,7 @@
 mod background;
 mod control;
 pub(crate) mod description;
-pub(crate) mod failure;
+mod failure;
 mod guard;
 mod mount_helper;
 mod mount_point;

@@ -30,8 +30,6 @@ use rebalance::RebalanceArguments;
 use remove::RemoveArguments;
 use undrain::UndrainArguments;
 
-pub(crate) use events::Event;
-
 /// Arguments of `cairn node`.
 #[derive(Debug, Args)]
 #[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
@@ -127,7 +125,8 @@ impl NodeArguments {
 
     async fn run_daemon(self) -> Result<ExitStatus, Failure> {
         prepare_process()?;
-        let mut config: cairn_node::Config = config_file::load_daemon(&self.config.ok_or(Failure::NoConfig)?, "node")?;
+        let mut config: cairn_node::Config =
+            config_file::load_daemon(&self.config.expect("clap requires --config"), "node")?;
         config.insecure |= self.insecure;
         config.public_http |= self.public_http;
         config.http = self.http.or(config.http);

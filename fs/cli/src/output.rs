@@ -9,7 +9,7 @@ mod quoting;
 mod table;
 
 pub(crate) use exit_status::ExitStatus;
-pub(crate) use failure::{Failure, InvalidLogFilter, UnknownNode};
+pub(crate) use failure::Failure;
 pub(crate) use format::{duration, locality, master_state, node_state, plural, precise_time, size, sort_by_name};
 pub(crate) use progress::Progress;
 pub(crate) use quoting::{escape, quote};

@@ -6,7 +6,7 @@ mod daemon;
 mod daemon_config;
 mod disk;
 mod disk_plan;
-pub(crate) mod failure;
+mod failure;
 mod fstab;
 mod greeting;
 mod host;

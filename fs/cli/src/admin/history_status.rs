@@ -1,6 +1,6 @@
 //! The history in the output of `cairn status`.
 
-use cairn_proto::wire::HistoryStatus;
+use cairn_proto::wire::{HistoryStatus, NodeEvent};
 use serde::Serialize;
 
 use crate::output::{duration, plural, precise_time, size};
@@ -52,4 +52,26 @@ impl HistoryLine {
             .then(|| format!("{} unreadable (cairn fsck)", plural(self.lost_versions, "version")));
         [Some(reach), held, snapshots, lost].into_iter().flatten().collect::<Vec<_>>().join("; ")
     }
+}
+
+/// An event in the output of `cairn node events --json` and on the status page.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub(crate) struct Event {
+    /// Time of the event by the elected master's clock, in milliseconds since the Unix epoch.
+    pub(crate) at_ms: u64,
+    pub(crate) what: String,
+    pub(crate) detail: String,
+}
+
+impl From<NodeEvent> for Event {
+    fn from(event: NodeEvent) -> Self {
+        Self { at_ms: event.at_ms, what: kind_name(&event), detail: event.detail }
+    }
+}
+
+/// Returns the name of the event's kind in text and JSON output, or `unspecified` for a kind that this version does not
+/// know.
+fn kind_name(event: &NodeEvent) -> String {
+    let name = event.kind().as_str_name();
+    name.trim_start_matches("NODE_EVENT_KIND_").to_lowercase().replace('_', "-")
 }

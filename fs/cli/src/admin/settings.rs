@@ -10,7 +10,7 @@ use clap::{Args, Subcommand};
 use serde::Serialize;
 
 use crate::cluster::ClusterArguments;
-use crate::dev::settings::OverwritePolicy;
+use crate::config_file::dev_section::OverwritePolicy;
 use crate::output::{ExitStatus, Failure, console, duration, plain_table};
 
 /// Arguments of `cairn settings`, which shows or changes cluster-wide settings.

@@ -5,7 +5,7 @@ use tokio::process::Child;
 
 use super::directory::{ClusterDirectory, read_pid_file, replace_file};
 use super::failure::DevFailure;
-use super::settings::DevSettings;
+use crate::config_file::dev_section::DevSettings;
 use crate::service::{Process, daemon_command, open_log};
 
 /// The role of a daemon in a dev cluster.

@@ -5,7 +5,7 @@ use serde::Serialize;
 use super::daemon::{Daemon, DaemonKind};
 use super::directory::{ClusterDirectory, replace_file};
 use super::failure::DevFailure;
-use super::settings::{DevSettings, OverwritePolicy};
+use crate::config_file::dev_section::{DevSettings, OverwritePolicy};
 
 /// Timeouts that are shorter than the production defaults, so that repair and garbage collection start quickly.
 const TIMING: Timing =

@@ -3,7 +3,7 @@ use std::io::{self, Read, Seek, Write};
 use std::path::{Path, PathBuf};
 
 use super::failure::DevFailure;
-use super::settings::DevSettings;
+use crate::config_file::dev_section::DevSettings;
 use crate::config_file::{self, ClientConfigFile};
 use crate::output::Failure;
 use crate::security::CredentialsDirectory;
@@ -263,7 +263,7 @@ mod tests {
         std::fs::create_dir_all(directory.root()).unwrap();
         std::fs::write(directory.root().join("thesis.tex"), "").unwrap();
         let failure = directory.settings().unwrap_err();
-        assert!(matches!(failure, Failure::Dev(DevFailure::NotClusterDirectory(_))), "{failure}");
+        assert!(failure.to_string().ends_with("holds no dev cluster"), "{failure}");
     }
 
     #[test]
@@ -271,7 +271,7 @@ mod tests {
         let (_temp, directory) = directory();
         std::fs::create_dir_all(directory.root()).unwrap();
         std::fs::write(directory.client_config(), "masters = [\"a:1\"]").unwrap();
-        assert!(matches!(directory.settings().unwrap_err(), Failure::Dev(DevFailure::NotClusterDirectory(_))));
+        assert!(directory.settings().unwrap_err().to_string().ends_with("holds no dev cluster"));
     }
 
     #[test]

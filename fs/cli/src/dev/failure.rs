@@ -3,7 +3,7 @@ use std::path::PathBuf;
 
 use super::ports::PortError;
 use super::settings::SettingsError;
-use crate::output::ExitStatus;
+use crate::output::{ExitStatus, Failure};
 
 /// An error in starting, stopping or changing a dev cluster.
 #[derive(Debug, thiserror::Error)]
@@ -73,40 +73,6 @@ pub(crate) enum DevFailure {
 }
 
 impl DevFailure {
-    /// Returns the exit code for this error.
-    pub(crate) fn exit_status(&self) -> ExitStatus {
-        match self {
-            Self::Settings(_) | Self::UnknownDaemon { .. } => ExitStatus::Usage,
-            Self::NoCluster(_) => ExitStatus::NotFound,
-            Self::StartTimeout { .. } => ExitStatus::NotReady,
-            Self::Port(_)
-            | Self::File { .. }
-            | Self::NotClusterDirectory(_)
-            | Self::Busy { .. }
-            | Self::NotRunning(_)
-            | Self::MountedElsewhere(_)
-            | Self::MountedWithOtherView(_)
-            | Self::GatewayRunning
-            | Self::Process { .. }
-            | Self::ExitedEarly { .. }
-            | Self::StopTimeout(_) => ExitStatus::Failed,
-        }
-    }
-
-    /// Returns a suggested next step for the user, if there is one.
-    pub(crate) fn next_step(&self) -> Option<&'static str> {
-        match self {
-            Self::Port(PortError::InUse { .. }) => Some("choose other ports with --base-port P"),
-            Self::NotClusterDirectory(_) => Some("choose a new directory with --dir DIR"),
-            Self::NoCluster(_) => Some("start one with: cairn dev --dir DIR"),
-            Self::Busy { .. } | Self::MountedElsewhere(_) | Self::MountedWithOtherView(_) | Self::GatewayRunning => {
-                Some("stop it with: cairn dev stop --dir DIR")
-            }
-            Self::NotRunning(_) | Self::StartTimeout { .. } => Some("cairn dev status"),
-            _ => None,
-        }
-    }
-
     /// Returns a `map_err` closure that wraps an I/O error as [`Self::File`].
     pub(crate) fn file(action: &'static str, path: impl Into<PathBuf>) -> impl FnOnce(io::Error) -> Self {
         let path = path.into();
@@ -117,5 +83,26 @@ impl DevFailure {
     pub(crate) fn process(action: &'static str, name: impl Into<String>) -> impl FnOnce(io::Error) -> Self {
         let name = name.into();
         move |source| Self::Process { action, name, source }
+    }
+}
+
+impl From<DevFailure> for Failure {
+    fn from(error: DevFailure) -> Self {
+        let (status, next_step) = match error {
+            DevFailure::Settings(_) | DevFailure::UnknownDaemon { .. } => (ExitStatus::Usage, None),
+            DevFailure::Port(PortError::InUse { .. }) => {
+                (ExitStatus::Failed, Some("choose other ports with --base-port P"))
+            }
+            DevFailure::NotClusterDirectory(_) => (ExitStatus::Failed, Some("choose a new directory with --dir DIR")),
+            DevFailure::NoCluster(_) => (ExitStatus::NotFound, Some("start one with: cairn dev --dir DIR")),
+            DevFailure::Busy { .. }
+            | DevFailure::MountedElsewhere(_)
+            | DevFailure::MountedWithOtherView(_)
+            | DevFailure::GatewayRunning => (ExitStatus::Failed, Some("stop it with: cairn dev stop --dir DIR")),
+            DevFailure::NotRunning(_) => (ExitStatus::Failed, Some("cairn dev status")),
+            DevFailure::StartTimeout { .. } => (ExitStatus::NotReady, Some("cairn dev status")),
+            _ => (ExitStatus::Failed, None),
+        };
+        Self::Command { message: error.to_string(), status, next_step }
     }
 }

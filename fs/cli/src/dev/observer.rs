@@ -17,7 +17,7 @@ use tokio::time::timeout;
 
 use super::daemon::{Daemon, DaemonKind, daemons};
 use super::directory::ClusterDirectory;
-use super::settings::DevSettings;
+use crate::config_file::dev_section::DevSettings;
 use crate::mount::mount_point;
 use crate::output::console;
 

@@ -6,9 +6,9 @@ use super::daemon::{Daemon, DaemonKind};
 use super::directory::{ClusterDirectory, replace_file};
 use super::failure::DevFailure;
 use super::observer::{ClusterSnapshot, Observer, ServiceState, is_serving};
-use super::settings::DevSettings;
 use super::startup_display::StartupDisplay;
 use super::supervisor::{DaemonExit, Supervisor};
+use crate::config_file::dev_section::DevSettings;
 
 /// Interval between status polls. The masters send no notification when a node becomes active.
 const POLL_INTERVAL: Duration = Duration::from_millis(30);

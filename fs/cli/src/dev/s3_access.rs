@@ -11,7 +11,7 @@ use tempfile::NamedTempFile;
 
 use super::directory::ClusterDirectory;
 use super::failure::DevFailure;
-use super::settings::DevSettings;
+use crate::config_file::dev_section::DevSettings;
 use crate::output::Failure;
 use crate::security::S3Credentials;
 

@@ -4,7 +4,7 @@ use serde::{Serialize, Serializer};
 use super::daemon::{Daemon, daemons};
 use super::directory::ClusterDirectory;
 use super::observer::{ClusterSnapshot, Observer, ServiceState, is_serving};
-use super::settings::DevSettings;
+use crate::config_file::dev_section::DevSettings;
 use crate::output::{ExitStatus, Failure, console, plain_table};
 
 /// The output of `dev status --json`.

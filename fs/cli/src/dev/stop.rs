@@ -6,7 +6,7 @@ use nix::sys::signal::Signal;
 use super::daemon::{Daemon, DaemonKind, daemons};
 use super::directory::ClusterDirectory;
 use super::failure::DevFailure;
-use super::settings::DevSettings;
+use crate::config_file::dev_section::DevSettings;
 use crate::output::{ExitStatus, Failure, console};
 use crate::service::{DAEMON_STOP_TIMEOUT, Process, StopOutcome};
 

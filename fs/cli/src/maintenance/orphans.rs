@@ -8,17 +8,11 @@ use clap::{Args, Subcommand};
 
 use adopt::AdoptArguments;
 use cairn_client::Client;
-pub(crate) use delete::{DeletionArguments, OrphanReview};
+pub(crate) use delete::{DeletionArguments, LOST_CHANGES, OrphanReview};
 use listing::OrphanListing;
 
 use crate::cluster::ClusterArguments;
 use crate::output::{ExitStatus, Failure, console};
-
-/// The limits of a recovery, which the commands that start and end one print.
-pub(crate) const LOST_CHANGES: &str = "Changes that only the masters recorded cannot be listed or recovered: files and \
-    appends of up to 4 KiB, copies made outside S3, S3 copies and completions made while the nodes were full or too \
-    few, links, empty directories and buckets, renames, deletions, reverts, truncations, attributes and key-value \
-    entries. Such keys have their older state; see cairn backup restore.";
 
 /// Arguments of `cairn orphans`.
 #[derive(Debug, Args)]

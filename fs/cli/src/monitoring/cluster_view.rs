@@ -6,9 +6,8 @@ use cairn_proto::wire::{GetHealStatusResponse, GetStatusResponse, LeaderLease, M
 use serde::Serialize;
 
 use super::throughput::{POINT_INTERVAL, Throughput, ThroughputPoint};
-use crate::admin::{ClusterStatus, Health, MasterLine};
+use crate::admin::{ClusterStatus, Event, Health, MasterLine};
 use crate::maintenance::HealStatus;
-use crate::node::Event;
 use crate::output::sort_by_name;
 
 /// Group state that a master knows locally, without contacting the elected master.

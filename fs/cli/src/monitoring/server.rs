@@ -15,6 +15,7 @@ use tokio_util::task::AbortOnDropHandle;
 use super::MonitoredDaemon;
 use super::handlers::{LOG_PATH, handle_put_log, handle_request};
 use super::http_caller::HttpCaller;
+use crate::output::{ExitStatus, Failure};
 
 /// Maximum number of concurrent connections. Further connections wait.
 const MAX_CONNECTIONS: usize = 64;
@@ -41,6 +42,12 @@ pub(crate) enum HttpError {
         /// The underlying I/O error.
         source: io::Error,
     },
+}
+
+impl From<HttpError> for Failure {
+    fn from(error: HttpError) -> Self {
+        Self::new(ExitStatus::Failed, error)
+    }
 }
 
 /// HTTP server for the monitoring endpoints of a daemon of type `D`. Stops accepting connections when dropped.

@@ -3,7 +3,7 @@ use std::path::PathBuf;
 
 use cairn_mount::fuse::MountError;
 
-use crate::output::ExitStatus;
+use crate::output::{ExitStatus, Failure};
 
 /// An error in mounting or unmounting.
 #[derive(Debug, thiserror::Error)]
@@ -47,35 +47,24 @@ pub(crate) enum MountFailure {
 }
 
 impl MountFailure {
-    /// Returns the exit code for this error.
-    pub(crate) fn exit_status(&self) -> ExitStatus {
-        match self {
-            Self::AlreadyMounted(_) => ExitStatus::Exists,
-            Self::NotMounted(_) => ExitStatus::NotFound,
-            Self::Background { exit_code: Some(code), .. } => ExitStatus::from_code(*code),
-            Self::File { .. }
-            | Self::MountTable(_)
-            | Self::Kernel(_)
-            | Self::ProcessUnreachable(_)
-            | Self::Start(_)
-            | Self::Background { exit_code: None, .. }
-            | Self::ConnectionLost(_)
-            | Self::DataNotStored(_) => ExitStatus::Failed,
-        }
-    }
-
-    /// Returns a suggested next step for the user, if there is one.
-    pub(crate) fn next_step(&self) -> Option<&'static str> {
-        match self {
-            Self::AlreadyMounted(_) => Some("unmount it with: cairn umount PATH"),
-            Self::ProcessUnreachable(_) => Some("run umount PATH in the namespace of that process"),
-            _ => None,
-        }
-    }
-
     /// Returns a `map_err` closure that wraps an I/O error as [`Self::File`].
     pub(crate) fn file(action: &'static str, path: impl Into<PathBuf>) -> impl FnOnce(io::Error) -> Self {
         let path = path.into();
         move |source| Self::File { action, path, source }
+    }
+}
+
+impl From<MountFailure> for Failure {
+    fn from(error: MountFailure) -> Self {
+        let (status, next_step) = match error {
+            MountFailure::AlreadyMounted(_) => (ExitStatus::Exists, Some("unmount it with: cairn umount PATH")),
+            MountFailure::NotMounted(_) => (ExitStatus::NotFound, None),
+            MountFailure::ProcessUnreachable(_) => {
+                (ExitStatus::Failed, Some("run umount PATH in the namespace of that process"))
+            }
+            MountFailure::Background { exit_code: Some(code), .. } => (ExitStatus::from_code(code), None),
+            _ => (ExitStatus::Failed, None),
+        };
+        Self::Command { message: error.to_string(), status, next_step }
     }
 }

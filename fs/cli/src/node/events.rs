@@ -2,11 +2,10 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use cairn_client::Client;
 use cairn_proto::ids::NodeId;
-use cairn_proto::wire::NodeEvent;
 use clap::Args;
-use serde::Serialize;
 
 use super::selector::NodeSelector;
+use crate::admin::Event;
 use crate::cluster::ClusterArguments;
 use crate::output::{ExitStatus, Failure, console, plain_table};
 
@@ -23,15 +22,6 @@ pub(crate) struct EventsArguments {
 
     #[command(flatten)]
     cluster: ClusterArguments,
-}
-
-/// An event in the output of `cairn node events --json`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub(crate) struct Event {
-    /// Time of the event by the elected master's clock, in milliseconds since the Unix epoch.
-    at_ms: u64,
-    what: String,
-    detail: String,
 }
 
 impl EventsArguments {
@@ -52,19 +42,6 @@ impl EventsArguments {
         let events: Vec<Event> = events.into_iter().map(Event::from).collect();
         console::print_result(self.json, &events, || text(&events))
     }
-}
-
-impl From<NodeEvent> for Event {
-    fn from(event: NodeEvent) -> Self {
-        Self { at_ms: event.at_ms, what: kind_name(&event), detail: event.detail }
-    }
-}
-
-/// Returns the name of the event's kind in text and JSON output, or `unspecified` for a kind that this version does not
-/// know.
-fn kind_name(event: &NodeEvent) -> String {
-    let name = event.kind().as_str_name();
-    name.trim_start_matches("NODE_EVENT_KIND_").to_lowercase().replace('_', "-")
 }
 
 fn text(events: &[Event]) -> String {

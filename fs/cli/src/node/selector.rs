@@ -3,7 +3,7 @@ use cairn_proto::ids::NodeId;
 use cairn_proto::wire::NodeStatus;
 use clap::Args;
 
-use crate::output::{Failure, UnknownNode};
+use crate::output::{ExitStatus, Failure};
 
 /// Minimum length of an id prefix that selects a node.
 const MIN_ID_PREFIX_LENGTH: usize = 4;
@@ -43,7 +43,7 @@ fn node_from_status(status: &NodeStatus) -> Option<SelectedNode> {
 }
 
 /// Finds the node named `text`, or else the node whose id starts with `text`.
-fn select_node<'a>(text: &str, known: &'a [SelectedNode]) -> Result<&'a SelectedNode, UnknownNode> {
+fn select_node<'a>(text: &str, known: &'a [SelectedNode]) -> Result<&'a SelectedNode, Failure> {
     let with_name: Vec<&SelectedNode> = known.iter().filter(|node| node.name == text).collect();
     let has_id_prefix =
         |node: &&SelectedNode| text.len() >= MIN_ID_PREFIX_LENGTH && node.id.to_string().starts_with(text);
@@ -52,18 +52,18 @@ fn select_node<'a>(text: &str, known: &'a [SelectedNode]) -> Result<&'a Selected
         [node] => Ok(node),
         [] => {
             let names: Vec<&str> = known.iter().map(|node| node.name.as_str()).collect();
-            Err(UnknownNode::None { text: text.to_owned(), known: names.join(", ") })
+            Err(Failure::new(ExitStatus::NotFound, format!("no node {text:?}; known nodes: {}", names.join(", "))))
         }
         several => {
             let ids: Vec<String> = several.iter().map(|node| node.id.to_string()).collect();
-            Err(UnknownNode::Several { text: text.to_owned(), ids: ids.join(", ") })
+            Err(Failure::usage(format!("several nodes are named {text:?}; specify one by its id: {}", ids.join(", "))))
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{SelectedNode, UnknownNode, select_node};
+    use super::{ExitStatus, SelectedNode, select_node};
     use cairn_proto::ids::NodeId;
 
     fn node(name: &str, first: u8) -> SelectedNode {
@@ -75,8 +75,9 @@ mod tests {
         let known = [node("node-1", 0x11), node("node-2", 0x12), node("node-2", 0x21)];
         assert_eq!(select_node("node-1", &known).unwrap().id, known[0].id);
         assert_eq!(select_node("12121212-12", &known).unwrap().id, known[1].id);
-        assert!(matches!(select_node("node-2", &known), Err(UnknownNode::Several { ids, .. }) if ids.contains("2121")));
-        assert!(matches!(select_node("1", &known), Err(UnknownNode::None { .. })), "too short");
+        let several = select_node("node-2", &known).unwrap_err();
+        assert!(several.exit_status() == ExitStatus::Usage && several.to_string().contains("2121"), "{several}");
+        assert_eq!(select_node("1", &known).unwrap_err().exit_status(), ExitStatus::NotFound, "too short");
         let unknown = select_node("node-9", &known).unwrap_err().to_string();
         assert!(unknown.contains("node-9") && unknown.contains("node-1, node-2"), "{unknown}");
     }

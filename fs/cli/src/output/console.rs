@@ -5,11 +5,13 @@ use std::fmt::Display;
 use std::io::{self, IsTerminal, Write};
 use std::sync::LazyLock;
 
+use cairn_client::ClientError;
 use serde::Serialize;
 
 use super::exit_status::ExitStatus;
 use super::failure::Failure;
 use super::quoting::{escape, quote};
+use crate::mount::description::key_of_path;
 
 // Unit tests must get the same text with and without a terminal.
 static STDOUT_IS_TERMINAL: LazyLock<bool> = LazyLock::new(|| !cfg!(test) && io::stdout().is_terminal());
@@ -78,4 +80,26 @@ pub(crate) fn warning(text: impl Display) {
 /// Returns true if standard error is a terminal, so that progress bars can be drawn.
 pub(crate) fn can_draw_progress() -> bool {
     io::stderr().is_terminal()
+}
+
+impl Failure {
+    /// Prints the error of `command` for one of several keys, and returns its exit code.
+    pub(crate) fn print_for(&self, command: &str, key: &str) -> ExitStatus {
+        message(self.report(&format!("{command} {}", name_in_message(key))));
+        self.suggest_key(Some(key));
+        self.exit_status()
+    }
+
+    /// If a key was not found but is a path inside a mount, prints the key of that path. `given` is the command's key.
+    pub(crate) fn suggest_key(&self, given: Option<&str>) {
+        let text = match (self, given) {
+            (Self::Client(ClientError::KeyNotFound { key }), _) => key.as_str(),
+            (Self::NotFound(_), Some(given)) => given,
+            _ => return,
+        };
+        if let Some(key) = key_of_path(text).filter(|key| key != text) {
+            let (path, key) = (quote(text), quote(&key));
+            message(format_args!("cairn: {path} is a path inside a mount; did you mean the key {key}?"));
+        }
+    }
 }

@@ -1,19 +1,12 @@
+use std::fmt::Display;
 use std::io;
 use std::path::PathBuf;
 
 use cairn_client::{ClientError, HistoryError};
 use cairn_proto::security::{AuthorityError, CredentialsError, redact};
 
-use super::console;
 use super::exit_status::ExitStatus;
 use super::format::precise_time;
-use super::quoting::quote;
-use crate::config_file::{ConfigFileError, NoMasters};
-use crate::dev::failure::DevFailure;
-use crate::monitoring::HttpError;
-use crate::mount::description::key_of_path;
-use crate::mount::failure::MountFailure;
-use crate::server::failure::ServerFailure;
 
 /// The error type of all commands.
 #[derive(Debug, thiserror::Error)]
@@ -21,27 +14,16 @@ pub(crate) enum Failure {
     /// A request to the cluster failed.
     #[error(transparent)]
     Client(#[from] ClientError),
-    /// No master addresses are configured.
-    #[error(transparent)]
-    NoMasters(#[from] NoMasters),
-    /// A configuration file is unreadable or invalid.
-    #[error(transparent)]
-    ConfigFile(#[from] ConfigFileError),
+    /// No master addresses are configured in these files or elsewhere.
+    #[error("no masters are configured: --masters and CAIRN_MASTERS are not set, and no masters are listed in {}",
+        .0.iter().map(|path| path.display().to_string()).collect::<Vec<_>>().join(", "))]
+    NoMasters(Vec<PathBuf>),
     /// The credentials are unreadable or invalid.
     #[error(transparent)]
     Credentials(#[from] CredentialsError),
     /// An access key cannot be issued.
     #[error(transparent)]
     Authority(#[from] AuthorityError),
-    /// A change to the credentials would leave them unusable.
-    #[error("{0}")]
-    Security(String),
-    /// The name matches no access key, or more than one.
-    #[error("{0}")]
-    UnknownAccessKey(String),
-    /// A daemon was started without a configuration file.
-    #[error("--config FILE is missing")]
-    NoConfig,
     /// A key is invalid.
     #[error(transparent)]
     Key(#[from] cairn_proto::records::InvalidKey),
@@ -69,9 +51,6 @@ pub(crate) enum Failure {
     /// The CPU lacks a feature that this build requires.
     #[error(transparent)]
     Processor(#[from] cairn_codec::MissingCpuFeature),
-    /// Logging could not be set up.
-    #[error(transparent)]
-    Logging(#[from] InvalidLogFilter),
     /// An operating system call failed.
     #[error("cannot {action}: {source}")]
     System { action: &'static str, source: io::Error },
@@ -81,31 +60,12 @@ pub(crate) enum Failure {
     /// A node exited with an error.
     #[error(transparent)]
     Node(#[from] cairn_node::RunError),
-    /// An S3 gateway could not start.
-    #[cfg(feature = "s3")]
-    #[error(transparent)]
-    Gateway(#[from] cairn_s3::GatewayError),
     /// The command needs the cargo feature `s3`.
     #[error(
         "this build of cairn has no S3 gateway; install the package, run `make build`, or add the cargo feature \
          cairn-fs/s3"
     )]
     BuiltWithoutS3,
-    /// A daemon's HTTP endpoint could not be started.
-    #[error(transparent)]
-    Http(#[from] HttpError),
-    /// Mounting or unmounting failed.
-    #[error(transparent)]
-    Mount(#[from] MountFailure),
-    /// A `cairn dev` command failed.
-    #[error(transparent)]
-    Dev(#[from] DevFailure),
-    /// A `cairn server` command failed.
-    #[error(transparent)]
-    Server(#[from] ServerFailure),
-    /// A node name or id matches no node, or more than one.
-    #[error(transparent)]
-    UnknownNode(#[from] UnknownNode),
     /// A snapshot, a quota or a part of the history does not exist. The message includes the next step.
     #[error("{0}")]
     NotFound(String),
@@ -128,35 +88,9 @@ pub(crate) enum Failure {
     /// The cluster did not become ready.
     #[error("not ready: {0}")]
     NotReady(String),
-}
-
-/// A log filter that cannot be parsed.
-#[derive(Debug, thiserror::Error)]
-#[error("log level {filter:?} is not valid: {source}")]
-pub(crate) struct InvalidLogFilter {
-    pub(crate) filter: String,
-    pub(crate) source: tracing_subscriber::filter::ParseError,
-}
-
-/// An error in resolving a node name or id.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum UnknownNode {
-    /// No node matches.
-    #[error("no node {text:?}; known nodes: {known}")]
-    None {
-        /// The name or id given by the user.
-        text: String,
-        /// The names of all nodes.
-        known: String,
-    },
-    /// Several nodes match.
-    #[error("several nodes are named {text:?}; specify one by its id: {ids}")]
-    Several {
-        /// The name given by the user.
-        text: String,
-        /// The ids of the matching nodes.
-        ids: String,
-    },
+    /// An error that is specific to one command. Its message may quote a secret, so it is redacted.
+    #[error("{message}")]
+    Command { message: String, status: ExitStatus, next_step: Option<&'static str> },
 }
 
 impl From<HistoryError> for Failure {
@@ -172,34 +106,32 @@ impl From<HistoryError> for Failure {
 }
 
 impl Failure {
+    /// Wraps the error of one command.
+    pub(crate) fn new(status: ExitStatus, error: impl Display) -> Self {
+        Self::Command { message: format!("{error}"), status, next_step: None }
+    }
+
+    /// Wraps an error in the command line or in a configuration file.
+    pub(crate) fn usage(error: impl Display) -> Self {
+        Self::new(ExitStatus::Usage, error)
+    }
+
     /// Returns the exit code for this error.
     pub(crate) fn exit_status(&self) -> ExitStatus {
         match self {
             Self::Client(error) => error.into(),
             Self::NoMasters(_) => ExitStatus::Unreachable,
-            Self::ConfigFile(_)
-            | Self::NoConfig
-            | Self::BuiltWithoutS3
+            Self::BuiltWithoutS3
             | Self::Credentials(_)
             | Self::Authority(_)
-            | Self::Security(_)
             | Self::Key(_)
             | Self::NoFileName(_)
             | Self::NoKeyForStandardInput
-            | Self::Unconfirmed(_)
-            | Self::UnknownNode(UnknownNode::Several { .. })
-            | Self::Logging(_) => ExitStatus::Usage,
+            | Self::Unconfirmed(_) => ExitStatus::Usage,
             Self::Exists(_) => ExitStatus::Exists,
-            Self::NotFound(_)
-            | Self::NoValue(_)
-            | Self::UnknownAccessKey(_)
-            | Self::UnknownNode(UnknownNode::None { .. }) => ExitStatus::NotFound,
+            Self::NotFound(_) | Self::NoValue(_) => ExitStatus::NotFound,
             Self::NotReady(_) | Self::Incomplete(_) => ExitStatus::NotReady,
-            Self::Mount(error) => error.exit_status(),
-            Self::Dev(error) => error.exit_status(),
-            Self::Server(error) => error.exit_status(),
-            #[cfg(feature = "s3")]
-            Self::Gateway(error) => error.exit_status(),
+            Self::Command { status, .. } => *status,
             Self::File { .. }
             | Self::Backup { .. }
             | Self::DirectoryTooLarge
@@ -208,7 +140,6 @@ impl Failure {
             | Self::Processor(_)
             | Self::System { .. }
             | Self::Master(_)
-            | Self::Http(_)
             | Self::Node(_) => ExitStatus::Failed,
         }
     }
@@ -223,8 +154,7 @@ impl Failure {
             Self::Client(ClientError::Unreachable { .. }) => {
                 Some("start the masters, or a local cluster with: cairn dev")
             }
-            Self::Mount(error) => error.next_step(),
-            Self::Dev(error) => error.next_step(),
+            Self::Command { next_step, .. } => *next_step,
             Self::Client(ClientError::KeyNotFound { .. }) => Some("cairn ls"),
             _ => None,
         }
@@ -239,26 +169,6 @@ impl Failure {
     pub(crate) fn file(action: &'static str, path: impl Into<PathBuf>) -> impl FnOnce(io::Error) -> Self {
         let path = path.into();
         move |source| Self::File { action, path, source }
-    }
-
-    /// Prints the error of `command` for one of several keys, and returns its exit code.
-    pub(crate) fn print_for(&self, command: &str, key: &str) -> ExitStatus {
-        console::message(self.report(&format!("{command} {}", console::name_in_message(key))));
-        self.suggest_key(Some(key));
-        self.exit_status()
-    }
-
-    /// If a key was not found but is a path inside a mount, prints the key of that path. `given` is the command's key.
-    pub(crate) fn suggest_key(&self, given: Option<&str>) {
-        let text = match (self, given) {
-            (Self::Client(ClientError::KeyNotFound { key }), _) => key.as_str(),
-            (Self::NotFound(_), Some(given)) => given,
-            _ => return,
-        };
-        if let Some(key) = key_of_path(text).filter(|key| key != text) {
-            let (path, key) = (quote(text), quote(&key));
-            console::message(format_args!("cairn: {path} is a path inside a mount; did you mean the key {key}?"));
-        }
     }
 
     /// Formats the error for the user, with the next step and with private keys redacted.

@@ -150,7 +150,7 @@ impl RotateArguments {
             if key.id == Peer::ADMINISTRATOR_KEY.to_wire() {
                 let why =
                     "administrator.cairn cannot be rotated; run cairn key create NAME --administrator, then disable it";
-                return Err(Failure::Security(why.to_owned()));
+                return Err(Failure::usage(why));
             }
             if !self.secret.s3 && client.access_key_listing().await?.ids_with_s3_secret.contains(&key.id) {
                 console::message(

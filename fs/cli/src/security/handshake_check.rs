@@ -23,8 +23,8 @@ pub(super) async fn check_accepted(options: &ClientOptions, pem: &str, authority
         why = error.to_string();
     }
     match rejection {
-        Some(Rejection::OutOfDate) => Err(Failure::Security(Rejection::OutOfDate.to_string())),
-        Some(_) => Err(Failure::Security(format!(
+        Some(Rejection::OutOfDate) => Err(Failure::usage(Rejection::OutOfDate)),
+        Some(_) => Err(Failure::usage(format!(
             "{} is not the authority of this cluster, so no access key was created; pass the right file with \
              --authority, or first switch the masters to this authority",
             authority.display()

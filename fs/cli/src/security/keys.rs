@@ -170,13 +170,14 @@ pub(super) async fn find(client: &Client, name: &str) -> Result<AccessKey, Failu
     if named.iter().any(|key| !key.disabled) {
         named.retain(|key| !key.disabled);
     }
+    let unknown = |why| Failure::new(ExitStatus::NotFound, why);
     match named.len() {
         1 => Ok(named.remove(0)),
-        0 if name.starts_with("administrator") => Err(Failure::UnknownAccessKey(format!(
+        0 if name.starts_with("administrator") => Err(unknown(format!(
             "no access key {name:?}; the credentials in administrator.pem are called administrator.cairn"
         ))),
-        0 => Err(Failure::UnknownAccessKey(format!("no access key {name:?}; see cairn key list"))),
-        _ => Err(Failure::UnknownAccessKey(format!("several access keys are named {name:?}; specify the id instead"))),
+        0 => Err(unknown(format!("no access key {name:?}; see cairn key list"))),
+        _ => Err(unknown(format!("several access keys are named {name:?}; specify the id instead"))),
     }
 }
 

@@ -70,7 +70,7 @@ impl TrustArguments {
             if is_trusted {
                 file.trust(&authority);
             } else if !file.distrust(&authority) {
-                return Err(Failure::Security(format!(
+                return Err(Failure::usage(format!(
                     "{} is signed by authority {}, so no file was changed; first replace it with credentials of the new \
                      authority",
                     path.display(),

@@ -1,4 +1,4 @@
-use crate::output::ExitStatus;
+use crate::output::{ExitStatus, Failure};
 
 /// An error of `cairn server`. Each message includes the next step.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -17,12 +17,9 @@ pub(crate) enum ServerFailure {
     Daemon(String),
 }
 
-impl ServerFailure {
-    /// Returns the exit code. systemd restarts the server after all but a usage error.
-    pub(crate) fn exit_status(&self) -> ExitStatus {
-        match self {
-            Self::Settings(_) => ExitStatus::Usage,
-            Self::Disk(_) | Self::Hosts(_) | Self::Daemon(_) => ExitStatus::Failed,
-        }
+/// systemd restarts the server after all but a usage error.
+impl From<ServerFailure> for Failure {
+    fn from(error: ServerFailure) -> Self {
+        if let ServerFailure::Settings(_) = error { Self::usage(error) } else { Self::new(ExitStatus::Failed, error) }
     }
 }

@@ -11,7 +11,7 @@ use tracing_subscriber::reload::Handle;
 use tracing_subscriber::util::SubscriberInitExt;
 
 use super::log_fields::EscapedFields;
-use crate::output::{Failure, InvalidLogFilter};
+use crate::output::Failure;
 
 /// Output format of log lines.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -85,7 +85,7 @@ pub(crate) fn log_levels() -> Option<String> {
 }
 
 /// Changes the log levels until the process ends. The audit trail stays on.
-pub(crate) fn change_log_levels(text: &str) -> Result<(), InvalidLogFilter> {
+pub(crate) fn change_log_levels(text: &str) -> Result<(), Failure> {
     let audit = format!("{AUDIT_TARGET}=info").parse().expect("this is a valid directive");
     let filter = parse_filter(text)?.add_directive(audit);
     if let Some(levels) = LOG_FILTER.get() {
@@ -100,8 +100,9 @@ pub(crate) fn change_log_levels(text: &str) -> Result<(), InvalidLogFilter> {
 
 /// Parses a log filter. `openraft` is silent unless the filter names it, because it warns of every failed heartbeat. The
 /// master itself logs unreachable peers and fatal Raft errors.
-fn parse_filter(text: &str) -> Result<EnvFilter, InvalidLogFilter> {
-    let filter = EnvFilter::try_new(text).map_err(|source| InvalidLogFilter { filter: text.to_owned(), source })?;
+fn parse_filter(text: &str) -> Result<EnvFilter, Failure> {
+    let invalid = |error| Failure::usage(format!("log level {text:?} is not valid: {error}"));
+    let filter = EnvFilter::try_new(text).map_err(invalid)?;
     let silence = "openraft=off".parse().expect("this is a valid directive");
     Ok(if text.contains("openraft") { filter } else { filter.add_directive(silence) })
 }

@@ -8,10 +8,15 @@ use clap::Args;
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
-use super::LOST_CHANGES;
 use super::listing::{OrphanLine, OrphanListing};
 use crate::cluster::ClusterArguments;
 use crate::output::{ExitStatus, Failure, console, size};
+
+/// The limits of a recovery, which the commands that start and end one print.
+pub(crate) const LOST_CHANGES: &str = "Changes that only the masters recorded cannot be listed or recovered: files and \
+    appends of up to 4 KiB, copies made outside S3, S3 copies and completions made while the nodes were full or too \
+    few, links, empty directories and buckets, renames, deletions, reverts, truncations, attributes and key-value \
+    entries. Such keys have their older state; see cairn backup restore.";
 
 /// Maximum time to wait for the masters to compare the nodes' inventories with the metadata.
 const COMPARISON_TIMEOUT: Duration = Duration::from_hours(1);
