@@ -22,12 +22,6 @@ enum DebugCommand {
 }
 
 impl DebugArguments {
-    pub(crate) fn subject(&self) -> String {
-        match &self.command {
-            DebugCommand::Bundle(_) => "debug bundle".to_owned(),
-        }
-    }
-
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
         match self.command {
             DebugCommand::Bundle(bundle) => bundle.run().await,

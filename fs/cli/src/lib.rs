@@ -10,6 +10,7 @@ mod debug;
 mod dev;
 #[cfg(test)]
 mod help_examples;
+mod invocation;
 mod leading_options;
 mod maintenance;
 mod master;
@@ -28,15 +29,13 @@ mod time;
 #[cfg(fuzzing)]
 pub use cairn_backup::fuzz_backup_list;
 
-use std::io;
-use std::num::NonZeroUsize;
 use std::process::ExitCode;
 
 use cairn_proto::security::redact;
 use clap::{CommandFactory, Parser, Subcommand};
-use tokio::runtime::{Builder, Runtime};
 
-use output::{ExitStatus, Failure};
+use invocation::Invocation;
+use output::ExitStatus;
 
 /// A distributed store for immutable blobs, erasure-coded to survive machine failures.
 ///
@@ -152,7 +151,7 @@ pub fn main() -> ExitCode {
         Ok(arguments) => arguments,
         Err(error) => return report_usage(&error).into(),
     };
-    run(arguments.command).into()
+    arguments.command.invocation().run().into()
 }
 
 /// Prints a usage error. Redacts private keys, because clap quotes the invalid argument.
@@ -169,149 +168,57 @@ fn report_usage(error: &clap::Error) -> ExitStatus {
     ExitStatus::Usage
 }
 
-fn run(command: Command) -> ExitStatus {
-    let subject = command.subject();
-    // The errors of the other commands include the key that was not found.
-    let key = match &command {
-        Command::Revert(arguments) => Some(arguments.key.clone()),
-        Command::Undelete(arguments) => Some(arguments.pattern.clone()),
-        _ => None,
-    };
-    let result = match runtime(command.threads()) {
-        Ok(runtime) => runtime.block_on(command.run()),
-        Err(source) => Err(Failure::System { action: "start threads", source }),
-    };
-    match result {
-        Ok(status) => status,
-        // A closed pipe, as in `cairn ls | head`, is not a failure.
-        Err(failure) if failure.is_closed_pipe() => ExitStatus::Done,
-        Err(failure) => {
-            output::console::message(failure.report(&subject));
-            failure.suggest_key(key.as_deref());
-            failure.exit_status()
-        }
-    }
-}
-
-/// Builds the Tokio runtime. A single thread uses the current-thread scheduler, which avoids cross-thread wakeups.
-fn runtime(threads: Option<NonZeroUsize>) -> io::Result<Runtime> {
-    match threads {
-        None => Builder::new_multi_thread().enable_all().build(),
-        Some(NonZeroUsize::MIN) => Builder::new_current_thread().enable_all().build(),
-        Some(threads) => Builder::new_multi_thread().worker_threads(threads.get()).enable_all().build(),
-    }
-}
-
 impl Command {
-    /// Returns the number of runtime threads, or `None` for one per CPU.
-    fn threads(&self) -> Option<NonZeroUsize> {
+    fn invocation(self) -> Invocation {
         match self {
-            Self::Master(arguments) => arguments.threads(),
-            Self::MountGuard(_) | Self::Server(_) => Some(NonZeroUsize::MIN),
-            _ => None,
-        }
-    }
-
-    /// Returns the prefix for the command's error messages, such as `get photo.jpg`.
-    fn subject(&self) -> String {
-        match self {
-            Self::Dev(arguments) => arguments.subject(),
-            Self::Server(arguments) => arguments.subject().to_owned(),
-            Self::Master(arguments) => arguments.subject(),
-            Self::Node(arguments) => arguments.subject(),
-            Self::S3(arguments) => arguments.subject(),
-            Self::Mount(arguments) => arguments.subject(),
-            Self::Umount(arguments) => arguments.subject(),
-            Self::MountGuard(_) => "mount-guard".to_owned(),
-            Self::Put(arguments) => arguments.subject(),
-            Self::Get(arguments) => arguments.subject(),
-            Self::Cat(arguments) => arguments.subject(),
-            Self::Ls(arguments) => arguments.subject(),
-            Self::Stat(arguments) => arguments.subject(),
-            Self::Rm(_) => "rm".to_owned(),
-            Self::Mv(arguments) => arguments.subject(),
-            Self::Undelete(arguments) => arguments.subject(),
-            Self::Changes(_) => "changes".to_owned(),
-            Self::Versions(arguments) => arguments.subject(),
-            Self::Revert(arguments) => arguments.subject(),
-            Self::Snapshot(arguments) => arguments.subject(),
-            Self::Quota(arguments) => arguments.subject(),
-            Self::Recode(arguments) => arguments.subject(),
-            Self::Du(_) => "du".to_owned(),
-            Self::Kv(arguments) => arguments.subject(),
-            Self::Watch(arguments) => arguments.subject(),
-            Self::Backup(arguments) => arguments.subject(),
-            Self::Heal(arguments) => arguments.subject().to_owned(),
-            Self::Fsck(_) => "fsck".to_owned(),
-            Self::Orphans(arguments) => arguments.subject().to_owned(),
-            Self::Scrub(arguments) => arguments.subject().to_owned(),
-            Self::Settings(arguments) => arguments.subject().to_owned(),
-            Self::Security(arguments) => arguments.subject(),
-            Self::Key(arguments) => arguments.subject(),
-            Self::Status(_) => "status".to_owned(),
-            Self::Ready(_) => "ready".to_owned(),
-            Self::Config(arguments) => arguments.subject(),
-            Self::Debug(arguments) => arguments.subject(),
-            Self::Completions(arguments) => arguments.subject(),
-            Self::ManPages(arguments) => arguments.subject(),
-        }
-    }
-
-    /// Returns true if the command runs a daemon, which sets up its own logging.
-    fn is_daemon(&self) -> bool {
-        match self {
-            Self::Mount(_) | Self::S3(_) => true,
-            Self::Server(arguments) => arguments.is_daemon(),
-            Self::Master(arguments) => arguments.is_daemon(),
-            Self::Node(arguments) => arguments.is_daemon(),
-            _ => false,
-        }
-    }
-
-    async fn run(self) -> Result<ExitStatus, Failure> {
-        if !self.is_daemon() {
-            service::install_logging_from_env()?;
-        }
-        match self {
-            Self::Dev(arguments) => arguments.run().await,
-            Self::Server(arguments) => Box::pin(arguments.run()).await,
-            Self::Master(arguments) => arguments.run().await,
-            Self::Node(arguments) => arguments.run().await,
-            Self::S3(arguments) => arguments.run().await,
-            Self::Mount(arguments) => arguments.run().await,
-            Self::Umount(arguments) => arguments.run().await,
-            Self::MountGuard(arguments) => arguments.run().await,
-            Self::Put(arguments) => arguments.run().await,
-            Self::Get(arguments) => arguments.run().await,
-            Self::Cat(arguments) => arguments.run().await,
-            Self::Ls(arguments) => arguments.run().await,
-            Self::Stat(arguments) => arguments.run().await,
-            Self::Rm(arguments) => arguments.run().await,
-            Self::Mv(arguments) => arguments.run().await,
-            Self::Undelete(arguments) => arguments.run().await,
-            Self::Changes(arguments) => arguments.run().await,
-            Self::Versions(arguments) => arguments.run().await,
-            Self::Revert(arguments) => arguments.run().await,
-            Self::Snapshot(arguments) => arguments.run().await,
-            Self::Quota(arguments) => arguments.run().await,
-            Self::Recode(arguments) => arguments.run().await,
-            Self::Du(arguments) => arguments.run().await,
-            Self::Kv(arguments) => arguments.run().await,
-            Self::Watch(arguments) => arguments.run().await,
-            Self::Backup(arguments) => arguments.run().await,
-            Self::Heal(arguments) => arguments.run().await,
-            Self::Fsck(arguments) => arguments.run().await,
-            Self::Orphans(arguments) => arguments.run().await,
-            Self::Scrub(arguments) => arguments.run().await,
-            Self::Settings(arguments) => arguments.run().await,
-            Self::Security(arguments) => arguments.run(),
-            Self::Key(arguments) => arguments.run().await,
-            Self::Status(arguments) => admin::status(arguments).await,
-            Self::Ready(arguments) => arguments.run().await,
-            Self::Config(arguments) => arguments.run().await,
-            Self::Debug(arguments) => arguments.run().await,
-            Self::Completions(arguments) => arguments.run(&Arguments::command()),
-            Self::ManPages(arguments) => arguments.run(Arguments::command()),
+            Self::Dev(dev) => Invocation::new(dev.subject(), dev.run()),
+            Self::Server(server) => server.invocation().single_threaded(),
+            Self::Master(master) => master.invocation(),
+            Self::Node(node) => node.invocation(),
+            Self::S3(s3) => Invocation::new(s3.subject(), s3.run()).daemon(),
+            Self::Mount(mount) => Invocation::new(mount.subject(), mount.run()).daemon(),
+            Self::Umount(umount) => Invocation::new(umount.subject(), umount.run()),
+            Self::MountGuard(mount_guard) => Invocation::new("mount-guard", mount_guard.run()).single_threaded(),
+            Self::Put(put) => Invocation::new(put.subject(), put.run()),
+            Self::Get(get) => Invocation::new(get.subject(), get.run()),
+            Self::Cat(cat) => Invocation::new(cat.subject(), cat.run()),
+            Self::Ls(ls) => Invocation::new(ls.subject(), ls.run()),
+            Self::Stat(stat) => Invocation::new(stat.subject(), stat.run()),
+            Self::Rm(rm) => Invocation::new("rm", rm.run()),
+            Self::Mv(mv) => Invocation::new(mv.subject(), mv.run()),
+            Self::Undelete(undelete) => Invocation {
+                key: Some(undelete.pattern.clone()),
+                ..Invocation::new(undelete.subject(), undelete.run())
+            },
+            Self::Changes(changes) => Invocation::new("changes", changes.run()),
+            Self::Versions(versions) => Invocation::new(versions.subject(), versions.run()),
+            Self::Revert(revert) => {
+                Invocation { key: Some(revert.key.clone()), ..Invocation::new(revert.subject(), revert.run()) }
+            }
+            Self::Snapshot(snapshot) => Invocation::new(snapshot.subject(), snapshot.run()),
+            Self::Quota(quota) => Invocation::new(quota.subject(), quota.run()),
+            Self::Recode(recode) => Invocation::new(recode.subject(), recode.run()),
+            Self::Du(du) => Invocation::new("du", du.run()),
+            Self::Kv(kv) => Invocation::new(kv.subject(), kv.run()),
+            Self::Watch(watch) => Invocation::new(watch.subject(), watch.run()),
+            Self::Backup(backup) => backup.invocation(),
+            Self::Heal(heal) => Invocation::new(heal.subject(), heal.run()),
+            Self::Fsck(fsck) => Invocation::new("fsck", fsck.run()),
+            Self::Orphans(orphans) => Invocation::new(orphans.subject(), orphans.run()),
+            Self::Scrub(scrub) => Invocation::new(scrub.subject(), scrub.run()),
+            Self::Settings(settings) => Invocation::new(settings.subject(), settings.run()),
+            Self::Security(security) => security.invocation(),
+            Self::Key(key) => key.invocation(),
+            Self::Status(status) => Invocation::new("status", admin::status(status)),
+            Self::Ready(ready) => Invocation::new("ready", ready.run()),
+            Self::Config(config) => Invocation::new(config.subject(), config.run()),
+            Self::Debug(debug) => Invocation::new("debug bundle", debug.run()),
+            Self::Completions(completions) => {
+                Invocation::new(completions.subject(), async { completions.run(&Arguments::command()) })
+            }
+            Self::ManPages(man_pages) => {
+                Invocation::new(man_pages.subject(), async { man_pages.run(Arguments::command()) })
+            }
         }
     }
 }

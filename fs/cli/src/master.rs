@@ -21,6 +21,7 @@ use clap::{Args, Subcommand};
 
 use crate::config::preflight;
 use crate::config_file;
+use crate::invocation::Invocation;
 use crate::monitoring::{HttpServer, MasterMonitor};
 use crate::output::{ExitStatus, Failure};
 use crate::service::{LogArguments, StopSignals, prepare_process, systemd};
@@ -95,53 +96,39 @@ enum MasterCommand {
 }
 
 impl MasterArguments {
-    pub(crate) fn subject(&self) -> String {
-        match (&self.command, &self.config) {
-            (Some(MasterCommand::Leader(_)), _) => "master leader".to_owned(),
-            (Some(MasterCommand::List(_)), _) => "master list".to_owned(),
-            (Some(MasterCommand::Add(add)), _) => add.subject(),
-            (Some(MasterCommand::Remove(remove)), _) => remove.subject(),
-            (Some(MasterCommand::TransferLeader(transfer)), _) => transfer.subject(),
-            (Some(MasterCommand::Backup(backup)), _) => backup.subject(),
-            (Some(MasterCommand::Verify(verify)), _) => verify.subject(),
-            (Some(MasterCommand::Restore(restore)), _) => restore.subject(),
-            (Some(MasterCommand::Recover(recover)), _) => recover.subject(),
-            (Some(MasterCommand::AcceptOlderState(_)), _) => "master accept-older-state".to_owned(),
-            (None, Some(config)) => format!("master {}", config.display()),
-            (None, None) => "master".to_owned(),
+    pub(crate) fn invocation(self) -> Invocation {
+        let Some(command) = self.command else {
+            let config = self.config.clone().expect("clap requires --config without a subcommand");
+            let subject = format!("master {}", config.display());
+            return Invocation { threads: self.threads, ..Invocation::new(subject, self.run_daemon(config)).daemon() };
+        };
+        match command {
+            MasterCommand::Leader(leader) => Invocation::new("master leader", leader.run()),
+            MasterCommand::List(list) => Invocation::new("master list", list.run()),
+            MasterCommand::Add(add) => Invocation::new(format!("master add {}", add.address), add.run()),
+            MasterCommand::Remove(remove) => Invocation::new(format!("master remove {}", remove.master), remove.run()),
+            MasterCommand::TransferLeader(transfer) => {
+                Invocation::new(format!("master transfer-leader {}", transfer.master), transfer.run())
+            }
+            MasterCommand::Backup(backup) => {
+                Invocation::new(format!("master backup {}", backup.file.display()), backup.run())
+            }
+            MasterCommand::Verify(verify) => {
+                Invocation::new(format!("master verify {}", verify.file.display()), verify.run())
+            }
+            MasterCommand::Restore(restore) => {
+                Invocation::new(format!("master restore {}", restore.backup.display()), restore.run())
+            }
+            MasterCommand::Recover(recover) => {
+                Invocation::new(format!("master recover {}", recover.config.display()), recover.run())
+            }
+            MasterCommand::AcceptOlderState(accept) => Invocation::new("master accept-older-state", accept.run()),
         }
     }
 
-    /// Returns whether the command runs a master daemon instead of a subcommand.
-    pub(crate) fn is_daemon(&self) -> bool {
-        self.command.is_none()
-    }
-
-    /// Returns the value of `--threads`, if given.
-    pub(crate) fn threads(&self) -> Option<NonZeroUsize> {
-        self.threads
-    }
-
-    pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
-        match self.command {
-            Some(MasterCommand::Leader(leader)) => leader.run().await,
-            Some(MasterCommand::List(list)) => list.run().await,
-            Some(MasterCommand::Add(add)) => add.run().await,
-            Some(MasterCommand::Remove(remove)) => remove.run().await,
-            Some(MasterCommand::TransferLeader(transfer)) => transfer.run().await,
-            Some(MasterCommand::Backup(backup)) => backup.run().await,
-            Some(MasterCommand::Verify(verify)) => verify.run().await,
-            Some(MasterCommand::Restore(restore)) => restore.run().await,
-            Some(MasterCommand::Recover(recover)) => recover.run().await,
-            Some(MasterCommand::AcceptOlderState(accept)) => accept.run().await,
-            None => self.run_daemon().await,
-        }
-    }
-
-    async fn run_daemon(self) -> Result<ExitStatus, Failure> {
+    async fn run_daemon(self, file: PathBuf) -> Result<ExitStatus, Failure> {
         prepare_process()?;
-        let mut config: cairn_master::Config =
-            config_file::load_daemon(&self.config.expect("clap requires --config"), "master")?;
+        let mut config: cairn_master::Config = config_file::load_daemon(&file, "master")?;
         config.insecure |= self.insecure;
         config.public_http |= self.public_http;
         config.http = self.http.or(config.http);
@@ -173,10 +160,12 @@ mod tests {
     #[test]
     fn only_config_flag_starts_daemon() {
         let daemon = parse(&["master", "--config", "/f.toml", "--insecure"]);
-        assert!(daemon.is_daemon() && daemon.insecure);
-        assert_eq!(daemon.subject(), "master /f.toml");
-        let leader = parse(&["master", "leader"]);
-        assert!(!leader.is_daemon());
-        assert_eq!(leader.subject(), "master leader");
+        assert!(daemon.insecure);
+        let daemon = daemon.invocation();
+        assert!(daemon.is_daemon);
+        assert_eq!(daemon.subject, "master /f.toml");
+        let leader = parse(&["master", "leader"]).invocation();
+        assert!(!leader.is_daemon);
+        assert_eq!(leader.subject, "master leader");
     }
 }

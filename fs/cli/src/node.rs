@@ -19,6 +19,7 @@ use clap::{Args, Subcommand};
 
 use crate::config::preflight;
 use crate::config_file;
+use crate::invocation::Invocation;
 use crate::monitoring::{HttpServer, NodeMonitor};
 use crate::output::{ExitStatus, Failure};
 use crate::service::{LogArguments, StopSignals, become_directory_owner, prepare_process, systemd};
@@ -91,42 +92,28 @@ enum NodeCommand {
 }
 
 impl NodeArguments {
-    pub(crate) fn subject(&self) -> String {
-        match (&self.command, &self.config) {
-            (Some(NodeCommand::List(_)), _) => "node list".to_owned(),
-            (Some(NodeCommand::Events(events)), _) => events.subject(),
-            (Some(NodeCommand::Drain(drain)), _) => drain.subject(),
-            (Some(NodeCommand::Undrain(undrain)), _) => undrain.subject(),
-            (Some(NodeCommand::Maintenance(maintenance)), _) => maintenance.subject(),
-            (Some(NodeCommand::Rebalance(_)), _) => "node rebalance".to_owned(),
-            (Some(NodeCommand::Remove(remove)), _) => remove.subject(),
-            (None, Some(config)) => format!("node {}", config.display()),
-            (None, None) => "node".to_owned(),
+    pub(crate) fn invocation(self) -> Invocation {
+        let Some(command) = self.command else {
+            let config = self.config.clone().expect("clap requires --config without a subcommand");
+            let subject = format!("node {}", config.display());
+            return Invocation::new(subject, self.run_daemon(config)).daemon();
+        };
+        match command {
+            NodeCommand::List(list) => Invocation::new("node list", list.run()),
+            NodeCommand::Events(events) => Invocation::new(events.node.subject("events"), events.run()),
+            NodeCommand::Drain(drain) => Invocation::new(drain.node.subject("drain"), drain.run()),
+            NodeCommand::Undrain(undrain) => Invocation::new(undrain.node.subject("undrain"), undrain.run()),
+            NodeCommand::Maintenance(maintenance) => {
+                Invocation::new(maintenance.node.subject("maintenance"), maintenance.run())
+            }
+            NodeCommand::Rebalance(rebalance) => Invocation::new("node rebalance", rebalance.run()),
+            NodeCommand::Remove(remove) => Invocation::new(remove.node.subject("remove"), remove.run()),
         }
     }
 
-    /// Returns whether the command runs a node daemon instead of a subcommand.
-    pub(crate) fn is_daemon(&self) -> bool {
-        self.command.is_none()
-    }
-
-    pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
-        match self.command {
-            Some(NodeCommand::List(list)) => list.run().await,
-            Some(NodeCommand::Events(events)) => events.run().await,
-            Some(NodeCommand::Drain(drain)) => drain.run().await,
-            Some(NodeCommand::Undrain(undrain)) => undrain.run().await,
-            Some(NodeCommand::Maintenance(maintenance)) => maintenance.run().await,
-            Some(NodeCommand::Rebalance(rebalance)) => rebalance.run().await,
-            Some(NodeCommand::Remove(remove)) => remove.run().await,
-            None => self.run_daemon().await,
-        }
-    }
-
-    async fn run_daemon(self) -> Result<ExitStatus, Failure> {
+    async fn run_daemon(self, file: PathBuf) -> Result<ExitStatus, Failure> {
         prepare_process()?;
-        let mut config: cairn_node::Config =
-            config_file::load_daemon(&self.config.expect("clap requires --config"), "node")?;
+        let mut config: cairn_node::Config = config_file::load_daemon(&file, "node")?;
         config.insecure |= self.insecure;
         config.public_http |= self.public_http;
         config.http = self.http.or(config.http);

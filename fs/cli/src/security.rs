@@ -12,13 +12,15 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 
+use crate::invocation::Invocation;
 use crate::output::{ExitStatus, Failure, console};
 use create::{CreateArguments, RotateArguments};
-pub(crate) use credentials_directory::CredentialsDirectory;
 use keys::{ChangeArguments, EnableArguments, ListArguments};
-pub(crate) use s3_secret::S3Credentials;
 use s3_secret::S3SecretArguments;
 use trust::{CertificateArguments, TrustArguments};
+
+pub(crate) use credentials_directory::CredentialsDirectory;
+pub(crate) use s3_secret::S3Credentials;
 
 /// Arguments of `cairn security`.
 #[derive(Debug, Args)]
@@ -53,21 +55,14 @@ struct InitArguments {
 }
 
 impl SecurityArguments {
-    pub(crate) fn subject(&self) -> String {
-        match &self.command {
-            SecurityCommand::Init(InitArguments { directory }) => format!("security init {}", directory.display()),
-            SecurityCommand::Certificate(_) => "security certificate".to_owned(),
-            SecurityCommand::Trust(_) => "security trust".to_owned(),
-            SecurityCommand::Distrust(_) => "security distrust".to_owned(),
-        }
-    }
-
-    pub(crate) fn run(self) -> Result<ExitStatus, Failure> {
+    pub(crate) fn invocation(self) -> Invocation {
         match self.command {
-            SecurityCommand::Init(init) => init.run(),
-            SecurityCommand::Certificate(certificate) => certificate.run(),
-            SecurityCommand::Trust(trust) => trust.run(true),
-            SecurityCommand::Distrust(distrust) => distrust.run(false),
+            SecurityCommand::Init(init) => {
+                Invocation::new(format!("security init {}", init.directory.display()), async { init.run() })
+            }
+            SecurityCommand::Certificate(print) => Invocation::new("security certificate", async { print.run() }),
+            SecurityCommand::Trust(trust) => Invocation::new("security trust", async { trust.run(true) }),
+            SecurityCommand::Distrust(distrust) => Invocation::new("security distrust", async { distrust.run(false) }),
         }
     }
 }
@@ -118,25 +113,14 @@ enum KeyCommand {
 }
 
 impl KeyArguments {
-    pub(crate) fn subject(&self) -> String {
-        match &self.command {
-            KeyCommand::Create(create) => format!("key create {}", create.name()),
-            KeyCommand::Rotate(rotate) => format!("key rotate {}", rotate.name()),
-            KeyCommand::S3Secret(secret) => format!("key s3-secret {}", secret.name()),
-            KeyCommand::List(_) => "key list".to_owned(),
-            KeyCommand::Disable(change) => format!("key disable {}", change.name()),
-            KeyCommand::Enable(change) => format!("key enable {}", change.name()),
-        }
-    }
-
-    pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
+    pub(crate) fn invocation(self) -> Invocation {
         match self.command {
-            KeyCommand::Create(create) => create.run().await,
-            KeyCommand::Rotate(rotate) => rotate.run().await,
-            KeyCommand::S3Secret(secret) => secret.run().await,
-            KeyCommand::List(list) => list.run().await,
-            KeyCommand::Disable(change) => change.disable().await,
-            KeyCommand::Enable(change) => change.run().await,
+            KeyCommand::Create(create) => Invocation::new(format!("key create {}", create.name()), create.run()),
+            KeyCommand::Rotate(rotate) => Invocation::new(format!("key rotate {}", rotate.name()), rotate.run()),
+            KeyCommand::S3Secret(secret) => Invocation::new(format!("key s3-secret {}", secret.name()), secret.run()),
+            KeyCommand::List(list) => Invocation::new("key list", list.run()),
+            KeyCommand::Disable(change) => Invocation::new(format!("key disable {}", change.name()), change.disable()),
+            KeyCommand::Enable(change) => Invocation::new(format!("key enable {}", change.name()), change.run()),
         }
     }
 }

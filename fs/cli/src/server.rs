@@ -26,13 +26,15 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 
+use crate::invocation::Invocation;
 use crate::output::{ExitStatus, Failure, console};
 use crate::service::{LogArguments, StopSignals, prepare_process};
 use config::ConfigFlags;
-pub(crate) use config::ServerConfig;
 use daemon::Launcher;
 use disk::Disk;
 use host::Host;
+
+pub(crate) use config::ServerConfig;
 
 /// Arguments of `cairn server`.
 #[derive(Debug, Args)]
@@ -82,37 +84,17 @@ enum ServerCommand {
 }
 
 impl ServerArguments {
-    pub(crate) fn subject(&self) -> &'static str {
+    pub(crate) fn invocation(self) -> Invocation {
         match self.command {
-            None => "server",
-            Some(ServerCommand::Install(_)) => "server install",
-            Some(ServerCommand::ReplaceDisk { .. }) => "server replace-disk",
-        }
-    }
-
-    /// Returns whether the command runs the server instead of a subcommand.
-    pub(crate) fn is_daemon(&self) -> bool {
-        self.command.is_none()
-    }
-
-    pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
-        match self.command {
-            None => self.serve().await?,
-            Some(ServerCommand::Install(flags)) => install::run(flags).await?,
+            None => Invocation::new("server", self.serve()).daemon(),
+            Some(ServerCommand::Install(flags)) => Invocation::new("server install", install::run(flags)),
             Some(ServerCommand::ReplaceDisk { disks, force }) => {
-                for path in disks {
-                    let disk = Disk::at(config::absolute(&path)?);
-                    disk.mark_as_replacement(force).await?;
-                    console::line(format_args!(
-                        "cairn server may now initialize {disk}; follow the rebuild with: cairn heal status"
-                    ))?;
-                }
+                Invocation::new("server replace-disk", replace_disks(disks, force))
             }
         }
-        Ok(ExitStatus::Done)
     }
 
-    async fn serve(self) -> Result<(), Failure> {
+    async fn serve(self) -> Result<ExitStatus, Failure> {
         prepare_process()?;
         let config = self.flags.apply(ServerConfig::load(self.config.as_deref())?)?;
         self.log.install()?;
@@ -120,10 +102,21 @@ impl ServerArguments {
         let mut signals = StopSignals::listen()?;
         let state = tokio::select! {
             state = Box::pin(startup::start(config)) => state?,
-            () = signals.next() => return Ok(()),
+            () = signals.next() => return Ok(ExitStatus::Done),
         };
-        Box::pin(supervisor::run(&state, &launcher, signals.first())).await
+        Box::pin(supervisor::run(&state, &launcher, signals.first())).await.map(|()| ExitStatus::Done)
     }
+}
+
+async fn replace_disks(disks: Vec<PathBuf>, force: bool) -> Result<ExitStatus, Failure> {
+    for path in disks {
+        let disk = Disk::at(config::absolute(&path)?);
+        disk.mark_as_replacement(force).await?;
+        console::line(format_args!(
+            "cairn server may now initialize {disk}; follow the rebuild with: cairn heal status"
+        ))?;
+    }
+    Ok(ExitStatus::Done)
 }
 
 /// Fails if a server cannot start with `config` on this host. Does not access the disks or the other hosts.

@@ -18,7 +18,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 pub(crate) struct AddArguments {
     /// Address of the new master, as HOST:PORT
     #[arg(value_parser = values::address)]
-    address: String,
+    pub(super) address: String,
 
     /// Do not wait for the new master to become a voter
     #[arg(long)]
@@ -37,10 +37,6 @@ pub(crate) struct AddArguments {
 }
 
 impl AddArguments {
-    pub(crate) fn subject(&self) -> String {
-        format!("master add {}", self.address)
-    }
-
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
         let add = async |client: &Client| self.add(client).await;
         let added = self.cluster.with_client("master add", add).await?;

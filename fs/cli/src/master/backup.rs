@@ -20,7 +20,7 @@ use crate::output::{ExitStatus, Failure, Progress, console, size};
 pub(crate) struct BackupArguments {
     /// File to write. An existing file is replaced only after the new backup is verified, and never if it is a backup
     /// of another cluster or cannot be checked. A file that is not a backup is overwritten
-    file: PathBuf,
+    pub(super) file: PathBuf,
 
     /// Print one JSON object
     #[arg(long)]
@@ -40,10 +40,6 @@ struct BackupOutput {
 }
 
 impl BackupArguments {
-    pub(crate) fn subject(&self) -> String {
-        format!("master backup {}", self.file.display())
-    }
-
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
         let written = self.cluster.with_client("master backup", async |client| write(client, &self.file).await).await?;
         console::print_result(self.json, &written, || format!("{}: {}", written.file.display(), size(written.bytes)))

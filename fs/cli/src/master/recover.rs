@@ -17,7 +17,7 @@ use crate::service::become_directory_owner;
 pub(crate) struct RecoverArguments {
     /// Configuration file of the surviving master, which must be stopped
     #[arg(long, value_name = "FILE")]
-    config: PathBuf,
+    pub(super) config: PathBuf,
 
     /// Permanently exclude the other masters and discard changes that only they have; without this option they are only
     /// listed
@@ -55,10 +55,6 @@ const SPLIT_BRAIN_WARNING: &str = "An excluded master stops permanently once it 
     or empty their directories before their hosts return.";
 
 impl RecoverArguments {
-    pub(crate) fn subject(&self) -> String {
-        format!("master recover {}", self.config.display())
-    }
-
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
         let config: cairn_master::Config = config_file::load_daemon(&self.config, "master")?;
         become_directory_owner(&config.dir)?;

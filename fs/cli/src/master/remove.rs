@@ -10,7 +10,7 @@ use crate::output::{ExitStatus, Failure, console};
 pub(crate) struct RemoveArguments {
     /// Id of the master, as shown by `cairn master list`; the id cannot be reused
     #[arg(value_name = "ID")]
-    master: u64,
+    pub(super) master: u64,
 
     /// Print one JSON object
     #[arg(long)]
@@ -28,10 +28,6 @@ struct RemoveOutput {
 }
 
 impl RemoveArguments {
-    pub(crate) fn subject(&self) -> String {
-        format!("master remove {}", self.master)
-    }
-
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
         let id = self.master;
         self.cluster.with_client("master remove", async |client| client.remove_master(id).await).await?;

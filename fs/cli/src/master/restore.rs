@@ -21,7 +21,7 @@ pub(crate) struct RestoreArguments {
     config: PathBuf,
 
     /// Backup file written by `cairn master backup`
-    backup: PathBuf,
+    pub(super) backup: PathBuf,
 
     /// Print one JSON object
     #[arg(long)]
@@ -39,10 +39,6 @@ struct RestoreOutput {
 }
 
 impl RestoreArguments {
-    pub(crate) fn subject(&self) -> String {
-        format!("master restore {}", self.backup.display())
-    }
-
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
         let config: cairn_master::Config = config_file::load_daemon(&self.config, "master")?;
         // Open the backup before dropping privileges: it may be readable only by root.

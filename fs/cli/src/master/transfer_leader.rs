@@ -20,7 +20,7 @@ const ELECTION_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) struct TransferLeaderArguments {
     /// Id of the master to elect, as shown by `cairn master list`
     #[arg(value_name = "ID")]
-    master: u64,
+    pub(super) master: u64,
 
     /// Print one JSON object
     #[arg(long)]
@@ -39,10 +39,6 @@ struct TransferOutput {
 }
 
 impl TransferLeaderArguments {
-    pub(crate) fn subject(&self) -> String {
-        format!("master transfer-leader {}", self.master)
-    }
-
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
         let transfer = async |client: &Client| self.transfer(client).await;
         let lease = self.cluster.with_client("master transfer-leader", transfer).await?;

@@ -18,7 +18,7 @@ use crate::output::{ExitStatus, Failure, console};
 pub(crate) struct VerifyArguments {
     /// Backup file to check. It is unpacked temporarily in TMPDIR, or next to the file if that fails; no cluster is
     /// needed
-    file: PathBuf,
+    pub(super) file: PathBuf,
 
     /// Print one JSON object
     #[arg(long)]
@@ -34,10 +34,6 @@ struct VerifyOutput {
 }
 
 impl VerifyArguments {
-    pub(crate) fn subject(&self) -> String {
-        format!("master verify {}", self.file.display())
-    }
-
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
         let contents = verify(&self.file, || BackupReader::open(&self.file)).await;
         let contents = contents.map_err(|error| error.into_failure(&self.file, "use another backup"))?;

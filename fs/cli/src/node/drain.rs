@@ -14,7 +14,7 @@ use crate::output::{ExitStatus, Failure, console, number, plain_table, plural, s
 #[command(after_help = "Examples:\n  cairn node drain node-3\n  cairn node drain node-3 --yes")]
 pub(crate) struct DrainArguments {
     #[command(flatten)]
-    node: NodeSelector,
+    pub(super) node: NodeSelector,
 
     /// Start the drain; without this option only the plan is shown
     #[arg(long)]
@@ -51,10 +51,6 @@ struct TargetLine {
 }
 
 impl DrainArguments {
-    pub(crate) fn subject(&self) -> String {
-        format!("node drain {}", self.node.text())
-    }
-
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
         let drain = self.cluster.with_client("node drain", async |client| self.drain(client).await).await?;
         match drain.hindrance.clone() {

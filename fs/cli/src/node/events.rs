@@ -14,7 +14,7 @@ use crate::output::{ExitStatus, Failure, console, plain_table};
 #[command(after_help = "Example:\n  cairn node events node-3")]
 pub(crate) struct EventsArguments {
     #[command(flatten)]
-    node: NodeSelector,
+    pub(super) node: NodeSelector,
 
     /// Print one JSON array
     #[arg(long)]
@@ -25,10 +25,6 @@ pub(crate) struct EventsArguments {
 }
 
 impl EventsArguments {
-    pub(crate) fn subject(&self) -> String {
-        format!("node events {}", self.node.text())
-    }
-
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
         let ask = async |client: &Client| {
             // Accept a full id without a lookup: a removed node is no longer listed, but its events remain.

@@ -15,7 +15,7 @@ use crate::output::{ExitStatus, Failure, console};
 #[command(after_help = "Example:\n  cairn node maintenance node-3 --for 2h")]
 pub(crate) struct MaintenanceArguments {
     #[command(flatten)]
-    node: NodeSelector,
+    pub(super) node: NodeSelector,
 
     /// Length of the maintenance window, starting now; at most 30 days
     #[arg(long = "for", value_name = "TIME", value_parser = values::duration)]
@@ -30,10 +30,6 @@ pub(crate) struct MaintenanceArguments {
 }
 
 impl MaintenanceArguments {
-    pub(crate) fn subject(&self) -> String {
-        format!("node maintenance {}", self.node.text())
-    }
-
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
         let announce = async |client: &Client| {
             let node = self.node.find(client).await?;

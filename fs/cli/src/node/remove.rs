@@ -12,7 +12,7 @@ use crate::output::{ExitStatus, Failure, console, plural};
 #[command(after_help = "Examples:\n  cairn node remove node-3\n  cairn node remove node-3 --yes")]
 pub(crate) struct RemoveArguments {
     #[command(flatten)]
-    node: NodeSelector,
+    pub(super) node: NodeSelector,
 
     /// Permanently remove the node; without this option only the impact is shown
     #[arg(long)]
@@ -50,14 +50,10 @@ struct RemovalReport {
 }
 
 impl RemoveArguments {
-    pub(crate) fn subject(&self) -> String {
-        format!("node remove {}", self.node.text())
-    }
-
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
         let removal = self.cluster.with_client("node remove", async |client| self.remove(client).await).await?;
         for warning in removal.warnings.iter().filter(|_| !self.json) {
-            console::message(format_args!("cairn: {}: {warning}", self.subject()));
+            console::message(format_args!("cairn: {}: {warning}", self.node.subject("remove")));
         }
         match removal.hindrance.clone() {
             Some(why) if !self.json => Err(ClientError::NodeRefused { why }.into()),

@@ -29,6 +29,11 @@ impl NodeSelector {
         &self.node
     }
 
+    /// Returns the prefix of the messages of the subcommand `verb`.
+    pub(crate) fn subject(&self, verb: &str) -> String {
+        format!("node {verb} {}", self.node)
+    }
+
     /// Resolves the argument against the cluster's nodes. Fails if it matches no node or several.
     pub(crate) async fn find(&self, client: &Client) -> Result<SelectedNode, Failure> {
         let nodes = client.nodes().await?;

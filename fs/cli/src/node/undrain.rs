@@ -14,7 +14,7 @@ use crate::output::{ExitStatus, Failure, console};
 #[command(after_help = "Example:\n  cairn node undrain node-3")]
 pub(crate) struct UndrainArguments {
     #[command(flatten)]
-    node: NodeSelector,
+    pub(super) node: NodeSelector,
 
     /// Print one JSON object
     #[arg(long)]
@@ -25,10 +25,6 @@ pub(crate) struct UndrainArguments {
 }
 
 impl UndrainArguments {
-    pub(crate) fn subject(&self) -> String {
-        format!("node undrain {}", self.node.text())
-    }
-
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
         let undrain = async |client: &Client| {
             let node = self.node.find(client).await?;

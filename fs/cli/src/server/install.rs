@@ -16,7 +16,7 @@ use super::failure::ServerFailure;
 use super::greeting::{self, Greeting};
 use super::host::Host;
 use super::{agreement, daemon_config, disk_plan};
-use crate::output::{Failure, console};
+use crate::output::{ExitStatus, Failure, console};
 use crate::security::CredentialsDirectory;
 
 const CONFIG_FILE: &str = "/etc/cairn/server.toml";
@@ -27,7 +27,7 @@ const USER: &str = "cairn";
 const PROTECTED_DIRS: [&str; 7] = ["/home", "/root", "/tmp", "/var/tmp", "/usr", "/etc", "/boot"];
 
 /// Runs the server's startup checks first, so that a mistake does not stop a running service.
-pub(super) async fn run(flags: ConfigFlags) -> Result<(), Failure> {
+pub(super) async fn run(flags: ConfigFlags) -> Result<ExitStatus, Failure> {
     let user = service_user()?;
     let file = Path::new(CONFIG_FILE);
     let previous = if_exists(fs::read(file)).map_err(Failure::file("read", file))?;
@@ -63,7 +63,7 @@ pub(super) async fn run(flags: ConfigFlags) -> Result<(), Failure> {
     let log = format!("see its log with: journalctl -u {UNIT}");
     run_program("systemctl", &["enable", UNIT], "check that the package is installed and systemd is running").await?;
     run_program("systemctl", &["restart", UNIT], &log).await?;
-    console::line(format_args!("{UNIT} is running with {CONFIG_FILE}; {log}"))
+    console::line(format_args!("{UNIT} is running with {CONFIG_FILE}; {log}")).map(|()| ExitStatus::Done)
 }
 
 fn service_user() -> Result<User, Failure> {

@@ -1,0 +1,70 @@
+//! Runs a parsed command, and reports its failure.
+
+use std::io;
+use std::num::NonZeroUsize;
+
+use futures_util::future::LocalBoxFuture;
+use tokio::runtime::{Builder, Runtime};
+
+use crate::output::{ExitStatus, Failure, console};
+use crate::service::install_logging_from_env;
+
+/// A command that is ready to run.
+pub(crate) struct Invocation {
+    /// The prefix of the command's error messages, such as `get photo.jpg`.
+    pub(crate) subject: String,
+    /// The key that the command acts on, if its errors do not include that key.
+    pub(crate) key: Option<String>,
+    /// The number of runtime threads, or `None` for one per CPU.
+    pub(crate) threads: Option<NonZeroUsize>,
+    /// A daemon sets up its own logging.
+    pub(crate) is_daemon: bool,
+    pub(crate) work: LocalBoxFuture<'static, Result<ExitStatus, Failure>>,
+}
+
+impl Invocation {
+    pub(crate) fn new(
+        subject: impl Into<String>,
+        work: impl Future<Output = Result<ExitStatus, Failure>> + 'static,
+    ) -> Self {
+        Self { subject: subject.into(), key: None, threads: None, is_daemon: false, work: Box::pin(work) }
+    }
+
+    pub(crate) fn daemon(self) -> Self {
+        Self { is_daemon: true, ..self }
+    }
+
+    pub(crate) fn single_threaded(self) -> Self {
+        Self { threads: Some(NonZeroUsize::MIN), ..self }
+    }
+
+    pub(crate) fn run(self) -> ExitStatus {
+        let run = || {
+            let runtime =
+                runtime(self.threads).map_err(|source| Failure::System { action: "start threads", source })?;
+            if !self.is_daemon {
+                install_logging_from_env()?;
+            }
+            runtime.block_on(self.work)
+        };
+        match run() {
+            Ok(status) => status,
+            // A closed pipe, as in `cairn ls | head`, is not a failure.
+            Err(failure) if failure.is_closed_pipe() => ExitStatus::Done,
+            Err(failure) => {
+                console::message(failure.report(&self.subject));
+                failure.suggest_key(self.key.as_deref());
+                failure.exit_status()
+            }
+        }
+    }
+}
+
+/// Builds the Tokio runtime. A single thread uses the current-thread scheduler, which avoids cross-thread wakeups.
+fn runtime(threads: Option<NonZeroUsize>) -> io::Result<Runtime> {
+    match threads {
+        None => Builder::new_multi_thread().enable_all().build(),
+        Some(NonZeroUsize::MIN) => Builder::new_current_thread().enable_all().build(),
+        Some(threads) => Builder::new_multi_thread().worker_threads(threads.get()).enable_all().build(),
+    }
+}
