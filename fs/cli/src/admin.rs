@@ -3,14 +3,10 @@
 mod disk_space;
 mod health;
 mod history_status;
-mod host_tolerance;
-mod lost_writes;
 mod quota;
 mod ready;
-mod recovery;
 mod settings;
 mod snapshot;
-mod space_accounts;
 mod status;
 
 pub(crate) use health::{Health, Level, ProblemKind, Requirement, lacks_space_for_history};

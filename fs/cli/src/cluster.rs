@@ -1,4 +1,5 @@
 use std::ffi::OsString;
+use std::fmt::Display;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::pin::pin;
@@ -115,7 +116,7 @@ impl ClusterArguments {
             },
         };
         if credentials.has_extra_key() {
-            console::message(format_args!("cairn: warning: {}", Credentials::EXTRA_KEY_WARNING));
+            console::warning(Credentials::EXTRA_KEY_WARNING);
         }
         Protection::new(&credentials, false).map(Some)
     }
@@ -141,7 +142,7 @@ impl ClusterArguments {
                 read(path, required).and_then(|text| text.map(|text| ClientConfigFile::parse(path, &text)).transpose());
             file.unwrap_or_else(|error| {
                 let error = redact(&error.to_string());
-                console::message(format_args!("cairn: warning: ignoring a configuration file: {error}"));
+                console::warning(format_args!("ignoring a configuration file: {error}"));
                 None
             })
         });
@@ -209,18 +210,27 @@ pub(crate) fn active_and_needed_nodes(status: &GetStatusResponse) -> (usize, usi
     (status.nodes.iter().filter(|node| node.state() == NodeState::Active).count(), needed)
 }
 
-/// Options of a command that sends one request and prints the response.
+/// Options of a command that connects to the cluster and prints one result.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct QueryArguments {
     /// Print the result as JSON
     #[arg(long)]
-    json: bool,
+    pub(crate) json: bool,
 
     #[command(flatten)]
-    cluster: ClusterArguments,
+    pub(crate) cluster: ClusterArguments,
 }
 
 impl QueryArguments {
+    /// Prints the result as one line of JSON or as text.
+    pub(crate) fn print<D: Display>(
+        &self,
+        result: &impl Serialize,
+        text: impl FnOnce() -> D,
+    ) -> Result<ExitStatus, Failure> {
+        console::print_result(self.json, result, text)
+    }
+
     /// Sends the request and prints the response as one line of JSON or as text.
     pub(crate) async fn query_and_print<A, S: From<A> + Serialize>(
         self,
@@ -229,7 +239,7 @@ impl QueryArguments {
         to_text: impl FnOnce(&S) -> String,
     ) -> Result<ExitStatus, Failure> {
         let output = S::from(self.cluster.with_client(purpose, request).await?);
-        console::print_result(self.json, &output, || to_text(&output))
+        self.print(&output, || to_text(&output))
     }
 }
 

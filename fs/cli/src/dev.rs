@@ -4,13 +4,10 @@ mod daemon;
 mod daemon_config;
 mod directory;
 mod failure;
-mod kill;
 mod observer;
 mod ports;
-mod readiness;
 mod s3_access;
 mod settings;
-mod start;
 mod startup_display;
 mod status;
 mod stop;
@@ -84,10 +81,10 @@ impl DevArguments {
         let directory = ClusterDirectory::at(&self.dir)?;
         match self.command {
             None => up::run(&directory, self.up).await,
-            Some(DevCommand::Stop) => stop::run(&directory).await,
+            Some(DevCommand::Stop) => stop::stop(&directory).await,
             Some(DevCommand::Status { json }) => status::run(&directory, json).await,
-            Some(DevCommand::Kill { name }) => kill::run(&directory, &name).await,
-            Some(DevCommand::Start { name }) => start::run(&directory, &name).await,
+            Some(DevCommand::Kill { name }) => stop::kill(&directory, &name).await,
+            Some(DevCommand::Start { name }) => stop::start(&directory, &name).await,
         }
     }
 }

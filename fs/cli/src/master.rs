@@ -3,13 +3,10 @@
 mod accept_older_state;
 mod add;
 mod backup;
-mod backup_summary;
 mod leader;
 mod list;
 mod recover;
-mod remove;
 mod restore;
-mod transfer_leader;
 mod verify;
 
 use std::num::NonZeroUsize;
@@ -19,21 +16,19 @@ use std::sync::Arc;
 use cairn_proto::values;
 use clap::{Args, Subcommand};
 
+use crate::cluster::QueryArguments;
 use crate::config::preflight;
 use crate::config_file;
 use crate::invocation::Invocation;
 use crate::monitoring::{HttpServer, MasterMonitor};
 use crate::output::{ExitStatus, Failure};
-use crate::service::{LogArguments, StopSignals, prepare_process, systemd};
+use crate::service::{LogArguments, StopSignals, notify_ready, prepare_process};
 use accept_older_state::AcceptOlderStateArguments;
-use add::AddArguments;
+use add::{AddArguments, RemoveArguments};
 use backup::BackupArguments;
-use leader::LeaderArguments;
-use list::ListArguments;
+use leader::TransferLeaderArguments;
 use recover::RecoverArguments;
-use remove::RemoveArguments;
 use restore::RestoreArguments;
-use transfer_leader::TransferLeaderArguments;
 use verify::VerifyArguments;
 
 /// Arguments of `cairn master`.
@@ -73,9 +68,11 @@ pub(crate) struct MasterArguments {
 #[derive(Debug, Subcommand)]
 enum MasterCommand {
     /// Show the elected master and the expiry of its lease
-    Leader(LeaderArguments),
+    #[command(after_help = "Example:\n  cairn master leader")]
+    Leader(QueryArguments),
     /// List the masters
-    List(ListArguments),
+    #[command(after_help = "Example:\n  cairn master list")]
+    List(QueryArguments),
     /// Add a running master that is configured with `join` to the group
     Add(AddArguments),
     /// Permanently remove a master from the group; its id and data directory cannot be used again
@@ -103,8 +100,8 @@ impl MasterArguments {
             return Invocation { threads: self.threads, ..Invocation::new(subject, self.run_daemon(config)).daemon() };
         };
         match command {
-            MasterCommand::Leader(leader) => Invocation::new("master leader", leader.run()),
-            MasterCommand::List(list) => Invocation::new("master list", list.run()),
+            MasterCommand::Leader(query) => Invocation::new("master leader", leader::run(query)),
+            MasterCommand::List(query) => Invocation::new("master list", list::run(query)),
             MasterCommand::Add(add) => Invocation::new(format!("master add {}", add.address), add.run()),
             MasterCommand::Remove(remove) => Invocation::new(format!("master remove {}", remove.master), remove.run()),
             MasterCommand::TransferLeader(transfer) => {
@@ -141,7 +138,7 @@ impl MasterArguments {
         if let Some(http) = &http {
             http.started(MasterMonitor::start(&config, Arc::clone(master.store()), master.backup_status()).await?);
         }
-        systemd::notify_ready();
+        notify_ready();
         master.run_until(signals.first()).await?;
         Ok(ExitStatus::Done)
     }

@@ -2,6 +2,7 @@
 
 mod cluster_metrics;
 mod cluster_view;
+mod daemon;
 #[cfg(feature = "s3")]
 mod gateway;
 mod handlers;
@@ -10,7 +11,6 @@ mod master;
 mod metrics_snapshot;
 mod mount;
 mod node;
-mod process;
 mod readiness;
 mod server;
 mod socket_owner;
@@ -19,9 +19,4 @@ mod throughput;
 #[cfg(feature = "s3")]
 pub(crate) use gateway::GatewayMonitor;
 pub(crate) use master::MasterMonitor;
-pub(crate) use mount::MountMonitor;
-pub(crate) use node::NodeMonitor;
 pub(crate) use server::{HttpError, HttpServer, http_addresses};
-
-use handlers::{HttpPage, MonitoredDaemon};
-use metrics_snapshot::MetricsSnapshot;

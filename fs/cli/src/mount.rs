@@ -8,7 +8,6 @@ mod guard;
 mod mount_helper;
 mod mount_point;
 mod options;
-mod prefix;
 mod shutdown;
 mod umount;
 
@@ -16,25 +15,24 @@ use std::path::{Path, PathBuf};
 
 use cairn_client::{Client, ClientOptions, Point, Scope};
 use cairn_mount::filesystem::ClientStore;
-use cairn_mount::fuse::{Mount, MountOptions, mounted_at};
+use cairn_mount::fuse::{Mount, MountOptions};
 use cairn_proto::records::prefix_pattern;
 use clap::Args;
 
 use crate::cluster::ClusterArguments;
-use crate::monitoring::{HttpServer, MountMonitor};
+use crate::monitoring::HttpServer;
 use crate::output::{ExitStatus, Failure, console};
 use crate::point::{AtArguments, warn_if_inexact};
-use crate::service::{LogArguments, StopSignals, prepare_process, systemd};
+use crate::service::{LogArguments, StopSignals, notify_ready, prepare_process};
 use background::READY_PREFIX;
 use control::ControlSocket;
 use description::MountDescription;
 use failure::MountFailure;
-use options::MountOption;
-use prefix::Prefix;
+use options::{MountOption, Prefix};
 
 pub(crate) use guard::MountGuardArguments;
 pub(crate) use mount_helper::translate_mount_arguments;
-pub(crate) use mount_point::{is_stale_mount, mount_point};
+pub(crate) use mount_point::{is_mounted, is_stale_mount, mount_point};
 pub(crate) use umount::UmountArguments;
 
 /// Number of attempts to claim a mount point while its previous mount shuts down.
@@ -138,7 +136,7 @@ impl MountArguments {
             tracing::warn!(%error, "cannot publish the mount's description; commands inside it need --masters");
         }
         if let Some(http) = &http {
-            http.started(MountMonitor::new(client.clone()));
+            http.started(client.clone());
         }
         // Start the guard on this thread: it aborts the connection as soon as the thread that spawned it exits.
         let abort = mount.abort_switch().inspect_err(|error| {
@@ -149,7 +147,7 @@ impl MountArguments {
         });
         console::line(format_args!("{READY_PREFIX}{}", path.display()))?;
         console::flush()?;
-        systemd::notify_ready();
+        notify_ready();
         let outcome = shutdown::serve_until_shutdown(mount, control, signals, client).await?;
         if let Ok(guard) = guard {
             guard.release();
@@ -197,9 +195,8 @@ async fn store_at(client: &Client, point: Option<&Point>, prefix: &str) -> Resul
 async fn claim(path: &Path) -> Result<ControlSocket, MountFailure> {
     for _ in 0..CLAIM_ATTEMPTS {
         let control = ControlSocket::bind(path);
-        let entry = mounted_at(path).map_err(MountFailure::MountTable)?;
         // A stale mount is replaced; a live mount of another process is left alone.
-        if entry.is_some_and(|entry| entry.is_cairn()) && !is_stale_mount(path) {
+        if is_mounted(path)? && !is_stale_mount(path) {
             break;
         }
         match control {

@@ -1,6 +1,5 @@
 //! `cairn node`: runs a storage node, or manages the cluster's nodes.
 
-mod change;
 mod drain;
 mod events;
 mod list;
@@ -8,7 +7,6 @@ mod maintenance;
 mod rebalance;
 mod remove;
 mod selector;
-mod undrain;
 
 use std::path::PathBuf;
 
@@ -17,19 +15,18 @@ use cairn_node::DeviceConfig;
 use cairn_proto::values;
 use clap::{Args, Subcommand};
 
+use crate::cluster::QueryArguments;
 use crate::config::preflight;
 use crate::config_file;
 use crate::invocation::Invocation;
-use crate::monitoring::{HttpServer, NodeMonitor};
+use crate::monitoring::HttpServer;
 use crate::output::{ExitStatus, Failure};
-use crate::service::{LogArguments, StopSignals, become_directory_owner, prepare_process, systemd};
+use crate::service::{LogArguments, StopSignals, become_directory_owner, notify_ready, prepare_process};
 use drain::DrainArguments;
 use events::EventsArguments;
-use list::ListArguments;
-use maintenance::MaintenanceArguments;
+use maintenance::{MaintenanceArguments, UndrainArguments};
 use rebalance::RebalanceArguments;
 use remove::RemoveArguments;
-use undrain::UndrainArguments;
 
 /// Arguments of `cairn node`.
 #[derive(Debug, Args)]
@@ -76,7 +73,8 @@ pub(crate) struct NodeArguments {
 #[derive(Debug, Subcommand)]
 enum NodeCommand {
     /// List the nodes with their state, disk usage and drain progress
-    List(ListArguments),
+    #[command(after_help = "Example:\n  cairn node list")]
+    List(QueryArguments),
     /// Show a node's event history
     Events(EventsArguments),
     /// Move all chunks off a node
@@ -99,7 +97,7 @@ impl NodeArguments {
             return Invocation::new(subject, self.run_daemon(config)).daemon();
         };
         match command {
-            NodeCommand::List(list) => Invocation::new("node list", list.run()),
+            NodeCommand::List(query) => Invocation::new("node list", list::run(query)),
             NodeCommand::Events(events) => Invocation::new(events.node.subject("events"), events.run()),
             NodeCommand::Drain(drain) => Invocation::new(drain.node.subject("drain"), drain.run()),
             NodeCommand::Undrain(undrain) => Invocation::new(undrain.node.subject("undrain"), undrain.run()),
@@ -133,9 +131,9 @@ impl NodeArguments {
         let http = HttpServer::start(config.http.as_deref(), is_public, config.credentials.is_some()).await?;
         let node = cairn_node::RunningNode::start(config).await?;
         if let Some(http) = &http {
-            http.started(NodeMonitor::new(node.metrics()));
+            http.started(node.metrics());
         }
-        systemd::notify_ready();
+        notify_ready();
         node.run_until(signals.first()).await?;
         Ok(ExitStatus::Done)
     }

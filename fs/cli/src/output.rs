@@ -6,11 +6,12 @@ mod failure;
 mod format;
 mod progress;
 mod quoting;
-mod table;
 
 pub(crate) use exit_status::ExitStatus;
 pub(crate) use failure::Failure;
-pub(crate) use format::{duration, locality, master_state, node_state, plural, precise_time, size, sort_by_name};
+pub(crate) use format::{
+    duration, id_text, locality, master_state, node_state, number, plain_table, plural, precise_time, size,
+    sort_by_name,
+};
 pub(crate) use progress::Progress;
 pub(crate) use quoting::{escape, quote};
-pub(crate) use table::{number, plain_table};

@@ -3,7 +3,6 @@
 mod create;
 mod credentials_directory;
 mod expiry;
-mod handshake_check;
 mod keys;
 mod s3_secret;
 mod trust;

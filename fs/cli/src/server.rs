@@ -7,7 +7,6 @@ mod daemon_config;
 mod disk;
 mod disk_plan;
 mod failure;
-mod fstab;
 mod greeting;
 mod host;
 mod host_list;

@@ -11,6 +11,6 @@ mod torn_record;
 pub use atomic_file::AtomicFile;
 pub use manifest_mark::{ManifestError, check_manifest, remove_manifest_mark};
 pub use manifest_watcher::ManifestWatcher;
-pub use replace_file::{DATA_DIR_MODE, create_data_dir, parent_of, replace_file, sync_dir};
+pub use replace_file::{DATA_DIR_MODE, create_data_dir, if_exists, parent_of, replace_file, sync_dir};
 pub use sparse_file::{HoleCursor, Piece, append_hole};
 pub use torn_record::truncate_torn_record;

@@ -42,6 +42,14 @@ pub fn create_data_dir(dir: &Path) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(DATA_DIR_MODE).create(dir)
 }
 
+/// Converts a "not found" error to `None`.
+pub fn if_exists<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        result => result.map(Some),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use std::fs;

@@ -1,10 +1,10 @@
 //! The check that binds a backup directory to one cluster, so that another cluster cannot displace its backups.
 
 use std::fs;
-use std::io::{self, Write};
+use std::io::Write;
 
 use cairn_client::Client;
-use cairn_disk::{AtomicFile, sync_dir};
+use cairn_disk::{AtomicFile, if_exists, sync_dir};
 use cairn_proto::ids::ClusterId;
 
 use super::key_snapshot::LIST_PAGE_SIZE;
@@ -63,11 +63,8 @@ pub(super) async fn claim(
 /// headers.
 fn recorded_owner(directory: &BackupDirectory) -> Result<Option<ClusterId>, BackupError> {
     let path = directory.root().join(OWNER_FILE);
-    match fs::read(&path) {
-        Ok(bytes) => Ok(String::from_utf8_lossy(&bytes).trim().parse().ok()),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(BackupError::file("read", path)(error)),
-    }
+    let bytes = if_exists(fs::read(&path)).map_err(BackupError::file("read", path))?;
+    Ok(bytes.and_then(|bytes| String::from_utf8_lossy(&bytes).trim().parse().ok()))
 }
 
 fn record_owner(directory: &BackupDirectory, cluster: ClusterId) -> Result<(), BackupError> {

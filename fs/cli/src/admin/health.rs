@@ -4,7 +4,6 @@ mod checks;
 mod problem;
 #[cfg(test)]
 mod tests;
-mod write_capacity;
 
 use std::cmp::Reverse;
 

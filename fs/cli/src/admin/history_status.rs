@@ -1,9 +1,9 @@
-//! The history in the output of `cairn status`.
+//! Sections of the status: history, node events, lost writes and the use of space.
 
-use cairn_proto::wire::{HistoryStatus, NodeEvent};
-use serde::Serialize;
+use cairn_proto::wire::{HistoryStatus, MountLosses, NodeEvent, SpaceAccounts};
+use serde::{Serialize, Serializer};
 
-use crate::output::{duration, plural, precise_time, size};
+use crate::output::{duration, escape, plural, precise_time, size};
 
 /// The field `history` of `cairn status --json`.
 #[derive(Debug, Serialize)]
@@ -74,4 +74,73 @@ impl From<NodeEvent> for Event {
 fn kind_name(event: &NodeEvent) -> String {
     let name = event.kind().as_str_name();
     name.trim_start_matches("NODE_EVENT_KIND_").to_lowercase().replace('_', "-")
+}
+
+/// A mount that has lost a write within the last day. All texts but the time are empty for a non-administrator.
+#[derive(Debug, Default, Serialize)]
+pub(super) struct LostWritesLine {
+    host: String,
+    mount: String,
+    /// The number of losses since the mount started.
+    count: u64,
+    last_at: String,
+    last_key: String,
+    last_cause: String,
+}
+
+impl From<MountLosses> for LostWritesLine {
+    fn from(losses: MountLosses) -> Self {
+        let MountLosses { host, purpose, count, key, cause, at_ms } = losses;
+        let mount = purpose.strip_prefix("mount ").unwrap_or(&purpose).to_owned();
+        Self { host, mount, count, last_at: precise_time(at_ms), last_key: key, last_cause: cause }
+    }
+}
+
+impl LostWritesLine {
+    pub(super) fn hide_names(&mut self) {
+        *self = Self { count: self.count, last_at: std::mem::take(&mut self.last_at), ..Self::default() };
+    }
+
+    pub(super) fn text(&self) -> String {
+        let Self { host, mount, count, last_at, last_key, last_cause } = self;
+        let lost = format!("has lost {}, the last at {last_at}", plural(*count, "write"));
+        if last_key.is_empty() {
+            return format!("Attention: a mount {lost}");
+        }
+        escape(&format!("Attention: the mount {host}:{mount} {lost} to {last_key:?}: {last_cause}"), &[]).into_owned()
+    }
+}
+
+/// The field `space` of `cairn status --json`: the name and the bytes of each account.
+#[derive(Debug)]
+pub(crate) struct SpaceLine(pub(crate) [(&'static str, u64); 5]);
+
+impl From<SpaceAccounts> for SpaceLine {
+    fn from(space: SpaceAccounts) -> Self {
+        Self([
+            ("files", space.files_bytes),
+            ("history", space.history_bytes),
+            ("snapshots", space.snapshots_bytes),
+            ("uploads", space.uploads_bytes),
+            ("reclaimable", space.reclaimable_bytes),
+        ])
+    }
+}
+
+impl SpaceLine {
+    fn used_bytes(&self) -> u64 {
+        self.0.iter().map(|(_, bytes)| bytes).sum()
+    }
+
+    pub(super) fn text(&self) -> String {
+        let accounts = self.0.map(|(name, bytes)| format!("{name} {}", size(bytes)));
+        format!("{} used: {}", size(self.used_bytes()), accounts.join(", "))
+    }
+}
+
+impl Serialize for SpaceLine {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let fields = [("used", self.used_bytes())].into_iter().chain(self.0);
+        serializer.collect_map(fields.map(|(name, bytes)| (format!("{name}_bytes"), bytes)))
+    }
 }

@@ -4,9 +4,9 @@ use clap::Args;
 use serde::Serialize;
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout_at};
 
+use super::health::{Health, Level, Requirement};
 use super::status::settled_status;
-use super::{Health, Level, Requirement};
-use crate::cluster::ClusterArguments;
+use crate::cluster::QueryArguments;
 use crate::output::{ExitStatus, Failure, console};
 
 /// Timeout for one status request.
@@ -32,12 +32,8 @@ pub(crate) struct ReadyArguments {
     #[arg(value_parser = |text: &str| cairn_proto::values::duration(text).map(humantime::Duration::from))]
     timeout: humantime::Duration,
 
-    /// Print one JSON object
-    #[arg(long)]
-    json: bool,
-
     #[command(flatten)]
-    cluster: ClusterArguments,
+    query: QueryArguments,
 }
 
 /// JSON output of `cairn ready`.
@@ -61,7 +57,7 @@ impl ReadyArguments {
             Err(failure) => (None, Some(failure)),
         };
         let ready = health.as_ref().filter(|_| failure.is_none());
-        if self.json {
+        if self.query.json {
             let warnings = ready.iter().flat_map(|health| health.messages()).map(str::to_owned).collect();
             let reason = failure.as_ref().map(ToString::to_string);
             console::json(&Readiness { ready: failure.is_none(), reason, warnings, health })?;
@@ -112,7 +108,7 @@ impl ReadyArguments {
     }
 
     async fn health(&self) -> Result<Health, Failure> {
-        let client = self.cluster.connect_within("ready", CHECK_TIMEOUT).await?;
+        let client = self.query.cluster.connect_within("ready", CHECK_TIMEOUT).await?;
         let status = if self.wait { client.status().await } else { settled_status(&client).await };
         client.close().await;
         Ok(Health::of(&status?))

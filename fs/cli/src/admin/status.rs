@@ -9,16 +9,13 @@ use cairn_proto::wire::{
 use serde::Serialize;
 use tokio::time::{Instant, interval};
 
-use super::disk_space::{shortage, warnings};
-use super::history_status::HistoryLine;
-use super::host_tolerance::host_limitation;
-use super::lost_writes::LostWritesLine;
-use super::recovery::recovery_warnings;
-use super::{Health, ProblemKind, SpaceLine};
+use super::disk_space::{host_limitation, recovery_warnings, shortage, warnings};
+use super::health::{Health, ProblemKind};
+use super::history_status::{HistoryLine, LostWritesLine, SpaceLine};
 use crate::cluster::QueryArguments;
 use crate::output::{
-    ExitStatus, Failure, console, duration, locality, master_state, node_state, number, plain_table, plural, size,
-    sort_by_name,
+    ExitStatus, Failure, console, duration, id_text, locality, master_state, node_state, number, plain_table, plural,
+    size, sort_by_name,
 };
 
 /// Maximum time to wait for the masters to finish checking the nodes, which is brief in a small cluster.
@@ -169,7 +166,7 @@ impl From<GetStatusResponse> for ClusterStatus {
         let none = (0..=most).map(|spare| (spare.to_string(), 0));
         let counts = status.redundancy.iter().map(|count| (count.spare_chunks.to_string(), count.blobs));
         Self {
-            cluster: ClusterId::from_wire(&status.cluster).map_or_else(|error| error.to_string(), |id| id.to_string()),
+            cluster: id_text(ClusterId::from_wire(&status.cluster)),
             layout: status.default_layout.map(layout_text),
             health: Health::of(&status),
             host_limitation: host_limitation(&status),
@@ -263,7 +260,7 @@ impl From<NodeInfo> for NodeLine {
         Self {
             state: node_state(node.state()),
             intended: node_state(node.intended_state()),
-            id: NodeId::from_wire(&node.id).map_or_else(|error| error.to_string(), |id| id.to_string()),
+            id: id_text(NodeId::from_wire(&node.id)),
             name: node.name,
             address: node.address,
             used_bytes: node.devices.iter().map(|device| device.used_bytes).sum(),

@@ -19,15 +19,12 @@ pub(super) fn reference<C: JsonSchema>(daemon: &str) -> String {
         let (name, tables) = setting.path.split_last().expect("a setting's path is not empty");
         if tables != table {
             table = tables;
-            append(&mut text, &format!("\n[{}]\n", tables.join(".")));
+            write!(text, "\n[{}]\n", tables.join(".")).expect("writing to a string cannot fail");
         }
-        append(&mut text, &format!("\n{}{}", wrap_comment(&setting.description), line(setting, name, daemon)));
+        write!(text, "\n{}{}", wrap_comment(&setting.description), line(setting, name, daemon))
+            .expect("writing to a string cannot fail");
     }
     text
-}
-
-fn append(text: &mut String, more: &str) {
-    text.write_str(more).expect("writing to a string cannot fail");
 }
 
 fn line(setting: &Setting, name: &str, daemon: &str) -> String {

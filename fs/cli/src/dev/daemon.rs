@@ -1,6 +1,7 @@
 use std::ffi::OsString;
 use std::path::PathBuf;
 
+use cairn_disk::if_exists;
 use tokio::process::Child;
 
 use super::directory::{ClusterDirectory, read_pid_file, replace_file};
@@ -41,14 +42,6 @@ pub(crate) struct Daemon {
     arguments: Vec<OsString>,
     /// The remaining arguments. They may differ between releases, so they do not identify the process.
     options: Vec<OsString>,
-}
-
-/// A daemon that was just started by this process.
-#[derive(Debug)]
-pub(crate) struct StartedDaemon {
-    pub(crate) child: Child,
-    /// Length of the daemon's log file before this start.
-    pub(crate) log_start: u64,
 }
 
 /// Returns all daemons of a cluster in display order: masters, nodes, mount, S3 gateway.
@@ -123,8 +116,9 @@ impl Daemon {
         directory.pid_file(&self.name).exists()
     }
 
-    /// Spawns the daemon and writes its pid file. The daemon can outlive this process.
-    pub(crate) fn spawn(&self, directory: &ClusterDirectory) -> Result<StartedDaemon, DevFailure> {
+    /// Spawns the daemon and writes its pid file. The daemon can outlive this process. Also returns the length of its
+    /// log before this start.
+    pub(crate) fn spawn(&self, directory: &ClusterDirectory) -> Result<(Child, u64), DevFailure> {
         let log_path = directory.log(&self.name);
         let (log, log_start) = open_log(&log_path).map_err(DevFailure::file("open", log_path.clone()))?;
         let errors = log.try_clone().map_err(DevFailure::file("open", log_path.clone()))?;
@@ -140,7 +134,7 @@ impl Daemon {
         let child = start().map_err(DevFailure::process("start", &self.name))?;
         let pid = child.id().expect("the child has not been waited for");
         replace_file(&directory.pid_file(&self.name), &format!("{pid}\n"))?;
-        Ok(StartedDaemon { child, log_start })
+        Ok((child, log_start))
     }
 
     /// Removes the pid file, so that the daemon shows as stopped instead of dead.
@@ -155,10 +149,5 @@ impl Daemon {
 }
 
 fn remove_if_exists(path: PathBuf) -> Result<(), DevFailure> {
-    match std::fs::remove_file(&path) {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-            Err(DevFailure::File { action: "remove", path, source: error })
-        }
-        _ => Ok(()),
-    }
+    if_exists(std::fs::remove_file(&path)).map(drop).map_err(DevFailure::file("remove", path))
 }

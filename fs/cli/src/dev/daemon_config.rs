@@ -1,81 +1,11 @@
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-use serde::Serialize;
+use serde_json::{Value, json};
 
 use super::daemon::{Daemon, DaemonKind};
 use super::directory::{ClusterDirectory, replace_file};
 use super::failure::DevFailure;
-use crate::config_file::dev_section::{DevSettings, OverwritePolicy};
-
-/// Timeouts that are shorter than the production defaults, so that repair and garbage collection start quickly.
-const TIMING: Timing =
-    Timing { session_timeout: "10s", collection_grace: "10s", repair_grace: "15s", orphan_sweep_period: "10m" };
-
-/// Time in which each node scrubs all its data once.
-const SCRUB_PERIOD: &str = "1d";
-
-#[derive(Serialize)]
-struct MasterConfig<'a> {
-    id: u16,
-    name: &'a str,
-    dir: &'a Path,
-    listen: &'a str,
-    http: &'a str,
-    layout: &'a str,
-    cell_size: String,
-    overwrite: OverwritePolicy,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    credentials: Option<PathBuf>,
-    members: Vec<Member>,
-    timing: Timing,
-}
-
-#[derive(Serialize)]
-struct Member {
-    id: u16,
-    name: String,
-    address: String,
-}
-
-#[derive(Serialize)]
-struct Timing {
-    session_timeout: &'static str,
-    collection_grace: &'static str,
-    repair_grace: &'static str,
-    orphan_sweep_period: &'static str,
-}
-
-#[derive(Serialize)]
-struct NodeConfig<'a> {
-    name: &'a str,
-    dir: &'a Path,
-    listen: &'a str,
-    http: &'a str,
-    masters: Vec<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    limit: Option<String>,
-    scrub_period: &'static str,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    credentials: Option<PathBuf>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    devices: Vec<Device>,
-}
-
-#[derive(Serialize)]
-struct GatewayConfig<'a> {
-    listen: &'a str,
-    http: &'a str,
-    masters: Vec<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    access_key: Option<PathBuf>,
-}
-
-#[derive(Serialize)]
-struct Device {
-    name: String,
-    dir: PathBuf,
-    limit: String,
-}
+use crate::config_file::dev_section::DevSettings;
 
 /// Returns the space limit of each node. The free space plus the cluster's existing data is divided equally, with one
 /// extra share for the masters and other users of the disk.
@@ -83,83 +13,84 @@ pub(crate) fn node_limit_bytes(free_bytes: u64, data_bytes: u64, nodes: u16) -> 
     (free_bytes + data_bytes) / (u64::from(nodes) + 1)
 }
 
-/// Writes the configuration files of the masters, the nodes and the S3 gateway.
+/// Writes the configuration files of the masters, the nodes and the S3 gateway. The masters come first in `daemons`.
 pub(crate) fn write(
     directory: &ClusterDirectory,
     settings: &DevSettings,
     daemons: &[Daemon],
     limit_bytes: u64,
 ) -> Result<(), DevFailure> {
-    let masters = daemons.iter().filter(|daemon| daemon.kind == DaemonKind::Master);
-    for (daemon, id) in masters.zip(1..) {
-        replace_file(&directory.daemon_config(&daemon.name), &master(directory, settings, daemon, id))?;
-    }
-    for daemon in daemons.iter().filter(|daemon| daemon.kind == DaemonKind::Node) {
-        replace_file(&directory.daemon_config(&daemon.name), &node(directory, settings, daemon, limit_bytes))?;
-    }
-    for daemon in daemons.iter().filter(|daemon| daemon.kind == DaemonKind::Gateway) {
-        replace_file(&directory.daemon_config(&daemon.name), &gateway(directory, settings, daemon))?;
+    for (daemon, number) in daemons.iter().zip(1..) {
+        let mut config = match daemon.kind {
+            DaemonKind::Master => master(directory, settings, daemon, number),
+            DaemonKind::Node => node(directory, settings, daemon, limit_bytes),
+            DaemonKind::Gateway => gateway(directory, settings, daemon),
+            DaemonKind::Mount => continue,
+        };
+        // TOML has no null.
+        config.as_object_mut().expect("a configuration is an object").retain(|_, value| !value.is_null());
+        let text = toml::to_string(&config).expect("the configuration has only plain values");
+        replace_file(&directory.daemon_config(&daemon.name), &text)?;
     }
     Ok(())
 }
 
-fn gateway(directory: &ClusterDirectory, settings: &DevSettings, daemon: &Daemon) -> String {
-    text(&GatewayConfig {
-        listen: &daemon.address,
-        http: &daemon.http,
-        masters: settings.master_addresses(),
-        access_key: settings.secure.then(|| directory.credentials().administrator()),
+fn gateway(directory: &ClusterDirectory, settings: &DevSettings, daemon: &Daemon) -> Value {
+    json!({
+        "listen": daemon.address,
+        "http": daemon.http,
+        "masters": settings.master_addresses(),
+        "access_key": settings.secure.then(|| directory.credentials().administrator()),
     })
 }
 
-fn master(directory: &ClusterDirectory, settings: &DevSettings, daemon: &Daemon, id: u16) -> String {
-    let members = (1..)
-        .zip(settings.master_addresses())
-        .map(|(id, address)| Member { id, name: format!("master-{id}"), address })
-        .collect();
-    text(&MasterConfig {
-        id,
-        name: &daemon.name,
-        dir: &directory.data(&daemon.name),
-        listen: &daemon.address,
-        http: &daemon.http,
-        layout: &settings.layout,
-        cell_size: exact_bytes(settings.cell_size_bytes.into()),
-        overwrite: settings.overwrite,
-        credentials: settings.secure.then(|| directory.credentials().master()),
-        members,
-        timing: TIMING,
+fn master(directory: &ClusterDirectory, settings: &DevSettings, daemon: &Daemon, id: u16) -> Value {
+    let member = |(id, address): (u16, String)| json!({ "id": id, "name": format!("master-{id}"), "address": address });
+    json!({
+        "id": id,
+        "name": daemon.name,
+        "dir": directory.data(&daemon.name),
+        "listen": daemon.address,
+        "http": daemon.http,
+        "layout": settings.layout,
+        "cell_size": exact_bytes(settings.cell_size_bytes.into()),
+        "overwrite": settings.overwrite,
+        "credentials": settings.secure.then(|| directory.credentials().master()),
+        "members": (1..).zip(settings.master_addresses()).map(member).collect::<Value>(),
+        // Shorter than the production defaults, so that repair and garbage collection start quickly.
+        "timing": {
+            "session_timeout": "10s",
+            "collection_grace": "10s",
+            "repair_grace": "15s",
+            "orphan_sweep_period": "10m",
+        },
     })
 }
 
-fn node(directory: &ClusterDirectory, settings: &DevSettings, daemon: &Daemon, limit_bytes: u64) -> String {
+fn node(directory: &ClusterDirectory, settings: &DevSettings, daemon: &Daemon, limit_bytes: u64) -> Value {
     let dir = directory.data(&daemon.name);
     let devices = devices(&dir, settings.devices, limit_bytes);
-    text(&NodeConfig {
-        name: &daemon.name,
-        dir: &dir,
-        listen: &daemon.address,
-        http: &daemon.http,
-        masters: settings.master_addresses(),
-        limit: devices.is_empty().then(|| exact_bytes(limit_bytes)),
-        scrub_period: SCRUB_PERIOD,
-        credentials: settings.secure.then(|| directory.credentials().node()),
-        devices,
+    json!({
+        "name": daemon.name,
+        "dir": dir,
+        "listen": daemon.address,
+        "http": daemon.http,
+        "masters": settings.master_addresses(),
+        "limit": devices.is_none().then(|| exact_bytes(limit_bytes)),
+        "scrub_period": "1d",
+        "credentials": settings.secure.then(|| directory.credentials().node()),
+        "devices": devices,
     })
 }
 
 /// Returns a node's devices, as subdirectories of `dir`. Returns none for a single device, which is `dir` itself.
-fn devices(dir: &Path, count: u16, limit_bytes: u64) -> Vec<Device> {
+fn devices(dir: &Path, count: u16, limit_bytes: u64) -> Option<Value> {
     let limit = exact_bytes(limit_bytes / u64::from(count.max(1)));
     let device = |number: u16| {
         let name = format!("device-{number}");
-        Device { dir: dir.join(&name), name, limit: limit.clone() }
+        json!({ "name": name, "dir": dir.join(&name), "limit": limit })
     };
-    if count > 1 { (1..=count).map(device).collect() } else { Vec::new() }
-}
-
-fn text(config: &impl Serialize) -> String {
-    toml::to_string(config).expect("the configuration has only UTF-8 paths and plain values")
+    (count > 1).then(|| (1..=count).map(device).collect())
 }
 
 fn exact_bytes(bytes: u64) -> String {

@@ -2,6 +2,8 @@ use std::fs::{File, TryLockError};
 use std::io::{self, Read, Seek, Write};
 use std::path::{Path, PathBuf};
 
+use cairn_disk::if_exists;
+
 use super::failure::DevFailure;
 use crate::config_file::dev_section::DevSettings;
 use crate::config_file::{self, ClientConfigFile};
@@ -104,11 +106,8 @@ impl ClusterDirectory {
     }
 
     fn has_unrelated_files(&self) -> Result<bool, DevFailure> {
-        match std::fs::read_dir(&self.root) {
-            Ok(mut entries) => Ok(entries.any(|entry| entry.map_or(true, |entry| entry.file_name() != "run"))),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
-            Err(source) => Err(DevFailure::File { action: "read", path: self.root.clone(), source }),
-        }
+        let entries = if_exists(std::fs::read_dir(&self.root)).map_err(DevFailure::file("read", &self.root))?;
+        Ok(entries.into_iter().flatten().any(|entry| entry.map_or(true, |entry| entry.file_name() != "run")))
     }
 
     /// Writes `cairn.toml` atomically and durably. Must be called before any daemon stores data.
@@ -120,7 +119,8 @@ impl ClusterDirectory {
             ..ClientConfigFile::default()
         };
         let text = toml::to_string(&file).expect("the settings are plain values");
-        Ok(write_durably(&self.client_config(), &format!("{HEADER}{text}"))?)
+        let written = cairn_disk::replace_file(&self.client_config(), format!("{HEADER}{text}").as_bytes());
+        Ok(written.map_err(DevFailure::file("write", self.client_config()))?)
     }
 
     /// Creates the cluster's subdirectories.
@@ -188,27 +188,10 @@ pub(crate) fn replace_file(path: &Path, text: &str) -> Result<(), DevFailure> {
     replace().map_err(DevFailure::file("write", path))
 }
 
-/// Replaces a file atomically, and syncs the file and its directory.
-fn write_durably(path: &Path, text: &str) -> Result<(), DevFailure> {
-    let new = path.with_added_extension("new");
-    let replace = || {
-        let mut file = File::create(&new)?;
-        file.write_all(text.as_bytes())?;
-        file.sync_all()?;
-        std::fs::rename(&new, path)?;
-        let dir = path.parent().expect("cluster files have a parent directory");
-        File::open(dir)?.sync_all()
-    };
-    replace().map_err(DevFailure::file("write", path))
-}
-
 /// Reads a pid file. Returns `None` if the file is missing or does not hold a number.
 pub(crate) fn read_pid_file(path: &Path) -> Result<Option<u32>, DevFailure> {
-    match File::open(path) {
-        Ok(mut file) => Ok(read_number(&mut file)),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(source) => Err(DevFailure::File { action: "read", path: path.to_owned(), source }),
-    }
+    let file = if_exists(File::open(path)).map_err(DevFailure::file("read", path))?;
+    Ok(file.and_then(|mut file| read_number(&mut file)))
 }
 
 fn read_number(file: &mut File) -> Option<u32> {
@@ -222,12 +205,8 @@ fn tree_bytes(dir: &Path) -> io::Result<u64> {
     for entry in std::fs::read_dir(dir)? {
         let entry = entry?;
         // A running daemon can delete files during the scan.
-        match entry.metadata() {
-            Ok(metadata) if metadata.is_dir() => bytes += tree_bytes(&entry.path())?,
-            Ok(metadata) => bytes += metadata.len(),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            Err(error) => return Err(error),
-        }
+        let Some(metadata) = if_exists(entry.metadata())? else { continue };
+        bytes += if metadata.is_dir() { tree_bytes(&entry.path())? } else { metadata.len() };
     }
     Ok(bytes)
 }

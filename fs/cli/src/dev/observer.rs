@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_client::{Client, ClientError, ClientOptions};
-use cairn_mount::fuse::mounted_at;
 use cairn_node::Identity;
 use cairn_proto::ids::{BootId, NodeId};
 use cairn_proto::security::{Credentials, CredentialsError, Peer, Protection};
@@ -18,7 +17,7 @@ use tokio::time::timeout;
 use super::daemon::{Daemon, DaemonKind, daemons};
 use super::directory::ClusterDirectory;
 use crate::config_file::dev_section::DevSettings;
-use crate::mount::mount_point;
+use crate::mount::{is_mounted, mount_point};
 use crate::output::console;
 
 /// Timeout for one status request to the masters.
@@ -209,7 +208,7 @@ pub(crate) async fn is_serving(directory: &ClusterDirectory, daemon: &Daemon) ->
     match daemon.kind {
         DaemonKind::Master => accepts_connections(daemon).await && responds_to_get_leader(directory, daemon).await,
         DaemonKind::Node | DaemonKind::Gateway => accepts_connections(daemon).await,
-        DaemonKind::Mount => is_mounted(Path::new(&daemon.address)),
+        DaemonKind::Mount => mount_point(daemon.address.as_ref()).and_then(|path| is_mounted(&path)).unwrap_or(false),
     }
 }
 
@@ -226,11 +225,6 @@ async fn responds_to_get_leader(directory: &ClusterDirectory, master: &Daemon) -
     let Ok(channel) = channel(&*connector, &master.address, Liveness::STANDARD) else { return false };
     let mut metadata = MetadataClient::new(channel);
     timeout(STATUS_TIMEOUT, metadata.get_leader(GetLeaderRequest {})).await.is_ok_and(|response| response.is_ok())
-}
-
-fn is_mounted(path: &Path) -> bool {
-    let Ok(point) = mount_point(path) else { return false };
-    mounted_at(&point).is_ok_and(|entry| entry.is_some_and(|entry| entry.is_cairn()))
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@ use std::io::{self, Write};
 use std::path::Path;
 
 use cairn_client::{Client, ClientOptions};
+use cairn_disk::if_exists;
 use cairn_proto::ids::AccessKeyId;
 use cairn_proto::security::{Credentials, Protection};
 use cairn_proto::wire::{AccessKey, Grant};
@@ -26,11 +27,8 @@ pub(super) async fn issue_if_missing(
     settings: &DevSettings,
 ) -> Result<Option<S3Credentials>, Failure> {
     let path = directory.s3_environment();
-    let saved = match std::fs::read(&path) {
-        Ok(bytes) => saved_key(&String::from_utf8_lossy(&bytes)),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => None,
-        Err(error) => return Err(Failure::file("read", path)(error)),
-    };
+    let saved = if_exists(std::fs::read(&path)).map_err(Failure::file("read", path))?;
+    let saved = saved.and_then(|bytes| saved_key(&String::from_utf8_lossy(&bytes)));
     let mut options = ClientOptions::new(settings.master_addresses(), "dev");
     if settings.secure {
         let credentials = Credentials::read(&directory.credentials().administrator())?;

@@ -1,11 +1,15 @@
+//! `cairn dev stop`, `start` and `kill`.
+
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
 use nix::sys::signal::Signal;
 
-use super::daemon::{Daemon, DaemonKind, daemons};
+use super::daemon::{Daemon, DaemonKind, daemons, find};
 use super::directory::ClusterDirectory;
 use super::failure::DevFailure;
+use super::startup_display::StartupDisplay;
+use super::supervisor::Supervisor;
 use crate::config_file::dev_section::DevSettings;
 use crate::output::{ExitStatus, Failure, console};
 use crate::service::{DAEMON_STOP_TIMEOUT, Process, StopOutcome};
@@ -14,7 +18,7 @@ use crate::service::{DAEMON_STOP_TIMEOUT, Process, StopOutcome};
 const MOUNT_STOP_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Stops the cluster. If another `cairn dev` supervises the cluster, signals that process first and waits for it.
-pub(crate) async fn run(directory: &ClusterDirectory) -> Result<ExitStatus, Failure> {
+pub(crate) async fn stop(directory: &ClusterDirectory) -> Result<ExitStatus, Failure> {
     let settings: DevSettings = directory.existing_settings()?;
     if let Some(pid) = directory.lock_holder()? {
         let holder = Process::open(pid).map_err(DevFailure::process("find", "the other `cairn dev`"))?;
@@ -34,14 +38,14 @@ pub(crate) async fn stop_all(directory: &ClusterDirectory, daemons: &[Daemon]) -
     let mut killed = Vec::new();
     for kind in [DaemonKind::Gateway, DaemonKind::Mount, DaemonKind::Node, DaemonKind::Master] {
         let of_kind = daemons.iter().filter(|daemon| daemon.kind == kind);
-        let stopped = try_join_all(of_kind.map(|daemon| stop(directory, daemon))).await?;
+        let stopped = try_join_all(of_kind.map(|daemon| stop_one(directory, daemon))).await?;
         killed.extend(stopped.into_iter().flatten());
     }
     if killed.is_empty() { Ok(ExitStatus::Done) } else { Err(DevFailure::StopTimeout(killed.join(", ")).into()) }
 }
 
 /// Stops one daemon. Returns its name if it had to be killed.
-async fn stop(directory: &ClusterDirectory, daemon: &Daemon) -> Result<Option<String>, DevFailure> {
+async fn stop_one(directory: &ClusterDirectory, daemon: &Daemon) -> Result<Option<String>, DevFailure> {
     let Some(process) = daemon.process(directory)? else {
         daemon.remove_pid_file(directory)?;
         return Ok(None);
@@ -52,4 +56,41 @@ async fn stop(directory: &ClusterDirectory, daemon: &Daemon) -> Result<Option<St
     daemon.remove_pid_file(directory)?;
     console::message(format_args!(" {:10} {}", daemon.name, if killed.is_some() { "killed" } else { "stopped" }));
     Ok(killed)
+}
+
+/// Timeout for a daemon to become ready.
+const START_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Starts one daemon, unless it is running, and waits until it is ready. A master or gateway is ready once it responds,
+/// because an election depends on other daemons.
+pub(crate) async fn start(directory: &ClusterDirectory, name: &str) -> Result<ExitStatus, Failure> {
+    let settings = directory.existing_settings()?;
+    let daemons = daemons(directory, &settings);
+    let daemon = find(&daemons, name)?;
+    if let Some(process) = daemon.process(directory)? {
+        console::message(format_args!(" {name:10} is already running (pid {})", process.pid()));
+        return Ok(ExitStatus::Done);
+    }
+    let (mut supervisor, this) = (Supervisor::new(directory, &settings, START_TIMEOUT), std::slice::from_ref(daemon));
+    supervisor.start_missing(this)?;
+    let mut display = StartupDisplay::new(this);
+    let ready = match daemon.kind {
+        DaemonKind::Master | DaemonKind::Gateway => supervisor.wait_until_serving(daemon, &mut display).await,
+        DaemonKind::Node | DaemonKind::Mount => supervisor.wait_ready(this, &mut display).await,
+    };
+    display.close();
+    ready?;
+    Ok(ExitStatus::Done)
+}
+
+/// Kills one daemon with SIGKILL. Leaves its pid file, so that `dev status` shows it as dead.
+pub(crate) async fn kill(directory: &ClusterDirectory, name: &str) -> Result<ExitStatus, Failure> {
+    let settings = directory.existing_settings()?;
+    let daemons = daemons(directory, &settings);
+    let daemon = find(&daemons, name)?;
+    let process = daemon.process(directory)?.ok_or_else(|| DevFailure::NotRunning(name.to_owned()))?;
+    process.signal(Signal::SIGKILL).map_err(DevFailure::process("kill", name))?;
+    process.wait_for_exit().await.map_err(DevFailure::process("wait for", name))?;
+    console::message(format_args!(" {name:10} killed (pid {})", process.pid()));
+    Ok(ExitStatus::Done)
 }

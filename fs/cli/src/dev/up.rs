@@ -11,7 +11,6 @@ use super::daemon::{Daemon, DaemonKind, daemons};
 use super::directory::ClusterDirectory;
 use super::failure::DevFailure;
 use super::ports::{FIRST_BASE_PORT, PortReservation};
-use super::readiness::wait_ready;
 use super::settings::RequestedSettings;
 use super::startup_display::StartupDisplay;
 use super::supervisor::Supervisor;
@@ -119,7 +118,7 @@ pub(crate) async fn run(directory: &ClusterDirectory, arguments: UpArguments) ->
     let _lock = directory.lock()?;
     let (settings, ports) = prepare_cluster(directory, arguments.requested()?)?;
     let daemons = daemons(directory, &settings);
-    let mut supervisor = Supervisor::new();
+    let mut supervisor = Supervisor::new(directory, &settings, START_TIMEOUT);
     let started = async {
         configure(directory, &settings, &daemons)?;
         let mut display = StartupDisplay::new(&daemons);
@@ -264,38 +263,21 @@ async fn start_all(
     directory: &ClusterDirectory,
     settings: &DevSettings,
     daemons: &[Daemon],
-    supervisor: &mut Supervisor,
+    supervisor: &mut Supervisor<'_>,
     display: &mut StartupDisplay,
 ) -> Result<(), Failure> {
     let (servers, clients) = daemons.split_at(daemons.partition_point(|daemon| !daemon.kind.is_client()));
-    start_missing(directory, servers, supervisor)?;
-    wait_ready(directory, settings, servers, supervisor, display, START_TIMEOUT).await?;
+    supervisor.start_missing(servers)?;
+    supervisor.wait_ready(servers, display).await?;
     let new_credentials = if settings.s3 { s3_access::issue_if_missing(directory, settings).await? } else { None };
-    start_missing(directory, clients, supervisor)?;
-    wait_ready(directory, settings, daemons, supervisor, display, START_TIMEOUT).await?;
+    supervisor.start_missing(clients)?;
+    supervisor.wait_ready(daemons, display).await?;
     Ok(new_credentials.map_or(Ok(()), |credentials| s3_access::save(directory, settings, &credentials))?)
-}
-
-fn start_missing(
-    directory: &ClusterDirectory,
-    daemons: &[Daemon],
-    supervisor: &mut Supervisor,
-) -> Result<(), DevFailure> {
-    for daemon in daemons {
-        match daemon.process(directory)? {
-            Some(process) => {
-                daemon.remove_boot_file(directory)?;
-                supervisor.watch_existing(daemon, process);
-            }
-            None => supervisor.watch_child(daemon, daemon.spawn(directory)?),
-        }
-    }
-    Ok(())
 }
 
 /// Reports each daemon that exits, until a stop signal arrives.
 async fn supervise(
-    supervisor: &mut Supervisor,
+    supervisor: &mut Supervisor<'_>,
     signals: &mut StopSignals,
     directory: &ClusterDirectory,
 ) -> Result<(), Failure> {
@@ -306,7 +288,7 @@ async fn supervise(
                 let end = end?;
                 console::message(format_args!(
                     " {:10} exited ({}); restart it with: cairn dev start {}{}",
-                    end.name, end.how(), dir_option(directory, std::env::current_dir().ok().as_deref()), end.name,
+                    end.name, end.how, dir_option(directory, std::env::current_dir().ok().as_deref()), end.name,
                 ));
             }
         }

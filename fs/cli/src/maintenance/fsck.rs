@@ -4,7 +4,7 @@ mod report;
 use cairn_client::{Client, ClientError};
 use clap::Args;
 
-use crate::cluster::ClusterArguments;
+use crate::cluster::QueryArguments;
 use crate::output::{ExitStatus, Failure, Progress, console};
 use report::Report;
 
@@ -31,12 +31,8 @@ pub(crate) struct FsckArguments {
     #[arg(long, requires = "repair_digest")]
     without_etag: bool,
 
-    /// Print one JSON object
-    #[arg(long)]
-    json: bool,
-
     #[command(flatten)]
-    cluster: ClusterArguments,
+    query: QueryArguments,
 }
 
 impl FsckArguments {
@@ -44,8 +40,8 @@ impl FsckArguments {
         if let Some(key) = &self.repair_digest {
             return self.repair(key).await;
         }
-        let report = self.cluster.with_client("fsck", async |client| self.check(client).await).await?;
-        console::print_result(self.json, &report, || report.text())?;
+        let report = self.query.cluster.with_client("fsck", async |client| self.check(client).await).await?;
+        self.query.print(&report, || report.text())?;
         Ok(if report.ok() { ExitStatus::Done } else { ExitStatus::NotReady })
     }
 
@@ -55,9 +51,9 @@ impl FsckArguments {
         let repair = async |client: &Client| {
             cairn_s3::repair_digest(client, &key, self.without_etag).await.map_err(Failure::from)
         };
-        let repaired = self.cluster.with_client("fsck", repair).await?;
+        let repaired = self.query.cluster.with_client("fsck", repair).await?;
         let text = if repaired { "Corrected the digest" } else { "The digest is correct; nothing changed" };
-        console::print_result(self.json, &serde_json::json!({ "repaired": repaired }), || text.to_owned())
+        self.query.print(&serde_json::json!({ "repaired": repaired }), || text.to_owned())
     }
 
     #[cfg(not(feature = "s3"))]

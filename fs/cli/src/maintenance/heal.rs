@@ -9,7 +9,7 @@ use comfy_table::Cell;
 use serde::Serialize;
 
 use crate::cluster::{QueryArguments, active_and_needed_nodes};
-use crate::output::{ExitStatus, Failure, duration, number, plain_table, plural};
+use crate::output::{ExitStatus, Failure, duration, id_text, number, plain_table, plural};
 
 /// Arguments of `cairn heal`.
 #[derive(Debug, Args)]
@@ -142,7 +142,7 @@ impl From<(GetHealStatusResponse, Option<String>)> for HealStatus {
 impl From<HealItem> for RebuildLine {
     fn from(item: HealItem) -> Self {
         Self {
-            segment: SegmentId::from_wire(&item.segment).map_or_else(|error| error.to_string(), |id| id.to_string()),
+            segment: id_text(SegmentId::from_wire(&item.segment)),
             chunk: item.chunk_index,
             node: item.node,
             cells: item.cells,

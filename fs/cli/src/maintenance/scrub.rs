@@ -9,8 +9,8 @@ use clap::{Args, Subcommand};
 use comfy_table::Cell;
 use serde::Serialize;
 
-use crate::cluster::{ClusterArguments, QueryArguments};
-use crate::output::{ExitStatus, Failure, console, duration, number, plain_table, sort_by_name};
+use crate::cluster::QueryArguments;
+use crate::output::{ExitStatus, Failure, duration, id_text, number, plain_table, sort_by_name};
 
 /// Arguments of `cairn scrub`.
 #[derive(Debug, Args)]
@@ -91,7 +91,7 @@ impl From<NodeScrub> for NodeLine {
         let status = node.status.unwrap_or_default();
         Self {
             name: node.name,
-            id: NodeId::from_wire(&node.node).map_or_else(|error| error.to_string(), |id| id.to_string()),
+            id: id_text(NodeId::from_wire(&node.node)),
             state,
             verified_chunks: status.verified_chunks,
             verified_bytes: status.verified_bytes,
@@ -150,12 +150,8 @@ pub(crate) struct StartArguments {
     #[arg(long, value_name = "SIZE", value_parser = values::bandwidth)]
     rate: Option<ByteSize>,
 
-    /// Print one JSON object
-    #[arg(long)]
-    json: bool,
-
     #[command(flatten)]
-    cluster: ClusterArguments,
+    query: QueryArguments,
 }
 
 /// JSON output of `cairn scrub start`.
@@ -169,8 +165,8 @@ impl StartArguments {
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
         let (nodes, rate) = (self.nodes, self.rate.map_or(0, |rate| rate.as_u64()));
         let start = async |client: &Client| client.start_scrubs(nodes.clone(), rate).await;
-        let started = ScrubStartOutput::from(self.cluster.with_client("scrub start", start).await?);
-        console::print_result(self.json, &started, || started.text())?;
+        let started = ScrubStartOutput::from(self.query.cluster.with_client("scrub start", start).await?);
+        self.query.print(&started, || started.text())?;
         Ok(if started.failed.is_empty() { ExitStatus::Done } else { ExitStatus::Failed })
     }
 }

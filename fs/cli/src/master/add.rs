@@ -1,13 +1,16 @@
+//! `cairn master add` and `remove`.
+
 use std::time::Duration;
 
 use cairn_client::Client;
 use cairn_proto::values;
 use clap::Args;
+use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
 use super::list::MasterLine;
-use crate::cluster::ClusterArguments;
-use crate::output::{ExitStatus, Failure, console};
+use crate::cluster::QueryArguments;
+use crate::output::{ExitStatus, Failure};
 
 /// Interval between checks of whether the new master has become a voter.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -28,20 +31,16 @@ pub(crate) struct AddArguments {
     #[arg(long, value_name = "TIME", default_value = "60s", value_parser = values::duration)]
     timeout: Duration,
 
-    /// Print one JSON object
-    #[arg(long)]
-    json: bool,
-
     #[command(flatten)]
-    cluster: ClusterArguments,
+    query: QueryArguments,
 }
 
 impl AddArguments {
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
         let add = async |client: &Client| self.add(client).await;
-        let added = self.cluster.with_client("master add", add).await?;
+        let added = self.query.cluster.with_client("master add", add).await?;
         let words = || format!("master {} ({}) is now a {}", added.id, added.name, added.role);
-        console::print_result(self.json, &added, words)
+        self.query.print(&added, words)
     }
 
     async fn add(&self, client: &Client) -> Result<MasterLine, Failure> {
@@ -59,5 +58,32 @@ impl AddArguments {
                 _ => sleep(POLL_INTERVAL).await,
             }
         }
+    }
+}
+
+/// Arguments of `cairn master remove`.
+#[derive(Debug, Args)]
+#[command(after_help = "Example:\n  cairn master remove 3")]
+pub(crate) struct RemoveArguments {
+    /// Id of the master, as shown by `cairn master list`; the id cannot be reused
+    #[arg(value_name = "ID")]
+    pub(super) master: u64,
+
+    #[command(flatten)]
+    query: QueryArguments,
+}
+
+/// JSON output of `cairn master remove`.
+#[derive(Debug, Serialize)]
+struct RemoveOutput {
+    id: u64,
+    removed: bool,
+}
+
+impl RemoveArguments {
+    pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
+        let id = self.master;
+        self.query.cluster.with_client("master remove", async |client| client.remove_master(id).await).await?;
+        self.query.print(&RemoveOutput { id, removed: true }, || format!("master {id} was permanently removed"))
     }
 }

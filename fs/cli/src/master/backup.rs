@@ -11,8 +11,8 @@ use clap::Args;
 use serde::Serialize;
 
 use super::verify::verify;
-use crate::cluster::ClusterArguments;
-use crate::output::{ExitStatus, Failure, Progress, console, size};
+use crate::cluster::QueryArguments;
+use crate::output::{ExitStatus, Failure, Progress, size};
 
 /// Arguments of `cairn master backup`.
 #[derive(Debug, Args)]
@@ -22,12 +22,8 @@ pub(crate) struct BackupArguments {
     /// of another cluster or cannot be checked. A file that is not a backup is overwritten
     pub(super) file: PathBuf,
 
-    /// Print one JSON object
-    #[arg(long)]
-    json: bool,
-
     #[command(flatten)]
-    cluster: ClusterArguments,
+    query: QueryArguments,
 }
 
 /// JSON output of `cairn master backup`.
@@ -41,8 +37,9 @@ struct BackupOutput {
 
 impl BackupArguments {
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
-        let written = self.cluster.with_client("master backup", async |client| write(client, &self.file).await).await?;
-        console::print_result(self.json, &written, || format!("{}: {}", written.file.display(), size(written.bytes)))
+        let written =
+            self.query.cluster.with_client("master backup", async |client| write(client, &self.file).await).await?;
+        self.query.print(&written, || format!("{}: {}", written.file.display(), size(written.bytes)))
     }
 }
 

@@ -1,23 +1,15 @@
+//! `cairn master leader` and `transfer-leader`.
+
 use std::time::{Duration, SystemTime};
 
-use cairn_proto::wire::GetLeaderResponse;
+use cairn_client::Client;
+use cairn_proto::wire::{GetLeaderResponse, LeaderLease};
 use clap::Args;
 use serde::Serialize;
+use tokio::time::{Instant, sleep};
 
-use crate::cluster::ClusterArguments;
-use crate::output::{ExitStatus, Failure, console};
-
-/// Arguments of `cairn master leader`.
-#[derive(Debug, Args)]
-#[command(after_help = "Example:\n  cairn master leader")]
-pub(crate) struct LeaderArguments {
-    /// Print one JSON object
-    #[arg(long)]
-    json: bool,
-
-    #[command(flatten)]
-    cluster: ClusterArguments,
-}
+use crate::cluster::QueryArguments;
+use crate::output::{ExitStatus, Failure};
 
 /// JSON output of `cairn master leader`.
 #[derive(Debug, Serialize)]
@@ -27,13 +19,11 @@ struct Leader {
     expires: String,
 }
 
-impl LeaderArguments {
-    pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
-        let response = self.cluster.with_client("master leader", async |client| client.leader().await).await?;
-        let leader = leader(response).ok_or_else(|| Failure::NotReady("no master is elected".to_owned()))?;
-        let words = || format!("{} (epoch {}, until {})", leader.address, leader.epoch, leader.expires);
-        console::print_result(self.json, &leader, words)
-    }
+pub(super) async fn run(query: QueryArguments) -> Result<ExitStatus, Failure> {
+    let response = query.cluster.with_client("master leader", async |client| client.leader().await).await?;
+    let leader = leader(response).ok_or_else(|| Failure::NotReady("no master is elected".to_owned()))?;
+    let words = || format!("{} (epoch {}, until {})", leader.address, leader.epoch, leader.expires);
+    query.print(&leader, words)
 }
 
 fn leader(response: GetLeaderResponse) -> Option<Leader> {
@@ -45,6 +35,58 @@ fn leader(response: GetLeaderResponse) -> Option<Leader> {
         epoch: lease.epoch,
         expires: humantime::format_rfc3339_millis(expires).to_string(),
     })
+}
+
+/// Interval between checks of which master is elected.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// Maximum time to wait for the target's election after the previous master has stepped down.
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Arguments of `cairn master transfer-leader`.
+#[derive(Debug, Args)]
+#[command(after_help = "Example:\n  cairn master transfer-leader 2")]
+pub(crate) struct TransferLeaderArguments {
+    /// Id of the master to elect, as shown by `cairn master list`
+    #[arg(value_name = "ID")]
+    pub(super) master: u64,
+
+    #[command(flatten)]
+    query: QueryArguments,
+}
+
+/// JSON output of `cairn master transfer-leader`.
+#[derive(Debug, Serialize)]
+struct TransferOutput {
+    id: u64,
+    address: String,
+    epoch: u64,
+}
+
+impl TransferLeaderArguments {
+    pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
+        let transfer = async |client: &Client| self.transfer(client).await;
+        let lease = self.query.cluster.with_client("master transfer-leader", transfer).await?;
+        let elected = TransferOutput { id: lease.master, address: lease.address, epoch: lease.epoch };
+        let words = || format!("master {} at {} is now the elected master", elected.id, elected.address);
+        self.query.print(&elected, words)
+    }
+
+    async fn transfer(&self, client: &Client) -> Result<LeaderLease, Failure> {
+        client.transfer_elected(self.master).await?;
+        let deadline = Instant::now() + ELECTION_TIMEOUT;
+        loop {
+            match client.leader().await?.lease {
+                Some(lease) if lease.master == self.master => return Ok(lease),
+                _ if Instant::now() >= deadline => {
+                    return Err(Failure::NotReady(format!(
+                        "master {} is not elected yet; check with cairn master leader",
+                        self.master
+                    )));
+                }
+                _ => sleep(POLL_INTERVAL).await,
+            }
+        }
+    }
 }
 
 #[cfg(test)]

@@ -1,24 +1,10 @@
 use cairn_proto::ids::MasterId;
 use cairn_proto::wire::MasterStatus;
-use clap::Args;
 use comfy_table::Cell;
 use serde::Serialize;
 
-use crate::cluster::ClusterArguments;
-use crate::output::{ExitStatus, Failure, console, master_state, number, plain_table};
-
-/// Arguments of `cairn master list`, which shows the Raft leader's view of the group, or another master's view if there
-/// is no leader.
-#[derive(Debug, Args)]
-#[command(after_help = "Example:\n  cairn master list")]
-pub(crate) struct ListArguments {
-    /// Print one JSON array
-    #[arg(long)]
-    json: bool,
-
-    #[command(flatten)]
-    cluster: ClusterArguments,
-}
+use crate::cluster::QueryArguments;
+use crate::output::{ExitStatus, Failure, id_text, master_state, number, plain_table};
 
 /// A master in the output of `cairn master list --json`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -34,12 +20,11 @@ pub(crate) struct MasterLine {
     disk: String,
 }
 
-impl ListArguments {
-    pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
-        let masters = self.cluster.open("master list").await?.masters().await?;
-        let lines: Vec<MasterLine> = masters.into_iter().map(MasterLine::from).collect();
-        console::print_result(self.json, &lines, || text(&lines))
-    }
+/// Prints the Raft leader's view of the group, or another master's view if there is no leader.
+pub(super) async fn run(query: QueryArguments) -> Result<ExitStatus, Failure> {
+    let masters = query.cluster.open("master list").await?.masters().await?;
+    let lines: Vec<MasterLine> = masters.into_iter().map(MasterLine::from).collect();
+    query.print(&lines, || text(&lines))
 }
 
 impl From<MasterStatus> for MasterLine {
@@ -53,7 +38,7 @@ impl From<MasterStatus> for MasterLine {
             elected: master.elected,
             raft_leader: master.raft_leader,
             applied_index: master.applied_index,
-            disk: MasterId::from_wire(&master.disk).map_or_else(|error| error.to_string(), |disk| disk.to_string()),
+            disk: id_text(MasterId::from_wire(&master.disk)),
         }
     }
 }

@@ -4,8 +4,7 @@ use cairn_master::store::BackupReader;
 use clap::Args;
 use serde::Serialize;
 
-use super::backup_summary::BackupSummary;
-use super::verify::open_failure;
+use super::verify::{BackupSummary, open_failure};
 use crate::config_file;
 use crate::maintenance::LOST_CHANGES;
 use crate::output::{ExitStatus, Failure, console};

@@ -1,6 +1,6 @@
 use cairn_proto::wire::{GetHealStatusResponse, GetStatusResponse, MasterState, NodeState};
 
-use super::MetricsSnapshot;
+use super::metrics_snapshot::MetricsSnapshot;
 use crate::admin::{Health, Level, ProblemKind, SpaceLine};
 use crate::output::{master_state, node_state};
 

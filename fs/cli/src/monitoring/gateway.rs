@@ -3,22 +3,17 @@ use std::time::Duration;
 use cairn_s3::Gateway;
 use tokio::time::timeout;
 
-use super::{MetricsSnapshot, MonitoredDaemon};
+use super::daemon::MonitoredDaemon;
+use super::metrics_snapshot::MetricsSnapshot;
 
 /// Timeout for the elected master's response to a readiness check.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Source of an S3 gateway's readiness. The connection layer records request metrics itself.
 pub(crate) struct GatewayMonitor {
-    gateway: Gateway,
+    pub(crate) gateway: Gateway,
     /// The URL for S3 requests.
-    endpoint: String,
-}
-
-impl GatewayMonitor {
-    pub(crate) fn new(gateway: Gateway, endpoint: String) -> Self {
-        Self { gateway, endpoint }
-    }
+    pub(crate) endpoint: String,
 }
 
 impl MonitoredDaemon for GatewayMonitor {
@@ -32,8 +27,6 @@ impl MonitoredDaemon for GatewayMonitor {
     }
 
     async fn collect_metrics(&self) -> MetricsSnapshot {
-        let snapshot = MetricsSnapshot::default();
-        snapshot.build_info("s3");
-        snapshot
+        MetricsSnapshot::of_daemon("s3")
     }
 }

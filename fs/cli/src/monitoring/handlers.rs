@@ -1,6 +1,3 @@
-use std::convert::Infallible;
-use std::future::ready;
-
 use bytes::Bytes;
 use http::header::{ALLOW, CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE};
 use http::{HeaderValue, Method, Response, StatusCode, Uri};
@@ -10,11 +7,10 @@ use prometheus::proto::MetricFamily;
 use prometheus::{Encoder, TextEncoder};
 use tracing::level_filters::LevelFilter;
 
-use super::MetricsSnapshot;
+use super::daemon::{HttpPage, MonitoredDaemon};
 use super::http_caller::HttpCaller;
-use super::process::add_process_metrics;
+use super::metrics_snapshot::{MetricsSnapshot, add_process_metrics};
 use super::readiness::readiness;
-use crate::admin::Health;
 use crate::service::{change_log_levels, log_levels};
 
 /// Path that returns the log levels on `GET` and changes them on `PUT`.
@@ -25,34 +21,6 @@ const TEXT: &str = "text/plain; charset=utf-8";
 /// Content security policy: a page loads no external assets and connects only to the daemon that served it.
 const PAGE_POLICY: &str =
     "default-src 'none'; style-src 'unsafe-inline'; script-src 'unsafe-inline'; connect-src 'self'; img-src data:";
-
-/// A daemon that reports its readiness and metrics over HTTP.
-pub(crate) trait MonitoredDaemon: Send + Sync + 'static {
-    /// Returns a description of the daemon's state if it is ready, or the reason why it is not.
-    fn readiness(&self) -> impl Future<Output = Result<String, String>> + Send;
-
-    /// Returns the health of the cluster, or `None` if this kind of daemon does not know it.
-    fn cluster_health(&self) -> impl Future<Output = Option<Health>> + Send {
-        ready(None)
-    }
-
-    /// Collects the daemon's current metrics, except those in the process-wide Prometheus registry.
-    fn collect_metrics(&self) -> impl Future<Output = MetricsSnapshot> + Send;
-
-    /// Returns the daemon-specific page at `path`, if there is one.
-    fn page(&self, _path: &str) -> impl Future<Output = Option<HttpPage>> + Send {
-        ready(None)
-    }
-}
-
-/// A daemon-specific HTTP page, such as the status page.
-#[derive(Debug, Clone)]
-pub(crate) struct HttpPage {
-    pub(super) content_type: &'static str,
-    pub(super) body: Bytes,
-    /// Replaces `body` for administrators.
-    pub(super) administrator_body: Option<Bytes>,
-}
 
 /// Sets the log levels to those in `body`, if the caller is an administrator.
 pub(super) async fn handle_put_log<B>(caller: HttpCaller, body: B) -> Response<Full<Bytes>>
@@ -93,14 +61,14 @@ pub(super) async fn handle_request<D: MonitoredDaemon>(
     caller: HttpCaller,
     method: &Method,
     uri: &Uri,
-) -> Result<Response<Full<Bytes>>, Infallible> {
+) -> Response<Full<Bytes>> {
     if ![Method::GET, Method::HEAD].contains(method) {
         let mut refused = text(StatusCode::METHOD_NOT_ALLOWED, "method not allowed; use GET or HEAD");
         refused.headers_mut().insert(ALLOW, HeaderValue::from_static("GET, HEAD"));
-        return Ok(refused);
+        return refused;
     }
     let path = uri.path();
-    Ok(match (path, daemon) {
+    match (path, daemon) {
         ("/livez", _) => text(StatusCode::OK, "alive"),
         (LOG_PATH, _) => text(StatusCode::OK, &log_levels().unwrap_or_default()),
         ("/readyz", None) => text(StatusCode::SERVICE_UNAVAILABLE, "starting: opening the data directory"),
@@ -120,7 +88,7 @@ pub(super) async fn handle_request<D: MonitoredDaemon>(
                 None => text(StatusCode::NOT_FOUND, "not found; try /livez, /readyz or /metrics"),
             }
         }
-    })
+    }
 }
 
 async fn page_response(page: HttpPage, caller: HttpCaller) -> Response<Full<Bytes>> {
@@ -192,7 +160,7 @@ mod tests {
     }
 
     async fn request(daemon: Option<&Daemon>, method: Method, path: &str) -> (StatusCode, String) {
-        let response = handle_request(daemon, remote_caller(true), &method, &path.parse().unwrap()).await.unwrap();
+        let response = handle_request(daemon, remote_caller(true), &method, &path.parse().unwrap()).await;
         let status = response.status();
         let body = response.into_body().collect().await.unwrap().to_bytes();
         (status, String::from_utf8(body.to_vec()).unwrap())

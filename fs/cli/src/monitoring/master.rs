@@ -2,9 +2,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_client::{Client, ClientOptions};
-use cairn_master::BackupStatus;
-use cairn_master::Config;
 use cairn_master::store::{MemberStatus, ReplicatedStore};
+use cairn_master::{BackupStatus, Config};
 use cairn_proto::wire;
 use futures_util::future::{try_join, try_join3};
 use parking_lot::Mutex;
@@ -13,8 +12,9 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::cluster_metrics::add_cluster_metrics;
 use super::cluster_view::{ClusterReport, ClusterView, LocalState, ViewJson};
+use super::daemon::{HttpPage, MonitoredDaemon};
+use super::metrics_snapshot::MetricsSnapshot;
 use super::throughput::{POINT_INTERVAL, Sample, Throughput};
-use super::{HttpPage, MetricsSnapshot, MonitoredDaemon};
 use crate::admin::Health;
 use crate::output::Failure;
 
@@ -131,8 +131,7 @@ impl MonitoredDaemon for MasterMonitor {
     }
 
     async fn collect_metrics(&self) -> MetricsSnapshot {
-        let snapshot = MetricsSnapshot::default();
-        snapshot.build_info("master");
+        let snapshot = MetricsSnapshot::of_daemon("master");
         let progress = self.store.raft_progress();
         snapshot.gauge("cairn_raft_term", "Current Raft term", progress.term);
         snapshot.gauge(

@@ -3,25 +3,16 @@ use std::time::Duration;
 use cairn_client::Client;
 use tokio::time::timeout;
 
-use super::{MetricsSnapshot, MonitoredDaemon};
+use super::daemon::MonitoredDaemon;
+use super::metrics_snapshot::MetricsSnapshot;
 
 /// Timeout for looking up the elected master.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Source of a mount's readiness and metrics. The FUSE layer records request metrics itself.
-pub(crate) struct MountMonitor {
-    client: Client,
-}
-
-impl MountMonitor {
-    pub(crate) fn new(client: Client) -> Self {
-        Self { client }
-    }
-}
-
-impl MonitoredDaemon for MountMonitor {
+impl MonitoredDaemon for Client {
     async fn readiness(&self) -> Result<String, String> {
-        let leader = timeout(REQUEST_TIMEOUT, self.client.leader()).await;
+        let leader = timeout(REQUEST_TIMEOUT, self.leader()).await;
         match leader {
             Ok(Ok(leader)) if leader.address.is_empty() => Err("mounted, but no master is elected".to_owned()),
             Ok(Ok(leader)) => Ok(format!("mounted; the elected master is at {}", leader.address)),
@@ -31,10 +22,9 @@ impl MonitoredDaemon for MountMonitor {
     }
 
     async fn collect_metrics(&self) -> MetricsSnapshot {
-        let snapshot = MetricsSnapshot::default();
-        snapshot.build_info("mount");
+        let snapshot = MetricsSnapshot::of_daemon("mount");
         let help = "Changes that the mount acknowledged to a program and could not store";
-        snapshot.counter("cairn_mount_lost_writes_total", help, self.client.lost_writes());
+        snapshot.counter("cairn_mount_lost_writes_total", help, self.lost_writes());
         snapshot
     }
 }

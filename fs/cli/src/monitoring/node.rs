@@ -1,27 +1,18 @@
 use cairn_node::{NodeMetrics, NodeMetricsHandle};
 use cairn_proto::wire::{Device, GetStatsResponse};
 
-use super::{MetricsSnapshot, MonitoredDaemon};
+use super::daemon::MonitoredDaemon;
+use super::metrics_snapshot::MetricsSnapshot;
 
 /// Source of a storage node's readiness and metrics.
-pub(crate) struct NodeMonitor {
-    vitals: NodeMetricsHandle,
-}
-
-impl NodeMonitor {
-    pub(crate) fn new(vitals: NodeMetricsHandle) -> Self {
-        Self { vitals }
-    }
-}
-
-impl MonitoredDaemon for NodeMonitor {
+impl MonitoredDaemon for NodeMetricsHandle {
     /// Reports readiness regardless of whether the masters are reachable, because their outage affects all nodes
     /// equally.
     async fn readiness(&self) -> Result<String, String> {
-        if !self.vitals.has_cluster() {
+        if !self.has_cluster() {
             return Err("this node has not joined a cluster yet".to_owned());
         }
-        let stats = self.vitals.take().map_err(|error| error.to_string())?.stats;
+        let stats = self.take().map_err(|error| error.to_string())?.stats;
         Ok(match stats.refusing_writes {
             why if why.is_empty() => "serving".to_owned(),
             why => format!("serving reads, but refusing writes: {why}"),
@@ -29,9 +20,8 @@ impl MonitoredDaemon for NodeMonitor {
     }
 
     async fn collect_metrics(&self) -> MetricsSnapshot {
-        let snapshot = MetricsSnapshot::default();
-        snapshot.build_info("node");
-        match self.vitals.take() {
+        let snapshot = MetricsSnapshot::of_daemon("node");
+        match self.take() {
             Ok(vitals) => add_node_metrics(&snapshot, &vitals),
             Err(error) => tracing::warn!(%error, "cannot collect node metrics"),
         }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use http::StatusCode;
 use tokio::time::timeout;
 
-use super::MonitoredDaemon;
+use super::daemon::MonitoredDaemon;
 use crate::admin::{Health, Level, Requirement};
 
 /// Maximum time that a probe without `require` waits for the cluster's health. Load balancers often time out after one
@@ -66,7 +66,7 @@ mod tests {
     use http::StatusCode;
 
     use super::{Health, MonitoredDaemon, readiness};
-    use crate::monitoring::MetricsSnapshot;
+    use crate::monitoring::metrics_snapshot::MetricsSnapshot;
 
     /// A follower whose elected master never responds.
     struct Follower;

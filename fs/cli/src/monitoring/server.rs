@@ -1,3 +1,4 @@
+use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
@@ -12,7 +13,7 @@ use tokio::sync::Semaphore;
 use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::MonitoredDaemon;
+use super::daemon::MonitoredDaemon;
 use super::handlers::{LOG_PATH, handle_put_log, handle_request};
 use super::http_caller::HttpCaller;
 use crate::output::{ExitStatus, Failure};
@@ -126,7 +127,7 @@ async fn serve_connection<D: MonitoredDaemon>(
             if (request.method(), request.uri().path()) == (&Method::PUT, LOG_PATH) {
                 return Ok(handle_put_log(caller, request.into_body()).await);
             }
-            handle_request(daemon.get(), caller, request.method(), request.uri()).await
+            Ok::<_, Infallible>(handle_request(daemon.get(), caller, request.method(), request.uri()).await)
         }
     });
     let mut connections = http1::Builder::new();
@@ -137,7 +138,7 @@ async fn serve_connection<D: MonitoredDaemon>(
 #[cfg(test)]
 mod tests {
     use super::{HttpError, HttpServer};
-    use crate::monitoring::{MetricsSnapshot, MonitoredDaemon};
+    use crate::monitoring::daemon::MonitoredDaemon;
 
     struct StubDaemon;
 

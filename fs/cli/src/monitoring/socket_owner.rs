@@ -1,9 +1,8 @@
 //! Lookup of the local user at the other end of a TCP connection, using the kernel's socket table.
 
 use std::fmt::Write;
-use std::fs;
-use std::io;
 use std::net::{IpAddr, SocketAddr};
+use std::{fs, io};
 
 const IPV4_TABLE: &str = "/proc/self/net/tcp";
 const IPV6_TABLE: &str = "/proc/self/net/tcp6";

@@ -43,7 +43,7 @@ fn repeat_warnings(log: &Path, from: u64) {
                 .filter(|line| line.starts_with(WARNING_PREFIX))
                 .for_each(console::message);
         }
-        Err(error) => console::message(format_args!("{WARNING_PREFIX}cannot read {}: {error}", log.display())),
+        Err(error) => console::warning(format_args!("cannot read {}: {error}", log.display())),
     }
 }
 

@@ -1,6 +1,6 @@
 use std::path::{Path, PathBuf};
 
-use cairn_mount::fuse::is_disconnected;
+use cairn_mount::fuse::{is_disconnected, mounted_at};
 
 use super::failure::MountFailure;
 
@@ -23,6 +23,11 @@ pub(crate) fn mount_point(path: &Path) -> Result<PathBuf, MountFailure> {
 /// Returns true if `path` is a stale FUSE mount whose process has exited.
 pub(crate) fn is_stale_mount(path: &Path) -> bool {
     std::fs::metadata(path).is_err_and(|error| is_disconnected(&error))
+}
+
+/// Returns true if Cairn is mounted at the canonical `path`, even if the mount is stale.
+pub(crate) fn is_mounted(path: &Path) -> Result<bool, MountFailure> {
+    Ok(mounted_at(path).map_err(MountFailure::MountTable)?.is_some_and(|entry| entry.is_cairn()))
 }
 
 #[cfg(test)]

@@ -7,9 +7,9 @@ use cairn_client::{ClientOptions, Point};
 use cairn_codec::Layout;
 use cairn_mount::filesystem::KilledWriter;
 use cairn_mount::fuse::{LockScope, MountFeatures, MountOptions};
+use cairn_proto::records::{InvalidKey, Key};
 use cairn_proto::{RateLimit, values};
 
-use super::prefix::Prefix;
 use crate::point::parse_point;
 
 /// Generic mount and fstab options that are accepted and ignored. In order, they cover:
@@ -266,6 +266,24 @@ fn invalid(option: &str, why: String) -> InvalidOption {
 /// Converts a memory size to `usize`, saturating on overflow.
 fn saturating_usize(size: ByteSize) -> usize {
     usize::try_from(size.as_u64()).unwrap_or(usize::MAX)
+}
+
+/// The key prefix of a mount. It is either empty or a valid key.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub(crate) struct Prefix(Option<Key>);
+
+impl Prefix {
+    pub(crate) fn as_str(&self) -> &str {
+        self.0.as_ref().map_or("", Key::as_str)
+    }
+}
+
+impl FromStr for Prefix {
+    type Err = InvalidKey;
+
+    fn from_str(text: &str) -> Result<Self, InvalidKey> {
+        if text.is_empty() { Ok(Self::default()) } else { Key::try_from(text).map(|key| Self(Some(key))) }
+    }
 }
 
 #[cfg(test)]

@@ -1,12 +1,12 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use cairn_mount::fuse::{clear_stale, mounted_at};
+use cairn_mount::fuse::clear_stale;
 use clap::Args;
 
 use super::control::request_umount;
 use super::failure::MountFailure;
-use super::mount_point::mount_point;
+use super::mount_point::{is_mounted, mount_point};
 use crate::output::{ExitStatus, Failure, console, plural};
 
 /// Arguments of `cairn umount`.
@@ -59,10 +59,6 @@ impl UmountArguments {
 fn remove_stale_mount(path: &Path) -> Result<(), MountFailure> {
     clear_stale(path)?;
     if is_mounted(path)? { Err(MountFailure::ProcessUnreachable(path.to_owned())) } else { Ok(()) }
-}
-
-fn is_mounted(path: &Path) -> Result<bool, MountFailure> {
-    Ok(mounted_at(path).map_err(MountFailure::MountTable)?.is_some_and(|entry| entry.is_cairn()))
 }
 
 #[cfg(test)]

@@ -6,8 +6,8 @@ use clap::Args;
 use serde::Serialize;
 
 use super::selector::NodeSelector;
-use crate::cluster::ClusterArguments;
-use crate::output::{ExitStatus, Failure, console, number, plain_table, plural, size};
+use crate::cluster::QueryArguments;
+use crate::output::{ExitStatus, Failure, number, plain_table, plural, size};
 
 /// Arguments of `cairn node drain`.
 #[derive(Debug, Args)]
@@ -20,12 +20,8 @@ pub(crate) struct DrainArguments {
     #[arg(long)]
     yes: bool,
 
-    /// Print one JSON object
-    #[arg(long)]
-    json: bool,
-
     #[command(flatten)]
-    cluster: ClusterArguments,
+    query: QueryArguments,
 }
 
 /// JSON output of `cairn node drain`.
@@ -52,11 +48,11 @@ struct TargetLine {
 
 impl DrainArguments {
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
-        let drain = self.cluster.with_client("node drain", async |client| self.drain(client).await).await?;
+        let drain = self.query.cluster.with_client("node drain", async |client| self.drain(client).await).await?;
         match drain.hindrance.clone() {
-            Some(why) if !self.json => Err(ClientError::NodeRefused { why }.into()),
+            Some(why) if !self.query.json => Err(ClientError::NodeRefused { why }.into()),
             hindrance => {
-                console::print_result(self.json, &drain, || drain.text())?;
+                self.query.print(&drain, || drain.text())?;
                 Ok(if hindrance.is_some() { ExitStatus::NotReady } else { ExitStatus::Done })
             }
         }

@@ -6,8 +6,8 @@ use clap::Args;
 
 use super::selector::NodeSelector;
 use crate::admin::Event;
-use crate::cluster::ClusterArguments;
-use crate::output::{ExitStatus, Failure, console, plain_table};
+use crate::cluster::QueryArguments;
+use crate::output::{ExitStatus, Failure, plain_table};
 
 /// Arguments of `cairn node events`.
 #[derive(Debug, Args)]
@@ -16,12 +16,8 @@ pub(crate) struct EventsArguments {
     #[command(flatten)]
     pub(super) node: NodeSelector,
 
-    /// Print one JSON array
-    #[arg(long)]
-    json: bool,
-
     #[command(flatten)]
-    cluster: ClusterArguments,
+    query: QueryArguments,
 }
 
 impl EventsArguments {
@@ -34,9 +30,9 @@ impl EventsArguments {
             };
             Ok::<_, Failure>(client.node_events(id).await?)
         };
-        let events = self.cluster.with_client("node events", ask).await?;
+        let events = self.query.cluster.with_client("node events", ask).await?;
         let events: Vec<Event> = events.into_iter().map(Event::from).collect();
-        console::print_result(self.json, &events, || text(&events))
+        self.query.print(&events, || text(&events))
     }
 }
 

@@ -3,29 +3,16 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use cairn_proto::ids::NodeId;
 use cairn_proto::wire::{Device, NodeState, NodeStatus};
-use clap::Args;
 use comfy_table::Cell;
 use serde::Serialize;
 
-use crate::cluster::ClusterArguments;
+use crate::cluster::QueryArguments;
 use crate::output::{
-    ExitStatus, Failure, console, duration, locality, node_state, number, plain_table, size, sort_by_name,
+    ExitStatus, Failure, duration, id_text, locality, node_state, number, plain_table, size, sort_by_name,
 };
 
 /// Minimum length of an abbreviated node id in the text output.
 const SHORT_ID_LENGTH: usize = 8;
-
-/// Arguments of `cairn node list`.
-#[derive(Debug, Args)]
-#[command(after_help = "Example:\n  cairn node list")]
-pub(crate) struct ListArguments {
-    /// Print one JSON array
-    #[arg(long)]
-    json: bool,
-
-    #[command(flatten)]
-    cluster: ClusterArguments,
-}
 
 /// A node in the output of `cairn node list --json`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -77,12 +64,10 @@ impl From<&Device> for DeviceLine {
     }
 }
 
-impl ListArguments {
-    pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
-        let nodes = self.cluster.with_client("node list", async |client| client.nodes().await).await?;
-        let lines = sort_by_name(nodes.into_iter().filter_map(NodeLine::of), |line| &line.name);
-        console::print_result(self.json, &lines, || text(&lines))
-    }
+pub(super) async fn run(query: QueryArguments) -> Result<ExitStatus, Failure> {
+    let nodes = query.cluster.with_client("node list", async |client| client.nodes().await).await?;
+    let lines = sort_by_name(nodes.into_iter().filter_map(NodeLine::of), |line| &line.name);
+    query.print(&lines, || text(&lines))
 }
 
 impl NodeLine {
@@ -93,7 +78,7 @@ impl NodeLine {
         Some(Self {
             state: if status.drained { "drained" } else { node_state(state) },
             intended: node_state(intended),
-            id: NodeId::from_wire(&node.id).map_or_else(|error| error.to_string(), |id| id.to_string()),
+            id: id_text(NodeId::from_wire(&node.id)),
             used_bytes: node.devices.iter().map(|device| device.used_bytes).sum(),
             limit_bytes: node.devices.iter().map(|device| device.limit_bytes).sum(),
             reserved_bytes: node.devices.iter().map(|device| device.reserved_bytes).sum(),

@@ -1,14 +1,16 @@
+//! `cairn node maintenance` and `undrain`: take a node out of service for a time, and return it.
+
 use std::time::Duration;
 
 use cairn_client::Client;
 use cairn_proto::values;
 use cairn_proto::wire::NodeState;
 use clap::Args;
+use serde::Serialize;
 
-use super::change::NodeChange;
-use super::selector::NodeSelector;
-use crate::cluster::ClusterArguments;
-use crate::output::{ExitStatus, Failure, console};
+use super::selector::{NodeSelector, SelectedNode};
+use crate::cluster::QueryArguments;
+use crate::output::{ExitStatus, Failure, node_state};
 
 /// Arguments of `cairn node maintenance`.
 #[derive(Debug, Args)]
@@ -21,26 +23,58 @@ pub(crate) struct MaintenanceArguments {
     #[arg(long = "for", value_name = "TIME", value_parser = values::duration)]
     duration: Duration,
 
-    /// Print one JSON object
-    #[arg(long)]
-    json: bool,
-
     #[command(flatten)]
-    cluster: ClusterArguments,
+    query: QueryArguments,
 }
 
 impl MaintenanceArguments {
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
-        let announce = async |client: &Client| {
-            let node = self.node.find(client).await?;
-            client.set_node_intent(node.id, NodeState::Maintenance, self.duration).await?;
-            Ok::<_, Failure>(node)
-        };
-        let node = self.cluster.with_client("node maintenance", announce).await?;
+        let change =
+            async |client: &Client| set_intent(client, &self.node, NodeState::Maintenance, self.duration).await;
+        let node = self.query.cluster.with_client("node maintenance", change).await?;
         let words = || {
             let (name, duration) = (&node.name, humantime::format_duration(self.duration));
             format!("{name} is in maintenance for {duration}; to end it early, run cairn node undrain {name}")
         };
-        console::print_result(self.json, &NodeChange::new(&node, "maintenance"), words)
+        self.query.print(&node, words)
     }
+}
+
+/// Arguments of `cairn node undrain`.
+#[derive(Debug, Args)]
+#[command(after_help = "Example:\n  cairn node undrain node-3")]
+pub(crate) struct UndrainArguments {
+    #[command(flatten)]
+    pub(super) node: NodeSelector,
+
+    #[command(flatten)]
+    query: QueryArguments,
+}
+
+impl UndrainArguments {
+    pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
+        let change = async |client: &Client| set_intent(client, &self.node, NodeState::Active, Duration::ZERO).await;
+        let node = self.query.cluster.with_client("node undrain", change).await?;
+        let words = || format!("{} is in service", node.name);
+        self.query.print(&node, words)
+    }
+}
+
+/// JSON output of the commands that change a node's intended state.
+#[derive(Debug, Serialize)]
+struct NodeChange {
+    name: String,
+    id: String,
+    intended: &'static str,
+}
+
+async fn set_intent(
+    client: &Client,
+    node: &NodeSelector,
+    state: NodeState,
+    duration: Duration,
+) -> Result<NodeChange, Failure> {
+    let SelectedNode { id, name } = node.find(client).await?;
+    client.set_node_intent(id, state, duration).await?;
+    Ok(NodeChange { name, id: id.to_string(), intended: node_state(state) })
 }

@@ -2,8 +2,8 @@ use cairn_client::Client;
 use clap::{Args, ValueEnum};
 use serde::Serialize;
 
-use crate::cluster::ClusterArguments;
-use crate::output::{ExitStatus, Failure, console, plural};
+use crate::cluster::QueryArguments;
+use crate::output::{ExitStatus, Failure, plural};
 
 /// Arguments of `cairn node rebalance`.
 #[derive(Debug, Args)]
@@ -13,12 +13,8 @@ pub(crate) struct RebalanceArguments {
     #[arg(value_enum, default_value = "status", ignore_case = true)]
     action: RebalanceAction,
 
-    /// Print one JSON object
-    #[arg(long)]
-    json: bool,
-
     #[command(flatten)]
-    cluster: ClusterArguments,
+    query: QueryArguments,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -47,7 +43,7 @@ impl RebalanceArguments {
             }
             client.rebalance().await
         };
-        let response = self.cluster.with_client("node rebalance", act).await?;
+        let response = self.query.cluster.with_client("node rebalance", act).await?;
         let (stopped, running, moved_chunks) = (response.stopped, response.running, response.moved_chunks);
         let words = || {
             let how = match (stopped, running) {
@@ -57,6 +53,6 @@ impl RebalanceArguments {
             };
             format!("{how}; {} moved since the last election", plural(moved_chunks, "chunk"))
         };
-        console::print_result(self.json, &RebalanceStatus { stopped, running, moved_chunks }, words)
+        self.query.print(&RebalanceStatus { stopped, running, moved_chunks }, words)
     }
 }

@@ -4,7 +4,7 @@ use clap::Args;
 use serde::Serialize;
 
 use super::selector::NodeSelector;
-use crate::cluster::ClusterArguments;
+use crate::cluster::QueryArguments;
 use crate::output::{ExitStatus, Failure, console, plural};
 
 /// Arguments of `cairn node remove`.
@@ -23,12 +23,8 @@ pub(crate) struct RemoveArguments {
     #[arg(long)]
     force: bool,
 
-    /// Print one JSON object
-    #[arg(long)]
-    json: bool,
-
     #[command(flatten)]
-    cluster: ClusterArguments,
+    query: QueryArguments,
 }
 
 /// JSON output of `cairn node remove`.
@@ -51,14 +47,14 @@ struct RemovalReport {
 
 impl RemoveArguments {
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
-        let removal = self.cluster.with_client("node remove", async |client| self.remove(client).await).await?;
-        for warning in removal.warnings.iter().filter(|_| !self.json) {
+        let removal = self.query.cluster.with_client("node remove", async |client| self.remove(client).await).await?;
+        for warning in removal.warnings.iter().filter(|_| !self.query.json) {
             console::message(format_args!("cairn: {}: {warning}", self.node.subject("remove")));
         }
         match removal.hindrance.clone() {
-            Some(why) if !self.json => Err(ClientError::NodeRefused { why }.into()),
+            Some(why) if !self.query.json => Err(ClientError::NodeRefused { why }.into()),
             hindrance => {
-                console::print_result(self.json, &removal, || removal.text(self.force))?;
+                self.query.print(&removal, || removal.text(self.force))?;
                 Ok(if hindrance.is_some() { ExitStatus::NotReady } else { ExitStatus::Done })
             }
         }

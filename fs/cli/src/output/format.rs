@@ -1,10 +1,12 @@
-//! Human-readable formatting of values.
+//! Human-readable formatting of values and tables.
 
 use std::time::Duration;
 
 use bytesize::ByteSize;
 use cairn_proto::wire::{Label, MasterState, NodeState};
 use chrono::{DateTime, SecondsFormat, Utc};
+use comfy_table::presets::NOTHING;
+use comfy_table::{Cell, CellAlignment, Table};
 
 /// Sorts items by name in natural order, so that `node-2` comes before `node-10`.
 pub(crate) fn sort_by_name<T>(lines: impl Iterator<Item = T>, name: impl Fn(&T) -> &str) -> Vec<T> {
@@ -69,6 +71,23 @@ pub(crate) fn master_state(state: MasterState) -> &'static str {
         MasterState::Unreachable => "unreachable",
         MasterState::Unknown => "unknown",
     }
+}
+
+/// Formats an id from a response, or the reason why it is invalid.
+pub(crate) fn id_text(id: Result<impl ToString, impl ToString>) -> String {
+    id.map_or_else(|error| error.to_string(), |id| id.to_string())
+}
+
+/// Creates a borderless table with the given column titles.
+pub(crate) fn plain_table(titles: &[&str]) -> Table {
+    let mut table = Table::new();
+    table.load_style(NOTHING).set_header(titles.iter().map(Cell::new));
+    table
+}
+
+/// Creates a right-aligned cell for a number.
+pub(crate) fn number(value: impl ToString) -> Cell {
+    Cell::new(value).set_alignment(CellAlignment::Right)
 }
 
 #[cfg(test)]

@@ -1,17 +1,19 @@
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use cairn_client::{Client, ClientError, ClientOptions};
 use cairn_proto::ids::AccessKeyId;
-use cairn_proto::security::{Authority, Peer, write_secret};
+use cairn_proto::security::{Authority, Credentials, Peer, Protection, Rejection, write_secret};
 use cairn_proto::wire::{AccessKey, Grant};
 use clap::Args;
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
 use serde::Serialize;
 
 use super::expiry::Expiry;
-use super::handshake_check::check_accepted;
 use super::keys::find;
 use super::s3_secret::S3Credentials;
-use crate::cluster::ClusterArguments;
+use crate::cluster::{ClusterArguments, QueryArguments};
 use crate::output::{ExitStatus, Failure, console};
 
 const DEFAULT_AUTHORITY: &str = "./cairn-security/authority.pem";
@@ -36,12 +38,8 @@ struct SecretArguments {
     #[arg(long)]
     s3: bool,
 
-    /// Print the result as JSON
-    #[arg(long)]
-    json: bool,
-
     #[command(flatten)]
-    cluster: ClusterArguments,
+    query: QueryArguments,
 }
 
 /// Arguments of `cairn key create`.
@@ -153,9 +151,7 @@ impl RotateArguments {
                 return Err(Failure::usage(why));
             }
             if !self.secret.s3 && client.access_key_listing().await?.ids_with_s3_secret.contains(&key.id) {
-                console::message(
-                    "cairn: warning: the old access key has an S3 secret; the new one gets one only with --s3",
-                );
+                console::warning("the old access key has an S3 secret; the new one gets one only with --s3");
             }
             Ok(key)
         };
@@ -170,7 +166,7 @@ impl SecretArguments {
         purpose: &str,
         template: impl AsyncFnOnce(&Client) -> Result<AccessKey, Failure>,
     ) -> Result<ExitStatus, Failure> {
-        let options = self.cluster.client_options(purpose)?;
+        let options = self.query.cluster.client_options(purpose)?;
         let client = ClusterArguments::connect_with(options.clone(), purpose).await?;
         let outcome = async { self.record(&client, &options, template(&client).await?).await }.await;
         client.close().await;
@@ -207,8 +203,8 @@ impl SecretArguments {
         }
         recorded?;
         if was_disabled {
-            console::message(format_args!(
-                "cairn: warning: the old access key is disabled, but the new one is enabled; to revoke it too, run cairn \
+            console::warning(format_args!(
+                "the old access key is disabled, but the new one is enabled; to revoke it too, run cairn \
                  key disable {id}"
             ));
         }
@@ -219,7 +215,7 @@ impl SecretArguments {
         };
         let s3 = if self.s3 { Some(S3Credentials::issue(client, id).await.inspect_err(explain)?) } else { None };
         let file = file.map(|path| path.display().to_string());
-        CreatedKey { id: id.to_string(), name, file, s3 }.print(self.json)
+        CreatedKey { id: id.to_string(), name, file, s3 }.print(self.query.json)
     }
 
     /// Returns a certificate with its private key, or `None` if the access key is only for S3.
@@ -257,6 +253,33 @@ impl CreatedKey {
                 s3.variables().join("\n")
             }
         })
+    }
+}
+
+/// Fails unless a master completes a TLS handshake with `pem`, which `authority` signed. Also succeeds on a cluster
+/// without TLS, so that access keys can be created in advance.
+async fn check_accepted(options: &ClientOptions, pem: &str, authority: &Path) -> Result<(), Failure> {
+    let protection = Protection::new(&Credentials::of_variable("the new access key", pem)?, false)?;
+    let connector = Protection::over(Some(&protection), Arc::clone(&options.connector), Peer::Master);
+    let mut handshakes: FuturesUnordered<_> = options.masters.iter().map(|master| connector.dial(master)).collect();
+    let (mut rejection, mut why) = (None, String::new());
+    while let Some(handshake) = handshakes.next().await {
+        let Err(error) = handshake else { return Ok(()) };
+        rejection = rejection.or(Rejection::find(&error));
+        why = error.to_string();
+    }
+    match rejection {
+        Some(Rejection::OutOfDate) => Err(Failure::usage(Rejection::OutOfDate)),
+        Some(_) => Err(Failure::usage(format!(
+            "{} is not the authority of this cluster, so no access key was created; pass the right file with \
+             --authority, or first switch the masters to this authority",
+            authority.display()
+        ))),
+        None if options.protection.is_none() => Ok(()),
+        None => {
+            let masters = options.masters.join(", ");
+            Err(ClientError::Unreachable { what: "test the new access key", masters, why }.into())
+        }
     }
 }
 

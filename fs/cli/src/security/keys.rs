@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use super::expiry::Expiry;
 use crate::cluster::ClusterArguments;
-use crate::output::{ExitStatus, Failure, console, plain_table};
+use crate::output::{ExitStatus, Failure, console, id_text, plain_table};
 
 /// Arguments of `cairn key list`.
 #[derive(Debug, Args)]
@@ -62,7 +62,7 @@ struct KeyLine {
 impl KeyLine {
     fn of(key: &AccessKey, listing: &ListAccessKeysResponse) -> Self {
         Self {
-            id: id_text(key),
+            id: key_id(key),
             name: key.name.clone(),
             grants: key.grants.iter().map(grant_text).collect(),
             administrator: key.administrator,
@@ -74,8 +74,8 @@ impl KeyLine {
     }
 }
 
-fn id_text(key: &AccessKey) -> String {
-    AccessKeyId::from_wire(&key.id).map_or_else(|error| error.to_string(), |id| id.to_string())
+fn key_id(key: &AccessKey) -> String {
+    id_text(AccessKeyId::from_wire(&key.id))
 }
 
 fn grant_text(grant: &Grant) -> String {
@@ -143,7 +143,7 @@ impl ChangeArguments {
         let key = self.cluster.with_client("key", change).await?;
         let state = if disabled { "disabled" } else { "enabled" };
         let until = key.expiry_ms().filter(|_| !disabled).map(|at_ms| format!(" until {}", format_time(at_ms)));
-        console::line(format_args!("{} ({}) is {state}{}", key.name, id_text(&key), until.unwrap_or_default()))?;
+        console::line(format_args!("{} ({}) is {state}{}", key.name, key_id(&key), until.unwrap_or_default()))?;
         Ok(ExitStatus::Done)
     }
 }
@@ -166,7 +166,7 @@ pub(super) async fn find(client: &Client, name: &str) -> Result<AccessKey, Failu
     if named.iter().all(|key| key.id != initial.id) {
         named.push(initial);
     }
-    named.retain(|key| key.name == name || id_text(key) == name);
+    named.retain(|key| key.name == name || key_id(key) == name);
     if named.iter().any(|key| !key.disabled) {
         named.retain(|key| !key.disabled);
     }

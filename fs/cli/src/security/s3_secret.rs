@@ -6,13 +6,12 @@ use std::time::Duration;
 use cairn_client::{Client, ClientError};
 use cairn_proto::ids::AccessKeyId;
 use clap::Args;
-use rand::TryRng;
 use rand::rngs::SysRng;
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
 use super::keys::find;
-use crate::cluster::ClusterArguments;
+use crate::cluster::QueryArguments;
 use crate::output::{ExitStatus, Failure, console};
 
 /// Length of a secret, as at AWS. It holds 238 random bits.
@@ -33,12 +32,8 @@ pub(crate) struct S3SecretArguments {
     #[arg(long)]
     remove: bool,
 
-    /// Print the result as JSON
-    #[arg(long)]
-    json: bool,
-
     #[command(flatten)]
-    cluster: ClusterArguments,
+    query: QueryArguments,
 }
 
 /// The credentials of an S3 client. The type has no `Debug`, so that the secret cannot reach a log.
@@ -90,7 +85,7 @@ impl S3SecretArguments {
     }
 
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
-        self.cluster.with_client("key s3-secret", async |client| self.change(client).await).await
+        self.query.cluster.with_client("key s3-secret", async |client| self.change(client).await).await
     }
 
     async fn change(&self, client: &Client) -> Result<ExitStatus, Failure> {
@@ -100,15 +95,15 @@ impl S3SecretArguments {
             client.set_s3_secret(id, None).await?;
             let removed = serde_json::json!({ "s3_access_key_id": id.to_string(), "s3_secret_access_key": null });
             let text = || format!("{} ({id}) has no S3 secret", console::name(&key.name));
-            return console::print_result(self.json, &removed, text);
+            return self.query.print(&removed, text);
         }
         let credentials = S3Credentials::issue(client, id).await?;
         if key.disabled {
-            console::message(format_args!(
-                "cairn: warning: the access key is disabled; its S3 secret works after cairn key enable {id}"
+            console::warning(format_args!(
+                "the access key is disabled; its S3 secret works after cairn key enable {id}"
             ));
         }
-        console::print_result(self.json, &credentials, || credentials.variables().join("\n"))
+        self.query.print(&credentials, || credentials.variables().join("\n"))
     }
 }
 

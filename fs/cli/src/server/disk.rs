@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{fmt, fs, io};
 
-use cairn_disk::{create_data_dir, parent_of, replace_file, sync_dir};
+use cairn_disk::{create_data_dir, if_exists, parent_of, replace_file, sync_dir};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::{Mutex, oneshot};
@@ -14,7 +14,6 @@ use tokio::time::timeout;
 
 use super::config::MAX_DISKS;
 use super::failure::ServerFailure;
-use super::fstab;
 use super::label::{DiskLabel, FORMAT};
 
 pub(super) const NODE_DIR: &str = "node";
@@ -205,7 +204,7 @@ fn read_contents(path: &Path) -> io::Result<Contents> {
         }
         return Ok(Contents::Labelled(Box::new(label)));
     }
-    if let Some(point) = fstab::missing_mount(path)? {
+    if let Some(point) = missing_mount(path)? {
         return unusable(format!(
             "is missing its disk: {} is in /etc/fstab but is not mounted; mount it",
             point.display()
@@ -241,10 +240,24 @@ fn read_toml<T: DeserializeOwned>(file: &Path) -> io::Result<Option<T>> {
     if_exists(fs::read_to_string(file))?.map(|text| toml::from_str(&text).map_err(damaged)).transpose()
 }
 
-/// Converts a "not found" error to `None`.
-pub(super) fn if_exists<T>(result: io::Result<T>) -> io::Result<Option<T>> {
-    match result {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        result => result.map(Some),
-    }
+/// Returns the mount point at or above `path` whose file system is configured but not mounted, if any.
+fn missing_mount(path: &Path) -> io::Result<Option<PathBuf>> {
+    let configured = match fs::read("/etc/fstab") {
+        Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::PermissionDenied) => {
+            return Ok(None);
+        }
+        configured => configured?,
+    };
+    let mounted = mount_points(&fs::read("/proc/self/mounts")?);
+    // The kernel lists mount points with symbolic links resolved.
+    let is_mounted = |point: &Path| point.canonicalize().is_ok_and(|point| mounted.contains(&point));
+    let above =
+        mount_points(&configured).into_iter().filter(|point| point.parent().is_some() && path.starts_with(point));
+    Ok(above.max().filter(|point| !is_mounted(point)))
+}
+
+fn mount_points(table: &[u8]) -> Vec<PathBuf> {
+    let table = String::from_utf8_lossy(table);
+    let entries = table.lines().filter(|line| !line.trim_start().starts_with('#'));
+    entries.filter_map(|line| line.split_whitespace().nth(1)).map(|point| point.replace("\\040", " ").into()).collect()
 }

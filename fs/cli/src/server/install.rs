@@ -5,13 +5,13 @@ use std::io::{self, Write};
 use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
 use std::path::Path;
 
-use cairn_disk::{parent_of, sync_dir};
+use cairn_disk::{if_exists, parent_of, sync_dir};
 use futures_util::future::join_all;
 use nix::unistd::{Uid, User};
 use tokio::process::Command;
 
 use super::config::{ConfigFlags, ServerConfig};
-use super::disk::{Contents, Disk, if_exists};
+use super::disk::{Contents, Disk};
 use super::failure::ServerFailure;
 use super::greeting::{self, Greeting};
 use super::host::Host;

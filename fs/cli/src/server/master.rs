@@ -4,6 +4,7 @@ use std::fs;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use cairn_disk::if_exists;
 use cairn_proto::ids::MasterId;
 use cairn_proto::wire::MasterStatus;
 use serde::Deserialize;
@@ -11,7 +12,7 @@ use tokio::time::sleep;
 
 use super::daemon::{Daemon, wait_until_unmounted};
 use super::daemon_config::{self, Group};
-use super::disk::{BACKUP_DIR, Disk, MASTER_DIR, RUN_DIR, if_exists, read_identity};
+use super::disk::{BACKUP_DIR, Disk, MASTER_DIR, RUN_DIR, read_identity};
 use super::failure::ServerFailure;
 use super::host::Port;
 use super::label::MASTER_DISK;

@@ -21,7 +21,7 @@ use super::label::HostRecord;
 use super::retry::ProblemLog;
 use super::state::{ServerState, cluster_id, host_of};
 use crate::output::Failure;
-use crate::service::systemd;
+use crate::service::notify_ready;
 
 /// Interval at which a new host queries the others.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -45,7 +45,7 @@ pub(super) async fn start(config: ServerConfig) -> Result<ServerState, Failure> 
     let mut problems = ProblemLog::default();
     while step == Start::Wait {
         problems.warn(format_args!("the first start needs all hosts; waiting for {}", errors.join(", ")));
-        systemd::notify_ready();
+        notify_ready();
         sleep(POLL_INTERVAL).await;
         (peers, errors) = greeting::fetch_all(&host).await;
         step = decide(&own, stored_hosts, &peers)?;
@@ -72,7 +72,7 @@ pub(super) async fn start(config: ServerConfig) -> Result<ServerState, Failure> 
     warn_about_shared_devices(responsive.map(|(known, _)| &disks[&known.number]).collect()).await;
     record.version += u64::from(stored.as_ref() != Some(&record));
     shared.send_replace(record);
-    systemd::notify_ready();
+    notify_ready();
     Ok(ServerState { host, disks, record: shared, client, started, _greeter: greeter })
 }
 

@@ -1,4 +1,7 @@
+//! The startup of a daemon: resource limits, and readiness notification through `NOTIFY_SOCKET`.
+
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
+use sd_notify::NotifyState;
 
 use crate::output::Failure;
 
@@ -34,4 +37,11 @@ fn raise_open_file_limit() -> Result<(), Failure> {
         setrlimit(Resource::RLIMIT_NOFILE, most, most)
     };
     raise().map_err(|errno| Failure::System { action: "raise the open file limit", source: errno.into() })
+}
+
+/// Reports that this daemon is ready to serve. Does nothing without a service manager.
+pub(crate) fn notify_ready() {
+    if let Err(error) = sd_notify::notify(&[NotifyState::Ready]) {
+        tracing::warn!(%error, "cannot notify the service manager of readiness; it may stop this daemon");
+    }
 }

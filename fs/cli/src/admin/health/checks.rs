@@ -3,12 +3,11 @@
 use std::collections::HashSet;
 
 use cairn_proto::ids::NodeId;
-use cairn_proto::wire::{GetStatusResponse, MasterState, NodeInfo, NodeState};
+use cairn_proto::wire::{Device, GetStatusResponse, MasterState, NodeInfo, NodeState};
 
-use super::write_capacity::WriteCapacity;
-use super::{Problem, ProblemKind, Requirement};
-use crate::admin::disk_space::{low_disk_warnings, outdated_master_warnings, shortage};
-use crate::admin::recovery::recovery_warnings;
+use super::problem::{Problem, ProblemKind, Requirement};
+use crate::admin::disk_space::{low_disk_warnings, outdated_master_warnings, recovery_warnings, shortage};
+use crate::cluster::active_and_needed_nodes;
 use crate::output::{duration, plural, size, sort_by_name};
 
 /// Percentage of free space below which a cluster is nearly full. The `CairnFillsUp` alert uses the same threshold.
@@ -252,4 +251,42 @@ fn master_problems(status: &GetStatusResponse) -> impl Iterator<Item = Problem> 
     let advice = "wait until they have caught up; see cairn master list";
     let joining = problem_with_names(ProblemKind::MastersJoining, learners, "masters that do not vote yet", advice);
     low.chain(outdated).chain(single).chain(two).chain(joining)
+}
+
+/// Node counts that decide whether a write in the default layout is accepted.
+struct WriteCapacity {
+    /// Number of nodes that accept a new chunk.
+    writable: usize,
+    /// Number of nodes that would accept a new chunk if they had free space.
+    serving: usize,
+    /// Minimum number of writable nodes for a write to succeed.
+    minimum: usize,
+    /// Number of chunks in the default layout. Full redundancy needs one node per chunk.
+    chunks: usize,
+}
+
+impl WriteCapacity {
+    fn of(status: &GetStatusResponse) -> Self {
+        let (active, chunks) = active_and_needed_nodes(status);
+        let layout = status.default_layout.unwrap_or_default();
+        let has_space = |node: &&NodeInfo| {
+            let fits = |device: &Device| free_bytes(device) >= u64::from(layout.cell_size_bytes);
+            node.state() == NodeState::Active && (node.devices.is_empty() || node.devices.iter().any(fits))
+        };
+        // Format 1 masters send neither `writable_nodes` nor `unwritable_nodes`. Both are also empty in a full cluster,
+        // which has `free_bytes == 0`.
+        let is_reported = status.writable_nodes > 0 || !status.unwritable_nodes.is_empty() || status.free_bytes == 0;
+        let reported = if is_reported { usize::try_from(status.writable_nodes).unwrap_or(usize::MAX) } else { active };
+        Self {
+            writable: reported.min(status.nodes.iter().filter(has_space).count()),
+            // Full nodes are not listed as unwritable.
+            serving: active.min(status.nodes.len().saturating_sub(status.unwritable_nodes.len())),
+            minimum: chunks - layout.code.saturating_sub(1) as usize,
+            chunks,
+        }
+    }
+}
+
+fn free_bytes(device: &Device) -> u64 {
+    device.limit_bytes.saturating_sub(device.used_bytes).saturating_sub(device.reserved_bytes)
 }
