@@ -14,7 +14,7 @@ use cairn_proto::records::{InvalidKey, Key};
 use clap::{Args, Subcommand};
 use serde::Serialize;
 
-use crate::cluster::CopyArguments;
+use crate::connection::CopyArguments;
 use crate::invocation::Invocation;
 use crate::output::{ExitStatus, Failure, Progress, console, plural, size};
 

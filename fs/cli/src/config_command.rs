@@ -1,19 +1,17 @@
 //! `cairn config`: validates configuration files and prints the configuration reference.
 
-pub(crate) mod preflight;
-mod reference;
-
 use std::path::{Path, PathBuf};
 
 use cairn_proto::security::{Credentials, Protection};
 use clap::{Args, Subcommand, ValueEnum};
 
+use crate::config_file::reference::reference;
 use crate::config_file::{self, ClientConfigFile};
 use crate::output::{ExitStatus, Failure, console};
 use crate::server::{self, ServerConfig};
+use crate::startup_checks;
 #[cfg(feature = "s3")]
 use cairn_s3::GatewayConfig;
-use reference::reference;
 
 /// The settings of an S3 gateway that a client's file does not have.
 const GATEWAY_SETTINGS: [&str; 14] = [
@@ -120,10 +118,10 @@ async fn check(path: &Path) -> Result<ConfigKind, Failure> {
     let text = config_file::read(path)?;
     let kind = detect_kind(&config_file::parse(path, &text)?);
     match kind {
-        ConfigKind::Master => preflight::master(&config_file::load_daemon(path, "master")?).await?,
-        ConfigKind::Node => preflight::node(&config_file::load_daemon(path, "node")?).await?,
+        ConfigKind::Master => startup_checks::master(&config_file::load_daemon(path, "master")?).await?,
+        ConfigKind::Node => startup_checks::node(&config_file::load_daemon(path, "node")?).await?,
         #[cfg(feature = "s3")]
-        ConfigKind::Gateway => preflight::gateway(&config_file::load_gateway(path)?).await?,
+        ConfigKind::Gateway => startup_checks::gateway(&config_file::load_gateway(path)?).await?,
         #[cfg(not(feature = "s3"))]
         ConfigKind::Gateway => return Err(Failure::BuiltWithoutS3),
         ConfigKind::Server => server::check(ServerConfig::load(Some(path))?).await?,

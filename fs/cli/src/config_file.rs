@@ -2,6 +2,7 @@
 
 pub(crate) mod dev_section;
 mod environment;
+pub(crate) mod reference;
 pub(crate) mod schema;
 
 use std::io;

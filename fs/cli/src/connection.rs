@@ -1,3 +1,5 @@
+//! Finds the masters and the access key of a command, and connects to the cluster.
+
 use std::ffi::OsString;
 use std::fmt::Display;
 use std::io;
@@ -15,7 +17,7 @@ use serde::Serialize;
 use tokio::time::timeout;
 
 use crate::config_file::{self, ClientConfigFile, ConfigFileError};
-use crate::mount::description::MountDescription;
+use crate::mount_description::MountDescription;
 use crate::output::{ExitStatus, Failure, console};
 
 /// Environment variable that holds the contents of an access key file.

@@ -13,9 +13,9 @@ use clap::{Args, Subcommand};
 use tokio::process::Command;
 use tokio::time::timeout;
 
-use crate::cluster::ClusterArguments;
+use crate::connection::ClusterArguments;
+use crate::logging::read_tail;
 use crate::output::{ExitStatus, Failure, console, size};
-use crate::service::read_tail;
 
 /// Arguments of `cairn debug`.
 #[derive(Debug, Args)]

@@ -1,5 +1,6 @@
 //! `cairn dev`: a local development cluster, with one process per daemon.
 
+mod control;
 mod daemon;
 mod daemon_config;
 mod directory;
@@ -10,7 +11,6 @@ mod s3_access;
 mod settings;
 mod startup_display;
 mod status;
-mod stop;
 mod supervisor;
 mod up;
 
@@ -81,10 +81,10 @@ impl DevArguments {
         let directory = ClusterDirectory::at(&self.dir)?;
         match self.command {
             None => up::run(&directory, self.up).await,
-            Some(DevCommand::Stop) => stop::stop(&directory).await,
+            Some(DevCommand::Stop) => control::stop(&directory).await,
             Some(DevCommand::Status { json }) => status::run(&directory, json).await,
-            Some(DevCommand::Kill { name }) => stop::kill(&directory, &name).await,
-            Some(DevCommand::Start { name }) => stop::start(&directory, &name).await,
+            Some(DevCommand::Kill { name }) => control::kill(&directory, &name).await,
+            Some(DevCommand::Start { name }) => control::start(&directory, &name).await,
         }
     }
 }

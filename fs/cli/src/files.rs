@@ -1,13 +1,11 @@
-//! Commands that read and write blobs, keys, their versions and key-value entries.
+//! Commands on files: `put`, `get`, `cat`, `ls`, `stat`, `rm`, `mv`, `du`, `watch` and `recode`.
 
 mod cat;
-mod deleted_files;
-mod directory_note;
+pub(crate) mod deleted_files;
+pub(crate) mod directory_note;
 mod du;
 mod get;
-mod history;
-mod key_streams;
-mod kv;
+pub(crate) mod key_streams;
 mod local_attributes;
 mod ls;
 mod mv;
@@ -21,8 +19,6 @@ mod watch;
 pub(crate) use cat::CatArguments;
 pub(crate) use du::DuArguments;
 pub(crate) use get::GetArguments;
-pub(crate) use history::{ChangesArguments, RevertArguments, UndeleteArguments, VersionsArguments};
-pub(crate) use kv::KvArguments;
 pub(crate) use ls::{LsArguments, mtime};
 pub(crate) use mv::MvArguments;
 pub(crate) use put::PutArguments;

@@ -10,7 +10,7 @@ use chrono::{DateTime, Local, TimeZone};
 use clap::Args;
 
 use crate::output::{Failure, console, plural};
-use crate::time::parse_time;
+use crate::time_parser::parse_time;
 
 /// The prefix of a point that is the number of a version, as `cairn versions` shows it.
 pub(crate) const VERSION_PREFIX: &str = "version:";

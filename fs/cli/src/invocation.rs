@@ -6,8 +6,8 @@ use std::num::NonZeroUsize;
 use futures_util::future::LocalBoxFuture;
 use tokio::runtime::{Builder, Runtime};
 
+use crate::logging::install_logging_from_env;
 use crate::output::{ExitStatus, Failure, console};
-use crate::service::install_logging_from_env;
 
 /// A command that is ready to run.
 pub(crate) struct Invocation {

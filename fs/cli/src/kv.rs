@@ -8,7 +8,7 @@ use cairn_proto::records::Key;
 use clap::{Args, Subcommand};
 use serde::Serialize;
 
-use crate::cluster::ClusterArguments;
+use crate::connection::ClusterArguments;
 use crate::output::{ExitStatus, Failure, console};
 
 /// The value argument that selects standard input.

@@ -1,30 +1,37 @@
 //! The `cairn` command line. Each command has its own module; see `DESIGN.md`.
 
-mod admin;
 mod backup;
-mod cluster;
-mod config;
+mod config_command;
 mod config_file;
-mod data;
-mod debug;
+mod connection;
+mod debug_bundle;
 mod dev;
-#[cfg(test)]
-mod help_examples;
+mod files;
+mod history;
+mod history_point;
 mod invocation;
+mod kv;
 mod leading_options;
-mod maintenance;
+mod logging;
 mod master;
 mod monitoring;
 mod mount;
+mod mount_description;
 mod node;
 mod output;
 mod packaging;
-mod point;
+mod process;
+mod quota;
+mod repair;
 mod s3;
 mod security;
 mod server;
-mod service;
-mod time;
+mod settings;
+mod startup_checks;
+mod status;
+#[cfg(test)]
+mod tests;
+mod time_parser;
 
 #[cfg(fuzzing)]
 pub use cairn_backup::fuzz_backup_list;
@@ -72,70 +79,70 @@ enum Command {
     /// Unmount a directory and wait until pending writes are stored
     Umount(mount::UmountArguments),
     /// Upload a file atomically, or a directory tree
-    Put(data::PutArguments),
+    Put(files::PutArguments),
     /// Download a blob to a file and verify its digest, or download a directory tree
-    Get(data::GetArguments),
+    Get(files::GetArguments),
     /// Write blobs, or a byte range of each, to standard output
-    Cat(data::CatArguments),
+    Cat(files::CatArguments),
     /// List keys in sorted order
-    Ls(data::LsArguments),
+    Ls(files::LsArguments),
     /// Show a blob's metadata and chunk locations
-    Stat(data::StatArguments),
+    Stat(files::StatArguments),
     /// Delete keys
-    Rm(data::RmArguments),
+    Rm(files::RmArguments),
     /// Rename a key or a directory
-    Mv(data::MvArguments),
+    Mv(files::MvArguments),
     /// Bring deleted files back from the history; existing keys are never changed
-    Undelete(data::UndeleteArguments),
+    Undelete(history::UndeleteArguments),
     /// Show recent changes in groups, newest first, each with the point just before it
-    Changes(data::ChangesArguments),
+    Changes(history::ChangesArguments),
     /// List the current and former versions of a key, newest first
-    Versions(data::VersionsArguments),
+    Versions(history::VersionsArguments),
     /// Make a key or a tree what it was at an earlier point; the replaced files stay in the history
-    Revert(data::RevertArguments),
+    Revert(history::RevertArguments),
     /// Create, list or delete named states of all files
-    Snapshot(admin::SnapshotArguments),
+    Snapshot(history::SnapshotArguments),
     /// Show the number and size of the files under a prefix
-    Du(data::DuArguments),
+    Du(files::DuArguments),
     /// Limit the size and number of the files under a prefix
-    Quota(admin::QuotaArguments),
+    Quota(quota::QuotaArguments),
     /// Rewrite stored files in another layout; run it again to resume
-    Recode(data::RecodeArguments),
+    Recode(files::RecodeArguments),
     /// Print changes to keys until interrupted
-    Watch(data::WatchArguments),
+    Watch(files::WatchArguments),
     /// Back up files and key-value entries to a directory, or restore a backup
     Backup(backup::BackupArguments),
     /// Show the progress of repair, or start pending repairs now
-    Heal(maintenance::HealArguments),
+    Heal(repair::HealArguments),
     /// Check the masters' metadata against the chunks on the nodes
-    Fsck(maintenance::FsckArguments),
+    Fsck(repair::FsckArguments),
     /// List, recover or delete files that are missing from restored metadata
-    Orphans(maintenance::OrphansArguments),
+    Orphans(repair::OrphansArguments),
     /// Verify the checksums of stored chunks, or show scrub results
-    Scrub(maintenance::ScrubArguments),
+    Scrub(repair::ScrubArguments),
     /// Show or change cluster-wide settings
-    Settings(admin::SettingsArguments),
+    Settings(settings::SettingsArguments),
     /// Create and manage the certificates that secure a cluster
     Security(security::SecurityArguments),
     /// Manage access keys and their permissions
     Key(security::KeyArguments),
     /// Show the status of the cluster
     #[command(after_help = "Examples:\n  cairn status\n  cairn status --json --masters 10.0.0.1:7001")]
-    Status(cluster::QueryArguments),
+    Status(connection::QueryArguments),
     /// Check whether the cluster accepts writes
-    Ready(admin::ReadyArguments),
+    Ready(status::ReadyArguments),
     /// Check a configuration file, or print the configuration reference
-    Config(config::ConfigArguments),
+    Config(config_command::ConfigArguments),
     /// Read and write entries in the masters' key-value store
     ///
     /// Entries are separate from blobs: neither `cairn ls` nor a mount shows them. A value is limited to 1 MiB.
     /// Entries cannot be deleted.
-    Kv(data::KvArguments),
+    Kv(kv::KvArguments),
     /// Abort the FUSE connection and close the session if a mount process dies
     #[command(hide = true)]
     MountGuard(mount::MountGuardArguments),
     /// Collect diagnostics for a bug report
-    Debug(debug::DebugArguments),
+    Debug(debug_bundle::DebugArguments),
     /// Generate a shell completion script
     Completions(packaging::CompletionsArguments),
     /// Generate manual pages for all commands
@@ -209,7 +216,7 @@ impl Command {
             Self::Settings(settings) => Invocation::new(settings.subject(), settings.run()),
             Self::Security(security) => security.invocation(),
             Self::Key(key) => key.invocation(),
-            Self::Status(status) => Invocation::new("status", admin::status(status)),
+            Self::Status(status) => Invocation::new("status", status::status(status)),
             Self::Ready(ready) => Invocation::new("ready", ready.run()),
             Self::Config(config) => Invocation::new(config.subject(), config.run()),
             Self::Debug(debug) => Invocation::new("debug bundle", debug.run()),
@@ -219,169 +226,6 @@ impl Command {
             Self::ManPages(man_pages) => {
                 Invocation::new(man_pages.subject(), async { man_pages.run(Arguments::command()) })
             }
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::Arguments;
-    use clap::{CommandFactory, Parser};
-
-    fn parses(line: &str) -> bool {
-        Arguments::try_parse_from(line.split(' ')).is_ok()
-    }
-
-    #[test]
-    fn command_definitions_are_consistent() {
-        Arguments::command().debug_assert();
-    }
-
-    #[test]
-    fn documented_command_lines_parse() {
-        for line in [
-            "cairn dev",
-            "cairn dev --dir /d --masters 3 --nodes 6 --layout 4+2 --base-port 7000 --mount /m --daemon --cell-size 64KiB --overwrite worm",
-            "cairn dev stop --dir /d",
-            "cairn dev --dir /d stop",
-            "cairn dev status --dir /d --json",
-            "cairn heal status --json",
-            "cairn scrub status --json",
-            "cairn scrub start",
-            "cairn scrub start node-1 node-2 --rate 10MiB --json",
-            "cairn dev kill --dir /d node-3",
-            "cairn dev start node-3",
-            "cairn master --config /f",
-            "cairn master --config /f --insecure --log debug --log-format json",
-            "cairn master leader",
-            "cairn master leader --json --masters a:1",
-            "cairn master list --json",
-            "cairn master add a:4 --timeout 5s",
-            "cairn master add a:4 --no-wait --json",
-            "cairn master remove 3",
-            "cairn master transfer-leader 2 --json",
-            "cairn node --config /f --insecure",
-            "cairn master --config /f --http 127.0.0.1:9101",
-            "cairn node --config /f --http 127.0.0.1:9102",
-            "cairn mount /m -o http=127.0.0.1:9103,insecure",
-            "cairn node list --json",
-            "cairn node drain node-3",
-            "cairn node drain node-3 --yes --json",
-            "cairn node undrain node-3",
-            "cairn node maintenance node-3 --for 10m",
-            "cairn node rebalance",
-            "cairn node rebalance stop --json",
-            "cairn node remove node-3 --yes --force --json",
-            "cairn mount /m -o allow_other,layout=6+3 --masters a:1,b:2 --daemon",
-            "cairn mount /m --prefix photos/ --access-key /k",
-            "cairn umount /m",
-            "cairn put f",
-            "cairn put - key --json",
-            "cairn get key",
-            "cairn get key -",
-            "cairn cat key other --offset 5 --length 64KiB",
-            "cairn ls",
-            "cairn ls photo* -l -h --json",
-            "cairn stat key --json",
-            "cairn rm a b -f",
-            "cairn mv a b -n",
-            "cairn watch",
-            "cairn watch photo* --json",
-            "cairn fsck",
-            "cairn fsck --deep --json",
-            "cairn master backup /b --json",
-            "cairn master restore --config /f /b",
-            "cairn backup create /d --keep 7 --json",
-            "cairn backup verify /d",
-            "cairn backup restore /d --overwrite",
-            "cairn orphans list --json",
-            "cairn orphans adopt a b",
-            "cairn orphans adopt --all",
-            "cairn orphans delete --yes",
-            "cairn kv get key --json",
-            "cairn kv put key -",
-            "cairn kv append key -x --json",
-            "cairn config check /f",
-            "cairn config reference node",
-            "cairn debug bundle",
-            "cairn debug bundle /f.tar --dir /d",
-            "cairn security init",
-            "cairn security init /d",
-            "cairn key create web --read photos/ --all mine/ --authority /a --output /k --access-key /admin",
-            "cairn key create boss --administrator",
-            "cairn key rotate web -o /k",
-            "cairn key list --json",
-            "cairn key disable web",
-            "cairn key enable web",
-            "cairn key create web --all web/ --expires 90d",
-            "cairn key enable web --expires never",
-            "cairn security certificate --authority /a --json",
-            "cairn security trust --authority /a /k /l",
-            "cairn security distrust --authority /a /k --json",
-            "cairn settings set --log-deletions on",
-            "cairn dev --secure",
-            "cairn dev --s3 --secure --mount /m --daemon",
-            "cairn s3 --config /f --insecure --http 127.0.0.1:9104 --log-format json",
-            "cairn config reference s3",
-            "cairn key create web --all web/ --s3 --json",
-            "cairn key rotate web --s3",
-            "cairn key s3-secret web --remove",
-            "cairn settings",
-            "cairn settings --json --masters a:1",
-            "cairn settings set --layout 6+3 --overwrite worm --json",
-            "cairn settings set --cell-size 128KiB --stripe-size 32MiB --collection-grace 1h --repair-grace 30m",
-            "cairn status --json",
-            "cairn ready",
-            "cairn ready --wait --timeout 5s",
-            "cairn ready --wait --redundant",
-            "cairn completions bash",
-        ] {
-            assert!(parses(line), "{line}: {}", Arguments::try_parse_from(line.split(' ')).unwrap_err());
-        }
-    }
-
-    #[test]
-    fn invalid_command_lines_are_refused() {
-        for line in [
-            "cairn",
-            "cairn master",
-            "cairn master add",
-            "cairn master remove three",
-            "cairn node",
-            "cairn s3",
-            "cairn key create web --s3",
-            "cairn node drain",
-            "cairn node maintenance node-3",
-            "cairn node maintenance node-3 --for ever",
-            "cairn node rebalance perhaps",
-            "cairn put",
-            "cairn cat",
-            "cairn rm",
-            "cairn backup create /d --keep 0",
-            "cairn orphans adopt",
-            "cairn orphans adopt --all a",
-            "cairn mv a",
-            "cairn ls --deleted --at 10m",
-            "cairn ls --since 10m",
-            "cairn revert a",
-            "cairn rm --yes a",
-            "cairn quota set a/",
-            "cairn watch a b",
-            "cairn dev --layout 4",
-            "cairn dev --nodes many",
-            "cairn dev kill",
-            "cairn mount /m -o sync_never",
-            "cairn cat k --offset minus",
-            "cairn ready --timeout 5s",
-            "cairn ready --wait --timeout soon",
-            "cairn settings set",
-            "cairn settings set --layout 6",
-            "cairn settings set --overwrite sometimes",
-            "cairn settings --json set --layout 6+3",
-            "cairn completions tea",
-            "cairn fly",
-        ] {
-            assert!(!parses(line), "{line}");
         }
     }
 }

@@ -1,3 +1,8 @@
+//! Log levels, formats and files.
+
+mod escaping;
+mod file;
+
 use std::io::IsTerminal;
 use std::sync::OnceLock;
 
@@ -10,8 +15,9 @@ use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::reload::Handle;
 use tracing_subscriber::util::SubscriberInitExt;
 
-use super::log_fields::EscapedFields;
 use crate::output::Failure;
+use escaping::EscapedFields;
+pub(crate) use file::{log_tail, open_log, read_tail};
 
 /// Output format of log lines.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]

@@ -1,10 +1,10 @@
 //! `cairn master`: runs a master, or manages the group of masters.
 
 mod accept_older_state;
-mod add;
 mod backup;
 mod leader;
 mod list;
+mod membership;
 mod recover;
 mod restore;
 mod verify;
@@ -16,17 +16,18 @@ use std::sync::Arc;
 use cairn_proto::values;
 use clap::{Args, Subcommand};
 
-use crate::cluster::QueryArguments;
-use crate::config::preflight;
 use crate::config_file;
+use crate::connection::QueryArguments;
 use crate::invocation::Invocation;
+use crate::logging::LogArguments;
 use crate::monitoring::{HttpServer, MasterMonitor};
 use crate::output::{ExitStatus, Failure};
-use crate::service::{LogArguments, StopSignals, notify_ready, prepare_process};
+use crate::process::{StopSignals, notify_ready, prepare_process};
+use crate::startup_checks;
 use accept_older_state::AcceptOlderStateArguments;
-use add::{AddArguments, RemoveArguments};
 use backup::BackupArguments;
 use leader::TransferLeaderArguments;
+use membership::{AddArguments, RemoveArguments};
 use recover::RecoverArguments;
 use restore::RestoreArguments;
 use verify::VerifyArguments;
@@ -131,7 +132,7 @@ impl MasterArguments {
         config.http = self.http.or(config.http);
         self.log.install()?;
         let signals = StopSignals::listen()?;
-        preflight::master(&config).await?;
+        startup_checks::master(&config).await?;
         let is_public = config.public_http || config.insecure;
         let http = HttpServer::start(config.http.as_deref(), is_public, config.credentials.is_some()).await?;
         let master = cairn_master::ListeningMaster::start(&config).await?;

@@ -2,7 +2,6 @@
 
 mod background;
 mod control;
-pub(crate) mod description;
 mod failure;
 mod guard;
 mod mount_helper;
@@ -19,14 +18,15 @@ use cairn_mount::fuse::{Mount, MountOptions};
 use cairn_proto::records::prefix_pattern;
 use clap::Args;
 
-use crate::cluster::ClusterArguments;
+use crate::connection::ClusterArguments;
+use crate::history_point::{AtArguments, warn_if_inexact};
+use crate::logging::LogArguments;
 use crate::monitoring::HttpServer;
+use crate::mount_description::MountDescription;
 use crate::output::{ExitStatus, Failure, console};
-use crate::point::{AtArguments, warn_if_inexact};
-use crate::service::{LogArguments, StopSignals, notify_ready, prepare_process};
+use crate::process::{StopSignals, notify_ready, prepare_process};
 use background::READY_PREFIX;
 use control::ControlSocket;
-use description::MountDescription;
 use failure::MountFailure;
 use options::{MountOption, Prefix};
 

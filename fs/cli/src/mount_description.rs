@@ -28,26 +28,26 @@ pub(crate) struct MountDescription {
     pub(crate) masters: Vec<String>,
     /// The absolute path of the access key file.
     pub(crate) access_key: Option<PathBuf>,
-    pub(super) prefix: String,
-    pub(super) directories: bool,
+    pub(crate) prefix: String,
+    pub(crate) directories: bool,
 }
 
 /// The abstract Unix socket on which a mount sends its description.
 #[derive(Debug)]
-pub(super) struct DescriptionSocket {
+pub(crate) struct DescriptionSocket {
     listener: UnixListener,
     json: Vec<u8>,
 }
 
 impl DescriptionSocket {
-    pub(super) fn bind(mount_point: &Path, description: &MountDescription) -> io::Result<Self> {
+    pub(crate) fn bind(mount_point: &Path, description: &MountDescription) -> io::Result<Self> {
         let listener = BlockingListener::bind_addr(&address(mount_point)?)?;
         listener.set_nonblocking(true)?;
         Ok(Self { listener: UnixListener::from_std(listener)?, json: serde_json::to_vec(description)? })
     }
 
     /// Sends the description to each peer, and reads nothing.
-    pub(super) async fn serve(&self) -> Infallible {
+    pub(crate) async fn serve(&self) -> Infallible {
         loop {
             match self.listener.accept().await {
                 // A failure concerns only the peer, which notices it.

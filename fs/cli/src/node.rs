@@ -15,13 +15,14 @@ use cairn_node::DeviceConfig;
 use cairn_proto::values;
 use clap::{Args, Subcommand};
 
-use crate::cluster::QueryArguments;
-use crate::config::preflight;
 use crate::config_file;
+use crate::connection::QueryArguments;
 use crate::invocation::Invocation;
+use crate::logging::LogArguments;
 use crate::monitoring::HttpServer;
 use crate::output::{ExitStatus, Failure};
-use crate::service::{LogArguments, StopSignals, become_directory_owner, notify_ready, prepare_process};
+use crate::process::{StopSignals, become_directory_owner, notify_ready, prepare_process};
+use crate::startup_checks;
 use drain::DrainArguments;
 use events::EventsArguments;
 use maintenance::{MaintenanceArguments, UndrainArguments};
@@ -126,7 +127,7 @@ impl NodeArguments {
         config.background_bandwidth = self.background_bandwidth.unwrap_or(config.background_bandwidth);
         self.log.install()?;
         let signals = StopSignals::listen()?;
-        preflight::node(&config).await?;
+        startup_checks::node(&config).await?;
         let is_public = config.public_http || config.insecure;
         let http = HttpServer::start(config.http.as_deref(), is_public, config.credentials.is_some()).await?;
         let node = cairn_node::RunningNode::start(config).await?;

@@ -11,7 +11,7 @@ use comfy_table::Cell;
 use serde::Serialize;
 use tokio::time::timeout;
 
-use crate::cluster::{ClusterArguments, QueryArguments};
+use crate::connection::{ClusterArguments, QueryArguments};
 use crate::output::{ExitStatus, Failure, console, number, plain_table, size};
 
 /// Interval and time limit for waiting until the masters have counted the keys under a new quota.

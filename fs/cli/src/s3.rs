@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use cairn_proto::values;
 use clap::Args;
 
+use crate::logging::LogArguments;
 use crate::output::{ExitStatus, Failure};
-use crate::service::LogArguments;
 
 /// Arguments of `cairn s3`.
 #[derive(Debug, Args)]
@@ -41,10 +41,10 @@ impl S3Arguments {
 
     #[cfg(feature = "s3")]
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
-        use crate::config::preflight;
         use crate::config_file;
         use crate::monitoring::{GatewayMonitor, HttpServer};
-        use crate::service::{StopSignals, notify_ready, prepare_process};
+        use crate::process::{StopSignals, notify_ready, prepare_process};
+        use crate::startup_checks;
 
         prepare_process()?;
         let mut config = config_file::load_gateway(&self.config)?;
@@ -53,7 +53,7 @@ impl S3Arguments {
         config.http = self.http.or(config.http);
         self.log.install()?;
         let signals = StopSignals::listen()?;
-        preflight::gateway(&config).await?;
+        startup_checks::gateway(&config).await?;
         let is_public = config.public_http || config.insecure;
         let http = HttpServer::start(config.http.as_deref(), is_public, config.access_key.is_some()).await?;
         let on_ready = |gateway, endpoint| {

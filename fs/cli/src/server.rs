@@ -26,8 +26,9 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 
 use crate::invocation::Invocation;
+use crate::logging::LogArguments;
 use crate::output::{ExitStatus, Failure, console};
-use crate::service::{LogArguments, StopSignals, prepare_process};
+use crate::process::{StopSignals, prepare_process};
 use config::ConfigFlags;
 use daemon::Launcher;
 use disk::Disk;

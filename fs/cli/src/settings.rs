@@ -9,8 +9,8 @@ use cairn_proto::wire::{self, ClusterSettings};
 use clap::{Args, Subcommand};
 use serde::Serialize;
 
-use crate::cluster::ClusterArguments;
 use crate::config_file::dev_section::OverwritePolicy;
+use crate::connection::ClusterArguments;
 use crate::output::{ExitStatus, Failure, console, duration, plain_table};
 
 /// Arguments of `cairn settings`, which shows or changes cluster-wide settings.

@@ -2,14 +2,14 @@ use std::fmt::Write;
 
 use schemars::JsonSchema;
 
-use crate::config_file::schema::{Setting, SettingKind, settings_of};
+use super::schema::{Setting, SettingKind, settings_of};
 
 /// Maximum width of a comment line, in columns.
 const COMMENT_WIDTH: usize = 100;
 
 /// Renders all settings of a daemon as a sample configuration file. Optional settings are commented out and show their
 /// default, if any.
-pub(super) fn reference<C: JsonSchema>(daemon: &str) -> String {
+pub(crate) fn reference<C: JsonSchema>(daemon: &str) -> String {
     let mut text = format!("# cairn {daemon} --config FILE\n");
     let mut table: &[String] = &[];
     let mut settings = settings_of::<C>();

@@ -12,7 +12,7 @@ use super::startup_display::StartupDisplay;
 use super::supervisor::Supervisor;
 use crate::config_file::dev_section::DevSettings;
 use crate::output::{ExitStatus, Failure, console};
-use crate::service::{DAEMON_STOP_TIMEOUT, Process, StopOutcome};
+use crate::process::{DAEMON_STOP_TIMEOUT, Process, StopOutcome};
 
 /// Timeout for a mount to finish its pending writes and exit.
 const MOUNT_STOP_TIMEOUT: Duration = Duration::from_mins(1);

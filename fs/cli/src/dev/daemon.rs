@@ -7,7 +7,8 @@ use tokio::process::Child;
 use super::directory::{ClusterDirectory, read_pid_file, replace_file};
 use super::failure::DevFailure;
 use crate::config_file::dev_section::DevSettings;
-use crate::service::{Process, daemon_command, open_log};
+use crate::logging::open_log;
+use crate::process::{Process, daemon_command};
 
 /// The role of a daemon in a dev cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

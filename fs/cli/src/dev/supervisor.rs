@@ -13,7 +13,7 @@ use super::failure::DevFailure;
 use super::observer::{ClusterSnapshot, Observer, ServiceState, is_serving};
 use super::startup_display::StartupDisplay;
 use crate::config_file::dev_section::DevSettings;
-use crate::service::log_tail;
+use crate::logging::log_tail;
 
 /// Interval between status polls. The masters send no notification when a node becomes active.
 const POLL_INTERVAL: Duration = Duration::from_millis(30);

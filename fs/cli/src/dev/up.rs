@@ -14,11 +14,11 @@ use super::ports::{FIRST_BASE_PORT, PortReservation};
 use super::settings::RequestedSettings;
 use super::startup_display::StartupDisplay;
 use super::supervisor::Supervisor;
-use super::{daemon_config, s3_access, stop};
+use super::{control, daemon_config, s3_access};
 use crate::config_file::dev_section::{DevSettings, OverwritePolicy};
 use crate::mount::is_stale_mount;
 use crate::output::{ExitStatus, Failure, console, quote};
-use crate::service::StopSignals;
+use crate::process::StopSignals;
 
 /// Timeout for the daemons to become ready.
 const START_TIMEOUT: Duration = Duration::from_mins(1);
@@ -129,13 +129,13 @@ pub(crate) async fn run(directory: &ClusterDirectory, arguments: UpArguments) ->
     tokio::select! {
         ready = started => {
             if let Err(failure) = ready {
-                stop::stop_all(directory, &daemons).await?;
+                control::stop_all(directory, &daemons).await?;
                 return Err(failure);
             }
         }
         () = signals.next() => {
             signals.exit_on_next_signal();
-            return stop::stop_all(directory, &daemons).await;
+            return control::stop_all(directory, &daemons).await;
         }
     }
     drop(ports);
@@ -145,7 +145,7 @@ pub(crate) async fn run(directory: &ClusterDirectory, arguments: UpArguments) ->
     }
     supervise(&mut supervisor, &mut signals, directory).await?;
     signals.exit_on_next_signal();
-    stop::stop_all(directory, &daemons).await
+    control::stop_all(directory, &daemons).await
 }
 
 /// Resolves the cluster's settings, reserves the ports of the daemons to start, and saves the settings.

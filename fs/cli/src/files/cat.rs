@@ -4,9 +4,9 @@ use cairn_proto::records::Key;
 use cairn_proto::values;
 use clap::Args;
 
-use crate::cluster::ClusterArguments;
+use crate::connection::ClusterArguments;
+use crate::history_point::AtArguments;
 use crate::output::{ExitStatus, Failure, console};
-use crate::point::AtArguments;
 
 /// Number of bytes per read request.
 const READ_BYTES: u64 = 1 << 20;

@@ -6,7 +6,7 @@ use super::key_streams::{Keys, paged};
 use crate::output::Failure;
 
 /// The deleted files that match a pattern.
-pub(super) struct DeletedFiles<'a> {
+pub(crate) struct DeletedFiles<'a> {
     client: &'a Client,
     pattern: &'a str,
     after_index: u64,
@@ -14,7 +14,7 @@ pub(super) struct DeletedFiles<'a> {
 
 impl<'a> DeletedFiles<'a> {
     /// Starts a listing of the files that were deleted after `since`, or at any time.
-    pub(super) async fn new(client: &'a Client, pattern: &'a str, since: Option<&Point>) -> Result<Self, Failure> {
+    pub(crate) async fn new(client: &'a Client, pattern: &'a str, since: Option<&Point>) -> Result<Self, Failure> {
         let after_index = match since {
             None => None,
             Some(point) => match client.view_at(point).await {
@@ -27,7 +27,7 @@ impl<'a> DeletedFiles<'a> {
     }
 
     /// Lists all files from the start, each with its last version.
-    pub(super) fn stream(&self) -> Keys<'_, KeyVersion> {
+    pub(crate) fn stream(&self) -> Keys<'_, KeyVersion> {
         paged(move |after| async move {
             let page = self.client.deleted(self.pattern, after.as_ref(), self.after_index).await?;
             Ok((page.versions.into_iter().map(|last| (last.key.clone(), last)).collect(), page.continue_after))
@@ -36,7 +36,7 @@ impl<'a> DeletedFiles<'a> {
 }
 
 /// Returns the error for a pattern that matches no deleted file.
-pub(super) async fn nothing_deleted(client: &Client) -> Failure {
+pub(crate) async fn nothing_deleted(client: &Client) -> Failure {
     match client.cluster_settings().await {
         Ok(settings) if settings.history_ms() == 0 => HistoryError::Off.into(),
         Ok(_) => Failure::NotFound(

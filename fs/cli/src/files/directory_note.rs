@@ -5,18 +5,18 @@ use cairn_proto::records::DELIMITER;
 use futures_util::{StreamExt, TryStreamExt};
 
 use super::key_streams::{contents_pattern, directory_prefix, entries, keys_in_history};
-use crate::mount::description::key_of_path;
+use crate::mount_description::key_of_path;
 use crate::output::{console, quote};
 
 /// The keys that a command would affect with `-r`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Contents {
+pub(crate) enum Contents {
     Current,
     CurrentAndFormer,
 }
 
 /// Warns and returns true if `name` is also an existing path inside a mount, and that path has another key.
-pub(super) fn warn_if_other_path(name: &str) -> bool {
+pub(crate) fn warn_if_other_path(name: &str) -> bool {
     let path = if name.is_empty() { "./" } else { name };
     let key = std::fs::symlink_metadata(path).ok().and_then(|_| key_of_path(path));
     let Some(key) = key.filter(|key| key != name) else { return false };
@@ -28,7 +28,7 @@ pub(super) fn warn_if_other_path(name: &str) -> bool {
 
 /// Prints that the contents of the directory `name` were not affected, if it has any. A name without the final `/`
 /// counts as a directory only if the command has not found it as a key. Returns whether it printed that.
-pub(super) async fn note_contents(
+pub(crate) async fn note_contents(
     client: &Client,
     command: &str,
     name: &str,

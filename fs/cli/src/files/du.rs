@@ -3,9 +3,9 @@ use cairn_proto::records::prefix_pattern;
 use clap::Args;
 use serde::Serialize;
 
-use crate::cluster::ClusterArguments;
+use crate::connection::ClusterArguments;
+use crate::history_point::{AtArguments, warn_if_inexact};
 use crate::output::{ExitStatus, Failure, Progress, console, plural, size};
-use crate::point::{AtArguments, warn_if_inexact};
 
 /// Number of keys per list request.
 const LIST_PAGE_SIZE: u32 = 10_000;

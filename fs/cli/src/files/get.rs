@@ -10,9 +10,9 @@ use cairn_client::Client;
 use cairn_proto::records::Key;
 use clap::Args;
 
-use crate::cluster::CopyArguments;
+use crate::connection::CopyArguments;
+use crate::history_point::AtArguments;
 use crate::output::{ExitStatus, Failure, Progress, console};
-use crate::point::AtArguments;
 use target::{GetTarget, download};
 use tree::TreeDownload;
 

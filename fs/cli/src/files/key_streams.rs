@@ -11,30 +11,30 @@ use futures_util::{StreamExt, TryStreamExt};
 /// Number of keys in one list request, and in one batch of work.
 const PAGE_KEYS: u32 = 1000;
 /// Number of keys that a command examines or changes concurrently.
-pub(super) const CONCURRENT_KEYS: usize = 64;
+pub(crate) const CONCURRENT_KEYS: usize = 64;
 
 /// Keys in ascending order, each with a value.
-pub(super) type Keys<'a, T> = LocalBoxStream<'a, Result<(Key, T), ClientError>>;
+pub(crate) type Keys<'a, T> = LocalBoxStream<'a, Result<(Key, T), ClientError>>;
 /// Groups of keys. The keys of one group may be changed concurrently.
-pub(super) type Batches<'a, T> = LocalBoxStream<'a, Result<Vec<(Key, T)>, ClientError>>;
+pub(crate) type Batches<'a, T> = LocalBoxStream<'a, Result<Vec<(Key, T)>, ClientError>>;
 
 /// Returns whether `key` is the marker of a directory.
-pub(super) fn is_marker(key: &Key) -> bool {
+pub(crate) fn is_marker(key: &Key) -> bool {
     key.as_str().ends_with(DELIMITER)
 }
 
 /// Returns the key prefix of the directory `name`, which may lack the final `/`. An empty name is the top level.
-pub(super) fn directory_prefix(name: &str) -> String {
+pub(crate) fn directory_prefix(name: &str) -> String {
     if name.is_empty() || name.ends_with(DELIMITER) { name.to_owned() } else { format!("{name}{DELIMITER}") }
 }
 
 /// Returns the pattern for the keys below a directory, without its marker.
-pub(super) fn contents_pattern(marker: &str) -> String {
+pub(crate) fn contents_pattern(marker: &str) -> String {
     format!("{}?*", escape_pattern(marker))
 }
 
 /// Lists the keys of `view` that match `pattern`.
-pub(super) fn entries<'a>(view: &'a KeyView, pattern: &'a str) -> Keys<'a, StampedEntry> {
+pub(crate) fn entries<'a>(view: &'a KeyView, pattern: &'a str) -> Keys<'a, StampedEntry> {
     paged(move |after| async move {
         let page = view.list(pattern, after.as_ref(), PAGE_KEYS).await?;
         Ok((page.keys, page.continue_after))
@@ -42,7 +42,7 @@ pub(super) fn entries<'a>(view: &'a KeyView, pattern: &'a str) -> Keys<'a, Stamp
 }
 
 /// Lists the matching keys that have former or refused versions.
-pub(super) fn keys_in_history<'a>(client: &'a Client, pattern: &'a str) -> Keys<'a, ()> {
+pub(crate) fn keys_in_history<'a>(client: &'a Client, pattern: &'a str) -> Keys<'a, ()> {
     let [former, refused] = [FormerKeys::WithVersions, FormerKeys::WithRefusedVersions].map(|selection| {
         paged(move |after| async move {
             let page = client.former_keys(selection, pattern, after.as_ref()).await?;
@@ -53,7 +53,7 @@ pub(super) fn keys_in_history<'a>(client: &'a Client, pattern: &'a str) -> Keys<
 }
 
 /// Joins the pages that `fetch` returns for a cursor, each with the next cursor.
-pub(super) fn paged<'a, T: 'a, Page>(fetch: impl Fn(Option<Key>) -> Page + 'a) -> Keys<'a, T>
+pub(crate) fn paged<'a, T: 'a, Page>(fetch: impl Fn(Option<Key>) -> Page + 'a) -> Keys<'a, T>
 where
     Page: Future<Output = Result<(Vec<(Key, T)>, Option<Key>), ClientError>> + 'a,
 {
@@ -66,7 +66,7 @@ where
 }
 
 /// Returns each key of either stream once, with its value in each.
-pub(super) fn merge<'a, A: 'a, B: 'a>(left: Keys<'a, A>, right: Keys<'a, B>) -> Keys<'a, (Option<A>, Option<B>)> {
+pub(crate) fn merge<'a, A: 'a, B: 'a>(left: Keys<'a, A>, right: Keys<'a, B>) -> Keys<'a, (Option<A>, Option<B>)> {
     // An error has no key, so it sorts first.
     fn key_of<T>(item: &Result<(Key, T), ClientError>) -> Option<Key> {
         item.as_ref().ok().map(|(key, _)| key.clone())
@@ -83,7 +83,7 @@ pub(super) fn merge<'a, A: 'a, B: 'a>(left: Keys<'a, A>, right: Keys<'a, B>) -> 
 }
 
 /// Groups keys by the number of directories above them, outermost first.
-pub(super) fn by_depth<T>(keys: impl IntoIterator<Item = (Key, T)>) -> Vec<Vec<(Key, T)>> {
+pub(crate) fn by_depth<T>(keys: impl IntoIterator<Item = (Key, T)>) -> Vec<Vec<(Key, T)>> {
     let mut groups: BTreeMap<usize, Vec<_>> = BTreeMap::new();
     for (key, value) in keys {
         let depth = parent_markers(key.as_str()).count();
@@ -93,12 +93,12 @@ pub(super) fn by_depth<T>(keys: impl IntoIterator<Item = (Key, T)>) -> Vec<Vec<(
 }
 
 /// Returns batches in which each marker precedes the keys below it.
-pub(super) fn parents_first<'a, T: 'a>(keys: Keys<'a, T>) -> Batches<'a, T> {
+pub(crate) fn parents_first<'a, T: 'a>(keys: Keys<'a, T>) -> Batches<'a, T> {
     pages(keys).map_ok(|page| stream::iter(by_depth(page)).map(Ok)).try_flatten().boxed_local()
 }
 
 /// Returns batches in which each marker follows the keys below it.
-pub(super) fn children_first<'a, T: 'a>(keys: Keys<'a, T>) -> Batches<'a, T> {
+pub(crate) fn children_first<'a, T: 'a>(keys: Keys<'a, T>) -> Batches<'a, T> {
     let mut pending: Vec<(Key, T)> = Vec::new();
     let batches = pages(keys).chain(stream::iter([Ok(Vec::new())])).map_ok(move |page| {
         // Only the directories of a page's last key can continue on the next page.

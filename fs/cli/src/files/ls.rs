@@ -9,9 +9,9 @@ use futures_util::TryStreamExt;
 use serde::Serialize;
 
 use super::deleted_files::{DeletedFiles, nothing_deleted};
-use crate::cluster::ClusterArguments;
+use crate::connection::ClusterArguments;
+use crate::history_point::{AtArguments, parse_point, warn_if_inexact};
 use crate::output::{ExitStatus, Failure, console, precise_time};
-use crate::point::{AtArguments, parse_point, warn_if_inexact};
 
 /// Number of keys per list request.
 const LIST_PAGE_SIZE: u32 = 1000;

@@ -3,7 +3,7 @@ use cairn_proto::records::Key;
 use clap::Args;
 
 use super::key_streams::directory_prefix;
-use crate::cluster::ClusterArguments;
+use crate::connection::ClusterArguments;
 use crate::output::{ExitStatus, Failure, console};
 
 /// Arguments of `cairn mv`.

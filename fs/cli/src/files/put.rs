@@ -11,7 +11,7 @@ use cairn_proto::records::{Key, KeyEntry};
 use clap::Args;
 use serde::Serialize;
 
-use crate::cluster::CopyArguments;
+use crate::connection::CopyArguments;
 use crate::output::{ExitStatus, Failure, Progress, console};
 use destination::Destination;
 use source::PutSource;

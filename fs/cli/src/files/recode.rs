@@ -9,7 +9,7 @@ use futures_util::{StreamExt, stream};
 use serde::Serialize;
 
 use super::du::total_usage;
-use crate::cluster::CopyArguments;
+use crate::connection::CopyArguments;
 use crate::output::{ExitStatus, Failure, Progress, console, plural, size};
 
 /// Number of keys per list request.

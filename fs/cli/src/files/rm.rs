@@ -9,7 +9,7 @@ use clap::{ArgGroup, Args};
 use futures_util::{StreamExt, stream};
 
 use super::directory_note::{Contents, note_contents};
-use crate::cluster::ClusterArguments;
+use crate::connection::ClusterArguments;
 use crate::output::{ExitStatus, Failure, console};
 use purge::purge;
 use tree::TreeRemoval;

@@ -13,7 +13,7 @@ use clap::Args;
 use serde::Serialize;
 
 use super::ls::mtime;
-use crate::cluster::ClusterArguments;
+use crate::connection::ClusterArguments;
 use crate::output::{ExitStatus, Failure, console, number, plain_table, plural};
 use chunk_status::{ChunkStatus, chunks_of, spare};
 use lock_status::LockStatus;

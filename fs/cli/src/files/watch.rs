@@ -6,9 +6,9 @@ use clap::Args;
 use serde::Serialize;
 
 use super::ls::mtime;
-use crate::cluster::ClusterArguments;
+use crate::connection::ClusterArguments;
 use crate::output::{ExitStatus, Failure, console};
-use crate::service::StopSignals;
+use crate::process::StopSignals;
 
 /// Arguments of `cairn watch`.
 ///

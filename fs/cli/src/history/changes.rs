@@ -9,10 +9,10 @@ use cairn_proto::wire::ChangeSummary;
 use clap::Args;
 use serde::Serialize;
 
-use crate::cluster::ClusterArguments;
-use crate::data::directory_note::warn_if_other_path;
+use crate::connection::ClusterArguments;
+use crate::files::directory_note::warn_if_other_path;
+use crate::history_point::{POINT_FORMS, exact_point, parse_point};
 use crate::output::{ExitStatus, Failure, Progress, console, plain_table, precise_time};
-use crate::point::{POINT_FORMS, exact_point, parse_point};
 
 /// Maximum value of `--limit`.
 const GROUPS_LIMIT: i64 = 10_000;

@@ -11,7 +11,7 @@ use cairn_proto::records::{
 use cairn_proto::security::Right;
 use futures_util::{StreamExt, stream};
 
-use crate::data::key_streams::{CONCURRENT_KEYS, by_depth};
+use crate::files::key_streams::{CONCURRENT_KEYS, by_depth};
 use crate::output::console;
 
 /// The log indexes at which a returning version was current, as far as the command refers to them.

@@ -7,11 +7,11 @@ use serde::Serialize;
 use super::parents::{ParentRestorer, restore_key};
 use super::revert_tree::TreeRevert;
 use super::states::Comparison;
-use crate::cluster::ClusterArguments;
-use crate::data::directory_note::{Contents, note_contents};
-use crate::data::key_streams::directory_prefix;
+use crate::connection::ClusterArguments;
+use crate::files::directory_note::{Contents, note_contents};
+use crate::files::key_streams::directory_prefix;
+use crate::history_point::{POINT_FORMS, VERSION_PREFIX, check_version, inexactness, parse_point};
 use crate::output::{ExitStatus, Failure, console, size};
-use crate::point::{POINT_FORMS, VERSION_PREFIX, check_version, inexactness, parse_point};
 
 /// Arguments of `cairn revert`.
 #[derive(Debug, Args)]

@@ -13,10 +13,10 @@ use serde::Serialize;
 
 use super::parents::{ParentRestorer, restore_key};
 use super::states::{Comparison, Difference, HeldState};
-use crate::admin::lacks_space_for_history;
-use crate::data::directory_note::warn_if_other_path;
-use crate::data::key_streams::{CONCURRENT_KEYS, children_first, entries, is_marker, parents_first};
+use crate::files::directory_note::warn_if_other_path;
+use crate::files::key_streams::{CONCURRENT_KEYS, children_first, entries, is_marker, parents_first};
 use crate::output::{ExitStatus, Failure, Progress, console, plural, quote};
+use crate::status::lacks_space_for_history;
 
 /// Number of keys that the preview names for each kind of change.
 const PREVIEW_KEYS: u64 = 10;

@@ -5,7 +5,7 @@ use cairn_proto::wire::Snapshot;
 use clap::{Args, Subcommand};
 use serde::Serialize;
 
-use crate::cluster::{ClusterArguments, QueryArguments};
+use crate::connection::{ClusterArguments, QueryArguments};
 use crate::output::{ExitStatus, Failure, console, plain_table, precise_time};
 
 /// Arguments of `cairn snapshot`.

@@ -4,9 +4,9 @@ use cairn_client::{ClientError, HistoryError, KeyView, Scope};
 use cairn_proto::records::{Key, StampedEntry, UploadKey, literal_start};
 use futures_util::{StreamExt, TryStreamExt, future, stream};
 
-use crate::data::key_streams::{CONCURRENT_KEYS, Keys, entries, merge};
+use crate::files::key_streams::{CONCURRENT_KEYS, Keys, entries, merge};
+use crate::history_point::{exact_point, inexactness};
 use crate::output::{Failure, console};
-use crate::point::{exact_point, inexactness};
 
 /// A state in a temporary snapshot, which neither expires nor is thinned out. A client can hold one at a time.
 pub(super) struct HeldState {

@@ -7,12 +7,12 @@ use serde::Serialize;
 
 use super::parents::{ParentRestorer, Span, restore_key, span_at, span_of};
 use super::states::{Comparison, HeldState};
-use crate::cluster::ClusterArguments;
-use crate::data::deleted_files::{DeletedFiles, nothing_deleted};
-use crate::data::directory_note::{Contents, note_contents, warn_if_other_path};
-use crate::data::key_streams::{CONCURRENT_KEYS, Keys, directory_prefix, is_marker, parents_first};
+use crate::connection::ClusterArguments;
+use crate::files::deleted_files::{DeletedFiles, nothing_deleted};
+use crate::files::directory_note::{Contents, note_contents, warn_if_other_path};
+use crate::files::key_streams::{CONCURRENT_KEYS, Keys, directory_prefix, is_marker, parents_first};
+use crate::history_point::{POINT_FORMS, parse_point};
 use crate::output::{ExitStatus, Failure, Progress, console, plural, precise_time, size};
-use crate::point::{POINT_FORMS, parse_point};
 
 /// Deletions that are further apart than this cause a warning.
 const SAME_TIME_MS: u64 = 1000;

@@ -5,10 +5,10 @@ use clap::Args;
 use comfy_table::Cell;
 use serde::Serialize;
 
-use crate::cluster::ClusterArguments;
-use crate::data::mtime;
+use crate::connection::ClusterArguments;
+use crate::files::mtime;
+use crate::history_point::VERSION_PREFIX;
 use crate::output::{ExitStatus, Failure, console, number, plain_table, precise_time};
-use crate::point::VERSION_PREFIX;
 
 /// Arguments of `cairn versions`.
 #[derive(Debug, Args)]

@@ -2,9 +2,9 @@ use cairn_client::Client;
 use clap::Args;
 use serde::Serialize;
 
-use crate::admin::OlderStateLine;
-use crate::maintenance::{DeletionArguments, OrphanReview};
 use crate::output::{ExitStatus, Failure, console};
+use crate::repair::{DeletionArguments, OrphanReview};
+use crate::status::OlderStateLine;
 
 /// Arguments of `cairn master accept-older-state`, which acts like `cairn orphans delete` but only during a recovery.
 #[derive(Debug, Args)]

@@ -11,7 +11,7 @@ use clap::Args;
 use serde::Serialize;
 
 use super::verify::verify;
-use crate::cluster::QueryArguments;
+use crate::connection::QueryArguments;
 use crate::output::{ExitStatus, Failure, Progress, size};
 
 /// Arguments of `cairn master backup`.

@@ -3,7 +3,7 @@ use cairn_proto::wire::MasterStatus;
 use comfy_table::Cell;
 use serde::Serialize;
 
-use crate::cluster::QueryArguments;
+use crate::connection::QueryArguments;
 use crate::output::{ExitStatus, Failure, id_text, master_state, number, plain_table};
 
 /// A master in the output of `cairn master list --json`.

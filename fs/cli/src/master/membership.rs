@@ -9,7 +9,7 @@ use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
 use super::list::MasterLine;
-use crate::cluster::QueryArguments;
+use crate::connection::QueryArguments;
 use crate::output::{ExitStatus, Failure};
 
 /// Interval between checks of whether the new master has become a voter.

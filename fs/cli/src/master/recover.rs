@@ -5,9 +5,9 @@ use clap::Args;
 use serde::Serialize;
 
 use crate::config_file;
-use crate::maintenance::LOST_CHANGES;
 use crate::output::{ExitStatus, Failure, console};
-use crate::service::become_directory_owner;
+use crate::process::become_directory_owner;
+use crate::repair::LOST_CHANGES;
 
 /// Arguments of `cairn master recover`, which permanently excludes all other masters after quorum is lost.
 #[derive(Debug, Args)]

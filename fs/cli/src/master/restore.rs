@@ -6,9 +6,9 @@ use serde::Serialize;
 
 use super::verify::{BackupSummary, open_failure};
 use crate::config_file;
-use crate::maintenance::LOST_CHANGES;
 use crate::output::{ExitStatus, Failure, console};
-use crate::service::become_directory_owner;
+use crate::process::become_directory_owner;
+use crate::repair::LOST_CHANGES;
 
 /// Arguments of `cairn master restore`.
 #[derive(Debug, Args)]

@@ -1,8 +1,8 @@
 use cairn_proto::wire::{GetHealStatusResponse, GetStatusResponse, MasterState, NodeState};
 
 use super::metrics_snapshot::MetricsSnapshot;
-use crate::admin::{Health, Level, ProblemKind, SpaceLine};
 use crate::output::{master_state, node_state};
+use crate::status::{Health, Level, ProblemKind, SpaceLine};
 
 /// Node states that are always exported, even with a count of zero, so that alerts have a series to compare.
 const NODE_STATES: [NodeState; 6] = [

@@ -6,9 +6,9 @@ use cairn_proto::wire::{GetHealStatusResponse, GetStatusResponse, LeaderLease, M
 use serde::Serialize;
 
 use super::throughput::{POINT_INTERVAL, Throughput, ThroughputPoint};
-use crate::admin::{ClusterStatus, Event, Health, MasterLine};
-use crate::maintenance::HealStatus;
 use crate::output::sort_by_name;
+use crate::repair::HealStatus;
+use crate::status::{ClusterStatus, Event, Health, MasterLine};
 
 /// Group state that a master knows locally, without contacting the elected master.
 pub(super) struct LocalState<'a> {

@@ -5,7 +5,7 @@ use std::future::ready;
 use bytes::Bytes;
 
 use super::metrics_snapshot::MetricsSnapshot;
-use crate::admin::Health;
+use crate::status::Health;
 
 /// A daemon that reports its readiness and metrics over HTTP.
 pub(crate) trait MonitoredDaemon: Send + Sync + 'static {

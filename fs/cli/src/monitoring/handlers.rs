@@ -11,7 +11,7 @@ use super::daemon::{HttpPage, MonitoredDaemon};
 use super::http_caller::HttpCaller;
 use super::metrics_snapshot::{MetricsSnapshot, add_process_metrics};
 use super::readiness::readiness;
-use crate::service::{change_log_levels, log_levels};
+use crate::logging::{change_log_levels, log_levels};
 
 /// Path that returns the log levels on `GET` and changes them on `PUT`.
 pub(super) const LOG_PATH: &str = "/log";

@@ -15,8 +15,8 @@ use super::cluster_view::{ClusterReport, ClusterView, LocalState, ViewJson};
 use super::daemon::{HttpPage, MonitoredDaemon};
 use super::metrics_snapshot::MetricsSnapshot;
 use super::throughput::{POINT_INTERVAL, Sample, Throughput};
-use crate::admin::Health;
 use crate::output::Failure;
+use crate::status::Health;
 
 const STATUS_PAGE: &str = include_str!("status_page.html");
 /// Timeout for requests to the elected master while serving a page or a scrape.

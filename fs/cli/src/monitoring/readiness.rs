@@ -6,7 +6,7 @@ use http::StatusCode;
 use tokio::time::timeout;
 
 use super::daemon::MonitoredDaemon;
-use crate::admin::{Health, Level, Requirement};
+use crate::status::{Health, Level, Requirement};
 
 /// Maximum time that a probe without `require` waits for the cluster's health. Load balancers often time out after one
 /// second.

@@ -8,9 +8,9 @@ use tokio::process::{Child, ChildStdout, Command};
 
 use super::failure::MountFailure;
 use super::mount_helper::translate_mount_arguments;
+use crate::logging::{log_tail, open_log, read_tail};
 use crate::output::console;
 use crate::output::console::WARNING_PREFIX;
-use crate::service::{log_tail, open_log, read_tail};
 
 /// Prefix of the line that a mount prints when it is ready.
 pub(crate) const READY_PREFIX: &str = "mounted at ";

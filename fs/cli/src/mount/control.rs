@@ -11,7 +11,7 @@ use tokio::net::{UnixListener, UnixStream};
 use tokio::select;
 use tokio::time::timeout;
 
-use super::description::{DescriptionSocket, MountDescription};
+use crate::mount_description::{DescriptionSocket, MountDescription};
 
 /// The unmount request, which is the only request on the control socket.
 const UMOUNT_REQUEST: &str = "umount";

@@ -15,9 +15,9 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::cluster::ClusterArguments;
+use crate::connection::ClusterArguments;
 use crate::output::{ExitStatus, Failure};
-use crate::service::StopSignals;
+use crate::process::StopSignals;
 
 /// Path of the running executable. It stays valid if an upgrade replaces the binary.
 const PROGRAM: &str = "/proc/self/exe";

@@ -10,7 +10,7 @@ use cairn_mount::fuse::{LockScope, MountFeatures, MountOptions};
 use cairn_proto::records::{InvalidKey, Key};
 use cairn_proto::{RateLimit, values};
 
-use crate::point::parse_point;
+use crate::history_point::parse_point;
 
 /// Generic mount and fstab options that are accepted and ignored. In order, they cover:
 /// - who may mount, and when;

@@ -11,7 +11,7 @@ use tokio::time::{sleep, timeout};
 use super::control::{ControlSocket, UmountOutcome, UmountRequest};
 use super::failure::MountFailure;
 use crate::output::{Failure, quote};
-use crate::service::StopSignals;
+use crate::process::StopSignals;
 
 /// Time for which applications can keep using open files after `cairn umount` detaches the mount.
 const OPEN_FILES_TIMEOUT: Duration = Duration::from_mins(10);

@@ -6,7 +6,7 @@ use clap::Args;
 use serde::Serialize;
 
 use super::selector::NodeSelector;
-use crate::cluster::QueryArguments;
+use crate::connection::QueryArguments;
 use crate::output::{ExitStatus, Failure, number, plain_table, plural, size};
 
 /// Arguments of `cairn node drain`.

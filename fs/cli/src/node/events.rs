@@ -5,9 +5,9 @@ use cairn_proto::ids::NodeId;
 use clap::Args;
 
 use super::selector::NodeSelector;
-use crate::admin::Event;
-use crate::cluster::QueryArguments;
+use crate::connection::QueryArguments;
 use crate::output::{ExitStatus, Failure, plain_table};
+use crate::status::Event;
 
 /// Arguments of `cairn node events`.
 #[derive(Debug, Args)]

@@ -6,7 +6,7 @@ use cairn_proto::wire::{Device, NodeState, NodeStatus};
 use comfy_table::Cell;
 use serde::Serialize;
 
-use crate::cluster::QueryArguments;
+use crate::connection::QueryArguments;
 use crate::output::{
     ExitStatus, Failure, duration, id_text, locality, node_state, number, plain_table, size, sort_by_name,
 };

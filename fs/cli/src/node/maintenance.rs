@@ -9,7 +9,7 @@ use clap::Args;
 use serde::Serialize;
 
 use super::selector::{NodeSelector, SelectedNode};
-use crate::cluster::QueryArguments;
+use crate::connection::QueryArguments;
 use crate::output::{ExitStatus, Failure, node_state};
 
 /// Arguments of `cairn node maintenance`.

@@ -2,7 +2,7 @@ use cairn_client::Client;
 use clap::{Args, ValueEnum};
 use serde::Serialize;
 
-use crate::cluster::QueryArguments;
+use crate::connection::QueryArguments;
 use crate::output::{ExitStatus, Failure, plural};
 
 /// Arguments of `cairn node rebalance`.

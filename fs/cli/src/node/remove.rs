@@ -4,7 +4,7 @@ use clap::Args;
 use serde::Serialize;
 
 use super::selector::NodeSelector;
-use crate::cluster::QueryArguments;
+use crate::connection::QueryArguments;
 use crate::output::{ExitStatus, Failure, console, plural};
 
 /// Arguments of `cairn node remove`.

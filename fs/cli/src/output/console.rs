@@ -11,7 +11,7 @@ use serde::Serialize;
 use super::exit_status::ExitStatus;
 use super::failure::Failure;
 use super::quoting::{escape, quote};
-use crate::mount::description::key_of_path;
+use crate::mount_description::key_of_path;
 
 // Unit tests must get the same text with and without a terminal.
 static STDOUT_IS_TERMINAL: LazyLock<bool> = LazyLock::new(|| !cfg!(test) && io::stdout().is_terminal());

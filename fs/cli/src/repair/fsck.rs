@@ -4,7 +4,7 @@ mod report;
 use cairn_client::{Client, ClientError};
 use clap::Args;
 
-use crate::cluster::QueryArguments;
+use crate::connection::QueryArguments;
 use crate::output::{ExitStatus, Failure, Progress, console};
 use report::Report;
 

@@ -8,7 +8,7 @@ use clap::{Args, Subcommand};
 use comfy_table::Cell;
 use serde::Serialize;
 
-use crate::cluster::{QueryArguments, active_and_needed_nodes};
+use crate::connection::{QueryArguments, active_and_needed_nodes};
 use crate::output::{ExitStatus, Failure, duration, id_text, number, plain_table, plural};
 
 /// Arguments of `cairn heal`.

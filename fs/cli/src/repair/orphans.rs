@@ -11,7 +11,7 @@ use cairn_client::Client;
 pub(crate) use delete::{DeletionArguments, LOST_CHANGES, OrphanReview};
 use listing::OrphanListing;
 
-use crate::cluster::ClusterArguments;
+use crate::connection::ClusterArguments;
 use crate::output::{ExitStatus, Failure, console};
 
 /// Arguments of `cairn orphans`.

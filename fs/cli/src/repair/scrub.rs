@@ -9,7 +9,7 @@ use clap::{Args, Subcommand};
 use comfy_table::Cell;
 use serde::Serialize;
 
-use crate::cluster::QueryArguments;
+use crate::connection::QueryArguments;
 use crate::output::{ExitStatus, Failure, duration, id_text, number, plain_table, sort_by_name};
 
 /// Arguments of `cairn scrub`.

@@ -13,7 +13,7 @@ use serde::Serialize;
 use super::expiry::Expiry;
 use super::keys::find;
 use super::s3_secret::S3Credentials;
-use crate::cluster::{ClusterArguments, QueryArguments};
+use crate::connection::{ClusterArguments, QueryArguments};
 use crate::output::{ExitStatus, Failure, console};
 
 const DEFAULT_AUTHORITY: &str = "./cairn-security/authority.pem";

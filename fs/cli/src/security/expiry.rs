@@ -5,7 +5,7 @@ use cairn_client::{Client, ClientError};
 use cairn_proto::values;
 use chrono::Utc;
 
-use crate::time::parse_time;
+use crate::time_parser::parse_time;
 
 const EXPECTED: &str =
     "expected a duration (90d), a time in UTC or with a zone (2031-05-01, 2031-05-01 12:00+02:00), or never";

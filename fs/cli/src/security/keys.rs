@@ -6,7 +6,7 @@ use clap::Args;
 use serde::Serialize;
 
 use super::expiry::Expiry;
-use crate::cluster::ClusterArguments;
+use crate::connection::ClusterArguments;
 use crate::output::{ExitStatus, Failure, console, id_text, plain_table};
 
 /// Arguments of `cairn key list`.

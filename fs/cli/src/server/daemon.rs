@@ -13,10 +13,9 @@ use tokio_util::sync::CancellationToken;
 use super::disk::Disk;
 use super::failure::ServerFailure;
 use super::retry::{Backoff, ProblemLog};
+use crate::logging::{LogArguments, LogFormat};
 use crate::output::Failure;
-use crate::service::{
-    DAEMON_STOP_TIMEOUT, LogArguments, LogFormat, Process, StopOutcome, daemon_command, kill_with_parent,
-};
+use crate::process::{DAEMON_STOP_TIMEOUT, Process, StopOutcome, daemon_command, kill_with_parent};
 
 /// Interval between checks of whether a disk has vanished or returned.
 pub(super) const DISK_POLL_INTERVAL: Duration = Duration::from_secs(1);

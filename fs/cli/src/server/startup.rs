@@ -21,7 +21,7 @@ use super::label::HostRecord;
 use super::retry::ProblemLog;
 use super::state::{ServerState, cluster_id, host_of};
 use crate::output::Failure;
-use crate::service::notify_ready;
+use crate::process::notify_ready;
 
 /// Interval at which a new host queries the others.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);

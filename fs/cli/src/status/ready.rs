@@ -5,8 +5,8 @@ use serde::Serialize;
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout_at};
 
 use super::health::{Health, Level, Requirement};
-use super::status::settled_status;
-use crate::cluster::QueryArguments;
+use super::report::settled_status;
+use crate::connection::QueryArguments;
 use crate::output::{ExitStatus, Failure, console};
 
 /// Timeout for one status request.

@@ -9,10 +9,10 @@ use cairn_proto::wire::{
 use serde::Serialize;
 use tokio::time::{Instant, interval};
 
-use super::disk_space::{host_limitation, recovery_warnings, shortage, warnings};
 use super::health::{Health, ProblemKind};
-use super::history_status::{HistoryLine, LostWritesLine, SpaceLine};
-use crate::cluster::QueryArguments;
+use super::sections::{HistoryLine, LostWritesLine, SpaceLine};
+use super::warnings::{host_limitation, recovery_warnings, shortage, warnings};
+use crate::connection::QueryArguments;
 use crate::output::{
     ExitStatus, Failure, console, duration, id_text, locality, master_state, node_state, number, plain_table, plural,
     size, sort_by_name,

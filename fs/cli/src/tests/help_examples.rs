@@ -2,7 +2,7 @@
 
 use clap::{ArgMatches, Command, CommandFactory};
 
-use super::Arguments;
+use crate::Arguments;
 
 /// Shell syntax that ends the arguments of an example: redirections, pipes and comments.
 const SHELL_OPERATORS: [&str; 4] = [" <", " >", " |", " #"];

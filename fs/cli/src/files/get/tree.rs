@@ -21,11 +21,11 @@ use nix::sys::time::TimeSpec;
 
 use super::listing::{NamedPage, list_named};
 use super::target::{GetTarget, RegularTarget, download, modified};
-use crate::data::key_streams::directory_prefix;
-use crate::data::local_attributes::write_user_attributes;
-use crate::data::tree_copy::{Copied, TreeCopy, TreeReport};
+use crate::files::key_streams::directory_prefix;
+use crate::files::local_attributes::write_user_attributes;
+use crate::files::tree_copy::{Copied, TreeCopy, TreeReport};
+use crate::history_point::warn_if_inexact;
 use crate::output::Failure;
-use crate::point::warn_if_inexact;
 
 /// The mode of a directory until it gets that of its marker.
 const OWNER_ONLY: u32 = 0o700;

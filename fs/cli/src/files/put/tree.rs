@@ -13,9 +13,9 @@ use futures_util::{StreamExt, stream};
 
 use super::destination::Destination;
 use super::source::{PutSource, file_attributes};
-use crate::data::key_streams::directory_prefix;
-use crate::data::local_attributes::read_user_attributes;
-use crate::data::tree_copy::{Copied, TreeCopy, TreeReport};
+use crate::files::key_streams::directory_prefix;
+use crate::files::local_attributes::read_user_attributes;
+use crate::files::tree_copy::{Copied, TreeCopy, TreeReport};
 use crate::output::Failure;
 
 /// The source and destination of an upload.

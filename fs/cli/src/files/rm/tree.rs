@@ -5,8 +5,8 @@ use cairn_proto::records::{Key, Precondition, StampedEntry, prefix_pattern};
 use futures_util::{StreamExt, TryStreamExt, stream};
 
 use super::purge::purge_in_tree;
-use crate::data::directory_note::warn_if_other_path;
-use crate::data::key_streams::{
+use crate::files::directory_note::warn_if_other_path;
+use crate::files::key_streams::{
     CONCURRENT_KEYS, Keys, children_first, contents_pattern, directory_prefix, entries, is_marker, keys_in_history,
     merge,
 };

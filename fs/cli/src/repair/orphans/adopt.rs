@@ -7,7 +7,7 @@ use clap::Args;
 use serde::Serialize;
 
 use super::listing::{OrphanLine, OrphanListing};
-use crate::cluster::ClusterArguments;
+use crate::connection::ClusterArguments;
 use crate::output::{ExitStatus, Failure, console, plural};
 
 /// Maximum number of list-and-adopt rounds per run. A node that starts during a round adds orphans to the next listing.

@@ -9,7 +9,7 @@ use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
 use super::listing::{OrphanLine, OrphanListing};
-use crate::cluster::ClusterArguments;
+use crate::connection::ClusterArguments;
 use crate::output::{ExitStatus, Failure, console, size};
 
 /// The limits of a recovery, which the commands that start and end one print.

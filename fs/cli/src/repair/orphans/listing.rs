@@ -6,7 +6,7 @@ use cairn_proto::records::Attributes;
 use cairn_proto::wire::Orphan;
 use serde::{Serialize, Serializer};
 
-use crate::data::mtime;
+use crate::files::mtime;
 use crate::output::{console, number, plain_table, size};
 
 /// All orphans, oldest first, and the nodes that the listing covers.

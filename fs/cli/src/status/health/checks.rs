@@ -6,9 +6,9 @@ use cairn_proto::ids::NodeId;
 use cairn_proto::wire::{Device, GetStatusResponse, MasterState, NodeInfo, NodeState};
 
 use super::problem::{Problem, ProblemKind, Requirement};
-use crate::admin::disk_space::{low_disk_warnings, outdated_master_warnings, recovery_warnings, shortage};
-use crate::cluster::active_and_needed_nodes;
+use crate::connection::active_and_needed_nodes;
 use crate::output::{duration, plural, size, sort_by_name};
+use crate::status::warnings::{low_disk_warnings, outdated_master_warnings, recovery_warnings, shortage};
 
 /// Percentage of free space below which a cluster is nearly full. The `CairnFillsUp` alert uses the same threshold.
 const NEARLY_FULL_PERCENT: u64 = 10;
