@@ -31,6 +31,19 @@ pub(crate) enum LogFormat {
 /// Default log filter.
 const DEFAULT_FILTER: &str = "info";
 
+/// The prefixes of the log targets of earlier releases, each with its present name.
+const FORMER_TARGETS: [(&str, &str); 8] = [
+    ("cairn_fs", "cairn_mount"),
+    ("cairn_fs::cache", "cairn_client::cache"),
+    ("cairn_fs::client", "cairn_client"),
+    // The colons exclude the target of the request log.
+    ("cairn_fs::s3::", "cairn_s3::"),
+    ("cairn_fs::cli::", "cairn_cli::"),
+    ("cairn_fs::cli::s3", "cairn_s3::daemon"),
+    ("cairn_fs::cli::service", "cairn_cli::process"),
+    ("cairn_fs::cli::mount::description", "cairn_cli::mount_description"),
+];
+
 /// The current log filter of this process; set when logging is installed.
 static LOG_FILTER: OnceLock<ReloadableFilter> = OnceLock::new();
 
@@ -108,9 +121,24 @@ pub(crate) fn change_log_levels(text: &str) -> Result<(), Failure> {
 /// master itself logs unreachable peers and fatal Raft errors.
 fn parse_filter(text: &str) -> Result<EnvFilter, Failure> {
     let invalid = |error| Failure::usage(format!("log level {text:?} is not valid: {error}"));
-    let filter = EnvFilter::try_new(text).map_err(invalid)?;
+    let filter = EnvFilter::try_new(with_present_targets(text)).map_err(invalid)?;
     let silence = "openraft=off".parse().expect("this is a valid directive");
     Ok(if text.contains("openraft") { filter } else { filter.add_directive(silence) })
+}
+
+/// Repeats each directive for `cairn_fs` with the targets that its modules have now.
+fn with_present_targets(text: &str) -> String {
+    let former = text.split(',').map(str::trim).filter(|directive| directive.starts_with("cairn_fs"));
+    let mut former: Vec<_> = former.map(|text| text.split_at(text.find(['[', '=']).unwrap_or(text.len()))).collect();
+    // The last directive for a target applies, and the most specific one must.
+    former.sort_by_key(|(target, _)| target.len());
+    let present = former.into_iter().flat_map(|(target, rest)| {
+        FORMER_TARGETS.iter().filter_map(move |(old, new)| {
+            let module = if old.starts_with(target) { "" } else { target.strip_prefix(old)? };
+            Some(format!("{new}{module}{rest},"))
+        })
+    });
+    present.collect::<String>() + text
 }
 
 /// Installs logging to standard error if `CAIRN_LOG` is set. Used by commands that are not daemons.
@@ -123,4 +151,35 @@ pub(crate) fn install_logging_from_env() -> Result<(), Failure> {
 
 fn use_color() -> bool {
     std::io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty())
+}
+
+#[test]
+fn filters_of_earlier_releases_select_the_same_components() {
+    for (filter, expected) in [
+        (DEFAULT_FILTER, ""),
+        ("cairn_fs=debug", "client fuse filesystem s3 daemon cli"),
+        ("cairn_fs::client=trace", "client"),
+        ("cairn_fs::client::reading", "client"),
+        ("cairn_fs::client::writing=debug", ""),
+        ("info,cairn_fs::fuse=debug", "fuse"),
+        ("cairn_fs::client=off,cairn_fs::s3=info,cairn_fs=debug", "fuse filesystem daemon cli"),
+        ("cairn_fs::cli::s3=debug,cairn_fs::cli::server=debug", "daemon cli"),
+        ("cairn_mount=info,cairn_fs=debug", "client s3 daemon cli"),
+    ] {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let log = tracing_subscriber::fmt().with_env_filter(parse_filter(filter).unwrap()).with_ansi(false);
+        tracing::subscriber::with_default(log.with_writer(file.reopen().unwrap()).finish(), || {
+            tracing::debug!(target: "cairn_client::reading", "client");
+            tracing::debug!(target: "cairn_mount::fuse::adapter", "fuse");
+            tracing::debug!(target: "cairn_mount::filesystem", "filesystem");
+            tracing::debug!(target: "cairn_s3", "request");
+            tracing::debug!(target: "cairn_s3::uploads", "s3");
+            tracing::debug!(target: "cairn_s3::daemon::connection", "daemon");
+            tracing::debug!(target: "cairn_cli::server", "cli");
+            tracing::debug!(target: "cairn_master", "master");
+        });
+        let logged = std::fs::read_to_string(file.path()).unwrap();
+        let messages: Vec<_> = logged.lines().filter_map(|line| line.rsplit(' ').next()).collect();
+        assert_eq!(messages.join(" "), expected, "{filter}");
+    }
 }
