@@ -50,11 +50,6 @@ pub(crate) enum ConfigFileError {
     },
 }
 
-/// No master addresses are configured.
-#[derive(Debug, thiserror::Error)]
-#[error("no masters are configured: --masters and CAIRN_MASTERS are not set, and no masters are listed in {}",
-    .searched_files.iter().map(|path| path.display().to_string()).collect::<Vec<_>>().join(", "))]
-
 impl From<ConfigFileError> for Failure {
     fn from(error: ConfigFileError) -> Self {
         Self::usage(error)
@@ -86,7 +81,7 @@ pub(crate) fn load_daemon<T: DeserializeOwned + JsonSchema>(path: &Path, daemon:
 /// Reads a gateway's file, applies the `CAIRN_S3_*` variables, and resolves relative paths.
 #[cfg(feature = "s3")]
 pub(crate) fn load_gateway(path: &Path) -> Result<cairn_s3::GatewayConfig, ConfigFileError> {
-    let mut config: cairn_s3::GatewayConfig = config_file::load_daemon(path, "s3")?;
+    let mut config: cairn_s3::GatewayConfig = load_daemon(path, "s3")?;
     let directory = path.parent().unwrap_or(Path::new(""));
     for file in [&mut config.access_key, &mut config.tls_certificate, &mut config.tls_key].into_iter().flatten() {
         *file = directory.join(&*file);

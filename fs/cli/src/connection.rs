@@ -17,6 +17,7 @@ use serde::Serialize;
 use tokio::time::timeout;
 
 use crate::config_file::{self, ClientConfigFile, ConfigFileError};
+use crate::invocation::Invocation;
 use crate::mount_description::MountDescription;
 use crate::output::{ExitStatus, Failure, console};
 
@@ -233,15 +234,17 @@ impl QueryArguments {
         console::print_result(self.json, result, text)
     }
 
-    /// Sends the request and prints the response as one line of JSON or as text.
-    pub(crate) async fn query_and_print<A, S: From<A> + Serialize>(
+    /// Returns a command that sends one request and prints the response.
+    pub(crate) fn invocation<A: 'static, S: From<A> + Serialize + 'static>(
         self,
-        purpose: &str,
-        request: impl AsyncFnOnce(&Client) -> Result<A, ClientError>,
-        to_text: impl FnOnce(&S) -> String,
-    ) -> Result<ExitStatus, Failure> {
-        let output = S::from(self.cluster.with_client(purpose, request).await?);
-        self.print(&output, || to_text(&output))
+        subject: &'static str,
+        request: impl AsyncFnOnce(&Client) -> Result<A, ClientError> + 'static,
+        to_text: fn(&S) -> String,
+    ) -> Invocation {
+        Invocation::new(subject, async move {
+            let output = S::from(self.cluster.with_client(subject, request).await?);
+            self.print(&output, || to_text(&output))
+        })
     }
 }
 
@@ -309,7 +312,7 @@ fn access_key_text() -> Option<std::ffi::OsString> {
 #[cfg(test)]
 mod tests {
     use super::{ClientConfigFile, default_files, find_masters, select_config_file};
-    use crate::output::{ExitStatus, Failure};
+    use crate::output::ExitStatus;
     use std::path::{Path, PathBuf};
 
     fn files() -> Vec<PathBuf> {

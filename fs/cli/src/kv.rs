@@ -1,7 +1,7 @@
-use std::fmt::Write;
 use std::io::Read;
 
 use bytes::Bytes;
+use cairn_backup::to_hex;
 use cairn_client::Client;
 use cairn_proto::VALUE_LIMIT_BYTES;
 use cairn_proto::records::Key;
@@ -162,10 +162,7 @@ fn read_standard_input() -> Result<Bytes, Failure> {
 
 impl ValueOutput {
     fn new(key: String, value: &[u8]) -> Self {
-        let mut value_hex = String::with_capacity(2 * value.len());
-        for byte in value {
-            write!(value_hex, "{byte:02x}").expect("writing to a string cannot fail");
-        }
+        let value_hex = to_hex(value);
         Self { key, size: value.len(), value: std::str::from_utf8(value).ok().map(str::to_owned), value_hex }
     }
 }

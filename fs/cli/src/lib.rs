@@ -202,29 +202,29 @@ impl Command {
             Self::Revert(revert) => {
                 Invocation { key: Some(revert.key.clone()), ..Invocation::new(revert.subject(), revert.run()) }
             }
-            Self::Snapshot(snapshot) => Invocation::new(snapshot.subject(), snapshot.run()),
-            Self::Quota(quota) => Invocation::new(quota.subject(), quota.run()),
+            Self::Snapshot(snapshot) => snapshot.invocation(),
+            Self::Quota(quota) => quota.invocation(),
             Self::Recode(recode) => Invocation::new(recode.subject(), recode.run()),
             Self::Du(du) => Invocation::new("du", du.run()),
             Self::Kv(kv) => Invocation::new(kv.subject(), kv.run()),
             Self::Watch(watch) => Invocation::new(watch.subject(), watch.run()),
             Self::Backup(backup) => backup.invocation(),
-            Self::Heal(heal) => Invocation::new(heal.subject(), heal.run()),
+            Self::Heal(heal) => heal.invocation(),
             Self::Fsck(fsck) => Invocation::new("fsck", fsck.run()),
             Self::Orphans(orphans) => Invocation::new(orphans.subject(), orphans.run()),
-            Self::Scrub(scrub) => Invocation::new(scrub.subject(), scrub.run()),
+            Self::Scrub(scrub) => scrub.invocation(),
             Self::Settings(settings) => Invocation::new(settings.subject(), settings.run()),
             Self::Security(security) => security.invocation(),
             Self::Key(key) => key.invocation(),
-            Self::Status(status) => Invocation::new("status", status::status(status)),
+            Self::Status(query) => status::status(query),
             Self::Ready(ready) => Invocation::new("ready", ready.run()),
             Self::Config(config) => Invocation::new(config.subject(), config.run()),
             Self::Debug(debug) => Invocation::new("debug bundle", debug.run()),
             Self::Completions(completions) => {
-                Invocation::new(completions.subject(), async { completions.run(&Arguments::command()) })
+                Invocation::new(completions.subject(), async move { completions.run(&Arguments::command()) })
             }
             Self::ManPages(man_pages) => {
-                Invocation::new(man_pages.subject(), async { man_pages.run(Arguments::command()) })
+                Invocation::new(man_pages.subject(), async move { man_pages.run(Arguments::command()) })
             }
         }
     }

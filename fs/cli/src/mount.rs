@@ -12,7 +12,7 @@ mod umount;
 
 use std::path::{Path, PathBuf};
 
-use cairn_client::{Client, ClientOptions, Point, Scope};
+use cairn_client::{Client, Point, Scope};
 use cairn_mount::filesystem::ClientStore;
 use cairn_mount::fuse::{Mount, MountOptions};
 use cairn_proto::records::prefix_pattern;
@@ -114,19 +114,28 @@ impl MountArguments {
         let mut control = claim(path).await?;
         self.log.install()?;
         let signals = StopSignals::listen()?;
+        // Mount options override the other arguments.
+        let (mut cluster, mut prefix, mut point, mut http) = (self.cluster, &self.prefix, self.at.point(), None);
+        for option in &self.options {
+            match option {
+                MountOption::AccessKey(file) => cluster.access_key = Some(file.clone()),
+                MountOption::Prefix(given) => prefix = given,
+                MountOption::At(given) => point = Some(given),
+                MountOption::Http(address) => http = Some(address.as_str()),
+                _ => {}
+            }
+        }
+        let mut client = cluster.client_options(&format!("mount {}", path.display()))?;
+        let mut options = MountOptions { source: self.source, ..MountOptions::default() };
+        if let Some(deadline) = self.deadline {
+            (client.deadline, options.deadline) = (*deadline, *deadline);
+        }
+        self.options.iter().for_each(|option| option.apply(&mut client, &mut options));
         let is_public = self.options.contains(&MountOption::PublicHttp);
-        let (client, mut options) = self.client_and_mount_options(path)?;
-        let http = HttpServer::start(
-            self.options.iter().rev().find_map(MountOption::http),
-            is_public,
-            client.protection.is_some(),
-        )
-        .await?;
-        let (masters, access_key) = (client.masters.clone(), self.cluster().access_key_file()?);
+        let http = HttpServer::start(http, is_public, client.protection.is_some()).await?;
+        let (masters, access_key) = (client.masters.clone(), cluster.access_key_file()?);
         let client = Client::connect(client).await?;
-        let cluster = self.cluster().resolved_arguments()?;
-        let prefix = self.options.iter().rev().find_map(MountOption::prefix).unwrap_or(&self.prefix);
-        let point = self.options.iter().rev().find_map(MountOption::point).or(self.at.point());
+        let cluster = cluster.resolved_arguments()?;
         options.read_only |= point.is_some();
         let store = store_at(&client, point, prefix.as_str()).await?;
         let mounted = Mount::of_cluster(store, options, MountOption::features(&self.options), path).await;
@@ -156,27 +165,6 @@ impl MountArguments {
             return Ok(ExitStatus::Done);
         }
         Err(MountFailure::DataNotStored(outcome.failures).into())
-    }
-
-    /// Returns the cluster arguments. The `access_key` mount option overrides `--access-key`.
-    fn cluster(&self) -> ClusterArguments {
-        let mut cluster = self.cluster.clone();
-        if let Some(file) = self.options.iter().rev().find_map(MountOption::access_key) {
-            cluster.access_key = Some(file.to_owned());
-        }
-        cluster
-    }
-
-    fn client_and_mount_options(&self, path: &Path) -> Result<(ClientOptions, MountOptions), Failure> {
-        let mut client = self.cluster().client_options(&format!("mount {}", path.display()))?;
-        let mut mount = MountOptions { source: self.source.clone(), ..MountOptions::default() };
-        if let Some(deadline) = self.deadline {
-            (client.deadline, mount.deadline) = (*deadline, *deadline);
-        }
-        for option in &self.options {
-            option.apply(&mut client, &mut mount);
-        }
-        Ok((client, mount))
     }
 }
 

@@ -12,6 +12,7 @@ use serde::Serialize;
 use tokio::time::timeout;
 
 use crate::connection::{ClusterArguments, QueryArguments};
+use crate::invocation::Invocation;
 use crate::output::{ExitStatus, Failure, console, number, plain_table, size};
 
 /// Interval and time limit for waiting until the masters have counted the keys under a new quota.
@@ -81,35 +82,27 @@ struct QuotaLine {
 }
 
 impl QuotaArguments {
-    pub(crate) fn subject(&self) -> String {
-        match &self.command {
-            QuotaCommand::Set(set) => format!("quota set {}", console::name_in_message(&set.prefix)),
-            QuotaCommand::List(_) => "quota list".to_owned(),
-            QuotaCommand::Remove { prefix, .. } => format!("quota remove {}", console::name_in_message(prefix)),
-        }
-    }
-
-    pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
+    pub(crate) fn invocation(self) -> Invocation {
+        let subject = |verb: &str, prefix: &str| format!("quota {verb} {}", console::name_in_message(prefix));
         match self.command {
             QuotaCommand::Set(SetArguments { prefix, bytes, keys, query }) => {
-                if let Some(warning) = prefix_warning(&prefix) {
-                    console::message(format_args!("cairn: quota set: warning: {warning}"));
+                Invocation::new(subject("set", &prefix), async move {
+                    if let Some(warning) = prefix_warning(&prefix) {
+                        console::message(format_args!("cairn: quota set: warning: {warning}"));
+                    }
+                    let limits = QuotaLimits { bytes: bytes.map(|size| size.as_u64()), keys };
+                    let set = async |client: &Client| set(client, &prefix, limits).await;
+                    let quotas = QuotaList::from(query.cluster.with_client("quota set", set).await?);
+                    query.print(&quotas, || quotas.text())
+                })
+            }
+            QuotaCommand::List(query) => query.invocation("quota list", Client::quotas, QuotaList::text),
+            QuotaCommand::Remove { prefix, cluster } => Invocation::new(subject("remove", &prefix), async move {
+                if cluster.with_client("quota remove", async |client| client.set_quota(&prefix, None).await).await? {
+                    return Ok(ExitStatus::Done);
                 }
-                let limits = QuotaLimits { bytes: bytes.map(|size| size.as_u64()), keys };
-                query
-                    .query_and_print("quota set", async |client| set(client, &prefix, limits).await, QuotaList::text)
-                    .await
-            }
-            QuotaCommand::List(query) => {
-                query.query_and_print("quota list", async |client| client.quotas().await, QuotaList::text).await
-            }
-            QuotaCommand::Remove { prefix, cluster } => {
-                let existed =
-                    cluster.with_client("quota remove", async |client| client.set_quota(&prefix, None).await).await?;
-                existed
-                    .then_some(ExitStatus::Done)
-                    .ok_or_else(|| Failure::NotFound("no quota has this prefix (cairn quota list)".to_owned()))
-            }
+                Err(Failure::NotFound("no quota has this prefix (cairn quota list)".to_owned()))
+            }),
         }
     }
 }

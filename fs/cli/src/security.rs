@@ -114,12 +114,12 @@ enum KeyCommand {
 impl KeyArguments {
     pub(crate) fn invocation(self) -> Invocation {
         match self.command {
-            KeyCommand::Create(create) => Invocation::new(format!("key create {}", create.name()), create.run()),
-            KeyCommand::Rotate(rotate) => Invocation::new(format!("key rotate {}", rotate.name()), rotate.run()),
-            KeyCommand::S3Secret(secret) => Invocation::new(format!("key s3-secret {}", secret.name()), secret.run()),
+            KeyCommand::Create(create) => Invocation::new(format!("key create {}", create.name), create.run()),
+            KeyCommand::Rotate(rotate) => Invocation::new(format!("key rotate {}", rotate.name), rotate.run()),
+            KeyCommand::S3Secret(secret) => Invocation::new(format!("key s3-secret {}", secret.name), secret.run()),
             KeyCommand::List(list) => Invocation::new("key list", list.run()),
-            KeyCommand::Disable(change) => Invocation::new(format!("key disable {}", change.name()), change.disable()),
-            KeyCommand::Enable(change) => Invocation::new(format!("key enable {}", change.name()), change.run()),
+            KeyCommand::Disable(change) => Invocation::new(format!("key disable {}", change.name), change.disable()),
+            KeyCommand::Enable(change) => Invocation::new(format!("key enable {}", change.key.name), change.run()),
         }
     }
 }

@@ -216,7 +216,7 @@ mod tests {
     use super::{ClusterDirectory, read_pid_file, replace_file};
     use crate::dev::failure::DevFailure;
     use crate::dev::settings::RequestedSettings;
-    use crate::output::{ExitStatus, Failure};
+    use crate::output::ExitStatus;
 
     fn directory() -> (tempfile::TempDir, ClusterDirectory) {
         let dir = tempfile::tempdir().unwrap();

@@ -6,6 +6,7 @@ use clap::{Args, Subcommand};
 use serde::Serialize;
 
 use crate::connection::{ClusterArguments, QueryArguments};
+use crate::invocation::Invocation;
 use crate::output::{ExitStatus, Failure, console, plain_table, precise_time};
 
 /// Arguments of `cairn snapshot`.
@@ -60,30 +61,19 @@ struct SnapshotLine {
 }
 
 impl SnapshotArguments {
-    pub(crate) fn subject(&self) -> String {
-        match &self.command {
-            SnapshotCommand::Create { name, .. } => format!("snapshot create {}", console::name_in_message(name)),
-            SnapshotCommand::List(_) => "snapshot list".to_owned(),
-            SnapshotCommand::Delete { name, .. } => format!("snapshot delete {}", console::name_in_message(name)),
-        }
-    }
-
-    pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
+    pub(crate) fn invocation(self) -> Invocation {
+        let subject = |verb: &str, name: &str| format!("snapshot {verb} {}", console::name_in_message(name));
         match self.command {
-            SnapshotCommand::Create { name, cluster } => {
+            SnapshotCommand::Create { name, cluster } => Invocation::new(subject("create", &name), async move {
                 if cluster.with_client("snapshot create", async |client| client.create_snapshot(&name).await).await? {
                     return Ok(ExitStatus::Done);
                 }
                 Err(Failure::Exists("the snapshot already exists; choose another name".to_owned()))
-            }
-            SnapshotCommand::List(query) => {
-                query
-                    .query_and_print("snapshot list", async |client| client.snapshots().await, SnapshotList::text)
-                    .await
-            }
-            SnapshotCommand::Delete { name, yes, cluster } => {
+            }),
+            SnapshotCommand::List(query) => query.invocation("snapshot list", Client::snapshots, SnapshotList::text),
+            SnapshotCommand::Delete { name, yes, cluster } => Invocation::new(subject("delete", &name), async move {
                 cluster.with_client("snapshot delete", async |client| delete(client, &name, yes).await).await
-            }
+            }),
         }
     }
 }

@@ -139,6 +139,7 @@ async fn serve_connection<D: MonitoredDaemon>(
 mod tests {
     use super::{HttpError, HttpServer};
     use crate::monitoring::daemon::MonitoredDaemon;
+    use crate::monitoring::metrics_snapshot::MetricsSnapshot;
 
     struct StubDaemon;
 

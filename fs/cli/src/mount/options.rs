@@ -1,4 +1,4 @@
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
 
@@ -164,38 +164,6 @@ impl MountOption {
         }
         features
     }
-
-    /// Returns the path if this is the `access_key` option.
-    pub(crate) fn access_key(&self) -> Option<&Path> {
-        match self {
-            Self::AccessKey(file) => Some(file),
-            _ => None,
-        }
-    }
-
-    /// Returns the prefix if this is the `prefix` option.
-    pub(super) fn prefix(&self) -> Option<&Prefix> {
-        match self {
-            Self::Prefix(prefix) => Some(prefix),
-            _ => None,
-        }
-    }
-
-    /// Returns the point if this is the `at` option.
-    pub(super) fn point(&self) -> Option<&Point> {
-        match self {
-            Self::At(point) => Some(point),
-            _ => None,
-        }
-    }
-
-    /// Returns the address if this is the `http` option.
-    pub(crate) fn http(&self) -> Option<&str> {
-        match self {
-            Self::Http(address) => Some(address),
-            _ => None,
-        }
-    }
 }
 
 impl FromStr for MountOption {
@@ -290,7 +258,6 @@ impl FromStr for Prefix {
 mod tests {
     use super::{ClientOptions, InvalidOption, KilledWriter, LockScope, MountOption, MountOptions};
     use bytesize::ByteSize;
-    use std::path::Path;
 
     #[test]
     fn mount_options_are_parsed() {
@@ -300,9 +267,9 @@ mod tests {
         assert_eq!("write_memory=1GiB".parse(), Ok(MountOption::WriteMemory(ByteSize::gib(1))));
         assert_eq!("on_killed_writer=abort".parse(), Ok(MountOption::OnKilledWriter(KilledWriter::Aborts)));
         assert_eq!("xattrs".parse(), Ok(MountOption::Xattrs));
-        assert_eq!("http=[::1]:9100".parse::<MountOption>().unwrap().http(), Some("[::1]:9100"));
-        assert_eq!("access_key=/k.pem".parse::<MountOption>().unwrap().access_key(), Some(Path::new("/k.pem")));
-        assert_eq!("prefix=photos/".parse::<MountOption>().unwrap().prefix().unwrap().as_str(), "photos/");
+        assert_eq!("http=[::1]:9100".parse(), Ok(MountOption::Http("[::1]:9100".into())));
+        assert_eq!("access_key=/k.pem".parse(), Ok(MountOption::AccessKey("/k.pem".into())));
+        assert!(matches!("prefix=photos/".parse(), Ok(MountOption::Prefix(prefix)) if prefix.as_str() == "photos/"));
         assert_eq!("umask=027".parse(), Ok(MountOption::Umask(0o27)));
         for word in ["_netdev", "relatime", "x-systemd.automount", "user=joe"] {
             assert_eq!(word.parse(), Ok(MountOption::Ignored), "{word}");

@@ -82,7 +82,7 @@ fn packaged_server_configuration_is_valid_and_used_by_its_unit() {
 fn assert_unit_starts_example(unit: &str, example: &str) {
     let line = setting(unit, "ExecStart");
     let started = Arguments::try_parse_from(line.split(' ')).unwrap();
-    assert!(started.command.is_daemon(), "{line}");
+    assert!(started.command.invocation().is_daemon, "{line}");
     let config = line.rsplit(' ').next().unwrap();
     assert!(example.lines().next().unwrap().contains(config), "the example's first line must name {config}");
 }

@@ -9,7 +9,8 @@ use comfy_table::Cell;
 use serde::Serialize;
 
 use crate::connection::{QueryArguments, active_and_needed_nodes};
-use crate::output::{ExitStatus, Failure, duration, id_text, number, plain_table, plural};
+use crate::invocation::Invocation;
+use crate::output::{duration, id_text, number, plain_table, plural};
 
 /// Arguments of `cairn heal`.
 #[derive(Debug, Args)]
@@ -30,20 +31,10 @@ enum HealCommand {
 }
 
 impl HealArguments {
-    pub(crate) fn subject(&self) -> &'static str {
-        match &self.command {
-            HealCommand::Status(_) => "heal status",
-            HealCommand::Start(_) => "heal start",
-        }
-    }
-
-    pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
-        let purpose = self.subject();
+    pub(crate) fn invocation(self) -> Invocation {
         match self.command {
-            HealCommand::Status(query) => query.query_and_print(purpose, fetch_status, HealStatus::text).await,
-            HealCommand::Start(query) => {
-                query.query_and_print(purpose, async |client| client.start_healing().await, HealStartOutput::text).await
-            }
+            HealCommand::Status(query) => query.invocation("heal status", fetch_status, HealStatus::text),
+            HealCommand::Start(query) => query.invocation("heal start", Client::start_healing, HealStartOutput::text),
         }
     }
 }

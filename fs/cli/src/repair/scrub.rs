@@ -10,6 +10,7 @@ use comfy_table::Cell;
 use serde::Serialize;
 
 use crate::connection::QueryArguments;
+use crate::invocation::Invocation;
 use crate::output::{ExitStatus, Failure, duration, id_text, number, plain_table, sort_by_name};
 
 /// Arguments of `cairn scrub`.
@@ -30,20 +31,10 @@ enum ScrubCommand {
 }
 
 impl ScrubArguments {
-    pub(crate) fn subject(&self) -> &'static str {
-        match &self.command {
-            ScrubCommand::Status(_) => "scrub status",
-            ScrubCommand::Start(_) => "scrub start",
-        }
-    }
-
-    pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
-        let purpose = self.subject();
+    pub(crate) fn invocation(self) -> Invocation {
         match self.command {
-            ScrubCommand::Status(query) => {
-                query.query_and_print(purpose, async |client| client.scrub_status().await, ScrubStatus::text).await
-            }
-            ScrubCommand::Start(arguments) => arguments.run().await,
+            ScrubCommand::Status(query) => query.invocation("scrub status", Client::scrub_status, ScrubStatus::text),
+            ScrubCommand::Start(start) => Invocation::new("scrub start", start.run()),
         }
     }
 }

@@ -50,7 +50,7 @@ struct SecretArguments {
     cairn key create alice --administrator --expires 90d")]
 pub(crate) struct CreateArguments {
     /// Name of the new access key
-    name: String,
+    pub(super) name: String,
 
     #[command(flatten)]
     rights: RightsArguments,
@@ -64,7 +64,7 @@ pub(crate) struct CreateArguments {
 #[command(after_help = "Examples:\n  cairn key rotate web --output web-new.pem\n  cairn key rotate backups --s3")]
 pub(crate) struct RotateArguments {
     /// Name or id of the access key
-    name: String,
+    pub(super) name: String,
 
     #[command(flatten)]
     secret: SecretArguments,
@@ -122,10 +122,6 @@ impl RightsArguments {
 }
 
 impl CreateArguments {
-    pub(crate) fn name(&self) -> &str {
-        &self.name
-    }
-
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
         let key = AccessKey {
             name: self.name,
@@ -138,10 +134,6 @@ impl CreateArguments {
 }
 
 impl RotateArguments {
-    pub(crate) fn name(&self) -> &str {
-        &self.name
-    }
-
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
         let template = async |client: &Client| {
             let key = find(client, &self.name).await?;

@@ -25,7 +25,7 @@ pub(crate) struct ListArguments {
 #[derive(Debug, Args)]
 pub(crate) struct ChangeArguments {
     /// Name or id of the access key; administrator.cairn for the credentials in administrator.pem
-    name: String,
+    pub(super) name: String,
 
     #[command(flatten)]
     cluster: ClusterArguments,
@@ -36,7 +36,7 @@ pub(crate) struct ChangeArguments {
 #[command(after_help = "Examples:\n  cairn key enable web\n  cairn key enable web --expires 90d")]
 pub(crate) struct EnableArguments {
     #[command(flatten)]
-    key: ChangeArguments,
+    pub(super) key: ChangeArguments,
 
     /// New expiry of the access key: a duration (90d), a date in UTC (2031-05-01), or never [default: unchanged]
     #[arg(long, value_name = "WHEN")]
@@ -123,10 +123,6 @@ impl ListArguments {
 }
 
 impl ChangeArguments {
-    pub(crate) fn name(&self) -> &str {
-        &self.name
-    }
-
     pub(crate) async fn disable(self) -> Result<ExitStatus, Failure> {
         self.change(true, None).await
     }
@@ -149,10 +145,6 @@ impl ChangeArguments {
 }
 
 impl EnableArguments {
-    pub(crate) fn name(&self) -> &str {
-        self.key.name()
-    }
-
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
         self.key.change(false, self.expires).await
     }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use cairn_client::{Client, ClientError};
 use cairn_proto::ids::AccessKeyId;
 use clap::Args;
+use rand::TryRng;
 use rand::rngs::SysRng;
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
@@ -26,7 +27,7 @@ const SUPPORT_POLL_INTERVAL: Duration = Duration::from_millis(50);
 #[command(after_help = "Examples:\n  cairn key s3-secret web\n  cairn key s3-secret web --remove")]
 pub(crate) struct S3SecretArguments {
     /// Name or id of the access key
-    name: String,
+    pub(super) name: String,
 
     /// Remove the S3 secret, so that gateways refuse the access key; its certificate stays valid
     #[arg(long)]
@@ -80,10 +81,6 @@ fn generate_secret() -> Result<String, Failure> {
 }
 
 impl S3SecretArguments {
-    pub(crate) fn name(&self) -> &str {
-        &self.name
-    }
-
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
         self.query.cluster.with_client("key s3-secret", async |client| self.change(client).await).await
     }

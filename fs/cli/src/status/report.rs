@@ -13,9 +13,9 @@ use super::health::{Health, ProblemKind};
 use super::sections::{HistoryLine, LostWritesLine, SpaceLine};
 use super::warnings::{host_limitation, recovery_warnings, shortage, warnings};
 use crate::connection::QueryArguments;
+use crate::invocation::Invocation;
 use crate::output::{
-    ExitStatus, Failure, console, duration, id_text, locality, master_state, node_state, number, plain_table, plural,
-    size, sort_by_name,
+    console, duration, id_text, locality, master_state, node_state, number, plain_table, plural, size, sort_by_name,
 };
 
 /// Maximum time to wait for the masters to finish checking the nodes, which is brief in a small cluster.
@@ -143,9 +143,9 @@ struct NodeLine {
     offline_devices: Vec<String>,
 }
 
-/// Runs `cairn status`, which prints the elected master's view of the cluster.
-pub(crate) async fn status(arguments: QueryArguments) -> Result<ExitStatus, Failure> {
-    arguments.query_and_print("status", async |client| settled_status(client).await, ClusterStatus::text).await
+/// Returns `cairn status`, which prints the elected master's view of the cluster.
+pub(crate) fn status(query: QueryArguments) -> Invocation {
+    query.invocation("status", settled_status, ClusterStatus::text)
 }
 
 /// Fetches the status, and waits briefly for a verdict while the redundancy is unknown.
