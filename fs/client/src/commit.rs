@@ -85,19 +85,6 @@ impl Client {
         self.connection.commit(commit, file, Origin::Written, options).await
     }
 
-    /// Like [`Client::commit_file`], for a key that may have been renamed.
-    pub async fn commit_anchored(
-        &self,
-        commit: BlobCommit,
-        file: FileChange,
-        attributes: Option<&CommitAttributes>,
-        anchoring: Anchoring,
-    ) -> Result<KeyEntry, ClientError> {
-        let CommitAttributes { user_attributes, merge: attribute_merge } = attributes.cloned().unwrap_or_default();
-        let options = CommitOptions { user_attributes, attribute_merge, anchoring, ..CommitOptions::default() };
-        Ok(self.connection.commit(commit, file, Origin::Written, &options).await?.0)
-    }
-
     /// Aborts a sealed segment that will not be committed, so that its chunks are deleted.
     pub async fn discard(&self, sealed: &Segment) {
         self.connection.discard(sealed.transaction).await;

@@ -37,7 +37,7 @@ pub(crate) struct ClusterProperties {
 
 /// A client's registration with the masters.
 #[derive(Debug)]
-pub struct ClientSession {
+pub(crate) struct ClientSession {
     pub(crate) id: SessionId,
     pub(crate) heartbeat_interval: Duration,
     cluster: Mutex<ClusterProperties>,
@@ -127,8 +127,7 @@ impl ClientSession {
         if self.expired.is_cancelled() { Err(ClientError::SessionLost { session: self.id }) } else { Ok(()) }
     }
 
-    #[doc(hidden)]
-    pub fn is_expired(&self) -> bool {
+    pub(crate) fn is_expired(&self) -> bool {
         self.expired.is_cancelled()
     }
 

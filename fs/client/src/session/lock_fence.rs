@@ -23,7 +23,7 @@ pub(crate) struct LockFence {
 #[derive(Debug)]
 #[doc(hidden)]
 pub struct LockLease {
-    pub session: Arc<ClientSession>,
+    pub(crate) session: Arc<ClientSession>,
     /// The cluster epoch in which the first lock was granted.
     cluster_epoch: AtomicU64,
 }

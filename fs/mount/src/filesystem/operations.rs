@@ -1,7 +1,6 @@
 //! The [`FileSystem`] type. Each submodule serves one family of system calls.
 
 mod attributes;
-mod catch_up;
 mod close;
 mod create;
 mod extended_attributes;

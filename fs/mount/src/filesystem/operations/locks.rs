@@ -1,5 +1,7 @@
 //! Acquires, tests and releases file locks. A lock belongs to the file and not to one of its inodes.
 
+mod catch_up;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,7 +10,6 @@ use futures_util::FutureExt;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::FileSystem;
-use super::catch_up::RELEASE_WAIT;
 use crate::filesystem::inodes::InodeFile;
 use crate::filesystem::locks::{
     FileTurn, Held, Lock, LockError, LockFamily, LockKind, LockOwner, LockRange, LockedFile, Locks, PendingRelease,
@@ -17,6 +18,7 @@ use crate::filesystem::open_files::Handle;
 use crate::filesystem::posix::{FsError, Inode, check_caller, while_caller_waits};
 use crate::filesystem::store::{BlobStore, LockTarget};
 use crate::filesystem::writing::WriteSession;
+use catch_up::RELEASE_WAIT;
 
 /// Maximum time that a non-blocking `flock` waits for another mount. That mount learns of a holder's last close only
 /// after `close` has returned.

@@ -9,9 +9,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use cairn_client::{
-    Anchor, Anchoring, BlobCommit, BlobReader, Client, ClientError, CommitAttributes, DirectoryChange, DirectoryPage,
-    DirectoryTouch, FileChange, FoundBlob, FoundName, KeyView, KeyWatch, ListPage, NameChange, Precondition,
-    SegmentWriter, StampedChange, StampedPage, UserAttributeError, WatchEvent,
+    Anchor, Anchoring, BlobCommit, BlobReader, Client, ClientError, CommitAttributes, CommitOptions, DirectoryChange,
+    DirectoryPage, DirectoryTouch, FileChange, FoundBlob, FoundName, KeyView, KeyWatch, ListPage, NameChange,
+    Precondition, SegmentWriter, StampedChange, StampedPage, UserAttributeError, WatchEvent,
 };
 use cairn_codec::{Digest, Layout};
 use cairn_proto::ids::SegmentId;
@@ -235,7 +235,7 @@ impl BlobStore for ClientStore {
     }
 
     fn known_stamped_entry(&self, key: &Key) -> Option<StampedEntry> {
-        self.client.known_stamped_entry(&self.prefix.prepend(key).ok()?).filter(|_| self.view.index().is_none())
+        self.view.known_entry(&self.prefix.prepend(key).ok()?)
     }
 
     async fn stamped_entry(&self, key: &Key) -> Result<Option<StampedEntry>, ClientError> {
@@ -277,7 +277,9 @@ impl BlobStore for ClientStore {
         attributes: Option<&CommitAttributes>,
         anchoring: Anchoring,
     ) -> Result<KeyEntry, ClientError> {
-        self.client.commit_anchored(self.prefix.prepend_to_commit(&commit)?, file, attributes, anchoring).await
+        let CommitAttributes { user_attributes, merge: attribute_merge, .. } = attributes.cloned().unwrap_or_default();
+        let options = CommitOptions { user_attributes, attribute_merge, anchoring, ..CommitOptions::default() };
+        Ok(self.client.commit_with(self.prefix.prepend_to_commit(&commit)?, file, &options).await?.0)
     }
 
     async fn rename_into(
@@ -399,8 +401,8 @@ impl NameStore for ClientStore {
         commit: BlobCommit,
         file: FileChange,
     ) -> Result<(KeyEntry, Vec<Result<(), ClientError>>), ClientError> {
-        let changes = self.prefixed_changes(changes)?;
-        self.client.commit_after(&changes, self.prefix.prepend_to_commit(&commit)?, file).await
+        let options = CommitOptions { before: self.prefixed_changes(changes)?, ..CommitOptions::default() };
+        self.client.commit_with(self.prefix.prepend_to_commit(&commit)?, file, &options).await
     }
 
     async fn owns(&self, keys: &[&Key]) -> bool {

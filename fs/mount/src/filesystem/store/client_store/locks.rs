@@ -60,7 +60,7 @@ impl LockService for ClientStore {
 
 impl Lease for ClientLease {
     fn is_lost(&self) -> bool {
-        self.lease.session.is_expired()
+        self.lease.is_lost()
     }
 
     fn release<'a>(&'a self, file: u64, keep: &'a LockSet) -> BoxFuture<'a, Result<(), ReleaseError>> {

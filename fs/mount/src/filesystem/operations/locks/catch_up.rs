@@ -24,7 +24,7 @@ const PINNED_READERS_WAIT: Duration = Duration::from_secs(2);
 
 impl<S: BlobStore> FileSystem<S> {
     /// Records a result of the watch whose invalidations have been queued.
-    pub(super) fn record_watch_progress(&self, event: Option<&WatchEvent>) {
+    pub(crate) fn record_watch_progress(&self, event: Option<&WatchEvent>) {
         let progress = &self.locks.progress;
         match event {
             Some(WatchEvent::Changes { changes, applied_index }) => {
