@@ -5,6 +5,7 @@
 
 pub mod clock;
 mod cluster;
+mod compat;
 #[cfg(test)]
 mod fakes;
 mod maintenance;
@@ -16,6 +17,7 @@ pub mod store;
 pub use cluster::cluster_settings::setting_texts;
 pub use cluster::nodes::NodeTiming;
 pub use cluster::scheduler::Score;
+pub use compat::jobs;
 pub use maintenance::jobs::RepairSettings;
 pub use metadata::access::format_time;
 pub use metadata::blobs::Pattern;
@@ -27,11 +29,3 @@ pub use server::daemon::{
 pub use server::environment::Environment;
 pub use server::leader_state::Settings;
 pub use state::keys;
-
-/// Former location of the background jobs.
-#[doc(hidden)]
-pub mod jobs {
-    /// The former name of the repair job.
-    #[deprecated(note = "the repair job is no longer part of the public interface")]
-    pub type Reconstruction = crate::maintenance::jobs::Repair;
-}

@@ -6,7 +6,6 @@
 mod administration;
 pub mod apply;
 mod backup;
-mod backup_file;
 mod cancellable;
 #[cfg(test)]
 mod cluster_tests;
@@ -32,7 +31,7 @@ mod view;
 
 pub use administration::AdministrationError;
 pub use apply::decode_counter;
-pub use backup_file::{BackupFileError, BackupReader, BackupWriter};
+pub use cairn_proto::storage::{BackupFileError, BackupReader, BackupWriter};
 pub use commands::command::Command;
 pub use commands::commit_error::{CommitError, Committed};
 pub use commands::operation::{Expected, Operation};
@@ -66,7 +65,7 @@ pub(crate) use commands::outcome::Outcome;
 pub(crate) use commands::proposal::Proposal;
 pub(crate) use commands::recent_commands::RecentCommands;
 pub(crate) use introduction::Introduction;
-pub(crate) use lifecycle::restore::restore;
+pub(crate) use lifecycle::restore::restore_backup;
 pub(crate) use raft::{Admission, Group, ReceiveError, RequestError, SnapshotFiles, SnapshotReceiver};
 pub use raft::{ChangeError, LogLimits, LogSize, RaftProgress, StartError};
 pub(crate) use raft_service::RaftService;
@@ -78,6 +77,9 @@ use std::sync::Arc;
 
 use tokio::sync::watch;
 use tonic::async_trait;
+
+#[allow(deprecated)]
+pub use crate::compat::{Turn, restore};
 
 /// Key of the leader lease.
 pub const LEASE_KEY: &[u8] = b"lease";

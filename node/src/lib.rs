@@ -6,6 +6,7 @@
 extern crate self as cairn_node;
 
 mod admission;
+mod compat;
 mod config;
 mod connectors;
 mod device_config;
@@ -50,3 +51,6 @@ pub use metrics::{NodeMetrics, NodeMetricsHandle};
 pub use node_directory::NodeDirectory;
 pub use registration::JoinError;
 pub use server::{RunError, RunningNode, run_with};
+
+#[allow(deprecated)]
+pub use compat::{Fatal, Home, NodeVitals, Places, Vitals};

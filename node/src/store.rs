@@ -80,12 +80,11 @@ use verification::DamagedTables;
 pub(crate) use writer::Durability;
 use writer::Writer;
 
+#[allow(deprecated)]
+pub use crate::compat::{BULK_FROM_BYTES, Inspected, LogSyncing, Mending, RecordCopy, Verdict};
+
 /// Interval between checks whether a closing store is still in use.
 const CLOSE_POLL_INTERVAL: Duration = Duration::from_millis(10);
-
-/// The former name of [`ChunkRepair`].
-#[deprecated(note = "renamed to `ChunkRepair`")]
-pub type Mending = ChunkRepair;
 
 /// The paths, limits and settings of a store.
 #[derive(Debug, Clone)]

@@ -1,5 +1,6 @@
 //! Cairn's gRPC protocol: generated messages and services, typed ids and records, errors, transport and TLS.
 
+mod compat;
 mod dial;
 pub mod ids;
 mod rate_limit;
@@ -7,7 +8,6 @@ pub mod records;
 mod refusal;
 pub mod security;
 mod stats_versions;
-#[doc(hidden)]
 pub mod storage;
 pub mod transport;
 pub mod values;

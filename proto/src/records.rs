@@ -54,13 +54,8 @@ pub use user_attributes::{
 
 use crate::Refusal;
 
-/// The former name of [`InlineData`].
-#[deprecated(note = "renamed to `InlineData`")]
-pub type KeptContents = InlineData;
-
-/// The former name of [`INLINE_DATA_LIMIT_BYTES`].
-#[deprecated(note = "renamed to `INLINE_DATA_LIMIT_BYTES`")]
-pub const KEPT_CONTENTS_LIMIT_BYTES: usize = INLINE_DATA_LIMIT_BYTES;
+#[allow(deprecated)]
+pub use crate::compat::{KEPT_CONTENTS_LIMIT_BYTES, KeptContents};
 
 /// Returns the error for a missing required field.
 pub(crate) fn missing(field: &str) -> Refusal {

@@ -48,6 +48,5 @@ pub use requester::{AUDIT_TARGET, Requester};
 pub(crate) use requester::{RemoteAddress, truncate_for_log};
 use secured_connector::SecuredConnector;
 
-/// The former name of [`Acceptor`].
-#[deprecated(note = "renamed to `Acceptor`")]
-pub type Door = Acceptor;
+#[allow(deprecated)]
+pub use crate::compat::Door;

@@ -35,17 +35,8 @@ pub use traffic::stalled;
 
 pub use crate::dial::{ByteStream, Connector, Dialling, TcpConnector, lazy_channel};
 
-/// The former name of [`FailureDetector`].
-#[deprecated(note = "renamed to `FailureDetector`")]
-pub type Vigil = FailureDetector;
-
-/// The former name of [`PeerFailure`].
-#[deprecated(note = "renamed to `PeerFailure`")]
-pub type Gone = PeerFailure;
-
-/// The former name of [`RpcClient`].
-#[deprecated(note = "renamed to `RpcClient`")]
-pub type Calls = RpcClient;
+#[allow(deprecated)]
+pub use crate::compat::{Calls, Gone, HeldAddress, Vigil, connect_by};
 
 /// HTTP/2 flow control window of one stream.
 const STREAM_WINDOW_BYTES: u32 = 8 << 20;

@@ -316,9 +316,10 @@ pub async fn restore_and_list_s3_keys(
     let made_at_ms = backup.header().made_at_ms;
     let made_at = backup_time(made_at_ms).map_err(RecoverError::from)?;
     let cause = format!("it was restored from a backup of {made_at}");
-    let (files, records) =
-        store::restore(&options, backup, inspect, |view| mark_state_older(view, cause, Some(made_at_ms), unix_ms))
-            .await?;
+    let (files, records) = store::restore_backup(&options, backup, inspect, |view| {
+        mark_state_older(view, cause, Some(made_at_ms), unix_ms)
+    })
+    .await?;
     let s3_keys = records.ids_with_s3_secret.clone();
     Ok((BackupContents::new(made_at, made_at_ms, files, records), s3_keys))
 }

@@ -66,13 +66,6 @@ impl Segment {
         let length_bytes = contents.bytes().len() as u64;
         Self { id, layout, length_bytes, chunks, contents: Some(contents), uses: 0, version: 0, transaction }
     }
-
-    /// The former name of [`Self::inline`].
-    #[deprecated(note = "renamed to `inline`")]
-    #[must_use]
-    pub fn kept(id: SegmentId, layout: wire::Layout, contents: InlineData, transaction: TransactionId) -> Self {
-        Self::inline(id, layout, contents, transaction)
-    }
 }
 
 impl TryFrom<wire::Chunk> for Chunk {

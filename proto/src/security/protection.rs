@@ -49,13 +49,6 @@ impl Protection {
         Acceptor::new(Arc::clone(&self.tls), guard)
     }
 
-    /// The former name of [`Self::acceptor`].
-    #[deprecated(note = "renamed to `acceptor`")]
-    #[must_use]
-    pub fn door(&self, guard: Arc<dyn Guard>) -> Acceptor {
-        self.acceptor(guard)
-    }
-
     /// Wraps `connector` so that it uses TLS and connects only to peers of type `to`. Returns it unchanged if
     /// `protection` is `None`.
     pub fn over(protection: Option<&Self>, connector: Arc<dyn Connector>, to: Peer) -> Arc<dyn Connector> {

@@ -65,13 +65,6 @@ impl Services {
         Self { acceptor, ..self }
     }
 
-    /// The former name of [`Self::with_acceptor`].
-    #[deprecated(note = "renamed to `with_acceptor`")]
-    #[must_use]
-    pub fn behind(self, acceptor: Option<Acceptor>) -> Self {
-        self.with_acceptor(acceptor)
-    }
-
     /// Sets when the connection of a silent peer is closed. The default is [`Liveness::STANDARD`].
     #[must_use]
     pub fn with_liveness(self, liveness: Liveness) -> Self {

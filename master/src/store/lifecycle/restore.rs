@@ -24,7 +24,7 @@ use crate::store::{Command, ReadError, StoreOptions, UnpackedBackup, View, run_c
 ///
 /// A backup that fails verification leaves the directory empty. After an interruption the master refuses to start, and
 /// the next call discards the partial result.
-pub(crate) async fn restore<T: Send + 'static>(
+pub(crate) async fn restore_backup<T: Send + 'static>(
     options: &StoreOptions,
     backup: BackupReader,
     inspect: impl FnOnce(&dyn View) -> Result<T, ReadError> + Send + 'static,
