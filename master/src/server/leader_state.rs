@@ -45,7 +45,7 @@ use crate::metadata::watch::Watchers;
 use crate::state::State;
 use crate::state::failure::{Failure, StateError};
 use crate::state::file_numbers::FileNumbers;
-use crate::state::format::{allows_file_identity, allows_file_tree, allows_pages, update_allowed_format};
+use crate::state::format::{Format, update_allowed_format};
 use crate::state::history::update_recording;
 use crate::state::key_rules::KeyRules;
 use crate::state::ledger::Ledger;
@@ -424,9 +424,9 @@ impl LeaderState {
             own_prefixes: own_prefixes(&state, opener)?,
             rights: rights(&state, opener)?,
             limits: Some(self.write_limits(0, rights(&state, opener)?.as_ref())?),
-            allows_pages: allows_pages(&state)?,
-            allows_file_tree: allows_file_tree(&state)?,
-            allows_file_identity: allows_file_identity(&state)?,
+            allows_pages: Format::Pages.is_allowed(&state)?,
+            allows_file_tree: Format::FileTree.is_allowed(&state)?,
+            allows_file_identity: Format::FileIdentity.is_allowed(&state)?,
             serves_history: true,
             has_quotas: !KeyRules::read(&state)?.quota_lengths.is_empty(),
         })
@@ -456,9 +456,9 @@ impl LeaderState {
             masters: Vec::new(),
             rights: None,
             limits: None,
-            allows_pages: allows_pages(&State(view.as_ref()))?,
-            allows_file_tree: allows_file_tree(&State(view.as_ref()))?,
-            allows_file_identity: allows_file_identity(&State(view.as_ref()))?,
+            allows_pages: Format::Pages.is_allowed(&State(view.as_ref()))?,
+            allows_file_tree: Format::FileTree.is_allowed(&State(view.as_ref()))?,
+            allows_file_identity: Format::FileIdentity.is_allowed(&State(view.as_ref()))?,
             serves_history: true,
             has_quotas: !KeyRules::read(&State(view.as_ref()))?.quota_lengths.is_empty(),
             wants_reservations,

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use cairn_proto::records::{Key, UploadKey, Usage};
 
 use crate::state::failure::{Failure, StateError};
-use crate::state::format::{allows_upkeep, plan_use_of_upkeep};
+use crate::state::format::Format;
 use crate::state::{State, decode, decode_key, encode, keys};
 use crate::store::StoreSession;
 
@@ -30,8 +30,11 @@ impl UploadAccount {
     pub(crate) fn plan_open(session: &mut StoreSession, key: &Key) -> Result<(), Failure> {
         let Some(UploadKey::Record { object, id }) = UploadKey::parse(key.as_str()) else { return Ok(()) };
         let (state, parts) = (State(session), keys::upload_parts(id));
-        if allows_upkeep(&state)? && state.upload_account(id)?.is_none() && state.page(&parts, &[], 1)?.is_empty() {
-            plan_use_of_upkeep(session, "accounts of uploads")?;
+        if Format::Upkeep.is_allowed(&state)?
+            && state.upload_account(id)?.is_none()
+            && state.page(&parts, &[], 1)?.is_empty()
+        {
+            Format::Upkeep.plan_use(session, "accounts of uploads")?;
             Self { object: object.to_owned(), ..Self::default() }.write(session, id);
         }
         Ok(())

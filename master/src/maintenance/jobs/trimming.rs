@@ -26,7 +26,7 @@ use self::plan::{Work, decide_work, plan_trim};
 use crate::clock::Clock;
 use crate::cluster::nodes::Nodes;
 use crate::state::failure::{Failure, StateError};
-use crate::state::format::{allows_upkeep, awaits_first_use};
+use crate::state::format::{Format, awaits_first_use};
 use crate::state::ledger::Ledger;
 use crate::state::trim::put_trim;
 use crate::state::{State, keys};
@@ -161,7 +161,7 @@ impl Trimming {
         let state = State(view.as_ref());
         Ok(self.nodes.jobs_are_paused()
             || self.nodes.retains_orphans(&state)?
-            || !allows_upkeep(&state)?
+            || !Format::Upkeep.is_allowed(&state)?
             || (awaits_first_use(&state)? && !self.nodes.commands().reclaim().was_requested())
             || state.exists(&keys::repair(segment))?
             || self.nodes.damaged_chunks().iter().any(|(_, damaged)| damaged.segment == segment))

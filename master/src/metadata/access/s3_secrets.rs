@@ -8,7 +8,7 @@ use cairn_proto::{Refusal, wire};
 
 use super::validity::{access_key_record, check_valid};
 use crate::state::failure::{Failure, StateError};
-use crate::state::format::plan_use_of_objects;
+use crate::state::format::Format;
 use crate::state::records::S3SecretRecord;
 use crate::state::{State, encode, keys};
 use crate::store::StoreSession;
@@ -30,7 +30,7 @@ pub(super) fn plan_set_secret(session: &mut StoreSession, id: AccessKeyId, secre
         let why = format!("an S3 secret must have {least} to {most} printable ASCII characters");
         return Err(Refusal::InvalidRequest { why }.into());
     }
-    plan_use_of_objects(session)?;
+    Format::Objects.plan_use(session, "S3 secrets")?;
     session.put(keys::s3_secret(id), encode(&S3SecretRecord { secret: secret.to_owned() }));
     Ok(())
 }

@@ -13,7 +13,7 @@ use super::commit::find_existing_commit;
 use super::{CommitContext, CommitRequest};
 use crate::metadata::access::permits;
 use crate::state::failure::Failure;
-use crate::state::format::allows_file_identity;
+use crate::state::format::Format;
 use crate::state::{State, keys};
 use crate::store::StoreSession;
 
@@ -79,7 +79,7 @@ impl<'a> Anchor<'a> {
         if has_number(state, known, number)? {
             return Ok((None, true));
         }
-        let latest = if allows_file_identity(state)? { state.latest_key_of_file(number)? } else { None };
+        let latest = if Format::FileIdentity.is_allowed(state)? { state.latest_key_of_file(number)? } else { None };
         let Some(latest) = latest.filter(|latest| rest.is_empty() || latest.as_str().ends_with(DELIMITER)) else {
             return Ok((None, false));
         };

@@ -16,7 +16,7 @@ use crate::metadata::access::{RemovalCause, check_s3_signer};
 use crate::state::blob_record::BlobRecord;
 use crate::state::failure::Failure;
 use crate::state::file_numbers::claim_file_number;
-use crate::state::format::{plan_use_of_file_identity, plan_use_of_file_tree};
+use crate::state::format::Format;
 use crate::state::garbage::garbage_record;
 use crate::state::keys;
 use crate::state::overwrite::Overwrite;
@@ -113,9 +113,9 @@ pub(crate) fn plan_commit(
         return Err(invalid("cannot append: the old or the new blob is not a regular file".to_owned()).into());
     }
     if attributes.is_symlink() {
-        plan_use_of_file_tree(session, "symbolic links")?;
+        Format::FileTree.plan_use(session, "symbolic links")?;
     } else if attributes.kind().is_special() {
-        plan_use_of_file_identity(session, "FIFOs and sockets")?;
+        Format::FileIdentity.plan_use(session, "FIFOs and sockets")?;
     }
     let (file, grown_since) = if starts_file {
         (context.serial, context.serial)
@@ -158,7 +158,7 @@ fn plan_user_attributes(
     kept: Option<StampedEntry>,
 ) -> Result<UserAttributes, Failure> {
     if request.user_attributes.as_ref().is_some_and(|new| !new.is_empty()) {
-        plan_use_of_file_tree(session, "extended attributes")?;
+        Format::FileTree.plan_use(session, "extended attributes")?;
     }
     let current = || match kept {
         Some(kept) if kept.has_user_attributes => State(session).user_attributes(&request.key),

@@ -9,7 +9,7 @@ use cairn_proto::{Refusal, wire};
 use super::{KeyChanges, KeyUpdate};
 use crate::metadata::access::RemovalCause;
 use crate::state::failure::{Failure, StateError};
-use crate::state::format::plan_use_of_file_tree;
+use crate::state::format::Format;
 use crate::state::{State, damaged, keys};
 use crate::store::StoreSession;
 
@@ -57,7 +57,7 @@ pub(super) fn plan_change_user_attributes(
     };
     if after.size_bytes() > before.size_bytes() {
         free_space?;
-        plan_use_of_file_tree(session, "extended attributes")?;
+        Format::FileTree.plan_use(session, "extended attributes")?;
     }
     let new = StampedEntry { changed: now.after(old.changed), has_user_attributes: !after.is_empty(), ..old };
     let update = KeyUpdate { key, old: Some(old), new: Some(new) };

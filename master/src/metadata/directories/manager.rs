@@ -15,7 +15,7 @@ use crate::clock::Clock;
 use crate::metadata::access::log_removals;
 use crate::metadata::blobs::KeyChanges;
 use crate::state::failure::Failure;
-use crate::state::format::{allows_file_identity, plan_use_of_file_identity, plan_use_of_file_tree};
+use crate::state::format::Format;
 use crate::state::ledger::{Ledger, RequestId};
 use crate::state::{State, keys};
 use crate::store::StoreSession;
@@ -126,14 +126,14 @@ impl Directories {
             let written_bytes = session.written_bytes();
             let fits_older = written_bytes <= OLDER_WRITES_LIMIT_BYTES;
             let fits = written_bytes <= WRITES_LIMIT_BYTES + index_bytes
-                && (fits_older || allows_file_identity(&State(session))?);
+                && (fits_older || Format::FileIdentity.is_allowed(&State(session))?);
             if outcome != DirectoryOutcome::Done || !fits {
                 session.discard();
                 return Ok(response(if fits { outcome } else { DirectoryOutcome::TooLarge }));
             }
-            plan_use_of_file_tree(session, "removals and renames of directories")?;
+            Format::FileTree.plan_use(session, "removals and renames of directories")?;
             if !fits_older {
-                plan_use_of_file_identity(session, "renames of this size")?;
+                Format::FileIdentity.plan_use(session, "renames of this size")?;
             }
             *planned_removals.lock() = removed;
             Ok(response(outcome))

@@ -6,7 +6,7 @@ use cairn_proto::{Refusal, wire};
 
 use crate::state::State;
 use crate::state::failure::Failure;
-use crate::state::format::{all_support_history, has_history_format};
+use crate::state::format::Format;
 use crate::state::history::{Snapshot, Snapshots, history_period, plan_recording};
 use crate::store::StoreSession;
 
@@ -40,8 +40,8 @@ pub(super) fn plan_create(
 ) -> Result<bool, Failure> {
     let (state, is_temporary) = (State(session), snapshot.name.is_empty());
     let exists = state.exists(&Snapshot::store_key(&snapshot.name, SessionId(snapshot.session)))?;
-    let may_raise_format = history_period(&state)?.is_some() && all_support_history(member_formats);
-    if exists || (is_temporary && !may_raise_format && !has_history_format(&state)?) {
+    let may_raise_format = history_period(&state)?.is_some() && Format::History.is_supported_by(member_formats);
+    if exists || (is_temporary && !may_raise_format && !Format::History.is_reached(&state)?) {
         return Ok(false);
     }
     if Snapshots::read(&state)?.iter().filter(|other| other.name.is_empty() == is_temporary).count() >= SNAPSHOTS_LIMIT

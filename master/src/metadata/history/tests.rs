@@ -9,7 +9,7 @@ use cairn_proto::{Refusal, wire};
 use crate::cluster::cluster_settings::{current, initialize_settings};
 use crate::fakes::{FILE_BYTES, KeyClient, elected_store, refusal};
 use crate::metadata::blobs::CommitPermissions;
-use crate::state::format::{has_history_format, plan_use_of_history};
+use crate::state::format::{Format, plan_use_of_history};
 use crate::state::ledger::Ledger;
 use crate::state::{State, keys};
 use crate::store::{Command, Epoch, Store, StoreSession};
@@ -228,7 +228,7 @@ async fn history_is_refused_until_every_master_supports_it() {
         assert!(matches!(refusal(plan_use_of_history(&mut session, &formats)), Refusal::GroupRefused { .. }));
     }
     plan_use_of_history(&mut session, &[Some(3), Some(4)]).unwrap();
-    assert!(has_history_format(&State(&session)).unwrap());
+    assert!(Format::History.is_reached(&State(&session)).unwrap());
     plan_use_of_history(&mut session, &[Some(3), None]).expect("a master that is down cannot be an older one");
 }
 

@@ -17,7 +17,7 @@ use super::decision::{
 use super::unreported::unreported_changes;
 use crate::metadata::access::permits;
 use crate::state::failure::Failure;
-use crate::state::format::plan_use_of_file_tree;
+use crate::state::format::Format;
 use crate::state::ledger::{Ledger, RequestId};
 use crate::state::locks::put_locks;
 use crate::state::records::SessionRecord;
@@ -56,7 +56,7 @@ impl LockManager {
         let right = Right::to_lock(request.target.as_ref(), request.lock.as_ref());
         let ranges_limit = if self.ledger.shortage().is_some() { FULL_DISK_RANGES_LIMIT } else { SESSION_RANGES_LIMIT };
         let plan = |session: &mut StoreSession| {
-            plan_use_of_file_tree(session, "locks across mounts")?;
+            Format::FileTree.plan_use(session, "locks across mounts")?;
             let (stored, cluster_epoch) = (State(session).stored_locks(file)?, State(session).cluster_epoch()?);
             let state = State(session.view());
             let is_unchecked = !self.check_right(&state, rights.as_ref(), right, file, &key)?;

@@ -7,7 +7,7 @@ use cairn_proto::wire;
 use super::Horizon;
 use crate::clock::WallClock;
 use crate::state::failure::{Failure, StateError};
-use crate::state::format::{all_support_history, has_history_format, plan_use_of_history};
+use crate::state::format::{Format, plan_use_of_history};
 use crate::state::key_rules::KeyRules;
 use crate::state::ledger::Ledger;
 use crate::state::{State, keys};
@@ -46,7 +46,7 @@ pub(crate) fn plan_recording(
 pub(crate) async fn update_recording(ledger: &Ledger, clock: &dyn WallClock) -> Result<(), Failure> {
     let formats = ledger.member_formats();
     let plan = |session: &mut StoreSession| {
-        let is_supported = all_support_history(&formats) || has_history_format(&State(session))?;
+        let is_supported = Format::History.is_supported_by(&formats) || Format::History.is_reached(&State(session))?;
         if is_supported { plan_recording(session, &formats, clock.unix_ms()) } else { Ok(()) }
     };
     ledger.transact(plan).await.map(drop)

@@ -4,7 +4,7 @@ use cairn_proto::ids::SegmentId;
 use cairn_proto::records::{RowSet, Segment, Trim};
 
 use crate::state::failure::{Failure, StateError};
-use crate::state::format::plan_use_of_upkeep;
+use crate::state::format::Format;
 use crate::state::trim::{bytes_in, is_worth_trimming, put_trim};
 use crate::state::{State, keys};
 use crate::store::StoreSession;
@@ -48,7 +48,7 @@ pub(super) fn plan_trim(session: &mut StoreSession, measured: &Segment, trim: &T
         && segment.chunks == measured.chunks
         && !state.exists(&keys::repair(id))?;
     if is_valid {
-        plan_use_of_upkeep(session, "trimmed segments")?;
+        Format::Upkeep.plan_use(session, "trimmed segments")?;
         put_trim(session, id, trim, false);
     }
     Ok(is_valid)
