@@ -2,7 +2,7 @@ use std::sync::Arc;
 
 use cairn_proto::RateLimit;
 use cairn_proto::ids::{BootId, ClusterId, IncarnationId, NodeId};
-use cairn_proto::{Refusal, StatsVersions, VERSION, records, wire};
+use cairn_proto::{Refusal, StatsVersions, build_version, records, wire};
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
@@ -133,7 +133,7 @@ impl Node {
             maintenance: None,
             drained_from_bytes: 0,
         };
-        Ok(wire::NodeInfo { program: VERSION.to_owned(), offline_devices, ..wire::NodeInfo::from(&record) })
+        Ok(wire::NodeInfo { program: build_version().to_owned(), offline_devices, ..wire::NodeInfo::from(&record) })
     }
 
     /// Returns the complete statistics for a heartbeat response.

@@ -11,19 +11,18 @@ mod stats_versions;
 pub mod storage;
 pub mod transport;
 pub mod values;
+mod version;
 
 pub use rate_limit::RateLimit;
 pub use refusal::{QUOTA_EXCEEDED, Refusal, RefusalCause, SPACE_WAIT_LIMIT, WireRefusal, late_node};
 pub use stats_versions::StatsVersions;
+pub use version::{VERSION, build_version, set_commit};
 
 /// Messages and services generated from `proto/cairn/v1`. These types are not validated.
 #[allow(missing_docs, clippy::pedantic, clippy::large_enum_variant, unreachable_pub)]
 pub mod wire {
     tonic::include_proto!("cairn.v1");
 }
-
-/// The Cairn version of this build.
-pub const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 /// Maximum size of a gRPC message that carries no cells.
 pub const MESSAGE_LIMIT_BYTES: usize = 4 << 20;

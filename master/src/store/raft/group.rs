@@ -2,7 +2,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use cairn_proto::{VERSION, wire};
+use cairn_proto::{build_version, wire};
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{Fatal, InitializeError, RaftError};
 use openraft::network::{NetSnapshot, RaftNetworkFactory};
@@ -229,7 +229,7 @@ impl Group {
                 applied_index: applied,
                 // On a follower, any reports from peers date from an earlier leadership and are stale.
                 room: if own || metrics.heartbeat.is_some() { self.peers.disk_space_of(*id) } else { None },
-                program: if own { VERSION.to_owned() } else { self.peers.version_of(*id) },
+                program: if own { build_version().to_owned() } else { self.peers.version_of(*id) },
                 lapsed: self.peers.has_rolled_back(*id),
             }
         });
@@ -328,7 +328,7 @@ impl Group {
         // Report disk space only in heartbeat responses, to keep it off the replication path.
         let room = if request.entries.is_empty() { self.peers.disk_space_of(self.me) } else { None };
         let response = self.raft.append_entries(append_from_wire(request)?).await.map_err(stopped)?;
-        let program = if room.is_some() { VERSION.to_owned() } else { String::new() };
+        let program = if room.is_some() { build_version().to_owned() } else { String::new() };
         let state_format = STATE_FORMAT.into();
         Ok(wire::AppendEntriesResponse { room, program, state_format, ..append_response_to_wire(&response) })
     }
