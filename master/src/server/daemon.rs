@@ -28,10 +28,7 @@ use crate::server::handover::Handover;
 use crate::server::leader_state::{Dependencies, Settings};
 use crate::server::leadership::Leadership;
 use crate::server::node_probe::NodeProbe;
-use crate::server::service::{
-    AccessService, AdminService, ConnectivityService, DirectoryService, HistoryService, KeyValueService, LockService,
-    MetadataService, NodeAdminService, QuotaService, RegistryService, ReservationService, SettingsService,
-};
+use crate::server::service::{AdminService, ConnectivityService, services};
 use crate::state::lineage::mark_state_older;
 use crate::store::{
     self, FatalError, LeaseOptions, LogLimits, Member, OpenError, RecoverError, RecoveryPlan, ReplicatedStore, Store,
@@ -356,22 +353,6 @@ fn store_options(config: &Config, environment: &Environment) -> Result<StoreOpti
         log_writing: environment.log_writing,
         min_free_bytes: config.min_free_space.map(|size| size.as_u64()),
     })
-}
-
-/// Returns the gRPC services of a master, except for the Raft and group administration services.
-pub(crate) fn services(leadership: &Arc<Leadership>, group: Arc<dyn Group>) -> Services {
-    Services::default()
-        .with(MetadataService::new(Arc::clone(leadership), Arc::clone(&group)).into_server())
-        .with(RegistryService::new(Arc::clone(leadership), group).into_server())
-        .with(NodeAdminService::new(Arc::clone(leadership)).into_server())
-        .with(DirectoryService::new(Arc::clone(leadership)).into_server())
-        .with(HistoryService::new(Arc::clone(leadership)).into_server())
-        .with(QuotaService::new(Arc::clone(leadership)).into_server())
-        .with(ReservationService::new(Arc::clone(leadership)).into_server())
-        .with(LockService::new(Arc::clone(leadership)).into_server())
-        .with(KeyValueService::new(Arc::clone(leadership)).into_server())
-        .with(SettingsService::new(Arc::clone(leadership)).into_server())
-        .with(AccessService::new(Arc::clone(leadership)).into_server())
 }
 
 #[cfg(test)]

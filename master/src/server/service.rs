@@ -19,16 +19,39 @@ mod reservations;
 mod sender;
 mod settings;
 
-pub(crate) use access::AccessService;
+use std::sync::Arc;
+
+use cairn_proto::transport::Services;
+use cairn_proto::wire;
+use tonic::{Response, Status};
+
+use super::group_status::Group;
+use super::leadership::Leadership;
 pub(crate) use admin::AdminService;
 pub(crate) use connectivity::ConnectivityService;
-pub(crate) use directories::DirectoryService;
-pub(crate) use history::HistoryService;
-pub(crate) use kv::KeyValueService;
-pub(crate) use locks::LockService;
-pub(crate) use metadata::MetadataService;
-pub(crate) use node_admin::NodeAdminService;
-pub(crate) use quotas::QuotaService;
-pub(crate) use registry::RegistryService;
-pub(crate) use reservations::ReservationService;
-pub(crate) use settings::SettingsService;
+use request_gate::RequestGate;
+
+type RpcResult<T> = Result<Response<T>, Status>;
+
+/// Implements the gRPC services of the elected master, one in each module.
+struct LeaderService {
+    gate: RequestGate,
+    group: Arc<dyn Group>,
+}
+
+/// Returns the gRPC services of the elected master. Each has its own gate, and so its own memory budget.
+pub(crate) fn services(leadership: &Arc<Leadership>, group: Arc<dyn Group>) -> Services {
+    let service = move || LeaderService { gate: RequestGate::new(Arc::clone(leadership)), group: Arc::clone(&group) };
+    Services::default()
+        .with(wire::metadata_server::MetadataServer::new(service()))
+        .with(wire::registry_server::RegistryServer::new(service()))
+        .with(wire::node_admin_server::NodeAdminServer::new(service()))
+        .with(wire::directories_server::DirectoriesServer::new(service()))
+        .with(wire::history_server::HistoryServer::new(service()))
+        .with(wire::quotas_server::QuotasServer::new(service()))
+        .with(wire::reservations_server::ReservationsServer::new(service()))
+        .with(wire::locks_server::LocksServer::new(service()))
+        .with(wire::key_value_server::KeyValueServer::new(service()))
+        .with(wire::settings_server::SettingsServer::new(service()))
+        .with(wire::access_server::AccessServer::new(service()))
+}

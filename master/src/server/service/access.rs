@@ -2,39 +2,22 @@ use std::sync::Arc;
 
 use cairn_proto::ids::AccessKeyId;
 use cairn_proto::wire;
-use cairn_proto::wire::access_server::{Access, AccessServer};
-use tonic::{Request, Response, Status, async_trait};
+use cairn_proto::wire::access_server::Access;
+use tonic::{Request, async_trait};
 
 use super::command_log::Caller;
-use super::request_gate::RequestGate;
+use super::{LeaderService, RpcResult};
 use crate::metadata::access::format_time;
 use crate::server::leader_state::LeaderState;
-use crate::server::leadership::Leadership;
 
 /// The gRPC service that manages access keys.
-pub(crate) struct AccessService(RequestGate);
-
-impl AccessService {
-    /// Creates the service. Requests succeed only while this master is elected.
-    pub(crate) fn new(leadership: Arc<Leadership>) -> Self {
-        Self(RequestGate::new(leadership))
-    }
-
-    /// Wraps the service in its gRPC server type.
-    pub(crate) fn into_server(self) -> AccessServer<Self> {
-        AccessServer::new(self)
-    }
-}
-
-type RpcResult<T> = Result<Response<T>, Status>;
-
 #[async_trait]
-impl Access for AccessService {
+impl Access for LeaderService {
     async fn list_access_keys(
         &self,
         _request: Request<wire::ListAccessKeysRequest>,
     ) -> RpcResult<wire::ListAccessKeysResponse> {
-        self.0.read(|leader: Arc<LeaderState>| async move { leader.access_keys().list().await }).await
+        self.gate.read(|leader: Arc<LeaderState>| async move { leader.access_keys().list().await }).await
     }
 
     async fn put_access_key(
@@ -47,7 +30,7 @@ impl Access for AccessService {
             caller.log_command(if key.disabled { "disable access key" } else { "put access key" }, describe(&key));
             leader.access_keys().put(key).await
         };
-        self.0.change(put).await
+        self.gate.change(put).await
     }
 
     async fn set_s3_secret(&self, request: Request<wire::SetS3SecretRequest>) -> RpcResult<wire::SetS3SecretResponse> {
@@ -57,11 +40,13 @@ impl Access for AccessService {
             caller.log_command(command, describe_id(&request.id));
             leader.access_keys().set_s3_secret(request).await
         };
-        self.0.change(set).await
+        self.gate.change(set).await
     }
 
     async fn get_s3_secret(&self, request: Request<wire::GetS3SecretRequest>) -> RpcResult<wire::GetS3SecretResponse> {
-        self.0.read(|leader: Arc<LeaderState>| async move { leader.access_keys().s3_secret(request.get_ref()) }).await
+        self.gate
+            .read(|leader: Arc<LeaderState>| async move { leader.access_keys().s3_secret(request.get_ref()) })
+            .await
     }
 }
 

@@ -3,39 +3,22 @@ use std::sync::Arc;
 use cairn_proto::records::DELIMITER;
 use cairn_proto::security::{Requester, Right};
 use cairn_proto::wire;
-use cairn_proto::wire::directories_server::{Directories, DirectoriesServer};
+use cairn_proto::wire::directories_server::Directories;
 use prost::Message;
-use tonic::{Request, Response, Status, async_trait};
+use tonic::{Request, async_trait};
 
-use super::request_gate::RequestGate;
 use super::sender::{has_right, overwrite_audit, peer_of};
+use super::{LeaderService, RpcResult};
 use crate::server::leader_state::LeaderState;
-use crate::server::leadership::Leadership;
 
 /// The gRPC service for the keys as a tree of directories.
-pub(crate) struct DirectoryService(RequestGate);
-
-impl DirectoryService {
-    /// Creates the service. Requests succeed only while this master is elected.
-    pub(crate) fn new(leadership: Arc<Leadership>) -> Self {
-        Self(RequestGate::new(leadership))
-    }
-
-    /// Wraps the service in its gRPC server type.
-    pub(crate) fn into_server(self) -> DirectoriesServer<Self> {
-        DirectoriesServer::new(self)
-    }
-}
-
-type RpcResult<T> = Result<Response<T>, Status>;
-
 #[async_trait]
-impl Directories for DirectoryService {
+impl Directories for LeaderService {
     async fn find_name(&self, request: Request<wire::FindNameRequest>) -> RpcResult<wire::FindNameResponse> {
         let wire::FindNameRequest { marker, at_index, .. } = request.get_ref();
         let right = if *at_index == 0 { Right::List } else { Right::Read };
         let includes_file = marker.strip_suffix(DELIMITER).is_some_and(|file| has_right(&request, right, file));
-        self.0
+        self.gate
             .read(|leader| async move { leader.directories().find_name(request.into_inner(), includes_file).await })
             .await
     }
@@ -45,14 +28,14 @@ impl Directories for DirectoryService {
             let blobs = leader.blobs().clone().with_rights(leader.rights(peer_of(&request))?);
             blobs.follow_key(request.into_inner()).await
         };
-        self.0.read(follow).await
+        self.gate.read(follow).await
     }
 
     async fn list_directory(
         &self,
         request: Request<wire::ListDirectoryRequest>,
     ) -> RpcResult<wire::ListDirectoryResponse> {
-        self.0.read(|leader| async move { leader.directories().list(request.into_inner()).await }).await
+        self.gate.read(|leader| async move { leader.directories().list(request.into_inner()).await }).await
     }
 
     async fn remove_directory(
@@ -60,7 +43,7 @@ impl Directories for DirectoryService {
         request: Request<wire::RemoveDirectoryRequest>,
     ) -> RpcResult<wire::DirectoryChangeResponse> {
         let (by, request) = (Requester::of(&request), request.into_inner());
-        self.0.change(|leader| async move { leader.directories().remove(&by, request).await }).await
+        self.gate.change(|leader| async move { leader.directories().remove(&by, request).await }).await
     }
 
     async fn rename_directory(
@@ -79,7 +62,7 @@ impl Directories for DirectoryService {
                 .await
                 .inspect_err(audit)
         };
-        self.0.change(rename).await
+        self.gate.change(rename).await
     }
 
     async fn touch_directories(
@@ -87,7 +70,7 @@ impl Directories for DirectoryService {
         request: Request<wire::TouchDirectoriesRequest>,
     ) -> RpcResult<wire::DirectoryChangeResponse> {
         let request = request.into_inner();
-        self.0
+        self.gate
             .change_with(request.encoded_len(), |leader| async move { leader.directories().touch(request).await })
             .await
     }

@@ -2,40 +2,23 @@ use std::sync::Arc;
 
 use cairn_proto::security::{Requester, Right};
 use cairn_proto::wire;
-use cairn_proto::wire::history_server::{History, HistoryServer};
-use tonic::{Request, Response, Status, async_trait};
+use cairn_proto::wire::history_server::History;
+use tonic::{Request, async_trait};
 
 use super::command_log::Caller;
-use super::request_gate::RequestGate;
 use super::sender::{commit_permissions, peer_of};
+use super::{LeaderService, RpcResult};
 use crate::metadata::access::permits;
 use crate::server::leader_state::LeaderState;
-use crate::server::leadership::Leadership;
 
 /// The gRPC service for former versions and snapshots.
-pub(crate) struct HistoryService(RequestGate);
-
-impl HistoryService {
-    /// Creates the service. Requests succeed only while this master is elected.
-    pub(crate) fn new(leadership: Arc<Leadership>) -> Self {
-        Self(RequestGate::new(leadership))
-    }
-
-    /// Wraps the service in its gRPC server type.
-    pub(crate) fn into_server(self) -> HistoryServer<Self> {
-        HistoryServer::new(self)
-    }
-}
-
-type RpcResult<T> = Result<Response<T>, Status>;
-
 #[async_trait]
-impl History for HistoryService {
+impl History for LeaderService {
     async fn resolve_point(
         &self,
         request: Request<wire::ResolvePointRequest>,
     ) -> RpcResult<wire::ResolvePointResponse> {
-        self.0.read(|leader| async move { leader.history().resolve(request.into_inner()).await }).await
+        self.gate.read(|leader| async move { leader.history().resolve(request.into_inner()).await }).await
     }
 
     async fn list_versions(
@@ -52,19 +35,19 @@ impl History for HistoryService {
             }
             Ok(page)
         };
-        self.0.read(list).await
+        self.gate.read(list).await
     }
 
     async fn list_deleted(&self, request: Request<wire::ListDeletedRequest>) -> RpcResult<wire::ListDeletedResponse> {
-        self.0.read(|leader| async move { leader.blobs().list_deleted(request.into_inner()).await }).await
+        self.gate.read(|leader| async move { leader.blobs().list_deleted(request.into_inner()).await }).await
     }
 
     async fn list_gaps(&self, request: Request<wire::ListGapsRequest>) -> RpcResult<wire::ListGapsResponse> {
-        self.0.read(|leader| async move { leader.history().list_gaps(request.into_inner()).await }).await
+        self.gate.read(|leader| async move { leader.history().list_gaps(request.into_inner()).await }).await
     }
 
     async fn list_changes(&self, request: Request<wire::ListChangesRequest>) -> RpcResult<wire::ListChangesResponse> {
-        self.0.read(|leader| async move { leader.history().list_changes(request.into_inner()).await }).await
+        self.gate.read(|leader| async move { leader.history().list_changes(request.into_inner()).await }).await
     }
 
     async fn restore_version(
@@ -78,7 +61,7 @@ impl History for HistoryService {
             let rights = leader.rights(peer_of(&request))?;
             blobs.restore(origin, rights.as_ref(), request.into_inner()).await.inspect_err(audit)
         };
-        self.0.change(restore).await
+        self.gate.change(restore).await
     }
 
     async fn purge(&self, request: Request<wire::PurgeRequest>) -> RpcResult<wire::PurgeResponse> {
@@ -86,7 +69,7 @@ impl History for HistoryService {
             Caller::of(&request).log_command("purge", &request.get_ref().key);
             leader.blobs().on_behalf_of(Requester::of(&request)).purge(request.into_inner()).await
         };
-        self.0.change(purge).await
+        self.gate.change(purge).await
     }
 
     async fn create_snapshot(
@@ -97,14 +80,14 @@ impl History for HistoryService {
             log_unless_temporary(&request, "create snapshot", &request.get_ref().name);
             leader.history().create_snapshot(request.into_inner()).await
         };
-        self.0.change(create).await
+        self.gate.change(create).await
     }
 
     async fn list_snapshots(
         &self,
         request: Request<wire::ListSnapshotsRequest>,
     ) -> RpcResult<wire::ListSnapshotsResponse> {
-        self.0.read(|leader| async move { leader.history().list_snapshots(request.into_inner()).await }).await
+        self.gate.read(|leader| async move { leader.history().list_snapshots(request.into_inner()).await }).await
     }
 
     async fn delete_snapshot(
@@ -115,7 +98,7 @@ impl History for HistoryService {
             log_unless_temporary(&request, "delete snapshot", &request.get_ref().name);
             leader.history().delete_snapshot(request.into_inner()).await
         };
-        self.0.change(delete).await
+        self.gate.change(delete).await
     }
 }
 

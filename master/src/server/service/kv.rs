@@ -1,34 +1,15 @@
 use std::sync::Arc;
 
 use cairn_proto::wire;
-use cairn_proto::wire::key_value_server::{KeyValue, KeyValueServer};
-use tonic::{Request, Response, Status, async_trait};
+use cairn_proto::wire::key_value_server::KeyValue;
+use tonic::{Request, async_trait};
 
-use super::request_gate::RequestGate;
+use super::{LeaderService, RpcResult};
 use crate::server::leader_state::LeaderState;
-use crate::server::leadership::Leadership;
 
 /// The public key-value service.
-pub(crate) struct KeyValueService {
-    gate: RequestGate,
-}
-
-impl KeyValueService {
-    /// Creates the service. Requests succeed only while this master is elected.
-    pub(crate) fn new(leadership: Arc<Leadership>) -> Self {
-        Self { gate: RequestGate::new(leadership) }
-    }
-
-    /// Wraps the service in its gRPC server type.
-    pub(crate) fn into_server(self) -> KeyValueServer<Self> {
-        KeyValueServer::new(self)
-    }
-}
-
-type RpcResult<T> = Result<Response<T>, Status>;
-
 #[async_trait]
-impl KeyValue for KeyValueService {
+impl KeyValue for LeaderService {
     async fn get(&self, request: Request<wire::GetValueRequest>) -> RpcResult<wire::GetValueResponse> {
         self.gate.read(|leader| async move { leader.values().get(request.into_inner()).await }).await
     }

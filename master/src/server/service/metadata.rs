@@ -4,7 +4,7 @@ use cairn_proto::ids::SessionId;
 use cairn_proto::records::literal_start;
 use cairn_proto::security::{Caller, Peer, Requester, Right};
 use cairn_proto::wire;
-use cairn_proto::wire::metadata_server::{Metadata, MetadataServer};
+use cairn_proto::wire::metadata_server::Metadata;
 use futures_util::future::ready;
 use futures_util::stream::{self, BoxStream, StreamExt};
 use prost::Message;
@@ -13,34 +13,17 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, async_trait};
 
 use super::command_log;
-use super::request_gate::RequestGate;
 use super::sender::{commit_permissions, drop_forbidden_key_locks, has_right, overwrite_audit, peer_of};
+use super::{LeaderService, RpcResult};
 use crate::cluster::transactions::{AbortRequest, OpenRequest, ReplaceRequest};
 use crate::maintenance::fsck::FSCK_CHANNEL_CAPACITY;
 use crate::metadata::watch::{WatchRequest, Watcher};
-use crate::server::group_status::{Group, addresses};
+use crate::server::group_status::addresses;
 use crate::server::leader_state::LeaderState;
-use crate::server::leadership::Leadership;
 use crate::state::State;
 use crate::state::failure::Failure;
 
-/// The gRPC service for clients: sessions, transactions, keys and cluster status.
-pub(crate) struct MetadataService {
-    gate: RequestGate,
-    group: Arc<dyn Group>,
-}
-
-impl MetadataService {
-    /// Creates the service. `group` supplies the status and addresses of the masters.
-    pub(crate) fn new(leadership: Arc<Leadership>, group: Arc<dyn Group>) -> Self {
-        Self { gate: RequestGate::new(leadership), group }
-    }
-
-    /// Wraps the service in its gRPC server type.
-    pub(crate) fn into_server(self) -> MetadataServer<Self> {
-        MetadataServer::new(self)
-    }
-
+impl LeaderService {
     fn leader(&self) -> Result<wire::GetLeaderResponse, Failure> {
         let view = self.gate.leadership().dependencies().store.view()?;
         let lease = State(view.as_ref()).lease()?;
@@ -49,10 +32,9 @@ impl MetadataService {
     }
 }
 
-type RpcResult<T> = Result<Response<T>, Status>;
-
+/// The gRPC service for clients: sessions, transactions, keys and cluster status.
 #[async_trait]
-impl Metadata for MetadataService {
+impl Metadata for LeaderService {
     async fn open_session(&self, request: Request<wire::OpenSessionRequest>) -> RpcResult<wire::OpenSessionResponse> {
         let opener = peer_of(&request);
         self.gate.change(|leader| async move { leader.open_session(request.into_inner(), opener).await }).await

@@ -2,29 +2,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_proto::ids::{NodeId, SegmentId};
-use cairn_proto::wire::node_admin_server::{NodeAdmin, NodeAdminServer};
+use cairn_proto::wire::node_admin_server::NodeAdmin;
 use cairn_proto::{Refusal, wire};
-use tonic::{Request, Response, Status, async_trait};
+use tonic::{Request, async_trait};
 
 use super::command_log::Caller;
-use super::request_gate::RequestGate;
+use super::{LeaderService, RpcResult};
 use crate::server::leader_state::LeaderState;
-use crate::server::leadership::Leadership;
-
-/// The gRPC service for administering storage nodes.
-pub(crate) struct NodeAdminService(RequestGate);
-
-impl NodeAdminService {
-    /// Creates the service. Requests succeed only while this master is elected.
-    pub(crate) fn new(leadership: Arc<Leadership>) -> Self {
-        Self(RequestGate::new(leadership))
-    }
-
-    /// Wraps the service in its gRPC server type.
-    pub(crate) fn into_server(self) -> NodeAdminServer<Self> {
-        NodeAdminServer::new(self)
-    }
-}
 
 fn node(id: &[u8]) -> Result<NodeId, Refusal> {
     Ok(NodeId::from_wire(id)?)
@@ -35,15 +19,14 @@ fn name_of(leader: &LeaderState, id: NodeId) -> String {
     leader.nodes().info(id).map_or_else(|| id.to_string(), |node| node.name)
 }
 
-type RpcResult<T> = Result<Response<T>, Status>;
-
+/// The gRPC service for administering storage nodes.
 #[async_trait]
-impl NodeAdmin for NodeAdminService {
+impl NodeAdmin for LeaderService {
     async fn list_nodes(&self, _request: Request<wire::ListNodesRequest>) -> RpcResult<wire::ListNodesResponse> {
         let list = |leader: Arc<LeaderState>| async move {
             Ok(wire::ListNodesResponse { nodes: leader.administration().list().await? })
         };
-        self.0.read(list).await
+        self.gate.read(list).await
     }
 
     async fn list_node_events(
@@ -54,17 +37,17 @@ impl NodeAdmin for NodeAdminService {
         let list = |leader: Arc<LeaderState>| async move {
             Ok(wire::ListNodeEventsResponse { events: leader.nodes().events(id)? })
         };
-        self.0.read(list).await
+        self.gate.read(list).await
     }
 
     async fn get_activity(&self, request: Request<wire::GetActivityRequest>) -> RpcResult<wire::GetActivityResponse> {
         let events = request.into_inner().events as usize;
-        self.0.read(|leader: Arc<LeaderState>| async move { leader.nodes().activity(events) }).await
+        self.gate.read(|leader: Arc<LeaderState>| async move { leader.nodes().activity(events) }).await
     }
 
     async fn plan_drain(&self, request: Request<wire::PlanDrainRequest>) -> RpcResult<wire::PlanDrainResponse> {
         let id = node(&request.into_inner().node)?;
-        self.0
+        self.gate
             .read(|leader: Arc<LeaderState>| async move { leader.administration().drain_plan_response(id).await })
             .await
     }
@@ -81,12 +64,12 @@ impl NodeAdmin for NodeAdminService {
             let node = leader.administration().set_intent(id, wanted, maintenance).await?;
             Ok(wire::SetNodeIntentResponse { node: Some(node) })
         };
-        self.0.change(change).await
+        self.gate.change(change).await
     }
 
     async fn plan_removal(&self, request: Request<wire::PlanRemovalRequest>) -> RpcResult<wire::PlanRemovalResponse> {
         let id = node(&request.into_inner().node)?;
-        self.0
+        self.gate
             .read(|leader: Arc<LeaderState>| async move { leader.administration().removal_plan_response(id).await })
             .await
     }
@@ -95,7 +78,7 @@ impl NodeAdmin for NodeAdminService {
         &self,
         _request: Request<wire::GetRebalanceRequest>,
     ) -> RpcResult<wire::GetRebalanceResponse> {
-        self.0.read(|leader: Arc<LeaderState>| async move { Ok(leader.rebalancing().report()?) }).await
+        self.gate.read(|leader: Arc<LeaderState>| async move { Ok(leader.rebalancing().report()?) }).await
     }
 
     async fn set_rebalance(
@@ -109,7 +92,7 @@ impl NodeAdmin for NodeAdminService {
             leader.rebalancing().set_stopped(stopped).await?;
             Ok(wire::SetRebalanceResponse {})
         };
-        self.0.change(change).await
+        self.gate.change(change).await
     }
 
     async fn accept_older_state(
@@ -123,12 +106,12 @@ impl NodeAdmin for NodeAdminService {
             leader.accept_older_state(reviewed).await?;
             Ok(wire::AcceptOlderStateResponse {})
         };
-        self.0.change(accept).await
+        self.gate.change(accept).await
     }
 
     async fn list_orphans(&self, request: Request<wire::ListOrphansRequest>) -> RpcResult<wire::ListOrphansResponse> {
         let start_after = SegmentId::from_wire_opt(&request.into_inner().start_after).map_err(Refusal::from)?;
-        self.0.read(|leader: Arc<LeaderState>| async move { leader.adoption().list(start_after).await }).await
+        self.gate.read(|leader: Arc<LeaderState>| async move { leader.adoption().list(start_after).await }).await
     }
 
     async fn adopt_orphan(&self, request: Request<wire::AdoptOrphanRequest>) -> RpcResult<wire::AdoptOrphanResponse> {
@@ -137,7 +120,7 @@ impl NodeAdmin for NodeAdminService {
         let segment = SegmentId::from_wire(&request.get_ref().segment).map_err(Refusal::from)?;
         caller.log_command("adopt", segment);
         let adopt = move |leader: Arc<LeaderState>| async move { leader.adoption().adopt(segment, mode).await };
-        self.0.change(adopt).await
+        self.gate.change(adopt).await
     }
 
     async fn remove_node(&self, request: Request<wire::RemoveNodeRequest>) -> RpcResult<wire::RemoveNodeResponse> {
@@ -149,6 +132,6 @@ impl NodeAdmin for NodeAdminService {
             let (chunks, blobs, lost_blobs) = (cost.chunks, cost.blobs, cost.lost_blobs);
             Ok(wire::RemoveNodeResponse { chunks, blobs, lost_blobs })
         };
-        self.0.change(change).await
+        self.gate.change(change).await
     }
 }
