@@ -21,7 +21,6 @@ pub(crate) mod serials;
 pub(crate) mod settings_record;
 pub(crate) mod trim;
 pub(crate) mod uploads;
-mod user_attributes;
 
 pub(crate) use reader::{
     State, Stored, damaged, decode, decode_blob, decode_deleted, decode_entry, decode_key, decode_segment,

@@ -39,7 +39,6 @@ pub mod store;
 pub mod stores;
 mod supervisor;
 mod token_keys;
-mod traffic;
 
 pub use config::{Config, InvalidConfig};
 pub use device_config::{DeviceConfig, InvalidDevices};

@@ -13,6 +13,7 @@ use crate::device_set::DeviceSet;
 use crate::epoch_fence::{CommandHeader, EpochFence};
 use crate::identity::IdentityError;
 use crate::last_seen_state::LastSeenState;
+use crate::metrics::TrafficCounters;
 use crate::node_directory::NodeDirectory;
 use crate::rebuild::Peers;
 use crate::relay::Relays;
@@ -20,7 +21,6 @@ use crate::scrub::Scrubbers;
 use crate::space_wait::SpaceWaitPolicy;
 use crate::store::{MemoryShares, StoreError};
 use crate::token_keys::TokenVerifier;
-use crate::traffic::TrafficCounters;
 
 /// The state shared by a node's RPC services and its registration task.
 pub(crate) struct Node {

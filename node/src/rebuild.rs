@@ -2,7 +2,6 @@
 //! from its current node.
 
 mod in_place;
-mod peers;
 mod source;
 mod throttle;
 mod trim;
@@ -18,8 +17,7 @@ use futures_util::future::{join, join_all};
 use futures_util::{StreamExt, stream};
 use tokio::sync::watch;
 
-pub(crate) use peers::Peers;
-pub(crate) use source::Source;
+pub(crate) use source::{Peers, Source};
 pub(crate) use throttle::Throttle;
 
 use crate::device_set::DeviceSet;

@@ -4,7 +4,6 @@ mod chunks;
 mod control;
 mod probe;
 mod read_stream;
-mod rebuild_request;
 mod refusal;
 mod relay_request;
 mod request;

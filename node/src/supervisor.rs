@@ -1,7 +1,6 @@
 //! Supervision of a node's devices: each has a thread that takes it offline when it fails and online when it returns.
 
 mod device_lifecycle;
-mod hang_detector;
 mod watchdog;
 
 use std::sync::{Arc, OnceLock};

@@ -7,10 +7,8 @@ mod directory;
 mod etag;
 mod extent_page;
 mod file_kind;
-mod inline_data;
 mod key;
 mod key_change;
-mod layout;
 mod lock_set;
 mod node;
 mod precondition;
@@ -31,18 +29,16 @@ pub use extent_page::{
     ExtentPage, HOLES_LIMIT_BYTES, PAGE_EXTENTS_LIMIT, PAGED_EXTENTS_LIMIT, PAGES_LIMIT, open_id_of_paged_blob,
 };
 pub use file_kind::FileKind;
-pub use inline_data::{INLINE_DATA_LIMIT_BYTES, InlineData};
 pub use key::{
     Attributes, CLOSED_MODE, DEFAULT_OWNER, InvalidKey, KEY_LIMIT_BYTES, Key, KeyEntry, LINK_TARGET_LIMIT_BYTES,
     OPEN_BITS, common_directory, escape_pattern, literal_start, parent_markers, prefix_pattern,
 };
 pub use key_change::{KeyChange, KeyEvent};
-pub use layout::{checked_layout, wire_layout};
 pub use lock_set::LockSet;
 pub use node::{NODE_LIST_LIMIT, NODE_TEXT_LIMIT_BYTES, Node};
 pub use precondition::Precondition;
 pub use quota::{Usage, saturated};
-pub use segment::{Chunk, ChunkPlace, Segment};
+pub use segment::{Chunk, ChunkPlace, INLINE_DATA_LIMIT_BYTES, InlineData, Segment, checked_layout, wire_layout};
 pub use snapshot_name::check_snapshot_name;
 pub use stamped_entry::StampedEntry;
 pub use trim::{RowSet, Trim};

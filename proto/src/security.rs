@@ -5,7 +5,6 @@
 //! use mutual TLS 1.3.
 
 mod acceptor;
-mod access_key;
 mod authority;
 mod authority_certificate;
 mod authority_error;
@@ -15,7 +14,6 @@ mod credentials_file;
 mod current_tls;
 mod grants;
 mod needs;
-mod peeked_stream;
 mod peer;
 mod pem_file;
 mod pem_sections;
@@ -26,7 +24,6 @@ mod rejection;
 mod requester;
 mod secured_connector;
 mod segment_tokens;
-mod tls;
 
 pub use acceptor::Acceptor;
 pub use authority::Authority;

@@ -4,14 +4,12 @@
 //! correct form. [`field`] adapts the parsers to serde. Layouts are parsed by [`cairn_codec::Layout`].
 
 mod address;
-mod choice;
 mod duration;
 pub mod field;
 mod labels;
 mod size;
 
 pub use address::{address, addresses, listen_address, listen_socket};
-pub use choice::{choice, switch};
 pub use duration::{duration, period, retention};
 pub use labels::{label_keys, labels};
 pub use size::{bandwidth, block_size, capacity, size, storage_limit};
@@ -33,5 +31,20 @@ impl InvalidValue {
 
 #[cfg(test)]
 mod property_tests;
+
+/// Normalizes the name of an enum variant: trimmed, in lower case, with `-` between words.
+pub fn choice(text: &str) -> String {
+    text.trim().to_ascii_lowercase().replace(['_', ' '], "-")
+}
+
+/// Parses `true`, `yes`, `on`, `1` and their opposites, in any case.
+pub fn switch(text: &str) -> Result<bool, InvalidValue> {
+    match choice(text).as_str() {
+        "true" | "t" | "yes" | "y" | "on" | "1" => Ok(true),
+        "false" | "f" | "no" | "n" | "off" | "0" => Ok(false),
+        _ => Err(InvalidValue::new(text, "is neither on nor off; write true or false")),
+    }
+}
+
 #[cfg(test)]
 mod tests;

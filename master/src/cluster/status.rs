@@ -3,11 +3,10 @@
 mod census;
 mod census_cache;
 mod domains;
-mod holdings;
 mod space_usage;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use census::{ChunkTotals, Holdings};
 pub(crate) use census_cache::CensusCache;
 pub(crate) use domains::{Domains, Level};
-pub(crate) use holdings::{ChunkTotals, Holdings};

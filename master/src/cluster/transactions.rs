@@ -4,13 +4,10 @@
 //! commit depends only on replicated records.
 
 mod abort;
-mod avoided_nodes;
 mod chunk_move;
-mod open_request;
 mod opener;
 mod redundancy;
-mod replace_request;
-mod reservation;
+mod requests;
 mod segment_nodes;
 mod table;
 #[cfg(test)]
@@ -19,11 +16,10 @@ mod tracker;
 mod transaction;
 
 pub(crate) use abort::{AbortRequest, TransactionAborter};
-pub(crate) use open_request::OpenRequest;
 pub(crate) use opener::PlacementPolicy;
 pub(crate) use opener::TransactionOpener;
 pub(crate) use redundancy::RedundancyCheck;
-pub(crate) use replace_request::ReplaceRequest;
+pub(crate) use requests::{OpenRequest, ReplaceRequest};
 pub(crate) use segment_nodes::SegmentNodes;
 pub(crate) use table::{BeginOutcome, TransactionTable};
 pub(crate) use tracker::{TransactionReport, TransactionTracker};

@@ -4,15 +4,12 @@
 //! reported only if it persists in a second listing and a newer view.
 
 mod comparison;
-mod error;
 mod extent_pages;
-mod file_numbers;
 mod history;
 mod inventories;
 mod keys_and_blobs;
 mod merge;
 mod paged_list;
-mod problem;
 mod reporter;
 mod runner;
 mod segments;

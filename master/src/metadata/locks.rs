@@ -4,6 +4,5 @@ mod decision;
 mod manager;
 #[cfg(test)]
 mod tests;
-mod unreported;
 
 pub(crate) use manager::LockManager;

@@ -1,7 +1,6 @@
 //! The master's configuration file.
 
 mod backup_config;
-mod invalid_config;
 mod timing_config;
 
 use std::net::{SocketAddr, ToSocketAddrs};
@@ -10,7 +9,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use bytesize::ByteSize;
-use cairn_codec::Layout;
+use cairn_codec::{InvalidLayout, Layout};
 use cairn_proto::security::{CredentialsError, Peer, Protection};
 use cairn_proto::values::field;
 use cairn_proto::wire;
@@ -18,7 +17,6 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 pub use backup_config::BackupConfig;
-pub use invalid_config::InvalidConfig;
 pub use timing_config::TimingConfig;
 
 use crate::cluster::nodes::NodeTiming;
@@ -302,6 +300,48 @@ impl Config {
 
 fn to_u32(number: usize) -> u32 {
     u32::try_from(number).expect("layout values fit in 32 bits")
+}
+
+/// An error in a master's configuration.
+#[derive(Debug, thiserror::Error)]
+pub enum InvalidConfig {
+    /// The layout, cell size or stripe size is invalid.
+    #[error("layout: {0}")]
+    Layout(#[from] InvalidLayout),
+    /// The listen address cannot be resolved.
+    #[error("listen = {listen:?}: {why}")]
+    Listen {
+        /// The configured address.
+        listen: String,
+        /// The resolver's error message.
+        why: String,
+    },
+    /// The listen address is not a loopback address, and neither TLS nor `insecure` is enabled.
+    #[error(
+        "listen = {listen:?} is reachable from other machines, and without credentials anyone who reaches the \
+         port can read and delete all data. Create credentials (cairn security init), listen on 127.0.0.1, or \
+         set insecure = true (--insecure) on a trusted network"
+    )]
+    NotLoopback {
+        /// The configured address.
+        listen: String,
+    },
+    /// The `members`, `join` or `address` settings are inconsistent.
+    #[error("members: {0}")]
+    Members(String),
+    /// The `[log]` settings are out of range.
+    #[error(
+        "log: snapshot_every_entries must be between {} and {}, and keep_entries between \
+         snapshot_every_entries and {KEEP_ENTRIES_LIMIT}",
+        SNAPSHOT_EVERY_ENTRIES.start(), SNAPSHOT_EVERY_ENTRIES.end()
+    )]
+    Log,
+    /// The `[timing]` settings are inconsistent.
+    #[error("timing: {0}")]
+    Timing(&'static str),
+    /// The `[backup]` settings are invalid.
+    #[error("backup: {0}")]
+    Backup(&'static str),
 }
 
 #[cfg(test)]

@@ -3,9 +3,7 @@
 
 mod access;
 mod admin;
-mod command_log;
 mod connectivity;
-mod detach_on_drop;
 mod directories;
 mod history;
 mod kv;

@@ -4,14 +4,12 @@ mod bounded;
 mod exactly_once;
 mod job_health;
 mod prefix_reservation;
-mod request_id;
 mod reserved_keys;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use exactly_once::Reply;
+pub(crate) use exactly_once::{Reply, RequestId};
 pub(crate) use job_health::JobHealth;
-pub(crate) use request_id::RequestId;
 
 use std::collections::HashMap;
 use std::future::ready;

@@ -2,7 +2,7 @@
 
 use bytes::{BufMut, Bytes, BytesMut};
 use cairn_proto::ids::{BlobId, ClusterId, NodeId, PageId, SegmentId, SessionId};
-use cairn_proto::records::{ExtentPage, Key, KeyEntry, Node, Precondition, Segment, StampedEntry};
+use cairn_proto::records::{ExtentPage, Key, KeyEntry, Node, Precondition, Segment, StampedEntry, UserAttributes};
 use cairn_proto::{Refusal, wire};
 use prost::Message;
 
@@ -248,6 +248,24 @@ pub(crate) fn decode_deleted(key: &[u8], value: &[u8]) -> Result<Vec<BlobId>, Da
     let DeletedRecord { blob, blobs } = decode(key, value)?;
     let ids = if blobs.is_empty() { vec![blob] } else { blobs };
     ids.iter().map(|id| BlobId::from_wire(id)).collect::<Result<_, _>>().map_err(|error| damaged(key, &error))
+}
+
+impl State<'_> {
+    /// Returns the extended attributes of `key`, or none if it does not exist.
+    pub(crate) fn user_attributes(&self, key: &Key) -> Result<UserAttributes, StateError> {
+        self.user_attributes_at(key, u64::MAX)
+    }
+
+    /// Returns the extended attributes of the entry that [`State::entry_at`] finds.
+    pub(crate) fn user_attributes_at(&self, key: &Key, index: u64) -> Result<UserAttributes, StateError> {
+        let at = keys::key(key);
+        match self.message::<wire::KeyEntry>(&at)?.filter(|current| current.version <= index) {
+            Some(mut current) => {
+                Ok(UserAttributes::take_from(&mut current.record).map_err(|error| damaged(&at, &error))?)
+            }
+            None => Ok(self.version_at(key.as_str(), index)?.map(|found| found.user_attributes).unwrap_or_default()),
+        }
+    }
 }
 
 #[cfg(test)]

@@ -1,8 +1,6 @@
 //! Log commands and their outcomes.
 
 pub(super) mod command;
-pub(super) mod command_number;
-pub(super) mod commit_error;
 pub(super) mod operation;
 pub(super) mod outcome;
 pub(super) mod proposal;

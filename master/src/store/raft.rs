@@ -1,7 +1,6 @@
 //! The Raft group. This is the only module that depends on openraft.
 
 mod admission;
-mod append_stream;
 mod commit_notices;
 mod convert;
 mod entry_convert;
@@ -11,7 +10,6 @@ mod group;
 mod journaled_database;
 mod link_states;
 mod log;
-mod log_compaction;
 mod log_reader;
 mod log_records;
 mod log_tables;
@@ -25,7 +23,6 @@ mod network;
 mod no_followers;
 mod peer;
 mod peers;
-mod progress;
 mod propose;
 mod quorum_gate;
 mod rpc_convert;
@@ -39,9 +36,8 @@ mod storage_tests;
 mod stored_group;
 mod write_timer;
 
-pub use group::{LogSize, StartError};
+pub use group::{LogSize, RaftProgress, StartError};
 pub use membership::ChangeError;
-pub use progress::RaftProgress;
 #[cfg(test)]
 pub(crate) use settings::ELECTION_TIMEOUT_MIN_MS;
 pub use settings::LogLimits;

@@ -1,6 +1,5 @@
 //! The applied state in RocksDB, with its snapshots and change history.
 
-pub(super) mod change;
 pub(super) mod change_history;
 pub(super) mod known_masters;
 pub(super) mod state_database;

@@ -10,6 +10,9 @@ use futures_util::{FutureExt, StreamExt};
 use socket2::SockRef;
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::{sleep, timeout};
+use tonic::transport::{Channel, Endpoint};
+
+use super::{ByteStream, Connector, Dialling, lazy_channel, tcp};
 
 /// Delay before a second connection attempt starts in parallel with the first. This is the cost of a dead host.
 pub(crate) const CONNECT_STAGGER: Duration = Duration::from_millis(500);
@@ -74,6 +77,21 @@ where
         }
     }
     Err(failure)
+}
+
+/// The default connector, which opens plain TCP connections.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct TcpConnector;
+
+impl Connector for TcpConnector {
+    fn connect(&self, endpoint: &Endpoint) -> Channel {
+        lazy_channel(*self, endpoint)
+    }
+
+    fn dial(&self, address: &str) -> Dialling {
+        let address = address.to_owned();
+        Box::pin(async move { Ok(Box::new(tcp::connect(&address).await?) as Box<dyn ByteStream>) })
+    }
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@ use rustls::pki_types::{CertificateDer, UnixTime};
 
 use super::pem_file::{read_secret, replace_secret};
 use super::pem_sections::PemSections;
-use super::{AuthorityCertificate, Credentials, CredentialsError, Protection, tls};
+use super::{AuthorityCertificate, Credentials, CredentialsError, Protection, current_tls};
 
 /// A credentials file, opened to edit its list of trusted authorities.
 pub struct CredentialsFile {
@@ -76,7 +76,7 @@ impl CredentialsFile {
         let verify = || {
             let anchors = [webpki::anchor_from_trusted_cert(authority.der())?];
             let (algorithms, usage) =
-                (tls::provider().signature_verification_algorithms, webpki::KeyUsage::client_auth());
+                (current_tls::provider().signature_verification_algorithms, webpki::KeyUsage::client_auth());
             let own = webpki::EndEntityCert::try_from(&self.certificate)?;
             own.verify_for_usage(algorithms.all, &anchors, &[], UnixTime::now(), usage, None, None).map(drop)
         };

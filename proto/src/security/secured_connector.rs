@@ -6,8 +6,8 @@ use std::time::Duration;
 use rustls::pki_types::ServerName;
 use tonic::transport::{Channel, Endpoint};
 
+use super::acceptor::PeekedStream;
 use super::current_tls::CurrentTls;
-use super::peeked_stream::PeekedStream;
 use super::{Peer, Rejection};
 use crate::dial::{ByteStream, Connector, Dialling, lazy_channel, with_step_timeout};
 

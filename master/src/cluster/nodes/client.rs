@@ -1,6 +1,14 @@
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
 use cairn_proto::ids::{BootId, SegmentId, SessionId};
+use cairn_proto::transport::{Connector, DirectChannel, Liveness};
+use cairn_proto::wire::node_control_client::NodeControlClient;
 use cairn_proto::{WireRefusal, wire};
-use tonic::async_trait;
+use parking_lot::Mutex;
+use tokio::time::timeout;
+use tonic::{Status, async_trait};
 
 /// The RPCs that a master sends to storage nodes. The caller enforces timeouts.
 #[async_trait]
@@ -38,4 +46,119 @@ pub trait NodeClient: Send + Sync {
         request: wire::RebuildChunkRequest,
         progress: &(dyn Fn(wire::RebuildChunkResponse) + Send + Sync),
     ) -> Result<wire::Chunk, WireRefusal>;
+}
+
+/// Maximum number of cached connections. When it is reached, the whole cache is cleared.
+const CONNECTIONS_LIMIT: usize = 4096;
+
+/// Timeout between the progress reports of a rebuild. A healthy node reports more often than this.
+const REBUILD_PROGRESS_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Connections by node address.
+type Connections = Mutex<HashMap<String, DirectChannel>>;
+
+/// The gRPC implementation of [`NodeClient`].
+#[derive(Debug)]
+pub(crate) struct GrpcNodeClient {
+    connector: Arc<dyn Connector>,
+    connections: Connections,
+    /// Probes have their own connections, so that heartbeats do not queue behind their payload.
+    probe_connections: Connections,
+}
+
+impl GrpcNodeClient {
+    /// Creates a client. Connections are opened on first use.
+    pub(crate) fn new(connector: Arc<dyn Connector>) -> Self {
+        Self { connector, connections: Mutex::default(), probe_connections: Mutex::default() }
+    }
+
+    fn client_for(&self, address: &str) -> Result<NodeControlClient, Status> {
+        self.channel_in(&self.connections, address).map(NodeControlClient::new)
+    }
+
+    fn channel_in(&self, connections: &Connections, address: &str) -> Result<DirectChannel, Status> {
+        let mut connections = connections.lock();
+        if let Some(channel) = connections.get(address) {
+            return Ok(channel.clone());
+        }
+        if connections.len() >= CONNECTIONS_LIMIT {
+            connections.clear();
+        }
+        let channel = DirectChannel::new(Arc::clone(&self.connector), address, Liveness::STANDARD)
+            .map_err(|error| Status::invalid_argument(error.to_string()))?;
+        connections.insert(address.to_owned(), channel.clone());
+        Ok(channel)
+    }
+}
+
+#[async_trait]
+impl NodeClient for GrpcNodeClient {
+    async fn get_stats(
+        &self,
+        address: &str,
+        request: wire::GetStatsRequest,
+    ) -> Result<wire::GetStatsResponse, WireRefusal> {
+        let connections = if request.probe.is_empty() { &self.connections } else { &self.probe_connections };
+        let channel = self.channel_in(connections, address)?;
+        let addressed = request.order.as_ref().map(|order| order.incarnation.clone());
+        let response = NodeControlClient::new(channel.clone()).get_stats(request).await?.into_inner();
+        // A node does not refuse a heartbeat that was meant for another node.
+        if response.node.as_ref().is_some_and(|node| Some(&node.incarnation) != addressed.as_ref()) {
+            channel.resolve_again();
+        }
+        Ok(response)
+    }
+
+    async fn admit(&self, address: &str, order: wire::Order, session: SessionId) -> Result<BootId, WireRefusal> {
+        let request = wire::CreateBlobRequest { order: Some(order), session: session.0 };
+        let response = self.client_for(address)?.create_blob(request).await?.into_inner();
+        Ok(BootId::from_wire(&response.boot).map_err(|error| Status::internal(error.to_string()))?)
+    }
+
+    async fn revoke(&self, address: &str, order: wire::Order, session: SessionId) -> Result<(), WireRefusal> {
+        let request = wire::RevokeSessionRequest { order: Some(order), session: session.0 };
+        self.client_for(address)?.revoke_session(request).await?;
+        Ok(())
+    }
+
+    async fn delete(&self, address: &str, order: wire::Order, segments: &[SegmentId]) -> Result<(), WireRefusal> {
+        let segments = segments.iter().map(|segment| segment.to_wire()).collect();
+        self.client_for(address)?.delete_blob(wire::DeleteBlobRequest { order: Some(order), segments }).await?;
+        Ok(())
+    }
+
+    async fn list(
+        &self,
+        address: &str,
+        request: wire::ListBlobsRequest,
+    ) -> Result<wire::ListBlobsResponse, WireRefusal> {
+        Ok(self.client_for(address)?.list_blobs(request).await?.into_inner())
+    }
+
+    async fn start_scrub(&self, address: &str, order: wire::Order, bytes_per_second: u64) -> Result<(), WireRefusal> {
+        let request = wire::StartScrubRequest { order: Some(order), bytes_per_second };
+        self.client_for(address)?.start_scrub(request).await?;
+        Ok(())
+    }
+
+    async fn rebuild(
+        &self,
+        address: &str,
+        request: wire::RebuildChunkRequest,
+        progress: &(dyn Fn(wire::RebuildChunkResponse) + Send + Sync),
+    ) -> Result<wire::Chunk, WireRefusal> {
+        let silent =
+            |_| Status::deadline_exceeded(format!("no progress report for {} s", REBUILD_PROGRESS_TIMEOUT.as_secs()));
+        let mut client = self.client_for(address)?;
+        let mut answers =
+            timeout(REBUILD_PROGRESS_TIMEOUT, client.rebuild_chunk(request)).await.map_err(silent)??.into_inner();
+        while let Some(reply) = timeout(REBUILD_PROGRESS_TIMEOUT, answers.message()).await.map_err(silent)?? {
+            let rebuilt = reply.chunk.clone();
+            progress(reply);
+            if let Some(chunk) = rebuilt {
+                return Ok(chunk);
+            }
+        }
+        Err(Status::internal("the response ended before the rebuild finished").into())
+    }
 }

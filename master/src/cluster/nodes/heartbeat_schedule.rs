@@ -2,6 +2,8 @@ use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
 
 use cairn_proto::ids::NodeId;
+use parking_lot::Mutex;
+use tokio::sync::Notify;
 use tokio::time::Instant;
 
 /// Maximum number of nodes polled in one batch.
@@ -99,6 +101,27 @@ impl HeartbeatSchedule {
         let elapsed = u64::try_from(now.saturating_duration_since(self.start).as_nanos()).unwrap_or(u64::MAX);
         let beats = if elapsed < place { 0 } else { (elapsed - place) / interval + 1 };
         self.start + Duration::from_nanos(place.saturating_add(beats.saturating_mul(interval)))
+    }
+}
+
+/// Nodes that have just joined and must be polled immediately. Bounded by the number of registered nodes.
+#[derive(Debug, Default)]
+pub(super) struct JoinedNodes {
+    ids: Mutex<BTreeSet<NodeId>>,
+    arrival: Notify,
+}
+
+impl JoinedNodes {
+    /// Adds a node that has joined, and wakes the heartbeat loop.
+    pub(super) fn add(&self, id: NodeId) {
+        self.ids.lock().insert(id);
+        self.arrival.notify_one();
+    }
+
+    /// Waits for a join, and returns the nodes that have joined since the last call.
+    pub(super) async fn next(&self) -> BTreeSet<NodeId> {
+        self.arrival.notified().await;
+        std::mem::take(&mut *self.ids.lock())
     }
 }
 

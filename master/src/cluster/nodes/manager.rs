@@ -13,8 +13,8 @@ use tokio::sync::{Mutex, watch};
 
 use super::events::EventLog;
 use super::health::NodeTiming;
+use super::heartbeat_schedule::JoinedNodes;
 use super::host::host_of;
-use super::joined_nodes::JoinedNodes;
 use super::spread_check::SpreadCheck;
 use super::{
     Absence, AbsentChunks, Admissions, DamagedChunk, Member, NodeCommandError, NodeCommands, NodeTable, PlaceState,
@@ -26,7 +26,7 @@ use crate::cluster::transactions::TransactionTable;
 use crate::state::State;
 use crate::state::failure::{Failure, StateError};
 use crate::state::ledger::Ledger;
-use crate::state::lineage::reviewed_nodes;
+use crate::state::lineage;
 
 /// Maximum time that opening a file waits for the first round of heartbeats after an election.
 const FIRST_ROUND_TIMEOUT: Duration = Duration::from_secs(2);

@@ -1,14 +1,13 @@
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 
 use cairn_proto::records::{Blob, BlobState, ChunkPlace, Extent, Segment};
 
 use super::space_usage::{RANGES_LIMIT, SpaceUsage};
-use super::{Domains, Holdings, Level};
+use super::{Domains, Level};
 use crate::cluster::nodes::AbsentChunks;
 use crate::state::failure::StateError;
-use crate::state::keys;
 use crate::state::records::RepairRecord;
-use crate::state::{State, decode, decode_blob};
+use crate::state::{State, decode, decode_blob, decode_segment, keys};
 
 /// Maximum number of lost blobs that are listed by key.
 const LOST_KEYS_LIMIT: usize = 100;
@@ -162,4 +161,44 @@ fn spare_of_segment(segment: &Segment, domains: &Domains, absent: &AbsentChunks)
     let spare = u32::try_from(there.count()).ok()?.checked_sub(segment.layout.data)?;
     let endangered = domains.max_chunks_per_domain(segment).into_iter().map(|most| most > spare as usize).collect();
     Some((spare, endangered))
+}
+
+/// The number and size of the non-empty chunks recorded at each place.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub(crate) struct Holdings(HashMap<ChunkPlace, ChunkTotals>);
+
+/// A number of chunks and their total size.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub(crate) struct ChunkTotals {
+    /// Number of chunks.
+    pub chunks: u64,
+    /// Total size of the chunks.
+    pub bytes: u64,
+}
+
+impl Holdings {
+    /// Scans all segment records and sums their chunks by place.
+    pub(crate) fn read(state: &State<'_>) -> Result<Self, StateError> {
+        let mut holdings = Self::default();
+        state.each(keys::SEGMENTS, |key, found| {
+            holdings.add(&state.with_held_sizes(decode_segment(key, &found.record)?)?);
+            Ok(())
+        })?;
+        Ok(holdings)
+    }
+
+    fn add(&mut self, segment: &Segment) {
+        for chunk in segment.chunks.iter().filter(|chunk| chunk.cells > 0) {
+            if let Some(place) = chunk.place {
+                let held = self.0.entry(place).or_default();
+                held.chunks += 1;
+                held.bytes += chunk.length_bytes;
+            }
+        }
+    }
+
+    /// Returns the totals for one place.
+    pub(crate) fn at(&self, place: ChunkPlace) -> ChunkTotals {
+        self.0.get(&place).copied().unwrap_or_default()
+    }
 }

@@ -7,7 +7,7 @@ use cairn_proto::ids::PageId;
 use cairn_proto::wire::FsckProblemKind;
 
 use super::keys_and_blobs::{CheckedPage, RECORDS_PER_PAGE, geometry_of};
-use super::problem::Problem;
+use super::reporter::Problem;
 use crate::metadata::blobs::summarize_page;
 use crate::state::failure::StateError;
 use crate::state::records::PageRecord;

@@ -7,7 +7,7 @@ use cairn_proto::ids::BlobId;
 use cairn_proto::wire::{self, FsckProblemKind};
 
 use super::keys_and_blobs::{CheckedPage, RECORDS_PER_PAGE};
-use super::problem::Problem;
+use super::reporter::Problem;
 use crate::state::failure::StateError;
 use crate::state::history::{TimelineRecord, Version};
 use crate::state::{State, decode_blob, keys};

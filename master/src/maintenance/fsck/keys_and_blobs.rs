@@ -7,12 +7,12 @@ use cairn_proto::ids::{BlobId, SegmentId};
 use cairn_proto::records::{Blob, BlobState, Extent, Key, checked_layout};
 use cairn_proto::wire::FsckProblemKind;
 
-use super::problem::Problem;
+use super::reporter::Problem;
 use crate::metadata::blobs::{SegmentGeometry, check_extents, check_page_list};
 use crate::state::blob_record::BlobRecord;
 use crate::state::failure::StateError;
-use crate::state::keys;
-use crate::state::{State, Stored, decode_blob, decode_deleted, decode_entry, decode_key};
+use crate::state::file_index::IndexFault;
+use crate::state::{State, Stored, decode_blob, decode_deleted, decode_entry, decode_key, decode_stamped_entry, keys};
 
 /// Number of records read at a time.
 pub(super) const RECORDS_PER_PAGE: usize = 1_024;
@@ -204,4 +204,37 @@ pub(super) fn key_of(state: &State<'_>, record: &BlobRecord) -> Result<Option<Ke
     let blob = &record.blob;
     let is_named = if blob.state == BlobState::Live { points_at(state, blob)? } else { record.versions > 0 };
     Ok(is_named.then(|| blob.key.clone()))
+}
+
+/// Checks the numbers of one page of keys. The file index must be complete.
+///
+/// Each file must have a number of its own, which the masters issued and which leads back to its key.
+pub(super) fn check_file_numbers(state: &State<'_>, start: &[u8]) -> Result<CheckedPage, StateError> {
+    let page = state.page(keys::KEYS, start, RECORDS_PER_PAGE)?;
+    let mut checked = CheckedPage::of(&page);
+    let unissued = state.number(keys::SERIAL)?.map_or(0, |found| found.record);
+    for (at, found) in &page {
+        // `check_keys` has already reported damaged entries.
+        let (Ok(key), Ok(stamped)) = (decode_key(at), decode_stamped_entry(at, &found.record)) else { continue };
+        let entry = stamped.entry;
+        let fault = match state.index_fault(key, &entry) {
+            Ok(Some(IndexFault::SharedWith(other))) => format!("also belongs to {:?}", other.as_str()),
+            Ok(Some(IndexFault::Missing)) => "does not lead to this key in the file index".to_owned(),
+            Ok(Some(IndexFault::NotInBlob)) => "is not in the blob's record".to_owned(),
+            Ok(None) if entry.file >= unissued => "was never issued; copy the file and delete it".to_owned(),
+            Ok(None) => continue,
+            Err(error) => {
+                checked.record_damage(Err(error))?;
+                continue;
+            }
+        };
+        let why = format!("file number {} {fault}", entry.file);
+        checked.problems.push(Problem::of_blob(
+            FsckProblemKind::WrongFileNumber,
+            entry.blob,
+            Some(key.to_owned()),
+            why,
+        ));
+    }
+    Ok(checked)
 }

@@ -1,11 +1,16 @@
+use std::sync::Arc;
 use std::time::Duration;
 
-use cairn_proto::wire;
+use cairn_proto::ids::{BlobId, SegmentId};
+use cairn_proto::wire::FsckProblemKind;
+use cairn_proto::{Refusal, wire};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tonic::Status;
 
-use super::problem::Problem;
+use crate::state::State;
+use crate::state::failure::{DamagedRecord, Failure, StateError};
+use crate::store::{ReadError, View};
 
 /// Maximum number of problems per response message.
 const PROBLEMS_PER_MESSAGE: usize = 256;
@@ -61,4 +66,90 @@ impl Reporter {
         let message = wire::FsckResponse { problems, progress: Some(self.progress) };
         self.messages.send(Ok(message)).await.map_err(|_| Disconnected)
     }
+}
+
+/// An inconsistency that fsck found.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Problem {
+    pub(super) kind: FsckProblemKind,
+    pub(super) key: Option<String>,
+    pub(super) blob: Option<BlobId>,
+    pub(super) segment: Option<SegmentId>,
+    pub(super) chunk: Option<usize>,
+    /// Name of the node.
+    pub(super) node: Option<String>,
+    /// A human-readable description.
+    pub(super) detail: String,
+}
+
+impl Problem {
+    pub(super) fn new(kind: FsckProblemKind, detail: impl Into<String>) -> Self {
+        let detail = detail.into();
+        Self { kind, key: None, blob: None, segment: None, chunk: None, node: None, detail }
+    }
+
+    pub(super) fn of_blob(kind: FsckProblemKind, blob: BlobId, key: Option<String>, detail: impl Into<String>) -> Self {
+        Self { blob: Some(blob), key, ..Self::new(kind, detail) }
+    }
+
+    pub(super) fn of_segment(kind: FsckProblemKind, segment: SegmentId, detail: impl Into<String>) -> Self {
+        Self { segment: Some(segment), ..Self::new(kind, detail) }
+    }
+}
+
+impl From<DamagedRecord> for Problem {
+    fn from(damaged: DamagedRecord) -> Self {
+        Self::new(FsckProblemKind::DamagedRecord, damaged.to_string())
+    }
+}
+
+impl From<Problem> for wire::FsckProblem {
+    fn from(problem: Problem) -> Self {
+        Self {
+            kind: problem.kind.into(),
+            key: problem.key.unwrap_or_default(),
+            blob: problem.blob.map(BlobId::to_wire).unwrap_or_default(),
+            segment: problem.segment.map(SegmentId::to_wire).unwrap_or_default(),
+            chunk_index: problem.chunk.map(|chunk| u32::try_from(chunk).expect("a layout has at most 255 chunks")),
+            node: problem.node.unwrap_or_default(),
+            detail: problem.detail,
+        }
+    }
+}
+
+/// An error that ends a consistency check early.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum FsckError {
+    #[error(transparent)]
+    Disconnected(#[from] Disconnected),
+    #[error(transparent)]
+    Failed(#[from] Failure),
+}
+
+impl From<StateError> for FsckError {
+    fn from(error: StateError) -> Self {
+        Self::Failed(error.into())
+    }
+}
+
+impl From<ReadError> for FsckError {
+    fn from(error: ReadError) -> Self {
+        Self::Failed(error.into())
+    }
+}
+
+/// Runs `step` on the blocking thread pool, with `counts` moved there and back.
+pub(super) async fn run_step<C: Send + 'static, T: Send + 'static>(
+    view: &Arc<dyn View>,
+    mut counts: C,
+    step: impl FnOnce(&mut C, &State<'_>) -> Result<T, StateError> + Send + 'static,
+) -> Result<(C, T), FsckError> {
+    let view = Arc::clone(view);
+    Ok(run_blocking(move || step(&mut counts, &State(view.as_ref())).map(|result| (counts, result))).await??)
+}
+
+/// Runs a long scan on the blocking thread pool. Fails with `NotReady` if the task panics or is cancelled.
+pub(super) async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, FsckError> {
+    let done = tokio::task::spawn_blocking(work).await;
+    done.map_err(|error| FsckError::Failed(Refusal::NotReady { why: error.to_string() }.into()))
 }

@@ -8,14 +8,11 @@ use cairn_proto::{Refusal, wire};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc};
 use tonic::Status;
 
-use super::error::{FsckError, run_blocking, run_step};
 use super::extent_pages::PageUseCounts;
-use super::file_numbers::check_file_numbers;
 use super::history::{VersionCounts, check_usage, check_versions};
 use super::inventories::Inventories;
-use super::keys_and_blobs::{CheckedPage, check_blobs, check_keys, remove_referenced};
-use super::problem::Problem;
-use super::reporter::Reporter;
+use super::keys_and_blobs::{CheckedPage, check_blobs, check_file_numbers, check_keys, remove_referenced};
+use super::reporter::{FsckError, Problem, Reporter, run_blocking, run_step};
 use super::segments::SegmentPass;
 use crate::clock::Clock;
 use crate::cluster::nodes::Nodes;

@@ -7,11 +7,9 @@ use cairn_proto::records::{ChunkPlace, Segment};
 use cairn_proto::wire::FsckProblemKind;
 
 use super::comparison::{ExpectedChunks, Mismatch, confirm};
-use super::error::{FsckError, run_blocking, run_step};
 use super::inventories::{Inventories, Inventory};
 use super::paged_list::{HasSegmentId, PagedList, bound};
-use super::problem::Problem;
-use super::reporter::Reporter;
+use super::reporter::{FsckError, Problem, Reporter, run_blocking, run_step};
 use super::uses::UseCounts;
 use crate::cluster::nodes::{Absence, DamagedChunk, PlaceState};
 use crate::maintenance::inventory::{ListedChunk, classify_chunk};

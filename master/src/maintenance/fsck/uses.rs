@@ -6,7 +6,7 @@ use cairn_proto::records::{Extent, Segment};
 use cairn_proto::wire::FsckProblemKind;
 
 use super::keys_and_blobs::{CheckedPage, RECORDS_PER_PAGE, key_of};
-use super::problem::Problem;
+use super::reporter::Problem;
 use crate::state::failure::StateError;
 use crate::state::keys;
 use crate::state::records::NumberRecord;

@@ -1,7 +1,7 @@
 use cairn_proto::ids::TransactionId;
 use cairn_proto::records::ChunkPlace;
 
-use super::{ListedChunk, rebuild_target};
+use super::{ListedChunk, probe};
 use crate::cluster::nodes::Nodes;
 use crate::state::State;
 use crate::state::failure::StateError;

@@ -4,7 +4,6 @@
 mod damage;
 mod plan;
 mod queue;
-mod rate;
 mod rebuild;
 mod status;
 mod survey;

@@ -1,8 +1,9 @@
-use cairn_proto::records::{AttributeMask, Attributes, ChangeTime, Key, KeyEntry, Precondition};
+use cairn_proto::records::{AttributeMask, Attributes, ChangeTime, Key, KeyEntry, Precondition, StampedEntry};
 use cairn_proto::wire::name_change::Change;
 use cairn_proto::{Refusal, wire};
 
-use super::{KeyChanges, RenameRequest, plan_delete, plan_rename, plan_set_attributes};
+use super::{KeyChanges, KeyUpdate, RenameRequest, plan_rename};
+use crate::metadata::access::RemovalCause;
 use crate::state::State;
 use crate::state::failure::{Failure, StateError};
 use crate::store::StoreSession;
@@ -137,6 +138,40 @@ pub(crate) fn plan_change_names(
         refused.push(wire::RefusedChange { position, details: refusal.into_details() });
     }
     Ok(wire::ChangeNamesResponse { refused, applied_index: 0 })
+}
+
+/// Removes a key and marks its blob deleted.
+pub(crate) fn plan_delete(
+    session: &mut StoreSession,
+    key: &Key,
+    precondition: Precondition,
+    key_changes: &mut KeyChanges,
+) -> Result<wire::DeleteResponse, Failure> {
+    let Some(old) = State(session).stamped_entry(key)? else {
+        return Err(Refusal::KeyNotFound { key: key.to_string() }.into());
+    };
+    State(session).through_recoding(precondition, Some(&old.entry))?.check(key, Some(&old.entry))?;
+    key_changes.apply(session, &[KeyUpdate { key, old: Some(old), new: None }], RemovalCause::Delete)?;
+    Ok(wire::DeleteResponse::default())
+}
+
+/// Plans an attribute change if the key meets `precondition`, and raises its change time to at least `now`.
+pub(crate) fn plan_set_attributes(
+    session: &mut StoreSession,
+    key: &Key,
+    precondition: Precondition,
+    (attributes, mask): (Attributes, AttributeMask),
+    now: ChangeTime,
+    key_changes: &mut KeyChanges,
+) -> Result<wire::SetAttributesResponse, Failure> {
+    let current = State(session).stamped_entry(key)?;
+    let entry = current.as_ref().map(|current| &current.entry);
+    State(session).through_recoding(precondition, entry)?.check(key, entry)?;
+    let Some(old) = current else { return Err(Refusal::KeyNotFound { key: key.to_string() }.into()) };
+    let attributes = mask.apply(old.entry.attributes, attributes);
+    let new = StampedEntry { entry: KeyEntry { attributes, ..old.entry }, changed: now.after(old.changed), ..old };
+    key_changes.apply(session, &[KeyUpdate { key, old: current, new: Some(new) }], RemovalCause::Overwrite)?;
+    Ok(wire::SetAttributesResponse { entry: Some(new.into()), applied_index: 0 })
 }
 
 #[cfg(test)]

@@ -12,9 +12,8 @@ use tokio::time::{Instant, timeout_at};
 
 use super::decision::{
     Denial, FULL_DISK_RANGES_LIMIT, Requester, SESSION_RANGES_LIMIT, Wanted, decide_acquire, decide_release,
-    find_conflict,
+    find_conflict, unreported_changes,
 };
-use super::unreported::unreported_changes;
 use crate::metadata::access::permits;
 use crate::state::failure::Failure;
 use crate::state::format::Format;

@@ -5,7 +5,7 @@ use cairn_proto::wire;
 use cairn_proto::wire::access_server::Access;
 use tonic::{Request, async_trait};
 
-use super::command_log::Caller;
+use super::sender::Caller;
 use super::{LeaderService, RpcResult};
 use crate::metadata::access::format_time;
 use crate::server::leader_state::LeaderState;

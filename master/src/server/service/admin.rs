@@ -8,7 +8,7 @@ use futures_util::{StreamExt, TryStreamExt};
 use tokio::time::timeout;
 use tonic::{Request, Response, Status, async_trait};
 
-use super::command_log::Caller;
+use super::sender::Caller;
 use crate::store::{AdministrationError, ChangeError, ReplicatedStore};
 
 /// Timeout for one call. The operation continues afterwards, and a retry returns its outcome.

@@ -5,8 +5,7 @@ use cairn_proto::wire;
 use cairn_proto::wire::history_server::History;
 use tonic::{Request, async_trait};
 
-use super::command_log::Caller;
-use super::sender::{commit_permissions, peer_of};
+use super::sender::{Caller, commit_permissions, peer_of};
 use super::{LeaderService, RpcResult};
 use crate::metadata::access::permits;
 use crate::server::leader_state::LeaderState;

@@ -12,7 +12,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, async_trait};
 
-use super::command_log;
+use super::sender;
 use super::sender::{commit_permissions, drop_forbidden_key_locks, has_right, overwrite_audit, peer_of};
 use super::{LeaderService, RpcResult};
 use crate::cluster::transactions::{AbortRequest, OpenRequest, ReplaceRequest};
@@ -205,7 +205,7 @@ impl Metadata for LeaderService {
         request: Request<wire::StartHealingRequest>,
     ) -> RpcResult<wire::StartHealingResponse> {
         let start = |leader: Arc<LeaderState>| async move {
-            command_log::Caller::of(&request).log_command("heal", "cluster");
+            sender::Caller::of(&request).log_command("heal", "cluster");
             leader.start_healing().await
         };
         self.gate.change(start).await
@@ -215,7 +215,7 @@ impl Metadata for LeaderService {
 
     async fn fsck(&self, request: Request<wire::FsckRequest>) -> RpcResult<Self::FsckStream> {
         let begun = self.gate.read(|leader| async move { Ok(leader.fsck_runner().begin()?) }).await?.into_inner();
-        command_log::Caller::of(&request).log_command("fsck", "cluster");
+        sender::Caller::of(&request).log_command("fsck", "cluster");
         let (messages, stream) = mpsc::channel(FSCK_CHANNEL_CAPACITY);
         tokio::spawn(begun.run(messages));
         Ok(Response::new(ReceiverStream::new(stream)))
@@ -237,7 +237,7 @@ impl Metadata for LeaderService {
                 0 => "all nodes".to_owned(),
                 count => format!("{count} of the nodes"),
             };
-            command_log::Caller::of(&request).log_command("scrub", nodes);
+            sender::Caller::of(&request).log_command("scrub", nodes);
             Ok(leader.nodes().start_scrubs(request.into_inner()).await)
         };
         self.gate.change(start).await

@@ -6,7 +6,7 @@ use cairn_proto::wire::node_admin_server::NodeAdmin;
 use cairn_proto::{Refusal, wire};
 use tonic::{Request, async_trait};
 
-use super::command_log::Caller;
+use super::sender::Caller;
 use super::{LeaderService, RpcResult};
 use crate::server::leader_state::LeaderState;
 

@@ -5,8 +5,7 @@ use cairn_proto::wire;
 use cairn_proto::wire::quotas_server::Quotas;
 use tonic::{Request, async_trait};
 
-use super::command_log::Caller;
-use super::sender::has_right;
+use super::sender::{Caller, has_right};
 use super::{LeaderService, RpcResult};
 use crate::server::leader_state::LeaderState;
 

@@ -1,9 +1,10 @@
-//! The identity and rights of a request's sender, for checks that depend on the state.
+//! The identity and rights of a request's sender, for checks that depend on the state and for the audit trail.
 
-use cairn_proto::Refusal;
+use std::fmt::Display;
+
 use cairn_proto::records::Precondition;
-use cairn_proto::security::{Caller, Peer, Requester, Right};
-use cairn_proto::wire;
+use cairn_proto::security::{AUDIT_TARGET, Caller, Peer, Requester, Right};
+use cairn_proto::{Refusal, wire};
 use tonic::Request;
 
 use crate::metadata::access::permits;
@@ -57,4 +58,20 @@ pub(super) fn commit_permissions<T>(
     };
     let only_creates = matches!(Precondition::try_from(precondition.cloned()), Ok(Precondition::Absent));
     (permissions, overwrite_audit(request, call, !permissions.may_replace && !only_creates))
+}
+
+/// The sender of an administrative command.
+#[derive(Debug, Clone)]
+pub(super) struct Caller(Requester);
+
+impl Caller {
+    pub(super) fn of<T>(request: &Request<T>) -> Self {
+        Self(Requester::of(request))
+    }
+
+    /// Writes a command to the audit trail before it runs. The transport logs another line if the command fails.
+    pub(super) fn log_command(&self, command: &str, what: impl Display) {
+        let (identity, address, by, what) = (self.0.identity(), self.0.address(), self.0.agent(), what.to_string());
+        tracing::info!(target: AUDIT_TARGET, identity, address, by, command, what, "an administrator's command");
+    }
 }

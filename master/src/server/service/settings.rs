@@ -4,7 +4,7 @@ use cairn_proto::wire;
 use cairn_proto::wire::settings_server::Settings;
 use tonic::{Request, async_trait};
 
-use super::command_log::Caller;
+use super::sender::Caller;
 use super::{LeaderService, RpcResult};
 use crate::cluster::cluster_settings::describe;
 use crate::server::leader_state::LeaderState;

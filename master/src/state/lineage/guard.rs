@@ -9,8 +9,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
-use super::Lineage;
-use super::reviewed_nodes::{add_reviewed, set_reviewed};
+use super::{Lineage, add_reviewed, set_reviewed};
 use crate::clock::Clock;
 use crate::state::failure::{Failure, StateError};
 use crate::state::keys;

@@ -102,8 +102,8 @@ mod tests {
 
     use proptest::prelude::{Strategy, any, proptest};
 
-    use super::super::command_number::MAX_COMMANDS_IN_FLIGHT;
     use super::{CommandNumber, Epoch, Outcome, RecentCommands};
+    use crate::store::commands::proposal::MAX_COMMANDS_IN_FLIGHT;
 
     fn number(sequence: u64, lowest: u64) -> CommandNumber {
         CommandNumber::new(sequence, lowest).unwrap()

@@ -391,3 +391,54 @@ impl LeaderWatch {
 fn stopped(error: impl std::fmt::Display) -> RequestError {
     RequestError::Stopped { why: error.to_string() }
 }
+
+/// A master's Raft term and log position.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct RaftProgress {
+    /// The current Raft term.
+    pub term: u64,
+    /// Index of the last log entry, or 0 if the log is empty.
+    pub last_index: u64,
+    /// Index of the last applied entry.
+    pub applied_index: u64,
+}
+
+impl Group {
+    /// Returns this master's term and log position.
+    pub(crate) fn progress(&self) -> RaftProgress {
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        RaftProgress {
+            term: metrics.current_term,
+            last_index: metrics.last_log_index.unwrap_or(0),
+            applied_index: metrics.last_applied.map_or(0, |log_id| log_id.index),
+        }
+    }
+}
+
+/// Timeout for taking a snapshot, which flushes memtables and hard-links files.
+const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(30);
+/// Timeout for a purge. Entries that are still in use are purged later.
+const PURGE_TIMEOUT: Duration = Duration::from_secs(5);
+
+impl Group {
+    /// Takes a snapshot and purges the log up to the last entry that every active master has. An inactive master that
+    /// falls behind this point will need a snapshot.
+    pub(crate) async fn compact_log(&self, active_window: Duration) -> Result<(), String> {
+        let applied = self.raft.metrics().borrow_watched().last_applied;
+        self.raft.trigger().snapshot().await.map_err(|error| error.to_string())?;
+        let taken = self.raft.wait(Some(SNAPSHOT_TIMEOUT));
+        let taken = taken.metrics(|metrics| metrics.snapshot >= applied, "snapshot for log compaction").await;
+        let snapshot = taken.map_err(|error| error.to_string())?.snapshot.map_or(0, |log_id| log_id.index);
+        let members = self.members(active_window);
+        let active_members = members.iter().filter(|member| member.state == MemberState::Active);
+        let upto = active_members.filter_map(|member| member.applied_index).fold(snapshot, u64::min);
+        if upto <= self.log_size().purged_index {
+            return Ok(());
+        }
+        self.raft.trigger().purge_log(upto).await.map_err(|error| error.to_string())?;
+        let removed = self.raft.wait(Some(PURGE_TIMEOUT));
+        let removed = removed.metrics(|metrics| metrics.purged.is_some_and(|purged| purged.index >= upto), "log purge");
+        removed.await.map(drop).map_err(|error| error.to_string())
+    }
+}

@@ -3,8 +3,9 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cairn_proto::transport::InvalidAddress;
+use cairn_proto::transport::{InvalidAddress, MessageStream};
 use cairn_proto::wire;
+use cairn_proto::wire::raft_client::RaftClient;
 use futures_util::Stream;
 use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable};
@@ -15,9 +16,10 @@ use openraft::raft::{
 };
 use openraft::{OptionalSend, Snapshot};
 use prost::Message as _;
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Status};
 
-use super::append_stream::AppendStream;
 use super::commit_notices::coalesce_commit_notices;
 use super::convert::{InvalidMessage, vote_to_wire};
 use super::link_states::TrafficClass;
@@ -313,6 +315,38 @@ impl RaftNetworkV2<Types> for PeerClient {
 /// Returns the timeout for an append request of the given size.
 fn append_deadline(bytes: usize) -> Duration {
     APPEND_DEADLINE + APPEND_TIME_PER_BYTE * u32::try_from(bytes).unwrap_or(u32::MAX)
+}
+
+/// Number of requests in flight. Each request waits for its response.
+const MAX_IN_FLIGHT: usize = 1;
+
+/// A long-lived streaming RPC that carries successive `AppendEntries` requests. It avoids the header, deadline and
+/// trailer overhead of one RPC per request.
+pub(super) struct AppendStream {
+    requests: mpsc::Sender<wire::AppendEntriesRequest>,
+    responses: MessageStream<wire::AppendEntriesResponse>,
+}
+
+impl AppendStream {
+    pub(super) async fn open(client: &mut RaftClient) -> Result<Self, Status> {
+        let (requests, sent) = mpsc::channel(MAX_IN_FLIGHT);
+        let responses = client.stream_append(ReceiverStream::new(sent)).await?.into_inner();
+        Ok(Self { requests, responses })
+    }
+
+    /// Sends `request`, and returns the response together with the stream. Takes `self` by value so that cancellation
+    /// drops the stream; otherwise a late response would be matched to the next request.
+    pub(super) async fn exchange(
+        mut self,
+        request: wire::AppendEntriesRequest,
+    ) -> Result<(wire::AppendEntriesResponse, Self), Status> {
+        // If the send fails, reading the stream yields the actual error.
+        let sent = self.requests.send(request).await;
+        match self.responses.message().await? {
+            Some(response) if sent.is_ok() => Ok((response, self)),
+            _ => Err(Status::unavailable("the follower closed the append stream")),
+        }
+    }
 }
 
 #[cfg(test)]
