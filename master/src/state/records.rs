@@ -26,7 +26,7 @@ pub struct SessionRecord {
     /// The time at which the session was opened, in milliseconds since 1970. Informational only.
     #[prost(uint64, tag = "3")]
     pub opened_at_ms: u64,
-    /// The session timeout that the client was given. 0 if a format 1 master opened the session.
+    /// The session timeout that the client was given. 0 if a master of b327958 opened the session.
     #[prost(uint64, tag = "4")]
     pub timeout_ms: u64,
     /// The certificate name of the client, which is the only identity that may use the session. Empty if the client was
@@ -111,8 +111,8 @@ pub struct RefusalRecord {
 /// The blobs that one command marked deleted.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub(crate) struct DeletedRecord {
-    /// The blob id, if exactly one blob was deleted. Otherwise empty, so that a format 1 master leaves the record to a
-    /// newer master.
+    /// The blob id, if exactly one blob was deleted. Otherwise empty, so that a master of b327958 leaves the record to
+    /// a newer master.
     #[prost(bytes = "bytes", tag = "1")]
     pub blob: Bytes,
     /// The blob ids, if several blobs were deleted.

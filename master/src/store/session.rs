@@ -107,7 +107,7 @@ impl StoreSession {
     }
 
     /// Requires that no record under `prefix` is created, changed or deleted before the commit. `records` must be all
-    /// records that the view has under it. The state must have format 4.
+    /// records that the view has under it. Needs state format 4.
     pub fn require_prefix(&mut self, prefix: Bytes, records: impl ExactSizeIterator<Item = (Bytes, u64)>) {
         let expected = Expected::PrefixUnchanged { records: records.len() as u64, since: self.view.applied_index() };
         self.read.get_mut().extend(records.map(|(key, version)| (key, Some(version))));

@@ -90,7 +90,7 @@ impl Authority {
         Ok(format!("{}{}{}", certificate.pem(), key.serialize_pem(), self.trusted))
     }
 
-    /// Creates an authority with the fixed name that format 2 releases used.
+    /// Creates an authority with the fixed name that release 7cf1506 used.
     #[cfg(test)]
     pub(super) fn create_legacy() -> Self {
         Self::create_named(|_| super::authority_certificate::NAME_PREFIX.to_owned()).unwrap()

@@ -6,7 +6,7 @@ use super::AuthorityError;
 use super::pem_file::{read_secret, read_text};
 use super::pem_sections::{PemSections, Section};
 
-/// Prefix of every authority's name. Authorities created by format 2 releases have exactly this name.
+/// Prefix of every authority's name. Authorities created by release 7cf1506 have exactly this name.
 pub(super) const NAME_PREFIX: &str = "Cairn authority";
 /// Number of hexadecimal digits in an authority's id.
 const ID_DIGITS: usize = 16;

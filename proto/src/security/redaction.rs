@@ -3,7 +3,7 @@
 use super::pem_sections::is_base64;
 
 const HIDDEN: &str = "<hidden>";
-/// Start and end markers of text that is always secret. Format 2 releases logged unparsable keys as lists of bytes.
+/// Start and end markers of text that is always secret. Release 7cf1506 logged unparsable keys as lists of bytes.
 const SECRET_SPANS: [(&str, &str); 2] = [("PRIVATE KEY-----", "-----END"), ("illegal section start: [", "]")];
 /// Longest span that is hidden; more than any private key needs. An end mark further away belongs to other text.
 const SPAN_LIMIT_BYTES: usize = 8 << 10;

@@ -44,7 +44,7 @@ impl Rejection {
         Self::find(&error).map_or(error, |rejection| io::Error::new(io::ErrorKind::PermissionDenied, rejection))
     }
 
-    /// Classifies a TLS error. Format 2 authorities all share one name, so a foreign one appears as a bad signature.
+    /// Classifies a TLS error. Authorities of 7cf1506 all share one name, so a foreign one appears as a bad signature.
     fn from_tls_error(error: &rustls::Error) -> Option<Self> {
         match error {
             rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature) => {

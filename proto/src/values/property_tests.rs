@@ -81,7 +81,7 @@ proptest! {
         prop_assert_eq!((layout.data(), layout.code()), (data, code));
     }
 
-    /// Format 1 and 2 releases parsed configuration files directly with these two libraries.
+    /// Releases up to 7cf1506 parsed configuration files directly with these two libraries.
     #[test]
     fn accepted_input_matches_bytesize_and_humantime(text in noise()) {
         for parsed in [size(&text), capacity(&text), bandwidth(&text)] {

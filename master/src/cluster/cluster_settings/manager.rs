@@ -18,12 +18,12 @@ use crate::store::StoreSession;
 /// The setting `history` of a new cluster. An upgraded cluster keeps no history until the setting is set.
 const DEFAULT_HISTORY: Duration = Duration::from_hours(24);
 
-/// Initializes each unset cluster setting from `configured`, or else from its default. In a new or format 1 cluster,
-/// all settings are unset. On success, the record is durable on a majority of masters.
+/// Initializes each unset cluster setting from `configured`, or else from its default. In a new cluster or one of
+/// b327958, all settings are unset. On success, the record is durable on a majority of masters.
 pub(crate) async fn initialize_settings(ledger: &Ledger, configured: &wire::ClusterSettings) -> Result<(), Failure> {
     let plan = |session: &mut StoreSession| {
         let recorded = State(session).message::<wire::ClusterSettings>(keys::SETTINGS)?.map(|found| found.record);
-        // A format 1 cluster has no settings either, but it has nodes.
+        // A cluster of b327958 has no settings either, but it has nodes.
         let is_new = recorded.is_none() && State(session).page(keys::NODES, keys::NODES, 1)?.is_empty();
         let history_ms = is_new.then(|| whole_ms(DEFAULT_HISTORY));
         let defaults =

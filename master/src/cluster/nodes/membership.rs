@@ -258,7 +258,7 @@ impl Nodes {
         let response = self.orders.get_stats(&node, health.known_version(), self.timing.suspect).await;
         match &response {
             Ok(response) => self.orders.guard().compare(&node.name, response.told.as_ref()),
-            // A format 1 node refuses a stale epoch instead of reporting its state mark.
+            // A node of b327958 refuses a stale epoch instead of reporting its state mark.
             Err(NodeCommandError::Refused(WireRefusal::Refused(Refusal::StaleOrder { .. }))) => {
                 self.orders.guard().notice(&node.name, 0);
             }

@@ -70,7 +70,7 @@ pub(crate) struct ReplaceRequest {
     pub avoid: AvoidedNodes,
     /// Whether the replaced node is intact, so that only a node that improves the spread is wanted.
     pub moves_chunk: bool,
-    /// The boot ids of the nodes when they received cells. Empty for format 1 clients.
+    /// The boot ids of the nodes when they received cells. Empty for clients of b327958.
     pub boots: Vec<BootId>,
 }
 

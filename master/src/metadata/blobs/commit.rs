@@ -50,7 +50,7 @@ pub(crate) struct CommitContext {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct CommitPermissions {
     /// Whether reused segments must belong to the key's current blob or to the request's sources. Set for senders with
-    /// restricted read access. Other senders may omit the sources, as format 1 clients do.
+    /// restricted read access. Other senders may omit the sources, as clients of b327958 do.
     pub requires_source: bool,
     /// Whether the sender may overwrite an existing key.
     pub may_replace: bool,

@@ -112,7 +112,7 @@ impl RollbackGuard {
         }
     }
 
-    /// Flags this state as older than the state that `node` has seen. `told_index` is 0 for a format 1 node, which
+    /// Flags this state as older than the state that `node` has seen. `told_index` is 0 for a node of b327958, which
     /// reports no mark.
     pub fn notice(&self, node: &str, told_index: u64) {
         let mut older = self.older.lock();

@@ -85,7 +85,7 @@ pub(crate) fn start_sample(sample: &str, options: ClusterOptions) -> DevCluster 
 }
 
 /// Starts a sample cluster, checks its files, and checks that it accepts changes. Each sample is an archived dev
-/// cluster with the checksums and attributes of its files and, since format 2, their inode numbers.
+/// cluster with the checksums and attributes of its files and, since 7cf1506, their inode numbers.
 fn check_sample(format: u32, name: &str) {
     let sample = &format!("formats/{format}/{name}");
     let devices = if format >= 2 { 2 } else { 1 };

@@ -76,8 +76,8 @@ impl Cluster<'_> {
     #[track_caller]
     fn switch_binary(&self, daemon: &str, program: &Path) {
         let mut started = self.restart(daemon, program);
-        // Format 1 masters keep a node suspect if it responds to a heartbeat before it joins. The guide's workaround is
-        // another restart.
+        // Masters of b327958 keep a node suspect if it responds to a heartbeat before it joins. The guide's workaround
+        // is another restart.
         let has_earlier_masters = daemon.starts_with("node") && program == cairn_binary();
         if has_earlier_masters && started.code() == Some(NOT_READY) {
             started = self.restart(daemon, program);

@@ -17,7 +17,7 @@ fn id(number: u8) -> NodeId {
     NodeId::from_bytes([number; 16])
 }
 
-/// Requests a replacement for the first node without boot ids, as format 1 clients do.
+/// Requests a replacement for the first node without boot ids, as clients of b327958 do.
 async fn replace(
     world: &TestCluster,
     session: SessionId,
@@ -123,7 +123,7 @@ async fn restarted_node_can_replace_itself() {
     let refused = refusal(replace(&world, session, &opened).await);
     assert!(
         matches!(refused, Refusal::TooFewNodes { .. }),
-        "a format 1 client must not get the same node twice: {refused}"
+        "a client of b327958 must not get the same node twice: {refused}"
     );
 }
 
