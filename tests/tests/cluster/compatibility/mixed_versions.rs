@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use cairn_tests::binary::{cairn_binary, profile_directory};
 use cairn_tests::workload::{self, SourceFile};
-use cairn_tests::{CommandOutput, StopOnDrop, fuse};
+use cairn_tests::{CommandOutput, StopOnDrop, fuse, wait};
 
 /// The release that wrote `formats/1`.
 const EARLIER_RELEASE: &str = "b327958";
-/// Environment variable with the path of a prebuilt binary of that release.
+/// Environment variable with the path of the binary to use instead. `make compat` names the previous release.
 const EARLIER_BINARY_VARIABLE: &str = "CAIRN_OTHER";
 const BUILD_DEADLINE: Duration = Duration::from_hours(1);
 const DEADLINE: Duration = Duration::from_mins(3);
@@ -86,6 +86,17 @@ impl Cluster<'_> {
         self.run(&cairn_binary(), &["ready", "--wait", "--timeout", "60s"]).expect_success();
     }
 
+    /// Waits until `status` shows the version of `program` for every daemon.
+    fn wait_for_version(&self, program: &Path) {
+        let line = self.run(program, &["--version"]).expect_success().text();
+        let version = line.trim().strip_prefix("cairn ").unwrap();
+        wait::until_true(&format!("all daemons report {version}"), DEADLINE, || {
+            let status: serde_json::Value = self.run(program, &["status", "--json"]).json();
+            let mut daemons = ["masters", "nodes"].into_iter().flat_map(|kind| status[kind].as_array().unwrap());
+            daemons.all(|daemon| daemon["version"] == version)
+        });
+    }
+
     fn get(&self, program: &Path, file: &SourceFile) {
         let copy = self.dir.join(format!("got-{}", file.name));
         self.run(program, &["get", &file.name, copy.to_str().unwrap()]).expect_success();
@@ -126,6 +137,7 @@ fn rolling_upgrade_and_downgrade_succeed_under_load() {
         let stopping = StopOnDrop(&stop);
         let switch_all = |program: &Path| names.iter().for_each(|name| cluster.switch_binary(name, program));
         switch_all(&now);
+        cluster.wait_for_version(&now);
         fuse::notice("all daemons are upgraded");
         switch_all(&earlier);
         drop(stopping);
