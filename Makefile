@@ -3,6 +3,9 @@
 # Build outside the checkout, so that all checkouts share one slow RocksDB build.
 export CARGO_TARGET_DIR ?= $(HOME)/.cache/cairn/target
 
+# `cairn --version` and `cairn status` show this commit.
+export CAIRN_COMMIT ?= $(shell git --git-dir=.git rev-parse --short=7 HEAD 2>/dev/null)
+
 # The wrapper builds RocksDB once and makes cargo link that shared copy.
 CARGO := .setup/rocksdb cargo
 

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use cairn_proto::VERSION;
+use cairn_proto::build_version;
 use cairn_proto::security::redact;
 use clap::{Args, Subcommand};
 use tokio::process::Command;
@@ -104,7 +104,7 @@ impl BundleArguments {
 
     async fn collect(&self, bundle: &mut Bundle) -> io::Result<()> {
         let program = std::env::current_exe()?;
-        bundle.add("version.txt", VERSION.as_bytes())?;
+        bundle.add("version.txt", build_version().as_bytes())?;
         for arguments in STATUS_COMMANDS {
             let mut command = Command::new(&program);
             command.args(arguments).args(self.cluster.to_arguments());

@@ -49,7 +49,7 @@ use output::ExitStatus;
 /// Data goes to standard output, messages to standard error. Exit codes: 0 success, 1 failure, 2 usage error, 3 not
 /// found, 4 already exists, 5 degraded or not ready, 6 cluster unreachable.
 #[derive(Debug, Parser)]
-#[command(name = "cairn", version, propagate_version = true)]
+#[command(name = "cairn", version = cairn_proto::build_version(), propagate_version = true)]
 #[command(after_help = "Examples:\n  cairn dev --daemon\n  cairn put photo.jpg\n  cairn status")]
 struct Arguments {
     #[command(subcommand)]

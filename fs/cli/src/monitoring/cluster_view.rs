@@ -1,7 +1,7 @@
 use bytes::Bytes;
 use cairn_client::ClientError;
 use cairn_master::clock::{SystemClock, WallClock};
-use cairn_proto::VERSION;
+use cairn_proto::build_version;
 use cairn_proto::wire::{GetHealStatusResponse, GetStatusResponse, LeaderLease, MasterStatus, NamedNodeEvent};
 use serde::Serialize;
 
@@ -97,7 +97,7 @@ impl ClusterView {
             health,
             at_ms: SystemClock.unix_ms(),
             master: local.name.to_owned(),
-            version: VERSION,
+            version: build_version(),
             trouble,
             masters: sort_by_name(masters.into_iter().map(MasterLine::from), MasterLine::name),
             lease: local.lease.map(|lease| Lease { epoch: lease.epoch, term: local.term, since_ms: lease.start_at_ms }),
