@@ -44,7 +44,7 @@ impl LastSeenState {
     /// same election becomes durable with the next synced write, and thus before any chunk started later is sealed.
     pub(crate) async fn update(&self, mark: wire::StateMark) -> Result<(), Refusal> {
         if mark.election.len() != ELECTION_ID_BYTES {
-            return Err(Refusal::InvalidRequest { why: "the election id must be 16 bytes long".to_owned() });
+            return Err(Refusal::invalid("the election id must be 16 bytes long"));
         }
         let mut latest = self.latest.lock().await;
         let is_same_election = latest.as_ref().is_some_and(|latest| latest.election == mark.election);

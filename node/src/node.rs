@@ -195,5 +195,5 @@ impl Node {
 }
 
 fn parse_header(order: Option<wire::Order>) -> Result<CommandHeader, Refusal> {
-    order.ok_or_else(|| Refusal::InvalidRequest { why: "the request has no `order` field".to_owned() })?.try_into()
+    order.ok_or_else(|| Refusal::invalid("the request has no `order` field"))?.try_into()
 }

@@ -55,12 +55,10 @@ pub use crate::compat::{KEPT_CONTENTS_LIMIT_BYTES, KeptContents};
 
 /// Returns the error for a missing required field.
 pub(crate) fn missing(field: &str) -> Refusal {
-    Refusal::InvalidRequest { why: format!("missing field: {field}") }
+    Refusal::invalid(format!("missing field: {field}"))
 }
 
 /// Converts a digest field to an array. Fails unless it has exactly 32 bytes.
 pub(crate) fn digest(field: &str, bytes: &[u8]) -> Result<[u8; 32], Refusal> {
-    bytes
-        .try_into()
-        .map_err(|_| Refusal::InvalidRequest { why: format!("{field} must be 32 bytes long, got {}", bytes.len()) })
+    bytes.try_into().map_err(|_| Refusal::invalid(format!("{field} must be 32 bytes long, got {}", bytes.len())))
 }

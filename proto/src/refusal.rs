@@ -243,6 +243,11 @@ impl RefusalCause {
 }
 
 impl Refusal {
+    /// Returns the refusal of a malformed request.
+    pub fn invalid(why: impl Into<String>) -> Self {
+        Self::InvalidRequest { why: why.into() }
+    }
+
     /// Returns the refusal of a write that must wait for space. Clients of all releases retry it.
     #[must_use]
     pub fn freeing_space() -> Self {

@@ -6,7 +6,7 @@ use cairn_proto::{Refusal, VALUE_LIMIT_BYTES, wire};
 
 use crate::state::failure::Failure;
 use crate::state::keys;
-use crate::state::ledger::{Ledger, RequestId};
+use crate::state::ledger::{Ledger, RequestId, stopping};
 use crate::store::{Expected, StoreSession, View};
 
 #[cfg(test)]
@@ -38,7 +38,7 @@ impl KeyValueManager {
     pub(crate) async fn list(&self, request: wire::ListValuesRequest) -> Result<wire::ListValuesResponse, Failure> {
         let view = self.ledger.linearizable_view().await?;
         let page = tokio::task::spawn_blocking(move || list_page(view.as_ref(), &request)).await;
-        page.map_err(|_| Refusal::NotReady { why: "this master is stopping".to_owned() })?
+        page.map_err(|_| stopping())?
     }
 
     /// Sets the value of a key.

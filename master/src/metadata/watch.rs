@@ -165,7 +165,7 @@ impl TryFrom<wire::WatchRequest> for WatchRequest {
     type Error = Refusal;
 
     fn try_from(request: wire::WatchRequest) -> Result<Self, Refusal> {
-        let invalid = |error| Refusal::InvalidRequest { why: format!("invalid pattern: {error}") };
+        let invalid = |error| Refusal::invalid(format!("invalid pattern: {error}"));
         Ok(Self {
             pattern: Pattern::new(&request.pattern).map_err(invalid)?,
             after: request.after_index,

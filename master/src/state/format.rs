@@ -71,7 +71,7 @@ impl Format {
         if !is_supported && !self.is_allowed(&State(session))? {
             let why = |verb| format!("{feature} {verb} support from all masters; start and upgrade them");
             return Err(Failure::from(match self {
-                Self::Pages => Refusal::InvalidRequest { why: why("needs") },
+                Self::Pages => Refusal::invalid(why("needs")),
                 _ => Refusal::GroupRefused { why: why("need") },
             }));
         }

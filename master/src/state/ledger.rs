@@ -302,6 +302,6 @@ impl Ledger {
     }
 }
 
-fn stopping() -> Refusal {
+pub(crate) fn stopping() -> Refusal {
     Refusal::NotReady { why: "this master is stopping".to_owned() }
 }

@@ -34,8 +34,7 @@ impl TryFrom<wire::ClusterSettings> for ClusterSettings {
     type Error = Refusal;
 
     fn try_from(settings: wire::ClusterSettings) -> Result<Self, Refusal> {
-        let missing =
-            || Refusal::InvalidRequest { why: "a cluster setting is missing or has an unknown value".to_owned() };
+        let missing = || Refusal::invalid("a cluster setting is missing or has an unknown value");
         let layout = wire::Layout {
             data: settings.data.ok_or_else(missing)?,
             code: settings.code.ok_or_else(missing)?,

@@ -161,7 +161,7 @@ async fn blocking<T: Send + 'static>(
 }
 
 fn invalid(why: &str) -> Status {
-    Refusal::InvalidRequest { why: why.to_owned() }.into()
+    Refusal::invalid(why.to_owned()).into()
 }
 
 fn refuse(error: RequestError) -> Status {

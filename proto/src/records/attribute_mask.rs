@@ -59,9 +59,7 @@ impl AttributeMask {
     pub fn from_wire(bits: Option<u32>) -> Result<Self, Refusal> {
         match bits.map_or(Self::ALL, Self) {
             mask if mask.without(Self::ALL) == Self::NONE => Ok(mask),
-            Self(bits) => {
-                Err(Refusal::InvalidRequest { why: format!("the attribute mask {bits:#x} has unknown bits") })
-            }
+            Self(bits) => Err(Refusal::invalid(format!("the attribute mask {bits:#x} has unknown bits"))),
         }
     }
 }

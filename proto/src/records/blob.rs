@@ -108,9 +108,7 @@ impl TryFrom<wire::Extent> for Extent {
 
     fn try_from(extent: wire::Extent) -> Result<Self, Refusal> {
         if extent.rows == 0 || extent.length_bytes == 0 {
-            return Err(Refusal::InvalidRequest {
-                why: "an extent must have at least one row and one byte".to_owned(),
-            });
+            return Err(Refusal::invalid("an extent must have at least one row and one byte"));
         }
         Ok(Self {
             segment: SegmentId::from_wire_opt(&extent.segment)?.unwrap_or(NO_SEGMENT),

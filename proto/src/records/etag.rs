@@ -49,7 +49,7 @@ impl From<ETag> for wire::EntityTag {
 }
 
 fn invalid() -> Refusal {
-    Refusal::InvalidRequest { why: format!("an ETag must have a hash of 16 bytes and at most {} parts", u16::MAX) }
+    Refusal::invalid(format!("an ETag must have a hash of 16 bytes and at most {} parts", u16::MAX))
 }
 
 #[cfg(test)]

@@ -119,7 +119,7 @@ impl TryFrom<wire::ExtentPage> for ExtentPage {
 
     fn try_from(page: wire::ExtentPage) -> Result<Self, Refusal> {
         let (id, count) = (PageId::from_wire(&page.id)?, page.extents.len());
-        let invalid = |why: String| Refusal::InvalidRequest { why: format!("invalid extent page {id}: {why}") };
+        let invalid = |why: String| Refusal::invalid(format!("invalid extent page {id}: {why}"));
         if !(1..=PAGE_EXTENTS_LIMIT).contains(&count) {
             return Err(invalid(format!("it has {count} extents, but must have 1 to {PAGE_EXTENTS_LIMIT}")));
         }

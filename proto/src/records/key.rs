@@ -146,9 +146,7 @@ impl TryFrom<wire::Attributes> for Attributes {
 
     fn try_from(attributes: wire::Attributes) -> Result<Self, Refusal> {
         if attributes.mtime_nanoseconds >= 1_000_000_000 {
-            return Err(Refusal::InvalidRequest {
-                why: "the nanosecond part of mtime must be below 1000000000".to_owned(),
-            });
+            return Err(Refusal::invalid("the nanosecond part of mtime must be below 1000000000"));
         }
         let unchecked = Self {
             mode: attributes.mode,

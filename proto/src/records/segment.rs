@@ -105,14 +105,12 @@ impl TryFrom<wire::Segment> for Segment {
         let layout = segment.layout.ok_or_else(|| missing("segment layout"))?;
         let chunks = segment.chunks.into_iter().map(Chunk::try_from).collect::<Result<Vec<_>, _>>()?;
         if chunks.len() as u64 != u64::from(layout.data) + u64::from(layout.code) {
-            return Err(Refusal::InvalidRequest {
-                why: format!(
-                    "wrong number of chunks in segment: got {} for layout {}+{}",
-                    chunks.len(),
-                    layout.data,
-                    layout.code
-                ),
-            });
+            return Err(Refusal::invalid(format!(
+                "wrong number of chunks in segment: got {} for layout {}+{}",
+                chunks.len(),
+                layout.data,
+                layout.code
+            )));
         }
         let contents = InlineData::from_wire(segment.contents, segment.contents_crc32c)?;
         if let Some(contents) = &contents {
@@ -202,10 +200,10 @@ impl InlineData {
         }
         let length = bytes.len();
         let contents = Self::new(bytes).ok_or_else(|| {
-            invalid(format!("inline data of {length} bytes exceeds the limit of {INLINE_DATA_LIMIT_BYTES}"))
+            Refusal::invalid(format!("inline data of {length} bytes exceeds the limit of {INLINE_DATA_LIMIT_BYTES}"))
         })?;
         if contents.crc32c != crc32c {
-            return Err(invalid(format!(
+            return Err(Refusal::invalid(format!(
                 "inline data checksum mismatch: computed {:08x}, expected {crc32c:08x}",
                 contents.crc32c
             )));
@@ -216,10 +214,6 @@ impl InlineData {
     pub(super) fn to_wire(contents: Option<&Self>) -> (Bytes, u32) {
         contents.map_or_else(Default::default, |contents| (contents.bytes.clone(), contents.crc32c))
     }
-}
-
-fn invalid(why: String) -> Refusal {
-    Refusal::InvalidRequest { why }
 }
 
 #[cfg(test)]

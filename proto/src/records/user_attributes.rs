@@ -150,8 +150,7 @@ impl UserAttributes {
 
     /// Decodes and validates the output of [`Self::encode`].
     pub fn decode(stored: &[u8]) -> Result<Self, Refusal> {
-        let invalid =
-            |error| Refusal::InvalidRequest { why: format!("cannot decode the extended attributes: {error}") };
+        let invalid = |error| Refusal::invalid(format!("cannot decode the extended attributes: {error}"));
         wire::UserAttributes::decode(stored).map_err(invalid)?.try_into()
     }
 }

@@ -54,21 +54,19 @@ fn validate_node(joining: wire::NodeInfo) -> Result<Node, Refusal> {
     for text in texts {
         if text.is_empty() || text.len() > NODE_TEXT_LIMIT_BYTES {
             let why = format!("a node's name, address and labels must each be 1 to {NODE_TEXT_LIMIT_BYTES} bytes long");
-            return Err(invalid(why));
+            return Err(Refusal::invalid(why));
         }
     }
     if node.locality.len() > NODE_LIST_LIMIT || node.devices.len() > NODE_LIST_LIMIT {
-        return Err(invalid(format!("a node can have at most {NODE_LIST_LIMIT} labels and {NODE_LIST_LIMIT} devices")));
+        return Err(Refusal::invalid(format!(
+            "a node can have at most {NODE_LIST_LIMIT} labels and {NODE_LIST_LIMIT} devices"
+        )));
     }
     let port_given = node.address.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok());
     if !port_given {
-        return Err(invalid(format!("invalid node address {:?}; use host:port", node.address)));
+        return Err(Refusal::invalid(format!("invalid node address {:?}; use host:port", node.address)));
     }
     Ok(node)
-}
-
-fn invalid(why: String) -> Refusal {
-    Refusal::InvalidRequest { why }
 }
 
 #[cfg(test)]

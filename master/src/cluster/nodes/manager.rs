@@ -298,7 +298,7 @@ impl Nodes {
     /// Allows a session to write to a node, unless it is already admitted, and returns the node's boot id. After a
     /// failure, the node receives no new chunks until it responds to a heartbeat.
     pub async fn admit(&self, session: SessionId, id: NodeId) -> Result<BootId, NodeCommandError> {
-        let gone = || NodeCommandError::Refused(Refusal::InvalidRequest { why: format!("unknown node {id}") }.into());
+        let gone = || NodeCommandError::Refused(Refusal::invalid(format!("unknown node {id}")).into());
         let member = self.table.get(id).ok_or_else(gone)?;
         if self.admissions.has(session, id, member.boot()) {
             return Ok(member.boot());
@@ -589,7 +589,7 @@ impl Nodes {
     pub fn events(&self, id: NodeId) -> Result<Vec<NodeEvent>, Failure> {
         let view = self.ledger.view()?;
         let state = State(view.as_ref());
-        state.node(id)?.ok_or_else(|| Refusal::InvalidRequest { why: format!("unknown node {id}") })?;
+        state.node(id)?.ok_or_else(|| Refusal::invalid(format!("unknown node {id}")))?;
         Ok(EventLog::read(state, id)?.into_events())
     }
 

@@ -140,7 +140,7 @@ impl Nodes {
 
     async fn apply_intent(&self, id: NodeId, intent: Intent) -> Result<wire::NodeInfo, Failure> {
         loop {
-            let unknown = || Refusal::InvalidRequest { why: format!("unknown node {id}") };
+            let unknown = || Refusal::invalid(format!("unknown node {id}"));
             let recorded = self.read_record(id)?.ok_or_else(unknown)?;
             let node = decide_intent(&recorded.record, intent, self.clock.unix_ms())?;
             if node != recorded.record {

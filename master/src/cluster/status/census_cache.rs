@@ -14,7 +14,7 @@ use crate::clock::Clock;
 use crate::cluster::nodes::{HOST_LABEL, Nodes, labelled_host};
 use crate::state::State;
 use crate::state::failure::Failure;
-use crate::state::ledger::Ledger;
+use crate::state::ledger::{Ledger, stopping};
 
 /// Minimum pause between censuses, as a multiple of the last one's duration. Counting thus uses at most a fifth of one
 /// thread.
@@ -90,7 +90,7 @@ impl CensusCache {
         let compute_lock = Arc::clone(&self.compute_lock).lock_owned().await;
         match self.last() {
             CachedCensus::Fresh(census) | CachedCensus::Stale(census) => Ok(census),
-            CachedCensus::Unusable => self.spawn_census(compute_lock).await.map_err(|_| stopping_refusal())?,
+            CachedCensus::Unusable => self.spawn_census(compute_lock).await.map_err(|_| stopping())?,
         }
     }
 
@@ -121,7 +121,7 @@ impl CensusCache {
         let view = self.ledger.view()?;
         let (domains, absent) = (self.domains(), self.nodes.absent_chunks().clone());
         let counting = tokio::task::spawn_blocking(move || compute_census(&State(view.as_ref()), &domains, &absent));
-        let census = counting.await.map_err(|_| stopping_refusal())??;
+        let census = counting.await.map_err(|_| stopping())??;
         let at = self.clock.now();
         *self.last.lock() = Some(TimedCensus { census: census.clone(), at, cost: at.saturating_duration_since(start) });
         Ok(census)
@@ -140,8 +140,4 @@ impl CensusCache {
         }
         domains
     }
-}
-
-fn stopping_refusal() -> Refusal {
-    Refusal::NotReady { why: "this master is stopping".to_owned() }
 }

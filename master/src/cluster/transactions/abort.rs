@@ -35,7 +35,7 @@ impl TryFrom<wire::AbortTransactionRequest> for AbortRequest {
     type Error = Refusal;
 
     fn try_from(request: wire::AbortTransactionRequest) -> Result<Self, Refusal> {
-        let invalid = |why: &str| Refusal::InvalidRequest { why: why.to_owned() };
+        let invalid = |why: &str| Refusal::invalid(why.to_owned());
         if request.nodes.len() > NODES_LIMIT {
             return Err(invalid("the abort request lists too many nodes"));
         }

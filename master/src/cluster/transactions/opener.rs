@@ -121,7 +121,7 @@ impl TransactionOpener {
         layout: &Layout,
     ) -> Result<wire::OpenedSegment, Failure> {
         let BeginOutcome::New(claim) = self.table.begin(id, &request.key, false)? else {
-            return Err(Refusal::InvalidRequest { why: format!("transaction {id} is already open") }.into());
+            return Err(Refusal::invalid(format!("transaction {id} is already open")).into());
         };
         let placed = self.place_segment(request, layout).await?;
         claim.finish(self.new_transaction(&request.key, layout, &placed)?);
@@ -310,7 +310,7 @@ impl TransactionOpener {
             let info = self.target_info(Some((node, boot)))?;
             let place = self.nodes.table().get(node).map(|member| member.place());
             if place.is_none_or(|place| !self.table.add_place(transaction, request.open.segment, place)) {
-                return Err(Refusal::InvalidRequest { why: format!("transaction {transaction} is not open") }.into());
+                return Err(Refusal::invalid(format!("transaction {transaction} is not open")).into());
             }
             return Ok(info);
         }
@@ -364,6 +364,6 @@ fn previous_response(
 ) -> Result<wire::OpenTransactionResponse, Refusal> {
     match open.response {
         Some(response) if open.key == *key => Ok(response),
-        _ => Err(Refusal::InvalidRequest { why: format!("transaction {id} is already open") }),
+        _ => Err(Refusal::invalid(format!("transaction {id} is already open"))),
     }
 }

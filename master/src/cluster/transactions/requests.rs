@@ -37,7 +37,7 @@ impl TryFrom<wire::OpenTransactionRequest> for OpenRequest {
     type Error = Refusal;
 
     fn try_from(request: wire::OpenTransactionRequest) -> Result<Self, Refusal> {
-        let invalid = |why: &str| Refusal::InvalidRequest { why: why.to_owned() };
+        let invalid = |why: &str| Refusal::invalid(why.to_owned());
         if request.avoid_nodes.len() > MAX_AVOIDED_NODES {
             return Err(invalid("the request lists too many nodes to avoid"));
         }
@@ -78,7 +78,7 @@ impl TryFrom<wire::ReplaceTargetRequest> for ReplaceRequest {
     type Error = Refusal;
 
     fn try_from(request: wire::ReplaceTargetRequest) -> Result<Self, Refusal> {
-        let invalid = |why: &str| Refusal::InvalidRequest { why: why.to_owned() };
+        let invalid = |why: &str| Refusal::invalid(why.to_owned());
         let is_too_long = request.kept_nodes.len().max(request.avoid_nodes.len()) > MAX_AVOIDED_NODES;
         if is_too_long || request.boots.len() > NODES_LIMIT {
             return Err(invalid("the replacement request lists too many nodes"));

@@ -37,13 +37,11 @@ impl TransactionReport {
     /// Validates the transactions in a heartbeat of `session`.
     pub(crate) fn parse_all(session: SessionId, named: Vec<wire::OpenTransactionState>) -> Result<Vec<Self>, Refusal> {
         if named.len() > MAX_REPORTED_TRANSACTIONS {
-            return Err(Refusal::InvalidRequest { why: "the heartbeat reports too many open transactions".to_owned() });
+            return Err(Refusal::invalid("the heartbeat reports too many open transactions"));
         }
         let named = named.into_iter().map(Self::try_from).collect::<Result<Vec<_>, _>>()?;
         match named.iter().find(|named| named.id.session != session) {
-            Some(other) => {
-                Err(Refusal::InvalidRequest { why: format!("transaction {} belongs to another session", other.id) })
-            }
+            Some(other) => Err(Refusal::invalid(format!("transaction {} belongs to another session", other.id))),
             None => Ok(named),
         }
     }
@@ -53,9 +51,9 @@ impl TryFrom<wire::OpenTransactionState> for TransactionReport {
     type Error = Refusal;
 
     fn try_from(named: wire::OpenTransactionState) -> Result<Self, Refusal> {
-        let missing = || Refusal::InvalidRequest { why: "the transaction id is missing".to_owned() };
+        let missing = || Refusal::invalid("the transaction id is missing");
         if named.nodes.len() > NODES_LIMIT {
-            return Err(Refusal::InvalidRequest { why: format!("a transaction lists more than {NODES_LIMIT} nodes") });
+            return Err(Refusal::invalid(format!("a transaction lists more than {NODES_LIMIT} nodes")));
         }
         let nodes = named.nodes.iter().filter(|id| !id.is_empty()).map(|id| NodeId::from_wire(id));
         Ok(Self {

@@ -19,7 +19,7 @@ use crate::cluster::status::{CensusCache, ChunkTotals};
 use crate::maintenance::jobs::Repair;
 use crate::state::failure::{Failure, StateError};
 use crate::state::keys;
-use crate::state::ledger::Ledger;
+use crate::state::ledger::{Ledger, stopping};
 use crate::state::{State, decode_blob, decode_segment};
 
 /// Handles administrative requests for storage nodes while this master is elected.
@@ -48,7 +48,7 @@ impl NodeAdministration {
     }
 
     fn member(&self, id: NodeId) -> Result<Member, Refusal> {
-        self.nodes.table().get(id).ok_or_else(|| Refusal::InvalidRequest { why: format!("unknown node {id}") })
+        self.nodes.table().get(id).ok_or_else(|| Refusal::invalid(format!("unknown node {id}")))
     }
 
     /// Lists all nodes that are not removed, with their chunk counts and drain progress.
@@ -113,7 +113,7 @@ impl NodeAdministration {
             }
             Ok::<_, StateError>(planner.finish(&layout))
         });
-        Ok(planning.await.map_err(|_| stopping_refusal())??)
+        Ok(planning.await.map_err(|_| stopping())??)
     }
 
     /// Sets a node's intended state. `maintenance` is the duration for [`NodeState::Maintenance`].
@@ -130,10 +130,9 @@ impl NodeAdministration {
             NodeState::Maintenance => Intent::Maintenance { duration: maintenance },
             NodeState::Draining => self.drain_intent(id).await?,
             _ => {
-                return Err(Refusal::InvalidRequest {
-                    why: "the intended state must be active, read-only, maintenance or draining".to_owned(),
-                }
-                .into());
+                return Err(
+                    Refusal::invalid("the intended state must be active, read-only, maintenance or draining").into()
+                );
             }
         };
         self.nodes.set_intent(id, intent).await
@@ -197,7 +196,7 @@ impl NodeAdministration {
         let counting = tokio::task::spawn_blocking(move || {
             compute_removal_cost(&State(view.as_ref()), place, &|other| others.contains(&other))
         });
-        Ok(counting.await.map_err(|_| stopping_refusal())??)
+        Ok(counting.await.map_err(|_| stopping())??)
     }
 
     /// Returns true if a write that began before the node's last record change may still be committed there: either
@@ -239,8 +238,4 @@ impl NodeAdministration {
             hindrance: blocker.map(|blocker| blocker.to_string()).unwrap_or_default(),
         })
     }
-}
-
-fn stopping_refusal() -> Refusal {
-    Refusal::NotReady { why: "this master is stopping".to_owned() }
 }

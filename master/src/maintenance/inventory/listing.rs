@@ -112,7 +112,7 @@ impl TryFrom<wire::ListedChunk> for ListedChunk {
     type Error = Refusal;
 
     fn try_from(listed: wire::ListedChunk) -> Result<Self, Refusal> {
-        let invalid = |why: &str| Refusal::InvalidRequest { why: why.to_owned() };
+        let invalid = |why: &str| Refusal::invalid(why.to_owned());
         let transaction = listed.transaction.ok_or_else(|| invalid("listed chunk has no transaction id"))?;
         let digest = listed.digest.as_ref().try_into();
         Ok(Self {

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_proto::ids::SegmentId;
+use cairn_proto::wire;
 use cairn_proto::wire::NodeState;
-use cairn_proto::{Refusal, wire};
 use futures_util::StreamExt;
 use futures_util::stream;
 use parking_lot::Mutex;
@@ -25,7 +25,7 @@ use crate::cluster::nodes::Nodes;
 use crate::cluster::status::Holdings;
 use crate::state::failure::{Failure, StateError};
 use crate::state::keys;
-use crate::state::ledger::Ledger;
+use crate::state::ledger::{Ledger, stopping};
 use crate::state::records::RebalanceRecord;
 use crate::state::{State, decode_segment, encode};
 use crate::store::StoreSession;
@@ -206,7 +206,7 @@ impl Rebalancing {
     async fn balance(&self) -> Result<Balance, Failure> {
         let view = self.ledger.view()?;
         let counting = tokio::task::spawn_blocking(move || Holdings::read(&State(view.as_ref())));
-        let stopped = |_| Refusal::NotReady { why: "this master is stopping".to_owned() };
+        let stopped = |_| stopping();
         let holdings = counting.await.map_err(stopped)??;
         let active = self.nodes.members_with_state().into_iter().filter(|(_, state)| *state == NodeState::Active);
         let mut places: Vec<_> = active.map(|(member, _)| member.place()).collect();

@@ -137,13 +137,15 @@ fn plan_put(
     let state = State(session);
     let before = access_key_record(&state, id)?;
     if before.is_none() && all_access_keys(&state)?.len() >= MAX_ACCESS_KEYS {
-        return Err(invalid(format!("the limit of {MAX_ACCESS_KEYS} access keys is reached")).into());
+        return Err(Refusal::invalid(format!("the limit of {MAX_ACCESS_KEYS} access keys is reached")).into());
     }
     key.expires_at_ms = key.expires_at_ms.or(before.as_ref().and_then(wire::AccessKey::expiry_ms));
     key.expires_at_ms = key.expiry_ms();
     if !key.disabled && key.is_expired(now_ms) {
         let (name, at) = (&key.name, format_time(key.expires_at_ms()));
-        return Err(invalid(format!("access key {name:?} expired at {at}; set a later time with --expires")).into());
+        return Err(
+            Refusal::invalid(format!("access key {name:?} expired at {at}; set a later time with --expires")).into()
+        );
     }
     let is_demoted = before.as_ref().is_some_and(is_permanent_administrator) && !is_permanent_administrator(&key);
     if is_demoted && !has_other_permanent_administrator(&state, id)? {
@@ -152,7 +154,7 @@ fn plan_put(
              --administrator",
             key.name
         );
-        return Err(invalid(why).into());
+        return Err(Refusal::invalid(why).into());
     }
     session.put(keys::access_key(id), encode(&key));
     Ok(before.is_some())
@@ -208,23 +210,21 @@ fn all_access_keys(state: &State<'_>) -> Result<Vec<wire::AccessKey>, StateError
 
 fn check(id: AccessKeyId, key: &wire::AccessKey) -> Result<(), Refusal> {
     if id == Peer::ADMINISTRATOR_KEY && !key.administrator {
-        return Err(invalid("cannot limit the rights of administrator.cairn; disable it instead".to_owned()));
+        return Err(Refusal::invalid("cannot limit the rights of administrator.cairn; disable it instead"));
     }
     if key.expires_at_ms() > EXPIRY_LIMIT_MS {
-        return Err(invalid("the expiry is after the year 9999; choose an earlier one".to_owned()));
+        return Err(Refusal::invalid("the expiry is after the year 9999; choose an earlier one"));
     }
     if key.name.is_empty() || key.name.len() > NAME_LIMIT_BYTES {
-        return Err(invalid(format!("invalid access key name: it must be 1 to {NAME_LIMIT_BYTES} bytes long")));
+        return Err(Refusal::invalid(format!(
+            "invalid access key name: it must be 1 to {NAME_LIMIT_BYTES} bytes long"
+        )));
     }
     if key.grants.len() > MAX_GRANTS || key.grants.iter().any(|grant| grant.prefix.len() > KEY_LIMIT_BYTES) {
         let why = format!(
             "too many or too long prefixes: the limit is {MAX_GRANTS} prefixes of {KEY_LIMIT_BYTES} bytes each"
         );
-        return Err(invalid(why));
+        return Err(Refusal::invalid(why));
     }
     Ok(())
-}
-
-fn invalid(why: String) -> Refusal {
-    Refusal::InvalidRequest { why }
 }

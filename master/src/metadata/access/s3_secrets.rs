@@ -19,7 +19,7 @@ const SECRET_BYTES: RangeInclusive<usize> = 16..=128;
 /// Stores the secret of an access key, or removes it if `secret` is empty.
 pub(super) fn plan_set_secret(session: &mut StoreSession, id: AccessKeyId, secret: &str) -> Result<(), Failure> {
     if access_key_record(&State(session), id)?.is_none() {
-        return Err(Refusal::InvalidRequest { why: format!("unknown access key {id}") }.into());
+        return Err(Refusal::invalid(format!("unknown access key {id}")).into());
     }
     if secret.is_empty() {
         session.delete(keys::s3_secret(id));

@@ -91,9 +91,7 @@ impl TryFrom<wire::NameChange> for NameChange {
                 ChangeKind::Attributes(request.key.try_into()?, attributes)
             }
             None => {
-                return Err(Refusal::InvalidRequest {
-                    why: "a name change must specify a deletion, a rename or new attributes".to_owned(),
-                });
+                return Err(Refusal::invalid("a name change must specify a deletion, a rename or new attributes"));
             }
         };
         let serial = (change.serial != 0).then_some(change.serial);
@@ -105,7 +103,7 @@ impl TryFrom<wire::NameChange> for NameChange {
 
 /// Validates the attributes of a request. Fails if they are missing.
 pub(super) fn required_attributes(attributes: Option<wire::Attributes>) -> Result<Attributes, Refusal> {
-    attributes.ok_or_else(|| Refusal::InvalidRequest { why: "attributes are missing".to_owned() })?.try_into()
+    attributes.ok_or_else(|| Refusal::invalid("attributes are missing"))?.try_into()
 }
 
 /// Plans `changes` in order. A refused change has no effect and is listed in the response.
@@ -131,7 +129,7 @@ pub(crate) fn plan_change_names(
             // Refuse only this change. If the batch failed, the client would retry it forever without progress.
             Err(Failure::State(StateError::Damaged(error))) => {
                 tracing::error!(%error, "cannot apply a change to a key because a record is damaged");
-                Refusal::InvalidRequest { why: error.to_string() }
+                Refusal::invalid(error.to_string())
             }
             Err(failure) => return Err(failure),
         };

@@ -110,7 +110,7 @@ pub(crate) fn plan_commit(
     let starts_file =
         entry.is_some_and(|old| !request.recodes && (!old.attributes.is_regular() || !attributes.is_regular()));
     if starts_file && request.appends {
-        return Err(invalid("cannot append: the old or the new blob is not a regular file".to_owned()).into());
+        return Err(Refusal::invalid("cannot append: the old or the new blob is not a regular file").into());
     }
     if attributes.is_symlink() {
         Format::FileTree.plan_use(session, "symbolic links")?;
@@ -175,7 +175,7 @@ fn plan_user_attributes(
 /// Returns the blobs with the same contents as the recoded blob of `old`, beginning with that blob.
 fn recoding_lineage(state: &State<'_>, request: &CommitRequest, old: &KeyEntry) -> Result<Vec<BlobId>, Failure> {
     if request.size_bytes != old.size_bytes {
-        return Err(invalid("a recoded blob must have the size of the blob that it replaces".to_owned()).into());
+        return Err(Refusal::invalid("a recoded blob must have the size of the blob that it replaces").into());
     }
     let earlier = state.blob(old.blob)?.map(|found| found.record.recoded_from).unwrap_or_default();
     Ok([old.blob].into_iter().chain(earlier).take(RECODINGS_LIMIT).collect())
@@ -188,7 +188,7 @@ pub(super) fn record_data(
     context: &CommitContext,
 ) -> Result<u64, Failure> {
     if request.sealed.as_ref().is_some_and(|(sealed, _)| !request.segments().contains(&sealed.id)) {
-        return Err(invalid("cannot seal the segment: no extent of the blob refers to it".to_owned()).into());
+        return Err(Refusal::invalid("cannot seal the segment: no extent of the blob refers to it").into());
     }
     if !request.is_paged() {
         add_uses(session, request)?;
@@ -250,7 +250,7 @@ pub(super) fn find_existing_commit(
         && pages == request.pages
         && blob.digest == request.digest;
     if !same {
-        return Err(invalid(format!("a different blob with id {} already exists", request.blob)).into());
+        return Err(Refusal::invalid(format!("a different blob with id {} already exists", request.blob)).into());
     }
     let current = state.stamped_entry(&request.key)?.filter(|current| current.entry.blob == blob.id);
     let entry = current.unwrap_or(StampedEntry::from(KeyEntry {
@@ -332,10 +332,6 @@ pub(super) fn blob_of(request: &CommitRequest, context: &CommitContext, recoded_
         renamed_to: None,
         ends_file: false,
     }
-}
-
-fn invalid(why: String) -> Refusal {
-    Refusal::InvalidRequest { why }
 }
 
 /// Under [`Overwrite::Worm`], refuses an overwrite unless `client` committed the current blob and the precondition

@@ -86,7 +86,7 @@ impl CommitRequest {
     pub(super) fn missing(&self, what: &str) -> Refusal {
         match self.precondition {
             Precondition::Blob(_) | Precondition::None => Refusal::KeyChanged { key: self.key.to_string() },
-            Precondition::Absent => Refusal::InvalidRequest { why: format!("{what} does not exist") },
+            Precondition::Absent => Refusal::invalid(format!("{what} does not exist")),
         }
     }
 }

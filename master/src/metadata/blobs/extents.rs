@@ -24,23 +24,26 @@ pub(crate) fn check_extents<S: BuildHasher>(
     let mut total: u64 = 0;
     for (index, extent) in extents.iter().enumerate() {
         let segment = if extent.is_hole() {
-            let layout = layout.ok_or_else(|| invalid(format!("extent {index} is a hole among no stored rows")))?;
+            let layout =
+                layout.ok_or_else(|| Refusal::invalid(format!("extent {index} is a hole among no stored rows")))?;
             SegmentGeometry { layout, length_bytes: extent.length_bytes }
         } else {
-            let unknown = || invalid(format!("extent {index} refers to unknown segment {}", extent.segment));
+            let unknown = || Refusal::invalid(format!("extent {index} refers to unknown segment {}", extent.segment));
             *segments.get(&extent.segment).ok_or_else(unknown)?
         };
         if layout != Some(segment.layout) {
-            return Err(invalid("the extents of a blob must all have the same layout".to_owned()));
+            return Err(Refusal::invalid("the extents of a blob must all have the same layout"));
         }
         check_extent(extent, &segment, index + 1 == extents.len())
-            .map_err(|why| invalid(format!("extent {index}: {why}")))?;
+            .map_err(|why| Refusal::invalid(format!("extent {index}: {why}")))?;
         total = total
             .checked_add(extent.length_bytes)
-            .ok_or_else(|| invalid("the total length of the extents overflows".to_owned()))?;
+            .ok_or_else(|| Refusal::invalid("the total length of the extents overflows"))?;
     }
     if total != size_bytes {
-        return Err(invalid(format!("the extents' total length {total} does not match the blob size {size_bytes}")));
+        return Err(Refusal::invalid(format!(
+            "the extents' total length {total} does not match the blob size {size_bytes}"
+        )));
     }
     Ok(layout)
 }
@@ -58,10 +61,6 @@ fn check_extent(extent: &Extent, segment: &SegmentGeometry, last: bool) -> Resul
         Some(end) if end <= segment.length_bytes => Ok(()),
         _ => Err("extends beyond the end of its segment"),
     }
-}
-
-fn invalid(why: String) -> Refusal {
-    Refusal::InvalidRequest { why }
 }
 
 #[cfg(test)]

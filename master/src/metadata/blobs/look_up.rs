@@ -33,7 +33,7 @@ impl TryFrom<wire::LookUpRequest> for LookupTarget {
             Some(wire::look_up_request::Target::Key(key)) if request.at_index == 0 => Ok(Self::Key(key.try_into()?)),
             Some(wire::look_up_request::Target::Key(key)) => Ok(Self::KeyAt(key.try_into()?, request.at_index)),
             Some(wire::look_up_request::Target::Blob(id)) => Ok(Self::Blob(BlobId::from_wire(&id)?)),
-            None => Err(Refusal::InvalidRequest { why: "the lookup specifies neither a key nor a blob".to_owned() }),
+            None => Err(Refusal::invalid("the lookup specifies neither a key nor a blob")),
         }
     }
 }
@@ -135,7 +135,7 @@ pub(crate) fn look_up(
     match scope {
         LookupScope::Unpaged if record.is_paged() => {
             let why = "the file has holes or more than 64 extents, which this client cannot read; upgrade the client";
-            return Err(Refusal::InvalidRequest { why: why.to_owned() }.into());
+            return Err(Refusal::invalid(why.to_owned()).into());
         }
         LookupScope::PagesExcept(known) if record.is_paged() => add_pages(state, &record, known, &mut result)?,
         _ => result.segments = new_segments(state, id, &record.blob.extents, &mut HashSet::new())?,

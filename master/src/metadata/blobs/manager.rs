@@ -108,10 +108,7 @@ impl Blobs {
         let excludes_namesake = request.excludes_namesake;
         let keeps_refused = request.keeps_refused;
         if keeps_refused && !before.is_empty() {
-            return Err(Refusal::InvalidRequest {
-                why: "cannot combine a refused version with other changes".to_owned(),
-            }
-            .into());
+            return Err(Refusal::invalid("cannot combine a refused version with other changes").into());
         }
         let request = CommitRequest::try_from(request)?;
         let context = self.commit_context(id, origin, self.assigned_places(&request)).await?;

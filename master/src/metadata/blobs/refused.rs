@@ -71,7 +71,7 @@ fn check_allowed(
     // `check_sources` trusts the blob that the precondition names.
     if request.precondition != Precondition::Blob(request.blob) || !request.attributes.is_regular() {
         let why = "cannot keep the version: it must be a regular file, and its precondition must name its own blob";
-        return Err(Refusal::InvalidRequest { why: why.to_owned() }.into());
+        return Err(Refusal::invalid(why.to_owned()).into());
     }
     if !rules.keeps_history || history_period(state)?.is_none_or(|period| period.is_zero()) {
         return Err(Refusal::GroupRefused { why: "the history is off".to_owned() }.into());

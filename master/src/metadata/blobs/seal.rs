@@ -26,12 +26,16 @@ pub(super) fn check_sealed(
     allowed_holes: usize,
 ) -> Result<(), Failure> {
     if segment.transaction.session != client {
-        return Err(invalid(format!("transaction {} does not belong to session {client}", segment.transaction)).into());
+        return Err(Refusal::invalid(format!(
+            "transaction {} does not belong to session {client}",
+            segment.transaction
+        ))
+        .into());
     }
     if segment.uses != 0 || segment.length_bytes == 0 || segment.length_bytes > layout.largest_length_bytes() {
         let max = layout.largest_length_bytes();
         let why = format!("cannot seal segment: `uses` must be 0 and the length between 1 and {max}");
-        return Err(invalid(why).into());
+        return Err(Refusal::invalid(why).into());
     }
     if segment.contents.is_none() {
         check_chunks(segment, layout, allowed_holes)?;
@@ -39,7 +43,11 @@ pub(super) fn check_sealed(
     let state = State(session);
     check_places(&state, segment)?;
     if state.exists(&keys::aborted(client, segment.id))? || state.exists(&keys::segment(segment.id))? {
-        return Err(invalid(format!("cannot seal segment {}: it was aborted or is already sealed", segment.id)).into());
+        return Err(Refusal::invalid(format!(
+            "cannot seal segment {}: it was aborted or is already sealed",
+            segment.id
+        ))
+        .into());
     }
     Ok(())
 }
@@ -47,11 +55,11 @@ pub(super) fn check_sealed(
 fn check_chunks(segment: &Segment, layout: &Layout, allowed_holes: usize) -> Result<(), Refusal> {
     for (index, chunk) in segment.chunks.iter().enumerate() {
         if chunk.length_bytes > CHUNK_LIMIT_BYTES || chunk.cells > chunk.length_bytes {
-            return Err(invalid(format!("chunk {index} has an impossible length or number of cells")));
+            return Err(Refusal::invalid(format!("chunk {index} has an impossible length or number of cells")));
         }
         let expected = layout.chunk_size(segment.length_bytes, index);
         if chunk.cells < expected.cells || chunk.length_bytes < expected.length_bytes {
-            return Err(invalid(format!("chunk {index} has too few cells for the segment's length")));
+            return Err(Refusal::invalid(format!("chunk {index} has too few cells for the segment's length")));
         }
     }
     let holes = segment.chunks.iter().filter(|chunk| chunk.is_hole()).count();
@@ -69,19 +77,17 @@ fn check_places(state: &State<'_>, segment: &Segment) -> Result<(), Failure> {
     let mut nodes = HashSet::new();
     for place in segment.chunks.iter().filter_map(|chunk| chunk.place) {
         if !nodes.insert(place.node) {
-            return Err(invalid(format!("cannot seal segment: two of its chunks are on node {}", place.node)).into());
+            return Err(
+                Refusal::invalid(format!("cannot seal segment: two of its chunks are on node {}", place.node)).into()
+            );
         }
         let node = state
             .node(place.node)?
             .filter(|node| node.record.intended_state != NodeState::Removed)
-            .ok_or_else(|| invalid(format!("node {} is not registered", place.node)))?;
+            .ok_or_else(|| Refusal::invalid(format!("node {} is not registered", place.node)))?;
         if node.record.incarnation != place.incarnation {
             return Err(Refusal::WrongIncarnation { current: node.record.incarnation.to_string() }.into());
         }
     }
     Ok(())
-}
-
-fn invalid(why: String) -> Refusal {
-    Refusal::InvalidRequest { why }
 }

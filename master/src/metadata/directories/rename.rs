@@ -33,7 +33,7 @@ impl TryFrom<&wire::RenameDirectoryRequest> for DirectoryRename {
             parent_file: request.parent_file,
         };
         if from != to && to.starts_with(from) {
-            return Err(Refusal::InvalidRequest { why: format!("cannot move the directory {from:?} into itself") });
+            return Err(Refusal::invalid(format!("cannot move the directory {from:?} into itself")));
         }
         Ok(checked)
     }

@@ -31,7 +31,7 @@ impl HistoryManager {
         &self,
         request: wire::ResolvePointRequest,
     ) -> Result<wire::ResolvePointResponse, Failure> {
-        let missing = || Refusal::InvalidRequest { why: "the request names no time, snapshot or index".to_owned() };
+        let missing = || Refusal::invalid("the request names no time, snapshot or index");
         let point = request.point.ok_or_else(missing)?;
         let view = self.ledger.view_at(request.min_applied_index).await?;
         resolve(&State(view.as_ref()), &point, self.clock.unix_ms())

@@ -34,7 +34,7 @@ pub(super) fn resolve(state: &State<'_>, point: &Point, now_ms: u64) -> Result<w
     };
     let index = match point {
         Point::AtMs(at_ms) if *at_ms > now_ms.saturating_add(CLOCK_SKEW_MS) => {
-            return Err(Refusal::InvalidRequest { why: "the time is in the future".to_owned() }.into());
+            return Err(Refusal::invalid("the time is in the future").into());
         }
         Point::AtMs(at_ms) => at_time(*at_ms)?,
         Point::AgoMs(ago_ms) => at_time(now_ms.saturating_sub(*ago_ms))?,

@@ -24,7 +24,7 @@ pub(super) fn requested_snapshot(request: wire::CreateSnapshotRequest, client: S
     }
     check_snapshot_name(&name)?;
     if index != 0 || !prefix.is_empty() {
-        return Err(Refusal::InvalidRequest { why: "a named snapshot cannot have a prefix or an index".to_owned() });
+        return Err(Refusal::invalid("a named snapshot cannot have a prefix or an index"));
     }
     Ok(Snapshot { name, ..Snapshot::default() })
 }

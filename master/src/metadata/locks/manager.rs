@@ -184,6 +184,6 @@ impl LockManager {
 }
 
 fn checked_target(target: Option<&wire::LockTarget>) -> Result<(u64, Key), Refusal> {
-    let target = target.ok_or_else(|| Refusal::InvalidRequest { why: "missing field: target".to_owned() })?;
+    let target = target.ok_or_else(|| Refusal::invalid("missing field: target"))?;
     Ok((target.file, Key::try_from(target.key.as_str())?))
 }

@@ -33,7 +33,7 @@ impl ConnectivityService {
             return Err(Refusal::WrongDisk { disk: meant.to_string() });
         }
         if request.nodes.len() > PROBED_NODES_LIMIT {
-            return Err(Refusal::InvalidRequest { why: format!("cannot probe more than {PROBED_NODES_LIMIT} nodes") });
+            return Err(Refusal::invalid(format!("cannot probe more than {PROBED_NODES_LIMIT} nodes")));
         }
         request.nodes.iter().map(|id| Ok(NodeId::from_wire(id)?)).collect()
     }

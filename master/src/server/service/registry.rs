@@ -16,7 +16,7 @@ impl Registry for LeaderService {
     async fn join(&self, request: Request<wire::JoinRequest>) -> RpcResult<wire::JoinResponse> {
         let request = request.into_inner();
         let cluster = ClusterId::from_wire_opt(&request.cluster).map_err(Refusal::from)?;
-        let missing = || Refusal::InvalidRequest { why: "the join request does not describe a node".to_owned() };
+        let missing = || Refusal::invalid("the join request does not describe a node");
         let node = request.node.ok_or_else(missing)?;
         let masters = addresses(self.group.as_ref());
         let change = |leader: Arc<LeaderState>| async move {
@@ -41,7 +41,7 @@ impl Registry for LeaderService {
     async fn locate(&self, request: Request<wire::LocateRequest>) -> RpcResult<wire::LocateResponse> {
         let node = NodeId::from_wire(&request.into_inner().node).map_err(Refusal::from)?;
         let read = |leader: Arc<LeaderState>| async move {
-            let unknown = || Refusal::InvalidRequest { why: format!("node {node} is not registered") };
+            let unknown = || Refusal::invalid(format!("node {node} is not registered"));
             let found = leader.nodes().info(node).ok_or_else(unknown)?;
             Ok(wire::LocateResponse { node: Some(found) })
         };

@@ -37,7 +37,7 @@ impl State<'_> {
     /// Fails with `HistoryLost` unless the state at log `index` is known for all keys that begin with `start`.
     pub(crate) fn check_readable(&self, start: &str, index: u64) -> Result<(), Failure> {
         if index > self.0.applied_index() {
-            return Err(Refusal::InvalidRequest { why: format!("log index {index} is in the future") }.into());
+            return Err(Refusal::invalid(format!("log index {index} is in the future")).into());
         }
         let is_recent = KeyRules::read(self)?.keeps_history && index >= Horizon::read(self)?.index;
         if is_recent || Snapshots::read(self)?.iter().any(|snapshot| snapshot.holds(start, index..index + 1)) {
