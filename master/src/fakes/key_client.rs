@@ -94,7 +94,7 @@ impl KeyClient {
         self.world.poll_nodes().await;
         let (mut upkeep, mut collection) = self.jobs.take().unwrap();
         upkeep.round().await.unwrap();
-        self.world.leader.quotas().count().await.unwrap();
+        self.world.leader.quotas.count().await.unwrap();
         self.world.heartbeat(self.session).unwrap();
         collection.round().await.unwrap();
         self.jobs.replace(Some((upkeep, collection)));
@@ -116,14 +116,14 @@ impl KeyClient {
     }
 
     pub(crate) async fn put(&self, key: &str) -> Result<wire::KeyEntry, Failure> {
-        Ok(self.world.leader.blobs().commit(self.written(key).await?).await?.entry.unwrap())
+        Ok(self.world.leader.blobs.commit(self.written(key).await?).await?.entry.unwrap())
     }
 
     /// Applies a batch, and returns the positions of the refused changes.
     pub(crate) async fn change(&self, changes: impl IntoIterator<Item = Change>) -> Vec<u32> {
         let changes = changes.into_iter().map(|change| wire::NameChange { change: Some(change), ..Default::default() });
         let request = wire::ChangeNamesRequest { request: self.id(), changes: changes.collect() };
-        let response = self.world.leader.blobs().change_names(request).await.unwrap();
+        let response = self.world.leader.blobs.change_names(request).await.unwrap();
         response.refused.iter().map(|refused| refused.position).collect()
     }
 
@@ -145,7 +145,7 @@ impl KeyClient {
         let (mut keys, mut start_after) = (BTreeMap::new(), String::new());
         loop {
             let request = wire::ListRequest { start_after, limit: 2, at_index, ..Default::default() };
-            let page = self.world.leader.blobs().list(request).await?;
+            let page = self.world.leader.blobs.list(request).await?;
             keys.extend(page.keys.into_iter().map(|listed| (listed.key, listed.entry.unwrap())));
             if page.continue_after.is_empty() {
                 return Ok(keys);
@@ -156,7 +156,7 @@ impl KeyClient {
 
     pub(crate) async fn versions(&self, key: &str) -> Vec<wire::KeyVersion> {
         let request = wire::ListVersionsRequest { key: key.to_owned(), ..Default::default() };
-        self.world.leader.history().list_versions(request).await.unwrap().versions
+        self.world.leader.history.list_versions(request).await.unwrap().versions
     }
 
     pub(crate) async fn restore(
@@ -167,36 +167,36 @@ impl KeyClient {
     ) -> Result<wire::KeyEntry, Failure> {
         let (key, precondition) = (key.to_owned(), precondition.to_wire());
         let request = wire::RestoreVersionRequest { request: self.id(), key, at_index, precondition };
-        Ok(self.world.leader.blobs().restore(CommitPermissions::default(), None, request).await?.entry.unwrap())
+        Ok(self.world.leader.blobs.restore(CommitPermissions::default(), None, request).await?.entry.unwrap())
     }
 
     pub(crate) async fn purge(&self, key: &str) -> wire::PurgeResponse {
-        self.world.leader.blobs().purge(wire::PurgeRequest { request: self.id(), key: key.to_owned() }).await.unwrap()
+        self.world.leader.blobs.purge(wire::PurgeRequest { request: self.id(), key: key.to_owned() }).await.unwrap()
     }
 
     /// Creates a snapshot and returns its log index.
     pub(crate) async fn snapshot(&self, name: &str) -> u64 {
         let request = wire::CreateSnapshotRequest { request: self.id(), name: name.to_owned(), ..Default::default() };
-        let response = self.world.leader.history().create_snapshot(request).await.unwrap();
+        let response = self.world.leader.history.create_snapshot(request).await.unwrap();
         assert!(response.created);
         response.applied_index
     }
 
     pub(crate) async fn delete_snapshot(&self, name: &str) {
         let request = wire::DeleteSnapshotRequest { request: self.id(), name: name.to_owned() };
-        assert!(self.world.leader.history().delete_snapshot(request).await.unwrap().existed);
+        assert!(self.world.leader.history.delete_snapshot(request).await.unwrap().existed);
     }
 
     /// Sets or removes a quota, without waiting for its count.
     pub(crate) async fn set_quota(&self, prefix: &str, limits: Option<wire::QuotaLimits>) {
         let request = wire::SetQuotaRequest { request: self.id(), prefix: prefix.to_owned(), limits };
-        self.world.leader.quotas().set(request).await.unwrap();
+        self.world.leader.quotas.set(request).await.unwrap();
     }
 
     /// Runs fsck and returns its problems.
     pub(crate) async fn fsck(&self) -> Vec<wire::FsckProblem> {
         let (sender, mut messages) = mpsc::channel(FSCK_CHANNEL_CAPACITY);
-        tokio::spawn(self.world.leader.fsck_runner().begin().unwrap().run(sender));
+        tokio::spawn(self.world.leader.fsck_runner.begin().unwrap().run(sender));
         let mut problems = Vec::new();
         while let Some(message) = messages.recv().await {
             problems.extend(message.unwrap().problems);

@@ -73,7 +73,7 @@ impl TestCluster {
         let world = Self::load(elected_store().await, FakeNodes::default(), Epoch(1), settings, clock);
         for number in 1..=nodes {
             let info = world.nodes.add(number);
-            world.leader.nodes().join(None, info).await.unwrap();
+            world.leader.nodes.join(None, info).await.unwrap();
         }
         world.poll_nodes().await;
         world
@@ -129,7 +129,7 @@ impl TestCluster {
 
     /// Polls every node once and records the resulting state changes.
     pub(crate) async fn poll_nodes(&self) {
-        self.leader.nodes().round().await;
+        self.leader.nodes.round().await;
     }
 
     /// Runs the orphan sweep over every node that is due, and then one round of garbage collection.
@@ -141,8 +141,8 @@ impl TestCluster {
 
     /// Records that the metadata is older than the state that the nodes have seen.
     pub(crate) async fn mark_state_older(&self) {
-        self.leader.rollback_guard().notice("node-1", 1);
-        self.leader.rollback_guard().write_records().await.unwrap();
+        self.leader.guard.notice("node-1", 1);
+        self.leader.guard.write_records().await.unwrap();
     }
 
     /// Opens a session.
@@ -205,7 +205,7 @@ impl TestCluster {
     pub(crate) async fn put(&self, session: SessionId, sequence: u64, key: &str) -> wire::CommitBlobRequest {
         let opened = self.open(session, sequence, key, false).await.unwrap();
         let request = self.written(session, sequence, key, &opened, 20_000);
-        self.leader.blobs().commit(request.clone()).await.unwrap();
+        self.leader.blobs.commit(request.clone()).await.unwrap();
         request
     }
 
@@ -216,14 +216,14 @@ impl TestCluster {
             key: key.to_owned(),
             precondition: None,
         };
-        self.leader.blobs().delete(request).await.map(drop)
+        self.leader.blobs.delete(request).await.map(drop)
     }
 
     /// Looks up a key.
     pub(crate) async fn look_up(&self, key: &str) -> Result<wire::LookUpResponse, Failure> {
         let target = Some(wire::look_up_request::Target::Key(key.to_owned()));
         let request = wire::LookUpRequest { target, min_applied_index: 0, entry_only: false, ..Default::default() };
-        self.leader.blobs().look_up(request).await
+        self.leader.blobs.look_up(request).await
     }
 
     /// Counts the records under `prefix`.

@@ -71,14 +71,14 @@ impl Handover {
 
     /// Returns `None` unless this master is elected and has polled every node.
     fn situation(&self) -> Option<Situation> {
-        let leader = self.leadership.leader().ok().filter(|leader| leader.nodes().is_first_round_done())?;
+        let leader = self.leadership.leader().ok().filter(|leader| leader.nodes.is_first_round_done())?;
         let mut others = self.store.members_status();
         others.retain(|status| status.role == MemberRole::Voter);
         let voters = others.len();
         let own = others.remove(others.iter().position(|status| status.disk == self.store.master_id())?);
         others.retain(|status| status.state == MemberState::Active);
-        let nodes = sample(leader.nodes());
-        let failing = leader.nodes().failing_nodes();
+        let nodes = sample(&leader.nodes);
+        let failing = leader.nodes.failing_nodes();
         let responding = nodes.iter().filter(|id| !failing.contains(*id)).count();
         Some(Situation { leader, own, others, voters, nodes, responding, failing })
     }
@@ -151,7 +151,7 @@ impl Situation {
     /// Ends the writers' wait for the failing nodes, if this master and the `compared` others are a majority.
     fn confirm_failures(&self, compared: usize) {
         if (compared + 1) * 2 > self.voters {
-            self.leader.nodes().confirm_failures(self.failing.clone());
+            self.leader.nodes.confirm_failures(self.failing.clone());
         }
     }
 

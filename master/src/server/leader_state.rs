@@ -104,32 +104,32 @@ pub(crate) struct LeaderState {
     clock: Arc<dyn Clock>,
     settings: Settings,
     cluster: ClusterId,
-    guard: Arc<RollbackGuard>,
+    pub guard: Arc<RollbackGuard>,
     sessions: Arc<Sessions>,
-    transactions: Arc<TransactionTable>,
-    nodes: Arc<Nodes>,
-    cluster_settings: SettingsManager,
-    access_keys: AccessKeys,
-    blobs: Blobs,
-    directories: Directories,
-    history: HistoryManager,
-    quotas: QuotaManager,
-    adoption: Adoption,
-    values: KeyValueManager,
-    locks: LockManager,
-    reservations: ReservationManager,
-    watchers: Watchers,
+    pub transactions: Arc<TransactionTable>,
+    pub nodes: Arc<Nodes>,
+    pub cluster_settings: SettingsManager,
+    pub access_keys: AccessKeys,
+    pub blobs: Blobs,
+    pub directories: Directories,
+    pub history: HistoryManager,
+    pub quotas: QuotaManager,
+    pub adoption: Adoption,
+    pub values: KeyValueManager,
+    pub locks: LockManager,
+    pub reservations: ReservationManager,
+    pub watchers: Watchers,
     opener: TransactionOpener,
     aborter: TransactionAborter,
     tracker: TransactionTracker,
     census: Arc<CensusCache>,
-    reconstruction: Arc<Repair>,
-    administration: NodeAdministration,
+    pub repair: Arc<Repair>,
+    pub administration: NodeAdministration,
     sweep_wanted: Arc<Notify>,
-    fsck_runner: Arc<FsckRunner>,
-    rebalancing: Arc<Rebalancing>,
+    pub fsck_runner: Arc<FsckRunner>,
+    pub rebalancing: Arc<Rebalancing>,
     file_numbers: Arc<FileNumbers>,
-    file_index: Arc<FileIndexUpkeep>,
+    pub file_index: Arc<FileIndexUpkeep>,
 }
 
 impl LeaderState {
@@ -166,7 +166,7 @@ impl LeaderState {
     ) -> Result<Self, Failure> {
         let serials = Arc::new(Serials::new(ledger.clone()));
         let file_numbers = Arc::new(FileNumbers::new(ledger.clone(), Arc::clone(&serials)));
-        let reconstruction = Arc::new(Repair::new(
+        let repair = Arc::new(Repair::new(
             ledger.clone(),
             Arc::clone(&clock),
             Arc::clone(&nodes),
@@ -180,7 +180,7 @@ impl LeaderState {
                 ledger.clone(),
                 Arc::clone(&clock),
                 Arc::clone(&nodes),
-                Arc::clone(&reconstruction),
+                Arc::clone(&repair),
             )),
             administration: NodeAdministration::new(
                 ledger.clone(),
@@ -188,7 +188,7 @@ impl LeaderState {
                 Arc::clone(&nodes),
                 Arc::clone(&sessions),
                 Arc::clone(&census),
-                Arc::clone(&reconstruction),
+                Arc::clone(&repair),
             ),
             cluster_settings: SettingsManager::new(ledger.clone(), Arc::clone(&clock), Arc::clone(&nodes)),
             access_keys: AccessKeys::new(ledger.clone(), Arc::clone(&clock), Arc::clone(nodes.commands().tokens())),
@@ -235,10 +235,10 @@ impl LeaderState {
                 ledger.clone(),
                 Arc::clone(&clock),
                 Arc::clone(&nodes),
-                Arc::clone(&reconstruction),
+                Arc::clone(&repair),
                 Arc::clone(&sweep_wanted),
             )),
-            reconstruction,
+            repair,
             sweep_wanted,
             ledger,
             clock,
@@ -268,7 +268,7 @@ impl LeaderState {
         let trimming = Trimming::new(self.ledger.clone(), Arc::clone(&self.clock), Arc::clone(&self.nodes));
         tasks.spawn(trimming.run(stop.clone()));
         tasks.spawn(self.quotas.clone().run_counts(stop.clone()));
-        tasks.spawn(Arc::clone(&self.reconstruction).run(stop.clone()));
+        tasks.spawn(Arc::clone(&self.repair).run(stop.clone()));
         tasks.spawn(Arc::clone(&self.rebalancing).run(stop.clone()));
         tasks.spawn(Arc::clone(self).run_session_expiry(stop.clone()));
         tasks.spawn(Arc::clone(self).run_format_checks(stop.clone()));
@@ -282,7 +282,7 @@ impl LeaderState {
             self.ledger.clone(),
             Arc::clone(&self.clock),
             Arc::clone(&self.nodes),
-            Arc::clone(&self.reconstruction),
+            Arc::clone(&self.repair),
             self.settings.orphan_sweep_period,
             Arc::clone(&self.sweep_wanted),
         )
@@ -293,28 +293,11 @@ impl LeaderState {
     /// The response counts only the chunks that the records show as missing. The orphan sweep finds chunks that are
     /// absent from their nodes afterwards.
     pub(crate) async fn start_healing(&self) -> Result<wire::StartHealingResponse, Failure> {
-        self.reconstruction.start_now().await?;
+        self.repair.start_now().await?;
         self.file_index.request_check();
         self.sweep_wanted.notify_one();
-        let found = self.reconstruction.report();
+        let found = self.repair.report();
         Ok(wire::StartHealingResponse { pending: found.pending, pending_bytes: found.pending_bytes })
-    }
-
-    /// Returns the guard that detects a rolled-back state.
-    #[cfg(test)]
-    pub(crate) fn rollback_guard(&self) -> &Arc<RollbackGuard> {
-        &self.guard
-    }
-
-    /// Returns the job that builds the file index.
-    #[cfg(test)]
-    pub(crate) fn file_index(&self) -> &FileIndexUpkeep {
-        &self.file_index
-    }
-
-    /// Returns the fsck runner.
-    pub(crate) fn fsck_runner(&self) -> &Arc<FsckRunner> {
-        &self.fsck_runner
     }
 
     /// Creates the garbage collection job.
@@ -333,23 +316,8 @@ impl LeaderState {
             self.ledger.clone(),
             Arc::clone(&self.clock),
             Arc::clone(&self.nodes),
-            Arc::clone(&self.reconstruction),
+            Arc::clone(&self.repair),
         )
-    }
-
-    /// Returns the repair job.
-    pub(crate) fn repair(&self) -> &Arc<Repair> {
-        &self.reconstruction
-    }
-
-    /// Returns the rebalancing job.
-    pub(crate) fn rebalancing(&self) -> &Rebalancing {
-        &self.rebalancing
-    }
-
-    /// Returns the handler of administrative node commands.
-    pub(crate) fn administration(&self) -> &NodeAdministration {
-        &self.administration
     }
 
     async fn run_orphan_sweep(self: Arc<Self>, stop: CancellationToken) {
@@ -510,46 +478,6 @@ impl LeaderState {
         self.aborter.abort(request).await
     }
 
-    /// Returns the manager of the cluster settings.
-    pub(crate) fn cluster_settings(&self) -> &SettingsManager {
-        &self.cluster_settings
-    }
-
-    /// Returns the manager of access keys.
-    pub(crate) fn access_keys(&self) -> &AccessKeys {
-        &self.access_keys
-    }
-
-    /// Returns the manager of keys and blobs.
-    pub(crate) fn blobs(&self) -> &Blobs {
-        &self.blobs
-    }
-
-    /// Returns the manager of directories.
-    pub(crate) fn directories(&self) -> &Directories {
-        &self.directories
-    }
-
-    /// Returns the manager of reserved keys.
-    pub(crate) fn reservations(&self) -> &ReservationManager {
-        &self.reservations
-    }
-
-    /// Returns the manager of the history and its snapshots.
-    pub(crate) fn history(&self) -> &HistoryManager {
-        &self.history
-    }
-
-    /// Returns the manager of quotas.
-    pub(crate) fn quotas(&self) -> &QuotaManager {
-        &self.quotas
-    }
-
-    /// Returns the manager that lists and recovers orphaned files.
-    pub(crate) fn adoption(&self) -> &Adoption {
-        &self.adoption
-    }
-
     /// Accepts this state although nodes have seen a newer one, and starts the orphan sweep. Allows deleting the
     /// orphans on the `reviewed` nodes, which default to all responding nodes.
     pub(crate) async fn accept_older_state(&self, reviewed: Option<BTreeSet<NodeId>>) -> Result<(), Failure> {
@@ -559,31 +487,5 @@ impl LeaderState {
         self.guard.accept(&reviewed).await?;
         self.sweep_wanted.notify_one();
         Ok(())
-    }
-
-    /// Returns the manager of the key-value service.
-    pub(crate) fn values(&self) -> &KeyValueManager {
-        &self.values
-    }
-
-    /// Returns the manager of file locks.
-    pub(crate) fn locks(&self) -> &LockManager {
-        &self.locks
-    }
-
-    /// Returns the manager of key watchers.
-    pub(crate) fn watchers(&self) -> &Watchers {
-        &self.watchers
-    }
-
-    /// Returns the manager of storage nodes.
-    pub(crate) fn nodes(&self) -> &Nodes {
-        &self.nodes
-    }
-
-    /// Returns the table of open transactions.
-    #[cfg(test)]
-    pub(crate) fn transactions(&self) -> &TransactionTable {
-        &self.transactions
     }
 }

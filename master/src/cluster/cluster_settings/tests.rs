@@ -27,7 +27,7 @@ fn layout(data: u32, code: u32) -> wire::ClusterSettings {
 }
 
 async fn found(world: &TestCluster) -> wire::ClusterSettings {
-    world.leader.cluster_settings().get().await.unwrap().settings.unwrap()
+    world.leader.cluster_settings.get().await.unwrap().settings.unwrap()
 }
 
 async fn change(
@@ -38,7 +38,7 @@ async fn change(
 ) -> Result<wire::ClusterSettings, Failure> {
     let request = wire::RequestId { client: session.0, sequence, lowest_unanswered: 1 };
     let request = wire::ChangeSettingsRequest { request: Some(request), change: Some(change) };
-    world.leader.cluster_settings().change(request).await.map(|response| response.settings.unwrap())
+    world.leader.cluster_settings.change(request).await.map(|response| response.settings.unwrap())
 }
 
 async fn new_file_layout(world: &TestCluster, session: SessionId, sequence: u64) -> (u32, u32) {
@@ -89,7 +89,7 @@ async fn change_applies_to_new_writes_and_survives_an_election() {
     let wanted = wire::ClusterSettings { overwrite: Some(WORM), repair_grace_ms: Some(1000), ..layout(2, 1) };
     let changed = change(&world, session, 3, wanted).await.unwrap();
     assert_eq!((changed.data, changed.cell_size_bytes), (Some(2), Some(4096)), "unspecified settings must not change");
-    assert_eq!(refusal(world.leader.blobs().commit(late).await), Refusal::KeyExists { key: "a".to_owned() });
+    assert_eq!(refusal(world.leader.blobs.commit(late).await), Refusal::KeyExists { key: "a".to_owned() });
     assert_eq!(new_file_layout(&world, session, 4).await, (2, 1));
     let beat = wire::HeartbeatRequest { session: session.0, ..wire::HeartbeatRequest::default() };
     let beat = world.leader.heartbeat(beat).unwrap();

@@ -637,7 +637,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn activity_reports_current_traffic_and_newest_events_first() {
         let world = TestCluster::new(3).await;
-        let activity = |events| world.leader.nodes().activity(events).unwrap();
+        let activity = |events| world.leader.nodes.activity(events).unwrap();
         let before = activity(0);
         assert_eq!((before.traffic.len(), before.events.len()), (3, 0));
         world.nodes.with(2, |node| node.up = false);

@@ -31,7 +31,7 @@ async fn node_record_is_written_only_on_state_change() {
         tokio::time::advance(Duration::from_secs(1)).await;
         world.poll_nodes().await;
     }
-    world.leader.nodes().join(None, world.nodes.info(1)).await.unwrap();
+    world.leader.nodes.join(None, world.nodes.info(1)).await.unwrap();
     assert_eq!(recorded(&world, 1), (NodeState::Active, version));
     world.nodes.with(1, |node| node.up = false);
     tokio::time::advance(Duration::from_secs(3)).await;
@@ -49,14 +49,14 @@ async fn node_record_is_written_only_on_state_change() {
 async fn stopped_node_is_suspect_until_it_rejoins() {
     let world = TestCluster::new(3).await;
     let boot = world.nodes.with(1, |node| node.boot);
-    world.leader.nodes().leave(id(1), boot, None).await.unwrap();
+    world.leader.nodes.leave(id(1), boot, None).await.unwrap();
     world.poll_nodes().await;
     assert_eq!(recorded(&world, 1).0, NodeState::Suspect);
     world.nodes.with(1, |node| node.boot = cairn_proto::ids::BootId::generate());
-    world.leader.nodes().join(None, world.nodes.info(1)).await.unwrap();
+    world.leader.nodes.join(None, world.nodes.info(1)).await.unwrap();
     world.poll_nodes().await;
     assert_eq!(recorded(&world, 1).0, NodeState::Active);
-    world.leader.nodes().leave(id(1), boot, None).await.unwrap();
+    world.leader.nodes.leave(id(1), boot, None).await.unwrap();
     assert_eq!(recorded(&world, 1).0, NodeState::Active, "a shutdown notice from an earlier boot must be ignored");
 }
 
@@ -64,10 +64,10 @@ async fn stopped_node_is_suspect_until_it_rejoins() {
 async fn restarted_node_is_active_if_heartbeat_precedes_join() {
     let world = TestCluster::new(1).await;
     let boot = world.nodes.with(1, |node| node.boot);
-    world.leader.nodes().leave(id(1), boot, None).await.unwrap();
+    world.leader.nodes.leave(id(1), boot, None).await.unwrap();
     world.nodes.with(1, |node| node.boot = cairn_proto::ids::BootId::generate());
     world.poll_nodes().await;
-    world.leader.nodes().join(None, world.nodes.info(1)).await.unwrap();
+    world.leader.nodes.join(None, world.nodes.info(1)).await.unwrap();
     world.poll_nodes().await;
     assert_eq!(recorded(&world, 1).0, NodeState::Active);
 }
@@ -76,12 +76,12 @@ async fn restarted_node_is_active_if_heartbeat_precedes_join() {
 async fn node_stays_writable_when_same_process_rejoins() {
     let world = TestCluster::new(1).await;
     world.poll_nodes().await;
-    world.leader.nodes().join(None, world.nodes.info(1)).await.unwrap();
-    let (candidates, missing) = world.leader.nodes().candidates();
+    world.leader.nodes.join(None, world.nodes.info(1)).await.unwrap();
+    let (candidates, missing) = world.leader.nodes.candidates();
     assert_eq!((candidates.len(), missing), (1, Vec::new()));
     world.nodes.with(1, |node| node.boot = cairn_proto::ids::BootId::generate());
-    world.leader.nodes().join(None, world.nodes.info(1)).await.unwrap();
-    let (candidates, missing) = world.leader.nodes().candidates();
+    world.leader.nodes.join(None, world.nodes.info(1)).await.unwrap();
+    let (candidates, missing) = world.leader.nodes.candidates();
     assert_eq!(
         (candidates.len(), missing.len()),
         (0, 1),
@@ -93,9 +93,9 @@ async fn node_stays_writable_when_same_process_rejoins() {
 async fn a_node_of_another_cluster_is_refused() {
     let world = TestCluster::new(1).await;
     let info = world.nodes.add(2);
-    let refused = refusal(world.leader.nodes().join(Some(ClusterId::generate()), info).await);
+    let refused = refusal(world.leader.nodes.join(Some(ClusterId::generate()), info).await);
     assert!(matches!(refused, Refusal::ForeignCluster { .. }), "{refused}");
-    assert_eq!(world.leader.nodes().table().len(), 1);
+    assert_eq!(world.leader.nodes.table().len(), 1);
 }
 
 #[tokio::test(start_paused = true)]
@@ -104,11 +104,11 @@ async fn copied_node_is_refused_while_original_is_running() {
     let mut copy = world.nodes.info(1);
     copy.address = "127.0.0.1:9999".to_owned();
     copy.boot = cairn_proto::ids::BootId::generate().to_wire();
-    let refused = refusal(world.leader.nodes().join(None, copy.clone()).await);
+    let refused = refusal(world.leader.nodes.join(None, copy.clone()).await);
     assert!(matches!(refused, Refusal::InvalidRequest { .. }), "{refused}");
     world.nodes.with(1, |node| node.stuck = true);
-    world.leader.nodes().join(None, copy).await.unwrap();
-    assert_eq!(world.leader.nodes().info(id(1)).unwrap().address, "127.0.0.1:9999");
+    world.leader.nodes.join(None, copy).await.unwrap();
+    assert_eq!(world.leader.nodes.info(id(1)).unwrap().address, "127.0.0.1:9999");
 }
 
 #[tokio::test(start_paused = true)]
@@ -118,7 +118,7 @@ async fn heartbeats_of_wiped_node_are_ignored_until_it_rejoins() {
     tokio::time::advance(Duration::from_secs(6)).await;
     world.poll_nodes().await;
     assert_eq!(recorded(&world, 1).0, NodeState::Dead);
-    world.leader.nodes().join(None, world.nodes.info(1)).await.unwrap();
+    world.leader.nodes.join(None, world.nodes.info(1)).await.unwrap();
     world.poll_nodes().await;
     assert_eq!(recorded(&world, 1).0, NodeState::Active);
 }
@@ -130,7 +130,7 @@ async fn election_restarts_node_timeouts() {
     tokio::time::advance(Duration::from_secs(4)).await;
     let world = world.elect_again().await;
     let state = || {
-        let members = world.leader.nodes().members_with_state();
+        let members = world.leader.nodes.members_with_state();
         members.into_iter().find(|(member, _)| member.node.id == id(1)).unwrap().1
     };
     tokio::time::advance(Duration::from_secs(4)).await;
@@ -162,7 +162,7 @@ async fn stuck_node_does_not_delay_other_heartbeats() {
     let stop = CancellationToken::new();
     let mut tasks = world.leader.start(&stop);
     tokio::time::sleep(Duration::from_secs(8)).await;
-    let states = [1, 2, 3].map(|number| world.leader.nodes().info(id(number)).unwrap().state());
+    let states = [1, 2, 3].map(|number| world.leader.nodes.info(id(number)).unwrap().state());
     assert_eq!(states, [NodeState::Active, NodeState::Dead, NodeState::Active]);
     assert_eq!(recorded(&world, 2).0, NodeState::Dead);
     stop.cancel();
@@ -196,10 +196,10 @@ async fn heartbeat_omits_unchanged_stats() {
     world.nodes.with(1, |node| node.refusing_writes = "full".to_owned());
     world.poll_nodes().await;
     assert_eq!(beats(), (4, 2));
-    assert_eq!(world.leader.nodes().candidates().1, ["node-1 (full)"]);
+    assert_eq!(world.leader.nodes.candidates().1, ["node-1 (full)"]);
     let world = world.elect_again().await;
     assert_eq!(world.nodes.with(1, |node| node.unchanged_heartbeats), 2, "a new master should request full stats");
-    assert_eq!(world.leader.nodes().candidates().1, ["node-1 (full)"]);
+    assert_eq!(world.leader.nodes.candidates().1, ["node-1 (full)"]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -211,7 +211,7 @@ async fn join_polls_only_the_joining_node() {
     let beats = |number| world.nodes.with(number, |node| node.beats);
     let before = [1, 2].map(beats);
     for _ in 0..20 {
-        world.leader.nodes().join(None, world.nodes.info(1)).await.unwrap();
+        world.leader.nodes.join(None, world.nodes.info(1)).await.unwrap();
         tokio::time::sleep(Duration::from_millis(15)).await;
     }
     assert!(beats(1) >= before[0] + 15, "each join should trigger a heartbeat");

@@ -109,7 +109,7 @@ async fn unresponsive_mount_keeps_its_writes_until_open_file_timeout() {
     assert_eq!(refused, Refusal::KeyExists { key: "held".to_owned() });
     let world = world.elect_again().await;
     stay_silent(&world, Duration::from_secs(599)).await;
-    world.leader.blobs().commit(world.written(mount, 1, "held", &opened, 20_000)).await.unwrap();
+    world.leader.blobs.commit(world.written(mount, 1, "held", &opened, 20_000)).await.unwrap();
     stay_silent(&world, Duration::from_secs(1)).await;
     assert_eq!(refusal(world.heartbeat(mount)), Refusal::SessionExpired { session: mount.to_string() });
 }

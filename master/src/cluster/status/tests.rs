@@ -58,7 +58,7 @@ async fn chunks_of_old_incarnation_count_as_missing() {
     let session = world.session().await;
     world.put(session, 1, "a").await;
     world.nodes.with(5, |node| node.incarnation = IncarnationId::generate());
-    world.leader.nodes().join(None, world.nodes.info(5)).await.unwrap();
+    world.leader.nodes.join(None, world.nodes.info(5)).await.unwrap();
     assert_eq!(redundancy(&world).await, (vec![(1, 1)], 0));
 }
 
@@ -68,7 +68,7 @@ async fn losing_an_empty_chunk_does_not_reduce_redundancy() {
     let session = world.session().await;
     let opened = world.open(session, 1, "a", false).await.unwrap();
     let request = world.written(session, 1, "a", &opened, 100);
-    world.leader.blobs().commit(request).await.unwrap();
+    world.leader.blobs.commit(request).await.unwrap();
     let without_cells = opened.targets[1].id[0];
     lose(&world, without_cells).await;
     assert_eq!(redundancy(&world).await, (vec![(2, 1)], 0));
@@ -113,7 +113,7 @@ async fn empty_blob_has_full_redundancy() {
         attributes: Some(wire::Attributes::default()),
         ..Default::default()
     };
-    world.leader.blobs().commit(request).await.unwrap();
+    world.leader.blobs.commit(request).await.unwrap();
     assert_eq!(redundancy(&world).await, (vec![(2, 1)], 0));
 }
 
@@ -122,7 +122,7 @@ async fn inline_blob_has_full_redundancy_without_nodes() {
     let world = TestCluster::new(6).await;
     let session = world.session().await;
     let opened = world.open(session, 1, "a", false).await.unwrap();
-    world.leader.blobs().commit(inline_commit_request(session, 1, "a", &opened, b"some bytes")).await.unwrap();
+    world.leader.blobs.commit(inline_commit_request(session, 1, "a", &opened, b"some bytes")).await.unwrap();
     for number in 1..=6 {
         lose(&world, number).await;
     }
@@ -137,7 +137,7 @@ async fn spread(nodes: u8, datacenters: u8) -> TestCluster {
         world.nodes.with(number, |node| {
             node.locality = vec![label("dc", number % datacenters), label("rack", number)];
         });
-        world.leader.nodes().join(None, world.nodes.info(number)).await.unwrap();
+        world.leader.nodes.join(None, world.nodes.info(number)).await.unwrap();
     }
     world.poll_nodes().await;
     let session = world.session().await;

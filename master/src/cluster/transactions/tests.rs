@@ -38,7 +38,7 @@ async fn retried_open_gets_the_same_response() {
     let session = world.session().await;
     let first = world.open(session, 1, "a", true).await.unwrap();
     assert_eq!(world.open(session, 1, "a", true).await.unwrap(), first);
-    assert_eq!(world.leader.transactions().len(), 1);
+    assert_eq!(world.leader.transactions.len(), 1);
     assert!(matches!(refusal(world.open(session, 1, "b", false).await), Refusal::InvalidRequest { .. }));
 }
 
@@ -104,7 +104,7 @@ async fn reservations_count_against_free_space() {
     world.open(session, 1, "a", false).await.unwrap();
     world.open(session, 2, "b", false).await.unwrap();
     assert!(matches!(refusal(world.open(session, 3, "c", false).await), Refusal::NoSpace { .. }));
-    world.leader.transactions().remove_session(session);
+    world.leader.transactions.remove_session(session);
     world.open(session, 4, "c", false).await.unwrap();
 }
 
@@ -142,7 +142,7 @@ async fn open_fails_after_the_session_ends() {
     world.leader.close_session(session).await.unwrap();
     let refused = refusal(world.open(session, 1, "a", false).await);
     assert_eq!(refused, Refusal::SessionExpired { session: session.to_string() });
-    assert!(world.leader.transactions().is_empty());
+    assert!(world.leader.transactions.is_empty());
 }
 
 #[tokio::test(start_paused = true)]
@@ -189,12 +189,12 @@ async fn advance_transactions_reserve_space_but_lock_no_key() {
     segments.insert(opened.segment.clone());
     assert_eq!(segments.len(), 4);
     let node = NodeId::from_bytes([1; 16]);
-    let one = world.leader.transactions().reserved_bytes(node) / 4;
+    let one = world.leader.transactions.reserved_bytes(node) / 4;
     assert!(one > 0);
     // Ending the first transaction releases its key and leaves the others open.
-    world.leader.transactions().remove(TransactionId { session, sequence: 1 });
+    world.leader.transactions.remove(TransactionId { session, sequence: 1 });
     world.open(session, 5, "a", true).await.unwrap();
-    assert_eq!(world.leader.transactions().reserved_bytes(node), 4 * one);
+    assert_eq!(world.leader.transactions.reserved_bytes(node), 4 * one);
     let again = world.leader.open_transaction(request(3).try_into().unwrap()).await;
     assert!(matches!(again, Err(crate::state::failure::Failure::Refused(Refusal::KeyExists { .. }))));
 }
@@ -226,15 +226,15 @@ async fn heartbeats_restore_transactions_after_an_election() {
     let session = world.session().await;
     let opened = world.open(session, 1, "a", true).await.unwrap();
     let world = world.elect_again().await;
-    assert!(world.leader.transactions().is_empty());
+    assert!(world.leader.transactions.is_empty());
     world.leader.heartbeat(heartbeat(session, vec![named(session, 1, &opened, true)])).unwrap();
     let node = NodeId::from_wire(&opened.targets[0].id).unwrap();
-    assert_eq!(world.leader.transactions().reserved_bytes(node), 100_000);
+    assert_eq!(world.leader.transactions.reserved_bytes(node), 100_000);
     let other = world.session().await;
     assert_eq!(refusal(world.open(other, 1, "a", true).await), Refusal::KeyExists { key: "a".into() });
     tokio::time::advance(Duration::from_secs(6)).await;
     world.leader.heartbeat(heartbeat(session, Vec::new())).unwrap();
-    assert_eq!(world.leader.transactions().reserved_bytes(node), 0);
+    assert_eq!(world.leader.transactions.reserved_bytes(node), 0);
 }
 
 #[tokio::test(start_paused = true)]
@@ -243,9 +243,9 @@ async fn stale_heartbeat_does_not_reopen_a_committed_transaction() {
     let session = world.session().await;
     let opened = world.open(session, 1, "a", false).await.unwrap();
     let request = world.written(session, 1, "a", &opened, 9000);
-    world.leader.blobs().commit(request).await.unwrap();
+    world.leader.blobs.commit(request).await.unwrap();
     world.leader.heartbeat(heartbeat(session, vec![named(session, 1, &opened, false)])).unwrap();
-    assert!(world.leader.transactions().is_empty());
+    assert!(world.leader.transactions.is_empty());
 }
 
 #[tokio::test(start_paused = true)]
@@ -261,7 +261,7 @@ async fn abort_of_unused_transaction_is_logged_only_if_it_locks_a_key() {
             unused: true,
         };
         world.leader.abort_transaction(abort.try_into().unwrap()).await.unwrap();
-        assert!(world.leader.transactions().is_empty());
+        assert!(world.leader.transactions.is_empty());
         assert_eq!(world.count(crate::state::keys::GARBAGE), usize::from(exclusive));
     }
 }
@@ -290,7 +290,7 @@ async fn only_replicas_are_relayed_within_remote_datacenters() {
     for number in 1..=6_u8 {
         let mut info = world.nodes.add(number);
         info.locality = vec![label(["a", "b", "c"][usize::from(number) % 3])];
-        world.leader.nodes().join(None, info).await.unwrap();
+        world.leader.nodes.join(None, info).await.unwrap();
     }
     world.poll_nodes().await;
     let session = world.session().await;

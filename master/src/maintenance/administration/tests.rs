@@ -21,14 +21,14 @@ async fn set_intent(
     number: u8,
     wanted: NodeState,
 ) -> Result<wire::NodeInfo, crate::state::failure::Failure> {
-    world.leader.administration().set_intent(id(number), wanted, Duration::from_mins(10)).await
+    world.leader.administration.set_intent(id(number), wanted, Duration::from_mins(10)).await
 }
 
 /// Advances the clock, polls the nodes, and runs one round of repair and garbage collection.
 async fn run_jobs_after(world: &TestCluster, time: Duration) {
     tokio::time::advance(time).await;
     world.poll_nodes().await;
-    world.leader.repair().round().await.unwrap();
+    world.leader.repair.round().await.unwrap();
     world.leader.collection().round().await.unwrap();
 }
 
@@ -41,7 +41,7 @@ async fn finish_drain(world: &TestCluster, session: SessionId) {
 }
 
 async fn status(world: &TestCluster, number: u8) -> wire::NodeStatus {
-    let listed = world.leader.administration().list().await.unwrap();
+    let listed = world.leader.administration.list().await.unwrap();
     let named = |status: &wire::NodeStatus| status.node.as_ref().unwrap().id == id(number).to_wire();
     listed.into_iter().find(named).unwrap()
 }
@@ -79,11 +79,11 @@ async fn drained_node_can_be_removed() {
     let empty = status(&world, node).await;
     assert_eq!((empty.chunks, empty.stored_chunks, empty.drained), (0, 0, true));
     assert_eq!((world.count(keys::REPAIRS), world.count(keys::GARBAGE)), (0, 0));
-    world.leader.administration().remove(id(node), false).await.unwrap();
-    world.leader.administration().remove(id(node), false).await.unwrap();
-    assert_eq!(world.leader.administration().list().await.unwrap().len(), 6);
+    world.leader.administration.remove(id(node), false).await.unwrap();
+    world.leader.administration.remove(id(node), false).await.unwrap();
+    assert_eq!(world.leader.administration.list().await.unwrap().len(), 6);
     assert_eq!(world.leader.status().await.unwrap().nodes.len(), 6);
-    assert!(world.leader.nodes().join(None, world.nodes.info(node)).await.is_err(), "a removed node must not rejoin");
+    assert!(world.leader.nodes.join(None, world.nodes.info(node)).await.is_err(), "a removed node must not rejoin");
 }
 
 #[tokio::test(start_paused = true)]
@@ -96,7 +96,7 @@ async fn open_write_commits_on_draining_node_and_is_moved() {
     world.heartbeat(session).unwrap();
     run_jobs_after(&world, Duration::from_secs(1)).await;
     assert_eq!((status(&world, node).await.open_writes, status(&world, node).await.drained), (1, false));
-    let refused = refusal(world.leader.administration().remove(id(node), false).await);
+    let refused = refusal(world.leader.administration.remove(id(node), false).await);
     assert!(matches!(refused, Refusal::NodeRefused { .. }), "{refused}");
     for sequence in 2..12 {
         let other = world.open(session, sequence, "b", false).await.unwrap();
@@ -106,7 +106,7 @@ async fn open_write_commits_on_draining_node_and_is_moved() {
         );
     }
     let request = world.written(session, 1, "a", &opened, 20_000);
-    world.leader.blobs().commit(request).await.unwrap();
+    world.leader.blobs.commit(request).await.unwrap();
     assert!(has_chunk_on(&segment_of(&world, "a").await, node));
     run_jobs_after(&world, Duration::from_secs(2)).await;
     assert!(!has_chunk_on(&segment_of(&world, "a").await, node));
@@ -122,13 +122,13 @@ async fn undrain_cancels_pending_moves() {
     world.nodes.with(other, |node| node.fail_rebuilds = true);
     set_intent(&world, node, NodeState::Draining).await.unwrap();
     run_jobs_after(&world, Duration::from_secs(1)).await;
-    assert_eq!(world.leader.repair().report().moving, 1, "the failed move should be queued for a retry");
+    assert_eq!(world.leader.repair.report().moving, 1, "the failed move should be queued for a retry");
     set_intent(&world, node, NodeState::Active).await.unwrap();
     run_jobs_after(&world, Duration::from_secs(6)).await;
     run_jobs_after(&world, Duration::from_secs(1)).await;
     assert_eq!(segment_of(&world, "a").await, before);
     assert_eq!((world.count(keys::REPAIRS), world.count(keys::GARBAGE)), (0, 0));
-    assert_eq!(world.leader.repair().report().moving, 0);
+    assert_eq!(world.leader.repair.report().moving, 0);
 }
 
 #[tokio::test(start_paused = true)]
@@ -177,7 +177,7 @@ async fn drain_unassigns_empty_chunks() {
     let session = world.session().await;
     let opened = world.open(session, 1, "a", false).await.unwrap();
     let request = world.written(session, 1, "a", &opened, 100);
-    world.leader.blobs().commit(request).await.unwrap();
+    world.leader.blobs.commit(request).await.unwrap();
     let idle = opened.targets[1].id[0];
     set_intent(&world, idle, NodeState::Draining).await.unwrap();
     finish_drain(&world, session).await;
@@ -254,10 +254,10 @@ async fn maintenance_delays_repair_until_it_expires() {
 async fn planned_stop_ends_when_node_rejoins() {
     let world = TestCluster::new(7).await;
     let boot = world.nodes.with(1, |node| node.boot);
-    world.leader.nodes().leave(id(1), boot, Some(Duration::from_mins(5))).await.unwrap();
+    world.leader.nodes.leave(id(1), boot, Some(Duration::from_mins(5))).await.unwrap();
     assert_eq!(status(&world, 1).await.node.unwrap().intended_state(), NodeState::Maintenance);
     world.nodes.with(1, |node| node.boot = cairn_proto::ids::BootId::generate());
-    world.leader.nodes().join(None, world.nodes.info(1)).await.unwrap();
+    world.leader.nodes.join(None, world.nodes.info(1)).await.unwrap();
     world.poll_nodes().await;
     let info = status(&world, 1).await.node.unwrap();
     assert_eq!((info.intended_state(), info.state(), info.maintenance), (NodeState::Active, NodeState::Active, None));
@@ -268,20 +268,20 @@ async fn removing_dead_node_with_chunks_requires_force() {
     let world = TestCluster::new(6).await;
     let session = world.session().await;
     world.put(session, 1, "a").await;
-    let refused = refusal(world.leader.administration().remove(id(3), true).await);
+    let refused = refusal(world.leader.administration.remove(id(3), true).await);
     assert!(matches!(&refused, Refusal::NodeRefused { why } if why.contains("in service")), "{refused}");
     world.nodes.with(3, |node| node.up = false);
     run_jobs_after(&world, DEAD).await;
-    let (cost, blocker) = world.leader.administration().plan_removal(id(3)).await.unwrap();
+    let (cost, blocker) = world.leader.administration.plan_removal(id(3)).await.unwrap();
     assert_eq!((cost.chunks, cost.blobs, cost.lost_blobs), (1, 1, 0));
     assert!(blocker.unwrap().can_be_forced());
-    assert!(world.leader.administration().remove(id(3), false).await.is_err());
+    assert!(world.leader.administration.remove(id(3), false).await.is_err());
     for number in [4, 5] {
-        assert!(world.leader.administration().remove(id(number), true).await.is_err());
+        assert!(world.leader.administration.remove(id(number), true).await.is_err());
     }
-    world.leader.administration().remove(id(3), true).await.unwrap();
+    world.leader.administration.remove(id(3), true).await.unwrap();
     world.nodes.add(8);
-    world.leader.nodes().join(None, world.nodes.info(8)).await.unwrap();
+    world.leader.nodes.join(None, world.nodes.info(8)).await.unwrap();
     run_jobs_after(&world, Duration::from_secs(1)).await;
     let segment = segment_of(&world, "a").await;
     assert!(
@@ -304,6 +304,6 @@ async fn node_removal_counts_blobs_lost_once_parity_is_exceeded() {
         world.nodes.with(number, |node| node.up = false);
     }
     run_jobs_after(&world, DEAD).await;
-    let remove = async |number| world.leader.administration().remove(id(number), true).await.unwrap();
+    let remove = async |number| world.leader.administration.remove(id(number), true).await.unwrap();
     assert_eq!([remove(1).await.lost_blobs, remove(2).await.lost_blobs, remove(3).await.lost_blobs], [0, 0, 1]);
 }

@@ -40,13 +40,13 @@ async fn adoption_keeps_a_readable_file_under_a_recovery_key() {
         let world = TestCluster::new(6).await;
         let old = world.put(world.session().await, 1, "a").await;
         let new = lose_commit(&world, "a", precondition).await;
-        let adopted = world.leader.adoption().adopt(segment(&new), OwnKey).await.unwrap();
+        let adopted = world.leader.adoption.adopt(segment(&new), OwnKey).await.unwrap();
         assert_eq!(
             (blob_of(&world, "a").await, blob_of(&world, &adopted.displaced_to).await),
             (new.blob.clone(), old.blob)
         );
         assert_eq!(
-            world.leader.adoption().adopt(segment(&new), OwnKey).await.unwrap().key,
+            world.leader.adoption.adopt(segment(&new), OwnKey).await.unwrap().key,
             "a",
             "adoption must be idempotent"
         );
@@ -63,7 +63,7 @@ async fn adoption_replaces_a_superseded_or_unreadable_file() {
         for node in (1..=3).filter(|_| !is_named) {
             world.nodes.with(node, |node| node.sealed.remove(&segment(&old)));
         }
-        let adopted = world.leader.adoption().adopt(segment(&new), OwnKey).await.unwrap();
+        let adopted = world.leader.adoption.adopt(segment(&new), OwnKey).await.unwrap();
         assert_eq!((adopted.displaced_to.as_str(), blob_of(&world, "a").await), ("", new.blob));
     }
 }
@@ -73,8 +73,8 @@ async fn orphan_never_replaces_a_newer_file() {
     let world = TestCluster::new(6).await;
     let old = lose_commit(&world, "a", Precondition::None).await;
     let new = world.put(world.session().await, 1, "a").await;
-    assert!(matches!(refusal(world.leader.adoption().adopt(segment(&old), OwnKey).await), Refusal::KeyExists { .. }));
-    let adopted = world.leader.adoption().adopt(segment(&old), KeepBoth).await.unwrap();
+    assert!(matches!(refusal(world.leader.adoption.adopt(segment(&old), OwnKey).await), Refusal::KeyExists { .. }));
+    let adopted = world.leader.adoption.adopt(segment(&old), KeepBoth).await.unwrap();
     assert_eq!((blob_of(&world, "a").await, blob_of(&world, &adopted.key).await), (new.blob, old.blob));
 }
 
@@ -86,7 +86,7 @@ async fn last_closed_file_gets_the_key() {
     let slow = wire::CommitBlobRequest { blob: BlobId::generate().to_wire(), ..slow };
     world.nodes.store_commit(&slow);
     for commit in [&slow, &quick] {
-        world.leader.adoption().adopt(segment(commit), KeepBoth).await.unwrap();
+        world.leader.adoption.adopt(segment(commit), KeepBoth).await.unwrap();
     }
     assert_eq!(blob_of(&world, "a").await, slow.blob);
 }
@@ -99,7 +99,7 @@ async fn lost_parents_are_closed_and_belong_to_the_only_owner_below() {
         let mut commit = lose_commit(&world, key, Precondition::None).await;
         commit.attributes.as_mut().unwrap().uid = uid;
         world.nodes.store_commit(&commit);
-        let adopted = world.leader.adoption().adopt(segment(&commit), OwnKey).await.unwrap();
+        let adopted = world.leader.adoption.adopt(segment(&commit), OwnKey).await.unwrap();
         assert_eq!(adopted.closed_directories.join(" "), closed);
     }
     for (marker, uid) in [("open/x/", DEFAULT_OWNER), ("open/x/a/", 1), ("open/x/b/", 2)] {
@@ -112,7 +112,7 @@ async fn lost_parents_are_closed_and_belong_to_the_only_owner_below() {
 async fn part_of_an_unknown_upload_becomes_an_ordinary_file() {
     let (world, name) = (TestCluster::new(6).await, format!("{:032}/00001", 1));
     let part = lose_commit(&world, &format!(".s3/parts/{name}"), Precondition::Absent).await;
-    let adopted = world.leader.adoption().adopt(segment(&part), KeepBoth).await.unwrap();
+    let adopted = world.leader.adoption.adopt(segment(&part), KeepBoth).await.unwrap();
     assert_eq!(adopted.key, format!(".s3/recovered/{name}"));
 }
 
@@ -133,8 +133,8 @@ async fn object_with_more_parts_than_fit_a_command_is_adopted() {
     object.pages = ExtentPage::split(&extents).iter().map(Into::into).collect();
     object.size_bytes = extents.iter().map(|extent| extent.length_bytes).sum();
     world.nodes.store_commit(&object);
-    world.leader.adoption().adopt(segment(&object), OwnKey).await.unwrap();
-    assert_eq!(world.leader.adoption().list(None).await.unwrap().orphans, []);
+    world.leader.adoption.adopt(segment(&object), OwnKey).await.unwrap();
+    assert_eq!(world.leader.adoption.list(None).await.unwrap().orphans, []);
     let mut collection = world.leader.collection();
     for _ in 0..3 {
         tokio::time::advance(std::time::Duration::from_secs(11)).await;
@@ -197,7 +197,7 @@ async fn new_node_needs_review_only_if_it_has_orphans() {
     world.leader.accept_older_state(None).await.unwrap();
     let orphan = SegmentId::generate();
     for number in [7, 8] {
-        world.leader.nodes().join(None, world.nodes.add(number)).await.unwrap();
+        world.leader.nodes.join(None, world.nodes.add(number)).await.unwrap();
     }
     world.nodes.with(8, |node| node.sealed.insert(orphan, SessionId(999)));
     world.poll_nodes().await;
@@ -212,7 +212,7 @@ async fn listing_reports_unresponsive_and_new_nodes() {
     let mut seen = Vec::new();
     for up in [false, true, true] {
         world.nodes.with(2, |node| node.up = up);
-        let page = world.leader.adoption().list(None).await.unwrap();
+        let page = world.leader.adoption.list(None).await.unwrap();
         seen.push((page.listed_nodes.len(), page.silent_nodes.join(","), page.new_nodes.join(",")));
     }
     let expected = [(2, "node-2", ""), (3, "", "node-2"), (3, "", "")];

@@ -18,7 +18,7 @@ use crate::store::{Command, Epoch, Store};
 
 /// Runs fsck, and returns its problems and final progress.
 async fn run_checks(world: &TestCluster) -> (Vec<FsckProblem>, wire::FsckProgress) {
-    let inspection = world.leader.fsck_runner().begin().unwrap();
+    let inspection = world.leader.fsck_runner.begin().unwrap();
     let (sender, mut messages) = mpsc::channel(FSCK_CHANNEL_CAPACITY);
     let running = tokio::spawn(inspection.run(sender));
     let (mut problems, mut last) = (Vec::new(), wire::FsckProgress::default());
@@ -66,7 +66,7 @@ async fn healthy_cluster_with_open_writes_has_no_problems() {
         world.put(session, sequence, &format!("key {sequence}")).await;
     }
     let opened = world.open(session, 8, "kept", false).await.unwrap();
-    world.leader.blobs().commit(inline_commit_request(session, 8, "kept", &opened, b"some bytes")).await.unwrap();
+    world.leader.blobs.commit(inline_commit_request(session, 8, "kept", &opened, b"some bytes")).await.unwrap();
     let opened = world.open(session, 9, "open", false).await.unwrap();
     world.written(session, 9, "open", &opened, 20_000);
     world.delete(session, 10, "key 1").await.unwrap();
@@ -77,7 +77,7 @@ async fn healthy_cluster_with_open_writes_has_no_problems() {
         no_replace: false,
         parent_file: 0,
     };
-    world.leader.blobs().rename(rename).await.unwrap();
+    world.leader.blobs.rename(rename).await.unwrap();
     let (problems, progress) = run_checks(&world).await;
     assert_eq!(problems, []);
     assert_eq!((progress.keys, progress.blobs, progress.segments), (7, 8, 8));
@@ -116,7 +116,7 @@ async fn reports_missing_different_and_orphaned_chunks() {
         (FsckProblemKind::Orphan.into(), String::new(), Some(0), "node-5".to_owned()),
     ]);
     assert_eq!(reported, expected);
-    world.leader.repair().round().await.unwrap();
+    world.leader.repair.round().await.unwrap();
     assert!(
         !kinds(&run_checks(&world).await.0).contains(&FsckProblemKind::MissingChunk),
         "the missing chunk must be rebuilt"
@@ -153,11 +153,11 @@ async fn hole_is_reported_until_repaired() {
     let mut opened = world.open(session, 1, "a", false).await.unwrap();
     opened.targets[1] = wire::NodeInfo::default();
     let request = world.written(session, 1, "a", &opened, 20_000);
-    world.leader.blobs().commit(request).await.unwrap();
+    world.leader.blobs.commit(request).await.unwrap();
     world.leader.collection().round().await.unwrap();
     let (problems, _) = run_checks(&world).await;
     assert_eq!((kinds(&problems), problems[0].chunk_index), (vec![FsckProblemKind::Hole], Some(1)));
-    world.leader.repair().round().await.unwrap();
+    world.leader.repair.round().await.unwrap();
     assert_eq!(run_checks(&world).await.0, []);
 }
 
@@ -224,8 +224,8 @@ async fn reports_broken_references_between_records() {
 #[tokio::test(start_paused = true)]
 async fn only_one_fsck_runs_at_a_time() {
     let world = TestCluster::new(1).await;
-    let first = world.leader.fsck_runner().begin().unwrap();
-    assert!(matches!(world.leader.fsck_runner().begin(), Err(Refusal::NotReady { .. })));
+    let first = world.leader.fsck_runner.begin().unwrap();
+    assert!(matches!(world.leader.fsck_runner.begin(), Err(Refusal::NotReady { .. })));
     drop(first);
     run_checks(&world).await;
 }
@@ -233,11 +233,11 @@ async fn only_one_fsck_runs_at_a_time() {
 #[tokio::test(start_paused = true)]
 async fn fsck_ends_when_the_client_disconnects() {
     let world = TestCluster::new(6).await;
-    let inspection = world.leader.fsck_runner().begin().unwrap();
+    let inspection = world.leader.fsck_runner.begin().unwrap();
     let (sender, messages) = mpsc::channel(FSCK_CHANNEL_CAPACITY);
     drop(messages);
     inspection.run(sender).await;
-    assert!(world.leader.fsck_runner().begin().is_ok());
+    assert!(world.leader.fsck_runner.begin().is_ok());
 }
 
 #[tokio::test(start_paused = true)]
@@ -256,7 +256,7 @@ async fn damage_to_each_record_of_an_extent_page_is_reported() {
         let written = world.written(session, 1, "a", &opened, 20_000);
         let page = ExtentPage::new(vec![written.extents[0].clone().try_into().unwrap()]);
         let request = wire::CommitBlobRequest { extents: Vec::new(), pages: vec![(&page).into()], ..written };
-        world.leader.blobs().commit(request.clone()).await.unwrap();
+        world.leader.blobs.commit(request.clone()).await.unwrap();
         let record = State(world.store.view().unwrap().as_ref()).page_record(page.id()).unwrap().unwrap();
         change(&world, |command| {
             match damage {

@@ -235,7 +235,7 @@ mod tests {
         let ledger = Ledger::new(world.store.clone(), Epoch(1));
         let mut next = Some(Bytes::from_static(keys::REVOCATIONS));
         while let Some(start) = next {
-            next = revocation.round(&ledger, world.leader.nodes(), &start).await.unwrap();
+            next = revocation.round(&ledger, &world.leader.nodes, &start).await.unwrap();
         }
     }
 

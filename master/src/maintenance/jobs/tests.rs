@@ -51,7 +51,7 @@ async fn inline_blob_is_collected_without_contacting_nodes() {
     let world = TestCluster::new(6).await;
     let session = world.session().await;
     let opened = world.open(session, 1, "a", false).await.unwrap();
-    world.leader.blobs().commit(inline_commit_request(session, 1, "a", &opened, b"some bytes")).await.unwrap();
+    world.leader.blobs.commit(inline_commit_request(session, 1, "a", &opened, b"some bytes")).await.unwrap();
     let mut job = world.leader.collection();
     world.delete(session, 2, "a").await.unwrap();
     world.heartbeat(session).unwrap();
@@ -84,7 +84,7 @@ async fn batch_deletion_keeps_only_blobs_that_are_still_open() {
     });
     let id = wire::RequestId { client: session.0, sequence: 3, lowest_unanswered: 3 };
     let request = wire::ChangeNamesRequest { request: Some(id), changes: deletions.into() };
-    world.leader.blobs().change_names(request).await.unwrap();
+    world.leader.blobs.change_names(request).await.unwrap();
     let mut job = world.leader.collection();
     job.round().await.unwrap();
     for _ in 0..3 {
@@ -147,7 +147,7 @@ async fn shared_segment_is_collected_with_its_last_blob() {
         sealed: None,
         ..first.clone()
     };
-    world.leader.blobs().commit(copy).await.unwrap();
+    world.leader.blobs.commit(copy).await.unwrap();
     let mut job = world.leader.collection();
     world.delete(session, 3, "a").await.unwrap();
     pass_grace(&world, &mut job, session).await;
@@ -182,7 +182,7 @@ async fn garbage_record_for_old_incarnation_is_dropped() {
     world.put(session, 1, "a").await;
     world.delete(session, 2, "a").await.unwrap();
     world.nodes.with(4, |node| node.incarnation = IncarnationId::generate());
-    world.leader.nodes().join(None, world.nodes.info(4)).await.unwrap();
+    world.leader.nodes.join(None, world.nodes.info(4)).await.unwrap();
     let mut job = world.leader.collection();
     pass_grace(&world, &mut job, session).await;
     assert_eq!(world.count(keys::GARBAGE), 0);
@@ -201,7 +201,7 @@ async fn chunks_of_an_aborted_transaction_are_collected() {
         unused: false,
     };
     world.leader.abort_transaction(abort.try_into().unwrap()).await.unwrap();
-    assert!(world.leader.transactions().is_empty());
+    assert!(world.leader.transactions.is_empty());
     world.leader.collection().round().await.unwrap();
     assert_eq!((world.nodes.holders(segment(&request)), world.count(keys::GARBAGE)), (0, 0));
 }
@@ -295,7 +295,7 @@ async fn chunk_sealed_after_commit_fills_its_hole() {
     let mut request = world.written(session, 1, "a", &opened, 20_000);
     let chunk = &mut request.sealed.as_mut().unwrap().chunks[1];
     (chunk.node, chunk.incarnation) = (bytes::Bytes::new(), bytes::Bytes::new());
-    world.leader.blobs().commit(request.clone()).await.unwrap();
+    world.leader.blobs.commit(request.clone()).await.unwrap();
     world.leader.collection().round().await.unwrap();
     assert_eq!((world.nodes.holders(segment(&request)), world.count(keys::GARBAGE)), (6, 0));
     assert!(world.look_up("a").await.unwrap().segments[0].chunks.iter().all(|chunk| !chunk.node.is_empty()));

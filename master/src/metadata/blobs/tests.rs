@@ -43,7 +43,7 @@ async fn prepare_commit(nodes: u8) -> (TestCluster, SessionId, wire::CommitBlobR
 async fn committed_blob_can_be_looked_up_and_listed() {
     let (world, _, request) = prepare_commit(6).await;
     assert!(matches!(refusal(world.look_up("a").await), Refusal::KeyNotFound { .. }));
-    let reply = world.leader.blobs().commit(request.clone()).await.unwrap();
+    let reply = world.leader.blobs.commit(request.clone()).await.unwrap();
     let found = world.look_up("a").await.unwrap();
     assert_eq!(found.entry, reply.entry);
     let blob = found.blob.unwrap();
@@ -51,10 +51,9 @@ async fn committed_blob_can_be_looked_up_and_listed() {
     assert_eq!(found.segments.len(), 1);
     assert_eq!((found.segments[0].uses, found.segments[0].version), (1, 1));
     assert_eq!(found.nodes.len(), 6);
-    let page =
-        world.leader.blobs().list(wire::ListRequest { pattern: "?".into(), ..Default::default() }).await.unwrap();
+    let page = world.leader.blobs.list(wire::ListRequest { pattern: "?".into(), ..Default::default() }).await.unwrap();
     assert_eq!(page.keys, [wire::ListedKey { key: "a".into(), entry: reply.entry }]);
-    assert!(world.leader.transactions().is_empty(), "the commit ends the transaction");
+    assert!(world.leader.transactions.is_empty(), "the commit ends the transaction");
 }
 
 #[tokio::test(start_paused = true)]
@@ -63,13 +62,13 @@ async fn inline_segment_needs_no_node() {
     let session = world.session().await;
     let opened = world.open(session, 1, "a", false).await.unwrap();
     let request = inline_commit_request(session, 1, "a", &opened, b"some bytes");
-    world.leader.blobs().commit(request.clone()).await.unwrap();
+    world.leader.blobs.commit(request.clone()).await.unwrap();
     let world = world.elect_again().await;
     let found = world.look_up("a").await.unwrap();
     assert_eq!((&found.segments[0].contents[..], found.segments[0].uses), (&b"some bytes"[..], 1));
     assert!(found.nodes.is_empty());
     assert_eq!((world.count(keys::REPAIRS), world.count(keys::GARBAGE)), (0, 0));
-    assert!(world.leader.transactions().is_empty(), "the commit ends the transaction");
+    assert!(world.leader.transactions.is_empty(), "the commit ends the transaction");
 }
 
 #[tokio::test(start_paused = true)]
@@ -79,26 +78,26 @@ async fn corrupted_inline_data_is_refused() {
     let opened = world.open(session, 1, "a", false).await.unwrap();
     let mut request = inline_commit_request(session, 1, "a", &opened, b"some bytes");
     sealed(&mut request).contents = Bytes::from_static(b"same bytes");
-    assert!(matches!(refusal(world.leader.blobs().commit(request).await), Refusal::InvalidRequest { .. }));
+    assert!(matches!(refusal(world.leader.blobs.commit(request).await), Refusal::InvalidRequest { .. }));
     assert_eq!((world.count(keys::BLOBS), world.count(keys::SEGMENTS)), (0, 0));
 }
 
 #[tokio::test(start_paused = true)]
 async fn commit_applies_once_across_an_election() {
     let (world, _, request) = prepare_commit(6).await;
-    let first = world.leader.blobs().commit(request.clone()).await.unwrap();
-    assert_eq!(world.leader.blobs().commit(request.clone()).await.unwrap(), first);
+    let first = world.leader.blobs.commit(request.clone()).await.unwrap();
+    assert_eq!(world.leader.blobs.commit(request.clone()).await.unwrap(), first);
     let world = world.elect_again().await;
-    assert_eq!(world.leader.blobs().commit(request).await.unwrap(), first);
+    assert_eq!(world.leader.blobs.commit(request).await.unwrap(), first);
     assert_eq!((world.count(keys::BLOBS), world.count(keys::DELETED)), (1, 0));
 }
 
 #[tokio::test(start_paused = true)]
 async fn commit_retry_succeeds_after_the_session_ends() {
     let (world, session, request) = prepare_commit(6).await;
-    let first = world.leader.blobs().commit(request.clone()).await.unwrap();
+    let first = world.leader.blobs.commit(request.clone()).await.unwrap();
     world.leader.close_session(session).await.unwrap();
-    assert_eq!(world.leader.blobs().commit(request).await.unwrap(), first);
+    assert_eq!(world.leader.blobs.commit(request).await.unwrap(), first);
 }
 
 #[tokio::test(start_paused = true)]
@@ -106,7 +105,7 @@ async fn commit_fails_after_the_session_expires() {
     let (world, _, request) = prepare_commit(6).await;
     tokio::time::advance(Duration::from_secs(11)).await;
     world.leader.expire_sessions().await.unwrap();
-    let refused = refusal(world.leader.blobs().commit(request).await);
+    let refused = refusal(world.leader.blobs.commit(request).await);
     assert!(matches!(refused, Refusal::SessionExpired { .. }), "{refused}");
     assert_eq!((world.count(keys::BLOBS), world.count(keys::SEGMENTS), world.count(keys::KEYS)), (0, 0, 0));
 }
@@ -115,7 +114,7 @@ async fn commit_fails_after_the_session_expires() {
 async fn a_deposed_master_commits_nothing() {
     let (world, _, request) = prepare_commit(6).await;
     world.store.depose(Epoch(9));
-    assert!(world.leader.blobs().commit(request).await.is_err());
+    assert!(world.leader.blobs.commit(request).await.is_err());
     assert_eq!((world.count(keys::BLOBS), world.count(keys::SEGMENTS)), (0, 0));
 }
 
@@ -123,17 +122,17 @@ async fn a_deposed_master_commits_nothing() {
 async fn a_commit_checks_its_precondition() {
     let (world, session, mut request) = prepare_commit(6).await;
     request.precondition = Some(blob_precondition(&BlobId::generate().to_wire()));
-    let refused = refusal(world.leader.blobs().commit(request.clone()).await);
+    let refused = refusal(world.leader.blobs.commit(request.clone()).await);
     assert_eq!(refused, Refusal::KeyNotFound { key: "a".into() });
     let old = world.put(session, 2, "a").await;
     request.request = Some(request_id(session, 3));
-    let refused = refusal(world.leader.blobs().commit(request.clone()).await);
+    let refused = refusal(world.leader.blobs.commit(request.clone()).await);
     assert_eq!(refused, Refusal::KeyChanged { key: "a".into() });
     (request.request, request.precondition) = (Some(request_id(session, 4)), Some(absent()));
-    let refused = refusal(world.leader.blobs().commit(request.clone()).await);
+    let refused = refusal(world.leader.blobs.commit(request.clone()).await);
     assert_eq!(refused, Refusal::KeyExists { key: "a".into() });
     (request.request, request.precondition) = (Some(request_id(session, 5)), Some(blob_precondition(&old.blob)));
-    world.leader.blobs().commit(request).await.unwrap();
+    world.leader.blobs.commit(request).await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]
@@ -146,7 +145,7 @@ async fn overwrite_marks_the_old_blob_deleted() {
     assert_eq!(entry.blob, new.blob);
     let target = Some(wire::look_up_request::Target::Blob(old.blob));
     let request = wire::LookUpRequest { target, min_applied_index: 0, entry_only: false, ..Default::default() };
-    let blob = world.leader.blobs().look_up(request).await.unwrap().blob.unwrap();
+    let blob = world.leader.blobs.look_up(request).await.unwrap().blob.unwrap();
     assert_eq!((blob.state(), blob.deleted_index), (wire::BlobState::Deleted, index));
     assert_ne!(blob.serial, entry.serial);
     assert_eq!(world.count(keys::DELETED), 1);
@@ -163,7 +162,7 @@ async fn an_append_shares_the_sealed_rows() {
     append.extents.insert(0, shared);
     append.size_bytes += row;
     append.precondition = Some(blob_precondition(&first.blob));
-    world.leader.blobs().commit(append).await.unwrap();
+    world.leader.blobs.commit(append).await.unwrap();
     let found = world.look_up("a").await.unwrap();
     let uses: Vec<(bool, u64)> =
         found.segments.iter().map(|segment| (segment.id == first.extents[0].segment, segment.uses)).collect();
@@ -174,7 +173,7 @@ async fn an_append_shares_the_sealed_rows() {
 async fn reused_segments_must_belong_to_the_source_blob() {
     let (world, session, _) = prepare_commit(6).await;
     let [secret, other] = [world.put(session, 2, "secret").await, world.put(session, 3, "other").await];
-    let blobs = world.leader.blobs();
+    let blobs = &world.leader.blobs;
     let copy = |sequence, source: &Bytes| wire::CommitBlobRequest {
         request: Some(request_id(session, sequence)),
         key: format!("copy-{sequence}"),
@@ -212,9 +211,9 @@ async fn an_empty_blob_needs_no_segment_and_ends_its_exclusive_transaction() {
         attributes: Some(wire::Attributes::default()),
         ..Default::default()
     };
-    world.leader.blobs().commit(request).await.unwrap();
+    world.leader.blobs.commit(request).await.unwrap();
     assert_eq!(world.look_up("a").await.unwrap().blob.unwrap().size_bytes, 0);
-    assert!(world.leader.transactions().is_empty());
+    assert!(world.leader.transactions.is_empty());
 }
 
 #[tokio::test(start_paused = true)]
@@ -222,7 +221,7 @@ async fn holes_are_committed_and_queued_for_repair_in_the_same_command() {
     let (world, _, mut request) = prepare_commit(6).await;
     let sealed = request.sealed.as_mut().unwrap();
     (sealed.chunks[2].node, sealed.chunks[2].incarnation) = (Bytes::new(), Bytes::new());
-    world.leader.blobs().commit(request).await.unwrap();
+    world.leader.blobs.commit(request).await.unwrap();
     assert_eq!(world.count(keys::REPAIRS), 1);
     assert_eq!(world.count(keys::GARBAGE), 1, "the chunk on the node that did not seal in time must become garbage");
 }
@@ -233,7 +232,7 @@ async fn commit_with_too_many_holes_is_refused() {
     for chunk in &mut request.sealed.as_mut().unwrap().chunks[2..4] {
         (chunk.node, chunk.incarnation) = (Bytes::new(), Bytes::new());
     }
-    let refused = refusal(world.leader.blobs().commit(request).await);
+    let refused = refusal(world.leader.blobs.commit(request).await);
     assert!(matches!(refused, Refusal::TooFewNodes { .. }), "{refused}");
     assert_eq!(world.count(keys::BLOBS), 0);
 }
@@ -247,14 +246,14 @@ async fn empty_chunk_is_not_a_hole() {
     for chunk in &mut request.sealed.as_mut().unwrap().chunks[1..4] {
         (chunk.node, chunk.incarnation) = (Bytes::new(), Bytes::new());
     }
-    world.leader.blobs().commit(request).await.unwrap();
+    world.leader.blobs.commit(request).await.unwrap();
     assert_eq!(world.count(keys::REPAIRS), 0);
 }
 
 async fn commit_refusal(change: impl FnOnce(&TestCluster, &mut wire::CommitBlobRequest)) -> Refusal {
     let (world, _, mut request) = prepare_commit(6).await;
     change(&world, &mut request);
-    let refused = refusal(world.leader.blobs().commit(request).await);
+    let refused = refusal(world.leader.blobs.commit(request).await);
     assert_eq!((world.count(keys::BLOBS), world.count(keys::SEGMENTS), world.count(keys::KEYS)), (0, 0, 0));
     refused
 }
@@ -290,24 +289,24 @@ async fn chunk_with_wrong_incarnation_is_refused() {
 async fn commit_fails_if_a_node_was_wiped_after_the_seal() {
     let (world, _, request) = prepare_commit(6).await;
     world.nodes.with(2, |node| node.incarnation = IncarnationId::generate());
-    world.leader.nodes().join(None, world.nodes.info(2)).await.unwrap();
-    let refused = refusal(world.leader.blobs().commit(request).await);
+    world.leader.nodes.join(None, world.nodes.info(2)).await.unwrap();
+    let refused = refusal(world.leader.blobs.commit(request).await);
     assert!(matches!(refused, Refusal::WrongIncarnation { .. }), "{refused}");
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_segment_is_committed_by_one_blob_only() {
     let (world, session, request) = prepare_commit(6).await;
-    world.leader.blobs().commit(request.clone()).await.unwrap();
+    world.leader.blobs.commit(request.clone()).await.unwrap();
     let again = wire::CommitBlobRequest {
         request: Some(request_id(session, 2)),
         key: "b".into(),
         blob: BlobId::generate().to_wire(),
         ..request.clone()
     };
-    assert!(matches!(refusal(world.leader.blobs().commit(again).await), Refusal::InvalidRequest { .. }));
+    assert!(matches!(refusal(world.leader.blobs.commit(again).await), Refusal::InvalidRequest { .. }));
     let other = wire::CommitBlobRequest { request: Some(request_id(session, 3)), key: "b".into(), ..request };
-    let refused = refusal(world.leader.blobs().commit(other).await);
+    let refused = refusal(world.leader.blobs.commit(other).await);
     assert!(matches!(refused, Refusal::InvalidRequest { .. }), "a blob id is never used twice: {refused}");
 }
 
@@ -323,14 +322,14 @@ async fn an_aborted_transaction_cannot_be_committed_even_by_the_next_master() {
     world.leader.abort_transaction(abort.clone().try_into().unwrap()).await.unwrap();
     world.leader.abort_transaction(abort.try_into().unwrap()).await.unwrap();
     let world = world.elect_again().await;
-    assert!(matches!(refusal(world.leader.blobs().commit(request).await), Refusal::InvalidRequest { .. }));
+    assert!(matches!(refusal(world.leader.blobs.commit(request).await), Refusal::InvalidRequest { .. }));
     assert_eq!((world.count(keys::BLOBS), world.count(keys::GARBAGE)), (0, 1));
 }
 
 #[tokio::test(start_paused = true)]
 async fn an_abort_after_the_commit_changes_nothing() {
     let (world, session, request) = prepare_commit(6).await;
-    world.leader.blobs().commit(request.clone()).await.unwrap();
+    world.leader.blobs.commit(request.clone()).await.unwrap();
     let abort = wire::AbortTransactionRequest {
         transaction: Some(wire::TransactionId { session: session.0, sequence: 1 }),
         segment: request.sealed.as_ref().unwrap().id.clone(),
@@ -370,7 +369,7 @@ async fn rename_moves_the_entry_and_deletes_the_replaced_blob() {
     let (world, session, _) = prepare_commit(6).await;
     let a = world.put(session, 2, "a").await;
     world.put(session, 3, "b").await;
-    let blobs = world.leader.blobs();
+    let blobs = &world.leader.blobs;
     let refused = refusal(blobs.rename(rename(session, 4, "a", "b", true)).await);
     assert_eq!(refused, Refusal::KeyExists { key: "b".into() });
     blobs.rename(rename(session, 5, "a", "b", false)).await.unwrap();
@@ -395,11 +394,11 @@ async fn set_attributes_fails_if_the_blob_changed() {
         blob: blob.clone(),
         attributes: Some(attributes),
     };
-    let reply = world.leader.blobs().set_attributes(request(3, &old.blob)).await.unwrap();
+    let reply = world.leader.blobs.set_attributes(request(3, &old.blob)).await.unwrap();
     assert_eq!(world.look_up("a").await.unwrap().entry, reply.entry);
     assert_eq!(reply.entry.unwrap().attributes, Some(attributes));
     world.put(session, 4, "a").await;
-    let refused = refusal(world.leader.blobs().set_attributes(request(5, &old.blob)).await);
+    let refused = refusal(world.leader.blobs.set_attributes(request(5, &old.blob)).await);
     assert_eq!(refused, Refusal::KeyChanged { key: "a".into() });
 }
 
@@ -414,9 +413,9 @@ async fn lookup_waits_for_min_applied_index() {
         entry_only: true,
         ..Default::default()
     };
-    let response = world.leader.blobs().look_up(request(seen)).await.unwrap();
+    let response = world.leader.blobs.look_up(request(seen)).await.unwrap();
     assert!(response.applied_index >= seen && response.blob.is_none());
-    let refused = refusal(world.leader.blobs().look_up(request(seen + 1)).await);
+    let refused = refusal(world.leader.blobs.look_up(request(seen + 1)).await);
     assert!(matches!(refused, Refusal::NotReady { .. }), "{refused}");
 }
 
@@ -430,7 +429,7 @@ async fn concurrent_commits_to_one_key_leave_one_live_blob() {
         let opened = world.open(session, 1, "a", false).await.unwrap();
         let request = world.written(session, 1, "a", &opened, 9000);
         let leader = std::sync::Arc::clone(leader);
-        writing.spawn(async move { leader.blobs().commit(request).await.unwrap() });
+        writing.spawn(async move { leader.blobs.commit(request).await.unwrap() });
     }
     let mut serials = std::collections::HashSet::new();
     while let Some(reply) = writing.join_next().await {
@@ -458,7 +457,7 @@ async fn put_empty(
         ..Default::default()
     };
     change(&mut request);
-    Ok(world.leader.blobs().commit(request).await?.entry.unwrap())
+    Ok(world.leader.blobs.commit(request).await?.entry.unwrap())
 }
 
 #[tokio::test(start_paused = true)]
@@ -486,7 +485,7 @@ async fn a_file_keeps_its_number_until_it_is_deleted_or_replaced_by_a_rename() {
         no_replace: false,
         parent_file: 0,
     };
-    world.leader.blobs().rename(rename).await.unwrap();
+    world.leader.blobs.rename(rename).await.unwrap();
     assert_eq!(checked(world.look_up("b").await.unwrap().entry.unwrap()), rewritten);
     world.delete(session, 7, "b").await.unwrap();
     let anew = checked(put_empty(&world, session, 8, "b", |_| {}).await.unwrap());

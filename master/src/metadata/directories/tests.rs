@@ -46,7 +46,7 @@ async fn create(client: &KeyClient, key: &str) -> wire::KeyEntry {
         attributes: Some(wire::Attributes { mode: 0o750, ..Default::default() }),
         ..Default::default()
     };
-    client.world.leader.blobs().commit(request).await.unwrap().entry.unwrap()
+    client.world.leader.blobs.commit(request).await.unwrap().entry.unwrap()
 }
 
 fn rename_request(client: &KeyClient, from: &str, to: &str) -> wire::RenameDirectoryRequest {
@@ -59,7 +59,7 @@ fn rename_request(client: &KeyClient, from: &str, to: &str) -> wire::RenameDirec
 }
 
 async fn send(client: &KeyClient, request: wire::RenameDirectoryRequest) -> Result<DirectoryOutcome, Failure> {
-    Ok(client.world.leader.directories().rename(&Requester::default(), request).await?.outcome())
+    Ok(client.world.leader.directories.rename(&Requester::default(), request).await?.outcome())
 }
 
 async fn rename(client: &KeyClient, from: &str, to: &str) -> Result<DirectoryOutcome, Failure> {
@@ -68,7 +68,7 @@ async fn rename(client: &KeyClient, from: &str, to: &str) -> Result<DirectoryOut
 
 async fn remove(client: &KeyClient, marker: &str) -> Result<DirectoryOutcome, Failure> {
     let request = wire::RemoveDirectoryRequest { request: client.id(), marker: marker.to_owned() };
-    Ok(client.world.leader.directories().remove(&Requester::default(), request).await?.outcome())
+    Ok(client.world.leader.directories.remove(&Requester::default(), request).await?.outcome())
 }
 
 async fn names(client: &KeyClient) -> Vec<String> {

@@ -19,12 +19,12 @@ const SECOND: Duration = Duration::from_secs(1);
 
 async fn resolve(client: &KeyClient, point: Point) -> u64 {
     let request = wire::ResolvePointRequest { point: Some(point), min_applied_index: 0 };
-    client.world.leader.history().resolve(request).await.unwrap().index
+    client.world.leader.history.resolve(request).await.unwrap().index
 }
 
 async fn deleted(client: &KeyClient, after_index: u64) -> Vec<String> {
     let request = wire::ListDeletedRequest { after_index, ..Default::default() };
-    client.world.leader.blobs().list_deleted(request).await.unwrap().versions.into_iter().map(|one| one.key).collect()
+    client.world.leader.blobs.list_deleted(request).await.unwrap().versions.into_iter().map(|one| one.key).collect()
 }
 
 fn blob_of(entry: &wire::KeyEntry) -> BlobId {
@@ -88,7 +88,7 @@ async fn worm_allows_undeleting_but_not_reverting() {
     client
         .world
         .leader
-        .cluster_settings()
+        .cluster_settings
         .change(wire::ChangeSettingsRequest { request: client.id(), change })
         .await
         .unwrap();
@@ -148,7 +148,7 @@ async fn temporary_snapshot_holds_only_its_prefix_and_ends_with_its_session() {
     }
     let request = Some(wire::RequestId { client: holder.0, sequence: 1, lowest_unanswered: 1 });
     let request = wire::CreateSnapshotRequest { request, prefix: "in/".to_owned(), ..Default::default() };
-    let index = client.world.leader.history().create_snapshot(request).await.unwrap().applied_index;
+    let index = client.world.leader.history.create_snapshot(request).await.unwrap().applied_index;
     client.change([KeyClient::delete("in/a"), KeyClient::delete("out/a")]).await;
     client.put("later").await.unwrap();
     client.pass(SECOND).await;
@@ -191,7 +191,7 @@ async fn fsck_reports_a_missing_version_and_a_missing_timeline_record() {
 #[tokio::test(start_paused = true)]
 async fn writer_that_started_before_a_recoding_can_commit() {
     let client = KeyClient::new(Duration::ZERO).await;
-    let (blobs, old) = (client.world.leader.blobs(), client.put("a").await.unwrap());
+    let (blobs, old) = (&client.world.leader.blobs, client.put("a").await.unwrap());
     let precondition = Precondition::Blob(blob_of(&old)).to_wire();
     let based_on_old = async |recodes| {
         let request = client.written("a").await.unwrap();
@@ -258,7 +258,7 @@ fn as_refused(request: wire::CommitBlobRequest) -> wire::CommitBlobRequest {
 async fn refused_versions_are_limited_and_expire_with_their_data() {
     let client = KeyClient::new(Duration::from_mins(1)).await;
     for _ in 0..34 {
-        client.world.leader.blobs().commit(as_refused(client.written("a").await.unwrap())).await.unwrap();
+        client.world.leader.blobs.commit(as_refused(client.written("a").await.unwrap())).await.unwrap();
     }
     assert!(client.list(client.snapshot("s").await).await.unwrap().is_empty());
     client.settle().await;
@@ -272,7 +272,7 @@ async fn refused_versions_are_limited_and_expire_with_their_data() {
 #[tokio::test(start_paused = true)]
 async fn refused_version_needs_its_sources_and_the_right_to_overwrite() {
     let client = KeyClient::new(DAY).await;
-    let (blobs, other) = (client.world.leader.blobs(), client.written("other").await.unwrap());
+    let (blobs, other) = (&client.world.leader.blobs, client.written("other").await.unwrap());
     blobs.commit(other.clone()).await.unwrap();
     let names_other = as_refused(other.clone()).precondition;
     let copy = as_refused(wire::CommitBlobRequest {

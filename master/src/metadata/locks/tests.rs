@@ -53,7 +53,7 @@ impl Locking {
     }
 
     async fn acquire(&self, session: SessionId, lock: RangeLock) -> bool {
-        let response = self.world.leader.locks().acquire(self.request(session, "a/f", lock), None).await.unwrap();
+        let response = self.world.leader.locks.acquire(self.request(session, "a/f", lock), None).await.unwrap();
         response.conflict.is_none()
     }
 
@@ -61,18 +61,18 @@ impl Locking {
     async fn acquire_from(&self, prefix: &str) -> Result<wire::AcquireLockResponse, Failure> {
         let grants = vec![wire::Grant { prefix: prefix.to_owned(), write: true, ..wire::Grant::default() }];
         let request = self.request(self.world.session().await, &format!("{prefix}old"), ALL);
-        self.world.leader.locks().acquire(request, Some(wire::Rights { grants })).await
+        self.world.leader.locks.acquire(request, Some(wire::Rights { grants })).await
     }
 
     async fn release(&self, session: SessionId, keep: Vec<RangeLock>) {
         let request = wire::ReleaseLocksRequest { request: Some(self.id(session)), file: self.file, keep };
-        assert_eq!(self.world.leader.locks().release(request).await.unwrap().exceeded_limit, "");
+        assert_eq!(self.world.leader.locks.release(request).await.unwrap().exceeded_limit, "");
     }
 
     async fn test(&self, session: SessionId, lock: RangeLock, waits: bool) -> Option<RangeLock> {
         let (target, lock) = (Some(self.target("a/f")), Some(lock));
         let request = wire::TestLockRequest { session: session.0, target, lock, waits, min_applied_index: 0 };
-        self.world.leader.locks().test(request, None).await.unwrap().conflict
+        self.world.leader.locks.test(request, None).await.unwrap().conflict
     }
 }
 
@@ -169,7 +169,7 @@ async fn new_cluster_epoch_ends_all_locks() {
 async fn lock_needs_the_right_on_the_current_or_last_key() {
     for is_deleted in [false, true] {
         let locking = Locking::new().await;
-        locking.world.leader.file_index().round(false).await.unwrap();
+        locking.world.leader.file_index.round(false).await.unwrap();
         if is_deleted {
             locking.world.delete(locking.world.session().await, 1, "a/f").await.unwrap();
         }
@@ -186,11 +186,11 @@ async fn lock_on_an_unused_number_does_not_block_the_file_that_gets_it() {
     let opened = locking.world.open(session, 1, "a/g", false).await.unwrap();
     locking.file = opened.file;
     assert!(matches!(refusal(locking.acquire_from("b/").await), Refusal::NotReady { .. }));
-    locking.world.leader.file_index().round(false).await.unwrap();
+    locking.world.leader.file_index.round(false).await.unwrap();
     assert_eq!(locking.acquire_from("b/").await.unwrap().conflict, None);
     assert_eq!(locking.acquire_from("b/").await.unwrap().conflict, Some(ALL));
     let commit = wire::CommitBlobRequest { file: opened.file, ..locking.world.written(session, 1, "a/g", &opened, 9) };
-    locking.world.leader.blobs().commit(commit).await.unwrap();
+    locking.world.leader.blobs.commit(commit).await.unwrap();
     assert!(locking.acquire(session, ALL).await);
 }
 
@@ -203,7 +203,7 @@ async fn grant_lists_the_changes_that_the_watch_has_not_reported() {
     let changed_at = view().applied_index();
     locking.world.put(session, 2, "b/g").await;
     let request = wire::AcquireLockRequest { watch, ..locking.request(session, "a/f", ALL) };
-    let response = locking.world.leader.locks().acquire(request, None).await.unwrap();
+    let response = locking.world.leader.locks.acquire(request, None).await.unwrap();
     assert_eq!((response.unreported, response.unreported_through), (vec![changed_at], 0));
 }
 

@@ -16,7 +16,7 @@ async fn limited(prefix: &str, files: u64) -> KeyClient {
 }
 
 async fn usage(client: &KeyClient) -> Vec<(u64, u64)> {
-    let quotas = client.world.leader.quotas().list(wire::ListQuotasRequest::default()).await.unwrap();
+    let quotas = client.world.leader.quotas.list(wire::ListQuotasRequest::default()).await.unwrap();
     quotas.iter().map(|quota| (quota.used_keys, quota.used_bytes / FILE_BYTES)).collect()
 }
 
@@ -42,7 +42,7 @@ async fn concurrent_commits_cannot_exceed_a_quota() {
     for number in 0..8 {
         requests.push(client.written(&number.to_string()).await.unwrap());
     }
-    let commits = join_all(requests.into_iter().map(|request| client.world.leader.blobs().commit(request))).await;
+    let commits = join_all(requests.into_iter().map(|request| client.world.leader.blobs.commit(request))).await;
     assert_eq!(commits.iter().flatten().count(), 3);
     // A command that was planned on an earlier view fails when it is applied.
     let mut stale = Command::new();

@@ -15,7 +15,7 @@ use crate::store::{Command, Epoch, LeaderStatus, Store};
 
 fn watch(world: &TestCluster, pattern: &str, after_index: Option<u64>) -> Watcher {
     let request = wire::WatchRequest { pattern: pattern.to_owned(), after_index, joins_parts: false };
-    world.leader.watchers().admit(WatchRequest::try_from(request).unwrap()).unwrap()
+    world.leader.watchers.admit(WatchRequest::try_from(request).unwrap()).unwrap()
 }
 
 fn changes_of(message: &wire::WatchResponse) -> Vec<(&str, ChangeKind)> {
@@ -42,7 +42,7 @@ async fn rename(world: &TestCluster, client: u64, sequence: u64, from: &str, to:
         no_replace: false,
         parent_file: 0,
     };
-    world.leader.blobs().rename(request).await.unwrap();
+    world.leader.blobs.rename(request).await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]
@@ -59,7 +59,7 @@ async fn each_change_is_delivered_once_in_log_order() {
         blob: again.blob.clone(),
         attributes: Some(wire::Attributes { mode: 0o600, ..wire::Attributes::default() }),
     };
-    world.leader.blobs().set_attributes(attributes).await.unwrap();
+    world.leader.blobs.set_attributes(attributes).await.unwrap();
     rename(&world, session.0, 4, "a", "b").await;
     world.delete(session, 5, "b").await.unwrap();
     assert!(world.delete(session, 6, "b").await.is_err(), "a refusal changes no key");
@@ -222,7 +222,7 @@ async fn watcher_limit_is_enforced() {
     let mut all = Vec::new();
     let refused = loop {
         let request = WatchRequest::try_from(wire::WatchRequest::default()).unwrap();
-        match world.leader.watchers().admit(request) {
+        match world.leader.watchers.admit(request) {
             Ok(watcher) => all.push(watcher),
             Err(refused) => break refused,
         }

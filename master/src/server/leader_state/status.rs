@@ -49,8 +49,8 @@ impl LeaderState {
         let writes = RedundancyCheck::new(&self.nodes, &self.transactions).count(|id| sessions.is_silent(id, now));
         // Read the nodes, then this flag, then the backlog: if the flag is false, the backlog is complete for the nodes.
         let nodes = self.nodes.infos();
-        let counting_repairs = self.reconstruction.is_backlog_provisional();
-        let backlog = self.reconstruction.report();
+        let counting_repairs = self.repair.is_backlog_provisional();
+        let backlog = self.repair.report();
         let review = self.nodes.review_status(&State(self.ledger.view()?.as_ref()))?;
         Ok(wire::GetStatusResponse {
             cluster: self.cluster.to_wire(),

@@ -17,7 +17,7 @@ impl Access for LeaderService {
         &self,
         _request: Request<wire::ListAccessKeysRequest>,
     ) -> RpcResult<wire::ListAccessKeysResponse> {
-        self.gate.read(|leader: Arc<LeaderState>| async move { leader.access_keys().list().await }).await
+        self.gate.read(|leader: Arc<LeaderState>| async move { leader.access_keys.list().await }).await
     }
 
     async fn put_access_key(
@@ -28,7 +28,7 @@ impl Access for LeaderService {
         let key = request.into_inner().key.unwrap_or_default();
         let put = |leader: Arc<LeaderState>| async move {
             caller.log_command(if key.disabled { "disable access key" } else { "put access key" }, describe(&key));
-            leader.access_keys().put(key).await
+            leader.access_keys.put(key).await
         };
         self.gate.change(put).await
     }
@@ -38,15 +38,13 @@ impl Access for LeaderService {
         let set = |leader: Arc<LeaderState>| async move {
             let command = if request.secret.is_empty() { "remove S3 secret" } else { "set S3 secret" };
             caller.log_command(command, describe_id(&request.id));
-            leader.access_keys().set_s3_secret(request).await
+            leader.access_keys.set_s3_secret(request).await
         };
         self.gate.change(set).await
     }
 
     async fn get_s3_secret(&self, request: Request<wire::GetS3SecretRequest>) -> RpcResult<wire::GetS3SecretResponse> {
-        self.gate
-            .read(|leader: Arc<LeaderState>| async move { leader.access_keys().s3_secret(request.get_ref()) })
-            .await
+        self.gate.read(|leader: Arc<LeaderState>| async move { leader.access_keys.s3_secret(request.get_ref()) }).await
     }
 }
 

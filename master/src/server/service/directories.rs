@@ -19,13 +19,13 @@ impl Directories for LeaderService {
         let right = if *at_index == 0 { Right::List } else { Right::Read };
         let includes_file = marker.strip_suffix(DELIMITER).is_some_and(|file| has_right(&request, right, file));
         self.gate
-            .read(|leader| async move { leader.directories().find_name(request.into_inner(), includes_file).await })
+            .read(|leader| async move { leader.directories.find_name(request.into_inner(), includes_file).await })
             .await
     }
 
     async fn follow_key(&self, request: Request<wire::FollowKeyRequest>) -> RpcResult<wire::FollowKeyResponse> {
         let follow = |leader: Arc<LeaderState>| async move {
-            let blobs = leader.blobs().clone().with_rights(leader.rights(peer_of(&request))?);
+            let blobs = leader.blobs.clone().with_rights(leader.rights(peer_of(&request))?);
             blobs.follow_key(request.into_inner()).await
         };
         self.gate.read(follow).await
@@ -35,7 +35,7 @@ impl Directories for LeaderService {
         &self,
         request: Request<wire::ListDirectoryRequest>,
     ) -> RpcResult<wire::ListDirectoryResponse> {
-        self.gate.read(|leader| async move { leader.directories().list(request.into_inner()).await }).await
+        self.gate.read(|leader| async move { leader.directories.list(request.into_inner()).await }).await
     }
 
     async fn remove_directory(
@@ -43,7 +43,7 @@ impl Directories for LeaderService {
         request: Request<wire::RemoveDirectoryRequest>,
     ) -> RpcResult<wire::DirectoryChangeResponse> {
         let (by, request) = (Requester::of(&request), request.into_inner());
-        self.gate.change(|leader| async move { leader.directories().remove(&by, request).await }).await
+        self.gate.change(|leader| async move { leader.directories.remove(&by, request).await }).await
     }
 
     async fn rename_directory(
@@ -57,8 +57,8 @@ impl Directories for LeaderService {
         let rename = |leader: Arc<LeaderState>| async move {
             let (from, to) = (request.from.clone(), request.to.clone());
             leader
-                .reservations()
-                .follow_rename(&from, &to, leader.directories().rename(&by, request))
+                .reservations
+                .follow_rename(&from, &to, leader.directories.rename(&by, request))
                 .await
                 .inspect_err(audit)
         };
@@ -71,7 +71,7 @@ impl Directories for LeaderService {
     ) -> RpcResult<wire::DirectoryChangeResponse> {
         let request = request.into_inner();
         self.gate
-            .change_with(request.encoded_len(), |leader| async move { leader.directories().touch(request).await })
+            .change_with(request.encoded_len(), |leader| async move { leader.directories.touch(request).await })
             .await
     }
 }

@@ -17,7 +17,7 @@ impl History for LeaderService {
         &self,
         request: Request<wire::ResolvePointRequest>,
     ) -> RpcResult<wire::ResolvePointResponse> {
-        self.gate.read(|leader| async move { leader.history().resolve(request.into_inner()).await }).await
+        self.gate.read(|leader| async move { leader.history.resolve(request.into_inner()).await }).await
     }
 
     async fn list_versions(
@@ -26,7 +26,7 @@ impl History for LeaderService {
     ) -> RpcResult<wire::ListVersionsResponse> {
         let list = |leader: Arc<LeaderState>| async move {
             let rights = leader.rights(peer_of(&request))?;
-            let mut page = leader.history().list_versions(request.into_inner()).await?;
+            let mut page = leader.history.list_versions(request.into_inner()).await?;
             for version in &mut page.versions {
                 if !permits(rights.as_ref(), Right::List, &version.renamed_to) {
                     version.renamed_to.clear();
@@ -38,15 +38,15 @@ impl History for LeaderService {
     }
 
     async fn list_deleted(&self, request: Request<wire::ListDeletedRequest>) -> RpcResult<wire::ListDeletedResponse> {
-        self.gate.read(|leader| async move { leader.blobs().list_deleted(request.into_inner()).await }).await
+        self.gate.read(|leader| async move { leader.blobs.list_deleted(request.into_inner()).await }).await
     }
 
     async fn list_gaps(&self, request: Request<wire::ListGapsRequest>) -> RpcResult<wire::ListGapsResponse> {
-        self.gate.read(|leader| async move { leader.history().list_gaps(request.into_inner()).await }).await
+        self.gate.read(|leader| async move { leader.history.list_gaps(request.into_inner()).await }).await
     }
 
     async fn list_changes(&self, request: Request<wire::ListChangesRequest>) -> RpcResult<wire::ListChangesResponse> {
-        self.gate.read(|leader| async move { leader.history().list_changes(request.into_inner()).await }).await
+        self.gate.read(|leader| async move { leader.history.list_changes(request.into_inner()).await }).await
     }
 
     async fn restore_version(
@@ -56,7 +56,7 @@ impl History for LeaderService {
         let wire::RestoreVersionRequest { key, precondition, .. } = request.get_ref();
         let (origin, audit) = commit_permissions(&request, "RestoreVersion", key, precondition.as_ref());
         let restore = move |leader: Arc<LeaderState>| async move {
-            let blobs = leader.blobs().on_behalf_of(Requester::of(&request));
+            let blobs = leader.blobs.on_behalf_of(Requester::of(&request));
             let rights = leader.rights(peer_of(&request))?;
             blobs.restore(origin, rights.as_ref(), request.into_inner()).await.inspect_err(audit)
         };
@@ -66,7 +66,7 @@ impl History for LeaderService {
     async fn purge(&self, request: Request<wire::PurgeRequest>) -> RpcResult<wire::PurgeResponse> {
         let purge = |leader: Arc<LeaderState>| async move {
             Caller::of(&request).log_command("purge", &request.get_ref().key);
-            leader.blobs().on_behalf_of(Requester::of(&request)).purge(request.into_inner()).await
+            leader.blobs.on_behalf_of(Requester::of(&request)).purge(request.into_inner()).await
         };
         self.gate.change(purge).await
     }
@@ -77,7 +77,7 @@ impl History for LeaderService {
     ) -> RpcResult<wire::CreateSnapshotResponse> {
         let create = |leader: Arc<LeaderState>| async move {
             log_unless_temporary(&request, "create snapshot", &request.get_ref().name);
-            leader.history().create_snapshot(request.into_inner()).await
+            leader.history.create_snapshot(request.into_inner()).await
         };
         self.gate.change(create).await
     }
@@ -86,7 +86,7 @@ impl History for LeaderService {
         &self,
         request: Request<wire::ListSnapshotsRequest>,
     ) -> RpcResult<wire::ListSnapshotsResponse> {
-        self.gate.read(|leader| async move { leader.history().list_snapshots(request.into_inner()).await }).await
+        self.gate.read(|leader| async move { leader.history.list_snapshots(request.into_inner()).await }).await
     }
 
     async fn delete_snapshot(
@@ -95,7 +95,7 @@ impl History for LeaderService {
     ) -> RpcResult<wire::DeleteSnapshotResponse> {
         let delete = |leader: Arc<LeaderState>| async move {
             log_unless_temporary(&request, "delete snapshot", &request.get_ref().name);
-            leader.history().delete_snapshot(request.into_inner()).await
+            leader.history.delete_snapshot(request.into_inner()).await
         };
         self.gate.change(delete).await
     }

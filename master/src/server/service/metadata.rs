@@ -104,18 +104,18 @@ impl Metadata for LeaderService {
         let size_bytes = request.get_ref().encoded_len();
         let commit = move |leader: Arc<LeaderState>| async move {
             let blobs =
-                leader.blobs().on_behalf_of(Requester::of(&request)).with_rights(leader.rights(peer_of(&request))?);
+                leader.blobs.on_behalf_of(Requester::of(&request)).with_rights(leader.rights(peer_of(&request))?);
             blobs.commit_from(origin, request.into_inner()).await.inspect_err(audit)
         };
         self.gate.change_with(size_bytes, commit).await
     }
 
     async fn look_up(&self, request: Request<wire::LookUpRequest>) -> RpcResult<wire::LookUpResponse> {
-        self.gate.read(|leader| async move { leader.blobs().look_up(request.into_inner()).await }).await
+        self.gate.read(|leader| async move { leader.blobs.look_up(request.into_inner()).await }).await
     }
 
     async fn list(&self, request: Request<wire::ListRequest>) -> RpcResult<wire::ListResponse> {
-        self.gate.read(|leader| async move { leader.blobs().list(request.into_inner()).await }).await
+        self.gate.read(|leader| async move { leader.blobs.list(request.into_inner()).await }).await
     }
 
     type WatchStream = BoxStream<'static, Result<wire::WatchResponse, Status>>;
@@ -124,7 +124,7 @@ impl Metadata for LeaderService {
         let (caller, request) = (request.extensions().get::<Caller>().cloned(), request.into_inner());
         let start = literal_start(&request.pattern).to_owned();
         let request = WatchRequest::try_from(request)?;
-        let watcher = self.gate.read(|leader| async move { Ok(leader.watchers().admit(request)?) }).await?.into_inner();
+        let watcher = self.gate.read(|leader| async move { Ok(leader.watchers.admit(request)?) }).await?.into_inner();
         // Recheck for each message, because the access key may be disabled during the watch.
         let is_still_allowed = move || caller.as_ref().is_none_or(|caller| caller.may(Right::List, &start));
         let messages = messages(watcher, self.gate.clone()).take_while(move |_| ready(is_still_allowed()));
@@ -133,14 +133,14 @@ impl Metadata for LeaderService {
 
     async fn delete(&self, request: Request<wire::DeleteRequest>) -> RpcResult<wire::DeleteResponse> {
         let (by, request) = (Requester::of(&request), request.into_inner());
-        self.gate.change(|leader| async move { leader.blobs().on_behalf_of(by).delete(request).await }).await
+        self.gate.change(|leader| async move { leader.blobs.on_behalf_of(by).delete(request).await }).await
     }
 
     async fn set_attributes(
         &self,
         request: Request<wire::SetAttributesRequest>,
     ) -> RpcResult<wire::SetAttributesResponse> {
-        self.gate.change(|leader| async move { leader.blobs().set_attributes(request.into_inner()).await }).await
+        self.gate.change(|leader| async move { leader.blobs.set_attributes(request.into_inner()).await }).await
     }
 
     async fn change_user_attributes(
@@ -149,7 +149,7 @@ impl Metadata for LeaderService {
     ) -> RpcResult<wire::ChangeUserAttributesResponse> {
         let request = request.into_inner();
         let size_bytes = request.encoded_len();
-        let change = |leader: Arc<LeaderState>| async move { leader.blobs().change_user_attributes(request).await };
+        let change = |leader: Arc<LeaderState>| async move { leader.blobs.change_user_attributes(request).await };
         self.gate.change_with(size_bytes, change).await
     }
 
@@ -159,8 +159,8 @@ impl Metadata for LeaderService {
         let (by, mut request) = (Requester::of(&request), request.into_inner());
         request.no_replace |= !may_replace;
         let rename = |leader: Arc<LeaderState>| async move {
-            let (from, to, blobs) = (request.from.clone(), request.to.clone(), leader.blobs().on_behalf_of(by));
-            leader.reservations().follow_rename(&from, &to, blobs.rename(request)).await.inspect_err(audit)
+            let (from, to, blobs) = (request.from.clone(), request.to.clone(), leader.blobs.on_behalf_of(by));
+            leader.reservations.follow_rename(&from, &to, blobs.rename(request)).await.inspect_err(audit)
         };
         self.gate.change(rename).await
     }
@@ -169,10 +169,7 @@ impl Metadata for LeaderService {
         let (by, request) = (Requester::of(&request), request.into_inner());
         let size_bytes = request.encoded_len();
         self.gate
-            .change_with(
-                size_bytes,
-                |leader| async move { leader.blobs().on_behalf_of(by).change_names(request).await },
-            )
+            .change_with(size_bytes, |leader| async move { leader.blobs.on_behalf_of(by).change_names(request).await })
             .await
     }
 
@@ -197,7 +194,7 @@ impl Metadata for LeaderService {
         &self,
         _request: Request<wire::GetHealStatusRequest>,
     ) -> RpcResult<wire::GetHealStatusResponse> {
-        self.gate.read(|leader| async move { Ok(leader.repair().report()) }).await
+        self.gate.read(|leader| async move { Ok(leader.repair.report()) }).await
     }
 
     async fn start_healing(
@@ -214,7 +211,7 @@ impl Metadata for LeaderService {
     type FsckStream = ReceiverStream<Result<wire::FsckResponse, Status>>;
 
     async fn fsck(&self, request: Request<wire::FsckRequest>) -> RpcResult<Self::FsckStream> {
-        let begun = self.gate.read(|leader| async move { Ok(leader.fsck_runner().begin()?) }).await?.into_inner();
+        let begun = self.gate.read(|leader| async move { Ok(leader.fsck_runner.begin()?) }).await?.into_inner();
         sender::Caller::of(&request).log_command("fsck", "cluster");
         let (messages, stream) = mpsc::channel(FSCK_CHANNEL_CAPACITY);
         tokio::spawn(begun.run(messages));
@@ -225,9 +222,8 @@ impl Metadata for LeaderService {
         &self,
         _request: Request<wire::GetScrubStatusRequest>,
     ) -> RpcResult<wire::GetScrubStatusResponse> {
-        let status = |leader: Arc<LeaderState>| async move {
-            Ok(wire::GetScrubStatusResponse { nodes: leader.nodes().scrubs() })
-        };
+        let status =
+            |leader: Arc<LeaderState>| async move { Ok(wire::GetScrubStatusResponse { nodes: leader.nodes.scrubs() }) };
         self.gate.read(status).await
     }
 
@@ -238,7 +234,7 @@ impl Metadata for LeaderService {
                 count => format!("{count} of the nodes"),
             };
             sender::Caller::of(&request).log_command("scrub", nodes);
-            Ok(leader.nodes().start_scrubs(request.into_inner()).await)
+            Ok(leader.nodes.start_scrubs(request.into_inner()).await)
         };
         self.gate.change(start).await
     }

@@ -16,7 +16,7 @@ fn node(id: &[u8]) -> Result<NodeId, Refusal> {
 
 /// Returns a node's name, or its id if the node is unknown.
 fn name_of(leader: &LeaderState, id: NodeId) -> String {
-    leader.nodes().info(id).map_or_else(|| id.to_string(), |node| node.name)
+    leader.nodes.info(id).map_or_else(|| id.to_string(), |node| node.name)
 }
 
 /// The gRPC service for administering storage nodes.
@@ -24,7 +24,7 @@ fn name_of(leader: &LeaderState, id: NodeId) -> String {
 impl NodeAdmin for LeaderService {
     async fn list_nodes(&self, _request: Request<wire::ListNodesRequest>) -> RpcResult<wire::ListNodesResponse> {
         let list = |leader: Arc<LeaderState>| async move {
-            Ok(wire::ListNodesResponse { nodes: leader.administration().list().await? })
+            Ok(wire::ListNodesResponse { nodes: leader.administration.list().await? })
         };
         self.gate.read(list).await
     }
@@ -35,20 +35,20 @@ impl NodeAdmin for LeaderService {
     ) -> RpcResult<wire::ListNodeEventsResponse> {
         let id = node(&request.into_inner().node)?;
         let list = |leader: Arc<LeaderState>| async move {
-            Ok(wire::ListNodeEventsResponse { events: leader.nodes().events(id)? })
+            Ok(wire::ListNodeEventsResponse { events: leader.nodes.events(id)? })
         };
         self.gate.read(list).await
     }
 
     async fn get_activity(&self, request: Request<wire::GetActivityRequest>) -> RpcResult<wire::GetActivityResponse> {
         let events = request.into_inner().events as usize;
-        self.gate.read(|leader: Arc<LeaderState>| async move { leader.nodes().activity(events) }).await
+        self.gate.read(|leader: Arc<LeaderState>| async move { leader.nodes.activity(events) }).await
     }
 
     async fn plan_drain(&self, request: Request<wire::PlanDrainRequest>) -> RpcResult<wire::PlanDrainResponse> {
         let id = node(&request.into_inner().node)?;
         self.gate
-            .read(|leader: Arc<LeaderState>| async move { leader.administration().drain_plan_response(id).await })
+            .read(|leader: Arc<LeaderState>| async move { leader.administration.drain_plan_response(id).await })
             .await
     }
 
@@ -61,7 +61,7 @@ impl NodeAdmin for LeaderService {
         let maintenance = Duration::from_millis(request.maintenance_ms);
         let change = move |leader: Arc<LeaderState>| async move {
             caller.log_command(wanted.as_str_name(), name_of(&leader, id));
-            let node = leader.administration().set_intent(id, wanted, maintenance).await?;
+            let node = leader.administration.set_intent(id, wanted, maintenance).await?;
             Ok(wire::SetNodeIntentResponse { node: Some(node) })
         };
         self.gate.change(change).await
@@ -70,7 +70,7 @@ impl NodeAdmin for LeaderService {
     async fn plan_removal(&self, request: Request<wire::PlanRemovalRequest>) -> RpcResult<wire::PlanRemovalResponse> {
         let id = node(&request.into_inner().node)?;
         self.gate
-            .read(|leader: Arc<LeaderState>| async move { leader.administration().removal_plan_response(id).await })
+            .read(|leader: Arc<LeaderState>| async move { leader.administration.removal_plan_response(id).await })
             .await
     }
 
@@ -78,7 +78,7 @@ impl NodeAdmin for LeaderService {
         &self,
         _request: Request<wire::GetRebalanceRequest>,
     ) -> RpcResult<wire::GetRebalanceResponse> {
-        self.gate.read(|leader: Arc<LeaderState>| async move { Ok(leader.rebalancing().report()?) }).await
+        self.gate.read(|leader: Arc<LeaderState>| async move { Ok(leader.rebalancing.report()?) }).await
     }
 
     async fn set_rebalance(
@@ -89,7 +89,7 @@ impl NodeAdmin for LeaderService {
         let stopped = request.into_inner().stopped;
         caller.log_command("rebalance", if stopped { "stop" } else { "start" });
         let change = move |leader: Arc<LeaderState>| async move {
-            leader.rebalancing().set_stopped(stopped).await?;
+            leader.rebalancing.set_stopped(stopped).await?;
             Ok(wire::SetRebalanceResponse {})
         };
         self.gate.change(change).await
@@ -111,7 +111,7 @@ impl NodeAdmin for LeaderService {
 
     async fn list_orphans(&self, request: Request<wire::ListOrphansRequest>) -> RpcResult<wire::ListOrphansResponse> {
         let start_after = SegmentId::from_wire_opt(&request.into_inner().start_after).map_err(Refusal::from)?;
-        self.gate.read(|leader: Arc<LeaderState>| async move { leader.adoption().list(start_after).await }).await
+        self.gate.read(|leader: Arc<LeaderState>| async move { leader.adoption.list(start_after).await }).await
     }
 
     async fn adopt_orphan(&self, request: Request<wire::AdoptOrphanRequest>) -> RpcResult<wire::AdoptOrphanResponse> {
@@ -119,7 +119,7 @@ impl NodeAdmin for LeaderService {
         let mode = request.get_ref().into();
         let segment = SegmentId::from_wire(&request.get_ref().segment).map_err(Refusal::from)?;
         caller.log_command("adopt", segment);
-        let adopt = move |leader: Arc<LeaderState>| async move { leader.adoption().adopt(segment, mode).await };
+        let adopt = move |leader: Arc<LeaderState>| async move { leader.adoption.adopt(segment, mode).await };
         self.gate.change(adopt).await
     }
 
@@ -128,7 +128,7 @@ impl NodeAdmin for LeaderService {
         let id = node(&request.node)?;
         let change = move |leader: Arc<LeaderState>| async move {
             caller.log_command(if request.accept_loss { "remove by force" } else { "remove" }, name_of(&leader, id));
-            let cost = leader.administration().remove(id, request.accept_loss).await?;
+            let cost = leader.administration.remove(id, request.accept_loss).await?;
             let (chunks, blobs, lost_blobs) = (cost.chunks, cost.blobs, cost.lost_blobs);
             Ok(wire::RemoveNodeResponse { chunks, blobs, lost_blobs })
         };

@@ -16,14 +16,14 @@ impl Quotas for LeaderService {
         let set = |leader: Arc<LeaderState>| async move {
             let command = if request.get_ref().limits.is_some() { "set quota" } else { "remove quota" };
             Caller::of(&request).log_command(command, &request.get_ref().prefix);
-            leader.quotas().set(request.into_inner()).await
+            leader.quotas.set(request.into_inner()).await
         };
         self.gate.change(set).await
     }
 
     async fn list_quotas(&self, request: Request<wire::ListQuotasRequest>) -> RpcResult<wire::ListQuotasResponse> {
         let list = |leader: Arc<LeaderState>| async move {
-            let mut quotas = leader.quotas().list(*request.get_ref()).await?;
+            let mut quotas = leader.quotas.list(*request.get_ref()).await?;
             quotas.retain(|quota| has_right(&request, Right::List, &quota.prefix));
             Ok(wire::ListQuotasResponse { quotas, known_to_mounts_index: leader.limits_index_of_mounts() })
         };
@@ -31,6 +31,6 @@ impl Quotas for LeaderService {
     }
 
     async fn get_quotas(&self, request: Request<wire::GetQuotasRequest>) -> RpcResult<wire::GetQuotasResponse> {
-        self.gate.read(|leader| async move { leader.quotas().get(request.into_inner()).await }).await
+        self.gate.read(|leader| async move { leader.quotas.get(request.into_inner()).await }).await
     }
 }

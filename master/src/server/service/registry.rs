@@ -20,7 +20,7 @@ impl Registry for LeaderService {
         let node = request.node.ok_or_else(missing)?;
         let masters = addresses(self.group.as_ref());
         let change = |leader: Arc<LeaderState>| async move {
-            let cluster = leader.nodes().join(cluster, node).await?;
+            let cluster = leader.nodes.join(cluster, node).await?;
             Ok(wire::JoinResponse { cluster: cluster.to_wire(), masters })
         };
         self.gate.change(change).await
@@ -32,7 +32,7 @@ impl Registry for LeaderService {
         let boot = BootId::from_wire(&request.boot).map_err(Refusal::from)?;
         let maintenance = (request.maintenance_ms > 0).then(|| Duration::from_millis(request.maintenance_ms));
         let change = move |leader: Arc<LeaderState>| async move {
-            leader.nodes().leave(node, boot, maintenance).await?;
+            leader.nodes.leave(node, boot, maintenance).await?;
             Ok(wire::LeaveResponse {})
         };
         self.gate.change(change).await
@@ -42,7 +42,7 @@ impl Registry for LeaderService {
         let node = NodeId::from_wire(&request.into_inner().node).map_err(Refusal::from)?;
         let read = |leader: Arc<LeaderState>| async move {
             let unknown = || Refusal::invalid(format!("node {node} is not registered"));
-            let found = leader.nodes().info(node).ok_or_else(unknown)?;
+            let found = leader.nodes.info(node).ok_or_else(unknown)?;
             Ok(wire::LocateResponse { node: Some(found) })
         };
         self.gate.read(read).await

@@ -15,7 +15,7 @@ impl Reservations for LeaderService {
     async fn reserve_key(&self, request: Request<wire::ReserveKeyRequest>) -> RpcResult<wire::ReserveKeyResponse> {
         let reserve = |leader: Arc<LeaderState>| async move {
             let rights = leader.rights(peer_of(&request))?;
-            leader.reservations().reserve(request.into_inner(), rights).await
+            leader.reservations.reserve(request.into_inner(), rights).await
         };
         self.gate.change(reserve).await
     }
@@ -27,7 +27,7 @@ impl Reservations for LeaderService {
         let size_bytes = request.get_ref().encoded_len();
         let report = |leader: Arc<LeaderState>| async move {
             let rights = leader.rights(peer_of(&request))?;
-            leader.reservations().report(request.into_inner(), rights).await
+            leader.reservations.report(request.into_inner(), rights).await
         };
         self.gate.change_with(size_bytes, report).await
     }

@@ -13,7 +13,7 @@ use crate::server::leader_state::LeaderState;
 #[async_trait]
 impl Settings for LeaderService {
     async fn get_settings(&self, _request: Request<wire::GetSettingsRequest>) -> RpcResult<wire::GetSettingsResponse> {
-        self.gate.read(|leader: Arc<LeaderState>| async move { leader.cluster_settings().get().await }).await
+        self.gate.read(|leader: Arc<LeaderState>| async move { leader.cluster_settings.get().await }).await
     }
 
     async fn change_settings(
@@ -23,7 +23,7 @@ impl Settings for LeaderService {
         let (caller, request) = (Caller::of(&request), request.into_inner());
         let change = |leader: Arc<LeaderState>| async move {
             caller.log_command("change settings", describe(&request.change.unwrap_or_default()));
-            leader.cluster_settings().change(request).await
+            leader.cluster_settings.change(request).await
         };
         self.gate.change(change).await
     }

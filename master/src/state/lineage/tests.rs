@@ -55,7 +55,7 @@ fn dropped_elections_are_compared_by_epoch_and_index() {
 
 /// Runs two heartbeat rounds. A node reports its previous mark before it stores the new one.
 async fn exchange_marks(world: &TestCluster) {
-    world.leader.rollback_guard().write_records().await.unwrap();
+    world.leader.guard.write_records().await.unwrap();
     world.poll_nodes().await;
     world.poll_nodes().await;
 }
@@ -85,12 +85,12 @@ async fn rollback_blocks_writes_and_deletions_until_accepted() {
 
     let older = TestCluster::on(elected_store().await, world.nodes.clone(), Epoch(1), settings());
     for number in 1..=6 {
-        older.leader.nodes().join(None, older.nodes.info(number)).await.unwrap();
+        older.leader.nodes.join(None, older.nodes.info(number)).await.unwrap();
     }
     exchange_marks(&older).await;
     let noticed = older.leader.status().await.unwrap().older_state.unwrap();
     assert!(noticed.told_index == told.clone().unwrap().index && noticed.node.starts_with("node-"), "{noticed:?}");
-    older.leader.rollback_guard().write_records().await.unwrap();
+    older.leader.guard.write_records().await.unwrap();
     let older = older.elect_again_without_polling();
     assert_eq!(older.leader.status().await.unwrap().older_state, Some(noticed), "the flag must survive an election");
     exchange_marks(&older).await;

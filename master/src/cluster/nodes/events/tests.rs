@@ -14,7 +14,7 @@ fn id(number: u8) -> NodeId {
 }
 
 fn events(world: &TestCluster, number: u8) -> Vec<NodeEvent> {
-    world.leader.nodes().events(id(number)).unwrap()
+    world.leader.nodes.events(id(number)).unwrap()
 }
 
 fn kinds(world: &TestCluster, number: u8) -> Vec<NodeEventKind> {
@@ -42,7 +42,7 @@ async fn election_neither_loses_nor_duplicates_events() {
         node.up = true;
         node.boot = BootId::generate();
     });
-    world.leader.nodes().join(None, world.nodes.info(1)).await.unwrap();
+    world.leader.nodes.join(None, world.nodes.info(1)).await.unwrap();
     after(&world, 1).await;
     assert_eq!(kinds(&world, 1), [died.as_slice(), &[NodeEventKind::Back]].concat());
     assert!(events(&world, 1).iter().all(|event| event.at_ms > 0));
@@ -62,12 +62,12 @@ async fn recovery_of_suspect_node_is_logged() {
 async fn planned_stop_and_data_loss_are_logged() {
     let world = TestCluster::new(1).await;
     let boot = world.nodes.with(1, |node| node.boot);
-    world.leader.nodes().leave(id(1), boot, Some(Duration::from_mins(1))).await.unwrap();
+    world.leader.nodes.leave(id(1), boot, Some(Duration::from_mins(1))).await.unwrap();
     world.nodes.with(1, |node| {
         node.boot = BootId::generate();
         node.incarnation = IncarnationId::generate();
     });
-    world.leader.nodes().join(None, world.nodes.info(1)).await.unwrap();
+    world.leader.nodes.join(None, world.nodes.info(1)).await.unwrap();
     let reported = [
         NodeEventKind::Joined,
         NodeEventKind::Maintenance,
@@ -82,14 +82,14 @@ async fn planned_stop_and_data_loss_are_logged() {
 async fn maintenance_drain_and_removal_are_logged_as_node_events() {
     let world = TestCluster::new(8).await;
     let set = async |wanted| {
-        world.leader.administration().set_intent(id(1), wanted, Duration::from_mins(10)).await.unwrap();
+        world.leader.administration.set_intent(id(1), wanted, Duration::from_mins(10)).await.unwrap();
         after(&world, 1).await;
     };
     set(NodeState::Maintenance).await;
     set(NodeState::Active).await;
     set(NodeState::Draining).await;
-    world.leader.repair().round().await.unwrap();
-    world.leader.administration().remove(id(1), false).await.unwrap();
+    world.leader.repair.round().await.unwrap();
+    world.leader.administration.remove(id(1), false).await.unwrap();
     let reported = [
         NodeEventKind::Joined,
         NodeEventKind::Maintenance,
@@ -108,15 +108,15 @@ async fn refused_joins_are_logged_once_per_cause_and_only_for_known_nodes() {
     copy.boot = BootId::generate().to_wire();
     let foreign = ClusterId::generate();
     for _ in 0..3 {
-        world.leader.nodes().join(None, copy.clone()).await.unwrap_err();
-        world.leader.nodes().join(Some(foreign), world.nodes.info(1)).await.unwrap_err();
+        world.leader.nodes.join(None, copy.clone()).await.unwrap_err();
+        world.leader.nodes.join(Some(foreign), world.nodes.info(1)).await.unwrap_err();
     }
     let reported = events(&world, 1);
     let refused: Vec<&NodeEvent> = reported.iter().filter(|event| event.kind() == NodeEventKind::Refused).collect();
     assert!(refused[0].detail.contains("127.0.0.1:9999") && refused[0].detail.contains("was copied"), "{reported:?}");
     assert_eq!(refused.len(), 2, "{reported:?}");
     let stranger = world.nodes.add(2);
-    world.leader.nodes().join(Some(ClusterId::generate()), stranger).await.unwrap_err();
+    world.leader.nodes.join(Some(ClusterId::generate()), stranger).await.unwrap_err();
     assert_eq!(world.count(keys::NODE_EVENTS), 1);
 }
 
@@ -155,7 +155,7 @@ async fn flapping_condition_is_rate_limited_and_log_is_bounded() {
     assert!(kinds(&world, 1).len() <= 4, "{:?}", kinds(&world, 1));
     for _ in 0..EVENTS_LIMIT {
         world.nodes.with(1, |node| node.boot = BootId::generate());
-        world.leader.nodes().join(None, world.nodes.info(1)).await.unwrap();
+        world.leader.nodes.join(None, world.nodes.info(1)).await.unwrap();
     }
     assert_eq!(kinds(&world, 1), [NodeEventKind::Back; EVENTS_LIMIT]);
 }
@@ -170,7 +170,7 @@ async fn restart_is_logged_once_if_heartbeat_precedes_join() {
         node.boot = BootId::generate();
     });
     after(&world, 1).await;
-    world.leader.nodes().join(None, world.nodes.info(1)).await.unwrap();
+    world.leader.nodes.join(None, world.nodes.info(1)).await.unwrap();
     after(&world, 1).await;
     let reported = events(&world, 1);
     assert_eq!(kinds(&world, 1), [NodeEventKind::Joined, NodeEventKind::Dead, NodeEventKind::Back], "{reported:?}");

@@ -94,7 +94,7 @@ async fn open_on_two_hosts() -> (TestCluster, SessionId, wire::OpenTransactionSt
     let world = TestCluster::new(0).await;
     for number in 1..=9_u8 {
         let locality = vec![wire::Label { key: "host".to_owned(), value: number.div_ceil(3).to_string() }];
-        world.leader.nodes().join(None, wire::NodeInfo { locality, ..world.nodes.add(number) }).await.unwrap();
+        world.leader.nodes.join(None, wire::NodeInfo { locality, ..world.nodes.add(number) }).await.unwrap();
     }
     (1..=3).for_each(|number| world.nodes.with(number, |node| node.up = false));
     world.poll_nodes().await;

@@ -53,7 +53,7 @@ async fn replacement_is_an_unused_node_that_admitted_the_session() {
         assert!(node.admitted.contains(&session));
         assert_eq!(target.boot, node.boot.to_wire());
     });
-    let reserved = world.leader.transactions().reserved_bytes(NodeId::from_wire(&target.id).unwrap());
+    let reserved = world.leader.transactions.reserved_bytes(NodeId::from_wire(&target.id).unwrap());
     assert_eq!(reserved, 100_000, "the replacement must get the same reservation as the other nodes");
 }
 
@@ -65,7 +65,7 @@ async fn replacement_works_after_an_election() {
     let world = world.elect_again().await;
     let target = replace(&world, session, &opened).await.unwrap();
     assert!(!nodes_of(&opened).contains(&target.id));
-    let open = world.leader.transactions().get(TransactionId { session, sequence: 1 }).unwrap();
+    let open = world.leader.transactions.get(TransactionId { session, sequence: 1 }).unwrap();
     let places: HashSet<Bytes> = open.places.iter().map(|place| place.node.to_wire()).collect();
     assert_eq!(places, (1..=7).map(|number| id(number).to_wire()).collect());
 }
@@ -80,7 +80,7 @@ async fn chunk_on_a_replaced_node_is_garbage_after_commit() {
     let lost = std::mem::replace(&mut opened.targets[0], target);
     let request = world.written(session, 1, "a", &opened, 20_000);
     let segment = SegmentId::from_wire(&request.sealed.as_ref().unwrap().id).unwrap();
-    world.leader.blobs().commit(request).await.unwrap();
+    world.leader.blobs.commit(request).await.unwrap();
     assert_eq!(world.count(crate::state::keys::GARBAGE), 1);
     let garbage = read_garbage_places(&State(world.store.view().unwrap().as_ref()), segment).unwrap();
     assert_eq!(garbage.iter().map(|place| place.node.to_wire()).collect::<Vec<_>>(), [lost.id]);

@@ -31,7 +31,7 @@ fn is_complete(client: &KeyClient) -> bool {
 }
 
 async fn build(client: &KeyClient) {
-    client.world.leader.file_index().round(false).await.unwrap();
+    client.world.leader.file_index.round(false).await.unwrap();
 }
 
 async fn rename(client: &KeyClient, from: &str, to: &str) {
@@ -51,7 +51,7 @@ async fn move_unindexed(client: &KeyClient, from: &str, to: &str, file: u64) {
 /// Creates `key` with a claim to the number `file`, and returns the number that it gets.
 async fn claim(client: &KeyClient, key: &str, file: u64) -> u64 {
     let request = wire::CommitBlobRequest { file, ..client.written(key).await.unwrap() };
-    file_of(client.world.leader.blobs().commit(request).await.unwrap().entry.unwrap())
+    file_of(client.world.leader.blobs.commit(request).await.unwrap().entry.unwrap())
 }
 
 #[tokio::test(start_paused = true)]
@@ -145,7 +145,7 @@ async fn keys_that_share_a_number_are_reported_and_all_get_new_ones() {
     }
     let kinds: Vec<_> = client.fsck().await.iter().map(wire::FsckProblem::kind).collect();
     assert_eq!(kinds, [FsckProblemKind::WrongFileNumber; 2]);
-    client.world.leader.file_index().round(true).await.unwrap();
+    client.world.leader.file_index.round(true).await.unwrap();
     let numbers: HashSet<u64> = client.list(0).await.unwrap().into_values().map(file_of).collect();
     assert!(numbers.len() == 3 && !numbers.contains(&shared), "{numbers:?}");
     assert_eq!(client.fsck().await, []);

@@ -86,9 +86,9 @@ async fn writers_keep_waiting_while_a_new_master_has_not_polled_the_nodes() {
     deleted_files(&client, 1).await;
     client.settle().await;
     let world = client.world.elect_again_without_polling();
-    assert!(world.leader.nodes().jobs_are_paused());
+    assert!(world.leader.nodes.jobs_are_paused());
     world.leader.history_upkeep().round().await.unwrap();
-    assert!(world.leader.nodes().commands().reclaim().is_possible());
+    assert!(world.leader.nodes.commands().reclaim().is_possible());
 }
 
 #[tokio::test(start_paused = true)]
@@ -105,7 +105,7 @@ async fn expired_version_stays_readable_for_the_session_that_has_it_open() {
     let client = KeyClient::new(MINUTE).await;
     let commit = client.written("a").await.unwrap();
     let segment = SegmentId::from_wire(&commit.extents[0].segment).unwrap();
-    client.world.leader.blobs().commit(commit).await.unwrap();
+    client.world.leader.blobs.commit(commit).await.unwrap();
     client.change([KeyClient::delete("a")]).await;
     client.settle().await;
     // This session began after the deletion, and has not yet reported what it found in the history.
@@ -131,7 +131,7 @@ async fn nothing_expires_while_the_state_may_be_outdated() {
 #[tokio::test(start_paused = true)]
 async fn busy_file_keeps_few_versions_and_stays_exact_at_full_minutes() {
     let client = KeyClient::new(DAY).await;
-    client.world.leader.rollback_guard().write_records().await.unwrap();
+    client.world.leader.guard.write_records().await.unwrap();
     let mut at_minutes = Vec::new();
     for _ in 0..1500 {
         let entry = client.put("log").await.unwrap();
@@ -158,7 +158,7 @@ async fn gaps(client: &KeyClient, at_index: u64) -> Vec<String> {
     loop {
         let list = Some(wire::ListRequest { start_after, limit: 1, at_index, ..Default::default() });
         let page =
-            client.world.leader.history().list_gaps(wire::ListGapsRequest { list, key: String::new() }).await.unwrap();
+            client.world.leader.history.list_gaps(wire::ListGapsRequest { list, key: String::new() }).await.unwrap();
         found.extend(page.gaps.into_iter().map(|gap| gap.key));
         if page.continue_after.is_empty() {
             return found;
@@ -171,7 +171,7 @@ async fn gaps(client: &KeyClient, at_index: u64) -> Vec<String> {
 async fn every_time_gives_the_true_state_or_names_the_keys_that_may_differ() {
     for is_by_older_master in [false, true] {
         let (client, mut random, mut states) = (KeyClient::new(DAY).await, StdRng::seed_from_u64(4), Vec::new());
-        client.world.leader.rollback_guard().write_records().await.unwrap();
+        client.world.leader.guard.write_records().await.unwrap();
         for step in 0..600 {
             change_at_random(&client, &mut random).await;
             let is_held = step % 100 == 50 && client.snapshot(&format!("s{step}")).await > 0;
@@ -246,7 +246,7 @@ async fn check_past(client: &KeyClient, states: &BTreeMap<u64, Keys>, index: u64
         let found = client
             .world
             .leader
-            .blobs()
+            .blobs
             .look_up(wire::LookUpRequest { target, at_index: index, ..Default::default() })
             .await;
         assert_eq!(found.ok().and_then(|found| found.entry).as_ref(), listed.get(key), "{key:?} at {index}");

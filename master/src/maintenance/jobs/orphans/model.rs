@@ -76,7 +76,7 @@ impl Model {
             Step::Commit(which) if !self.written.is_empty() => {
                 let (_, _, request) = self.written.remove(which % self.written.len());
                 // The commit fails if the session has ended.
-                if self.world.leader.blobs().commit(request.clone()).await.is_ok() {
+                if self.world.leader.blobs.commit(request.clone()).await.is_ok() {
                     self.keys.push(request.key);
                 }
             }

@@ -55,9 +55,9 @@ async fn chunk_missing_from_node_inventory_is_rebuilt_after_a_sweep() {
         world.nodes.with(node, |node| node.sealed.remove(&lost));
     }
     world.sweep().await;
-    world.leader.repair().round().await.unwrap();
+    world.leader.repair.round().await.unwrap();
     assert_eq!(ids.iter().map(|id| world.nodes.holders(*id)).collect::<Vec<_>>(), [6; 5]);
-    assert_eq!(world.leader.repair().report().rebuilt_chunks, 3);
+    assert_eq!(world.leader.repair.report().rebuilt_chunks, 3);
 }
 
 #[tokio::test(start_paused = true)]
@@ -66,7 +66,7 @@ async fn status_is_provisional_until_restarted_node_is_swept_and_repaired() {
     let lost = segment(&world.put(world.session().await, 1, "a").await);
     let world = world.elect_again().await;
     let is_backlog_provisional = async || {
-        world.leader.repair().round().await.unwrap();
+        world.leader.repair.round().await.unwrap();
         world.leader.status().await.unwrap().counting_repairs
     };
     assert!(!is_backlog_provisional().await, "an election by itself should not make the status provisional");
@@ -92,7 +92,7 @@ async fn sweep_keeps_uncommitted_chunks_of_a_live_session_unless_aborted() {
     world.store.commit(Epoch(1), command).await.unwrap();
     world.sweep().await;
     assert_eq!((world.nodes.holders(open), world.nodes.holders(aborted)), (6, 0));
-    world.leader.blobs().commit(request).await.unwrap();
+    world.leader.blobs.commit(request).await.unwrap();
     world.sweep().await;
     assert_eq!(world.nodes.holders(open), 6);
 }
@@ -139,7 +139,7 @@ async fn one_round_sweeps_all_nodes() {
     }
     let mut job = world.leader.orphan_sweep().unwrap();
     assert!(job.round().await.unwrap() && !job.round().await.unwrap());
-    world.leader.repair().round().await.unwrap();
+    world.leader.repair.round().await.unwrap();
     assert_eq!(world.nodes.holders(id), 6);
 }
 
@@ -152,7 +152,7 @@ async fn sweep_finds_absent_chunks_on_an_empty_node() {
     }
     world.nodes.with(3, |node| node.sealed.clear());
     world.sweep().await;
-    world.leader.repair().round().await.unwrap();
+    world.leader.repair.round().await.unwrap();
     assert_eq!(ids.iter().map(|id| world.nodes.holders(*id)).collect::<Vec<_>>(), [6; 5]);
 }
 

@@ -16,7 +16,7 @@ const MAX_GAP_PERCENT: u64 = 5;
 async fn add(world: &TestCluster, number: u8) {
     let info = world.nodes.add(number);
     world.nodes.with(number, |node| node.limit_bytes = LIMIT_BYTES);
-    world.leader.nodes().join(None, info).await.unwrap();
+    world.leader.nodes.join(None, info).await.unwrap();
 }
 
 /// Returns a cluster of six nodes with blobs and two empty nodes.
@@ -33,7 +33,7 @@ async fn unbalanced_cluster() -> TestCluster {
     add(&world, 7).await;
     add(&world, 8).await;
     world.poll_nodes().await;
-    world.leader.repair().round().await.unwrap();
+    world.leader.repair.round().await.unwrap();
     world
 }
 
@@ -54,7 +54,7 @@ async fn unbalanced_since_last_scan() -> TestCluster {
 async fn moved_after(world: &TestCluster, time: Duration) -> usize {
     tokio::time::advance(time).await;
     world.poll_nodes().await;
-    world.leader.rebalancing().round().await.unwrap()
+    world.leader.rebalancing.round().await.unwrap()
 }
 
 /// Runs rebalancing to completion and returns the number of chunks moved.
@@ -62,7 +62,7 @@ async fn rebalance(world: &TestCluster) -> usize {
     let mut moved = 0;
     // Rebalancing ends with the first pass that moves nothing.
     for _ in 0..20 {
-        moved += world.leader.rebalancing().round().await.unwrap();
+        moved += world.leader.rebalancing.round().await.unwrap();
         tokio::time::advance(Duration::from_secs(11)).await;
         world.poll_nodes().await;
         world.leader.collection().round().await.unwrap();
@@ -72,7 +72,7 @@ async fn rebalance(world: &TestCluster) -> usize {
 
 /// Returns the difference between the highest and the lowest fill level, in percent.
 async fn gap(world: &TestCluster) -> u64 {
-    let listed = world.leader.administration().list().await.unwrap();
+    let listed = world.leader.administration.list().await.unwrap();
     let held = || listed.iter().map(|status| status.chunk_bytes);
     (held().max().unwrap() - held().min().unwrap()) * 100 / LIMIT_BYTES
 }
@@ -85,7 +85,7 @@ async fn rebalancing_fills_new_nodes_and_then_stops() {
     assert!(gap(&world).await <= MAX_GAP_PERCENT, "{}", gap(&world).await);
     assert_eq!(rebalance(&world).await, 0);
     assert_eq!((world.count(keys::REPAIRS), world.count(keys::GARBAGE)), (0, 0));
-    let listed = world.leader.administration().list().await.unwrap();
+    let listed = world.leader.administration.list().await.unwrap();
     assert!(listed.iter().all(|status| status.chunks == status.stored_chunks), "the source chunks should be deleted");
     assert_eq!(world.leader.status().await.unwrap().redundancy[0].spare_chunks, 2);
 }
@@ -93,14 +93,14 @@ async fn rebalancing_fills_new_nodes_and_then_stops() {
 #[tokio::test(start_paused = true)]
 async fn rebalancing_stop_and_resume_survive_elections() {
     let world = unbalanced_cluster().await;
-    world.leader.rebalancing().set_stopped(true).await.unwrap();
+    world.leader.rebalancing.set_stopped(true).await.unwrap();
     let world = world.elect_again().await;
-    assert!(world.leader.rebalancing().report().unwrap().stopped);
+    assert!(world.leader.rebalancing.report().unwrap().stopped);
     assert_eq!(rebalance(&world).await, 0);
-    world.leader.rebalancing().set_stopped(false).await.unwrap();
-    assert!(world.leader.rebalancing().round().await.unwrap() > 0);
+    world.leader.rebalancing.set_stopped(false).await.unwrap();
+    assert!(world.leader.rebalancing.round().await.unwrap() > 0);
     let world = world.elect_again().await;
-    world.leader.repair().round().await.unwrap();
+    world.leader.repair.round().await.unwrap();
     rebalance(&world).await;
     assert!(gap(&world).await <= MAX_GAP_PERCENT);
 }
@@ -136,7 +136,7 @@ async fn rebalancing_moves_nothing_while_repairs_are_pending() {
     for number in 7..=8 {
         world.nodes.with(number, |node| node.fail_rebuilds = true);
     }
-    world.leader.repair().round().await.unwrap();
-    assert!(world.leader.repair().pending() > 0);
-    assert_eq!(world.leader.rebalancing().round().await.unwrap(), 0);
+    world.leader.repair.round().await.unwrap();
+    assert!(world.leader.repair.pending() > 0);
+    assert_eq!(world.leader.rebalancing.round().await.unwrap(), 0);
 }

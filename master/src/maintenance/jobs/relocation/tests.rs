@@ -82,7 +82,7 @@ async fn sweep_relocates_moved_chunks_after_restore() {
     assert_eq!(world.leader.status().await.unwrap().comparing_nodes, 0);
     world.leader.accept_older_state(None).await.unwrap();
     world.sweep().await;
-    world.leader.repair().round().await.unwrap();
+    world.leader.repair.round().await.unwrap();
     assert_eq!((world.nodes.holders(*segment), world.count(keys::GARBAGE), world.count(keys::REPAIRS)), (6, 0, 0));
 }
 
@@ -93,7 +93,7 @@ async fn displaced_chunk_becomes_a_hole_and_is_repaired() {
     world.nodes.move_chunk(*segment, nodes[1], nodes[0]);
     world.sweep().await;
     assert_eq!(stored.recorded().await[..2], [0, nodes[0]]);
-    world.leader.repair().round().await.unwrap();
+    world.leader.repair.round().await.unwrap();
     assert_eq!(stored.recorded().await[..2], [nodes[1], nodes[0]]);
 }
 
@@ -107,7 +107,7 @@ async fn stale_garbage_and_repair_records_do_not_delete_moved_chunks() {
     let target = Some(place_record(stored.place(nodes[7])));
     stored.write(keys::repair(*segment), &RepairRecord { target, target_chunk: 1, ..RepairRecord::default() }).await;
     for _ in 0..3 {
-        world.leader.repair().round().await.unwrap();
+        world.leader.repair.round().await.unwrap();
         world.leader.collection().round().await.unwrap();
     }
     assert_eq!((&stored.recorded().await[..2], world.nodes.holders(*segment)), (&nodes[6..], 6));
@@ -130,7 +130,7 @@ async fn garbage_copy_replaces_chunk_only_once_its_node_is_dead() {
 #[tokio::test(start_paused = true)]
 async fn a_relocated_segment_is_no_longer_counted_as_a_pending_repair() {
     let stored = Fixture::on(7).await;
-    let repairs = stored.world.leader.repair();
+    let repairs = &stored.world.leader.repair;
     stored.world.nodes.move_chunk(stored.segment, stored.nodes[0], stored.nodes[6]);
     stored.world.nodes.with(stored.nodes[0], |node| node.up = false);
     stored.collect_after(DEAD).await;

@@ -24,7 +24,7 @@ const GRACE_EXPIRED: Duration = Duration::from_secs(66);
 async fn repair_after(world: &TestCluster, time: Duration) {
     tokio::time::advance(time).await;
     world.poll_nodes().await;
-    world.leader.repair().round().await.unwrap();
+    world.leader.repair.round().await.unwrap();
 }
 
 async fn segment_of(world: &TestCluster, key: &str) -> wire::Segment {
@@ -46,7 +46,7 @@ async fn put_with_hole(world: &TestCluster, session: SessionId, key: &str) {
     let mut opened = world.open(session, 1, key, false).await.unwrap();
     opened.targets[1] = wire::NodeInfo::default();
     let request = world.written(session, 1, key, &opened, 20_000);
-    world.leader.blobs().commit(request).await.unwrap();
+    world.leader.blobs.commit(request).await.unwrap();
     world.leader.collection().round().await.unwrap();
     assert_eq!(world.count(keys::GARBAGE), 0);
 }
@@ -57,10 +57,10 @@ async fn hole_is_repaired_immediately() {
     let session = world.session().await;
     put_with_hole(&world, session, "a").await;
     assert_eq!(nodes_of(&segment_of(&world, "a").await).len(), 5);
-    world.leader.repair().round().await.unwrap();
+    world.leader.repair.round().await.unwrap();
     let segment = segment_of(&world, "a").await;
     assert_eq!((nodes_of(&segment), segment.version), (vec![1, 2, 3, 4, 5, 6], 2));
-    assert_eq!((world.count(keys::REPAIRS), world.leader.repair().pending()), (0, 0));
+    assert_eq!((world.count(keys::REPAIRS), world.leader.repair.pending()), (0, 0));
     assert_eq!(world.nodes.holders(id_of(&segment)), 6);
 }
 
@@ -94,10 +94,10 @@ async fn pending_repair_is_dropped_when_node_returns() {
     let before = segment_of(&world, "a").await;
     world.nodes.with(3, |node| node.up = false);
     repair_after(&world, DEAD).await;
-    assert_eq!((segment_of(&world, "a").await, world.leader.repair().pending()), (before.clone(), 1));
+    assert_eq!((segment_of(&world, "a").await, world.leader.repair.pending()), (before.clone(), 1));
     world.nodes.with(3, |node| node.up = true);
     repair_after(&world, Duration::from_secs(10)).await;
-    assert_eq!((segment_of(&world, "a").await, world.leader.repair().pending()), (before, 0));
+    assert_eq!((segment_of(&world, "a").await, world.leader.repair.pending()), (before, 0));
 }
 
 #[tokio::test(start_paused = true)]
@@ -109,7 +109,7 @@ async fn wiped_node_is_repaired_without_grace_period() {
         node.incarnation = IncarnationId::generate();
         node.sealed.clear();
     });
-    world.leader.nodes().join(None, world.nodes.info(4)).await.unwrap();
+    world.leader.nodes.join(None, world.nodes.info(4)).await.unwrap();
     repair_after(&world, Duration::from_secs(1)).await;
     let segment = segment_of(&world, "a").await;
     assert_eq!(nodes_of(&segment), [1, 2, 3, 4, 5, 6]);
@@ -147,7 +147,7 @@ async fn interrupted_repair_is_retried_without_a_survey() {
     let world = TestCluster::new(6).await;
     let session = world.session().await;
     put_with_hole(&world, session, "a").await;
-    let job = world.leader.repair();
+    let job = &world.leader.repair;
     job.scan(&mut Bytes::from_static(keys::REPAIRS)).await.unwrap();
     let id = job.take().unwrap();
     world.store.depose(Epoch(2));
@@ -171,7 +171,7 @@ async fn repair_of_unreadable_segment_waits_until_enough_nodes_return() {
         world.nodes.with(*number, |node| node.up = false);
     }
     repair_after(&world, DEAD).await;
-    assert_eq!((nodes_of(&segment_of(&world, "a").await), world.leader.repair().pending()), (before.clone(), 1));
+    assert_eq!((nodes_of(&segment_of(&world, "a").await), world.leader.repair.pending()), (before.clone(), 1));
     world.nodes.with(before[0], |node| node.up = true);
     repair_after(&world, Duration::from_secs(6)).await;
     let left = async || {
@@ -207,7 +207,7 @@ async fn damaged_chunks_are_repaired_in_place() {
         assert!(world.nodes.with(number, |node| node.damaged.is_empty()), "node {number} still has a damaged chunk");
     }
     assert_eq!(segment_of(&world, "a").await, before, "a repair in place must not change the segment record");
-    assert_eq!((world.count(keys::REPAIRS), world.leader.repair().pending()), (0, 0));
+    assert_eq!((world.count(keys::REPAIRS), world.leader.repair.pending()), (0, 0));
 }
 
 #[tokio::test(start_paused = true)]
@@ -217,7 +217,7 @@ async fn missing_chunk_is_repaired_before_damaged_chunk() {
     put_with_hole(&world, session, "a").await;
     let damaged = damage_chunks(&world, "a", &[3]).await[0];
     world.poll_nodes().await;
-    let job = world.leader.repair();
+    let job = &world.leader.repair;
     job.scan(&mut Bytes::from_static(keys::REPAIRS)).await.unwrap();
     let id = job.take().unwrap();
     job.clone().repair_segment(id).await.unwrap();
@@ -236,10 +236,10 @@ async fn failed_repair_in_place_is_retried() {
     let damaged = damage_chunks(&world, "a", &[2]).await[0];
     world.nodes.with(damaged, |node| node.fail_rebuilds = true);
     repair_after(&world, Duration::from_secs(1)).await;
-    assert_eq!(world.leader.repair().pending(), 1);
+    assert_eq!(world.leader.repair.pending(), 1);
     world.nodes.with(damaged, |node| node.fail_rebuilds = false);
     repair_after(&world, Duration::from_secs(6)).await;
-    assert_eq!(world.leader.repair().pending(), 0);
+    assert_eq!(world.leader.repair.pending(), 0);
     assert!(world.nodes.with(damaged, |node| node.damaged.is_empty()));
 }
 
@@ -252,7 +252,7 @@ async fn postponed_repair_is_retried_on_start_healing() {
     let free = (1..=6).find(|number| !kept.contains(number)).unwrap();
     world.nodes.with(free, |node| node.refusing_writes = "busy".to_owned());
     repair_after(&world, Duration::from_secs(1)).await;
-    let job = world.leader.repair();
+    let job = &world.leader.repair;
     world.nodes.with(free, |node| node.refusing_writes.clear());
     world.poll_nodes().await;
     job.scan(&mut Bytes::from_static(keys::REPAIRS)).await.unwrap();
@@ -277,7 +277,7 @@ async fn damage_report_for_chunks_not_recorded_on_the_node_is_ignored() {
         node.damaged.insert(SegmentId::generate(), 0);
     });
     repair_after(&world, Duration::from_secs(1)).await;
-    assert_eq!(world.leader.repair().pending(), 0);
+    assert_eq!(world.leader.repair.pending(), 0);
     assert_eq!(segment_of(&world, "a").await, segment);
 }
 
@@ -289,13 +289,13 @@ async fn scrub_starts_on_requested_or_all_responsive_nodes() {
         bytes_per_second: 0,
     };
     world.nodes.with(3, |node| node.up = false);
-    let response = world.leader.nodes().start_scrubs(start(&["node-2", "node-9", "node-3"])).await;
+    let response = world.leader.nodes.start_scrubs(start(&["node-2", "node-9", "node-3"])).await;
     assert_eq!((response.started, response.failed.len()), (vec!["node-2".to_owned()], 2));
     tokio::time::advance(DEAD).await;
     world.poll_nodes().await;
-    let response = world.leader.nodes().start_scrubs(start(&[])).await;
+    let response = world.leader.nodes.start_scrubs(start(&[])).await;
     assert_eq!((response.started.len(), response.failed.len()), (2, 0));
     assert_eq!([1, 2, 3].map(|number| world.nodes.with(number, |node| node.scrubs_started)), [1, 2, 0]);
-    let scrubs = world.leader.nodes().scrubs();
+    let scrubs = world.leader.nodes.scrubs();
     assert_eq!((scrubs.len(), scrubs[0].name.as_str()), (3, "node-1"));
 }

@@ -34,7 +34,7 @@ impl Fixture {
         update_allowed_format(&ledger).await.unwrap();
         let opened = world.open(session, 1, "whole", false).await.unwrap();
         let whole = world.written(session, 1, "whole", &opened, 10 * ROW);
-        world.leader.blobs().commit(whole.clone()).await.unwrap();
+        world.leader.blobs.commit(whole.clone()).await.unwrap();
         Self { world, ledger, session, sequence: 1, whole, segment: SegmentId::from_wire(&opened.segment).unwrap() }
     }
 
@@ -52,7 +52,7 @@ impl Fixture {
         };
         request.pages = ExtentPage::split(&extent).iter().map(wire::ExtentPage::from).collect();
         request.extents = if row.is_multiple_of(2) { request.pages.remove(0).extents } else { Vec::new() };
-        self.world.leader.blobs().commit(request).await.map(drop)
+        self.world.leader.blobs.commit(request).await.map(drop)
     }
 
     async fn collect(&mut self, key: &str) {

@@ -23,7 +23,7 @@ async fn anchored_commit_applies_once_at_the_current_key() {
     let file = number_of(&client.put("log").await.unwrap());
     client.change([KeyClient::rename("log", "log.1")]).await;
     let successor = client.put("log").await.unwrap();
-    let (request, blobs) = (anchored(&client, "log", Number::File(file)).await, client.world.leader.blobs());
+    let (request, blobs) = (anchored(&client, "log", Number::File(file)).await, &client.world.leader.blobs);
     let reply = blobs.commit(request.clone()).await.unwrap();
     assert_eq!((reply.moved_to.as_str(), number_of(reply.entry.as_ref().unwrap())), ("log.1", file));
     client.change([KeyClient::rename("log.1", "log.2")]).await;
@@ -39,7 +39,7 @@ async fn anchor_gives_no_right_and_reveals_no_key() {
     let grant =
         |prefix: &str, delete| wire::Grant { prefix: prefix.into(), read: true, write: true, list: true, delete };
     let rights = wire::Rights { grants: vec![grant("team/", true), grant("archive/", false)] };
-    let blobs = client.world.leader.blobs().clone().with_rights(Some(rights));
+    let blobs = client.world.leader.blobs.clone().with_rights(Some(rights));
     let (file, marker) = (client.put("private/log").await.unwrap(), client.put("private/").await.unwrap());
     for number in [Number::File(number_of(&file)), Number::Directory(number_of(&marker))] {
         let request = anchored(&client, "team/log", number).await;
@@ -61,6 +61,6 @@ async fn missing_marker_does_not_bring_a_directory_back() {
     for (marker, exists) in [("a/", false), ("b/", true)] {
         let request =
             wire::CommitBlobRequest { marks_existing_directory: true, ..client.written(marker).await.unwrap() };
-        assert_eq!(client.world.leader.blobs().commit(request).await.is_ok(), exists);
+        assert_eq!(client.world.leader.blobs.commit(request).await.is_ok(), exists);
     }
 }

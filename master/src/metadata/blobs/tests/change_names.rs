@@ -51,7 +51,7 @@ async fn batch_applies_in_order_and_skips_refused_changes() {
         of_file(entry.file, rename("c", "a")),
     ];
     let request = request(request_id(session, 5), changes);
-    let reply = world.leader.blobs().change_names(request.clone()).await.unwrap();
+    let reply = world.leader.blobs.change_names(request.clone()).await.unwrap();
     assert_eq!(reply.applied_index, index + 1);
     let refused = reply.refused.iter().map(|one| (one.position, Refusal::from_details(one.details.clone()).unwrap()));
     let (gone, other) = (Refusal::KeyNotFound { key: "a".into() }, Refusal::KeyChanged { key: "c".into() });
@@ -60,7 +60,7 @@ async fn batch_applies_in_order_and_skips_refused_changes() {
     assert_eq!((now.blob, now.attributes.unwrap().mode), (entry.blob.to_wire(), 0o600));
     assert_eq!((world.count(keys::KEYS), world.count(keys::DELETED)), (1, 1));
     assert_eq!(
-        world.leader.blobs().change_names(request).await.unwrap(),
+        world.leader.blobs.change_names(request).await.unwrap(),
         reply,
         "a retry must not apply the changes again"
     );
@@ -74,7 +74,7 @@ async fn damaged_record_fails_only_its_own_change() {
     damage.put(keys::key(&"damaged".try_into().unwrap()), "no record");
     world.store.commit(Epoch(1), damage).await.unwrap();
     let request = request(request_id(session, 3), [delete("damaged"), delete("a")]);
-    let reply = world.leader.blobs().change_names(request).await.unwrap();
+    let reply = world.leader.blobs.change_names(request).await.unwrap();
     assert_eq!(reply.refused.iter().map(|one| one.position).collect::<Vec<_>>(), [0]);
     assert_eq!(world.count(keys::KEYS), 1);
 }
@@ -83,7 +83,7 @@ async fn damaged_record_fails_only_its_own_change() {
 async fn oversized_batch_is_refused() {
     let (world, session, _) = prepare_commit(6).await;
     let changes = (0..257).map(|number| delete(&number.to_string()));
-    let refused = refusal(world.leader.blobs().change_names(request(request_id(session, 2), changes)).await);
+    let refused = refusal(world.leader.blobs.change_names(request(request_id(session, 2), changes)).await);
     assert!(matches!(refused, Refusal::InvalidRequest { .. }), "{refused}");
 }
 
@@ -94,7 +94,7 @@ async fn change_time_increases_despite_clock_skew() {
     let changed =
         async |key| StampedEntry::try_from(world.look_up(key).await.unwrap().entry.unwrap()).unwrap().changed.0;
     let apply = async |sequence, change| {
-        let reply = world.leader.blobs().change_names(request(request_id(session, sequence), [change])).await;
+        let reply = world.leader.blobs.change_names(request(request_id(session, sequence), [change])).await;
         assert_eq!(reply.unwrap().refused, []);
     };
     let ahead = u64::MAX / 2;
@@ -112,6 +112,6 @@ async fn change_time_increases_despite_clock_skew() {
         precondition: None,
         ..first
     };
-    world.leader.blobs().commit(overwrite).await.unwrap();
+    world.leader.blobs.commit(overwrite).await.unwrap();
     assert_eq!(changed("b").await, ahead + 3);
 }

@@ -15,7 +15,7 @@ async fn full_disk_refuses_writes_but_allows_reads_and_deletions() {
     world.store.set_shortage(Some("master-2 is full"));
 
     let full = Refusal::NoSpace { what: "master-2 is full".to_owned() };
-    let blobs = world.leader.blobs();
+    let blobs = &world.leader.blobs;
     assert_eq!(refusal(world.open(session, 4, "new", false).await), full);
     assert_eq!(
         refusal(blobs.commit(written.clone()).await),

@@ -26,14 +26,14 @@ fn request(client: &KeyClient, key: &str, change: &UserAttributeChange) -> wire:
 }
 
 async fn send(client: &KeyClient, request: wire::ChangeUserAttributesRequest) -> Result<UserAttributeOutcome, Failure> {
-    Ok(client.world.leader.blobs().change_user_attributes(request).await?.outcome())
+    Ok(client.world.leader.blobs.change_user_attributes(request).await?.outcome())
 }
 
 async fn entry_at(client: &KeyClient, key: &str, at_index: u64, with_user_attributes: bool) -> wire::KeyEntry {
     let target = Some(wire::look_up_request::Target::Key(key.to_owned()));
     let request =
         wire::LookUpRequest { target, entry_only: true, with_user_attributes, at_index, ..Default::default() };
-    client.world.leader.blobs().look_up(request).await.unwrap().entry.unwrap()
+    client.world.leader.blobs.look_up(request).await.unwrap().entry.unwrap()
 }
 
 async fn read(client: &KeyClient, key: &str, at_index: u64) -> UserAttributes {
@@ -49,7 +49,7 @@ async fn inline_commit(client: &KeyClient, key: &str, attributes: Attributes) ->
 
 async fn link(client: &KeyClient, key: &str) -> Result<KeyEntry, Failure> {
     let request = inline_commit(client, key, Attributes::default().into_symlink()).await;
-    Ok(checked(client.world.leader.blobs().commit(request).await?.entry.unwrap()))
+    Ok(checked(client.world.leader.blobs.commit(request).await?.entry.unwrap()))
 }
 
 fn checked(entry: wire::KeyEntry) -> KeyEntry {
@@ -87,7 +87,7 @@ async fn calls_without_the_read_right_report_only_that_attributes_exist() {
         user_attributes: Some((&only("secret")).into()),
         ..client.written("a").await.unwrap()
     };
-    let mut entries = vec![client.world.leader.blobs().commit(commit).await.unwrap().entry.unwrap()];
+    let mut entries = vec![client.world.leader.blobs.commit(commit).await.unwrap().entry.unwrap()];
     let earlier = client.index();
     entries.push(client.put("a").await.unwrap());
     entries.push(entry_at(&client, "a", 0, false).await);
@@ -129,10 +129,10 @@ async fn type_belongs_to_the_blob_and_a_link_never_shares_a_file_number() {
     let precondition = Precondition::Blob(second.blob).to_wire();
     let append = inline_commit(&client, "a", Attributes::default()).await;
     let append = wire::CommitBlobRequest { appends: true, precondition: precondition.clone(), ..append };
-    assert!(matches!(refusal(client.world.leader.blobs().commit(append).await), Refusal::InvalidRequest { .. }));
+    assert!(matches!(refusal(client.world.leader.blobs.commit(append).await), Refusal::InvalidRequest { .. }));
     let recode = inline_commit(&client, "a", Attributes::default()).await;
     let recode = wire::CommitBlobRequest { recodes: true, precondition, ..recode };
-    let recoded = checked(client.world.leader.blobs().commit(recode).await.unwrap().entry.unwrap());
+    let recoded = checked(client.world.leader.blobs.commit(recode).await.unwrap().entry.unwrap());
     assert!(recoded.attributes.is_symlink() && recoded.file == second.file);
 
     let overwritten = checked(client.put("a").await.unwrap());

@@ -22,7 +22,7 @@ async fn commit(
 ) -> Result<wire::KeyEntry, Failure> {
     let mut request = client.written(key).await?;
     change(&mut request);
-    Ok(client.world.leader.blobs().commit(request).await?.entry.unwrap())
+    Ok(client.world.leader.blobs.commit(request).await?.entry.unwrap())
 }
 
 async fn etag(client: &KeyClient, key: &str) -> Option<ETag> {
@@ -31,13 +31,13 @@ async fn etag(client: &KeyClient, key: &str) -> Option<ETag> {
 
 async fn new_key(client: &KeyClient) -> wire::AccessKey {
     let key = wire::AccessKey { id: AccessKeyId::generate().to_wire(), name: "app".to_owned(), ..Default::default() };
-    client.world.leader.access_keys().put(key.clone()).await.unwrap();
+    client.world.leader.access_keys.put(key.clone()).await.unwrap();
     key
 }
 
 async fn set_secret(client: &KeyClient, key: &wire::AccessKey, secret: &str) -> Result<(), Failure> {
     let request = wire::SetS3SecretRequest { id: key.id.clone(), secret: secret.to_owned() };
-    client.world.leader.access_keys().set_s3_secret(request).await.map(drop)
+    client.world.leader.access_keys.set_s3_secret(request).await.map(drop)
 }
 
 #[tokio::test(start_paused = true)]
@@ -81,21 +81,21 @@ async fn commit_needs_a_valid_access_key_with_the_same_secret() {
     let set = async |secret| {
         set_secret(&client, &key, secret).await.unwrap();
         let request = wire::GetS3SecretRequest { id: key.id.clone() };
-        client.world.leader.access_keys().s3_secret(&request).unwrap().secret_version
+        client.world.leader.access_keys.s3_secret(&request).unwrap().secret_version
     };
     assert!(matches!(refusal(put("a", 0).await), Refusal::NotAuthenticated { .. }));
     let (replaced, current) = (set("0123456789abcdef").await, set("fedcba9876543210").await);
     assert!(matches!(refusal(put("a", replaced).await), Refusal::NotAuthenticated { .. }));
     put("b", current).await.unwrap();
     assert_eq!(client.world.look_up("b").await.unwrap().blob.unwrap().session, 0, "`worm` would allow a second commit");
-    client.world.leader.access_keys().put(wire::AccessKey { disabled: true, ..key.clone() }).await.unwrap();
+    client.world.leader.access_keys.put(wire::AccessKey { disabled: true, ..key.clone() }).await.unwrap();
     assert!(matches!(refusal(put("c", current).await), Refusal::NotAuthenticated { .. }));
 }
 
 #[tokio::test(start_paused = true)]
 async fn secret_survives_updates_of_its_key_and_is_never_listed() {
     let client = KeyClient::new(DAY).await;
-    let (key, keys) = (new_key(&client).await, client.world.leader.access_keys());
+    let (key, keys) = (new_key(&client).await, &client.world.leader.access_keys);
     assert!(matches!(refusal(set_secret(&client, &key, "short").await), Refusal::InvalidRequest { .. }));
     set_secret(&client, &key, "0123456789abcdef").await.unwrap();
     keys.put(wire::AccessKey { disabled: true, ..key.clone() }).await.unwrap();

@@ -48,7 +48,7 @@ impl<'a> Writer<'a> {
 
     async fn commit(&mut self, at: usize) -> wire::CommitBlobRequest {
         let request = self.write("f", at).await;
-        self.world.leader.blobs().commit(request.clone()).await.unwrap();
+        self.world.leader.blobs.commit(request.clone()).await.unwrap();
         request
     }
 
@@ -67,7 +67,7 @@ impl<'a> Writer<'a> {
 async fn look_up(world: &TestCluster, known_pages: Vec<Bytes>) -> wire::LookUpResponse {
     let target = Some(wire::look_up_request::Target::Key("f".to_owned()));
     let request = wire::LookUpRequest { target, reads_pages: true, known_pages, ..wire::LookUpRequest::default() };
-    world.leader.blobs().look_up(request).await.unwrap()
+    world.leader.blobs.look_up(request).await.unwrap()
 }
 
 fn state_format(world: &TestCluster) -> u8 {
@@ -155,7 +155,7 @@ async fn a_paged_blob_is_refused_until_all_masters_support_it() {
     let mut forbid = Command::new();
     forbid.delete(keys::ALLOWS_PAGES);
     world.store.commit(Epoch(1), forbid).await.unwrap();
-    let refused = refusal(world.leader.blobs().commit(writer.write("f", 0).await).await);
+    let refused = refusal(world.leader.blobs.commit(writer.write("f", 0).await).await);
     assert!(refused.to_string().contains("all masters"), "{refused}");
     assert_eq!((state_format(&world), world.count(keys::SEGMENTS)), (1, 0));
 }
@@ -169,7 +169,7 @@ async fn an_access_key_reuses_only_pages_and_segments_of_its_sources() {
         source = writer.commit(at).await.blob;
     }
     let restricted = CommitPermissions { requires_source: true, may_replace: true };
-    let commit = async |request| world.leader.blobs().commit_from(restricted, request).await;
+    let commit = async |request| world.leader.blobs.commit_from(restricted, request).await;
     let extents = writer.extents.clone();
     let with_page_ids = writer.write("stolen", 0).await;
     assert!(refusal(commit(with_page_ids).await).to_string().contains("cannot reuse extent page"));
@@ -197,7 +197,7 @@ async fn inconsistent_pages_are_refused() {
     for (number, change) in changes.into_iter().enumerate() {
         let mut request = writer.write(&format!("f{number}"), 0).await;
         change(&mut request);
-        let refused = refusal(world.leader.blobs().commit(request).await);
+        let refused = refusal(world.leader.blobs.commit(request).await);
         assert!(matches!(refused, Refusal::InvalidRequest { .. }), "change {number}: {refused}");
     }
     assert_eq!((PAGE_PREFIXES.map(|prefix| world.count(prefix)), state_format(&world)), ([0; 4], 1));

@@ -34,7 +34,7 @@ async fn existing_key_cannot_be_opened_or_committed() {
     let late = world.written(session, 2, "a", &opened, 9000);
     let first = world.put(session, 1, "a").await;
     assert_eq!(refusal(world.open(session, 3, "a", false).await), exists("a"));
-    assert_eq!(refusal(world.leader.blobs().commit(late).await), exists("a"));
+    assert_eq!(refusal(world.leader.blobs.commit(late).await), exists("a"));
     assert_eq!(world.look_up("a").await.unwrap().entry.unwrap().blob, first.blob);
 }
 
@@ -47,7 +47,7 @@ async fn session_can_recommit_only_its_own_file() {
         let opened = world.open(session, sequence, "other", false).await.unwrap();
         let request = world.written(session, sequence, "a", &opened, 30_000);
         let request = wire::CommitBlobRequest { precondition: Some(blob_precondition(blob)), ..request };
-        world.leader.blobs().commit(request.clone()).await.map(|_| request)
+        world.leader.blobs.commit(request.clone()).await.map(|_| request)
     };
     let second = again(session, 2, &first.blob).await.unwrap();
     let stranger = world.session().await;
@@ -62,7 +62,7 @@ async fn rename_cannot_overwrite_but_can_reuse_a_deleted_key() {
     let (first, _) = (world.put(session, 1, "a").await, world.put(session, 2, "b").await);
     let rename = async |sequence, from: &str, to: &str| {
         let (request, from, to) = (Some(request_id(session, sequence)), from.to_owned(), to.to_owned());
-        world.leader.blobs().rename(wire::RenameRequest { request, from, to, no_replace: false, parent_file: 0 }).await
+        world.leader.blobs.rename(wire::RenameRequest { request, from, to, no_replace: false, parent_file: 0 }).await
     };
     assert_eq!(refusal(rename(3, "b", "a").await), exists("a"));
     rename(4, "a", "a").await.unwrap();

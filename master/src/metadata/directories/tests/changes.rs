@@ -86,7 +86,7 @@ async fn refused_rename_changes_nothing() {
     assert!(matches!(refusal(send(&client, no_replace).await), Refusal::KeyExists { .. }));
     let change =
         Some(wire::ClusterSettings { overwrite: Some(wire::OverwritePolicy::Worm.into()), ..Default::default() });
-    let settings = client.world.leader.cluster_settings();
+    let settings = &client.world.leader.cluster_settings;
     settings.change(wire::ChangeSettingsRequest { request: client.id(), change }).await.unwrap();
     assert!(matches!(refusal(rename(&client, "full/", "empty/").await), Refusal::KeyExists { .. }));
     assert_eq!(client.list(0).await.unwrap(), before);
@@ -200,7 +200,7 @@ async fn touch_advances_only_older_markers_of_the_same_file() {
         }
     };
     let send = async |touches| {
-        client.world.leader.directories().touch(wire::TouchDirectoriesRequest { request: client.id(), touches }).await
+        client.world.leader.directories.touch(wire::TouchDirectoriesRequest { request: client.id(), touches }).await
     };
     let touches = vec![touch("gone/", 0, 5), touch("newer/", 0, 0), touch("replaced/", 1, 5), touch("touched/", 0, 5)];
     let time_ns = touches[3].time_ns;

@@ -36,7 +36,7 @@ async fn largest_rename_with_long_paths_is_watched_checked_and_expired() {
     let client = filled(Duration::from_mins(1), DIRECTORY_RENAME_LIMIT, 200).await;
     let watch = |joins_parts| {
         let request = WatchRequest::try_from(wire::WatchRequest { joins_parts, ..Default::default() }).unwrap();
-        client.world.leader.watchers().admit(request).unwrap()
+        client.world.leader.watchers.admit(request).unwrap()
     };
     let (mut joining, mut older) = (watch(true), watch(false));
     assert_eq!(rename(&client, "a/", "b/").await.unwrap(), Done);

@@ -83,7 +83,7 @@ async fn cursor_in_a_subdirectory_skips_all_of_it() {
     let list = async |start_after: &str, at_index| {
         let (prefix, start_after) = ("d/".to_owned(), start_after.to_owned());
         let request = wire::ListDirectoryRequest { prefix, start_after, at_index, ..Default::default() };
-        client.world.leader.directories().list(request).await.map(|page| (page.directories.len(), page.keys.len()))
+        client.world.leader.directories.list(request).await.map(|page| (page.directories.len(), page.keys.len()))
     };
     for (after, counts) in [("a/", (1, 1)), ("d/a", (1, 1)), ("d/a/", (0, 1)), ("d/a/1", (0, 1)), ("e", (0, 0))] {
         assert_eq!(list(after, 0).await.unwrap(), counts, "{after}");

@@ -30,7 +30,7 @@ async fn reported_absent_chunk_is_rebuilt_in_place() {
     let (place, damaged) = lose_chunk(&world, "a", 2).await;
     repair_after(&world, Duration::from_secs(1)).await;
     assert_eq!(world.nodes.holders(damaged.segment), 5, "the master has not detected the absent chunk yet");
-    let job = world.leader.repair();
+    let job = &world.leader.repair;
     job.report_absent(place, damaged, Confirmed);
     job.report_absent(place, DamagedChunk { chunk: 3, ..damaged }, Confirmed);
     job.report_absent(place, DamagedChunk { segment: SegmentId::generate(), chunk: 1 }, Confirmed);
@@ -48,10 +48,10 @@ async fn file_with_too_many_absent_chunks_is_reported_lost() {
     world.put(session, 2, "b").await;
     for chunk in 0..3 {
         let (place, damaged) = lose_chunk(&world, "a", chunk).await;
-        world.leader.repair().report_absent(place, damaged, Confirmed);
+        world.leader.repair.report_absent(place, damaged, Confirmed);
     }
     repair_after(&world, Duration::from_secs(10)).await;
-    let report = world.leader.repair().report();
+    let report = world.leader.repair.report();
     assert_eq!((report.pending, report.unreadable), (1, 1));
     let status = world.leader.status().await.unwrap();
     assert_eq!((status.lost_blobs, status.lost_keys), (1, vec!["a".to_owned()]));
@@ -64,17 +64,17 @@ async fn absent_chunk_of_dead_node_is_rebuilt_elsewhere() {
     world.put(session, 1, "a").await;
     let (place, damaged) = lose_chunk(&world, "a", 2).await;
     world.nodes.with(place.node.as_bytes()[0], |node| node.up = false);
-    world.leader.repair().report_absent(place, damaged, Confirmed);
+    world.leader.repair.report_absent(place, damaged, Confirmed);
     repair_after(&world, GRACE_EXPIRED).await;
     let healed = segment_of(&world, "a").await;
     assert!(!nodes_of(&healed).contains(&place.node.as_bytes()[0]), "the chunk should be rebuilt on another node");
-    assert_eq!((world.nodes.holders(damaged.segment), world.leader.repair().pending()), (6, 0));
+    assert_eq!((world.nodes.holders(damaged.segment), world.leader.repair.pending()), (6, 0));
 }
 
 /// Fills the table of absent chunks with entries for unrecorded segments at `place`.
 fn fill(world: &TestCluster, place: ChunkPlace) {
     let invented = || DamagedChunk { segment: SegmentId::generate(), chunk: 1 };
-    while world.leader.nodes().absent_chunks().add(place, invented(), Confirmed) {}
+    while world.leader.nodes.absent_chunks().add(place, invented(), Confirmed) {}
 }
 
 #[tokio::test(start_paused = true)]
@@ -101,7 +101,7 @@ async fn absent_chunks_of_a_wiped_node_free_their_table_slots() {
     let (place, damaged) = lose_chunk(&world, "a", 2).await;
     fill(&world, ChunkPlace { incarnation: IncarnationId::generate(), ..place });
     repair_after(&world, Duration::from_secs(1)).await;
-    world.leader.repair().report_absent(place, damaged, Confirmed);
+    world.leader.repair.report_absent(place, damaged, Confirmed);
     repair_after(&world, Duration::from_secs(1)).await;
     assert_eq!(world.nodes.holders(damaged.segment), 6);
 }
@@ -116,7 +116,7 @@ async fn absent_chunk_is_found_again_after_an_election_during_the_sweep() {
     let chunk = (0..6).min_by_key(|chunk| segment.chunks[*chunk].node[0]).unwrap();
     let (_, damaged) = lose_chunk(&world, "a", chunk).await;
     let mut sweep = world.leader.orphan_sweep().unwrap();
-    while world.leader.nodes().absent_chunks().is_empty() {
+    while world.leader.nodes.absent_chunks().is_empty() {
         assert!(sweep.round().await.unwrap());
     }
     let world = world.elect_again().await;

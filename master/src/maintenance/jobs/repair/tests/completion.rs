@@ -75,7 +75,7 @@ async fn move_to_removed_or_draining_target_is_discarded_unless_needed() {
     };
     let old_states = [PlaceState::Present, PlaceState::Leaving, PlaceState::Away, PlaceState::Gone];
     assert_eq!(old_states.map(counts), [true; 4]);
-    let administration = world.leader.administration();
+    let administration = &world.leader.administration;
     administration.set_intent(to.node, NodeState::Draining, Duration::ZERO).await.unwrap();
     assert_eq!(old_states.map(counts), [false, false, true, true]);
     world.heartbeat(session).unwrap();

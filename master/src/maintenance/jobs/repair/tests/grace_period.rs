@@ -21,12 +21,12 @@ async fn nothing_is_rebuilt_if_node_returns_within_grace_period() {
     for _ in 0..5 {
         repair_after(&world, Duration::from_secs(10)).await;
     }
-    let report = world.leader.repair().report();
+    let report = world.leader.repair.report();
     assert_eq!((report.pending, report.awaited, report.awaited_s), (1, 1, Some(15)));
-    assert!(!world.leader.repair().is_idle(), "rebalancing should pause while a node is awaited");
+    assert!(!world.leader.repair.is_idle(), "rebalancing should pause while a node is awaited");
     world.nodes.with(away, |node| node.up = true);
     repair_after(&world, Duration::from_secs(1)).await;
-    let report = world.leader.repair().report();
+    let report = world.leader.repair.report();
     assert_eq!((report.pending, report.awaited_s, report.rebuilt_chunks), (0, None, 0));
     assert_eq!((segment_of(&world, "a").await, world.count(keys::REPAIRS)), (before, 0));
 }
@@ -58,7 +58,7 @@ async fn rebuild_is_cancelled_when_node_returns() {
     tokio::time::advance(GRACE_EXPIRED).await;
     world.poll_nodes().await;
     world.nodes.with(spare, |node| node.stuck = true);
-    let job = world.leader.repair();
+    let job = &world.leader.repair;
     let mut from = Bytes::from_static(keys::REPAIRS);
     job.scan(&mut from).await.unwrap();
     let repair = tokio::spawn(job.clone().repair_segment(job.take().unwrap()));
@@ -83,7 +83,7 @@ async fn replaced_node_is_repaired_without_grace_period() {
     world.put(session, 1, "a").await;
     let old = world.nodes.info(3);
     let new = wire::NodeInfo { name: old.name, ..world.nodes.add_at(8, &old.address) };
-    world.leader.nodes().join(None, new).await.unwrap();
+    world.leader.nodes.join(None, new).await.unwrap();
     repair_after(&world, DEAD).await;
     assert_eq!(nodes_of(&segment_of(&world, "a").await), [1, 2, 4, 5, 6, 8]);
 }

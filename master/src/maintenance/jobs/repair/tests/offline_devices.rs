@@ -32,14 +32,14 @@ async fn nothing_is_rebuilt_if_device_returns_within_grace_period() {
     let (world, holders, mut sweep) = with_file(7).await;
     fail_device(&world, holders[0]);
     settle(&world, &mut sweep).await;
-    let report = world.leader.repair().report();
+    let report = world.leader.repair.report();
     assert_eq!((report.pending, report.awaited, report.awaited_s), (1, 1, Some(59)));
     assert_eq!(world.leader.status().await.unwrap().redundancy[0].spare_chunks, 1);
     world.nodes.with(holders[0], |node| node.sealed.append(&mut node.offline));
     settle(&world, &mut sweep).await;
-    let report = world.leader.repair().report();
+    let report = world.leader.repair.report();
     assert_eq!((report.pending, report.rebuilt_chunks), (0, 0));
-    assert!(!world.leader.repair().is_backlog_provisional());
+    assert!(!world.leader.repair.is_backlog_provisional());
 }
 
 #[tokio::test(start_paused = true)]
@@ -49,7 +49,7 @@ async fn chunk_is_rebuilt_after_grace_period_on_another_node_or_device() {
         fail_device(&world, holders[0]);
         settle(&world, &mut sweep).await;
         repair_after(&world, GRACE_EXPIRED).await;
-        let report = world.leader.repair().report();
+        let report = world.leader.repair.report();
         assert_eq!((report.pending, report.rebuilt_chunks), (0, 1));
         assert_eq!(nodes_of(&segment_of(&world, "a").await).contains(&holders[0]), nodes == 6);
     }
@@ -61,7 +61,7 @@ async fn second_failed_device_ends_the_wait() {
     for (number, rebuilt) in holders.into_iter().zip([0, 1]) {
         fail_device(&world, number);
         settle(&world, &mut sweep).await;
-        assert_eq!(world.leader.repair().report().rebuilt_chunks, rebuilt);
+        assert_eq!(world.leader.repair.report().rebuilt_chunks, rebuilt);
     }
 }
 
@@ -78,5 +78,5 @@ async fn data_on_offline_devices_is_unreadable_but_not_permanently_lost() {
     let state = State(view.as_ref());
     let entry = state.entry(&"a".to_owned().try_into().unwrap()).unwrap().unwrap().record;
     let blob = state.blob(entry.blob).unwrap().unwrap().record;
-    assert!(!world.leader.nodes().has_lost_data(&state, &blob).unwrap());
+    assert!(!world.leader.nodes.has_lost_data(&state, &blob).unwrap());
 }

@@ -21,7 +21,7 @@ async fn three_hosts() -> TestCluster {
     for number in 1..=12 {
         let label = wire::Label { key: "host".to_owned(), value: host(number).to_string() };
         world.nodes.with(number, |node| node.locality = vec![label]);
-        world.leader.nodes().join(None, world.nodes.info(number)).await.unwrap();
+        world.leader.nodes.join(None, world.nodes.info(number)).await.unwrap();
     }
     repair_after(&world, MOMENT).await;
     world
@@ -30,7 +30,7 @@ async fn three_hosts() -> TestCluster {
 async fn stop_first_host(world: &TestCluster, planned: Option<Duration>) {
     for number in FIRST_HOST {
         let (id, boot) = world.nodes.with(number, |node| (node.id, node.boot));
-        world.leader.nodes().leave(id, boot, planned).await.unwrap();
+        world.leader.nodes.leave(id, boot, planned).await.unwrap();
         world.nodes.with(number, |node| node.up = false);
     }
     repair_after(world, DEAD).await;
@@ -39,7 +39,7 @@ async fn stop_first_host(world: &TestCluster, planned: Option<Duration>) {
 async fn start_first_host(world: &TestCluster) {
     for number in FIRST_HOST {
         world.nodes.with(number, |node| (node.up, node.boot) = (true, BootId::generate()));
-        world.leader.nodes().join(None, world.nodes.info(number)).await.unwrap();
+        world.leader.nodes.join(None, world.nodes.info(number)).await.unwrap();
     }
 }
 
@@ -62,11 +62,11 @@ async fn spread_is_restored_when_a_failed_host_returns() {
     assert_eq!((chunks_per_host(&world, "old").await[0], chunks_per_host(&world, "new").await), (1, [0, 3, 3]));
     start_first_host(&world).await;
     assert!(world.leader.status().await.unwrap().counting_repairs);
-    world.leader.repair().round().await.unwrap();
+    world.leader.repair.round().await.unwrap();
     assert_eq!(poorly_spread(&world).await, 2, "the nodes are not writable before their first heartbeat");
     repair_after(&world, MOMENT).await;
     assert_eq!([chunks_per_host(&world, "old").await, chunks_per_host(&world, "new").await], [[2; 3]; 2]);
-    assert_eq!((poorly_spread(&world).await, world.leader.repair().report().moved_chunks), (0, 3));
+    assert_eq!((poorly_spread(&world).await, world.leader.repair.report().moved_chunks), (0, 3));
 }
 
 #[tokio::test(start_paused = true)]
@@ -77,7 +77,7 @@ async fn planned_stop_moves_nothing_until_it_expires() {
     stop_first_host(&world, Some(Duration::from_mins(10))).await;
     let world = world.elect_again().await;
     repair_after(&world, GRACE_EXPIRED).await;
-    assert_eq!((segment_of(&world, "a").await, world.leader.repair().report().awaited), (before, 1));
+    assert_eq!((segment_of(&world, "a").await, world.leader.repair.report().awaited), (before, 1));
     repair_after(&world, Duration::from_mins(10)).await;
     assert_eq!(chunks_per_host(&world, "a").await, [0, 3, 3]);
 }
@@ -88,7 +88,7 @@ async fn failure_during_a_planned_stop_is_repaired_immediately() {
     world.put(world.session().await, 1, "a").await;
     let holders = nodes_of(&segment_of(&world, "a").await);
     let (id, boot) = world.nodes.with(holders[0], |node| (node.id, node.boot));
-    world.leader.nodes().leave(id, boot, Some(Duration::from_mins(10))).await.unwrap();
+    world.leader.nodes.leave(id, boot, Some(Duration::from_mins(10))).await.unwrap();
     for number in &holders[..2] {
         world.nodes.with(*number, |node| node.up = false);
     }
@@ -105,7 +105,7 @@ async fn segment_committed_after_the_survey_is_counted_and_spread() {
     let opened = world.open(session, 1, "a", false).await.unwrap();
     start_first_host(&world).await;
     repair_after(&world, MOMENT).await;
-    world.leader.blobs().commit(world.written(session, 1, "a", &opened, 20_000)).await.unwrap();
+    world.leader.blobs.commit(world.written(session, 1, "a", &opened, 20_000)).await.unwrap();
     assert_eq!(poorly_spread(&world).await, 1);
     repair_after(&world, MOMENT).await;
     assert_eq!((chunks_per_host(&world, "a").await, poorly_spread(&world).await), ([2; 3], 0));
@@ -119,8 +119,8 @@ async fn full_host_leaves_segments_poorly_spread_across_elections() {
     world.put(world.session().await, 1, "a").await;
     let world = world.elect_again().await;
     repair_after(&world, MOMENT).await;
-    assert_eq!((poorly_spread(&world).await, world.leader.repair().report().moved_chunks), (1, 0));
-    assert!(world.leader.repair().is_idle(), "rebalancing should continue");
+    assert_eq!((poorly_spread(&world).await, world.leader.repair.report().moved_chunks), (1, 0));
+    assert!(world.leader.repair.is_idle(), "rebalancing should continue");
     FIRST_HOST.for_each(|number| world.nodes.with(number, |node| node.used_bytes = 0));
     repair_after(&world, Duration::from_mins(1)).await;
     assert_eq!(chunks_per_host(&world, "a").await, [2; 3]);
@@ -132,7 +132,7 @@ async fn new_small_files_need_no_moves() {
     let session = world.session().await;
     for sequence in 1..=20 {
         let opened = world.open(session, sequence, "a", false).await.unwrap();
-        world.leader.blobs().commit(world.written(session, sequence, "a", &opened, 700 * sequence)).await.unwrap();
+        world.leader.blobs.commit(world.written(session, sequence, "a", &opened, 700 * sequence)).await.unwrap();
     }
     assert_eq!(poorly_spread(&world).await, 0);
 }
