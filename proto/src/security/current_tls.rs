@@ -11,7 +11,7 @@ use rustls::version::TLS13;
 use rustls::{ClientConfig, ServerConfig};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
-use super::{Credentials, CredentialsError, Peer, current_tls};
+use super::{Credentials, CredentialsError, Peer};
 
 /// The TLS configuration for both directions.
 #[derive(Clone)]

@@ -4,10 +4,9 @@ use std::time::Duration;
 use bytesize::ByteSize;
 
 use super::{
-    InvalidValue, address, addresses, bandwidth, block_size, capacity, duration, label_keys, labels, listen_address,
-    listen_socket, period, size, storage_limit, switch,
+    InvalidValue, address, addresses, bandwidth, block_size, capacity, choice, duration, label_keys, labels,
+    listen_address, listen_socket, period, size, storage_limit, switch,
 };
-use crate::values;
 
 /// Checks that each text is refused with a message that contains the hint.
 #[track_caller]

@@ -26,7 +26,7 @@ use crate::cluster::transactions::TransactionTable;
 use crate::state::State;
 use crate::state::failure::{Failure, StateError};
 use crate::state::ledger::Ledger;
-use crate::state::lineage;
+use crate::state::lineage::reviewed_nodes;
 
 /// Maximum time that opening a file waits for the first round of heartbeats after an election.
 const FIRST_ROUND_TIMEOUT: Duration = Duration::from_secs(2);

@@ -1,7 +1,7 @@
 use cairn_proto::ids::TransactionId;
 use cairn_proto::records::ChunkPlace;
 
-use super::{ListedChunk, probe};
+use super::{ListedChunk, rebuild_target};
 use crate::cluster::nodes::Nodes;
 use crate::state::State;
 use crate::state::failure::StateError;

@@ -16,7 +16,7 @@ use futures_util::future::join_all;
 use reports::{ChunkReport, ChunkReports};
 
 use crate::cluster::nodes::{Member, Nodes};
-use crate::maintenance::inventory::probe;
+use crate::maintenance::inventory::{probe, rebuild_target};
 use crate::state::failure::Failure;
 use crate::state::garbage::{add_garbage, remove_garbage};
 use crate::state::keys;

@@ -34,7 +34,7 @@ fn on(right: Right, key: &str) -> Needs<'_> {
 
 async fn put(leadership: &Leadership, key: AccessKey) -> Peer {
     let id = AccessKeyId::from_wire(&key.id).unwrap();
-    leadership.leader().unwrap().access_keys().put(key).await.unwrap();
+    leadership.leader().unwrap().access_keys.put(key).await.unwrap();
     Peer::Key(id)
 }
 

@@ -5,7 +5,7 @@ use cairn_proto::wire;
 use cairn_proto::wire::access_server::Access;
 use tonic::{Request, async_trait};
 
-use super::sender::Caller;
+use super::sender::Sender;
 use super::{LeaderService, RpcResult};
 use crate::metadata::access::format_time;
 use crate::server::leader_state::LeaderState;
@@ -24,7 +24,7 @@ impl Access for LeaderService {
         &self,
         request: Request<wire::PutAccessKeyRequest>,
     ) -> RpcResult<wire::PutAccessKeyResponse> {
-        let caller = Caller::of(&request);
+        let caller = Sender::of(&request);
         let key = request.into_inner().key.unwrap_or_default();
         let put = |leader: Arc<LeaderState>| async move {
             caller.log_command(if key.disabled { "disable access key" } else { "put access key" }, describe(&key));
@@ -34,7 +34,7 @@ impl Access for LeaderService {
     }
 
     async fn set_s3_secret(&self, request: Request<wire::SetS3SecretRequest>) -> RpcResult<wire::SetS3SecretResponse> {
-        let (caller, request) = (Caller::of(&request), request.into_inner());
+        let (caller, request) = (Sender::of(&request), request.into_inner());
         let set = |leader: Arc<LeaderState>| async move {
             let command = if request.secret.is_empty() { "remove S3 secret" } else { "set S3 secret" };
             caller.log_command(command, describe_id(&request.id));

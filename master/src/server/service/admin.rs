@@ -8,7 +8,7 @@ use futures_util::{StreamExt, TryStreamExt};
 use tokio::time::timeout;
 use tonic::{Request, Response, Status, async_trait};
 
-use super::sender::Caller;
+use super::sender::Sender;
 use crate::store::{AdministrationError, ChangeError, ReplicatedStore};
 
 /// Timeout for one call. The operation continues afterwards, and a retry returns its outcome.
@@ -62,7 +62,7 @@ impl Admin for AdminService {
         &self,
         request: Request<wire::AddMasterRequest>,
     ) -> Result<Response<wire::AddMasterResponse>, Status> {
-        let caller = Caller::of(&request);
+        let caller = Sender::of(&request);
         let address = request.into_inner().address;
         caller.log_command("add master", &address);
         let master = self.run(|store| async move { store.add_master(&address).await }).await?;
@@ -73,7 +73,7 @@ impl Admin for AdminService {
         &self,
         request: Request<wire::RemoveMasterRequest>,
     ) -> Result<Response<wire::RemoveMasterResponse>, Status> {
-        let caller = Caller::of(&request);
+        let caller = Sender::of(&request);
         let master = request.into_inner().master;
         caller.log_command("remove master", master);
         self.run(move |store| async move { store.remove_master(master).await }).await?;
@@ -84,7 +84,7 @@ impl Admin for AdminService {
         &self,
         request: Request<wire::TransferElectedRequest>,
     ) -> Result<Response<wire::TransferElectedResponse>, Status> {
-        let caller = Caller::of(&request);
+        let caller = Sender::of(&request);
         let master = request.into_inner().master;
         caller.log_command("transfer leadership", master);
         self.run(move |store| async move { store.transfer_to(master).await }).await?;
@@ -94,7 +94,7 @@ impl Admin for AdminService {
     type BackupStream = BoxStream<'static, Result<wire::SnapshotPiece, Status>>;
 
     async fn backup(&self, request: Request<wire::BackupRequest>) -> Result<Response<Self::BackupStream>, Status> {
-        Caller::of(&request).log_command("back up", "masters");
+        Sender::of(&request).log_command("back up", "masters");
         self.store.require_elected().map_err(refusal)?;
         // Verifying a large state takes longer than the client's response timeout, so it runs inside the stream.
         let store = Arc::clone(&self.store);

@@ -5,7 +5,7 @@ use cairn_proto::wire;
 use cairn_proto::wire::history_server::History;
 use tonic::{Request, async_trait};
 
-use super::sender::{Caller, commit_permissions, peer_of};
+use super::sender::{Sender, commit_permissions, peer_of};
 use super::{LeaderService, RpcResult};
 use crate::metadata::access::permits;
 use crate::server::leader_state::LeaderState;
@@ -65,7 +65,7 @@ impl History for LeaderService {
 
     async fn purge(&self, request: Request<wire::PurgeRequest>) -> RpcResult<wire::PurgeResponse> {
         let purge = |leader: Arc<LeaderState>| async move {
-            Caller::of(&request).log_command("purge", &request.get_ref().key);
+            Sender::of(&request).log_command("purge", &request.get_ref().key);
             leader.blobs.on_behalf_of(Requester::of(&request)).purge(request.into_inner()).await
         };
         self.gate.change(purge).await
@@ -103,6 +103,6 @@ impl History for LeaderService {
 
 fn log_unless_temporary<T>(request: &Request<T>, command: &str, name: &str) {
     if !name.is_empty() {
-        Caller::of(request).log_command(command, name);
+        Sender::of(request).log_command(command, name);
     }
 }

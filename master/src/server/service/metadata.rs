@@ -12,8 +12,8 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, async_trait};
 
-use super::sender;
-use super::sender::{commit_permissions, drop_forbidden_key_locks, has_right, overwrite_audit, peer_of};
+use super::request_gate::RequestGate;
+use super::sender::{Sender, commit_permissions, drop_forbidden_key_locks, has_right, overwrite_audit, peer_of};
 use super::{LeaderService, RpcResult};
 use crate::cluster::transactions::{AbortRequest, OpenRequest, ReplaceRequest};
 use crate::maintenance::fsck::FSCK_CHANNEL_CAPACITY;
@@ -202,7 +202,7 @@ impl Metadata for LeaderService {
         request: Request<wire::StartHealingRequest>,
     ) -> RpcResult<wire::StartHealingResponse> {
         let start = |leader: Arc<LeaderState>| async move {
-            sender::Caller::of(&request).log_command("heal", "cluster");
+            Sender::of(&request).log_command("heal", "cluster");
             leader.start_healing().await
         };
         self.gate.change(start).await
@@ -212,7 +212,7 @@ impl Metadata for LeaderService {
 
     async fn fsck(&self, request: Request<wire::FsckRequest>) -> RpcResult<Self::FsckStream> {
         let begun = self.gate.read(|leader| async move { Ok(leader.fsck_runner.begin()?) }).await?.into_inner();
-        sender::Caller::of(&request).log_command("fsck", "cluster");
+        Sender::of(&request).log_command("fsck", "cluster");
         let (messages, stream) = mpsc::channel(FSCK_CHANNEL_CAPACITY);
         tokio::spawn(begun.run(messages));
         Ok(Response::new(ReceiverStream::new(stream)))
@@ -233,7 +233,7 @@ impl Metadata for LeaderService {
                 0 => "all nodes".to_owned(),
                 count => format!("{count} of the nodes"),
             };
-            sender::Caller::of(&request).log_command("scrub", nodes);
+            Sender::of(&request).log_command("scrub", nodes);
             Ok(leader.nodes.start_scrubs(request.into_inner()).await)
         };
         self.gate.change(start).await

@@ -6,7 +6,7 @@ use cairn_proto::wire::node_admin_server::NodeAdmin;
 use cairn_proto::{Refusal, wire};
 use tonic::{Request, async_trait};
 
-use super::sender::Caller;
+use super::sender::Sender;
 use super::{LeaderService, RpcResult};
 use crate::server::leader_state::LeaderState;
 
@@ -56,7 +56,7 @@ impl NodeAdmin for LeaderService {
         &self,
         request: Request<wire::SetNodeIntentRequest>,
     ) -> RpcResult<wire::SetNodeIntentResponse> {
-        let (caller, request) = (Caller::of(&request), request.into_inner());
+        let (caller, request) = (Sender::of(&request), request.into_inner());
         let (id, wanted) = (node(&request.node)?, request.intent());
         let maintenance = Duration::from_millis(request.maintenance_ms);
         let change = move |leader: Arc<LeaderState>| async move {
@@ -85,7 +85,7 @@ impl NodeAdmin for LeaderService {
         &self,
         request: Request<wire::SetRebalanceRequest>,
     ) -> RpcResult<wire::SetRebalanceResponse> {
-        let caller = Caller::of(&request);
+        let caller = Sender::of(&request);
         let stopped = request.into_inner().stopped;
         caller.log_command("rebalance", if stopped { "stop" } else { "start" });
         let change = move |leader: Arc<LeaderState>| async move {
@@ -99,7 +99,7 @@ impl NodeAdmin for LeaderService {
         &self,
         request: Request<wire::AcceptOlderStateRequest>,
     ) -> RpcResult<wire::AcceptOlderStateResponse> {
-        Caller::of(&request).log_command("accept older state", "masters");
+        Sender::of(&request).log_command("accept older state", "masters");
         let reviewed = request.into_inner().reviewed;
         let reviewed = reviewed.map(|reviewed| reviewed.nodes.iter().map(|id| node(id)).collect()).transpose()?;
         let accept = |leader: Arc<LeaderState>| async move {
@@ -115,7 +115,7 @@ impl NodeAdmin for LeaderService {
     }
 
     async fn adopt_orphan(&self, request: Request<wire::AdoptOrphanRequest>) -> RpcResult<wire::AdoptOrphanResponse> {
-        let caller = Caller::of(&request);
+        let caller = Sender::of(&request);
         let mode = request.get_ref().into();
         let segment = SegmentId::from_wire(&request.get_ref().segment).map_err(Refusal::from)?;
         caller.log_command("adopt", segment);
@@ -124,7 +124,7 @@ impl NodeAdmin for LeaderService {
     }
 
     async fn remove_node(&self, request: Request<wire::RemoveNodeRequest>) -> RpcResult<wire::RemoveNodeResponse> {
-        let (caller, request) = (Caller::of(&request), request.into_inner());
+        let (caller, request) = (Sender::of(&request), request.into_inner());
         let id = node(&request.node)?;
         let change = move |leader: Arc<LeaderState>| async move {
             caller.log_command(if request.accept_loss { "remove by force" } else { "remove" }, name_of(&leader, id));

@@ -5,7 +5,7 @@ use cairn_proto::wire;
 use cairn_proto::wire::quotas_server::Quotas;
 use tonic::{Request, async_trait};
 
-use super::sender::{Caller, has_right};
+use super::sender::{Sender, has_right};
 use super::{LeaderService, RpcResult};
 use crate::server::leader_state::LeaderState;
 
@@ -15,7 +15,7 @@ impl Quotas for LeaderService {
     async fn set_quota(&self, request: Request<wire::SetQuotaRequest>) -> RpcResult<wire::SetQuotaResponse> {
         let set = |leader: Arc<LeaderState>| async move {
             let command = if request.get_ref().limits.is_some() { "set quota" } else { "remove quota" };
-            Caller::of(&request).log_command(command, &request.get_ref().prefix);
+            Sender::of(&request).log_command(command, &request.get_ref().prefix);
             leader.quotas.set(request.into_inner()).await
         };
         self.gate.change(set).await

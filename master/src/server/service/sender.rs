@@ -62,9 +62,9 @@ pub(super) fn commit_permissions<T>(
 
 /// The sender of an administrative command.
 #[derive(Debug, Clone)]
-pub(super) struct Caller(Requester);
+pub(super) struct Sender(Requester);
 
-impl Caller {
+impl Sender {
     pub(super) fn of<T>(request: &Request<T>) -> Self {
         Self(Requester::of(request))
     }

@@ -4,7 +4,7 @@ use cairn_proto::wire;
 use cairn_proto::wire::settings_server::Settings;
 use tonic::{Request, async_trait};
 
-use super::sender::Caller;
+use super::sender::Sender;
 use super::{LeaderService, RpcResult};
 use crate::cluster::cluster_settings::describe;
 use crate::server::leader_state::LeaderState;
@@ -20,7 +20,7 @@ impl Settings for LeaderService {
         &self,
         request: Request<wire::ChangeSettingsRequest>,
     ) -> RpcResult<wire::ChangeSettingsResponse> {
-        let (caller, request) = (Caller::of(&request), request.into_inner());
+        let (caller, request) = (Sender::of(&request), request.into_inner());
         let change = |leader: Arc<LeaderState>| async move {
             caller.log_command("change settings", describe(&request.change.unwrap_or_default()));
             leader.cluster_settings.change(request).await

@@ -4,7 +4,7 @@ use bytesize::ByteSize;
 use cairn_proto::records::Node;
 use cairn_proto::wire::{NodeEventKind, NodeState};
 
-use super::{EventLog, PendingEvent};
+use super::EventLog;
 use crate::cluster::nodes::health::Stats;
 
 /// A node event that has no timestamp yet, because it has not been appended to the log.
