@@ -200,7 +200,6 @@ mod tests {
     use super::{Process, has_exited, wait};
     use std::path::Path;
     use std::process::Command;
-    use std::process::Command;
     use std::time::Duration;
 
     #[test]
