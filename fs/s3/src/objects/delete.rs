@@ -28,7 +28,7 @@ pub(crate) async fn delete_one(
         WriteCondition::None => Precondition::None,
         condition => {
             caller.require_for(&condition, &name.key)?;
-            let Some(current) = store.client.stamped_entry(&name.key).await.map_err(from_client)? else {
+            let Some(current) = store.client.view().entry(&name.key).await.map_err(from_client)? else {
                 return Ok(S3Response::new(DeleteObjectOutput::default()));
             };
             condition.check(Some(&current))?;

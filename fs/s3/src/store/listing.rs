@@ -66,7 +66,7 @@ impl Store {
         limit: u32,
     ) -> Result<(Vec<Listed>, Option<Key>), ClientError> {
         if !delimiter.chars().eq([DELIMITER]) {
-            let page = self.client.list_stamped(&prefix_pattern(start), after, limit).await?;
+            let page = self.client.view().list(&prefix_pattern(start), after, limit).await?;
             return Ok((page.keys.into_iter().map(|(key, entry)| (key, Some(entry))).collect(), page.continue_after));
         }
         let page = self.client.view().list_directory(start, after, limit).await?;

@@ -69,7 +69,7 @@ impl WritePlan {
         let conflict_fails_condition = matches!(condition, WriteCondition::Absent | WriteCondition::Matches(_));
         let needs_entry = *condition != WriteCondition::None || !may_replace || was_write_once;
         let find = async {
-            Ok(if needs_entry { store.client.stamped_entry(&name.key).await.map_err(from_client)? } else { None })
+            Ok(if needs_entry { store.client.view().entry(&name.key).await.map_err(from_client)? } else { None })
         };
         let current = store.in_bucket(&name.marker, find).await?;
         condition.check(current.as_ref())?;

@@ -168,7 +168,7 @@ impl Uploader<'_> {
             Err(ClientError::KeyExists { .. }) => {}
             created => return Ok(created.map(drop)?),
         }
-        let existing = self.client.stamped_entry(key).await?;
+        let existing = self.client.view().entry(key).await?;
         let existing = existing.ok_or_else(|| ClientError::KeyChanged { key: key.to_string() })?;
         if existing.entry.attributes != attributes {
             self.client.set_attributes(key, existing.entry.blob, attributes).await?;
