@@ -362,11 +362,16 @@ impl<S: BlobStore> Filesystem for Adapter<S> {
     }
 
     fn flush(&self, request: &Request, inode: INodeNo, handle: FileHandle, process: LockOwner, reply: ReplyEmpty) {
+        let files = self.files.clone();
+        let respond = move |closed: Result<(), FsError>| {
+            files.close_local_locks(inode_of(inode), handle.0, process.0);
+            reply_empty(closed, reply);
+        };
         let (files, pid) = (self.files.clone(), request.pid());
-        let unlocks = files.note_close(handle.0, process.0);
+        let unlocks = files.shares_locks() && files.note_close(handle.0, process.0);
         let commits = self.writers_by_handle.may_have_written(handle.0, pid);
         if !commits && !unlocks {
-            return reply.ok();
+            return respond(Ok(()));
         }
         let operation = async move {
             let flushed = if commits { files.flush(handle.0, pid).await } else { Ok(()) };
@@ -377,7 +382,7 @@ impl<S: BlobStore> Filesystem for Adapter<S> {
             let unlocked = split(Box::pin(files.release_lock(handle.0, Unlock::at_close(process.0)))).await;
             flushed.and(unlocked?.map_err(|refusal| FsError::Internal { why: refusal.to_string() }))
         };
-        self.run_for_writer((Self::on_inode("flush", inode), handle), operation, |closed| reply_empty(closed, reply));
+        self.run_for_writer((Self::on_inode("flush", inode), handle), operation, respond);
     }
 
     fn fsync(&self, _request: &Request, inode: INodeNo, handle: FileHandle, _datasync: bool, reply: ReplyEmpty) {

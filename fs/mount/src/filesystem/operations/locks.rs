@@ -327,6 +327,20 @@ impl<S: BlobStore> FileSystem<S> {
         table.locks(file.id).iter().any(|held| Unlock::at_close(process).affects(handle, held))
     }
 
+    /// Records a close and releases the POSIX locks of `process`, if locks apply only within the mount. Call this with
+    /// the reply: a commit that has timed out may end after the process has locked the file again.
+    pub(crate) fn close_local_locks(&self, inode: Inode, handle: u64, process: u64) {
+        if self.shares_locks() {
+            return;
+        }
+        let file = self.inodes.home(inode);
+        let mut table = self.locks.table.lock();
+        if table.release_owner(file, LockOwner { family: LockFamily::Fcntl, id: process }) {
+            self.locks.released.notify_waiters();
+        }
+        table.note_close(file, handle);
+    }
+
     /// Releases the locks of a handle that the kernel has released. No program can receive an error any more.
     pub(super) async fn release_locks_of_handle(&self, number: u64, handle: &Handle<S>) {
         let locks = &self.locks;
