@@ -167,6 +167,7 @@ impl<S: BlobStore> FileSystem<S> {
     ) -> Result<PendingRelease, LockFailure> {
         let Attempt { locks, file, request, .. } = *attempt;
         let earlier = locks.select(file.id, |_| true);
+        check_caller()?;
         locks.grant(file.id, request)?;
         let surplus = turn.release_surplus();
         // Later locks of the same owner must not change the version in the middle of its transaction.
