@@ -195,13 +195,12 @@ impl<S: BlobStore> FileSystem<S> {
             for session in self.sessions.live() {
                 if is_due(&session) && started.insert(session.number()) {
                     commits.push(async move {
-let _turn = turns.acquire().await;
-if let Err(error) = self.commit_appends(&session).await {
+                        let _turn = turns.acquire().await;
+                        if let Err(error) = self.commit_appends(&session).await {
                             tracing::warn!(key = %session.key(), %error, "periodic commit postponed; the file keeps its uncommitted data");
-}
-
-session.number()
-});
+                        }
+                        session.number()
+                    });
                 }
             }
         }
