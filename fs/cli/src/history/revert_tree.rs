@@ -190,12 +190,26 @@ impl<'a> TreeRevert<'a> {
         as_json: bool,
     ) -> Result<ExitStatus, Failure> {
         warn_if_other_path(self.prefix);
+        let result = Box::pin(self.preview_or_apply(is_confirmed, waives_undo, as_json)).await;
+        if matches!(result, Ok(_) | Err(Failure::Unconfirmed(_))) {
+            // On older masters, a temporary snapshot outlasts its session, and keeps versions from the next purge.
+            self.target.release().await?;
+            self.start.view.clone().release().await?;
+        }
+        result
+    }
+
+    async fn preview_or_apply(
+        &self,
+        is_confirmed: bool,
+        waives_undo: bool,
+        as_json: bool,
+    ) -> Result<ExitStatus, Failure> {
         let Survey { counts, steps, removes_contents, restored_bytes } = self.survey(!is_confirmed && !as_json).await?;
         let at = self.target.point();
         let mut report =
             TreeReport { preview: !is_confirmed, exact: self.is_exact, counts, at, ..TreeReport::default() };
         if steps.is_empty() && (self.is_exact || is_confirmed) {
-            self.target.release().await?;
             return console::print_result(as_json, &report, || "nothing differs from that point");
         }
         let undo = if waives_undo {
@@ -220,7 +234,6 @@ impl<'a> TreeRevert<'a> {
         let resume = self.command(&report.at, undo != Ok(self.start.point()));
         console::message(format_args!("to resume: {resume}"));
         let Outcome { counts, status, failed, .. } = self.apply(&report.counts, &steps).await?;
-        self.target.release().await?;
         (report.counts, report.failed_keys, report.undo) = (counts, failed.len(), undo.ok());
         console::print_result(as_json, &report, || report.text()).map(|_| status)
     }
