@@ -5,6 +5,7 @@ use std::io::Write;
 use std::time::Duration;
 
 use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, DevCluster, fuse, tools, wait};
+use nix::fcntl::{FcntlArg, fcntl};
 
 use super::request_deadline::SHORT_DEADLINE;
 
@@ -82,4 +83,28 @@ fn s22_chunks_of_timed_out_commit_are_deleted() {
         !cluster.log("master-1").contains("session timed out"),
         "inconclusive: the session timed out, which also deletes the chunks"
     );
+}
+
+#[test]
+fn s81_timed_out_close_releases_local_locks() {
+    if !fuse::is_usable() {
+        return;
+    }
+    let cluster = DevCluster::start(ClusterOptions::small());
+    let mount = cluster.mount_with("first", &[SHORT_DEADLINE, "-o", "locks=local"]);
+    let mut file = File::create(mount.path().join("file")).unwrap();
+    let other = File::open(mount.path().join("file")).unwrap();
+    let whole_file =
+        libc::flock { l_type: libc::F_WRLCK.try_into().unwrap(), l_whence: 0, l_start: 0, l_len: 0, l_pid: 0 };
+    let is_locked = || {
+        let mut found = whole_file;
+        fcntl(&other, FcntlArg::F_OFD_GETLK(&mut found)).unwrap();
+        i32::from(found.l_type) != libc::F_UNLCK
+    };
+    fcntl(&file, FcntlArg::F_SETLK(&whole_file)).unwrap();
+    file.write_all(b"data").unwrap();
+    cluster.freeze("master-1");
+    assert!(is_locked());
+    nix::unistd::close(file).expect_err("close should fail while the master is frozen");
+    assert!(!is_locked());
 }
