@@ -14,6 +14,7 @@ CARGO := .setup/rocksdb cargo
 WORKSPACE := --workspace --locked
 PROGRAMS := $(CARGO_TARGET_DIR)/release
 PREFIX ?= /usr/local
+PREVIOUS_RELEASE := 48d3273
 OTHER_PROGRAM := $(if $(CAIRN),CAIRN_PROGRAM=$(abspath $(CAIRN)))
 
 # The demo, tests and lints use a profile that compiles quickly (see Cargo.toml).
@@ -27,7 +28,7 @@ NEXTEST_QUICK := $(subst --profile,--cargo-profile,$(QUICK))
 DOC_TESTS := $(CARGO) test $(QUICK) --doc
 
 .DEFAULT_GOAL := help
-.PHONY: help setup setup-build setup-package setup-load build install deb quick-build bench-build demo test test-all sim soak differential model recovery fuzz verify bench bench-peers bench-files bench-trees bench-amplification bench-kv bench-keys bench-history bench-repair bench-s3 fmt fix
+.PHONY: help setup setup-build setup-package setup-load build install deb quick-build bench-build demo test test-all compat compat-api sim soak differential model recovery fuzz verify bench bench-peers bench-files bench-trees bench-amplification bench-kv bench-keys bench-history bench-repair bench-s3 fmt fix
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "  make %-19s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -67,6 +68,13 @@ test-all: NEXTEST_TEST_THREADS := $(shell echo $$(($$(nproc) + 4)))
 test-all: setup quick-build ## run all tests at full size, or the subset TESTS; needs 25 GiB of disk
 	CAIRN_FULL=1 CAIRN_SEEDS=200 $(NEXTEST) full $(NEXTEST_QUICK) --run-ignored all $(TESTS)
 	$(if $(TESTS),,$(DOC_TESTS))
+
+compat: setup quick-build compat-api ## run compat-api, and upgrade loaded clusters from the previous release; CAIRN_OTHER=FILE saves building it
+	other=$(or $(abspath $(CAIRN_OTHER)),$$(.setup/rocksdb tests/compat/run binary $(PREVIOUS_RELEASE))) && \
+	CAIRN_OTHER=$$other $(NEXTEST) full $(NEXTEST_QUICK) --run-ignored all --test library --test cluster rolling_upgrade_and_downgrade
+
+compat-api: setup-load ## compare the public Rust interface with that of the previous release
+	.setup/rocksdb tests/compat/run api $(PREVIOUS_RELEASE)
 
 sim: setup-build ## run masters in simulated time under seeded faults: SEEDS=1000, or SEEDS=17..18 for one seed
 	CAIRN_SEEDS=$(or $(SEEDS),1000) $(CARGO) test $(QUICK) --test simulation -- --nocapture

@@ -88,7 +88,7 @@ class Interface:
             self.exports.setdefault(path, []).append(self.renamed_type(item) or item)
 
     def promised(self, items):
-        """Drops the hidden items of a release, which serve sibling crates. A hidden module may have deprecated items."""
+        """Drops the hidden items of a release, which serve sibling crates. Hidden modules may have aliases."""
         return [item for item in items if not (self.is_released and item.is_internal and item.kind != "module")]
 
     def renamed_type(self, item):
@@ -215,13 +215,16 @@ class Interface:
 def breaks(released, current):
     """Yields the path and description of each breaking change."""
     removed = released.facts.keys() - current.facts.keys()
+    # An implementation is listed only under the types and traits of its own crate.
+    implementations = {fact for facts in current.facts.values() for fact in facts if fact.startswith("impl")}
     for path, facts in sorted(released.facts.items()):
         if path in removed:
             if path.rpartition("::")[0] not in removed:
                 yield path, "removed"
             continue
-        if lost := facts - current.facts[path]:
-            lines = [f"- {fact}" for fact in sorted(lost)] + [f"+ {fact}" for fact in sorted(current.facts[path] - facts)]
+        if lost := facts - current.facts[path] - implementations:
+            gained = current.facts[path] - facts
+            lines = [f"- {fact}" for fact in sorted(lost)] + [f"+ {fact}" for fact in sorted(gained)]
             yield path, "\n    ".join(["changed", *lines])
         if path in released.required and (added := current.required.get(path, set()) - released.required[path]):
             yield path, f"users must now list or implement {', '.join(sorted(added))}"
