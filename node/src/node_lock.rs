@@ -27,6 +27,9 @@ enum LockState {
     Released,
 }
 
+// Each change of the state is one assignment, which a panic cannot interrupt. The public `NodeDirectory` needs this.
+impl std::panic::RefUnwindSafe for NodeLock {}
+
 impl NodeLock {
     /// Creates the directory if necessary, and locks it.
     pub(crate) fn acquire(dir: &Path) -> Result<Self, IdentityError> {
