@@ -24,6 +24,8 @@ mod quotas;
 mod reading;
 mod responses;
 mod retry;
+#[cfg(feature = "s3")]
+mod s3_error;
 mod session;
 #[cfg(test)]
 mod testing;

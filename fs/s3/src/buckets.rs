@@ -16,7 +16,6 @@ use super::model::names::bucket_marker;
 use super::model::object::{owner, timestamp};
 use super::store::{Caller, Contents, Store, WritePlan};
 use super::uploads::expiry::abort_uploads_of;
-use crate::error::from_client;
 
 /// S3's first region has no location constraint, and creating an existing bucket succeeds there.
 const FIRST_REGION: &str = "us-east-1";
@@ -39,7 +38,7 @@ pub(super) async fn create(
     }
     // Some clients create the bucket before every upload, even with rights on only a part of it.
     caller.require_to_see(marker.as_str())?;
-    let mut is_new = store.client.entry(&marker).await.map_err(from_client)?.is_none();
+    let mut is_new = store.client.entry(&marker).await?.is_none();
     if is_new {
         caller.require(Right::Write, marker.as_str())?;
         let empty = Contents::Written(store.client.writer(marker.clone(), Precondition::None, None).into());
@@ -71,7 +70,7 @@ pub(super) async fn delete(
         }
         Ok(_) => Err(s3_error!(BucketNotEmpty, "the bucket has objects; delete them first")),
         Err(ClientError::KeyNotFound { .. }) => Err(no_such_bucket()),
-        Err(error) => Err(from_client(error)),
+        Err(error) => Err(error.into()),
     }
 }
 
@@ -120,7 +119,7 @@ pub(super) async fn list(
     let mut has_more = can_match && bucket_region.is_none_or(|wanted| wanted == *region);
     let mut buckets = Vec::new();
     while has_more && buckets.len() <= limit {
-        let page = store.client.view().list_directory(start, after.as_ref(), 0).await.map_err(from_client)?;
+        let page = store.client.view().list_directory(start, after.as_ref(), 0).await?;
         for (key, directory) in page.directories.iter().filter(|(key, _)| caller.sees(key.as_str())) {
             let name = key.as_str().strip_suffix(DELIMITER).filter(|name| check_bucket_name(name));
             let Some((name, marker)) = name.zip(directory.marker) else { continue };

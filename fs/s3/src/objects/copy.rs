@@ -9,7 +9,7 @@ use http::HeaderMap;
 use s3s::dto::{CopyObjectInput, CopyObjectOutput, CopyObjectResult, CopySource, MetadataDirective};
 use s3s::{S3Request, S3Response, S3Result, s3_error};
 
-use crate::error::{from_client, precondition_failed};
+use crate::error::precondition_failed;
 use crate::model::checksum::{Algorithm, Checksum, Hasher, checksum_fields};
 use crate::model::conditions::{Verdict, WriteCondition, check_read};
 use crate::model::names::ObjectName;
@@ -88,7 +88,7 @@ pub(crate) async fn open_source(
 async fn compute_checksum(store: &Store, source: &Arc<FoundBlob>, algorithm: Algorithm) -> S3Result<Checksum> {
     let (reader, mut hasher) = (store.client.reader(Arc::clone(source)), Hasher::new(algorithm));
     let mut rows = reader.verified_rows();
-    while let Some(row) = rows.next().await.map_err(from_client)? {
+    while let Some(row) = rows.next().await? {
         hasher.update(&row);
     }
     Ok(hasher.finish())

@@ -8,7 +8,7 @@ use s3s::dto::{
 };
 use s3s::{S3Request, S3Response, S3Result, s3_error};
 
-use crate::error::{from_client, precondition_failed};
+use crate::error::precondition_failed;
 use crate::model::conditions::WriteCondition;
 use crate::model::names::{ObjectName, bucket_marker};
 use crate::store::{Caller, Store};
@@ -28,7 +28,7 @@ pub(crate) async fn delete_one(
         WriteCondition::None => Precondition::None,
         condition => {
             caller.require_for(&condition, &name.key)?;
-            let Some(current) = store.client.view().entry(&name.key).await.map_err(from_client)? else {
+            let Some(current) = store.client.view().entry(&name.key).await? else {
                 return Ok(S3Response::new(DeleteObjectOutput::default()));
             };
             condition.check(Some(&current))?;
@@ -38,7 +38,7 @@ pub(crate) async fn delete_one(
     match store.client.delete(&name.key, precondition).await {
         Ok(()) | Err(ClientError::KeyNotFound { .. }) => Ok(S3Response::new(DeleteObjectOutput::default())),
         Err(ClientError::KeyChanged { .. }) => Err(precondition_failed()),
-        Err(error) => Err(from_client(error)),
+        Err(error) => Err(error.into()),
     }
 }
 
@@ -62,7 +62,7 @@ pub(crate) async fn delete_many(
     let (mut deleted, mut errors) = (Vec::new(), Vec::new());
     for (ObjectIdentifier { key, version_id, .. }, checked) in delete.objects.into_iter().zip(keys) {
         let key = Some(key);
-        match checked.and_then(|_| results.next().expect("each allowed key has a result").map_err(from_client)) {
+        match checked.and_then(|_| results.next().expect("each allowed key has a result").map_err(Into::into)) {
             Ok(()) if delete.quiet == Some(true) => {}
             Ok(()) => deleted.push(DeletedObject { key, version_id, ..Default::default() }),
             Err(error) => {

@@ -8,7 +8,6 @@ use s3s::dto::{
 };
 use s3s::{S3Request, S3Response, S3Result, s3_error};
 
-use crate::error::from_client;
 use crate::model::names::bucket_marker;
 use crate::model::object::{etag_of, last_modified, owner, signed, to_s3_etag};
 use crate::model::page_format::PageFormat;
@@ -118,7 +117,7 @@ async fn list(store: &Store, caller: &Caller, bucket: &str, query: Query<'_>) ->
     let marker = bucket_marker(bucket)?;
     caller.require(Right::List, &[marker.as_str(), query.prefix].concat())?;
     store
-        .in_bucket(&marker, async { store.list(Query { root: marker.as_str(), ..query }).await.map_err(from_client) })
+        .in_bucket(&marker, async { store.list(Query { root: marker.as_str(), ..query }).await.map_err(Into::into) })
         .await
 }
 

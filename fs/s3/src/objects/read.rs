@@ -15,7 +15,7 @@ use s3s::dto::{
 };
 use s3s::{S3Error, S3Request, S3Response, S3Result, s3_error};
 
-use crate::error::{from_client, no_such_key, precondition_failed};
+use crate::error::{no_such_key, precondition_failed};
 use crate::model::conditions::{Verdict, allows_range, check_read};
 use crate::model::names::{ObjectName, part_number};
 use crate::model::object::{etag_of, last_modified, properties_of};
@@ -63,7 +63,7 @@ pub(crate) async fn tagging(
 async fn find(store: &Store, caller: &Caller, bucket: &str, key: &str) -> S3Result<(StampedEntry, UserAttributes)> {
     let name = ObjectName::new(bucket, key)?;
     caller.require(Right::Read, name.key.as_str())?;
-    let find = async { store.client.user_attributes(&name.key).await.map_err(from_client)?.ok_or_else(no_such_key) };
+    let find = async { store.client.user_attributes(&name.key).await?.ok_or_else(no_such_key) };
     store.in_bucket(&name.marker, find).await
 }
 

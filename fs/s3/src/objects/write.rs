@@ -4,7 +4,6 @@ use cairn_client::{Precondition, UserAttributes};
 use s3s::dto::{PutObjectInput, PutObjectOutput};
 use s3s::{S3Request, S3Response, S3Result};
 
-use crate::error::from_client;
 use crate::model::conditions::WriteCondition;
 use crate::model::names::ObjectName;
 use crate::model::object::to_s3_etag;
@@ -22,7 +21,7 @@ pub(crate) async fn put(
     let stored_headers = StoredHeaders::of_request(&headers)?;
     let body = RequestBody::new(input.body, &headers, trailing_headers, None)?;
     let plan = WritePlan::object(store, caller, &name, &WriteCondition::of_request(&headers)?).await?;
-    store.client.check_quotas(&name.key, body.size_bytes).await.map_err(from_client)?;
+    store.client.check_quotas(&name.key, body.size_bytes).await?;
     // A writer with a precondition would reserve the key, even after the gateway has died. The commit has it instead.
     let mut writer = Box::new(store.client.writer(name.key, Precondition::None, None));
     let hashes = body.write_to(&mut writer, store, &plan).await?;

@@ -10,7 +10,6 @@ use cairn_proto::wire::{AccessKey, S3Signer};
 use s3s::auth::SecretKey;
 use s3s::{S3Result, s3_error};
 
-use crate::error::from_client;
 use crate::model::conditions::WriteCondition;
 
 /// An access key as the elected master had it when a request arrived.
@@ -65,7 +64,7 @@ impl Caller {
             }
             Ok(found) => Self { is_valid: found.is_valid, ..self.clone() }.require_valid(),
             Err(error) if error.is_retryable() => Ok(()),
-            Err(error) => Err(from_client(error)),
+            Err(error) => Err(error.into()),
         }
     }
 

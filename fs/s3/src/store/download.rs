@@ -16,7 +16,6 @@ use tokio::time::Instant;
 use super::caller::Caller;
 use super::memory::with_permit;
 use super::shared::Store;
-use crate::error::from_client;
 
 /// The size of a read while the gateway has large buffers, and otherwise.
 const LARGE_READ_BYTES: usize = 1 << 20;
@@ -65,7 +64,7 @@ impl Download {
         let wanted = usize::try_from(self.rest.end - self.rest.start).unwrap_or(usize::MAX).min(LARGE_READ_BYTES);
         let permit = self.store.buffers.try_take(wanted);
         let length = if permit.is_some() { wanted } else { wanted.min(SMALL_READ_BYTES) };
-        let bytes = self.reader.read(self.rest.start, length).await.map_err(from_client)?;
+        let bytes = self.reader.read(self.rest.start, length).await?;
         self.rest.start += length as u64;
         Ok(match permit {
             Some(permit) => with_permit(bytes, permit),

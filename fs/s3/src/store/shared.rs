@@ -6,7 +6,7 @@ use futures_util::future::join;
 use s3s::S3Result;
 
 use super::memory::Budget;
-use crate::error::{from_client, no_such_bucket, no_such_key};
+use crate::error::{no_such_bucket, no_such_key};
 use crate::model::names::ObjectName;
 
 const BUFFERS_LIMIT_BYTES: usize = 64 << 20;
@@ -56,7 +56,7 @@ impl Store {
 
     /// Fails unless the bucket with `marker` exists.
     pub(crate) async fn require_bucket(&self, marker: &Key) -> S3Result {
-        self.client.entry(marker).await.map_err(from_client)?.map(drop).ok_or_else(no_such_bucket)
+        self.client.entry(marker).await?.map(drop).ok_or_else(no_such_bucket)
     }
 
     /// Runs a read while it checks that the bucket with `marker` exists.
@@ -67,8 +67,7 @@ impl Store {
 
     /// Looks up an object for reading.
     pub(crate) async fn open(&self, name: &ObjectName) -> S3Result<Arc<FoundBlob>> {
-        let find =
-            async { self.client.look_up(&name.key).await.map_err(from_client)?.map(Arc::new).ok_or_else(no_such_key) };
+        let find = async { self.client.look_up(&name.key).await?.map(Arc::new).ok_or_else(no_such_key) };
         self.in_bucket(&name.marker, find).await
     }
 

@@ -12,7 +12,7 @@ use s3s::{S3Error, S3Result, s3_error};
 
 use super::caller::Caller;
 use super::shared::Store;
-use crate::error::{from_client, no_such_bucket, no_such_upload, precondition_failed};
+use crate::error::{no_such_bucket, no_such_upload, precondition_failed};
 use crate::model::conditions::WriteCondition;
 use crate::model::names::{ObjectName, UPLOADS};
 use crate::model::object::new_attributes;
@@ -65,21 +65,17 @@ impl WritePlan {
         caller.require_for(condition, &name.key)?;
         let may_replace = caller.may(Right::Delete, name.key.as_str());
         // This is the setting as of the last heartbeat, so only the masters' answer refuses a write.
-        let was_write_once = store.client.is_write_once().await.map_err(from_client)?;
+        let was_write_once = store.client.is_write_once().await?;
         let conflict_fails_condition = matches!(condition, WriteCondition::Absent | WriteCondition::Matches(_));
         let needs_entry = *condition != WriteCondition::None || !may_replace || was_write_once;
-        let find = async {
-            Ok(if needs_entry { store.client.view().entry(&name.key).await.map_err(from_client)? } else { None })
-        };
+        let find = async { Ok(if needs_entry { store.client.view().entry(&name.key).await? } else { None }) };
         let current = store.in_bucket(&name.marker, find).await?;
         condition.check(current.as_ref())?;
         if current.is_some() {
             if !may_replace {
                 return Err(needs_delete_right());
             }
-            if was_write_once
-                && store.client.cluster_settings().await.map_err(from_client)?.overwrite() == OverwritePolicy::Worm
-            {
+            if was_write_once && store.client.cluster_settings().await?.overwrite() == OverwritePolicy::Worm {
                 return Err(write_once());
             }
         }
@@ -149,7 +145,7 @@ impl WritePlan {
             }
             ClientError::KeyExists { .. } if !self.may_replace => needs_delete_right(),
             ClientError::NotAuthenticated { why, .. } => s3_error!(AccessDenied, "{why}"),
-            _ => from_client(error),
+            _ => error.into(),
         }
     }
 }

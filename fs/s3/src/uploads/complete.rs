@@ -12,7 +12,6 @@ use s3s::{S3Error, S3Request, S3Response, S3Result, s3_error};
 use super::lifecycle::clean_up;
 use super::part_record::PartRecord;
 use super::upload::{Upload, UploadRecord};
-use crate::error::from_client;
 use crate::model::checksum::{Algorithm, Checksum, checksum_fields, take_claims};
 use crate::model::conditions::WriteCondition;
 use crate::model::names::part_number;
@@ -142,10 +141,10 @@ impl Completion {
     /// Returns the object's properties if this upload created it from the same parts. The caller can edit them, so
     /// they may decide the response, but never a change.
     async fn earlier_result(&self) -> S3Result<Option<Properties>> {
-        if self.store.client.entry(&self.upload.key).await.map_err(from_client)?.is_some() {
+        if self.store.client.entry(&self.upload.key).await?.is_some() {
             return Ok(None);
         }
-        let found = self.store.client.user_attributes(&self.upload.name.key).await.map_err(from_client)?;
+        let found = self.store.client.user_attributes(&self.upload.name.key).await?;
         let found = found.filter(|(file, _)| file.etag == Some(self.etag));
         let properties = found.map(|(file, attributes)| properties_of(&file, &attributes));
         Ok(properties.filter(|properties| properties.upload == Some(self.upload.id)))
@@ -176,7 +175,7 @@ impl Completion {
 
     async fn find_part(&self, index: usize) -> S3Result<(Arc<FoundBlob>, PartRecord)> {
         let ListedPart { number, etag, checksums } = &self.parts[index];
-        let blob = self.store.client.look_up(&self.upload.id.part(*number)).await.map_err(from_client)?;
+        let blob = self.store.client.look_up(&self.upload.id.part(*number)).await?;
         let blob = blob.filter(|blob| blob.stamped_entry().etag == Some(*etag)).ok_or_else(|| invalid_part(*number))?;
         let record = PartRecord::decode(blob.user_attributes());
         if !all_match(checksums, record.checksum.as_ref()) {

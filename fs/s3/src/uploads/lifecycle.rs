@@ -8,7 +8,7 @@ use s3s::dto::{
 use s3s::{S3Request, S3Response, S3Result, s3_error};
 
 use super::upload::{Upload, UploadRecord, delete_parts, layout_for_parts};
-use crate::error::{from_client, no_such_upload};
+use crate::error::no_such_upload;
 use crate::model::checksum::ChecksumScheme;
 use crate::model::conditions::WriteCondition;
 use crate::model::names::{ObjectName, UploadId};
@@ -30,7 +30,7 @@ pub(crate) async fn create(
     };
     // Refuse an upload that could not be completed before its parts are sent.
     WritePlan::object(store, caller, &name, &WriteCondition::of_request(&headers)?).await?;
-    let layout = layout_for_parts(store.client.default_layout().await.map_err(from_client)?);
+    let layout = layout_for_parts(store.client.default_layout().await?);
     let record = UploadRecord { headers: StoredHeaders::of_request(&headers)?, checksum, layout };
     let empty = Contents::Written(store.client.writer(key.clone(), Precondition::None, None).into());
     WritePlan::internal(caller, &name.marker, key).commit(store, empty, None, record.encode()?).await?;
@@ -54,7 +54,7 @@ pub(crate) async fn abort(
     store.require_bucket(&upload.name.marker).await?;
     match store.client.delete(&upload.key, Precondition::None).await {
         Err(ClientError::KeyNotFound { .. }) => return Err(no_such_upload()),
-        deleted => deleted.map_err(from_client)?,
+        deleted => deleted?,
     }
     clean_up(store, upload.id).await;
     Ok(S3Response::new(AbortMultipartUploadOutput::default()))

@@ -5,7 +5,7 @@ use cairn_proto::records::StampedEntry;
 use cairn_proto::security::Right;
 use s3s::{S3Result, s3_error};
 
-use crate::error::{from_client, no_such_upload};
+use crate::error::no_such_upload;
 use crate::model::checksum::{Algorithm, ChecksumScheme};
 use crate::model::names::{ObjectName, PARTS_LIMIT, UploadId};
 use crate::model::properties::{CHECKSUM, HEADERS, read, read_text, write};
@@ -45,8 +45,7 @@ impl Upload {
 
     /// Reads the record. Fails if the upload or its bucket does not exist.
     pub(super) async fn record(&self, store: &Store) -> S3Result<UploadRecord> {
-        let find =
-            async { store.client.user_attributes(&self.key).await.map_err(from_client)?.ok_or_else(no_such_upload) };
+        let find = async { store.client.user_attributes(&self.key).await?.ok_or_else(no_such_upload) };
         let (_, attributes) = store.in_bucket(&self.name.marker, find).await?;
         UploadRecord::decode(&attributes).ok_or_else(|| s3_error!(NoSuchUpload, "the upload's record was damaged"))
     }
