@@ -40,7 +40,7 @@ impl Client {
     }
 
     /// Lists one page of the entries under `prefix` after `start_after`. Returns `None` if the elected master is of
-    /// format 1 or 2, which cannot list entries.
+    /// release 7cf1506 or earlier, which cannot list entries.
     #[doc(hidden)]
     pub async fn list_values(
         &self,

@@ -49,7 +49,7 @@ pub(crate) struct FakeMasterState {
     pub(crate) aborted: Vec<wire::TransactionId>,
     pub(crate) unused_aborts: usize,
     pub(crate) heartbeats: Vec<wire::HeartbeatRequest>,
-    /// Whether heartbeats report degraded segments and failed nodes are reused. Masters of formats 1 and 2 do neither.
+    /// Whether heartbeats report degraded segments and failed nodes are reused. Masters up to 7cf1506 do neither.
     pub(crate) reports_degraded: bool,
     pub(crate) dead_boots: Vec<Bytes>,
     /// The node whose chunk heartbeats ask the client to move.

@@ -273,8 +273,8 @@ impl WriteCapacity {
             let fits = |device: &Device| free_bytes(device) >= u64::from(layout.cell_size_bytes);
             node.state() == NodeState::Active && (node.devices.is_empty() || node.devices.iter().any(fits))
         };
-        // Format 1 masters send neither `writable_nodes` nor `unwritable_nodes`. Both are also empty in a full cluster,
-        // which has `free_bytes == 0`.
+        // Masters of b327958 send neither `writable_nodes` nor `unwritable_nodes`. Both are also empty in a full
+        // cluster, which has `free_bytes == 0`.
         let is_reported = status.writable_nodes > 0 || !status.unwritable_nodes.is_empty() || status.free_bytes == 0;
         let reported = if is_reported { usize::try_from(status.writable_nodes).unwrap_or(usize::MAX) } else { active };
         Self {

@@ -72,7 +72,7 @@ fn healthy_states_report_no_problem() {
         Level::Healthy,
         &[
             (|_| {}, &[], None),
-            // A format 1 master does not report the number of writable nodes.
+            // A master of b327958 does not report the number of writable nodes.
             (|status| status.writable_nodes = 0, &[], None),
             // Files that were written as 4+1.
             (|status| status.redundancy[0].spare_chunks = 1, &[], None),
