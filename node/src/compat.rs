@@ -9,7 +9,7 @@ use cairn_codec::{Frame, Tally};
 use cairn_proto::ids::{ClusterId, SegmentId};
 
 use crate::store::{
-    CellStatus, Cells, ChunkRepair, Position, RecordFamily, Store, StoreError, VerifyResult, WalSyncMode,
+    CellStatus, Cells, ChunkRepair, Position, RecordFamily, Store, StoreError, Target, VerifyResult, WalSyncMode,
 };
 use crate::stores::Stores;
 use crate::{DeviceOptions, FatalSignal, IdentityError, NodeDirectory, NodeMetrics, NodeMetricsHandle, RunningNode};
@@ -75,6 +75,21 @@ impl RecordFamily {
 }
 
 impl Stores {
+    #[deprecated(note = "renamed to `put_system_record`")]
+    pub async fn note_system_record(&self, name: &str, value: Bytes) -> Result<(), StoreError> {
+        self.put_system_record(name, value).await
+    }
+
+    #[deprecated(note = "renamed to `put_system_record_synced`")]
+    pub async fn keep_system_record(&self, name: &str, value: Bytes) -> Result<(), StoreError> {
+        self.put_system_record_synced(name, value).await
+    }
+
+    #[deprecated(note = "use `unsealed_cells_through`")]
+    pub async fn unsealed_cells(&self, target: &Target) -> Result<Cells, StoreError> {
+        self.unsealed_cells_through(target, u32::MAX).await
+    }
+
     #[deprecated(note = "renamed to `find_store`")]
     pub fn holder(&self, segment: SegmentId) -> Result<Option<&Arc<Store>>, StoreError> {
         self.find_store(segment)

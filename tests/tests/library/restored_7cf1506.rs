@@ -40,6 +40,7 @@ async fn file_system<S: BlobStore>(
 fn daemons() {
     let _ = (Turn::come, Overlay::absorb);
     let _ = (Fatal::of_device, Home::adopt, RunningNode::vitals, Cells::lend, RecordCopy::other, Stores::holder);
+    let _ = (Stores::keep_system_record, Stores::note_system_record, Stores::unsealed_cells);
     let _ = (Store::expected_bytes, Store::require_room, Store::begin_mending, Store::write_mended);
     let _ = (Store::end_mending, Store::leave_generation, Store::drop_left_generations, Store::renew_records);
     let _ = (Store::note_system_record, Store::keep_system_record, Store::forget_blocks);
