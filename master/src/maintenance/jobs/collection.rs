@@ -29,6 +29,8 @@ const ROUND_INTERVAL: Duration = Duration::from_millis(500);
 const DELETIONS_PER_ROUND: usize = 1024;
 /// Maximum number of blobs dropped by one command.
 const BLOBS_PER_COMMAND: usize = 128;
+/// Maximum number of extents whose segments one command reads. The master serves nothing else while it plans.
+const EXTENTS_PER_COMMAND: usize = 256;
 /// Maximum number of unused extent pages dropped per round.
 const PAGES_PER_ROUND: usize = 1024;
 /// Maximum number of extent pages dropped by one command.
@@ -203,7 +205,22 @@ impl GarbageCollection {
                 !self.sessions.table().all_have_released(released_at, segments, self.clock.now())
             })
         };
-        self.drop_each(&singles, BLOBS_PER_COMMAND, plan).await
+        let (mut rest, mut outcome) = (singles.as_slice(), Ok(()));
+        while !rest.is_empty() && matches!(outcome, Ok(()) | Err(Failure::State(_))) {
+            let (batch, later) = rest.split_at(self.batch_length(rest)?);
+            outcome = self.drop_each(batch, BLOBS_PER_COMMAND, plan).await.and(outcome);
+            rest = later;
+            tokio::task::yield_now().await;
+        }
+        outcome
+    }
+
+    /// Returns how many of the deletions of single blobs fit into one command.
+    fn batch_length(&self, singles: &[Deletion]) -> Result<usize, StateError> {
+        let view = self.ledger.view()?;
+        // The plan reports an unreadable record.
+        let blobs = singles.iter().map(|single| State(view.as_ref()).blob(single.blobs[0]).ok().flatten());
+        Ok(fitting_blobs(blobs.map(|found| found.map_or(0, |found| found.record.blob.extents.len()))))
     }
 
     /// Runs the idempotent `plan` for all `items`, up to `limit` in a command. An item with unreadable or inconsistent
@@ -245,4 +262,24 @@ fn group_deletions(deletions: Vec<Deletion>) -> Vec<Vec<Deletion>> {
         groups.last_mut().expect("the list of groups is not empty").push(deletion);
     }
     groups
+}
+
+/// Returns how many blobs with these numbers of extents one command drops, which is at least one.
+fn fitting_blobs(extents: impl Iterator<Item = usize>) -> usize {
+    let mut total = 0;
+    let fits = |count: &usize| {
+        total += count;
+        total <= EXTENTS_PER_COMMAND
+    };
+    extents.take(BLOBS_PER_COMMAND).take_while(fits).count().max(1)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::fitting_blobs;
+
+    #[test]
+    fn command_is_limited_by_blobs_and_by_extents() {
+        assert_eq!([0, 1, 64, 1000].map(|extents| fitting_blobs(std::iter::repeat(extents))), [128, 128, 4, 1]);
+    }
 }
