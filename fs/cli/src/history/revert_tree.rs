@@ -294,8 +294,12 @@ impl<'a> TreeRevert<'a> {
                 let [wanted, current] = [difference.wanted, difference.current].map(|file| Usage::of(file.as_ref()));
                 survey.removes_contents |= difference.current.is_some();
                 survey.restored_bytes = survey.restored_bytes.saturating_add_signed(wanted.bytes);
-                for (_, change) in quotas.iter_mut().filter(|(quota, _)| key.as_str().starts_with(&quota.prefix)) {
-                    *change = change.plus(wanted).minus(current);
+                // All keys that shrink go first. A tree that is over its quota may be unable to grow back even so.
+                let Usage { bytes, keys } = wanted.minus(current);
+                for (quota, growth) in quotas.iter_mut().filter(|(quota, _)| key.as_str().starts_with(&quota.prefix)) {
+                    quota.used_bytes = quota.used_bytes.saturating_add_signed(bytes.min(0));
+                    quota.used_keys = quota.used_keys.saturating_add_signed(keys.min(0));
+                    *growth = growth.plus(Usage { bytes: bytes.max(0), keys: keys.max(0) });
                 }
             }
             match survey.counts.add(&difference) {
@@ -310,8 +314,8 @@ impl<'a> TreeRevert<'a> {
             lines.sort_by_key(|(verb, _)| *verb);
             lines.iter().try_for_each(|(verb, name)| console::line(format_args!("{verb:7} {name}")))?;
         }
-        for (quota, change) in quotas {
-            quota.check(change).map_err(|refusal| ClientError::from_refusal("revert the tree", refusal))?;
+        for (quota, growth) in quotas {
+            quota.check(growth).map_err(|refusal| ClientError::from_refusal("revert the tree", refusal))?;
         }
         Ok(survey)
     }
