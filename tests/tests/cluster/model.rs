@@ -25,7 +25,7 @@ use step::Step;
 use subject::Subject;
 
 const DEFAULT_SEEDS: Range<u64> = 0..2;
-const CONCURRENT_SEEDS: usize = 4;
+const CONCURRENT_SEEDS: usize = 6;
 
 #[test]
 fn cluster_agrees_with_the_model() {

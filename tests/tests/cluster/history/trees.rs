@@ -179,7 +179,7 @@ data = os.urandom(2 << 20)
 with contextlib.suppress(subprocess.CalledProcessError):
     for number in range(100):
         put(f"d/{number}", data)
-until(lambda: b"nearly_full" in subprocess.run([cairn, "status", "--json"], capture_output=True).stdout)
+until(lambda: subprocess.run([cairn, "revert", "-r", "d", "--at", "empty"], capture_output=True).returncode == 5)
 revert, files = ["revert", "-r", "d", "--at", "empty", "--yes"], run("ls")
 refused = run(*revert, code=5)
 assert "snapshot create" in refused and "--no-undo" in refused and run("ls") == files, refused

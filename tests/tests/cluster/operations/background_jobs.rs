@@ -83,13 +83,9 @@ fn writers_wait_for_deleted_data(history: &str) {
     let source = workload::random_file(&cluster.scratch_dir("source"), "source", 8 << 20, 1).path;
     let data = fs::read(&source).unwrap();
     let write = |mut file: File| file.write_all(&data).and_then(|()| file.sync_all());
-    cluster.run(&["snapshot", "create", "empty"]).expect_success();
     let opened_before = File::create(mount.join("open")).unwrap();
     let full = (0..100).find_map(|number| File::create(mount.join(format!("old{number}"))).and_then(write).err());
     assert_eq!(full.unwrap().kind(), ErrorKind::StorageFull);
-    wait::until_true("a revert warns that it cannot be undone", DEADLINE, || {
-        cluster.run(&["revert", "-r", "", "--at", "empty"]).expect_code(2).stderr.contains("only a snapshot")
-    });
     for file in fs::read_dir(&mount).unwrap().map(Result::unwrap) {
         if file.file_name().to_string_lossy().starts_with("old") {
             fs::remove_file(file.path()).unwrap();
