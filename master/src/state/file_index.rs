@@ -49,6 +49,14 @@ impl State<'_> {
         Ok(record.last_key().clone())
     }
 
+    /// Like [`Self::latest_key_of_blob`], for a report that a damaged record must not prevent.
+    pub(crate) fn reported_key_of_blob(&self, record: &BlobRecord) -> Result<Key, StateError> {
+        match self.latest_key_of_blob(record) {
+            Err(StateError::Damaged(_)) => Ok(record.last_key().clone()),
+            found => found,
+        }
+    }
+
     /// Returns what is wrong in the index for the file that has `key` and `entry`.
     pub(crate) fn index_fault(&self, key: &str, entry: &KeyEntry) -> Result<Option<IndexFault>, StateError> {
         if self.0.get(&keys::file(entry.file))?.is_none_or(|found| found.value != key.as_bytes()) {

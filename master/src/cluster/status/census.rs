@@ -1,6 +1,6 @@
 use std::collections::{BTreeMap, HashMap};
 
-use cairn_proto::records::{Blob, BlobState, ChunkPlace, Extent, Segment};
+use cairn_proto::records::{BlobState, ChunkPlace, Extent, Segment};
 
 use super::space_usage::{RANGES_LIMIT, SpaceUsage};
 use super::{Domains, Level};
@@ -82,7 +82,10 @@ pub(crate) fn compute_census(
         }
         if record.blob.state == BlobState::Live {
             census.stored_bytes += stored_bytes;
-            census.count(&record.blob, health, spare_when_empty);
+            if matches!(health, BlobHealth::Lost) && census.lost_keys.len() < LOST_KEYS_LIMIT {
+                census.lost_keys.push(state.reported_key_of_blob(&record)?.to_string());
+            }
+            census.count(health, spare_when_empty);
         }
         Ok(())
     })?;
@@ -90,14 +93,9 @@ pub(crate) fn compute_census(
 }
 
 impl Census {
-    fn count(&mut self, blob: &Blob, health: BlobHealth, spare_when_empty: u32) {
+    fn count(&mut self, health: BlobHealth, spare_when_empty: u32) {
         match health {
-            BlobHealth::Lost => {
-                self.lost_blobs += 1;
-                if self.lost_keys.len() < LOST_KEYS_LIMIT {
-                    self.lost_keys.push(blob.key.to_string());
-                }
-            }
+            BlobHealth::Lost => self.lost_blobs += 1,
             BlobHealth::Empty => *self.redundancy.entry(spare_when_empty).or_default() += 1,
             BlobHealth::Readable { spare, endangered } => {
                 *self.redundancy.entry(spare).or_default() += 1;

@@ -148,11 +148,15 @@ impl<R: Rng> DrainPlanner<R> {
         !self.segments_without_target.is_empty()
     }
 
+    /// Returns true if one of `segments` has no target node.
+    pub(crate) fn is_blocked(&self, segments: &[SegmentId]) -> bool {
+        segments.iter().any(|id| self.segments_without_target.contains(id))
+    }
+
     /// Counts the blob if it uses a segment without a target node. The caller omits blobs that await garbage
     /// collection, which removes their chunks.
     pub(crate) fn add_blob(&mut self, blob: &Blob, segments: &[SegmentId]) {
-        let is_stuck = segments.iter().any(|id| self.segments_without_target.contains(id));
-        if is_stuck {
+        if self.is_blocked(segments) {
             self.blocked_files += 1;
             if self.blocked_keys.len() < MAX_LISTED_FILES {
                 let former = if blob.state == BlobState::Live { "" } else { "a former version of " };

@@ -104,9 +104,11 @@ impl NodeAdministration {
             })?;
             if planner.needs_blob_scan() {
                 State(view.as_ref()).each(keys::BLOBS, |key, found| {
-                    let record = decode_blob(key, &found.record)?;
-                    if record.is_retained() {
-                        planner.add_blob(&record.blob, &record.segments(&State(view.as_ref()))?);
+                    let (mut record, state) = (decode_blob(key, &found.record)?, State(view.as_ref()));
+                    let segments = if record.is_retained() { record.segments(&state)? } else { Vec::new() };
+                    if planner.is_blocked(&segments) {
+                        record.blob.key = state.reported_key_of_blob(&record)?;
+                        planner.add_blob(&record.blob, &segments);
                     }
                     Ok(())
                 })?;

@@ -97,9 +97,10 @@ fn check_blob(
             let why = "the blob is marked deleted but is not queued for garbage collection";
             checked.problems.push(Problem::of_blob(FsckProblemKind::BlobWithoutKey, blob.id, None, why));
         }
-    } else if points_at(state, blob)? {
+    } else if points_at(state, &blob.key, blob)? {
         key = Some(blob.key.to_string());
     } else {
+        key = key_of(state, &record)?;
         checked.moved_blobs.push((blob.id, blob.key.to_string()));
     }
     checked.problems.extend(check_extents_of(state, &record, key.as_deref())?);
@@ -135,8 +136,8 @@ fn deleted_blobs_at(state: &State<'_>, index: u64) -> Result<Vec<BlobId>, StateE
     Ok(decode_deleted(&at, &found.value)?)
 }
 
-fn points_at(state: &State<'_>, blob: &Blob) -> Result<bool, StateError> {
-    Ok(state.entry(&blob.key)?.is_some_and(|found| found.record.blob == blob.id))
+fn points_at(state: &State<'_>, key: &Key, blob: &Blob) -> Result<bool, StateError> {
+    Ok(state.entry(key)?.is_some_and(|found| found.record.blob == blob.id))
 }
 
 fn check_extents_of(state: &State<'_>, record: &BlobRecord, key: Option<&str>) -> Result<Vec<Problem>, StateError> {
@@ -199,11 +200,11 @@ pub(super) fn remove_referenced(
     Ok(CheckedPage::of(&page).next)
 }
 
-/// Returns the blob's original key, if that key or one of its former versions still points at the blob.
-pub(super) fn key_of(state: &State<'_>, record: &BlobRecord) -> Result<Option<Key>, StateError> {
-    let blob = &record.blob;
-    let is_named = if blob.state == BlobState::Live { points_at(state, blob)? } else { record.versions > 0 };
-    Ok(is_named.then(|| blob.key.clone()))
+/// Returns the blob's current key, or its last one if only former versions point at it.
+pub(super) fn key_of(state: &State<'_>, record: &BlobRecord) -> Result<Option<String>, StateError> {
+    let (key, blob) = (state.reported_key_of_blob(record)?, &record.blob);
+    let is_named = if blob.state == BlobState::Live { points_at(state, &key, blob)? } else { record.versions > 0 };
+    Ok(is_named.then(|| key.to_string()))
 }
 
 /// Checks the numbers of one page of keys. The file index must be complete.

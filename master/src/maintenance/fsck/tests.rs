@@ -271,3 +271,23 @@ async fn damage_to_each_record_of_an_extent_page_is_reported() {
         assert_eq!(kinds(&run_checks(&world).await.0), expected, "{damage}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn fsck_and_status_name_a_lost_file_by_its_current_key() {
+    let world = TestCluster::new(6).await;
+    let session = world.session().await;
+    let committed = world.put(session, 1, "draft").await;
+    let request = Some(wire::RequestId { client: session.0, sequence: 2, lowest_unanswered: 2 });
+    let rename = wire::RenameRequest { request, from: "draft".into(), to: "final".into(), ..Default::default() };
+    world.leader.blobs.rename(rename).await.unwrap();
+    world.nodes.with(chunk_node(&committed, 0), |node| node.sealed.clear());
+    assert_eq!(run_checks(&world).await.0[0].key, "final");
+
+    let mut lost = record(&world, segment(&committed));
+    lost.chunks.iter_mut().for_each(|chunk| chunk.place = None);
+    change(&world, |command| {
+        command.put(keys::segment(lost.id), encode(&wire::Segment::from(&lost)));
+    })
+    .await;
+    assert_eq!(world.leader.status().await.unwrap().lost_keys, ["final"]);
+}

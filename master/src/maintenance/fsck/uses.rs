@@ -2,7 +2,7 @@ use std::collections::HashMap;
 
 use bytes::Bytes;
 use cairn_proto::ids::{PageId, SegmentId};
-use cairn_proto::records::{Extent, Segment};
+use cairn_proto::records::{BlobState, Extent, Segment};
 use cairn_proto::wire::FsckProblemKind;
 
 use super::keys_and_blobs::{CheckedPage, RECORDS_PER_PAGE, key_of};
@@ -61,8 +61,11 @@ impl UseCounts {
                 continue;
             }
             for id in skip_damaged(record.segments(state))? {
-                if let Some(key @ None) = self.keys.get_mut(&id) {
-                    *key = key_of(state, &record)?.map(|key| key.to_string());
+                // A current file matters more than a former version.
+                if let Some(key) = self.keys.get_mut(&id)
+                    && (key.is_none() || record.blob.state == BlobState::Live)
+                {
+                    *key = key_of(state, &record)?.or(key.take());
                 }
             }
         }
