@@ -20,6 +20,8 @@ use crate::status::lacks_space_for_history;
 
 /// Number of keys that the preview names for each kind of change.
 const PREVIEW_KEYS: u64 = 10;
+/// Number of the newest snapshots that are compared with the tree to find an undo point.
+const UNDO_SNAPSHOTS_LIMIT: usize = 16;
 /// Number of failed keys at which the command stops.
 const FAILED_KEYS_LIMIT: usize = 10_000;
 
@@ -251,11 +253,12 @@ impl<'a> TreeRevert<'a> {
         } else {
             "the history is off".to_owned()
         };
-        if let Some(newest) = self.client.snapshots().await?.into_iter().rfind(|snapshot| !snapshot.name.is_empty()) {
-            let held = self.client.view_at(&Point::State(newest.index)).await?;
+        let named = self.client.snapshots().await?.into_iter().filter(|snapshot| !snapshot.name.is_empty());
+        for snapshot in named.rev().take(UNDO_SNAPSHOTS_LIMIT) {
+            let held = self.client.view_at(&Point::State(snapshot.index)).await?;
             let comparison = Comparison { wanted: &held, current: &self.start.view };
             if comparison.differences(&self.pattern, |_, _| true).try_next().await?.is_none() {
-                return Ok(Ok(newest.name));
+                return Ok(Ok(snapshot.name));
             }
         }
         if has_history && removes_contents {

@@ -186,7 +186,7 @@ assert "snapshot create" in refused and "--no-undo" in refused and run("ls") == 
 
 run("snapshot", "create", "full")
 assert "the previous state is full" in run(*revert) and run("ls") == ""
-run("revert", "-r", "d", "--at", "full", "--yes")
+assert "the previous state is empty" in run("revert", "-r", "d", "--at", "full", "--yes")
 assert run("ls") == files and stored("d/0") == data
 
 run("snapshot", "delete", "full", "--yes")
