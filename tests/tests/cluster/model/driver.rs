@@ -74,8 +74,9 @@ pub(super) fn perform(subject: &mut Subject, step: &Step, before: &Model, after:
         Step::DeleteSnapshot(point) => command(subject, &["snapshot", "delete", &subject.points[point], "--yes"])?,
         Step::SetHistory(false) => command(subject, &["settings", "set", "--history", "off"])?,
         Step::SetHistory(true) => {
-            command(subject, &["settings", "set", "--history", "1d"])?;
+            // Versions that the masters have not dropped yet would stay for the new period.
             views::wait_for_expiry(subject, after);
+            command(subject, &["settings", "set", "--history", "1d"])?;
         }
         Step::SetLayout(layout) => command(subject, &["settings", "set", "--layout", layout])?,
         Step::SetQuota(prefix) => set_quota(subject, prefix, UNREACHABLE_QUOTA_BYTES)?,
