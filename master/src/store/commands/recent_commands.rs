@@ -10,7 +10,7 @@ use crate::store::{CommandNumber, Epoch, Outcome};
 ///
 /// Only the latest epoch with numbered commands is kept: commands of other epochs are rejected anyway, and an epoch
 /// belongs to one master process, so its numbers are unique. The table holds at most
-/// [`MAX_COMMANDS_IN_FLIGHT`](super::command_number::MAX_COMMANDS_IN_FLIGHT) entries.
+/// `MAX_COMMANDS_IN_FLIGHT` entries.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct RecentCommands {
     epoch: u64,
