@@ -22,7 +22,7 @@ QUICK_WITHOUT_S3 := $(WORKSPACE) --profile quick --no-default-features --feature
 QUICK := $(QUICK_WITHOUT_S3),cairn-fs/s3
 
 # Cluster tests mostly wait for heartbeats, elections and grace periods, so run more tests than there are CPUs.
-export NEXTEST_TEST_THREADS ?= $(shell echo $$((3 * $$(nproc) + 4)))
+export NEXTEST_TEST_THREADS ?= $(shell echo $$((2 * $$(nproc) + 2)))
 NEXTEST := .setup/rocksdb tests/run
 NEXTEST_QUICK := $(subst --profile,--cargo-profile,$(QUICK))
 DOC_TESTS := $(CARGO) test $(QUICK) --doc
@@ -64,7 +64,6 @@ test: setup quick-build ## run all tests, or a subset: TESTS='--test cluster dea
 	$(NEXTEST) default $(NEXTEST_QUICK) $(TESTS)
 	$(if $(TESTS),,$(DOC_TESTS))
 
-test-all: NEXTEST_TEST_THREADS := $(shell echo $$(($$(nproc) + 4)))
 test-all: setup quick-build ## run all tests at full size, or the subset TESTS; needs 25 GiB of disk
 	CAIRN_FULL=1 CAIRN_SEEDS=200 $(NEXTEST) full $(NEXTEST_QUICK) --run-ignored all $(TESTS)
 	$(if $(TESTS),,$(DOC_TESTS))

@@ -132,11 +132,15 @@ fn status_shows_live_and_dead_daemons() {
     cluster.kill("node-6");
     cluster.kill(lost);
     cluster.wait_nodes(Duration::from_secs(15), "dead", &["node-6"]);
-    let status = with_spare_chunks("1");
-    assert_eq!(status.nodes.iter().filter(|node| node.state == "active").count(), 5);
+    // After an election, nodes are suspect until the new master hears from them.
+    let status = wait::until("five nodes are active", COMMAND_DEADLINE, || {
+        let status = with_spare_chunks("1");
+        (status.nodes.iter().filter(|node| node.state == "active").count() == 5).then_some(status)
+    });
     assert_eq!((status.redundancy["2"], status.redundancy["1"]), (0, 1), "{:?}", status.redundancy);
-    let text = cluster.run(&["status"]).expect_success().text();
-    assert!(text.contains("node-6") && text.contains("dead"), "{text}");
+    wait::until_true("the table shows the dead node", COMMAND_DEADLINE, || {
+        cluster.run(&["status"]).text().lines().any(|line| line.contains("node-6") && line.contains("dead"))
+    });
     let by_master = master_states(&cluster, follower);
     for (name, state) in &by_master {
         assert_eq!(state, if name == lost { "unreachable" } else { "active" }, "{by_master:?}");

@@ -213,7 +213,10 @@ fn writes_fail_only_while_majority_of_masters_is_full() {
 
     fixture.disks[*second_disk].fill_up_to(30 << 20);
     // A newly elected master may not have received every master's free space yet.
-    let names_both = |put: &CommandOutput| put.stderr.contains(first) && put.stderr.contains(second);
+    let names_both = |put: &CommandOutput| {
+        println!("{put}");
+        put.stderr.contains(first) && put.stderr.contains(second)
+    };
     let refused = wait::until("a put is refused because of both masters", DEADLINE, || Some(put()).filter(names_both))
         .expect_code(1);
     assert!(refused.stderr.contains("no space left"), "{refused}");
