@@ -212,13 +212,9 @@ fn writes_fail_only_while_majority_of_masters_is_full() {
     fixture.cairn(&["ready"]).expect_success();
 
     fixture.disks[*second_disk].fill_up_to(30 << 20);
-    // A newly elected master may not have received every master's free space yet.
-    let names_both = |put: &CommandOutput| {
-        println!("{put}");
-        put.stderr.contains(first) && put.stderr.contains(second)
-    };
-    let refused = wait::until("a put is refused because of both masters", DEADLINE, || Some(put()).filter(names_both))
-        .expect_code(1);
+    // A master whose writes block may stop reporting its free space, so only the second one is certain to be named.
+    let names_second = |put: &CommandOutput| put.stderr.contains(second);
+    let refused = wait::until("a put is refused", DEADLINE, || Some(put()).filter(names_second)).expect_code(1);
     assert!(refused.stderr.contains("no space left"), "{refused}");
     assert!(!refused.stderr.contains(&elected), "{refused}");
 
