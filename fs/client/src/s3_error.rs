@@ -8,22 +8,35 @@ use crate::error::ClientError;
 impl From<ClientError> for S3Error {
     fn from(error: ClientError) -> Self {
         let message = error.to_string();
-        let code = match error {
+        // The cause may name daemons and their addresses, so the caller does not get it.
+        let concealed = |code, message: &'static str| {
+            let mut concealed = Self::with_message(code, message);
+            concealed.set_source(Box::new(error.clone()));
+            concealed
+        };
+        let with_status = |mut error: Self, status| {
+            error.set_status_code(status);
+            error
+        };
+        match &error {
+            ClientError::NoSpace { .. } if error.is_quota_exceeded() => with_status(
+                Self::with_message(S3ErrorCode::Custom("QuotaExceeded".into()), message),
+                StatusCode::FORBIDDEN,
+            ),
             ClientError::NoSpace { .. } => {
-                let (code, status) = if error.is_quota_exceeded() {
-                    ("QuotaExceeded", StatusCode::FORBIDDEN)
-                } else {
-                    ("StorageFull", StatusCode::INSUFFICIENT_STORAGE)
-                };
-                let mut full = Self::with_message(S3ErrorCode::Custom(code.into()), message);
-                full.set_status_code(status);
-                return full;
+                let full =
+                    concealed(S3ErrorCode::Custom("StorageFull".into()), "no space left; delete files or add space");
+                with_status(full, StatusCode::INSUFFICIENT_STORAGE)
             }
-            ClientError::KeyExists { .. } | ClientError::KeyChanged { .. } => S3ErrorCode::OperationAborted,
+            ClientError::KeyExists { .. } | ClientError::KeyChanged { .. } => {
+                Self::with_message(S3ErrorCode::OperationAborted, message)
+            }
             ClientError::KeyNotFound { .. } | ClientError::BlobNotFound { .. } => {
-                return s3_error!(NoSuchKey, "the object does not exist");
+                s3_error!(NoSuchKey, "the object does not exist")
             }
-            ClientError::InvalidKey { .. } | ClientError::ValueTooLong { .. } => S3ErrorCode::InvalidArgument,
+            ClientError::InvalidKey { .. } | ClientError::ValueTooLong { .. } => {
+                Self::with_message(S3ErrorCode::InvalidArgument, message)
+            }
             ClientError::Unreachable { .. }
             | ClientError::Unavailable { .. }
             | ClientError::OutcomeUnknown { .. }
@@ -32,15 +45,19 @@ impl From<ClientError> for S3Error {
             | ClientError::TooFewChunks { .. }
             | ClientError::SessionLost { .. }
             | ClientError::NodeRefused { .. }
-            | ClientError::Refused { .. } => S3ErrorCode::ServiceUnavailable,
+            | ClientError::Refused { .. } => concealed(
+                S3ErrorCode::ServiceUnavailable,
+                "the cluster cannot serve the request now; try again, or see the gateway's log",
+            ),
             // These concern the gateway's own credentials or requests, which the caller cannot correct.
             ClientError::AccessDenied { .. }
             | ClientError::NotAuthenticated { .. }
             | ClientError::InvalidLayout { .. }
             | ClientError::InvalidRequest { .. }
             | ClientError::Corrupt { .. }
-            | ClientError::Protocol { .. } => S3ErrorCode::InternalError,
-        };
-        Self::with_message(code, message)
+            | ClientError::Protocol { .. } => {
+                concealed(S3ErrorCode::InternalError, "the request failed in the cluster; see the gateway's log")
+            }
+        }
     }
 }
