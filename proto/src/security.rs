@@ -42,7 +42,7 @@ pub use redaction::redact;
 pub use refusal_log::RefusalLog;
 pub use rejection::Rejection;
 pub use requester::{AUDIT_TARGET, Requester};
-pub(crate) use requester::{RemoteAddress, truncate_for_log};
+pub(crate) use requester::{CALLER_HEADER, RemoteAddress, attributed_caller, truncate_for_log};
 use secured_connector::SecuredConnector;
 
 #[allow(deprecated)]

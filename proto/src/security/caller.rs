@@ -4,7 +4,8 @@ use std::sync::Arc;
 use http::header::USER_AGENT;
 use tonic::Request;
 
-use super::{AuthorizedRequest, Needs, Peer, RefusalLog, RemoteAddress, Requester, Right};
+use super::requester::{CALLER_HEADER, parse_caller};
+use super::{AuthorizedRequest, Needs, Peer, RefusalLog, RemoteAddress, Requester, Right, Role};
 use crate::Refusal;
 
 /// An authorization policy for incoming requests.
@@ -73,10 +74,14 @@ impl Requester {
     #[must_use]
     pub fn of<T>(request: &Request<T>) -> Self {
         let extensions = request.extensions();
+        let is_administrator =
+            |sender: &Caller| sender.guard.admit(sender.peer, &Needs::of(Role::Administrator)).is_ok();
+        let caller = request.metadata().as_ref().get(CALLER_HEADER).and_then(parse_caller);
         Self {
             peer: extensions.get::<Caller>().map_or(Peer::Stranger, Caller::peer),
             address: extensions.get::<RemoteAddress>().map(|address| address.0),
             agent: request.metadata().as_ref().get(USER_AGENT).cloned(),
+            caller: caller.filter(|_| extensions.get::<Caller>().is_none_or(is_administrator)),
         }
     }
 }

@@ -62,7 +62,7 @@ pub struct Needs<'a> {
 }
 
 impl Needs<'_> {
-    fn of(role: Role) -> Self {
+    pub(super) fn of(role: Role) -> Self {
         Self { role, session: None, keys: Vec::new(), blobs: Vec::new(), segment: None }
     }
 }

@@ -8,6 +8,23 @@ use super::Peer;
 pub const AUDIT_TARGET: &str = "cairn_audit";
 /// Maximum length of client-supplied text in one audit log field. It fits the longest key.
 const TEXT_LIMIT_BYTES: usize = 2048;
+/// The header in which a gateway sends the identity and the address of its caller.
+pub(crate) const CALLER_HEADER: &str = "cairn-caller";
+
+tokio::task_local! {
+    static CALLER: Option<HeaderValue>;
+}
+
+/// Returns the value of [`CALLER_HEADER`] within [`Requester::attribute`].
+pub(crate) fn attributed_caller() -> Option<HeaderValue> {
+    CALLER.try_with(Clone::clone).ok().flatten()
+}
+
+/// Parses the value of [`CALLER_HEADER`].
+pub(super) fn parse_caller(value: &HeaderValue) -> Option<(Peer, SocketAddr)> {
+    let (identity, address) = value.to_str().ok()?.split_once(' ')?;
+    Peer::from_dns_name(identity).zip(address.parse().ok())
+}
 
 /// A request extension that holds the peer's TCP address.
 #[derive(Debug, Clone, Copy)]
@@ -19,6 +36,7 @@ pub struct Requester {
     pub(super) peer: Peer,
     pub(super) address: Option<SocketAddr>,
     pub(super) agent: Option<HeaderValue>,
+    pub(super) caller: Option<(Peer, SocketAddr)>,
 }
 
 impl Default for Requester {
@@ -29,13 +47,24 @@ impl Default for Requester {
 
 impl Requester {
     pub(super) fn at(peer: Peer, address: Option<SocketAddr>) -> Self {
-        Self { peer, address, agent: None }
+        Self { peer, address, agent: None, caller: None }
     }
 
     /// Returns the sender of an HTTP request with the `User-Agent` header `agent`.
     #[must_use]
     pub const fn over_http(peer: Peer, address: SocketAddr, agent: Option<HeaderValue>) -> Self {
-        Self { peer, address: Some(address), agent }
+        Self { peer, address: Some(address), agent, caller: None }
+    }
+
+    /// Runs `work`, and names this requester as the caller in its requests. Tasks that it spawns are not included.
+    pub fn attribute<F: Future>(&self, work: F) -> impl Future<Output = F::Output> + use<F> {
+        CALLER.scope(format!("{} {}", self.identity(), self.address()).try_into().ok(), work)
+    }
+
+    /// Returns the caller that the sender has named with [`Self::attribute`], if the sender is an administrator.
+    #[must_use]
+    pub fn caller(&self) -> Option<Self> {
+        self.caller.map(|(peer, address)| Self::at(peer, Some(address)))
     }
 
     /// Returns the name in the sender's verified certificate, or `anonymous`.

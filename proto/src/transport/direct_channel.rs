@@ -38,6 +38,7 @@ use super::{
 };
 use crate::Refusal;
 use crate::dial::{CONNECT_STAGGER, with_step_timeout};
+use crate::security::{CALLER_HEADER, attributed_caller};
 
 type AnyError = Box<dyn Error + Send + Sync>;
 type ClientConnection = Connection<MeteredStream<Box<dyn ByteStream>>, Pieces>;
@@ -191,6 +192,9 @@ impl ChannelState {
         uri.authority = Some(self.peer.clone());
         head.uri = Uri::from_parts(uri)?;
         head.headers.insert(USER_AGENT, USER_AGENT_VALUE.clone());
+        if let Some(caller) = attributed_caller() {
+            head.headers.insert(CALLER_HEADER, caller);
+        }
         let ConnectionHandle { mut sender, probes } = self.connection().await?;
         let sent = sender.send_request(Request::from_parts(head, ()), false);
         // A connection that rejects new requests is unusable, so drop it.

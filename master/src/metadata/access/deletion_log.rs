@@ -45,7 +45,9 @@ pub(crate) fn log_removals(ledger: &Ledger, by: &Requester, removals: &[RemovedB
         Ok(false) => return,
         Err(error) => tracing::error!(%error, "cannot read the log_deletions setting; logging this deletion anyway"),
     }
-    let (identity, address, by) = (by.identity(), by.address(), by.agent());
+    let gateway = by.caller().map(|_| format!("{} at {}", by.identity(), by.address()));
+    let caller = by.caller().unwrap_or_else(|| by.clone());
+    let (identity, address, by) = (caller.identity(), caller.address(), by.agent());
     let outcome = if is_confirmed { "done" } else { "unknown" };
     for RemovedBlob { key, blob, cause } in removals {
         let action = match cause {
@@ -56,7 +58,7 @@ pub(crate) fn log_removals(ledger: &Ledger, by: &Requester, removals: &[RemovedB
         };
         tracing::info!(
             target: AUDIT_TARGET,
-            identity, address, by, action, key = key.as_str(), %blob, outcome,
+            identity, address, by, action, key = key.as_str(), %blob, outcome, gateway,
             "a file was deleted or replaced"
         );
     }
