@@ -28,6 +28,7 @@ use crate::wire::{
     SetQuotaRequest,
 };
 use crate::wire::{FollowKeyRequest, GetS3SecretRequest, ProbeNodesRequest, SetS3SecretRequest};
+use crate::wire::{GetChunksRequest, RebuildChunksRequest};
 use crate::wire::{ListChangesRequest, ListGapsRequest, ReportReservationsRequest, ReserveKeyRequest};
 use crate::wire::{get_chunk_request, get_quotas_request, look_up_request, name_change};
 
@@ -150,8 +151,10 @@ require_role!(Node: JoinRequest, LeaveRequest, LocateRequest);
 require_role!(Master:
     AppendEntriesRequest, VoteRequest, SnapshotPiece, TransferLeaderRequest, ProposeRequest, IntroduceRequest,
     GetStatsRequest, CreateBlobRequest, RevokeSessionRequest, DeleteBlobRequest, ListBlobsRequest,
-    RebuildChunkRequest, StartScrubRequest, ProbeNodesRequest,
+    RebuildChunkRequest, RebuildChunksRequest, StartScrubRequest, ProbeNodesRequest,
 );
+// The service checks the token of each chunk.
+require_role!(Member: GetChunksRequest);
 
 needs! {
     GetChunkRequest: |it| match it.version {
