@@ -146,8 +146,17 @@ impl DeviceSet {
         start_after: Option<SegmentId>,
         limit: usize,
     ) -> Result<(InventoryPage, bool), StoreError> {
+        self.list_with(move |store| store.list(session, start_after, limit), limit).await
+    }
+
+    /// Like [`Self::list`], with the page that `list` returns for each device.
+    pub(crate) async fn list_with(
+        &self,
+        list: impl Fn(&Store) -> Result<InventoryPage, StoreError> + Clone + Send + Sync + 'static,
+        limit: usize,
+    ) -> Result<(InventoryPage, bool), StoreError> {
         let devices = self.require_online()?;
-        let pages = list_each(&devices, session, start_after, limit).await?;
+        let pages = list_each(&devices, list).await?;
         if !inventory::duplicates(&pages).is_empty() {
             self.found_duplicates.notify_one();
         }
@@ -221,12 +230,10 @@ impl DeviceSet {
 /// Lists one page from each device.
 async fn list_each(
     devices: &[Arc<OnlineDevice>],
-    session: Option<SessionId>,
-    start_after: Option<SegmentId>,
-    limit: usize,
+    list: impl Fn(&Store) -> Result<InventoryPage, StoreError> + Clone + Send + Sync + 'static,
 ) -> Result<Vec<InventoryPage>, StoreError> {
-    let list = move |store: &Store| inventory::first_nonempty_page(|| store.list(session, start_after, limit));
-    let pages = try_join_all(devices.iter().map(|device| device.run_blocking(list))).await;
+    let list = move |store: &Store| inventory::first_nonempty_page(|| list(store));
+    let pages = try_join_all(devices.iter().map(|device| device.run_blocking(list.clone()))).await;
     match devices.iter().find(|device| device.is_offline()) {
         Some(device) => {
             Err(StoreError::ReadFailed { why: format!("device {} failed during the listing", device.name) })

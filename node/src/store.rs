@@ -358,6 +358,16 @@ impl Store {
         let mut segments = self.listed_segments(session, start_after, limit + 1)?;
         let more = segments.len() > limit;
         segments.truncate(limit);
+        self.list_selected(&segments, limit, more)
+    }
+
+    /// Lists up to `limit` sealed chunks of the sorted `segments`, which `more` may follow. Blocks on disk I/O.
+    pub(crate) fn list_selected(
+        &self,
+        segments: &[SegmentId],
+        limit: usize,
+        more: bool,
+    ) -> Result<InventoryPage, StoreError> {
         let listed = |segment| {
             let chunk = |ChunkRecord { transaction, chunk_index, tally, commit, .. }| ListedChunk {
                 segment,
@@ -369,7 +379,7 @@ impl Store {
             // Skip a chunk that was deleted after its key was read.
             self.record(segment).map(|record| record.map(chunk)).transpose()
         };
-        InventoryPage::collect(segments.into_iter().filter_map(listed), limit, more)
+        InventoryPage::collect(segments.iter().copied().filter_map(listed), limit, more)
     }
 
     /// Reads the system record called `name`, if it exists.

@@ -27,7 +27,7 @@ impl DeviceSet {
     async fn remove_duplicates(&self, background: &Arc<RateLimit>) -> Result<(), StoreError> {
         let (devices, mut cursor) = (self.require_online()?, None);
         loop {
-            let pages = list_each(&devices, None, cursor, PAGE_CHUNKS).await?;
+            let pages = list_each(&devices, move |store| store.list(None, cursor, PAGE_CHUNKS)).await?;
             for duplicate in inventory::duplicates(&pages) {
                 remove_if_redundant(&devices, duplicate, Arc::clone(background)).await?;
             }

@@ -129,8 +129,20 @@ impl NodeControl for ControlService {
         self.node.check_list_request(request.order).await?;
         let session = (request.session != 0).then_some(SessionId(request.session));
         let limit = if request.limit == 0 { PAGE_CHUNKS } else { request.limit.min(PAGE_CHUNKS) };
-        let (page, partial) =
-            self.node.devices.list(session, start_after, limit as usize).await.map_err(Refusal::from)?;
+        if request.segments.len() > PAGE_CHUNKS as usize {
+            return Err(Refusal::invalid(format!("a listing may name at most {PAGE_CHUNKS} segments")).into());
+        }
+        let (devices, limit) = (&self.node.devices, limit as usize);
+        let listed = if request.segments.is_empty() || session.is_some() {
+            devices.list(session, start_after, limit).await
+        } else {
+            let selected: Result<Vec<_>, _> = request.segments.iter().map(|id| SegmentId::from_wire(id)).collect();
+            let mut selected = selected.map_err(Refusal::from)?;
+            selected.retain(|id| Some(*id) > start_after);
+            selected.sort_unstable();
+            devices.list_with(move |store| store.list_selected(&selected, limit, false), limit).await
+        };
+        let (page, partial) = listed.map_err(Refusal::from)?;
         let with_commits = request.with_commits;
         let extract = move |kept: KeptCells| {
             (Bytes::copy_from_slice(kept.tally.digest.as_bytes()), (limit == 1).then(|| wire::Trim::from(&kept.trim)))

@@ -208,6 +208,7 @@ impl NodeCommands {
             start_after: start_after.map(SegmentId::to_wire).unwrap_or_default(),
             limit,
             with_commits,
+            segments: Vec::new(),
         };
         with_timeout(JOB_TIMEOUT, self.client.list(&node.address, request)).await
     }
