@@ -215,6 +215,8 @@ pub enum RefusalCause {
     KeyReserved,
     /// `NotReady`: the write must wait for the space of deleted data. The request had no effect.
     FreeingSpace,
+    /// `NotReady`: the plan of a drain or removal continues in the background. The request had no effect.
+    Planning,
 }
 
 impl RefusalCause {
@@ -223,6 +225,7 @@ impl RefusalCause {
             Self::QuotaExceeded => QUOTA_EXCEEDED,
             Self::KeyReserved => "another client is creating",
             Self::FreeingSpace => "the nodes are full until deleted data has been freed; try again later",
+            Self::Planning => "the plan is still being computed",
         }
     }
 
@@ -237,7 +240,7 @@ impl RefusalCause {
         let why = format!("{}{details}", self.label());
         match self {
             Self::QuotaExceeded => Refusal::NoSpace { what: why },
-            Self::KeyReserved | Self::FreeingSpace => Refusal::NotReady { why },
+            Self::KeyReserved | Self::FreeingSpace | Self::Planning => Refusal::NotReady { why },
         }
     }
 }
@@ -254,6 +257,13 @@ impl Refusal {
         RefusalCause::FreeingSpace.refusal("")
     }
 
+    /// Returns the refusal of a request whose plan is unfinished. Clients of all releases retry it.
+    #[must_use]
+    pub fn planning(examined_chunks: u64) -> Self {
+        RefusalCause::Planning
+            .refusal(&format!(" (chunks examined: {examined_chunks}); repeat the command to wait for it"))
+    }
+
     /// Returns the refusal to create a key that another session reserves. Clients of all releases retry it.
     #[must_use]
     pub fn key_reserved(key: &str) -> Self {
@@ -265,7 +275,9 @@ impl Refusal {
     pub fn specific_cause(&self) -> Option<RefusalCause> {
         let (causes, reason) = match self {
             Self::NoSpace { what } => (&[RefusalCause::QuotaExceeded][..], what),
-            Self::NotReady { why } => (&[RefusalCause::KeyReserved, RefusalCause::FreeingSpace][..], why),
+            Self::NotReady { why } => {
+                (&[RefusalCause::KeyReserved, RefusalCause::FreeingSpace, RefusalCause::Planning][..], why)
+            }
             _ => return None,
         };
         causes.iter().copied().find(|cause| cause.labels(reason))
@@ -358,6 +370,7 @@ mod tests {
             (RefusalCause::QuotaExceeded, Refusal::NoSpace { what: "quota exceeded".to_owned() }),
             (RefusalCause::KeyReserved, not_ready("another client is creating")),
             (RefusalCause::FreeingSpace, not_ready(freeing)),
+            (RefusalCause::Planning, not_ready("the plan is still being computed")),
         ] {
             assert_eq!(cause.refusal(""), older);
             assert_eq!(cause.refusal(" and details").specific_cause(), Some(cause));

@@ -255,6 +255,7 @@ mod tests {
             rebuilt_chunks: 7,
             rebuilt_bytes: 70,
             read_bytes: 280,
+            collection: None,
             moving: 2,
             moving_bytes: 0,
             moved_chunks: 4,

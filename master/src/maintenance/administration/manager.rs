@@ -70,6 +70,7 @@ impl NodeAdministration {
             node: self.nodes.info(id),
             chunks: held.chunks,
             chunk_bytes: held.bytes,
+            plan: None,
             stored_chunks: member.health.stats().map_or(0, |stats| stats.volatile.sealed_chunks),
             open_writes: self.nodes.open_writes(id) as u64,
             drained,

@@ -139,7 +139,12 @@ impl Rebalancing {
     pub(crate) fn report(&self) -> Result<wire::GetRebalanceResponse, StateError> {
         let is_running = matches!(*self.pass.lock(), RebalancingPass::Running { .. });
         let moved_chunks = self.repair.report().moved_chunks;
-        Ok(wire::GetRebalanceResponse { stopped: self.is_stopped()?, running: is_running, moved_chunks })
+        Ok(wire::GetRebalanceResponse {
+            stopped: self.is_stopped()?,
+            running: is_running,
+            moved_chunks,
+            ..Default::default()
+        })
     }
 
     /// Chooses and executes the moves for one page of segments. Returns the number of chunks moved.

@@ -129,6 +129,7 @@ impl Repair {
             rate_bytes_per_s: self.status.bytes_per_second(self.clock.now()),
             rebuilt_chunks,
             rebuilt_bytes,
+            collection: None,
             moved_chunks: self.status.moved(),
             read_bytes: self.status.read_bytes(),
             items: items.into_iter().map(wire::HealItem::from).collect(),
