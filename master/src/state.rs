@@ -1,5 +1,6 @@
 //! The schema of the replicated state: its keys and records, typed reads, and the ledger that commits changes.
 
+pub(crate) mod backlog;
 pub(crate) mod blob_record;
 pub(crate) mod failure;
 pub(crate) mod file_index;

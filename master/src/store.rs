@@ -65,6 +65,7 @@ pub use raft::{ChangeError, LogLimits, LogSize, RaftProgress, StartError};
 pub(crate) use raft_service::RaftService;
 pub(crate) use state::known_masters::KnownMasters;
 pub(crate) use state::state_store::{decode_cluster, encode_cluster};
+pub(crate) use state::write_watch::WriteWatch;
 pub(crate) use unpacked_backup::{UnpackedBackup, unpack_backup};
 
 use std::sync::Arc;

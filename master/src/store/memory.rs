@@ -127,6 +127,8 @@ impl MemoryStore {
                 changes = Change::of(&*contents, &writes, index)
                     .map_err(|error| CommitError::Unavailable { why: error.to_string() })?;
                 drop(contents);
+                // No view can be opened before the lock is released.
+                self.changes.watches.record(&writes);
                 inner.write(writes);
                 Ok(Committed { index })
             }

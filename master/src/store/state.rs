@@ -8,3 +8,4 @@ pub(super) mod state_store;
 mod state_view;
 mod value_cache;
 pub(super) mod verification;
+pub(super) mod write_watch;

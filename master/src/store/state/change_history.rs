@@ -5,6 +5,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
+use super::write_watch::WriteWatches;
 use crate::store::apply::{AppliedState, Write};
 use crate::store::{ReadError, WATCHED_PREFIX};
 
@@ -23,6 +24,8 @@ const CHANGE_OVERHEAD_BYTES: usize = 256;
 pub struct ChangeHistory {
     ring: Mutex<Ring>,
     noticed: watch::Sender<u64>,
+    /// The subscriptions of background jobs, to records of any kind.
+    pub(crate) watches: WriteWatches,
 }
 
 #[derive(Debug, Default)]
@@ -57,7 +60,7 @@ pub struct HistoryLost {
 
 impl Default for ChangeHistory {
     fn default() -> Self {
-        Self { ring: Mutex::default(), noticed: watch::Sender::new(0) }
+        Self { ring: Mutex::default(), noticed: watch::Sender::new(0), watches: WriteWatches::default() }
     }
 }
 

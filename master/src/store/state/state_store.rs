@@ -137,6 +137,7 @@ impl StateStore {
         if writes.iter().any(|(key, _)| key != LEASE_KEY) {
             self.last_change.store(index_of(position), Ordering::Relaxed);
         }
+        self.changes.watches.record(writes);
         self.changes.record(std::mem::take(changes), index_of(position));
         self.publish_position(position);
         Ok(())
