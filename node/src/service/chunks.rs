@@ -106,7 +106,12 @@ async fn receive_cells(
             relaying.finish().await;
             let free = node.devices.free_bytes(&target).await;
             let free_bytes = Some(free.map_err(|error| write_refusal(&node, error, &session, &target))?);
-            return Ok(wire::PutChunkResponse { stored_cells: stored, attempt: target.attempt, free_bytes });
+            return Ok(wire::PutChunkResponse {
+                stored_cells: stored,
+                attempt: target.attempt,
+                free_bytes,
+                granted_bytes: None,
+            });
         };
         if next.target.is_some() || !next.relays.is_empty() {
             return Err(invalid("only the first message of a stream may set `target` or `relays`").into());

@@ -250,6 +250,7 @@ impl Chunks for Service {
             stored_cells += Self::store(&self.stored, target.as_ref().unwrap(), message.cells)?;
         }
         Ok(Response::new(wire::PutChunkResponse {
+            granted_bytes: None,
             stored_cells,
             free_bytes: None,
             attempt: target.map_or(0, |target| target.attempt),

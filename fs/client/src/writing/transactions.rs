@@ -178,6 +178,7 @@ impl Connection {
             avoid_boots,
             further,
             locality: self.options.locality.clone(),
+            continuation: None,
         }
     }
 

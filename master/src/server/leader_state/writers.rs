@@ -28,6 +28,7 @@ impl LeaderState {
                 .collect(),
             masters_are_full: self.ledger.shortage().is_some(),
             low_nodes: self.nodes.low_on_space(LOW_SPACE_BYTES).into_iter().map(NodeId::to_wire).collect(),
+            allows_continuations: false,
         })
     }
 

@@ -61,7 +61,7 @@ impl FullNode {
         let message = move |frame: Frame| wire::PutChunkRequest {
             target: target.take(),
             cells: vec![frame.into_bytes()],
-            relays: Vec::new(),
+            ..Default::default()
         };
         let messages: Vec<_> = frames(&mut self.new).into_iter().map(message).collect();
         let mut chunks = self.node.chunks.clone();

@@ -122,7 +122,7 @@ async fn writes_with_wrong_target_or_session_are_refused() {
         (wire::ChunkTarget { segment: Bytes::from_static(b"x"), ..target }, "INVALID_REQUEST"),
     ];
     for (target, reason) in wrong {
-        let message = wire::PutChunkRequest { target: Some(target), cells: cells.clone(), relays: Vec::new() };
+        let message = wire::PutChunkRequest { target: Some(target), cells: cells.clone(), ..Default::default() };
         let status = node.chunks.put_chunk(tokio_stream::iter([message])).await.unwrap_err();
         assert!(has_reason(&status, reason), "{reason}: {status}");
     }
@@ -139,7 +139,7 @@ async fn damaged_cell_is_refused_on_arrival() {
     let mut bytes = chunk.cell(at(0, 0), b"cell").into_bytes().to_vec();
     bytes[34] ^= 4;
     let message =
-        wire::PutChunkRequest { target: Some(node.target(&chunk)), cells: vec![bytes.into()], relays: Vec::new() };
+        wire::PutChunkRequest { target: Some(node.target(&chunk)), cells: vec![bytes.into()], ..Default::default() };
     let status = node.chunks.put_chunk(tokio_stream::iter([message])).await.unwrap_err();
     assert!(has_reason(&status, "DAMAGED_CELL"), "{status}");
     node.stop().await.unwrap();
@@ -154,7 +154,7 @@ async fn revoking_session_closes_streams_and_discards_cells() {
     let (messages, stream) = mpsc::channel(4);
     let cells = vec![chunk.cell(at(0, 0), b"cell").into_bytes()];
     messages
-        .send(wire::PutChunkRequest { target: Some(node.target(&chunk)), cells, relays: Vec::new() })
+        .send(wire::PutChunkRequest { target: Some(node.target(&chunk)), cells, ..Default::default() })
         .await
         .unwrap();
     let mut chunks = node.chunks.clone();

@@ -254,7 +254,7 @@ impl TargetSender {
             cells.push(cell.frame);
         }
         stream.sent_cells += cells.len() as u64;
-        place.send(OutgoingMessage { request: wire::PutChunkRequest { target, cells, relays }, memory });
+        place.send(OutgoingMessage { request: wire::PutChunkRequest { target, cells, relays, space: None }, memory });
         self.pending_bytes -= bytes;
         self.idle_since = Instant::now();
         Ok(())
