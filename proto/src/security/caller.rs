@@ -39,6 +39,12 @@ impl Caller {
         self.guard.admit(self.peer, &Needs::keys([(right, key)])).is_ok()
     }
 
+    /// Returns whether the sender may read the sealed chunks of `segment` with `token`.
+    #[must_use]
+    pub fn may_read_segment(&self, segment: &[u8], token: &[u8]) -> bool {
+        self.guard.admit(self.peer, &Needs { segment: Some((segment, token)), ..Needs::of(Role::Member) }).is_ok()
+    }
+
     /// Writes a refusal of `call` to the audit trail.
     pub fn log_refusal(&self, by: &Requester, call: &str, why: &str) {
         self.refusals.request_refused(by, call, why);

@@ -263,6 +263,9 @@ mod tests {
             awaited_s: Some(90),
             unreadable: 1,
             poorly_spread: 5,
+            eta_s: None,
+            counting: false,
+            rate_chunks_per_s: 9,
             items: vec![HealItem {
                 segment: SegmentId::from_bytes([1; 16]).to_wire(),
                 chunk_index: 2,

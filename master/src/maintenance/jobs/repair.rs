@@ -137,6 +137,7 @@ impl Repair {
             unreadable: queue.unreadable() as u64,
             poorly_spread: queue.count(Work::Spread) + self.nodes.spread_check().count() as u64,
             awaited_s: remaining_grace.filter(|_| queue.awaited() > 0).map(|remaining_grace| remaining_grace.as_secs()),
+            ..wire::GetHealStatusResponse::default()
         }
     }
 

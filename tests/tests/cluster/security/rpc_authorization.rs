@@ -143,7 +143,7 @@ const CALLS: [(Audience, &[&str]); 8] = [
             "Connectivity/ProbeNodes",
         ],
     ),
-    (Audience::ClientsOfNodes, &["Chunks/PutChunk", "Chunks/SealBlob", "Chunks/GetChunk"]),
+    (Audience::ClientsOfNodes, &["Chunks/PutChunk", "Chunks/SealBlob", "Chunks/GetChunk", "ChunkBatches/GetChunks"]),
     (
         Audience::MastersOfNodes,
         &[
@@ -154,6 +154,7 @@ const CALLS: [(Audience, &[&str]); 8] = [
             "NodeControl/ListBlobs",
             "NodeControl/RebuildChunk",
             "NodeControl/StartScrub",
+            "ChunkBatches/RebuildChunks",
         ],
     ),
 ];
