@@ -11,6 +11,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         [
             "access",
             "admin",
+            "buckets",
             "directories",
             "history",
             "kv",

@@ -2,6 +2,7 @@
 
 mod attribute_mask;
 mod blob;
+mod bucket;
 mod change_time;
 mod directory;
 mod etag;
@@ -22,6 +23,7 @@ mod user_attributes;
 
 pub use attribute_mask::{AttributeMask, AttributeMerge};
 pub use blob::{Blob, BlobState, EXTENTS_LIMIT, Extent};
+pub use bucket::{BUCKET_SETTING_LIMIT_BYTES, EXPIRED_KEYS_LIMIT, bucket_of};
 pub use change_time::ChangeTime;
 pub use directory::{DELIMITER, DIRECTORY_RENAME_LIMIT, DIRECTORY_TOUCHES_LIMIT};
 pub use etag::ETag;

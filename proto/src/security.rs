@@ -32,7 +32,7 @@ pub use authority_error::AuthorityError;
 pub use caller::{Caller, Guard};
 pub use credentials::{Credentials, CredentialsError};
 pub use credentials_file::CredentialsFile;
-pub use grants::{Right, is_granted};
+pub use grants::{Right, is_granted, may_publish};
 pub(crate) use needs::AuthorizedRequest;
 pub use needs::{Needs, Role};
 pub use peer::Peer;

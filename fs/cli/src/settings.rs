@@ -88,6 +88,10 @@ struct SettingValues {
     /// Time for which deleted and overwritten files can be restored; a shorter time permanently drops older versions
     #[arg(long, value_name = "TIME|off", value_parser = values::retention)]
     history: Option<Duration>,
+
+    /// Let S3 gateways serve what policies and ACLs make public; off also refuses new ones
+    #[arg(long, value_name = "on|off", value_parser = values::switch)]
+    public_access: Option<bool>,
 }
 
 /// JSON output of `cairn settings`.
@@ -101,6 +105,7 @@ struct SettingsOutput {
     repair_grace_ms: u64,
     log_deletions: bool,
     history_ms: u64,
+    public_access: bool,
 }
 
 impl SettingsArguments {
@@ -124,6 +129,7 @@ impl SettingsArguments {
                 let ignored = [
                     (change.log_deletions() && !changed.log_deletions(), "log deletions"),
                     (change.history_ms() > 0 && changed.history_ms() == 0, "keep a history"),
+                    (change.public_access == Some(false) && changed.public_access.is_none(), "forbid public access"),
                 ];
                 if let Some((_, what)) = ignored.into_iter().find(|(is_ignored, _)| *is_ignored) {
                     let why = "the elected master is too old to support it, and applied only the other settings; \
@@ -157,7 +163,10 @@ impl ShowArguments {
         let words = || {
             let mut table = plain_table(&["SETTING", "VALUE"]);
             let (log_deletions, history_ms) = (Some(settings.log_deletions()), Some(settings.history_ms()));
-            for (name, text) in setting_texts(&ClusterSettings { log_deletions, history_ms, ..*settings }) {
+            let public_access = settings.public_access.or(Some(true));
+            for (name, text) in
+                setting_texts(&ClusterSettings { log_deletions, history_ms, public_access, ..*settings })
+            {
                 table.add_row([name, &text]);
             }
             table.trim_fmt()
@@ -185,6 +194,7 @@ impl From<&SettingValues> for ClusterSettings {
             repair_grace_ms: change.repair_grace.map(whole_ms),
             log_deletions: change.log_deletions,
             history_ms: change.history.map(whole_ms),
+            public_access: change.public_access,
         }
     }
 }
@@ -205,6 +215,7 @@ impl From<&ClusterSettings> for SettingsOutput {
             repair_grace_ms: settings.repair_grace_ms(),
             log_deletions: settings.log_deletions(),
             history_ms: settings.history_ms(),
+            public_access: settings.public_access.unwrap_or(true),
         }
     }
 }
@@ -225,6 +236,7 @@ mod tests {
             collection_grace_ms: Some(30_000),
             repair_grace_ms: Some(600_000),
             log_deletions: None,
+            public_access: None,
             history_ms: None,
         };
         assert_eq!(
@@ -232,7 +244,7 @@ mod tests {
             concat!(
                 r#"{"layout":"4+2","cell_size_bytes":65536,"stripe_size_bytes":67108864,"overwrite":"worm","#,
                 r#""collection_grace_ms":30000,"repair_grace_ms":600000,"log_deletions":false,"#,
-                r#""history_ms":0}"#
+                r#""history_ms":0,"public_access":true}"#
             )
         );
     }

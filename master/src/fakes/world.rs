@@ -39,6 +39,7 @@ pub(crate) fn settings() -> Settings {
             collection_grace_ms: Some(10_000),
             repair_grace_ms: Some(60_000),
             log_deletions: None,
+            public_access: None,
             history_ms: Some(0),
         },
         score: Score::Hybrid,

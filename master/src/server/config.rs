@@ -214,6 +214,7 @@ impl Config {
             collection_grace_ms: self.timing.collection_grace.map(whole_ms),
             repair_grace_ms: self.timing.repair_grace.map(whole_ms),
             log_deletions: None,
+            public_access: None,
             history_ms: self.history.map(whole_ms),
         })
     }

@@ -67,6 +67,7 @@ impl From<ClusterSettings> for wire::ClusterSettings {
             collection_grace_ms: Some(whole_ms(settings.collection_grace)),
             repair_grace_ms: Some(whole_ms(settings.repair_grace)),
             log_deletions: None,
+            public_access: None,
             history_ms: None,
         }
     }

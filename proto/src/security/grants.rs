@@ -43,6 +43,22 @@ pub fn is_granted(grants: &[Grant], right: Right, start: &str) -> bool {
     grants.iter().any(|grant| right.is_in(grant) && start.starts_with(&grant.prefix))
 }
 
+/// Returns whether any of `grants` allows making all keys that begin with `start` public.
+#[must_use]
+pub fn may_publish(grants: &[Grant], start: &str) -> bool {
+    grants.iter().any(|grant| grant.publish && start.starts_with(&grant.prefix))
+}
+
+impl Grant {
+    /// Returns the names of the granted rights, separated by commas.
+    #[must_use]
+    pub fn rights_text(&self) -> String {
+        let rights = [Right::Read, Right::Write, Right::Delete, Right::List].into_iter();
+        let names = rights.filter(|right| right.is_in(self)).map(Right::name);
+        names.chain(self.publish.then_some("publish")).collect::<Vec<_>>().join(",")
+    }
+}
+
 impl AccessKey {
     /// Returns the record that applies to `administrator.pem` until it is first changed.
     #[must_use]

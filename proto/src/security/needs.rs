@@ -19,6 +19,10 @@ use crate::wire::{
 };
 use crate::wire::{AcquireLockRequest, ListLocksRequest, LockTarget, RangeLock, ReleaseLocksRequest, TestLockRequest};
 use crate::wire::{
+    AdvanceLifecyclePassRequest, GetBucketSettingsRequest, ImportS3KeyRequest, ListLifecyclePassesRequest,
+    ListPublicRequest, SetBucketSettingRequest, SetPublicRequest,
+};
+use crate::wire::{
     ChangeUserAttributesRequest, FindNameRequest, ListDirectoryRequest, RemoveDirectoryRequest, RenameDirectoryRequest,
     TouchDirectoriesRequest,
 };
@@ -137,8 +141,8 @@ require_role!(Member: GetLeaderRequest, ListMastersRequest, GetSettingsRequest);
 // Writing cells also requires an admitted session and the segment's random id, which only its writer receives.
 require_role!(Member: PutChunkRequest, SealBlobRequest);
 require_role!(Client: OpenSessionRequest, GetStatusRequest, ResolvePointRequest, ListSnapshotsRequest);
-// The service omits the quotas of prefixes that the sender may not list.
-require_role!(Client: ListQuotasRequest);
+// The service omits the prefixes that the sender may not list.
+require_role!(Client: ListQuotasRequest, ListPublicRequest);
 require_role!(Administrator:
     AddMasterRequest, RemoveMasterRequest, TransferElectedRequest, BackupRequest,
     ListNodesRequest, ListNodeEventsRequest, GetActivityRequest, PlanDrainRequest, SetNodeIntentRequest,
@@ -146,6 +150,7 @@ require_role!(Administrator:
     AcceptOlderStateRequest, ListOrphansRequest, AdoptOrphanRequest,
     GetHealStatusRequest, StartHealingRequest, FsckRequest, GetScrubStatusRequest, StartScrubsRequest,
     ListAccessKeysRequest, PutAccessKeyRequest, SetS3SecretRequest, GetS3SecretRequest,
+    ImportS3KeyRequest, ListLifecyclePassesRequest,
 );
 require_role!(Node: JoinRequest, LeaveRequest, LocateRequest);
 require_role!(Master:
@@ -249,6 +254,11 @@ needs! {
         Some(get_quotas_request::Target::Prefix(prefix)) => Needs::keys([(Right::List, prefix.as_str())]),
         None => Needs::of(Role::Client),
     };
+    GetBucketSettingsRequest: |it| Needs::keys([(Right::Read, it.marker.as_str())]);
+    // The service checks the rights of these two.
+    SetBucketSettingRequest: |it| Needs::of(Role::Client).in_request_session(it.request.as_ref());
+    SetPublicRequest: |it| Needs::of(Role::Client).in_request_session(it.request.as_ref());
+    AdvanceLifecyclePassRequest: |it| Needs::of(Role::Administrator).in_request_session(it.request.as_ref());
     AcquireLockRequest: |it| {
         let watched = it.watch.as_ref().map(|watch| (Right::List, watch.prefix.as_str()));
         let keys: Vec<_> = [right_for_lock(it.target.as_ref(), it.lock.as_ref())].into_iter().chain(watched).collect();

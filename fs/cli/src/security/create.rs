@@ -94,6 +94,10 @@ struct RightsArguments {
     #[arg(long, value_name = "PREFIX")]
     all: Vec<String>,
 
+    /// Allow making keys with this prefix public through S3; --all does not include this
+    #[arg(long, value_name = "PREFIX")]
+    publish: Vec<String>,
+
     /// Allow full access to all keys, and administrative commands
     #[arg(long)]
     administrator: bool,
@@ -116,6 +120,7 @@ impl RightsArguments {
         give(&self.write, |grant| grant.write = true);
         give(&self.delete, |grant| grant.delete = true);
         give(&self.list, |grant| grant.list = true);
+        give(&self.publish, |grant| grant.publish = true);
         give(&self.all, |grant| (grant.read, grant.write, grant.delete, grant.list) = (true, true, true, true));
         grants
     }
@@ -290,10 +295,17 @@ mod tests {
             delete: Vec::new(),
             list: Vec::new(),
             all: prefixes(&["mine/"]),
+            publish: Vec::new(),
             administrator: false,
         };
-        let grant =
-            |prefix: &str, read, write, delete, list| Grant { prefix: prefix.into(), read, write, delete, list };
+        let grant = |prefix: &str, read, write, delete, list| Grant {
+            prefix: prefix.into(),
+            read,
+            write,
+            delete,
+            list,
+            publish: false,
+        };
         let expected = [
             grant("photos/", true, true, false, false),
             grant("", true, false, false, false),

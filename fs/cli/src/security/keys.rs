@@ -79,10 +79,8 @@ fn key_id(key: &AccessKey) -> String {
 }
 
 fn grant_text(grant: &Grant) -> String {
-    let rights = [(grant.read, "read"), (grant.write, "write"), (grant.delete, "delete"), (grant.list, "list")];
-    let given: Vec<&str> = rights.iter().filter(|(given, _)| *given).map(|(_, name)| *name).collect();
     let prefix = if grant.prefix.is_empty() { "every key" } else { &grant.prefix };
-    format!("{} {prefix}", given.join(","))
+    format!("{} {prefix}", grant.rights_text())
 }
 
 /// Quotes the prefix in a formatted grant for display on a terminal.

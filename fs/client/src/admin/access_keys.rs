@@ -62,7 +62,7 @@ impl Client {
     /// Returns an access key with its S3 secret.
     #[doc(hidden)]
     pub async fn s3_secret(&self, id: AccessKeyId) -> Result<wire::GetS3SecretResponse, ClientError> {
-        let request = wire::GetS3SecretRequest { id: id.to_wire() };
+        let request = wire::GetS3SecretRequest { id: id.to_wire(), imported_id: String::new() };
         self.connection.send_idempotent("look up the access key", AccessClient::GET_S3_SECRET, request).await
     }
 }

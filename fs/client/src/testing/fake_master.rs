@@ -227,6 +227,7 @@ impl FakeMasterState {
         let blob = self.blobs.get(&blob).ok_or_else(|| Refusal::BlobNotFound { blob: blob.to_string() })?;
         let segment = |extent: &wire::Extent| self.segments[&SegmentId::from_wire(&extent.segment).unwrap()].clone();
         Ok(wire::LookUpResponse {
+            is_public: false,
             trim: None,
             pages: Vec::new(),
             entry,

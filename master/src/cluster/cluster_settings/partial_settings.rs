@@ -16,6 +16,7 @@ pub(crate) fn merge_settings(first: &wire::ClusterSettings, second: &wire::Clust
         repair_grace_ms: first.repair_grace_ms.or(second.repair_grace_ms),
         log_deletions: first.log_deletions.or(second.log_deletions),
         history_ms: first.history_ms.or(second.history_ms),
+        public_access: first.public_access.or(second.public_access),
     }
 }
 
@@ -28,6 +29,7 @@ pub fn setting_texts(settings: &wire::ClusterSettings) -> Vec<(&'static str, Str
         wire::OverwritePolicy::Worm => "worm".to_owned(),
         wire::OverwritePolicy::Unspecified => "unknown".to_owned(),
     });
+    let switch = |is_on: bool| if is_on { "on" } else { "off" }.to_owned();
     let all = [
         ("layout", layout),
         ("cell_size", settings.cell_size_bytes.map(|bytes| format_size(bytes.into()))),
@@ -35,8 +37,9 @@ pub fn setting_texts(settings: &wire::ClusterSettings) -> Vec<(&'static str, Str
         ("overwrite", overwrite),
         ("collection_grace", settings.collection_grace_ms.map(format_duration)),
         ("repair_grace", settings.repair_grace_ms.map(format_duration)),
-        ("log_deletions", settings.log_deletions.map(|is_on| if is_on { "on" } else { "off" }.to_owned())),
+        ("log_deletions", settings.log_deletions.map(switch)),
         ("history", settings.history_ms.map(|ms| if ms == 0 { "off".to_owned() } else { format_duration(ms) })),
+        ("public_access", settings.public_access.map(switch)),
     ];
     all.into_iter().filter_map(|(name, text)| Some((name, text?))).collect()
 }

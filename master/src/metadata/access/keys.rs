@@ -53,6 +53,7 @@ impl AccessKeys {
         Ok(wire::ListAccessKeysResponse {
             keys: all_access_keys(&State(view.as_ref()))?,
             now_ms: self.clock.unix_ms().max(1),
+            imported_ids: Vec::new(),
             ids_with_s3_secret: ids_with_secret(&State(view.as_ref()))?,
         })
     }

@@ -315,6 +315,7 @@ impl Blobs {
             entry => entry.map(wire::KeyEntry::from),
         };
         Ok(wire::LookUpResponse {
+            is_public: false,
             entry,
             blob: found.blob.as_ref().map(BlobRecord::to_response),
             pages: found.pages.iter().map(wire::ExtentPage::from).collect(),

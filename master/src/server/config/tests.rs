@@ -38,6 +38,7 @@ fn optional_settings_are_parsed() {
         collection_grace_ms: Some(10_000),
         repair_grace_ms: Some(3_600_000),
         log_deletions: None,
+        public_access: None,
         history_ms: None,
     };
     assert_eq!(settings.cluster, cluster);

@@ -67,7 +67,5 @@ fn describe_id(id: &[u8]) -> String {
 
 /// Formats a grant as its rights and prefix, for example `read,list 'photos/'`.
 fn describe_grant(grant: &wire::Grant) -> String {
-    let rights = [(grant.read, "read"), (grant.write, "write"), (grant.delete, "delete"), (grant.list, "list")];
-    let granted: Vec<&str> = rights.into_iter().filter_map(|(is_granted, name)| is_granted.then_some(name)).collect();
-    format!("{} '{}'", granted.join(","), grant.prefix.escape_debug())
+    format!("{} '{}'", grant.rights_text(), grant.prefix.escape_debug())
 }

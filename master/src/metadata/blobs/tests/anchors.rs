@@ -36,8 +36,14 @@ async fn anchored_commit_applies_once_at_the_current_key() {
 #[tokio::test(start_paused = true)]
 async fn anchor_gives_no_right_and_reveals_no_key() {
     let client = KeyClient::new(Duration::ZERO).await;
-    let grant =
-        |prefix: &str, delete| wire::Grant { prefix: prefix.into(), read: true, write: true, list: true, delete };
+    let grant = |prefix: &str, delete| wire::Grant {
+        prefix: prefix.into(),
+        read: true,
+        write: true,
+        list: true,
+        delete,
+        publish: false,
+    };
     let rights = wire::Rights { grants: vec![grant("team/", true), grant("archive/", false)] };
     let blobs = client.world.leader.blobs.clone().with_rights(Some(rights));
     let (file, marker) = (client.put("private/log").await.unwrap(), client.put("private/").await.unwrap());

@@ -80,7 +80,7 @@ async fn commit_needs_a_valid_access_key_with_the_same_secret() {
     };
     let set = async |secret| {
         set_secret(&client, &key, secret).await.unwrap();
-        let request = wire::GetS3SecretRequest { id: key.id.clone() };
+        let request = wire::GetS3SecretRequest { id: key.id.clone(), ..Default::default() };
         client.world.leader.access_keys.s3_secret(&request).unwrap().secret_version
     };
     assert!(matches!(refusal(put("a", 0).await), Refusal::NotAuthenticated { .. }));
@@ -99,7 +99,7 @@ async fn secret_survives_updates_of_its_key_and_is_never_listed() {
     assert!(matches!(refusal(set_secret(&client, &key, "short").await), Refusal::InvalidRequest { .. }));
     set_secret(&client, &key, "0123456789abcdef").await.unwrap();
     keys.put(wire::AccessKey { disabled: true, ..key.clone() }).await.unwrap();
-    let find = || keys.s3_secret(&wire::GetS3SecretRequest { id: key.id.clone() }).unwrap();
+    let find = || keys.s3_secret(&wire::GetS3SecretRequest { id: key.id.clone(), ..Default::default() }).unwrap();
     assert_eq!((find().secret.as_str(), find().is_valid), ("0123456789abcdef", false));
     let listing = keys.list().await.unwrap();
     assert!(listing.ids_with_s3_secret == [key.id.clone()] && !format!("{listing:?}").contains("0123456789abcdef"));
