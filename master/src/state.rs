@@ -8,6 +8,7 @@ pub(crate) mod file_numbers;
 pub(crate) mod format;
 pub(crate) mod garbage;
 pub(crate) mod history;
+pub(crate) mod host;
 pub(crate) mod key_reservations;
 pub(crate) mod key_rules;
 pub mod keys;
@@ -20,6 +21,7 @@ mod reader;
 pub(crate) mod records;
 pub(crate) mod serials;
 pub(crate) mod settings_record;
+pub(crate) mod totals;
 pub(crate) mod trim;
 pub(crate) mod uploads;
 

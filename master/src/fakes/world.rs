@@ -17,6 +17,7 @@ use crate::server::leader_state::{Dependencies, LeaderState, Settings};
 use crate::state::State;
 use crate::state::failure::Failure;
 use crate::state::ledger::Ledger;
+use crate::state::totals::plan_election;
 use crate::store::{Epoch, LeaderStatus, MemoryStore, Store};
 
 /// An elected master with an in-memory store and fake storage nodes. Tests that use it run on paused time.
@@ -100,6 +101,8 @@ impl TestCluster {
         let establishing =
             initialize_settings(&Ledger::new(Arc::clone(&around.store), epoch), &settings.cluster).now_or_never();
         establishing.expect("the in-memory store should respond immediately").unwrap();
+        let ledger = Ledger::new(Arc::clone(&around.store), epoch);
+        ledger.transact(|session| Ok(plan_election(session, epoch)?)).now_or_never().unwrap().unwrap();
         let leader = Arc::new(LeaderState::load(&around, epoch, settings.clone()).unwrap());
         Self { store, nodes, leader, settings, clock }
     }

@@ -29,16 +29,19 @@ pub(crate) enum Format {
     FileIdentity = 6,
     /// Internal uploads and the reclamation of unused rows.
     Upkeep = 7,
+    /// The settings of buckets, and public objects.
+    Buckets = 8,
 }
 
 /// Each format with the key that marks it as allowed. [`Format::History`] has none: its first use checks the masters'
 /// reports instead.
-const MARKERS: [(Format, &[u8]); 5] = [
+const MARKERS: [(Format, &[u8]); 6] = [
     (Format::Pages, keys::ALLOWS_PAGES),
     (Format::FileTree, keys::ALLOWS_FILE_TREE),
     (Format::Objects, keys::ALLOWS_OBJECTS),
     (Format::FileIdentity, keys::ALLOWS_FILE_IDENTITY),
     (Format::Upkeep, keys::ALLOWS_UPKEEP),
+    (Format::Buckets, keys::ALLOWS_BUCKETS),
 ];
 
 impl Format {

@@ -37,6 +37,8 @@ pub const ALLOWS_OBJECTS: &[u8] = b"allows-objects";
 pub(crate) const ALLOWS_FILE_IDENTITY: &[u8] = b"allows-file-identity";
 /// `allows-upkeep`: a marker that all masters support state format 7.
 pub(crate) const ALLOWS_UPKEEP: &[u8] = b"allows-upkeep";
+/// `allows-buckets`: a marker that all masters support state format 8.
+pub(crate) const ALLOWS_BUCKETS: &[u8] = b"allows-buckets";
 /// `file/<number>`: the current key of a file, or its last key until its last blob is collected.
 pub(crate) const FILES: &[u8] = b"file/";
 /// `file-index`: the latest lease epoch in which the file index was complete.
@@ -112,10 +114,23 @@ pub(crate) const UPLOAD_ACCOUNTS: &[u8] = b"upload/";
 /// `job/upload/<id>`: a marker that an upload has ended, so that its parts must be deleted.
 pub(crate) const ENDED_UPLOADS: &[u8] = b"job/upload/";
 
+/// `totals`: the sum of the merged changes of the totals.
+pub(crate) const TOTALS: &[u8] = b"totals";
+/// `totals/<index>`: the change of the totals by the command at this index, until it is merged.
+pub(crate) const TOTALS_CHANGES: &[u8] = b"totals/";
+/// `totals-state`: the latest lease epoch in which the totals and their indexes were complete.
+pub(crate) const TOTALS_STATE: &[u8] = b"totals-state";
+/// `index/<index><subject><id>`: an entry of one of the indexes that are maintained with the totals.
+pub(crate) const INDEXES: &[u8] = b"index/";
+/// `job/relabelled`: a marker that a node's labels have changed since the spreads of the segments were indexed.
+pub(crate) const RELABELLED: &[u8] = b"job/relabelled";
+/// `trim/<segment>`: the rows that a segment keeps.
+pub(crate) const TRIMS: &[u8] = b"trim/";
+/// `page-extents/<page>`: the extents of an extent page.
+pub(crate) const PAGE_EXTENTS: &[u8] = b"page-extents/";
+
 const QUOTA_BYTES: &[u8] = b"quota-bytes/";
 const QUOTA_KEYS: &[u8] = b"quota-keys/";
-const TRIMS: &[u8] = b"trim/";
-const PAGE_EXTENTS: &[u8] = b"page-extents/";
 const ABORTED: &[u8] = b"aborted/";
 const CLIENTS: &[u8] = b"client/";
 const LOCKS: &[u8] = b"lock/";

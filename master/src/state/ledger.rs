@@ -28,6 +28,7 @@ use self::prefix_reservation::PrefixReservations;
 use crate::state::State;
 use crate::state::failure::Failure;
 use crate::state::key_reservations::ReservationTable;
+use crate::state::totals::plan_totals;
 use crate::store::{
     ChangeHistory, Claims, Command, CommandQueue, CommitError, Epoch, KeyLockGuard, LeaderStatus, ReadError, Store,
     StoreSession, View,
@@ -78,6 +79,7 @@ impl<T> Planned<T> {
     fn run(view: Box<dyn View>, plan: impl FnOnce(&mut StoreSession) -> Result<T, Failure>) -> Result<Self, Failure> {
         let mut session = StoreSession::new(view);
         let (result, read_at) = (plan(&mut session)?, session.view().applied_index());
+        plan_totals(&mut session)?;
         let command = session.has_writes().then(|| session.into_command()).map(|command| {
             let claims = Claims::of(&command);
             (command, claims)
@@ -173,6 +175,8 @@ impl Ledger {
 
     /// Commits a command after earlier commands on the same keys, and returns its log index. On success, the command is
     /// durable on a majority and visible in new views.
+    ///
+    /// Only [`Self::transact`] maintains the totals, so the command must not write a record that they count.
     pub async fn commit(&self, command: Command) -> Result<u64, CommitError> {
         let mut turn = self.queue.enter(Claims::of(&command));
         turn.acquire().await;

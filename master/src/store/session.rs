@@ -126,6 +126,16 @@ impl StoreSession {
         }
     }
 
+    /// Returns the keys that the session writes or deletes.
+    pub(crate) fn written_keys(&self) -> impl Iterator<Item = &Bytes> {
+        self.writes.keys()
+    }
+
+    /// Returns the prefixes given to [`Self::put_at_index`].
+    pub(crate) fn prefixes_written_at_index(&self) -> impl Iterator<Item = &Bytes> {
+        self.writes_at_index.iter().map(|(prefix, _)| prefix)
+    }
+
     /// Returns the combined size of the keys and values of the buffered writes, except for additions to counters.
     pub fn written_bytes(&self) -> usize {
         self.write_sizes().sum()

@@ -14,7 +14,6 @@ use tokio::sync::{Mutex, watch};
 use super::events::EventLog;
 use super::health::NodeTiming;
 use super::heartbeat_schedule::JoinedNodes;
-use super::host::host_of;
 use super::spread_check::SpreadCheck;
 use super::{
     Absence, AbsentChunks, Admissions, DamagedChunk, Member, NodeCommandError, NodeCommands, NodeTable, PlaceState,
@@ -25,6 +24,7 @@ use crate::cluster::scheduler::Candidate;
 use crate::cluster::transactions::TransactionTable;
 use crate::state::State;
 use crate::state::failure::{Failure, StateError};
+use crate::state::host::host_of;
 use crate::state::ledger::Ledger;
 use crate::state::lineage::reviewed_nodes;
 

@@ -8,8 +8,8 @@ use tokio::time::Instant;
 use super::device_space::{DeviceSpace, reserve};
 use super::events::Conditions;
 use super::health::{Health, NodeTiming};
-use super::host::{HOST_LABEL, host_of, labelled_host};
 use crate::cluster::scheduler::Candidate;
+use crate::state::host::locality_of;
 
 /// A node that refuses writes and has less free space than this counts as full. Nodes refuse writes before their last
 /// MiB is used.
@@ -112,8 +112,7 @@ impl Member {
 
     /// Returns the node's failure domains, widest first: its labels, and then its host unless a label names it.
     pub fn locality(&self) -> Vec<(String, String)> {
-        let host = labelled_host(&self.node).is_none().then(|| (HOST_LABEL.to_owned(), host_of(&self.node)));
-        self.node.locality.iter().map(|label| (label.key.clone(), label.value.clone())).chain(host).collect()
+        locality_of(&self.node)
     }
 
     /// Returns true if the node is active and refuses writes only because it lacks free space.

@@ -1,6 +1,7 @@
 use std::collections::BTreeMap;
 
 use super::candidate::Candidate;
+use crate::state::totals::Spread;
 
 /// Counts the nodes in each failure domain, for each level.
 fn shares(nodes: &[&Candidate], depth: usize) -> Vec<Vec<usize>> {
@@ -26,15 +27,13 @@ pub(super) struct Tolerance(Vec<usize>);
 impl Tolerance {
     /// Computes the tolerance of a segment with `code` code chunks and one chunk on each of `holders`.
     pub(super) fn of(holders: &[&Candidate], depth: usize, code: usize) -> Self {
-        let of_level = |mut shares: Vec<usize>| {
-            shares.sort_unstable();
-            let spare = shares.into_iter().rev().scan(code, |spare, share| {
-                *spare = spare.checked_sub(share)?;
-                Some(())
-            });
-            spare.count()
-        };
+        let of_level = |shares| Spread::tolerated_domains(shares, code);
         Self(shares(holders, depth).into_iter().map(of_level).collect())
+    }
+
+    /// Returns the tolerance of the segments with `spread`.
+    pub(super) fn of_spread(spread: &Spread, depth: usize) -> Self {
+        Self((0..depth).map(|level| spread.tolerance(level)).collect())
     }
 
     /// Returns true if this tolerance is at least `goal` at every level.

@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 use super::candidate::Candidate;
 use super::domains::{Crowding, Tolerance, depth};
 use super::spread::choose;
+use crate::state::totals::{SegmentSet, Spread, Totals};
 
 /// The failure domains of a set of nodes.
 #[derive(Debug, Default)]
@@ -37,6 +38,15 @@ impl Topology {
         let named: Vec<NodeId> = segment.chunks.iter().filter_map(|chunk| Some(chunk.place?.node)).collect();
         let free: Vec<&Candidate> = self.nodes.values().filter(|node| !named.contains(&node.node)).collect();
         stored().nth(holder_to_move(&holders, &free, self.depth, code)?).map(|(index, _)| index)
+    }
+
+    /// Returns sets that include every segment with a [crowded chunk](Self::crowded_chunk).
+    pub(crate) fn poorly_spread(&self, totals: Option<&Totals>) -> Vec<SegmentSet> {
+        let Some(spreads) = totals.and_then(Totals::spreads) else { return vec![SegmentSet::All] };
+        let is_poor = |spread: &Spread| {
+            !Tolerance::of_spread(spread, self.depth).reaches(&self.goal(spread.chunks.into(), spread.code.into()))
+        };
+        spreads.into_iter().filter(is_poor).map(SegmentSet::Spread).collect()
     }
 
     /// Returns true if chunks on `holders` tolerate as many lost domains as the best placement on these nodes.

@@ -11,9 +11,10 @@ use tokio::time::{Instant, timeout};
 use super::Domains;
 use super::census::{Census, compute_census};
 use crate::clock::Clock;
-use crate::cluster::nodes::{HOST_LABEL, Nodes, labelled_host};
+use crate::cluster::nodes::Nodes;
 use crate::state::State;
 use crate::state::failure::Failure;
+use crate::state::host::{HOST_LABEL, labelled_host};
 use crate::state::ledger::{Ledger, stopping};
 
 /// Minimum pause between censuses, as a multiple of the last one's duration. Counting thus uses at most a fifth of one

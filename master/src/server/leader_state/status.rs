@@ -97,6 +97,7 @@ impl LeaderState {
             poorly_spread_segments: backlog.poorly_spread,
             failing_jobs: self.jobs().failing(),
             space: Some(census.space.accounts()),
+            counting: None,
             counts_age_s: census.age_s,
         })
     }

@@ -7,13 +7,22 @@ use cairn_proto::records::Node;
 /// The key of the locality label that names a host.
 pub(crate) const HOST_LABEL: &str = "host";
 
+/// A node's locality labels, widest failure domain first.
+pub(crate) type Locality = Vec<(String, String)>;
+
+/// Returns the node's labels, followed by its host unless they name it.
+pub(crate) fn locality_of(node: &Node) -> Locality {
+    let host = labelled_host(node).is_none().then(|| (HOST_LABEL.to_owned(), host_of(node)));
+    node.locality.iter().map(|label| (label.key.clone(), label.value.clone())).chain(host).collect()
+}
+
 /// Returns the value of the node's label `host`.
 pub(crate) fn labelled_host(node: &Node) -> Option<&str> {
     node.locality.iter().find(|label| label.key == HOST_LABEL).map(|label| label.value.as_str())
 }
 
 /// Returns the node's host. Without a label it comes from the address, which nodes of every release report.
-pub(super) fn host_of(node: &Node) -> String {
+pub(crate) fn host_of(node: &Node) -> String {
     labelled_host(node).map_or_else(|| host_of_address(&node.address), str::to_owned)
 }
 
