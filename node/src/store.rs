@@ -24,6 +24,7 @@ mod deletion;
 mod error;
 mod families;
 mod generations;
+mod grants;
 mod held_cells;
 mod inventory;
 mod key;
@@ -72,7 +73,7 @@ use rebuild_transaction::is_same_writer;
 pub(crate) use rebuild_transaction::{rebuild_transaction, write_order};
 use reclaim::Reclaimer;
 pub(crate) use reservation::MIN_RESERVED_BYTES;
-use space::{AdmittedWrite, SpaceTracker};
+use space::SpaceTracker;
 use staging::StagingArea;
 use threshold::TableThreshold;
 pub(crate) use trim::TrimProgress;
@@ -191,7 +192,7 @@ impl Store {
         frames: Vec<Frame>,
         may_open: impl FnOnce() -> Result<(), StoreError>,
     ) -> Result<(), StoreError> {
-        let _admitted = self.admit_write(&frames)?;
+        let _admitted = self.admit_write(Some(target), &frames)?;
         let segment = self.open_segment(target, may_open)?;
         let mut progress = segment.progress().await;
         segment.require_writing(&progress)?;
@@ -210,7 +211,7 @@ impl Store {
         commit: Bytes,
         may_open: impl FnOnce() -> Result<(), StoreError>,
     ) -> Result<Tally, StoreError> {
-        let _admitted = if frames.is_empty() { None } else { Some(self.admit_write(&frames)?) };
+        let _admitted = if frames.is_empty() { None } else { Some(self.admit_write(Some(target), &frames)?) };
         let opened = if frames.is_empty() {
             self.segments.find(target.segment, target.transaction, target.chunk_index)
         } else {
@@ -420,11 +421,6 @@ impl Store {
         let database = Arc::clone(&self.context.database);
         drop_last(self);
         drop_last(database);
-    }
-
-    fn admit_write(&self, frames: &[Frame]) -> Result<AdmittedWrite<'_>, StoreError> {
-        let bytes = frames.iter().map(|frame| frame.bytes().len() as u64).sum();
-        self.space.admit_write(bytes, self.context.pending_bytes()).inspect_err(|_| self.reclaimer.expedite())
     }
 
     fn open_segment(

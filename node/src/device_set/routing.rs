@@ -91,9 +91,19 @@ impl DeviceSet {
     }
 
     /// Returns the free space on the segment's device.
-    pub(crate) async fn free_bytes(&self, target: &Target) -> Result<u64, StoreError> {
-        let usage = self.route(target).await?.device.run(|store| async move { store.usage() }).await?;
-        Ok(usage.limit_bytes.saturating_sub(usage.used_bytes))
+    pub(crate) async fn free_bytes(&self, &target: &Target) -> Result<u64, StoreError> {
+        self.route(&target).await?.device.run(|store| async move { store.free_bytes_for(&target) }).await
+    }
+
+    /// Grants the needed or the wanted `bytes` on the segment's device, or on the best device if the segment is new.
+    pub(crate) async fn grant(
+        &self,
+        &target: &Target,
+        bytes: (u64, u64),
+        may_open: impl FnOnce() -> Result<(), StoreError> + Send + 'static,
+    ) -> Result<u64, StoreError> {
+        let route = self.route(&target).await?;
+        route.device.run(|store| async move { store.grant(&target, bytes, may_open) }).await
     }
 
     /// Seals a chunk on the segment's device, or on the best device if the segment is new.

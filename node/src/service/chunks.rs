@@ -20,6 +20,9 @@ use crate::device_set::OnlineDevice;
 use crate::node::Node;
 use crate::store::{Cells, StoreError, Tally, Target};
 
+/// Maximum space that is kept for one chunk.
+const MAX_GRANT_BYTES: u64 = 64 << 20;
+
 /// The RPC service for writing, sealing and reading chunks.
 pub(crate) struct ChunkService {
     node: Arc<Node>,
@@ -81,6 +84,15 @@ async fn receive_cells(
     let target = WriteTarget::try_from(first.target)?;
     let session = require_writer(&node, &target)?;
     let target = target.target;
+    if let Some(space) = first.space {
+        if !first.cells.is_empty() || !first.relays.is_empty() || stream.message().await?.is_some() {
+            return Err(invalid("a request for space must have no cells, relays or further messages").into());
+        }
+        let bytes = (space.needed_bytes.min(MAX_GRANT_BYTES), space.wanted_bytes.min(MAX_GRANT_BYTES));
+        let granted = node.devices.grant(&target, bytes, may_open(session.clone(), target.segment)).await;
+        let granted_bytes = Some(granted.map_err(|error| write_refusal(&node, error, &session, &target))?);
+        return Ok(wire::PutChunkResponse { granted_bytes, ..wire::PutChunkResponse::default() });
+    }
     let mut relaying = node.relays.start(relay_targets(node.id(), &target, first.relays)?);
     let mut stored = 0;
     let mut cells = first.cells;

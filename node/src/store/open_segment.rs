@@ -67,7 +67,7 @@ pub(crate) struct OpenSegment {
     pub(crate) chunk_index: u8,
     /// The generation that receives the segment's logged cells.
     pub(crate) generation: u32,
-    reservation: Reservation,
+    pub(super) reservation: Reservation,
     /// The highest attempt that the writer has used. Readable while a write holds `progress`.
     attempt: AtomicU32,
     progress: Mutex<SegmentProgress>,

@@ -22,7 +22,7 @@ pub(crate) struct OpenSegments {
     opening: Mutex<()>,
     /// Never held during disk I/O.
     state: Mutex<OpenSegmentTable>,
-    reservations: Reservations,
+    pub(super) reservations: Reservations,
 }
 
 struct OpenSegmentTable {

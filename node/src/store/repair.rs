@@ -145,7 +145,7 @@ impl Store {
 
     /// Writes repaired cells. The chunk record references them only after [`Self::finish_repair`].
     pub async fn write_repaired_cells(&self, repair: &mut ChunkRepair, frames: Vec<Frame>) -> Result<(), StoreError> {
-        let _admitted = self.admit_write(&frames)?;
+        let _admitted = self.admit_write(None, &frames)?;
         self.require_newest(repair)?;
         let mut changes = Vec::with_capacity(frames.len());
         for frame in frames {

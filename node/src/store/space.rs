@@ -7,6 +7,7 @@ use parking_lot::Mutex;
 
 use super::database::Database;
 use super::error::StoreError;
+use super::reservation::{Reservation, Reservations};
 
 /// Maximum age of the cached disk statistics.
 const REFRESH_INTERVAL: Duration = Duration::from_millis(250);
@@ -17,6 +18,8 @@ const SMALL_WRITE_BYTES: u64 = 1 << 20;
 /// The free space reserve is 1/`RESERVE_DIVISOR` of the disk, capped at `MAX_RESERVE_BYTES`.
 const RESERVE_DIVISOR: u64 = 20;
 const MAX_RESERVE_BYTES: u64 = 1 << 30;
+/// Beyond its need, a segment is granted at most 1/`GRANT_DIVISOR` of the space that is left.
+const GRANT_DIVISOR: u64 = 8;
 
 /// The used space and storage limit of a store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -88,13 +91,44 @@ impl SpaceTracker {
         check_space(&state.disk, self.configured_limit, self.headroom_bytes, state.admitted_bytes + SMALL_WRITE_BYTES)
     }
 
-    /// Accounts for a write of `bytes`, or fails if there is not enough free space.
-    pub(crate) fn admit_write(&self, bytes: u64, staged_bytes: u64) -> Result<AdmittedWrite<'_>, StoreError> {
+    /// Accounts for a write of `bytes`, or fails if there is not enough free space. A write within the grant of `own`
+    /// is admitted even if the store's overhead has grown since, or another program has used a part of the reserve.
+    pub(crate) fn admit_write(
+        &self,
+        bytes: u64,
+        staged_bytes: u64,
+        all: &Reservations,
+        own: Option<&Reservation>,
+    ) -> Result<AdmittedWrite<'_>, StoreError> {
         let mut state = self.state.lock();
         self.refresh(&mut state, bytes, staged_bytes)?;
-        check_space(&state.disk, self.configured_limit, self.headroom_bytes, state.admitted_bytes + bytes)?;
+        let (granted, more) = (own.map_or(0, Reservation::granted_bytes), state.admitted_bytes + bytes);
+        if granted < bytes.max(1) || state.disk.free_bytes < self.headroom_bytes / 2 + more {
+            check_space(&state.disk, self.configured_limit, self.headroom_bytes, more + all.granted_to_others(own))?;
+        }
+        if let Some(own) = own {
+            own.set_grant(granted.saturating_sub(bytes));
+        }
         state.admitted_bytes += bytes;
         Ok(AdmittedWrite { tracker: self, refreshed_at: state.refreshed_at })
+    }
+
+    /// Sets the grant of `own` to a size from `needed` to `wanted`. Changes nothing if less than `needed` is left.
+    pub(crate) fn grant(
+        &self,
+        (needed, wanted): (u64, u64),
+        staged_bytes: u64,
+        all: &Reservations,
+        own: &Reservation,
+    ) -> Result<(), StoreError> {
+        let mut state = self.state.lock();
+        self.refresh(&mut state, 0, staged_bytes)?;
+        let taken = state.disk.used_bytes + state.admitted_bytes + all.granted_to_others(Some(own));
+        let left = limit(&state.disk, self.configured_limit, self.headroom_bytes).saturating_sub(taken);
+        if left >= needed {
+            own.set_grant(wanted.min(left / GRANT_DIVISOR).max(needed));
+        }
+        Ok(())
     }
 
     /// Fails unless the disk can hold `bytes` more. A trim frees more than it writes, so it may exceed the storage limit
