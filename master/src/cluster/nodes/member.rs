@@ -127,6 +127,11 @@ impl Member {
         (room.limit_bytes, room.free_bytes)
     }
 
+    /// Returns the largest free space on one device, ignoring reservations.
+    pub(crate) fn largest_free_bytes(&self) -> u64 {
+        self.device_space().largest_bytes
+    }
+
     /// Returns the space on the node's devices, ignoring reservations.
     fn device_space(&self) -> DeviceSpace {
         DeviceSpace::of(self.devices(), 0)

@@ -75,9 +75,14 @@ impl TransactionOpener {
             BeginOutcome::New(claim) => claim,
         };
         self.ledger.check_free_space()?;
-        // The key is locked from here on, so no other exclusive writer can create it after this check.
-        self.check_not_reserved(&request)?;
-        let cluster = self.check_precondition(&request)?;
+        let cluster = if request.continuation.is_some() {
+            // The file may have been renamed since its write began.
+            State(self.ledger.view()?.as_ref()).cluster_settings()?
+        } else {
+            // The key is locked from here on, so no other exclusive writer can create it after this check.
+            self.check_not_reserved(&request)?;
+            self.check_precondition(&request)?
+        };
         self.nodes.wait_for_first_round().await;
         let layout = request.layout.unwrap_or(cluster.layout);
         let placed = self.place_segment(&request, &layout).await?;
@@ -203,6 +208,12 @@ impl TransactionOpener {
                 Ok(placement) => placement,
                 Err(error) => return Err(self.placement_refusal(error).await.into()),
             };
+            if request.continuation.is_some()
+                && self.lacks_space(&placement, &failed)
+                && self.nodes.commands().reclaim().request_space().await
+            {
+                return Err(Refusal::freeing_space().into());
+            }
             let admitted = join_all(placement.iter().map(|chunk| self.admit(request.transaction, *chunk))).await;
             if let Ok(targets) = admitted.iter().copied().collect::<Result<Vec<_>, _>>() {
                 return Ok(targets);
@@ -213,6 +224,12 @@ impl TransactionOpener {
             why: "cannot open the file for writing: the chosen nodes failed repeatedly".to_owned(),
         }
         .into())
+    }
+
+    /// Returns whether `placement` has a hole although a node outside `failed` is left.
+    fn lacks_space(&self, placement: &Placement, failed: &HashSet<NodeId>) -> bool {
+        let is_left = |found: &Candidate| !failed.contains(&found.node) && !placement.contains(&Some(found.node));
+        placement.contains(&None) && self.nodes.candidates().0.iter().any(is_left)
     }
 
     /// Converts a failed placement. The client retries if deleted data or history is about to be freed.
@@ -241,12 +258,21 @@ impl TransactionOpener {
         missing.extend(
             late.filter_map(|late| self.nodes.table().get(late.node)).map(|late| late.format_unwritable(NOT_ANSWERING)),
         );
+        let mut room = layout.cell_size_bytes() as u64;
+        if let Some(continuation) = &request.continuation {
+            room = room.max(continuation.room_bytes);
+            // Reservations are guesses, and must not fail a write that has begun. They still rank the nodes.
+            for candidate in &mut candidates {
+                let free = self.nodes.table().look(candidate.node, Member::largest_free_bytes);
+                let is_full = continuation.full_nodes.contains(&candidate.node.to_wire());
+                candidate.largest_free_bytes = free.filter(|_| !is_full).unwrap_or(0);
+            }
+        }
         let wanted: Vec<Candidate> = candidates
             .iter()
             .filter(|candidate| !request.avoid.contains(candidate.node, &self.nodes))
             .cloned()
             .collect();
-        let room = layout.cell_size_bytes() as u64;
         let random = &mut rand::rng();
         place(&wanted, &missing, layout, room, self.score, random)
             .or_else(|_| place(&candidates, &missing, layout, room, self.score, random))
@@ -350,7 +376,8 @@ impl TransactionOpener {
         let (code, room) =
             self.table.get(request.open.id).map_or((0, 0), |open| (open.code_chunks, open.reserved_bytes()));
         let random = &mut rand::rng();
-        place_additional_chunk(&kept, &wanted, &missing, code, room, self.score, random)
+        place_additional_chunk(&kept, &wanted, &missing, code, room.max(request.open.sent_bytes), self.score, random)
+            .or_else(|_| place_additional_chunk(&kept, &wanted, &missing, code, room, self.score, random))
             .or_else(|_| place_additional_chunk(&kept, &empty, &missing, code, room, self.score, random))
             .or_else(|_| place_additional_chunk(&kept, &candidates, &missing, code, room, self.score, random))
             .map_err(Refusal::from)

@@ -31,6 +31,8 @@ pub(crate) struct OpenRequest {
     pub further: u32,
     /// The client's locality labels, widest failure domain first.
     pub locality: Vec<(String, String)>,
+    /// Present if the segment continues a write whose nodes are full.
+    pub continuation: Option<wire::Continuation>,
 }
 
 impl TryFrom<wire::OpenTransactionRequest> for OpenRequest {
@@ -38,11 +40,15 @@ impl TryFrom<wire::OpenTransactionRequest> for OpenRequest {
 
     fn try_from(request: wire::OpenTransactionRequest) -> Result<Self, Refusal> {
         let invalid = |why: &str| Refusal::invalid(why.to_owned());
-        if request.avoid_nodes.len() > MAX_AVOIDED_NODES {
+        let full_nodes = request.continuation.as_ref().map_or(0, |continuation| continuation.full_nodes.len());
+        if request.avoid_nodes.len().max(full_nodes) > MAX_AVOIDED_NODES {
             return Err(invalid("the request lists too many nodes to avoid"));
         }
         if request.further > MAX_ADVANCE_TRANSACTIONS {
             return Err(invalid("the request opens too many transactions in advance"));
+        }
+        if request.continuation.is_some() && request.precondition != Precondition::None.to_wire() {
+            return Err(invalid("the continuation of a write must have no precondition"));
         }
         if request.locality.len() > LABELS_LIMIT {
             return Err(invalid("the request has too many locality labels"));
@@ -55,6 +61,7 @@ impl TryFrom<wire::OpenTransactionRequest> for OpenRequest {
             avoid: AvoidedNodes::from_wire(&request.avoid_nodes, &request.avoid_boots)?,
             further: request.further,
             locality: request.locality.into_iter().map(|label| (label.key, label.value)).collect(),
+            continuation: request.continuation,
         })
     }
 }

@@ -172,7 +172,7 @@ impl TransactionTable {
             return false;
         };
         tables.subtract_reservation(&transaction);
-        transaction.sent_bytes = transaction.sent_bytes.max(sent_bytes);
+        transaction.sent_bytes = sent_bytes;
         transaction.last_reported = now;
         tables.add_reservation(&transaction);
         tables.open.insert(id, transaction);

@@ -28,7 +28,7 @@ pub(crate) struct TransactionReport {
     pub(super) nodes: Vec<NodeId>,
     pub(super) roles: Option<Arc<SegmentNodes>>,
     code_chunks: Option<usize>,
-    sent_bytes: u64,
+    pub(super) sent_bytes: u64,
     key: Key,
     exclusive: bool,
 }

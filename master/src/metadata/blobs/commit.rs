@@ -38,8 +38,8 @@ pub(crate) struct CommitContext {
     pub serial: u64,
     /// The time of the commit in milliseconds since 1970. Informational only.
     pub now_ms: u64,
-    /// The locations assigned to the transaction. Those that the sealed segment does not use become garbage.
-    pub assigned_places: Vec<ChunkPlace>,
+    /// The locations assigned to each sealed segment. Those that it does not use become garbage.
+    pub assigned_places: Vec<(SegmentId, ChunkPlace)>,
     /// Returns how many chunks of the sealed segment may be missing.
     pub allowed_holes: fn(&Layout) -> usize,
     /// The permissions of the sender.
@@ -187,13 +187,14 @@ pub(super) fn record_data(
     request: &CommitRequest,
     context: &CommitContext,
 ) -> Result<u64, Failure> {
-    if request.sealed.as_ref().is_some_and(|(sealed, _)| !request.segments().contains(&sealed.id)) {
+    let used = request.segments();
+    if request.all_sealed().any(|(sealed, _)| !used.contains(&sealed.id)) {
         return Err(Refusal::invalid("cannot seal the segment: no extent of the blob refers to it").into());
     }
     if !request.is_paged() {
         add_uses(session, request)?;
     }
-    if let Some((segment, layout)) = &request.sealed {
+    for (segment, layout) in request.all_sealed() {
         check_sealed(session, context.client, segment, layout, (context.allowed_holes)(layout))?;
         put_sealed(session, segment, u64::from(!request.is_paged()), context);
     }
@@ -267,7 +268,7 @@ pub(super) fn find_existing_commit(
 /// Validates the extents and increments `uses` of each previously sealed segment.
 fn add_uses(session: &mut StoreSession, request: &CommitRequest) -> Result<(), Failure> {
     let mut known: HashMap<SegmentId, SegmentGeometry> = HashMap::new();
-    if let Some((sealed, layout)) = &request.sealed {
+    for (sealed, layout) in request.all_sealed() {
         known.insert(sealed.id, SegmentGeometry { layout: *layout, length_bytes: sealed.length_bytes });
         add_user(session, sealed, *request.blob.as_bytes(), &request.extents)?;
     }
@@ -302,8 +303,8 @@ fn put_sealed(session: &mut StoreSession, segment: &Segment, uses: u64, context:
         session.put(keys::repair(segment.id), encode(&record));
     }
     let named: Vec<ChunkPlace> = segment.chunks.iter().filter_map(|chunk| chunk.place).collect();
-    let stray: Vec<ChunkPlace> =
-        context.assigned_places.iter().filter(|place| !named.contains(place)).copied().collect();
+    let assigned = context.assigned_places.iter().filter(|(id, _)| *id == segment.id).map(|(_, place)| *place);
+    let stray: Vec<ChunkPlace> = assigned.filter(|place| !named.contains(place)).collect();
     if !stray.is_empty() {
         session.put(keys::garbage(segment.id), encode(&garbage_record(stray)));
     }

@@ -10,6 +10,8 @@ use cairn_proto::{Refusal, wire};
 
 /// Maximum number of other keys that a commit may require.
 const REQUIRED_KEYS_LIMIT: usize = 4;
+/// Maximum number of further segments that a commit may seal.
+const ALSO_SEALED_LIMIT: usize = 255;
 
 /// A commit request that has passed all checks that need no state.
 #[derive(Debug, Clone, PartialEq)]
@@ -32,6 +34,8 @@ pub(crate) struct CommitRequest {
     pub may_lack_rows: bool,
     /// The segment that this commit seals, with its validated layout.
     pub sealed: Option<(Segment, Layout)>,
+    /// The other segments of a write that did not fit on one set of nodes.
+    pub also_sealed: Vec<(Segment, Layout)>,
     /// The size of the blob.
     pub size_bytes: u64,
     /// The sum of the digests of the blob's rows.
@@ -61,6 +65,11 @@ pub(crate) struct CommitRequest {
 }
 
 impl CommitRequest {
+    /// Returns all segments that the commit seals.
+    pub(super) fn all_sealed(&self) -> impl Iterator<Item = &(Segment, Layout)> {
+        self.sealed.iter().chain(&self.also_sealed)
+    }
+
     /// Returns the distinct segments that the extents in the request refer to, in order of their ids.
     pub(crate) fn segments(&self) -> Vec<SegmentId> {
         Extent::segments_of(self.sent_pages.values().flat_map(ExtentPage::extents).chain(&self.extents))
@@ -100,6 +109,7 @@ impl TryFrom<wire::CommitBlobRequest> for CommitRequest {
             ("extents", request.extents.len(), EXTENTS_LIMIT),
             ("extent pages", request.pages.len(), PAGES_LIMIT),
             ("extents", request.pages.iter().map(|page| page.extents.len()).sum(), PAGED_EXTENTS_LIMIT),
+            ("further segments", request.also_sealed.len(), ALSO_SEALED_LIMIT),
             ("parts", request.parts.len(), PAGED_EXTENTS_LIMIT),
             ("required keys", request.required_keys.len(), REQUIRED_KEYS_LIMIT),
         ] {
@@ -132,13 +142,10 @@ impl TryFrom<wire::CommitBlobRequest> for CommitRequest {
         if attributes.kind().is_special() && (request.size_bytes > 0 || request.key.ends_with(DELIMITER)) {
             return Err(invalid("a FIFO or socket must be empty, and its key must not end in a slash".to_owned()));
         }
-        let sealed = match request.sealed {
-            Some(segment) => {
-                let segment = Segment::try_from(segment)?;
-                let layout = checked_layout(&segment.layout)?;
-                Some((segment, layout))
-            }
-            None => None,
+        let with_layout = |segment: wire::Segment| {
+            let segment = Segment::try_from(segment)?;
+            let layout = checked_layout(&segment.layout)?;
+            Ok::<_, Refusal>((segment, layout))
         };
         let precondition = request.precondition.try_into()?;
         if request.recodes && !matches!(precondition, Precondition::Blob(_)) {
@@ -153,7 +160,8 @@ impl TryFrom<wire::CommitBlobRequest> for CommitRequest {
             sent_pages,
             may_lack_rows: false,
             newest_segments,
-            sealed,
+            sealed: request.sealed.map(with_layout).transpose()?,
+            also_sealed: request.also_sealed.into_iter().map(with_layout).collect::<Result<_, _>>()?,
             size_bytes: request.size_bytes,
             digest,
             attributes,

@@ -1,8 +1,8 @@
 use std::sync::Arc;
 
 use cairn_codec::Layout;
-use cairn_proto::ids::{BlobId, SessionId};
-use cairn_proto::records::{AttributeMask, ChangeTime, ChunkPlace, Key, Precondition};
+use cairn_proto::ids::{BlobId, SegmentId, SessionId};
+use cairn_proto::records::{AttributeMask, ChangeTime, ChunkPlace, Key, Precondition, Segment};
 use cairn_proto::security::Requester;
 use cairn_proto::{Refusal, wire};
 
@@ -111,7 +111,10 @@ impl Blobs {
             return Err(Refusal::invalid("cannot combine a refused version with other changes").into());
         }
         let request = CommitRequest::try_from(request)?;
-        let context = self.commit_context(id, origin, self.assigned_places(&request)).await?;
+        let places_of =
+            |(sealed, _): &(Segment, Layout)| std::iter::repeat(sealed.id).zip(self.assigned_places(sealed));
+        let assigned_places = request.all_sealed().flat_map(places_of).collect();
+        let context = self.commit_context(id, origin, assigned_places).await?;
         let plan = |session: &mut StoreSession, key_changes: &mut KeyChanges| {
             self.ledger.check_free_space()?;
             check_requirements(&State(session), &request, context.now_ms)?;
@@ -135,7 +138,7 @@ impl Blobs {
         };
         let committed = self.change_keys(id, plan).await;
         // A commit that timed out may have applied too.
-        if let Some((sealed, _)) = &request.sealed {
+        for (sealed, _) in request.all_sealed() {
             self.nodes.check_spread(sealed);
         }
         match committed {
@@ -162,7 +165,7 @@ impl Blobs {
         &self,
         id: RequestId,
         origin: CommitPermissions,
-        assigned_places: Vec<ChunkPlace>,
+        assigned_places: Vec<(SegmentId, ChunkPlace)>,
     ) -> Result<CommitContext, Failure> {
         let (serial, now_ms) = (self.serials.next().await?, self.clock.unix_ms());
         Ok(CommitContext {
@@ -176,18 +179,22 @@ impl Blobs {
     }
 
     /// Returns the locations that were assigned to the sealed segment's transaction.
-    fn assigned_places(&self, request: &CommitRequest) -> Vec<ChunkPlace> {
+    fn assigned_places(&self, sealed: &Segment) -> Vec<ChunkPlace> {
         // A segment with inline data sent nothing to its assigned nodes.
-        let sealed = request.sealed.as_ref().filter(|(sealed, _)| sealed.contents.is_none());
-        let Some((sealed, _)) = sealed else { return Vec::new() };
+        if sealed.contents.is_some() {
+            return Vec::new();
+        }
         let open = self.transactions.get(sealed.transaction).filter(|open| open.segment == sealed.id);
         open.map(|open| open.places).unwrap_or_default()
     }
 
     fn close_transactions(&self, client: SessionId, request: &CommitRequest) {
-        if let Some((sealed, _)) = &request.sealed {
+        for (sealed, _) in request.all_sealed() {
             self.transactions.remove(sealed.transaction);
-        } else if let Some(holder) = self.transactions.holder(&request.key).filter(|id| id.session == client) {
+        }
+        if request.sealed.is_none()
+            && let Some(holder) = self.transactions.holder(&request.key).filter(|id| id.session == client)
+        {
             self.transactions.remove(holder);
         }
     }

@@ -93,6 +93,7 @@ pub(super) fn plan_restore(
         may_lack_rows: false,
         newest_segments: Vec::new(),
         sealed: None,
+        also_sealed: Vec::new(),
         size_bytes: old.size_bytes,
         digest: source.blob.digest,
         attributes: old.attributes,

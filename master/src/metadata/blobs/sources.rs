@@ -15,8 +15,8 @@ pub(super) fn check_sources(
     request: &CommitRequest,
     current: Option<BlobId>,
 ) -> Result<(), Failure> {
-    let sealed = request.sealed.as_ref().map(|(sealed, _)| sealed.id);
-    let mut unproven: HashSet<SegmentId> = request.segments().into_iter().filter(|id| Some(*id) != sealed).collect();
+    let sealed: Vec<SegmentId> = request.all_sealed().map(|(sealed, _)| sealed.id).collect();
+    let mut unproven: HashSet<SegmentId> = request.segments().into_iter().filter(|id| !sealed.contains(id)).collect();
     let mut source_pages: HashSet<PageId> = HashSet::new();
     // The precondition has been checked. It names the current blob, or one from which that blob was recoded.
     let base = if let Precondition::Blob(base) = request.precondition { Some(base) } else { None };
