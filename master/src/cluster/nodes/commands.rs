@@ -147,6 +147,7 @@ impl NodeCommands {
             token_keys,
             reclaims_space,
             delays_writes: Some(self.reclaim.delays_writes()),
+            allows_packs: false,
             probe,
         };
         let response = with_timeout(deadline, self.client.get_stats(&node.address, request)).await?;
