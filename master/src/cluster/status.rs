@@ -1,12 +1,12 @@
-//! Cluster-wide usage and redundancy statistics for `cairn status` and `statfs`.
+//! The figures of `cairn status` and `statfs`: the stored totals, corrected for the segments that are exceptions.
 
-mod census;
-mod census_cache;
 mod domains;
+mod figures;
+mod on_demand;
+mod redundancy;
+mod segment_ids;
 mod space_usage;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use census::{ChunkTotals, Holdings};
-pub(crate) use census_cache::CensusCache;
-pub(crate) use domains::{Domains, Level};
+pub(crate) use figures::FigureReader;

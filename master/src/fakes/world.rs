@@ -17,8 +17,11 @@ use crate::server::leader_state::{Dependencies, LeaderState, Settings};
 use crate::state::State;
 use crate::state::failure::Failure;
 use crate::state::ledger::Ledger;
-use crate::state::totals::plan_election;
-use crate::store::{Epoch, LeaderStatus, MemoryStore, Store};
+use crate::state::totals::{Recount, Totals, plan_election};
+use crate::store::{Command, Epoch, LeaderStatus, MemoryStore, Store};
+
+/// Number of blobs up to which each poll of the nodes checks the totals.
+const RECOUNT_LIMIT: usize = 32;
 
 /// An elected master with an in-memory store and fake storage nodes. Tests that use it run on paused time.
 pub(crate) struct TestCluster {
@@ -131,9 +134,31 @@ impl TestCluster {
         Self::load(self.store, self.nodes, epoch, settings, self.clock)
     }
 
-    /// Polls every node once and records the resulting state changes.
+    /// Polls every node once and records the resulting state changes. In a small cluster, also checks the totals.
     pub(crate) async fn poll_nodes(&self) {
         self.leader.nodes.round().await;
+        if self.count(crate::state::keys::BLOBS) <= RECOUNT_LIMIT {
+            self.assert_totals();
+        }
+    }
+
+    /// Asserts that the totals and their indexes equal a recount, unless a build is pending.
+    pub(crate) fn assert_totals(&self) {
+        let view = self.store.view().unwrap();
+        let (state, mut recount) = (State(view.as_ref()), Recount::default());
+        if Recount::must_agree(&state).unwrap() {
+            while let Some(wrong) = recount.step(&state).unwrap() {
+                assert!(wrong.is_empty(), "wrong index entries: {wrong:?}");
+            }
+            assert_eq!(recount.finish(&state).unwrap().difference, Totals::default());
+        }
+    }
+
+    /// Applies a command behind the ledger, and corrects the totals for it.
+    pub(crate) async fn tamper(&self, command: Command) {
+        self.store.commit(self.leader.epoch(), command).await.unwrap();
+        self.leader.totals.request_check();
+        self.leader.totals.round().await.unwrap();
     }
 
     /// Runs the orphan sweep over every node that is due, and then one round of garbage collection.

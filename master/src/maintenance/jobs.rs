@@ -14,6 +14,7 @@ mod repair;
 mod revocation;
 #[cfg(test)]
 mod tests;
+mod totals;
 mod trimming;
 mod walk;
 
@@ -24,4 +25,5 @@ pub(crate) use orphans::OrphanSweep;
 pub(crate) use rebalancing::Rebalancing;
 pub(crate) use repair::Repair;
 pub use repair::RepairSettings;
+pub(crate) use totals::TotalsUpkeep;
 pub(crate) use trimming::Trimming;

@@ -22,7 +22,7 @@ use crate::cluster::cluster_settings::SettingsManager;
 use crate::cluster::nodes::{NodeClient, NodeCommands, NodeTiming, Nodes, SegmentTokens, SlownessMonitor};
 use crate::cluster::scheduler::Score;
 use crate::cluster::sessions::{ReadReport, Sessions};
-use crate::cluster::status::CensusCache;
+use crate::cluster::status::FigureReader;
 use crate::cluster::transactions::{
     AbortRequest, OpenRequest, PlacementPolicy, RedundancyCheck, ReplaceRequest, TransactionAborter, TransactionOpener,
     TransactionReport, TransactionTable, TransactionTracker,
@@ -31,7 +31,8 @@ use crate::maintenance::administration::NodeAdministration;
 use crate::maintenance::adoption::Adoption;
 use crate::maintenance::fsck::FsckRunner;
 use crate::maintenance::jobs::{
-    FileIndexUpkeep, GarbageCollection, HistoryUpkeep, OrphanSweep, Rebalancing, Repair, RepairSettings, Trimming,
+    FileIndexUpkeep, GarbageCollection, HistoryUpkeep, OrphanSweep, Rebalancing, Repair, RepairSettings, TotalsUpkeep,
+    Trimming,
 };
 use crate::metadata::access::{AccessKeys, own_prefixes, rights};
 use crate::metadata::blobs::Blobs;
@@ -122,7 +123,8 @@ pub(crate) struct LeaderState {
     opener: TransactionOpener,
     aborter: TransactionAborter,
     tracker: TransactionTracker,
-    census: Arc<CensusCache>,
+    pub totals: Arc<TotalsUpkeep>,
+    figures: FigureReader,
     pub repair: Arc<Repair>,
     pub administration: NodeAdministration,
     sweep_wanted: Arc<Notify>,
@@ -174,7 +176,7 @@ impl LeaderState {
             State(ledger.view()?.as_ref()).cluster_settings()?.repair_grace,
         ));
         let sweep_wanted = Arc::new(Notify::new());
-        let census = Arc::new(CensusCache::new(ledger.clone(), Arc::clone(&clock), Arc::clone(&nodes)));
+        let totals = Arc::new(TotalsUpkeep::new(ledger.clone()));
         Ok(Self {
             rebalancing: Arc::new(Rebalancing::new(
                 ledger.clone(),
@@ -187,7 +189,6 @@ impl LeaderState {
                 Arc::clone(&clock),
                 Arc::clone(&nodes),
                 Arc::clone(&sessions),
-                Arc::clone(&census),
                 Arc::clone(&repair),
             ),
             cluster_settings: SettingsManager::new(ledger.clone(), Arc::clone(&clock), Arc::clone(&nodes)),
@@ -230,7 +231,8 @@ impl LeaderState {
             ),
             file_numbers,
             file_index: Arc::new(FileIndexUpkeep::new(ledger.clone(), Arc::clone(&clock), serials)),
-            census,
+            figures: FigureReader::new(ledger.clone(), Arc::clone(&nodes), totals.progress()),
+            totals,
             fsck_runner: Arc::new(FsckRunner::new(
                 ledger.clone(),
                 Arc::clone(&clock),
@@ -256,6 +258,7 @@ impl LeaderState {
         let mut tasks = JoinSet::new();
         // First, because the heartbeats report its state.
         tasks.spawn(self.history_upkeep().run(stop.clone()));
+        tasks.spawn(Arc::clone(&self.totals).run(stop.clone()));
         tasks.spawn(Arc::clone(&self.guard).keep_records(stop.clone()));
         tasks.spawn(Arc::clone(&self.nodes).run_heartbeats(stop.clone()));
         tasks.spawn(Arc::clone(self.nodes.commands().tokens()).run_key_rotation(stop.clone()));
@@ -288,13 +291,14 @@ impl LeaderState {
         )
     }
 
-    /// Starts a scan for missing chunks immediately, retries postponed repairs, and has the file index corrected.
+    /// Starts a scan for missing chunks immediately, retries postponed repairs, and has the totals and indexes corrected.
     ///
     /// The response counts only the chunks that the records show as missing. The orphan sweep finds chunks that are
     /// absent from their nodes afterwards.
     pub(crate) async fn start_healing(&self) -> Result<wire::StartHealingResponse, Failure> {
         self.repair.start_now().await?;
         self.file_index.request_check();
+        self.totals.request_check();
         self.sweep_wanted.notify_one();
         let found = self.repair.report();
         Ok(wire::StartHealingResponse { pending: found.pending, pending_bytes: found.pending_bytes })

@@ -8,9 +8,9 @@ mod index;
 mod recount;
 mod spread;
 
-pub(crate) use derivation::{Account, plan_totals, range_of, union_bytes};
+pub(crate) use derivation::{Account, plan_totals, ranges_in, union_bytes};
 pub(crate) use index::{Index, SegmentSet};
-pub(crate) use recount::{Finding, Recount, plan_correction, plan_election, plan_entries};
+pub(crate) use recount::{Recount, plan_correction, plan_election, plan_entries};
 pub(crate) use spread::Spread;
 
 use std::collections::BTreeMap;
@@ -25,7 +25,7 @@ use crate::state::{State, damaged, decode, encode, keys};
 use crate::store::StoreSession;
 
 /// Number of changes from which they are merged into the sum. Each reader of the totals adds up the unmerged ones.
-const MERGE_THRESHOLD: usize = 256;
+pub(crate) const MERGE_THRESHOLD: usize = 256;
 /// Maximum number of changes that one command merges.
 const MERGE_LIMIT: usize = 2048;
 

@@ -53,23 +53,30 @@ fn add_health_metrics(snapshot: &MetricsSnapshot, health: &Health) {
     );
 }
 
+/// A figure that is being counted has no sample.
 fn add_blob_metrics(snapshot: &MetricsSnapshot, status: &GetStatusResponse) {
     let most = status.default_layout.map_or(0, |layout| layout.code);
     let none = (0..=most).map(|spare| (spare.to_string(), 0));
     let counts = status.redundancy.iter().map(|count| (count.spare_chunks.to_string(), count.blobs));
     let help = "Number of blobs by how many more chunks of a segment they can lose";
-    snapshot.gauges("cairn_blobs", help, "spare_chunks", none.chain(counts));
-    snapshot.gauge("cairn_lost_blobs", "Number of unreadable blobs", status.lost_blobs);
-    snapshot.gauge("cairn_keys", "Number of keys", status.keys);
-    snapshot.gauge("cairn_stored_bytes", "Bytes of user data stored", status.stored_bytes);
-    snapshot.gauge("cairn_free_bytes", "Free space for user data in the default layout", status.free_bytes);
-    let SpaceLine(accounts) = status.space.unwrap_or_default().into();
-    snapshot.gauges("cairn_used_bytes", "Bytes of user data by use; shared data counts once", "account", accounts);
-    let age = "Age of the counts of keys, bytes and redundancy; 0 while they are current";
+    let (counting, history) = (status.counting.unwrap_or_default(), status.history.unwrap_or_default());
+    if !counting.redundancy {
+        snapshot.gauges("cairn_blobs", help, "spare_chunks", none.chain(counts));
+        snapshot.gauge("cairn_lost_blobs", "Number of unreadable blobs", status.lost_blobs);
+    }
+    if !counting.totals {
+        snapshot.gauge("cairn_keys", "Number of keys", status.keys);
+        snapshot.gauge("cairn_stored_bytes", "Bytes of user data stored", status.stored_bytes);
+        snapshot.gauge("cairn_history_versions", "Number of former versions of keys", history.versions);
+    }
+    if !counting.space {
+        let SpaceLine(accounts) = status.space.unwrap_or_default().into();
+        snapshot.gauges("cairn_used_bytes", "Bytes of user data by use; shared data counts once", "account", accounts);
+        snapshot.gauge("cairn_history_bytes", "Bytes of user data that only former versions use", history.held_bytes);
+    }
+    let age = "Age of the oldest count of space or redundancy; 0 while all are current";
     snapshot.gauge("cairn_counts_age_seconds", age, status.counts_age_s.unwrap_or(0));
-    let history = status.history.unwrap_or_default();
-    snapshot.gauge("cairn_history_versions", "Number of former versions of keys", history.versions);
-    snapshot.gauge("cairn_history_bytes", "Bytes of user data that only former versions use", history.held_bytes);
+    snapshot.gauge("cairn_free_bytes", "Free space for user data in the default layout", status.free_bytes);
     snapshot.gauge("cairn_capacity_bytes", "Total capacity for user data in the default layout", status.total_bytes);
 }
 

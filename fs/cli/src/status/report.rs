@@ -4,7 +4,8 @@ use std::time::Duration;
 use cairn_client::{Client, ClientError};
 use cairn_proto::ids::{ClusterId, NodeId};
 use cairn_proto::wire::{
-    DomainLevel, FailingJob, GetStatusResponse, Layout, MasterStatus, NodeInfo, OlderState, SettingContradiction,
+    Counting, DomainLevel, FailingJob, GetStatusResponse, Layout, MasterStatus, NodeInfo, OlderState,
+    SettingContradiction,
 };
 use serde::Serialize;
 use tokio::time::{Instant, interval};
@@ -30,7 +31,7 @@ pub(crate) struct ClusterStatus {
     masters: Vec<MasterLine>,
     nodes: Vec<NodeLine>,
     /// Blob counts by number of spare chunks, plus `lost` for unreadable blobs. Every number up to the default layout's
-    /// code chunks has an entry.
+    /// code chunks has an entry. Empty while they are being counted.
     redundancy: BTreeMap<String, u64>,
     /// Keys of unreadable blobs. The master truncates a long list.
     lost_keys: Vec<String>,
@@ -60,8 +61,10 @@ pub(crate) struct ClusterStatus {
     lost_writes: Vec<LostWritesLine>,
     /// Null if the elected master is too old to report it.
     space: Option<SpaceLine>,
-    /// The age of the counts of keys, bytes and redundancy; null unless they may be out of date.
+    /// The age of the oldest count; null unless a count may be out of date.
     counts_age_s: Option<u64>,
+    /// The figures that are unknown, because the masters are still counting them.
+    counting: Vec<&'static str>,
     failing_jobs: Vec<FailingJobLine>,
 }
 
@@ -154,7 +157,8 @@ pub(super) async fn settled_status(client: &Client) -> Result<GetStatusResponse,
     loop {
         ticks.tick().await;
         let status = client.status().await?;
-        if !Health::of(&status).has(ProblemKind::RedundancyUnknown) || Instant::now() >= deadline {
+        let is_counting = status.counting.is_some_and(|counting| counting.redundancy);
+        if !(is_counting || Health::of(&status).has(ProblemKind::RedundancyUnknown)) || Instant::now() >= deadline {
             return Ok(status);
         }
     }
@@ -165,7 +169,11 @@ impl From<GetStatusResponse> for ClusterStatus {
         let most = status.default_layout.map_or(0, |layout| layout.code);
         let none = (0..=most).map(|spare| (spare.to_string(), 0));
         let counts = status.redundancy.iter().map(|count| (count.spare_chunks.to_string(), count.blobs));
+        let counts = none.chain(counts).chain([("lost".to_owned(), status.lost_blobs)]);
+        let Counting { totals, redundancy, space, domains, .. } = status.counting.unwrap_or_default();
+        let counting = [("totals", totals), ("redundancy", redundancy), ("space", space), ("failure_domains", domains)];
         Self {
+            counting: counting.into_iter().filter_map(|(name, is_counting)| is_counting.then_some(name)).collect(),
             cluster: id_text(ClusterId::from_wire(&status.cluster)),
             layout: status.default_layout.map(layout_text),
             health: Health::of(&status),
@@ -173,7 +181,7 @@ impl From<GetStatusResponse> for ClusterStatus {
             history: status.history.map(HistoryLine::from),
             shortage: shortage(&status),
             warnings: warnings(&status.masters).into_iter().chain(recovery_warnings(&status)).collect(),
-            redundancy: none.chain(counts).chain([("lost".to_owned(), status.lost_blobs)]).collect(),
+            redundancy: counts.filter(|_| !redundancy).collect(),
             masters: sort_by_name(status.masters.into_iter().map(MasterLine::from), |master| &master.name),
             nodes: sort_by_name(status.nodes.into_iter().map(NodeLine::from), |node| &node.name),
             lost_keys: status.lost_keys,
@@ -293,11 +301,20 @@ impl ClusterStatus {
     fn text(&self) -> String {
         let layout = self.layout.as_deref().unwrap_or("unknown");
         let older = self.older_state.iter().flat_map(|older| [older.text(), String::new()]);
+        let stored = if self.counting.contains(&"totals") {
+            "Counting the keys".to_owned()
+        } else {
+            format!("{}, {} stored", plural(self.keys, "key"), size(self.stored_bytes))
+        };
         let summary = [
             format!("Cluster {}   layout {layout}   {}", self.cluster, self.health.level().name()),
-            format!("{}, {} stored, {} free", plural(self.keys, "key"), size(self.stored_bytes), size(self.free_bytes)),
+            format!("{stored}, {} free", size(self.free_bytes)),
         ];
-        let age = self.counts_age_s.map(|age| format!("The counts are {} old and may be out of date", duration(age)));
+        let age = if self.counting.is_empty() {
+            self.counts_age_s.map(|age| format!("Some counts are {} old and may be out of date", duration(age)))
+        } else {
+            Some(format!("Still counting: {}", self.counting.join(", ").replace('_', " ")))
+        };
         let details = [self.space.as_ref().map(SpaceLine::text), self.history.as_ref().map(HistoryLine::text), age];
         let summary = summary.into_iter().chain(details.into_iter().flatten());
         let lines = [
@@ -397,6 +414,7 @@ impl ClusterStatus {
             "lost" => format!("lost: {blobs}"),
             spare => format!("{spare} spare: {blobs}"),
         });
+        let counts = counts.chain(self.redundancy.is_empty().then(|| "counting".to_owned()));
         format!(
             "Blobs by spare chunks   {}   repairs pending: {}",
             counts.collect::<Vec<_>>().join("   "),
@@ -461,6 +479,13 @@ mod tests {
             }],
             ..GetStatusResponse::default()
         }
+    }
+
+    #[test]
+    fn unknown_figures_are_not_shown_as_zero() {
+        let counting = Some(super::Counting { totals: true, redundancy: true, ..Default::default() });
+        let text = ClusterStatus::from(GetStatusResponse { counting, ..GetStatusResponse::default() }).text();
+        assert!(text.contains("still counting") && !text.contains("lost: 0") && !text.contains("0 keys"), "{text}");
     }
 
     #[test]

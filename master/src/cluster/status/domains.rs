@@ -2,9 +2,9 @@ use std::collections::HashMap;
 
 use cairn_proto::ids::{IncarnationId, NodeId};
 use cairn_proto::records::{ChunkPlace, Segment};
+use cairn_proto::wire;
 
-/// A node's locality labels, widest failure domain first.
-pub(crate) type Locality = Vec<(String, String)>;
+use crate::state::host::Locality;
 
 /// The failure domains of the nodes whose chunks are available.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -25,7 +25,8 @@ pub(crate) struct Level {
 impl Domains {
     /// Builds the domains from each node's current place and locality. A domain is a prefix of the labels.
     pub(crate) fn of(nodes: impl IntoIterator<Item = (ChunkPlace, Locality)>) -> Self {
-        let nodes: Vec<(ChunkPlace, Locality)> = nodes.into_iter().collect();
+        let mut nodes: Vec<(ChunkPlace, Locality)> = nodes.into_iter().collect();
+        nodes.sort_unstable_by_key(|(place, _)| place.node);
         let depth = nodes.iter().map(|(_, locality)| locality.len()).max().unwrap_or(0);
         let mut known: Vec<HashMap<&[(String, String)], usize>> = vec![HashMap::new(); depth];
         let mut places = HashMap::new();
@@ -58,9 +59,19 @@ impl Domains {
         }
     }
 
-    /// Returns the levels, widest first.
-    pub(crate) fn levels(&self) -> &[Level] {
-        &self.levels
+    /// Returns the levels that have several domains, with their positions, widest first.
+    pub(crate) fn divided_levels(&self) -> impl Iterator<Item = (usize, &Level)> {
+        self.levels.iter().enumerate().filter(|(_, level)| level.domains > 1)
+    }
+
+    /// Describes the divided levels, given the `endangered` blobs of each.
+    pub(crate) fn report(&self, endangered: &[u64]) -> Vec<wire::DomainLevel> {
+        let line = |((_, level), &endangered_blobs): ((_, &Level), _)| wire::DomainLevel {
+            label: level.label.clone(),
+            domains: level.domains as u64,
+            endangered_blobs,
+        };
+        self.divided_levels().zip(endangered).map(line).collect()
     }
 
     /// Returns true if `place` is the current incarnation of an available node.

@@ -1,29 +1,25 @@
 //! Assigns each stored byte to the first account that refers to it: files, uploads, snapshots or history.
 //!
-//! A segment with one user is counted when that user is read. The ranges of shared segments are collected. If they
-//! exceed the limit, the segments with the highest ids are left to a further pass over the records.
+//! The totals have the accounts of the segments that one unpaged blob uses. The other segments are *shared*, and are
+//! read with their users. The versions are read only while a snapshot exists.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeSet, HashMap};
+use std::rc::Rc;
 
-use cairn_proto::ids::SegmentId;
-use cairn_proto::records::{BlobState, Extent, Segment, UploadKey};
+use bytes::Bytes;
+use cairn_proto::ids::{BlobId, PageId, SegmentId};
+use cairn_proto::records::{BlobState, Extent, Segment};
 use cairn_proto::wire;
 
+use super::segment_ids::each_listed_segment;
 use crate::state::blob_record::BlobRecord;
 use crate::state::failure::StateError;
 use crate::state::history::{Snapshots, Version};
-use crate::state::{State, decode_blob, decode_segment, keys};
+use crate::state::totals::{Account, Counter, Index, Totals, ranges_in, union_bytes, unless_damaged};
+use crate::state::{State, keys};
 
-/// Maximum number of ranges in memory, unless they all belong to one segment. Each needs up to 200 bytes.
-pub(super) const RANGES_LIMIT: usize = 1 << 17;
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Account {
-    Files,
-    Uploads,
-    Snapshots,
-    History,
-}
+/// Maximum number of blobs and pages whose extents a count remembers.
+const CACHE_LIMIT: usize = 2048;
 
 /// The use of the stored bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -31,196 +27,180 @@ pub(crate) struct SpaceUsage {
     /// The bytes of each [`Account`].
     used_bytes: [u64; 4],
     segment_bytes: u64,
-    /// The number of former versions.
-    pub versions: u64,
     /// The user bytes of the segments on nodes that only versions use.
     pub held_bytes: u64,
     /// The part of `held_bytes` that no snapshot holds.
     pub expendable_bytes: u64,
-    /// The number of named snapshots.
-    pub snapshots: u64,
 }
 
 impl SpaceUsage {
-    /// Scans all segments, blobs and versions, with up to `ranges_limit` ranges in memory.
-    pub(super) fn read(state: &State<'_>, ranges_limit: usize) -> Result<Self, StateError> {
-        let snapshots = Snapshots::read(state)?;
-        let mut scan = Scan { ranges_limit, ..Scan::default() };
-        scan.usage.snapshots = snapshots.iter().filter(|snapshot| !snapshot.name.is_empty()).count() as u64;
-        state.each(keys::SEGMENTS, |key, found| {
-            scan.usage.segment_bytes += state.held_bytes(&decode_segment(key, &found.record)?)?;
-            Ok(())
-        })?;
-        loop {
-            scan.pass(state, &snapshots)?;
-            (scan.from, scan.ranges) = (scan.until.take(), 0);
-            if scan.from.is_none() {
-                return Ok(scan.usage);
-            }
+    pub(super) fn count(state: State<'_>, totals: &Totals) -> Result<Self, StateError> {
+        let held_bytes = totals.bytes(Counter::HistoryOnNodes);
+        let usage = Self {
+            used_bytes: Account::ALL.map(|account| totals.account_bytes(account)),
+            segment_bytes: totals.bytes(Counter::Segments),
+            held_bytes,
+            expendable_bytes: held_bytes,
+        };
+        let mut count = Count { state, snapshots: Snapshots::read(&state)?, users: HashMap::new(), usage };
+        if count.snapshots.iter().next().is_some() {
+            state.each(keys::HISTORY, |at, found| {
+                let version = Version::decode(at, found).map_err(StateError::from);
+                unless_damaged(version.and_then(|version| count.visit_version(&version))).map(drop)
+            })?;
         }
+        let shared = vec![Index::SharedSegments.prefix(&[]), Bytes::from_static(keys::PAGE_USES)];
+        each_listed_segment(state, shared, [], |id| unless_damaged(count.visit_shared(id)).map(drop))?;
+        Ok(count.usage)
     }
 
     /// Returns the accounts, which add up to the size of all segments.
     pub(crate) fn accounts(&self) -> wire::SpaceAccounts {
         let [files_bytes, uploads_bytes, snapshots_bytes, history_bytes] = self.used_bytes;
-        let reclaimable_bytes = self.segment_bytes.saturating_sub(self.used_bytes.iter().sum());
+        let reclaimable_bytes = self.used_bytes.into_iter().fold(self.segment_bytes, u64::saturating_sub);
         wire::SpaceAccounts { files_bytes, uploads_bytes, snapshots_bytes, history_bytes, reclaimable_bytes }
     }
 
-    /// Counts a segment whose users are all known.
-    fn count(&mut self, uses: &SegmentUses) {
+    /// Takes back what the totals have for one unpaged blob in `segment`, and returns those bytes.
+    fn remove(&mut self, segment: &Segment, extents: &[Extent], account: Account) -> u64 {
+        let (bytes, is_former) = (union_bytes(ranges_in(segment, extents)), account >= Account::Snapshots);
+        let subtract = |total: &mut u64| *total = total.saturating_sub(bytes);
+        subtract(&mut self.used_bytes[if is_former { Account::History } else { account } as usize]);
+        if is_former && segment.contents.is_none() {
+            subtract(&mut self.held_bytes);
+            subtract(&mut self.expendable_bytes);
+        }
+        bytes
+    }
+
+    /// Adds a segment with `node_bytes` of user data on nodes, given the byte `ranges` of all its users.
+    fn add(&mut self, ranges: &BTreeSet<(Account, (u64, u64))>, node_bytes: u64) {
         let mut counted = 0;
-        for (account, total) in self.used_bytes.iter_mut().enumerate() {
-            let (mut bytes, mut reached) = (0, 0);
-            for &(start, end, _) in uses.ranges.iter().filter(|range| range.2 as usize <= account) {
-                bytes += end.saturating_sub(start.max(reached));
-                reached = end.max(reached);
-            }
+        for (account, total) in Account::ALL.into_iter().zip(&mut self.used_bytes) {
+            let bytes = union_bytes(ranges.iter().filter(|(own, _)| *own <= account).map(|(_, range)| *range));
             *total += bytes - std::mem::replace(&mut counted, bytes);
         }
-        let first = uses.ranges.iter().map(|range| range.2).min();
+        let first = ranges.first().map(|(account, _)| *account);
         if first >= Some(Account::Snapshots) {
-            self.held_bytes += uses.node_bytes;
+            self.held_bytes += node_bytes;
         }
         if first == Some(Account::History) {
-            self.expendable_bytes += uses.node_bytes;
+            self.expendable_bytes += node_bytes;
         }
     }
 }
 
-/// The references to one segment.
-struct SegmentUses {
-    row_bytes: u64,
-    /// The user bytes on nodes; 0 for inline data.
-    node_bytes: u64,
-    /// The distinct byte ranges as start, end and account, in order.
-    ranges: Vec<(u64, u64, Account)>,
-}
+/// The account and the extents of a blob or page, or `None` if it awaits collection.
+type User = Option<(Account, Rc<[Extent]>)>;
 
-impl SegmentUses {
-    fn new(segment: &Segment, held_bytes: u64) -> Self {
-        let row_bytes = u64::from(segment.layout.data) * u64::from(segment.layout.cell_size_bytes);
-        let node_bytes = if segment.contents.is_none() { held_bytes } else { 0 };
-        Self { row_bytes, node_bytes, ranges: Vec::with_capacity(1) }
-    }
-
-    /// Adds `extents`, and returns the number of new ranges.
-    fn add(&mut self, extents: &[Extent], account: Account) -> usize {
-        let before = self.ranges.len();
-        for extent in extents {
-            let start = extent.first_row.saturating_mul(self.row_bytes);
-            let range = (start, start.saturating_add(extent.length_bytes), account);
-            if let Err(position) = self.ranges.binary_search(&range) {
-                self.ranges.insert(position, range);
-            }
-        }
-        self.ranges.len() - before
-    }
-}
-
-#[derive(Default)]
-struct Scan {
+struct Count<'a> {
+    state: State<'a>,
+    snapshots: Snapshots,
+    /// The users by whether they are pages, and by id.
+    users: HashMap<(bool, [u8; 16]), User>,
     usage: SpaceUsage,
-    shared: BTreeMap<SegmentId, SegmentUses>,
-    /// The bounds of the ids of the shared segments that this pass counts. The first pass counts all other segments.
-    from: Option<SegmentId>,
-    until: Option<SegmentId>,
-    ranges: usize,
-    ranges_limit: usize,
 }
 
-impl Scan {
-    fn pass(&mut self, state: &State<'_>, snapshots: &Snapshots) -> Result<(), StateError> {
-        state.each(keys::BLOBS, |key, found| {
-            let record = decode_blob(key, &found.record)?;
-            if record.blob.state != BlobState::Live {
-                return Ok(());
+impl Count<'_> {
+    /// Moves the unshared segments of a deleted blob to the snapshots' account, for one of its held versions.
+    fn visit_version(&mut self, version: &Version) -> Result<(), StateError> {
+        let blob = if self.snapshots.hold(version) { self.state.blob(version.entry.entry.blob)? } else { None };
+        let Some(record) = blob.map(|found| found.record) else { return Ok(()) };
+        if record.blob.state == BlobState::Live
+            || (record.versions > 1 && self.held_version(&record, version.key.as_str())?.as_ref() != Some(version))
+        {
+            return Ok(());
+        }
+        for id in Extent::segments_of(&record.blob.extents) {
+            if let Some(segment) = self.state.segment(id)?.map(|found| found.record)
+                && segment.uses == 1
+                && self.state.page_uses(id)? == 0
+            {
+                let bytes = self.usage.remove(&segment, &record.blob.extents, Account::History);
+                let node_bytes = if segment.contents.is_none() { bytes } else { 0 };
+                self.usage.add(&[(Account::Snapshots, (0, bytes))].into(), node_bytes);
             }
-            let is_upload = UploadKey::parse(record.blob.key.as_str()).is_some();
-            skip_damaged(self.add_blob(state, &record, if is_upload { Account::Uploads } else { Account::Files }))
-        })?;
-        self.usage.versions = 0;
-        state.each_version(|at, found| {
-            self.usage.versions += 1;
-            skip_damaged(Version::decode(at, found).map_err(StateError::from).and_then(|version| {
-                let account = if snapshots.hold(&version) { Account::Snapshots } else { Account::History };
-                let blob = state.blob(version.entry.entry.blob)?;
-                let deleted = blob.filter(|found| found.record.blob.state != BlobState::Live);
-                deleted.map_or(Ok(()), |found| self.add_blob(state, &found.record, account))
-            }))
-        })?;
-        for uses in std::mem::take(&mut self.shared).values() {
-            self.usage.count(uses);
         }
         Ok(())
     }
 
-    fn add_blob(&mut self, state: &State<'_>, record: &BlobRecord, account: Account) -> Result<(), StateError> {
-        let is_read_once = record.blob.state == BlobState::Live || record.versions == 1;
-        let mut extents = record.extents(state)?;
-        extents.retain(|extent| !extent.is_hole() && Some(extent.segment) >= self.from);
-        extents.sort_unstable_by_key(|extent| (extent.segment, extent.first_row));
-        for extents in extents.chunk_by(|one, other| one.segment == other.segment) {
-            let id = extents[0].segment;
-            if let Some(uses) = self.shared.get_mut(&id) {
-                self.ranges += uses.add(extents, account);
-            } else if let Some(segment) = state.segment(id)? {
-                let mut uses = SegmentUses::new(&segment.record, state.held_bytes(&segment.record)?);
-                let added = uses.add(extents, account);
-                let is_shared = !is_read_once || segment.record.uses != 1 || state.page_uses(id)? > 0;
-                if is_shared && self.until.is_none_or(|until| id < until) {
-                    self.ranges += added;
-                    self.shared.insert(id, uses);
-                } else if !is_shared && self.from.is_none() {
-                    self.usage.count(&uses);
+    /// Returns the latest version of a deleted blob that a snapshot holds. The blob had `known_key` at some time.
+    fn held_version(&self, record: &BlobRecord, known_key: &str) -> Result<Option<Version>, StateError> {
+        let BlobState::Deleted { index: deleted, .. } = record.blob.state else { return Ok(None) };
+        for snapshot in self.snapshots.iter().rev().filter(|snapshot| snapshot.index < deleted) {
+            let moves = self.state.moves(record.blob.id, record.file, 0..deleted, usize::MAX)?;
+            let former = moves.iter().map(|former| former.key.as_str());
+            let names: BTreeSet<_> = former.chain([record.last_key().as_str(), known_key]).collect();
+            for key in names.into_iter().filter(|key| key.starts_with(&snapshot.prefix)) {
+                let version = self.state.version_at(key, snapshot.index)?;
+                if version.as_ref().is_some_and(|version| version.entry.entry.blob == record.blob.id) {
+                    return Ok(version);
+                }
+            }
+            if snapshot.prefix.is_empty() {
+                // The blob is newer than this snapshot, and thus than the remaining ones.
+                break;
+            }
+        }
+        Ok(None)
+    }
+
+    fn visit_shared(&mut self, id: SegmentId) -> Result<(), StateError> {
+        let Some(segment) = self.state.segment(id)?.map(|found| found.record) else { return Ok(()) };
+        let mut ranges = BTreeSet::new();
+        for (is_page, index) in [(false, Index::BlobsOfSegment), (true, Index::PagesOfSegment)] {
+            for user in self.state.ids_under(index.prefix(id.as_bytes())) {
+                let Some((account, extents)) = self.user(is_page, user?)? else { continue };
+                ranges.extend(ranges_in(&segment, &extents).map(|range| (account, range)));
+                if !is_page {
+                    self.usage.remove(&segment, &extents, account);
                 }
             }
         }
-        while self.ranges > self.ranges_limit
-            && self.shared.len() > 1
-            && let Some((id, uses)) = self.shared.pop_last()
-        {
-            self.ranges -= uses.ranges.len();
-            self.until = Some(id);
-        }
+        self.usage.add(&ranges, if segment.contents.is_none() { self.state.held_bytes(&segment)? } else { 0 });
         Ok(())
     }
-}
 
-/// Ignores a damaged record. The status must stay available, and fsck reports the record.
-fn skip_damaged(result: Result<(), StateError>) -> Result<(), StateError> {
-    if matches!(result, Err(StateError::Damaged(_))) { Ok(()) } else { result }
+    fn user(&mut self, is_page: bool, id: [u8; 16]) -> Result<User, StateError> {
+        if let Some(known) = self.users.get(&(is_page, id)) {
+            return Ok(known.clone());
+        }
+        let user =
+            if is_page { self.read_page(PageId::from_bytes(id)) } else { self.read_blob(BlobId::from_bytes(id)) };
+        if self.users.len() == CACHE_LIMIT {
+            self.users.clear();
+        }
+        Ok(self.users.entry((is_page, id)).or_insert(unless_damaged(user)?.flatten()).clone())
+    }
+
+    fn read_blob(&self, id: BlobId) -> Result<User, StateError> {
+        let Some(record) = self.state.blob(id)?.map(|found| found.record) else { return Ok(None) };
+        let is_held = record.versions > 0 && self.held_version(&record, record.blob.key.as_str())?.is_some();
+        let account = if is_held { Some(Account::Snapshots) } else { Account::of(&record) };
+        Ok(account.map(|account| (account, record.blob.extents.into())))
+    }
+
+    fn read_page(&mut self, id: PageId) -> Result<User, StateError> {
+        let mut first = None;
+        for blob in self.state.ids_under(Index::BlobsOfPage.prefix(id.as_bytes())) {
+            first = self.user(false, blob?)?.map(|(account, _)| account).into_iter().chain(first).min();
+            if first == Some(Account::Files) {
+                break;
+            }
+        }
+        first.map(|account| Ok((account, self.state.extent_page(id)?.extents().into()))).transpose()
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
-    use super::{Account, RANGES_LIMIT, SegmentUses, SpaceUsage, State};
-    use crate::fakes::KeyClient;
-    use crate::store::Store;
+    use super::{Account, SpaceUsage};
 
     #[test]
     fn overlapping_bytes_belong_to_the_first_account() {
-        let ranges = vec![(0, 50, Account::History), (10, 30, Account::Files), (20, 40, Account::Snapshots)];
+        let ranges = [(Account::History, (0, 50)), (Account::Files, (10, 30)), (Account::Snapshots, (20, 40))];
         let mut usage = SpaceUsage { segment_bytes: 70, ..SpaceUsage::default() };
-        usage.count(&SegmentUses { row_bytes: 10, node_bytes: 70, ranges });
+        usage.add(&ranges.into(), 70);
         assert_eq!((usage.used_bytes, usage.accounts().reclaimable_bytes, usage.held_bytes), ([20, 0, 10, 20], 20, 0));
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn memory_limit_does_not_change_the_result() {
-        let client = KeyClient::new(Duration::from_hours(1)).await;
-        for _ in 0..5 {
-            client.put("a").await.unwrap();
-            client.change([KeyClient::rename("a", "b")]).await;
-            client.change([KeyClient::delete("b")]).await;
-        }
-        let size = client.put("a").await.unwrap().size_bytes;
-        let view = client.world.store.view().unwrap();
-        for limit in [0, 2, RANGES_LIMIT] {
-            let usage = SpaceUsage::read(&State(view.as_ref()), limit).unwrap();
-            assert_eq!((usage.used_bytes, usage.versions), ([size, 0, 0, 5 * size], 10));
-        }
     }
 }

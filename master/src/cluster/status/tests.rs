@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use cairn_proto::ids::IncarnationId;
+use cairn_proto::records::ExtentPage;
 use cairn_proto::wire;
-use futures_util::FutureExt;
-use tokio::task::{spawn_blocking, yield_now};
+use tokio::task::spawn_blocking;
 
-use crate::fakes::{TestCluster, inline_commit_request};
+use crate::fakes::{KeyClient, TestCluster, inline_commit_request};
 
 async fn redundancy(world: &TestCluster) -> (Vec<(u32, u64)>, u64) {
     tokio::time::advance(Duration::from_secs(2)).await;
@@ -142,6 +142,7 @@ async fn spread(nodes: u8, datacenters: u8) -> TestCluster {
     world.poll_nodes().await;
     let session = world.session().await;
     world.put(session, 1, "a").await;
+    world.leader.totals.round().await.unwrap();
     world
 }
 
@@ -181,29 +182,74 @@ async fn status_lists_keys_of_lost_blobs() {
 }
 
 #[test]
-fn census_completes_after_request_is_cancelled() {
+fn slow_count_is_marked_and_never_stands_in_for_other_nodes() {
     let mut runtime = tokio::runtime::Builder::new_current_thread();
     let runtime = runtime.enable_all().start_paused(true).max_blocking_threads(1).build().unwrap();
     runtime.block_on(async {
         let world = TestCluster::new(6).await;
-        let busy = |thread: std::sync::mpsc::Receiver<()>| spawn_blocking(move || thread.recv().is_ok());
+        let session = world.session().await;
+        world.put(session, 1, "a").await;
+        assert_eq!(redundancy(&world).await, (vec![(2, 1)], 0));
         let (release, held) = std::sync::mpsc::channel();
-        let first = busy(held);
-        assert!(
-            world.leader.status().now_or_never().is_none(),
-            "the census should be waiting for the only blocking thread"
-        );
-        yield_now().await;
-        tokio::time::advance(Duration::from_secs(3)).await;
+        let busy = spawn_blocking(move || held.recv().is_ok());
+        let status =
+            async || tokio::join!(world.leader.status(), tokio::time::advance(Duration::from_secs(2))).0.unwrap();
+        assert_eq!(status().await.counts_age_s, None, "nothing has changed");
+        world.poll_nodes().await;
+        world.put(session, 2, "b").await;
+        let aged = status().await;
+        assert!(aged.counts_age_s.is_some() && aged.counting_repairs && aged.counting.is_none() && aged.keys == 2);
+        for number in 1..=3 {
+            lose(&world, number).await;
+        }
+        let unknown = status().await;
+        assert!(unknown.counting.unwrap().redundancy && unknown.counting_repairs && unknown.redundancy.is_empty());
         release.send(()).unwrap();
-        assert!(first.await.unwrap());
-        // This task queues behind the census, so awaiting it waits for the census to finish.
+        assert!(busy.await.unwrap());
+        // This task queues behind the counts.
         spawn_blocking(|| ()).await.unwrap();
-        yield_now().await;
-        let (release, held) = std::sync::mpsc::channel();
-        let second = busy(held);
-        assert!(world.leader.status().now_or_never().is_some(), "the cached census should be reused");
-        release.send(()).unwrap();
-        assert!(second.await.unwrap());
+        assert_eq!(redundancy(&world).await, (vec![], 2));
     });
+}
+
+#[tokio::test(start_paused = true)]
+async fn blobs_that_share_segments_and_pages_count_once() {
+    const ROW: u64 = 4 * 4096;
+    let client = KeyClient::new(Duration::from_hours(1)).await;
+    let mut extents = Vec::new();
+    for key in ["a", "b"] {
+        let written = client.written(key).await.unwrap();
+        extents.push(wire::Extent { rows: 1, length_bytes: ROW, ..written.extents[0].clone() });
+        client.world.leader.blobs.commit(written).await.unwrap();
+    }
+    let page = |extents: &[wire::Extent]| {
+        (&ExtentPage::new(extents.iter().map(|extent| extent.clone().try_into().unwrap()).collect())).into()
+    };
+    let pages = vec![page(&extents), page(&extents[..1])];
+    for (key, extents, pages, rows) in [("plain", extents, vec![], 2), ("paged", vec![], pages, 3)] {
+        let request = wire::CommitBlobRequest {
+            request: client.id(),
+            key: key.into(),
+            blob: cairn_proto::ids::BlobId::generate().to_wire(),
+            digest: vec![0; 32].into(),
+            attributes: Some(wire::Attributes::default()),
+            size_bytes: rows * ROW,
+            extents,
+            pages,
+            ..Default::default()
+        };
+        client.world.leader.blobs.commit(request).await.unwrap();
+    }
+    let size = client.put("single").await.unwrap().size_bytes;
+    client.change([KeyClient::delete("a")]).await;
+    client.snapshot("first").await;
+    client.change([KeyClient::rename("single", "moved"), KeyClient::rename("b", "c")]).await;
+    client.snapshot("second").await;
+    client.change([KeyClient::delete("moved"), KeyClient::delete("c")]).await;
+    let status = client.world.leader.status().await.unwrap();
+    let (space, history) = (status.space.unwrap(), status.history.unwrap());
+    assert_eq!((space.files_bytes, space.snapshots_bytes, space.history_bytes), (2 * ROW, 2 * size - ROW, size - ROW));
+    assert_eq!((status.stored_bytes, history.held_bytes, history.reclaimable_bytes), (5 * ROW, size, 0));
+    lose(&client.world, 1).await;
+    assert_eq!(redundancy(&client.world).await, (vec![(1, 2)], 0));
 }

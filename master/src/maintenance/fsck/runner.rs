@@ -22,6 +22,7 @@ use crate::state::garbage::garbage_places;
 use crate::state::keys;
 use crate::state::ledger::Ledger;
 use crate::state::records::GarbageRecord;
+use crate::state::totals::Recount;
 use crate::state::{State, damaged, decode, decode_deleted};
 use crate::store::View;
 
@@ -104,6 +105,7 @@ impl FsckRun {
         check_extent_pages(&view, reporter).await?;
         check_history(&view, reporter).await?;
         check_quotas(&view, reporter).await?;
+        check_totals(&view, reporter).await?;
         let repair_grace = reconstruction.grace();
         let place_state = |place| nodes.place_state(place, repair_grace);
         let pass = SegmentPass::new(ledger, reconstruction, Arc::clone(&view), place_state, Inventories::begin(nodes));
@@ -211,6 +213,27 @@ async fn check_quotas(view: &Arc<dyn View>, reporter: &mut Reporter) -> Result<(
         reporter.report(problems).await?;
     }
     Ok(())
+}
+
+/// Compares the totals and their indexes with the records, unless they are being built.
+async fn check_totals(view: &Arc<dyn View>, reporter: &mut Reporter) -> Result<(), FsckError> {
+    if !Recount::must_agree(&State(view.as_ref()))? {
+        return Ok(());
+    }
+    let (mut recount, mut step, mut entries) = (Recount::default(), Some(Vec::new()), 0);
+    while let Some(wrong) = step {
+        entries += wrong.len();
+        (recount, step) = run_step(view, recount, Recount::step).await?;
+        reporter.report([]).await?;
+    }
+    let counters = recount.finish(&State(view.as_ref()))?.difference.counters();
+    let details = [
+        (!counters.is_empty()).then(|| format!("totals that differ from the records: {counters:?}")),
+        (entries > 0).then(|| format!("missing or stale entries in the indexes of segments: {entries}")),
+    ];
+    let problems: Vec<_> =
+        details.into_iter().flatten().map(|why| Problem::new(FsckProblemKind::WrongTotals, why)).collect();
+    Ok(reporter.report(problems).await?)
 }
 
 /// Counts the deleted blobs and chunks that await garbage collection, and reports garbage on unresponsive nodes.

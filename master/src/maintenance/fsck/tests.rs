@@ -14,7 +14,7 @@ use crate::fakes::{TestCluster, inline_commit_request};
 use crate::state::keys;
 use crate::state::records::PageRecord;
 use crate::state::{State, encode};
-use crate::store::{Command, Epoch, Store};
+use crate::store::{Command, Store};
 
 /// Runs fsck, and returns its problems and final progress.
 async fn run_checks(world: &TestCluster) -> (Vec<FsckProblem>, wire::FsckProgress) {
@@ -50,7 +50,7 @@ fn chunk_node(request: &wire::CommitBlobRequest, chunk: usize) -> u8 {
 async fn change(world: &TestCluster, write: impl FnOnce(&mut Command)) {
     let mut command = Command::new();
     write(&mut command);
-    world.store.commit(Epoch(1), command).await.unwrap();
+    world.tamper(command).await;
 }
 
 fn record(world: &TestCluster, id: SegmentId) -> Segment {

@@ -1,4 +1,4 @@
-//! Assembles the cluster status from the census and the managers.
+//! Assembles the cluster status from the figures and the managers.
 
 use cairn_proto::records::wire_layout;
 use cairn_proto::wire;
@@ -10,9 +10,10 @@ use crate::cluster::transactions::RedundancyCheck;
 use crate::metadata::history::oldest_time;
 use crate::state::State;
 use crate::state::failure::Failure;
-use crate::state::history::history_period;
+use crate::state::history::{Snapshots, history_period};
 use crate::state::ledger::JobHealth;
 use crate::state::settings_record::whole_ms;
+use crate::state::totals::Counter;
 
 /// Number of heartbeat intervals after an election within which a live client is expected to report its open writes.
 const REPORT_WAIT_HEARTBEATS: u32 = 5;
@@ -25,7 +26,11 @@ impl LeaderState {
 
     /// Returns the cluster status. The caller fills in the list of masters.
     pub(crate) async fn status(&self) -> Result<wire::GetStatusResponse, Failure> {
-        let census = self.census.census().await?;
+        // Read the nodes first, so that the figures and the repair backlog reflect every failure that the list shows.
+        let nodes = self.nodes.infos();
+        let figures = self.figures.read().await?;
+        let (counting, counts_age_s, space) = (figures.counting(), figures.age_s(), figures.space.unwrap_or_default());
+        let (totals, redundancy) = (figures.totals.unwrap_or_default(), figures.redundancy.unwrap_or_default());
         let view = self.ledger.view()?;
         let state = State(view.as_ref());
         let (cluster, period) = (state.cluster_settings()?, history_period(&state)?.unwrap_or_default());
@@ -35,11 +40,11 @@ impl LeaderState {
         let history = wire::HistoryStatus {
             period_ms: whole_ms(period),
             oldest_ms: oldest_time(&state)?,
-            versions: census.space.versions,
-            lost_versions: census.lost_versions,
-            held_bytes: census.space.held_bytes,
-            reclaimable_bytes: census.space.expendable_bytes,
-            snapshots: census.space.snapshots,
+            versions: totals.get(Counter::Versions),
+            lost_versions: redundancy.lost_versions,
+            held_bytes: space.held_bytes,
+            reclaimable_bytes: space.expendable_bytes,
+            snapshots: Snapshots::read(&state)?.iter().filter(|snapshot| !snapshot.name.is_empty()).count() as u64,
         };
         let settings = wire::ClusterSettings { history_ms: Some(history.period_ms), ..cluster.into() };
         let (writable, unwritable) = self.nodes.candidates();
@@ -47,37 +52,27 @@ impl LeaderState {
         // Count unreported sessions first, so that a session that reports in between appears in at least one count.
         let unreported = sessions.count_awaited(now, self.settings.session_heartbeat * REPORT_WAIT_HEARTBEATS);
         let writes = RedundancyCheck::new(&self.nodes, &self.transactions).count(|id| sessions.is_silent(id, now));
-        // Read the nodes, then this flag, then the backlog: if the flag is false, the backlog is complete for the nodes.
-        let nodes = self.nodes.infos();
-        let counting_repairs = self.repair.is_backlog_provisional();
+        // Read this flag before the backlog: if it is false, the backlog is complete.
+        let counting_repairs = self.repair.is_backlog_provisional() || !figures.is_redundancy_current;
         let backlog = self.repair.report();
         let review = self.nodes.review_status(&State(self.ledger.view()?.as_ref()))?;
         Ok(wire::GetStatusResponse {
             cluster: self.cluster.to_wire(),
             masters: Vec::new(),
             nodes,
-            redundancy: census
-                .redundancy
+            redundancy: redundancy
+                .by_spare_chunks
                 .into_iter()
                 .map(|(spare_chunks, blobs)| wire::RedundancyCount { spare_chunks, blobs })
                 .collect(),
-            lost_blobs: census.lost_blobs,
-            lost_keys: census.lost_keys,
-            domain_levels: census
-                .levels
-                .into_iter()
-                .filter(|(level, _)| level.domains > 1)
-                .map(|(level, endangered_blobs)| wire::DomainLevel {
-                    label: level.label,
-                    domains: level.domains as u64,
-                    endangered_blobs,
-                })
-                .collect(),
-            keys: census.keys,
-            stored_bytes: census.stored_bytes,
+            lost_blobs: redundancy.lost_blobs,
+            lost_keys: redundancy.lost_keys,
+            domain_levels: figures.domain_levels.unwrap_or_default(),
+            keys: totals.get(Counter::Keys),
+            stored_bytes: totals.bytes(Counter::Blobs),
             free_bytes: (placeable_bytes(&free, layout) + history.reclaimable_bytes).min(total_bytes),
             total_bytes,
-            pending_repairs: census.pending_repairs.max(backlog.pending),
+            pending_repairs: totals.get(Counter::Repairs).max(backlog.pending),
             sessions: self.sessions.table().len() as u64,
             open_transactions: self.transactions.len() as u64,
             default_layout: Some(wire_layout(layout)),
@@ -96,9 +91,9 @@ impl LeaderState {
             history: Some(history),
             poorly_spread_segments: backlog.poorly_spread,
             failing_jobs: self.jobs().failing(),
-            space: Some(census.space.accounts()),
-            counting: None,
-            counts_age_s: census.age_s,
+            space: figures.space.map(|space| space.accounts()),
+            counting,
+            counts_age_s,
         })
     }
 }

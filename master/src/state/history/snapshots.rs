@@ -83,7 +83,7 @@ impl Snapshots {
         Ok(Self(all))
     }
 
-    pub(crate) fn iter(&self) -> impl Iterator<Item = &Snapshot> {
+    pub(crate) fn iter(&self) -> impl DoubleEndedIterator<Item = &Snapshot> {
         self.0.iter()
     }
 

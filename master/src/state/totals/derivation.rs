@@ -32,6 +32,8 @@ pub(crate) enum Account {
 }
 
 impl Account {
+    pub(crate) const ALL: [Self; 4] = [Self::Files, Self::Uploads, Self::Snapshots, Self::History];
+
     /// Returns the account of a retained blob. Its record does not show whether a snapshot holds it.
     pub(crate) fn of(record: &BlobRecord) -> Option<Self> {
         if record.blob.state != BlobState::Live {
@@ -41,11 +43,13 @@ impl Account {
     }
 }
 
-/// Returns the start and the end of an extent's bytes in its segment.
-pub(crate) fn range_of(extent: &Extent, segment: &Segment) -> (u64, u64) {
+/// Returns the start and the end of the bytes of each of the `extents` that is in `segment`.
+pub(crate) fn ranges_in(segment: &Segment, extents: &[Extent]) -> impl Iterator<Item = (u64, u64)> {
     let row_bytes = u64::from(segment.layout.data) * u64::from(segment.layout.cell_size_bytes);
-    let start = extent.first_row.saturating_mul(row_bytes);
-    (start, start.saturating_add(extent.length_bytes))
+    extents.iter().filter(move |extent| extent.segment == segment.id).map(move |extent| {
+        let start = extent.first_row.saturating_mul(row_bytes);
+        (start, start.saturating_add(extent.length_bytes))
+    })
 }
 
 /// Returns the number of bytes that are in any of the `ranges`.
@@ -193,8 +197,7 @@ impl<'a> Derivation<'a> {
         let (mut layout, mut stored_bytes) = (None, if segments.is_empty() { 0 } else { record.blob.size_bytes });
         for used in segments {
             let segment = self.constant(record, |state| state.segment(used))?.record;
-            let own = extents.iter().filter(|extent| extent.segment == used);
-            let bytes = union_bytes(own.map(|extent| range_of(extent, &segment)));
+            let bytes = union_bytes(ranges_in(&segment, extents));
             self.totals.count(Counter::Accounts, &[account as u8], 0, bytes);
             if account == Account::History && segment.contents.is_none() {
                 self.totals.count(Counter::HistoryOnNodes, &[], 0, bytes);

@@ -49,6 +49,11 @@ fn source_prefixes() -> impl Iterator<Item = &'static [u8]> {
 }
 
 impl Recount {
+    /// Returns whether a difference would be a fault, and not the work of a pending build.
+    pub(crate) fn must_agree(state: &State<'_>) -> Result<bool, StateError> {
+        Ok(state.has_totals()? && !state.exists(keys::RELABELLED)?)
+    }
+
     /// Reads the next records, and returns the index entries that are missing or stale. Returns `None` at the end.
     pub(crate) fn step(&mut self, state: &State<'_>) -> Result<Option<Vec<Bytes>>, StateError> {
         let search = (self.stored_entries > self.confirmed_entries).then_some(Stage::FindStaleEntries);

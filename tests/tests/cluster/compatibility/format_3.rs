@@ -65,9 +65,11 @@ fn with_sample(name: &str, test: impl FnOnce(&DevCluster) + Send) {
 }
 
 fn check_cluster(cluster: &DevCluster, name: &str) {
-    wait::until_true("the file index is built", COMMAND_DEADLINE, || {
-        cluster.master_names().iter().any(|master| cluster.log(master).contains("the file index is complete"))
-    });
+    for built in ["the file index is complete", "the totals and the indexes of segments are complete"] {
+        wait::until_true(built, COMMAND_DEADLINE, || {
+            cluster.master_names().iter().any(|master| cluster.log(master).contains(built))
+        });
+    }
     cluster.run(&["fsck"]).expect_success();
     // The sample is write-once.
     cluster.run(&["settings", "set", "--overwrite", "replace"]).expect_success();

@@ -169,7 +169,9 @@ impl OrphanReview {
             let bytes = size(orphans.iter().map(|orphan| orphan.stored_bytes).sum());
             vec![format!("Orphans to delete permanently: {} ({bytes} on nodes)", orphans.len()), self.listing.table()]
         };
-        if self.status.lost_blobs > 0 {
+        if self.status.counting.is_some_and(|counting| counting.redundancy) {
+            lines.push("The masters are still counting the unreadable files; see cairn status.".to_owned());
+        } else if self.status.lost_blobs > 0 {
             lines.push(format!(
                 "Unreadable files in the metadata: {}. They were deleted or overwritten after the backup, or their nodes are \
                  down. This command keeps them and their chunks; cairn fsck lists them.",

@@ -25,7 +25,15 @@ pub(super) fn problems(status: &GetStatusResponse) -> Vec<Problem> {
         let message = format!("the job \"{job}\" has failed for {time} (cairn status shows the error); {next_step}");
         Problem::new(ProblemKind::JobFailing, message)
     }));
-    if status.counting_repairs
+    if let Some(counting) = status.counting.filter(|counting| counting.redundancy) {
+        let what = if counting.totals {
+            format!("all files ({} read)", plural(counting.records, "record"))
+        } else {
+            "the files that lack chunks or cannot be read".to_owned()
+        };
+        let message = format!("the masters are still counting {what}; wait before you stop a node");
+        found.push(Problem::new(ProblemKind::RedundancyUnknown, message));
+    } else if status.counting_repairs
         && !found.iter().any(|problem| problem.kind.blocks() == Some(Requirement::FullRedundancy))
     {
         let message = "the masters are still checking the nodes for missing chunks; wait before you stop a node";

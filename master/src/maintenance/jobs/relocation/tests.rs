@@ -51,7 +51,7 @@ impl Fixture {
     async fn write(&self, key: bytes::Bytes, record: &impl prost::Message) {
         let mut command = Command::new();
         command.put(key, encode(record));
-        self.world.store.commit(Epoch(1), command).await.unwrap();
+        self.world.tamper(command).await;
     }
 
     /// Leaves a copy of chunk 0 as garbage on the first free node, and returns that node.

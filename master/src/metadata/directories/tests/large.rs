@@ -27,7 +27,7 @@ async fn filled(period: Duration, count: usize, key_bytes: usize) -> KeyClient {
         command.put(keys::key(&Key::try_from(key.as_str()).unwrap()), encode(&entry));
         command.put(keys::blob(id), encode(&wire::Blob { id: id.to_wire(), key, ..blob.clone() }));
     }
-    ledger.commit(command).await.unwrap();
+    client.world.tamper(command).await;
     client
 }
 

@@ -1,0 +1,147 @@
+//! Collects the figures for one status request.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use cairn_proto::wire::{self, NodeState};
+use tokio::sync::{Mutex, watch};
+use tokio::time::{Instant, timeout_at};
+
+use super::domains::Domains;
+use super::on_demand::{OnDemand, Request, SHORT_COUNT_RECORDS, WAIT_TIMEOUT};
+use super::redundancy::{Availability, Redundancy};
+use super::space_usage::SpaceUsage;
+use crate::cluster::nodes::Nodes;
+use crate::state::State;
+use crate::state::failure::Failure;
+use crate::state::host::{HOST_LABEL, labelled_host};
+use crate::state::ledger::Ledger;
+use crate::state::totals::Totals;
+use crate::store::View;
+
+/// The figures of the status. Each is `None` while it is being counted.
+#[derive(Debug, Default)]
+pub(crate) struct Figures {
+    pub totals: Option<Totals>,
+    pub redundancy: Option<Redundancy>,
+    pub is_redundancy_current: bool,
+    pub domain_levels: Option<Vec<wire::DomainLevel>>,
+    pub space: Option<SpaceUsage>,
+    /// The age of the oldest figure that may be out of date.
+    age: Option<Duration>,
+    counted_records: u64,
+}
+
+impl Figures {
+    /// Returns the figures that are being counted, if there are any.
+    pub(crate) fn counting(&self) -> Option<wire::Counting> {
+        let counting = wire::Counting {
+            totals: self.totals.is_none(),
+            records: self.counted_records,
+            redundancy: self.redundancy.is_none(),
+            space: self.space.is_none(),
+            domains: self.domain_levels.is_none(),
+        };
+        (counting != wire::Counting::default()).then_some(counting)
+    }
+
+    /// Returns an age unless all figures are current. Older clients know no other mark.
+    pub(crate) fn age_s(&self) -> Option<u64> {
+        self.age.map(|age| age.as_secs().max(1)).or(self.counting().map(|_| 1))
+    }
+}
+
+/// The availability after the command at a log index.
+type Basis = (u64, Availability);
+
+/// A count of the redundancy holds only for the same available nodes, and until the last affected segment is gone.
+type RedundancyCount = OnDemand<(Domains, bool), Basis, Redundancy>;
+
+#[derive(Default)]
+struct Counts {
+    damaged: RedundancyCount,
+    /// Separate, because a cluster with too few domains has to read all its blobs for it.
+    crowded: RedundancyCount,
+    space: OnDemand<(), Basis, SpaceUsage>,
+}
+
+/// Reads the totals, and counts what they lack.
+pub(crate) struct FigureReader {
+    ledger: Ledger,
+    nodes: Arc<Nodes>,
+    /// The number of records that the build of the totals has read. It also notifies of the build's end.
+    build: watch::Receiver<u64>,
+    counts: Mutex<Counts>,
+}
+
+impl FigureReader {
+    pub(crate) fn new(ledger: Ledger, nodes: Arc<Nodes>, build: watch::Receiver<u64>) -> Self {
+        Self { ledger, nodes, build, counts: Mutex::default() }
+    }
+
+    /// Returns the figures that are known within [`WAIT_TIMEOUT`].
+    pub(crate) async fn read(&self) -> Result<Figures, Failure> {
+        let deadline = Instant::now() + WAIT_TIMEOUT;
+        self.await_short_build(deadline).await?;
+        let mut counts = self.counts.lock().await;
+        let index = self.ledger.latest_index();
+        let view: Arc<dyn View> = self.ledger.view()?.into();
+        let Some(totals) = State(view.as_ref()).totals()? else {
+            return Ok(Figures { counted_records: *self.build.borrow(), ..Figures::default() });
+        };
+        let request = Request { view, basis: Arc::new((index, self.availability(totals))), deadline };
+        let (Counts { damaged, crowded, space }, chunks) = (&mut *counts, &request.basis.1);
+        let premise = (chunks.domains.clone(), chunks.damaged_sets().is_empty() && chunks.absent.is_empty());
+        let is_crowded = !chunks.crowded_sets().is_empty();
+        let (damaged, crowded, space) = tokio::try_join!(
+            damaged.get(premise, &request, |state, basis| Redundancy::count(state, &basis.1, false)),
+            async {
+                if !is_crowded {
+                    *crowded = OnDemand::default();
+                    return Ok(None);
+                }
+                let premise = (chunks.domains.clone(), false);
+                crowded.get(premise, &request, |state, basis| Redundancy::count(state, &basis.1, true)).await
+            },
+            space.get((), &request, |state, basis| SpaceUsage::count(state, &basis.1.totals)),
+        )?;
+        let ((redundancy, age), (crowded, crowded_age), (space, space_age)) =
+            (damaged.unzip(), crowded.unzip(), space.unzip());
+        let endangered = if is_crowded { &crowded } else { &redundancy };
+        Ok(Figures {
+            totals: Some(chunks.totals.clone()),
+            domain_levels: endangered.as_ref().map(|found| chunks.domains.report(&found.endangered)),
+            redundancy,
+            is_redundancy_current: age == Some(None),
+            space,
+            age: age.max(crowded_age).max(space_age).flatten(),
+            counted_records: 0,
+        })
+    }
+
+    async fn await_short_build(&self, deadline: Instant) -> Result<(), Failure> {
+        let mut build = self.build.clone();
+        while *build.borrow_and_update() <= SHORT_COUNT_RECORDS && !State(self.ledger.view()?.as_ref()).has_totals()? {
+            let Ok(Ok(())) = timeout_at(deadline, build.changed()).await else { break };
+        }
+        Ok(())
+    }
+
+    fn availability(&self, totals: Totals) -> Availability {
+        let members = self.nodes.members_with_state();
+        let counted = members.iter().filter(|(_, state)| !matches!(state, NodeState::Dead | NodeState::Removed));
+        // An election restarts the timeouts, which makes a dead node only suspect.
+        let counted = counted.filter(|(member, _)| !member.was_last_seen_dead());
+        let mut domains = Domains::of(counted.map(|(member, _)| (member.place(), member.locality())));
+        // Otherwise one host that is labelled as several racks would count as several hosts.
+        if members.iter().all(|(member, _)| labelled_host(&member.node).is_none()) {
+            domains.drop_redundant_level(HOST_LABEL);
+        }
+        let (listed, mut absent) = (self.nodes.absent_chunks().damaged_chunks(..), BTreeMap::<_, Vec<_>>::new());
+        for (place, chunk) in listed {
+            absent.entry(chunk.segment).or_default().push(place);
+        }
+        Availability { totals, domains, absent }
+    }
+}
