@@ -2,11 +2,12 @@
 //! immediately and the error names the nodes.
 
 use std::fs::File;
+use std::os::unix::fs::FileExt;
 use std::time::{Duration, Instant};
 
 use cairn_tests::sample::sample_cases;
 use cairn_tests::scale::Scale;
-use cairn_tests::{ClusterOptions, DevCluster, fuse, tools, workload};
+use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, DevCluster, fuse, tools, wait, workload};
 
 /// Time allowed for `cairn status` to report a killed node as dead: 5 s plus a few heartbeats.
 const KNOWN_DEAD_DEADLINE: Duration = Duration::from_secs(15);
@@ -104,4 +105,39 @@ fn create_fails_immediately_with_two_of_six_nodes_dead() {
 
     cluster.restart_daemons(&dead);
     tools::copy(&file.path, &cluster.mount_path().join("new")).expect_success();
+}
+
+/// Copies of a file with many segments stand in for many files.
+#[test]
+#[ignore = "full size"]
+fn status_of_a_large_cluster_shows_no_redundancy_from_before_a_failure() {
+    const COPIES: u64 = 600;
+    if !fuse::is_usable() {
+        return;
+    }
+    let cluster = DevCluster::start(ClusterOptions::one_master());
+    cluster.run(&["settings", "set", "--cell-size", "4KiB"]).expect_success();
+    let mount = cluster.mount("writer");
+    let file = File::create(mount.path().join("file")).unwrap();
+    for segment in 0..500 {
+        file.write_all_at(&[1; 16_384], segment << 22).unwrap();
+        file.sync_all().unwrap();
+    }
+    drop(file);
+    for copy in 0..COPIES {
+        std::fs::copy(mount.path().join("file"), mount.path().join(copy.to_string())).unwrap();
+    }
+    wait::until_true("all files are counted", COMMAND_DEADLINE, || {
+        cluster.status().redundancy.get("2") == Some(&(COPIES + 1))
+    });
+
+    let names = ["node-1", "node-2", "node-3"];
+    for name in names {
+        cluster.kill(name);
+    }
+    let lost = wait::until("the status shows the dead nodes and a count", COMMAND_DEADLINE, || {
+        let status = cluster.status();
+        status.redundancy.get("lost").copied().filter(|_| names.iter().all(|name| status.node(name).state == "dead"))
+    });
+    assert_eq!(lost, COPIES + 1);
 }

@@ -10,7 +10,7 @@ use crate::state::encode;
 use crate::state::garbage::{garbage_record, place_record};
 use crate::state::keys;
 use crate::state::records::RepairRecord;
-use crate::store::{Command, Epoch, Store};
+use crate::store::Command;
 
 const DEAD: Duration = Duration::from_secs(6);
 
