@@ -33,9 +33,6 @@ pub(super) async fn create(
     if configuration.bucket.is_some() || configuration.location.is_some() {
         return Err(s3_error!(NotImplemented, "directory buckets are not supported"));
     }
-    if configuration.location_constraint.is_some_and(|location| !["", region].contains(&location.as_str())) {
-        return Err(s3_error!(InvalidLocationConstraint, "this gateway has only the region {region}"));
-    }
     // Some clients create the bucket before every upload, even with rights on only a part of it.
     caller.require_to_see(marker.as_str())?;
     let mut is_new = store.client.entry(&marker).await?.is_none();

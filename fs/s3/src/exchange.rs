@@ -1,24 +1,22 @@
-//! One request on its way through `s3s`, which calls back for the secret, the admission and the operation.
+//! One request: its authentication, and its way through `s3s`, which calls back for the admission and the operation.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 
 use async_trait::async_trait;
-use http::header::CONTENT_LENGTH;
-use http::{HeaderMap, Method};
+use cairn_proto::security::{Peer, Requester};
+use chrono::Utc;
+use http::request::Parts;
+use http::{Extensions, HeaderMap, HeaderValue, Method, Response};
 use s3s::access::{S3Access, S3AccessContext};
-use s3s::auth::{S3Auth, SecretKey};
-use s3s::{S3, S3Request, S3Response, S3Result, dto, s3_error};
-use tokio::sync::OwnedSemaphorePermit;
+use s3s::auth::SimpleAuth;
+use s3s::service::S3ServiceBuilder;
+use s3s::{Body, S3, S3Error, S3Request, S3Response, S3Result, dto, s3_error};
 
-use super::request::{Parameters, check_features, check_signed_headers, known_operation, with_signed_metadata};
-use super::store::{Caller, Store};
-use super::{buckets, objects, uploads};
-
-/// Maximum size of an XML body. It fits 10,000 parts with checksums, and 1,000 keys of the maximum length.
-pub(super) const DOCUMENT_LIMIT_BYTES: usize = 4 << 20;
-/// Smaller XML bodies are not charged to the budget, so that slow clients with large ones cannot block them.
-pub(super) const SMALL_DOCUMENT_BYTES: usize = 64 << 10;
+use super::request::{Encoding, Head, Signature, check_features, has_document, known_operation, read_document};
+use super::response::unquote_etag;
+use super::store::{Caller, Frames, Store, UnreadBody};
+use super::{buckets, cors, forms, objects, uploads};
 
 /// The state of one request. Cloning is cheap.
 #[derive(Clone)]
@@ -27,98 +25,132 @@ pub(super) struct Exchange(Arc<State>);
 struct State {
     store: Store,
     remote: SocketAddr,
-    parameters: Parameters,
-    /// The access key that the request names. Its signature has been verified only once `operation` is set.
+    agent: Option<HeaderValue>,
+    cors_headers: OnceLock<HeaderMap>,
     caller: OnceLock<Caller>,
+    /// Set before `s3s` gets the request.
+    head: OnceLock<Head>,
     operation: OnceLock<&'static str>,
-    /// Set when the operation's own code starts.
-    started: OnceLock<()>,
-    document_memory: OnceLock<OwnedSemaphorePermit>,
+    cause: OnceLock<String>,
 }
 
 impl Exchange {
-    pub(super) fn new(store: Store, remote: SocketAddr, parameters: Parameters) -> Self {
-        Self(Arc::new(State {
-            store,
-            remote,
-            parameters,
-            caller: OnceLock::new(),
-            operation: OnceLock::new(),
-            started: OnceLock::new(),
-            document_memory: OnceLock::new(),
-        }))
+    pub(super) fn new(store: Store, remote: SocketAddr, agent: Option<HeaderValue>) -> Self {
+        let (cors_headers, caller, head, operation, cause) = Default::default();
+        Self(Arc::new(State { store, remote, agent, cors_headers, caller, head, operation, cause }))
     }
 
-    pub(super) fn parameters(&self) -> &Parameters {
-        &self.0.parameters
+    pub(super) fn remote(&self) -> SocketAddr {
+        self.0.remote
     }
 
-    /// Returns the operation, if it is supported and the request's signature was valid.
+    /// Returns the operation, if it is supported and the request has no wrong signature.
     pub(super) fn operation(&self) -> Option<&'static str> {
         self.0.operation.get().copied()
     }
 
-    /// Returns the caller, under the conditions of [`Self::operation`].
+    /// Returns the caller, once its signature is verified.
     pub(super) fn caller(&self) -> Option<&Caller> {
-        self.operation().and(self.0.caller.get())
+        self.0.caller.get()
     }
 
-    pub(super) fn has_started(&self) -> bool {
-        self.0.started.get().is_some()
+    /// Returns the sender for the audit trail.
+    pub(super) fn requester(&self) -> Requester {
+        let peer = self.caller().map_or(Peer::Stranger, |caller| Peer::Key(caller.id));
+        Requester::over_http(peer, self.0.remote, self.0.agent.clone())
     }
 
-    /// Reserves memory for an XML body before `s3s` reads it.
-    async fn reserve_document(&self, headers: &HeaderMap) -> S3Result {
-        let length = headers.get(CONTENT_LENGTH).and_then(|value| value.to_str().ok()?.parse::<usize>().ok());
-        if length.is_none() && headers.contains_key("transfer-encoding")
-            || headers.contains_key("x-amz-decoded-content-length")
-        {
-            return Err(s3_error!(MissingContentLength, "an XML body needs Content-Length, and must not be chunked"));
+    pub(super) fn cors_headers(&self) -> HeaderMap {
+        self.0.cors_headers.get().cloned().unwrap_or_default()
+    }
+
+    /// Returns the cause of the request's failure, if the response omits it.
+    pub(super) fn cause(&self) -> Option<&str> {
+        self.0.cause.get().map(String::as_str)
+    }
+
+    pub(super) fn record_cause(&self, error: &S3Error) {
+        if let Some(cause) = error.source() {
+            self.0.cause.get_or_init(|| cause.to_string());
         }
-        match length.unwrap_or(0) {
-            0..=SMALL_DOCUMENT_BYTES => {}
-            length @ ..=DOCUMENT_LIMIT_BYTES => {
-                let memory = self.0.store.request_documents.take(length).await?;
-                self.0.document_memory.get_or_init(|| memory);
-            }
-            _ => return Err(s3_error!(MaxMessageLengthExceeded, "an XML body may have at most 4 MiB")),
-        }
-        Ok(())
     }
 
-    /// Returns the caller and the request for an operation.
-    fn start<T>(&self, mut request: S3Request<T>) -> S3Result<(&Caller, S3Request<T>)> {
-        self.0.started.get_or_init(|| ());
-        request.headers = with_signed_metadata(request.headers, self.parameters())?;
+    pub(super) async fn run(&self, head: Parts, body: Frames) -> S3Result<Response<Body>> {
+        let State { store, remote, .. } = &*self.0;
+        let mut head = Head::new(head, &store.options.domains)?;
+        if head.method == Method::OPTIONS {
+            self.0.operation.get_or_init(|| "Preflight");
+            return cors::preflight(store, &head).await;
+        }
+        if let Some(headers) = cors::response_headers(store, &head).await? {
+            self.0.cors_headers.get_or_init(|| headers);
+        }
+        if let Some(bucket) = forms::bucket_of(&head) {
+            let (caller, form) = Box::pin(forms::authenticate(store, &head, body, *remote)).await?;
+            let caller = self.0.caller.get_or_init(|| caller);
+            self.0.operation.get_or_init(|| forms::OPERATION);
+            return self.requester().attribute(Box::pin(forms::post(store, caller, &head, bucket, form))).await;
+        }
+        let body = self.authenticate(&head).await?.decode(body, &mut head.headers)?;
+        head.keep_effective_headers()?;
+        self.route(self.0.head.get_or_init(|| head), body).await
+    }
+
+    /// Verifies the signature, if the request has one, and returns the encoding of the body.
+    async fn authenticate(&self, head: &Head) -> S3Result<Encoding> {
+        let Some(signature) = Signature::of(head, Utc::now())? else { return Ok(Encoding::default()) };
+        let (caller, secret) = Caller::find(&self.0.store.client, signature.credential.id, self.0.remote).await?;
+        let encoding = signature.verify(&secret)?;
+        self.0.caller.get_or_init(|| caller);
+        Ok(encoding)
+    }
+
+    async fn route(&self, head: &Head, body: Frames) -> S3Result<Response<Body>> {
+        let mut extensions = Extensions::new();
+        extensions.insert(self.requester());
+        // The admission refuses the documents of all other senders, so they get no memory.
+        let document = if has_document(head) && self.caller().is_some_and(|caller| caller.require_valid().is_ok()) {
+            let (document, memory) = read_document(&self.0.store, head, body).await?;
+            extensions.insert(Arc::new(memory));
+            document.into()
+        } else {
+            extensions.insert(UnreadBody::new(body));
+            Body::empty()
+        };
+        let mut request = head.for_routing(document)?;
+        *request.extensions_mut() = extensions;
+        // The callbacks of `s3s` do not identify their request, so each request gets a service of its own.
+        let mut service = S3ServiceBuilder::new(self.clone());
+        // `s3s` sees no signature, but would skip the admission without a source of secrets.
+        service.set_auth(SimpleAuth::new());
+        service.set_access(self.clone());
+        let response = self.requester().attribute(service.build().call(request)).await;
+        let response = response.map_err(|error| s3_error!(InternalError, "cannot write the response: {error:?}"))?;
+        Ok(if self.operation() == Some("GetObjectAttributes") { unquote_etag(response) } else { response })
+    }
+
+    fn head(&self) -> &Head {
+        self.0.head.get().expect("the head is set before the request is routed")
+    }
+
+    /// Returns the caller and the request for an operation, with all its headers and parameters.
+    fn start<T>(&self, request: S3Request<T>) -> S3Result<(&Caller, S3Request<T>)> {
+        let request = S3Request { headers: self.head().headers.clone(), uri: self.head().uri.clone(), ..request };
         Ok((self.caller().ok_or_else(|| s3_error!(AccessDenied, "the request was not admitted"))?, request))
-    }
-}
-
-#[async_trait]
-impl S3Auth for Exchange {
-    async fn get_secret_key(&self, access_key: &str) -> S3Result<SecretKey> {
-        let (caller, secret) = Caller::find(&self.0.store.client, access_key, self.0.remote).await?;
-        self.0.caller.set(caller).map_err(|_| s3_error!(InvalidArgument, "the request names two access keys"))?;
-        Ok(secret)
     }
 }
 
 #[async_trait]
 impl S3Access for Exchange {
     async fn check(&self, context: &mut S3AccessContext<'_>) -> S3Result {
-        let caller = context.credentials().and(self.0.caller.get());
-        let caller = caller.ok_or_else(|| s3_error!(AccessDenied, "anonymous access is off; sign the request"))?;
-        let (operation, headers) = (context.s3_op().name(), context.headers());
-        check_signed_headers(headers, self.parameters())?;
+        let (operation, head) = (context.s3_op().name(), self.head());
+        let caller =
+            self.caller().ok_or_else(|| s3_error!(AccessDenied, "anonymous access is off; sign the request"))?;
         if let Some(known) = known_operation(operation) {
             self.0.operation.get_or_init(|| known);
         }
         caller.require_valid()?;
-        check_features(operation, headers, self.parameters())?;
-        if context.method() == Method::POST || operation == "CreateBucket" {
-            self.reserve_document(headers).await?;
-        }
-        Ok(())
+        check_features(operation, &head.headers, &head.parameters)
     }
 }
 
@@ -129,7 +161,7 @@ macro_rules! operations {
         impl S3 for Exchange {$(
             async fn $method(&self, request: S3Request<dto::$input>) -> S3Result<S3Response<dto::$output>> {
                 let (caller, request) = self.start(request)?;
-                $function(&self.0.store, caller, request).await
+                $function(&self.0.store, caller, request).await.inspect_err(|error| self.record_cause(error))
             }
         )+}
     };
@@ -142,11 +174,17 @@ operations! {
     list_buckets(ListBucketsInput) -> ListBucketsOutput = buckets::list;
     get_bucket_location(GetBucketLocationInput) -> GetBucketLocationOutput = buckets::location;
     get_bucket_versioning(GetBucketVersioningInput) -> GetBucketVersioningOutput = buckets::versioning;
+    get_bucket_cors(GetBucketCorsInput) -> GetBucketCorsOutput = cors::get;
+    put_bucket_cors(PutBucketCorsInput) -> PutBucketCorsOutput = cors::put;
+    delete_bucket_cors(DeleteBucketCorsInput) -> DeleteBucketCorsOutput = cors::delete;
 
     put_object(PutObjectInput) -> PutObjectOutput = objects::write::put;
     get_object(GetObjectInput) -> GetObjectOutput = objects::read::get;
     head_object(HeadObjectInput) -> HeadObjectOutput = objects::read::head;
-    get_object_tagging(GetObjectTaggingInput) -> GetObjectTaggingOutput = objects::read::tagging;
+    get_object_tagging(GetObjectTaggingInput) -> GetObjectTaggingOutput = objects::tagging::get;
+    put_object_tagging(PutObjectTaggingInput) -> PutObjectTaggingOutput = objects::tagging::put;
+    delete_object_tagging(DeleteObjectTaggingInput) -> DeleteObjectTaggingOutput = objects::tagging::delete;
+    get_object_attributes(GetObjectAttributesInput) -> GetObjectAttributesOutput = objects::attributes::get;
     copy_object(CopyObjectInput) -> CopyObjectOutput = objects::copy::copy;
     delete_object(DeleteObjectInput) -> DeleteObjectOutput = objects::delete::delete_one;
     delete_objects(DeleteObjectsInput) -> DeleteObjectsOutput = objects::delete::delete_many;

@@ -5,11 +5,11 @@
 //! | module | job |
 //! |---|---|
 //! | `daemon` | the configuration, TLS, connections, metrics, startup and shutdown |
-//! | `gateway` | takes an HTTP request through `s3s`, and logs it |
-//! | `exchange` | one request: the callbacks of `s3s` for secrets, admission and operations |
-//! | `buckets`, `uploads`, `objects` | the operations |
+//! | `gateway` | responds to an HTTP request in time, and logs it |
+//! | `exchange` | one request: its authentication, its admission, and its way through `s3s` to an operation |
+//! | `cors`, `forms`, `buckets`, `uploads`, `objects` | the operations |
 //! | `digest_repair` | `cairn fsck --repair-digest` |
-//! | `request`, `response` | checks and corrections that `s3s` lacks |
+//! | `request`, `response` | signatures, bodies, unsupported features, and corrections to the output of `s3s` |
 //! | `store` | the client, the caller's rights, and the transfer and listing of objects |
 //! | `model` | names, checksums, stored properties and conditions, without I/O |
 //! | `error` | S3 errors |
@@ -17,10 +17,14 @@
 #![allow(missing_docs, reason = "the crate is not part of the public API")]
 
 mod buckets;
+mod cors;
 mod daemon;
 mod digest_repair;
 mod error;
 mod exchange;
+mod forms;
+#[cfg(any(test, fuzzing))]
+mod fuzz_target;
 mod gateway;
 mod model;
 mod objects;
@@ -33,4 +37,6 @@ pub use daemon::config::{GatewayConfig, InvalidConfig};
 pub use daemon::error::GatewayError;
 pub use daemon::run;
 pub use digest_repair::repair_digest;
+#[cfg(any(test, fuzzing))]
+pub use fuzz_target::fuzz_request;
 pub use gateway::Gateway;

@@ -1,7 +1,9 @@
 //! The operations on objects.
 
+pub(super) mod attributes;
 pub(super) mod copy;
 pub(super) mod delete;
 pub(super) mod list;
 pub(super) mod read;
+pub(super) mod tagging;
 pub(super) mod write;

@@ -1,16 +1,18 @@
-//! Checks of a request that `s3s` does not make.
+//! Authenticates and reads a request. `s3s` only routes it, and converts its parameters and its document.
 
 mod aws_chunks;
 mod body;
+mod document;
 mod features;
-mod host;
+mod head;
 mod query;
 mod signature;
+mod signing_key;
 
-pub(super) use body::{BodyState, guard_body};
+pub(super) use body::{Encoding, receive};
+pub(super) use document::{has_document, read_document};
 pub(super) use features::{check_features, known_operation};
-pub(super) use host::Domains;
-pub(super) use query::Parameters;
-pub(super) use signature::{
-    add_signing_time, check_signed_headers, has_invalid_region, remove_ignored_headers, with_signed_metadata,
-};
+pub(super) use head::{Head, object_url};
+pub(super) use query::{Parameters, encode_component};
+pub(super) use signature::Signature;
+pub(super) use signing_key::{ALGORITHM, Credential, SigningKey};

@@ -1,17 +1,21 @@
 //! Finishes the responses of `s3s`.
 
+use std::convert::Infallible;
+use std::future::ready;
+use std::time::Duration;
+
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use futures_util::{StreamExt, stream};
 use http::header::{CONTENT_RANGE, CONTENT_TYPE};
 use http::{HeaderValue, Response, StatusCode};
-use s3s::{Body, S3Error, s3_error};
+use http_body::Frame;
+use http_body_util::StreamBody;
+use s3s::{Body, S3Error};
 
-/// Messages for the errors that `s3s` returns without one.
-const MISSING_MESSAGES: [(&str, &str); 4] = [
-    ("InvalidBucketName", "a bucket name has 3 to 63 lower-case letters, digits, dots and hyphens"),
-    ("InvalidURI", "the URL is not valid percent-encoded UTF-8"),
-    ("KeyTooLongError", "the bucket and the key together may have at most 1023 bytes"),
-    ("SignatureDoesNotMatch", "the signature is wrong; check the secret, and that no proxy changes signed headers"),
-];
+pub(super) const XML_DECLARATION: &str = r#"<?xml version="1.0" encoding="UTF-8"?>"#;
+/// Interval between the spaces of a late response.
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) fn error_response(error: S3Error) -> Response<Body> {
     let status = error.status_code().unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
@@ -22,10 +26,28 @@ pub(super) fn error_response(error: S3Error) -> Response<Body> {
     })
 }
 
-/// Returns the error after which clients sign their request again for `region`.
-pub(super) fn wrong_region(region: &str) -> Response<Body> {
-    let response = error_response(s3_error!(AuthorizationHeaderMalformed, "sign the request for the region {region}"));
-    response.map(|body| with_element(body.bytes().unwrap_or_default(), "Region", region).into())
+/// Returns a response with status 200 that sends spaces until `work` has its document, which may be an error.
+pub(super) fn late_response(work: BoxFuture<'static, Response<Body>>) -> Response<Body> {
+    let rest = stream::unfold(Some(work), |work| async move {
+        let mut work = work?;
+        let Ok(response) = tokio::time::timeout(KEEP_ALIVE_INTERVAL, &mut work).await else {
+            return Some((Bytes::from_static(b" "), Some(work)));
+        };
+        let document = document_of(&response).unwrap_or_default();
+        Some((document.slice_ref(document.strip_prefix(XML_DECLARATION.as_bytes()).unwrap_or(&document)), None))
+    });
+    let pieces = stream::once(ready(Bytes::from(XML_DECLARATION))).chain(rest);
+    let frames = pieces.map(|piece| Ok::<_, Infallible>(Frame::data(piece)));
+    let mut response = Response::new(Body::http_body_unsync(StreamBody::new(frames)));
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/xml"));
+    response
+}
+
+/// Removes the quotes of the ETag in a document. `GetObjectAttributes` has none, but `s3s` always writes them.
+pub(super) fn unquote_etag(response: Response<Body>) -> Response<Body> {
+    let Some(document) = document_of(&response) else { return response };
+    let document = String::from_utf8_lossy(&document).replace("<ETag>\"", "<ETag>").replace("\"</ETag>", "</ETag>");
+    response.map(|_| document.into())
 }
 
 /// Appends an element to an error. Other documents stay as they are. `text` must need no escaping.
@@ -58,10 +80,6 @@ pub(super) fn finish(mut response: Response<Body>, id: &str) -> Response<Body> {
     }
     if let Some(mut document) = document_of(&response) {
         if !response.status().is_success() {
-            let bare_code = element(&document, "Code").filter(|_| element(&document, "Message").is_none());
-            if let Some((_, message)) = MISSING_MESSAGES.iter().find(|(code, _)| Some(*code) == bare_code) {
-                document = with_element(document, "Message", message);
-            }
             document = with_element(document, "RequestId", id);
         }
         *response.body_mut() = escape_controls(document).into();
@@ -90,7 +108,7 @@ fn escape_controls(document: Bytes) -> Bytes {
 mod tests {
     use s3s::s3_error;
 
-    use super::{document_of, element, error_response, finish};
+    use super::{KEEP_ALIVE_INTERVAL, XML_DECLARATION, document_of, element, error_response, finish, late_response};
 
     #[test]
     fn errors_have_the_request_id_and_no_control_characters() {
@@ -99,7 +117,15 @@ mod tests {
         assert_eq!(response.headers()["x-amz-request-id"], "17");
         let texts = ["Code", "Message", "RequestId"].map(|name| element(&document, name).unwrap());
         assert_eq!(texts, ["NoSuchKey", "a&#x1;&lt;", "17"]);
-        let document = document_of(&finish(error_response(s3_error!(SignatureDoesNotMatch)), "17")).unwrap();
-        assert!(element(&document, "Message").unwrap().contains("check the secret"));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_late_error_is_one_document() {
+        let work = async {
+            tokio::time::sleep(KEEP_ALIVE_INTERVAL * 5 / 2).await;
+            error_response(s3_error!(PreconditionFailed))
+        };
+        let document = late_response(Box::pin(work)).body_mut().store_all_limited(1000).await.unwrap();
+        assert_eq!(document, format!("{XML_DECLARATION}  <Error><Code>PreconditionFailed</Code></Error>"));
     }
 }

@@ -10,8 +10,8 @@ mod write_plan;
 
 pub(super) use caller::Caller;
 pub(super) use listing::{Page, Query};
-pub(super) use memory::with_permit;
+pub(super) use memory::{Budget, with_permit};
 pub(crate) use shared::GatewayOptions;
-pub(super) use shared::Store;
-pub(super) use upload::{RequestBody, SIZE_LIMIT_BYTES};
+pub(super) use shared::{REQUEST_DOCUMENTS_LIMIT_BYTES, SMALL_DOCUMENT_BYTES, Store};
+pub(super) use upload::{Frames, RequestBody, SIZE_LIMIT_BYTES, UnreadBody};
 pub(super) use write_plan::{Contents, WritePlan};

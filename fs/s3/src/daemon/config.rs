@@ -63,8 +63,12 @@ pub struct GatewayConfig {
     #[serde(default = "default_region")]
     pub region: String,
     /// DNS names of the gateway, without a port. A request to the host BUCKET.DOMAIN addresses that bucket.
-    #[serde(default = "default_domains", deserialize_with = "domains")]
+    #[serde(default = "default_domains", deserialize_with = "names")]
     pub domains: Vec<String>,
+    /// Origins whose pages may use the buckets that have no CORS rules of their own, such as `https://*.example.com`,
+    /// or `*` for all. Their requests still need a signature or public access.
+    #[serde(default, deserialize_with = "origins")]
+    pub cors_origins: Vec<String>,
     /// Maximum number of client connections. Further clients get the error 503 and are disconnected.
     #[serde(default = "default_max_connections")]
     pub max_connections: usize,
@@ -190,6 +194,8 @@ impl GatewayConfig {
         GatewayOptions {
             region: self.region.clone(),
             domains: self.domains.clone(),
+            cors_origins: self.cors_origins.clone(),
+            is_https: self.tls_certificate.is_some(),
             upload_expiry: self.upload_expiry,
             client_timeout: self.client_timeout,
         }
@@ -218,7 +224,7 @@ fn is_dns_name(text: &str) -> bool {
 }
 
 /// Reads a list of names, or one string with commas as in an environment variable. Returns the names in lower case.
-fn domains<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<String>, D::Error> {
+fn names<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<String>, D::Error> {
     #[derive(Deserialize)]
     #[serde(untagged, expecting = "expected a list of strings, or one string with commas")]
     enum Names {
@@ -230,6 +236,19 @@ fn domains<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<String>, D:
         Names::Several(names) => names.join(","),
     };
     Ok(text.split([',', ' ']).filter(|name| !name.is_empty()).map(str::to_ascii_lowercase).collect())
+}
+
+/// Like [`names`], for origins. Refuses those that no browser sends.
+fn origins<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<String>, D::Error> {
+    let origins = names(deserializer)?;
+    let has_host =
+        |origin: &str| origin.split_once("://").is_some_and(|(_, host)| !host.is_empty() && !host.contains('/'));
+    match origins.iter().find(|origin| *origin != "*" && (!has_host(origin) || origin.matches('*').count() > 1)) {
+        Some(origin) => Err(serde::de::Error::custom(format!(
+            "{origin:?} is not an origin; write it with a scheme, no path and at most one *, such as \"https://example.com\""
+        ))),
+        None => Ok(origins),
+    }
 }
 
 /// Formats a default value for `cairn config reference`.
@@ -326,6 +345,14 @@ mod tests {
     fn domains_are_a_list_or_one_string() {
         for line in ["domains = ['S3.a.test', 'localhost']", "domains = 's3.a.test, localhost'"] {
             assert_eq!(with(line).domains, ["s3.a.test", "localhost"]);
+        }
+    }
+
+    #[test]
+    fn origins_need_a_scheme_and_no_path() {
+        assert_eq!(with("cors_origins = '*, https://*.a.test:1'").cors_origins, ["*", "https://*.a.test:1"]);
+        for origin in ["a.test", "https://a.test/", "*://*"] {
+            assert!(toml::from_str::<GatewayConfig>(&format!("masters = ['a:1']\ncors_origins = '{origin}'")).is_err());
         }
     }
 

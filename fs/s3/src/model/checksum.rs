@@ -147,6 +147,10 @@ impl Checksum {
         text == STANDARD.encode_to_string(&self.value) || text == self.to_string()
     }
 
+    pub(crate) fn without_part_count(self) -> Self {
+        Self { parts: 0, ..self }
+    }
+
     pub(crate) fn write_to(&self, fields: ChecksumFields<'_>) {
         for (algorithm, field) in Algorithm::ALL.into_iter().zip(fields) {
             *field = (algorithm == self.algorithm).then(|| self.to_string());

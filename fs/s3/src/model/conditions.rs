@@ -2,11 +2,12 @@
 
 use cairn_client::ETag;
 use cairn_proto::records::StampedEntry;
+use chrono::DateTime;
 use http::{HeaderMap, HeaderValue};
 use s3s::dto::{Timestamp, TimestampFormat};
 use s3s::{S3Result, s3_error};
 
-use super::object::{etag_of, last_modified};
+use super::object::{etag_of, last_modified, timestamp};
 use crate::error::{no_such_key, precondition_failed};
 
 /// The result of the conditions of a read.
@@ -93,8 +94,11 @@ fn lists_after(mark: &str, tags: &HeaderValue, etag: ETag) -> bool {
     tags == "*" || listed.any(|tag| tag.trim_matches('"') == etag)
 }
 
-fn parse_date(value: &HeaderValue) -> Option<Timestamp> {
-    Timestamp::parse(TimestampFormat::HttpDate, value.to_str().ok()?).ok()
+/// Parses an HTTP date, which may also have a numeric time zone.
+pub(crate) fn parse_date(value: &HeaderValue) -> Option<Timestamp> {
+    let text = value.to_str().ok()?;
+    let with_zone = || Some(timestamp(DateTime::parse_from_rfc2822(text).ok()?.timestamp().try_into().unwrap_or(0)));
+    Timestamp::parse(TimestampFormat::HttpDate, text).ok().or_else(with_zone)
 }
 
 #[cfg(test)]

@@ -6,12 +6,12 @@ use cairn_client::{ETag, Key, UserAttributes};
 use cairn_proto::records::{Attributes, DEFAULT_OWNER, DELIMITER, StampedEntry};
 use s3s::dto;
 
-use super::properties::Properties;
+use super::properties::{Properties, tags_of};
 
 /// The last second of the year 9999, the latest time that S3 can express.
 const LATEST_TIME_SECONDS: u64 = 253_402_300_799;
 /// Buckets and objects belong to the cluster, so all have this owner.
-const OWNER: &str = "cairn";
+pub(crate) const OWNER: &str = "cairn";
 
 /// Returns the ETag of a file. One that was not written through S3 has no MD5, and the part count tells clients so.
 pub(crate) fn etag_of(file: &StampedEntry) -> ETag {
@@ -23,9 +23,13 @@ pub(crate) fn to_s3_etag(etag: ETag) -> dto::ETag {
 }
 
 /// Returns the properties of a file. A mount keeps the extended attributes when it changes the contents, but not the
-/// ETag. Without an ETag they therefore describe earlier contents, and are ignored.
+/// ETag. Without an ETag they therefore describe earlier contents, and only the tags apply.
 pub(crate) fn properties_of(file: &StampedEntry, attributes: &UserAttributes) -> Properties {
-    if file.etag.is_some() { Properties::decode(attributes) } else { Properties::default() }
+    if file.etag.is_some() {
+        Properties::decode(attributes)
+    } else {
+        Properties { tags: tags_of(attributes), ..Properties::default() }
+    }
 }
 
 /// Returns a file's modification time in whole seconds, as HTTP dates have it.

@@ -6,7 +6,8 @@ use s3s::{S3Result, s3_error};
 
 /// Maximum and default number of entries in a page, as in S3.
 const PAGE_LIMIT: u16 = 1000;
-const ENCODED_BYTES: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~').remove(b'/');
+pub(crate) const ENCODED_BYTES: &AsciiSet =
+    &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~').remove(b'/');
 /// The ASCII bytes that a decoder would change or XML cannot hold.
 const AMBIGUOUS_BYTES: &AsciiSet = &CONTROLS.remove(b'\t').remove(b'\n').remove(b'\r').add(b'%').add(b'+');
 

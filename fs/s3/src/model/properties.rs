@@ -2,23 +2,31 @@
 
 use bytes::Bytes;
 use cairn_client::{UserAttributeChange, UserAttributeName, UserAttributes};
+use cairn_proto::records::USER_ATTRIBUTES_LIMIT_BYTES;
+use http::HeaderMap;
 use s3s::{S3Result, s3_error};
 
 use super::checksum::Checksum;
 use super::names::UploadId;
 use super::part_sizes::PartSizes;
 use super::stored_headers::StoredHeaders;
+use super::tags::Tags;
 
 const PREFIX: &str = "user.s3.";
 pub(crate) const HEADERS: &str = "headers";
 pub(crate) const CHECKSUM: &str = "checksum";
+pub(crate) const TAGS: &str = "tags";
 const UPLOAD: &str = "upload";
 const PART_SIZES: &str = "parts";
+/// The longest stored checksum, and the most that the completion of an upload adds to the properties.
+pub(crate) const CHECKSUM_BYTES: usize = 80;
+pub(crate) const COMPLETION_BYTES: usize = 420;
 
 /// Everything that is stored about an object, except its size, time and ETag.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Properties {
     pub headers: StoredHeaders,
+    pub tags: Tags,
     pub checksum: Option<Checksum>,
     /// The upload that created the object, so that a repeated completion succeeds.
     pub upload: Option<UploadId>,
@@ -26,10 +34,22 @@ pub(crate) struct Properties {
 }
 
 impl Properties {
+    /// Reads the headers and tags of a new object. Fails unless they leave `reserved_bytes` for the other properties.
+    pub(crate) fn of_request(request: &HeaderMap, reserved_bytes: usize) -> S3Result<Self> {
+        let (headers, tags) = (StoredHeaders::of_request(request)?, Tags::of_request(request)?);
+        let (properties, limit) =
+            (Self { headers, tags, ..Self::default() }, USER_ATTRIBUTES_LIMIT_BYTES - reserved_bytes);
+        if properties.encode_into(&UserAttributes::default()).is_ok_and(|stored| stored.size_bytes() <= limit) {
+            return Ok(properties);
+        }
+        Err(s3_error!(MetadataTooLarge, "the headers and tags to store exceed {limit} bytes"))
+    }
+
     /// Reads the properties. Treats invalid ones as absent, because users of a mount can edit them.
     pub(crate) fn decode(attributes: &UserAttributes) -> Self {
         Self {
             headers: StoredHeaders::decode(read(attributes, HEADERS)),
+            tags: tags_of(attributes),
             checksum: Checksum::decode(read_text(attributes, CHECKSUM)),
             upload: UploadId::parse(read_text(attributes, UPLOAD)),
             part_sizes: PartSizes::decode(read_text(attributes, PART_SIZES)),
@@ -40,12 +60,17 @@ impl Properties {
     pub(crate) fn encode_into(&self, others: &UserAttributes) -> S3Result<UserAttributes> {
         let values = [
             (HEADERS, self.headers.encode()),
+            (TAGS, self.tags.encode()),
             (CHECKSUM, self.checksum.as_ref().map(Checksum::encode).unwrap_or_default().into()),
             (UPLOAD, self.upload.map(|id| id.to_string()).unwrap_or_default().into()),
             (PART_SIZES, self.part_sizes.to_string().into()),
         ];
         write(others.clone(), values)
     }
+}
+
+pub(crate) fn tags_of(attributes: &UserAttributes) -> Tags {
+    Tags::decode(read(attributes, TAGS))
 }
 
 /// Returns the value of the attribute `user.s3.<name>`, which is empty if it is absent.
@@ -75,6 +100,6 @@ pub(crate) fn write(
     Ok(attributes)
 }
 
-fn attribute_name(name: &str) -> UserAttributeName {
+pub(crate) fn attribute_name(name: &str) -> UserAttributeName {
     [PREFIX, name].concat().as_bytes().try_into().expect("the names are short constants")
 }

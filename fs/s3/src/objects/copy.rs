@@ -5,8 +5,8 @@ use std::time::SystemTime;
 
 use cairn_client::{Composition, FoundBlob, Precondition, UserAttributes};
 use cairn_proto::security::Right;
-use http::HeaderMap;
-use s3s::dto::{CopyObjectInput, CopyObjectOutput, CopyObjectResult, CopySource, MetadataDirective};
+use http::{HeaderMap, HeaderValue};
+use s3s::dto::{CopyObjectInput, CopyObjectOutput, CopyObjectResult, CopySource};
 use s3s::{S3Request, S3Response, S3Result, s3_error};
 
 use crate::error::precondition_failed;
@@ -15,7 +15,8 @@ use crate::model::conditions::{Verdict, WriteCondition, check_read};
 use crate::model::names::ObjectName;
 use crate::model::object::{etag_of, last_modified, modified_at, properties_of, to_s3_etag};
 use crate::model::stored_headers::StoredHeaders;
-use crate::store::{Caller, Contents, Store, WritePlan};
+use crate::model::tags::Tags;
+use crate::store::{Caller, Contents, SIZE_LIMIT_BYTES, Store, WritePlan};
 
 pub(crate) async fn copy(
     store: &Store,
@@ -24,17 +25,14 @@ pub(crate) async fn copy(
 ) -> S3Result<S3Response<CopyObjectOutput>> {
     let S3Request { input, headers, .. } = request;
     let name = ObjectName::new(&input.bucket, &input.key)?;
-    let new_headers = match input.metadata_directive.as_ref().map(MetadataDirective::as_str) {
-        None | Some(MetadataDirective::COPY) => None,
-        Some(MetadataDirective::REPLACE) => Some(StoredHeaders::of_request(&headers)?),
-        Some(_) => return Err(s3_error!(InvalidArgument, "x-amz-metadata-directive must be COPY or REPLACE")),
-    };
+    let new_headers = replacement(&headers, "x-amz-metadata-directive", StoredHeaders::of_request)?;
+    let new_tags = replacement(&headers, "x-amz-tagging-directive", Tags::of_request)?;
     let algorithm = input.checksum_algorithm.map(|name| Algorithm::parse(name.as_str())).transpose()?;
     let mut plan = WritePlan::object(store, caller, &name, &WriteCondition::of_request(&headers)?).await?;
     let (source_name, source) = open_source(store, caller, &input.copy_source, &headers).await?;
     let (file, mut other_attributes) = (source.stamped_entry(), UserAttributes::default());
     if source_name == name {
-        if new_headers.is_none() && algorithm.is_none() {
+        if new_headers.is_none() && new_tags.is_none() && algorithm.is_none() && input.storage_class.is_none() {
             return Err(s3_error!(InvalidRequest, "a copy of an object onto itself must replace its metadata"));
         }
         // Only the metadata changes, so the file keeps its owner, and a concurrent write must not be undone.
@@ -43,6 +41,7 @@ pub(crate) async fn copy(
     }
     let mut properties = properties_of(&file, source.user_attributes());
     properties.headers = new_headers.unwrap_or(properties.headers);
+    properties.tags = new_tags.unwrap_or(properties.tags);
     let stored_algorithm = properties.checksum.as_ref().map(|checksum| checksum.algorithm);
     if let Some(algorithm) = algorithm.filter(|algorithm| Some(*algorithm) != stored_algorithm) {
         properties.checksum = Some(compute_checksum(store, &source, algorithm).await?);
@@ -61,6 +60,15 @@ pub(crate) async fn copy(
         checksum.write_to(checksum_fields!(result));
     }
     Ok(S3Response::new(CopyObjectOutput { copy_object_result: Some(result), ..Default::default() }))
+}
+
+/// Returns the result of `read` if the header `directive` says that it replaces the property of the source.
+fn replacement<T>(headers: &HeaderMap, directive: &str, read: fn(&HeaderMap) -> S3Result<T>) -> S3Result<Option<T>> {
+    match headers.get(directive).map(HeaderValue::as_bytes) {
+        None | Some(b"" | b"COPY") => Ok(None),
+        Some(b"REPLACE") => read(headers).map(Some),
+        Some(_) => Err(s3_error!(InvalidArgument, "{directive} must be COPY or REPLACE")),
+    }
 }
 
 /// Looks up the source of a copy, and checks the caller's right and the `x-amz-copy-source-if-*` headers.
@@ -86,10 +94,15 @@ pub(crate) async fn open_source(
 }
 
 async fn compute_checksum(store: &Store, source: &Arc<FoundBlob>, algorithm: Algorithm) -> S3Result<Checksum> {
+    if source.blob().size_bytes > SIZE_LIMIT_BYTES {
+        return Err(s3_error!(InvalidRequest, "a copy with a new checksum may have at most 5 GiB; copy it in parts"));
+    }
     let (reader, mut hasher) = (store.client.reader(Arc::clone(source)), Hasher::new(algorithm));
     let mut rows = reader.verified_rows();
     while let Some(row) = rows.next().await? {
         hasher.update(&row);
+        // Cached rows and holes are read without waiting, which would keep other requests off this thread.
+        tokio::task::yield_now().await;
     }
     Ok(hasher.finish())
 }

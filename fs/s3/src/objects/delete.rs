@@ -59,6 +59,9 @@ pub(crate) async fn delete_many(
     let keys: Vec<S3Result<Key>> = delete.objects.iter().map(|object| checked_key(caller, &bucket, object)).collect();
     let allowed: Vec<Key> = keys.iter().flatten().cloned().collect();
     let mut results = store.delete_all(allowed).await.into_iter();
+    if let Some(error) = results.as_slice().iter().find_map(|result| result.as_ref().err()) {
+        tracing::warn!(%error, bucket, "cannot delete all objects of a request");
+    }
     let (mut deleted, mut errors) = (Vec::new(), Vec::new());
     for (ObjectIdentifier { key, version_id, .. }, checked) in delete.objects.into_iter().zip(keys) {
         let key = Some(key);

@@ -1,4 +1,4 @@
-//! `GetObject`, `HeadObject` and `GetObjectTagging`.
+//! `GetObject` and `HeadObject`.
 
 use std::ops::Range;
 
@@ -9,10 +9,7 @@ use http::header::{
     ACCEPT_RANGES, CACHE_CONTROL, CONTENT_LENGTH, CONTENT_RANGE, CONTENT_TYPE, ETAG, EXPIRES, LAST_MODIFIED,
 };
 use http::{HeaderMap, HeaderValue};
-use s3s::dto::{
-    self, GetObjectInput, GetObjectOutput, GetObjectTaggingInput, GetObjectTaggingOutput, HeadObjectInput,
-    HeadObjectOutput, TimestampFormat,
-};
+use s3s::dto::{self, GetObjectInput, GetObjectOutput, HeadObjectInput, HeadObjectOutput, TimestampFormat};
 use s3s::{S3Error, S3Request, S3Response, S3Result, s3_error};
 
 use crate::error::{no_such_key, precondition_failed};
@@ -50,17 +47,12 @@ pub(crate) async fn head(
     Ok(S3Response::with_headers(HeadObjectOutput::default(), headers))
 }
 
-/// Reports that an object has no tags. The AWS CLI asks before it copies a large object.
-pub(crate) async fn tagging(
+pub(super) async fn find(
     store: &Store,
     caller: &Caller,
-    request: S3Request<GetObjectTaggingInput>,
-) -> S3Result<S3Response<GetObjectTaggingOutput>> {
-    find(store, caller, &request.input.bucket, &request.input.key).await?;
-    Ok(S3Response::new(GetObjectTaggingOutput::default()))
-}
-
-async fn find(store: &Store, caller: &Caller, bucket: &str, key: &str) -> S3Result<(StampedEntry, UserAttributes)> {
+    bucket: &str,
+    key: &str,
+) -> S3Result<(StampedEntry, UserAttributes)> {
     let name = ObjectName::new(bucket, key)?;
     caller.require(Right::Read, name.key.as_str())?;
     let find = async { store.client.user_attributes(&name.key).await?.ok_or_else(no_such_key) };
@@ -126,6 +118,9 @@ fn describe<T>(
     let wants_checksum = range.is_none() && request.headers.contains_key("x-amz-checksum-mode");
     if let Some(checksum) = properties.checksum.filter(|_| wants_checksum) {
         checksum.add_to(&mut headers);
+    }
+    if properties.tags.count() > 0 {
+        headers.insert("x-amz-tagging-count", properties.tags.count().into());
     }
     let range = range.unwrap_or(0..size);
     headers.insert(CONTENT_LENGTH, (range.end - range.start).into());

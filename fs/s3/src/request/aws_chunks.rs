@@ -1,108 +1,106 @@
-//! Bounds the chunks of an aws-chunked body, because `s3s` holds each chunk in memory until it is complete.
-//!
-//! Some SDKs send a whole object as one unsigned chunk, so unsigned chunks are cut into small ones. A signed chunk
-//! cannot be cut, and is refused above a limit.
+//! Decodes an aws-chunked body. Data is passed on before its signature is verified, so chunks may have any size.
 
-use bytes::{Bytes, BytesMut};
-use s3s::{S3Result, s3_error};
+use bytes::Bytes;
+use http::{HeaderMap, HeaderName, HeaderValue};
+use ring::digest::{Context, SHA256};
+use s3s::{S3Error, S3Result, s3_error};
 
-/// Maximum size of a signed chunk. SDKs use 64 to 128 KiB.
-const SIGNED_CHUNK_LIMIT_BYTES: usize = 256 << 10;
-/// Maximum length of the line that starts a chunk.
-const HEADER_LIMIT_BYTES: usize = 256;
-const LINE_END: &[u8] = b"\r\n";
+use super::signing_key::{SignatureChain, hex, sha256};
 
-#[derive(Debug, Clone, Copy, Default)]
+/// Maximum length of the line that starts a chunk, and of all trailers.
+const TEXT_LIMIT_BYTES: usize = 16 << 10;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum State {
-    #[default]
     Header,
-    /// Collects this many further bytes of a signed chunk, with its line end.
-    Signed(usize),
-    /// Passes on this many further bytes of an unsigned chunk.
-    Unsigned(usize),
-    /// Expects this many further bytes of the line end after an unsigned chunk.
-    LineEnd(usize),
-    /// Passes on the rest, which `s3s` limits.
+    /// Expects this many further bytes of a chunk.
+    Data(usize),
+    LineEnd,
     Trailers,
 }
 
-/// Converts an aws-chunked body into an equivalent one with small chunks.
-#[derive(Debug, Default)]
-pub(super) struct ChunkLimiter {
+pub(super) struct ChunkDecoder {
     state: State,
-    buffer: BytesMut,
+    /// The incomplete line, or the trailers.
+    text: Vec<u8>,
+    /// `None` if the chunks are not signed.
+    chain: Option<SignatureChain>,
+    /// The claimed signature and the hash of the current chunk.
+    signature: String,
+    hash: Context,
 }
 
-impl ChunkLimiter {
-    /// Returns the output for the next piece of the body.
-    pub(super) fn push(&mut self, mut input: Bytes) -> S3Result<Vec<Bytes>> {
-        let mut output = Vec::new();
+impl ChunkDecoder {
+    pub(super) fn new(chain: Option<SignatureChain>) -> Self {
+        Self { state: State::Header, text: Vec::new(), chain, signature: String::new(), hash: Context::new(&SHA256) }
+    }
+
+    /// Consumes `input` up to the end of the next data, and returns that data.
+    pub(super) fn decode(&mut self, input: &mut Bytes) -> S3Result<Bytes> {
         while !input.is_empty() {
-            self.state = match self.state {
-                State::Header => self.read_header(&mut input, &mut output)?,
-                State::Signed(rest) => {
-                    let taken = input.split_to(rest.min(input.len()));
-                    self.buffer.extend_from_slice(&taken);
-                    if taken.len() < rest {
-                        State::Signed(rest - taken.len())
-                    } else {
-                        output.push(self.buffer.split().freeze());
-                        State::Header
-                    }
+            if let State::Data(rest) = self.state {
+                let data = input.split_to(rest.min(input.len()));
+                if self.chain.is_some() {
+                    self.hash.update(&data);
                 }
-                State::Unsigned(rest) => {
-                    let data = input.split_to(rest.min(input.len()));
-                    let length = data.len();
-                    output.extend([format!("{length:x}\r\n").into(), data, Bytes::from_static(LINE_END)]);
-                    if length < rest { State::Unsigned(rest - length) } else { State::LineEnd(LINE_END.len()) }
-                }
-                State::LineEnd(rest) if input.split_to(1)[0] != LINE_END[LINE_END.len() - rest] => {
-                    return Err(malformed());
-                }
-                State::LineEnd(1) => State::Header,
-                State::LineEnd(rest) => State::LineEnd(rest - 1),
-                State::Trailers => {
-                    output.push(std::mem::take(&mut input));
-                    State::Trailers
-                }
-            };
+                self.state = if data.len() < rest { State::Data(rest - data.len()) } else { State::LineEnd };
+                return Ok(data);
+            }
+            let length = memchr::memchr(b'\n', input).map_or(input.len(), |end| end + 1);
+            if self.text.len() + length > TEXT_LIMIT_BYTES {
+                return Err(malformed());
+            }
+            self.text.extend_from_slice(&input.split_to(length));
+            if self.state != State::Trailers && self.text.ends_with(b"\n") {
+                self.state = self.end_line()?;
+            }
         }
-        Ok(output)
+        Ok(Bytes::new())
     }
 
-    /// Fails unless the body had its final, empty chunk.
-    pub(super) fn finish(&self) -> S3Result {
-        if matches!(self.state, State::Trailers) { Ok(()) } else { Err(malformed()) }
-    }
-
-    fn read_header(&mut self, input: &mut Bytes, output: &mut Vec<Bytes>) -> S3Result<State> {
-        let length = input.iter().position(|byte| *byte == b'\n').map_or(input.len(), |end| end + 1);
-        if self.buffer.len() + length > HEADER_LIMIT_BYTES {
-            return Err(malformed());
+    fn end_line(&mut self) -> S3Result<State> {
+        let line = String::from_utf8(std::mem::take(&mut self.text)).map_err(|_| malformed())?;
+        let line = line.strip_suffix("\r\n").ok_or_else(malformed)?;
+        if self.state == State::LineEnd {
+            return if line.is_empty() { self.verify_chunk().map(|()| State::Header) } else { Err(malformed()) };
         }
-        self.buffer.extend_from_slice(&input.split_to(length));
-        if !self.buffer.ends_with(b"\n") {
-            return Ok(State::Header);
-        }
-        let line = std::str::from_utf8(&self.buffer).ok().and_then(|line| line.strip_suffix("\r\n"));
-        let line = line.ok_or_else(malformed)?;
-        let (size, is_signed) = line.split_once(';').map_or((line, false), |(size, _)| (size, true));
+        let (size, signature) = line.split_once(";chunk-signature=").unwrap_or((line, ""));
+        signature.clone_into(&mut self.signature);
         match usize::from_str_radix(size, 16).map_err(|_| malformed())? {
-            0 => {
-                output.push(self.buffer.split().freeze());
-                Ok(State::Trailers)
-            }
-            size if !is_signed => {
-                self.buffer.clear();
-                Ok(State::Unsigned(size))
-            }
-            size if size <= SIGNED_CHUNK_LIMIT_BYTES => Ok(State::Signed(size + LINE_END.len())),
-            _ => Err(s3_error!(InvalidRequest, "a signed chunk may have at most {SIGNED_CHUNK_LIMIT_BYTES} bytes")),
+            0 => self.verify_chunk().map(|()| State::Trailers),
+            size => Ok(State::Data(size)),
         }
+    }
+
+    fn verify_chunk(&mut self) -> S3Result {
+        let Some(chain) = &mut self.chain else { return Ok(()) };
+        let hash = std::mem::replace(&mut self.hash, Context::new(&SHA256)).finish();
+        chain.verify("PAYLOAD", &format!("{}\n{}", sha256(b""), hex(hash)), &self.signature)
+    }
+
+    /// Returns the trailers. Fails unless the body had its final, empty chunk.
+    pub(super) fn finish(self) -> S3Result<HeaderMap> {
+        let text = std::str::from_utf8(&self.text).ok().filter(|_| self.state == State::Trailers);
+        let (mut trailers, mut signed_lines, mut signature) = (HeaderMap::new(), Vec::new(), "");
+        for line in text.ok_or_else(malformed)?.lines().filter(|line| !line.is_empty()) {
+            let (name, value) = line.split_once(':').ok_or_else(malformed)?;
+            let (name, value) = (HeaderName::try_from(name).map_err(|_| malformed())?, value.trim());
+            if name == "x-amz-trailer-signature" {
+                signature = value;
+            } else {
+                signed_lines.push(format!("{name}:{value}\n"));
+                trailers.append(name, HeaderValue::try_from(value).map_err(|_| malformed())?);
+            }
+        }
+        if let Some(mut chain) = self.chain.filter(|_| !trailers.is_empty()) {
+            signed_lines.sort_unstable();
+            chain.verify("TRAILER", &sha256(signed_lines.concat().as_bytes()), signature)?;
+        }
+        Ok(trailers)
     }
 }
 
-fn malformed() -> s3s::S3Error {
+fn malformed() -> S3Error {
     s3_error!(IncompleteBody, "the aws-chunked body is incomplete or malformed")
 }
 
@@ -110,35 +108,60 @@ fn malformed() -> s3s::S3Error {
 mod tests {
     use bytes::Bytes;
 
-    use super::ChunkLimiter;
+    use super::{ChunkDecoder, SignatureChain};
+    use crate::request::{Credential, SigningKey};
 
-    fn convert(body: &str, piece_bytes: usize) -> Option<String> {
-        let (mut limiter, mut output) = (ChunkLimiter::default(), Vec::new());
-        for piece in body.as_bytes().chunks(piece_bytes) {
-            output.extend(limiter.push(Bytes::copy_from_slice(piece)).ok()?.concat());
+    fn decode(body: &str, piece_bytes: usize, chain: Option<SignatureChain>) -> Option<(String, usize)> {
+        let (mut decoder, mut output) = (ChunkDecoder::new(chain), Vec::new());
+        for mut piece in body.as_bytes().chunks(piece_bytes).map(Bytes::copy_from_slice) {
+            while !piece.is_empty() {
+                output.extend(decoder.decode(&mut piece).ok()?);
+            }
         }
-        limiter.finish().ok().map(|()| String::from_utf8(output).unwrap())
+        Some((String::from_utf8(output).unwrap(), decoder.finish().ok()?.len()))
     }
 
     #[test]
-    fn unsigned_chunks_are_cut_as_they_arrive() {
-        let body = "6\r\nabcdef\r\n0\r\nname:value\r\n\r\n";
-        assert_eq!(convert(body, 100).unwrap(), body);
-        assert_eq!(convert(body, 5).unwrap(), "2\r\nab\r\n4\r\ncdef\r\n0\r\nname:value\r\n\r\n");
-    }
-
-    #[test]
-    fn signed_chunks_are_unchanged_however_they_arrive() {
-        let body = "3;chunk-signature=a\r\n\r\n1\r\n0;chunk-signature=b\r\n\r\n";
+    fn chunks_are_decoded_however_they_arrive() {
+        let body = "3\r\n\r\n1\r\n2\r\nab\r\n0\r\nname:value\n\r\n\r\n";
         for piece_bytes in 1..=body.len() {
-            assert_eq!(convert(body, piece_bytes).unwrap(), body);
+            assert_eq!(decode(body, piece_bytes, None), Some(("\r\n1ab".to_owned(), 1)));
         }
     }
 
     #[test]
-    fn huge_truncated_and_malformed_chunks_are_refused() {
-        for body in ["ffffff;chunk-signature=a\r\n", "1\r\na\r\n", "1\r\nab\r\n0\r\n", "x\r\n", &"0".repeat(300)] {
-            assert_eq!(convert(body, 7), None, "{body:?}");
+    fn truncated_and_malformed_chunks_are_refused() {
+        for body in ["ffffff\r\n", "1\r\na\r\n", "1\r\nab\r\n0\r\n", "x\r\n", &("0".repeat(20_000) + "\r\n")] {
+            assert_eq!(decode(body, 7, None), None, "{body:?}");
+        }
+    }
+
+    /// The signatures are the example in Amazon's description of trailing headers.
+    #[test]
+    fn chunks_and_trailers_must_match_their_signatures() {
+        let is_valid = |body: &str| {
+            let scope = "20130524/us-east-1/s3/aws4_request";
+            let secret = "wJalrXUtnFEMI/K7MDENG/bPxRfiCYEXAMPLEKEY".into();
+            let chain = SignatureChain {
+                key: SigningKey::new(Credential { id: "", scope: Some(scope) }, &secret),
+                context: format!("20130524T000000Z\n{scope}"),
+                previous: "106e2a8a18243abcf37539882f36619c00e2dfc72633413f02d3b74544bfeb8e".to_owned(),
+            };
+            decode(body, 1000, Some(chain)).is_some()
+        };
+        let lines = [
+            "10000;chunk-signature=b474d8862b1487a5145d686f57f013e54db672cee1c953b3010fb58501ef5aa2",
+            &"a".repeat(0x10000),
+            "400;chunk-signature=1c1344b170168f8e65b41376b44b20fe354e373826ccbbe2c1d40a8cae51e5c7",
+            &"a".repeat(0x400),
+            "0;chunk-signature=2ca2aba2005185cf7159c6277faf83795951dd77a3a99e6e65d5c9f85863f992",
+            "x-amz-checksum-crc32c:sOO8/Q==",
+            "x-amz-trailer-signature:d81f82fc3505edab99d459891051a732e8730629a2e4a59689829ca17fe2e435",
+        ];
+        let body = lines.join("\r\n");
+        assert!(is_valid(&body));
+        for (from, to) in [("aaaa", "aaab"), ("sOO8", "sOO9"), (lines[4], "0"), (lines[6], "")] {
+            assert!(!is_valid(&body.replacen(from, to, 1)), "{from}");
         }
     }
 }

@@ -1,130 +1,116 @@
-//! Limits a request's body before `s3s` reads it.
+//! Receives a request's body, and verifies it against the signature.
 
-use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::{TryStreamExt, stream};
-use http::Method;
-use http::header::CONTENT_TYPE;
-use http::request::Parts;
+use futures_util::{StreamExt, TryStreamExt, stream};
+use http::HeaderMap;
+use http::header::CONTENT_LENGTH;
 use http_body::{Body as _, Frame};
-use http_body_util::{BodyExt, StreamBody};
+use http_body_util::BodyExt;
 use hyper::body::Incoming;
-use parking_lot::Mutex;
-use s3s::{Body, S3Error, S3Result, s3_error};
+use ring::digest::{Context, SHA256};
+use s3s::{S3Result, s3_error};
 
-use super::aws_chunks::ChunkLimiter;
-use super::query::Parameters;
-use crate::model::body_check::BodyCheck;
+use super::aws_chunks::ChunkDecoder;
+use super::head::Head;
+use super::signing_key::{SignatureChain, hex};
+use crate::error::payload_mismatch;
+use crate::store::Frames;
 
-/// The read state and the error of a request's body.
-#[derive(Debug, Default)]
-pub(crate) struct BodyState {
-    was_read: AtomicBool,
-    fault: Mutex<Option<S3Error>>,
-}
+pub(super) const PAYLOAD_HASH: &str = "x-amz-content-sha256";
+pub(super) const UNSIGNED_PAYLOAD: &str = "UNSIGNED-PAYLOAD";
 
-impl BodyState {
-    /// Returns whether the body was polled, which makes hyper send `100 Continue`.
-    pub(crate) fn was_read(&self) -> bool {
-        self.was_read.load(Ordering::Relaxed)
-    }
-
-    /// Returns the error that ended the body. `s3s` reports all of them alike.
-    pub(crate) fn take_fault(&self) -> Option<S3Error> {
-        self.fault.lock().take()
-    }
-}
-
-struct GuardedBody {
-    incoming: Incoming,
-    state: Arc<BodyState>,
-    timeout: Duration,
-    chunks: Option<ChunkLimiter>,
-    check: Option<Box<BodyCheck>>,
-}
-
-/// Returns the body for `s3s`. It fails if the client pauses for `timeout`, and then stores the cause in `state`.
-pub(crate) fn guard_body(
-    head: &Parts,
-    parameters: &Parameters,
-    incoming: Incoming,
-    timeout: Duration,
-    state: Arc<BodyState>,
-) -> S3Result<Body> {
-    if is_form(head) {
-        // `s3s` would read the whole form into memory.
-        return Err(s3_error!(NotImplemented, "uploads by HTML forms are not supported"));
-    }
-    let payload = head.headers.get("x-amz-content-sha256");
-    let chunks = payload.is_some_and(|kind| kind.as_bytes().starts_with(b"STREAMING-")).then(ChunkLimiter::default);
-    if incoming.is_end_stream() && chunks.is_none() {
-        return Ok(Body::empty());
-    }
-    // `s3s` parses the list of DeleteObjects without verifying it, and a damaged list would name the wrong objects.
-    let is_deletion_list = head.method == Method::POST && parameters.get("delete").is_some();
-    if is_deletion_list && chunks.is_some() {
-        return Err(s3_error!(NotImplemented, "DeleteObjects does not support an aws-chunked body"));
-    }
-    let check = is_deletion_list.then(|| BodyCheck::new(&head.headers, None).map(Box::new)).transpose()?;
-    let body = GuardedBody { incoming, state: Arc::clone(&state), timeout, chunks, check };
-    let pieces = stream::try_unfold(body, |mut body| async move {
-        let frames =
-            |pieces: Vec<Bytes>| stream::iter(pieces.into_iter().map(|piece| S3Result::<_>::Ok(Frame::data(piece))));
-        S3Result::<_>::Ok(body.next().await?.map(|pieces| (frames(pieces), body)))
-    });
-    let frames = pieces.try_flatten().map_err(move |error: S3Error| {
-        *state.fault.lock() = Some(error);
-        io::Error::other("the body was refused")
-    });
-    Ok(Body::http_body_unsync(StreamBody::new(frames)))
-}
-
-/// Returns whether the request posts an HTML form. `s3s` also accepts a content type that is not ASCII.
-fn is_form(head: &Parts) -> bool {
-    let kind = head.headers.get(CONTENT_TYPE).map(|kind| String::from_utf8_lossy(kind.as_bytes()).to_ascii_lowercase());
-    head.method == Method::POST && kind.is_some_and(|kind| kind.contains("multipart/form-data"))
-}
-
-impl GuardedBody {
-    async fn next(&mut self) -> S3Result<Option<Vec<Bytes>>> {
-        self.state.was_read.store(true, Ordering::Relaxed);
-        let timeout = humantime::format_duration(self.timeout);
-        let frame = tokio::time::timeout(self.timeout, self.incoming.frame()).await;
+/// Returns the data of a body, which fails if the client pauses for `timeout`. Sets `was_read` when the body is
+/// polled, which makes hyper send `100 Continue`.
+pub(crate) fn receive(incoming: Incoming, timeout: Duration, was_read: Arc<AtomicBool>) -> Frames {
+    let frames = stream::try_unfold((incoming, was_read), move |(mut incoming, was_read)| async move {
+        if incoming.is_end_stream() {
+            return Ok(None);
+        }
+        was_read.store(true, Ordering::Relaxed);
+        let frame = tokio::time::timeout(timeout, incoming.frame()).await;
+        let timeout = humantime::format_duration(timeout);
         let frame = frame.map_err(|_| s3_error!(RequestTimeout, "the client sent no data for {timeout}"))?;
         let frame = frame.transpose().map_err(|_| s3_error!(IncompleteBody, "the body ended early"))?;
-        let Some(frame) = frame else {
-            self.chunks.as_ref().map_or(Ok(()), ChunkLimiter::finish)?;
-            self.check.take().map(|check| check.finish(None)).transpose()?;
-            return Ok(None);
-        };
-        let data = frame.into_data().unwrap_or_default();
-        if let Some(check) = &mut self.check {
-            check.update(&data);
+        Ok(frame.map(|frame| (Frame::data(frame.into_data().unwrap_or_default()), (incoming, was_read))))
+    });
+    frames.boxed()
+}
+
+/// The way in which a body is sent and signed. The default is a plain body.
+#[derive(Default)]
+pub(crate) struct Encoding(Option<Decoder>);
+
+enum Decoder {
+    Hashed { hash: Box<Context>, claimed: String },
+    Chunked(Box<ChunkDecoder>),
+}
+
+impl Encoding {
+    /// Reads `x-amz-content-sha256`. `chain` is `None` unless the signature covers that header.
+    pub(super) fn new(head: &Head, chain: Option<SignatureChain>) -> S3Result<Self> {
+        match (head.text(PAYLOAD_HASH).unwrap_or(UNSIGNED_PAYLOAD), chain) {
+            (UNSIGNED_PAYLOAD, _) => Ok(Self::default()),
+            ("STREAMING-UNSIGNED-PAYLOAD-TRAILER", Some(_)) => Ok(Self::unsigned_chunks()),
+            ("STREAMING-AWS4-HMAC-SHA256-PAYLOAD" | "STREAMING-AWS4-HMAC-SHA256-PAYLOAD-TRAILER", Some(chain)) => {
+                Ok(Self(Some(Decoder::Chunked(ChunkDecoder::new(Some(chain)).into()))))
+            }
+            (other, _) if other.starts_with("STREAMING-") => {
+                Err(s3_error!(NotImplemented, "a chunked body needs signature version 4 in the Authorization header"))
+            }
+            (claimed, _) => {
+                Ok(Self(Some(Decoder::Hashed { hash: Context::new(&SHA256).into(), claimed: claimed.to_owned() })))
+            }
         }
-        match &mut self.chunks {
-            Some(chunks) => chunks.push(data).map(Some),
-            None => Ok(Some(vec![data])),
+    }
+
+    pub(crate) fn unsigned_chunks() -> Self {
+        Self(Some(Decoder::Chunked(ChunkDecoder::new(None).into())))
+    }
+
+    /// Returns the decoded body, and sets its length in `headers`. The data is authentic only once it has ended.
+    pub(crate) fn decode(self, frames: Frames, headers: &mut HeaderMap) -> S3Result<Frames> {
+        let Some(decoder) = self.0 else { return Ok(frames) };
+        if matches!(decoder, Decoder::Chunked(_)) {
+            let name = "x-amz-decoded-content-length";
+            let length =
+                headers.remove(name).ok_or_else(|| s3_error!(MissingContentLength, "the request needs {name}"))?;
+            headers.insert(CONTENT_LENGTH, length);
         }
+        let output = stream::try_unfold(Some((decoder, frames, Bytes::new())), |state| async move {
+            let Some((mut decoder, mut frames, mut input)) = state else { return Ok(None) };
+            while input.is_empty() {
+                let Some(frame) = frames.try_next().await? else {
+                    return Ok(Some((Frame::trailers(decoder.finish()?), None)));
+                };
+                input = frame.into_data().unwrap_or_default();
+            }
+            Ok(Some((Frame::data(decoder.decode(&mut input)?), Some((decoder, frames, input)))))
+        });
+        Ok(output.boxed())
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use http::Request;
+impl Decoder {
+    fn decode(&mut self, input: &mut Bytes) -> S3Result<Bytes> {
+        match self {
+            Self::Hashed { hash, .. } => {
+                hash.update(input);
+                Ok(std::mem::take(input))
+            }
+            Self::Chunked(chunks) => chunks.decode(input),
+        }
+    }
 
-    use super::is_form;
-
-    #[test]
-    fn a_form_is_recognized_whatever_its_parameters() {
-        let posts_form = |kind: &str| {
-            is_form(&Request::post("/bucket").header("content-type", kind.as_bytes()).body(()).unwrap().into_parts().0)
-        };
-        assert!(posts_form("Multipart/Form-Data; boundary=b"));
-        assert!(posts_form("multipart/form-data; boundary=b; name=\"\u{e9}\""));
-        assert!(!posts_form("application/xml"));
+    fn finish(self) -> S3Result<HeaderMap> {
+        match self {
+            Self::Hashed { hash, claimed } => {
+                hex(hash.finish()).eq_ignore_ascii_case(&claimed).then(HeaderMap::new).ok_or_else(payload_mismatch)
+            }
+            Self::Chunked(chunks) => chunks.finish(),
+        }
     }
 }

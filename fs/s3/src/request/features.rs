@@ -1,27 +1,28 @@
-//! Refuses requests that ask for anything that the gateway does not do.
-//!
-//! `s3s` ignores unknown headers and parameters. It would treat `DELETE /bucket?newFeature` as a deletion of the bucket.
+//! Refuses a request if ignoring a part of it would break something that its sender relies on.
 
 use http::HeaderMap;
 use s3s::{S3Result, s3_error};
 
 use super::query::Parameters;
-use crate::model::checksum::Algorithm;
-use crate::model::stored_headers::METADATA_PREFIX;
+use crate::model::object::OWNER;
 
 /// The supported operations, each with its query parameters. `*` allows any, because browsers add their own.
-const OPERATIONS: [(&str, &str); 23] = [
+const OPERATIONS: &[(&str, &str)] = &[
     ("AbortMultipartUpload", "uploadId"),
     ("CompleteMultipartUpload", "uploadId"),
     ("CopyObject", ""),
     ("CreateBucket", ""),
     ("CreateMultipartUpload", "uploads"),
     ("DeleteBucket", ""),
+    ("DeleteBucketCors", "cors"),
     ("DeleteObject", "versionId"),
+    ("DeleteObjectTagging", "tagging versionId"),
     ("DeleteObjects", "delete"),
+    ("GetBucketCors", "cors"),
     ("GetBucketLocation", "location"),
     ("GetBucketVersioning", "versioning"),
     ("GetObject", "*"),
+    ("GetObjectAttributes", "attributes versionId"),
     ("GetObjectTagging", "tagging versionId"),
     ("HeadBucket", ""),
     ("HeadObject", "*"),
@@ -31,44 +32,63 @@ const OPERATIONS: [(&str, &str); 23] = [
     ("ListObjects", "delimiter encoding-type marker max-keys prefix"),
     ("ListObjectsV2", "list-type continuation-token delimiter encoding-type fetch-owner max-keys prefix start-after"),
     ("ListParts", "uploadId encoding-type max-parts part-number-marker"),
+    ("PostObject", ""),
+    ("PutBucketCors", "cors"),
     ("PutObject", ""),
+    ("PutObjectTagging", "tagging versionId"),
     ("UploadPart", "partNumber uploadId"),
     ("UploadPartCopy", "partNumber uploadId"),
 ];
 /// Parameters of all operations, in lower case: the operation's name, and the parts of presigned URLs.
-const COMMON_PARAMETERS: &str = "x-id awsaccesskeyid expires signature content-md5 content-type x-amz-algorithm \
-    x-amz-credential x-amz-expires x-amz-signature x-amz-signedheaders";
-/// The supported `x-amz-*` headers, without that prefix, each with its supported values. `*` allows any.
-const HEADERS: [(&str, &str); 27] = [
+const COMMON_PARAMETERS: &str = "x-id awsaccesskeyid expires signature content-md5 content-type";
+/// The `x-amz-*` headers that have an effect in S3, without that prefix, each with its supported values. An empty value
+/// is always supported, and `*` stands for any text. The first match applies. No operation sees any other such header.
+const HEADERS: &[(&str, &str)] = &[
     ("acl", "private bucket-owner-read bucket-owner-full-control"),
-    ("api-version", "*"),
     ("bucket-object-lock-enabled", "false"),
-    // No object has a retention period.
-    ("bypass-governance-retention", "*"),
     ("checksum-algorithm", "*"),
+    ("checksum-crc32", "*"),
+    ("checksum-crc32c", "*"),
+    ("checksum-crc64nvme", "*"),
     ("checksum-mode", "*"),
+    ("checksum-sha1", "*"),
+    ("checksum-sha256", "*"),
     ("checksum-type", "*"),
-    ("content-sha256", "*"),
+    ("checksum-*", ""),
     ("copy-source", "*"),
     ("copy-source-if-match", "*"),
     ("copy-source-if-modified-since", "*"),
     ("copy-source-if-none-match", "*"),
     ("copy-source-if-unmodified-since", "*"),
     ("copy-source-range", "*"),
-    ("date", "*"),
-    ("decoded-content-length", "*"),
+    ("copy-source-*", ""),
+    ("expected-bucket-owner", OWNER),
+    ("grant-*", ""),
+    ("if-*", ""),
+    ("max-parts", "*"),
+    ("meta-*", "*"),
     ("metadata-directive", "*"),
     ("mp-object-size", "*"),
-    ("object-ownership", "BucketOwnerEnforced"),
-    ("request-payer", "*"),
+    ("object-attributes", "*"),
+    ("object-lock-legal-hold", "OFF"),
+    ("object-lock-*", ""),
+    // All objects belong to the owner of their bucket.
+    ("object-ownership", "BucketOwnerEnforced BucketOwnerPreferred ObjectWriter"),
+    ("part-number-marker", "*"),
+    ("rename-*", ""),
     ("sdk-checksum-algorithm", "*"),
-    ("storage-class", "STANDARD"),
-    ("tagging", ""),
+    // A session may have fewer rights than its access key.
+    ("security-token", ""),
+    ("server-side-encryption-bucket-key-enabled", "false"),
+    ("server-side-encryption*", ""),
+    ("source-expected-bucket-owner", OWNER),
+    // These classes differ only in their price, and in promising less than the first.
+    ("storage-class", "STANDARD REDUCED_REDUNDANCY STANDARD_IA ONEZONE_IA INTELLIGENT_TIERING GLACIER_IR"),
+    ("tagging", "*"),
     ("tagging-directive", "*"),
-    // Offers an optional transfer encoding.
-    ("te", "*"),
     ("trailer", "*"),
-    ("user-agent", "*"),
+    ("website-redirect-location", ""),
+    ("write-offset-bytes", ""),
 ];
 
 /// Standard headers that would change the meaning of a write. `curl -C` resumes an upload with the first.
@@ -79,7 +99,7 @@ pub(crate) fn known_operation(operation: &str) -> Option<&'static str> {
     OPERATIONS.iter().map(|(name, _)| *name).find(|name| *name == operation)
 }
 
-/// Fails with `NotImplemented` unless the gateway supports the operation and all its headers and parameters.
+/// Fails with `NotImplemented` unless the gateway supports the operation and each part of it that has an effect.
 pub(crate) fn check_features(operation: &str, headers: &HeaderMap, parameters: &Parameters) -> S3Result {
     let Some((_, own_parameters)) = OPERATIONS.iter().find(|(name, _)| *name == operation) else {
         return Err(s3_error!(NotImplemented, "the operation {operation} is not supported"));
@@ -87,7 +107,8 @@ pub(crate) fn check_features(operation: &str, headers: &HeaderMap, parameters: &
     let is_write = !["Get", "Head", "List"].iter().any(|verb| operation.starts_with(verb));
     for (name, value) in headers {
         let is_stray = name.as_str().starts_with("x-amz-copy-source") && !operation.contains("Copy")
-            || name == "x-amz-copy-source-range" && operation == "CopyObject";
+            || name == "x-amz-copy-source-range" && operation == "CopyObject"
+            || name.as_str().starts_with("if-") && operation.ends_with("Tagging");
         if is_write && (is_stray || UNSUPPORTED_ON_WRITES.contains(&name.as_str())) {
             return Err(s3_error!(NotImplemented, "{operation} does not support the header {name}"));
         }
@@ -103,26 +124,40 @@ pub(crate) fn check_features(operation: &str, headers: &HeaderMap, parameters: &
         }
         if lower_case.starts_with("x-amz-") && !lower_case.starts_with("x-amz-copy-source") {
             check_header(&lower_case, value)?;
-        } else if !allows(own_parameters, name) {
+        } else if !allows(own_parameters, name) && may_change_meaning(operation, is_write, name, value) {
             return Err(s3_error!(NotImplemented, "{operation} does not support the parameter {name:?}"));
         }
     }
     Ok(())
 }
 
-fn check_header(name: &str, value: &str) -> S3Result {
-    let Some(suffix) = name.strip_prefix("x-amz-") else { return Ok(()) };
-    if name.starts_with(METADATA_PREFIX) || Algorithm::ALL.iter().any(|algorithm| algorithm.header() == name) {
-        return Ok(());
+/// Returns whether a parameter that `operation` does not have may stand for another operation.
+fn may_change_meaning(operation: &str, is_write: bool, name: &str, value: &str) -> bool {
+    let is_known = OPERATIONS.iter().flat_map(|(_, names)| names.split_ascii_whitespace()).any(|known| known == name);
+    if is_known || name.to_ascii_lowercase().starts_with("x-amz-") {
+        return is_write;
     }
-    match HEADERS.iter().find(|(known, _)| *known == suffix) {
-        Some((_, values))
-            if value.is_empty() || values.split(' ').any(|one| one == "*" || one.eq_ignore_ascii_case(value)) =>
-        {
-            Ok(())
-        }
-        Some(_) => Err(s3_error!(NotImplemented, "this value of the header {name} is not supported")),
-        None => Err(s3_error!(NotImplemented, "the header {name:?} is not supported")),
+    // S3 selects operations by parameters without a value, as in `PUT /bucket/key?renameObject`.
+    value.is_empty() || operation.starts_with("Delete")
+}
+
+/// Returns whether a header is an `x-amz-*` header without an effect, such as the tracing header of a proxy.
+pub(super) fn is_ignored(name: &str, value: &[u8]) -> bool {
+    name.starts_with("x-amz-") && supported_values(name).is_none_or(|values| values.is_empty() && value.is_empty())
+}
+
+fn supported_values(header: &str) -> Option<&'static str> {
+    let name = header.strip_prefix("x-amz-")?;
+    let matches = |pattern: &str| pattern.strip_suffix('*').map_or(name == pattern, |start| name.starts_with(start));
+    HEADERS.iter().find(|(pattern, _)| matches(pattern)).map(|(_, values)| *values)
+}
+
+fn check_header(name: &str, value: &str) -> S3Result {
+    match supported_values(name).filter(|_| !value.is_empty()) {
+        None | Some("*") => Ok(()),
+        Some("") => Err(s3_error!(NotImplemented, "the header {name:?} is not supported")),
+        Some(values) if values.split(' ').any(|one| one.eq_ignore_ascii_case(value)) => Ok(()),
+        Some(values) => Err(s3_error!(NotImplemented, "the header {name} supports only these values: {values}")),
     }
 }
 
@@ -140,17 +175,28 @@ mod tests {
     }
 
     #[test]
-    fn unknown_features_are_never_ignored() {
+    fn parts_without_an_effect_are_ignored() {
+        assert!(is_supported("ListObjectsV2", "/b?list-type=2&metadata=true&marker=", &[("x-amz-cf-id", "1")]));
+        assert!(is_supported("PutObject", "/b/k?user=7&X-Amz-Security-Token=", &[("x-amz-security-token", "")]));
+    }
+
+    #[test]
+    fn unsupported_features_are_never_ignored() {
+        for query in ["renameObject", "partNumber=1", "uploadId=1"] {
+            assert!(!is_supported("PutObject", &format!("/b/k?{query}"), &[]), "{query}");
+        }
         assert!(is_supported("PutObject", "/b/k?x-id=PutObject&X-Amz-Date=1", &[("x-amz-acl", "private")]));
         assert!(is_supported("GetObject", "/b/k?cache=1&versionId=null", &[]));
         for name in ["content-range", "if-unmodified-since", "x-amz-copy-source-range"] {
             assert!(!is_supported("PutObject", "/b/k", &[(name, "1")]), "{name}");
         }
-        assert!(!is_supported("PutBucketAcl", "/b?acl", &[]));
+        assert!(!is_supported("PutBucketWebsite", "/b?website", &[]));
         assert!(!is_supported("DeleteBucket", "/b?metadataConfiguration", &[]));
         assert!(!is_supported("DeleteObject", "/b/k?versionId=3", &[]));
         assert!(!is_supported("PutObject", "/b/k?x-amz-copy-source=b/other", &[]));
-        for (name, value) in [("x-amz-acl", "public-read"), ("x-amz-tagging", "a=b"), ("x-amz-checksum-sha512", "a")] {
+        for (name, value) in
+            [("x-amz-acl", "public-read-write"), ("x-amz-if-match-size", "1"), ("x-amz-checksum-sha512", "a")]
+        {
             assert!(!is_supported("PutObject", "/b/k", &[(name, value)]), "{name}");
             assert!(!is_supported("PutObject", &format!("/b/k?{name}={value}"), &[]), "{name}");
         }

@@ -1,4 +1,17 @@
 use http::Uri;
+use percent_encoding::utf8_percent_encode;
+
+use crate::model::page_format::ENCODED_BYTES;
+
+/// Percent-encodes all but the unreserved characters and `/`.
+pub(super) fn encode_path(path: &str) -> String {
+    utf8_percent_encode(path, ENCODED_BYTES).to_string()
+}
+
+/// Percent-encodes a name or value of a query.
+pub(crate) fn encode_component(text: &str) -> String {
+    encode_path(text).replace('/', "%2F")
+}
 
 /// The decoded query parameters of a request.
 #[derive(Debug, Clone, Default)]

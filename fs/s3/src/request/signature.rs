@@ -1,183 +1,256 @@
-//! Refuses requests whose signature does not cover all that they ask for.
-//!
-//! `s3s` 0.14 obeys every header, so anyone could turn a presigned PUT into a copy by adding `x-amz-copy-source`.
+//! The signature of a request: version 4 in a header or in the query, or version 2 in the query.
 
-use chrono::DateTime;
-use http::header::{AUTHORIZATION, DATE};
-use http::{HeaderMap, HeaderName, HeaderValue};
-use s3s::dto::{Range, Timestamp, TimestampFormat};
-use s3s::region::Region;
-use s3s::{S3Result, s3_error};
+use chrono::{DateTime, NaiveDateTime, TimeDelta, Utc};
+use http::header::AUTHORIZATION;
+use http::{HeaderMap, HeaderName};
+use percent_encoding::percent_decode_str;
+use s3s::auth::SecretKey;
+use s3s::{S3Error, S3Result, s3_error};
 
-use super::query::Parameters;
-use crate::model::stored_headers::METADATA_PREFIX;
+use super::body::{Encoding, PAYLOAD_HASH, UNSIGNED_PAYLOAD};
+use super::features::is_ignored;
+use super::head::Head;
+use super::query::{encode_component, encode_path};
+use super::signing_key::{ALGORITHM, Credential, SignatureChain, SigningKey, sha256};
 
-/// Headers that some clients do not list as signed. The first is always part of the signed text, and the others only
-/// describe how the body is sent and checked.
-const EXEMPT_HEADERS: [&str; 5] =
-    [AMZ_DATE, "x-amz-content-sha256", "x-amz-decoded-content-length", "x-amz-trailer", "x-amz-checksum-algorithm"];
-const AMZ_DATE: &str = "x-amz-date";
-/// The parameter of a presigned URL of signature version 2. boto3 creates those by default.
-const VERSION_2_SIGNATURE: &str = "Signature";
-/// Maximum lifetime of a presigned URL of signature version 4, as in S3.
-const PRESIGNED_LIMIT_SECONDS: u64 = 7 * 24 * 3600;
+/// Headers that some clients do not list as signed. They only describe how the body is checked.
+const EXEMPT_HEADERS: [&str; 2] = ["x-amz-trailer", "x-amz-checksum-algorithm"];
+/// The parameters that version 2 signs, beside `response-*`. They include all that select an operation.
+const VERSION_2_PARAMETERS: &str = "accelerate acl analytics attributes cors delete encryption intelligent-tiering \
+    inventory legal-hold lifecycle location logging metadataTable metrics notification object-lock ownershipControls \
+    partNumber policy policyStatus publicAccessBlock replication requestPayment restore retention select select-type \
+    session storageClass tagging torrent uploadId uploads versionId versioning versions website";
+/// Maximum lifetime of a presigned URL of version 4, as in S3.
+const PRESIGNED_LIMIT_SECONDS: i64 = 7 * 24 * 3600;
+/// Maximum difference between the clocks of a client and the gateway, as in S3.
+const SKEW_LIMIT: TimeDelta = TimeDelta::minutes(15);
+const TIME_FORMAT: &str = "%Y%m%dT%H%M%SZ";
 
-/// Returns whether a request is signed for a region that `s3s` refuses, such as the default `US` of s3cmd.
-pub(crate) fn has_invalid_region(headers: &HeaderMap) -> bool {
-    let region = || headers.get(AUTHORIZATION)?.to_str().ok()?.split_once("Credential=")?.1.split('/').nth(2);
-    region().is_some_and(|region| !region.is_empty() && Region::new(region.into()).is_err())
+/// A signature that has not expired, and is not verified yet.
+#[derive(Debug)]
+pub(crate) struct Signature<'a> {
+    pub credential: Credential<'a>,
+    head: &'a Head,
+    value: &'a str,
+    version: Version<'a>,
 }
 
-/// Removes the unsigned ranges and dates that HTTP tells a server to ignore. `s3s` would refuse the request.
-pub(crate) fn remove_ignored_headers(headers: &mut HeaderMap, parameters: &Parameters) {
-    let Ok(signed) = signed_headers(headers, parameters).map(|signed| signed.unwrap_or_default().to_owned()) else {
-        return;
-    };
-    for name in ["range", "if-modified-since", "if-unmodified-since"] {
-        let Some(text) = headers.get(name).map(|value| value.to_str().unwrap_or_default()) else { continue };
-        let is_valid = Range::parse(text).is_ok() || Timestamp::parse(TimestampFormat::HttpDate, text).is_ok();
-        if !is_valid && !signed.split(';').any(|one| one == name) {
-            headers.remove(name);
+#[derive(Debug, Clone, Copy)]
+enum Version<'a> {
+    Two { expires: &'a str },
+    Four { time: DateTime<Utc>, signed_headers: &'a str, payload: &'a str },
+}
+
+impl<'a> Signature<'a> {
+    /// Returns the signature of a request, or `None` if the request is anonymous.
+    pub(crate) fn of(head: &'a Head, now: DateTime<Utc>) -> S3Result<Option<Self>> {
+        let has_header = head.headers.get(AUTHORIZATION).is_some_and(|value| !value.is_empty());
+        match (has_header, head.parameters.get("X-Amz-Signature"), head.parameters.get("Signature")) {
+            (false, None, None) => Ok(None),
+            (true, None, None) => Self::in_header(head, now).map(Some),
+            (false, Some(value), None) => Self::in_query(head, value, now).map(Some),
+            (false, None, Some(value)) => Self::of_version_2(head, value, now).map(Some),
+            _ => Err(s3_error!(InvalidArgument, "the request may have only one signature")),
         }
     }
-}
 
-/// Derives `x-amz-date` from `Date`. A signature may use either header, but `s3s` reads only the first.
-pub(crate) fn add_signing_time(headers: &mut HeaderMap) {
-    if headers.contains_key(AUTHORIZATION)
-        && !headers.contains_key(AMZ_DATE)
-        && let Some(date) = headers.get(DATE).and_then(|date| DateTime::parse_from_rfc2822(date.to_str().ok()?).ok())
-        && let Ok(time) = date.to_utc().format("%Y%m%dT%H%M%SZ").to_string().try_into()
-    {
-        headers.insert(AMZ_DATE, time);
+    fn in_header(head: &'a Head, now: DateTime<Utc>) -> S3Result<Self> {
+        let invalid = |name| s3_error!(AuthorizationHeaderMalformed, "the Authorization header needs a valid {name}");
+        let fields = match head.text("authorization").and_then(|value| value.split_once(' ')) {
+            Some((ALGORITHM, fields)) => fields,
+            Some(("AWS", _)) => return Err(s3_error!(NotImplemented, "sign the request with signature version 4")),
+            _ => return Err(invalid("algorithm")),
+        };
+        let field = |name| {
+            let found = fields.split(',').find_map(|field| field.trim().strip_prefix(name)?.strip_prefix('='));
+            found.ok_or_else(|| invalid(name))
+        };
+        let date = || Some(DateTime::parse_from_rfc2822(head.text("date")?).ok()?.to_utc());
+        let time = head.text("x-amz-date").map_or_else(date, parse_time);
+        let time = time.ok_or_else(|| s3_error!(AccessDenied, "the request needs a valid x-amz-date or Date"))?;
+        if (now - time).abs() > SKEW_LIMIT {
+            return Err(skewed());
+        }
+        let payload = head.text(PAYLOAD_HASH);
+        let payload = payload.ok_or_else(|| s3_error!(InvalidRequest, "the request needs {PAYLOAD_HASH}"))?;
+        let credential = Credential::parse(field("Credential")?).ok_or_else(|| invalid("Credential"))?;
+        let version = Version::Four { time, signed_headers: field("SignedHeaders")?, payload };
+        Ok(Self { credential, head, value: field("Signature")?, version })
     }
-}
 
-/// Fails unless the signature, which `s3s` has verified, covers every `x-amz-*` header.
-pub(crate) fn check_signed_headers(headers: &HeaderMap, parameters: &Parameters) -> S3Result {
-    let signed = signed_headers(headers, parameters)?;
-    for (name, value) in headers.iter().filter(|(name, _)| name.as_str().starts_with("x-amz-")) {
-        // `s3s` omits such a header when it computes the signature.
-        if std::str::from_utf8(value.as_bytes()).is_err() {
-            return Err(s3_error!(InvalidArgument, "the value of the header {name} is not UTF-8"));
+    fn in_query(head: &'a Head, value: &'a str, now: DateTime<Utc>) -> S3Result<Self> {
+        parameter(head, "X-Amz-Algorithm", |name| (name == ALGORITHM).then_some(()))?;
+        let time = parameter(head, "X-Amz-Date", parse_time)?;
+        let seconds = parameter(head, "X-Amz-Expires", |text| text.parse::<i64>().ok())?;
+        if seconds > PRESIGNED_LIMIT_SECONDS {
+            return Err(s3_error!(AccessDenied, "X-Amz-Expires may be at most {PRESIGNED_LIMIT_SECONDS} seconds"));
         }
-        let is_signed = signed.is_none_or(|signed| signed.split(';').any(|one| one == name.as_str()));
-        if !is_signed && !EXEMPT_HEADERS.contains(&name.as_str()) {
-            return Err(s3_error!(AccessDenied, "the signature does not cover the header {name}"));
+        if time - now > SKEW_LIMIT {
+            return Err(skewed());
         }
+        check_expiry(time.timestamp().saturating_add(seconds), now)?;
+        let signed_headers = parameter(head, "X-Amz-SignedHeaders", Some)?;
+        let version = Version::Four { time, signed_headers, payload: UNSIGNED_PAYLOAD };
+        Ok(Self { credential: parameter(head, "X-Amz-Credential", Credential::parse)?, head, value, version })
     }
-    Ok(())
-}
 
-/// Returns the list of signed headers, or `None` if the signature covers all `x-amz-*` headers.
-fn signed_headers<'a>(headers: &'a HeaderMap, parameters: &'a Parameters) -> S3Result<Option<&'a str>> {
-    let has = |name| parameters.get(name).is_some();
-    let lifetime = parameters.get("X-Amz-Expires").and_then(|seconds| seconds.parse::<u64>().ok());
-    match (headers.get(AUTHORIZATION), has(VERSION_2_SIGNATURE), has("X-Amz-Signature")) {
-        (None, true, false) if headers.get("x-amz-content-sha256").is_some_and(|hash| hash != "UNSIGNED-PAYLOAD") => {
-            Err(s3_error!(NotImplemented, "x-amz-content-sha256 needs signature version 4"))
+    fn of_version_2(head: &'a Head, value: &'a str, now: DateTime<Utc>) -> S3Result<Self> {
+        let (expires, end) = parameter(head, "Expires", |text| Some((text, text.parse().ok()?)))?;
+        check_expiry(end, now)?;
+        let credential = Credential { id: parameter(head, "AWSAccessKeyId", Some)?, scope: None };
+        Ok(Self { credential, head, value, version: Version::Two { expires } })
+    }
+
+    /// Fails unless the signature is right and covers every `x-amz-*` header that has an effect. Returns the
+    /// encoding of the body.
+    pub(crate) fn verify(&self, secret: &SecretKey) -> S3Result<Encoding> {
+        let (head, key) = (self.head, SigningKey::new(self.credential, secret));
+        let (time, signed_headers, payload) = match self.version {
+            Version::Four { time, signed_headers, payload } => (time, signed_headers, payload),
+            Version::Two { expires } => {
+                let headers = head.all_headers()?;
+                // An ignored header may come from the client, which signs it, or from a proxy.
+                let texts = [true, false].map(|with_ignored| version_2_text(head, &headers, expires, with_ignored));
+                key.verify(texts, &percent_decode_str(self.value).decode_utf8_lossy())?;
+                return Encoding::new(head, None);
+            }
+        };
+        let scope = self.credential.scope.unwrap_or_default();
+        if !scope.starts_with(&time.format("%Y%m%d/").to_string()) {
+            return Err(s3_error!(SignatureDoesNotMatch, "the credential must have the date of the request"));
         }
-        (None, true, false) => Ok(None),
-        (None, false, true) if lifetime.is_some_and(|seconds| seconds > PRESIGNED_LIMIT_SECONDS) => {
-            Err(s3_error!(AccessDenied, "X-Amz-Expires may be at most {PRESIGNED_LIMIT_SECONDS} seconds"))
-        }
-        (None, false, true) => Ok(Some(parameters.get("X-Amz-SignedHeaders").unwrap_or_default())),
-        (Some(value), false, false) => {
-            // `s3s` does not check the time of a version 2 header, so such a request could be replayed forever.
-            let fields = value.to_str().ok().and_then(|value| value.strip_prefix("AWS4-HMAC-SHA256 "));
-            let fields =
-                fields.ok_or_else(|| s3_error!(NotImplemented, "sign the request with signature version 4"))?;
-            match fields.split("SignedHeaders=").collect::<Vec<_>>()[..] {
-                [_, rest] => Ok(rest.split(',').next()),
-                _ => Err(s3_error!(AuthorizationHeaderMalformed, "the header must have one list of signed headers")),
+        let context = format!("{}\n{scope}", time.format(TIME_FORMAT));
+        let mut names: Vec<&str> = signed_headers.split(';').collect();
+        names.sort_unstable();
+        names.dedup();
+        let texts = canonical_requests(head, &names, payload);
+        key.verify(texts.map(|request| format!("{ALGORITHM}\n{context}\n{}", sha256(&request))), self.value)?;
+        for (name, value) in head.headers.iter().map(|(name, value)| (name.as_str(), value.as_bytes())) {
+            let is_exempt = !name.starts_with("x-amz-") || EXEMPT_HEADERS.contains(&name) || is_ignored(name, value);
+            if !is_exempt && !names.contains(&name) {
+                return Err(s3_error!(AccessDenied, "the signature does not cover the header {name}"));
             }
         }
-        _ => Err(s3_error!(InvalidArgument, "the request must have exactly one signature")),
+        // Chunks could otherwise carry another length than the signed one.
+        if payload == UNSIGNED_PAYLOAD {
+            return Encoding::new(head, None);
+        }
+        Encoding::new(head, Some(SignatureChain { key, context, previous: self.value.to_owned() }))
     }
 }
 
-/// Returns `headers` with the user metadata that some SDKs move into the query of a presigned URL.
-pub(crate) fn with_signed_metadata(mut headers: HeaderMap, parameters: &Parameters) -> S3Result<HeaderMap> {
-    // Version 2 does not sign these parameters.
-    if parameters.get(VERSION_2_SIGNATURE).is_some() {
-        return Ok(headers);
+fn parameter<'a, T>(head: &'a Head, name: &str, parse: impl FnOnce(&'a str) -> Option<T>) -> S3Result<T> {
+    let value = head.parameters.get(name).and_then(parse);
+    value.ok_or_else(|| s3_error!(AuthorizationQueryParametersError, "a presigned URL needs a valid {name}"))
+}
+
+fn parse_time(text: &str) -> Option<DateTime<Utc>> {
+    Some(NaiveDateTime::parse_from_str(text, TIME_FORMAT).ok()?.and_utc())
+}
+
+fn skewed() -> S3Error {
+    s3_error!(RequestTimeTooSkewed, "the request's time is over 15 minutes off; check the client's clock")
+}
+
+fn check_expiry(end_seconds: i64, now: DateTime<Utc>) -> S3Result {
+    // Clients match this text.
+    if now.timestamp() < end_seconds { Ok(()) } else { Err(s3_error!(AccessDenied, "Request has expired")) }
+}
+
+/// Returns the texts that a client may have signed. Some sign the path as they send it, and they disagree on whether
+/// white space outside ASCII is collapsed.
+fn canonical_requests(head: &Head, names: &[&str], payload: &str) -> impl Iterator<Item = Vec<u8>> {
+    let parameters = head.parameters.iter().filter(|(name, _)| *name != "X-Amz-Signature");
+    let mut pairs: Vec<_> = parameters.map(|(name, value)| [name, value].map(encode_component)).collect();
+    pairs.sort_unstable();
+    let query = pairs.iter().map(|pair| pair.join("=")).collect::<Vec<_>>().join("&");
+    [(false, true), (true, true), (false, false), (true, false)].into_iter().map(move |(is_raw, is_unicode)| {
+        let path = if is_raw { head.uri.path().to_owned() } else { encode_path(&head.decoded_path) };
+        let mut text = format!("{}\n{path}\n{query}\n", head.method).into_bytes();
+        for name in names {
+            let values = joined_values(&head.headers, name, |value| collapse_spaces(value, is_unicode));
+            text.extend([name.as_bytes(), b":", &values, b"\n"].concat());
+        }
+        text.extend(format!("\n{}\n{payload}", names.join(";")).bytes());
+        text
+    })
+}
+
+fn collapse_spaces(value: &[u8], is_unicode: bool) -> Vec<u8> {
+    let words: Vec<&[u8]> = match std::str::from_utf8(value) {
+        Ok(text) if is_unicode => text.split_whitespace().map(str::as_bytes).collect(),
+        _ => value.split(u8::is_ascii_whitespace).filter(|word| !word.is_empty()).collect(),
+    };
+    words.join(&b' ')
+}
+
+fn joined_values(headers: &HeaderMap, name: &str, convert: impl Fn(&[u8]) -> Vec<u8>) -> Vec<u8> {
+    headers.get_all(name).iter().map(|value| convert(value.as_bytes())).collect::<Vec<_>>().join(&b',')
+}
+
+fn version_2_text(head: &Head, headers: &HeaderMap, expires: &str, with_ignored: bool) -> Vec<u8> {
+    let values = |name| joined_values(headers, name, |value| value.trim_ascii().to_vec());
+    let mut lines = vec![head.method.as_str().into(), values("content-md5"), values("content-type"), expires.into()];
+    let mut names: Vec<_> = headers.keys().map(HeaderName::as_str).filter(|name| name.starts_with("x-amz-")).collect();
+    names.retain(|name| with_ignored || !is_ignored(name, &values(name)));
+    names.sort_unstable();
+    lines.extend(names.into_iter().map(|name| [name.as_bytes(), b":", &values(name)].concat()));
+    let is_signed =
+        |name: &str| name.starts_with("response-") || VERSION_2_PARAMETERS.split(' ').any(|one| one == name);
+    let mut parameters: Vec<_> = head.parameters.iter().filter(|(name, _)| is_signed(name)).collect();
+    parameters.sort_by_key(|(name, _)| *name);
+    let mut resource = head.full_path.clone();
+    for (index, (name, value)) in parameters.into_iter().enumerate() {
+        resource.extend([if index == 0 { "?" } else { "&" }, name, if value.is_empty() { "" } else { "=" }, value]);
     }
-    for (name, value) in parameters.iter().filter(|(name, _)| name.to_ascii_lowercase().starts_with(METADATA_PREFIX)) {
-        let header = HeaderName::try_from(name).ok().zip(HeaderValue::from_bytes(value.as_bytes()).ok());
-        let (name, value) = header.ok_or_else(|| s3_error!(InvalidArgument, "{name:?} is not a valid header"))?;
-        headers.insert(name, value);
-    }
-    Ok(headers)
+    lines.push(resource.into());
+    lines.join(&b'\n')
 }
 
 #[cfg(test)]
 mod tests {
-    use http::{HeaderMap, HeaderValue};
+    use http::Request;
 
-    use super::{Parameters, add_signing_time, check_signed_headers, has_invalid_region, remove_ignored_headers};
+    use super::{Head, Signature, parse_time};
 
-    fn code(uri: &str, authorization: Option<&str>, added: &'static str, value: &[u8]) -> Option<String> {
-        let mut headers = HeaderMap::new();
-        headers.insert(added, HeaderValue::from_bytes(value).unwrap());
-        headers.extend(authorization.map(|value| (http::header::AUTHORIZATION, value.parse().unwrap())));
-        let checked = check_signed_headers(&headers, &Parameters::of(&uri.parse().unwrap()));
-        checked.err().map(|error| error.code().as_str().to_owned())
+    /// The URL is the example in Amazon's description of signature version 4.
+    const PRESIGNED: &str = "/test.txt?X-Amz-Algorithm=AWS4-HMAC-SHA256&X-Amz-Date=20130524T000000Z\
+        &X-Amz-Credential=AKIAIOSFODNN7EXAMPLE%2F20130524%2Fus-east-1%2Fs3%2Faws4_request&X-Amz-Expires=86400\
+        &X-Amz-SignedHeaders=host&X-Amz-Signature=aeeed9bbccd4d02ee5c0109b86d86835f995330da4c265957d157751f604d404";
+
+    fn outcome(uri: &str, (name, value): (&str, &str), now: &str) -> String {
+        let request = Request::get(uri).header("host", "examplebucket.s3.amazonaws.com").header(name, value);
+        let head = Head::new(request.body(()).unwrap().into_parts().0, &[]).unwrap();
+        let signature = Signature::of(&head, parse_time(now).unwrap());
+        let verified = signature.and_then(|it| it.unwrap().verify(&"wJalrXUtnFEMI/K7MDENG/bPxRfiCYEXAMPLEKEY".into()));
+        verified.map_or_else(|error| error.code().as_str().to_owned(), |_| "valid".to_owned())
     }
 
     #[test]
-    fn an_added_header_is_refused() {
-        let header = Some("AWS4-HMAC-SHA256 Credential=a, SignedHeaders=host;x-amz-meta-a, Signature=b");
-        let presigned = "/b/k?X-Amz-Signature=b&X-Amz-SignedHeaders=host%3Bx-amz-meta-a";
-        for (uri, authorization) in [("/b/k", header), (presigned, None)] {
-            assert_eq!(code(uri, authorization, "x-amz-meta-a", b"1"), None);
-            assert_eq!(code(uri, authorization, "x-amz-content-sha256", b"1"), None);
-            assert_eq!(code(uri, authorization, "x-amz-copy-source", b"b/secret").unwrap(), "AccessDenied");
-            assert_eq!(code(uri, authorization, "x-amz-meta-a", b"\xff").unwrap(), "InvalidArgument");
+    fn only_headers_without_effect_may_be_added() {
+        for (header, expected) in [
+            (("x-amz-cf-id", "1"), "valid"),
+            (("x-amz-security-token", ""), "valid"),
+            (("x-amz-copy-source", "b/secret"), "AccessDenied"),
+            (("x-amz-acl", "public-read"), "AccessDenied"),
+            (("x-amz-server-side-encryption", "AES256"), "AccessDenied"),
+            (("x-amz-content-sha256", "STREAMING-UNSIGNED-PAYLOAD-TRAILER"), "NotImplemented"),
+            (("authorization", "AWS4-HMAC-SHA256 SignedHeaders=x-amz-acl"), "InvalidArgument"),
+        ] {
+            assert_eq!(outcome(PRESIGNED, header, "20130524T000000Z"), expected, "{header:?}");
         }
     }
 
     #[test]
-    fn the_date_header_can_give_the_signing_time() {
-        let sent = [("authorization", "AWS4-HMAC-SHA256"), ("date", "Sun, 27 Dec 2026 05:11:06 -0000")];
-        let mut headers: HeaderMap =
-            sent.iter().map(|(name, text)| (name.parse().unwrap(), text.parse().unwrap())).collect();
-        add_signing_time(&mut headers);
-        assert_eq!(headers["x-amz-date"], "20261227T051106Z");
-    }
-
-    #[test]
-    fn a_presigned_url_lasts_at_most_a_week() {
-        let lasting = |seconds| code(&format!("/b/k?X-Amz-Signature=b&X-Amz-Expires={seconds}"), None, "host", b"a");
-        assert_eq!([lasting(604_800), lasting(604_801)], [None, Some("AccessDenied".to_owned())]);
-    }
-
-    #[test]
-    fn only_unsigned_invalid_ranges_are_removed() {
-        let is_kept = |signed, range: &str| {
-            let mut headers = HeaderMap::from_iter([(http::header::RANGE, range.parse().unwrap())]);
-            let uri = format!("/b/k?X-Amz-Signature=b&X-Amz-SignedHeaders={signed}").parse().unwrap();
-            remove_ignored_headers(&mut headers, &Parameters::of(&uri));
-            !headers.is_empty()
-        };
-        assert!(is_kept("host", "bytes=0-1") && is_kept("range", "bytes=0-1,3-4") && !is_kept("host", "bytes=0-1,3-4"));
-    }
-
-    #[test]
-    fn the_default_region_of_s3cmd_is_recognized() {
-        let is_invalid = |region| {
-            let value = format!("AWS4-HMAC-SHA256 Credential=a/20260101/{region}/s3/aws4_request,SignedHeaders=host");
-            has_invalid_region(&HeaderMap::from_iter([(http::header::AUTHORIZATION, value.parse().unwrap())]))
-        };
-        assert!(is_invalid("US") && !is_invalid("eu-west-1") && !is_invalid(""));
-    }
-
-    #[test]
-    fn a_second_list_of_signed_headers_is_refused() {
-        let forged = "SignedHeaders=x-amz-copy-source, Credential=a, SignedHeaders=host, Signature=b";
-        for authorization in [forged.to_owned(), format!("AWS4-HMAC-SHA256 {forged}")] {
-            assert!(code("/b/k", Some(&authorization), "x-amz-copy-source", b"b/secret").is_some());
+    fn a_presigned_url_lasts_as_signed_and_at_most_a_week() {
+        for (seconds, now, expected) in [
+            ("86400", "20130524T235959Z", "valid"),
+            ("86400", "20130525T000000Z", "AccessDenied"),
+            ("86400", "20130523T230000Z", "RequestTimeTooSkewed"),
+            ("604800", "20130524T000000Z", "SignatureDoesNotMatch"),
+            ("604801", "20130524T000000Z", "AccessDenied"),
+        ] {
+            assert_eq!(outcome(&PRESIGNED.replace("86400", seconds), ("a", "b"), now), expected, "{seconds} {now}");
         }
-        let header = Some("AWS4-HMAC-SHA256 Credential=a, SignedHeaders=x-amz-copy-source, Signature=b");
-        assert!(code("/b/k?X-Amz-Signature=b&X-Amz-SignedHeaders=host", header, "x-amz-copy-source", b"b/s").is_some());
     }
 }

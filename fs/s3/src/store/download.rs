@@ -46,7 +46,9 @@ impl Store {
         });
         // The error closes the connection, so the client sees that the body is shorter than announced.
         let others = others.inspect_err(|error: &S3Error| {
-            tracing::warn!(code = error.code().as_str(), why = error.message(), "a download was interrupted");
+            let why = error.source().map(ToString::to_string);
+            let why = why.as_deref().or(error.message());
+            tracing::warn!(code = error.code().as_str(), why, "a download was interrupted");
         });
         let pieces = stream::once(ready(Ok(first))).chain(others).map_ok(Frame::data);
         Ok(Body::http_body_unsync(StreamBody::new(pieces)))

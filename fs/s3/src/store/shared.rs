@@ -10,16 +10,23 @@ use crate::error::{no_such_bucket, no_such_key};
 use crate::model::names::ObjectName;
 
 const BUFFERS_LIMIT_BYTES: usize = 64 << 20;
-const DOCUMENTS_LIMIT_BYTES: usize = 64 << 20;
+/// The limit of the documents that are arriving, and that of the parsed ones.
+pub(crate) const REQUEST_DOCUMENTS_LIMIT_BYTES: usize = 32 << 20;
+const RESPONSE_DOCUMENTS_LIMIT_BYTES: usize = 64 << 20;
+/// Smaller documents are not charged to a budget, so that slow clients with large ones cannot block them.
+pub(crate) const SMALL_DOCUMENT_BYTES: usize = 64 << 10;
 const PART_RECORDS_LIMIT_BYTES: usize = 128 << 20;
 
 /// The settings of a gateway.
 #[derive(Debug, Clone)]
 pub(crate) struct GatewayOptions {
-    /// The region that buckets report. Signatures may name any valid region.
+    /// The region that buckets report. Signatures may name any region.
     pub region: String,
     /// The domains under which a host name selects a bucket.
     pub domains: Vec<String>,
+    /// The origins that may use the buckets without CORS rules.
+    pub cors_origins: Vec<String>,
+    pub is_https: bool,
     /// The time after which an upload without new parts is deleted.
     pub upload_expiry: Duration,
     /// The longest pause in a request's body.
@@ -34,8 +41,10 @@ pub(crate) struct Store {
     /// Large buffers that make transfers faster. A transfer that gets none uses small ones, so slow clients that hold
     /// them all block nobody.
     pub buffers: Budget,
-    /// Large XML bodies of requests.
-    pub request_documents: Budget,
+    /// Large XML bodies of requests, until they are complete.
+    pub arriving_documents: Budget,
+    /// The values that are parsed from those bodies. No client can delay their release.
+    pub parsed_documents: Budget,
     /// Large XML bodies of responses, until they are sent.
     pub response_documents: Budget,
     /// The metadata of the parts of uploads that are being completed.
@@ -48,8 +57,9 @@ impl Store {
             client,
             options: Arc::new(options),
             buffers: Budget::new(BUFFERS_LIMIT_BYTES),
-            request_documents: Budget::new(DOCUMENTS_LIMIT_BYTES),
-            response_documents: Budget::new(DOCUMENTS_LIMIT_BYTES),
+            arriving_documents: Budget::new(REQUEST_DOCUMENTS_LIMIT_BYTES),
+            parsed_documents: Budget::new(REQUEST_DOCUMENTS_LIMIT_BYTES),
+            response_documents: Budget::new(RESPONSE_DOCUMENTS_LIMIT_BYTES),
             part_records: Budget::new(PART_RECORDS_LIMIT_BYTES),
         }
     }

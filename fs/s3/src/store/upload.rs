@@ -1,18 +1,22 @@
 //! Streams the body of a request into a blob.
 
 use std::future::ready;
+use std::ops::RangeInclusive;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use cairn_client::BlobWriter;
 use futures_util::future::BoxFuture;
-use futures_util::{FutureExt, StreamExt};
+use futures_util::stream::BoxStream;
+use futures_util::{FutureExt, TryStreamExt};
 use http::HeaderMap;
-use s3s::dto::StreamingBlob;
-use s3s::{S3Error, S3Result, StdError, TrailingHeaders, s3_error};
+use http::header::CONTENT_LENGTH;
+use http_body::Frame;
+use parking_lot::Mutex;
+use s3s::{S3Error, S3Request, S3Result, s3_error};
 
 use super::shared::Store;
 use super::write_plan::WritePlan;
-use crate::error::payload_mismatch;
 use crate::model::body_check::{BodyCheck, Hashes};
 use crate::model::checksum::Algorithm;
 
@@ -26,44 +30,72 @@ const BATCH_PIECES: usize = 8;
 /// The memory of two batches: one is filled while the other is hashed.
 const BATCHES_MEMORY_BYTES: usize = 1 << 20;
 
+/// The data of a body, and then its trailers, if it has any.
+pub(crate) type Frames = BoxStream<'static, S3Result<Frame<Bytes>>>;
+
+/// An extension of a request that carries its body past `s3s`.
+#[derive(Clone)]
+pub(crate) struct UnreadBody(Arc<Mutex<Option<Frames>>>);
+
+impl UnreadBody {
+    pub(crate) fn new(frames: Frames) -> Self {
+        Self(Arc::new(Mutex::new(Some(frames))))
+    }
+}
+
 /// The body of a request that writes an object or a part.
 pub(crate) struct RequestBody {
-    pub size_bytes: u64,
-    stream: Option<StreamingBlob>,
-    trailers: Option<TrailingHeaders>,
+    /// The declared size, or the sizes that the policy of a form allows.
+    sizes: RangeInclusive<u64>,
+    is_form: bool,
+    frames: Frames,
     check: BodyCheck,
 }
 
 impl RequestBody {
     /// Validates the length and the checksum headers. `required` is the checksum algorithm of the upload, if any.
-    pub(crate) fn new(
-        stream: Option<StreamingBlob>,
-        headers: &HeaderMap,
-        trailers: Option<TrailingHeaders>,
-        required: Option<Algorithm>,
-    ) -> S3Result<Self> {
-        // `s3s` provides trailers exactly if it decodes aws-chunked.
-        let name = if trailers.is_some() { "x-amz-decoded-content-length" } else { "content-length" };
-        let size_bytes = headers.get(name).and_then(|value| value.to_str().ok()?.parse::<u64>().ok());
-        let size_bytes = size_bytes.ok_or_else(|| s3_error!(MissingContentLength, "the request needs {name}"))?;
-        if size_bytes > SIZE_LIMIT_BYTES {
+    pub(crate) fn of_request<T>(request: &S3Request<T>, required: Option<Algorithm>) -> S3Result<Self> {
+        let size = request.headers.get(CONTENT_LENGTH).and_then(|value| value.to_str().ok()?.parse::<u64>().ok());
+        let size = size.ok_or_else(|| s3_error!(MissingContentLength, "the request needs Content-Length"))?;
+        if size > SIZE_LIMIT_BYTES {
             return Err(s3_error!(EntityTooLarge, "one request may upload at most 5 GiB; use a multipart upload"));
         }
-        Ok(Self { size_bytes, stream, trailers, check: BodyCheck::new(headers, required)? })
+        let frames = request.extensions.get::<UnreadBody>().and_then(|body| body.0.lock().take());
+        let frames = frames.ok_or_else(|| s3_error!(InternalError, "the body was already read"))?;
+        Ok(Self { sizes: size..=size, is_form: false, frames, check: BodyCheck::new(&request.headers, required)? })
+    }
+
+    /// Returns the file of a form, whose size is not known before its end.
+    pub(crate) fn of_form(frames: Frames, sizes: RangeInclusive<u64>, headers: &HeaderMap) -> S3Result<Self> {
+        Ok(Self { sizes, is_form: true, frames, check: BodyCheck::new(headers, None)? })
+    }
+
+    /// Returns the declared size, or the smallest that a form allows.
+    pub(crate) const fn min_bytes(&self) -> u64 {
+        *self.sizes.start()
     }
 
     /// Writes the body. Succeeds only if it was complete and matched all its checksums.
     pub(crate) async fn write_to(self, writer: &mut BlobWriter, store: &Store, plan: &WritePlan) -> S3Result<Hashes> {
-        let Self { size_bytes, mut stream, trailers, check } = self;
-        let is_large = size_bytes >= PARALLEL_HASHING_BYTES;
+        let Self { sizes, is_form, mut frames, check } = self;
+        let (min, max) = sizes.into_inner();
+        let is_large = max >= PARALLEL_HASHING_BYTES;
         let memory = if is_large { store.buffers.try_take(BATCHES_MEMORY_BYTES) } else { None };
         let mut hashing: BoxFuture<'_, S3Result<Box<BodyCheck>>> = ready(Ok(Box::new(check))).boxed();
-        let (mut batch, mut received) = (Vec::<Bytes>::new(), 0);
-        let wrong_length = || s3_error!(IncompleteBody, "the body does not have the declared {size_bytes} bytes");
-        while let Some(piece) = next_piece(&mut stream).await? {
+        let (mut batch, mut received, mut trailers) = (Vec::<Bytes>::new(), 0, None);
+        let wrong_length = |received| match is_form {
+            true if received > max => s3_error!(EntityTooLarge, "the file may have at most {max} bytes"),
+            true => s3_error!(EntityTooSmall, "the file must have at least {min} bytes"),
+            false => s3_error!(IncompleteBody, "the body does not have the declared {min} bytes"),
+        };
+        while let Some(frame) = frames.try_next().await? {
+            let Some(piece) = frame.data_ref() else {
+                trailers = frame.into_trailers().ok();
+                continue;
+            };
             received += piece.len() as u64;
-            if received > size_bytes {
-                return Err(wrong_length());
+            if received > max {
+                return Err(wrong_length(received));
             }
             batch.push(piece.clone());
             if memory.is_none() {
@@ -73,18 +105,13 @@ impl RequestBody {
                 let task = tokio::task::spawn_blocking(move || hash(check, &pieces));
                 hashing = task.map(|hashed| hashed.map_err(S3Error::internal_error)).boxed();
             }
-            writer.write(&piece).await.map_err(|error| plan.explain(error))?;
+            writer.write(piece).await.map_err(|error| plan.explain(error))?;
         }
-        if received < size_bytes {
-            return Err(wrong_length());
+        if received < min {
+            return Err(wrong_length(received));
         }
-        hash(hashing.await?, &batch).finish(trailers.and_then(|trailers| trailers.take()).as_ref())
+        hash(hashing.await?, &batch).finish(trailers.as_ref())
     }
-}
-
-async fn next_piece(stream: &mut Option<StreamingBlob>) -> S3Result<Option<Bytes>> {
-    let Some(stream) = stream else { return Ok(None) };
-    stream.next().await.transpose().map_err(|error| explain_body_error(&error))
 }
 
 fn hash(mut check: Box<BodyCheck>, pieces: &[Bytes]) -> Box<BodyCheck> {
@@ -92,15 +119,4 @@ fn hash(mut check: Box<BodyCheck>, pieces: &[Bytes]) -> Box<BodyCheck> {
         check.update(piece);
     }
     check
-}
-
-/// Converts an error of a body. The error types of `s3s` are private, so only their text tells them apart.
-fn explain_body_error(error: &StdError) -> S3Error {
-    match error.to_string() {
-        text if text.contains("Sha256Mismatch") => payload_mismatch(),
-        text if text.contains("SignatureMismatch") => {
-            s3_error!(SignatureDoesNotMatch, "a chunk of the body does not match its signature")
-        }
-        _ => s3_error!(IncompleteBody, "the body is incomplete or malformed"),
-    }
 }

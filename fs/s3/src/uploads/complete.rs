@@ -1,10 +1,10 @@
 //! `CompleteMultipartUpload`.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use cairn_client::{ClientError, ETag, FoundBlob, Layout, Part, Precondition, UserAttributes};
-use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
+use cairn_proto::security::Requester;
+use futures_util::{StreamExt, TryStreamExt, stream};
 use s3s::crypto::{Checksum as _, Md5};
 use s3s::dto::{ChecksumType, CompleteMultipartUploadInput, CompleteMultipartUploadOutput, CompletedPart};
 use s3s::{S3Error, S3Request, S3Response, S3Result, s3_error};
@@ -18,6 +18,7 @@ use crate::model::names::part_number;
 use crate::model::object::{properties_of, signed, to_s3_etag};
 use crate::model::part_sizes::PartSizes;
 use crate::model::properties::Properties;
+use crate::request::object_url;
 use crate::store::{Caller, Contents, Store, WritePlan};
 
 /// Minimum size of each part except the last, as in S3.
@@ -26,8 +27,6 @@ const SMALLEST_PART_BYTES: u64 = 5 << 20;
 const CONCURRENT_LOOKUPS: usize = 16;
 /// Estimated memory for the metadata of one part.
 const PART_RECORD_BYTES: usize = 4 << 10;
-/// After this time the response starts with status 200 and spaces, as in S3, so that the client does not time out.
-const PROMPT_RESPONSE_LIMIT: Duration = Duration::from_secs(20);
 
 /// A part as the request lists it.
 struct ListedPart {
@@ -55,12 +54,15 @@ pub(crate) async fn complete(
     caller: &Caller,
     request: S3Request<CompleteMultipartUploadInput>,
 ) -> S3Result<S3Response<CompleteMultipartUploadOutput>> {
-    let S3Request { mut input, headers, uri, .. } = request;
+    let S3Request { mut input, headers, mut extensions, .. } = request;
     let upload = Upload::new(caller, &input.bucket, &input.key, &input.upload_id)?;
     let parts = match listed_parts(input.multipart_upload.take().and_then(|list| list.parts).unwrap_or_default()) {
         Ok(parts) => parts,
         Err(error) => return upload.record(store).await.and(Err(error)),
     };
+    let requester: Requester = extensions.remove().unwrap_or_default();
+    // This releases the memory for the parsed list.
+    drop(extensions);
     let completion = Completion {
         store: store.clone(),
         caller: caller.clone(),
@@ -73,25 +75,19 @@ pub(crate) async fn complete(
         size_bytes: input.mpu_object_size,
     };
     let mut output = CompleteMultipartUploadOutput {
+        location: Some(object_url(&store.options, &headers, &input.bucket, &input.key)),
         bucket: Some(input.bucket),
         key: Some(input.key),
-        location: Some(uri.path().to_owned()),
         e_tag: Some(to_s3_etag(completion.etag)),
         ..Default::default()
     };
     // A task of its own, so that the parts are also deleted if the client disconnects.
-    let task = tokio::spawn(async move {
-        if let Some(checksum) = completion.run().await? {
-            checksum.write_to(checksum_fields!(output));
-            output.checksum_type = Some(ChecksumType::from_static(checksum.scheme().kind()));
-        }
-        Ok(output)
-    });
-    let mut task = task.map(|ended| ended.map_err(S3Error::internal_error)?).boxed();
-    match tokio::time::timeout(PROMPT_RESPONSE_LIMIT, &mut task).await {
-        Ok(output) => output.map(S3Response::new),
-        Err(_) => Ok(S3Response::new(CompleteMultipartUploadOutput { future: Some(task), ..Default::default() })),
+    let task = tokio::spawn(requester.attribute(async move { completion.run().await }));
+    if let Some(checksum) = task.await.map_err(S3Error::internal_error)?? {
+        checksum.write_to(checksum_fields!(output));
+        output.checksum_type = Some(ChecksumType::from_static(checksum.scheme().kind()));
     }
+    Ok(S3Response::new(output))
 }
 
 fn listed_parts(parts: Vec<CompletedPart>) -> S3Result<Vec<ListedPart>> {
@@ -165,6 +161,7 @@ impl Completion {
         let properties = Properties {
             checksum: self.checksum(&record, &records, &sizes)?,
             headers: record.headers,
+            tags: record.tags,
             upload: Some(upload.id),
             part_sizes: PartSizes::new(&sizes),
         };

@@ -12,7 +12,7 @@ use crate::error::no_such_upload;
 use crate::model::checksum::ChecksumScheme;
 use crate::model::conditions::WriteCondition;
 use crate::model::names::{ObjectName, UploadId};
-use crate::model::stored_headers::StoredHeaders;
+use crate::model::properties::{COMPLETION_BYTES, Properties};
 use crate::store::{Caller, Contents, Store, WritePlan};
 
 pub(crate) async fn create(
@@ -31,7 +31,8 @@ pub(crate) async fn create(
     // Refuse an upload that could not be completed before its parts are sent.
     WritePlan::object(store, caller, &name, &WriteCondition::of_request(&headers)?).await?;
     let layout = layout_for_parts(store.client.default_layout().await?);
-    let record = UploadRecord { headers: StoredHeaders::of_request(&headers)?, checksum, layout };
+    let properties = Properties::of_request(&headers, COMPLETION_BYTES)?;
+    let record = UploadRecord { headers: properties.headers, tags: properties.tags, checksum, layout };
     let empty = Contents::Written(store.client.writer(key.clone(), Precondition::None, None).into());
     WritePlan::internal(caller, &name.marker, key).commit(store, empty, None, record.encode()?).await?;
     Ok(S3Response::new(CreateMultipartUploadOutput {

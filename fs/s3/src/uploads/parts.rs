@@ -22,11 +22,11 @@ pub(crate) async fn upload(
     caller: &Caller,
     request: S3Request<UploadPartInput>,
 ) -> S3Result<S3Response<UploadPartOutput>> {
-    let S3Request { input, headers, trailing_headers, .. } = request;
+    let input = &request.input;
     let upload = Upload::new(caller, &input.bucket, &input.key, &input.upload_id)?;
     let (number, record) = (part_number(input.part_number)?, upload.record(store).await?);
-    let body = RequestBody::new(input.body, &headers, trailing_headers, record.algorithm())?;
-    let part = NewPart::plan(store, caller, &upload, number, body.size_bytes).await?;
+    let body = RequestBody::of_request(&request, record.algorithm())?;
+    let part = NewPart::plan(store, caller, &upload, number, body.min_bytes()).await?;
     let mut writer = part.writer(record.layout);
     let hashes = body.write_to(&mut writer, store, &part.plan).await?;
     let digests = writer.finish_part().await?;

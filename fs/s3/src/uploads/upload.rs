@@ -8,8 +8,9 @@ use s3s::{S3Result, s3_error};
 use crate::error::no_such_upload;
 use crate::model::checksum::{Algorithm, ChecksumScheme};
 use crate::model::names::{ObjectName, PARTS_LIMIT, UploadId};
-use crate::model::properties::{CHECKSUM, HEADERS, read, read_text, write};
+use crate::model::properties::{CHECKSUM, HEADERS, TAGS, read, read_text, tags_of, write};
 use crate::model::stored_headers::StoredHeaders;
+use crate::model::tags::Tags;
 use crate::store::{Caller, Query, Store};
 
 const LAYOUT: &str = "layout";
@@ -29,6 +30,7 @@ pub(super) struct Upload {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct UploadRecord {
     pub headers: StoredHeaders,
+    pub tags: Tags,
     pub checksum: Option<ChecksumScheme>,
     /// The layout of all parts.
     pub layout: Layout,
@@ -53,11 +55,15 @@ impl Upload {
 
 impl UploadRecord {
     pub(super) fn encode(&self) -> S3Result<UserAttributes> {
-        let Self { headers, checksum, layout } = self;
+        let Self { headers, tags, checksum, layout } = self;
         let checksum = checksum.map(|scheme| format!("{} {}", scheme.algorithm.name(), scheme.kind()));
         let layout = format!("{layout} {} {}", layout.cell_size_bytes(), layout.stripe_size_bytes());
-        let values =
-            [(HEADERS, headers.encode()), (CHECKSUM, checksum.unwrap_or_default().into()), (LAYOUT, layout.into())];
+        let values = [
+            (HEADERS, headers.encode()),
+            (TAGS, tags.encode()),
+            (CHECKSUM, checksum.unwrap_or_default().into()),
+            (LAYOUT, layout.into()),
+        ];
         write(UserAttributes::default(), values)
     }
 
@@ -68,7 +74,12 @@ impl UploadRecord {
             Layout::new(data.parse().ok()?, code.parse().ok()?, cell.parse().ok()?, stripe.parse().ok()?).ok()?;
         let checksum = read_text(attributes, CHECKSUM).split_once(' ');
         let checksum = checksum.map(|(name, kind)| ChecksumScheme::new(name, Some(kind))).transpose().ok()?;
-        Some(Self { headers: StoredHeaders::decode(read(attributes, HEADERS)), checksum, layout })
+        Some(Self {
+            headers: StoredHeaders::decode(read(attributes, HEADERS)),
+            tags: tags_of(attributes),
+            checksum,
+            layout,
+        })
     }
 
     pub(super) fn algorithm(&self) -> Option<Algorithm> {
@@ -120,7 +131,7 @@ pub(super) async fn delete_parts(store: &Store, id: UploadId) -> Result<(), Clie
 
 #[cfg(test)]
 mod tests {
-    use super::{ChecksumScheme, Layout, StoredHeaders, UploadRecord, layout_for_parts};
+    use super::{ChecksumScheme, Layout, StoredHeaders, Tags, UploadRecord, layout_for_parts};
 
     #[test]
     fn parts_of_whole_mebibytes_have_whole_rows_and_the_same_tolerance() {
@@ -135,7 +146,8 @@ mod tests {
     fn record_round_trips() {
         for checksum in [None, ChecksumScheme::new("CRC32", Some("FULL_OBJECT")).ok()] {
             let headers = StoredHeaders::decode(b"content-type: text/plain");
-            let record = UploadRecord { headers, checksum, layout: "2+1".parse().unwrap() };
+            let record =
+                UploadRecord { headers, tags: Tags::decode(b"a\tb"), checksum, layout: "2+1".parse().unwrap() };
             assert_eq!(UploadRecord::decode(&record.encode().unwrap()), Some(record));
         }
     }
