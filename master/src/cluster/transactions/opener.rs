@@ -293,16 +293,18 @@ impl TransactionOpener {
         layout: &Layout,
         placed: &wire::OpenedSegment,
     ) -> Result<OpenTransaction, Refusal> {
-        let mut at = Vec::with_capacity(placed.targets.len());
-        for target in placed.targets.iter().filter(|target| !target.id.is_empty()) {
+        let (mut at, mut first_chunks) = (Vec::new(), Vec::new());
+        for (chunk, target) in placed.targets.iter().enumerate().filter(|(_, target)| !target.id.is_empty()) {
             let (node, incarnation) = (NodeId::from_wire(&target.id)?, IncarnationId::from_wire(&target.incarnation)?);
             at.push(ChunkPlace { node, incarnation });
+            first_chunks.push((node, chunk));
         }
         Ok(OpenTransaction {
             segment: SegmentId::from_wire(&placed.segment)?,
             key: key.clone(),
             exclusive: false,
             places: at,
+            first_chunks,
             nodes: Some(Arc::new(SegmentNodes::from_targets(&placed.targets)?)),
             code_chunks: layout.code(),
             sent_bytes: 0,

@@ -205,6 +205,7 @@ impl TransactionTable {
             return false;
         };
         tables.subtract_reservation(&transaction);
+        transaction.first_chunks.retain(|(node, _)| *node != place.node);
         if !transaction.places.contains(&place) {
             transaction.places.push(place);
         }
@@ -291,6 +292,7 @@ mod tests {
             segment: SegmentId::generate(),
             key: Key::try_from(key).unwrap(),
             exclusive,
+            first_chunks: Vec::new(),
             places: nodes
                 .iter()
                 .map(|&node| ChunkPlace { node, incarnation: IncarnationId::from_bytes([1; 16]) })

@@ -123,6 +123,7 @@ impl TransactionTracker {
             key: named.key.clone(),
             exclusive: named.exclusive,
             places: members.map(|member| member.place()).collect(),
+            first_chunks: Vec::new(),
             nodes: named.roles.clone(),
             code_chunks: named.code_chunks.unwrap_or(layout.code()),
             sent_bytes: named.sent_bytes,

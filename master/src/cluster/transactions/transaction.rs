@@ -1,7 +1,7 @@
 use std::sync::Arc;
 
-use cairn_proto::ids::{SegmentId, TransactionId};
-use cairn_proto::records::{ChunkPlace, Key};
+use cairn_proto::ids::{NodeId, SegmentId, TransactionId};
+use cairn_proto::records::{ChunkPlace, Key, Segment};
 use cairn_proto::wire;
 use tokio::time::Instant;
 
@@ -18,6 +18,8 @@ pub struct OpenTransaction {
     pub exclusive: bool,
     /// The locations of the segment's chunks.
     pub places: Vec<ChunkPlace>,
+    /// The nodes that were only ever chosen for one chunk, with its index. Empty after an election.
+    pub first_chunks: Vec<(NodeId, usize)>,
     /// The boot and role of each node. `None` if the client does not restore lost chunks of the segment.
     pub nodes: Option<Arc<SegmentNodes>>,
     /// Number of code chunks in the layout.
@@ -44,6 +46,13 @@ pub struct OpenSegment {
 }
 
 impl OpenTransaction {
+    /// Returns the locations that may have received cells of `sealed`. Nothing is sent for an empty chunk.
+    pub fn written_places(mut self, sealed: &Segment) -> Vec<ChunkPlace> {
+        self.first_chunks.retain(|(_, index)| sealed.chunks.get(*index).is_some_and(|chunk| chunk.cells == 0));
+        self.places.retain(|place| self.first_chunks.iter().all(|(unused, _)| *unused != place.node));
+        self.places
+    }
+
     /// Returns the space reserved on each of the transaction's nodes.
     pub fn reserved_bytes(&self) -> u64 {
         reserved_bytes(self.sent_bytes, self.cell_size_bytes)

@@ -185,7 +185,7 @@ impl Blobs {
             return Vec::new();
         }
         let open = self.transactions.get(sealed.transaction).filter(|open| open.segment == sealed.id);
-        open.map(|open| open.places).unwrap_or_default()
+        open.map(|open| open.written_places(sealed)).unwrap_or_default()
     }
 
     fn close_transactions(&self, client: SessionId, request: &CommitRequest) {
