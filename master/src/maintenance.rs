@@ -2,6 +2,7 @@
 
 pub(crate) mod administration;
 pub(crate) mod adoption;
+pub(crate) mod countdown;
 pub(crate) mod fsck;
 pub(crate) mod inventory;
 pub(crate) mod jobs;

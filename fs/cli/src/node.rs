@@ -4,6 +4,7 @@ mod drain;
 mod events;
 mod list;
 mod maintenance;
+mod planning;
 mod rebalance;
 mod remove;
 mod selector;

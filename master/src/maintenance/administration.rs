@@ -1,7 +1,9 @@
 //! Node administration: listing nodes, planning drains and removals, and changing a node's intended state.
 
+mod background;
 mod drain_plan;
 mod manager;
+mod node_walk;
 mod removal;
 #[cfg(test)]
 mod tests;

@@ -16,7 +16,7 @@ pub struct DamagedRecord {
 }
 
 /// An error from reading the replicated state.
-#[derive(Debug, thiserror::Error)]
+#[derive(Debug, Clone, thiserror::Error)]
 pub enum StateError {
     /// The store could not be read.
     #[error(transparent)]

@@ -38,6 +38,9 @@ struct Inner {
     contents: Arc<Contents>,
     /// An injected failure: the number of commits that succeed first, and the error.
     failure: Option<(usize, CommitError)>,
+    /// The start of each scan.
+    #[cfg(test)]
+    scans: Arc<Mutex<Vec<Bytes>>>,
 }
 
 impl MemoryStore {
@@ -97,6 +100,12 @@ impl MemoryStore {
     /// Lets `commits` commits succeed, then makes one fail with `failure` without applying.
     pub fn fail_after(&self, commits: usize, failure: CommitError) {
         self.inner.lock().failure = Some((commits, failure));
+    }
+
+    /// Returns the number of scans under `prefix` since the last call for that prefix.
+    #[cfg(test)]
+    pub(crate) fn take_scans(&self, prefix: &[u8]) -> usize {
+        self.inner.lock().scans.lock().extract_if(.., |start| start.starts_with(prefix)).count()
     }
 
     fn record_lease(&self, epoch: Epoch) {
@@ -161,7 +170,12 @@ impl Store for MemoryStore {
 
     fn view(&self) -> Result<Box<dyn View>, ReadError> {
         let inner = self.inner.lock();
-        Ok(Box::new(MemoryView { index: inner.index, contents: Arc::clone(&inner.contents) }))
+        Ok(Box::new(MemoryView {
+            index: inner.index,
+            contents: Arc::clone(&inner.contents),
+            #[cfg(test)]
+            scans: Arc::clone(&inner.scans),
+        }))
     }
 
     async fn read_index(&self) -> Option<u64> {
@@ -198,6 +212,8 @@ impl AppliedState for Contents {
 }
 
 struct MemoryView {
+    #[cfg(test)]
+    scans: Arc<Mutex<Vec<Bytes>>>,
     index: u64,
     contents: Arc<Contents>,
 }
@@ -216,6 +232,8 @@ impl View for MemoryView {
             return Ok(Vec::new());
         }
         let range = Bytes::copy_from_slice(start)..Bytes::copy_from_slice(end);
+        #[cfg(test)]
+        self.scans.lock().push(range.start.clone());
         Ok(self.contents.range(range).take(limit).map(|(key, stored)| (key.clone(), stored.clone())).collect())
     }
 }

@@ -5,6 +5,7 @@ use cairn_proto::wire::{NodeState, PlanDrainResponse};
 use clap::Args;
 use serde::Serialize;
 
+use super::planning::with_progress;
 use super::selector::NodeSelector;
 use crate::connection::QueryArguments;
 use crate::output::{ExitStatus, Failure, number, plain_table, plural, size};
@@ -60,10 +61,11 @@ impl DrainArguments {
 
     async fn drain(&self, client: &Client) -> Result<DrainReport, Failure> {
         let node = self.node.find(client).await?;
-        let plan = client.plan_drain(node.id).await?;
+        let plan = with_progress(client, node.id, client.plan_drain(node.id)).await?;
         let mut drain = DrainReport::of(node.name, node.id.to_string(), plan);
         if self.yes && drain.hindrance.is_none() {
-            client.set_node_intent(node.id, NodeState::Draining, Duration::ZERO).await?;
+            with_progress(client, node.id, client.set_node_intent(node.id, NodeState::Draining, Duration::ZERO))
+                .await?;
             drain.started = true;
         }
         Ok(drain)

@@ -6,10 +6,9 @@ use cairn_proto::wire::{Device, NodeState, NodeStatus};
 use comfy_table::Cell;
 use serde::Serialize;
 
+use super::planning::{describe, time_left};
 use crate::connection::QueryArguments;
-use crate::output::{
-    ExitStatus, Failure, duration, id_text, locality, node_state, number, plain_table, size, sort_by_name,
-};
+use crate::output::{ExitStatus, Failure, id_text, locality, node_state, number, plain_table, size, sort_by_name};
 
 /// Minimum length of an abbreviated node id in the text output.
 const SHORT_ID_LENGTH: usize = 8;
@@ -30,6 +29,12 @@ struct NodeLine {
     /// Number of chunks that the metadata places on the node.
     chunks: u64,
     chunk_bytes: u64,
+    /// True while `chunks` and `chunk_bytes` are unknown; omitted otherwise.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    counting: bool,
+    /// The progress of a plan for the node's drain or removal; omitted if there is none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    plan: Option<String>,
     /// Number of chunks that the node reports storing.
     stored_chunks: u64,
     open_writes: u64,
@@ -87,10 +92,12 @@ impl NodeLine {
             address: node.address,
             chunks: status.chunks,
             chunk_bytes: status.chunk_bytes,
+            counting: status.counting,
+            plan: status.plan.as_ref().map(describe),
             stored_chunks: status.stored_chunks,
             open_writes: status.open_writes,
             locality: locality(&node.locality),
-            drained_percent: is_draining
+            drained_percent: (is_draining && !status.counting)
                 .then(|| if status.drained { 100 } else { percent(status.chunk_bytes, node.drained_from_bytes) }),
             eta_s: status.eta_s,
             maintenance_until_ms: node.maintenance.map(|maintenance| maintenance.until_ms),
@@ -106,7 +113,7 @@ impl NodeLine {
             if self.state == "drained" {
                 return "ready to be removed".to_owned();
             }
-            let left = self.eta_s.map(|seconds| format!(", {} left", duration(seconds))).unwrap_or_default();
+            let left = time_left(self.eta_s);
             let writes = if self.chunks == 0 { ", waiting for open writes" } else { "" };
             return format!("{percent} % drained{left}{writes}");
         }
@@ -137,9 +144,9 @@ fn text(lines: &[NodeLine]) -> String {
             line.address.as_str().into(),
             number(size(line.used_bytes)),
             number(size(line.limit_bytes)),
-            number(line.chunks),
+            if line.counting { number("counting") } else { number(line.chunks) },
             line.locality.as_str().into(),
-            line.progress_text().into(),
+            line.plan.clone().unwrap_or_else(|| line.progress_text()).into(),
         ]);
         // List devices only if there are several; the node's row already describes a single device.
         for device in line.devices.iter().filter(|_| line.devices.len() + line.offline_devices.len() > 1) {
@@ -186,16 +193,7 @@ mod tests {
             ..NodeInfo::default()
         };
         let (chunks, chunk_bytes) = (3, 20);
-        NodeStatus {
-            node: Some(node),
-            chunks,
-            chunk_bytes,
-            stored_chunks: 4,
-            open_writes: 5,
-            drained: false,
-            eta_s: None,
-            unwritable: String::new(),
-        }
+        NodeStatus { node: Some(node), chunks, chunk_bytes, stored_chunks: 4, open_writes: 5, ..NodeStatus::default() }
     }
 
     #[test]

@@ -3,6 +3,7 @@ use cairn_proto::wire::GetStatusResponse;
 use clap::Args;
 use serde::Serialize;
 
+use super::planning::with_progress;
 use super::selector::NodeSelector;
 use crate::connection::QueryArguments;
 use crate::output::{ExitStatus, Failure, console, plural};
@@ -62,7 +63,7 @@ impl RemoveArguments {
 
     async fn remove(&self, client: &Client) -> Result<RemovalReport, Failure> {
         let node = self.node.find(client).await?;
-        let plan = client.plan_removal(node.id).await?;
+        let plan = with_progress(client, node.id, client.plan_removal(node.id)).await?;
         let is_accepted = self.force && plan.can_be_forced;
         let mut removal = RemovalReport {
             warnings: recovery_warnings(&client.status().await?, &node.name),
@@ -75,7 +76,7 @@ impl RemoveArguments {
             removed: false,
         };
         if self.yes && removal.hindrance.is_none() {
-            client.remove_node(node.id, self.force).await?;
+            with_progress(client, node.id, client.remove_node(node.id, self.force)).await?;
             removal.removed = true;
         }
         Ok(removal)

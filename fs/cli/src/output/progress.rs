@@ -33,6 +33,13 @@ impl Progress {
         Self { bar, started: Instant::now(), may_show: console::can_draw_progress(), is_part: false }
     }
 
+    /// Creates a line that shows only its subject.
+    pub(crate) fn text() -> Self {
+        let line = Self::counter("");
+        line.bar.set_style(ProgressStyle::with_template("{msg}").expect("the template is a constant"));
+        line
+    }
+
     /// Returns a handle through which one of several concurrent transfers advances this bar.
     pub(crate) fn part(&self) -> Self {
         Self { bar: self.bar.clone(), started: self.started, may_show: self.may_show, is_part: true }

@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use cairn_proto::ids::NodeId;
-use cairn_proto::wire;
+use cairn_proto::transport::{Method, WireMessage};
 use cairn_proto::wire::node_admin_client::NodeAdminClient;
+use cairn_proto::{RefusalCause, wire};
 
 use crate::client::Client;
 use crate::error::ClientError;
-use crate::master_calls::CallKind;
+use crate::master_calls::{CallError, CallKind};
 
 impl Client {
     /// Lists all nodes that have not been removed, with their state and usage.
@@ -30,9 +31,12 @@ impl Client {
     }
 
     /// Returns the chunks that draining a node would move and their destinations, without changing anything.
+    ///
+    /// Like the other calls that drain or remove a node, it waits for as long as the elected master works on the plan.
+    /// [`Self::nodes`] shows the progress.
     pub async fn plan_drain(&self, node: NodeId) -> Result<wire::PlanDrainResponse, ClientError> {
         let request = wire::PlanDrainRequest { node: node.to_wire() };
-        self.connection.send_as(CallKind::Scan, "plan the drain", NodeAdminClient::PLAN_DRAIN, request).await
+        self.await_plan("plan the drain", NodeAdminClient::PLAN_DRAIN, request).await
     }
 
     /// Sets the intended state of a node. `maintenance` is the duration of the maintenance state, and is otherwise
@@ -46,22 +50,41 @@ impl Client {
         let maintenance_ms = u64::try_from(maintenance.as_millis()).unwrap_or(u64::MAX);
         let request = wire::SetNodeIntentRequest { node: node.to_wire(), intent: intent.into(), maintenance_ms };
         // Retrying is safe, because the request sets a state.
-        self.connection
-            .send_as(CallKind::Scan, "change the node's state", NodeAdminClient::SET_NODE_INTENT, request)
-            .await?;
+        self.await_plan("change the node's state", NodeAdminClient::SET_NODE_INTENT, request).await?;
         Ok(())
     }
 
     /// Returns the data that removing a node would lose, without changing anything.
     pub async fn plan_removal(&self, node: NodeId) -> Result<wire::PlanRemovalResponse, ClientError> {
         let request = wire::PlanRemovalRequest { node: node.to_wire() };
-        self.connection.send_as(CallKind::Scan, "plan the removal", NodeAdminClient::PLAN_REMOVAL, request).await
+        self.await_plan("plan the removal", NodeAdminClient::PLAN_REMOVAL, request).await
     }
 
     /// Removes a node permanently. With `accept_loss`, a dead node is removed even if that loses data.
     pub async fn remove_node(&self, node: NodeId, accept_loss: bool) -> Result<wire::RemoveNodeResponse, ClientError> {
         let request = wire::RemoveNodeRequest { node: node.to_wire(), accept_loss };
-        self.connection.send_as(CallKind::Scan, "remove the node", NodeAdminClient::REMOVE_NODE, request).await
+        self.await_plan("remove the node", NodeAdminClient::REMOVE_NODE, request).await
+    }
+
+    /// Repeats an idempotent request while the elected master computes its plan. The master delays each refusal.
+    async fn await_plan<Q: WireMessage, A: WireMessage>(
+        &self,
+        what: &'static str,
+        method: Method<Q, A>,
+        request: Q,
+    ) -> Result<A, ClientError> {
+        loop {
+            match self
+                .connection
+                .masters
+                .call(self.connection.call(CallKind::Scan, what), method, request.clone())
+                .await
+            {
+                Err(CallError::Refused { refusal, .. }) if refusal.specific_cause() == Some(RefusalCause::Planning) => {
+                }
+                response => return response.map_err(|error| error.into_client_error(what)),
+            }
+        }
     }
 
     /// Returns the status of the rebalancer, which moves chunks from fuller nodes to emptier ones.

@@ -1,12 +1,15 @@
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap};
 
 use cairn_codec::Layout;
-use cairn_proto::ids::{NodeId, SegmentId};
-use cairn_proto::records::{Blob, BlobState, ChunkPlace, Segment};
+use cairn_proto::ids::NodeId;
+use cairn_proto::records::{BlobState, ChunkPlace, Key, Segment};
 use rand::Rng;
 
+use super::node_walk::NodeWalk;
 use crate::cluster::scheduler::{Candidate, Score, first_level_at_risk, place_additional_chunk};
-use crate::cluster::status::ChunkTotals;
+use crate::state::State;
+use crate::state::failure::StateError;
+use crate::state::totals::ChunkTotals;
 
 /// Maximum number of blocking files that an error message lists by key.
 const MAX_LISTED_FILES: usize = 3;
@@ -75,6 +78,14 @@ pub(crate) struct DrainPlan {
     pub blocker: Option<DrainBlocker>,
 }
 
+impl DrainPlan {
+    /// Returns true if the plan allows the drain, but the node's `held_bytes` have outgrown the others' `free_bytes`.
+    pub(crate) fn is_outgrown(&self, held_bytes: u64, free_bytes: u64) -> bool {
+        let planned: u64 = self.targets.values().map(|target| target.bytes).sum();
+        self.blocker.is_none() && (planned + held_bytes).saturating_sub(self.held.bytes) > free_bytes
+    }
+}
+
 /// Simulates the drain of a node, one segment at a time.
 pub(crate) struct DrainPlanner<R> {
     leaving: ChunkPlace,
@@ -85,8 +96,8 @@ pub(crate) struct DrainPlanner<R> {
     random: R,
     held: ChunkTotals,
     targets: BTreeMap<NodeId, ChunkTotals>,
-    /// Segments whose chunk has no eligible target node.
-    segments_without_target: HashSet<SegmentId>,
+    /// Whether some chunk has no eligible target node.
+    lacks_target: bool,
     blocked_files: u64,
     blocked_keys: Vec<String>,
     without_space: ChunkTotals,
@@ -104,7 +115,7 @@ impl<R: Rng> DrainPlanner<R> {
             random,
             held: ChunkTotals::default(),
             targets: BTreeMap::new(),
-            segments_without_target: HashSet::new(),
+            lacks_target: false,
             blocked_files: 0,
             blocked_keys: Vec::new(),
             without_space: ChunkTotals::default(),
@@ -112,21 +123,41 @@ impl<R: Rng> DrainPlanner<R> {
         }
     }
 
+    /// Plans the moves of all chunks of `walk`. `layout` is the cluster's layout for new segments.
+    pub(crate) fn run(mut self, state: &State<'_>, walk: &NodeWalk, layout: &Layout) -> Result<DrainPlan, StateError> {
+        let has_too_few = self.writable.len() < layout.chunks();
+        if has_too_few && let Some(totals) = state.totals()? {
+            self.held = totals.at(self.leaving);
+            return Ok(self.finish(layout));
+        }
+        walk.each_segment(state, |segment| state.with_held_sizes(segment).map(|segment| self.add(&segment)))?;
+        if self.lacks_target && !has_too_few {
+            walk.each_blob(state, |record, segments| {
+                self.add_blob(record.blob.state, segments, || state.reported_key_of_blob(&record))
+            })?;
+        }
+        Ok(self.finish(layout))
+    }
+
+    /// Returns the writable nodes without a chunk of `segment`.
+    fn eligible(&self, segment: &Segment) -> impl Iterator<Item = &Candidate> {
+        let places = || segment.chunks.iter().filter_map(|chunk| chunk.place);
+        self.writable.iter().filter(move |node| places().all(|place| place.node != node.node))
+    }
+
     /// Plans the move of the segment's chunk, if the segment has one on the draining node.
-    pub(crate) fn add(&mut self, segment: &Segment) {
+    fn add(&mut self, segment: &Segment) {
         let with_cells = || segment.chunks.iter().filter(|chunk| chunk.cells > 0);
         let Some(chunk) = with_cells().find(|chunk| chunk.place == Some(self.leaving)) else { return };
         add_chunk(&mut self.held, chunk.length_bytes);
-        let named: Vec<NodeId> =
-            segment.chunks.iter().filter_map(|chunk| chunk.place).map(|place| place.node).collect();
         let others: Vec<Candidate> = with_cells()
             .filter_map(|chunk| chunk.place)
             .filter(|place| *place != self.leaving)
             .filter_map(|place| self.known.get(&place.node).cloned())
             .collect();
-        let free: Vec<Candidate> = self.writable.iter().filter(|node| !named.contains(&node.node)).cloned().collect();
+        let free: Vec<Candidate> = self.eligible(segment).cloned().collect();
         if free.is_empty() {
-            self.segments_without_target.insert(segment.id);
+            self.lacks_target = true;
             return;
         }
         let code = segment.layout.code as usize;
@@ -143,26 +174,21 @@ impl<R: Rng> DrainPlanner<R> {
         }
     }
 
-    /// Returns true if a segment has no target node, so that the blobs must be scanned for the affected files.
-    pub(crate) fn needs_blob_scan(&self) -> bool {
-        !self.segments_without_target.is_empty()
-    }
-
-    /// Returns true if one of `segments` has no target node.
-    pub(crate) fn is_blocked(&self, segments: &[SegmentId]) -> bool {
-        segments.iter().any(|id| self.segments_without_target.contains(id))
-    }
-
-    /// Counts the blob if it uses a segment without a target node. The caller omits blobs that await garbage
-    /// collection, which removes their chunks.
-    pub(crate) fn add_blob(&mut self, blob: &Blob, segments: &[SegmentId]) {
-        if self.is_blocked(segments) {
+    /// Counts a blob if one of its `segments` on the draining node has no target node.
+    fn add_blob(
+        &mut self,
+        state: BlobState,
+        segments: &[Segment],
+        key: impl FnOnce() -> Result<Key, StateError>,
+    ) -> Result<(), StateError> {
+        if segments.iter().any(|segment| self.eligible(segment).next().is_none()) {
             self.blocked_files += 1;
             if self.blocked_keys.len() < MAX_LISTED_FILES {
-                let former = if blob.state == BlobState::Live { "" } else { "a former version of " };
-                self.blocked_keys.push(format!("{former}{:?}", blob.key.as_str()));
+                let former = if state == BlobState::Live { "" } else { "a former version of " };
+                self.blocked_keys.push(format!("{former}{:?}", key()?.as_str()));
             }
         }
+        Ok(())
     }
 
     fn check_spread(&mut self, others: &[Candidate], target: NodeId, spare: usize) {
@@ -173,7 +199,7 @@ impl<R: Rng> DrainPlanner<R> {
     }
 
     /// Returns the plan. `layout` is the cluster's layout for new segments.
-    pub(crate) fn finish(self, layout: &Layout) -> DrainPlan {
+    fn finish(self, layout: &Layout) -> DrainPlan {
         DrainPlan {
             held: self.held,
             free_bytes: self.writable.iter().map(|node| node.free_bytes).sum::<u64>() + self.planned_bytes(),
@@ -214,8 +240,8 @@ fn add_chunk(held: &mut ChunkTotals, bytes: u64) {
 #[cfg(test)]
 mod tests {
     use cairn_codec::Layout;
-    use cairn_proto::ids::{BlobId, IncarnationId, NodeId, SegmentId, SessionId, TransactionId};
-    use cairn_proto::records::{Blob, BlobState, Chunk, ChunkPlace, Extent, Key, Segment};
+    use cairn_proto::ids::{IncarnationId, NodeId, SegmentId, SessionId, TransactionId};
+    use cairn_proto::records::{BlobState, Chunk, ChunkPlace, Key, Segment};
     use cairn_proto::wire;
     use rand::SeedableRng;
     use rand::rngs::StdRng;
@@ -247,19 +273,8 @@ mod tests {
         Candidate { node, free_bytes, largest_free_bytes, limit_bytes: 100, locality, avoided: false }
     }
 
-    fn blob_of(segment: &Segment, state: BlobState) -> Blob {
-        Blob {
-            id: BlobId::generate(),
-            serial: 1,
-            key: Key::try_from("wide").unwrap(),
-            size_bytes: 20,
-            extents: vec![Extent { segment: segment.id, first_row: 0, rows: 1, length_bytes: 20 }],
-            digest: [0; 32],
-            state,
-            created_at_ms: 0,
-            writer_killed_by_signal: 0,
-            session: SessionId(1),
-        }
+    fn add_blob(planner: &mut DrainPlanner<StdRng>, segment: &Segment, state: BlobState) {
+        planner.add_blob(state, std::slice::from_ref(segment), || Ok(Key::try_from("wide").unwrap())).unwrap();
     }
 
     /// Plans the drain of node 1.
@@ -268,7 +283,7 @@ mod tests {
         let mut planner = DrainPlanner::new(place(1), nodes.to_vec(), nodes.to_vec(), random);
         for segment in segments {
             planner.add(segment);
-            planner.add_blob(&blob_of(segment, BlobState::Live), &[segment.id]);
+            add_blob(&mut planner, segment, BlobState::Live);
         }
         planner.finish(&Layout::new(2, 1, 4096, 1 << 20).unwrap())
     }
@@ -281,6 +296,7 @@ mod tests {
         assert_eq!((plan.held.chunks, plan.held.bytes, plan.free_bytes), (2, 20, 129));
         assert_eq!(plan.targets.keys().copied().collect::<Vec<_>>(), [place(4).node, place(5).node]);
         assert_eq!(plan.blocker, None);
+        assert!(!plan.is_outgrown(30, 30) && plan.is_outgrown(30, 29));
     }
 
     #[test]
@@ -297,8 +313,8 @@ mod tests {
 
         let mut planner = DrainPlanner::new(place(1), nodes.to_vec(), nodes.to_vec(), StdRng::seed_from_u64(1));
         planner.add(&wide);
-        assert!(planner.needs_blob_scan());
-        planner.add_blob(&blob_of(&wide, BlobState::Deleted { index: 1, at_ms: 1 }), &[wide.id]);
+        assert!(planner.lacks_target);
+        add_blob(&mut planner, &wide, BlobState::Deleted { index: 1, at_ms: 1 });
         let held = planner.finish(&Layout::new(2, 1, 4096, 1 << 20).unwrap());
         let keys = vec!["a former version of \"wide\"".to_owned()];
         assert_eq!(held.blocker, Some(DrainBlocker::NoOtherNode { files: 1, keys, layout: "2+1".to_owned() }));

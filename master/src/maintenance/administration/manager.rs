@@ -1,26 +1,32 @@
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use cairn_codec::Layout;
 use cairn_proto::ids::NodeId;
 use cairn_proto::records::ChunkPlace;
 use cairn_proto::wire::NodeState;
-use cairn_proto::{Refusal, wire};
+use cairn_proto::{Refusal, RefusalCause, wire};
 use fail::fail_point;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 use tokio::sync::Mutex;
+use tokio_util::sync::CancellationToken;
 
+use super::background::{Plans, Purpose};
+use super::node_walk::NodeWalk;
 use super::{DrainPlan, DrainPlanner, RemovalBlocker, RemovalCost, compute_removal_cost};
 use crate::clock::Clock;
 use crate::cluster::nodes::{Intent, Member, Nodes};
 use crate::cluster::sessions::Sessions;
-use crate::cluster::status::{CensusCache, ChunkTotals};
 use crate::maintenance::jobs::Repair;
+use crate::state::State;
 use crate::state::failure::{Failure, StateError};
-use crate::state::keys;
-use crate::state::ledger::{Ledger, stopping};
-use crate::state::{State, decode_blob, decode_segment};
+use crate::state::ledger::Ledger;
+use crate::state::totals::ChunkTotals;
+
+/// What the plan of a drain assumes: the layout, and the other writable nodes with their labels.
+type DrainInputs = (Layout, BTreeMap<NodeId, Vec<(String, String)>>);
 
 /// Handles administrative requests for storage nodes while this master is elected.
 pub(crate) struct NodeAdministration {
@@ -28,8 +34,10 @@ pub(crate) struct NodeAdministration {
     clock: Arc<dyn Clock>,
     nodes: Arc<Nodes>,
     sessions: Arc<Sessions>,
-    census: Arc<CensusCache>,
     repair: Arc<Repair>,
+    drains: Plans<DrainInputs, DrainPlan>,
+    /// The cost of a removal depends on the places of the other nodes.
+    removals: Plans<HashSet<ChunkPlace>, RemovalCost>,
     /// Held from a decision until it is recorded, because two drains that are each safe may be unsafe together.
     decision_lock: Mutex<()>,
 }
@@ -41,36 +49,49 @@ impl NodeAdministration {
         clock: Arc<dyn Clock>,
         nodes: Arc<Nodes>,
         sessions: Arc<Sessions>,
-        census: Arc<CensusCache>,
         repair: Arc<Repair>,
     ) -> Self {
-        Self { ledger, clock, nodes, sessions, census, repair, decision_lock: Mutex::default() }
+        let (drains, removals) = (Plans::new(ledger.clone()), Plans::new(ledger.clone()));
+        Self { ledger, clock, nodes, sessions, repair, drains, removals, decision_lock: Mutex::default() }
     }
 
     fn member(&self, id: NodeId) -> Result<Member, Refusal> {
         self.nodes.table().get(id).ok_or_else(|| Refusal::invalid(format!("unknown node {id}")))
     }
 
-    /// Lists all nodes that are not removed, with their chunk counts and drain progress.
-    pub(crate) async fn list(&self) -> Result<Vec<wire::NodeStatus>, Failure> {
-        let holdings = self.census.census().await?.holdings;
-        let eta_s = self.eta_s();
-        let registered = self.nodes.members_with_state().into_iter().filter(|(_, state)| *state != NodeState::Removed);
-        registered.map(|(member, _)| self.status(&member, holdings.at(member.place()), eta_s)).collect()
+    /// Returns the chunks at `place`, or `None` while they are being counted.
+    fn held(&self, place: ChunkPlace) -> Result<Option<ChunkTotals>, StateError> {
+        Ok(State(self.ledger.view()?.as_ref()).totals()?.map(|totals| totals.at(place)))
     }
 
-    fn status(&self, member: &Member, held: ChunkTotals, eta_s: Option<u64>) -> Result<wire::NodeStatus, Failure> {
+    /// Lists all nodes that are not removed, with their chunk counts and drain progress.
+    pub(crate) async fn list(&self) -> Result<Vec<wire::NodeStatus>, Failure> {
+        let totals = self.ledger.scan(0, |state| Ok(state.totals()?)).await?;
+        let held = |member: &Member| totals.as_ref().map(|totals| totals.at(member.place()));
+        let eta_s = self.repair.report().eta_s;
+        let registered = self.nodes.members_with_state().into_iter().filter(|(_, state)| *state != NodeState::Removed);
+        registered.map(|(member, _)| self.status(&member, held(&member), eta_s)).collect()
+    }
+
+    fn status(
+        &self,
+        member: &Member,
+        held: Option<ChunkTotals>,
+        eta_s: Option<u64>,
+    ) -> Result<wire::NodeStatus, Failure> {
+        let (place, chunks, held) = (member.place(), held.map(|held| held.chunks), held.unwrap_or_default());
         let id = member.node.id;
         let is_draining = member.node.intended_state == NodeState::Draining;
         let drained = is_draining
-            && held.chunks == 0
+            && chunks == Some(0)
             && self.repair.is_unreferenced(member.place())
             && !self.may_be_written(member)?;
         Ok(wire::NodeStatus {
             node: self.nodes.info(id),
             chunks: held.chunks,
             chunk_bytes: held.bytes,
-            plan: None,
+            counting: chunks.is_none(),
+            plan: self.drains.progress(place, chunks).or_else(|| self.removals.progress(place, chunks)),
             stored_chunks: member.health.stats().map_or(0, |stats| stats.volatile.sealed_chunks),
             open_writes: self.nodes.open_writes(id) as u64,
             drained,
@@ -79,14 +100,8 @@ impl NodeAdministration {
         })
     }
 
-    /// Estimates the seconds needed for all known repairs and moves, at the recent repair rate.
-    fn eta_s(&self) -> Option<u64> {
-        let heal = self.repair.report();
-        (heal.pending_bytes + heal.moving_bytes).checked_div(heal.rate_bytes_per_s)
-    }
-
     /// Simulates the drain of a node without changing anything.
-    pub(crate) async fn plan_drain(&self, id: NodeId) -> Result<DrainPlan, Failure> {
+    async fn plan_drain(&self, id: NodeId, purpose: Purpose) -> Result<DrainPlan, Failure> {
         let leaving = self.member(id)?.place();
         if self.nodes.commands().guard().is_older() {
             let why = "cannot move chunks while the metadata is outdated; finish the recovery first \
@@ -95,28 +110,18 @@ impl NodeAdministration {
         }
         let writable = self.nodes.candidates().0;
         let known = self.nodes.existing_holders(self.nodes.table().all().into_iter().map(|member| member.node.id));
-        let view = self.ledger.view()?;
-        let layout = State(view.as_ref()).cluster_settings()?.layout;
-        let planning = tokio::task::spawn_blocking(move || {
-            let mut planner = DrainPlanner::new(leaving, writable, known, StdRng::seed_from_u64(0));
-            State(view.as_ref()).each(keys::SEGMENTS, |key, found| {
-                planner.add(&State(view.as_ref()).with_held_sizes(decode_segment(key, &found.record)?)?);
-                Ok(())
-            })?;
-            if planner.needs_blob_scan() {
-                State(view.as_ref()).each(keys::BLOBS, |key, found| {
-                    let (mut record, state) = (decode_blob(key, &found.record)?, State(view.as_ref()));
-                    let segments = if record.is_retained() { record.segments(&state)? } else { Vec::new() };
-                    if planner.is_blocked(&segments) {
-                        record.blob.key = state.reported_key_of_blob(&record)?;
-                        planner.add_blob(&record.blob, &segments);
-                    }
-                    Ok(())
-                })?;
-            }
-            Ok::<_, StateError>(planner.finish(&layout))
-        });
-        Ok(planning.await.map_err(|_| stopping())??)
+        let layout = State(self.ledger.view()?.as_ref()).cluster_settings()?.layout;
+        let others = || writable.iter().filter(|node| node.node != id);
+        let inputs = (layout, others().map(|node| (node.node, node.locality.clone())).collect());
+        let (held, free_bytes) = (self.held(leaving)?, others().map(|node| node.free_bytes).sum());
+        let planner = DrainPlanner::new(leaving, writable, known, StdRng::seed_from_u64(0));
+        let plan =
+            self.drains.get(leaving, purpose, inputs, move |state, walk| planner.run(state, walk, &layout)).await?;
+        if plan.is_outgrown(held.unwrap_or(plan.held).bytes, free_bytes) {
+            self.drains.cancel(leaving);
+            return Err(Refusal::planning(0).into());
+        }
+        Ok(plan)
     }
 
     /// Sets a node's intended state. `maintenance` is the duration for [`NodeState::Maintenance`].
@@ -143,7 +148,7 @@ impl NodeAdministration {
 
     /// Returns the intent to drain a node. Fails if the drain is blocked, unless the node is already draining.
     async fn drain_intent(&self, id: NodeId) -> Result<Intent, Failure> {
-        let plan = self.plan_drain(id).await?;
+        let plan = self.plan_drain(id, Purpose::Decision).await?;
         let is_draining = self.member(id)?.node.intended_state == NodeState::Draining;
         match plan.blocker.filter(|_| !is_draining) {
             Some(blocker) => Err(Refusal::NodeRefused { why: blocker.to_string() }.into()),
@@ -152,15 +157,29 @@ impl NodeAdministration {
     }
 
     /// Returns the cost of removing a node and the blocker, if any.
-    pub(crate) async fn plan_removal(&self, id: NodeId) -> Result<(RemovalCost, Option<RemovalBlocker>), Failure> {
+    pub(super) async fn plan_removal(
+        &self,
+        id: NodeId,
+        purpose: Purpose,
+    ) -> Result<(RemovalCost, Option<RemovalBlocker>), Failure> {
         let member = self.member(id)?;
         let now = self.clock.now();
         let (state, intended) = (self.nodes.state_of(&member), member.intended(now));
         let may_be_written = self.may_be_written(&member)?;
-        let cost = self.removal_cost(member.place()).await?;
+        let (name, chunks) = (&member.node.name, self.held(member.place())?.map(|held| held.chunks));
+        let known = RemovalCost { chunks: chunks.unwrap_or(0), ..RemovalCost::default() };
+        let certain =
+            RemovalBlocker::find(name, state, intended, known, may_be_written).filter(|one| !one.can_be_forced());
+        let cost = match (self.removal_cost(member.place(), chunks, purpose).await, certain) {
+            // A long count is not worth waiting for if the removal is refused anyway.
+            (Err(Failure::Refused(why)), Some(blocker)) if why.specific_cause() == Some(RefusalCause::Planning) => {
+                self.removals.cancel(member.place());
+                return Err(Refusal::NodeRefused { why: blocker.to_string() }.into());
+            }
+            (cost, _) => cost?,
+        };
         let is_unreviewed = self.nodes.commands().guard().is_older()
             || self.nodes.unreviewed(&State(self.ledger.view()?.as_ref()))?.iter().any(|node| node.id == id);
-        let name = &member.node.name;
         let unreviewed =
             (is_unreviewed && state == NodeState::Dead).then(|| RemovalBlocker::Unreviewed { name: name.clone() });
         Ok((cost, RemovalBlocker::find(name, state, intended, cost, may_be_written).or(unreviewed)))
@@ -173,7 +192,7 @@ impl NodeAdministration {
         if member.node.intended_state == NodeState::Removed {
             return Ok(RemovalCost::default());
         }
-        let (cost, blocker) = self.plan_removal(id).await?;
+        let (cost, blocker) = self.plan_removal(id, Purpose::Decision).await?;
         if let Some(blocker) = blocker.filter(|blocker| !(accept_loss && blocker.can_be_forced())) {
             self.repair.invalidate_survey(member.place());
             return Err(Refusal::NodeRefused { why: blocker.to_string() }.into());
@@ -181,7 +200,8 @@ impl NodeAdministration {
         self.nodes.set_intent(id, Intent::Removed).await?;
         fail_point!("node-removed");
         // No commit can reference the node from now on. Recount to catch a commit that raced with the removal.
-        if !accept_loss && self.removal_cost(member.place()).await?.chunks > 0 {
+        let walk = NodeWalk::new(member.place(), CancellationToken::new());
+        if !accept_loss && self.ledger.scan(0, move |state| Ok(walk.each_segment(state, |_| Ok(()))?)).await? > 0 {
             self.nodes.reinstate(&member.node).await?;
             let why = format!("a file was just stored on {}; retry when its chunks have been moved", member.node.name);
             return Err(Refusal::NodeRefused { why }.into());
@@ -190,16 +210,26 @@ impl NodeAdministration {
         Ok(cost)
     }
 
-    async fn removal_cost(&self, place: ChunkPlace) -> Result<RemovalCost, Failure> {
+    /// Counts the blobs at `place`. The number of `chunks` decides about the removal, so it never comes from an earlier
+    /// plan if it is known.
+    async fn removal_cost(
+        &self,
+        place: ChunkPlace,
+        chunks: Option<u64>,
+        purpose: Purpose,
+    ) -> Result<RemovalCost, Failure> {
+        if chunks == Some(0) {
+            self.removals.cancel(place);
+            return Ok(RemovalCost::default());
+        }
         let members = self.nodes.members_with_state();
         let registered = members.into_iter().filter(|(_, state)| *state != NodeState::Removed);
         let others: HashSet<ChunkPlace> =
             registered.map(|(member, _)| member.place()).filter(|other| *other != place).collect();
-        let view = self.ledger.view()?;
-        let counting = tokio::task::spawn_blocking(move || {
-            compute_removal_cost(&State(view.as_ref()), place, &|other| others.contains(&other))
+        let counting = self.removals.get(place, purpose, others.clone(), move |state, walk| {
+            compute_removal_cost(state, walk, chunks, &|other| others.contains(&other))
         });
-        Ok(counting.await.map_err(|_| stopping())??)
+        counting.await.map(|cost| RemovalCost { chunks: chunks.unwrap_or(cost.chunks), ..cost })
     }
 
     /// Returns true if a write that began before the node's last record change may still be committed there: either
@@ -212,7 +242,7 @@ impl NodeAdministration {
 
     /// Returns a node's drain plan as an RPC response.
     pub(crate) async fn drain_plan_response(&self, id: NodeId) -> Result<wire::PlanDrainResponse, Failure> {
-        let plan = self.plan_drain(id).await?;
+        let plan = self.plan_drain(id, Purpose::Preview).await?;
         let targets = plan.targets.iter().filter_map(|(id, held)| Some((self.nodes.table().get(*id)?, held)));
         let target = |(member, held): (Member, &ChunkTotals)| wire::DrainTarget {
             node: member.node.id.to_wire(),
@@ -232,7 +262,7 @@ impl NodeAdministration {
 
     /// Returns a node's removal cost and blocker as an RPC response.
     pub(crate) async fn removal_plan_response(&self, id: NodeId) -> Result<wire::PlanRemovalResponse, Failure> {
-        let (cost, blocker) = self.plan_removal(id).await?;
+        let (cost, blocker) = self.plan_removal(id, Purpose::Preview).await?;
         Ok(wire::PlanRemovalResponse {
             chunks: cost.chunks,
             blobs: cost.blobs,

@@ -1,10 +1,9 @@
-use cairn_proto::ids::SegmentId;
 use cairn_proto::records::{ChunkPlace, Segment};
 use cairn_proto::wire::NodeState;
 
+use super::node_walk::NodeWalk;
+use crate::state::State;
 use crate::state::failure::StateError;
-use crate::state::keys;
-use crate::state::{State, decode_blob, decode_segment};
 
 /// The data that the cluster loses when a node is removed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -105,55 +104,24 @@ impl RemovalBlocker {
     }
 }
 
-/// Counts the chunks and blobs at `place`, and the blobs that cannot be rebuilt from the places for which `may_be_read`
-/// returns true.
+/// Counts the blobs of `walk`, and those that cannot be rebuilt from the places for which `may_be_read` returns true.
+/// Also counts the `chunks`, unless they are known.
 pub(crate) fn compute_removal_cost(
     state: &State<'_>,
-    place: ChunkPlace,
+    walk: &NodeWalk,
+    chunks: Option<u64>,
     may_be_read: &impl Fn(ChunkPlace) -> bool,
 ) -> Result<RemovalCost, StateError> {
-    let mut cost = RemovalCost::default();
-    state.each(keys::SEGMENTS, |key, found| {
-        cost.chunks += u64::from(has_chunk_at(&decode_segment(key, &found.record)?, place));
-        Ok(())
-    })?;
-    if cost.chunks == 0 {
-        return Ok(cost);
+    let chunks = chunks.map_or_else(|| walk.each_segment(state, |_| Ok(())), Ok)?;
+    let mut cost = RemovalCost { chunks, ..RemovalCost::default() };
+    if chunks > 0 {
+        walk.each_blob(state, |_, segments| {
+            cost.blobs += 1;
+            cost.lost_blobs += u64::from(segments.iter().any(|segment| is_lost_without(segment, may_be_read)));
+            Ok(())
+        })?;
     }
-    state.each(keys::BLOBS, |key, found| {
-        let record = decode_blob(key, &found.record)?;
-        if record.is_retained() {
-            let (has_chunk, is_lost) = blob_impact(state, &record.segments(state)?, place, may_be_read)?;
-            cost.blobs += u64::from(has_chunk);
-            cost.lost_blobs += u64::from(has_chunk && is_lost);
-        }
-        Ok(())
-    })?;
     Ok(cost)
-}
-
-/// Returns whether a blob with these segments has a chunk at `place`, and whether the blob is unreadable without that
-/// place.
-fn blob_impact(
-    state: &State<'_>,
-    segments: &[SegmentId],
-    place: ChunkPlace,
-    may_be_read: &impl Fn(ChunkPlace) -> bool,
-) -> Result<(bool, bool), StateError> {
-    let (mut has_chunk, mut is_lost) = (false, false);
-    for id in segments {
-        if let Some(found) = state.segment(*id)?
-            && has_chunk_at(&found.record, place)
-        {
-            has_chunk = true;
-            is_lost |= is_lost_without(&found.record, may_be_read);
-        }
-    }
-    Ok((has_chunk, is_lost))
-}
-
-fn has_chunk_at(segment: &Segment, place: ChunkPlace) -> bool {
-    segment.chunks.iter().any(|chunk| chunk.cells > 0 && chunk.place == Some(place))
 }
 
 fn is_lost_without(segment: &Segment, may_be_read: &impl Fn(ChunkPlace) -> bool) -> bool {

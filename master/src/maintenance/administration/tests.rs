@@ -6,7 +6,8 @@ use cairn_proto::Refusal;
 use cairn_proto::ids::{NodeId, SegmentId, SessionId};
 use cairn_proto::wire::{self, NodeState};
 
-use crate::fakes::{TestCluster, refusal};
+use super::background::Purpose;
+use crate::fakes::{TestCluster, inline_commit_request, refusal};
 use crate::state::keys;
 
 const DEAD: Duration = Duration::from_secs(6);
@@ -272,7 +273,7 @@ async fn removing_dead_node_with_chunks_requires_force() {
     assert!(matches!(&refused, Refusal::NodeRefused { why } if why.contains("in service")), "{refused}");
     world.nodes.with(3, |node| node.up = false);
     run_jobs_after(&world, DEAD).await;
-    let (cost, blocker) = world.leader.administration.plan_removal(id(3)).await.unwrap();
+    let (cost, blocker) = world.leader.administration.plan_removal(id(3), Purpose::Preview).await.unwrap();
     assert_eq!((cost.chunks, cost.blobs, cost.lost_blobs), (1, 1, 0));
     assert!(blocker.unwrap().can_be_forced());
     assert!(world.leader.administration.remove(id(3), false).await.is_err());
@@ -306,4 +307,23 @@ async fn node_removal_counts_blobs_lost_once_parity_is_exceeded() {
     run_jobs_after(&world, DEAD).await;
     let remove = async |number| world.leader.administration.remove(id(number), true).await.unwrap();
     assert_eq!([remove(1).await.lost_blobs, remove(2).await.lost_blobs, remove(3).await.lost_blobs], [0, 0, 1]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn removal_counts_each_blob_once_by_a_scan_and_by_the_index() {
+    let world = TestCluster::new(6).await;
+    let session = world.session().await;
+    let first = world.put(session, 1, "a").await;
+    let opened = world.open(session, 2, "b", false).await.unwrap();
+    let mut both = world.written(session, 2, "b", &opened, 4 * 4096);
+    both.extents.extend(first.extents);
+    both.size_bytes += first.size_bytes;
+    world.leader.blobs.commit(both).await.unwrap();
+    for (sequence, scans) in [(3, 1), (4, 0)] {
+        let opened = world.open(session, sequence, "small", false).await.unwrap();
+        world.leader.blobs.commit(inline_commit_request(session, sequence, "small", &opened, b"x")).await.unwrap();
+        world.store.take_scans(b"");
+        let plan = world.leader.administration.removal_plan_response(id(1)).await.unwrap();
+        assert_eq!((plan.chunks, plan.blobs, world.store.take_scans(keys::BLOBS)), (2, 2, scans));
+    }
 }
