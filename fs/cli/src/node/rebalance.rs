@@ -1,9 +1,11 @@
 use cairn_client::Client;
+use cairn_proto::wire::GetRebalanceResponse;
 use clap::{Args, ValueEnum};
 use serde::Serialize;
 
+use super::planning::time_left;
 use crate::connection::QueryArguments;
-use crate::output::{ExitStatus, Failure, plural};
+use crate::output::{ExitStatus, Failure, plural, size};
 
 /// Arguments of `cairn node rebalance`.
 #[derive(Debug, Args)]
@@ -33,6 +35,11 @@ struct RebalanceStatus {
     stopped: bool,
     running: bool,
     moved_chunks: u64,
+    /// The bytes that must still move while rebalancing is running, and the time that they will take.
+    remaining_bytes: u64,
+    eta_s: Option<u64>,
+    /// Whether rebalancing waits for other work.
+    waiting: bool,
 }
 
 impl RebalanceArguments {
@@ -44,15 +51,19 @@ impl RebalanceArguments {
             client.rebalance().await
         };
         let response = self.query.cluster.with_client("node rebalance", act).await?;
-        let (stopped, running, moved_chunks) = (response.stopped, response.running, response.moved_chunks);
+        let GetRebalanceResponse { stopped, running, moved_chunks, remaining_bytes, eta_s, waiting } = response;
         let words = || {
             let how = match (stopped, running) {
                 (true, _) => "rebalancing is stopped; resume it with cairn node rebalance start",
+                _ if waiting => "rebalancing waits for repairs, drains or the count of the chunks",
                 (false, true) => "moving chunks from fuller to emptier nodes",
                 (false, false) => "the nodes are balanced, or no more chunks can be moved",
             };
-            format!("{how}; {} moved since the last election", plural(moved_chunks, "chunk"))
+            let left =
+                (remaining_bytes > 0).then(|| format!("; {} to move{}", size(remaining_bytes), time_left(eta_s)));
+            let left = left.unwrap_or_default();
+            format!("{how}{left}; {} moved since the last election", plural(moved_chunks, "chunk"))
         };
-        self.query.print(&RebalanceStatus { stopped, running, moved_chunks }, words)
+        self.query.print(&RebalanceStatus { stopped, running, moved_chunks, remaining_bytes, eta_s, waiting }, words)
     }
 }

@@ -11,41 +11,36 @@ use bytes::Bytes;
 use cairn_proto::ids::SegmentId;
 use cairn_proto::wire;
 use cairn_proto::wire::NodeState;
-use futures_util::StreamExt;
-use futures_util::stream;
 use parking_lot::Mutex;
-use tokio::time::{Instant, MissedTickBehavior};
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use balance::{Balance, NodeFill, ReportedFills};
+use balance::{Balance, NodeFill};
 
 use super::repair::{ChunkMove, Repair};
 use crate::clock::Clock;
 use crate::cluster::nodes::Nodes;
-use crate::cluster::status::Holdings;
+use crate::maintenance::countdown::Countdown;
 use crate::state::failure::{Failure, StateError};
 use crate::state::keys;
-use crate::state::ledger::{Ledger, stopping};
+use crate::state::ledger::Ledger;
 use crate::state::records::RebalanceRecord;
-use crate::state::{State, decode_segment, encode};
+use crate::state::totals::SegmentSet;
+use crate::state::{State, encode};
 use crate::store::StoreSession;
 
-/// Interval between rebalancing rounds.
+/// Maximum interval between rebalancing rounds.
 const ROUND_INTERVAL: Duration = Duration::from_secs(1);
-/// Maximum number of chunks moved per round, so that more urgent work does not wait long.
-const MOVES_PER_ROUND: usize = 32;
-/// Maximum number of concurrent moves.
-const MAX_CONCURRENT_MOVES: usize = 2;
-/// Maximum number of segments examined per round.
-const SEGMENTS_PER_ROUND: usize = 1024;
-/// Minimum interval between scans of the nodes' fill levels. Each scan reads every segment record.
-const SCAN_INTERVAL: Duration = Duration::from_secs(10);
-/// Interval between scans while the nodes report no change. A commit can change the records without changing any
-/// report.
-const QUIET_SCAN_INTERVAL: Duration = Duration::from_mins(10);
-/// Minimum pause after a scan, as a multiple of the scan's duration.
-const SCAN_PAUSE_FACTOR: u32 = 20;
-/// Pause after a pass over all segments that moved nothing although the nodes are unbalanced.
+/// Pause after a page without a move, as a multiple of the time for which it was examined.
+const SEARCH_PAUSE_FACTOR: u32 = 10;
+/// Number of segments examined per round and node, and the maximum per round.
+const SEGMENTS_PER_NODE: usize = 256;
+const SEGMENTS_PER_ROUND: usize = 16_384;
+/// Bytes moved per round and node, so that more urgent work does not wait long. A larger chunk counts as this size.
+const BYTES_PER_NODE: u64 = 16 << 20;
+/// Interval between checks of the fill levels while no pass is running.
+const CHECK_INTERVAL: Duration = Duration::from_secs(10);
+/// Pause after a pass whose moves all failed.
 const NO_PROGRESS_PAUSE: Duration = Duration::from_mins(5);
 
 /// The rebalancing job. It derives its moves from the metadata and keeps only the progress of the current pass in
@@ -56,65 +51,49 @@ pub(crate) struct Rebalancing {
     nodes: Arc<Nodes>,
     repair: Arc<Repair>,
     pass: Mutex<RebalancingPass>,
+    countdown: Countdown,
 }
 
 /// The state of the current pass over all segments.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum RebalancingPass {
-    /// No pass is running, and none starts before `until`.
-    Paused { until: Option<Instant> },
-    /// The last scan found the nodes balanced.
-    Balanced(LastScan),
-    /// A pass is running and continues at the key `from`.
-    Running { from: Bytes, balance: Balance, has_moved: bool },
-}
-
-/// The time and duration of the last scan, and the fill levels that the nodes reported then.
-#[derive(Debug, Clone, PartialEq, Eq)]
-struct LastScan {
-    ended: Instant,
-    took: Duration,
-    reported: ReportedFills,
-}
-
-impl LastScan {
-    fn is_outdated(&self, reported: &ReportedFills, now: Instant) -> bool {
-        let interval = if reported.differ_from(&self.reported) { SCAN_INTERVAL } else { QUIET_SCAN_INTERVAL };
-        now >= self.ended + interval.max(SCAN_PAUSE_FACTOR * self.took)
-    }
+    /// No pass starts before `until`, nor while the nodes are as in `stuck`, for which a pass has found no move.
+    Paused { until: Instant, stuck: Option<Balance> },
+    /// A pass is running and continues after the segment `after`.
+    Running { after: Option<SegmentId>, has_chosen: bool, has_moved: bool },
 }
 
 /// The moves chosen from one page of segments.
 struct ChosenMoves {
     chosen: Vec<(SegmentId, ChunkMove)>,
     /// Cursor for the next page, or `None` at the end.
-    next: Option<Bytes>,
+    next: Option<SegmentId>,
 }
 
 impl Rebalancing {
     /// Creates the job for a newly elected master.
     pub(crate) fn new(ledger: Ledger, clock: Arc<dyn Clock>, nodes: Arc<Nodes>, repair: Arc<Repair>) -> Self {
-        Self { ledger, clock, nodes, repair, pass: Mutex::new(RebalancingPass::Paused { until: None }) }
+        let pass = Mutex::new(RebalancingPass::Paused { until: clock.now(), stuck: None });
+        Self { ledger, clock, nodes, repair, pass, countdown: Countdown::default() }
     }
 
     /// Runs the job until `stop` is cancelled.
     pub(crate) async fn run(self: Arc<Self>, stop: CancellationToken) {
-        let mut ticks = tokio::time::interval(ROUND_INTERVAL);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        loop {
-            tokio::select! {
-                () = stop.cancelled() => return,
-                _ = ticks.tick() => {}
-            }
-            loop {
-                let result = self.round().await;
-                self.ledger.jobs().record("rebalancing", &result);
-                match result {
-                    Ok(0) | Err(_) => break,
-                    Ok(moved) => tracing::debug!(moved, "moved chunks to emptier nodes"),
-                }
-            }
+        while !stop.is_cancelled() {
+            let (start, before) = (self.clock.now(), self.position());
+            let result = self.round().await;
+            self.ledger.jobs().record("rebalancing", &result);
+            let pause = match result {
+                Ok(1..) => continue,
+                Ok(0) if self.position() != before => self.clock.now().duration_since(start) * SEARCH_PAUSE_FACTOR,
+                _ => ROUND_INTERVAL,
+            };
+            stop.run_until_cancelled(tokio::time::sleep(pause.min(ROUND_INTERVAL))).await;
         }
+    }
+
+    fn position(&self) -> Option<SegmentId> {
+        if let RebalancingPass::Running { after, .. } = *self.pass.lock() { after } else { None }
     }
 
     /// Returns true if an administrator has stopped rebalancing.
@@ -131,114 +110,106 @@ impl Rebalancing {
             Ok(())
         };
         self.ledger.transact(plan).await?;
-        *self.pass.lock() = RebalancingPass::Paused { until: None };
+        *self.pass.lock() = RebalancingPass::Paused { until: self.clock.now(), stuck: None };
         Ok(())
     }
 
     /// Returns the rebalancing status.
     pub(crate) fn report(&self) -> Result<wire::GetRebalanceResponse, StateError> {
-        let is_running = matches!(*self.pass.lock(), RebalancingPass::Running { .. });
-        let moved_chunks = self.repair.report().moved_chunks;
+        let (stopped, balance) = (self.is_stopped()?, self.balance()?);
+        let running = !stopped && matches!(*self.pass.lock(), RebalancingPass::Running { .. });
+        let remaining = balance.as_ref().filter(|_| running).map(Balance::remaining_bytes);
+        let is_delayed = |balance: Balance| (running || balance.needs_rebalancing()) && !self.repair.is_idle();
         Ok(wire::GetRebalanceResponse {
-            stopped: self.is_stopped()?,
-            running: is_running,
-            moved_chunks,
-            ..Default::default()
+            stopped,
+            running,
+            moved_chunks: self.repair.report().moved_chunks,
+            remaining_bytes: remaining.unwrap_or(0),
+            eta_s: remaining.and_then(|bytes| self.countdown.record(self.clock.now(), bytes)),
+            waiting: !stopped && balance.is_none_or(is_delayed),
         })
     }
 
-    /// Chooses and executes the moves for one page of segments. Returns the number of chunks moved.
+    /// Chooses and executes the moves for one page of segments. Returns the number of chunks moved. Passes repeat until
+    /// the nodes are balanced or nothing can be moved.
     pub(crate) async fn round(&self) -> Result<usize, Failure> {
-        if !self.repair.is_idle() || self.is_stopped()? {
+        let now = self.clock.now();
+        let is_paused = matches!(*self.pass.lock(), RebalancingPass::Paused { until, .. } if now < until);
+        if is_paused || !self.repair.is_idle() || self.is_stopped()? {
             return Ok(0);
         }
-        let now = self.clock.now();
-        let pass = self.pass.lock().clone();
-        let (from, mut balance, has_moved) = match pass {
-            RebalancingPass::Paused { until } if until.is_some_and(|until| now < until) => return Ok(0),
-            RebalancingPass::Balanced(last) if !last.is_outdated(&self.reported_fills(), now) => return Ok(0),
-            RebalancingPass::Paused { .. } | RebalancingPass::Balanced(_) => {
-                let (balance, scan) = self.scan().await?;
-                if !balance.needs_rebalancing() {
-                    *self.pass.lock() = RebalancingPass::Balanced(scan);
-                    return Ok(0);
-                }
-                (Bytes::from_static(keys::SEGMENTS), balance, false)
-            }
-            RebalancingPass::Running { from, balance, has_moved } => (from, balance, has_moved),
+        let Some(balance) = self.balance()? else { return Ok(0) };
+        let pass = self.pass.lock().update(&balance, now);
+        let RebalancingPass::Running { after, has_chosen, has_moved } = pass else { return Ok(0) };
+        self.countdown.record(now, balance.remaining_bytes());
+        let (planned, nodes) = (balance.clone(), self.nodes.table().len());
+        let choosing = self.ledger.scan(0, move |state| Ok(choose(state, planned, after, nodes)?));
+        let ChosenMoves { chosen, next } = choosing.await?;
+        let has_chosen = has_chosen || !chosen.is_empty();
+        let moved = self.repair.move_chunks(chosen).await;
+        let has_moved = has_moved || matches!(moved, Ok(1..));
+        *self.pass.lock() = match next {
+            Some(_) => RebalancingPass::Running { after: next, has_chosen, has_moved },
+            None if has_moved => RebalancingPass::START,
+            None if has_chosen => RebalancingPass::Paused { until: now + NO_PROGRESS_PAUSE, stuck: None },
+            None => RebalancingPass::Paused { until: now + CHECK_INTERVAL, stuck: Some(balance) },
         };
-        let ChosenMoves { chosen, next } = self.choose(&mut balance, &from)?;
-        let moved = self.execute_moves(chosen).await;
-        let has_moved = has_moved || moved.iter().any(|moved| matches!(moved, Ok(true)));
-        let next = match next {
-            Some(from) => RebalancingPass::Running { from, balance, has_moved },
-            None => self.next_pass(has_moved, now).await?,
-        };
-        *self.pass.lock() = next;
-        let moved: Vec<bool> = moved.into_iter().collect::<Result<_, _>>()?;
-        Ok(moved.into_iter().filter(|moved| *moved).count())
+        moved
     }
 
-    /// Returns the state that follows a completed pass. Passes repeat with fresh fill levels until the nodes are
-    /// balanced or nothing can be moved.
-    async fn next_pass(&self, has_moved: bool, now: Instant) -> Result<RebalancingPass, Failure> {
-        let (balance, scan) = self.scan().await?;
-        Ok(match has_moved {
-            _ if balance.is_balanced() => RebalancingPass::Balanced(scan),
-            true => RebalancingPass::Running { from: Bytes::from_static(keys::SEGMENTS), balance, has_moved: false },
-            false => RebalancingPass::Paused { until: Some(now + NO_PROGRESS_PAUSE) },
-        })
-    }
-
-    async fn scan(&self) -> Result<(Balance, LastScan), Failure> {
-        // Read the reports first, so that a change during the scan triggers the next scan.
-        let (begun, reported) = (self.clock.now(), self.reported_fills());
-        let balance = self.balance().await?;
-        let ended = self.clock.now();
-        Ok((balance, LastScan { ended, took: ended.duration_since(begun), reported }))
-    }
-
-    fn reported_fills(&self) -> ReportedFills {
-        ReportedFills::of(&self.nodes.candidates().0)
-    }
-
-    async fn execute_moves(&self, chosen: Vec<(SegmentId, ChunkMove)>) -> Vec<Result<bool, Failure>> {
-        let moving = chosen.into_iter().map(|(segment, wanted)| self.repair.move_chunk(segment, wanted));
-        stream::iter(moving).buffer_unordered(MAX_CONCURRENT_MOVES).collect().await
-    }
-
-    /// Computes the fill level of each active node from the segment records.
-    async fn balance(&self) -> Result<Balance, Failure> {
-        let view = self.ledger.view()?;
-        let counting = tokio::task::spawn_blocking(move || Holdings::read(&State(view.as_ref())));
-        let stopped = |_| stopping();
-        let holdings = counting.await.map_err(stopped)??;
+    /// Returns the fill level of each active node, or `None` while the totals are being built.
+    fn balance(&self) -> Result<Option<Balance>, StateError> {
+        let Some(totals) = State(self.ledger.view()?.as_ref()).totals()? else { return Ok(None) };
         let active = self.nodes.members_with_state().into_iter().filter(|(_, state)| *state == NodeState::Active);
         let mut places: Vec<_> = active.map(|(member, _)| member.place()).collect();
         let nodes = self.nodes.candidates().0.into_iter().filter_map(|candidate| {
             let position = places.iter().position(|place| place.node == candidate.node)?;
             let place = places.swap_remove(position);
-            Some(NodeFill { place, held_bytes: holdings.at(place).bytes, candidate })
+            Some(NodeFill { place, held_bytes: totals.at(place).bytes, candidate })
         });
-        Ok(Balance::new(nodes.collect::<Vec<_>>()))
+        Ok(Some(Balance::new(nodes)))
     }
+}
 
-    /// Chooses the moves for one page of segments.
-    fn choose(&self, balance: &mut Balance, from: &Bytes) -> Result<ChosenMoves, StateError> {
-        let view = self.ledger.view()?;
-        let page = State(view.as_ref()).page(keys::SEGMENTS, from, SEGMENTS_PER_ROUND)?;
-        let mut chosen = Vec::new();
-        for (key, found) in &page {
-            let segment = State(view.as_ref()).with_held_sizes(decode_segment(key, &found.record)?)?;
-            if let Some(best) = balance.choose(&segment) {
-                balance.apply_move(&best);
-                chosen.push((segment.id, best));
+impl RebalancingPass {
+    const START: Self = Self::Running { after: None, has_chosen: false, has_moved: false };
+
+    /// Starts or ends the pass as `balance` requires, and returns the new state.
+    fn update(&mut self, balance: &Balance, now: Instant) -> Self {
+        let is_new = |stuck: &Balance| balance.differs_from(stuck);
+        match self {
+            Self::Paused { stuck, .. } if balance.needs_rebalancing() && stuck.as_ref().is_none_or(is_new) => {
+                *self = Self::START;
             }
-            if chosen.len() == MOVES_PER_ROUND {
-                return Ok(ChosenMoves { chosen, next: Some(keys::successor(key)) });
+            Self::Paused { until, .. } => *until = now + CHECK_INTERVAL,
+            Self::Running { .. } if balance.is_balanced() => {
+                *self = Self::Paused { until: now + CHECK_INTERVAL, stuck: None };
             }
+            Self::Running { .. } => {}
         }
-        let last = page.last().filter(|_| page.len() == SEGMENTS_PER_ROUND);
-        Ok(ChosenMoves { chosen, next: last.map(|(key, _)| keys::successor(key)) })
+        self.clone()
     }
+}
+
+/// Chooses the moves for the page of segments that follows `after`, in a cluster of `nodes`.
+fn choose(
+    state: &State<'_>,
+    mut balance: Balance,
+    after: Option<SegmentId>,
+    nodes: usize,
+) -> Result<ChosenMoves, StateError> {
+    let page = state.segments_in(&SegmentSet::All, after, SEGMENTS_PER_ROUND.min(nodes * SEGMENTS_PER_NODE))?;
+    let (mut chosen, mut bytes) = (Vec::new(), 0);
+    for segment in page.segments.into_iter().filter(|segment| segment.contents.is_none()) {
+        let segment = state.with_held_sizes(segment)?;
+        if let Some(best) = balance.choose(&segment) {
+            balance.apply_move(&best);
+            bytes += best.length_bytes.min(BYTES_PER_NODE);
+            chosen.push((segment.id, best));
+        }
+        if bytes >= nodes as u64 * BYTES_PER_NODE {
+            return Ok(ChosenMoves { chosen, next: Some(segment.id) });
+        }
+    }
+    Ok(ChosenMoves { chosen, next: page.next })
 }

@@ -12,29 +12,11 @@ const FULL_PPM: u128 = 1_000_000;
 const START_GAP: u64 = 50_000;
 /// Rebalancing stops at this difference. The hysteresis keeps normal writes and deletions from restarting it.
 const STOP_GAP: u64 = 25_000;
-/// A reported fill level must change by more than this to trigger a new scan.
-const MIN_REPORTED_CHANGE: u64 = 5_000;
+/// A fill level must change by more than this for a pass that found no move to be repeated.
+const MIN_CHANGE: u64 = 10_000;
 
 fn fill_level(bytes: u64, limit_bytes: u64) -> u64 {
     u64::try_from(u128::from(bytes) * FULL_PPM / u128::from(limit_bytes.max(1))).unwrap_or(u64::MAX)
-}
-
-/// The fill levels that the nodes report. Reports lag behind deletions, so they are only used to decide when to scan
-/// the records.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct ReportedFills(BTreeMap<NodeId, u64>);
-
-impl ReportedFills {
-    pub(super) fn of(candidates: &[Candidate]) -> Self {
-        let fill = |node: &Candidate| fill_level(node.limit_bytes.saturating_sub(node.free_bytes), node.limit_bytes);
-        Self(candidates.iter().map(|candidate| (candidate.node, fill(candidate))).collect())
-    }
-
-    /// Returns true if the set of nodes changed or a node's fill level changed noticeably.
-    pub(super) fn differ_from(&self, earlier: &Self) -> bool {
-        let mut pairs = self.0.values().zip(earlier.0.values());
-        !self.0.keys().eq(earlier.0.keys()) || pairs.any(|(now, then)| now.abs_diff(*then) > MIN_REPORTED_CHANGE)
-    }
 }
 
 /// A node that takes part in rebalancing.
@@ -85,6 +67,33 @@ impl Balance {
     /// Returns true if rebalancing may stop.
     pub(super) fn is_balanced(&self) -> bool {
         self.gap() <= STOP_GAP
+    }
+
+    /// Returns true if the nodes or their labels changed, or a node's data or free space changed noticeably.
+    pub(super) fn differs_from(&self, earlier: &Self) -> bool {
+        let free = |node: &NodeFill| node.fill_with(node.candidate.free_bytes);
+        let differs = |(now, then): (&NodeFill, &NodeFill)| {
+            (now.place, &now.candidate.locality) != (then.place, &then.candidate.locality)
+                || now.fill().abs_diff(then.fill()).max(free(now).abs_diff(free(then))) > MIN_CHANGE
+        };
+        self.0.len() != earlier.0.len() || self.0.values().zip(earlier.0.values()).any(differs)
+    }
+
+    /// Returns the fewest bytes that must move for the nodes to be balanced.
+    pub(super) fn remaining_bytes(&self) -> u64 {
+        let bytes = |part: &dyn Fn(u64) -> u64| {
+            let of = |node: &NodeFill| u128::from(part(node.fill())) * u128::from(node.candidate.limit_bytes);
+            u64::try_from(self.0.values().map(of).sum::<u128>() / FULL_PPM).unwrap_or(u64::MAX)
+        };
+        let lacking = |lowest: u64| bytes(&|fill| lowest.saturating_sub(fill));
+        let excess = |lowest: u64| bytes(&|fill| fill.saturating_sub(lowest).saturating_sub(STOP_GAP));
+        // Search the final level of the emptiest nodes, at which they lack what the fullest ones must give.
+        let (mut low, mut high) = (0, self.0.values().map(NodeFill::fill).max().unwrap_or(0));
+        while low < high {
+            let middle = low.midpoint(high);
+            (low, high) = if lacking(middle) < excess(middle) { (middle + 1, high) } else { (low, middle) };
+        }
+        lacking(low)
     }
 
     /// Chooses the best move for a healthy segment: from its fullest node to the emptiest node that has no chunk of it.
@@ -265,6 +274,7 @@ mod tests {
         assert!(one.is_balanced() && !one.needs_rebalancing());
         one.0.get_mut(&place(0).node).unwrap().held_bytes = START_GAP;
         assert!(!one.is_balanced() && !one.needs_rebalancing());
+        assert_eq!(one.remaining_bytes(), (START_GAP - STOP_GAP) / 2);
         one.0.get_mut(&place(0).node).unwrap().held_bytes = START_GAP + 1;
         assert!(one.needs_rebalancing());
     }

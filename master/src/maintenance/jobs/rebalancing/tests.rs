@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{QUIET_SCAN_INTERVAL, SCAN_INTERVAL};
+use super::{CHECK_INTERVAL, NO_PROGRESS_PAUSE};
 use crate::fakes::TestCluster;
 use crate::state::keys;
 
@@ -34,19 +34,6 @@ async fn unbalanced_cluster() -> TestCluster {
     add(&world, 8).await;
     world.poll_nodes().await;
     world.leader.repair.round().await.unwrap();
-    world
-}
-
-/// Returns a cluster that was balanced at the last scan. By the records it is now unbalanced, but the reported fill
-/// levels have not changed.
-async fn unbalanced_since_last_scan() -> TestCluster {
-    let world = unbalanced_cluster().await;
-    for limit_bytes in [1000 * LIMIT_BYTES, LIMIT_BYTES] {
-        for number in 1..=8 {
-            world.nodes.with(number, |node| node.limit_bytes = limit_bytes);
-        }
-        assert_eq!(moved_after(&world, SCAN_INTERVAL).await, 0);
-    }
     world
 }
 
@@ -106,25 +93,25 @@ async fn rebalancing_stop_and_resume_survive_elections() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn segments_are_rarely_scanned_while_nodes_report_no_change() {
-    let world = unbalanced_since_last_scan().await;
-    world.nodes.with(1, |node| node.used_bytes = LIMIT_BYTES / 1000);
-    assert_eq!(moved_after(&world, QUIET_SCAN_INTERVAL / 2).await, 0);
-    assert!(moved_after(&world, QUIET_SCAN_INTERVAL / 2).await > 0);
-}
-
-#[tokio::test(start_paused = true)]
-async fn segments_are_scanned_when_a_fill_level_changes() {
-    let world = unbalanced_since_last_scan().await;
-    world.nodes.with(1, |node| node.used_bytes = LIMIT_BYTES / 100);
-    assert!(moved_after(&world, SCAN_INTERVAL).await > 0);
-}
-
-#[tokio::test(start_paused = true)]
-async fn segments_are_scanned_when_a_node_joins() {
-    let world = unbalanced_since_last_scan().await;
-    add(&world, 9).await;
-    assert!(moved_after(&world, SCAN_INTERVAL).await > 0);
+async fn pass_without_a_move_is_repeated_only_after_a_change() {
+    let world = TestCluster::new(6).await;
+    let session = world.session().await;
+    for number in 1..=BLOBS {
+        world.put(session, number, &number.to_string()).await;
+    }
+    world.nodes.with(1, |node| node.limit_bytes = LIMIT_BYTES);
+    world.leader.repair.round().await.unwrap();
+    let mut scans = Vec::new();
+    for _ in 0..2 {
+        world.store.take_scans(keys::SEGMENTS);
+        assert_eq!(moved_after(&world, NO_PROGRESS_PAUSE).await, 0);
+        scans.push(world.store.take_scans(keys::SEGMENTS));
+    }
+    assert_eq!(scans, [1, 0]);
+    add(&world, 7).await;
+    world.poll_nodes().await;
+    world.leader.repair.round().await.unwrap();
+    assert!(moved_after(&world, CHECK_INTERVAL).await > 0);
 }
 
 #[tokio::test(start_paused = true)]
@@ -137,6 +124,6 @@ async fn rebalancing_moves_nothing_while_repairs_are_pending() {
         world.nodes.with(number, |node| node.fail_rebuilds = true);
     }
     world.leader.repair.round().await.unwrap();
-    assert!(world.leader.repair.pending() > 0);
+    assert!(world.leader.repair.pending() > 0 && world.leader.rebalancing.report().unwrap().waiting);
     assert_eq!(world.leader.rebalancing.round().await.unwrap(), 0);
 }
