@@ -2,7 +2,6 @@
 
 use std::collections::{HashMap, HashSet};
 
-use bytes::Bytes;
 use cairn_proto::Refusal;
 use cairn_proto::ids::SegmentId;
 use cairn_proto::records::{ChunkPlace, Node};
@@ -10,13 +9,15 @@ use cairn_proto::records::{ChunkPlace, Node};
 use super::{CHUNKS_PER_ROUND, NodeChunks, OrphanSweep, SegmentRange};
 use crate::cluster::nodes::DamagedChunk;
 use crate::maintenance::inventory::{ListedChunk, list_range};
+use crate::state::State;
 use crate::state::failure::{Failure, StateError};
-use crate::state::keys;
-use crate::state::{State, decode_segment};
+use crate::state::totals::{Counter, SegmentSet};
 use crate::store::View;
 
 /// Number of segment records read per page.
-const RECORDS_PER_PAGE: usize = 1024;
+const RECORDS_PER_PAGE: usize = 256;
+/// Maximum number of a node's absent chunks that one round reports. Another sweep finds the rest.
+const SUSPECTED_LIMIT: usize = 65_536;
 
 impl OrphanSweep {
     /// Reports the absent chunks in `range` to the repair job.
@@ -30,6 +31,9 @@ impl OrphanSweep {
         let mut suspected = looking.await.map_err(|error| Refusal::NotReady { why: error.to_string() })??;
         for listed in listed {
             if let Some(suspected) = suspected.remove(&listed.place()) {
+                if suspected.len() == SUSPECTED_LIMIT {
+                    self.nodes.absent_chunks().request_sweep(listed.node.id);
+                }
                 self.confirm_absent(&listed.node, listed.place(), range, suspected).await;
             }
         }
@@ -62,26 +66,34 @@ fn unlisted(
     range: SegmentRange,
     listed: &HashMap<ChunkPlace, HashSet<SegmentId>>,
 ) -> Result<HashMap<ChunkPlace, Vec<DamagedChunk>>, StateError> {
-    let behind = |after| keys::successor(&keys::segment(after));
-    let mut start = range.after.map_or(Bytes::from_static(keys::SEGMENTS), behind);
+    let state = State(view);
+    // A scan reads each segment once, and the index once for each of its listed places.
+    let is_sparse = state.totals()?.is_some_and(|totals| {
+        listed.keys().map(|place| totals.at(*place).chunks).sum::<u64>() < totals.get(Counter::Segments) / 2
+    });
+    let sets = if is_sparse { listed.keys().copied().map(Some).collect() } else { vec![None] };
     let mut unlisted: HashMap<ChunkPlace, Vec<DamagedChunk>> = HashMap::new();
-    loop {
-        let page = State(view).page(keys::SEGMENTS, &start, RECORDS_PER_PAGE)?;
-        for (key, found) in &page {
-            let segment = decode_segment(key, &found.record)?;
-            if range.ends_before(segment.id) {
-                return Ok(unlisted);
-            }
-            let lacks = |place: &ChunkPlace| listed.get(place).is_some_and(|listed| !listed.contains(&segment.id));
-            for (chunk, record) in segment.chunks.iter().enumerate().filter(|(_, record)| record.cells > 0) {
-                if let Some(place) = record.place.filter(lacks) {
-                    unlisted.entry(place).or_default().push(DamagedChunk { segment: segment.id, chunk });
+    for only in sets {
+        let mut after = range.after;
+        loop {
+            let page = state.segments_in(&only.map_or(SegmentSet::All, SegmentSet::At), after, RECORDS_PER_PAGE)?;
+            for segment in page.segments.iter().filter(|segment| !range.ends_before(segment.id)) {
+                let lacks = |place: &ChunkPlace| {
+                    only.is_none_or(|only| only == *place)
+                        && listed.get(place).is_some_and(|listed| !listed.contains(&segment.id))
+                };
+                for (chunk, record) in segment.chunks.iter().enumerate().filter(|(_, record)| record.cells > 0) {
+                    let found = record.place.filter(lacks).map(|place| unlisted.entry(place).or_default());
+                    if let Some(found) = found.filter(|found| found.len() < SUSPECTED_LIMIT) {
+                        found.push(DamagedChunk { segment: segment.id, chunk });
+                    }
                 }
             }
-        }
-        match page.last() {
-            Some((last, _)) if page.len() == RECORDS_PER_PAGE => start = keys::successor(last),
-            _ => return Ok(unlisted),
+            after = page.next;
+            if after.is_none_or(|last| range.ends_before(last)) {
+                break;
+            }
         }
     }
+    Ok(unlisted)
 }
