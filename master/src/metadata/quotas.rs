@@ -85,8 +85,11 @@ impl QuotaManager {
 
     /// Counts the keys of new quotas until `stop` is cancelled.
     pub(crate) async fn run_counts(self, stop: CancellationToken) {
+        let marked = self.ledger.watch(keys::UNCOUNTED_QUOTAS);
         while stop.run_until_cancelled(tokio::time::sleep(COUNT_INTERVAL)).await.is_some() {
-            self.ledger.jobs().record("quota count", &self.count().await);
+            if marked.take_change() {
+                self.ledger.jobs().record("quota count", &self.count().await.inspect_err(|_| marked.repeat()));
+            }
         }
     }
 

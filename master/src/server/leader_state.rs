@@ -29,6 +29,7 @@ use crate::cluster::transactions::{
 };
 use crate::maintenance::administration::NodeAdministration;
 use crate::maintenance::adoption::Adoption;
+use crate::maintenance::countdown::Countdown;
 use crate::maintenance::fsck::FsckRunner;
 use crate::maintenance::jobs::{
     FileIndexUpkeep, GarbageCollection, HistoryUpkeep, OrphanSweep, Rebalancing, Repair, RepairSettings, TotalsUpkeep,
@@ -130,6 +131,7 @@ pub(crate) struct LeaderState {
     sweep_wanted: Arc<Notify>,
     pub fsck_runner: Arc<FsckRunner>,
     pub rebalancing: Arc<Rebalancing>,
+    collection_countdown: Arc<Countdown>,
     file_numbers: Arc<FileNumbers>,
     pub file_index: Arc<FileIndexUpkeep>,
 }
@@ -242,6 +244,7 @@ impl LeaderState {
             )),
             repair,
             sweep_wanted,
+            collection_countdown: Arc::default(),
             ledger,
             clock,
             settings,
@@ -311,7 +314,14 @@ impl LeaderState {
             Arc::clone(&self.clock),
             Arc::clone(&self.sessions),
             Arc::clone(&self.nodes),
+            Arc::clone(&self.collection_countdown),
         )
+    }
+
+    /// Returns the progress of repairs and garbage collection.
+    pub(crate) fn heal_status(&self) -> Result<wire::GetHealStatusResponse, Failure> {
+        let collection = GarbageCollection::progress(&self.ledger, &self.collection_countdown, self.clock.now())?;
+        Ok(wire::GetHealStatusResponse { collection, ..self.repair.report() })
     }
 
     /// Creates the job that expires and thins the history.

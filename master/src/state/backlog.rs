@@ -5,15 +5,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
-use crate::state::failure::StateError;
-use crate::state::ledger::Ledger;
+use crate::state::failure::{Failure, StateError};
+use crate::state::ledger::{Ledger, stopping};
 use crate::state::{State, Stored, keys};
 use crate::store::{View, WriteWatch};
 
 /// Maximum number of written keys, and of keys to retry, that a backlog remembers. Another pass finds the rest.
 const KEYS_LIMIT: usize = if cfg!(test) { 256 } else { 16_384 };
 /// Maximum number of retried records in a batch.
-const RETRIES_PER_BATCH: usize = 128;
+pub(crate) const RETRIES_PER_BATCH: usize = 128;
 
 impl Ledger {
     /// Subscribes to the changes of the records under `prefix`.
@@ -27,7 +27,7 @@ impl Ledger {
 pub(crate) struct Backlog {
     ledger: Ledger,
     prefix: &'static [u8],
-    written: Option<WriteWatch>,
+    written: WriteWatch,
     /// The position and the end of the pass over all records.
     from: Bytes,
     end: Bytes,
@@ -46,17 +46,17 @@ pub(crate) struct Batch {
 impl Backlog {
     /// Creates a backlog of all present and future records under `prefix`.
     pub(crate) fn new(ledger: &Ledger, prefix: &'static [u8]) -> Self {
-        let written = Some(ledger.changes().watches.subscribe(prefix, KEYS_LIMIT));
-        Self { written, end: keys::end_of(prefix), ..Self::in_order(ledger, prefix) }
+        Self { end: keys::end_of(prefix), ..Self::in_order(ledger, prefix) }
     }
 
     /// Creates a backlog of records that become due in the order of their keys, through [`Self::extend_to`].
     pub(crate) fn in_order(ledger: &Ledger, prefix: &'static [u8]) -> Self {
+        let written = ledger.changes().watches.subscribe(prefix, KEYS_LIMIT);
         let (ledger, from, retries) = (ledger.clone(), Bytes::from_static(prefix), Default::default());
-        Self { ledger, prefix, written: None, end: from.clone(), from, is_passing: true, wants_pass: false, retries }
+        Self { ledger, prefix, written, end: from.clone(), from, is_passing: true, wants_pass: false, retries }
     }
 
-    /// Adds the records before `end`. No record may be created there afterwards.
+    /// Adds the records before `end`.
     pub(crate) fn extend_to(&mut self, end: Bytes) {
         self.end = end;
     }
@@ -75,18 +75,31 @@ impl Backlog {
         }
     }
 
-    /// Returns whether the last batch ended in the middle of a pass.
+    /// Retries those of the `attempted` records that still have the given version. Returns their number.
+    pub(crate) fn retry_unchanged(&mut self, attempted: &[(Bytes, u64)]) -> usize {
+        let view = self.ledger.view();
+        let has_changed = |key: &Bytes, version| {
+            view.as_ref().is_ok_and(|view| State(view.as_ref()).version(key).is_ok_and(|now| now != Some(version)))
+        };
+        let unchanged: Vec<_> = attempted.iter().filter(|(key, version)| !has_changed(key, *version)).collect();
+        for (key, _) in &unchanged {
+            self.retry(key);
+        }
+        unchanged.len()
+    }
+
+    /// Returns whether the last batch ended in the middle of a pass, or of a turn of the retried records.
     pub(crate) fn is_passing(&self) -> bool {
-        self.is_passing
+        self.is_passing || !self.retries[0].is_empty()
     }
 
     /// Returns up to `limit` written records, up to `limit` records of the pass, and some retried ones.
-    pub(crate) fn next_batch(&mut self, limit: usize) -> Result<Batch, StateError> {
-        self.read(limit).inspect_err(|_| self.restart())
+    pub(crate) async fn next_batch(&mut self, limit: usize) -> Result<Batch, Failure> {
+        self.read(limit).await.inspect_err(|_| self.restart())
     }
 
-    fn read(&mut self, limit: usize) -> Result<Batch, StateError> {
-        let (mut named, has_overflowed) = self.written.as_ref().map(|watch| watch.take_keys(limit)).unwrap_or_default();
+    async fn read(&mut self, limit: usize) -> Result<Batch, Failure> {
+        let (mut named, has_overflowed) = self.written.take_keys(&self.end, limit);
         self.wants_pass |= has_overflowed;
         if !self.is_passing && std::mem::take(&mut self.wants_pass) {
             self.from = Bytes::from_static(self.prefix);
@@ -95,15 +108,29 @@ impl Backlog {
             self.retries.reverse();
         }
         named.extend(std::iter::from_fn(|| self.retries[0].pop_first()).take(RETRIES_PER_BATCH));
-        let view = self.ledger.view()?;
-        let mut found = if self.from < self.end { view.scan(&self.from, &self.end, limit)? } else { Vec::new() };
-        self.is_passing = found.len() == limit;
-        self.from = found.get(limit - 1).map_or_else(|| self.end.clone(), |(last, _)| keys::successor(last));
-        for key in named {
-            found.extend(view.get(&key)?.map(|value| (key, value)));
-        }
-        let records = found.into_iter().map(|(key, at)| (key, Stored { version: at.version, record: at.value }));
-        Ok(Batch { view, records: records.collect() })
+        let (view, from, end) = (self.ledger.view()?, self.from.clone(), self.end.clone());
+        let is_empty = named.is_empty() && from >= end;
+        let read = move || {
+            let mut found = view.scan(&from, &end, limit)?;
+            let next = found.get(limit - 1).map(|(last, _)| keys::successor(last));
+            for key in named {
+                found.extend(view.get(&key)?.map(|value| (key, value)));
+            }
+            let records = found.into_iter().map(|(key, at)| (key, Stored { version: at.version, record: at.value }));
+            Ok::<_, StateError>((Batch { view, records: records.collect() }, next))
+        };
+        let found = if is_empty { read() } else { tokio::task::spawn_blocking(read).await.map_err(|_| stopping())? };
+        let (batch, next) = found?;
+        self.is_passing = next.is_some();
+        self.from = next.unwrap_or_else(|| self.end.clone());
+        Ok(batch)
+    }
+}
+
+impl Batch {
+    /// Returns the key and version of each record.
+    pub(crate) fn versions(&self) -> Vec<(Bytes, u64)> {
+        self.records.iter().map(|(key, found)| (key.clone(), found.version)).collect()
     }
 }
 
@@ -161,9 +188,27 @@ mod tests {
     }
 
     /// Returns the number of distinct records until the backlog is empty.
-    fn drain(backlog: &mut Backlog) -> usize {
-        let batches = std::iter::from_fn(|| Some(backlog.next_batch(7).unwrap().records).filter(|all| !all.is_empty()));
-        batches.flatten().map(|(key, _)| key).collect::<BTreeSet<_>>().len()
+    async fn drain(backlog: &mut Backlog) -> usize {
+        let mut keys = BTreeSet::new();
+        loop {
+            let records = backlog.next_batch(7).await.unwrap().records;
+            if records.is_empty() {
+                return keys.len();
+            }
+            keys.extend(records.into_keys());
+        }
+    }
+
+    #[tokio::test]
+    async fn record_is_due_before_the_end_even_if_it_is_written_later() {
+        let ledger = crate::fakes::ledger();
+        let mut backlog = Backlog::in_order(&ledger, b"kv/");
+        write(&ledger, 5..20).await;
+        backlog.extend_to(key(10).into());
+        assert_eq!(drain(&mut backlog).await, 5);
+        write(&ledger, 0..2).await;
+        backlog.extend_to(key(11).into());
+        assert_eq!(drain(&mut backlog).await, 3);
     }
 
     #[tokio::test]
@@ -171,22 +216,22 @@ mod tests {
         let ledger = crate::fakes::ledger();
         write(&ledger, 0..20).await;
         let mut backlog = Backlog::new(&ledger, b"kv/");
-        assert_eq!((drain(&mut backlog), drain(&mut backlog)), (20, 0));
+        assert_eq!((drain(&mut backlog).await, drain(&mut backlog).await), (20, 0));
         write(&ledger, 19..22).await;
         backlog.retry(key(3).as_bytes());
-        assert_eq!(drain(&mut backlog), 4);
+        assert_eq!(drain(&mut backlog).await, 4);
         backlog.restart();
-        assert_eq!(drain(&mut backlog), 22);
+        assert_eq!(drain(&mut backlog).await, 22);
     }
 
     #[tokio::test]
     async fn no_record_is_missed_beyond_the_limit_of_remembered_keys() {
         let (ledger, count) = (crate::fakes::ledger(), 2 * KEYS_LIMIT);
         let mut backlog = Backlog::new(&ledger, b"kv/");
-        assert_eq!(drain(&mut backlog), 0);
+        assert_eq!(drain(&mut backlog).await, 0);
         write(&ledger, 0..count).await;
-        assert_eq!(drain(&mut backlog), count);
+        assert_eq!(drain(&mut backlog).await, count);
         (0..count).for_each(|number| backlog.retry(key(number).as_bytes()));
-        assert_eq!(drain(&mut backlog), count);
+        assert_eq!(drain(&mut backlog).await, count);
     }
 }

@@ -182,7 +182,7 @@ impl NodeCommands {
         start_after: Option<SegmentId>,
         limit: u32,
     ) -> Result<wire::ListBlobsResponse, NodeCommandError> {
-        self.list_as(node, session, start_after, limit, false).await
+        self.list_as(node, session, start_after, limit, false, &[]).await
     }
 
     /// Lists a node's sealed chunks of all sessions, with the commits that their writers were about to send.
@@ -192,7 +192,18 @@ impl NodeCommands {
         start_after: Option<SegmentId>,
         limit: u32,
     ) -> Result<wire::ListBlobsResponse, NodeCommandError> {
-        self.list_as(node, ALL_SESSIONS, start_after, limit, true).await
+        self.list_as(node, ALL_SESSIONS, start_after, limit, true, &[]).await
+    }
+
+    /// Lists a node's sealed chunks of all sessions. Unless `segments` is empty, the node may omit all others.
+    pub async fn list_selected(
+        &self,
+        node: &Node,
+        start_after: Option<SegmentId>,
+        limit: u32,
+        segments: &[SegmentId],
+    ) -> Result<wire::ListBlobsResponse, NodeCommandError> {
+        self.list_as(node, ALL_SESSIONS, start_after, limit, false, segments).await
     }
 
     async fn list_as(
@@ -202,6 +213,7 @@ impl NodeCommands {
         start_after: Option<SegmentId>,
         limit: u32,
         with_commits: bool,
+        segments: &[SegmentId],
     ) -> Result<wire::ListBlobsResponse, NodeCommandError> {
         let request = wire::ListBlobsRequest {
             order: Some(self.order(node)),
@@ -209,7 +221,7 @@ impl NodeCommands {
             start_after: start_after.map(SegmentId::to_wire).unwrap_or_default(),
             limit,
             with_commits,
-            segments: Vec::new(),
+            segments: segments.iter().map(|segment| segment.to_wire()).collect(),
         };
         with_timeout(JOB_TIMEOUT, self.client.list(&node.address, request)).await
     }

@@ -36,7 +36,14 @@ pub(crate) async fn list_page(
     start_after: Option<SegmentId>,
     limit: u32,
 ) -> Result<ListedPage, ListError> {
-    let page = orders.list(node, ALL_SESSIONS, start_after, limit).await?;
+    check_page(orders.list(node, ALL_SESSIONS, start_after, limit).await?, start_after)
+}
+
+/// Validates a node's response to a listing after the segment `start_after`.
+pub(super) fn check_page(
+    page: wire::ListBlobsResponse,
+    start_after: Option<SegmentId>,
+) -> Result<ListedPage, ListError> {
     let chunks = page.chunks.into_iter().map(ListedChunk::try_from).collect::<Result<Vec<_>, _>>()?;
     let ids = || chunks.iter().map(|chunk| Some(chunk.segment));
     let rises = std::iter::once(start_after).chain(ids()).is_sorted_by(|one, next| one < next);

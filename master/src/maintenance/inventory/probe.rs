@@ -1,4 +1,4 @@
-//! Queries nodes for their chunk of one segment, and finds the node on which a rebuild has started.
+//! Queries nodes for their chunks of given segments, and finds the node on which a rebuild has started.
 
 use std::time::Duration;
 
@@ -7,7 +7,8 @@ use cairn_proto::ids::SegmentId;
 use cairn_proto::records::{ChunkPlace, Node};
 use tokio::time::timeout;
 
-use super::{ListError, ListedChunk, cursor_before, list_page};
+use super::listing::check_page;
+use super::{ListError, ListedChunk, cursor_before};
 use crate::cluster::nodes::NodeCommands;
 use crate::state::failure::StateError;
 use crate::state::garbage::parse_place;
@@ -17,14 +18,26 @@ use crate::state::{State, damaged, keys};
 /// Timeout for reading a commit from one node. It bounds the delay that each node adds to a repair.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Returns the sealed chunk of `segment` on `node`, if any. A node stores at most one chunk per segment.
-pub(crate) async fn probe(
+/// Maximum number of segments that one request names.
+const SEGMENTS_PER_REQUEST: usize = 256;
+
+/// Returns the sealed chunk on `node`, if any, for each of the sorted `segments`. A node stores at most one chunk per
+/// segment.
+pub(crate) async fn probe_all(
     orders: &NodeCommands,
     node: &Node,
-    segment: SegmentId,
-) -> Result<Option<ListedChunk>, ListError> {
-    let page = list_page(orders, node, cursor_before(segment), 1).await?;
-    Ok(page.chunks.into_iter().find(|chunk| chunk.segment == segment))
+    segments: &[SegmentId],
+) -> Result<Vec<Option<ListedChunk>>, ListError> {
+    let mut found = Vec::new();
+    while let Some(wanted) = segments[found.len()..].chunks(SEGMENTS_PER_REQUEST).next() {
+        let (after, limit) = (cursor_before(wanted[0]), u32::try_from(wanted.len()).expect("a request is short"));
+        let page = check_page(orders.list_selected(node, after, limit, wanted).await?, after)?;
+        // An older node lists other segments too, so its page may end early.
+        let covered = wanted.iter().take_while(|id| page.continue_after.is_none_or(|last| **id <= last));
+        let position = |id: &SegmentId| page.chunks.binary_search_by_key(id, |chunk| chunk.segment).ok();
+        found.extend(covered.map(|id| position(id).map(|index| page.chunks[index])));
+    }
+    Ok(found)
 }
 
 /// Returns the first commit that one of `holders` stores with its chunk of `segment`, or empty bytes if none has a

@@ -4,58 +4,56 @@ use cairn_proto::records::{ChunkPlace, Extent, Segment, open_id_of_paged_blob};
 use cairn_proto::wire;
 
 use crate::maintenance::inventory::started_rebuild;
+use crate::state::blob_record::BlobRecord;
 use crate::state::failure::{DamagedRecord, StateError};
 use crate::state::file_index::forget_deleted_file;
 use crate::state::garbage::{add_garbage, garbage_places};
 use crate::state::keys;
 use crate::state::records::{DeletedRecord, GarbageRecord, NumberRecord, PageRecord, RepairRecord};
 use crate::state::trim::remove_user;
-use crate::state::{State, damaged, decode_deleted, encode};
+use crate::state::{State, Stored, damaged, decode_deleted, encode};
 use crate::store::{StoreSession, View};
 
-/// The blobs that one command marked as deleted.
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// A blob that awaits collection.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Deletion {
-    /// Log index of the command.
+    /// Log index of the command that deleted the blob.
     pub index: u64,
-    /// The blobs to drop, which may be a subset of those that the command deleted.
-    pub blobs: Vec<BlobId>,
+    pub blob: BlobId,
 }
 
-/// Drops the blobs of a deletion, except those that a client may still read. Deletes their records, decrements the use
-/// counts of their segments and extent pages, and turns unused segments into garbage.
+/// Drops a deleted blob unless a client may still read it. Deletes its record, decrements the use counts of its
+/// segments and extent pages, and turns unused segments into garbage. Returns the number of extents in its record.
 ///
 /// `is_read` receives the log index from which lookups no longer return the blob, and the ids that protect it.
 pub(crate) fn plan_drop(
     session: &mut StoreSession,
-    deletion: &Deletion,
+    Deletion { index, blob }: Deletion,
     is_read: impl Fn(u64, &[SegmentId]) -> bool,
-) -> Result<(), StateError> {
-    let queued = keys::deleted(deletion.index);
-    let Some(found) = session.get(&queued)? else { return Ok(()) };
-    let mut left = decode_deleted(&queued, &found.value)?;
-    let waiting = left.len();
-    for blob in &deletion.blobs {
-        if drop_blob(session, &queued, *blob, &is_read)? {
-            left.retain(|id| id != blob);
+) -> Result<usize, StateError> {
+    let queued = keys::deleted(index);
+    let Some(queue) = session.get(&queued)? else { return Ok(0) };
+    let found = State(session).blob(blob)?;
+    if found.as_ref().map_or(Ok(true), |found| drop_blob(session, &queued, found, is_read))? {
+        let mut left = decode_deleted(&queued, &queue.value)?;
+        left.retain(|id| *id != blob);
+        if left.is_empty() {
+            session.delete(queued);
+        } else {
+            session.put(queued, encode(&DeletedRecord::of(&left)));
         }
     }
-    if left.is_empty() {
-        session.delete(queued);
-    } else if left.len() < waiting {
-        session.put(queued, encode(&DeletedRecord::of(&left)));
-    }
-    Ok(())
+    Ok(found.map_or(0, |found| found.record.blob.extents.len()))
 }
 
-/// Drops one blob unless a client may still read it. Returns true if the blob no longer exists.
+/// Drops one blob unless a client may still read it. Returns true if it did.
 fn drop_blob(
     session: &mut StoreSession,
     queued: &Bytes,
-    id: BlobId,
+    found: &Stored<BlobRecord>,
     is_read: impl Fn(u64, &[SegmentId]) -> bool,
 ) -> Result<bool, StateError> {
-    let Some(found) = State(session).blob(id)? else { return Ok(true) };
+    let id = found.record.blob.id;
     if found.record.is_retained() {
         return Err(damaged(queued, &format!("blob {id} is queued for deletion but still in use")).into());
     }

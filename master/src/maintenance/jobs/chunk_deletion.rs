@@ -9,25 +9,25 @@ use cairn_proto::ids::{NodeId, SegmentId};
 use cairn_proto::records::{ChunkPlace, Segment};
 use fail::fail_point;
 use futures_util::StreamExt;
+use futures_util::future::join_all;
 use futures_util::stream;
 
 use super::blob_drop::places_of;
-use super::relocation::{CONCURRENT_SEGMENTS, Relocation};
+use super::relocation::Relocation;
 use crate::cluster::nodes::{Member, Nodes};
+use crate::state::backlog::Batch;
 use crate::state::failure::{Failure, StateError};
 use crate::state::garbage::garbage_record;
 use crate::state::keys;
-use crate::state::ledger::Ledger;
+use crate::state::ledger::{Ledger, stopping};
 use crate::state::records::GarbageRecord;
 use crate::state::{State, Stored, damaged, decode, encode};
-use crate::store::{StoreSession, View};
+use crate::store::StoreSession;
 
-/// Number of garbage records per page. A round keeps reading until it has found this many actionable records.
-const RECORDS_PER_PAGE: usize = 1024;
-/// Maximum number of pages read per round, because millions of records may be waiting for a dead node.
-const PAGES_PER_ROUND: usize = 16;
-/// Maximum number of concurrent delete requests.
-const MAX_CONCURRENT_NODES: usize = 16;
+/// Maximum number of segments in a delete request. Each node gets one request at a time.
+const SEGMENTS_PER_REQUEST: usize = 1024;
+/// Maximum number of commands in flight.
+pub(super) const MAX_CONCURRENT_COMMANDS: usize = 16;
 /// Maximum number of records updated by one command.
 const RECORDS_PER_COMMAND: usize = 128;
 
@@ -42,74 +42,80 @@ struct PendingGarbage {
     segment_record: Option<Segment>,
 }
 
-/// The actionable garbage records of one round, read at log index `read_at`.
-struct GarbagePage {
+/// The garbage records of one round, read at log index `read_at`.
+#[derive(Default)]
+pub(super) struct GarbagePage {
     garbage: Vec<PendingGarbage>,
-    next: Option<Bytes>,
     read_at: u64,
+    /// The error of an unreadable record.
+    error: Option<StateError>,
+    /// The keys and versions of all records except those that only wait for the places in `awaited`.
+    pub(super) attempted: Vec<(Bytes, u64)>,
+    pub(super) awaited: HashSet<ChunkPlace>,
 }
 
-/// Deletes the chunks of one batch of garbage records, beginning at `start`. Returns the cursor for the next round, or
-/// `None` at the end, and the error of a node that failed.
-///
-/// A record is removed once each of its nodes has confirmed the deletion, was removed, or has a new incarnation.
-pub(super) async fn delete_chunks(
-    ledger: &Ledger,
-    nodes: &Arc<Nodes>,
-    start: &Bytes,
-) -> Result<(Option<Bytes>, Result<(), Failure>), Failure> {
-    let (view, shared, start) = (ledger.view()?, Arc::clone(nodes), start.clone());
-    // Scan on the blocking pool, so that request handling is not delayed.
-    let reading = tokio::task::spawn_blocking(move || read_garbage(view.as_ref(), &shared, start));
-    let found = reading.await.map_err(|error| Refusal::NotReady { why: error.to_string() })??;
-    let GarbagePage { mut garbage, next, read_at } = found;
-    if !garbage.is_empty() {
-        fail_point!("garbage-found");
-    }
-    let surplus = find_surplus(Relocation { ledger, nodes }, &garbage).await;
-    let (done, sent) = send_deletes(nodes, &surplus, read_at).await;
-    if !done.is_empty() {
-        fail_point!("garbage-deleted");
-    }
-    for record in &mut garbage {
-        record.places.retain(|place| !done.contains(&(record.segment, place.node)));
-    }
-    update_records(ledger, &garbage).await?;
-    Ok((next, sent))
-}
-
-fn read_garbage(view: &dyn View, nodes: &Nodes, start: Bytes) -> Result<GarbagePage, StateError> {
-    let state = State(view);
-    let (mut garbage, mut next, mut pages) = (Vec::new(), Some(start), 0);
-    while pages < PAGES_PER_ROUND
-        && garbage.len() < RECORDS_PER_PAGE
-        && let Some(start) = &next
-    {
-        let page = state.page(keys::GARBAGE, start, RECORDS_PER_PAGE)?;
-        for (key, found) in &page {
-            garbage.extend(decode_actionable(&state, nodes, key, found)?);
+impl GarbagePage {
+    /// Reads the segments of `batch` on the blocking pool, so that request handling is not delayed.
+    pub(super) async fn read(batch: Batch, nodes: Arc<Nodes>) -> Result<Self, Failure> {
+        if batch.records.is_empty() {
+            return Ok(Self::default());
         }
-        next = page.last().filter(|_| page.len() == RECORDS_PER_PAGE).map(|(last, _)| keys::successor(last));
-        pages += 1;
+        let reading = tokio::task::spawn_blocking(move || {
+            let mut page = Self { read_at: batch.view.applied_index(), ..Self::default() };
+            for (key, found) in batch.records {
+                match decode_actionable(&State(batch.view.as_ref()), &nodes, &key, &found, &mut page.awaited) {
+                    Ok(None) => continue,
+                    Ok(Some(pending)) => page.garbage.push(pending),
+                    Err(error) => page.error = Some(error),
+                }
+                page.attempted.push((key, found.version));
+            }
+            page
+        });
+        Ok(reading.await.map_err(|_| stopping())?)
     }
-    Ok(GarbagePage { garbage, next, read_at: view.applied_index() })
+
+    /// Deletes the chunks. A record is removed once each of its nodes has confirmed the deletion, was removed, or has a
+    /// new incarnation.
+    pub(super) async fn delete_chunks(&mut self, ledger: &Ledger, nodes: &Nodes) -> Result<(), Failure> {
+        if !self.garbage.is_empty() {
+            fail_point!("garbage-found");
+        }
+        let surplus = find_surplus(Relocation { ledger, nodes }, &self.garbage).await;
+        let (done, sent) = send_deletes(nodes, &surplus, self.read_at).await;
+        if !done.is_empty() {
+            fail_point!("garbage-deleted");
+        }
+        for record in &mut self.garbage {
+            record.places.retain(|place| !done.contains(&(record.segment, place.node)));
+        }
+        let updates: Vec<_> =
+            self.garbage.chunks(RECORDS_PER_COMMAND).map(|part| update_records(ledger, part)).collect();
+        let updated: Vec<_> = stream::iter(updates).buffer_unordered(MAX_CONCURRENT_COMMANDS).collect().await;
+        updated.into_iter().chain(self.error.take().map(|error| Err(error.into()))).chain([sent]).collect()
+    }
+}
+
+/// Returns true if the chunks at `place` can be neither deleted nor forgotten now.
+pub(super) fn is_away(nodes: &Nodes, place: &ChunkPlace) -> bool {
+    is_current_incarnation(nodes, place) && !nodes.is_responsive(place.node)
 }
 
 /// Decodes a garbage record and keeps the places that still hold a chunk to delete. Places that the segment record
-/// references are never deleted. Returns `None` if all of the record's nodes are unresponsive.
+/// references are never deleted. If all places are away, adds them to `awaited` and returns `None`.
 fn decode_actionable(
     state: &State<'_>,
     nodes: &Nodes,
     key: &Bytes,
     found: &Stored<Bytes>,
+    awaited: &mut HashSet<ChunkPlace>,
 ) -> Result<Option<PendingGarbage>, StateError> {
     let id = keys::parse_id(keys::GARBAGE, key).ok_or_else(|| damaged(key, &"invalid segment id in the key"))?;
     let segment = SegmentId::from_bytes(id);
     let mut places = places_of(segment, &decode::<GarbageRecord>(key, &found.record)?)?;
     let recorded_places = places.len();
-    if recorded_places > 0
-        && places.iter().all(|place| is_current_incarnation(nodes, place) && !nodes.is_responsive(place.node))
-    {
+    if recorded_places > 0 && places.iter().all(|place| is_away(nodes, place)) {
+        awaited.extend(places);
         return Ok(None);
     }
     let segment_record = state.segment(segment)?.map(|found| found.record);
@@ -128,49 +134,44 @@ fn is_current_incarnation(nodes: &Nodes, place: &ChunkPlace) -> bool {
 }
 
 /// Returns the chunks that may be deleted now. Copies that a recorded segment may still need are kept.
-async fn find_surplus(relocation: Relocation<'_>, garbage: &[PendingGarbage]) -> Vec<(SegmentId, NodeId)> {
-    let check = |PendingGarbage { segment, places, segment_record, .. }: &'_ PendingGarbage| {
-        let (segment, places, segment_record) = (*segment, places.clone(), segment_record.clone());
-        async move {
-            let surplus = match segment_record {
-                None => places,
-                Some(segment_record) => relocation.surplus(&segment_record, &places).await.unwrap_or_else(|error| {
-                    tracing::warn!(%segment, %error, "cannot correct a segment record; keeping its surplus chunks");
-                    Vec::new()
-                }),
-            };
-            surplus.into_iter().map(|place| (segment, place.node)).collect::<Vec<_>>()
+async fn find_surplus(relocation: Relocation<'_>, garbage: &[PendingGarbage]) -> Vec<(SegmentId, ChunkPlace)> {
+    let (mut surplus, mut recorded) = (Vec::new(), Vec::new());
+    for PendingGarbage { segment, places, segment_record, .. } in garbage {
+        match segment_record {
+            None => surplus.extend(places.iter().map(|place| (*segment, *place))),
+            Some(record) => recorded.push((record, places.as_slice())),
         }
-    };
-    let checks: Vec<_> = garbage.iter().map(check).collect();
-    stream::iter(checks).buffer_unordered(CONCURRENT_SEGMENTS).concat().await
+    }
+    surplus.extend(relocation.surplus(&recorded).await);
+    surplus
 }
 
-/// Sends one delete request to each responsive node. Returns the chunks that were deleted, and any error.
+/// Sends delete requests to all responsive nodes at once. Returns the chunks that were deleted, and any error.
 async fn send_deletes(
     nodes: &Nodes,
-    chunks: &[(SegmentId, NodeId)],
+    chunks: &[(SegmentId, ChunkPlace)],
     read_at: u64,
 ) -> (HashSet<(SegmentId, NodeId)>, Result<(), Failure>) {
     let mut shares: BTreeMap<NodeId, Vec<SegmentId>> = BTreeMap::new();
-    for (segment, node) in chunks.iter().filter(|(_, node)| nodes.is_responsive(*node)) {
-        shares.entry(*node).or_default().push(*segment);
+    for (segment, place) in chunks {
+        shares.entry(place.node).or_default().push(*segment);
     }
     let orders = shares.into_iter().map(|(node, segments)| async move {
-        let member = nodes.table().get(node)?;
-        let result = nodes.commands().delete(&member.node, &segments, read_at).await;
-        Some((member.node, segments, result))
-    });
-    let answered: Vec<_> = stream::iter(orders).buffer_unordered(MAX_CONCURRENT_NODES).collect().await;
-    let (mut done, mut sent) = (HashSet::new(), Ok(()));
-    for (node, segments, result) in answered.into_iter().flatten() {
-        match result {
-            Ok(()) => done.extend(segments.into_iter().map(|segment| (segment, node.id))),
-            Err(error) => {
-                sent =
-                    Err(Refusal::NotReady { why: format!("cannot delete garbage on {}: {error}", node.name) }.into());
+        let node = nodes.table().get(node).filter(|_| nodes.is_responsive(node))?.node;
+        let mut deleted = Vec::new();
+        for part in segments.chunks(SEGMENTS_PER_REQUEST) {
+            if let Err(error) = nodes.commands().delete(&node, part, read_at).await {
+                let why = format!("cannot delete garbage on {}: {error}", node.name);
+                return Some((deleted, Err(Refusal::NotReady { why }.into())));
             }
+            deleted.extend(part.iter().map(|segment| (*segment, node.id)));
         }
+        Some((deleted, Ok(())))
+    });
+    let (mut done, mut sent) = (HashSet::new(), Ok(()));
+    for (deleted, result) in join_all(orders).await.into_iter().flatten() {
+        done.extend(deleted);
+        sent = sent.and(result);
     }
     (done, sent)
 }

@@ -1,42 +1,50 @@
+use std::collections::HashSet;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_proto::ids::PageId;
+use cairn_proto::records::ChunkPlace;
+use cairn_proto::wire;
 use futures_util::StreamExt;
 use futures_util::stream;
-use tokio::time::MissedTickBehavior;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::blob_drop::{Deletion, plan_drop, plan_page_drop};
-use super::chunk_deletion::delete_chunks;
+use super::chunk_deletion::{GarbagePage, MAX_CONCURRENT_COMMANDS, is_away};
 use super::grace::GraceTracker;
 use super::revocation::Revocation;
 use crate::clock::Clock;
 use crate::cluster::nodes::Nodes;
 use crate::cluster::sessions::Sessions;
+use crate::maintenance::countdown::Countdown;
+use crate::state::backlog::{Backlog, RETRIES_PER_BATCH};
 use crate::state::failure::{Failure, StateError};
 use crate::state::history::Horizon;
 use crate::state::keys;
 use crate::state::ledger::Ledger;
 use crate::state::settings_record::whole_ms;
+use crate::state::totals::Counter;
 use crate::state::{State, damaged, decode_deleted};
 use crate::store::StoreSession;
 
-/// Interval between garbage collection rounds.
+/// Interval between garbage collection rounds without a backlog.
 const ROUND_INTERVAL: Duration = Duration::from_millis(500);
-/// Maximum number of deletion records examined per round.
-const DELETIONS_PER_ROUND: usize = 1024;
+/// Number of records that a phase must finish for the next round to start early.
+const BUSY_RECORDS: usize = RETRIES_PER_BATCH / 2;
+/// Number of blobs, and of garbage records, per round and node, and the bounds on their number per round.
+const BATCH_PER_NODE: usize = 128;
+const BATCH_BOUNDS: RangeInclusive<usize> = 1024..=8192;
 /// Maximum number of blobs dropped by one command.
 const BLOBS_PER_COMMAND: usize = 128;
-/// Maximum number of extents whose segments one command reads. The master serves nothing else while it plans.
+/// Number of extents at which a command accepts no further blob. The master serves nothing else while it plans.
 const EXTENTS_PER_COMMAND: usize = 256;
 /// Maximum number of unused extent pages dropped per round.
 const PAGES_PER_ROUND: usize = 1024;
 /// Maximum number of extent pages dropped by one command.
 const PAGES_PER_COMMAND: usize = 4;
-/// Maximum number of commands in flight.
-const MAX_CONCURRENT_COMMANDS: usize = 16;
 
 /// The garbage collection job. It turns deleted blobs into garbage records, deletes garbage chunks from nodes, and
 /// cleans up after ended sessions.
@@ -45,36 +53,42 @@ pub(crate) struct GarbageCollection {
     clock: Arc<dyn Clock>,
     sessions: Arc<Sessions>,
     nodes: Arc<Nodes>,
+    countdown: Arc<Countdown>,
     grace: GraceTracker,
     revocation: Revocation,
     deleted: Phase,
     pages: Phase,
     garbage: Phase,
-    revocations: Phase,
+    /// The mean number of blobs in the last round's deletion records.
+    blobs_per_record: usize,
+    /// Whether deletions were skipped because orphans are retained.
+    has_skipped: bool,
+    /// The places for which skipped garbage records wait.
+    awaited: HashSet<ChunkPlace>,
 }
 
-/// A part of the job that passes over the records under one prefix, a page in each round.
+/// A part of the job that works off the records under one prefix, a batch in each round.
 struct Phase {
     name: &'static str,
-    prefix: &'static [u8],
-    /// The start of the next page.
-    from: Bytes,
+    backlog: Backlog,
     has_failed: bool,
+    /// The number of records that the last round has finished or set aside.
+    finished: usize,
 }
 
 impl Phase {
-    fn new(name: &'static str, prefix: &'static [u8]) -> Self {
-        Self { name, prefix, from: Bytes::from_static(prefix), has_failed: false }
+    fn new(name: &'static str, backlog: Backlog) -> Self {
+        Self { name, backlog, has_failed: false, finished: 0 }
     }
 
-    /// Continues at `next`, or starts a new pass.
-    fn advance(&mut self, next: Option<Bytes>) {
-        self.from = next.unwrap_or(Bytes::from_static(self.prefix));
+    /// Ends a batch of `records`, and retries the `attempted` ones that it has not changed.
+    fn finish(&mut self, records: usize, attempted: &[(Bytes, u64)]) {
+        self.finished = records - self.backlog.retry_unchanged(attempted);
     }
 
     /// Reports the result of a round. Only a whole pass counts as a success, or good pages would hide a failing one.
     fn report(&mut self, ledger: &Ledger, result: &Result<(), Failure>) {
-        let is_complete = self.from == self.prefix;
+        let is_complete = !self.backlog.is_passing();
         if result.is_err() || (is_complete && !self.has_failed) {
             ledger.jobs().record(self.name, result);
         }
@@ -84,53 +98,78 @@ impl Phase {
 
 impl GarbageCollection {
     /// Creates the job for a newly elected master.
-    pub(crate) fn new(ledger: Ledger, clock: Arc<dyn Clock>, sessions: Arc<Sessions>, nodes: Arc<Nodes>) -> Self {
+    pub(crate) fn new(
+        ledger: Ledger,
+        clock: Arc<dyn Clock>,
+        sessions: Arc<Sessions>,
+        nodes: Arc<Nodes>,
+        countdown: Arc<Countdown>,
+    ) -> Self {
         Self {
+            grace: GraceTracker::default(),
+            revocation: Revocation::new(&ledger),
+            deleted: Phase::new("garbage collection", Backlog::in_order(&ledger, keys::DELETED)),
+            pages: Phase::new("collection of extent pages", Backlog::new(&ledger, keys::UNUSED_PAGES)),
+            garbage: Phase::new("chunk deletion", Backlog::new(&ledger, keys::GARBAGE)),
+            blobs_per_record: 1,
+            has_skipped: false,
+            awaited: HashSet::new(),
             ledger,
             clock,
             sessions,
             nodes,
-            grace: GraceTracker::default(),
-            revocation: Revocation::default(),
-            deleted: Phase::new("garbage collection", keys::DELETED),
-            pages: Phase::new("collection of extent pages", keys::UNUSED_PAGES),
-            garbage: Phase::new("chunk deletion", keys::GARBAGE),
-            revocations: Phase::new("session revocation", keys::REVOCATIONS),
+            countdown,
         }
+    }
+
+    /// Returns the backlog, and records it in the job's `countdown`. Returns `None` while the totals are being built.
+    pub(crate) fn progress(
+        ledger: &Ledger,
+        countdown: &Countdown,
+        now: Instant,
+    ) -> Result<Option<wire::CollectionProgress>, StateError> {
+        Ok(State(ledger.view()?.as_ref()).totals()?.map(|totals| {
+            let (deletions, segments) = (totals.get(Counter::Deletions), totals.get(Counter::Garbage));
+            wire::CollectionProgress { deletions, segments, eta_s: countdown.record(now, deletions + segments) }
+        }))
     }
 
     /// Runs the job until `stop` is cancelled.
     pub(crate) async fn run(mut self, stop: CancellationToken) {
-        let mut ticks = tokio::time::interval(ROUND_INTERVAL);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        loop {
-            tokio::select! {
-                () = stop.cancelled() => return,
-                _ = ticks.tick() => {}
-            }
+        while !stop.is_cancelled() {
+            let start = self.clock.now();
             let _reported = self.round().await;
+            let took = self.clock.now().duration_since(start);
+            let rest = ROUND_INTERVAL.saturating_sub(took);
+            // A pause as long as the round leaves time for requests.
+            stop.run_until_cancelled(tokio::time::sleep(if self.is_busy() { took.min(rest) } else { rest })).await;
         }
+    }
+
+    fn is_busy(&self) -> bool {
+        (self.deleted.finished * self.blobs_per_record).max(self.pages.finished).max(self.garbage.finished)
+            >= BUSY_RECORDS
     }
 
     /// Runs one bounded batch of each phase, and reports the results. A failed deletion of chunks is only reported.
     /// A failed phase does not prevent the others.
     pub(crate) async fn round(&mut self) -> Result<(), Failure> {
+        (self.deleted.finished, self.pages.finished, self.garbage.finished) = (0, 0, 0);
         if self.nodes.jobs_are_paused() {
             return Ok(());
         }
-        let dropped = self.drop_deleted().await;
+        let limit = (self.nodes.table().len() * BATCH_PER_NODE).clamp(*BATCH_BOUNDS.start(), *BATCH_BOUNDS.end());
+        let dropped = self.drop_deleted(limit).await;
         self.deleted.report(&self.ledger, &dropped);
         let pages = self.drop_unused_pages().await;
         self.pages.report(&self.ledger, &pages);
-        let deleted = delete_chunks(&self.ledger, &self.nodes, &self.garbage.from).await;
-        let deleted = deleted.and_then(|(next, sent)| {
-            self.garbage.advance(next);
-            sent
-        });
+        let deleted = self.delete_chunks(limit).await;
         self.garbage.report(&self.ledger, &deleted);
-        let revoked = self.revocation.round(&self.ledger, &self.nodes, &self.revocations.from).await;
-        let revoked = revoked.map(|next| self.revocations.advance(next));
-        self.revocations.report(&self.ledger, &revoked);
+        let revoked = self.revocation.round(&self.ledger, &self.nodes).await;
+        self.ledger.jobs().record("session revocation", &revoked);
+        if self.is_busy() {
+            Self::progress(&self.ledger, &self.countdown, self.clock.now())?;
+        }
         dropped.and(pages).and(revoked)
     }
 
@@ -139,17 +178,37 @@ impl GarbageCollection {
         self.nodes.retains_orphans(&State(self.ledger.view()?.as_ref()))
     }
 
-    /// Drops deleted blobs whose grace period has expired and that no live session may still read.
-    async fn drop_deleted(&mut self) -> Result<(), Failure> {
-        let deleted = self.expired_deletions()?;
-        if let Some(last) = deleted.last() {
+    /// Drops about `limit` deleted blobs whose grace period has expired and that no live session may still read.
+    async fn drop_deleted(&mut self, limit: usize) -> Result<(), Failure> {
+        if self.has_skipped && !self.retains_orphans()? {
+            self.has_skipped = false;
+            self.deleted.backlog.restart();
+        }
+        let end = keys::deleted(self.expired_index()? + 1);
+        self.deleted.backlog.extend_to(end);
+        let batch = self.deleted.backlog.next_batch(limit.div_ceil(self.blobs_per_record)).await?;
+        let (attempted, mut groups, mut outcomes) = (batch.versions(), Vec::<Vec<Deletion>>::new(), Vec::new());
+        // The blobs of one record stay in one group, because their commands conflict.
+        for (key, found) in &batch.records {
+            match (decode_deletions(key, &found.record), groups.last_mut()) {
+                (Ok(blobs), Some(group)) if group.len() < BLOBS_PER_COMMAND => group.extend(blobs),
+                (Ok(blobs), _) => groups.push(blobs),
+                (Err(error), _) => outcomes.push(Err(error.into())),
+            }
+        }
+        drop(batch);
+        self.blobs_per_record = (groups.iter().map(Vec::len).sum::<usize>() / attempted.len().max(1)).max(1);
+        if let Some(last) = groups.last().and_then(|group| group.last()) {
             self.nodes.commands().reclaim().begin_collection(last.index).await;
+            let retains_orphans = self.retains_orphans();
+            if !matches!(retains_orphans, Ok(false)) {
+                self.has_skipped = true;
+                return Ok(retains_orphans.map(drop)?);
+            }
         }
-        if self.retains_orphans()? {
-            return Ok(());
-        }
-        let dropping = group_deletions(deleted).into_iter().map(|group| self.drop_group(group));
-        let outcomes: Vec<_> = stream::iter(dropping).buffer_unordered(MAX_CONCURRENT_COMMANDS).collect().await;
+        let dropping = groups.into_iter().map(|group| self.drop_group(group));
+        outcomes.extend(stream::iter(dropping).buffer_unordered(MAX_CONCURRENT_COMMANDS).collect::<Vec<_>>().await);
+        self.deleted.finish(attempted.len(), &attempted);
         outcomes.into_iter().collect()
     }
 
@@ -159,15 +218,32 @@ impl GarbageCollection {
         if self.retains_orphans()? {
             return Ok(());
         }
-        let marked = State(self.ledger.view()?.as_ref()).page(keys::UNUSED_PAGES, &self.pages.from, PAGES_PER_ROUND)?;
-        self.pages.advance(marked.get(PAGES_PER_ROUND - 1).map(|(key, _)| keys::successor(key)));
+        let marked = self.pages.backlog.next_batch(PAGES_PER_ROUND).await?.versions();
         let ids = marked.iter().filter_map(|(key, _)| keys::parse_id(keys::UNUSED_PAGES, key));
         let ids: Vec<PageId> = ids.map(PageId::from_bytes).collect();
-        self.drop_each(&ids, PAGES_PER_COMMAND, |session, page| plan_page_drop(session, *page)).await
+        let plan = |session: &mut StoreSession, page| plan_page_drop(session, page).map(|()| 0);
+        let outcome = self.drop_each(&ids, PAGES_PER_COMMAND, plan).await;
+        self.pages.finish(marked.len(), &marked);
+        outcome
     }
 
-    /// Returns the next batch of deletions whose grace period has expired.
-    fn expired_deletions(&mut self) -> Result<Vec<Deletion>, StateError> {
+    /// Deletes the chunks of the next garbage records. Those that wait for a node are read again when it returns.
+    async fn delete_chunks(&mut self, limit: usize) -> Result<(), Failure> {
+        if !self.awaited.iter().all(|place| is_away(&self.nodes, place)) {
+            self.awaited.clear();
+            self.garbage.backlog.restart();
+        }
+        let batch = self.garbage.backlog.next_batch(limit).await?;
+        let records = batch.records.len();
+        let mut page = GarbagePage::read(batch, Arc::clone(&self.nodes)).await?;
+        let outcome = page.delete_chunks(&self.ledger, &self.nodes).await;
+        self.garbage.finish(records, &page.attempted);
+        self.awaited.extend(page.awaited);
+        outcome
+    }
+
+    /// Returns the highest log index whose grace period has expired.
+    fn expired_index(&mut self) -> Result<u64, StateError> {
         let view = self.ledger.view()?;
         let period = State(view.as_ref()).cluster_settings()?.collection_grace;
         // An election restarts the tracker, but must not delay the space that the history has given up for a writer.
@@ -175,111 +251,70 @@ impl GarbageCollection {
         if horizon.at_ms.saturating_add(whole_ms(period)) <= self.clock.unix_ms() {
             self.grace.expire_through(horizon.index);
         }
-        let past = self.grace.advance(self.clock.now(), view.applied_index(), period);
-        let page = State(view.as_ref()).page(keys::DELETED, &self.deleted.from, DELETIONS_PER_ROUND)?;
-        let mut deleted = Vec::new();
-        let mut next = None;
-        for (position, (key, found)) in page.iter().enumerate() {
-            let index =
-                keys::parse_number(keys::DELETED, key).ok_or_else(|| damaged(key, &"invalid log index in the key"))?;
-            if index > past {
-                break;
-            }
-            deleted.push(Deletion { index, blobs: decode_deleted(key, &found.record)? });
-            if position + 1 == DELETIONS_PER_ROUND {
-                next = Some(keys::successor(key));
-            }
-        }
-        self.deleted.advance(next);
-        Ok(deleted)
+        Ok(self.grace.advance(self.clock.now(), view.applied_index(), period))
     }
 
     /// Drops a group of blobs. Blobs that a client may still read are left for a later round.
     async fn drop_group(&self, group: Vec<Deletion>) -> Result<(), Failure> {
-        let mut singles = Vec::new();
-        for Deletion { index, blobs } in group {
-            singles.extend(blobs.into_iter().map(|blob| Deletion { index, blobs: vec![blob] }));
-        }
-        let plan = |session: &mut StoreSession, deletion: &Deletion| {
+        let plan = |session: &mut StoreSession, deletion| {
             plan_drop(session, deletion, |released_at, segments| {
                 !self.sessions.table().all_have_released(released_at, segments, self.clock.now())
             })
         };
-        let (mut rest, mut outcome) = (singles.as_slice(), Ok(()));
-        while !rest.is_empty() && matches!(outcome, Ok(()) | Err(Failure::State(_))) {
-            let (batch, later) = rest.split_at(self.batch_length(rest)?);
-            outcome = self.drop_each(batch, BLOBS_PER_COMMAND, plan).await.and(outcome);
-            rest = later;
-            tokio::task::yield_now().await;
-        }
-        outcome
-    }
-
-    /// Returns how many of the deletions of single blobs fit into one command.
-    fn batch_length(&self, singles: &[Deletion]) -> Result<usize, StateError> {
-        let view = self.ledger.view()?;
-        // The plan reports an unreadable record.
-        let blobs = singles.iter().map(|single| State(view.as_ref()).blob(single.blobs[0]).ok().flatten());
-        Ok(fitting_blobs(blobs.map(|found| found.map_or(0, |found| found.record.blob.extents.len()))))
+        self.drop_each(&group, BLOBS_PER_COMMAND, plan).await
     }
 
     /// Runs the idempotent `plan` for all `items`, up to `limit` in a command. An item with unreadable or inconsistent
     /// records is kept, and its error is returned after the other items have been dropped.
-    async fn drop_each<T>(
+    async fn drop_each<T: Copy>(
         &self,
-        items: &[T],
-        limit: usize,
-        plan: impl Fn(&mut StoreSession, &T) -> Result<(), StateError>,
+        mut items: &[T],
+        mut limit: usize,
+        plan: impl Fn(&mut StoreSession, T) -> Result<usize, StateError>,
     ) -> Result<(), Failure> {
-        let all =
-            |session: &mut StoreSession, batch: &[T]| Ok(batch.iter().try_for_each(|item| plan(session, item))?);
-        let outcome = self.ledger.transact_batches(items, limit, all).await;
-        if matches!(outcome, Err(Failure::State(_))) {
-            for item in items {
-                match self.ledger.transact(|session| Ok(plan(session, item)?)).await {
-                    Ok(_) => {}
-                    Err(Failure::State(error)) => {
-                        tracing::error!(%error, "cannot safely drop deleted data; keeping it");
-                    }
-                    Err(failure) => return Err(failure),
+        let mut outcome = Ok(());
+        while !items.is_empty() {
+            let some = |session: &mut StoreSession, count: usize| {
+                Ok(plan_fitting(items[..count].iter().map(|item| plan(session, *item)))?)
+            };
+            match self.ledger.transact_bounded(limit.min(items.len()), some).await {
+                Ok(done) => items = &items[done.result..],
+                Err(Failure::State(_)) if limit > 1 => limit = 1,
+                Err(Failure::State(error)) => {
+                    tracing::error!(%error, "cannot safely drop deleted data; keeping it");
+                    (items, outcome) = (&items[1..], Err(error.into()));
                 }
+                Err(failure) => return Err(failure),
             }
+            tokio::task::yield_now().await;
         }
-        outcome.map(drop)
+        outcome
     }
 }
 
-/// Splits `deletions` into groups of about `BLOBS_PER_COMMAND` blobs.
-fn group_deletions(deletions: Vec<Deletion>) -> Vec<Vec<Deletion>> {
-    let mut groups: Vec<Vec<Deletion>> = Vec::new();
-    let mut capacity = 0;
-    for deletion in deletions {
-        if capacity == 0 {
-            groups.push(Vec::new());
-            capacity = BLOBS_PER_COMMAND;
-        }
-        capacity = capacity.saturating_sub(deletion.blobs.len());
-        groups.last_mut().expect("the list of groups is not empty").push(deletion);
-    }
-    groups
+fn decode_deletions(key: &[u8], value: &[u8]) -> Result<Vec<Deletion>, StateError> {
+    let index = keys::parse_number(keys::DELETED, key).ok_or_else(|| damaged(key, &"invalid log index in the key"))?;
+    Ok(decode_deleted(key, value)?.into_iter().map(|blob| Deletion { index, blob }).collect())
 }
 
-/// Returns how many blobs with these numbers of extents one command drops, which is at least one.
-fn fitting_blobs(extents: impl Iterator<Item = usize>) -> usize {
-    let mut total = 0;
-    let fits = |count: &usize| {
-        total += count;
-        total <= EXTENTS_PER_COMMAND
-    };
-    extents.take(BLOBS_PER_COMMAND).take_while(fits).count().max(1)
+/// Runs `plans`, which return their numbers of extents, until a command is full. Returns how many have run.
+fn plan_fitting(mut plans: impl Iterator<Item = Result<usize, StateError>>) -> Result<usize, StateError> {
+    let (mut count, mut total) = (0, 0);
+    while total < EXTENTS_PER_COMMAND
+        && let Some(extents) = plans.next()
+    {
+        (count, total) = (count + 1, total + extents?);
+    }
+    Ok(count)
 }
 
 #[cfg(test)]
 mod tests {
-    use super::fitting_blobs;
+    use super::plan_fitting;
 
     #[test]
-    fn command_is_limited_by_blobs_and_by_extents() {
-        assert_eq!([0, 1, 64, 1000].map(|extents| fitting_blobs(std::iter::repeat(extents))), [128, 128, 4, 1]);
+    fn command_is_limited_by_extents() {
+        let counts = [0, 1, 64, 1000].map(|extents| plan_fitting((0..128).map(|_| Ok(extents))).unwrap());
+        assert_eq!(counts, [128, 128, 4, 1]);
     }
 }

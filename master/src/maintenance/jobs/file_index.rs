@@ -55,9 +55,18 @@ impl FileIndexUpkeep {
     /// Runs rounds until `stop` is cancelled.
     pub(crate) async fn run(self: Arc<Self>, stop: CancellationToken) {
         let mut checks = false;
-        while let Some(outcome) = stop.run_until_cancelled(self.round(checks)).await {
-            checks &= outcome.is_err();
-            self.ledger.jobs().record("file index", &outcome);
+        // Only a change of these records makes a gap or a link obsolete.
+        let watches =
+            [keys::HISTORY, keys::HORIZON, keys::KEY_RULES, keys::FORMER_KEYS].map(|at| self.ledger.watch(at));
+        let mut outcome = Ok(());
+        loop {
+            let changes = watches.iter().filter(|watch| watch.take_change()).count();
+            if changes > 0 || checks || outcome.is_err() {
+                let Some(result) = stop.run_until_cancelled(self.round(checks)).await else { return };
+                outcome = result;
+                checks &= outcome.is_err();
+                self.ledger.jobs().record("file index", &outcome);
+            }
             tokio::select! {
                 () = stop.cancelled() => return,
                 () = self.check_wanted.notified() => checks = true,

@@ -25,11 +25,12 @@ use uploads::UploadCleanup;
 use super::Repair;
 use crate::clock::Clock;
 use crate::cluster::nodes::Nodes;
+use crate::state::backlog::FirstRecord;
 use crate::state::failure::{Failure, StateError};
-use crate::state::history::{Horizon, Snapshot, VERSIONS_KEPT_WHOLE, history_period, update_recording};
+use crate::state::history::{Horizon, Snapshot, TimelineRecord, VERSIONS_KEPT_WHOLE, history_period, update_recording};
 use crate::state::ledger::Ledger;
 use crate::state::settings_record::whole_ms;
-use crate::state::{State, damaged, keys};
+use crate::state::{State, damaged, decode, keys};
 use crate::store::StoreSession;
 
 /// Interval between rounds.
@@ -57,6 +58,10 @@ pub(crate) struct HistoryUpkeep {
     /// The log indexes up to which keys have been thinned after a change, and again when it was no longer recent. A key
     /// that an election lets the job miss is thinned after its next change.
     thinned_indexes: Option<[u64; 2]>,
+    /// The timeline records that follow those two indexes, and the one that expires next.
+    unthinned: [FirstRecord; 2],
+    unswept: FirstRecord,
+    oldest_deletion: FirstRecord,
 }
 
 impl HistoryUpkeep {
@@ -66,13 +71,16 @@ impl HistoryUpkeep {
         nodes.commands().reclaim().set_possible(true);
         let lost = LostVersions::new(ledger.clone(), Arc::clone(&clock), Arc::clone(&nodes), repair);
         Self {
+            unthinned: [(); 2].map(|()| FirstRecord::new(&ledger, keys::TIMELINE)),
+            unswept: FirstRecord::new(&ledger, keys::TIMELINE),
+            oldest_deletion: FirstRecord::new(&ledger, keys::DELETED),
+            uploads: UploadCleanup::new(&ledger),
             ledger,
             released_at: clock.now(),
             clock,
             nodes,
             pacing: Pacing::default(),
             lost,
-            uploads: UploadCleanup::new(),
             thinned_indexes: None,
         }
     }
@@ -118,9 +126,18 @@ impl HistoryUpkeep {
         self.ledger.transact_batches(&ended, ended.len(), plan).await.map(drop)
     }
 
+    /// Returns whether a change up to the time `before_ms` has not been swept.
+    fn can_sweep(&mut self, before_ms: u64) -> Result<bool, StateError> {
+        let swept_index = Horizon::read(&State(self.ledger.view()?.as_ref()))?.swept_index;
+        Ok(next_change_ms(&mut self.unswept, swept_index)?.is_some_and(|at_ms| at_ms <= before_ms))
+    }
+
     /// Drops the oldest versions up to `limit`.
     async fn sweep(&mut self, limit: SweepLimit) -> Result<Swept, Failure> {
         let mut total = Swept::default();
+        if !self.can_sweep(limit.before_ms)? {
+            return Ok(total);
+        }
         for _ in 0..COMMANDS_PER_ROUND {
             let left = SweepLimit { bytes: limit.bytes.saturating_sub(total.bytes), ..limit };
             let plan = |session: &mut StoreSession, drops| Ok(plan_sweep(session, left, drops)?);
@@ -143,9 +160,12 @@ impl HistoryUpkeep {
         // Garbage collection would keep the data of younger versions anyway.
         let before_ms =
             self.clock.unix_ms().saturating_sub(whole_ms(settings.collection_grace.saturating_sub(GRACE_LEAD)));
-        let is_collecting = is_collecting(&State(view.as_ref()))?;
+        let released = keys::deleted(Horizon::read(&State(view.as_ref()))?.index);
         drop(view);
         let shortfall = Shortfall::of(&self.nodes, &settings.layout);
+        // Whether a blob that an earlier sweep released still awaits garbage collection.
+        let is_collecting = shortfall != Shortfall::default()
+            && self.oldest_deletion.find(keys::deleted(0))?.is_some_and(|(at, _)| at <= released);
         let bytes = if self.ledger.is_low_on_space() {
             Some(u64::MAX)
         } else {
@@ -158,23 +178,26 @@ impl HistoryUpkeep {
                 tracing::info!(bytes = swept.bytes, "dropped the oldest history because space is short");
             }
         }
-        let view = self.ledger.view()?;
-        let state = State(view.as_ref());
-        let swept_index = Horizon::read(&state)?.swept_index;
-        let oldest = state.next_in_timeline(swept_index)?;
+        let swept_index = Horizon::read(&State(self.ledger.view()?.as_ref()))?.swept_index;
         let is_deleting = swept_index > 0 && self.clock.now() < self.released_at + DELETION_WAIT;
-        self.nodes
-            .commands()
-            .reclaim()
-            .set_possible(is_deleting || oldest.is_some_and(|(_, record)| record.at_ms <= before_ms));
+        let is_possible = is_deleting || self.can_sweep(before_ms)?;
+        self.nodes.commands().reclaim().set_possible(is_possible);
         Ok(())
     }
 
     /// Thins the keys that have changed since the last round, and those with a change that is no longer recent.
     async fn thin(&mut self) -> Result<(), Failure> {
+        let now_ms = self.clock.unix_ms();
+        let aged_ms = now_ms.saturating_sub(whole_ms(RECENT_PERIOD));
+        let is_recent = |at_ms| aged_ms < at_ms && at_ms <= now_ms;
+        if let Some([after_present, after_aged]) = self.thinned_indexes
+            && next_change_ms(&mut self.unthinned[0], after_present)?.is_none()
+            && next_change_ms(&mut self.unthinned[1], after_aged)?.is_none_or(is_recent)
+        {
+            return Ok(());
+        }
         let view = self.ledger.view()?;
         let (state, present) = (State(view.as_ref()), view.applied_index());
-        let aged_ms = self.clock.unix_ms().saturating_sub(whole_ms(RECENT_PERIOD));
         let aged = state.index_at_time(Horizon::read(&state)?.index, aged_ms)?;
         drop(view);
         let [after_present, after_aged] = *self.thinned_indexes.get_or_insert([present, aged]);
@@ -225,10 +248,10 @@ fn ended_snapshots(state: &State<'_>) -> Result<Vec<Snapshot>, StateError> {
     Ok(ended)
 }
 
-/// Returns whether a blob that an earlier sweep released still awaits garbage collection.
-fn is_collecting(state: &State<'_>) -> Result<bool, StateError> {
-    let through = keys::deleted(Horizon::read(state)?.index);
-    Ok(state.page(keys::DELETED, keys::DELETED, 1)?.first().is_some_and(|(at, _)| *at <= through))
+/// Returns the time of the first change in the `timeline` after log index `after`.
+fn next_change_ms(timeline: &mut FirstRecord, after: u64) -> Result<Option<u64>, StateError> {
+    let Some((at, value)) = timeline.find(keys::timeline(after + 1))? else { return Ok(None) };
+    Ok(Some(decode::<TimelineRecord>(&at, &value)?.at_ms))
 }
 
 /// Returns the keys that changed after log index `after`, up to `through`, and have more than `limit` versions. Also

@@ -8,15 +8,18 @@ mod reports;
 #[cfg(test)]
 mod tests;
 
+use std::collections::{BTreeSet, HashMap};
+
 use cairn_proto::ids::SegmentId;
 use cairn_proto::records::{ChunkPlace, Segment};
 use cairn_proto::wire::{self, NodeState};
 use futures_util::future::join_all;
+use futures_util::{StreamExt, stream};
 
 use reports::{ChunkReport, ChunkReports};
 
 use crate::cluster::nodes::{Member, Nodes};
-use crate::maintenance::inventory::{probe, rebuild_target};
+use crate::maintenance::inventory::{probe_all, rebuild_target};
 use crate::state::failure::Failure;
 use crate::state::garbage::{add_garbage, remove_garbage};
 use crate::state::keys;
@@ -26,6 +29,9 @@ use crate::store::StoreSession;
 
 /// Maximum number of segments compared concurrently.
 pub(super) const CONCURRENT_SEGMENTS: usize = 16;
+
+/// The responses of the nodes, by segment.
+type Reports = HashMap<SegmentId, ChunkReports>;
 
 /// Compares segments with the nodes' inventories.
 #[derive(Clone, Copy)]
@@ -38,45 +44,77 @@ impl Relocation<'_> {
     /// Updates a segment record with the actual places of its chunks, searching the recorded places and `candidates`.
     pub(super) async fn relocate(self, id: SegmentId, candidates: &[ChunkPlace]) -> Result<(), Failure> {
         let Some(segment) = self.recorded(id)? else { return Ok(()) };
-        let mut reports = ChunkReports::default();
-        self.query(id, candidates.iter().copied().chain(places(&segment)), &mut reports).await;
-        self.correct(&segment, &reports).await.map(drop)
+        let mut reports = Reports::new();
+        self.query(candidates.iter().copied().chain(places(&segment)).map(|place| (id, place)).collect(), &mut reports)
+            .await;
+        self.correct(&segment, &reports.remove(&id).unwrap_or_default()).await.map(drop)
     }
 
-    /// Returns the `garbage` places of a recorded segment whose chunks may be deleted now. If one of them holds a chunk
-    /// that the segment lacks, corrects the record and returns no places.
-    pub(super) async fn surplus(self, segment: &Segment, garbage: &[ChunkPlace]) -> Result<Vec<ChunkPlace>, Failure> {
-        let mut reports = ChunkReports::default();
-        self.query(segment.id, garbage.iter().copied(), &mut reports).await;
+    /// Returns the `garbage` places of recorded segments whose chunks may be deleted now. If one of them holds a chunk
+    /// that its segment lacks, corrects the record and returns no places of that segment.
+    pub(super) async fn surplus(self, garbage: &[(&Segment, &[ChunkPlace])]) -> Vec<(SegmentId, ChunkPlace)> {
+        let (mut reports, mut copies, mut recorded) = (Reports::new(), Vec::new(), Vec::new());
+        for (segment, garbage) in garbage {
+            copies.extend(garbage.iter().map(|place| (segment.id, *place)));
+        }
+        self.query(copies, &mut reports).await;
+        for (segment, _) in garbage {
+            if reports.get(&segment.id).is_some_and(|found| found.has_copy(segment)) {
+                recorded.extend(places(segment).map(|place| (segment.id, place)));
+            }
+        }
+        self.query(recorded, &mut reports).await;
+        let mut checks = Vec::new();
+        for (segment, garbage) in garbage {
+            checks.push(self.surplus_of(segment, garbage, reports.remove(&segment.id).unwrap_or_default()));
+        }
+        stream::iter(checks).buffer_unordered(CONCURRENT_SEGMENTS).concat().await
+    }
+
+    async fn surplus_of(
+        self,
+        segment: &Segment,
+        garbage: &[ChunkPlace],
+        reports: ChunkReports,
+    ) -> Vec<(SegmentId, ChunkPlace)> {
         if reports.has_copy(segment) {
-            self.query(segment.id, places(segment), &mut reports).await;
-            if self.correct(segment, &reports).await? {
-                return Ok(Vec::new());
+            let corrected = self.correct(segment, &reports).await.inspect_err(|error| {
+                tracing::warn!(segment = %segment.id, %error, "cannot correct a segment record; keeping its chunks");
+            });
+            if corrected.unwrap_or(true) {
+                return Vec::new();
             }
         }
         let is_surplus =
             |place: &ChunkPlace| reports.is_surplus(segment, *place, || self.blocks_repair(segment, garbage, *place));
-        Ok(garbage.iter().copied().filter(is_surplus).collect())
+        garbage.iter().copied().filter(is_surplus).map(|place| (segment.id, place)).collect()
     }
 
     fn recorded(self, id: SegmentId) -> Result<Option<Segment>, Failure> {
         Ok(State(self.ledger.view()?.as_ref()).segment(id)?.map(|found| found.record))
     }
 
-    /// Queries the responsive nodes of `places` for their chunk of the segment, and adds the results to `reports`.
-    async fn query(self, id: SegmentId, places: impl Iterator<Item = ChunkPlace>, reports: &mut ChunkReports) {
-        let mut wanted: Vec<ChunkPlace> = places.filter(|place| !reports.has_response(*place)).collect();
-        wanted.sort_by_key(|place| (place.node, place.incarnation));
-        wanted.dedup();
-        let query = |place: ChunkPlace| async move {
-            let node = self.nodes.responsive_node_at(place)?;
-            let chunk = probe(self.nodes.commands(), &node, id).await;
-            let chunk = chunk.inspect_err(|error| {
-                tracing::warn!(node = %node.name, segment = %id, %error, "cannot query a node for its chunk");
+    /// Queries the responsive nodes for the `wanted` chunks, and adds the results to `reports`.
+    async fn query(self, wanted: Vec<(SegmentId, ChunkPlace)>, reports: &mut Reports) {
+        let mut shares: HashMap<ChunkPlace, BTreeSet<SegmentId>> = HashMap::new();
+        for (id, place) in wanted {
+            if !reports.entry(id).or_default().has_response(place) {
+                shares.entry(place).or_default().insert(id);
+            }
+        }
+        let query = |(place, ids): (ChunkPlace, BTreeSet<SegmentId>)| async move {
+            let (node, ids) = (self.nodes.responsive_node_at(place)?, Vec::from_iter(ids));
+            let chunks = probe_all(self.nodes.commands(), &node, &ids).await.inspect_err(|error| {
+                tracing::warn!(node = %node.name, %error, "cannot query a node for its chunks");
             });
-            Some(ChunkReport { place, chunk: chunk.ok()?, is_damaged: self.reports_damage(place, id) })
+            Some((place, ids, chunks.ok()?))
         };
-        reports.extend(join_all(wanted.into_iter().map(query)).await.into_iter().flatten());
+        for (place, ids, chunks) in join_all(shares.into_iter().map(query)).await.into_iter().flatten() {
+            for (id, chunk) in ids.into_iter().zip(chunks) {
+                let report = ChunkReport { place, chunk, is_damaged: self.reports_damage(place, id) };
+                reports.entry(id).or_default().extend([report]);
+            }
+        }
     }
 
     fn reports_damage(self, place: ChunkPlace, id: SegmentId) -> bool {

@@ -12,7 +12,7 @@ use crate::state::keys;
 use crate::state::ledger::Ledger;
 use crate::state::locks::delete_locks_of;
 use crate::state::{State, Stored, damaged};
-use crate::store::StoreSession;
+use crate::store::{StoreSession, WriteWatch};
 
 /// Maximum number of ended sessions processed per round.
 const SESSIONS_PER_ROUND: usize = 64;
@@ -25,12 +25,17 @@ const MARKS_PER_COMMAND: usize = 1024;
 
 /// Revokes ended sessions on the nodes, and deletes the chunks that those sessions sealed but never committed. It
 /// stores one log index per node, regardless of how many sessions wait for a dead node.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Revocation {
     /// For each node, the log index up to which all ended sessions are revoked. Held only in memory, so a new master
     /// repeats the revocations.
     done_through: HashMap<NodeId, u64>,
     pass: RevocationPass,
+    /// The start of the next page, during a pass.
+    next: Option<Bytes>,
+    changed: WriteWatch,
+    /// The nodes for which a session of the last pass waits.
+    awaited: HashSet<NodeId>,
 }
 
 /// A pass over all ended sessions.
@@ -67,14 +72,27 @@ impl From<crate::store::ReadError> for RevocationError {
 }
 
 impl Revocation {
+    pub(super) fn new(ledger: &Ledger) -> Self {
+        let (done_through, pass, awaited) = Default::default();
+        Self { done_through, pass, next: None, changed: ledger.watch(keys::REVOCATIONS), awaited }
+    }
+
+    /// Continues the pass. Starts one if a session has ended, or if an awaited node responds or was removed.
+    pub(super) async fn round(&mut self, ledger: &Ledger, nodes: &Nodes) -> Result<(), Failure> {
+        let is_settled = |node: &NodeId| nodes.is_responsive(*node) || !nodes.is_registered(*node);
+        if self.next.is_none() && (self.changed.take_change() || self.awaited.iter().any(is_settled)) {
+            self.awaited.clear();
+            self.next = Some(Bytes::from_static(keys::REVOCATIONS));
+        }
+        if let Some(start) = self.next.clone() {
+            self.next = self.revoke_page(ledger, nodes, &start).await?;
+        }
+        Ok(())
+    }
+
     /// Processes one page of ended sessions, beginning at `start`. Returns the cursor for the next page, or `None` at
     /// the end.
-    pub(super) async fn round(
-        &mut self,
-        ledger: &Ledger,
-        nodes: &Nodes,
-        start: &Bytes,
-    ) -> Result<Option<Bytes>, Failure> {
+    async fn revoke_page(&mut self, ledger: &Ledger, nodes: &Nodes, start: &Bytes) -> Result<Option<Bytes>, Failure> {
         let EndedSessions { sessions, next, read_at } = read_ended_sessions(ledger, start)?;
         if start == keys::REVOCATIONS {
             self.pass =
@@ -86,14 +104,12 @@ impl Revocation {
             let mut done: HashSet<NodeId> = self.done_through.iter().filter_map(is_done).collect();
             revoke_on_all_nodes(ledger, nodes, session, &mut done, &mut failed).await;
             self.pass.done.retain(|node| done.contains(node));
-            let waiting = nodes
-                .table()
-                .all()
-                .iter()
-                .any(|member| nodes.is_registered(member.node.id) && !done.contains(&member.node.id));
-            if !waiting {
+            let mut waiting: Vec<NodeId> = nodes.table().filter_map(|member| Some(member.node.id));
+            waiting.retain(|node| !done.contains(node) && nodes.is_registered(*node));
+            if waiting.is_empty() {
                 delete_session_records(ledger, session).await?;
             }
+            self.awaited.extend(waiting);
         }
         if next.is_none() {
             let RevocationPass { begun_at, done } = std::mem::take(&mut self.pass);
@@ -222,8 +238,6 @@ async fn delete_session_records(ledger: &Ledger, session: SessionId) -> Result<(
 
 #[cfg(test)]
 mod tests {
-    use bytes::Bytes;
-
     use super::{Revocation, SESSIONS_PER_ROUND};
     use crate::fakes::TestCluster;
     use crate::state::keys;
@@ -233,9 +247,9 @@ mod tests {
     /// Runs one complete pass over the ended sessions.
     async fn pass(world: &TestCluster, revocation: &mut Revocation) {
         let ledger = Ledger::new(world.store.clone(), Epoch(1));
-        let mut next = Some(Bytes::from_static(keys::REVOCATIONS));
-        while let Some(start) = next {
-            next = revocation.round(&ledger, &world.leader.nodes, &start).await.unwrap();
+        revocation.round(&ledger, &world.leader.nodes).await.unwrap();
+        while revocation.next.is_some() {
+            revocation.round(&ledger, &world.leader.nodes).await.unwrap();
         }
     }
 
@@ -248,7 +262,7 @@ mod tests {
             let session = world.session().await;
             world.leader.close_session(session).await.unwrap();
         }
-        let mut revocation = Revocation::default();
+        let mut revocation = Revocation::new(&Ledger::new(world.store.clone(), Epoch(1)));
         pass(&world, &mut revocation).await;
         assert_eq!(world.nodes.with(3, |node| std::mem::take(&mut node.revoked).len()), ended);
         pass(&world, &mut revocation).await;

@@ -25,6 +25,7 @@ use tokio_util::sync::CancellationToken;
 use self::plan::{Work, decide_work, plan_trim};
 use crate::clock::Clock;
 use crate::cluster::nodes::Nodes;
+use crate::state::backlog::Backlog;
 use crate::state::failure::{Failure, StateError};
 use crate::state::format::{Format, awaits_first_use};
 use crate::state::ledger::Ledger;
@@ -51,7 +52,9 @@ pub(crate) struct Trimming {
     clock: Arc<dyn Clock>,
     nodes: Arc<Nodes>,
     is_indexed: bool,
-    requests_from: Bytes,
+    requests: Backlog,
+    /// Whether requests were skipped because no segment could be trimmed.
+    has_skipped: bool,
     /// The running node processes that are known to support trims.
     supporting: HashSet<BootId>,
 }
@@ -62,13 +65,13 @@ struct Examined {
     due: Vec<(Segment, Work)>,
     /// The keys and versions of the requests that need no work.
     settled: Vec<(Bytes, u64)>,
-    next: Bytes,
 }
 
 impl Trimming {
     /// Creates the job for one election.
     pub(crate) fn new(ledger: Ledger, clock: Arc<dyn Clock>, nodes: Arc<Nodes>) -> Self {
-        Self { ledger, clock, nodes, is_indexed: false, requests_from: Bytes::new(), supporting: HashSet::new() }
+        let requests = Backlog::new(&ledger, keys::TRIM_REQUESTS);
+        Self { ledger, clock, nodes, is_indexed: false, requests, has_skipped: false, supporting: HashSet::new() }
     }
 
     /// Runs rounds until `stop` is cancelled.
@@ -85,13 +88,28 @@ impl Trimming {
             index::complete_index(&self.ledger).await?;
             self.is_indexed = true;
         }
-        if State(self.ledger.view()?.as_ref()).page(keys::TRIM_REQUESTS, &[], 1)?.is_empty() {
+        if self.has_skipped && !self.is_suspended()? {
+            self.has_skipped = false;
+            self.requests.restart();
+        }
+        let requests = self.requests.next_batch(SEGMENTS_PER_ROUND).await?.versions();
+        if requests.is_empty() {
             return Ok(ROUND_INTERVAL);
         }
-        let (from, start) = (self.requests_from.clone(), self.clock.now());
-        let Examined { due, settled, next } = self.ledger.scan(0, move |state| Ok(examine(state, &from)?)).await?;
+        let outcome = self.handle(requests.clone()).await;
+        if outcome.is_ok() && matches!(self.is_suspended(), Ok(true)) {
+            self.has_skipped = true;
+        } else {
+            self.requests.retry_unchanged(&requests);
+        }
+        outcome
+    }
+
+    /// Handles the requests with these keys and versions, and returns the pause before the next round.
+    async fn handle(&mut self, requests: Vec<(Bytes, u64)>) -> Result<Duration, Failure> {
+        let start = self.clock.now();
+        let Examined { due, settled } = self.ledger.scan(0, move |state| Ok(examine(state, requests)?)).await?;
         let pause = ROUND_INTERVAL + self.clock.now().duration_since(start) * PAUSE_FACTOR;
-        self.requests_from = next;
         let settle = |session: &mut StoreSession| {
             for (key, version) in &settled {
                 if State(session).version(key)? == Some(*version) {
@@ -155,15 +173,20 @@ impl Trimming {
         self.ledger.transact(finish).await.map(drop)
     }
 
-    /// Returns whether nothing of the segment may be deleted now. An orphan may use rows that no record refers to.
-    fn must_wait(&self, segment: SegmentId) -> Result<bool, StateError> {
+    /// Returns whether no segment may be trimmed now. An orphan may use rows that no record refers to.
+    fn is_suspended(&self) -> Result<bool, StateError> {
         let view = self.ledger.view()?;
         let state = State(view.as_ref());
         Ok(self.nodes.jobs_are_paused()
             || self.nodes.retains_orphans(&state)?
             || !Format::Upkeep.is_allowed(&state)?
-            || (awaits_first_use(&state)? && !self.nodes.commands().reclaim().was_requested())
-            || state.exists(&keys::repair(segment))?
+            || (awaits_first_use(&state)? && !self.nodes.commands().reclaim().was_requested()))
+    }
+
+    /// Returns whether nothing of the segment may be deleted now.
+    fn must_wait(&self, segment: SegmentId) -> Result<bool, StateError> {
+        Ok(self.is_suspended()?
+            || State(self.ledger.view()?.as_ref()).exists(&keys::repair(segment))?
             || self.nodes.damaged_chunks().iter().any(|(_, damaged)| damaged.segment == segment))
     }
 
@@ -204,18 +227,16 @@ impl Trimming {
     }
 }
 
-fn examine(state: &State<'_>, from: &[u8]) -> Result<Examined, StateError> {
-    let page = state.page(keys::TRIM_REQUESTS, from, SEGMENTS_PER_ROUND)?;
-    let next = page.get(SEGMENTS_PER_ROUND - 1).map(|(last, _)| keys::successor(last)).unwrap_or_default();
-    let mut examined = Examined { next, ..Examined::default() };
-    for (key, found) in page {
+fn examine(state: &State<'_>, requests: Vec<(Bytes, u64)>) -> Result<Examined, StateError> {
+    let mut examined = Examined::default();
+    for (key, version) in requests {
         let id = keys::parse_id(keys::TRIM_REQUESTS, &key).map(SegmentId::from_bytes);
         match id.map_or(Ok(None), |id| decide_work(state, id)) {
             Ok(Some(work)) => examined.due.push(work),
-            Ok(None) => examined.settled.push((key, found.version)),
+            Ok(None) => examined.settled.push((key, version)),
             Err(StateError::Damaged(error)) => {
                 tracing::error!(%error, "cannot safely trim a segment; run cairn fsck");
-                examined.settled.push((key, found.version));
+                examined.settled.push((key, version));
             }
             Err(error) => return Err(error),
         }

@@ -194,7 +194,7 @@ impl Metadata for LeaderService {
         &self,
         _request: Request<wire::GetHealStatusRequest>,
     ) -> RpcResult<wire::GetHealStatusResponse> {
-        self.gate.read(|leader| async move { Ok(leader.repair.report()) }).await
+        self.gate.read(|leader| async move { leader.heal_status() }).await
     }
 
     async fn start_healing(

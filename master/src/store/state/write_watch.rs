@@ -39,9 +39,11 @@ impl WriteWatch {
         self.0.written.lock().has_changed = true;
     }
 
-    /// Takes up to `limit` of the written keys. Also returns whether keys were omitted since the last call.
-    pub(crate) fn take_keys(&self, limit: usize) -> (Vec<Bytes>, bool) {
+    /// Takes up to `limit` of the written keys before `end`, and forgets those from `end` on. Also returns whether keys
+    /// were omitted since the last call.
+    pub(crate) fn take_keys(&self, end: &[u8], limit: usize) -> (Vec<Bytes>, bool) {
         let mut written = self.0.written.lock();
+        drop(written.keys.split_off(end));
         let keys = std::iter::from_fn(|| written.keys.pop_first()).take(limit).collect();
         (keys, std::mem::take(&mut written.has_overflowed))
     }

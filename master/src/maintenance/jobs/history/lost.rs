@@ -14,6 +14,7 @@ use crate::clock::Clock;
 use crate::cluster::nodes::Nodes;
 use crate::maintenance::jobs::Repair;
 use crate::metadata::blobs::drop_versions;
+use crate::state::backlog::FirstRecord;
 use crate::state::failure::{Failure, StateError};
 use crate::state::history::{Snapshots, Version};
 use crate::state::ledger::Ledger;
@@ -32,11 +33,15 @@ pub(super) struct LostVersions {
     nodes: Arc<Nodes>,
     repair: Arc<Repair>,
     next_scan: Instant,
+    found_trims: FirstRecord,
+    /// The latest command and the number of unreadable segments at the last scan.
+    scanned: Option<(u64, u64)>,
 }
 
 impl LostVersions {
     pub(super) fn new(ledger: Ledger, clock: Arc<dyn Clock>, nodes: Arc<Nodes>, repair: Arc<Repair>) -> Self {
-        Self { ledger, next_scan: clock.now(), clock, nodes, repair }
+        let found_trims = FirstRecord::new(&ledger, keys::FOUND_TRIMS);
+        Self { ledger, next_scan: clock.now(), clock, nodes, repair, found_trims, scanned: None }
     }
 
     /// Scans if a scan is due, and reports the result.
@@ -51,15 +56,17 @@ impl LostVersions {
 
     /// Drops the lost versions. Does nothing while an unreviewed node may have the missing chunks.
     async fn scan(&mut self, start: Instant) -> Result<(), Failure> {
-        let is_intact = self.repair.report().unreadable == 0
-            && State(self.ledger.view()?.as_ref()).page(keys::FOUND_TRIMS, &[], 1)?.is_empty();
-        if is_intact || self.nodes.retains_orphans(&State(self.ledger.view()?.as_ref()))? {
+        let unreadable = self.repair.report().unreadable;
+        let inputs = Some((self.ledger.latest_index(), unreadable));
+        let is_intact = unreadable == 0 && !self.found_trims.exists()?;
+        if is_intact || self.scanned == inputs || self.nodes.retains_orphans(&State(self.ledger.view()?.as_ref()))? {
             return Ok(());
         }
         let nodes = Arc::clone(&self.nodes);
         let lost = self.ledger.scan(0, move |state| Ok(lost_versions(state, &nodes)?)).await?;
         self.next_scan += self.clock.now().duration_since(start) * PAUSE_FACTOR;
         drop_versions(&self.ledger, &lost, Some(GapCause::Lost)).await?;
+        self.scanned = inputs;
         for version in lost {
             tracing::warn!(
                 key = version.key.as_str(),

@@ -7,6 +7,7 @@ use cairn_proto::Refusal;
 use cairn_proto::records::{Key, Precondition, UploadKey};
 
 use crate::metadata::blobs::{KeyChanges, plan_delete};
+use crate::state::backlog::FirstRecord;
 use crate::state::failure::{Failure, StateError};
 use crate::state::history::Version;
 use crate::state::ledger::Ledger;
@@ -22,17 +23,18 @@ const COMMANDS_PER_ROUND: usize = 256;
 pub(super) struct UploadCleanup {
     /// The store key at which the search for versions continues. This master records none, so one pass is enough.
     next_version: Option<Bytes>,
+    ended: FirstRecord,
 }
 
 impl UploadCleanup {
-    pub(super) const fn new() -> Self {
-        Self { next_version: Some(Bytes::new()) }
+    pub(super) fn new(ledger: &Ledger) -> Self {
+        Self { next_version: Some(Bytes::new()), ended: FirstRecord::new(ledger, keys::ENDED_UPLOADS) }
     }
 
     pub(super) async fn round(&mut self, ledger: &Ledger, now_ms: u64) -> Result<(), Failure> {
         for _ in 0..COMMANDS_PER_ROUND {
             let plan = |session: &mut StoreSession, limit| plan_part_deletions(session, now_ms, limit);
-            if !ledger.transact_bounded(DELETIONS_PER_COMMAND, plan).await?.result {
+            if !self.ended.exists()? || !ledger.transact_bounded(DELETIONS_PER_COMMAND, plan).await?.result {
                 break;
             }
         }

@@ -1,9 +1,10 @@
-//! Tests that a dead node does not block garbage collection on other nodes.
+//! Tests that a dead node does not block garbage collection on other nodes, and causes no idle work.
 
 use std::time::Duration;
 
 use cairn_proto::ids::{NodeId, SegmentId, SessionId};
 use cairn_proto::records::ChunkPlace;
+use tokio_util::sync::CancellationToken;
 
 use crate::fakes::TestCluster;
 use crate::state::encode;
@@ -34,7 +35,36 @@ async fn garbage_on_dead_node_does_not_block_other_garbage() {
         command.put(keys::garbage(segment), encode(&garbage_record([place])));
     }
     world.store.commit(Epoch(1), command).await.unwrap();
-    world.leader.collection().round().await.unwrap();
+    let mut job = world.leader.collection();
+    for _ in 0..RECORDS / SPREAD {
+        job.round().await.unwrap();
+    }
     assert!(world.nodes.with(1, |node| node.sealed.is_empty()));
     assert_eq!(world.count(keys::GARBAGE), world.nodes.with(2, |node| node.sealed.len()));
+    world.nodes.with(2, |node| node.up = true);
+    world.poll_nodes().await;
+    for _ in 0..RECORDS / SPREAD {
+        job.round().await.unwrap();
+    }
+    assert_eq!((world.count(keys::GARBAGE), world.nodes.with(2, |node| node.sealed.len())), (0, 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn idle_jobs_scan_neither_finished_nor_waiting_records() {
+    let world = TestCluster::new(6).await;
+    let session = world.session().await;
+    world.put(session, 1, "a").await;
+    world.delete(session, 2, "a").await.unwrap();
+    world.nodes.with(2, |node| node.up = false);
+    world.leader.close_session(session).await.unwrap();
+    let stop = CancellationToken::new();
+    let _jobs = world.leader.start(&stop);
+    tokio::time::sleep(Duration::from_secs(30)).await;
+    assert_eq!([keys::DELETED, keys::GARBAGE, keys::REVOCATIONS].map(|prefix| world.count(prefix)), [0, 1, 1]);
+    let backlog = world.leader.heal_status().unwrap().collection.unwrap();
+    assert_eq!((backlog.deletions, backlog.segments, backlog.eta_s), (0, 1, None));
+    world.store.take_scans(b"");
+    tokio::time::sleep(Duration::from_secs(10)).await;
+    let queues = [keys::DELETED, keys::GARBAGE, keys::REVOCATIONS, keys::UNUSED_PAGES, keys::TIMELINE, b"job/"];
+    assert_eq!(queues.map(|prefix| world.store.take_scans(prefix)), [0; 6]);
 }
