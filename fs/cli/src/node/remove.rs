@@ -39,6 +39,9 @@ struct RemovalReport {
     blobs: u64,
     /// Number of blobs that become permanently unreadable.
     lost_blobs: u64,
+    /// True if the blobs of a large node were not counted because of the hindrance; omitted otherwise.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    uncounted: bool,
     /// Reason why the node cannot be removed, if any.
     hindrance: Option<String>,
     removed: bool,
@@ -72,6 +75,7 @@ impl RemoveArguments {
             chunks: plan.chunks,
             blobs: plan.blobs,
             lost_blobs: plan.lost_blobs,
+            uncounted: plan.uncounted,
             hindrance: Some(plan.hindrance).filter(|why| !why.is_empty() && !is_accepted),
             removed: false,
         };

@@ -6,7 +6,7 @@ use cairn_codec::Layout;
 use cairn_proto::ids::NodeId;
 use cairn_proto::records::ChunkPlace;
 use cairn_proto::wire::NodeState;
-use cairn_proto::{Refusal, RefusalCause, wire};
+use cairn_proto::{Refusal, wire};
 use fail::fail_point;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
@@ -24,6 +24,9 @@ use crate::state::State;
 use crate::state::failure::{Failure, StateError};
 use crate::state::ledger::Ledger;
 use crate::state::totals::ChunkTotals;
+
+/// Maximum number of chunks whose blobs are counted for a removal that is refused anyway.
+const REFUSED_COUNT_LIMIT: u64 = 100_000;
 
 /// What the plan of a drain assumes: the layout, and the other writable nodes with their labels.
 type DrainInputs = (Layout, BTreeMap<NodeId, Vec<(String, String)>>);
@@ -167,17 +170,12 @@ impl NodeAdministration {
         let (state, intended) = (self.nodes.state_of(&member), member.intended(now));
         let may_be_written = self.may_be_written(&member)?;
         let (name, chunks) = (&member.node.name, self.held(member.place())?.map(|held| held.chunks));
-        let known = RemovalCost { chunks: chunks.unwrap_or(0), ..RemovalCost::default() };
-        let certain =
-            RemovalBlocker::find(name, state, intended, known, may_be_written).filter(|one| !one.can_be_forced());
-        let cost = match (self.removal_cost(member.place(), chunks, purpose).await, certain) {
-            // A long count is not worth waiting for if the removal is refused anyway.
-            (Err(Failure::Refused(why)), Some(blocker)) if why.specific_cause() == Some(RefusalCause::Planning) => {
-                self.removals.cancel(member.place());
-                return Err(Refusal::NodeRefused { why: blocker.to_string() }.into());
-            }
-            (cost, _) => cost?,
-        };
+        let known = RemovalCost { chunks: chunks.unwrap_or(0), is_uncounted: true, ..RemovalCost::default() };
+        let blocker = RemovalBlocker::find(name, state, intended, known, may_be_written);
+        if known.chunks > REFUSED_COUNT_LIMIT && blocker.as_ref().is_some_and(|blocker| !blocker.can_be_forced()) {
+            return Ok((known, blocker));
+        }
+        let cost = self.removal_cost(member.place(), chunks, purpose).await?;
         let is_unreviewed = self.nodes.commands().guard().is_older()
             || self.nodes.unreviewed(&State(self.ledger.view()?.as_ref()))?.iter().any(|node| node.id == id);
         let unreviewed =
@@ -267,6 +265,7 @@ impl NodeAdministration {
             chunks: cost.chunks,
             blobs: cost.blobs,
             lost_blobs: cost.lost_blobs,
+            uncounted: cost.is_uncounted,
             can_be_forced: blocker.as_ref().is_some_and(RemovalBlocker::can_be_forced),
             hindrance: blocker.map(|blocker| blocker.to_string()).unwrap_or_default(),
         })

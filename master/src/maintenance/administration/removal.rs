@@ -14,6 +14,8 @@ pub(crate) struct RemovalCost {
     pub blobs: u64,
     /// Number of affected blobs that stay unreadable even if every other node returns.
     pub lost_blobs: u64,
+    /// Whether the blobs were not counted.
+    pub is_uncounted: bool,
 }
 
 /// The reason why a node cannot be removed. Each message includes the next step for the operator.
@@ -86,7 +88,7 @@ impl RemovalBlocker {
         may_be_written: bool,
     ) -> Option<Self> {
         let name = name.to_owned();
-        let RemovalCost { chunks, blobs, lost_blobs } = cost;
+        let RemovalCost { chunks, blobs, lost_blobs, .. } = cost;
         match state {
             NodeState::Dead if chunks > 0 => Some(Self::DeadWithChunks { name, chunks, blobs, lost_blobs }),
             NodeState::Removed | NodeState::Dead => None,
@@ -138,7 +140,7 @@ mod tests {
     #[test]
     fn only_drained_or_dead_nodes_can_be_removed() {
         let none = RemovalCost::default();
-        let some = RemovalCost { chunks: 3, blobs: 2, lost_blobs: 1 };
+        let some = RemovalCost { chunks: 3, blobs: 2, lost_blobs: 1, ..none };
         let of = |state, intended, cost, written| RemovalBlocker::find("node-1", state, intended, cost, written);
         for (state, intended) in [(Active, Active), (Suspect, Draining), (Maintenance, Maintenance)] {
             let blocker = of(state, intended, none, false).unwrap();
