@@ -1,6 +1,7 @@
 //! Chunk rebuilds. A lost chunk is reconstructed from the segment's other chunks; a chunk that is being moved is copied
 //! from its current node.
 
+mod batch;
 mod in_place;
 mod source;
 mod throttle;
@@ -17,6 +18,7 @@ use futures_util::future::{join, join_all};
 use futures_util::{StreamExt, stream};
 use tokio::sync::watch;
 
+pub(crate) use batch::rebuild_batch;
 pub(crate) use source::{Peers, Source};
 pub(crate) use throttle::Throttle;
 

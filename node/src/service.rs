@@ -1,5 +1,6 @@
 //! The node's RPC services. They validate all request data before it reaches the store.
 
+mod batches;
 mod chunks;
 mod control;
 mod probe;
@@ -8,6 +9,7 @@ mod refusal;
 mod relay_request;
 mod request;
 
+pub(crate) use batches::BatchService;
 pub(crate) use chunks::ChunkService;
 pub(crate) use control::ControlService;
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use cairn_codec::Frame;
 use cairn_proto::transport::{Connector, DirectChannel, InvalidAddress, Liveness};
+use cairn_proto::wire::chunk_batches_client::ChunkBatchesClient;
 use cairn_proto::wire::chunks_client::ChunksClient;
 use cairn_proto::wire::get_chunk_request::Version;
 use cairn_proto::{BULK_MESSAGE_LIMIT_BYTES, Refusal, WireRefusal, wire};
@@ -34,13 +35,22 @@ impl From<String> for ReadFailure {
 /// A chunk on another node that a rebuild reads from. A source that has failed is not used again.
 pub(crate) struct Source {
     chunk: u8,
+    address: String,
     channel: DirectChannel,
     failure: Mutex<Option<String>>,
 }
 
 impl Source {
-    pub(crate) fn new(chunk: u8, channel: DirectChannel) -> Self {
-        Self { chunk, channel, failure: Mutex::default() }
+    pub(crate) fn new(chunk: u8, address: String, channel: DirectChannel) -> Self {
+        Self { chunk, address, channel, failure: Mutex::default() }
+    }
+
+    pub(super) fn address(&self) -> &str {
+        &self.address
+    }
+
+    pub(super) fn fail(&self, why: &str) {
+        self.failure.lock().get_or_insert_with(|| why.to_owned());
     }
 
     pub(super) fn chunk(&self) -> usize {
@@ -66,22 +76,13 @@ impl Source {
             }
             ReadFailure::Source(why) => {
                 tracing::warn!(segment = %rebuild.segment, chunk = self.chunk, why, "cannot read a rebuild source");
-                self.failure.lock().get_or_insert(why.clone());
+                self.fail(why);
             }
         })
     }
 
     async fn try_read(&self, rebuild: &Rebuild, rows: &[u64], row_length: usize) -> Result<Vec<Bytes>, ReadFailure> {
-        let record = &rebuild.chunks[self.chunk()];
-        let request = wire::GetChunkRequest {
-            segment: rebuild.segment.to_wire(),
-            chunk_index: u32::from(self.chunk),
-            ranges: self.ranges(rebuild, rows),
-            version: Some(Version::Digest(Bytes::copy_from_slice(&record.digest))),
-            background: true,
-            token: rebuild.token.clone(),
-        };
-        let stalled = || format!("the node sent no data for {} s", STALL_TIMEOUT.as_secs());
+        let request = self.request(rebuild, rows);
         let refused = |status| match WireRefusal::from(status) {
             refusal @ WireRefusal::Refused(Refusal::CellCorrupt { .. }) => ReadFailure::Cell(refusal.to_string()),
             other => ReadFailure::Source(other.to_string()),
@@ -113,6 +114,35 @@ impl Source {
         }
     }
 
+    fn request(&self, rebuild: &Rebuild, rows: &[u64]) -> wire::GetChunkRequest {
+        wire::GetChunkRequest {
+            segment: rebuild.segment.to_wire(),
+            chunk_index: u32::from(self.chunk),
+            ranges: self.ranges(rebuild, rows),
+            version: Some(Version::Digest(Bytes::copy_from_slice(&rebuild.chunks[self.chunk()].digest))),
+            background: true,
+            token: rebuild.token.clone(),
+        }
+    }
+
+    fn cell_count(&self, rebuild: &Rebuild) -> u64 {
+        rebuild.layout.chunk_size(rebuild.length_bytes, self.chunk()).cells
+    }
+
+    /// Returns the request for all cells of the chunk.
+    pub(super) fn whole_request(&self, rebuild: &Rebuild) -> wire::GetChunkRequest {
+        self.request(rebuild, &(0..self.cell_count(rebuild)).collect::<Vec<_>>())
+    }
+
+    /// Validates the response to [`Self::whole_request`], and returns the payloads.
+    pub(super) fn validate_whole(&self, rebuild: &Rebuild, cells: Vec<Bytes>) -> Result<Vec<Bytes>, String> {
+        if cells.len() as u64 != self.cell_count(rebuild) {
+            return Err("the node did not send the whole chunk".to_owned());
+        }
+        let row_length = |row| rebuild.layout.row_length(rebuild.length_bytes, row);
+        (0..).zip(cells).map(|(row, cell)| self.validate_cell(rebuild, row, row_length(row), cell)).collect()
+    }
+
     fn validate_cell(&self, rebuild: &Rebuild, row: u64, row_length: usize, cell: Bytes) -> Result<Bytes, String> {
         let frame = Frame::parse(cell).map_err(|error| error.to_string())?;
         frame.check_id(&rebuild.cell_id(row, self.chunk)).map_err(|error| error.to_string())?;
@@ -135,6 +165,22 @@ impl Source {
         }
         ranges
     }
+}
+
+/// Reads `chunks` from the node of `source` in one call.
+pub(super) async fn fetch_chunks(
+    source: &Source,
+    chunks: Vec<wire::GetChunkRequest>,
+) -> Result<Vec<wire::ChunkContents>, String> {
+    let mut client = ChunkBatchesClient::new(source.channel.clone()).message_limit(BULK_MESSAGE_LIMIT_BYTES);
+    let (count, call) = (chunks.len(), client.get_chunks(wire::GetChunksRequest { chunks }));
+    let response = source.channel.unless_stalled(STALL_TIMEOUT, call).await.ok_or_else(stalled)?;
+    let chunks = response.map_err(|status| WireRefusal::from(status).to_string())?.into_inner().chunks;
+    if chunks.len() == count { Ok(chunks) } else { Err(format!("the node sent {} of {count} chunks", chunks.len())) }
+}
+
+fn stalled() -> String {
+    format!("the node sent no data for {} s", STALL_TIMEOUT.as_secs())
 }
 
 /// Maximum number of cached connections.

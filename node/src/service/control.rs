@@ -19,7 +19,7 @@ use crate::rebuild::{Rebuild, RebuildError, RebuildProgress};
 use crate::store::{KeptCells, ListedChunk, StoreError, Tally};
 
 /// Interval between the progress messages of a rebuild.
-const REPORT_INTERVAL: Duration = Duration::from_millis(500);
+pub(super) const REPORT_INTERVAL: Duration = Duration::from_millis(500);
 /// Default and maximum number of chunks in an inventory page.
 const PAGE_CHUNKS: u32 = 8_192;
 

@@ -188,7 +188,7 @@ impl Rebuild {
                 return Err(invalid(format!("chunk {index} cannot be a source: it does not exist or has no cells")));
             }
             let channel = peers.at(&source.address).map_err(|error| invalid(error.to_string()))?;
-            Ok(Source::new(index, channel))
+            Ok(Source::new(index, source.address.clone(), channel))
         };
         let is_original = |source: &&wire::RebuildSource| source.chunk_index == request.chunk_index;
         let (original, others): (Vec<_>, Vec<_>) = request.sources.iter().partition(is_original);

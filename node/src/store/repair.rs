@@ -116,6 +116,11 @@ impl ChunkRepair {
 }
 
 impl Store {
+    /// Returns the commit of a sealed chunk, which a rebuild copies to the new chunk.
+    pub(crate) fn commit(&self, segment: SegmentId) -> Result<Bytes, StoreError> {
+        Ok(self.record(segment)?.ok_or(StoreError::NotFound { segment })?.commit)
+    }
+
     /// Starts an in-place repair. Returns `None` if the store has no such chunk, and fails if the chunk index or
     /// `expected` does not match the record.
     pub fn begin_repair(

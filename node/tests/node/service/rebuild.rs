@@ -6,7 +6,9 @@ use bytes::Bytes;
 use cairn_codec::{Coder, Layout};
 use cairn_node::store::Target;
 use cairn_proto::ids::{ClusterId, SegmentId, TransactionId};
+use cairn_proto::transport::{Liveness, TcpConnector, channel};
 use cairn_proto::wire;
+use cairn_proto::wire::chunk_batches_client::ChunkBatchesClient;
 use tempfile::TempDir;
 use tonic::Status;
 
@@ -127,6 +129,18 @@ impl Cluster {
             }
         }
         panic!("the response ended without a chunk");
+    }
+
+    /// Sends a batch to the fifth node, and returns for each chunk whether it was rebuilt.
+    async fn rebuild_batch(&self, chunks: Vec<wire::RebuildChunkRequest>) -> Result<Vec<bool>, Status> {
+        let (node, order) = (self.nodes[4].address.to_string(), Some(self.nodes[4].order()));
+        let mut client = ChunkBatchesClient::new(channel(&TcpConnector, &node, Liveness::STANDARD).unwrap());
+        let request = wire::RebuildChunksRequest { order, chunks, bytes_per_second: 0 };
+        let (mut answers, mut rebuilt) = (client.rebuild_chunks(request).await?.into_inner(), Vec::new());
+        while let Some(answer) = answers.message().await? {
+            rebuilt.extend(answer.results.iter().map(|result| result.chunk.is_some()));
+        }
+        Ok(rebuilt)
     }
 
     pub(super) async fn delete_segment(&mut self) {
@@ -289,4 +303,35 @@ async fn delayed_delete_keeps_rebuilt_chunk() {
     assert_eq!(cluster.nodes[4].stats().await.unwrap().sealed_chunks, 1);
     cluster.delete_at_index(10).await;
     cluster.assert_nothing_left().await;
+}
+
+#[tokio::test]
+async fn batch_rebuilds_or_copies_each_chunk_and_skips_those_that_fail() {
+    let mut cluster = Cluster::start_with(layout(), 3).await;
+    let (mut unknown, mut different) = (cluster.request(0), cluster.request(0));
+    unknown.segment.as_mut().unwrap().id = SegmentId::generate().to_wire();
+    different.segment.as_mut().unwrap().chunks[0].digest = vec![7; 32].into();
+    assert_eq!(cluster.rebuild_batch(vec![different]).await.unwrap(), [false]);
+    cluster.assert_nothing_left().await;
+    let copy = wire::RebuildChunkRequest { sources: vec![cluster.source(2)], ..cluster.request(2) };
+    let mut wrong_source = wire::RebuildChunkRequest { commit: "commit".into(), ..cluster.request(3) };
+    wrong_source.sources[0].address = cluster.source(1).address;
+    for request in [cluster.request(0), cluster.request(1), copy, wrong_source] {
+        cluster.delete_segment().await;
+        for _ in 0..2 {
+            assert_eq!(cluster.rebuild_batch(vec![unknown.clone(), request.clone()]).await.unwrap(), [false, true]);
+        }
+        let chunk = &cluster.chunks[request.chunk_index as usize];
+        let stored = cluster.nodes[4].read(chunk, 0, chunk.cells.len().try_into().unwrap()).await.unwrap();
+        assert!(stored.into_iter().eq(chunk.cells.values().cloned().map(cairn_codec::Frame::into_bytes)));
+    }
+    cluster.nodes.swap(3, 4);
+    cluster.delete_segment().await;
+    let copy = wire::RebuildChunkRequest { sources: vec![cluster.source(3)], ..cluster.request(3) };
+    assert_eq!(cluster.rebuild_batch(vec![copy]).await.unwrap(), [true]);
+    let list =
+        wire::ListBlobsRequest { order: Some(cluster.nodes[4].order()), with_commits: true, ..Default::default() };
+    assert_eq!(cluster.nodes[4].control.list_blobs(list).await.unwrap().into_inner().chunks[0].commit, "commit");
+    let too_many = cluster.rebuild_batch(vec![unknown; cairn_proto::BATCH_CHUNKS_LIMIT + 1]).await;
+    assert!(has_reason(&too_many.unwrap_err(), "INVALID_REQUEST"));
 }

@@ -8,8 +8,10 @@ use std::time::Duration;
 use cairn_proto::Refusal;
 use cairn_proto::security::{Authority, Credentials, Peer, Protection};
 use cairn_proto::transport::{Connector, Liveness, TcpConnector, channel};
-use cairn_proto::wire::PATHS;
-use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, DevCluster};
+use cairn_proto::wire::chunk_batches_client::ChunkBatchesClient;
+use cairn_proto::wire::metadata_client::MetadataClient;
+use cairn_proto::wire::{self, PATHS};
+use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, DevCluster, wait, workload};
 use tokio::runtime::Runtime;
 use tokio::time::timeout;
 use tonic::client::Grpc;
@@ -274,4 +276,32 @@ fn every_rpc_accepts_only_its_intended_callers() {
             }
         }
     }
+    check_tokens_in_a_batch(&cluster, &runtime);
+}
+
+/// Asserts that a valid token for one read of a batch does not authorize the others.
+fn check_tokens_in_a_batch(cluster: &DevCluster, runtime: &Runtime) {
+    let file = workload::random_file(&cluster.scratch_dir("source"), "file", 5000, 1);
+    cluster.run(&["put", file.path.to_str().unwrap()]).expect_success();
+    let caller =
+        Caller { name: "", pem: std::fs::read_to_string(cluster.credentials("administrator")).ok(), allowed: &[] };
+    let read = async || {
+        let mut master = MetadataClient::new(caller.connect(&cluster.address("master-1"), Peer::Master));
+        let target = Some(wire::look_up_request::Target::Key("file".to_owned()));
+        let found = master.look_up(wire::LookUpRequest { target, ..Default::default() }).await.ok()?.into_inner();
+        let (segment, chunk) = (&found.segments[0], &found.segments[0].chunks[0]);
+        let forged = wire::GetChunkRequest {
+            segment: segment.id.clone(),
+            ranges: vec![wire::CellRange { stripe: 0, first_row: 0, rows: 1 }],
+            version: Some(wire::get_chunk_request::Version::Digest(chunk.digest.clone())),
+            ..Default::default()
+        };
+        let chunks = vec![wire::GetChunkRequest { token: found.tokens[0].clone(), ..forged.clone() }, forged];
+        let node = found.nodes.iter().find(|node| node.id == chunk.node)?;
+        let mut node = ChunkBatchesClient::new(caller.connect(&node.address, Peer::Node));
+        let chunks = node.get_chunks(wire::GetChunksRequest { chunks }).await.ok()?.into_inner().chunks;
+        (!chunks[0].cells.is_empty()).then_some(chunks)
+    };
+    let chunks = wait::until("the node accepts the token", COMMAND_DEADLINE, || runtime.block_on(read()));
+    assert_eq!(chunks[1], wire::ChunkContents::default());
 }
