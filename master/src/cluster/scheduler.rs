@@ -13,5 +13,6 @@ pub use candidate::Score;
 pub(crate) use capacity::placeable_bytes;
 pub(crate) use domains::{first_level_at_risk, preserves_spread};
 pub(crate) use placement::{Placement, PlacementError, place, place_additional_chunk};
+pub(crate) use spread::{choose, ranked};
 pub(crate) use topology::{Topology, better_spread, improves_spread};
 pub(crate) use transfer::{datacenter, plan_transfer};

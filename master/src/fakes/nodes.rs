@@ -298,6 +298,15 @@ impl NodeClient for FakeNodes {
         self.call(address, &order, |node| node.scrubs_started += 1).await
     }
 
+    /// Responds like an older node.
+    async fn rebuild_batch(
+        &self,
+        _: &str,
+        _: wire::RebuildChunksRequest,
+    ) -> Result<Vec<wire::RebuildChunkResponse>, WireRefusal> {
+        Err(Status::unimplemented("unknown method").into())
+    }
+
     async fn rebuild(
         &self,
         address: &str,

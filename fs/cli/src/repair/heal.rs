@@ -48,7 +48,7 @@ async fn fetch_status(client: &Client) -> Result<(GetHealStatusResponse, Option<
 
 /// Returns whether repairs are due but none is running.
 fn is_stalled(heal: &GetHealStatusResponse) -> bool {
-    heal.items.is_empty() && heal.pending > heal.awaited
+    heal.items.is_empty() && heal.eta_s.is_none() && heal.pending > heal.awaited
 }
 
 fn missing_nodes(status: &GetStatusResponse) -> Option<String> {
@@ -82,6 +82,9 @@ pub(crate) struct HealStatus {
     unreadable: u64,
     /// Number of complete segments that could be spread better over the failure domains.
     poorly_spread: u64,
+    /// Whether the master is still finding the affected segments, so that the counts may rise.
+    counting: bool,
+    rate_chunks_per_s: u64,
     /// Reason why due repairs cannot start.
     #[serde(skip_serializing_if = "Option::is_none")]
     blocked: Option<String>,
@@ -100,11 +103,11 @@ struct RebuildLine {
     reason: &'static str,
 }
 
-/// Estimates the remaining repair time in seconds. Returns `None` while no repair is running, because segments may be
-/// waiting for nodes to return.
+/// Estimates the remaining repair time for an older master. Returns `None` while no repair is running, because segments
+/// may be waiting for nodes to return.
 fn eta_s(response: &GetHealStatusResponse) -> Option<u64> {
     let left_bytes = response.pending_bytes + response.moving_bytes;
-    left_bytes.checked_div(response.rate_bytes_per_s).filter(|_| !response.items.is_empty())
+    left_bytes.checked_div(response.rate_bytes_per_s).filter(|_| !response.items.is_empty() && !response.counting)
 }
 
 impl From<(GetHealStatusResponse, Option<String>)> for HealStatus {
@@ -113,7 +116,7 @@ impl From<(GetHealStatusResponse, Option<String>)> for HealStatus {
             pending: response.pending,
             pending_bytes: response.pending_bytes,
             rate_bytes_per_s: response.rate_bytes_per_s,
-            eta_s: eta_s(&response),
+            eta_s: response.eta_s.or_else(|| eta_s(&response)),
             rebuilt_chunks: response.rebuilt_chunks,
             rebuilt_bytes: response.rebuilt_bytes,
             read_bytes: response.read_bytes,
@@ -124,6 +127,8 @@ impl From<(GetHealStatusResponse, Option<String>)> for HealStatus {
             awaited_s: response.awaited_s,
             unreadable: response.unreadable,
             poorly_spread: response.poorly_spread,
+            counting: response.counting,
+            rate_chunks_per_s: response.rate_chunks_per_s,
             blocked,
             items: response.items.into_iter().map(RebuildLine::from).collect(),
         }
@@ -158,16 +163,22 @@ impl HealStatus {
     fn text(&self) -> String {
         let eta = self.eta_s.map_or_else(|| "unknown".to_owned(), duration);
         let mut lines = vec![if self.pending == 0 {
-            "No chunks are missing".to_owned()
+            if self.counting { "No missing chunks found yet" } else { "No chunks are missing" }.to_owned()
         } else {
             let (missing, rate) = (ByteSize::b(self.pending_bytes), ByteSize::b(self.rate_bytes_per_s));
             let progress = match &self.blocked {
                 Some(why) => format!("repair blocked: {why}"),
                 None if self.unreadable == self.pending => "cannot be repaired".to_owned(),
+                None if self.rate_chunks_per_s > 1 => {
+                    format!("repairing at {rate}/s, {} chunks/s   time left {eta}", self.rate_chunks_per_s)
+                }
                 None => format!("repairing at {rate}/s   time left {eta}"),
             };
             format!("Missing   {}, {missing}   {progress}", plural(self.pending, "segment"))
         }];
+        if self.counting {
+            lines.push("Counting  the affected segments; the figures may still rise".to_owned());
+        }
         if self.awaited > 0 {
             let when = self.awaited_s.map(|seconds| format!("in {}", duration(seconds)));
             let when = when.as_deref().unwrap_or("later");
@@ -195,7 +206,8 @@ impl HealStatus {
         if self.moving > 0 || self.moved_chunks > 0 {
             let left = ByteSize::b(self.moving_bytes);
             let (segments, chunks) = (plural(self.moving, "segment"), plural(self.moved_chunks, "chunk"));
-            lines.push(format!("Moving    {segments}, {left}   moved {chunks}"));
+            let time = if self.moving > 0 { format!("   time left {eta}") } else { String::new() };
+            lines.push(format!("Moving    {segments}, {left}   moved {chunks}{time}"));
         }
         if !self.items.is_empty() {
             lines.push(String::new());
@@ -284,7 +296,8 @@ mod tests {
     fn json_fields_are_stable() {
         let expected = concat!(
             r#"{"pending":3,"pending_bytes":314572800,"rate_bytes_per_s":104857600,"eta_s":3,"#,
-            r#""rebuilt_chunks":7,"rebuilt_bytes":70,"read_bytes":280,"moving":2,"moving_bytes":0,"moved_chunks":4,"awaited":1,"awaited_s":90,"unreadable":1,"poorly_spread":5,"items":["#,
+            r#""rebuilt_chunks":7,"rebuilt_bytes":70,"read_bytes":280,"moving":2,"moving_bytes":0,"moved_chunks":4,"awaited":1,"awaited_s":90,"unreadable":1,"poorly_spread":5,"#,
+            r#""counting":false,"rate_chunks_per_s":9,"items":["#,
             r#"{"segment":"01010101-0101-0101-0101-010101010101","chunk":2,"node":"node-7","cells":10,"total_cells":40,"#,
             r#""spare_chunks":1,"reason":"corrupt"}]}"#
         );
@@ -298,7 +311,7 @@ mod tests {
             "3 segments",
             "Spread    5 segments",
             "300.0 MiB",
-            "100.0 MiB/s",
+            "100.0 MiB/s, 9 chunks/s",
             "time left 3s",
             "node-7",
             "moved 4 chunks",

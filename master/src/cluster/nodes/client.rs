@@ -4,9 +4,11 @@ use std::time::Duration;
 
 use cairn_proto::ids::{BootId, SegmentId, SessionId};
 use cairn_proto::transport::{Connector, DirectChannel, Liveness};
+use cairn_proto::wire::chunk_batches_client::ChunkBatchesClient;
 use cairn_proto::wire::node_control_client::NodeControlClient;
 use cairn_proto::{WireRefusal, wire};
 use parking_lot::Mutex;
+use tokio::time::error::Elapsed;
 use tokio::time::timeout;
 use tonic::{Status, async_trait};
 
@@ -46,6 +48,13 @@ pub trait NodeClient: Send + Sync {
         request: wire::RebuildChunkRequest,
         progress: &(dyn Fn(wire::RebuildChunkResponse) + Send + Sync),
     ) -> Result<wire::Chunk, WireRefusal>;
+
+    /// Rebuilds small chunks durably on the node, and returns a result for each.
+    async fn rebuild_batch(
+        &self,
+        address: &str,
+        request: wire::RebuildChunksRequest,
+    ) -> Result<Vec<wire::RebuildChunkResponse>, WireRefusal>;
 }
 
 /// Maximum number of cached connections. When it is reached, the whole cache is cleared.
@@ -147,8 +156,6 @@ impl NodeClient for GrpcNodeClient {
         request: wire::RebuildChunkRequest,
         progress: &(dyn Fn(wire::RebuildChunkResponse) + Send + Sync),
     ) -> Result<wire::Chunk, WireRefusal> {
-        let silent =
-            |_| Status::deadline_exceeded(format!("no progress report for {} s", REBUILD_PROGRESS_TIMEOUT.as_secs()));
         let mut client = self.client_for(address)?;
         let mut answers =
             timeout(REBUILD_PROGRESS_TIMEOUT, client.rebuild_chunk(request)).await.map_err(silent)??.into_inner();
@@ -161,4 +168,24 @@ impl NodeClient for GrpcNodeClient {
         }
         Err(Status::internal("the response ended before the rebuild finished").into())
     }
+
+    async fn rebuild_batch(
+        &self,
+        address: &str,
+        request: wire::RebuildChunksRequest,
+    ) -> Result<Vec<wire::RebuildChunkResponse>, WireRefusal> {
+        let mut client = ChunkBatchesClient::new(self.channel_in(&self.connections, address)?);
+        let mut answers =
+            timeout(REBUILD_PROGRESS_TIMEOUT, client.rebuild_chunks(request)).await.map_err(silent)??.into_inner();
+        while let Some(reply) = timeout(REBUILD_PROGRESS_TIMEOUT, answers.message()).await.map_err(silent)?? {
+            if !reply.results.is_empty() {
+                return Ok(reply.results);
+            }
+        }
+        Err(Status::internal("the response ended before the batch finished").into())
+    }
+}
+
+fn silent(_: Elapsed) -> Status {
+    Status::deadline_exceeded(format!("no progress report for {} s", REBUILD_PROGRESS_TIMEOUT.as_secs()))
 }

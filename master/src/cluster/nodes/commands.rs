@@ -247,4 +247,15 @@ impl NodeCommands {
         let request = wire::RebuildChunkRequest { order: Some(self.order_at_index(node, decided_at)), ..request };
         self.client.rebuild(&node.address, request, progress).await
     }
+
+    /// Like [`Self::rebuild`], for many small chunks.
+    pub async fn rebuild_batch(
+        &self,
+        node: &Node,
+        request: wire::RebuildChunksRequest,
+        decided_at: u64,
+    ) -> Result<Vec<wire::RebuildChunkResponse>, WireRefusal> {
+        let request = wire::RebuildChunksRequest { order: Some(self.order_at_index(node, decided_at)), ..request };
+        self.client.rebuild_batch(&node.address, request).await
+    }
 }

@@ -7,7 +7,7 @@ use super::candidate::{Candidate, Score};
 use super::domains::{Crowding, depth};
 
 /// Returns the candidates in order of preference: fast nodes first, then by score, then randomly.
-pub(super) fn ranked<'a, R: Rng + ?Sized>(
+pub(crate) fn ranked<'a, R: Rng + ?Sized>(
     candidates: impl IntoIterator<Item = &'a Candidate>,
     score: Score,
     random: &mut R,
@@ -22,7 +22,7 @@ pub(super) fn ranked<'a, R: Rng + ?Sized>(
 /// count as already chosen. Earlier candidates win ties.
 ///
 /// A greedy choice is optimal, because domains are nested and a domain's cost grows with each node chosen from it.
-pub(super) fn choose<'a>(
+pub(crate) fn choose<'a>(
     kept: &[&'a Candidate],
     candidates: &[&'a Candidate],
     count: usize,

@@ -2,48 +2,49 @@
 //! over failure domains.
 
 mod damage;
+mod in_place;
+mod places;
 mod plan;
 mod queue;
 mod rebuild;
+mod search;
 mod status;
 mod survey;
 #[cfg(test)]
 mod tests;
+mod transfer;
 
-use std::collections::HashSet;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
-use cairn_proto::ids::{NodeId, SegmentId};
 use cairn_proto::{Refusal, wire};
 use parking_lot::Mutex;
-use tokio::sync::{Notify, watch};
+use tokio::sync::{Notify, Semaphore, watch};
 use tokio::task::JoinSet;
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 
 use damage::{Damage, Work};
+use places::Places;
 pub(super) use plan::ChunkMove;
-use queue::RepairQueue;
+use queue::{Batch, RepairQueue};
 use status::{RebuildProgress, RepairStatus};
-use survey::LastSurvey;
+use survey::{LastSurvey, Scanner};
 
 use crate::clock::Clock;
 use crate::cluster::nodes::{Nodes, PlaceStates};
 use crate::cluster::scheduler::Score;
+use crate::state::State;
 use crate::state::failure::{Failure, StateError};
-use crate::state::keys;
 use crate::state::ledger::Ledger;
-use crate::state::{State, damaged};
 
 /// Interval between checks of the node states and repair records.
 const ROUND_INTERVAL: Duration = Duration::from_millis(500);
-/// Bounds on the number of concurrent rebuilds and moves. Within them, the limit is the number of nodes.
-const CONCURRENT_REPAIRS: RangeInclusive<usize> = 8..=256;
-/// Maximum number of repair records examined per round.
-const RECORDS_PER_ROUND: usize = 1024;
+/// Bounds on the number of concurrent batches. Within them, the limit is the number of nodes.
+const CONCURRENT_BATCHES: RangeInclusive<usize> = 8..=256;
+/// Maximum number of segments in the commands in flight, behind which the command of a client may have to wait.
+const PROPOSED_SEGMENTS_LIMIT: usize = 256;
 
 /// Settings of the repair job.
 #[derive(Debug, Clone, Copy)]
@@ -56,7 +57,7 @@ pub struct RepairSettings {
 
 /// The repair job of the elected master.
 ///
-/// The queue is held in memory and filled by a survey of all segment records. A survey runs after an election, whenever
+/// The queue is held in memory and filled by a survey of the node index. A survey runs after an election, whenever
 /// a node's current or intended state changes, and repeatedly during a drain. Holes left by commits are found through
 /// their repair records.
 pub struct Repair {
@@ -70,8 +71,9 @@ pub struct Repair {
     queue: Mutex<RepairQueue>,
     status: RepairStatus,
     last_survey: Mutex<LastSurvey>,
-    /// The nodes that responded at the last scan. The lock also serializes scans and surveys.
-    scanned_nodes: tokio::sync::Mutex<HashSet<NodeId>>,
+    scanner: tokio::sync::Mutex<Scanner>,
+    /// Enforces `PROPOSED_SEGMENTS_LIMIT`.
+    proposals: Semaphore,
     /// Wakes the job before the next round is due.
     wanted: Notify,
     /// Signals that a node's state may have changed, so that rebuilds in flight check whether they are still needed.
@@ -90,8 +92,21 @@ impl Repair {
         let grace = Mutex::new(grace);
         let (queue, status, last_survey) = (Mutex::default(), RepairStatus::default(), Mutex::default());
         let (wanted, nodes_changed) = (Notify::new(), watch::Sender::new(()));
-        let scanned_nodes = tokio::sync::Mutex::default();
-        Self { ledger, clock, nodes, settings, grace, queue, status, last_survey, scanned_nodes, wanted, nodes_changed }
+        let (scanner, proposals) = (Scanner::new(&ledger).into(), Semaphore::new(PROPOSED_SEGMENTS_LIMIT));
+        Self {
+            ledger,
+            clock,
+            nodes,
+            settings,
+            grace,
+            queue,
+            status,
+            last_survey,
+            scanner,
+            proposals,
+            wanted,
+            nodes_changed,
+        }
     }
 
     /// Returns the time to wait for a dead node before rebuilding its chunks.
@@ -106,150 +121,108 @@ impl Repair {
         Ok(self.nodes.place_states(grace))
     }
 
+    fn places(&self) -> Places<'_> {
+        Places::new(&self.nodes, self.grace(), self.settings.score)
+    }
+
     /// Returns the number of segments with a missing chunk: being repaired, queued, or waiting for a node to return.
     pub fn pending(&self) -> u64 {
+        self.queue.lock().counts().pending
+    }
+
+    /// Returns true if no chunk is missing, no work is queued or in flight, and background jobs are not paused.
+    pub fn is_idle(&self) -> bool {
         let queue = self.queue.lock();
-        queue.count(Work::Repair) + queue.awaited()
+        queue.is_idle() && queue.counts().awaited == 0 && !self.nodes.jobs_are_paused()
     }
 
     /// Returns the repair backlog and progress.
     pub fn report(&self) -> wire::GetHealStatusResponse {
-        let items = self.status.items();
-        let remaining_bytes = |moved: bool| -> u64 {
-            items.iter().filter(|item| item.is_move == moved).map(RebuildProgress::remaining_bytes).sum()
+        let (items, rate) = (self.status.items(), self.status.rate(self.clock.now()));
+        let written_bytes = |moved: bool| -> u64 {
+            items.iter().filter(|item| item.is_move == moved).map(RebuildProgress::written_bytes).sum()
         };
-        let (rebuilt_chunks, rebuilt_bytes) = self.status.rebuilt();
         let remaining_grace = self.nodes.shortest_remaining_grace(self.grace());
         let queue = self.queue.lock();
+        let (counts, counting) = (queue.counts(), queue.is_counting());
+        let (rebuilt_chunks, rebuilt_bytes) = self.status.rebuilt();
+        let pending_bytes = counts.due_bytes.saturating_sub(written_bytes(false));
+        let moving_bytes = counts.leaving_bytes.saturating_sub(written_bytes(true));
+        let left_bytes = (pending_bytes + moving_bytes).saturating_sub(counts.unreadable_bytes);
         wire::GetHealStatusResponse {
-            pending: queue.count(Work::Repair) + queue.awaited(),
-            pending_bytes: queue.due_bytes() + remaining_bytes(false),
-            moving: queue.count(Work::Move),
-            moving_bytes: queue.leaving_bytes() + remaining_bytes(true),
-            rate_bytes_per_s: self.status.bytes_per_second(self.clock.now()),
+            pending: counts.pending,
+            pending_bytes,
+            moving: counts.moving,
+            moving_bytes,
+            rate_bytes_per_s: rate.bytes,
+            rate_chunks_per_s: rate.chunks,
+            eta_s: left_bytes.checked_div(rate.bytes).filter(|_| queue.batches() > 0 && !counting),
+            counting,
             rebuilt_chunks,
             rebuilt_bytes,
-            collection: None,
             moved_chunks: self.status.moved(),
             read_bytes: self.status.read_bytes(),
             items: items.into_iter().map(wire::HealItem::from).collect(),
-            awaited: queue.awaited(),
-            unreadable: queue.unreadable() as u64,
-            poorly_spread: queue.count(Work::Spread) + self.nodes.spread_check().count() as u64,
-            awaited_s: remaining_grace.filter(|_| queue.awaited() > 0).map(|remaining_grace| remaining_grace.as_secs()),
-            ..wire::GetHealStatusResponse::default()
+            awaited: counts.awaited,
+            unreadable: counts.unreadable,
+            poorly_spread: counts.poorly_spread + self.nodes.spread_check().count() as u64,
+            awaited_s: remaining_grace.filter(|_| counts.awaited > 0).map(|remaining_grace| remaining_grace.as_secs()),
+            collection: None,
         }
     }
 
     /// Runs the job until `stop` is cancelled.
     pub async fn run(self: Arc<Self>, stop: CancellationToken) {
-        let mut records_from = Bytes::from_static(keys::REPAIRS);
         let mut ticks = tokio::time::interval(ROUND_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut in_flight = JoinSet::new();
+        let (mut in_flight, mut is_reading) = (JoinSet::new(), false);
         loop {
             tokio::select! {
                 () = stop.cancelled() => return,
-                _ = ticks.tick() => self.scan_or_log(&mut records_from).await,
-                () = self.wanted.notified() => self.scan_or_log(&mut records_from).await,
+                _ = ticks.tick() => self.scan_or_log().await,
+                () = self.wanted.notified() => self.scan_or_log().await,
                 Some(done) = in_flight.join_next() => self.record_result(done),
+                () = std::future::ready(()), if is_reading => {}
             }
-            while in_flight.len() < self.max_concurrent_repairs()
-                && let Some(segment) = self.take()
-            {
-                in_flight.spawn(Arc::clone(&self).repair_segment(segment));
+            let read = self.read_pages().await;
+            self.ledger.jobs().record("search of the node index", &read);
+            is_reading = matches!(read, Ok(true));
+            // Take all batches before any starts, because their number determines their shares of the bandwidth.
+            for batch in std::iter::from_fn(|| self.take()).collect::<Vec<_>>() {
+                in_flight.spawn(Arc::clone(&self).repair_batch(batch));
             }
         }
     }
 
-    async fn scan_or_log(&self, records_from: &mut Bytes) {
-        self.ledger.jobs().record("scan for missing chunks", &self.scan(records_from).await);
-    }
-
-    /// Surveys all segments now, which also makes postponed repairs due again.
-    pub async fn start_now(&self) -> Result<(), Failure> {
-        let _scanning = self.scanned_nodes.lock().await;
-        self.survey(self.current_place_states()?).await?;
-        self.wanted.notify_one();
-        Ok(())
+    async fn scan_or_log(&self) {
+        self.ledger.jobs().record("scan for missing chunks", &self.scan().await);
     }
 
     /// Runs one scan and then all repairs that are ready, sequentially. Used only by tests.
     #[cfg(test)]
     pub async fn round(self: &Arc<Self>) -> Result<(), Failure> {
-        self.scan(&mut Bytes::from_static(keys::REPAIRS)).await?;
-        while let Some(segment) = self.take() {
-            Arc::clone(self).repair_segment(segment).await?;
+        self.scan().await?;
+        loop {
+            while self.read_pages().await? {}
+            let Some(batch) = self.take() else { return Ok(()) };
+            Arc::clone(self).repair_batch(batch).await?;
         }
-        Ok(())
     }
 
-    /// Returns the maximum number of chunks that are rebuilt or moved concurrently.
-    fn max_concurrent_repairs(&self) -> usize {
-        self.nodes.table().len().clamp(*CONCURRENT_REPAIRS.start(), *CONCURRENT_REPAIRS.end())
+    /// Returns the maximum number of concurrent batches.
+    fn slots(&self) -> usize {
+        self.nodes.table().len().clamp(*CONCURRENT_BATCHES.start(), *CONCURRENT_BATCHES.end())
     }
 
-    /// Takes the next segment from the queue. Moves may use at most half of the slots, so that a newly missing chunk
-    /// does not have to wait for a move to finish.
-    fn take(&self) -> Option<SegmentId> {
+    fn take(&self) -> Option<Batch> {
         if self.nodes.jobs_are_paused() {
             return None;
         }
-        self.queue.lock().take(self.clock.now(), self.max_concurrent_repairs() / 2)
+        self.queue.lock().take(self.clock.now(), self.slots())
     }
 
     fn record_result(&self, done: Result<Result<(), Failure>, tokio::task::JoinError>) {
         let result = done.unwrap_or_else(|broken| Err(Refusal::NotReady { why: broken.to_string() }.into()));
         self.ledger.jobs().record("repair", &result);
-    }
-
-    /// Queues the segments that need a repair or a move. Surveys all segments if a survey is due, then checks one page
-    /// of repair records at `records_from` and the known damaged chunks.
-    async fn scan(&self, records_from: &mut Bytes) -> Result<(), Failure> {
-        let mut scanned_nodes = self.scanned_nodes.lock().await;
-        let responsive: HashSet<NodeId> = self.nodes.responsive_nodes().iter().map(|node| node.id).collect();
-        // A returning node is present before it responds, so a survey may have found no target on it.
-        if !responsive.is_subset(&scanned_nodes) {
-            self.queue.lock().end_delays(self.clock.now());
-        }
-        *scanned_nodes = responsive;
-        let place_states = self.current_place_states()?;
-        if self.survey_is_due(&place_states) {
-            self.survey(place_states).await?;
-        }
-        *records_from = self.queue_recorded_repairs(records_from)?;
-        self.queue_damaged_chunks()?;
-        self.queue_poorly_spread_commits();
-        Ok(())
-    }
-
-    fn queue_poorly_spread_commits(&self) {
-        // The lock keeps a report from missing the segments between the two lists.
-        let (mut queue, now) = (self.queue.lock(), self.clock.now());
-        for segment in self.nodes.spread_check().take() {
-            queue.postpone(segment, &Damage { is_poorly_spread: true, ..Damage::default() }, now);
-        }
-    }
-
-    /// Queues the segments of one page of repair records, and returns the cursor for the next page.
-    fn queue_recorded_repairs(&self, start: &Bytes) -> Result<Bytes, StateError> {
-        let view = self.ledger.view()?;
-        let state = State(view.as_ref());
-        let page = state.page(keys::REPAIRS, start, RECORDS_PER_ROUND)?;
-        let now = self.clock.now();
-        for (key, _) in &page {
-            let id =
-                keys::parse_id(keys::REPAIRS, key).ok_or_else(|| damaged(key, &"invalid segment id in the key"))?;
-            let id = SegmentId::from_bytes(id);
-            if self.queue.lock().has(id) {
-                continue;
-            }
-            let damage =
-                state.segment(id)?.and_then(|found| Damage::of(&found.record, |place| self.place_state(place)));
-            // Queue an undamaged segment too: the repair attempt deletes its stale record.
-            self.queue.lock().push(id, &damage.unwrap_or_default(), now);
-        }
-        let last = page.last().filter(|_| page.len() == RECORDS_PER_ROUND);
-        Ok(last.map_or_else(|| Bytes::from_static(keys::REPAIRS), |(key, _)| keys::successor(key)))
     }
 }

@@ -9,7 +9,7 @@ use cairn_tests::sample::sample_cases;
 use cairn_tests::scale::Scale;
 use cairn_tests::status::ListedNode;
 use cairn_tests::workload::SourceFile;
-use cairn_tests::{ClusterOptions, DevCluster, tools, wait, workload};
+use cairn_tests::{ClusterOptions, DevCluster, http, tools, wait, workload};
 use serde::Deserialize;
 
 /// Time allowed for repair after a loss, with slack for a busy machine.
@@ -151,4 +151,37 @@ fn dead_node_chunks_are_rebuilt_and_stale_copies_deleted() {
     for file in &files {
         tools::assert_get_matches(&cluster, file);
     }
+}
+
+/// Returns the number of rebuild commands and chunk reads that the running nodes have served.
+fn rebuild_calls(cluster: &DevCluster) -> u64 {
+    let is_counted = |line: &&str| {
+        line.starts_with("cairn_request_duration_seconds_count")
+            && (line.contains("RebuildChunk") || line.contains("GetChunk"))
+    };
+    let nodes = cluster.daemons().into_iter().filter(|daemon| daemon.name.starts_with("node-"));
+    let metrics: String = nodes.map(|node| http::get(&node.http, "/metrics").unwrap().body).collect();
+    metrics.lines().filter(is_counted).map(|line| line.rsplit(' ').next().unwrap().parse::<u64>().unwrap()).sum()
+}
+
+#[test]
+fn small_chunks_are_rebuilt_in_few_calls() {
+    const FILES: u64 = 200;
+    let cluster = DevCluster::start(ClusterOptions::one_master().nodes(3).layout("1+2").secure().mounted());
+    let source = cluster.scratch_dir("source");
+    let files: Vec<SourceFile> = (0..FILES)
+        .map(|number| workload::random_file(&source, &format!("file-{number}"), 5000 + number, number))
+        .collect();
+    for file in &files {
+        fs::copy(&file.path, cluster.mount_path().join(file.path.file_name().unwrap())).unwrap();
+    }
+    wait_healed(&cluster, files.len());
+    cluster.kill("node-2");
+    fs::remove_dir_all(cluster.data("node-2")).unwrap();
+    cluster.dev_start("node-2").expect_success();
+    wait::until_true("the chunks are rebuilt", HEAL_DEADLINE, || heal_status(&cluster).rebuilt_chunks >= FILES);
+    wait_healed(&cluster, files.len());
+    let calls = rebuild_calls(&cluster);
+    assert!((1..FILES).contains(&calls), "{FILES} chunks took {calls} calls");
+    cluster.run(&["fsck", "--deep"]).expect_success();
 }

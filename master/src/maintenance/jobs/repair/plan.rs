@@ -45,18 +45,9 @@ impl Rebuild {
         self.damage.leaving.contains(&self.chunk)
     }
 
-    /// Returns the damage that remains after this rebuild succeeds.
-    pub(super) fn remaining_damage(&self) -> Damage {
-        let (mut left, length_bytes) = (self.damage.clone(), self.segment.chunks[self.chunk].length_bytes);
-        if self.is_move() {
-            left.leaving.retain(|chunk| *chunk != self.chunk);
-            left.leaving_bytes = left.leaving_bytes.saturating_sub(length_bytes);
-        } else {
-            left.due.retain(|chunk| *chunk != self.chunk);
-            left.due_bytes = left.due_bytes.saturating_sub(length_bytes);
-            left.spare += 1;
-        }
-        left
+    /// Returns true if the chunk is repaired at its recorded place.
+    pub(super) fn is_in_place(&self) -> bool {
+        self.segment.chunks[self.chunk].place == Some(self.target)
     }
 }
 

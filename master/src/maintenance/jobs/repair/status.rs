@@ -7,6 +7,8 @@ use cairn_proto::wire;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use crate::state::settings_record::whole_ms;
+
 /// The progress of one chunk's rebuild.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct RebuildProgress {
@@ -29,9 +31,9 @@ pub(super) struct RebuildProgress {
 }
 
 impl RebuildProgress {
-    /// Estimates the bytes that remain to be rebuilt.
-    pub(super) fn remaining_bytes(&self) -> u64 {
-        self.length_bytes / self.total_cells.max(1) * self.total_cells.saturating_sub(self.cells)
+    /// Estimates the bytes rebuilt so far.
+    pub(super) fn written_bytes(&self) -> u64 {
+        self.length_bytes / self.total_cells.max(1) * self.cells
     }
 }
 
@@ -47,7 +49,7 @@ pub(super) struct RepairStatus {
 }
 
 impl RepairStatus {
-    /// Returns the rebuilds in flight.
+    /// Returns the first chunk of each call in flight.
     pub(super) fn items(&self) -> Vec<RebuildProgress> {
         self.in_flight.lock().values().cloned().collect()
     }
@@ -62,13 +64,19 @@ impl RepairStatus {
         self.read_bytes.load(Ordering::Relaxed)
     }
 
-    /// Returns the recent rebuild rate.
-    pub(super) fn bytes_per_second(&self, now: Instant) -> u64 {
-        self.rate.lock().bytes_per_second(now)
+    /// Returns the recent work per second.
+    pub(super) fn rate(&self, now: Instant) -> Throughput {
+        self.rate.lock().per_second(now)
+    }
+
+    pub(super) fn count_written(&self, bytes: u64, now: Instant) {
+        self.rate.lock().sample(now).bytes += bytes;
     }
 
     /// Lists `item` as in flight until the returned guard is dropped.
-    pub(super) fn begin(&self, item: RebuildProgress) -> RebuildGuard<'_> {
+    pub(super) fn begin(&self, item: RebuildProgress, now: Instant) -> RebuildGuard<'_> {
+        // The rate counts the time from the start of the work.
+        self.count_written(0, now);
         let segment = item.segment;
         self.in_flight.lock().insert(segment, item);
         RebuildGuard { status: self, segment }
@@ -80,11 +88,13 @@ impl RepairStatus {
     }
 
     /// Counts a completed move.
-    pub(super) fn count_move(&self) {
+    pub(super) fn count_move(&self, now: Instant) {
+        self.rate.lock().sample(now).chunks += 1;
         self.moved_chunks.fetch_add(1, Ordering::Relaxed);
     }
 
-    pub(super) fn count_rebuild(&self, length_bytes: u64, read_bytes: u64) {
+    pub(super) fn count_rebuild(&self, length_bytes: u64, read_bytes: u64, now: Instant) {
+        self.rate.lock().sample(now).chunks += 1;
         self.rebuilt_chunks.fetch_add(1, Ordering::Relaxed);
         self.rebuilt_bytes.fetch_add(length_bytes, Ordering::Relaxed);
         self.read_bytes.fetch_add(read_bytes, Ordering::Relaxed);
@@ -104,7 +114,7 @@ impl RebuildGuard<'_> {
         let mut in_flight = self.status.in_flight.lock();
         let Some(item) = in_flight.get_mut(&self.segment).filter(|item| item.cells < cells) else { return };
         let cell_bytes = item.length_bytes / item.total_cells.max(1);
-        self.status.rate.lock().add((cells - item.cells) * cell_bytes, now);
+        self.status.count_written((cells - item.cells) * cell_bytes, now);
         item.cells = cells;
     }
 }
@@ -132,27 +142,38 @@ impl From<RebuildProgress> for wire::HealItem {
 
 /// Length of the sliding window.
 const WINDOW: Duration = Duration::from_secs(10);
-/// Maximum number of samples. At the limit, the oldest sample is dropped early.
-const MAX_SAMPLES: usize = 4096;
+/// Length of one sample, and the shortest time over which a rate is averaged.
+const SAMPLE: Duration = Duration::from_millis(500);
+
+/// The bytes written and the chunks completed in some time.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Throughput {
+    pub(super) bytes: u64,
+    pub(super) chunks: u64,
+}
 
 /// Throughput over a sliding window.
 #[derive(Debug, Default)]
-pub(super) struct Rate(VecDeque<(Instant, u64)>);
+struct Rate(VecDeque<(Instant, Throughput)>);
 
 impl Rate {
-    /// Records that `bytes` were processed at `now`.
-    pub(super) fn add(&mut self, bytes: u64, now: Instant) {
+    /// Returns the sample that counts the work at `now`.
+    fn sample(&mut self, now: Instant) -> &mut Throughput {
         self.drop_expired(now);
-        if self.0.len() == MAX_SAMPLES {
-            self.0.pop_front();
+        if self.0.back().is_none_or(|(at, _)| now.saturating_duration_since(*at) >= SAMPLE) {
+            self.0.push_back((now, Throughput::default()));
         }
-        self.0.push_back((now, bytes));
+        &mut self.0.back_mut().expect("a sample was just added").1
     }
 
-    /// Returns the average rate over the window that ends at `now`.
-    pub(super) fn bytes_per_second(&mut self, now: Instant) -> u64 {
+    /// Returns the average since the first sample in the window that ends at `now`.
+    fn per_second(&mut self, now: Instant) -> Throughput {
         self.drop_expired(now);
-        self.0.iter().map(|(_, bytes)| bytes).sum::<u64>() / WINDOW.as_secs()
+        let elapsed = self.0.front().map_or(SAMPLE, |(at, _)| now.saturating_duration_since(*at).max(SAMPLE));
+        let average = |part: fn(&Throughput) -> u64| {
+            self.0.iter().map(|(_, sample)| part(sample)).sum::<u64>() * 1000 / whole_ms(elapsed)
+        };
+        Throughput { bytes: average(|sample| sample.bytes), chunks: average(|sample| sample.chunks) }
     }
 
     fn drop_expired(&mut self, now: Instant) {
@@ -173,10 +194,9 @@ mod tests {
     #[test]
     fn rate_covers_the_last_ten_seconds() {
         let (mut rate, start) = (Rate::default(), Instant::now());
-        rate.add(1000, start);
-        rate.add(500, start + Duration::from_secs(5));
-        assert_eq!(rate.bytes_per_second(start + Duration::from_secs(9)), 150);
-        assert_eq!(rate.bytes_per_second(start + Duration::from_secs(10)), 50);
-        assert_eq!(rate.bytes_per_second(start + Duration::from_secs(15)), 0);
+        (0..10_000).for_each(|_| rate.sample(start).bytes += 1);
+        rate.sample(start + Duration::from_secs(5)).bytes += 500;
+        let rates = [5, 10, 15].map(|seconds| rate.per_second(start + Duration::from_secs(seconds)).bytes);
+        assert_eq!(rates, [2100, 100, 0]);
     }
 }

@@ -1,29 +1,37 @@
-use std::collections::{HashMap, HashSet};
+//! Fills the queue. A survey counts and queues the segments that the current states of the nodes affect.
+
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use cairn_proto::Refusal;
-use cairn_proto::ids::SegmentId;
+use cairn_proto::ids::{NodeId, SegmentId};
 use cairn_proto::records::ChunkPlace;
 use tokio::time::Instant;
 
-use super::{Damage, Repair};
+use super::Repair;
+use super::queue::{Task, Urgency};
+use super::search::{Criteria, Search};
 use crate::cluster::nodes::{PlaceState, PlaceStates};
-use crate::cluster::scheduler::Topology;
+use crate::maintenance::inventory::cursor_before;
+use crate::state::backlog::Backlog;
 use crate::state::failure::{Failure, StateError};
-use crate::state::keys;
-use crate::state::{State, decode_segment};
-use crate::store::View;
+use crate::state::ledger::Ledger;
+use crate::state::{State, damaged, keys};
 
+/// Maximum number of repair records examined per round.
+const RECORDS_PER_ROUND: usize = 1024;
+/// Number of pages that a survey reads before its first repair starts.
+const FIRST_PAGES: usize = 8;
 /// Minimum pause between repeated surveys, which look for chunks newly committed on draining nodes.
 const MIN_SURVEY_PAUSE: Duration = Duration::from_secs(1);
 /// Minimum pause between repeated surveys, as a multiple of the last survey's duration.
 const PAUSE_FACTOR: u32 = 4;
 
-/// The inputs and results of the last survey of all segment records.
+/// The inputs and results of the latest survey.
 #[derive(Debug, Default)]
 pub(super) struct LastSurvey {
-    /// The place states that the survey used, or `None` while its results are outdated.
+    /// The place states that the survey uses.
     place_states: Option<PlaceStates>,
     /// The earliest time to repeat the survey because of draining nodes or relocated segments.
     repeat_at: Option<Instant>,
@@ -50,56 +58,176 @@ impl LastSurvey {
     }
 }
 
-/// The findings of one survey.
-struct SurveyFindings {
-    damaged: Vec<(SegmentId, Damage)>,
-    /// Number of segments that lack only chunks on nodes that may return.
-    awaited: u64,
-    /// The draining places that segment records still reference.
-    named: HashSet<ChunkPlace>,
+/// The progress of the reads that fill the queue.
+pub(super) struct Scanner {
+    criteria: Arc<Criteria>,
+    survey: Option<Survey>,
+    refills: BTreeMap<Urgency, Search>,
+    /// The repair records, which show new holes and the rebuilds of earlier masters.
+    records: Backlog,
+    /// The nodes that responded at the last scan.
+    responsive: HashSet<NodeId>,
+}
+
+struct Survey {
+    search: Search,
+    started: Instant,
+    /// The draining places that have had no open write since the start.
+    unwritten: HashSet<ChunkPlace>,
+}
+
+impl Scanner {
+    pub(super) fn new(ledger: &Ledger) -> Self {
+        let (criteria, refills, responsive) = Default::default();
+        Self { criteria, survey: None, refills, records: Backlog::new(ledger, keys::REPAIRS), responsive }
+    }
 }
 
 impl Repair {
-    pub(super) fn survey_is_due(&self, place_states: &PlaceStates) -> bool {
-        // A write that was opened before the drain began may have been reported only now.
-        self.last_survey.lock().unreferenced.retain(|place| !self.nodes.has_open_writes(place.node));
-        let (overflowed, is_idle) = {
-            let queue = self.queue.lock();
-            (queue.needs_refill(), queue.is_idle())
-        };
-        let (last_survey, now) = (self.last_survey.lock(), self.clock.now());
-        let is_outdated = last_survey.relocations != self.nodes.relocations() && last_survey.may_repeat(now);
-        overflowed || is_outdated || last_survey.is_due(place_states, is_idle, now)
+    /// Starts a survey if one is due, and queues the new holes, damaged chunks and poorly spread segments.
+    pub(super) async fn scan(&self) -> Result<(), Failure> {
+        let scanner = &mut *self.scanner.lock().await;
+        let responsive: HashSet<NodeId> = self.nodes.responsive_nodes().iter().map(|node| node.id).collect();
+        // A returning node is present before it responds, so a survey may have found no target on it.
+        if !responsive.is_subset(&scanner.responsive) {
+            self.queue.lock().end_delays(self.clock.now());
+        }
+        scanner.responsive = responsive;
+        let place_states = self.current_place_states()?;
+        if self.survey_is_due(scanner, &place_states) {
+            self.begin_survey(scanner, place_states).await?;
+        }
+        self.queue_damaged_chunks()?;
+        // A running survey would count these segments twice.
+        if scanner.survey.is_none() {
+            self.queue_recorded_repairs(scanner).await.inspect_err(|_| scanner.records.restart())?;
+            self.queue_poorly_spread_commits(&scanner.criteria).inspect_err(|_| self.nodes.count_relocation())?;
+        }
+        Ok(())
     }
 
-    /// Scans every segment record on the blocking pool, and refills the queue.
-    pub(super) async fn survey(&self, place_states: PlaceStates) -> Result<(), Failure> {
-        let (start, relocations) = (self.clock.now(), self.nodes.relocations());
+    /// Starts a survey now, which also makes postponed repairs due again.
+    pub async fn start_now(&self) -> Result<(), Failure> {
+        let scanner = &mut *self.scanner.lock().await;
+        self.begin_survey(scanner, self.current_place_states()?).await?;
+        self.wanted.notify_one();
+        Ok(())
+    }
+
+    /// Reads a page for the survey and a page for a refill. Returns false if neither needs one.
+    pub(super) async fn read_pages(&self) -> Result<bool, Failure> {
+        let scanner = &mut *self.scanner.lock().await;
+        let has_refilled = self.advance_refill(scanner).await;
+        Ok(self.advance_survey(scanner).await? | has_refilled?)
+    }
+
+    fn survey_is_due(&self, scanner: &mut Scanner, place_states: &PlaceStates) -> bool {
+        let is_idle = self.queue.lock().is_idle();
+        let (mut last_survey, now) = (self.last_survey.lock(), self.clock.now());
+        // A write that was opened before the drain began may have been reported only now.
+        last_survey.unreferenced.retain(|place| !self.nodes.has_open_writes(place.node));
+        if let Some(survey) = &mut scanner.survey {
+            survey.unwritten.retain(|place| !self.nodes.has_open_writes(place.node));
+        }
+        let is_outdated = last_survey.relocations != self.nodes.relocations() && last_survey.may_repeat(now);
+        (is_outdated && scanner.survey.is_none()) || last_survey.is_due(place_states, is_idle, now)
+    }
+
+    async fn begin_survey(&self, scanner: &mut Scanner, place_states: PlaceStates) -> Result<(), Failure> {
+        let (started, relocations) = (self.clock.now(), self.nodes.relocations());
         self.nodes_changed.send_replace(());
-        let leaving = place_states.places.iter().filter(|(_, place_state)| *place_state == PlaceState::Leaving);
-        let mut unreferenced: HashSet<ChunkPlace> = leaving.map(|(place, _)| *place).collect();
-        // Check before opening the view: a write that is no longer open is either committed in the view or will never
+        let criteria = Arc::new(Criteria::new(&place_states));
+        // Check before opening a view: a write that is no longer open is either committed in the view or will never
         // be committed.
-        unreferenced.retain(|place| !self.nodes.has_open_writes(place.node));
-        self.last_survey.lock().place_states.take_if(|surveyed| *surveyed != place_states);
-        let topology = Arc::new(Topology::new(&place_states.domains));
-        self.nodes.spread_check().set_topology(Arc::clone(&topology));
-        let view = self.ledger.view()?;
-        let by_place = place_states.places.iter().copied().collect();
-        let looking = tokio::task::spawn_blocking(move || survey_segments(view.as_ref(), &by_place, &topology));
-        let found = looking.await.map_err(|error| Refusal::NotReady { why: error.to_string() })??;
-        unreferenced.retain(|place| !found.named.contains(place));
-        let now = self.clock.now();
+        let unwritten = criteria.leaving().filter(|place| !self.nodes.has_open_writes(place.node)).collect();
+        self.nodes.spread_check().set_topology(Arc::clone(&criteria.topology));
+        scanner.survey = Some(Survey { search: Search::new(&self.ledger, &criteria, None)?, started, unwritten });
+        scanner.criteria = criteria;
+        scanner.refills.clear();
+        scanner.records.restart();
+        self.queue.lock().begin_survey();
         {
-            let mut queue = self.queue.lock();
-            queue.clear(found.awaited);
-            for (segment, damage) in found.damaged {
-                queue.push(segment, &damage, now);
+            let mut last_survey = self.last_survey.lock();
+            if last_survey.place_states.as_ref().is_some_and(|former| former.intents != place_states.intents) {
+                last_survey.unreferenced.clear();
+            }
+            (last_survey.place_states, last_survey.relocations) = (Some(place_states), relocations);
+        }
+        for _ in 0..FIRST_PAGES {
+            self.advance_survey(scanner).await?;
+        }
+        Ok(())
+    }
+
+    async fn advance_survey(&self, scanner: &mut Scanner) -> Result<bool, Failure> {
+        let Some(survey) = &mut scanner.survey else { return Ok(false) };
+        let (found, now) = (survey.search.advance(&self.ledger).await?, self.clock.now());
+        let mut queue = self.queue.lock();
+        for (id, damage) in found {
+            if damage.has_work() {
+                queue.push(id, Task::new(&damage), now);
+            } else {
+                queue.add_awaited();
             }
         }
-        let pause = MIN_SURVEY_PAUSE.max(now.saturating_duration_since(start) * PAUSE_FACTOR);
-        *self.last_survey.lock() =
-            LastSurvey { place_states: Some(place_states), repeat_at: Some(now + pause), unreferenced, relocations };
+        if let Some(survey) = scanner.survey.take_if(|survey| survey.search.is_finished()) {
+            let pause = MIN_SURVEY_PAUSE.max(now.saturating_duration_since(survey.started) * PAUSE_FACTOR);
+            let mut last_survey = self.last_survey.lock();
+            last_survey.repeat_at = Some(now + pause);
+            last_survey.unreferenced = &survey.unwritten - &survey.search.referenced;
+            queue.end_survey();
+        }
+        Ok(true)
+    }
+
+    async fn advance_refill(&self, scanner: &mut Scanner) -> Result<bool, Failure> {
+        let Some((urgency, ids)) = self.queue.lock().wanted_refill(self.clock.now()) else { return Ok(false) };
+        let search = match scanner.refills.entry(urgency) {
+            Entry::Occupied(running) => running.into_mut(),
+            Entry::Vacant(new) => {
+                new.insert(Search::new(&self.ledger, &scanner.criteria, cursor_before(*ids.start()))?)
+            }
+        };
+        let found = search.advance(&self.ledger).await?.iter().map(|(id, damage)| (*id, Task::new(damage))).collect();
+        let is_last = search.has_passed(*ids.end());
+        self.queue.lock().refill(urgency, found, is_last, self.clock.now());
+        if is_last {
+            scanner.refills.remove(&urgency);
+        }
+        Ok(true)
+    }
+
+    async fn queue_recorded_repairs(&self, scanner: &mut Scanner) -> Result<(), Failure> {
+        let batch = scanner.records.next_batch(RECORDS_PER_ROUND).await?;
+        for key in batch.records.keys() {
+            let id =
+                keys::parse_id(keys::REPAIRS, key).ok_or_else(|| damaged(key, &"invalid segment id in the key"))?;
+            let id = SegmentId::from_bytes(id);
+            if self.queue.lock().has(id) {
+                continue;
+            }
+            let damage =
+                State(batch.view.as_ref()).segment(id)?.and_then(|found| scanner.criteria.damage(&found.record));
+            // Queue an undamaged segment too: the repair attempt deletes its stale record.
+            if !self.queue.lock().offer(id, Task::new(&damage.unwrap_or_default()), self.clock.now()) {
+                scanner.records.retry(key);
+            }
+        }
+        Ok(())
+    }
+
+    fn queue_poorly_spread_commits(&self, criteria: &Criteria) -> Result<(), StateError> {
+        // The lock keeps a report from missing the segments between the two lists.
+        let (mut queue, now) = (self.queue.lock(), self.clock.now());
+        let (committed, view) = (self.nodes.spread_check().take(), self.ledger.view()?);
+        for id in committed {
+            let damage = State(view.as_ref()).segment(id)?.and_then(|found| criteria.damage(&found.record));
+            if let Some(task) = damage.as_ref().map(Task::new)
+                && !queue.offer(id, task, now)
+            {
+                queue.push(id, task, now);
+            }
+        }
         Ok(())
     }
 
@@ -114,7 +242,7 @@ impl Repair {
             last_survey.place_states.as_ref() == Some(&place_states)
                 && last_survey.relocations == self.nodes.relocations()
         };
-        !is_surveyed || self.queue.lock().overflowed()
+        !is_surveyed || self.queue.lock().is_counting()
     }
 
     /// Returns true if the last survey found no record that references the draining `place`.
@@ -126,27 +254,6 @@ impl Repair {
     pub fn invalidate_survey(&self, place: ChunkPlace) {
         self.last_survey.lock().unreferenced.remove(&place);
     }
-}
-
-fn survey_segments(
-    view: &dyn View,
-    place_states: &HashMap<ChunkPlace, PlaceState>,
-    topology: &Topology,
-) -> Result<SurveyFindings, StateError> {
-    let place_state = |place| place_states.get(&place).copied().unwrap_or(PlaceState::Gone);
-    let mut found = SurveyFindings { damaged: Vec::new(), awaited: 0, named: HashSet::new() };
-    State(view).each(keys::SEGMENTS, |key, stored| {
-        let segment = decode_segment(key, &stored.record)?;
-        let places = segment.chunks.iter().filter_map(|chunk| chunk.place);
-        found.named.extend(places.filter(|place| place_state(*place) == PlaceState::Leaving));
-        match Damage::with_spread(&segment, place_state, topology) {
-            Some(damage) if damage.has_work() => found.damaged.push((segment.id, damage)),
-            Some(_) => found.awaited += 1,
-            None => {}
-        }
-        Ok(())
-    })?;
-    Ok(found)
 }
 
 #[cfg(test)]

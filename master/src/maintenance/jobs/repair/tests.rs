@@ -1,6 +1,7 @@
 //! Tests for repair: target selection, waiting for dead nodes, and cleanup of surplus chunks.
 
 mod absent;
+mod backlog;
 mod completion;
 mod grace_period;
 mod offline_devices;
@@ -8,7 +9,6 @@ mod spread;
 
 use std::time::Duration;
 
-use bytes::Bytes;
 use cairn_proto::ids::{IncarnationId, SegmentId, SessionId};
 use cairn_proto::wire;
 
@@ -148,16 +148,16 @@ async fn interrupted_repair_is_retried_without_a_survey() {
     let session = world.session().await;
     put_with_hole(&world, session, "a").await;
     let job = &world.leader.repair;
-    job.scan(&mut Bytes::from_static(keys::REPAIRS)).await.unwrap();
-    let id = job.take().unwrap();
+    job.scan().await.unwrap();
+    let batch = job.take().unwrap();
     world.store.depose(Epoch(2));
-    assert!(job.clone().repair_segment(id).await.is_err());
+    assert!(job.clone().repair_batch(batch.clone()).await.is_err());
     world.store.depose(Epoch(1));
     assert_eq!((job.take(), job.pending()), (None, 1));
     tokio::time::advance(Duration::from_secs(6)).await;
     world.poll_nodes().await;
-    assert_eq!(job.take(), Some(id));
-    job.clone().repair_segment(id).await.unwrap();
+    assert_eq!(job.take().as_ref(), Some(&batch));
+    job.clone().repair_batch(batch.clone()).await.unwrap();
     assert_eq!(nodes_of(&segment_of(&world, "a").await), [1, 2, 3, 4, 5, 6]);
 }
 
@@ -218,13 +218,13 @@ async fn missing_chunk_is_repaired_before_damaged_chunk() {
     let damaged = damage_chunks(&world, "a", &[3]).await[0];
     world.poll_nodes().await;
     let job = &world.leader.repair;
-    job.scan(&mut Bytes::from_static(keys::REPAIRS)).await.unwrap();
-    let id = job.take().unwrap();
-    job.clone().repair_segment(id).await.unwrap();
+    job.scan().await.unwrap();
+    let batch = job.take().unwrap();
+    job.clone().repair_batch(batch.clone()).await.unwrap();
     assert_eq!(nodes_of(&segment_of(&world, "a").await).len(), 6);
     assert!(!world.nodes.with(damaged, |node| node.damaged.is_empty()));
-    assert_eq!(job.take(), Some(id), "the damaged chunk should be repaired next");
-    job.clone().repair_segment(id).await.unwrap();
+    assert_eq!(job.take().as_ref(), Some(&batch), "the damaged chunk should be repaired next");
+    job.clone().repair_batch(batch.clone()).await.unwrap();
     assert!(world.nodes.with(damaged, |node| node.damaged.is_empty()));
 }
 
@@ -255,11 +255,11 @@ async fn postponed_repair_is_retried_on_start_healing() {
     let job = &world.leader.repair;
     world.nodes.with(free, |node| node.refusing_writes.clear());
     world.poll_nodes().await;
-    job.scan(&mut Bytes::from_static(keys::REPAIRS)).await.unwrap();
+    job.scan().await.unwrap();
     assert_eq!((job.take(), job.pending()), (None, 1), "a node that accepts writes again should not trigger a survey");
     let begun = world.leader.start_healing().await.unwrap();
     assert_eq!(begun.pending, 1);
-    job.clone().repair_segment(job.take().unwrap()).await.unwrap();
+    job.clone().repair_batch(job.take().unwrap()).await.unwrap();
     assert_eq!(nodes_of(&segment_of(&world, "a").await), [1, 2, 3, 4, 5, 6]);
 }
 

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
 use cairn_proto::wire;
 use tokio::time::timeout;
 
@@ -59,16 +58,15 @@ async fn rebuild_is_cancelled_when_node_returns() {
     world.poll_nodes().await;
     world.nodes.with(spare, |node| node.stuck = true);
     let job = &world.leader.repair;
-    let mut from = Bytes::from_static(keys::REPAIRS);
-    job.scan(&mut from).await.unwrap();
-    let repair = tokio::spawn(job.clone().repair_segment(job.take().unwrap()));
+    job.scan().await.unwrap();
+    let repair = tokio::spawn(job.clone().repair_batch(job.take().unwrap()));
     while world.count(keys::REPAIRS) == 0 {
         tokio::task::yield_now().await;
     }
     world.nodes.with(away, |node| node.up = true);
     world.nodes.with(spare, |node| node.stuck = false);
     world.poll_nodes().await;
-    job.scan(&mut from).await.unwrap();
+    job.scan().await.unwrap();
     timeout(Duration::from_secs(1), repair).await.expect("the rebuild should be cancelled").unwrap().unwrap();
     repair_after(&world, Duration::from_secs(1)).await;
     assert_eq!((segment_of(&world, "a").await, world.count(keys::REPAIRS), job.pending()), (before, 0, 0));

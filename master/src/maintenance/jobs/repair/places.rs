@@ -1,0 +1,114 @@
+//! Chooses the targets and sources of rebuilds.
+
+use std::cell::{OnceCell, RefCell};
+use std::cmp::Reverse;
+use std::collections::HashMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use cairn_proto::ids::SegmentId;
+use cairn_proto::records::{ChunkPlace, Node, Segment};
+use rand::seq::SliceRandom;
+
+use super::plan::Rebuild;
+use crate::cluster::nodes::{Member, Nodes, PlaceState};
+use crate::cluster::scheduler::{Candidate, Score, choose, improves_spread, ranked};
+
+/// A registered node at its current place.
+pub(super) struct Holder {
+    pub(super) node: Node,
+    state: PlaceState,
+    domains: Candidate,
+    is_slow: bool,
+}
+
+/// A cache of the node table for one command or request, which looks up the same nodes for many segments.
+pub(super) struct Places<'a> {
+    nodes: &'a Nodes,
+    grace: Duration,
+    score: Score,
+    holders: RefCell<HashMap<ChunkPlace, Option<Rc<Holder>>>>,
+    /// The writable nodes, in order of preference.
+    targets: OnceCell<RefCell<Vec<Candidate>>>,
+}
+
+impl<'a> Places<'a> {
+    pub(super) fn new(nodes: &'a Nodes, grace: Duration, score: Score) -> Self {
+        Self { nodes, grace, score, holders: RefCell::default(), targets: OnceCell::new() }
+    }
+
+    fn holder(&self, place: ChunkPlace) -> Option<Rc<Holder>> {
+        let look_up = || {
+            let member = self.nodes.table().get(place.node).filter(|member| member.place() == place)?;
+            let (state, domains) = (self.nodes.place_state(place, self.grace), member.existing_holder());
+            Some(Rc::new(Holder { state, domains, is_slow: member.slow.is_some(), node: member.node }))
+        };
+        self.holders.borrow_mut().entry(place).or_insert_with(look_up).clone()
+    }
+
+    pub(super) fn state(&self, place: ChunkPlace) -> PlaceState {
+        self.holder(place).map_or(PlaceState::Gone, |holder| holder.state)
+    }
+
+    pub(super) fn chunk_state(&self, segment: SegmentId, place: ChunkPlace) -> PlaceState {
+        let is_absent = self.nodes.absent_chunks().has(segment, place);
+        if is_absent { self.nodes.chunk_state(segment, place, self.grace) } else { self.state(place) }
+    }
+
+    /// Chooses a target node for a chunk, spreading the segment over failure domains. A chunk that could stay where
+    /// it is gets only a target that improves the spread. Ties are random, unless the chunk `shares_target` with the
+    /// previous ones.
+    pub(super) fn choose_target(
+        &self,
+        segment: &Segment,
+        chunk: usize,
+        excluded: &[ChunkPlace],
+        shares_target: bool,
+    ) -> Option<ChunkPlace> {
+        let rank = || ranked(&self.nodes.candidates().0, self.score, &mut rand::rng()).into_iter().cloned().collect();
+        let mut targets = self.targets.get_or_init(|| RefCell::new(rank())).borrow_mut();
+        // A node with a new incarnation no longer has a chunk of the segment, so it is eligible again.
+        let excluded: Vec<_> = excluded.iter().filter_map(|place| Some(self.holder(*place)?.node.id)).collect();
+        let (bytes, code) = (segment.chunks[chunk].length_bytes, segment.layout.code as usize);
+        let mut free: Vec<_> =
+            targets.iter().filter(|to| to.fits_chunk(bytes) && !excluded.contains(&to.node)).collect();
+        let others = segment.chunks.iter().enumerate().filter(|(index, other)| *index != chunk && other.cells > 0);
+        let mut kept: Vec<_> = others.filter_map(|(_, other)| self.holder(other.place?)).collect();
+        kept.retain(|holder| !matches!(holder.state, PlaceState::Leaving | PlaceState::Gone));
+        let kept: Vec<&Candidate> = kept.iter().map(|holder| &holder.domains).collect();
+        if let Some(place) = segment.chunks[chunk].place
+            && self.chunk_state(segment.id, place) == PlaceState::Present
+        {
+            let (from, kept) = (self.holder(place)?, kept.iter().copied().cloned().collect::<Vec<_>>());
+            free.retain(|to| improves_spread(&kept, &from.domains, to, code));
+        }
+        if !shares_target {
+            free = ranked(free, self.score, &mut rand::rng());
+        }
+        let node = choose(&kept, &free, 1, code).first()?.node;
+        targets.iter_mut().find(|target| target.node == node)?.fill(bytes);
+        self.nodes.table().look(node, Member::place)
+    }
+
+    /// Returns the readable chunks and their nodes, in order of preference: the chunk itself if it is being moved, then
+    /// fast nodes near the target. Ties are broken randomly to spread the read load.
+    pub(super) fn sources(&self, rebuild: &Rebuild) -> Vec<(usize, Rc<Holder>)> {
+        let mut sources: Vec<_> = (rebuild.segment.chunks.iter().enumerate())
+            .filter(|(_, chunk)| chunk.cells > 0)
+            .filter_map(|(index, chunk)| Some((index, chunk.place?)))
+            .filter(|(_, place)| {
+                *place != rebuild.target && !self.nodes.absent_chunks().has(rebuild.segment.id, *place)
+            })
+            .filter_map(|(index, place)| Some((index, self.holder(place)?)))
+            .filter(|(_, holder)| holder.state.is_readable())
+            .collect();
+        sources.shuffle(&mut rand::rng());
+        let target = self.holder(rebuild.target);
+        let shared = |holder: &Holder| {
+            let wanted = target.iter().flat_map(|target| &target.domains.locality);
+            holder.domains.locality.iter().zip(wanted).take_while(|(own, wanted)| own == wanted).count()
+        };
+        sources.sort_by_key(|(chunk, holder)| (*chunk != rebuild.chunk, holder.is_slow, Reverse(shared(holder))));
+        sources
+    }
+}
