@@ -299,6 +299,14 @@ impl BareCluster {
         self.start_with(name, &["--crash-at", point, "--crash-when", path_str(&arm_file)]);
     }
 
+    /// Starts a daemon whose threads block at the failpoint `point` after [`Self::arm`], until the returned file is
+    /// deleted.
+    pub fn start_with_pause(&mut self, name: &str, point: &str) -> PathBuf {
+        let arm_file = self.arm_file(name);
+        self.start_with(name, &["--crash-at", point, "--crash-when", path_str(&arm_file), "--pause"]);
+        arm_file
+    }
+
     /// Arms a daemon's failpoint, so that the daemon aborts when it next reaches that point.
     ///
     /// # Panics

@@ -24,6 +24,9 @@ struct Arguments {
     /// File whose existence enables the failpoint
     #[arg(long)]
     crash_when: Option<PathBuf>,
+    /// Instead of aborting, block the thread for as long as the file exists
+    #[arg(long, requires = "crash_at")]
+    pause: bool,
     #[command(subcommand)]
     daemon: Daemon,
 }
@@ -101,9 +104,13 @@ impl Arguments {
         if !fail::has_failpoints() {
             return Err(failed("this binary was built without failpoints; build it with `make test`".to_owned()));
         }
+        let pauses = self.pause;
         let crash = move || {
-            if file.exists() {
-                std::process::abort();
+            while file.exists() {
+                if !pauses {
+                    std::process::abort();
+                }
+                cairn_tests::wait::pause(std::time::Duration::from_millis(20));
             }
         };
         fail::cfg_callback(&point, crash).map_err(failed)

@@ -8,6 +8,7 @@ mod host_spread;
 mod long_writers;
 mod lost_targets;
 mod node_events;
+mod plans;
 mod rebalance;
 mod repairs;
 mod short_absences;

@@ -10,7 +10,7 @@ use crate::fakes::TestCluster;
 use crate::state::encode;
 use crate::state::garbage::garbage_record;
 use crate::state::keys;
-use crate::store::{Command, Epoch, Store};
+use crate::store::Command;
 
 /// Number of garbage records, which is more than one page.
 const RECORDS: u128 = 3000;
@@ -34,7 +34,7 @@ async fn garbage_on_dead_node_does_not_block_other_garbage() {
         let place = ChunkPlace { node: NodeId::from_bytes([node; 16]), incarnation };
         command.put(keys::garbage(segment), encode(&garbage_record([place])));
     }
-    world.store.commit(Epoch(1), command).await.unwrap();
+    world.tamper(command).await;
     let mut job = world.leader.collection();
     for _ in 0..RECORDS / SPREAD {
         job.round().await.unwrap();
