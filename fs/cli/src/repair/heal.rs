@@ -88,7 +88,17 @@ pub(crate) struct HealStatus {
     /// Reason why due repairs cannot start.
     #[serde(skip_serializing_if = "Option::is_none")]
     blocked: Option<String>,
+    /// The backlog of garbage collection; omitted if it is empty or unknown.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    collection: Option<CollectionLine>,
     items: Vec<RebuildLine>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+struct CollectionLine {
+    deletions: u64,
+    segments: u64,
+    eta_s: Option<u64>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -130,6 +140,10 @@ impl From<(GetHealStatusResponse, Option<String>)> for HealStatus {
             counting: response.counting,
             rate_chunks_per_s: response.rate_chunks_per_s,
             blocked,
+            collection: response
+                .collection
+                .filter(|left| left.deletions > 0 || left.segments > 0)
+                .map(|left| CollectionLine { deletions: left.deletions, segments: left.segments, eta_s: left.eta_s }),
             items: response.items.into_iter().map(RebuildLine::from).collect(),
         }
     }
@@ -208,6 +222,11 @@ impl HealStatus {
             let (segments, chunks) = (plural(self.moving, "segment"), plural(self.moved_chunks, "chunk"));
             let time = if self.moving > 0 { format!("   time left {eta}") } else { String::new() };
             lines.push(format!("Moving    {segments}, {left}   moved {chunks}{time}"));
+        }
+        if let Some(CollectionLine { deletions, segments, eta_s }) = self.collection {
+            let (deletions, segments) = (plural(deletions, "deletion"), plural(segments, "segment"));
+            let eta = eta_s.map_or_else(|| "unknown".to_owned(), duration);
+            lines.push(format!("Garbage   {deletions} to process, {segments} to delete on nodes   time left {eta}"));
         }
         if !self.items.is_empty() {
             lines.push(String::new());
