@@ -55,7 +55,6 @@ pub(crate) struct GarbageCollection {
     nodes: Arc<Nodes>,
     countdown: Arc<Countdown>,
     grace: GraceTracker,
-    revocation: Revocation,
     deleted: Phase,
     pages: Phase,
     garbage: Phase,
@@ -107,7 +106,6 @@ impl GarbageCollection {
     ) -> Self {
         Self {
             grace: GraceTracker::default(),
-            revocation: Revocation::new(&ledger),
             deleted: Phase::new("garbage collection", Backlog::in_order(&ledger, keys::DELETED)),
             pages: Phase::new("collection of extent pages", Backlog::new(&ledger, keys::UNUSED_PAGES)),
             garbage: Phase::new("chunk deletion", Backlog::new(&ledger, keys::GARBAGE)),
@@ -134,11 +132,29 @@ impl GarbageCollection {
         }))
     }
 
-    /// Runs the job until `stop` is cancelled.
-    pub(crate) async fn run(mut self, stop: CancellationToken) {
+    /// Runs the job until `stop` is cancelled. Revocation runs beside the rest, because it lists every chunk that a
+    /// session has written.
+    pub(crate) async fn run(self, stop: CancellationToken) {
+        let (ledger, nodes) = (self.ledger.clone(), Arc::clone(&self.nodes));
+        let revoking = async {
+            let mut revocation = Revocation::new(&ledger);
+            while stop.run_until_cancelled(tokio::time::sleep(ROUND_INTERVAL)).await.is_some() {
+                ledger.jobs().record("session revocation", &revocation.round(&ledger, &nodes).await);
+            }
+        };
+        tokio::join!(self.run_phases(&stop), revoking);
+    }
+
+    /// Runs one round of the phases and of revocation.
+    #[cfg(test)]
+    pub(crate) async fn round(&mut self) -> Result<(), Failure> {
+        self.collect().await.and(Revocation::new(&self.ledger).round(&self.ledger, &self.nodes).await)
+    }
+
+    async fn run_phases(mut self, stop: &CancellationToken) {
         while !stop.is_cancelled() {
             let start = self.clock.now();
-            let _reported = self.round().await;
+            let _reported = self.collect().await;
             let took = self.clock.now().duration_since(start);
             let rest = ROUND_INTERVAL.saturating_sub(took);
             // A pause as long as the round leaves time for requests.
@@ -153,7 +169,7 @@ impl GarbageCollection {
 
     /// Runs one bounded batch of each phase, and reports the results. A failed deletion of chunks is only reported.
     /// A failed phase does not prevent the others.
-    pub(crate) async fn round(&mut self) -> Result<(), Failure> {
+    async fn collect(&mut self) -> Result<(), Failure> {
         (self.deleted.finished, self.pages.finished, self.garbage.finished) = (0, 0, 0);
         if self.nodes.jobs_are_paused() {
             return Ok(());
@@ -165,12 +181,10 @@ impl GarbageCollection {
         self.pages.report(&self.ledger, &pages);
         let deleted = self.delete_chunks(limit).await;
         self.garbage.report(&self.ledger, &deleted);
-        let revoked = self.revocation.round(&self.ledger, &self.nodes).await;
-        self.ledger.jobs().record("session revocation", &revoked);
         if self.is_busy() {
             Self::progress(&self.ledger, &self.countdown, self.clock.now())?;
         }
-        dropped.and(pages).and(revoked)
+        dropped.and(pages)
     }
 
     /// Returns whether nothing may be dropped, because a retained orphan may use the segments of a deleted blob.

@@ -79,6 +79,9 @@ impl Revocation {
 
     /// Continues the pass. Starts one if a session has ended, or if an awaited node responds or was removed.
     pub(super) async fn round(&mut self, ledger: &Ledger, nodes: &Nodes) -> Result<(), Failure> {
+        if nodes.jobs_are_paused() {
+            return Ok(());
+        }
         let is_settled = |node: &NodeId| nodes.is_responsive(*node) || !nodes.is_registered(*node);
         if self.next.is_none() && (self.changed.take_change() || self.awaited.iter().any(is_settled)) {
             self.awaited.clear();
