@@ -1,11 +1,12 @@
 //! Decides whether data is permanently lost.
 
-use cairn_proto::records::{Chunk, Extent, Segment};
+use cairn_proto::records::{Chunk, ChunkPlace, Extent, Segment};
 
 use super::{Absence, Nodes};
 use crate::state::State;
 use crate::state::blob_record::BlobRecord;
 use crate::state::failure::StateError;
+use crate::state::totals::Counter;
 
 impl Nodes {
     /// Returns whether a segment of `blob` has too many chunks that can never return: their nodes are removed or wiped,
@@ -23,13 +24,23 @@ impl Nodes {
         Ok(false)
     }
 
+    /// Returns false if the totals show that every recorded chunk can still return.
+    pub fn may_have_lost_chunks(&self, state: &State<'_>) -> Result<bool, StateError> {
+        let Some(totals) = state.totals()? else { return Ok(true) };
+        let has_absent = !self.absent_chunks().is_empty();
+        Ok(has_absent || totals.get(Counter::Holes) > 0 || !totals.places().all(|place| self.is_current(place)))
+    }
+
+    /// Returns true if the node of `place` is registered and still has that incarnation.
+    pub fn is_current(&self, place: ChunkPlace) -> bool {
+        self.is_registered(place.node) && self.table().look(place.node, |member| member.place() == place) == Some(true)
+    }
+
     fn is_lost(&self, segment: &Segment) -> bool {
         let may_exist = |chunk: &&Chunk| {
             chunk.cells == 0
                 || chunk.place.is_some_and(|place| {
-                    let is_current = self.table().look(place.node, |member| member.place() == place) == Some(true);
-                    is_current
-                        && self.is_registered(place.node)
+                    self.is_current(place)
                         && self.absent_chunks().absence(segment.id, place) != Some(Absence::Confirmed)
                 })
         };

@@ -14,7 +14,7 @@ use futures_util::stream;
 
 use super::blob_drop::places_of;
 use super::relocation::Relocation;
-use crate::cluster::nodes::{Member, Nodes};
+use crate::cluster::nodes::Nodes;
 use crate::state::backlog::Batch;
 use crate::state::failure::{Failure, StateError};
 use crate::state::garbage::garbage_record;
@@ -98,7 +98,7 @@ impl GarbagePage {
 
 /// Returns true if the chunks at `place` can be neither deleted nor forgotten now.
 pub(super) fn is_away(nodes: &Nodes, place: &ChunkPlace) -> bool {
-    is_current_incarnation(nodes, place) && !nodes.is_responsive(place.node)
+    nodes.is_current(*place) && !nodes.is_responsive(place.node)
 }
 
 /// Decodes a garbage record and keeps the places that still hold a chunk to delete. Places that the segment record
@@ -124,13 +124,8 @@ fn decode_actionable(
             .as_ref()
             .is_some_and(|segment_record| segment_record.chunks.iter().any(|chunk| chunk.place == Some(*place)))
     };
-    places.retain(|place| is_current_incarnation(nodes, place) && !named(place));
+    places.retain(|place| nodes.is_current(*place) && !named(place));
     Ok(Some(PendingGarbage { segment, version: found.version, places, recorded_places, segment_record }))
-}
-
-/// Returns true if the node of `place` is registered and still has that incarnation.
-fn is_current_incarnation(nodes: &Nodes, place: &ChunkPlace) -> bool {
-    nodes.is_registered(place.node) && nodes.table().look(place.node, Member::place) == Some(*place)
 }
 
 /// Returns the chunks that may be deleted now. Copies that a recorded segment may still need are kept.

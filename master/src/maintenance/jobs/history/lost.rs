@@ -58,7 +58,8 @@ impl LostVersions {
     async fn scan(&mut self, start: Instant) -> Result<(), Failure> {
         let unreadable = self.repair.report().unreadable;
         let inputs = Some((self.ledger.latest_index(), unreadable));
-        let is_intact = unreadable == 0 && !self.found_trims.exists()?;
+        let lacks_chunks = unreadable > 0 && self.nodes.may_have_lost_chunks(&State(self.ledger.view()?.as_ref()))?;
+        let is_intact = !lacks_chunks && !self.found_trims.exists()?;
         if is_intact || self.scanned == inputs || self.nodes.retains_orphans(&State(self.ledger.view()?.as_ref()))? {
             return Ok(());
         }
