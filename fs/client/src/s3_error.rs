@@ -61,3 +61,19 @@ impl From<ClientError> for S3Error {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::{ClientError, S3Error};
+
+    #[test]
+    fn only_the_cause_names_a_daemon() {
+        let why = || "node-1".to_owned();
+        for error in [ClientError::NoSpace { why: why() }, ClientError::Unavailable { what: "write", why: why() }] {
+            let error = S3Error::from(error);
+            assert!(
+                !error.message().unwrap().contains("node-1") && error.source().unwrap().to_string().contains("node-1")
+            );
+        }
+    }
+}

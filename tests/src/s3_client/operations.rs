@@ -80,6 +80,32 @@ impl S3Client {
         self.send_for_etag(&Request::new("PUT", path).header(name, value).body(bytes))
     }
 
+    /// Uploads an object by a signed form with further `fields`, and returns its `ETag`.
+    pub fn post_form(&mut self, path: &str, fields: &[(&str, &str)], bytes: &[u8]) -> Result<String, S3Error> {
+        let (bucket, key) = path.split_once('/').unwrap_or_default();
+        let part = |name: &str, value: &[u8]| {
+            let head = format!("--form-boundary\r\nContent-Disposition: form-data; name={name}\r\n\r\n");
+            [head.as_bytes(), value, b"\r\n"].concat()
+        };
+        let fields = self.signer.form(&[fields, &[("bucket", bucket), ("key", key)]].concat());
+        let fields = fields.iter().flat_map(|(name, value)| part(name, value.as_bytes())).collect();
+        let body = [fields, part("file", bytes), b"--form-boundary--".to_vec()].concat();
+        let request =
+            Request::new("POST", bucket).header("content-type", "multipart/form-data; boundary=form-boundary");
+        self.send_for_etag(&request.body(&body))
+    }
+
+    /// Replaces the tags of an object with those in an XML document, or deletes them.
+    pub fn set_tagging(&mut self, path: &str, document: Option<&str>) -> Result<(), S3Error> {
+        let request = Request::new(if document.is_some() { "PUT" } else { "DELETE" }, path).query("tagging", "");
+        self.send(&request.body(document.unwrap_or_default().as_bytes())).map(drop)
+    }
+
+    /// Returns the values of an object's tags.
+    pub fn tag_values(&mut self, path: &str) -> Result<Vec<String>, S3Error> {
+        Ok(elements(&self.send(&Request::new("GET", path).query("tagging", ""))?.1, "Value"))
+    }
+
     /// Reads an object, and passes it to `receive` piece by piece.
     pub fn get(&mut self, path: &str, receive: &mut dyn FnMut(&[u8])) -> Result<(), S3Error> {
         match self.send_streaming(&Request::new("GET", path), receive)?.status {

@@ -1,10 +1,11 @@
-//! Signature Version 4 in the `Authorization` header.
+//! Signature Version 4 in the `Authorization` header and in forms.
 
 use std::fmt::Write;
 use std::net::SocketAddr;
 use std::time::SystemTime;
 
 use ring::{digest, hmac};
+use serde_json::json;
 
 use super::request::Request;
 use super::{PayloadSigning, S3Endpoint};
@@ -64,6 +65,22 @@ impl Signer {
         )
     }
 
+    /// Returns `fields` with a signed policy that allows exactly their values.
+    pub(super) fn form<'a>(&mut self, fields: &[(&'a str, &str)]) -> Vec<(&'a str, String)> {
+        let scope = format!("20260101/{}/s3/aws4_request", self.endpoint.region);
+        let mut fields: Vec<_> = fields.iter().map(|(name, value)| (*name, (*value).to_owned())).collect();
+        fields.extend([
+            ("x-amz-algorithm", ALGORITHM.to_owned()),
+            ("x-amz-credential", format!("{}/{scope}", self.endpoint.access_key_id)),
+            ("x-amz-date", "20260101T000000Z".to_owned()),
+        ]);
+        let conditions: Vec<_> = fields.iter().map(|(name, value)| json!({ *name: value })).collect();
+        let policy = base64(&json!({ "expiration": "9999-01-01T00:00:00Z", "conditions": conditions }).to_string());
+        let signature = hex(hmac::sign(self.key_for(&scope), policy.as_bytes()).as_ref());
+        fields.extend([("policy", policy), ("x-amz-signature", signature)]);
+        fields
+    }
+
     fn key_for(&mut self, scope: &str) -> &hmac::Key {
         self.key.take_if(|(cached, _)| cached != scope);
         let derive = || {
@@ -76,6 +93,21 @@ impl Signer {
         };
         &self.key.get_or_insert_with(derive).1
     }
+}
+
+/// Encodes JSON, to which it adds spaces instead of padding.
+fn base64(json: &str) -> String {
+    const DIGITS: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
+    let digits = |&[a, b, c]: &[u8; 3]| [a >> 2, a << 4 | b >> 4, b << 2 | c >> 6, c];
+    let padded = format!("{json}  ");
+    padded
+        .as_bytes()
+        .as_chunks()
+        .0
+        .iter()
+        .flat_map(digits)
+        .map(|digit| char::from(DIGITS[usize::from(digit % 64)]))
+        .collect()
 }
 
 fn sha256(bytes: &[u8]) -> String {

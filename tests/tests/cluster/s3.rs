@@ -15,7 +15,8 @@ fn real_clients_round_trip_over_http_and_https() {
 
 #[test]
 fn requests_get_the_responses_of_s3() {
-    ScriptRunner::start(ClusterOptions::small()).run(&["listings", "objects", "signatures", "bodies", "refusals"]);
+    let scripts = ["listings", "objects", "signatures", "bodies", "refusals", "tolerance", "tags", "browsers"];
+    ScriptRunner::start(ClusterOptions::small()).run(&scripts);
 }
 
 #[test]

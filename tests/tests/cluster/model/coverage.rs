@@ -25,7 +25,8 @@ const EXEMPT: [(&str, &str); 9] = [
     (
         "only reads",
         "HeadBucket, ListBuckets, GetBucketLocation, GetBucketVersioning, GetObject, HeadObject, GetObjectTagging, \
-         ListObjects, ListObjectsV2, ListObjectVersions, ListParts, ListMultipartUploads",
+         ListObjects, ListObjectsV2, ListObjectVersions, ListParts, ListMultipartUploads, GetObjectAttributes, \
+         GetBucketCors",
     ),
     (
         "starts or stops daemons, and changes no key",
@@ -52,6 +53,9 @@ fn operations_of(step: &Step) -> &'static [&'static str] {
     match step {
         Step::Write { via: Via::Command, .. } | Step::PutTree { .. } => &["put"],
         Step::Write { via: Via::S3, .. } => &["PutObject"],
+        Step::PostForm { .. } => &["PostObject"],
+        Step::Tag { tag: Some(_), .. } => &["PutObjectTagging"],
+        Step::Tag { tag: None, .. } => &["DeleteObjectTagging"],
         Step::Copy { via: Via::S3, .. } => &["CopyObject"],
         Step::Rename { via: Via::Command, .. } => &["mv"],
         Step::CreateBucket(_) => &["CreateBucket"],
@@ -98,7 +102,8 @@ fn commands(path: &[&str]) -> Vec<String> {
 
 fn s3_operations() -> impl Iterator<Item = String> {
     let (_, table) = GATEWAY_SOURCE.split_once("\noperations! {").expect("the gateway's table of operations has moved");
-    table.split('(').filter_map(|rest| Some(rest.split_once("Input)")?.0.to_owned()))
+    // Forms do not pass through that table.
+    table.split('(').filter_map(|rest| Some(rest.split_once("Input)")?.0)).chain(["PostObject"]).map(str::to_owned)
 }
 
 #[test]

@@ -27,6 +27,8 @@ pub(super) fn perform(subject: &mut Subject, step: &Step, before: &Model, after:
         Step::Write { via, key, data, mode } => write(subject, *via, key, *data, *mode)?,
         Step::PutTree { directory, data } => put_tree(subject, directory, *data)?,
         Step::Edit { key, edit } => edit_file(&subject.path(key), *edit)?,
+        Step::PostForm { key, data } => post_form(subject, key, *data)?,
+        Step::Tag { key, tag } => subject.s3.set_tagging(key, tag.map(tagging).as_deref())?,
         Step::Symlink(key) => symlink(LINK_TARGET, subject.path(key))?,
         Step::Copy { via: Via::S3, from, to } => subject.s3.copy(from, to)?,
         Step::Copy { from, to, .. } => fs::copy(subject.path(from), subject.path(to)).map(drop)?,
@@ -143,6 +145,16 @@ fn write(subject: &mut Subject, via: Via, key: &str, data: Data, mode: u32) -> O
             Ok(())
         }
     }
+}
+
+fn post_form(subject: &mut Subject, key: &str, data: Data) -> Outcome {
+    let fields = [(METADATA, &*data.id.to_string()), ("tagging", &*tagging(data.id))];
+    subject.etags.insert(data.id, subject.s3.post_form(key, &fields, &data.bytes())?);
+    Ok(())
+}
+
+fn tagging(tag: u64) -> String {
+    format!("<Tagging><TagSet><Tag><Key>id</Key><Value>{tag}</Value></Tag></TagSet></Tagging>")
 }
 
 fn put_tree(subject: &Subject, directory: &str, data: Data) -> Outcome {

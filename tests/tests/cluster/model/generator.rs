@@ -29,9 +29,11 @@ const DRAWS_PER_PHASE: usize = 24;
 type Draw = fn(&mut Generator) -> Option<()>;
 
 /// The draws with their weights.
-const DRAWS: [(usize, Draw); 20] = [
+const DRAWS: [(usize, Draw); 22] = [
     (6, Generator::write),
     (1, Generator::put_tree),
+    (2, Generator::post_form),
+    (3, Generator::tag),
     (5, Generator::edit),
     (3, Generator::copy),
     (3, Generator::rename),
@@ -238,6 +240,19 @@ impl Generator {
         let (directory, data) = (self.pick(SUBDIRECTORIES)?.to_owned(), self.data(1));
         self.focus = format!("{directory}a");
         self.push(Step::PutTree { directory, data })
+    }
+
+    fn post_form(&mut self) -> Option<()> {
+        let (key, data) = (self.any_key(), self.data(0));
+        self.prepare(Via::S3, &key);
+        self.push(Step::PostForm { key, data })
+    }
+
+    fn tag(&mut self) -> Option<()> {
+        let key = self.regular_file()?;
+        let tag = (self.model.files[&key].tag.is_none() || self.rng.random_bool(0.3)).then(|| self.id());
+        self.prepare(Via::S3, &key);
+        self.push(Step::Tag { key, tag })
     }
 
     fn edit(&mut self) -> Option<()> {

@@ -24,6 +24,7 @@ pub(super) struct File {
     pub(super) is_link: bool,
     /// The S3 write whose `ETag` and metadata the file must have.
     pub(super) object: Option<u64>,
+    pub(super) tag: Option<u64>,
 }
 
 impl File {
@@ -120,12 +121,18 @@ impl Model {
             Step::Write { via: Via::S3, key, data, .. } => self.write(key, File::object(data.bytes(), Some(data.id))),
             Step::Write { via, key, data, mode } => {
                 let kept = self.files.get(key).filter(|_| *via == Via::Mount).cloned();
-                self.write(key, File { bytes: data.bytes(), object: None, ..kept.unwrap_or(File::empty(*mode)) });
+                let tag = self.tag_of(key);
+                self.write(key, File { bytes: data.bytes(), object: None, tag, ..kept.unwrap_or(File::empty(*mode)) });
             }
+            Step::PostForm { key, data } => {
+                self.write(key, File { tag: Some(data.id), ..File::object(data.bytes(), Some(data.id)) })
+            }
+            Step::Tag { key, tag } => self.set(key, File { tag: *tag, ..self.files[key].clone() }),
             Step::PutTree { directory, data } => {
                 let bytes = [Bytes::from(vec![0; HOLE_BYTES]), data.bytes()].concat();
                 self.set(directory, File::empty(0o700));
-                self.set(&format!("{directory}a"), File::new(bytes.into(), 0o600));
+                let key = format!("{directory}a");
+                self.set(&key, File { tag: self.tag_of(&key), ..File::new(bytes.into(), 0o600) });
                 self.set(&format!("{directory}b"), File::link());
             }
             Step::Edit { key, edit } => self.edit(key, *edit),
@@ -235,6 +242,11 @@ impl Model {
             && within(&self.deleted, scope).keys().all(|key| parents(key).all(|parent| is_determined(key, parent)))
     }
 
+    /// Returns the tag that a write outside S3 keeps, like any extended attribute (S76).
+    fn tag_of(&self, key: &str) -> Option<u64> {
+        self.files.get(key)?.tag
+    }
+
     fn keep_version(&mut self, key: &str) {
         if let Some(file) = self.files.get(key).filter(|_| self.has_history) {
             *self.history_bytes.entry(key.to_owned()).or_default() += file.bytes.len();
@@ -283,13 +295,13 @@ impl Model {
         let source = self.files[from].clone();
         let has_other_owner = self.files.get(to).is_some_and(|file| file.has_other_owner);
         if via == Via::S3 {
-            self.set(to, File::object(source.bytes, source.object));
+            self.set(to, File { tag: source.tag, ..File::object(source.bytes, source.object) });
             // A large object that S3 wrote has data on the nodes, so its copy is recorded there too.
             if source.object.is_some() && self.files[to].bytes.len() > INLINE_BYTES {
                 self.unrecoverable.remove(to);
             }
         } else {
-            self.set(to, File { has_other_owner, object: None, ..source });
+            self.set(to, File { has_other_owner, object: None, tag: self.tag_of(to), ..source });
         }
     }
 

@@ -60,6 +60,16 @@ pub(super) enum Step {
         key: String,
         edit: Edit,
     },
+    /// Uploads an object by a form, with the id of its data as its tag.
+    PostForm {
+        key: String,
+        data: Data,
+    },
+    /// Replaces or deletes the one tag of a file through S3.
+    Tag {
+        key: String,
+        tag: Option<u64>,
+    },
     Symlink(String),
     Copy {
         via: Via,

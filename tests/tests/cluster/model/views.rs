@@ -47,6 +47,10 @@ pub(super) fn check_contents(subject: &mut Subject, key: &str, file: &File, is_i
     let outcome = subject.s3.get(key, &mut |piece| bytes.extend_from_slice(piece));
     outcome.unwrap_or_else(|error| panic!("S3 cannot read {key}: {error}"));
     assert_bytes("S3", key, &bytes, file);
+    let tags = subject.s3.tag_values(key).unwrap();
+    if tags != file.tag.map(|tag| tag.to_string()).as_slice() {
+        subject.report("a file keeps its tags", format!("{key} has {tags:?}, not {:?}", file.tag));
+    }
     if let Some(id) = file.object {
         let found =
             ["etag", METADATA].map(|name| subject.s3.header(key, name).unwrap_or_else(|error| error.to_string()));

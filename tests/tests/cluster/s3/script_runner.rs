@@ -33,6 +33,7 @@ impl ScriptRunner {
         let [certificate, key] = ["certificate.pem", "key.pem"].map(|name| cluster.scratch_dir("tls").join(name));
         create_certificate(&certificate, &key);
         let settings = format!("tls_certificate = '{}'\ntls_key = '{}'", certificate.display(), key.display());
+        let settings = settings + "\ncors_origins = ['https://default.test']";
         Self { https: ExtraGateway::start(&cluster, "https", &settings), certificate, python, cluster }
     }
 

@@ -116,12 +116,11 @@ class Bodies(BucketTest):
             self.assert_object("signed", data)
             self.assert_object("unsigned", data)
 
-    def test_huge_signed_chunk_is_refused(self):
-        """The gateway would have to hold the whole chunk in memory to verify it."""
-        data = content(16 * MIB)
+    def test_one_large_signed_chunk(self):
+        data = content(2 * MIB)
         request = chunked(Request("PUT", f"/{self.bucket}/object"), len(data)).sign(SIGNED_CHUNKS)
-        self.assert_response(request.send(request.signed_chunks([data])), 400)
-        self.assert_absent("object")
+        self.assert_response(request.send(request.signed_chunks([data])), 200)
+        self.assert_object("object", data)
 
     def test_one_huge_unsigned_chunk(self):
         """Some SDKs send a whole body as one chunk."""

@@ -2,6 +2,7 @@
 
 import itertools
 import json
+import re
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
@@ -32,6 +33,7 @@ def attempt(call):
     except ClientError as error:
         if error.response["ResponseMetadata"]["HTTPStatusCode"] != 503:
             raise
+        assert not re.search(r"node-|master-|127\.0\.0", str(error)), f"the caller sees a daemon's name: {error}"
         return False
     return True
 

@@ -189,6 +189,9 @@ class BucketTest(unittest.TestCase):
     def head(self, key, **options):
         return self.s3.head_object(**self.at(key), **options)
 
+    def tags(self, key):
+        return {tag["Key"]: tag["Value"] for tag in self.s3.get_object_tagging(**self.at(key))["TagSet"]}
+
     def keys(self):
         pages = self.s3.get_paginator("list_objects_v2").paginate(Bucket=self.bucket)
         return [entry["Key"] for page in pages for entry in page.get("Contents", [])]

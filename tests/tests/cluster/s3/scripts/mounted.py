@@ -70,6 +70,14 @@ class Mounted(BucketTest):
                         self.assertEqual(stale, ({}, None, None))
                     self.assert_object(key, path.read_bytes())
 
+    def test_copy_computes_no_checksum_of_a_huge_file(self):
+        with (MOUNT / "huge").open("wb") as file:
+            self.addCleanup(os.remove, file.name)
+            file.truncate(6 << 30)
+            os.fsync(file.fileno())
+        with self.refused(400, "InvalidRequest"):
+            self.s3.copy_object(**self.at("copy"), CopySource=self.at("huge"), ChecksumAlgorithm="CRC32")
+
     def test_rename_and_chmod_keep_etag_and_headers(self):
         self.put("before", b"data", Metadata={"a": "b"})
         self.wait_for_file("before", b"data").rename(MOUNT / "after")

@@ -3,24 +3,16 @@
 import hashlib
 
 from fixture import MIB, BucketTest, b64
-from raw_http import Request
+from raw_http import Request, sha256
 
 
 class Unsupported(BucketTest):
     def test_operations(self):
         self.put("object")
         bucket, target = {"Bucket": self.bucket}, self.at("object")
-        tags = {"TagSet": [{"Key": "a", "Value": "b"}]}
-        rule = {"Status": "Enabled", "Filter": {}, "Expiration": {"Days": 1}}
         calls = {
             "put_bucket_versioning": bucket | {"VersioningConfiguration": {"Status": "Enabled"}},
-            "put_bucket_policy": bucket | {"Policy": "{}"},
-            "put_bucket_acl": bucket | {"ACL": "public-read"},
-            "put_bucket_lifecycle_configuration": bucket | {"LifecycleConfiguration": {"Rules": [rule]}},
-            "delete_bucket_cors": bucket,
-            "put_object_acl": target | {"ACL": "public-read"},
-            "put_object_tagging": target | {"Tagging": tags},
-            "delete_object_tagging": target,
+            "put_bucket_website": bucket | {"WebsiteConfiguration": {}},
             "put_object_legal_hold": target | {"LegalHold": {"Status": "ON"}},
         }
         for operation, arguments in calls.items():
@@ -32,11 +24,11 @@ class Unsupported(BucketTest):
         self.put("source")
         writes = {"put_object": {}, "copy_object": {"CopySource": self.at("source")}, "create_multipart_upload": {}}
         options = [
-            {"ACL": "public-read"},
+            {"ACL": "public-read-write"},
             {"GrantRead": "id=someone"},
             {"ServerSideEncryption": "AES256"},
             {"SSECustomerAlgorithm": "AES256", "SSECustomerKey": "k" * 32},
-            {"Tagging": "a=b"},
+            {"ExpectedBucketOwner": "someone"},
             {"ObjectLockLegalHoldStatus": "ON"},
             {"WebsiteRedirectLocation": "/elsewhere"},
         ]
@@ -97,6 +89,12 @@ class Limits(BucketTest):
                 request = Request("POST", f"/{self.bucket}{path}", query).sign()
                 self.assert_response(request.finish(request.open(1024 * MIB)), 400, "MaxMessageLengthExceeded")
 
+    def test_xml_elements(self):
+        """Each of these elements would take over twenty times its length in memory."""
+        body = b"<CompleteMultipartUpload>" + b"<Part/>" * 500_000 + b"</CompleteMultipartUpload>"
+        request = Request("POST", f"/{self.bucket}/object", {"uploadId": self.upload("object").id})
+        self.assert_response(request.sign().send(body), 400, "MalformedXML")
+
     def test_object_size(self):
         request = Request("PUT", f"/{self.bucket}/object").sign()
         self.assert_response(request.finish(request.open(6 << 40)), 400, "EntityTooLarge")
@@ -111,3 +109,6 @@ class Limits(BucketTest):
                 request = Request("POST", f"/{self.bucket}", {"delete": ""}, headers)
                 self.assert_response(request.sign().send(body), 400, code)
                 self.assert_object("object", b"data")
+        request = Request("POST", f"/{self.bucket}", {"delete": ""}).sign(sha256(b"other"))
+        self.assert_response(request.send(good), 400, "XAmzContentSHA256Mismatch")
+        self.assert_object("object", b"data")

@@ -195,6 +195,25 @@ class ClusterRules(RightsTest):
             cairn("settings", "set", "--overwrite", "replace")
             self.put("object", b"replaced")
 
+    def test_audit_trail_names_the_caller_of_a_deletion(self):
+        def logged():
+            lines = (DEV_DIR / "log/master-1.log").read_text().splitlines()
+            return [line for line in lines if "a file was deleted" in line and f'"{self.bucket}/object"' in line]
+
+        self.addCleanup(cairn, "settings", "set", "--log-deletions", "off")
+        cairn("settings", "set", "--log-deletions", "on")
+        key = self.create_key(all="")
+        self.s3 = client(HTTP, key)
+        self.put("object")
+        self.put("object", content(MIB))
+        self.upload("object").put_all([b"data"]).complete()
+        self.s3.delete_object(**self.at("object"))
+        self.put("object")
+        self.s3.delete_objects(Bucket=self.bucket, Delete={"Objects": [{"Key": "object"}]})
+        wait_until("all removals are logged", lambda: len(logged()) == 4)
+        for line in logged():
+            self.assertRegex(line, f'identity="{key.id}.* gateway=')
+
     def test_worm(self):
         self.addCleanup(cairn, "settings", "set", "--overwrite", "replace")
         cairn("settings", "set", "--overwrite", "worm")

@@ -52,6 +52,14 @@ class Signatures(BucketTest):
         self.assert_response(signed.sign().send(), 200)
         self.assert_object("target", b"private")
 
+    def test_added_parameters_select_no_other_operation(self):
+        self.put("object")
+        for version in VERSIONS:
+            for added in ["tagging", "tagging&tagging", "attributes", "x-amz-acl=public-read", "response-expires=0"]:
+                with self.subTest(version=version, added=added):
+                    url = f"{self.presign(version, 'get_object', 'object')}&{added}"
+                    self.assert_response(Request.from_url("GET", url).send(), 403, "SignatureDoesNotMatch")
+
     def test_wrong_credentials_and_clock(self):
         def put(**signing):
             return Request("PUT", f"/{self.bucket}/object").sign(**signing).send(b"data")
