@@ -2,6 +2,7 @@
 
 pub(crate) mod access;
 pub(crate) mod blobs;
+pub(crate) mod buckets;
 pub(crate) mod directories;
 pub(crate) mod history;
 pub(crate) mod kv;

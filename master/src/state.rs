@@ -2,6 +2,7 @@
 
 pub(crate) mod backlog;
 pub(crate) mod blob_record;
+pub(crate) mod buckets;
 pub(crate) mod failure;
 pub(crate) mod file_index;
 pub(crate) mod file_numbers;

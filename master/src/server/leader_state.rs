@@ -37,6 +37,7 @@ use crate::maintenance::jobs::{
 };
 use crate::metadata::access::{AccessKeys, own_prefixes, rights};
 use crate::metadata::blobs::Blobs;
+use crate::metadata::buckets::BucketManager;
 use crate::metadata::directories::Directories;
 use crate::metadata::history::HistoryManager;
 use crate::metadata::kv::KeyValueManager;
@@ -116,6 +117,8 @@ pub(crate) struct LeaderState {
     pub directories: Directories,
     pub history: HistoryManager,
     pub quotas: QuotaManager,
+    /// The settings of buckets.
+    pub buckets: BucketManager,
     pub adoption: Adoption,
     pub values: KeyValueManager,
     pub locks: LockManager,
@@ -204,6 +207,7 @@ impl LeaderState {
             ),
             directories: Directories::new(ledger.clone(), Arc::clone(&clock)),
             history: HistoryManager::new(ledger.clone(), Arc::clone(&clock)),
+            buckets: BucketManager::new(ledger.clone(), Arc::clone(&clock)),
             quotas: QuotaManager::new(ledger.clone()),
             adoption: Adoption::new(ledger.clone(), Arc::clone(&clock), Arc::clone(&serials), Arc::clone(&nodes)),
             values: KeyValueManager::new(ledger.clone()),

@@ -3,6 +3,7 @@
 
 mod access;
 mod admin;
+mod buckets;
 mod connectivity;
 mod directories;
 mod history;
@@ -46,6 +47,7 @@ pub(crate) fn services(leadership: &Arc<Leadership>, group: Arc<dyn Group>) -> S
         .with(wire::node_admin_server::NodeAdminServer::new(service()))
         .with(wire::directories_server::DirectoriesServer::new(service()))
         .with(wire::history_server::HistoryServer::new(service()))
+        .with(wire::buckets_server::BucketsServer::new(service()))
         .with(wire::quotas_server::QuotasServer::new(service()))
         .with(wire::reservations_server::ReservationsServer::new(service()))
         .with(wire::locks_server::LocksServer::new(service()))

@@ -86,6 +86,14 @@ pub const TOKEN_KEYS: &[u8] = b"token-keys";
 pub const ACCESS_KEYS: &[u8] = b"access-key/";
 /// `s3-secret/<id>`: the S3 secret of an access key.
 pub const S3_SECRETS: &[u8] = b"s3-secret/";
+/// `s3-id/<imported id>`: the access key that S3 clients name by this id.
+pub(crate) const IMPORTED_IDS: &[u8] = b"s3-id/";
+/// `bucket/<kind>/<marker>`: a setting of a bucket.
+pub(crate) const BUCKET_SETTINGS: &[u8] = b"bucket/";
+/// `job/lifecycle/<marker>`: the progress of a bucket's lifecycle rules.
+pub(crate) const LIFECYCLE_PASSES: &[u8] = b"job/lifecycle/";
+/// `public/<key>`: a marker that the key's current blob is public.
+pub(crate) const PUBLIC_KEYS: &[u8] = b"public/";
 
 /// `key-rules`: whether changes of keys are recorded in the history, and the lengths of the quotas' prefixes.
 pub const KEY_RULES: &[u8] = b"key-rules";
@@ -143,6 +151,11 @@ pub const SLOTS_PER_CLIENT: u64 = 64;
 
 fn with_prefix(prefix: &[u8], rest: &[u8]) -> Bytes {
     [prefix, rest].concat().into()
+}
+
+/// Returns the store key of the record called `name` under `prefix`.
+pub(crate) fn named(prefix: &[u8], name: &str) -> Bytes {
+    with_prefix(prefix, name.as_bytes())
 }
 
 /// Returns the exclusive upper bound of all keys that start with `prefix`.

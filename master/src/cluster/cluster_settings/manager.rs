@@ -8,6 +8,7 @@ use crate::clock::Clock;
 use crate::cluster::nodes::Nodes;
 use crate::cluster::scheduler::PlacementError;
 use crate::state::failure::{Failure, StateError};
+use crate::state::format::Format;
 use crate::state::history::plan_recording;
 use crate::state::keys;
 use crate::state::ledger::{Ledger, RequestId};
@@ -86,6 +87,10 @@ impl SettingsManager {
         let after = ClusterSettings::try_from(settings)?;
         if after.layout.chunks() > before.layout.chunks() {
             self.check_nodes(after.layout.chunks())?;
+        }
+        if change.public_access == Some(false) {
+            // An older master would erase the setting.
+            Format::Buckets.plan_use(session, "limits on public access")?;
         }
         session.put(keys::SETTINGS, encode(&settings));
         if change.history_ms.is_some() {

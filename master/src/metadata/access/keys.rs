@@ -11,7 +11,7 @@ use cairn_proto::{Refusal, wire};
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
-use super::s3_secrets::{find_secret, ids_with_secret, plan_set_secret};
+use super::s3_secrets::{find_imported, find_secret, ids_with_secret, imported_ids, plan_import, plan_set_secret};
 use super::validity::{EXPIRY_LIMIT_MS, access_key_record, format_time, is_permanent_administrator};
 use crate::clock::Clock;
 use crate::cluster::nodes::SegmentTokens;
@@ -53,7 +53,7 @@ impl AccessKeys {
         Ok(wire::ListAccessKeysResponse {
             keys: all_access_keys(&State(view.as_ref()))?,
             now_ms: self.clock.unix_ms().max(1),
-            imported_ids: Vec::new(),
+            imported_ids: imported_ids(&State(view.as_ref()))?,
             ids_with_s3_secret: ids_with_secret(&State(view.as_ref()))?,
         })
     }
@@ -71,7 +71,30 @@ impl AccessKeys {
     /// Returns an access key with its S3 secret.
     pub(crate) fn s3_secret(&self, request: &wire::GetS3SecretRequest) -> Result<wire::GetS3SecretResponse, Failure> {
         let id = AccessKeyId::from_wire(&request.id).map_err(Refusal::from)?;
-        Ok(find_secret(&State(self.ledger.view()?.as_ref()), id, self.clock.unix_ms())?)
+        let view = self.ledger.view()?;
+        let id = find_imported(&State(view.as_ref()), &request.imported_id)?.unwrap_or(id);
+        Ok(find_secret(&State(view.as_ref()), id, self.clock.unix_ms())?)
+    }
+
+    /// Stores a new access key together with an imported S3 id and secret. Does nothing if the access key exists.
+    pub(crate) async fn import(
+        &self,
+        key: wire::AccessKey,
+        imported_id: &str,
+        secret: &str,
+    ) -> Result<wire::ImportS3KeyResponse, Failure> {
+        let id = AccessKeyId::from_wire(&key.id).map_err(Refusal::from)?;
+        check(id, &key)?;
+        let plan = |session: &mut StoreSession| {
+            if access_key_record(&State(session), id)?.is_none() {
+                plan_put(session, id, key.clone(), self.clock.unix_ms())?;
+                plan_import(session, id, imported_id, secret)?;
+            }
+            Ok(())
+        };
+        self.ledger.transact(plan).await?;
+        self.changed.notify_one();
+        Ok(wire::ImportS3KeyResponse {})
     }
 
     /// Stores an access key durably. Updating an existing access key revokes all segment tokens, because its holder may

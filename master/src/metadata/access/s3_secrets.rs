@@ -10,11 +10,14 @@ use super::validity::{access_key_record, check_valid};
 use crate::state::failure::{Failure, StateError};
 use crate::state::format::Format;
 use crate::state::records::S3SecretRecord;
-use crate::state::{State, encode, keys};
+use crate::state::{State, decode, encode, keys};
 use crate::store::StoreSession;
 
 /// The allowed lengths of a secret.
 const SECRET_BYTES: RangeInclusive<usize> = 16..=128;
+/// The allowed lengths of an imported id and its secret. The minimums are those of MinIO.
+const IMPORTED_ID_BYTES: RangeInclusive<usize> = 3..=128;
+const IMPORTED_SECRET_BYTES: RangeInclusive<usize> = 8..=128;
 
 /// Stores the secret of an access key, or removes it if `secret` is empty.
 pub(super) fn plan_set_secret(session: &mut StoreSession, id: AccessKeyId, secret: &str) -> Result<(), Failure> {
@@ -33,6 +36,54 @@ pub(super) fn plan_set_secret(session: &mut StoreSession, id: AccessKeyId, secre
     Format::Objects.plan_use(session, "S3 secrets")?;
     session.put(keys::s3_secret(id), encode(&S3SecretRecord { secret: secret.to_owned() }));
     Ok(())
+}
+
+/// Gives the access key `id` an imported id and secret. It may take the imported id from a disabled access key.
+pub(super) fn plan_import(
+    session: &mut StoreSession,
+    id: AccessKeyId,
+    imported_id: &str,
+    secret: &str,
+) -> Result<(), Failure> {
+    // These characters separate the parts of a signature.
+    let fits_signature = |byte: u8| byte.is_ascii_graphic() && !b"/,:".contains(&byte);
+    if !IMPORTED_ID_BYTES.contains(&imported_id.len()) || !imported_id.bytes().all(fits_signature) {
+        let (least, most) = IMPORTED_ID_BYTES.into_inner();
+        let why =
+            format!("the id must have {least} to {most} ASCII characters, without spaces, slashes, commas and colons");
+        return Err(Refusal::InvalidRequest { why }.into());
+    }
+    if !IMPORTED_SECRET_BYTES.contains(&secret.len()) || secret.contains(char::is_control) {
+        let (least, most) = IMPORTED_SECRET_BYTES.into_inner();
+        return Err(Refusal::invalid(format!("the secret must have {least} to {most} printable characters")).into());
+    }
+    let holder = find_imported(&State(session), imported_id)?.or_else(|| imported_id.parse().ok());
+    if let Some(holder) = holder.filter(|holder| *holder != id)
+        && access_key_record(&State(session), holder)?.is_some_and(|key| !key.disabled)
+    {
+        let why = format!("another access key has this id; first run: cairn key disable {holder}");
+        return Err(Refusal::InvalidRequest { why }.into());
+    }
+    Format::Buckets.plan_use(session, "imported access keys")?;
+    let record = wire::ImportedId { imported_id: imported_id.to_owned(), id: id.to_wire() };
+    session.put(keys::named(keys::IMPORTED_IDS, imported_id), encode(&record));
+    session.put(keys::s3_secret(id), encode(&S3SecretRecord { secret: secret.to_owned() }));
+    Ok(())
+}
+
+/// Returns the access key that has `imported_id`.
+pub(super) fn find_imported(state: &State<'_>, imported_id: &str) -> Result<Option<AccessKeyId>, Failure> {
+    let found = state.message::<wire::ImportedId>(&keys::named(keys::IMPORTED_IDS, imported_id))?;
+    Ok(found.map(|found| AccessKeyId::from_wire(&found.record.id)).transpose().map_err(Refusal::from)?)
+}
+
+pub(super) fn imported_ids(state: &State<'_>) -> Result<Vec<wire::ImportedId>, StateError> {
+    let mut ids = Vec::new();
+    state.each(keys::IMPORTED_IDS, |at, found| {
+        ids.push(decode(at, &found.record)?);
+        Ok(())
+    })?;
+    Ok(ids)
 }
 
 /// Returns an access key with its secret, or an empty response if it does not exist or has no secret.

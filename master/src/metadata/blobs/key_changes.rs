@@ -11,6 +11,7 @@ use cairn_proto::wire::{self, VersionEnd};
 use super::user_attributes::inherited_user_attributes;
 use crate::metadata::access::{RemovalCause, RemovedBlob};
 use crate::state::blob_record::BlobRecord;
+use crate::state::buckets::end_settings;
 use crate::state::failure::{Failure, StateError};
 use crate::state::file_index::put_key_of_file;
 use crate::state::history::{FormerKey, TimelineRecord, Version};
@@ -138,6 +139,9 @@ impl KeyChanges {
                 Some(entry) => session.put(keys::key(key), encode(&user_attributes.attach_to(entry.into()))),
                 None => session.delete(keys::key(key)),
             }
+            if let Some(old) = old {
+                end_settings(session, key, &old.entry, new.map(|new| new.entry))?;
+            }
             if let Some(new) = new.filter(|new| old.is_none_or(|old| old.entry.file != new.entry.file)) {
                 put_key_of_file(session, new.entry.file, key);
                 self.index_bytes += INDEX_OVERHEAD_BYTES + key.as_str().len();
@@ -263,8 +267,19 @@ impl KeyChanges {
             // The view does not have the session's writes.
             let former = entry.has_user_attributes.then(|| State(session.view()).user_attributes(key));
             let user_attributes = former.transpose()?.unwrap_or_default();
-            Version { key: key.clone(), entry, user_attributes, since, until: 0, ended_at_ms: at_ms, end, is_moved }
-                .write(session);
+            let was_public = State(session.view()).is_public(key)?;
+            Version {
+                key: key.clone(),
+                entry,
+                user_attributes,
+                since,
+                until: 0,
+                ended_at_ms: at_ms,
+                end,
+                is_moved,
+                was_public,
+            }
+            .write(session);
             timeline.ended.push(key.to_string());
         }
         timeline.limit_rename_targets();

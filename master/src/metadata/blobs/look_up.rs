@@ -39,6 +39,15 @@ impl TryFrom<wire::LookUpRequest> for LookupTarget {
 }
 
 impl LookupTarget {
+    /// Returns whether the key has a public ACL.
+    pub(crate) fn is_public(&self, state: &State<'_>) -> Result<bool, StateError> {
+        match self {
+            Self::Key(key) => state.is_public(key),
+            Self::KeyAt(key, index) => state.is_public_at(key, *index),
+            Self::Blob(_) => Ok(false),
+        }
+    }
+
     /// Returns the extended attributes of the key's entry. A blob has none of its own.
     pub(crate) fn user_attributes(&self, state: &State<'_>) -> Result<UserAttributes, StateError> {
         match self {

@@ -9,8 +9,10 @@ use cairn_proto::{Refusal, wire};
 use super::anchor::{Anchor, check_directory_exists, check_parent, moved_to};
 use super::change_names::required_attributes;
 use super::commit::check_requirements;
+use super::lifecycle::plan_advance_pass;
 use super::list::list_refused;
 use super::namesake::check_no_namesake;
+use super::publication::{plan_commit_acl, plan_set_public};
 use super::purge::purge_versions;
 use super::refused::plan_refused_version;
 use super::restore::{RestoreRequest, check_parents, plan_restore};
@@ -25,6 +27,7 @@ use crate::cluster::nodes::Nodes;
 use crate::cluster::transactions::TransactionTable;
 use crate::metadata::access::log_removals;
 use crate::state::blob_record::BlobRecord;
+use crate::state::buckets::write_public;
 use crate::state::failure::Failure;
 use crate::state::ledger::{Ledger, Reply, RequestId};
 use crate::state::serials::Serials;
@@ -106,7 +109,7 @@ impl Blobs {
         let anchor = Anchor::new(request.anchor, self.rights.as_ref());
         let marks_existing_directory = request.marks_existing_directory;
         let excludes_namesake = request.excludes_namesake;
-        let keeps_refused = request.keeps_refused;
+        let (keeps_refused, publishes) = (request.keeps_refused, request.publishes);
         if keeps_refused && !before.is_empty() {
             return Err(Refusal::invalid("cannot combine a refused version with other changes").into());
         }
@@ -132,7 +135,11 @@ impl Blobs {
             if marks_existing_directory {
                 check_directory_exists(session, &current.key)?;
             }
+            let is_public = plan_commit_acl(session, &current, publishes, self.rights.as_ref())?;
             let mut reply = plan_commit(session, &current, &context, key_changes)?;
+            if is_public {
+                write_public(session, &current.key, true);
+            }
             reply.moved_to = moved_to(&request, &current);
             Ok(wire::CommitBlobResponse { before: Some(made).filter(|_| !before.is_empty()), ..reply })
         };
@@ -269,6 +276,29 @@ impl Blobs {
         .await
     }
 
+    /// Makes an object public or private.
+    pub(crate) async fn set_public(
+        &self,
+        request: &wire::SetPublicRequest,
+    ) -> Result<wire::BucketChangeResponse, Failure> {
+        let plan = |session: &mut StoreSession, key_changes: &mut KeyChanges| {
+            if request.is_public {
+                self.ledger.check_free_space()?;
+            }
+            plan_set_public(session, request, self.rights.as_ref(), self.clock.unix_ms(), key_changes)
+        };
+        self.change_keys(RequestId::try_from(request.request)?, plan).await
+    }
+
+    /// Deletes expired keys, and records the progress of their lifecycle pass.
+    pub(crate) async fn advance_pass(
+        &self,
+        request: &wire::AdvanceLifecyclePassRequest,
+    ) -> Result<wire::BucketChangeResponse, Failure> {
+        let id = RequestId::try_from(request.request)?;
+        self.change_keys(id, |session, key_changes| plan_advance_pass(session, request, key_changes)).await
+    }
+
     /// Makes a former version of a key current again, within the sender's permissions.
     pub(crate) async fn restore(
         &self,
@@ -322,7 +352,7 @@ impl Blobs {
             entry => entry.map(wire::KeyEntry::from),
         };
         Ok(wire::LookUpResponse {
-            is_public: false,
+            is_public: !entry_only && target.is_public(&state)?,
             entry,
             blob: found.blob.as_ref().map(BlobRecord::to_response),
             pages: found.pages.iter().map(wire::ExtentPage::from).collect(),

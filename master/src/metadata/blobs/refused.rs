@@ -54,8 +54,18 @@ pub(super) fn plan_refused_version(
     record.blob.state = BlobState::Deleted { index: 0, at_ms: now_ms };
     session.put(keys::blob(blob), encode(&wire::Blob::from(&record)));
     let end = wire::VersionEnd::Refused;
-    Version { key: key.clone(), entry, user_attributes, since: 0, until: 0, ended_at_ms: now_ms, end, is_moved: false }
-        .write(session);
+    Version {
+        key: key.clone(),
+        entry,
+        user_attributes,
+        since: 0,
+        until: 0,
+        ended_at_ms: now_ms,
+        end,
+        is_moved: false,
+        was_public: false,
+    }
+    .write(session);
     let (planned_on, ended) = (session.applied_index(), vec![key.to_string()]);
     let timeline = TimelineRecord { at_ms: now_ms, planned_on, ended, ..TimelineRecord::default() };
     session.put_at_index(keys::TIMELINE, encode(&timeline));

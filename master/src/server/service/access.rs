@@ -49,7 +49,7 @@ impl Access for LeaderService {
 }
 
 /// Describes an access key and its rights for the audit trail.
-fn describe(key: &wire::AccessKey) -> String {
+pub(super) fn describe(key: &wire::AccessKey) -> String {
     let id = describe_id(&key.id);
     let grants: Vec<String> = key.grants.iter().map(describe_grant).collect();
     let rights = if key.administrator { "administrator".to_owned() } else { format!("[{}]", grants.join("; ")) };

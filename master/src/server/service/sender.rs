@@ -45,6 +45,15 @@ pub(super) fn overwrite_audit<T>(
     }
 }
 
+/// Writes a failure to the audit trail if it is a refusal for lack of rights.
+pub(super) fn audit_denial<T>(request: &Request<T>, call: &'static str, failure: &Failure) {
+    if let (Some(caller), Failure::Refused(Refusal::AccessDenied { why })) =
+        (request.extensions().get::<Caller>(), failure)
+    {
+        caller.log_refusal(&Requester::of(request), call, why);
+    }
+}
+
 /// Returns the sender's permissions for a commit under `key`, and the [`overwrite_audit`] of that commit.
 pub(super) fn commit_permissions<T>(
     request: &Request<T>,

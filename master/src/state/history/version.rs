@@ -23,6 +23,8 @@ pub(crate) struct Version {
     pub end: VersionEnd,
     /// Whether the blob moved to another key, so that the version has a `moved/` record.
     pub is_moved: bool,
+    /// Whether the key had a public ACL. A backup saves that; a restore of the version ignores it.
+    pub was_public: bool,
 }
 
 /// The stored form of a [`Version`]. The key and `since` are part of the store key.
@@ -38,6 +40,8 @@ struct VersionRecord {
     end: i32,
     #[prost(bool, tag = "5")]
     is_moved: bool,
+    #[prost(bool, tag = "6")]
+    was_public: bool,
 }
 
 impl Version {
@@ -54,6 +58,7 @@ impl Version {
             ended_at_ms: record.ended_at_ms,
             end: record.end(),
             is_moved: record.is_moved,
+            was_public: record.was_public,
             user_attributes: UserAttributes::take_from(&mut entry).map_err(|error| damaged(at, &error))?,
             entry: entry.try_into().map_err(|error| damaged(at, &error))?,
         })
@@ -72,9 +77,9 @@ impl Version {
 
     /// Writes the version's records. The caller counts a new version in its blob.
     pub(crate) fn write(&self, session: &mut StoreSession) {
-        let Self { until, ended_at_ms, is_moved, .. } = *self;
+        let Self { until, ended_at_ms, is_moved, was_public, .. } = *self;
         let entry = Some(self.user_attributes.attach_to(self.entry.into()));
-        let record = VersionRecord { entry, until, ended_at_ms, end: self.end.into(), is_moved };
+        let record = VersionRecord { entry, until, ended_at_ms, end: self.end.into(), is_moved, was_public };
         if self.end == VersionEnd::Refused {
             session.put_at_index(keys::refused_versions(self.key.as_str()), encode(&record));
         } else {

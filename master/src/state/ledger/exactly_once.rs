@@ -191,6 +191,7 @@ macro_rules! replies {
 replies!(
     AcquireLockResponse,
     ReleaseLocksResponse,
+    BucketChangeResponse,
     CommitBlobResponse,
     DeleteResponse,
     SetAttributesResponse,

@@ -1,0 +1,49 @@
+//! Deletes the keys that a gateway has found to be expired.
+
+use cairn_proto::records::{DELIMITER, EXPIRED_KEYS_LIMIT, Key, Precondition, StampedEntry};
+use cairn_proto::{Refusal, wire};
+
+use super::{KeyChanges, plan_delete};
+use crate::state::failure::{Failure, StateError};
+use crate::state::{State, encode, keys};
+use crate::store::StoreSession;
+
+/// Plans one step of a pass. A change of the rules and the end of the bucket also change the record of the pass, so
+/// that no outdated rule deletes a key.
+pub(super) fn plan_advance_pass(
+    session: &mut StoreSession,
+    request: &wire::AdvanceLifecyclePassRequest,
+    key_changes: &mut KeyChanges,
+) -> Result<wire::BucketChangeResponse, Failure> {
+    let Some(pass) = request.pass.as_ref().filter(|_| request.expired.len() <= EXPIRED_KEYS_LIMIT) else {
+        return Err(
+            Refusal::invalid(format!("the request must have a pass and at most {EXPIRED_KEYS_LIMIT} keys")).into()
+        );
+    };
+    let at = keys::named(keys::LIFECYCLE_PASSES, &pass.marker);
+    if State(session).version(&at)? != Some(pass.version) {
+        return Err(Refusal::KeyChanged { key: pass.marker.clone() }.into());
+    }
+    session.put(at, encode(pass));
+    for expired in &request.expired {
+        let key = Key::try_from(expired.key.as_str()).map_err(Refusal::from)?;
+        let examined = StampedEntry::try_from(expired.entry.clone().unwrap_or_default())?;
+        if State(session).stamped_entry(&key)? == Some(examined) && !protects_keys(session, &key)? {
+            plan_delete(session, &key, Precondition::None, key_changes)?;
+        }
+    }
+    Ok(wire::BucketChangeResponse::default())
+}
+
+/// Returns whether `key` is the marker of a directory with keys, which would be open to all users without it.
+fn protects_keys(session: &mut StoreSession, key: &Key) -> Result<bool, StateError> {
+    if !key.as_str().ends_with(DELIMITER) {
+        return Ok(false);
+    }
+    let records = State(session.view()).page(&keys::key(key), &[], 2)?;
+    if records.len() > 1 {
+        return Ok(true);
+    }
+    session.require_prefix(keys::key(key), records.into_iter().map(|(at, stored)| (at, stored.version)));
+    Ok(false)
+}

@@ -1,0 +1,167 @@
+//! The settings of buckets, and the list of what is public.
+
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use cairn_proto::records::{Key, UploadKey, bucket_of};
+use cairn_proto::security::Right;
+use cairn_proto::wire::{BucketSettingKind, PublicAction};
+use cairn_proto::{Refusal, wire};
+
+use crate::clock::Clock;
+use crate::metadata::access::{check_s3_signer, permits};
+use crate::metadata::blobs::plan_public_access;
+use crate::state::buckets::{setting_key, write_setting};
+use crate::state::failure::{Failure, StateError};
+use crate::state::format::Format;
+use crate::state::ledger::{Ledger, RequestId};
+use crate::state::{State, damaged, decode, keys};
+use crate::store::StoreSession;
+
+/// Limits of the list of what is public: its grants, its buckets with public objects, and the keys of each.
+const LISTED_GRANTS_LIMIT: usize = 1000;
+const LISTED_BUCKETS_LIMIT: usize = 100;
+const LISTED_KEYS_LIMIT: usize = 10;
+/// Maximum number of lifecycle passes that one request examines.
+const PASSES_LIMIT: usize = 1000;
+const DAY_MS: u64 = 86_400_000;
+
+/// Handles requests that read or change the settings of buckets.
+pub(crate) struct BucketManager {
+    ledger: Ledger,
+    clock: Arc<dyn Clock>,
+}
+
+impl BucketManager {
+    /// Creates the manager for one election.
+    pub(crate) fn new(ledger: Ledger, clock: Arc<dyn Clock>) -> Self {
+        Self { ledger, clock }
+    }
+
+    pub(crate) fn get(
+        &self,
+        request: &wire::GetBucketSettingsRequest,
+    ) -> Result<wire::GetBucketSettingsResponse, Failure> {
+        let view = self.ledger.view()?;
+        let state = State(view.as_ref());
+        let (file, mut settings) = (file_of_marker(&state, &request.marker)?, Vec::new());
+        for kind in BucketSettingKind::ALL.iter().filter(|kind| request.kinds().any(|wanted| wanted == **kind)) {
+            let found = state.message::<wire::BucketSetting>(&setting_key(*kind, &request.marker))?;
+            settings.extend(found.map(|found| found.record));
+        }
+        Ok(wire::GetBucketSettingsResponse { settings, file, allows_public_access: state.allows_public_access()? })
+    }
+
+    /// Replaces or removes a setting, if the sender's `rights` allow it.
+    pub(crate) async fn set(
+        &self,
+        rights: Option<&wire::Rights>,
+        request: &wire::SetBucketSettingRequest,
+    ) -> Result<wire::BucketChangeResponse, Failure> {
+        let (id, marker) = (RequestId::try_from(request.request)?, request.marker.as_str());
+        let setting = request.setting.as_ref().ok_or_else(|| Refusal::invalid("the setting is missing"))?;
+        setting.check(marker)?;
+        if let Some((right, start)) = rights.and_then(|rights| setting.missing_right(&rights.grants, marker)) {
+            let why =
+                format!("the access key may not {right} {start:?}, which the {} setting needs", setting.kind().name());
+            return Err(Refusal::AccessDenied { why }.into());
+        }
+        let plan = |session: &mut StoreSession| {
+            if let Some(signer) = &request.on_behalf_of {
+                check_s3_signer(&State(session), signer, self.clock.unix_ms())?;
+            }
+            file_of_marker(&State(session), marker)?;
+            if !setting.document.is_empty() {
+                self.ledger.check_free_space()?;
+                Format::Buckets.plan_use(session, "bucket settings")?;
+            }
+            if !setting.grants.is_empty() {
+                plan_public_access(session)?;
+            }
+            write_setting(session, marker, setting);
+            Ok(wire::BucketChangeResponse::default())
+        };
+        self.ledger.transact_once(id, plan).await
+    }
+
+    /// Lists what is public in the buckets that `rights` allow listing.
+    pub(crate) async fn list_public(&self, rights: Option<wire::Rights>) -> Result<wire::ListPublicResponse, Failure> {
+        let list = move |state: &State<'_>| {
+            let (mut grants, mut objects) =
+                (public_grants(state, rights.as_ref())?, public_objects(state, rights.as_ref())?);
+            let is_truncated = grants.len() > LISTED_GRANTS_LIMIT || objects.len() > LISTED_BUCKETS_LIMIT;
+            grants.truncate(LISTED_GRANTS_LIMIT);
+            objects.truncate(LISTED_BUCKETS_LIMIT);
+            Ok(wire::ListPublicResponse {
+                allows_public_access: state.allows_public_access()?,
+                grants,
+                objects,
+                is_truncated,
+            })
+        };
+        self.ledger.scan(0, list).await
+    }
+
+    /// Lists the passes that have not ended today.
+    pub(crate) async fn due_passes(&self, start_after: &str) -> Result<wire::ListLifecyclePassesResponse, Failure> {
+        let (start, now_ms) =
+            (keys::successor(&keys::named(keys::LIFECYCLE_PASSES, start_after)), self.clock.unix_ms());
+        let mut passes = Vec::new();
+        let page = move |state: &State<'_>| Ok(state.page(keys::LIFECYCLE_PASSES, &start, PASSES_LIMIT)?);
+        for (at, found) in self.ledger.scan(0, page).await? {
+            passes.push(wire::LifecyclePass {
+                version: found.version,
+                ..decode(&at, &found.record).map_err(StateError::from)?
+            });
+        }
+        let continue_after = passes.get(PASSES_LIMIT - 1).map(|last| last.marker.clone()).unwrap_or_default();
+        passes.retain(|pass| pass.finished_day != now_ms / DAY_MS);
+        Ok(wire::ListLifecyclePassesResponse { passes, continue_after, now_ms })
+    }
+}
+
+/// Returns the file number of a marker. Fails if it does not exist.
+fn file_of_marker(state: &State<'_>, marker: &str) -> Result<u64, Failure> {
+    let found = state.entry(&Key::try_from(marker).map_err(Refusal::from)?)?;
+    Ok(found.ok_or_else(|| Refusal::KeyNotFound { key: marker.to_owned() })?.record.file)
+}
+
+fn public_grants(state: &State<'_>, rights: Option<&wire::Rights>) -> Result<Vec<wire::PublicGrant>, StateError> {
+    let is_listed = |grant: &wire::PublicGrant| {
+        grant.action() != PublicAction::Locate && permits(rights, Right::List, &grant.prefix)
+    };
+    let mut grants = Vec::new();
+    for kind in BucketSettingKind::PUBLIC {
+        let mut start = Bytes::new();
+        while grants.len() <= LISTED_GRANTS_LIMIT
+            && let Some((at, found)) = state.page(&setting_key(*kind, ""), &start, 1)?.pop()
+        {
+            grants.extend(decode::<wire::BucketSetting>(&at, &found.record)?.grants.into_iter().filter(is_listed));
+            start = keys::successor(&at);
+        }
+    }
+    Ok(grants)
+}
+
+/// Reads the first public keys of each bucket, and skips its others.
+fn public_objects(state: &State<'_>, rights: Option<&wire::Rights>) -> Result<Vec<wire::PublicObjects>, StateError> {
+    let (mut buckets, mut start) = (Vec::new(), Bytes::new());
+    while buckets.len() <= LISTED_BUCKETS_LIMIT {
+        let page = state.page(keys::PUBLIC_KEYS, &start, LISTED_KEYS_LIMIT + 1)?;
+        let mut names: Vec<_> =
+            page.iter().map(|(at, _)| String::from_utf8_lossy(&at[keys::PUBLIC_KEYS.len()..]).into_owned()).collect();
+        let Some(first) = names.first() else { break };
+        let marker = bucket_of(first).ok_or_else(|| damaged(&page[0].0, &"the key is in no bucket"))?.to_owned();
+        start = keys::end_of(&keys::named(keys::PUBLIC_KEYS, &marker));
+        names.retain(|key| key.starts_with(&marker));
+        let has_more = names.len() > LISTED_KEYS_LIMIT;
+        names.truncate(LISTED_KEYS_LIMIT);
+        if marker != UploadKey::ROOT && permits(rights, Right::List, &marker) {
+            buckets.push(wire::PublicObjects { marker, keys: names, has_more });
+        }
+    }
+    Ok(buckets)
+}

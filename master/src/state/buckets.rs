@@ -1,0 +1,76 @@
+//! The records of bucket settings and public objects.
+//!
+//! Every command that writes or deletes a key's record under `public/` also changes the key's entry. So a condition on
+//! the entry covers that record.
+
+use bytes::Bytes;
+use cairn_proto::records::{Key, KeyEntry, bucket_of};
+use cairn_proto::wire::{self, BucketSettingKind};
+
+use crate::state::failure::StateError;
+use crate::state::{State, encode, keys};
+use crate::store::StoreSession;
+
+/// Returns the store key of a setting of the bucket with `marker`.
+pub(crate) fn setting_key(kind: BucketSettingKind, marker: &str) -> Bytes {
+    keys::named(keys::BUCKET_SETTINGS, &format!("{}/{marker}", kind.name()))
+}
+
+/// Writes or removes a setting. New lifecycle rules start a new pass.
+pub(crate) fn write_setting(session: &mut StoreSession, marker: &str, setting: &wire::BucketSetting) {
+    let mut write = |at, value| if setting.document.is_empty() { session.delete(at) } else { session.put(at, value) };
+    write(setting_key(setting.kind(), marker), encode(setting));
+    if setting.kind() == BucketSettingKind::Lifecycle {
+        let pass = wire::LifecyclePass { marker: marker.to_owned(), ..Default::default() };
+        write(keys::named(keys::LIFECYCLE_PASSES, marker), encode(&pass));
+    }
+}
+
+/// Records whether the current blob of `key` is public. The caller must also change the key's entry.
+pub(crate) fn write_public(session: &mut StoreSession, key: &Key, is_public: bool) {
+    let at = keys::named(keys::PUBLIC_KEYS, key.as_str());
+    if is_public { session.put(at, Bytes::new()) } else { session.delete(at) }
+}
+
+/// Deletes the records that end if the entry of `key` changes from `old` to `new`: an ACL ends with the key's blob, and
+/// the settings of a bucket end with its marker's file.
+pub(crate) fn end_settings(
+    session: &mut StoreSession,
+    key: &Key,
+    old: &KeyEntry,
+    new: Option<KeyEntry>,
+) -> Result<(), StateError> {
+    if new.is_some_and(|new| new.blob == old.blob) {
+        return Ok(());
+    }
+    if State(session.view()).is_public(key)? {
+        write_public(session, key, false);
+    }
+    if bucket_of(key.as_str()) == Some(key.as_str()) && new.is_none_or(|new| new.file != old.file) {
+        for kind in BucketSettingKind::ALL {
+            write_setting(session, key.as_str(), &wire::BucketSetting::new(*kind, String::new()));
+        }
+    }
+    Ok(())
+}
+
+impl State<'_> {
+    /// Returns whether `key` has a public ACL.
+    pub(crate) fn is_public(&self, key: &Key) -> Result<bool, StateError> {
+        Ok(bucket_of(key.as_str()).is_some() && self.exists(&keys::named(keys::PUBLIC_KEYS, key.as_str()))?)
+    }
+
+    /// Returns whether the entry that [`State::entry_at`] finds had a public ACL.
+    pub(crate) fn is_public_at(&self, key: &Key, index: u64) -> Result<bool, StateError> {
+        if self.version(&keys::key(key))?.is_some_and(|since| since <= index) {
+            return self.is_public(key);
+        }
+        Ok(self.version_at(key.as_str(), index)?.is_some_and(|version| version.was_public))
+    }
+
+    /// Returns the setting `public_access`.
+    pub(crate) fn allows_public_access(&self) -> Result<bool, StateError> {
+        let settings = self.message::<wire::ClusterSettings>(keys::SETTINGS)?;
+        Ok(settings.and_then(|found| found.record.public_access).unwrap_or(true))
+    }
+}
