@@ -139,6 +139,7 @@ impl Connection {
             etag: options.etag.map(Into::into),
             required_keys: options.required_keys.iter().map(Key::to_string).collect(),
             on_behalf_of: options.on_behalf_of.clone(),
+            publishes: options.publishes,
             anchor: options.anchoring.anchor.map(Into::into),
             excludes_namesake: options.anchoring.excludes_namesake,
             marks_existing_directory: options.anchoring.marks_existing_directory,

@@ -5,6 +5,7 @@
 
 mod admin;
 mod blobs;
+mod buckets;
 pub mod cache;
 mod capabilities;
 mod client;

@@ -4,7 +4,9 @@ use cairn_proto::ids::AccessKeyId;
 use cairn_proto::security::Peer;
 use cairn_proto::wire;
 use cairn_proto::wire::access_client::AccessClient;
+use cairn_proto::wire::buckets_client::BucketsClient;
 
+use crate::capabilities::MASTER_TOO_OLD;
 use crate::client::Client;
 use crate::error::ClientError;
 
@@ -43,6 +45,9 @@ impl Client {
         if (key.disabled && is_initial_administrator) || (!key.disabled && key.expiry_ms().is_some()) {
             self.access_clock_ms().await?;
         }
+        if key.grants.iter().any(|grant| grant.publish) && self.list_public().await?.is_none() {
+            return Err(ClientError::Refused { what: "grant the publish right", why: MASTER_TOO_OLD.to_owned() });
+        }
         let request = wire::PutAccessKeyRequest { key: Some(key) };
         self.connection.send_idempotent("change the access key", AccessClient::PUT_ACCESS_KEY, request).await?;
         Ok(())
@@ -57,6 +62,21 @@ impl Client {
         let request = wire::SetS3SecretRequest { id: id.to_wire(), secret: secret.unwrap_or_default().to_owned() };
         self.connection.send_idempotent("change the S3 secret", AccessClient::SET_S3_SECRET, request).await?;
         Ok(())
+    }
+
+    /// Creates an access key with the S3 id and secret that it had in another system.
+    #[doc(hidden)]
+    pub async fn import_s3_key(&self, request: wire::ImportS3KeyRequest) -> Result<(), ClientError> {
+        self.connection.send_idempotent("import the access key", BucketsClient::IMPORT_S3_KEY, request).await.map(drop)
+    }
+
+    /// Like [`Self::s3_secret`], for the id in a signature, which may be an imported one.
+    #[doc(hidden)]
+    pub async fn s3_secret_of_signer(&self, id: &str) -> Result<wire::GetS3SecretResponse, ClientError> {
+        // Older masters require an id, and a new one matches no access key.
+        let own = id.parse().unwrap_or_else(|_| AccessKeyId::generate());
+        let request = wire::GetS3SecretRequest { id: own.to_wire(), imported_id: id.to_owned() };
+        self.connection.send_idempotent("look up the access key", AccessClient::GET_S3_SECRET, request).await
     }
 
     /// Returns an access key with its S3 secret.

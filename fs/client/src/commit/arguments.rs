@@ -131,5 +131,7 @@ pub struct CommitOptions {
     pub required_keys: Vec<Key>,
     /// An access key that must be valid and keep its S3 secret. Otherwise the command fails with `NotAuthenticated`.
     pub on_behalf_of: Option<S3Signer>,
+    /// Whether the new contents are public. Masters before state format 8 ignore it.
+    pub publishes: bool,
     pub anchoring: Anchoring,
 }

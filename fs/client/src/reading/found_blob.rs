@@ -21,6 +21,7 @@ use crate::session::OpenSegments;
 pub struct FoundBlob {
     stamped: StampedEntry,
     user_attributes: UserAttributes,
+    is_public: bool,
     blob: Blob,
     layout: Option<Layout>,
     segments: Vec<Segment>,
@@ -75,6 +76,12 @@ impl FoundBlob {
     /// Returns the file's extended attributes at the time of the lookup.
     pub fn user_attributes(&self) -> &UserAttributes {
         &self.user_attributes
+    }
+
+    /// Returns whether the key had a public ACL at the time of the lookup.
+    #[doc(hidden)]
+    pub fn is_public(&self) -> bool {
+        self.is_public
     }
 
     /// Returns the blob's metadata record, with all its extents.
@@ -165,6 +172,7 @@ impl FoundBlob {
         Ok(Self {
             stamped,
             user_attributes,
+            is_public: response.is_public,
             blob,
             layout,
             segments,

@@ -1,0 +1,97 @@
+//! Bucket settings, public objects and lifecycle passes. `buckets.proto` describes the calls.
+
+use cairn_proto::ids::BlobId;
+use cairn_proto::records::Key;
+use cairn_proto::wire::buckets_client::BucketsClient;
+use cairn_proto::wire::{self, BucketSetting, BucketSettingKind, S3Signer};
+
+use crate::client::Client;
+use crate::error::ClientError;
+use crate::master_calls::CallKind;
+
+#[doc(hidden)]
+impl Client {
+    /// Returns settings of the bucket with `marker`, or `None` if the elected master is too old to have any.
+    pub async fn bucket_settings(
+        &self,
+        marker: &Key,
+        kinds: &[BucketSettingKind],
+    ) -> Result<Option<wire::GetBucketSettingsResponse>, ClientError> {
+        let kinds = kinds.iter().map(|kind| (*kind).into()).collect();
+        let request = wire::GetBucketSettingsRequest { marker: marker.to_string(), kinds };
+        let call = self.connection.call(CallKind::Idempotent, "read the bucket's settings");
+        self.connection.masters.call_if_implemented(call, BucketsClient::GET_BUCKET_SETTINGS, request).await
+    }
+
+    /// Replaces or removes a setting of the bucket with `marker`.
+    pub async fn set_bucket_setting(
+        &self,
+        marker: &Key,
+        setting: &BucketSetting,
+        on_behalf_of: Option<S3Signer>,
+    ) -> Result<(), ClientError> {
+        let request = |id| wire::SetBucketSettingRequest {
+            request: Some(id),
+            marker: marker.to_string(),
+            setting: Some(setting.clone()),
+            on_behalf_of: on_behalf_of.clone(),
+        };
+        self.connection
+            .mutate("change the bucket's settings", BucketsClient::SET_BUCKET_SETTING, request)
+            .await
+            .map(drop)
+    }
+
+    /// Makes an object public or private, if `key` still points at `blob`.
+    pub async fn set_public(
+        &self,
+        key: &Key,
+        blob: BlobId,
+        is_public: bool,
+        on_behalf_of: Option<S3Signer>,
+    ) -> Result<(), ClientError> {
+        let request = |id| wire::SetPublicRequest {
+            request: Some(id),
+            key: key.to_string(),
+            blob: blob.to_wire(),
+            is_public,
+            on_behalf_of: on_behalf_of.clone(),
+        };
+        let response = self.connection.mutate("change the object's ACL", BucketsClient::SET_PUBLIC, request).await;
+        self.connection.key_cache.invalidate(key);
+        self.connection.changed(response?.applied_index);
+        Ok(())
+    }
+
+    /// Lists what is public. Returns `None` if the elected master is too old for public access.
+    pub async fn list_public(&self) -> Result<Option<wire::ListPublicResponse>, ClientError> {
+        let call = self.connection.call(CallKind::Overview, "list what is public");
+        self.connection.masters.call_if_implemented(call, BucketsClient::LIST_PUBLIC, wire::ListPublicRequest {}).await
+    }
+
+    /// Returns a page of the lifecycle passes that are due.
+    pub async fn lifecycle_passes(
+        &self,
+        start_after: String,
+    ) -> Result<wire::ListLifecyclePassesResponse, ClientError> {
+        let request = wire::ListLifecyclePassesRequest { start_after };
+        let call = self.connection.call(CallKind::Idempotent, "list the lifecycle passes");
+        let page = self.connection.masters.call_if_implemented(call, BucketsClient::LIST_LIFECYCLE_PASSES, request);
+        Ok(page.await?.unwrap_or_default())
+    }
+
+    /// Deletes the `expired` keys whose entries are unchanged, and records `pass`. Returns its new version.
+    pub async fn advance_lifecycle_pass(
+        &self,
+        pass: &wire::LifecyclePass,
+        expired: &[wire::ListedKey],
+    ) -> Result<u64, ClientError> {
+        let request = |id| wire::AdvanceLifecyclePassRequest {
+            request: Some(id),
+            pass: Some(pass.clone()),
+            expired: expired.to_vec(),
+        };
+        let response = self.connection.mutate("delete expired objects", BucketsClient::ADVANCE_LIFECYCLE_PASS, request);
+        Ok(response.await?.applied_index)
+    }
+}
