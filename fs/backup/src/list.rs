@@ -5,4 +5,5 @@ pub(crate) mod format;
 pub(crate) mod fuzz_target;
 pub(crate) mod reader;
 pub(crate) mod saved_file;
+pub(crate) mod saved_setting;
 pub(crate) mod writer;

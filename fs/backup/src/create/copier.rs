@@ -21,6 +21,7 @@ use crate::error::{BackupError, affects_every_key};
 use crate::fingerprint::CopyError;
 use crate::list::format::Unsaved;
 use crate::list::saved_file::SavedFile;
+use crate::list::saved_setting::SavedSetting;
 use crate::scope::Scope;
 use crate::sorter::{SortedRecords, Sorter};
 
@@ -189,7 +190,8 @@ impl Copier<'_> {
 
     /// Ensures that the backup directory has an intact copy of the blob. An existing copy is verified in full.
     async fn save(&self, key: &str, found: FoundBlob) -> Result<CopyOutcome, BackupError> {
-        let file = SavedFile::of(key, &found);
+        let mut file = SavedFile::of(key, &found);
+        file.bucket_settings = SavedSetting::read_all(self.client, key, found.entry().file).await?;
         let path = self.directory.blob(&file.uuid);
         match file.fingerprint().check_copy_in_background(&path).await {
             Ok(()) => return Ok(CopyOutcome::Reused(file)),

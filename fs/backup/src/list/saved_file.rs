@@ -9,6 +9,7 @@ use cairn_proto::records::{Attributes, ETag, FileKind, Key, LINK_TARGET_LIMIT_BY
 use cairn_proto::wire;
 use serde::{Deserialize, Serialize};
 
+use super::saved_setting::SavedSetting;
 use crate::fingerprint::Fingerprint;
 
 /// The metadata of one file in a backup.
@@ -37,6 +38,11 @@ pub(crate) struct SavedFile {
     xattrs: Vec<SavedAttribute>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     etag: Option<String>,
+    /// Whether the object has a public ACL.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) public: bool,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) bucket_settings: Vec<SavedSetting>,
 }
 
 /// An extended attribute. Neither its name nor its value need be text.
@@ -83,6 +89,8 @@ impl SavedFile {
             special: SpecialFile::of(&attributes),
             xattrs: xattrs.collect(),
             etag: found.stamped_entry().etag.map(|etag| etag.to_string()),
+            public: found.is_public(),
+            bucket_settings: Vec::new(),
         }
     }
 
@@ -99,6 +107,9 @@ impl SavedFile {
         }
         self.user_attributes()?;
         self.etag()?;
+        for setting in &self.bucket_settings {
+            setting.to_wire().check(&self.key).map_err(|error| error.to_string())?;
+        }
         self.layout().map(drop).map_err(|error| error.to_string())
     }
 
@@ -160,6 +171,8 @@ impl SavedFile {
             special: None,
             xattrs: Vec::new(),
             etag: None,
+            public: false,
+            bucket_settings: Vec::new(),
         }
     }
 }

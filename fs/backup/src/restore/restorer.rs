@@ -5,7 +5,8 @@ use std::path::Path;
 use cairn_client::{BlobWriter, Client, ClientError, FoundBlob, Precondition, UserAttributeError};
 use cairn_codec::Layout;
 use cairn_disk::{HoleCursor, Piece};
-use cairn_proto::records::{ETag, Key, UserAttributeChange, UserAttributes};
+use cairn_proto::records::{ETag, Key, KeyEntry, UserAttributeChange, UserAttributes};
+use cairn_proto::wire::{BucketSetting, BucketSettingKind};
 use tokio::fs::File;
 
 use crate::directory::BackupDirectory;
@@ -13,6 +14,7 @@ use crate::error::BackupError;
 use crate::fingerprint::{CopyError, Fingerprint};
 use crate::list::format::SavedValue;
 use crate::list::saved_file::SavedFile;
+use crate::list::saved_setting::SavedSetting;
 
 pub(super) struct Restorer<'a> {
     pub(super) client: &'a Client,
@@ -93,6 +95,7 @@ impl Restorer<'_> {
             Action::SetAttributes => {
                 self.client.set_attributes(&key, found.entry().blob, file.attributes()).await?;
                 self.set_user_attributes(&key, file, &found).await?;
+                self.set_s3_settings(&key, file, found.entry(), found.is_public()).await?;
                 Ok(RestoreOutcome::StoredFile { size: file.size, lost_layout: false })
             }
         }
@@ -119,6 +122,30 @@ impl Restorer<'_> {
         }
     }
 
+    /// Restores the ACL of an object or the settings of a bucket. These follow the commit, so that the data is also
+    /// restored if they are refused.
+    async fn set_s3_settings(
+        &self,
+        key: &Key,
+        file: &SavedFile,
+        entry: &KeyEntry,
+        is_public: bool,
+    ) -> Result<(), ClientError> {
+        if file.public != is_public {
+            self.client.set_public(key, entry.blob, file.public, None).await?;
+        }
+        let (current, mut result) = (SavedSetting::read_all(self.client, &file.key, entry.file).await?, Ok(()));
+        for kind in BucketSettingKind::ALL {
+            let find = |all: &[SavedSetting]| all.iter().map(SavedSetting::to_wire).find(|one| one.kind() == *kind);
+            let saved = find(&file.bucket_settings);
+            if saved != find(&current) {
+                let saved = saved.unwrap_or_else(|| BucketSetting::new(*kind, String::new()));
+                result = result.and(self.client.set_bucket_setting(key, &saved, None).await);
+            }
+        }
+        result
+    }
+
     /// Restores a file whose key is missing. Also succeeds if a concurrent restore has stored the same file.
     async fn create(&self, key: Key, file: &SavedFile) -> Result<RestoreOutcome, BackupError> {
         let outcome = self.upload(key.clone(), file, Precondition::Absent).await;
@@ -141,9 +168,13 @@ impl Restorer<'_> {
         if !self.overwrite && file.key.ends_with('/') && file.size == 0 {
             (saved.mtime_seconds, saved.mtime_nanoseconds) = (existing.mtime_seconds, existing.mtime_nanoseconds);
         }
+        let same_settings = file.public == found.is_public()
+            && file.bucket_settings == SavedSetting::read_all(self.client, &file.key, found.entry().file).await?;
         Ok(Comparison {
             same_bytes,
-            same_attributes: existing == saved && *found.user_attributes() == self.user_attributes(file)?,
+            same_attributes: existing == saved
+                && same_settings
+                && *found.user_attributes() == self.user_attributes(file)?,
             is_readable: same_bytes && self.has_enough_chunks(found).await?,
         })
     }
@@ -197,7 +228,7 @@ impl Restorer<'_> {
         let default = self.client.default_layout().await?;
         // Opening with `Absent` would reserve the key, so a killed restore would block the next restore until its
         // session expires.
-        let mut writer = self.client.writer(key, Precondition::None, layout);
+        let mut writer = self.client.writer(key.clone(), Precondition::None, layout);
         writer.set_user_attributes(self.user_attributes(file)?);
         if let Some(etag) = self.etag(file)? {
             writer.set_etag(etag);
@@ -206,7 +237,8 @@ impl Restorer<'_> {
             writer.abort().await;
             return Err(failure);
         }
-        writer.commit_if(precondition, file.attributes()).await?;
+        let entry = writer.commit_if(precondition, file.attributes()).await?;
+        self.set_s3_settings(&key, file, &entry, false).await?;
         let lost_layout = saved.is_some_and(|saved| saved != layout.unwrap_or(default));
         Ok(RestoreOutcome::StoredFile { size: file.size, lost_layout })
     }

@@ -1,0 +1,64 @@
+//! The settings of a bucket, which the record of its marker contains.
+
+use cairn_client::{Client, ClientError};
+use cairn_proto::records::{Key, bucket_of};
+use cairn_proto::wire::{BucketSetting, BucketSettingKind, PublicAction, PublicGrant};
+use serde::{Deserialize, Serialize};
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct SavedSetting {
+    kind: String,
+    document: String,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    grants: Vec<SavedGrant>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct SavedGrant {
+    action: String,
+    prefix: String,
+    exact: bool,
+}
+
+impl SavedSetting {
+    /// Returns the current settings if `key` is the marker of a bucket, and still has the file number `file`.
+    pub(crate) async fn read_all(client: &Client, key: &str, file: u64) -> Result<Vec<Self>, ClientError> {
+        if bucket_of(key) != Some(key) {
+            return Ok(Vec::new());
+        }
+        match client.bucket_settings(&Key::try_from(key)?, BucketSettingKind::ALL).await {
+            Ok(Some(found)) if found.file == file => Ok(found.settings.into_iter().map(Self::of).collect()),
+            Ok(_) | Err(ClientError::KeyNotFound { .. }) => Ok(Vec::new()),
+            Err(error) => Err(error),
+        }
+    }
+
+    fn of(setting: BucketSetting) -> Self {
+        let save = |grant: PublicGrant| SavedGrant {
+            action: grant.action().name().to_owned(),
+            prefix: grant.prefix,
+            exact: grant.is_exact,
+        };
+        Self {
+            kind: setting.kind().name().to_owned(),
+            document: setting.document,
+            grants: setting.grants.into_iter().map(save).collect(),
+        }
+    }
+
+    /// Converts the setting. With an unknown name, the result fails [`BucketSetting::check`].
+    pub(crate) fn to_wire(&self) -> BucketSetting {
+        let grant = |saved: &SavedGrant| {
+            let actions = [PublicAction::Read, PublicAction::List, PublicAction::Locate];
+            let action = actions.into_iter().find(|action| action.name() == saved.action).unwrap_or_default();
+            PublicGrant { action: action.into(), prefix: saved.prefix.clone(), is_exact: saved.exact }
+        };
+        let kind = BucketSettingKind::ALL.iter().copied().find(|kind| kind.name() == self.kind).unwrap_or_default();
+        BucketSetting {
+            grants: self.grants.iter().map(grant).collect(),
+            ..BucketSetting::new(kind, self.document.clone())
+        }
+    }
+}
