@@ -3,6 +3,7 @@
 mod create;
 mod credentials_directory;
 mod expiry;
+mod import;
 mod keys;
 mod s3_secret;
 mod trust;
@@ -14,6 +15,7 @@ use clap::{Args, Subcommand};
 use crate::invocation::Invocation;
 use crate::output::{ExitStatus, Failure, console};
 use create::{CreateArguments, RotateArguments};
+use import::ImportArguments;
 use keys::{ChangeArguments, EnableArguments, ListArguments};
 use s3_secret::S3SecretArguments;
 use trust::{CertificateArguments, TrustArguments};
@@ -100,6 +102,8 @@ enum KeyCommand {
     Create(CreateArguments),
     /// Create a new access key with the same permissions; the old access key stays valid until it is disabled
     Rotate(RotateArguments),
+    /// Create an access key with an existing S3 id and secret, which are read from standard input
+    Import(ImportArguments),
     /// Give an access key a new S3 secret and print it once; the previous secret stops working immediately
     S3Secret(S3SecretArguments),
     /// List access keys and their permissions
@@ -117,6 +121,7 @@ impl KeyArguments {
             KeyCommand::Create(create) => Invocation::new(format!("key create {}", create.name), create.run()),
             KeyCommand::Rotate(rotate) => Invocation::new(format!("key rotate {}", rotate.name), rotate.run()),
             KeyCommand::S3Secret(secret) => Invocation::new(format!("key s3-secret {}", secret.name), secret.run()),
+            KeyCommand::Import(import) => Invocation::new(format!("key import {}", import.name), import.run()),
             KeyCommand::List(list) => Invocation::new("key list", list.run()),
             KeyCommand::Disable(change) => Invocation::new(format!("key disable {}", change.name), change.disable()),
             KeyCommand::Enable(change) => Invocation::new(format!("key enable {}", change.key.name), change.run()),

@@ -1,6 +1,7 @@
 //! `cairn status` and `cairn ready`, and the health evaluation behind them.
 
 mod health;
+mod public;
 mod ready;
 mod report;
 mod sections;

@@ -73,7 +73,7 @@ pub(crate) struct RotateArguments {
 /// Permissions of a new access key. Each applies to all keys with the given prefix; `''` matches every key.
 #[derive(Debug, Args)]
 #[group(required = true, multiple = true)]
-struct RightsArguments {
+pub(super) struct RightsArguments {
     /// Allow reading keys with this prefix
     #[arg(long, value_name = "PREFIX")]
     read: Vec<String>,
@@ -104,6 +104,11 @@ struct RightsArguments {
 }
 
 impl RightsArguments {
+    /// Returns an access key with these rights and without an id.
+    pub(super) fn key(&self, name: String) -> AccessKey {
+        AccessKey { name, grants: self.grants(), administrator: self.administrator, ..AccessKey::default() }
+    }
+
     fn grants(&self) -> Vec<Grant> {
         let mut grants: Vec<Grant> = Vec::new();
         let mut give = |prefixes: &[String], set: fn(&mut Grant)| {
@@ -128,12 +133,7 @@ impl RightsArguments {
 
 impl CreateArguments {
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
-        let key = AccessKey {
-            name: self.name,
-            grants: self.rights.grants(),
-            administrator: self.rights.administrator,
-            ..AccessKey::default()
-        };
+        let key = self.rights.key(self.name);
         self.secret.issue("key create", async |_| Ok(key)).await
     }
 }

@@ -57,6 +57,9 @@ struct KeyLine {
     expires_at_ms: Option<u64>,
     expired: bool,
     has_s3_secret: bool,
+    /// The further id by which S3 clients name an imported access key.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    imported_id: Option<String>,
 }
 
 impl KeyLine {
@@ -70,6 +73,7 @@ impl KeyLine {
             expires_at_ms: key.expiry_ms(),
             expired: key.is_expired(listing.now_ms),
             has_s3_secret: listing.ids_with_s3_secret.contains(&key.id),
+            imported_id: listing.imported_ids.iter().find(|one| one.id == key.id).map(|one| one.imported_id.clone()),
         }
     }
 }
@@ -112,7 +116,7 @@ impl ListArguments {
                 (false, false) => "enabled",
             };
             let expires = line.expires_at_ms.map_or_else(|| "never".to_owned(), format_time);
-            let s3 = if line.has_s3_secret { "yes" } else { "no" }.to_owned();
+            let s3 = if line.has_s3_secret { line.imported_id.as_deref().unwrap_or("yes") } else { "no" }.to_owned();
             table.add_row([console::name(&line.name).into_owned(), may, state.to_owned(), line.id, expires, s3]);
         }
         console::line(table.trim_fmt())?;

@@ -50,19 +50,26 @@ impl S3Credentials {
     /// Gives the access key `id` a new secret, which replaces any earlier one.
     pub(crate) async fn issue(client: &Client, id: AccessKeyId) -> Result<Self, Failure> {
         let secret = generate_secret()?;
-        let deadline = Instant::now() + SUPPORT_TIMEOUT;
-        loop {
-            match client.set_s3_secret(id, Some(&secret)).await {
-                Ok(()) => return Ok(Self { id: id.to_string(), secret }),
-                Err(ClientError::Refused { .. }) if Instant::now() < deadline => sleep(SUPPORT_POLL_INTERVAL).await,
-                Err(error) => return Err(error.into()),
-            }
-        }
+        once_supported(|| client.set_s3_secret(id, Some(&secret))).await?;
+        Ok(Self { id: id.to_string(), secret })
     }
 
     /// Returns the assignments of the environment variables that S3 clients read.
     pub(crate) fn variables(&self) -> [String; 2] {
         [format!("AWS_ACCESS_KEY_ID={}", self.id), format!("AWS_SECRET_ACCESS_KEY={}", self.secret)]
+    }
+}
+
+/// Repeats `change` while the masters refuse it, for up to [`SUPPORT_TIMEOUT`].
+pub(super) async fn once_supported<F: Future<Output = Result<(), ClientError>>>(
+    change: impl Fn() -> F,
+) -> Result<(), ClientError> {
+    let deadline = Instant::now() + SUPPORT_TIMEOUT;
+    loop {
+        match change().await {
+            Err(ClientError::Refused { .. }) if Instant::now() < deadline => sleep(SUPPORT_POLL_INTERVAL).await,
+            result => return result,
+        }
     }
 }
 

@@ -11,6 +11,7 @@ use serde::Serialize;
 use tokio::time::{Instant, interval};
 
 use super::health::{Health, ProblemKind};
+use super::public::PublicAccess;
 use super::sections::{HistoryLine, LostWritesLine, SpaceLine};
 use super::warnings::{host_limitation, recovery_warnings, shortage, warnings};
 use crate::connection::QueryArguments;
@@ -66,6 +67,9 @@ pub(crate) struct ClusterStatus {
     /// The figures that are unknown, because the masters are still counting them.
     counting: Vec<&'static str>,
     failing_jobs: Vec<FailingJobLine>,
+    /// Omitted on the status page, and if the elected master is too old for public access.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    public: Option<PublicAccess>,
 }
 
 #[derive(Debug, Serialize)]
@@ -148,7 +152,12 @@ struct NodeLine {
 
 /// Returns `cairn status`, which prints the elected master's view of the cluster.
 pub(crate) fn status(query: QueryArguments) -> Invocation {
-    query.invocation("status", settled_status, ClusterStatus::text)
+    query.invocation("status", full_status, ClusterStatus::text)
+}
+
+async fn full_status(client: &Client) -> Result<ClusterStatus, ClientError> {
+    let status = settled_status(client).await?.into();
+    Ok(ClusterStatus { public: client.list_public().await?.map(PublicAccess::from), ..status })
 }
 
 /// Fetches the status, and waits briefly for a verdict while the redundancy is unknown.
@@ -185,6 +194,7 @@ impl From<GetStatusResponse> for ClusterStatus {
             masters: sort_by_name(status.masters.into_iter().map(MasterLine::from), |master| &master.name),
             nodes: sort_by_name(status.nodes.into_iter().map(NodeLine::from), |node| &node.name),
             lost_keys: status.lost_keys,
+            public: None,
             space: status.space.map(SpaceLine::from),
             counts_age_s: status.counts_age_s,
             failing_jobs: status.failing_jobs.into_iter().map(FailingJobLine::from).collect(),
@@ -331,7 +341,9 @@ impl ClusterStatus {
             problems.chain(causes.map(|line| format!("Latest error of the job \"{}\": {}", line.job, line.cause)));
         let problems = problems.chain(self.lost_writes.iter().map(LostWritesLine::text));
         let tolerance = self.domain_lines().chain(self.host_limitation.clone());
-        let after = tolerance.chain(self.setting_mismatch_lines()).chain(self.lost_lines()).chain(problems);
+        let public = self.public.as_ref().and_then(PublicAccess::text);
+        let after =
+            tolerance.chain(public).chain(self.setting_mismatch_lines()).chain(self.lost_lines()).chain(problems);
         older.chain(summary).chain(lines).chain(after).collect::<Vec<_>>().join("\n")
     }
 

@@ -1,0 +1,66 @@
+//! The part of `cairn status` that lists what S3 gateways serve to everyone.
+
+use cairn_proto::wire::{ListPublicResponse, PublicGrant, PublicObjects};
+use serde::Serialize;
+
+use crate::output::console;
+
+#[derive(Debug, Serialize)]
+pub(super) struct PublicAccess {
+    /// False if the setting `public_access` is off, so that the following have no effect.
+    allowed: bool,
+    grants: Vec<GrantLine>,
+    objects: Vec<ObjectsLine>,
+    /// Whether grants or buckets were omitted.
+    truncated: bool,
+}
+
+#[derive(Debug, Serialize)]
+struct GrantLine {
+    action: &'static str,
+    prefix: String,
+    exact: bool,
+}
+
+/// The first objects of a bucket that have a public ACL.
+#[derive(Debug, Serialize)]
+struct ObjectsLine {
+    prefix: String,
+    keys: Vec<String>,
+    truncated: bool,
+}
+
+impl From<ListPublicResponse> for PublicAccess {
+    fn from(list: ListPublicResponse) -> Self {
+        let grant = |grant: PublicGrant| GrantLine {
+            action: grant.action().name(),
+            prefix: grant.prefix,
+            exact: grant.is_exact,
+        };
+        let objects =
+            |PublicObjects { marker, keys, has_more }| ObjectsLine { prefix: marker, keys, truncated: has_more };
+        Self {
+            allowed: list.allows_public_access,
+            grants: list.grants.into_iter().map(grant).collect(),
+            objects: list.objects.into_iter().map(objects).collect(),
+            truncated: list.is_truncated,
+        }
+    }
+}
+
+impl PublicAccess {
+    /// Returns the section, or `None` if nothing is public.
+    pub(super) fn text(&self) -> Option<String> {
+        let mut lines = Vec::new();
+        for GrantLine { action, prefix, exact } in &self.grants {
+            lines.push(format!("{action} {}{}", console::name(prefix), if *exact { "" } else { "*" }));
+        }
+        for ObjectsLine { prefix, keys, truncated } in &self.objects {
+            lines.extend(keys.iter().map(|key| format!("read {}", console::name(key))));
+            lines.extend(truncated.then(|| format!("read more objects in {}", console::name(prefix))));
+        }
+        lines.extend(self.truncated.then(|| "and more".to_owned()));
+        let title = if self.allowed { "Public through S3" } else { "Not public while public_access is off" };
+        (!lines.is_empty()).then(|| format!("{title}:\n  {}", lines.join("\n  ")))
+    }
+}
