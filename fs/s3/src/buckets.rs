@@ -1,12 +1,18 @@
 //! The operations on buckets.
 
+pub(super) mod absent;
+pub(super) mod access;
+pub(super) mod expiry;
+pub(super) mod lifecycle;
+pub(super) mod tags;
+
 use cairn_client::{ClientError, DirectoryChange, Precondition, UserAttributes};
 use cairn_proto::records::{ChangeTime, DELIMITER, KEY_LIMIT_BYTES};
 use cairn_proto::security::Right;
+use cairn_proto::wire::PublicAction;
 use s3s::dto::{
     Bucket, CreateBucketInput, CreateBucketOutput, DeleteBucketInput, DeleteBucketOutput, GetBucketLocationInput,
-    GetBucketLocationOutput, GetBucketVersioningInput, GetBucketVersioningOutput, HeadBucketInput, HeadBucketOutput,
-    ListBucketsInput, ListBucketsOutput,
+    GetBucketLocationOutput, HeadBucketInput, HeadBucketOutput, ListBucketsInput, ListBucketsOutput,
 };
 use s3s::path::check_bucket_name;
 use s3s::{S3ErrorCode, S3Request, S3Response, S3Result, s3_error};
@@ -33,11 +39,17 @@ pub(super) async fn create(
     if configuration.bucket.is_some() || configuration.location.is_some() {
         return Err(s3_error!(NotImplemented, "directory buckets are not supported"));
     }
+    let setting = access::initial_setting(&marker, &request.headers)?;
+    let public_acl = setting.as_ref().filter(|setting| !setting.grants.is_empty());
     // Some clients create the bucket before every upload, even with rights on only a part of it.
     caller.require_to_see(marker.as_str())?;
     let mut is_new = store.client.entry(&marker).await?.is_none();
     if is_new {
         caller.require(Right::Write, marker.as_str())?;
+        if let Some(acl) = public_acl {
+            caller.require_to_set(acl, marker.as_str())?;
+            store.require_public_access().await?;
+        }
         let empty = Contents::Written(store.client.writer(marker.clone(), Precondition::None, None).into());
         let plan = WritePlan::internal(caller, &marker, marker.clone());
         match plan.commit(store, empty, None, UserAttributes::default()).await {
@@ -45,7 +57,14 @@ pub(super) async fn create(
             committed => drop(committed?),
         }
     }
-    if !is_new && region != FIRST_REGION {
+    if let Some(setting) = setting.as_ref().filter(|_| is_new) {
+        match store.change_setting(caller, &marker, setting).await {
+            // Masters that cannot store the ownership accept no ACLs either.
+            Err(error) if public_acl.is_none() && *error.code() == S3ErrorCode::NotImplemented => {}
+            stored => stored?,
+        }
+    }
+    if !is_new && (region != FIRST_REGION || public_acl.is_some()) {
         return Err(s3_error!(BucketAlreadyOwnedByYou, "the bucket already exists"));
     }
     Ok(S3Response::new(CreateBucketOutput { location: Some(format!("/{bucket}")) }))
@@ -76,7 +95,7 @@ pub(super) async fn head(
     caller: &Caller,
     request: S3Request<HeadBucketInput>,
 ) -> S3Result<S3Response<HeadBucketOutput>> {
-    require_visible(store, caller, &request.input.bucket).await?;
+    require_visible(store, caller, &request.input.bucket, PublicAction::List).await?;
     Ok(S3Response::new(HeadBucketOutput { bucket_region: Some(store.options.region.clone()), ..Default::default() }))
 }
 
@@ -85,19 +104,9 @@ pub(super) async fn location(
     caller: &Caller,
     request: S3Request<GetBucketLocationInput>,
 ) -> S3Result<S3Response<GetBucketLocationOutput>> {
-    require_visible(store, caller, &request.input.bucket).await?;
+    require_visible(store, caller, &request.input.bucket, PublicAction::Locate).await?;
     let region = Some(store.options.region.clone()).filter(|region| region != FIRST_REGION);
     Ok(S3Response::new(GetBucketLocationOutput { location_constraint: region.map(Into::into) }))
-}
-
-/// Reports that versioning was never enabled. rclone asks before it purges a bucket.
-pub(super) async fn versioning(
-    store: &Store,
-    caller: &Caller,
-    request: S3Request<GetBucketVersioningInput>,
-) -> S3Result<S3Response<GetBucketVersioningOutput>> {
-    require_visible(store, caller, &request.input.bucket).await?;
-    Ok(S3Response::new(GetBucketVersioningOutput::default()))
 }
 
 /// Lists the buckets in which the caller has any right.
@@ -132,8 +141,9 @@ pub(super) async fn list(
     Ok(S3Response::new(ListBucketsOutput { buckets: Some(buckets), continuation_token, owner: Some(owner()), prefix }))
 }
 
-async fn require_visible(store: &Store, caller: &Caller, bucket: &str) -> S3Result {
+/// Fails unless the bucket exists, and the caller has any right in it or everyone may do `action` on it.
+async fn require_visible(store: &Store, caller: &Caller, bucket: &str, action: PublicAction) -> S3Result {
     let marker = bucket_marker(bucket)?;
-    caller.require_to_see(marker.as_str())?;
+    store.unless_public(caller.require_to_see(marker.as_str()), &marker, action, marker.as_str()).await?;
     store.require_bucket(&marker).await
 }

@@ -7,7 +7,7 @@ use s3s::dto::{
     CORSConfiguration, CORSRule, DeleteBucketCorsInput, DeleteBucketCorsOutput, GetBucketCorsInput,
     GetBucketCorsOutput, PutBucketCorsInput, PutBucketCorsOutput,
 };
-use s3s::{Body, S3Error, S3ErrorCode, S3Request, S3Response, S3Result, s3_error};
+use s3s::{Body, S3ErrorCode, S3Request, S3Response, S3Result, s3_error};
 
 use crate::error::custom;
 use crate::model::cors_rules::{default_rule, permission, validate};
@@ -69,7 +69,7 @@ pub(super) async fn put(
 ) -> S3Result<S3Response<PutBucketCorsOutput>> {
     let PutBucketCorsInput { bucket, cors_configuration, .. } = request.input;
     validate(&cors_configuration.cors_rules)?;
-    let document = String::from_utf8(xml::encode(&cors_configuration)?).map_err(S3Error::internal_error)?;
+    let document = xml::encode(&cors_configuration)?;
     store.write_setting(caller, &bucket, Cors, Some(document)).await?;
     Ok(S3Response::new(PutBucketCorsOutput {}))
 }

@@ -64,8 +64,8 @@ async fn serve(
     tracing::info!(endpoint, "serving S3 requests");
     on_ready(gateway.clone(), endpoint);
 
-    let expire_uploads = async {
-        gateway.clone().expire_uploads().await;
+    let expiry = async {
+        gateway.clone().expire().await;
         pending().await
     };
     let end = async {
@@ -75,7 +75,7 @@ async fn serve(
                 Ok(())
             }
             Err(refused) = checked => Err(refused),
-            never = expire_uploads => never,
+            never = expiry => never,
         }
     };
     let (client_timeout, stopping) = (config.client_timeout, CancellationToken::new());

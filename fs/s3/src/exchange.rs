@@ -1,7 +1,7 @@
 //! One request: its authentication, and its way through `s3s`, which calls back for the admission and the operation.
 
 use std::net::SocketAddr;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, LazyLock, OnceLock};
 
 use async_trait::async_trait;
 use cairn_proto::security::{Peer, Requester};
@@ -13,10 +13,16 @@ use s3s::auth::SimpleAuth;
 use s3s::service::S3ServiceBuilder;
 use s3s::{Body, S3, S3Error, S3Request, S3Response, S3Result, dto, s3_error};
 
+use super::buckets::{absent, access, lifecycle, tags};
 use super::request::{Encoding, Head, Signature, check_features, has_document, known_operation, read_document};
 use super::response::unquote_etag;
 use super::store::{Caller, Frames, Store, UnreadBody};
 use super::{buckets, cors, forms, objects, uploads};
+
+/// The operations that public access can allow without a signature.
+const PUBLIC_OPERATIONS: [&str; 6] =
+    ["GetBucketLocation", "GetObject", "HeadBucket", "HeadObject", "ListObjects", "ListObjectsV2"];
+static ANONYMOUS: LazyLock<Caller> = LazyLock::new(Caller::anonymous);
 
 /// The state of one request. Cloning is cheap.
 #[derive(Clone)]
@@ -56,7 +62,7 @@ impl Exchange {
 
     /// Returns the sender for the audit trail.
     pub(super) fn requester(&self) -> Requester {
-        let peer = self.caller().map_or(Peer::Stranger, |caller| Peer::Key(caller.id));
+        let peer = self.caller().map_or(Peer::Stranger, Caller::peer);
         Requester::over_http(peer, self.0.remote, self.0.agent.clone())
     }
 
@@ -129,6 +135,13 @@ impl Exchange {
         Ok(if self.operation() == Some("GetObjectAttributes") { unquote_etag(response) } else { response })
     }
 
+    /// Returns the caller, which may be anonymous for a public operation.
+    fn admitted_caller(&self) -> S3Result<&Caller> {
+        let is_public = self.operation().is_some_and(|operation| PUBLIC_OPERATIONS.contains(&operation));
+        let caller = self.caller().or_else(|| is_public.then(|| &*ANONYMOUS));
+        caller.ok_or_else(|| s3_error!(AccessDenied, "this operation is never public; sign the request"))
+    }
+
     fn head(&self) -> &Head {
         self.0.head.get().expect("the head is set before the request is routed")
     }
@@ -136,7 +149,7 @@ impl Exchange {
     /// Returns the caller and the request for an operation, with all its headers and parameters.
     fn start<T>(&self, request: S3Request<T>) -> S3Result<(&Caller, S3Request<T>)> {
         let request = S3Request { headers: self.head().headers.clone(), uri: self.head().uri.clone(), ..request };
-        Ok((self.caller().ok_or_else(|| s3_error!(AccessDenied, "the request was not admitted"))?, request))
+        Ok((self.admitted_caller()?, request))
     }
 }
 
@@ -144,12 +157,10 @@ impl Exchange {
 impl S3Access for Exchange {
     async fn check(&self, context: &mut S3AccessContext<'_>) -> S3Result {
         let (operation, head) = (context.s3_op().name(), self.head());
-        let caller =
-            self.caller().ok_or_else(|| s3_error!(AccessDenied, "anonymous access is off; sign the request"))?;
         if let Some(known) = known_operation(operation) {
             self.0.operation.get_or_init(|| known);
         }
-        caller.require_valid()?;
+        self.admitted_caller()?.require_valid()?;
         check_features(operation, &head.headers, &head.parameters)
     }
 }
@@ -173,10 +184,42 @@ operations! {
     head_bucket(HeadBucketInput) -> HeadBucketOutput = buckets::head;
     list_buckets(ListBucketsInput) -> ListBucketsOutput = buckets::list;
     get_bucket_location(GetBucketLocationInput) -> GetBucketLocationOutput = buckets::location;
-    get_bucket_versioning(GetBucketVersioningInput) -> GetBucketVersioningOutput = buckets::versioning;
+    get_bucket_versioning(GetBucketVersioningInput) -> GetBucketVersioningOutput = absent::versioning;
     get_bucket_cors(GetBucketCorsInput) -> GetBucketCorsOutput = cors::get;
     put_bucket_cors(PutBucketCorsInput) -> PutBucketCorsOutput = cors::put;
     delete_bucket_cors(DeleteBucketCorsInput) -> DeleteBucketCorsOutput = cors::delete;
+    get_bucket_acl(GetBucketAclInput) -> GetBucketAclOutput = access::get_acl;
+    put_bucket_acl(PutBucketAclInput) -> PutBucketAclOutput = access::put_acl;
+    get_bucket_policy(GetBucketPolicyInput) -> GetBucketPolicyOutput = access::get_policy;
+    put_bucket_policy(PutBucketPolicyInput) -> PutBucketPolicyOutput = access::put_policy;
+    delete_bucket_policy(DeleteBucketPolicyInput) -> DeleteBucketPolicyOutput = access::delete_policy;
+    get_bucket_policy_status(GetBucketPolicyStatusInput) -> GetBucketPolicyStatusOutput = access::policy_status;
+    get_public_access_block(GetPublicAccessBlockInput) -> GetPublicAccessBlockOutput = access::public_access_block;
+    get_bucket_ownership_controls(GetBucketOwnershipControlsInput) -> GetBucketOwnershipControlsOutput =
+        access::get_ownership;
+    delete_bucket_ownership_controls(DeleteBucketOwnershipControlsInput) -> DeleteBucketOwnershipControlsOutput =
+        access::delete_ownership;
+    get_bucket_tagging(GetBucketTaggingInput) -> GetBucketTaggingOutput = tags::get;
+    put_bucket_tagging(PutBucketTaggingInput) -> PutBucketTaggingOutput = tags::put;
+    delete_bucket_tagging(DeleteBucketTaggingInput) -> DeleteBucketTaggingOutput = tags::delete;
+    get_bucket_lifecycle_configuration(GetBucketLifecycleConfigurationInput) -> GetBucketLifecycleConfigurationOutput =
+        lifecycle::get;
+    put_bucket_lifecycle_configuration(PutBucketLifecycleConfigurationInput) -> PutBucketLifecycleConfigurationOutput =
+        lifecycle::put;
+    delete_bucket_lifecycle(DeleteBucketLifecycleInput) -> DeleteBucketLifecycleOutput = lifecycle::delete;
+    get_bucket_accelerate_configuration(GetBucketAccelerateConfigurationInput)
+        -> GetBucketAccelerateConfigurationOutput = absent::acceleration;
+    get_bucket_logging(GetBucketLoggingInput) -> GetBucketLoggingOutput = absent::logging;
+    get_bucket_notification_configuration(GetBucketNotificationConfigurationInput)
+        -> GetBucketNotificationConfigurationOutput = absent::notification;
+    get_bucket_request_payment(GetBucketRequestPaymentInput) -> GetBucketRequestPaymentOutput = absent::payment;
+    get_bucket_encryption(GetBucketEncryptionInput) -> GetBucketEncryptionOutput = absent::encryption;
+    get_bucket_replication(GetBucketReplicationInput) -> GetBucketReplicationOutput = absent::replication;
+    get_bucket_website(GetBucketWebsiteInput) -> GetBucketWebsiteOutput = absent::website;
+    get_object_lock_configuration(GetObjectLockConfigurationInput) -> GetObjectLockConfigurationOutput =
+        absent::object_lock;
+    get_object_retention(GetObjectRetentionInput) -> GetObjectRetentionOutput = absent::retention;
+    get_object_legal_hold(GetObjectLegalHoldInput) -> GetObjectLegalHoldOutput = absent::legal_hold;
 
     put_object(PutObjectInput) -> PutObjectOutput = objects::write::put;
     get_object(GetObjectInput) -> GetObjectOutput = objects::read::get;
@@ -185,6 +228,8 @@ operations! {
     put_object_tagging(PutObjectTaggingInput) -> PutObjectTaggingOutput = objects::tagging::put;
     delete_object_tagging(DeleteObjectTaggingInput) -> DeleteObjectTaggingOutput = objects::tagging::delete;
     get_object_attributes(GetObjectAttributesInput) -> GetObjectAttributesOutput = objects::attributes::get;
+    get_object_acl(GetObjectAclInput) -> GetObjectAclOutput = objects::acl::get;
+    put_object_acl(PutObjectAclInput) -> PutObjectAclOutput = objects::acl::put;
     copy_object(CopyObjectInput) -> CopyObjectOutput = objects::copy::copy;
     delete_object(DeleteObjectInput) -> DeleteObjectOutput = objects::delete::delete_one;
     delete_objects(DeleteObjectsInput) -> DeleteObjectsOutput = objects::delete::delete_many;

@@ -18,7 +18,7 @@ use super::exchange::Exchange;
 use super::request::receive;
 use super::response::{document_of, element, error_response, finish, late_response};
 use super::store::{Caller, Frames, GatewayOptions, SMALL_DOCUMENT_BYTES, Store, with_permit};
-use super::uploads;
+use super::{buckets, uploads};
 
 /// The operations whose clients expect an error even after status 200.
 const LONG_OPERATIONS: [&str; 3] = ["CompleteMultipartUpload", "CopyObject", "UploadPartCopy"];
@@ -112,9 +112,9 @@ impl Gateway {
         response
     }
 
-    /// Deletes abandoned uploads at intervals, until the future is dropped.
-    pub(crate) async fn expire_uploads(self) {
-        uploads::expiry::run(&self.store).await;
+    /// Deletes abandoned uploads and expired objects at intervals, until the future is dropped.
+    pub(crate) async fn expire(self) {
+        tokio::join!(uploads::expiry::run(&self.store), buckets::expiry::run(&self.store));
     }
 
     /// Fails unless the elected master lets this gateway look up access keys.

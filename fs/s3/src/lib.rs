@@ -10,8 +10,8 @@
 //! | `cors`, `forms`, `buckets`, `uploads`, `objects` | the operations |
 //! | `digest_repair` | `cairn fsck --repair-digest` |
 //! | `request`, `response` | signatures, bodies, unsupported features, and corrections to the output of `s3s` |
-//! | `store` | the client, the caller's rights, and the transfer and listing of objects |
-//! | `model` | names, checksums, stored properties and conditions, without I/O |
+//! | `store` | the client, the caller's rights, bucket settings, and the transfer and listing of objects |
+//! | `model` | names, checksums, stored properties, conditions, policies and rules, without I/O |
 //! | `error` | S3 errors |
 
 #![allow(missing_docs, reason = "the crate is not part of the public API")]

@@ -1,13 +1,16 @@
 //! The gateway's data and decisions, without I/O.
 
+pub(super) mod acl;
 pub(super) mod body_check;
 pub(super) mod checksum;
 pub(super) mod conditions;
 pub(super) mod cors_rules;
+pub(super) mod lifecycle;
 pub(super) mod names;
 pub(super) mod object;
 pub(super) mod page_format;
 pub(super) mod part_sizes;
+pub(super) mod policy;
 pub(super) mod properties;
 pub(super) mod stored_headers;
 pub(super) mod tags;

@@ -1,5 +1,6 @@
 //! The operations on objects.
 
+pub(super) mod acl;
 pub(super) mod attributes;
 pub(super) mod copy;
 pub(super) mod delete;

@@ -4,6 +4,8 @@ mod caller;
 mod download;
 mod listing;
 mod memory;
+mod public;
+mod settings;
 mod shared;
 mod upload;
 mod write_plan;

@@ -53,6 +53,10 @@ impl Tags {
         self.0.iter().map(|(key, value)| tag(key, value)).collect()
     }
 
+    pub(crate) fn get(&self, key: &str) -> Option<&str> {
+        self.0.get(key).map(String::as_str)
+    }
+
     pub(crate) fn count(&self) -> usize {
         self.0.len()
     }

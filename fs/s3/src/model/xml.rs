@@ -41,10 +41,10 @@ pub(crate) fn decode<T: for<'xml> Deserialize<'xml>>(document: &[u8]) -> S3Resul
     T::deserialize(&mut reader).and_then(|value| reader.expect_eof().map(|()| value)).map_err(malformed)
 }
 
-pub(crate) fn encode(value: &impl Serialize) -> S3Result<Vec<u8>> {
+pub(crate) fn encode(value: &impl Serialize) -> S3Result<String> {
     let mut document = Vec::new();
     value.serialize(&mut Serializer::new(&mut document)).map_err(S3Error::internal_error)?;
-    Ok(document)
+    String::from_utf8(document).map_err(S3Error::internal_error)
 }
 
 fn malformed(error: impl std::fmt::Display) -> S3Error {

@@ -10,6 +10,7 @@ use s3s::dto::{CopyObjectInput, CopyObjectOutput, CopyObjectResult, CopySource};
 use s3s::{S3Request, S3Response, S3Result, s3_error};
 
 use crate::error::precondition_failed;
+use crate::model::acl;
 use crate::model::checksum::{Algorithm, Checksum, Hasher, checksum_fields};
 use crate::model::conditions::{Verdict, WriteCondition, check_read};
 use crate::model::names::ObjectName;
@@ -29,6 +30,7 @@ pub(crate) async fn copy(
     let new_tags = replacement(&headers, "x-amz-tagging-directive", Tags::of_request)?;
     let algorithm = input.checksum_algorithm.map(|name| Algorithm::parse(name.as_str())).transpose()?;
     let mut plan = WritePlan::object(store, caller, &name, &WriteCondition::of_request(&headers)?).await?;
+    plan = plan.publishing(store, caller, &name, acl::is_public(&headers)?).await?;
     let (source_name, source) = open_source(store, caller, &input.copy_source, &headers).await?;
     let (file, mut other_attributes) = (source.stamped_entry(), UserAttributes::default());
     if source_name == name {

@@ -2,6 +2,7 @@
 
 use base64_simd::URL_SAFE_NO_PAD;
 use cairn_proto::security::Right;
+use cairn_proto::wire::PublicAction;
 use s3s::dto::{
     ListObjectVersionsInput, ListObjectVersionsOutput, ListObjectsInput, ListObjectsOutput, ListObjectsV2Input,
     ListObjectsV2Output, Object, ObjectStorageClass, ObjectVersion, ObjectVersionStorageClass,
@@ -78,6 +79,8 @@ pub(crate) async fn versions(
     let input = request.input;
     let format = PageFormat::new(input.max_keys, input.encoding_type.as_ref())?;
     let query = query(format, [&input.prefix, &input.delimiter, &input.key_marker]);
+    // Public access does not include this listing.
+    caller.require(Right::List, &[bucket_marker(&input.bucket)?.as_str(), query.prefix].concat())?;
     let page = list(store, caller, &input.bucket, query).await?;
     let version = |Object { e_tag, key, last_modified, owner, size, .. }| ObjectVersion {
         e_tag,
@@ -115,7 +118,8 @@ pub(crate) fn query(format: PageFormat, texts: [&Option<String>; 3]) -> Query<'_
 
 async fn list(store: &Store, caller: &Caller, bucket: &str, query: Query<'_>) -> S3Result<Page> {
     let marker = bucket_marker(bucket)?;
-    caller.require(Right::List, &[marker.as_str(), query.prefix].concat())?;
+    let start = [marker.as_str(), query.prefix].concat();
+    store.unless_public(caller.require(Right::List, &start), &marker, PublicAction::List, &start).await?;
     store
         .in_bucket(&marker, async { store.list(Query { root: marker.as_str(), ..query }).await.map_err(Into::into) })
         .await

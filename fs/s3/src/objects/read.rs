@@ -8,7 +8,7 @@ use cairn_proto::security::Right;
 use http::header::{
     ACCEPT_RANGES, CACHE_CONTROL, CONTENT_LENGTH, CONTENT_RANGE, CONTENT_TYPE, ETAG, EXPIRES, LAST_MODIFIED,
 };
-use http::{HeaderMap, HeaderValue};
+use http::{HeaderMap, HeaderValue, Uri};
 use s3s::dto::{self, GetObjectInput, GetObjectOutput, HeadObjectInput, HeadObjectOutput, TimestampFormat};
 use s3s::{S3Error, S3Request, S3Response, S3Result, s3_error};
 
@@ -28,11 +28,11 @@ pub(crate) async fn get(
 ) -> S3Result<S3Response<GetObjectOutput>> {
     let GetObjectInput { bucket, key, range, part_number, .. } = &request.input;
     let name = ObjectName::new(bucket, key)?;
-    caller.require(Right::Read, name.key.as_str())?;
-    let blob = store.open(&name).await?;
+    let blob = store.open_for(caller, &name).await?;
+    check_overrides(caller, &name, &request.uri)?;
     let selection = Selection::new(*range, *part_number)?;
     let (headers, range) = describe(&request, selection, &blob.stamped_entry(), blob.user_attributes())?;
-    let body = store.download(caller, blob, range).await?;
+    let body = store.download(caller, name, blob, range).await?;
     Ok(S3Response::with_headers(GetObjectOutput { body: Some(body.into()), ..Default::default() }, headers))
 }
 
@@ -42,9 +42,26 @@ pub(crate) async fn head(
     request: S3Request<HeadObjectInput>,
 ) -> S3Result<S3Response<HeadObjectOutput>> {
     let HeadObjectInput { bucket, key, range, part_number, .. } = &request.input;
-    let (file, attributes) = find(store, caller, bucket, key).await?;
+    let name = ObjectName::new(bucket, key)?;
+    let (file, attributes) = if caller.may(Right::Read, name.key.as_str()) {
+        find(store, caller, bucket, key).await?
+    } else {
+        let blob = store.open_for(caller, &name).await?;
+        (blob.stamped_entry(), blob.user_attributes().clone())
+    };
+    check_overrides(caller, &name, &request.uri)?;
     let (headers, _) = describe(&request, Selection::new(*range, *part_number)?, &file, &attributes)?;
     Ok(S3Response::with_headers(HeadObjectOutput::default(), headers))
+}
+
+/// Refuses `response-*` in a public read. Anyone could otherwise make a link that serves an image as a web page.
+fn check_overrides(caller: &Caller, name: &ObjectName, uri: &Uri) -> S3Result {
+    if !caller.may(Right::Read, name.key.as_str())
+        && Parameters::of(uri).iter().any(|(name, _)| name.starts_with("response-"))
+    {
+        return Err(s3_error!(InvalidRequest, "the parameters response-* need a signature with the read right"));
+    }
+    Ok(())
 }
 
 pub(super) async fn find(

@@ -5,6 +5,7 @@ use http::HeaderMap;
 use s3s::dto::{PutObjectInput, PutObjectOutput};
 use s3s::{S3Request, S3Response, S3Result};
 
+use crate::model::acl;
 use crate::model::body_check::Hashes;
 use crate::model::conditions::WriteCondition;
 use crate::model::names::ObjectName;
@@ -36,6 +37,7 @@ pub(crate) async fn write(
 ) -> S3Result<Hashes> {
     let mut properties = Properties::of_request(headers, CHECKSUM_BYTES)?;
     let plan = WritePlan::object(store, caller, name, &WriteCondition::of_request(headers)?).await?;
+    let plan = plan.publishing(store, caller, name, acl::is_public(headers)?).await?;
     store.client.check_quotas(&name.key, body.min_bytes()).await?;
     // A writer with a precondition would reserve the key, even after the gateway has died. The commit has it instead.
     let mut writer = Box::new(store.client.writer(name.key.clone(), Precondition::None, None));

@@ -15,15 +15,37 @@ const OPERATIONS: &[(&str, &str)] = &[
     ("CreateMultipartUpload", "uploads"),
     ("DeleteBucket", ""),
     ("DeleteBucketCors", "cors"),
+    ("DeleteBucketLifecycle", "lifecycle"),
+    ("DeleteBucketOwnershipControls", "ownershipControls"),
+    ("DeleteBucketPolicy", "policy"),
+    ("DeleteBucketTagging", "tagging"),
     ("DeleteObject", "versionId"),
     ("DeleteObjectTagging", "tagging versionId"),
     ("DeleteObjects", "delete"),
+    ("GetBucketAccelerateConfiguration", "accelerate"),
+    ("GetBucketAcl", "acl"),
     ("GetBucketCors", "cors"),
+    ("GetBucketEncryption", "encryption"),
+    ("GetBucketLifecycleConfiguration", "lifecycle"),
     ("GetBucketLocation", "location"),
+    ("GetBucketLogging", "logging"),
+    ("GetBucketNotificationConfiguration", "notification"),
+    ("GetBucketOwnershipControls", "ownershipControls"),
+    ("GetBucketPolicy", "policy"),
+    ("GetBucketPolicyStatus", "policyStatus"),
+    ("GetBucketReplication", "replication"),
+    ("GetBucketRequestPayment", "requestPayment"),
+    ("GetBucketTagging", "tagging"),
     ("GetBucketVersioning", "versioning"),
+    ("GetBucketWebsite", "website"),
     ("GetObject", "*"),
+    ("GetObjectAcl", "acl versionId"),
     ("GetObjectAttributes", "attributes versionId"),
+    ("GetObjectLegalHold", "legal-hold versionId"),
+    ("GetObjectLockConfiguration", "object-lock"),
+    ("GetObjectRetention", "retention versionId"),
     ("GetObjectTagging", "tagging versionId"),
+    ("GetPublicAccessBlock", "publicAccessBlock"),
     ("HeadBucket", ""),
     ("HeadObject", "*"),
     ("ListBuckets", "bucket-region continuation-token max-buckets prefix"),
@@ -33,8 +55,13 @@ const OPERATIONS: &[(&str, &str)] = &[
     ("ListObjectsV2", "list-type continuation-token delimiter encoding-type fetch-owner max-keys prefix start-after"),
     ("ListParts", "uploadId encoding-type max-parts part-number-marker"),
     ("PostObject", ""),
+    ("PutBucketAcl", "acl"),
     ("PutBucketCors", "cors"),
+    ("PutBucketLifecycleConfiguration", "lifecycle"),
+    ("PutBucketPolicy", "policy"),
+    ("PutBucketTagging", "tagging"),
     ("PutObject", ""),
+    ("PutObjectAcl", "acl versionId"),
     ("PutObjectTagging", "tagging versionId"),
     ("UploadPart", "partNumber uploadId"),
     ("UploadPartCopy", "partNumber uploadId"),
@@ -44,7 +71,7 @@ const COMMON_PARAMETERS: &str = "x-id awsaccesskeyid expires signature content-m
 /// The `x-amz-*` headers that have an effect in S3, without that prefix, each with its supported values. An empty value
 /// is always supported, and `*` stands for any text. The first match applies. No operation sees any other such header.
 const HEADERS: &[(&str, &str)] = &[
-    ("acl", "private bucket-owner-read bucket-owner-full-control"),
+    ("acl", "*"),
     ("bucket-object-lock-enabled", "false"),
     ("checksum-algorithm", "*"),
     ("checksum-crc32", "*"),
@@ -108,7 +135,7 @@ pub(crate) fn check_features(operation: &str, headers: &HeaderMap, parameters: &
     for (name, value) in headers {
         let is_stray = name.as_str().starts_with("x-amz-copy-source") && !operation.contains("Copy")
             || name == "x-amz-copy-source-range" && operation == "CopyObject"
-            || name.as_str().starts_with("if-") && operation.ends_with("Tagging");
+            || name.as_str().starts_with("if-") && (operation.ends_with("Tagging") || operation.ends_with("Acl"));
         if is_write && (is_stray || UNSUPPORTED_ON_WRITES.contains(&name.as_str())) {
             return Err(s3_error!(NotImplemented, "{operation} does not support the header {name}"));
         }
@@ -195,7 +222,7 @@ mod tests {
         assert!(!is_supported("DeleteObject", "/b/k?versionId=3", &[]));
         assert!(!is_supported("PutObject", "/b/k?x-amz-copy-source=b/other", &[]));
         for (name, value) in
-            [("x-amz-acl", "public-read-write"), ("x-amz-if-match-size", "1"), ("x-amz-checksum-sha512", "a")]
+            [("x-amz-grant-read", "id=a"), ("x-amz-if-match-size", "1"), ("x-amz-checksum-sha512", "a")]
         {
             assert!(!is_supported("PutObject", "/b/k", &[(name, value)]), "{name}");
             assert!(!is_supported("PutObject", &format!("/b/k?{name}={value}"), &[]), "{name}");

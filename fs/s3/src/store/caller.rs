@@ -5,17 +5,18 @@ use std::sync::Arc;
 
 use cairn_client::{Client, ClientError, Key};
 use cairn_proto::ids::AccessKeyId;
-use cairn_proto::security::{Right, is_granted};
-use cairn_proto::wire::{AccessKey, S3Signer};
+use cairn_proto::security::{Peer, Right, is_granted, may_publish};
+use cairn_proto::wire::{AccessKey, BucketSetting, S3Signer};
 use s3s::auth::SecretKey;
-use s3s::{S3Result, s3_error};
+use s3s::{S3Error, S3Result, s3_error};
 
 use crate::model::conditions::WriteCondition;
 
 /// An access key as the elected master had it when a request arrived.
 #[derive(Debug, Clone)]
 pub(crate) struct Caller {
-    pub id: AccessKeyId,
+    /// `None` for an unsigned request.
+    id: Option<AccessKeyId>,
     key: Arc<AccessKey>,
     is_valid: bool,
     secret_version: u64,
@@ -25,7 +26,6 @@ impl Caller {
     /// Looks up the access key that a request from `remote` names. Nothing is cached, so that changes apply at once.
     pub(crate) async fn find(client: &Client, id: &str, remote: SocketAddr) -> S3Result<(Self, SecretKey)> {
         let unknown = || s3_error!(InvalidAccessKeyId, "the access key does not exist, or has no S3 secret");
-        let id: AccessKeyId = id.parse().map_err(|_| unknown())?;
         // The sender is not authenticated yet, so only the log gets the cause, which names the masters.
         let unavailable = |error: ClientError| {
             tracing::debug!(%error, %remote, "cannot look up an access key");
@@ -34,17 +34,28 @@ impl Caller {
                 "the gateway gets no response from an elected master; try again, or see its /readyz"
             )
         };
-        let found = client.s3_secret(id).await.map_err(unavailable)?;
+        let found = client.s3_secret_of_signer(id).await.map_err(unavailable)?;
         let key = Arc::new(found.key.ok_or_else(unknown)?);
+        let id = Some(AccessKeyId::from_wire(&key.id).map_err(S3Error::internal_error)?);
         Ok((Self { id, key, is_valid: found.is_valid, secret_version: found.secret_version }, found.secret.into()))
+    }
+
+    /// Returns the sender of an unsigned request, who has no rights.
+    pub(crate) fn anonymous() -> Self {
+        let key = Arc::new(AccessKey { name: "anonymous".to_owned(), ..AccessKey::default() });
+        Self { id: None, key, is_valid: true, secret_version: 0 }
+    }
+
+    pub(crate) fn peer(&self) -> Peer {
+        self.id.map_or(Peer::Stranger, Peer::Key)
     }
 
     pub(crate) fn name(&self) -> &str {
         &self.key.name
     }
 
-    pub(super) fn signer(&self) -> S3Signer {
-        S3Signer { key_id: self.id.to_wire(), secret_version: self.secret_version }
+    pub(super) fn signer(&self) -> Option<S3Signer> {
+        self.id.map(|id| S3Signer { key_id: id.to_wire(), secret_version: self.secret_version })
     }
 
     /// Fails if the access key is disabled or has expired.
@@ -58,7 +69,8 @@ impl Caller {
     /// Fails if the access key has become invalid since the request arrived. Passes if the masters do not respond,
     /// because a mount also keeps reading then.
     pub(crate) async fn revalidate(&self, client: &Client) -> S3Result {
-        match client.s3_secret(self.id).await {
+        let Some(id) = self.id else { return Ok(()) };
+        match client.s3_secret(id).await {
             Ok(found) if found.secret_version != self.secret_version => {
                 Err(s3_error!(AccessDenied, "the S3 secret of access key {:?} was replaced or removed", self.key.name))
             }
@@ -77,7 +89,28 @@ impl Caller {
         if self.may(right, start) {
             return Ok(());
         }
-        Err(s3_error!(AccessDenied, "access key {:?} may not {} {start:?}", self.key.name, right.name()))
+        Err(self.refusal(&format!("may not {} {start:?}", right.name())))
+    }
+
+    pub(crate) fn require_to_publish(&self, start: &str) -> S3Result {
+        if self.key.administrator || may_publish(&self.key.grants, start) {
+            return Ok(());
+        }
+        Err(self.refusal(&format!("may not publish {start:?}")))
+    }
+
+    /// Fails unless the caller may store `setting` in the bucket with `marker`.
+    pub(crate) fn require_to_set(&self, setting: &BucketSetting, marker: &str) -> S3Result {
+        let missing = setting.missing_right(&self.key.grants, marker).filter(|_| !self.key.administrator);
+        missing.map_or(Ok(()), |(right, start)| Err(self.refusal(&format!("may not {right} {start:?}"))))
+    }
+
+    fn refusal(&self, what: &str) -> S3Error {
+        if self.id.is_some() {
+            s3_error!(AccessDenied, "access key {:?} {what}", self.key.name)
+        } else {
+            s3_error!(AccessDenied, "an anonymous caller {what}; sign the request")
+        }
     }
 
     /// Fails if `condition` would let the caller test guesses of an ETag that it may not see.
@@ -100,6 +133,6 @@ impl Caller {
         if self.sees(marker) {
             return Ok(());
         }
-        Err(s3_error!(AccessDenied, "access key {:?} has no rights in {marker:?}", self.key.name))
+        Err(self.refusal(&format!("has no rights in {marker:?}")))
     }
 }

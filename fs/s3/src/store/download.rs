@@ -16,16 +16,18 @@ use tokio::time::Instant;
 use super::caller::Caller;
 use super::memory::with_permit;
 use super::shared::Store;
+use crate::model::names::ObjectName;
 
 /// The size of a read while the gateway has large buffers, and otherwise.
 const LARGE_READ_BYTES: usize = 1 << 20;
 const SMALL_READ_BYTES: usize = 64 << 10;
-/// Interval at which a download checks that the access key is still valid.
+/// Interval at which a download checks that the caller may still read.
 const REVALIDATION_INTERVAL: Duration = Duration::from_secs(1);
 
 struct Download {
     store: Store,
     caller: Caller,
+    name: ObjectName,
     reader: BlobReader,
     rest: Range<u64>,
     validated_at: Instant,
@@ -33,10 +35,22 @@ struct Download {
 
 impl Store {
     /// Returns a body with `range` of `blob`. Reads its start now, while an error can still become the status.
-    pub(crate) async fn download(&self, caller: &Caller, blob: Arc<FoundBlob>, range: Range<u64>) -> S3Result<Body> {
+    pub(crate) async fn download(
+        &self,
+        caller: &Caller,
+        name: ObjectName,
+        blob: Arc<FoundBlob>,
+        range: Range<u64>,
+    ) -> S3Result<Body> {
         let reader = self.client.reader_until(blob, range.end);
-        let mut download =
-            Download { store: self.clone(), caller: caller.clone(), reader, rest: range, validated_at: Instant::now() };
+        let mut download = Download {
+            store: self.clone(),
+            caller: caller.clone(),
+            name,
+            reader,
+            rest: range,
+            validated_at: Instant::now(),
+        };
         let first = download.read().await?;
         if download.rest.is_empty() {
             return Ok(first.into());
@@ -59,7 +73,7 @@ impl Download {
     async fn read(&mut self) -> S3Result<Bytes> {
         if self.validated_at.elapsed() >= REVALIDATION_INTERVAL {
             // An election must not stall the download.
-            let revalidation = self.caller.revalidate(&self.store.client);
+            let revalidation = self.store.revalidate(&self.caller, &self.name);
             tokio::time::timeout(REVALIDATION_INTERVAL / 4, revalidation).await.unwrap_or(Ok(()))?;
             self.validated_at = Instant::now();
         }

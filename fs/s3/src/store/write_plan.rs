@@ -11,6 +11,7 @@ use cairn_proto::wire::OverwritePolicy;
 use s3s::{S3Error, S3Result, s3_error};
 
 use super::caller::Caller;
+use super::settings;
 use super::shared::Store;
 use crate::error::{no_such_bucket, no_such_upload, precondition_failed};
 use crate::model::conditions::WriteCondition;
@@ -47,7 +48,7 @@ impl WritePlan {
             key,
             marker: marker.clone(),
             precondition: Precondition::Absent,
-            options: CommitOptions { required_keys, on_behalf_of: Some(caller.signer()), ..CommitOptions::default() },
+            options: CommitOptions { required_keys, on_behalf_of: caller.signer(), ..CommitOptions::default() },
             attributes: None,
             conflict_fails_condition: false,
             may_replace: true,
@@ -90,6 +91,22 @@ impl WritePlan {
             _ => Precondition::None,
         };
         Ok(if *condition == WriteCondition::Exists { plan.requiring(name.key.clone()) } else { plan })
+    }
+
+    /// Makes the new contents public if `is_public` is set. Fails unless the caller may publish the object `name`.
+    pub(crate) async fn publishing(
+        mut self,
+        store: &Store,
+        caller: &Caller,
+        name: &ObjectName,
+        is_public: bool,
+    ) -> S3Result<Self> {
+        if is_public {
+            caller.require_to_publish(name.key.as_str())?;
+            store.require_public_acls(&name.marker).await?;
+        }
+        self.options.publishes = is_public;
+        Ok(self)
     }
 
     /// Makes the commit fail unless `key` exists.
@@ -145,6 +162,9 @@ impl WritePlan {
             }
             ClientError::KeyExists { .. } if !self.may_replace => needs_delete_right(),
             ClientError::NotAuthenticated { why, .. } => s3_error!(AccessDenied, "{why}"),
+            ClientError::AccessDenied { .. } | ClientError::Refused { .. } if self.options.publishes => {
+                settings::explain(error)
+            }
             _ => error.into(),
         }
     }

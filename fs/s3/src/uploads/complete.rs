@@ -150,6 +150,8 @@ impl Completion {
         let Self { store, upload, .. } = self;
         let record = upload.record(store).await?;
         let plan = WritePlan::object(store, &self.caller, &upload.name, &self.condition).await?;
+        let is_public = store.client.look_up(&upload.key).await?.is_some_and(|record| record.is_public());
+        let plan = plan.publishing(store, &self.caller, &upload.name, is_public).await?;
         let plan = plan.requiring(upload.key.clone()).deleting(upload.key.clone());
         let _memory = store.part_records.take(self.parts.len() * PART_RECORD_BYTES).await?;
         let lookups = stream::iter(0..self.parts.len()).map(|index| self.find_part(index));

@@ -9,6 +9,7 @@ use s3s::{S3Request, S3Response, S3Result, s3_error};
 
 use super::upload::{Upload, UploadRecord, delete_parts, layout_for_parts};
 use crate::error::no_such_upload;
+use crate::model::acl;
 use crate::model::checksum::ChecksumScheme;
 use crate::model::conditions::WriteCondition;
 use crate::model::names::{ObjectName, UploadId};
@@ -34,7 +35,10 @@ pub(crate) async fn create(
     let properties = Properties::of_request(&headers, COMPLETION_BYTES)?;
     let record = UploadRecord { headers: properties.headers, tags: properties.tags, checksum, layout };
     let empty = Contents::Written(store.client.writer(key.clone(), Precondition::None, None).into());
-    WritePlan::internal(caller, &name.marker, key).commit(store, empty, None, record.encode()?).await?;
+    // The record carries the ACL of the future object, because a mount could edit an attribute.
+    let plan = WritePlan::internal(caller, &name.marker, key);
+    let plan = plan.publishing(store, caller, &name, acl::is_public(&headers)?).await?;
+    plan.commit(store, empty, None, record.encode()?).await?;
     Ok(S3Response::new(CreateMultipartUploadOutput {
         bucket: Some(input.bucket),
         key: Some(input.key),

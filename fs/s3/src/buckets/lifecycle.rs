@@ -1,0 +1,50 @@
+//! The operations on a bucket's lifecycle rules.
+
+use cairn_proto::wire::BucketSettingKind;
+use s3s::dto::{self, BucketLifecycleConfiguration};
+use s3s::{S3Request, S3Response, S3Result, s3_error};
+use uuid::Uuid;
+
+use crate::model::lifecycle::Rules;
+use crate::model::names::bucket_marker;
+use crate::model::xml;
+use crate::store::{Caller, Store};
+
+pub(crate) async fn get(
+    store: &Store,
+    caller: &Caller,
+    request: S3Request<dto::GetBucketLifecycleConfigurationInput>,
+) -> S3Result<S3Response<dto::GetBucketLifecycleConfigurationOutput>> {
+    let document = store.read_setting(caller, &request.input.bucket, BucketSettingKind::Lifecycle).await?;
+    let document =
+        document.ok_or_else(|| s3_error!(NoSuchLifecycleConfiguration, "the bucket has no lifecycle rules"))?;
+    let rules = Some(xml::decode::<BucketLifecycleConfiguration>(document.as_bytes())?.rules);
+    Ok(S3Response::new(dto::GetBucketLifecycleConfigurationOutput { rules, ..Default::default() }))
+}
+
+pub(crate) async fn put(
+    store: &Store,
+    caller: &Caller,
+    request: S3Request<dto::PutBucketLifecycleConfigurationInput>,
+) -> S3Result<S3Response<dto::PutBucketLifecycleConfigurationOutput>> {
+    let (bucket, mut configuration) = (request.input.bucket, request.input.lifecycle_configuration.unwrap_or_default());
+    for rule in configuration.rules.iter_mut().filter(|rule| rule.id.as_ref().is_none_or(String::is_empty)) {
+        rule.id = Some(Uuid::now_v7().to_string());
+    }
+    Rules::new(&configuration.rules, bucket_marker(&bucket)?.as_str())?;
+    let document = xml::encode(&configuration)?;
+    if xml::decode::<BucketLifecycleConfiguration>(document.as_bytes())? != configuration {
+        return Err(s3_error!(InvalidArgument, "a rule has a control character, or a Date that is not in UTC"));
+    }
+    store.write_setting(caller, &bucket, BucketSettingKind::Lifecycle, Some(document)).await?;
+    Ok(S3Response::new(dto::PutBucketLifecycleConfigurationOutput::default()))
+}
+
+pub(crate) async fn delete(
+    store: &Store,
+    caller: &Caller,
+    request: S3Request<dto::DeleteBucketLifecycleInput>,
+) -> S3Result<S3Response<dto::DeleteBucketLifecycleOutput>> {
+    store.write_setting(caller, &request.input.bucket, BucketSettingKind::Lifecycle, None).await?;
+    Ok(S3Response::new(dto::DeleteBucketLifecycleOutput::default()))
+}

@@ -1,0 +1,96 @@
+//! Public access. It is consulted only if the caller's own rights do not suffice.
+
+use std::sync::Arc;
+
+use cairn_client::{FoundBlob, Key};
+use cairn_proto::security::Right;
+use cairn_proto::wire::{BucketSettingKind, PublicAction, PublicGrant};
+use s3s::{S3ErrorCode, S3Result, s3_error};
+
+use super::caller::Caller;
+use super::settings::{explain, needs_newer_masters};
+use super::shared::Store;
+use crate::error::no_such_key;
+use crate::model::names::ObjectName;
+
+impl Store {
+    /// Returns the public grants of a bucket, or `None` if it does not exist or nothing may be public.
+    pub(crate) async fn public_grants(&self, marker: &Key) -> S3Result<Option<Vec<PublicGrant>>> {
+        let found = match self.settings(marker, BucketSettingKind::PUBLIC).await {
+            Err(error) if *error.code() == S3ErrorCode::NoSuchBucket => None,
+            found => found?.filter(|found| found.allows_public_access),
+        };
+        Ok(found.map(|found| found.settings.into_iter().flat_map(|setting| setting.grants).collect()))
+    }
+
+    /// Returns `own`, the check of a caller's own rights, unless everyone may do `action` on `key`.
+    pub(crate) async fn unless_public(&self, own: S3Result, marker: &Key, action: PublicAction, key: &str) -> S3Result {
+        if own.is_err() && self.public_grants(marker).await?.iter().flatten().any(|grant| grant.allows(action, key)) {
+            return Ok(());
+        }
+        own
+    }
+
+    /// Looks up an object that the caller or everyone may read. A refusal does not reveal whether it exists.
+    pub(crate) async fn open_for(&self, caller: &Caller, name: &ObjectName) -> S3Result<Arc<FoundBlob>> {
+        let Err(refusal) = caller.require(Right::Read, name.key.as_str()) else { return self.open(name).await };
+        // The grants are read last, so that a withdrawn one never applies to a later write.
+        let found = self.client.look_up(&name.key).await?;
+        let Some(grants) = self.public_grants(&name.marker).await? else { return Err(refusal) };
+        let allows = |action| grants.iter().any(|grant| grant.allows(action, name.key.as_str()));
+        match found {
+            Some(blob) if blob.is_public() || allows(PublicAction::Read) => Ok(Arc::new(blob)),
+            None if allows(PublicAction::Read) || allows(PublicAction::List) => Err(no_such_key()),
+            _ => Err(refusal),
+        }
+    }
+
+    /// Fails if the caller has lost the access with which it opened `name`. Passes if the masters do not respond.
+    pub(super) async fn revalidate(&self, caller: &Caller, name: &ObjectName) -> S3Result {
+        if caller.may(Right::Read, name.key.as_str()) {
+            return caller.revalidate(&self.client).await;
+        }
+        let refusal = self.open_for(caller, name).await.err();
+        refusal.filter(|error| *error.code() == S3ErrorCode::AccessDenied).map_or(Ok(()), Err)
+    }
+
+    /// Fails unless the cluster and the bucket with `marker` accept public ACLs.
+    pub(crate) async fn require_public_acls(&self, marker: &Key) -> S3Result {
+        let found = self.settings(marker, &[BucketSettingKind::Ownership]).await?.ok_or_else(needs_newer_masters)?;
+        if !found.settings.is_empty() {
+            return Err(s3_error!(AccessControlListNotSupported, "the bucket has BucketOwnerEnforced; use a policy"));
+        }
+        require_allowed(found.allows_public_access)
+    }
+
+    /// Fails unless the cluster allows public access.
+    pub(crate) async fn require_public_access(&self) -> S3Result {
+        require_allowed(self.client.list_public().await?.ok_or_else(needs_newer_masters)?.allows_public_access)
+    }
+
+    /// Changes the ACL of an object. A writer may confirm that an object is private.
+    pub(crate) async fn set_public(&self, caller: &Caller, name: &ObjectName, is_public: bool) -> S3Result {
+        let key = name.key.as_str();
+        let may_change = || caller.require_to_publish(key).and_then(|()| caller.require(Right::Read, key));
+        if is_public || !caller.may(Right::Write, key) {
+            may_change()?;
+        }
+        if is_public {
+            self.require_public_acls(&name.marker).await?;
+        }
+        let blob = self.open(name).await?;
+        if blob.is_public() == is_public {
+            return Ok(());
+        }
+        may_change()?;
+        self.client.set_public(&name.key, blob.entry().blob, is_public, caller.signer()).await.map_err(explain)
+    }
+}
+
+fn require_allowed(is_allowed: bool) -> S3Result {
+    if is_allowed {
+        Ok(())
+    } else {
+        Err(s3_error!(AccessDenied, "the setting public_access = off forbids public access"))
+    }
+}
