@@ -54,6 +54,20 @@ impl Upload {
 }
 
 impl S3Client {
+    /// Sends a request for the subresource `name` of a bucket or object, and returns the body of the response.
+    pub fn subresource(
+        &mut self,
+        method: &'static str,
+        path: &str,
+        name: &'static str,
+        headers: &[(&'static str, &str)],
+        body: &str,
+    ) -> Result<String, S3Error> {
+        let mut request = Request::new(method, path).query(name, "").body(body.as_bytes());
+        request.headers.extend_from_slice(headers);
+        Ok(self.send(&request)?.1)
+    }
+
     /// Creates a bucket.
     pub fn create_bucket(&mut self, bucket: &str) -> Result<(), S3Error> {
         self.send(&Request::new("PUT", bucket)).map(drop)

@@ -7,6 +7,7 @@ mod coverage;
 mod disaster;
 mod driver;
 mod generator;
+mod settings;
 mod space;
 mod state;
 mod step;
@@ -80,11 +81,13 @@ fn check(subject: &mut Subject, step: &Step, before: &Model, model: &Model) {
         Step::MakeDirectory { .. }
         | Step::CreateBucket(_)
         | Step::StartUpload { .. }
+        | Step::Configure { .. }
         | Step::SetValue { .. }
         | Step::SetLayout(_)
         | Step::BackUpFiles => return subject.synchronize_mount(),
         _ => views::check_files(subject, model, |key| before.files.get(key) != model.files.get(key)),
     }
+    settings::check(subject, model);
     if let Step::Purge(scope) = step {
         views::check_purged(subject, scope, before, model);
     }

@@ -41,12 +41,12 @@ fn uploads_are_safe_beside_general_commands() {
     }
     let runner = ScriptRunner::start(ClusterOptions::one_master());
     let _mount = runner.cluster.mount_with(script_runner::MOUNT, &["-o", "directories"]);
-    runner.run(&["internal_keys"]);
+    runner.run(&["internal_keys", "public_mount"]);
 }
 
 #[test]
 fn rights_quotas_and_worm_apply() {
-    ScriptRunner::start(ClusterOptions::small().secure()).run(&["rights"]);
+    ScriptRunner::start(ClusterOptions::small().secure()).run(&["rights", "callers", "bucket_settings"]);
 }
 
 #[test]

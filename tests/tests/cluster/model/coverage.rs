@@ -7,7 +7,7 @@ use cairn_tests::binary::cairn_binary;
 use cairn_tests::{COMMAND_DEADLINE, CommandOutput};
 
 use super::generator;
-use super::step::{Point, Step, Via};
+use super::step::{Point, Setting, Step, Via};
 
 /// The table from which the gateway's implementation of each operation is generated.
 const GATEWAY_SOURCE: &str = include_str!("../../../../fs/s3/src/exchange.rs");
@@ -15,7 +15,7 @@ const GATEWAY_SOURCE: &str = include_str!("../../../../fs/s3/src/exchange.rs");
 const SEEDS: u64 = 12;
 
 /// Reasons, each with the comma-separated operations that it exempts.
-const EXEMPT: [(&str, &str); 9] = [
+const EXEMPT: [(&str, &str); 11] = [
     (
         "only reads",
         "get, cat, ls, stat, versions, changes, du, watch, status, ready, settings, snapshot list, quota list, kv get, \
@@ -39,12 +39,20 @@ const EXEMPT: [(&str, &str); 9] = [
     ),
     ("changes the group of masters, and no key; see `masters/`", "master add, master remove, master transfer-leader"),
     ("needs several masters, and leads to the same recovery as `master restore`", "master recover"),
+    (
+        "only reads",
+        "GetBucketAcl, GetObjectAcl, GetBucketPolicy, GetBucketPolicyStatus, GetPublicAccessBlock, GetBucketTagging, \
+         GetBucketOwnershipControls, GetBucketLifecycleConfiguration, GetBucketAccelerateConfiguration, \
+         GetBucketLogging, GetBucketNotificationConfiguration, GetBucketRequestPayment, GetBucketEncryption, \
+         GetBucketReplication, GetBucketWebsite, GetObjectLockConfiguration, GetObjectRetention, GetObjectLegalHold",
+    ),
+    ("removes a setting in the same way as `DeleteBucketTagging`", "DeleteBucketOwnershipControls"),
     ("is a synonym of `orphans delete`", "master accept-older-state"),
     ("changes only a digest that release 48d3273 recorded wrongly, which no step can produce", "fsck"),
     (
         "changes credentials, and no key; see `security/`",
         "security init, security certificate, security trust, security distrust, key create, key rotate, \
-         key s3-secret, key disable, key enable",
+         key import, key s3-secret, key disable, key enable",
     ),
 ];
 
@@ -63,6 +71,17 @@ fn operations_of(step: &Step) -> &'static [&'static str] {
         Step::Remove { via: Via::Command, .. } | Step::Purge(_) => &["rm"],
         Step::Remove { via: Via::S3, .. } => &["DeleteObject"],
         Step::RemoveTree { via: Via::S3, .. } => &["DeleteObjects"],
+        Step::Configure { key, setting, is_set } => match (setting, is_set) {
+            (Setting::PublicAcl, _) if key.ends_with('/') => &["PutBucketAcl"],
+            (Setting::PublicAcl, _) => &["PutObjectAcl"],
+            (Setting::Policy, true) => &["PutBucketPolicy"],
+            (Setting::Policy, false) => &["DeleteBucketPolicy"],
+            (Setting::Tags, true) => &["PutBucketTagging"],
+            (Setting::Tags, false) => &["DeleteBucketTagging"],
+            (Setting::Cors, true) => &["PutBucketCors"],
+            (Setting::Cors, false) => &["DeleteBucketCors"],
+        },
+        Step::Expire(_) => &["PutBucketLifecycleConfiguration", "DeleteBucketLifecycle"],
         Step::Undelete { .. } => &["undelete"],
         Step::Revert { .. } => &["revert"],
         Step::Recode { .. } => &["recode"],

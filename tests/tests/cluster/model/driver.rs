@@ -15,7 +15,7 @@ use nix::fcntl::{FallocateFlags, fallocate};
 use super::state::{HOLE_BYTES, LINK_TARGET, Model, within};
 use super::step::{Data, Edit, Point, Step, Via, bucket_of, is_directory};
 use super::subject::{FILE_BACKUP, MASTER_BACKUP, METADATA, Subject, VALUE_KEY, owner};
-use super::{disaster, space, views};
+use super::{disaster, settings, space, views};
 
 const UNREACHABLE_QUOTA_BYTES: usize = 1 << 30;
 
@@ -45,6 +45,8 @@ pub(super) fn perform(subject: &mut Subject, step: &Step, before: &Model, after:
         }
         Step::CreateBucket(bucket) => subject.s3.create_bucket(bucket.trim_end_matches('/'))?,
         Step::DeleteBucket(bucket) => subject.s3.delete_bucket(bucket.trim_end_matches('/'))?,
+        Step::Configure { key, setting, is_set } => settings::configure(subject, key, *setting, *is_set)?,
+        Step::Expire(key) => settings::expire(subject, key)?,
         Step::Remove { via: Via::Command, key } => command(subject, &["rm", key])?,
         Step::Remove { via: Via::Mount, key } => fs::remove_file(subject.path(key))?,
         Step::Remove { via: Via::S3, key } => subject.s3.delete(key)?,

@@ -8,7 +8,7 @@ use rand::seq::IteratorRandom;
 use rand::{RngExt, SeedableRng};
 
 use super::state::{Model, SENTINEL, Tree, within};
-use super::step::{Data, Edit, Point, Step, Via, bucket_of, is_directory, parents};
+use super::step::{Data, Edit, Point, Setting, Step, Via, bucket_of, is_directory, parents};
 
 const BUCKETS: [&str; 2] = ["one/", "two/"];
 const SUBDIRECTORIES: [&str; 4] = ["one/d/", "one/e/", "two/d/", "two/e/"];
@@ -52,6 +52,8 @@ const DRAWS: [(usize, Draw); 22] = [
     (4, Generator::restore_files),
     (3, Generator::accident),
     (3, Generator::administer),
+    (6, Generator::configure),
+    (1, Generator::expire),
 ];
 
 pub(super) fn steps(seed: u64) -> Vec<Step> {
@@ -75,7 +77,7 @@ struct Generator {
     /// The file key that was drawn last.
     focus: String,
     last_id: u64,
-    /// Whether to use `rm -r`, `revert -r` and `undelete --at`. Seeds without them also run on release 48d3273.
+    /// Whether to use `rm -r`, `revert -r` and `undelete --at`.
     undoes_trees: bool,
 }
 
@@ -309,6 +311,23 @@ impl Generator {
         }
         self.prepare(via, &key);
         self.push(Step::Remove { via, key })
+    }
+
+    /// Changes the ACL of an object, and a setting of its bucket.
+    fn configure(&mut self) -> Option<()> {
+        let key = self.existing_key()?;
+        self.prepare(Via::S3, &key);
+        for (key, setting) in [(bucket_of(&key).to_owned(), self.pick(Setting::ALL)?), (key, Setting::PublicAcl)] {
+            let is_set = self.rng.random_bool(0.7);
+            self.push(Step::Configure { key, setting, is_set });
+        }
+        Some(())
+    }
+
+    fn expire(&mut self) -> Option<()> {
+        let key = self.existing_key()?;
+        self.prepare(Via::S3, &key);
+        self.push(Step::Expire(key))
     }
 
     fn remove_tree(&mut self) -> Option<()> {

@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 
-use super::step::{Edit, Point, Step, Via, bucket_of, parents};
+use super::step::{Edit, Point, Setting, Step, Via, bucket_of, is_directory, parents};
 
 /// An empty file that no step removes. Locking it brings the mount up to date (S78).
 pub(super) const SENTINEL: &str = "sentinel";
@@ -89,6 +89,8 @@ pub(super) struct Model {
     pub(super) uploads: BTreeMap<String, Upload>,
     /// The states that must be exact.
     pub(super) points: BTreeMap<Point, Tree>,
+    /// The settings of each key. `false` means that an ACL may have ended, because a step wrote the same bytes again.
+    pub(super) settings: BTreeMap<String, BTreeMap<Setting, bool>>,
     pub(super) quotas: BTreeSet<String>,
     /// The one entry of the key-value store.
     pub(super) value: Option<String>,
@@ -149,7 +151,8 @@ impl Model {
                 self.remove(bucket);
                 self.uploads.retain(|key, _| !key.starts_with(bucket));
             }
-            Step::Remove { key, .. } => self.remove(key),
+            Step::Configure { key, setting, is_set } => self.configure(key, *setting, *is_set),
+            Step::Remove { key, .. } | Step::Expire(key) => self.remove(key),
             Step::RemoveTree { via, directory } => {
                 self.remove_where(directory, |key| *via != Via::S3 || key != bucket_of(key));
             }
@@ -255,6 +258,7 @@ impl Model {
 
     /// Ends the current version of `key`, and returns it.
     fn end_version(&mut self, key: &str) -> Option<File> {
+        self.settings.remove(key);
         self.keep_version(key);
         self.unrecoverable.insert(key.to_owned());
         if !self.has_history && self.is_held(key) {
@@ -264,7 +268,11 @@ impl Model {
     }
 
     fn set(&mut self, key: &str, file: File) {
+        let is_same = self.files.get(key).is_some_and(|old| old.bytes == file.bytes);
+        let mut kept = self.settings.remove(key).filter(|_| is_same).unwrap_or_default();
+        kept.values_mut().for_each(|is_certain| *is_certain = is_directory(key));
         self.end_version(key);
+        self.settings.insert(key.to_owned(), kept);
         self.deleted.remove(key);
         self.partly_dropped.remove(key);
         self.all_contents.push(file.bytes.clone());
@@ -369,6 +377,15 @@ impl Model {
         }
     }
 
+    fn configure(&mut self, key: &str, setting: Setting, is_set: bool) {
+        if !is_directory(key) {
+            self.keep_version(key);
+        }
+        let settings = self.settings.entry(key.to_owned()).or_default();
+        settings.remove(&setting);
+        settings.extend(is_set.then_some((setting, true)));
+    }
+
     fn set_part(&mut self, key: &str, index: usize, bytes: Bytes) {
         self.uploads.get_mut(key).unwrap().parts.insert(index, bytes);
     }
@@ -394,7 +411,11 @@ impl Model {
         let backup = self.file_backup.clone().unwrap();
         let mut files = within(&backup.files, scope);
         files.retain(|key, _| overwrites || !self.files.contains_key(key));
+        let before = self.files.clone();
         self.bring_back(&files, &backup.files);
+        for key in self.files.keys().filter(|key| files.contains_key(*key) || !before.contains_key(*key)) {
+            self.settings.insert(key.clone(), backup.settings.get(key).cloned().unwrap_or_default());
+        }
         if scope.is_empty() && overwrites && backup.value.is_some() {
             self.value.clone_from(&backup.value);
         }

@@ -36,6 +36,19 @@ pub(super) enum Edit {
     Punch { offset: usize, length: usize },
 }
 
+/// A setting of a bucket. An object can only have [`Setting::PublicAcl`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Setting {
+    PublicAcl,
+    Policy,
+    Tags,
+    Cors,
+}
+
+impl Setting {
+    pub(super) const ALL: [Self; 4] = [Self::PublicAcl, Self::Policy, Self::Tags, Self::Cors];
+}
+
 /// A recorded state, for `--at` and `--since`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Point {
@@ -94,6 +107,14 @@ pub(super) enum Step {
     },
     CreateBucket(String),
     DeleteBucket(String),
+    /// Sets or removes a setting of a bucket or an object.
+    Configure {
+        key: String,
+        setting: Setting,
+        is_set: bool,
+    },
+    /// Removes one file with a lifecycle rule.
+    Expire(String),
     /// Removes one key, which may be a marker.
     Remove {
         via: Via,

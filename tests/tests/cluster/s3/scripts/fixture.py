@@ -19,6 +19,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 import boto3
+from botocore import UNSIGNED
 from botocore.config import Config
 from botocore.exceptions import ClientError
 
@@ -127,6 +128,16 @@ def multipart_etag(part_etags):
     return f'"{hashlib.md5(b"".join(digests)).hexdigest()}-{len(digests)}"'
 
 
+def allow(action, resource, **more):
+    """Returns a policy statement that allows `action` to everyone."""
+    resource = f"arn:aws:s3:::{resource}"
+    return {"Effect": "Allow", "Principal": "*", "Action": f"s3:{action}", "Resource": resource} | more
+
+
+def policy(*statements):
+    return json.dumps({"Version": "2012-10-17", "Statement": statements})
+
+
 class Upload:
     """A multipart upload, with the ETags of its acknowledged parts. `s3` may be replaced at any time."""
 
@@ -195,6 +206,17 @@ class BucketTest(unittest.TestCase):
     def keys(self):
         pages = self.s3.get_paginator("list_objects_v2").paginate(Bucket=self.bucket)
         return [entry["Key"] for page in pages for entry in page.get("Contents", [])]
+
+    def public_keys(self):
+        """Returns the objects that an anonymous caller can read through the other gateway."""
+        keys = []
+        for key in self.keys():
+            try:
+                client(HTTPS, signature_version=UNSIGNED).get_object(**self.at(key))["Body"].read()
+                keys.append(key)
+            except ClientError as error:
+                self.assertEqual(error.response["Error"]["Code"], "AccessDenied")
+        return keys
 
     def upload(self, key, **options):
         return Upload(self.s3, self.bucket, key, **options)

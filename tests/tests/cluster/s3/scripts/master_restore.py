@@ -6,7 +6,7 @@ import shutil
 
 from botocore.exceptions import ClientError
 
-from fixture import DEV_DIR, DEV_KEY, PART, BucketTest, cairn, content, run, wait_until
+from fixture import DEV_DIR, DEV_KEY, PART, BucketTest, allow, cairn, content, policy, run, wait_until
 
 HEADERS = {"ContentType": "text/x-test", "Metadata": {"a": "b"}}
 # The exit codes for a cluster that is ready, not ready or unreachable.
@@ -33,8 +33,9 @@ class MasterRestore(BucketTest):
 
     def test_objects_return_with_their_bucket_etag_and_metadata(self):
         first, last = content(PART), content(300_000)
-        self.put("replaced", content(9000))
-        self.put("source", first, **HEADERS)
+        self.put("replaced", content(9000), ACL="public-read")
+        self.put("source", first, **HEADERS, ACL="public-read")
+        self.s3.put_bucket_policy(Bucket=self.bucket, Policy=policy(allow("GetObject", f"{self.bucket}/copy")))
         spanning, still_open = self.upload("spanning", **HEADERS), self.upload("open")
         for upload in [spanning, still_open]:
             upload.copy(1, self.at("source"))
@@ -75,6 +76,7 @@ class MasterRestore(BucketTest):
         part = f".s3/recovered/{self.bucket}/unfinished/{unfinished.id}/00001"
         self.assertEqual([kept["kept_as"] for kept in adopted["kept"] if kept["key"].startswith(".s3/")], [part])
         self.bucket = old_bucket
+        self.assertEqual(self.public_keys(), ["copy", "source"])
         uploads = self.s3.list_multipart_uploads(Bucket=self.bucket)["Uploads"]
         self.assertEqual([upload["Key"] for upload in uploads], ["open"])
         still_open.complete()

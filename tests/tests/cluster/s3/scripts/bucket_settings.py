@@ -1,0 +1,158 @@
+"""Public access, lifecycle rules, their backups, and imported access keys. The cluster has credentials."""
+
+import json
+import os
+from datetime import datetime, timezone
+
+from botocore import UNSIGNED
+
+from fixture import HTTP, AccessKey, allow, cairn, client, content, policy, run, wait_until
+from rights import RightsTest
+
+PUBLIC = {"ACL": "public-read"}
+EXPIRED = {"Status": "Enabled", "Expiration": {"Date": datetime(2020, 1, 1, tzinfo=timezone.utc)}}
+TAG = {"Key": "a", "Value": "b"}
+
+
+class BucketSettings(RightsTest):
+    def publish(self, pattern, *statements):
+        document = policy(allow("GetObject", f"{self.bucket}/{pattern}"), *statements)
+        self.s3.put_bucket_policy(Bucket=self.bucket, Policy=document)
+        return document
+
+    def set_rules(self, *rules):
+        self.s3.put_bucket_lifecycle_configuration(Bucket=self.bucket, LifecycleConfiguration={"Rules": rules})
+
+    def assert_no_settings(self):
+        for call, code in [
+            (self.s3.get_bucket_policy, "NoSuchBucketPolicy"),
+            (self.s3.get_bucket_tagging, "NoSuchTagSet"),
+            (self.s3.get_bucket_lifecycle_configuration, "NoSuchLifecycleConfiguration"),
+            (self.s3.get_object_lock_configuration, "ObjectLockConfigurationNotFoundError"),
+        ]:
+            with self.refused(404, code):
+                call(Bucket=self.bucket)
+        self.assertEqual(len(self.s3.get_bucket_acl(Bucket=self.bucket)["Grants"]), 1)
+
+    def test_only_what_was_published_is_public_until_the_setting_forbids_it(self):
+        anonymous = client(signature_version=UNSIGNED)
+        for key, options in [("open/a", {}), ("open", {}), ("own", PUBLIC)]:
+            self.put(key, **options)
+        listing = allow("ListBucket", self.bucket, Condition={"StringEquals": {"s3:prefix": ["open/"]}})
+        document = self.publish("open/*", listing)
+        with self.refused(400, "MalformedPolicy"):
+            self.publish("*", allow("GetObject", f"{self.bucket}/secret", Effect="Deny"))
+        self.assertEqual(self.s3.get_bucket_policy(Bucket=self.bucket)["Policy"], document)
+        self.assertEqual(self.public_keys(), ["open/a", "own"])
+        self.assertEqual(anonymous.list_objects_v2(Bucket=self.bucket, Prefix="open/")["KeyCount"], 1)
+        for prefix in ["", "open", "open/a"]:
+            with self.refused(403):
+                anonymous.list_objects_v2(Bucket=self.bucket, Prefix=prefix)
+        html = {"ResponseContentType": "text/html"}
+        for key, options, status in [("open/missing", {}, 404), ("missing", {}, 403), ("own", html, 400)]:
+            with self.refused(status):
+                anonymous.get_object(**self.at(key), **options)
+        lines = {line.strip() for line in cairn("status").splitlines() if f"{self.bucket}/" in line}
+        self.assertEqual(lines, {f"read {self.bucket}/open/*", f"list {self.bucket}/open/", f"read {self.bucket}/own"})
+
+        self.addCleanup(cairn, "settings", "set", "--public-access", "on")
+        cairn("settings", "set", "--public-access", "off")
+        self.assertEqual(self.public_keys(), [])
+        calls = {
+            "policy": lambda: self.publish("*"),
+            "put": lambda: self.put("new", **PUBLIC),
+            "bucket": lambda: self.s3.create_bucket(Bucket=f"{self.bucket}-new", **PUBLIC),
+        }
+        self.assert_all_refused("AccessDenied", calls)
+
+    def test_acl_belongs_to_one_key_and_its_contents(self):
+        for key in ["recoded", "replaced", "renamed", "undeleted", "withdrawn"]:
+            self.put(key, content(5000), **PUBLIC)
+        writer, upload = client(HTTP, self.create_key(all="")), self.upload("parts", **PUBLIC).put_all([b"data"])
+        upload.s3 = writer
+        withdraw = {"ACL": "private", **self.at("withdrawn")}
+        self.assert_all_refused(None, {"complete": upload.complete, "acl": lambda: writer.put_object_acl(**withdraw)})
+        upload.s3 = self.s3
+        upload.complete()
+        self.s3.put_object_acl(**withdraw)
+        writer.put_object(**self.at("replaced"))
+        writer.copy_object(**self.at("copy"), CopySource=self.at("recoded"))
+        writer.delete_object(**self.at("undeleted"))
+        cairn("undelete", f"{self.bucket}/undeleted")
+        cairn("mv", f"{self.bucket}/renamed", f"{self.bucket}/moved")
+        writer.put_object(**self.at("renamed"))
+        cairn("recode", f"{self.bucket}/recoded", "--layout", "1+1")
+        self.assertEqual(self.public_keys(), ["parts", "recoded"])
+
+    def test_bucket_can_refuse_acls(self):
+        self.bucket += "-enforced"
+        self.s3.create_bucket(Bucket=self.bucket, ObjectOwnership="BucketOwnerEnforced")
+        with self.refused(400, "AccessControlListNotSupported"):
+            self.put("object", **PUBLIC)
+        self.s3.delete_bucket_ownership_controls(Bucket=self.bucket)
+        self.put("object", **PUBLIC)
+
+    def test_settings_end_with_the_bucket_and_only_a_publisher_restores_public_access(self):
+        for key, options in [("open", {}), ("own", PUBLIC), ("private", {})]:
+            self.put(key, **options)
+        self.publish("open")
+        self.s3.put_bucket_acl(Bucket=self.bucket, **PUBLIC)
+        self.s3.put_bucket_tagging(Bucket=self.bucket, Tagging={"TagSet": [TAG]})
+        rule = EXPIRED | {"ID": "one", "Filter": {"Prefix": "tmp/"}}
+        self.set_rules(rule)
+        self.create_key(all="")
+        backup, as_writer = self.scratch / "backup", ["--access-key", self.scratch / "key.pem"]
+        cairn("backup", "create", backup, "--prefix", f"{self.bucket}/", *as_writer)
+        cairn("rm", "-r", "--yes", f"{self.bucket}/")
+        self.s3.create_bucket(Bucket=self.bucket)
+        self.assert_no_settings()
+
+        run(os.environ["TEST_CAIRN"], "backup", "restore", backup, "--overwrite", *as_writer, exit_codes=[1])
+        self.assertEqual((self.keys(), self.public_keys()), (["open", "own", "private"], []))
+        self.assertEqual(self.s3.get_bucket_tagging(Bucket=self.bucket)["TagSet"], [TAG])
+        self.assertEqual(self.s3.get_bucket_lifecycle_configuration(Bucket=self.bucket)["Rules"], [rule])
+        cairn("backup", "restore", backup, "--overwrite")
+        self.assertEqual(self.public_keys(), ["open", "own"])
+
+    def test_rules_expire_objects_into_the_history(self):
+        kept = ["disabled", "tagged/other", "tagged/plain", "tmp", "young"]
+        for key in [*kept, "tagged/match"]:
+            self.put(key, Tagging={"tagged/other": "a=c", "tagged/plain": ""}.get(key, "a=b"))
+        # More than one step of a pass. They sort last, so their end is the end of the pass.
+        for number in range(260):
+            (self.scratch / str(number)).touch()
+        cairn("put", "-r", self.scratch, f"{self.bucket}/z/")
+        upload = self.upload("young")
+        ages = {"Expiration": {"Days": 1}, "AbortIncompleteMultipartUpload": {"DaysAfterInitiation": 1}}
+        self.set_rules(
+            EXPIRED | {"Filter": {"Prefix": "z/"}},
+            EXPIRED | {"Filter": {"And": {"Prefix": "tagged/", "Tags": [TAG]}}},
+            EXPIRED | {"Filter": {}, "Status": "Disabled"},
+            ages | {"Filter": {"Prefix": "young"}, "Status": "Enabled"},
+        )
+        last = {"Bucket": self.bucket, "Prefix": "z/99"}
+        wait_until("the objects expire", lambda: not self.s3.list_objects_v2(**last)["KeyCount"])
+        self.s3.delete_bucket_lifecycle(Bucket=self.bucket)
+        self.assertEqual(([key for key in self.keys() if key != "z/"], upload.listed_parts()), (kept, []))
+        cairn("undelete", f"{self.bucket}/tagged/match")
+        self.assert_object("tagged/match", b"data")
+
+    def test_imported_key_signs_with_its_own_rights(self):
+        key, file = AccessKey("minio-app", "an old+/s"), self.scratch / "key.env"
+        file.write_text(f"AWS_ACCESS_KEY_ID={key.id}\nAWS_SECRET_ACCESS_KEY={key.secret}\n")
+
+        def import_key(right, exit_code=0):
+            command = f'"$TEST_CAIRN" key import app --{right} {self.bucket}/ <"$0" 2>&1'
+            self.assertNotIn(key.secret, run("sh", "-c", command, file, exit_codes=[exit_code]))
+
+        s3 = client(HTTP, key)
+        import_key("write")
+        s3.put_object(**self.at("object"))
+        import_key("read", exit_code=2)
+        with self.refused(403):
+            s3.head_object(**self.at("object"))
+        cairn("key", "disable", "app")
+        import_key("read")
+        s3.head_object(**self.at("object"))
+        listed = [json.loads(line) for line in cairn("key", "list", "--json").splitlines()]
+        self.assertEqual([line.get("imported_id") for line in listed if line["name"] == "app"], [None, key.id])

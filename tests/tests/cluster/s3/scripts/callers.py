@@ -1,0 +1,102 @@
+"""Every operation of the gateway against anonymous, restricted and administrative callers."""
+
+import re
+from pathlib import Path
+
+from botocore import UNSIGNED, xform_name
+from botocore.exceptions import ClientError
+
+from fixture import HTTP, BucketTest, allow, cairn, client, policy
+from rights import printed_key
+
+GATEWAY_SOURCE = Path(__file__).resolve().parents[5] / "fs/s3/src/exchange.rs"
+RIGHTS = ["read", "write", "delete", "list", "publish"]
+# The operations that everyone may use in a bucket that is as public as possible.
+PUBLIC = {"GetObject", "HeadObject", "ListObjects", "ListObjectsV2", "HeadBucket", "GetBucketLocation"}
+QUESTIONS = """HeadBucket CreateBucket GetBucketLocation GetBucketVersioning GetBucketAcl GetBucketPolicy GetBucketCors
+    GetBucketPolicyStatus GetPublicAccessBlock GetBucketTagging GetBucketOwnershipControls GetBucketLogging
+    GetBucketLifecycleConfiguration GetBucketAccelerateConfiguration GetBucketNotificationConfiguration
+    GetBucketRequestPayment GetBucketEncryption GetBucketReplication GetBucketWebsite GetObjectLockConfiguration"""
+# The errors of admitted requests: something is absent, or the bucket is not empty.
+ANSWERS = r"^NoSuch|NotFoundError$|^BucketNotEmpty$|^InvalidRequest$"
+
+
+class Callers(BucketTest):
+    def table(self):
+        """Returns rows of operations, the rights that they need, and their arguments. `any` is any right."""
+        old, new, public = {"Key": "object"}, {"Key": "new"}, {"ACL": "public-read"}
+        source, upload = {"CopySource": self.at("object")}, new | {"UploadId": "0" * 32}
+        tags = {"Tagging": {"TagSet": [{"Key": "a", "Value": "b"}]}}
+        cors = {"CORSRules": [{"AllowedMethods": ["GET"], "AllowedOrigins": ["*"]}]}
+        rules = {"Rules": [{"Status": "Enabled", "Filter": {}, "Expiration": {"Days": 1}}]}
+        return [
+            ("ListBuckets", "signature", {}),
+            (QUESTIONS, "any", {}),
+            ("GetObjectRetention GetObjectLegalHold", "any", old),
+            ("GetObject HeadObject GetObjectTagging GetObjectAcl", "read", old),
+            ("GetObjectAttributes", "read", old | {"ObjectAttributes": ["ETag"]}),
+            ("ListObjects ListObjectsV2 ListObjectVersions ListMultipartUploads", "list", {}),
+            ("PutObject CreateMultipartUpload", "write", new),
+            ("PutObject CreateMultipartUpload", "write publish", new | public),
+            ("PutObject", "write delete", old),
+            ("CopyObject", "read write", new | source),
+            ("CopyObject", "read write publish", new | source | public),
+            ("ListParts AbortMultipartUpload CompleteMultipartUpload", "write", upload),
+            ("UploadPart", "write", upload | {"PartNumber": 1}),
+            ("UploadPartCopy", "read write", self.upload("new").target | source | {"PartNumber": 1}),
+            ("PutObjectTagging", "write", old | tags),
+            ("DeleteObjectTagging", "write", old),
+            ("DeleteObject", "delete", new),
+            ("DeleteObjects", "delete", {"Delete": {"Objects": [new]}}),
+            ("DeleteBucket", "delete", {}),
+            ("PutBucketTagging", "write delete", tags),
+            ("PutBucketCors", "write delete", {"CORSConfiguration": cors}),
+            ("PutBucketLifecycleConfiguration", "write delete", {"LifecycleConfiguration": rules}),
+            ("DeleteBucketTagging DeleteBucketCors DeleteBucketLifecycle", "write delete", {}),
+            ("DeleteBucketPolicy DeleteBucketOwnershipControls", "publish", {}),
+            ("PutObjectAcl", "publish read", old | public),
+            ("PutBucketAcl", "publish list", public),
+            ("PutBucketPolicy", "publish read", {"Policy": self.open_policy()}),
+        ]
+
+    def open_policy(self):
+        return policy(allow("GetObject", f"{self.bucket}/*"), allow("GetBucketLocation", self.bucket))
+
+    def is_admitted(self, s3, operation, arguments):
+        arguments = {} if operation == "ListBuckets" else {"Bucket": self.bucket} | arguments
+        try:
+            response = getattr(s3, xform_name(operation))(**arguments)
+        except ClientError as error:
+            if error.response["ResponseMetadata"]["HTTPStatusCode"] == 403:
+                return False
+            self.assertRegex(error.response["Error"]["Code"], ANSWERS)
+            return True
+        if "Body" in response:
+            response["Body"].read()
+        if operation in ["PutObject", "CopyObject"]:
+            self.s3.delete_object(**self.at("new"))
+        return not response.get("Errors")
+
+    def test_each_operation_needs_exactly_its_rights(self):
+        def signer(*options):
+            return client(HTTP, printed_key(cairn("key", "create", "caller", *options, "--s3", "--json")))
+
+        self.put("object")
+        rows = [(name, set(needs.split()), rest) for names, needs, rest in self.table() for name in names.split()]
+        offered = re.findall(r"\((\w+)Input\)", GATEWAY_SOURCE.read_text().partition("\noperations! {")[2])
+        self.assertEqual({name for name, _, _ in rows}, set(offered))
+
+        inside, everything = f"{self.bucket}/in/", {"signature", "any", *RIGHTS}
+        strangers = [(set(), client(signature_version=UNSIGNED)), ({"signature"}, signer("--all=x/", "--publish=x/"))]
+        callers = strangers + [(everything, signer("--administrator"))]
+        callers.append(({"signature", "any"}, signer(f"--all={inside}", f"--publish={inside}")))
+        for missing in RIGHTS:
+            options = [f"--{right}={self.bucket}/" for right in RIGHTS if right != missing]
+            callers.append((everything - {missing}, signer(*options)))
+        # The last rows leave the bucket public.
+        for callers, public in [(callers, set()), (strangers, PUBLIC)]:
+            for operation, needs, arguments in rows:
+                for rights, s3 in callers:
+                    with self.subTest(operation, needs=needs, rights=rights, is_public=bool(public)):
+                        expected = needs <= rights or operation in public
+                        self.assertEqual(self.is_admitted(s3, operation, arguments), expected)
