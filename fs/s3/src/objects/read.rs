@@ -17,7 +17,9 @@ use crate::model::conditions::{Verdict, allows_range, check_read};
 use crate::model::names::{ObjectName, part_number};
 use crate::model::object::{etag_of, last_modified, properties_of};
 use crate::model::part_sizes::PartSizes;
+use crate::model::properties::tags_of;
 use crate::model::stored_headers::CONTENT_HEADERS;
+use crate::model::tags::TAGGING_HEADER;
 use crate::request::Parameters;
 use crate::store::{Caller, Store};
 
@@ -31,7 +33,8 @@ pub(crate) async fn get(
     let blob = store.open_for(caller, &name).await?;
     check_overrides(caller, &name, &request.uri)?;
     let selection = Selection::new(*range, *part_number)?;
-    let (headers, range) = describe(&request, selection, &blob.stamped_entry(), blob.user_attributes())?;
+    let (mut headers, range) = describe(&request, selection, &blob.stamped_entry(), blob.user_attributes())?;
+    headers.extend(tag_headers(caller, &name, &request.headers, blob.user_attributes())?);
     let body = store.download(caller, name, blob, range).await?;
     Ok(S3Response::with_headers(GetObjectOutput { body: Some(body.into()), ..Default::default() }, headers))
 }
@@ -50,7 +53,8 @@ pub(crate) async fn head(
         (blob.stamped_entry(), blob.user_attributes().clone())
     };
     check_overrides(caller, &name, &request.uri)?;
-    let (headers, _) = describe(&request, Selection::new(*range, *part_number)?, &file, &attributes)?;
+    let (mut headers, _) = describe(&request, Selection::new(*range, *part_number)?, &file, &attributes)?;
+    headers.extend(tag_headers(caller, &name, &request.headers, &attributes)?);
     Ok(S3Response::with_headers(HeadObjectOutput::default(), headers))
 }
 
@@ -62,6 +66,23 @@ fn check_overrides(caller: &Caller, name: &ObjectName, uri: &Uri) -> S3Result {
         return Err(s3_error!(InvalidRequest, "the parameters response-* need a signature with the read right"));
     }
     Ok(())
+}
+
+/// Returns the number of an object's tags, and the tags if the request asks as `mc` does. Tags are never public.
+fn tag_headers(
+    caller: &Caller,
+    name: &ObjectName,
+    request: &HeaderMap,
+    attributes: &UserAttributes,
+) -> S3Result<HeaderMap> {
+    let (tags, mut headers) = (tags_of(attributes), HeaderMap::new());
+    if tags.count() > 0 && caller.may(Right::Read, name.key.as_str()) {
+        headers.insert("x-amz-tagging-count", tags.count().into());
+        if request.get("x-amz-tagging-directive").is_some_and(|directive| directive == "ACCESS") {
+            headers.insert(TAGGING_HEADER, header_value(tags.to_header())?);
+        }
+    }
+    Ok(headers)
 }
 
 pub(super) async fn find(
@@ -135,9 +156,6 @@ fn describe<T>(
     let wants_checksum = range.is_none() && request.headers.contains_key("x-amz-checksum-mode");
     if let Some(checksum) = properties.checksum.filter(|_| wants_checksum) {
         checksum.add_to(&mut headers);
-    }
-    if properties.tags.count() > 0 {
-        headers.insert("x-amz-tagging-count", properties.tags.count().into());
     }
     let range = range.unwrap_or(0..size);
     headers.insert(CONTENT_LENGTH, (range.end - range.start).into());

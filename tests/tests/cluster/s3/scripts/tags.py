@@ -25,6 +25,12 @@ class Tags(BucketTest):
         self.put("put")
         self.assertEqual((self.tags("copy"), self.tags("put")), ({"c": "d"}, {}))
 
+    def test_read_returns_the_tags_to_mc_but_not_to_the_public(self):
+        self.put("object", Tagging="a=b", ACL="public-read")
+        request = Request("GET", f"/{self.bucket}/object", headers={"x-amz-tagging-directive": "ACCESS"})
+        for response, tags in [(request.send(), None), (request.sign().send(), "a=b")]:
+            self.assertEqual((response.status, response.headers["x-amz-tagging"]), (200, tags))
+
     def test_tagging_changes_nothing_else(self):
         self.put("object", Metadata={"a": "b"}, Tagging="old=1")
         before, longest = self.head("object"), {str(number) * 128: "v" * 256 for number in range(10)}
