@@ -188,7 +188,7 @@ impl Connection {
     async fn send_commit(
         &self,
         commit: &BlobCommit,
-        request: wire::CommitBlobRequest,
+        mut request: wire::CommitBlobRequest,
     ) -> Result<wire::CommitBlobResponse, ClientError> {
         let sealed = commit.sealed.as_ref().map(|segment| segment.transaction);
         let Some(transaction) = sealed else {
@@ -196,6 +196,8 @@ impl Connection {
             return self.mutate(OPERATION, MetadataClient::COMMIT_BLOB, with_id).await;
         };
         let session = self.sessions.of(transaction).await?;
+        let also_sealed = session.also_sealed(transaction);
+        request.also_sealed = also_sealed.iter().map(Into::into).collect();
         let mut unsettled = AbortIfUnsettled { session: &session, transaction: Some(transaction) };
         match self.commit_in(&session, request).await {
             Err(error @ ClientError::OutcomeUnknown { .. }) => Err(error),
@@ -213,7 +215,9 @@ impl Connection {
                 Err(error)
             }
             Ok(response) => {
-                session.remove(transaction);
+                for segment in commit.sealed.iter().chain(&also_sealed) {
+                    session.remove(segment.transaction);
+                }
                 Ok(response)
             }
         }

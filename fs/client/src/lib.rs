@@ -71,5 +71,5 @@ pub use {
     history::Scope,
     locks::{Acquired, ReleaseError},
     session::{LockLease, locks_lost},
-    writing::{Composition, OffsetDigests},
+    writing::{Composition, OffsetDigests, SegmentChain},
 };

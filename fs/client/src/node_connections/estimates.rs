@@ -60,6 +60,10 @@ impl NodeSpace {
         !self.0.lock().is_empty()
     }
 
+    pub(crate) fn is_low(&self, node: NodeId) -> bool {
+        self.0.lock().contains_key(&node)
+    }
+
     pub(crate) fn record_free(&self, node: NodeId, free_bytes: u64) {
         self.0.lock().entry(node).and_modify(|figure| *figure = Some((free_bytes, Instant::now())));
     }

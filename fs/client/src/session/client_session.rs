@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use cairn_codec::Layout;
 use cairn_proto::ids::{SessionId, TransactionId};
-use cairn_proto::records::Key;
+use cairn_proto::records::{Key, Segment};
 use cairn_proto::security::{Right, is_granted};
 use cairn_proto::wire;
 use parking_lot::Mutex;
@@ -143,6 +143,12 @@ impl ClientSession {
     pub(crate) fn survives_conflict(&self, transaction: TransactionId) -> bool {
         let transactions = self.transactions.lock();
         transactions.get(&transaction.sequence).is_some_and(|open| open.survives_conflict.load(Ordering::Relaxed))
+    }
+
+    /// Returns the segments that are committed together with that of `transaction`.
+    pub(crate) fn also_sealed(&self, transaction: TransactionId) -> Vec<Segment> {
+        let transactions = self.transactions.lock();
+        transactions.get(&transaction.sequence).map(|open| open.also_sealed.lock().clone()).unwrap_or_default()
     }
 
     /// Returns the state of every open transaction for the heartbeat.

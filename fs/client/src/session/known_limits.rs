@@ -22,6 +22,7 @@ struct LimitState {
     rights: Option<wire::Rights>,
     quota_prefixes: Vec<String>,
     masters_are_full: bool,
+    allows_continuations: bool,
     generation: u64,
 }
 
@@ -45,10 +46,16 @@ impl KnownLimits {
         let mut state = self.state.lock();
         state.generation += u64::from(!limits.has_same_quotas || limits.masters_are_full != state.masters_are_full);
         state.masters_are_full = limits.masters_are_full;
+        state.allows_continuations = limits.allows_continuations;
         if !limits.has_same_quotas {
             (state.quota_prefixes, state.rights) = (limits.quota_prefixes, rights.cloned());
         }
         state.index = if state.rights.as_ref() == rights { limits.index } else { 0 };
+    }
+
+    /// Returns whether all masters let a write continue in further segments.
+    pub(crate) fn allows_continuations(&self) -> bool {
+        self.state.lock().allows_continuations
     }
 
     /// Records that the masters refused a commit for lack of disk space.

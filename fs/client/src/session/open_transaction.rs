@@ -3,7 +3,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bytes::Bytes;
 use cairn_proto::ids::{NodeId, SegmentId, TransactionId};
-use cairn_proto::records::Key;
+use cairn_proto::records::{Key, Segment};
 use cairn_proto::wire::metadata_client::MetadataClient;
 use cairn_proto::wire::{self, NodeRole};
 use parking_lot::Mutex;
@@ -29,6 +29,8 @@ pub(crate) struct OpenTransaction {
     pub(crate) survives_conflict: AtomicBool,
     /// Set before the first row is written.
     pub(crate) has_rows: AtomicBool,
+    /// The other segments of the same write, which the commit of this one seals too.
+    pub(crate) also_sealed: Mutex<Vec<Segment>>,
     pub(crate) report: Mutex<NodeReport>,
     /// The restarted, dead and crowded nodes of the segment, from the latest heartbeat response.
     pub(crate) degraded: watch::Sender<wire::DegradedSegment>,

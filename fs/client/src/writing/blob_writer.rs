@@ -6,7 +6,7 @@ use cairn_proto::records::{
 };
 
 use super::compose::Part;
-use super::segment_writer::SegmentWriter;
+use super::segment_chain::SegmentChain;
 use crate::client::Client;
 use crate::commit::{BlobCommit, CommitCopy, CommitOptions, CommitTarget, FileChange, Origin};
 use crate::error::ClientError;
@@ -19,7 +19,7 @@ pub struct BlobWriter {
     key: Key,
     precondition: Precondition,
     layout: Option<Layout>,
-    segment: Option<SegmentWriter>,
+    segment: Option<SegmentChain>,
     row: BytesMut,
     /// Whether `row` continues a hole, and has only zeros from [`Self::write_zeros`].
     continues_hole: bool,
@@ -74,7 +74,7 @@ impl BlobWriter {
     /// Appends bytes to the blob. After an error, the caller must abort the write.
     pub async fn write(&mut self, mut bytes: &[u8]) -> Result<(), ClientError> {
         while !bytes.is_empty() {
-            let row_size = self.open_segment().await?.layout().row_size_bytes();
+            let row_size = self.open_segment().await?.first().layout().row_size_bytes();
             let (taken, rest) = bytes.split_at(bytes.len().min(row_size - self.row.len()));
             self.continues_hole = false;
             self.row.extend_from_slice(taken);
@@ -92,10 +92,10 @@ impl BlobWriter {
     /// the write.
     pub async fn write_zeros(&mut self, mut length: u64) -> Result<(), ClientError> {
         while length > 0 {
-            let row_size = self.open_segment().await?.layout().row_size_bytes();
+            let row_size = self.open_segment().await?.first().layout().row_size_bytes();
             let rows = length / row_size as u64;
-            // A hole needs an extent of its own, and another for the data after it.
-            let has_room = self.extents.len() + 2 <= PAGED_EXTENTS_LIMIT;
+            // A hole needs an extent of its own, and another for the data after it. So does each further segment.
+            let has_room = self.extents.len() + 2 + SegmentChain::SEGMENTS_LIMIT <= PAGED_EXTENTS_LIMIT;
             if rows > 0 && self.row.is_empty() && has_room && self.client.allows_extent_pages() {
                 self.add_hole(rows, row_size as u64)?;
                 length %= row_size as u64;
@@ -173,9 +173,10 @@ impl BlobWriter {
             attributes,
             writer_killed_by_signal,
         };
-        if let Some(segment) = segment {
+        if let Some(segment) = &mut segment {
+            commit.extents = segment.locate(commit.extents);
             let copy = CommitCopy { options: Some(&self.options), ..CommitCopy::of(&commit) };
-            commit.sealed = Some(segment.seal_and_finish(Some(copy)).await?);
+            commit.sealed = Some(segment.seal(copy).await?);
         }
         if origin == Origin::Recoded {
             // The file keeps its current attributes. Those in the options are only for the nodes' copy.
@@ -217,10 +218,10 @@ impl BlobWriter {
         }
     }
 
-    async fn open_segment(&mut self) -> Result<&mut SegmentWriter, ClientError> {
+    async fn open_segment(&mut self) -> Result<&mut SegmentChain, ClientError> {
         let segment = match self.segment.take() {
             Some(segment) => segment,
-            None => self.client.begin(&self.key, self.precondition, self.layout).await?,
+            None => self.client.begin(&self.key, self.precondition, self.layout).await?.into(),
         };
         Ok(self.segment.insert(segment))
     }
@@ -237,8 +238,9 @@ impl BlobWriter {
         let row: Bytes = self.row.split().freeze();
         let (hashed, first_row, length_bytes) = (HashedRow::new(&row), self.sent_rows, row.len() as u64);
         let writer = self.open_segment().await?;
+        writer.make_room(row.len()).await?;
         writer.write_row(first_row, row).await?;
-        let (segment, row_size) = (writer.segment(), writer.layout().row_size_bytes() as u64);
+        let (segment, row_size) = (writer.first().segment(), writer.first().layout().row_size_bytes() as u64);
         self.digest.add(&hashed.digest_at(self.rows));
         self.offset_digests.add_row(&hashed, self.rows, row_size);
         self.sent_rows += 1;

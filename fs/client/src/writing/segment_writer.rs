@@ -3,7 +3,7 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use cairn_codec::Layout;
-use cairn_proto::ids::{SegmentId, TransactionId};
+use cairn_proto::ids::{NodeId, SegmentId, TransactionId};
 use cairn_proto::records::Segment;
 use cairn_proto::wire;
 use tokio::sync::{Mutex, watch};
@@ -35,15 +35,17 @@ pub struct SegmentWriter {
     /// Segment state, shared with the background restorer.
     unsealed: Arc<Mutex<UnsealedSegment>>,
     restorer: AbortOnDropHandle<()>,
-    connection: Arc<Connection>,
-    session: Arc<ClientSession>,
-    transaction: Arc<OpenTransaction>,
+    pub(super) connection: Arc<Connection>,
+    pub(super) session: Arc<ClientSession>,
+    pub(super) transaction: Arc<OpenTransaction>,
     layout: Layout,
     /// Whether the segment was sealed or aborted, so that dropping the writer must not abort it.
     has_ended: bool,
     failed: Option<ClientError>,
-    /// The length of the segment at which the quotas are checked next.
+    /// The length of the write at which the quotas are checked next.
     quota_check_at: u64,
+    /// The number of rows in earlier segments of the same write.
+    earlier_rows: u64,
 }
 
 impl SegmentWriter {
@@ -63,6 +65,7 @@ impl SegmentWriter {
             has_ended: false,
             failed: None,
             quota_check_at: FIRST_QUOTA_CHECK_BYTES,
+            earlier_rows: 0,
         }
     }
 
@@ -92,9 +95,8 @@ impl SegmentWriter {
     pub async fn write_row(&mut self, row: u64, data: Bytes) -> Result<(), ClientError> {
         self.check()?;
         let bytes = data.len();
-        let allowed = self
-            .check_quotas(row.saturating_mul(self.layout.row_size_bytes() as u64).saturating_add(bytes as u64))
-            .await;
+        let offset = row.saturating_add(self.earlier_rows).saturating_mul(self.layout.row_size_bytes() as u64);
+        let allowed = self.check_quotas(offset.saturating_add(bytes as u64)).await;
         self.record_error(allowed).await?;
         let result = self.unsealed.lock().await.write_row(row, data).await;
         self.connection.spend(bytes).await;
@@ -108,6 +110,26 @@ impl SegmentWriter {
         }
         self.quota_check_at = length_bytes.saturating_add(length_bytes.min(QUOTA_CHECK_INTERVAL_BYTES));
         self.connection.check_quotas(&self.transaction.key, length_bytes).await
+    }
+
+    /// Continues the quota checks of `previous`, after `earlier_rows` of the same write.
+    pub(super) fn count_after(&mut self, previous: &Self, earlier_rows: u64) {
+        (self.quota_check_at, self.earlier_rows) = (previous.quota_check_at, earlier_rows);
+    }
+
+    /// See [`UnsealedSegment::obtain_space`].
+    pub(super) async fn obtain_space(&mut self, length: usize, least_bytes: u64) -> Result<Vec<NodeId>, ClientError> {
+        self.check()?;
+        let result = self.unsealed.lock().await.obtain_space(length, least_bytes).await;
+        self.record_error(result).await
+    }
+
+    /// See [`UnsealedSegment::stop_growing`]. Returns the row that was held back, which the segment no longer has.
+    pub(super) async fn stop_growing(&mut self) -> Result<Option<Bytes>, ClientError> {
+        let mut unsealed = self.unsealed.lock().await;
+        let result = unsealed.stop_growing().await.map(|()| unsealed.unsent.take());
+        drop(unsealed);
+        self.record_error(result).await
     }
 
     /// Reads back the first `row_length` bytes of a row written before.
@@ -152,7 +174,7 @@ impl SegmentWriter {
         Ok(segment)
     }
 
-    async fn seal_rows(&mut self, commit: Option<CommitCopy<'_>>) -> Result<Segment, ClientError> {
+    pub(super) async fn seal_rows(&mut self, commit: Option<CommitCopy<'_>>) -> Result<Segment, ClientError> {
         self.check()?;
         self.restorer.abort();
         let result = self.unsealed.lock().await.seal(commit).await;

@@ -42,6 +42,49 @@ impl Client {
             Some(found) => found,
             None => connection.open_transaction(key, precondition, layout).await?,
         };
+        Ok(SegmentWriter::new(connection.start_segment(&session, opened, key, precondition)))
+    }
+}
+
+impl SegmentWriter {
+    /// Opens a further segment of this write, on nodes outside `full` that have `room_bytes` free. Returns `None` if
+    /// the masters are about to free space for it.
+    pub(super) async fn begin_continuation(
+        &self,
+        room_bytes: u64,
+        full: &[NodeId],
+    ) -> Result<Option<Self>, ClientError> {
+        const OPERATION: &str = "continue the write on other nodes";
+        let (connection, key, layout) = (&self.connection, &self.transaction.key, *self.layout());
+        let id = self.session.next_transactions(1).start;
+        let mut request = connection.open_request(id, key, Precondition::None, Some(layout), 0);
+        let full_nodes = full.iter().map(|node| node.to_wire()).collect();
+        request.continuation = Some(wire::Continuation { room_bytes, full_nodes });
+        let call = connection.call(CallKind::Idempotent, OPERATION);
+        let response = match connection.request_transaction(call, request).await {
+            Err(CallError::Refused { refusal, .. }) if refusal.specific_cause() == Some(RefusalCause::FreeingSpace) => {
+                connection.nodes.master_contact.record_delay();
+                return Ok(None);
+            }
+            response => response.map_err(|error| error.into_client_error(OPERATION))?,
+        };
+        let opened = connection.check_opened(layout, &first_opened(response).0, id)?;
+        let mut unsealed = connection.start_segment(&self.session, opened, key, Precondition::None);
+        // Adoption needs all segments of a file on the nodes.
+        unsealed.inline_limit_bytes = 0;
+        Ok(Some(Self::new(unsealed)))
+    }
+}
+
+impl Connection {
+    /// Adds an opened transaction to its session.
+    fn start_segment(
+        self: &Arc<Self>,
+        session: &Arc<ClientSession>,
+        opened: PreparedWrite,
+        key: &Key,
+        precondition: Precondition,
+    ) -> UnsealedSegment {
         let PreparedWrite { id, segment, layout, file, targets } = opened;
         let transaction = Arc::new(OpenTransaction {
             id,
@@ -53,19 +96,34 @@ impl Client {
             sent_bytes_per_node: AtomicU64::new(0),
             survives_conflict: AtomicBool::new(false),
             has_rows: AtomicBool::new(false),
+            also_sealed: Mutex::default(),
             report: Mutex::default(),
             degraded: watch::Sender::default(),
         });
-        let (connection, coder) = (Arc::clone(connection), connection.coder(layout));
-        let unsealed = UnsealedSegment::new(connection, Arc::clone(&session), Arc::clone(&transaction), coder, targets);
-        let writer = SegmentWriter::new(unsealed);
-        // After the writer has filled in the report, so that no heartbeat omits the nodes.
+        let (connection, coder) = (Arc::clone(self), self.coder(layout));
+        let unsealed = UnsealedSegment::new(connection, Arc::clone(session), Arc::clone(&transaction), coder, targets);
+        // After the segment has filled in the report, so that no heartbeat omits the nodes.
         session.add(transaction);
-        Ok(writer)
+        unsealed
     }
-}
 
-impl Connection {
+    /// Sends `request`. If too few nodes serve and some are only suspect, waits until the masters know their state,
+    /// because busy nodes also miss heartbeats.
+    async fn request_transaction(
+        &self,
+        call: Call,
+        request: wire::OpenTransactionRequest,
+    ) -> Result<wire::OpenTransactionResponse, CallError> {
+        let mut backoff = Backoff::new();
+        loop {
+            let response = self.masters.call(call, MetadataClient::OPEN_TRANSACTION, request.clone()).await;
+            let waits = matches!(&response, Err(CallError::Refused { refusal, .. }) if refusal.waits_for_late_nodes());
+            if !waits || !backoff.wait(call.deadline).await {
+                return response;
+            }
+        }
+    }
+
     /// Returns a prepared write if there is no precondition. Prepared writes neither reserve nor check a key.
     async fn take_prepared(
         self: &Arc<Self>,
@@ -112,9 +170,7 @@ impl Connection {
         session.prepared_writes.lock().add(opened, layout, since);
     }
 
-    /// Opens a transaction, in a new session if the old one has expired. If too few nodes serve and some are only
-    /// suspect, waits until the masters know their state, because busy nodes also miss heartbeats. Also waits for
-    /// space that is about to be freed.
+    /// Opens a transaction, in a new session if the old one has expired. Waits for space that is about to be freed.
     async fn open_transaction(
         &self,
         key: &Key,
@@ -128,14 +184,7 @@ impl Connection {
             let session = self.sessions.current(call.deadline).await?;
             let id = session.next_transactions(1).start;
             let request = self.open_request(id, key, precondition, layout.or(self.options.layout), 0);
-            let response = self.masters.call(call, MetadataClient::OPEN_TRANSACTION, request).await;
-            if let Err(CallError::Refused { refusal, .. }) = &response
-                && refusal.waits_for_late_nodes()
-                && backoff.wait(call.deadline).await
-            {
-                continue;
-            }
-            match response {
+            match self.request_transaction(call, request).await {
                 Ok(response) => {
                     let layout = checked_layout(response.layout.as_ref())?;
                     return Ok((session, self.check_opened(layout, &first_opened(response).0, id)?));

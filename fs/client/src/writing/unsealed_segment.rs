@@ -1,5 +1,6 @@
 //! The state of a segment between its opening and its seal.
 
+mod grants;
 pub(super) mod read_back;
 mod replacement;
 mod sent_rows;
@@ -55,6 +56,12 @@ pub(crate) struct UnsealedSegment {
     pub(crate) remembered: LruCache<u64, Vec<CellMark>>,
     /// Row 0, held back while it is the only row and small enough to be stored inline.
     pub(crate) unsent: Option<Bytes>,
+    /// Maximum length of `unsent`.
+    pub(crate) inline_limit_bytes: usize,
+    /// The rest of the space that the node of each chunk has granted.
+    granted_bytes: Vec<u64>,
+    /// False once the write has continued in another segment.
+    is_growing: bool,
 }
 
 impl std::fmt::Debug for UnsealedSegment {
@@ -87,6 +94,7 @@ impl UnsealedSegment {
         let tallies = vec![Tally::EMPTY; layout.chunks()];
         let (rows, remembered) = (SentRows::new(layout), LruCache::new(REMEMBERED_ROWS));
         let used_nodes = UsedNodes::of(&targets);
+        let inline_limit_bytes = connection.options.kept_contents_bytes.min(INLINE_DATA_LIMIT_BYTES);
         let unsealed = Self {
             connection,
             session,
@@ -101,6 +109,9 @@ impl UnsealedSegment {
             moves_paused_until: None,
             remembered,
             unsent: None,
+            inline_limit_bytes,
+            granted_bytes: vec![0; layout.chunks()],
+            is_growing: true,
         };
         unsealed.update_report();
         unsealed
@@ -215,7 +226,7 @@ impl UnsealedSegment {
         self.transaction.has_rows.store(true, Ordering::Relaxed);
         if row == 0 && self.rows.is_empty() {
             data = pad_with_zeros(data, self.unsent.as_ref().map_or(0, Bytes::len));
-            if data.len() <= self.connection.options.kept_contents_bytes.min(INLINE_DATA_LIMIT_BYTES) {
+            if data.len() <= self.inline_limit_bytes {
                 self.unsent = Some(data);
                 return Ok(());
             }
@@ -243,6 +254,8 @@ impl UnsealedSegment {
         }
         for cell in &cells {
             self.tallies[cell.chunk()].add(&cell.mark);
+            let granted = &mut self.granted_bytes[cell.chunk()];
+            *granted = granted.saturating_sub(cell.frame.len() as u64);
             if let Some(target) = self.targets[cell.chunk()].target() {
                 self.connection.nodes.space.record_sent(target.node, cell.frame.len() as u64);
             }
@@ -251,8 +264,7 @@ impl UnsealedSegment {
         self.has_rewritten_rows |= old_length.is_some();
         self.remembered.put(row, cells.iter().map(|cell| cell.mark).collect());
         self.send(row, cells, queue_permits, budget);
-        let sent = self.tallies.iter().map(|tally| tally.length_bytes).max().unwrap_or(0);
-        self.transaction.sent_bytes_per_node.store(sent, Ordering::Relaxed);
+        self.report_sent_bytes();
         let mut replacements_left = REPLACEMENTS_LIMIT;
         self.replace_lost_targets(&mut replacements_left).await
     }

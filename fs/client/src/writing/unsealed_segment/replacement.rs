@@ -110,7 +110,7 @@ impl UnsealedSegment {
         if node.id.is_empty() { Ok(()) } else { self.start_replacement(&node, Some(chunk)) }
     }
 
-    fn has_missing_chunk(&self) -> bool {
+    pub(super) fn has_missing_chunk(&self) -> bool {
         self.targets.iter().any(|state| state.failure().is_some())
     }
 
@@ -241,6 +241,7 @@ impl UnsealedSegment {
                 self.targets[chunk] = TargetState::Lost { target: old, failure: TargetFailure::NotPlaced };
             }
             self.mark_failed_relays();
+            self.granted_bytes[chunk] = 0;
             let has_cells = self.tallies[chunk].cells > 0;
             self.targets[chunk] =
                 if has_cells { TargetState::Started(target, stream) } else { TargetState::Unstarted(target) };
@@ -266,6 +267,7 @@ impl UnsealedSegment {
         let nodes = self.used_nodes.roles(&self.targets, filling, Instant::now());
         let chunks = if self.is_restorable() { self.targets.len() } else { 0 };
         *self.transaction.report.lock() = NodeReport { nodes, chunks };
+        self.report_sent_bytes();
     }
 
     /// Marks the chunks of restarted nodes as lost, and starts a replacement or a move if a node is free.

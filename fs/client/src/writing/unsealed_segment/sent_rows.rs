@@ -38,6 +38,12 @@ impl SentRows {
         Some((row, self.length(row)?))
     }
 
+    /// Returns a row that must be padded before the seal, and its length.
+    pub(crate) fn short_row_before_last(&self) -> Option<(u64, usize)> {
+        let (row, length) = self.short.first_key_value()?;
+        self.first_from(row + 1).map(|_| (*row, *length))
+    }
+
     /// Records that `row` was written with `length` bytes, which must not be less than before.
     pub(crate) fn insert(&mut self, row: u64, length: usize) {
         if length < self.layout.row_size_bytes() {

@@ -442,6 +442,19 @@ pub trait OpenSegment: Send + 'static {
     fn id(&self) -> SegmentId;
     /// Returns the file number to use if the commit creates a new file, or 0 if the store assigns none.
     fn new_file(&self) -> u64;
+    /// Prepares for a row of `length` bytes. If its nodes are full, the store may pad the short rows and continue in a
+    /// further segment. The caller must then use [`OpenSegment::locate`] and [`OpenSegment::seal_readable`].
+    fn make_room(&mut self, _length: usize) -> impl Future<Output = Result<(), ClientError>> + Send {
+        ready(Ok(()))
+    }
+    /// Returns the row at which the latest further segment starts, or 0. Earlier rows can only be read.
+    fn first_writable_row(&self) -> u64 {
+        0
+    }
+    /// Replaces the rows of [`OpenSegment::id`] in `extents` with those of the segments that store them.
+    fn locate(&self, extents: Vec<Extent>) -> Vec<Extent> {
+        extents
+    }
     /// Writes one row of the segment.
     fn write_row(&mut self, row: u64, data: Bytes) -> impl Future<Output = Result<(), ClientError>> + Send;
     /// Reads back the first `length` bytes of a row that was written earlier.

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use cairn_client::{
     Anchor, Anchoring, BlobCommit, BlobReader, Client, ClientError, CommitAttributes, CommitOptions, DirectoryChange,
     DirectoryPage, DirectoryTouch, FileChange, FoundBlob, FoundName, KeyView, KeyWatch, ListPage, NameChange,
-    Precondition, SegmentWriter, StampedChange, StampedPage, UserAttributeError, WatchEvent,
+    Precondition, SegmentChain, StampedChange, StampedPage, UserAttributeError, WatchEvent,
 };
 use cairn_codec::{Digest, Layout};
 use cairn_proto::ids::SegmentId;
@@ -53,7 +53,7 @@ pub struct ClientBlob {
 
 /// A segment being written.
 pub struct ClientSegment {
-    writer: SegmentWriter,
+    writer: SegmentChain,
     store: ClientStore,
 }
 
@@ -117,7 +117,7 @@ impl ClientStore {
         // The masters check the right to replace only at the commit, and do not see the key of a prepared transaction.
         let replaces = matches!(precondition, Precondition::Blob(_));
         self.client.check_rights(key, if replaces { REPLACE_RIGHTS } else { &[Right::Write] }).await?;
-        let writer = self.client.begin(key, precondition, layout).await?.without_quota_checks();
+        let writer = self.client.begin(key, precondition, layout).await?.without_quota_checks().into();
         Ok(ClientSegment { writer, store: self.clone() })
     }
 
@@ -457,15 +457,28 @@ impl StoreWatch for ClientWatch {
 
 impl OpenSegment for ClientSegment {
     fn layout(&self) -> Layout {
-        *self.writer.layout()
+        *self.writer.first().layout()
     }
 
     fn id(&self) -> SegmentId {
-        self.writer.segment()
+        self.writer.first().segment()
     }
 
     fn new_file(&self) -> u64 {
-        self.writer.new_file()
+        self.writer.first().new_file()
+    }
+
+    async fn make_room(&mut self, length: usize) -> Result<(), ClientError> {
+        let _transfer = Transfer::begin();
+        self.writer.make_room(length).await
+    }
+
+    fn first_writable_row(&self) -> u64 {
+        self.writer.first_writable_row()
+    }
+
+    fn locate(&self, extents: Vec<Extent>) -> Vec<Extent> {
+        self.writer.locate(extents)
     }
 
     async fn write_row(&mut self, row: u64, data: Bytes) -> Result<(), ClientError> {
@@ -479,12 +492,12 @@ impl OpenSegment for ClientSegment {
     }
 
     async fn may_lack_space(&mut self, row_length: usize) -> bool {
-        self.writer.may_lack_space(row_length).await
+        self.writer.last().may_lack_space(row_length).await
     }
 
     async fn confirm_rows(&mut self) -> Result<(), ClientError> {
         let _transfer = Transfer::begin();
-        self.writer.flush().await
+        self.writer.last().flush().await
     }
 
     async fn seal(self, commit: &BlobCommit) -> Result<Segment, ClientError> {

@@ -12,10 +12,10 @@ mod rows;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use cairn_client::{Anchor, ClientError, Precondition};
+use cairn_client::{Anchor, BlobCommit, ClientError, Precondition, SegmentChain};
 use cairn_codec::{Digest, Layout, row_digest};
 use cairn_proto::ids::BlobId;
-use cairn_proto::records::{EXTENTS_LIMIT, Extent, ExtentPage, Key, KeyEntry, PAGED_EXTENTS_LIMIT, Segment};
+use cairn_proto::records::{EXTENTS_LIMIT, Extent, ExtentPage, Key, KeyEntry, PAGED_EXTENTS_LIMIT};
 use tokio::time::Instant;
 
 use super::row_budget::RowBudget;
@@ -295,7 +295,11 @@ impl<S: BlobStore> Contents<S> {
         if self.rows.hole_rows() == self.rows.rows() {
             (self.rows, self.filled_bytes) = (RowMap::default(), 0);
         }
-        let limit = if self.store.allows_extent_pages() { PAGED_EXTENTS_LIMIT } else { EXTENTS_LIMIT };
+        // Each further segment may split an extent, and the merges themselves may begin one.
+        let has_several = self.segment.as_ref().is_some_and(|segment| segment.first_writable_row() > 0);
+        let splits =
+            if has_several || self.store.cluster().is_low_on_space() { SegmentChain::SEGMENTS_LIMIT } else { 0 };
+        let limit = if self.store.allows_extent_pages() { PAGED_EXTENTS_LIMIT - splits } else { EXTENTS_LIMIT };
         self.merge(target, plan_merges(self.rows.runs(), self.row_size() as u64, limit)).await?;
         if self.rows.uses_open_segment() {
             self.pad_partial_row(self.next_open_row).await?;
@@ -308,6 +312,7 @@ impl<S: BlobStore> Contents<S> {
         }
         let open = self.segment.as_ref().map(OpenSegment::id);
         let extents = self.rows.extents(self.size_bytes, self.row_size() as u64, open);
+        let extents = if let Some(segment) = &self.segment { segment.locate(extents) } else { extents };
         Ok(FrozenContents { extents, size_bytes: self.size_bytes, digest })
     }
 
@@ -317,9 +322,9 @@ impl<S: BlobStore> Contents<S> {
     }
 
     /// Records that the rows which [`Contents::seal`] made durable were committed as `entry`.
-    pub(crate) fn mark_committed(&mut self, entry: KeyEntry, sealed: Option<&Segment>) {
-        if let Some(sealed) = sealed {
-            self.rows.seal(sealed.id);
+    pub(crate) fn mark_committed(&mut self, entry: KeyEntry, commit: &BlobCommit) {
+        if commit.sealed.is_some() {
+            self.rows = RowMap::from_extents(&commit.extents);
             (self.segment, self.next_open_row, self.partial) = (None, 0, None);
         }
         self.committed = Some(entry);

@@ -76,7 +76,11 @@ impl<S: BlobStore> Contents<S> {
             }
         }
         let segment = self.segment.as_mut().expect("a segment was opened above");
-        segment.write_row(open_row, bytes).await?;
+        segment.make_room(bytes.len()).await?;
+        let first_writable = segment.first_writable_row();
+        self.partial.take_if(|partial| *partial < first_writable);
+        let open_row = if open_row < first_writable { self.allocate() } else { open_row };
+        self.segment.as_mut().ok_or(FsError::Unfinished)?.write_row(open_row, bytes).await?;
         if is_full && self.partial == Some(open_row) {
             self.partial = None;
         } else if !is_full && open_row >= self.next_open_row {

@@ -141,12 +141,9 @@ impl RowMap {
     }
 
     /// Records that the open segment was sealed as `segment`.
+    #[cfg(test)]
     pub(super) fn seal(&mut self, segment: SegmentId) {
-        for run in &mut self.runs {
-            if let RowLocation::Open { row } = run.place {
-                run.place = RowLocation::Sealed { segment, row };
-            }
-        }
+        *self = Self::from_extents(&self.extents(self.rows(), 1, Some(segment)));
     }
 
     /// Returns the extents for a file of `size_bytes`. `open` is the ID of the open segment.

@@ -83,7 +83,7 @@ impl<S: BlobStore> SessionState<S> {
             writer_killed_by_signal: killed_by,
         };
         commit.sealed = self.contents.seal(&commit).await?;
-        let (blob, sealed) = (commit.blob, commit.sealed.clone());
+        let blob = commit.blob;
         // After `O_TRUNC` of an empty file, the commit may replace any version.
         let appends = self.has_only_appended() && matches!(commit.precondition, Precondition::Blob(_));
         // The source blob can be omitted if it is the blob that the key already points to.
@@ -97,7 +97,7 @@ impl<S: BlobStore> SessionState<S> {
             Ok(entry) => entry,
             Err(error) => {
                 // A segment that stayed readable is aborted with the contents.
-                if let Some(sealed) = sealed.as_ref().filter(|_| !self.contents.has_segment()) {
+                if let Some(sealed) = commit.sealed.as_ref().filter(|_| !self.contents.has_segment()) {
                     self.store.discard(sealed).await;
                 } else if matches!(
                     error,
@@ -115,7 +115,7 @@ impl<S: BlobStore> SessionState<S> {
         self.claim.mark_committed();
         self.has_overwritten |= !appends;
         self.unchanged_bytes = self.contents.size_bytes();
-        self.contents.mark_committed(entry, sealed.as_ref());
+        self.contents.mark_committed(entry, &commit);
         self.committed = Some(blob);
         (self.target.precondition, self.target.only_appends) = (Precondition::Blob(blob), true);
         if self.pending.kind == ChangeKind::Truncation {

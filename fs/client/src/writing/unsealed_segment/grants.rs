@@ -1,0 +1,109 @@
+//! The space that nearly full nodes grant to a segment before its rows are sent. A node that refuses a cell loses its
+//! whole chunk, but one that refuses a grant keeps it.
+
+use std::sync::atomic::Ordering;
+
+use cairn_codec::FRAME_HEADER_BYTES;
+use cairn_proto::ids::NodeId;
+use cairn_proto::wire::{PutChunkRequest, SpaceRequest};
+use futures_util::future::join_all;
+use futures_util::stream;
+
+use super::{NEW_CHUNK_BYTES, UnsealedSegment, pad_with_zeros, read_back};
+use crate::error::ClientError;
+use crate::node_connections::WriteTarget;
+
+/// Maximum space that a chunk asks for beyond its need. Below this, it asks for as much as it has.
+const MAX_WANTED_BYTES: u64 = 16 << 20;
+
+impl UnsealedSegment {
+    /// Obtains space for a row of `length` bytes, and at least `least_bytes` for each of its cells. Returns the nodes
+    /// that lack it. Only nodes that are low on space are asked.
+    pub(crate) async fn obtain_space(&mut self, length: usize, least_bytes: u64) -> Result<Vec<NodeId>, ClientError> {
+        let request = |chunk| Some((chunk, self.space_request(chunk, length, least_bytes)?));
+        let requests: Vec<_> = (0..self.targets.len()).filter_map(request).collect();
+        if !requests.is_empty() {
+            // A grant opens the chunk on its node, so an abort must reach the node.
+            self.transaction.has_rows.store(true, Ordering::Relaxed);
+            // Cells that are still on their way would use up the new grant.
+            self.flush().await?;
+        }
+        let mut full = self.request_grants(requests).await;
+        let refused = self.targets.iter().filter(|state| state.failure().is_some_and(|failure| failure.is_full()));
+        let refused = refused.filter_map(|state| Some(state.target()?.node));
+        full.extend(refused.filter(|node| self.connection.nodes.space.is_low(*node)));
+        Ok(full)
+    }
+
+    /// Returns the request that `chunk` must make before a row of `length` bytes, if any.
+    fn space_request(&self, chunk: usize, length: usize, least_bytes: u64) -> Option<SpaceRequest> {
+        self.targets[chunk].live_target().filter(|target| self.connection.nodes.space.is_low(target.node))?;
+        let (layout, sent) = (self.coder.layout(), self.tallies[chunk].length_bytes);
+        let cell = layout.cell_length(length, chunk);
+        if (cell == 0 && sent == 0) || (self.rows.is_empty() && length <= self.inline_limit_bytes) {
+            return None;
+        }
+        // The second cell is for an earlier row that is held back or must be padded.
+        let (cells, cell) =
+            if self.rows.is_empty() && self.unsent.is_none() { (1, cell) } else { (2, layout.cell_size_bytes()) };
+        let needed_bytes = least_bytes.max(cells * (cell + FRAME_HEADER_BYTES) as u64);
+        let is_full_row = length == layout.row_size_bytes();
+        let wanted_bytes = if is_full_row { sent.clamp(NEW_CHUNK_BYTES, MAX_WANTED_BYTES) } else { 0 };
+        (self.granted_bytes[chunk] < needed_bytes).then_some(SpaceRequest { needed_bytes, wanted_bytes })
+    }
+
+    /// Sends the request of each chunk. Returns the nodes that grant less than is needed.
+    async fn request_grants(&mut self, requests: Vec<(usize, SpaceRequest)>) -> Vec<NodeId> {
+        let mut calls = Vec::new();
+        for (chunk, request) in requests {
+            if let Some(target) = self.targets[chunk].live_target() {
+                calls.push(async move { (chunk, target.node, request, request_grant(target, request).await) });
+            }
+        }
+        let mut full = Vec::new();
+        for (chunk, node, request, granted) in join_all(calls).await {
+            self.granted_bytes[chunk] = granted;
+            full.extend((granted < request.needed_bytes).then_some(node));
+        }
+        full
+    }
+
+    /// Prepares the segment for a seal that needs no space, and returns its grants and its reservation.
+    pub(crate) async fn stop_growing(&mut self) -> Result<(), ClientError> {
+        while let Some((row, length)) = self.rows.short_row_before_last() {
+            let data = read_back::read(self, row, length).await?;
+            self.send_row(row, pad_with_zeros(data, self.coder.layout().row_size_bytes())).await?;
+        }
+        self.flush().await?;
+        let granted = (0..self.targets.len()).filter(|chunk| self.granted_bytes[*chunk] > 0);
+        let releases = granted.map(|chunk| (chunk, SpaceRequest::default())).collect();
+        self.request_grants(releases).await;
+        self.is_growing = false;
+        self.update_report();
+        Ok(())
+    }
+
+    /// Updates the size for which the masters reserve space, and choose the node for a lost chunk.
+    pub(super) fn report_sent_bytes(&self) {
+        let sent = self.tallies.iter().map(|tally| tally.length_bytes).max();
+        let sent = sent.filter(|_| self.is_growing || self.has_missing_chunk());
+        self.transaction.sent_bytes_per_node.store(sent.unwrap_or(0), Ordering::Relaxed);
+    }
+}
+
+/// Returns the bytes that may be sent to `target` before it is asked again. An older node only reports its free space.
+async fn request_grant(target: &WriteTarget, space: SpaceRequest) -> u64 {
+    let request = PutChunkRequest { target: Some(target.chunk.clone()), space: Some(space), ..Default::default() };
+    let (mut node, most) = (target.connections.small(), space.wanted_bytes.max(space.needed_bytes));
+    match target.connections.unless_write_fails(node.put_chunk(stream::iter([request]))).await {
+        Ok(Ok(response)) => {
+            let response = response.into_inner();
+            response.granted_bytes.or(response.free_bytes).unwrap_or(most).min(most)
+        }
+        // The chunk's stream meets the same failure, and handles it.
+        failure => {
+            tracing::debug!(node = target.name, ?failure, "cannot ask a node for space");
+            most
+        }
+    }
+}
