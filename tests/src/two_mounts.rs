@@ -84,10 +84,16 @@ impl TwoMounts {
     /// Starts the cluster and mounts it twice. Returns `None` if this machine cannot mount.
     #[must_use]
     pub fn start() -> Option<Self> {
+        Self::start_with(ClusterOptions::small())
+    }
+
+    /// Like [`Self::start`], for another kind of cluster.
+    #[must_use]
+    pub fn start_with(options: ClusterOptions) -> Option<Self> {
         if !fuse::is_usable() {
             return None;
         }
-        let cluster = DevCluster::start(ClusterOptions::small());
+        let cluster = DevCluster::start(options);
         Some(Self { here: cluster.mount("here"), there: cluster.mount("there"), cluster })
     }
 

@@ -1,4 +1,5 @@
-//! Goal: full nodes refuse writes early with `ENOSPC`, and stored files stay intact.
+//! Goal: a write that fills its nodes continues on others. A full cluster refuses writes early with `ENOSPC`, and
+//! stored files stay intact.
 
 use std::time::Duration;
 
@@ -85,4 +86,76 @@ with mounted() as path:
 assert written and stored("log") == b"".join(written), len(written)
 "#,
     );
+}
+
+/// Six nodes of 16 MiB in layout 2+1: one set of nodes holds less than 32 MiB, and the cluster less than 64 MiB.
+const OUTGROWN_NODES: &str = r#"
+MIB = 1 << 20
+large = bytearray(os.urandom(34 * MIB + 1000))
+
+def assert_stored(key, data, least_segments):
+    status = json.loads(run("stat", key, "--json"))
+    assert len({extent["segment"] for extent in status["extents"]}) >= least_segments, status
+    assert status["spare"] == 1 and stored(key) == data, status
+"#;
+
+#[test]
+fn s47_files_continue_on_other_nodes_and_return_after_a_restore_of_the_masters() {
+    let Some(mounts) = TwoMounts::start_with(ClusterOptions::small().nodes(6)) else { return };
+    let _nodes = mounts.cluster().restart_nodes_with_limit("16MiB");
+    let script = r#"
+run("master", "backup", f"{dev}/masters")
+with mounted() as path:
+    create = lambda name: open(f"{path}/{name}", "x+b", buffering=0)
+    idle = [create(number) for number in range(3)]
+    for file in idle:
+        file.write(large[:300_000])
+    with create("large") as file:
+        file.write(large)
+        for offset in [5, 20 * MIB, len(large) - 9]:
+            large[offset:offset + 7] = b"changed"
+            os.pwrite(file.fileno(), b"changed", offset)
+        assert not stored("large")
+        os.fsync(file.fileno())
+        large += b"appended"
+        file.write(b"appended")
+    # Another writer has filled nodes of these files.
+    for file in idle:
+        file.write(large[300_000:MIB])
+        file.close()
+
+def assert_all_stored():
+    assert_stored("large", large, 3)
+    for number in range(3):
+        assert_stored(str(number), large[:MIB], 1)
+
+def all_nodes_respond():
+    listed = subprocess.run([cairn, "node", "list", "--json"], capture_output=True).stdout
+    return listed and all(node["state"] == "active" for node in json.loads(listed))
+
+assert_all_stored()
+os.chdir(dev)
+run("dev", "kill", "--dir", dev, "master-1")
+shell("rm -r data/master-1")
+run("master", "restore", "--config", "config/master-1.toml", "masters")
+run("dev", "start", "--dir", dev, "master-1")
+until(all_nodes_respond)
+run("orphans", "adopt", "--all")
+assert_all_stored()
+"#;
+    mounts.run(&format!("dev = r'{}'{OUTGROWN_NODES}{script}", mounts.cluster().dir().display()));
+}
+
+#[test]
+fn put_continues_on_other_nodes_until_the_cluster_is_full() {
+    let Some(mounts) = TwoMounts::start_with(ClusterOptions::small().nodes(6)) else { return };
+    let _nodes = mounts.cluster().restart_nodes_with_limit("16MiB");
+    let script = r#"
+put("large", large)
+refused = subprocess.run([cairn, "put", "-", "second"], input=large, capture_output=True)
+assert b"no space left" in refused.stderr and stored("second") is None, refused.stderr
+assert_stored("large", large, 2)
+"#;
+    mounts.run(&format!("{OUTGROWN_NODES}{script}"));
+    mounts.cluster().wait_clean(FREE_SPACE_DEADLINE);
 }
