@@ -28,7 +28,7 @@ NEXTEST_QUICK := $(subst --profile,--cargo-profile,$(QUICK))
 DOC_TESTS := $(CARGO) test $(QUICK) --doc
 
 .DEFAULT_GOAL := help
-.PHONY: help setup setup-build setup-package setup-load build install deb quick-build bench-build demo test test-all compat compat-api sim soak differential model recovery fuzz verify bench bench-peers bench-files bench-trees bench-amplification bench-kv bench-keys bench-history bench-repair bench-s3 fmt fix
+.PHONY: help setup setup-build setup-package setup-load setup-full build install deb quick-build bench-build demo test test-all compat compat-api sim soak differential model recovery fuzz verify bench bench-peers bench-files bench-trees bench-amplification bench-kv bench-keys bench-history bench-repair bench-s3 fmt fix
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "  make %-19s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -36,7 +36,7 @@ help: ## list the targets
 setup: ## install missing build and test dependencies (Debian, Ubuntu)
 	@.setup/install test
 
-setup-build setup-package setup-load:
+setup-build setup-package setup-load setup-full:
 	@.setup/install $(@:setup-%=%)
 
 build: setup-build ## build the optimized `cairn` binary
@@ -64,7 +64,7 @@ test: setup quick-build ## run all tests, or a subset: TESTS='--test cluster dea
 	$(NEXTEST) default $(NEXTEST_QUICK) $(TESTS)
 	$(if $(TESTS),,$(DOC_TESTS))
 
-test-all: setup quick-build ## run all tests at full size, or the subset TESTS; needs 25 GiB of disk
+test-all: setup setup-full quick-build ## run all tests at full size, or the subset TESTS; needs 25 GiB of disk
 	CAIRN_FULL=1 CAIRN_SEEDS=200 $(NEXTEST) full $(NEXTEST_QUICK) --run-ignored all $(TESTS)
 	$(if $(TESTS),,$(DOC_TESTS))
 

@@ -64,3 +64,15 @@ fn objects_return_after_a_restore_of_the_masters() {
 fn upload_of_10000_parts_reads_right() {
     ScriptRunner::start(ClusterOptions::one_master()).run(&["most_parts"]);
 }
+
+#[test]
+#[ignore = "full size"]
+fn page_of_another_origin_uploads_and_shows_images() {
+    ScriptRunner::start(ClusterOptions::small()).run(&["browser"]);
+}
+
+#[test]
+#[ignore = "full size"]
+fn bucket_moves_from_minio_and_back() {
+    ScriptRunner::start(ClusterOptions::small()).run(&["migration"]);
+}
