@@ -6,7 +6,9 @@ from pathlib import Path
 from botocore import UNSIGNED, xform_name
 from botocore.exceptions import ClientError
 
+from browsers import END, form_start
 from fixture import HTTP, BucketTest, allow, cairn, client, policy
+from raw_http import Request
 from rights import printed_key
 
 GATEWAY_SOURCE = Path(__file__).resolve().parents[5] / "fs/s3/src/exchange.rs"
@@ -38,6 +40,8 @@ class Callers(BucketTest):
             ("ListObjects ListObjectsV2 ListObjectVersions ListMultipartUploads", "list", {}),
             ("PutObject CreateMultipartUpload", "write", new),
             ("PutObject CreateMultipartUpload", "write publish", new | public),
+            ("PostObject", "write", {"acl": "private"}),
+            ("PostObject", "write publish", {"acl": "public-read"}),
             ("PutObject", "write delete", old),
             ("CopyObject", "read write", new | source),
             ("CopyObject", "read write publish", new | source | public),
@@ -62,7 +66,16 @@ class Callers(BucketTest):
     def open_policy(self):
         return policy(allow("GetObject", f"{self.bucket}/*"), allow("GetBucketLocation", self.bucket))
 
+    def is_form_admitted(self, s3, fields):
+        form = s3.generate_presigned_post(self.bucket, "new", dict(fields), [fields])["fields"]
+        request = Request("POST", f"/{self.bucket}", headers={"content-type": "multipart/form-data; boundary=boundary"})
+        status = request.send(form_start(form) + END).status
+        self.s3.delete_object(**self.at("new"))
+        return {204: True, 403: False}[status]
+
     def is_admitted(self, s3, operation, arguments):
+        if operation == "PostObject":
+            return self.is_form_admitted(s3, arguments)
         arguments = {} if operation == "ListBuckets" else {"Bucket": self.bucket} | arguments
         try:
             response = getattr(s3, xform_name(operation))(**arguments)
@@ -84,7 +97,7 @@ class Callers(BucketTest):
         self.put("object")
         rows = [(name, set(needs.split()), rest) for names, needs, rest in self.table() for name in names.split()]
         offered = re.findall(r"\((\w+)Input\)", GATEWAY_SOURCE.read_text().partition("\noperations! {")[2])
-        self.assertEqual({name for name, _, _ in rows}, set(offered))
+        self.assertEqual({name for name, _, _ in rows}, {*offered, "PostObject"})
 
         inside, everything = f"{self.bucket}/in/", {"signature", "any", *RIGHTS}
         strangers = [(set(), client(signature_version=UNSIGNED)), ({"signature"}, signer("--all=x/", "--publish=x/"))]
