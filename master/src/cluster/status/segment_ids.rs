@@ -18,14 +18,14 @@ pub(super) fn each_listed_segment(
 ) -> Result<(), StateError> {
     let mut lists: Vec<_> = prefixes.into_iter().map(|prefix| state.ids_under(prefix)).collect();
     let mut heads: BinaryHeap<_> = further.into_iter().map(|id| Reverse((*id.as_bytes(), None))).collect();
-    let (mut advancing, mut last) = ((0..lists.len()).collect::<Vec<_>>(), None);
+    let (mut advancing, mut previous) = ((0..lists.len()).collect::<Vec<_>>(), None);
     loop {
         while let Some(list) = advancing.pop() {
             heads.extend(lists[list].next().transpose()?.map(|id| Reverse((id, Some(list)))));
         }
         let Some(Reverse((id, list))) = heads.pop() else { return Ok(()) };
         advancing.extend(list);
-        if last.replace(id) != Some(id) {
+        if previous.replace(id) != Some(id) {
             visit(SegmentId::from_bytes(id))?;
         }
     }

@@ -18,7 +18,7 @@ const STEP_RECORDS: usize = 1024;
 /// A comparison in progress. All its steps must get the same view.
 #[derive(Debug, Default)]
 pub(crate) struct Recount {
-    stage: usize,
+    phase: usize,
     next: Bytes,
     actual: Totals,
     /// The number of entries that follow from a record and exist, and the number of all entries.
@@ -38,7 +38,7 @@ pub(crate) struct Finding {
 }
 
 #[derive(Clone, Copy)]
-enum Stage {
+enum Phase {
     Records(&'static [u8]),
     CountEntries,
     FindStaleEntries,
@@ -56,14 +56,14 @@ impl Recount {
 
     /// Reads the next records, and returns the index entries that are missing or stale. Returns `None` at the end.
     pub(crate) fn step(&mut self, state: &State<'_>) -> Result<Option<Vec<Bytes>>, StateError> {
-        let search = (self.stored_entries > self.confirmed_entries).then_some(Stage::FindStaleEntries);
-        let mut stages = source_prefixes().map(Stage::Records).chain([Stage::CountEntries]).chain(search);
-        let Some(stage) = stages.nth(self.stage) else { return Ok(None) };
-        let prefix = if let Stage::Records(prefix) = stage { prefix } else { keys::INDEXES };
+        let search = (self.stored_entries > self.confirmed_entries).then_some(Phase::FindStaleEntries);
+        let mut phases = source_prefixes().map(Phase::Records).chain([Phase::CountEntries]).chain(search);
+        let Some(phase) = phases.nth(self.phase) else { return Ok(None) };
+        let prefix = if let Phase::Records(prefix) = phase { prefix } else { keys::INDEXES };
         let page = state.page(prefix, &self.next, STEP_RECORDS)?;
         let (mut derivation, mut wrong) = (Derivation::new(*state, *state), Vec::new());
-        match stage {
-            Stage::Records(_) => {
+        match phase {
+            Phase::Records(_) => {
                 derivation.totals = std::mem::take(&mut self.actual);
                 page.iter().try_for_each(|(at, found)| derivation.add(at, &found.record))?;
                 self.actual = derivation.totals;
@@ -77,8 +77,8 @@ impl Recount {
                 // One command then has all entries of a record, and reads the record once.
                 wrong.sort_by_key(|entry| entry.last_chunk::<16>().copied());
             }
-            Stage::CountEntries => self.stored_entries += page.len() as u64,
-            Stage::FindStaleEntries => {
+            Phase::CountEntries => self.stored_entries += page.len() as u64,
+            Phase::FindStaleEntries => {
                 for (entry, _) in &page {
                     if !derivation.implies(entry)? {
                         wrong.push(entry.clone());
@@ -88,7 +88,7 @@ impl Recount {
         }
         self.records += page.len() as u64;
         self.next = page.get(STEP_RECORDS - 1).map(|(last, _)| keys::successor(last)).unwrap_or_default();
-        self.stage += usize::from(self.next.is_empty());
+        self.phase += usize::from(self.next.is_empty());
         Ok(Some(wrong))
     }
 
