@@ -200,8 +200,8 @@ impl Repair {
     async fn queue_recorded_repairs(&self, scanner: &mut Scanner) -> Result<(), Failure> {
         let batch = scanner.records.next_batch(RECORDS_PER_ROUND).await?;
         for key in batch.records.keys() {
-            let id =
-                keys::parse_id(keys::REPAIRS, key).ok_or_else(|| damaged(key, &"invalid segment id in the key"))?;
+            let id = keys::parse_id(keys::REPAIRS, key)
+                .ok_or_else(|| StateError::from(damaged(key, &"invalid segment id in the key")))?;
             let id = SegmentId::from_bytes(id);
             if self.queue.lock().has(id) {
                 continue;
