@@ -1,6 +1,7 @@
 //! The Raft group. This is the only module that depends on openraft.
 
 mod admission;
+mod catch_up;
 mod commit_notices;
 mod convert;
 mod entry_convert;

@@ -170,6 +170,11 @@ impl ReplicatedStore {
         self.peers.control_channel(member)
     }
 
+    /// Resizes the cache of the state's tables.
+    pub(crate) fn set_cache_bytes(&self, bytes: usize) {
+        self.state.set_cache_bytes(bytes);
+    }
+
     pub(super) fn group(&self) -> &Group {
         &self.group
     }

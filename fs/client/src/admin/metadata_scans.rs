@@ -21,7 +21,7 @@ const CHECK: &str = "check the metadata against the nodes";
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Timeout for the first piece of a backup, before which the master verifies its state. Connection probes detect a
 /// dead master sooner.
-const VERIFICATION_TIMEOUT: Duration = Duration::from_hours(1);
+const VERIFICATION_TIMEOUT: Duration = Duration::from_hours(24);
 
 /// Stream of the pieces of a metadata backup.
 #[derive(Debug)]

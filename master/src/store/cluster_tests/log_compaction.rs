@@ -10,7 +10,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio_stream::wrappers::ReceiverStream;
 
-use super::super::{Epoch, LogOptions, ReplicatedStore, Store};
+use super::super::{Command, Epoch, LogOptions, ReplicatedStore, Store};
 use super::harness::{Cluster, LONG_LEASE};
 use super::put;
 
@@ -82,6 +82,33 @@ async fn log_and_snapshot_sizes_stay_bounded() {
         assert!(count > 0 && largest > 0, "no snapshot was taken");
         assert!(largest <= SNAPSHOT_LIMIT_BYTES, "a snapshot of {largest} bytes");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn idle_master_drops_the_tombstones_of_many_deletions() {
+    let cluster = Cluster::start_with(1, LogOptions::default(), LONG_LEASE).await;
+    let (elected, epoch) = cluster.stable_leader().await;
+    let (mut puts, mut deletions) = (Command::new(), Command::new());
+    for key in (0..2000).map(|number| format!("queue/{number}")) {
+        puts.put(key.clone(), "");
+        deletions.delete(key);
+    }
+    for command in [puts, deletions] {
+        elected.commit(epoch, command).await.unwrap();
+    }
+    let skipped = || {
+        rocksdb::perf::set_perf_stats(rocksdb::PerfStatsLevel::EnableCount);
+        let mut counters = rocksdb::PerfContext::default();
+        counters.reset();
+        assert_eq!(elected.view().unwrap().scan(b"queue/", b"queue0", 1).unwrap(), []);
+        counters.metric(rocksdb::PerfMetric::InternalDeleteSkippedCount)
+    };
+    let dropped = tokio::time::timeout(TIMEOUT, async {
+        while skipped() > 0 {
+            tokio::time::sleep(Duration::from_millis(200)).await;
+        }
+    });
+    dropped.await.expect("a scan of the empty queue must stop crossing tombstones");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -2,7 +2,8 @@ use std::path::Path;
 
 use cairn_disk::{ManifestError, ManifestWatcher, check_manifest, remove_manifest_mark, truncate_torn_record};
 use rocksdb::{
-    BlockBasedOptions, DB, DBRecoveryMode, IteratorMode, LogLevel, Options, ReadOptions, WriteOptions, properties,
+    BlockBasedIndexType, BlockBasedOptions, BlockBasedTablePinningTier, Cache, DB, DBRecoveryMode, IteratorMode,
+    LogLevel, Options, ReadOptions, WriteOptions, properties,
 };
 use tokio::sync::watch;
 
@@ -12,8 +13,14 @@ use super::directory::IF_LOST;
 const MEMTABLE_BYTES: usize = 16 << 20;
 /// Write-ahead log size that triggers a memtable flush.
 const WAL_LIMIT_BYTES: u64 = 64 << 20;
-/// Maximum number of open table files.
-const OPEN_FILES_LIMIT: i32 = 512;
+/// Size of the block cache, unless [`Database::set_cache_bytes`] changes it.
+pub(crate) const BASE_CACHE_BYTES: usize = 16 << 20;
+/// Maximum number of open table files, enough for 256 GiB. Each costs a few KiB outside the block cache.
+const OPEN_FILES_LIMIT: i32 = 4096;
+/// The same limit for a checkpoint, whose tables are read one after another. RocksDB allows no less.
+const CHECKPOINT_OPEN_FILES_LIMIT: i32 = 20;
+/// Number of tombstones that noticeably slows a scan over them.
+pub(crate) const MANY_TOMBSTONES: usize = 512;
 /// Number of flush and compaction threads.
 const BACKGROUND_JOBS: i32 = 2;
 /// Size at which the manifest is rolled over. Kept small because every checkpoint copies it.
@@ -34,6 +41,7 @@ const MAX_COMPACTION_BYTES: u64 = 512 << 20;
 pub(crate) struct Database {
     // Drop order matters: the manifest watch must see the closed database, and `closed` must fire last.
     db: DB,
+    cache: Cache,
     _watch: ManifestWatcher,
     closed: watch::Sender<()>,
 }
@@ -68,13 +76,29 @@ impl Database {
             check_manifest(dir)?;
             truncate_torn_record(dir, || DB::list_cf(&Options::default(), dir).is_ok())?;
         }
-        let db = DB::open(&options(create, recovery), dir)?;
+        let cache = Cache::new_lru_cache(BASE_CACHE_BYTES);
+        let mut options = options(create, recovery, &table_options(&cache));
+        if recovery == WalRecovery::UpToFirstDamage {
+            // Scans of the state cross deleted ranges, so such tables are compacted early. Reads of the log do not.
+            options.add_compact_on_deletion_collector_factory(2 * MANY_TOMBSTONES, MANY_TOMBSTONES, 0.0);
+        }
+        let db = DB::open(&options, dir)?;
         let watch = ManifestWatcher::start(dir)?;
-        Ok(Self { db, _watch: watch, closed: watch::Sender::new(()) })
+        Ok(Self { db, cache, _watch: watch, closed: watch::Sender::new(()) })
     }
 
     pub(crate) fn db(&self) -> &DB {
         &self.db
+    }
+
+    /// Resizes the block cache, which also holds the tables' indexes and filters.
+    pub(crate) fn set_cache_bytes(&self, bytes: usize) {
+        self.cache.clone().set_capacity(bytes);
+    }
+
+    /// Returns the number of tombstones in the memtable.
+    pub(crate) fn unflushed_tombstones(&self) -> Result<u64, rocksdb::Error> {
+        Ok(self.db.property_int_value(properties::NUM_DELETES_ACTIVE_MEM_TABLE)?.unwrap_or(0))
     }
 
     /// Enables or disables automatic compaction. It starts disabled because a compaction may need as much free space as
@@ -101,7 +125,7 @@ impl Database {
         Ok(())
     }
 
-    fn tables_bytes(&self) -> Result<u64, rocksdb::Error> {
+    pub(crate) fn tables_bytes(&self) -> Result<u64, rocksdb::Error> {
         Ok(self.db.property_int_value(properties::TOTAL_SST_FILES_SIZE)?.unwrap_or(0))
     }
 
@@ -124,9 +148,14 @@ impl Database {
     }
 }
 
-/// Opens a checkpoint read-only, configured so that a full scan reads every data block of every table.
+/// Opens a checkpoint read-only, configured so that a full scan reads every block of every table.
 pub(crate) fn open_checkpoint(dir: &Path) -> Result<DB, rocksdb::Error> {
-    let mut options = options(false, WalRecovery::UpToFirstDamage);
+    let mut table = table_options(&Cache::new_lru_cache(BASE_CACHE_BYTES));
+    // A scan uses no filter, but pinning reads and verifies the filter when the table is opened.
+    table.set_partition_pinning_tier(BlockBasedTablePinningTier::All);
+    let mut options = options(false, WalRecovery::UpToFirstDamage, &table);
+    options.set_max_open_files(CHECKPOINT_OPEN_FILES_LIMIT);
+    options.set_table_cache_num_shard_bits(0);
     // Otherwise an iterator seeks past blocks that hold only overwritten values, which a compaction would still read.
     options.set_max_sequential_skip_in_iterations(u64::MAX);
     DB::open_for_read_only(&options, dir, false)
@@ -153,7 +182,21 @@ pub(crate) fn unsynced() -> WriteOptions {
     options
 }
 
-fn options(create: bool, recovery: WalRecovery) -> Options {
+/// Returns options that keep indexes and filters in `cache`, in small partitions, so that neither memory nor the cost
+/// of a cache miss grows with the number of records.
+fn table_options(cache: &Cache) -> BlockBasedOptions {
+    let mut table = BlockBasedOptions::default();
+    // Bloom filters speed up file creation, for which every master checks that the key, blob and segment are absent.
+    table.set_bloom_filter(FILTER_BITS_PER_KEY, false);
+    table.set_block_cache(cache);
+    table.set_cache_index_and_filter_blocks(true);
+    table.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
+    table.set_partition_filters(true);
+    table.set_top_level_index_pinning_tier(BlockBasedTablePinningTier::FlushAndSimilar);
+    table
+}
+
+fn options(create: bool, recovery: WalRecovery, table: &BlockBasedOptions) -> Options {
     let mut options = Options::default();
     options.create_if_missing(create);
     options.set_paranoid_checks(true);
@@ -171,11 +214,31 @@ fn options(create: bool, recovery: WalRecovery) -> Options {
     options.set_keep_log_file_num(INFO_LOG_FILES);
     options.set_max_log_file_size(INFO_LOG_FILE_BYTES);
     options.set_log_level(LogLevel::Warn);
-    // Bloom filters speed up file creation, for which every master checks that the key, blob and segment are absent.
-    let mut table = BlockBasedOptions::default();
-    table.set_bloom_filter(FILTER_BITS_PER_KEY, false);
-    options.set_block_based_table_factory(&table);
+    options.set_block_based_table_factory(table);
     options.set_memtable_whole_key_filtering(true);
     options.set_memtable_prefix_bloom_ratio(MEMTABLE_FILTER_RATIO);
     options
+}
+
+#[cfg(test)]
+mod tests {
+    use rocksdb::{WriteBatch, properties};
+
+    use super::{Database, WalRecovery};
+
+    #[test]
+    fn indexes_and_filters_stay_within_the_cache() {
+        const CACHE_BYTES: usize = 256 << 10;
+        let dir = tempfile::tempdir().unwrap();
+        let database = Database::open(dir.path(), true, WalRecovery::UpToFirstDamage).unwrap();
+        database.set_cache_bytes(CACHE_BYTES);
+        let (keys, mut batch) = ((0..100_000_u32).map(u32::to_be_bytes), WriteBatch::default());
+        keys.clone().for_each(|key| batch.put(key, key));
+        database.db.write(batch).unwrap();
+        database.flush().unwrap();
+        assert!(keys.step_by(100).all(|key| database.db.get(key).unwrap().is_some()));
+        let outside = database.db.property_int_value(properties::ESTIMATE_TABLE_READERS_MEM).unwrap().unwrap();
+        assert!(outside < 16 << 10, "{outside} bytes outside the cache");
+        assert!(database.cache.get_usage() <= CACHE_BYTES);
+    }
 }

@@ -13,6 +13,7 @@ use super::super::{Group, LeaderStatus};
 use super::reserve::StartReserve;
 use super::shortage::{ShortageContext, shortage};
 use super::thresholds::{is_exhausted, measure};
+use crate::store::disk::database::MANY_TOMBSTONES;
 use crate::store::disk::durable_files::free_bytes;
 use crate::store::state::state_store::StateStore;
 
@@ -25,6 +26,8 @@ const PAUSE_FACTOR: u32 = 4;
 const MAX_PAUSE: Duration = Duration::from_mins(1);
 /// If a pass frees less than this, the next pass waits for a state change.
 const MIN_RECLAIMED_BYTES: u64 = 1 << 20;
+/// Interval between counts of the tombstones in the state's memtable.
+const TOMBSTONE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The task that monitors the data disk and reclaims space when it runs low, by purging the log and compacting tables.
 pub(crate) struct DiskSpaceMonitor {
@@ -46,7 +49,26 @@ impl DiskSpaceMonitor {
     /// Monitors and reclaims space until the future is dropped.
     pub(crate) async fn run(self) {
         let room = watch::Sender::new(DiskRoom::default());
-        tokio::join!(self.watch(&room), self.run_reclamation(room.subscribe()));
+        tokio::join!(self.watch(&room), self.run_reclamation(room.subscribe()), self.flush_tombstones(&room));
+    }
+
+    /// Flushes the state after a burst of deletions. Only a compaction drops tombstones, and the memtable of an idle
+    /// master would keep them for hours.
+    async fn flush_tombstones(&self, room: &watch::Sender<DiskRoom>) {
+        let mut before = 0;
+        loop {
+            sleep(TOMBSTONE_INTERVAL).await;
+            let state = self.state.current();
+            let now = state.tables().unflushed_tombstones().unwrap_or_else(|error| {
+                tracing::warn!(%error, "cannot count the state's tombstones");
+                0
+            });
+            if has_burst_ended(before, now) && !self.is_low_on_space(&room.borrow()) {
+                let flush = move || state.tables().flush().map_err(rocksdb::Error::into_string);
+                log_compaction_error(spawn_blocking(flush).await);
+            }
+            before = now;
+        }
     }
 
     async fn watch(&self, latest: &watch::Sender<DiskRoom>) {
@@ -124,7 +146,7 @@ impl DiskSpaceMonitor {
         let compact_state = move || {
             // Flush the log first, because the compaction may use nearly all remaining space.
             log.flush()?;
-            state.compact(|| compaction_budget.bytes()).map_err(|error| error.to_string())
+            state.tables().compact(|| compaction_budget.bytes()).map_err(|error| error.to_string())
         };
         log_compaction_error(spawn_blocking(compact_state).await);
         // The new snapshot replaces the old one, whose hard links still pin the compacted tables.
@@ -151,7 +173,7 @@ impl DiskSpaceMonitor {
     /// Returns true if free space is below the warning threshold, or if a compaction plus as much new data could take
     /// it below the floor.
     fn is_low_on_space(&self, room: &DiskRoom) -> bool {
-        let compaction_bytes = match (self.state.current().compaction_bytes(), self.log.compaction_bytes()) {
+        let compaction_bytes = match (self.state.current().tables().compaction_bytes(), self.log.compaction_bytes()) {
             (Ok(state), Ok(log)) => state.saturating_add(log),
             _ => u64::MAX,
         };
@@ -200,6 +222,11 @@ impl CompactionBudget {
             free_bytes.saturating_sub(self.floor_bytes / 2)
         }
     }
+}
+
+/// Returns whether two successive counts show many tombstones, and almost no new ones.
+fn has_burst_ended(before: u64, now: u64) -> bool {
+    now >= MANY_TOMBSTONES as u64 && now.abs_diff(before) < now / 100
 }
 
 fn log_compaction_error(compacted: Result<Result<(), String>, tokio::task::JoinError>) {

@@ -24,6 +24,9 @@ use super::{DiskFullRetry, Entry, LogId, LogTables, Types, Vote};
 
 /// Number of entries deleted per write during a purge.
 const PURGE_STEP_ENTRIES: u64 = 4096;
+/// Number of entries from which a purge deletes them as one range. Raft waits for the purge, which follows a long
+/// snapshot transfer with millions of entries.
+pub(super) const RANGE_PURGE_ENTRIES: u64 = 50_000;
 
 /// Storage for the Raft log and vote: a dedicated RocksDB instance with a journal.
 ///
@@ -228,6 +231,10 @@ impl RaftLogStorage<Types> for LogStore {
         // The purge mark is in the first write; the next start deletes any entries that a crash leaves below it.
         let mut records = WriteBatch::default();
         records.put(PURGED_KEY, encode_log_id(&upto));
+        if removed.end.saturating_sub(removed.start) >= RANGE_PURGE_ENTRIES {
+            records.delete_range(entry_key(removed.start), entry_key(removed.end));
+            return self.write_and_wait(records).await;
+        }
         self.remove(removed, records).await
     }
 }

@@ -158,6 +158,18 @@ async fn purge_reclaims_disk_space() {
     assert_eq!(indexes(&mut log).await, [39]);
 }
 
+#[tokio::test]
+async fn long_purge_survives_a_crash() {
+    let (dir, last) = (tempfile::tempdir().unwrap(), super::log::RANGE_PURGE_ENTRIES);
+    let mut log = LogStore::open(dir.path(), true, LogWriting::Thread).unwrap();
+    log.append((0..last).map(|index| entry_of(index, 1)), IOFlushed::noop()).await.unwrap();
+    append_with(&mut log, entry_of(last, 1)).await;
+    log.purge(log_id(last - 1)).await.unwrap();
+    let crashed = crash_image(&log, dir.path());
+    let mut log = LogStore::open(crashed.path(), false, LogWriting::Thread).unwrap();
+    assert_eq!(indexes(&mut log).await, [last]);
+}
+
 /// Appends an entry, and returns true if it was durable when `append` returned.
 async fn append_and_check_in_place(log: &mut LogStore, index: u64) -> bool {
     let (sender, mut durable) = <Types as TypeConfigExt>::oneshot();

@@ -13,11 +13,10 @@ use tokio::time::{timeout, timeout_at};
 
 use super::super::MemberState;
 use super::super::introduction::Introduction;
+use super::catch_up::CAUGHT_UP_LAG_ENTRIES;
 use super::group::Group;
 use super::{Peer, StoredMembership, Types};
 
-/// Maximum lag at which a learner is promoted to voter.
-const PROMOTION_LAG_ENTRIES: u64 = 2000;
 /// A learner is promoted only if it responded within this time.
 const PROMOTION_ACTIVE_WINDOW: Duration = Duration::from_secs(1);
 /// Interval between checks for pending membership changes while Raft is idle.
@@ -183,7 +182,7 @@ impl Group {
         let received = metrics.heartbeat.unwrap_or_default();
         let caught_up = |id: &u64| {
             let matched = matched.get(id).and_then(|log_id| log_id.as_ref()).map(|log_id| log_id.index);
-            let near = matched.is_some_and(|matched| last.saturating_sub(matched) <= PROMOTION_LAG_ENTRIES);
+            let near = matched.is_some_and(|matched| last.saturating_sub(matched) <= CAUGHT_UP_LAG_ENTRIES);
             let lives =
                 received.get(id).and_then(Option::as_ref).is_some_and(|at| at.elapsed() < PROMOTION_ACTIVE_WINDOW);
             near && lives

@@ -195,6 +195,13 @@ impl PeerClient {
         let (action, class) = (RPCTypes::InstallSnapshot, TrafficClass::Snapshot);
         let failed = |error: &CallError| self.failed(action, class, STALL_TIMEOUT, error);
         let (meta, snapshot) = (snapshot.meta, snapshot.snapshot);
+        // Verification reads the whole state and keeps the log, which an absent master must not cause. A pre-vote
+        // changes nothing, and the receiver checks its header as it checks that of a snapshot.
+        let probe = vote_request_to_wire(&VoteRequest::new(*vote, None), self.header(), true);
+        let probing = async { Ok(self.peers.client(self.target, &self.peer.address, class)?.vote(probe).await?) };
+        let probed = tokio::time::timeout(STALL_TIMEOUT, probing).await;
+        probed.map_err(|_| self.timed_out(action, class, STALL_TIMEOUT))?.map_err(|error| failed(&error))?;
+        let transfer = snapshot.send();
         let header = wire::SnapshotHeader {
             header: Some(self.header()),
             vote: Some(vote_to_wire(vote)),
@@ -206,6 +213,7 @@ impl PeerClient {
             let mut client = self.peers.client(self.target, &self.peer.address, class)?;
             let response = client.install_snapshot(stream).await?;
             self.peers.record_success(self.target, class);
+            self.peers.catch_ups.begin(self.target, transfer);
             Ok(snapshot_response_from_wire(&response.into_inner())?)
         };
         tokio::select! {
@@ -231,6 +239,8 @@ impl RaftNetworkV2<Types> for PeerClient {
         if entries > 0 {
             let response = self.append_by_stream(message).await?;
             self.detect_log_rollback(previous, entries, &response);
+            let committed = request.leader_commit.map_or(0, |committed| committed.index);
+            self.peers.catch_ups.record_progress(self.target, committed.saturating_sub(self.confirmed));
             return Ok(response);
         }
         let deadline = option.soft_ttl();

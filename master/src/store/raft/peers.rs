@@ -15,6 +15,7 @@ use tonic::{Code, Status};
 
 use super::super::Member;
 use super::super::introduction::{Introduction, InvalidIntroduction, PeerResponse};
+use super::catch_up::CatchUps;
 use super::link_states::{LinkStates, TrafficClass};
 
 /// Timeout of the `Introduce` RPC.
@@ -46,6 +47,7 @@ pub(crate) struct Peers {
     /// The address at which each master last failed to respond.
     failed_addresses: Mutex<HashMap<u64, String>>,
     links: Mutex<LinkStates>,
+    pub(super) catch_ups: CatchUps,
 }
 
 struct Cached {
@@ -105,6 +107,7 @@ impl Peers {
             moved: Mutex::default(),
             failed_addresses: Mutex::default(),
             links: Mutex::default(),
+            catch_ups: CatchUps::default(),
         }
     }
 

@@ -11,8 +11,6 @@ use tokio_util::sync::CancellationToken;
 use crate::store::ReadError;
 use crate::store::state::verification::{VerifiedState, verify_checkpoint};
 
-/// Maximum number of files in a snapshot.
-pub(super) const FILES_LIMIT: usize = 4096;
 /// Maximum file data in one message.
 pub(super) const PIECE_BYTES: usize = 1 << 20;
 
@@ -96,7 +94,7 @@ impl SnapshotFiles {
         TransferGuard { _held: Arc::clone(&self.transfers) }
     }
 
-    /// Returns true if a transfer to another master is in progress.
+    /// Returns true while another master receives the snapshot, or the entries after it.
     pub(super) fn is_being_sent(&self) -> bool {
         Arc::strong_count(&self.transfers) > 1
     }

@@ -8,7 +8,7 @@ use cairn_proto::wire::snapshot_piece::Piece;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
-use super::snapshot::{FILES_LIMIT, PIECE_BYTES, SnapshotFiles};
+use super::snapshot::{PIECE_BYTES, SnapshotFiles};
 use crate::store::ReadError;
 use crate::store::disk::durable_files::{create_dir, free_bytes};
 use crate::store::state::verification::VerifiedState;
@@ -162,11 +162,8 @@ impl Drop for SnapshotReceiver {
     }
 }
 
-/// Checks the number of files and their names. The names are untrusted, so they must not contain a path.
+/// Checks the files' names. They are untrusted, so they must not contain a path.
 fn check_names(files: &[wire::SnapshotFile]) -> Result<(), ReceiveError> {
-    if files.len() > FILES_LIMIT {
-        return Err(ReceiveError::Invalid(format!("too many files ({})", files.len())));
-    }
     let plain = |name: &str| {
         !name.is_empty()
             && name.len() <= NAME_LIMIT_BYTES
@@ -229,6 +226,13 @@ mod tests {
         assert_eq!(std::fs::read_dir(snapshot.dir()).unwrap().count(), 5);
         drop(snapshot);
         assert!(is_empty(incoming.path()));
+    }
+
+    #[test]
+    fn number_of_files_is_not_limited() {
+        let incoming = tempfile::tempdir().unwrap();
+        let files = (0..20_000).map(|number| file(&format!("{number}.sst"), b"x")).collect();
+        SnapshotReceiver::begin(incoming.path(), files).unwrap();
     }
 
     #[test]

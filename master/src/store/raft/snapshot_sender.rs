@@ -18,8 +18,6 @@ use crate::store::run_cancellable;
 const READ_AHEAD_PIECES: usize = 4;
 /// Time without progress after which a snapshot transfer fails.
 pub(super) const STALL_TIMEOUT: Duration = Duration::from_secs(10);
-/// Maximum number of pieces that a dead connection can buffer. A snapshot counts as being sent only beyond this.
-const BUFFERED_PIECES: u64 = 16;
 /// Base timeout for the receiver to install a fully sent snapshot.
 const INSTALL_TIMEOUT: Duration = Duration::from_mins(2);
 /// The receiver gets extra time to verify the snapshot at this rate, in bytes per second.
@@ -62,12 +60,8 @@ pub(super) async fn verify_and_list_files(snapshot: &Arc<SnapshotFiles>) -> io::
 
 /// Waits until the transfer or the installation times out, and returns the timeout that was exceeded.
 pub(super) async fn wait_for_stall(mut progress: watch::Receiver<u64>, snapshot: &SnapshotFiles) -> Duration {
-    let mut transfer = None;
     loop {
         match tokio::time::timeout(STALL_TIMEOUT, progress.changed()).await {
-            Ok(Ok(())) if *progress.borrow() > BUFFERED_PIECES => {
-                transfer.get_or_insert_with(|| snapshot.send());
-            }
             Ok(Ok(())) => {}
             Err(_) => return STALL_TIMEOUT,
             Ok(Err(_)) => {

@@ -16,13 +16,16 @@ use super::super::{Change, KnownMasters, Operation, Outcome, Proposal, ReadError
 use super::rpc_convert::{snapshot_meta_from_wire, snapshot_meta_to_wire};
 use super::snapshot::SnapshotFiles;
 use super::{DiskFullRetry, Entry, LogId, SnapshotMeta, StoredMembership, Types};
+use crate::store::disk::durable_files::free_bytes;
 use crate::store::state::state_database::position_of_checkpoint;
 use crate::store::state::state_store::{StateError, StateStore};
 
 /// Maximum number of entries applied in one write.
 const APPLY_BATCH_ENTRIES: usize = 64;
-/// Maximum number of entries for which the next snapshot is deferred while the current one is being sent.
-const MAX_SNAPSHOT_DEFERRAL_ENTRIES: u64 = 1_000_000;
+/// Estimated size of a log entry.
+const ENTRY_BYTES: u64 = 1 << 10;
+/// Number of entries for which the next snapshot may be deferred, however small the state is.
+const BASE_DEFERRAL_ENTRIES: u64 = 1_000_000;
 
 type RaftSnapshot =
     Snapshot<openraft::type_config::alias::CommittedLeaderIdOf<Types>, u64, super::Peer, Arc<SnapshotFiles>>;
@@ -88,11 +91,17 @@ impl StateMachine {
     /// entries that the receiver needs next, and the transfer would have to restart.
     fn should_defer_snapshot(&self) -> bool {
         let index = |meta: &SnapshotMeta| meta.last_log_id.as_ref().map_or(0, |log_id| log_id.index);
-        let limit = |meta: &SnapshotMeta| index(meta).saturating_add(MAX_SNAPSHOT_DEFERRAL_ENTRIES);
         let current = self.current.lock();
-        current.as_ref().is_some_and(|current| {
-            current.snapshot.is_being_sent() && index(&self.progress.position) < limit(&current.meta)
-        })
+        let Some(sent) = current.as_ref().filter(|current| current.snapshot.is_being_sent()) else { return false };
+        let deferred = index(&self.progress.position).saturating_sub(index(&sent.meta));
+        deferred < BASE_DEFERRAL_ENTRIES || deferred < self.deferrable_bytes() / ENTRY_BYTES
+    }
+
+    /// Returns the size to which the log may grow during a transfer. Beyond the size of the state, a new snapshot is
+    /// cheaper to send. A size that cannot be measured allows no growth.
+    fn deferrable_bytes(&self) -> u64 {
+        let state_bytes = self.store.current().tables().tables_bytes().unwrap_or(0);
+        state_bytes.min(free_bytes(&self.snapshots).unwrap_or(0) / 2)
     }
 
     /// Applies a batch. Unless it is slow, that happens on the calling task, because an unsynced memtable write is
@@ -287,10 +296,13 @@ impl RaftSnapshotBuilder<Types> for SnapshotBuilder {
         let dir = taken.map_err(io::Error::other)?;
         let snapshot =
             Snapshot { meta: self.position.clone(), snapshot: Arc::new(SnapshotFiles::from_checkpoint(dir)) };
-        let mut current = self.current.lock();
-        if current.as_ref().is_none_or(|current| current.meta.last_log_id <= snapshot.meta.last_log_id) {
-            *current = Some(snapshot.clone());
-        }
+        let replaced = {
+            let mut current = self.current.lock();
+            let is_newer = current.as_ref().is_none_or(|current| current.meta.last_log_id <= snapshot.meta.last_log_id);
+            is_newer.then(|| current.replace(snapshot.clone()))
+        };
+        // Deleting the tables that only the replaced snapshot has can take seconds.
+        spawn_blocking(move || drop(replaced)).await?;
         Ok(snapshot)
     }
 }

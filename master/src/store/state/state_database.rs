@@ -6,12 +6,14 @@ use bytes::Bytes;
 use cairn_proto::wire;
 use prost::Message;
 use rocksdb::checkpoint::Checkpoint;
-use rocksdb::{DB, Options, PrefixRange, ReadOptions, WriteBatch};
+use rocksdb::{DB, PrefixRange, ReadOptions, WriteBatch};
 use tokio::sync::watch;
 
 use super::value_cache::ValueCache;
 use crate::store::apply::{AppliedState, Write};
-use crate::store::disk::database::{Database, DatabaseError, WalRecovery, is_disk_full, synced, unsynced};
+use crate::store::disk::database::{
+    Database, DatabaseError, WalRecovery, is_disk_full, open_checkpoint, synced, unsynced,
+};
 use crate::store::{KnownMasters, ReadError, RecentCommands, Versioned};
 
 /// Prefix of all data keys.
@@ -133,14 +135,9 @@ impl StateDatabase {
         created.map_err(damage_or_database_error)
     }
 
-    /// Calls [`Database::compact`] on the state database.
-    pub(crate) fn compact(&self, spare_bytes: impl FnOnce() -> u64) -> Result<(), rocksdb::Error> {
-        self.database.compact(spare_bytes)
-    }
-
-    /// Calls [`Database::compaction_bytes`] on the state database.
-    pub(crate) fn compaction_bytes(&self) -> Result<u64, ReadError> {
-        self.database.compaction_bytes().map_err(database_error)
+    /// Returns the database, for the maintenance of its tables.
+    pub(crate) fn tables(&self) -> &Database {
+        &self.database
     }
 
     /// Calls [`Database::set_auto_compaction`] on the state database.
@@ -212,8 +209,7 @@ impl Drop for Directory {
 
 /// Reads a checkpoint's log position. Changes no file except RocksDB's info log.
 pub(crate) fn position_of_checkpoint(dir: &Path) -> Result<wire::SnapshotMeta, ReadError> {
-    let db = DB::open_for_read_only(&Options::default(), dir, false).map_err(database_error)?;
-    position_of(&db)
+    position_of(&open_checkpoint(dir).map_err(database_error)?)
 }
 
 pub(super) fn position_of(db: &DB) -> Result<wire::SnapshotMeta, ReadError> {

@@ -1,7 +1,7 @@
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
 use arc_swap::ArcSwap;
 use cairn_proto::ids::ClusterId;
@@ -14,6 +14,7 @@ use super::state_database::{StateDatabase, index_of};
 use super::state_directory::StateDirectory;
 use super::state_view::StateView;
 use crate::store::apply::{AppliedState, Write, decode_lease};
+use crate::store::disk::database::BASE_CACHE_BYTES;
 use crate::store::disk::durable_files::create_dir;
 use crate::store::lease::{AppliedLease, LeaseRecord};
 use crate::store::{
@@ -35,6 +36,8 @@ pub(crate) struct StateStore {
     last_change: AtomicU64,
     /// Whether automatic compaction is enabled. Also applies to a state installed later.
     auto_compaction: AtomicBool,
+    /// Size of the block cache. Also applies to a state installed later.
+    cache_bytes: AtomicUsize,
     stopping: Arc<AtomicBool>,
 }
 
@@ -81,6 +84,7 @@ impl StateStore {
             changes: Arc::default(),
             last_change: AtomicU64::new(0),
             auto_compaction: AtomicBool::new(false),
+            cache_bytes: AtomicUsize::new(BASE_CACHE_BYTES),
             stopping: Arc::default(),
         };
         store.publish_all()?;
@@ -153,11 +157,20 @@ impl StateStore {
         let generation = self.directory.install(staging)?;
         let installed = StateDatabase::open(&generation, false)?;
         installed.set_auto_compaction(self.auto_compaction.load(Ordering::Relaxed))?;
+        installed.tables().set_cache_bytes(self.cache_bytes.load(Ordering::Relaxed));
         let replaced = self.current.swap(Arc::new(installed));
+        // A view may keep the replaced state open for a while.
+        replaced.tables().set_cache_bytes(BASE_CACHE_BYTES);
         self.invalidate_view();
         replaced.retire();
         drop(replaced);
         Ok(self.publish_all()?)
+    }
+
+    /// Resizes the block cache.
+    pub(crate) fn set_cache_bytes(&self, bytes: usize) {
+        self.cache_bytes.store(bytes, Ordering::Relaxed);
+        self.current().tables().set_cache_bytes(bytes);
     }
 
     /// Enables or disables automatic compaction.

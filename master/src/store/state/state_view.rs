@@ -70,7 +70,10 @@ impl View for StateView {
             page.extend_from_slice(key);
             page.extend_from_slice(stored);
             lengths.push((key.len(), stored.len()));
-            items.next();
+            // A step beyond the last record could cross any number of tombstones.
+            if lengths.len() < limit {
+                items.next();
+            }
         }
         items.status().map_err(database_error)?;
         let mut page = Bytes::from(page);

@@ -17,7 +17,7 @@ use super::super::Entry;
 use super::super::convert::log_id_from_wire;
 use super::super::entry_convert::encode_proposal;
 use super::super::rpc_convert::snapshot_meta_to_wire;
-use super::{AppliedMetadata, ApplyBatch, MAX_SNAPSHOT_DEFERRAL_ENTRIES, StateMachine};
+use super::{AppliedMetadata, ApplyBatch, BASE_DEFERRAL_ENTRIES, StateMachine};
 use crate::store::state::state_store::StateStore;
 
 const EPOCH: Epoch = Epoch(3);
@@ -146,7 +146,7 @@ async fn snapshot_is_deferred_during_transfer() {
     let transfer = sent.send();
     assert!(machine.try_create_snapshot_builder(false).await.is_none());
     assert!(machine.try_create_snapshot_builder(true).await.is_some(), "a forced snapshot must not be deferred");
-    let far = wire::LogId { term: 1, master: 1, index: MAX_SNAPSHOT_DEFERRAL_ENTRIES };
+    let far = wire::LogId { term: 1, master: 1, index: BASE_DEFERRAL_ENTRIES };
     machine.progress.position.last_log_id = Some(log_id_from_wire(&far));
     assert!(machine.try_create_snapshot_builder(false).await.is_some(), "the deferral must be bounded");
     machine.progress.position.last_log_id = None;
