@@ -22,7 +22,9 @@ pub use maintenance::jobs::RepairSettings;
 pub use metadata::access::format_time;
 pub use metadata::blobs::Pattern;
 pub use server::backups::{BackupContents, BackupStatus, verify_backup};
-pub use server::config::{BackupConfig, Config, InvalidConfig, LogConfig, MemberConfig, TimingConfig};
+pub use server::config::{
+    BackupConfig, Config, ConfigFile, InvalidConfig, LogConfig, MemberConfig, MemoryBudget, TimingConfig,
+};
 pub use server::daemon::{
     ListeningMaster, Master, RunError, plan_recovery, recover, restore, restore_and_list_s3_keys, run_in,
 };

@@ -88,7 +88,7 @@ impl ConfigArguments {
             ConfigCommand::Check { file } => file,
             ConfigCommand::Reference { daemon } => {
                 let text = match daemon {
-                    Daemon::Master => reference::<cairn_master::Config>("master"),
+                    Daemon::Master => reference::<cairn_master::ConfigFile>("master"),
                     Daemon::Server => reference::<ServerConfig>("server"),
                     Daemon::Node => reference::<cairn_node::Config>("node"),
                     #[cfg(feature = "s3")]
@@ -118,7 +118,10 @@ async fn check(path: &Path) -> Result<ConfigKind, Failure> {
     let text = config_file::read(path)?;
     let kind = detect_kind(&config_file::parse(path, &text)?);
     match kind {
-        ConfigKind::Master => startup_checks::master(&config_file::load_daemon(path, "master")?).await?,
+        ConfigKind::Master => {
+            startup_checks::master(&config_file::load_daemon::<cairn_master::ConfigFile>(path, "master")?.config)
+                .await?
+        }
         ConfigKind::Node => startup_checks::node(&config_file::load_daemon(path, "node")?).await?,
         #[cfg(feature = "s3")]
         ConfigKind::Gateway => startup_checks::gateway(&config_file::load_gateway(path)?).await?,
@@ -162,7 +165,7 @@ mod tests {
         check(&path).await
     }
 
-    const MASTER: &str = "id = 1\nname = 'm'\ndir = '/m'\nlisten = '127.0.0.1:1'\n\
+    const MASTER: &str = "id = 1\nname = 'm'\nmemory = '2GiB'\ndir = '/m'\nlisten = '127.0.0.1:1'\n\
                           members = [{ id = 1, name = 'm', address = '127.0.0.1:1' }]\n";
     const NODE: &str = "name = 'n'\ndir = '/n'\nlisten = '127.0.0.1:1'\nmasters = ['127.0.0.1:2']\n";
 

@@ -126,7 +126,7 @@ impl MasterArguments {
 
     async fn run_daemon(self, file: PathBuf) -> Result<ExitStatus, Failure> {
         prepare_process()?;
-        let mut config: cairn_master::Config = config_file::load_daemon(&file, "master")?;
+        let cairn_master::ConfigFile { mut config, memory, .. } = config_file::load_daemon(&file, "master")?;
         config.insecure |= self.insecure;
         config.public_http |= self.public_http;
         config.http = self.http.or(config.http);
@@ -135,7 +135,7 @@ impl MasterArguments {
         startup_checks::master(&config).await?;
         let is_public = config.public_http || config.insecure;
         let http = HttpServer::start(config.http.as_deref(), is_public, config.credentials.is_some()).await?;
-        let master = cairn_master::ListeningMaster::start(&config).await?;
+        let master = cairn_master::ListeningMaster::start_within(&config, memory).await?;
         if let Some(http) = &http {
             http.started(MasterMonitor::start(&config, Arc::clone(master.store()), master.backup_status()).await?);
         }

@@ -1,6 +1,8 @@
 //! The master's configuration file.
 
 mod backup_config;
+mod config_file;
+mod memory_budget;
 mod timing_config;
 
 use std::net::{SocketAddr, ToSocketAddrs};
@@ -17,6 +19,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 pub use backup_config::BackupConfig;
+pub use config_file::ConfigFile;
+pub use memory_budget::MemoryBudget;
 pub use timing_config::TimingConfig;
 
 use crate::cluster::nodes::NodeTiming;
@@ -33,7 +37,7 @@ const SNAPSHOT_EVERY_ENTRIES: RangeInclusive<u64> = 100..=1_000_000;
 /// Maximum value of `keep_entries`.
 const KEEP_ENTRIES_LIMIT: u64 = 10_000_000;
 
-/// The configuration file of a master (TOML).
+/// The settings of a master, except for the `memory` of its [`ConfigFile`].
 ///
 /// `layout`, `cell_size`, `stripe_size`, `overwrite`, `history`, `collection_grace` and `repair_grace` are cluster
 /// settings. The first elected master initializes them from its configuration; after that, use `cairn settings set`.

@@ -21,7 +21,7 @@ use crate::clock::{Clock, WallClock};
 use crate::cluster::nodes::GrpcNodeClient;
 use crate::server::access_guard::AccessGuard;
 use crate::server::backups::{BackupContents, BackupSchedule, BackupStatus, backup_time, inspect};
-use crate::server::config::{Config, InvalidConfig};
+use crate::server::config::{Config, InvalidConfig, MemoryBudget};
 use crate::server::environment::Environment;
 use crate::server::group_status::Group;
 use crate::server::handover::Handover;
@@ -99,7 +99,7 @@ pub async fn run_in(
     config: Config,
     shutdown: impl Future<Output = ()> + Send + 'static,
 ) -> Result<(), RunError> {
-    ListeningMaster::start_in(environment, &config).await?.run_until(shutdown).await
+    ListeningMaster::start_in(environment, &config, MemoryBudget::default()).await?.run_until(shutdown).await
 }
 
 /// A master with an open store and a bound socket. It serves requests once [`Self::run_until`] is called.
@@ -112,21 +112,31 @@ pub struct ListeningMaster {
 impl ListeningMaster {
     /// Binds the listen address, then opens the store.
     pub async fn start(config: &Config) -> Result<Self, RunError> {
-        Self::start_in(Environment::default(), config).await
+        Self::start_within(config, MemoryBudget::default()).await
     }
 
-    async fn start_in(environment: Environment, config: &Config) -> Result<Self, RunError> {
+    /// Starts a master like [`Self::start`], with the given memory budget.
+    pub async fn start_within(config: &Config, memory: MemoryBudget) -> Result<Self, RunError> {
+        Self::start_in(Environment::default(), config, memory).await
+    }
+
+    async fn start_in(environment: Environment, config: &Config, memory: MemoryBudget) -> Result<Self, RunError> {
         let address = config.listen_address()?;
         let listening = TcpListener::bind(address).await;
         let listener = listening.map_err(|error| RunError::Listen { listen: config.listen.clone(), error })?;
-        Self::start_on(environment, config, listener).await
+        Self::start_on(environment, config, memory, listener).await
     }
 
     /// Starts a master like [`Self::start_in`], on an already bound socket.
-    async fn start_on(environment: Environment, config: &Config, listener: TcpListener) -> Result<Self, RunError> {
+    async fn start_on(
+        environment: Environment,
+        config: &Config,
+        memory: MemoryBudget,
+        listener: TcpListener,
+    ) -> Result<Self, RunError> {
         config.backup.check(&config.dir)?;
         let clock = Arc::clone(&environment.clock);
-        let master = Master::open_in(environment, config).await?;
+        let master = Master::open_within(environment, config, memory).await?;
         let backups = config.backup.dir.clone().map(|dir| BackupSchedule {
             dir,
             config: config.backup.clone(),
@@ -188,10 +198,14 @@ impl Master {
 
     /// Opens a master like [`Self::open`], in the given environment.
     pub async fn open_in(environment: Environment, config: &Config) -> Result<Self, RunError> {
+        Self::open_within(environment, config, MemoryBudget::default()).await
+    }
+
+    async fn open_within(environment: Environment, config: &Config, memory: MemoryBudget) -> Result<Self, RunError> {
         let settings = config.settings()?;
         let options = store_options(config, &environment)?;
         let limits = options.log.into();
-        Self::open_protected(options, limits, environment.clock, settings, config.protection()?).await
+        Self::open_protected(options, limits, environment.clock, settings, config.protection()?, memory).await
     }
 
     /// Opens a master like [`Self::open`], with explicit options and log limits instead of a configuration.
@@ -201,7 +215,7 @@ impl Master {
         clock: Arc<dyn Clock>,
         settings: Settings,
     ) -> Result<Self, RunError> {
-        Self::open_protected(options, limits, clock, settings, None).await
+        Self::open_protected(options, limits, clock, settings, None, MemoryBudget::default()).await
     }
 
     async fn open_protected(
@@ -210,6 +224,7 @@ impl Master {
         clock: Arc<dyn Clock>,
         settings: Settings,
         protection: Option<Protection>,
+        memory: MemoryBudget,
     ) -> Result<Self, RunError> {
         let dir = options.dir.clone();
         let connector = Protection::over(protection.as_ref(), Arc::clone(&options.connector), Peer::Node);
@@ -218,6 +233,7 @@ impl Master {
             OpenError::Removed { .. } | OpenError::Interrupted { .. } => RunError::Marked { dir, error },
             _ => RunError::Open { dir, error },
         })?;
+        store.set_cache_bytes(memory.cache_bytes());
         let probe = NodeProbe { store: Arc::clone(&store), connector: Arc::clone(&connector) };
         let dependencies = Dependencies {
             store: Arc::clone(&store) as Arc<dyn Store>,
@@ -225,7 +241,7 @@ impl Master {
             node_client: Arc::new(GrpcNodeClient::new(connector)),
         };
         let leadership = Arc::new(Leadership::new(dependencies, settings));
-        let services = services(&leadership, Arc::clone(&store) as Arc<dyn Group>)
+        let services = services(&leadership, Arc::clone(&store) as Arc<dyn Group>, memory)
             .with(raft.into_server())
             .with(ConnectivityService::new(store.master_id(), probe.clone()).into_server())
             .with(AdminService::new(Arc::clone(&store)).into_server())

@@ -24,6 +24,7 @@ use cairn_proto::transport::Services;
 use cairn_proto::wire;
 use tonic::{Response, Status};
 
+use super::config::MemoryBudget;
 use super::group_status::Group;
 use super::leadership::Leadership;
 pub(crate) use admin::AdminService;
@@ -38,9 +39,10 @@ struct LeaderService {
     group: Arc<dyn Group>,
 }
 
-/// Returns the gRPC services of the elected master. Each has its own gate, and so its own memory budget.
-pub(crate) fn services(leadership: &Arc<Leadership>, group: Arc<dyn Group>) -> Services {
-    let service = move || LeaderService { gate: RequestGate::new(Arc::clone(leadership)), group: Arc::clone(&group) };
+/// Returns the gRPC services of the elected master. Each has its own gate, and so its own share of `memory`.
+pub(crate) fn services(leadership: &Arc<Leadership>, group: Arc<dyn Group>, memory: MemoryBudget) -> Services {
+    let gate = RequestGate::new(Arc::clone(leadership), memory.changes_bytes());
+    let service = move || LeaderService { gate: gate.for_another_service(), group: Arc::clone(&group) };
     Services::default()
         .with(wire::metadata_server::MetadataServer::new(service()))
         .with(wire::registry_server::RegistryServer::new(service()))

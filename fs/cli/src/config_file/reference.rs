@@ -77,9 +77,9 @@ mod tests {
         let config: cairn_node::Config =
             toml::from_str(&format!("{head}{node}")).unwrap_or_else(|error| panic!("{error}\n{node}"));
         config.check().unwrap();
-        let master = with_defaults(&reference::<cairn_master::Config>("master")).replace("join = []\n", "");
+        let master = with_defaults(&reference::<cairn_master::ConfigFile>("master")).replace("join = []\n", "");
         let head = "name = 'm'\ndir = '/m'\nlisten = '127.0.0.1:1'\njoin = ['127.0.0.1:2']\n";
-        let config: cairn_master::Config =
+        let cairn_master::ConfigFile { config, .. } =
             toml::from_str(&format!("{head}{master}")).unwrap_or_else(|error| panic!("{error}\n{master}"));
         config.check().unwrap();
     }

@@ -105,9 +105,10 @@ mod tests {
 
     #[test]
     fn settings_are_derived_from_the_schema() {
-        let master = settings_of::<cairn_master::Config>();
+        let master = settings_of::<cairn_master::ConfigFile>();
         let id = find(&master, "id");
         assert!(id.is_required && id.kind == SettingKind::Number && id.description.contains("Raft id"), "{id:?}");
+        assert!(find(&master, "memory").default.is_some());
         let period = find(&master, "timing.lease_period");
         assert_eq!(
             (period.default.clone(), period.variable("master")),

@@ -116,7 +116,7 @@ mod tests {
         for daemon in &daemons {
             let path = directory.daemon_config(&daemon.name);
             let parsed = match daemon.name.split_once('-').unwrap().0 {
-                "master" => config_file::load::<cairn_master::Config>(&path).map(drop),
+                "master" => config_file::load::<cairn_master::ConfigFile>(&path).map(drop),
                 _ => config_file::load::<cairn_node::Config>(&path).map(drop),
             };
             parsed.unwrap();

@@ -56,7 +56,7 @@ const SPLIT_BRAIN_WARNING: &str = "An excluded master stops permanently once it 
 
 impl RecoverArguments {
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
-        let config: cairn_master::Config = config_file::load_daemon(&self.config, "master")?;
+        let cairn_master::ConfigFile { config, .. } = config_file::load_daemon(&self.config, "master")?;
         become_directory_owner(&config.dir)?;
         let plan =
             if self.yes { cairn_master::recover(&config).await? } else { cairn_master::plan_recovery(&config).await? };

@@ -39,7 +39,7 @@ struct RestoreOutput {
 
 impl RestoreArguments {
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
-        let config: cairn_master::Config = config_file::load_daemon(&self.config, "master")?;
+        let cairn_master::ConfigFile { config, .. } = config_file::load_daemon(&self.config, "master")?;
         // Open the backup before dropping privileges: it may be readable only by root.
         let backup = BackupReader::open(&self.backup).map_err(|error| open_failure(&self.backup, error))?;
         become_directory_owner(&config.dir)?;

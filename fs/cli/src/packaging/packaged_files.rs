@@ -40,7 +40,7 @@ fn packaged_configurations_are_valid() {
 
 #[test]
 fn commented_settings_of_packaged_configurations_are_valid() {
-    let master: cairn_master::Config = parsed(&with_all_settings(MASTER));
+    let cairn_master::ConfigFile { config: master, .. } = parsed(&with_all_settings(MASTER));
     assert!(master.insecure && master.public_http);
     let node: cairn_node::Config = parsed(&with_all_settings(NODE));
     assert!(

@@ -132,7 +132,8 @@ pub(super) fn check(host: &Host) -> Result<(), Failure> {
         }
     }
     let disk = &host.config.disks[0];
-    let master: cairn_master::Config = parse("master", master(host, disk, 1, Group::New(host.config.layout), None))?;
+    let cairn_master::ConfigFile { config: master, .. } =
+        parse("master", master(host, disk, 1, Group::New(host.config.layout), None))?;
     master.check().map_err(|error| invalid("master", error))?;
     master.protection()?;
     let node: cairn_node::Config = parse("node", node(host, disk, 1, &host.name))?;

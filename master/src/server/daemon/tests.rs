@@ -15,7 +15,7 @@ use tonic::Status;
 use tonic::transport::Channel;
 
 use super::two_threads::RAFT_THREAD_CONNECTIONS;
-use super::{ListeningMaster, RunError, serve, services};
+use super::{ListeningMaster, MemoryBudget, RunError, serve, services};
 use crate::clock::SystemClock;
 use crate::cluster::nodes::GrpcNodeClient;
 use crate::fakes::{FakeNodeService, FakeNodes, elected_store, settings, written};
@@ -59,7 +59,7 @@ async fn start(store: Arc<dyn Store>, settings: Settings) -> TestMaster {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let stop = CancellationToken::new();
-    tokio::spawn(serve(services(&leadership, Arc::new(SingleMaster)), listener, stop.clone()));
+    tokio::spawn(serve(services(&leadership, Arc::new(SingleMaster), MemoryBudget::default()), listener, stop.clone()));
     let until = stop.clone();
     tokio::spawn(async move { leadership.follow(until).await });
     TestMaster { address, stop }
@@ -212,7 +212,10 @@ async fn run_single_master(dir: &std::path::Path) -> (TestMaster, tokio::task::J
     let stop = CancellationToken::new();
     let until = stop.clone().cancelled_owned();
     let running = tokio::spawn(async move {
-        ListeningMaster::start_on(Environment::default(), &config, listener).await?.run_until(until).await
+        ListeningMaster::start_on(Environment::default(), &config, MemoryBudget::default(), listener)
+            .await?
+            .run_until(until)
+            .await
     });
     (TestMaster { address, stop }, running)
 }
@@ -364,7 +367,11 @@ async fn idle_connection_does_not_block_shutdown() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let stop = CancellationToken::new();
-    let serving = tokio::spawn(serve(services(&leadership, Arc::new(SingleMaster)), listener, stop.clone()));
+    let serving = tokio::spawn(serve(
+        services(&leadership, Arc::new(SingleMaster), MemoryBudget::default()),
+        listener,
+        stop.clone(),
+    ));
     let _silent = tokio::net::TcpStream::connect(address).await.unwrap();
     stop.cancel();
     tokio::time::timeout(Duration::from_secs(5), serving).await.expect("the master stops in time").unwrap().unwrap();

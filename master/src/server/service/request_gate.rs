@@ -17,7 +17,7 @@ use crate::state::failure::Failure;
 /// Timeout for any request. A mutation that times out continues in the background.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Memory budget for one service's in-flight mutations; further mutations are refused. Roughly what a disk writes
+/// Largest budget for one service's in-flight mutations; further mutations are refused. Roughly what a disk writes
 /// during a client's 2 s attempt timeout, after which the client resends the request anyway.
 const CHANGES_LIMIT_BYTES: usize = 128 << 20;
 /// Estimated memory of one mutation, excluding its value: message, plan, command and task. Covers a commit with 4 KiB
@@ -28,13 +28,24 @@ const CHANGE_BYTES: usize = 16 << 10;
 #[derive(Clone)]
 pub(super) struct RequestGate {
     leadership: Arc<Leadership>,
-    /// The unused part of the memory budget, in bytes.
+    /// The unused part of this service's memory budget, in bytes.
     budget: Arc<Semaphore>,
+    service_bytes: usize,
+    /// The unused part of the budget of all services, in bytes.
+    shared_budget: Arc<Semaphore>,
 }
 
 impl RequestGate {
-    pub(super) fn new(leadership: Arc<Leadership>) -> Self {
-        Self { leadership, budget: Arc::new(Semaphore::new(CHANGES_LIMIT_BYTES)) }
+    /// Creates a gate that may use half of `shared_bytes`, so that one overloaded service does not block the others.
+    pub(super) fn new(leadership: Arc<Leadership>, shared_bytes: usize) -> Self {
+        let service_bytes = CHANGES_LIMIT_BYTES.min(shared_bytes / 2);
+        let shared_budget = Arc::new(Semaphore::new(shared_bytes.min(Semaphore::MAX_PERMITS)));
+        Self { leadership, budget: Arc::new(Semaphore::new(service_bytes)), service_bytes, shared_budget }
+    }
+
+    /// Returns a gate with its own part of the same shared budget.
+    pub(super) fn for_another_service(&self) -> Self {
+        Self { budget: Arc::new(Semaphore::new(self.service_bytes)), ..self.clone() }
     }
 
     pub(super) fn leadership(&self) -> &Leadership {
@@ -93,14 +104,14 @@ impl RequestGate {
 
     /// Reserves memory for a mutation. Fails instead of waiting, because a waiting request would already use the
     /// memory.
-    fn reserve_memory(&self, value_bytes: usize) -> Result<OwnedSemaphorePermit, Refusal> {
+    fn reserve_memory(&self, value_bytes: usize) -> Result<[OwnedSemaphorePermit; 2], Refusal> {
         let bytes = u32::try_from(CHANGE_BYTES + value_bytes).unwrap_or(u32::MAX);
-        Arc::clone(&self.budget).try_acquire_many_owned(bytes).map_err(|_| Refusal::NotReady {
-            why: format!(
-                "the master is overloaded: in-flight changes have reached the limit of {} MiB",
-                CHANGES_LIMIT_BYTES >> 20
-            ),
-        })
+        let reserve = |budget: &Arc<Semaphore>| {
+            Arc::clone(budget).try_acquire_many_owned(bytes).map_err(|_| Refusal::NotReady {
+                why: "the master is overloaded: in-flight changes have reached their memory limit".to_owned(),
+            })
+        };
+        Ok([reserve(&self.budget)?, reserve(&self.shared_budget)?])
     }
 
     /// Converts a failure into the gRPC status for the client.
@@ -174,7 +185,15 @@ mod tests {
         while leadership.leader().is_err() {
             tokio::task::yield_now().await;
         }
-        RequestGate::new(leadership)
+        RequestGate::new(leadership, 2 * CHANGES_LIMIT_BYTES)
+    }
+
+    #[tokio::test]
+    async fn services_share_one_budget() {
+        let gate = gate().await;
+        let _held =
+            [(); 2].map(|()| gate.for_another_service().reserve_memory(CHANGES_LIMIT_BYTES - CHANGE_BYTES).unwrap());
+        gate.reserve_memory(0).unwrap_err();
     }
 
     #[tokio::test]
