@@ -28,7 +28,7 @@ NEXTEST_QUICK := $(subst --profile,--cargo-profile,$(QUICK))
 DOC_TESTS := $(CARGO) test $(QUICK) --doc
 
 .DEFAULT_GOAL := help
-.PHONY: help setup setup-build setup-package setup-load setup-full build install deb quick-build bench-build demo test test-all compat compat-api sim soak differential model recovery fuzz verify bench bench-peers bench-files bench-trees bench-amplification bench-kv bench-keys bench-history bench-repair bench-s3 fmt fix
+.PHONY: help setup setup-build setup-package setup-load setup-full build install deb quick-build bench-build demo test test-all compat compat-api sim soak differential model recovery fuzz verify bench bench-peers bench-files bench-trees bench-amplification bench-kv bench-keys bench-history bench-repair bench-scale bench-s3 fmt fix
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "  make %-19s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -131,6 +131,10 @@ bench-history: bench-build ## benchmark snapshots, listings of a past state and 
 
 bench-repair: bench-build ## benchmark repair after wiping three nodes, one at a time
 	$(PROGRAMS)/cairn-bench repair $(BENCH)
+
+bench-scale: bench-build ## benchmark a million small files, ten million simulated ones and writes to large disks (needs root and 30 GB); CAIRN_OTHER=FILE adds another binary
+	$(PROGRAMS)/cairn-bench node-writes
+	$(PROGRAMS)/cairn-bench scale $(if $(CAIRN_OTHER),--other $(abspath $(CAIRN_OTHER))) $(BENCH)
 
 bench-s3: bench-build ## benchmark PUT and GET through the S3 gateway against MinIO (installs MinIO with micromamba)
 	$(PROGRAMS)/cairn-bench s3 $(BENCH)

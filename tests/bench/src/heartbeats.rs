@@ -4,7 +4,6 @@ mod counting_connector;
 mod measured_master;
 mod node_process;
 mod report;
-mod simulated_node;
 
 use std::io;
 use std::path::PathBuf;
@@ -18,7 +17,6 @@ use counting_connector::CountingConnector;
 use measured_master::MeasuredMaster;
 use node_process::{JOIN_TIMEOUT, NodeProcess};
 pub use report::HeartbeatsReport;
-pub use simulated_node::{SimulationError, simulate_nodes};
 
 /// Duration of the baseline measurement, taken before any node joins.
 const BASELINE_DURATION: Duration = Duration::from_secs(3);

@@ -10,7 +10,10 @@ mod latencies;
 mod memory_mount;
 mod output;
 mod repair;
+mod scale;
 mod scratch;
+mod simulated_files;
+mod simulated_node;
 mod spread;
 mod tables;
 
@@ -20,13 +23,15 @@ pub use comparison::{
 pub use comparison::{RoundError, Suite, SyncProof, SyncProofs, System, SystemError, Verdict};
 pub use comparison::{S3Measurement, S3Options, S3Report, S3Row, S3System, compare_s3};
 pub use comparison::{clean_up_when_stdin_closes, compare, run_in_directory};
+pub use heartbeats::measure_heartbeats;
 pub use heartbeats::{HeartbeatsError, HeartbeatsOptions, HeartbeatsReport, HeartbeatsResult};
-pub use heartbeats::{SimulationError, measure_heartbeats, simulate_nodes};
 pub use history::{HistoryBenchError, HistoryOptions, HistoryReport, measure_history};
 pub use keys::{DirectoryResult, measure_directory};
 pub use keys::{KeysError, KeysOptions, KeysReport, KeysResult, RequestResults, measure_keys};
 pub use kv::{KvError, KvOptions, KvReport, Measurement, compare_kv};
 pub use memory_mount::serve_memory_mount;
 pub use repair::{RepairError, RepairOptions, RepairReport, RepairResult, measure_repairs};
+pub use scale::{ScaleOptions, ScaleReport, measure_scale};
+pub use simulated_node::{SimulationError, simulate_nodes};
 pub use spread::Spread;
 pub use tables::{TablesError, TablesOptions, TablesResult, measure_tables};

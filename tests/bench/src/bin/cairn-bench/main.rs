@@ -15,6 +15,7 @@ use std::process::ExitCode;
 
 use cairn_bench::{HeartbeatsError, HistoryBenchError, KeysError, KvError, RepairError};
 use cairn_bench::{RoundError, SimulationError, SystemError, TablesError, TablesOptions};
+use cairn_bench::{ScaleOptions, measure_scale};
 use cairn_bench::{clean_up_when_stdin_closes, measure_tables, serve_memory_mount};
 use clap::{Parser, Subcommand};
 
@@ -65,6 +66,8 @@ enum Command {
     History(HistoryArguments),
     /// Measure repair after nodes lose their data
     Repair(RepairArguments),
+    /// Compare routine work in clusters with up to ten million small files
+    Scale(ScaleOptions),
     /// Measure the load that the heartbeats of many nodes put on a master
     Heartbeats(HeartbeatsArguments),
     /// Simulate nodes for the heartbeat benchmark
@@ -104,6 +107,8 @@ enum BenchError {
     Simulation(#[from] SimulationError),
     #[error(transparent)]
     Tables(#[from] TablesError),
+    #[error("these steps failed: {}", .0.join(", "))]
+    Scale(Vec<String>),
     #[error("cannot write the output: {0}")]
     Output(#[from] io::Error),
 }
@@ -119,6 +124,7 @@ fn main() -> ExitCode {
         Command::Keys(arguments) => arguments.run(),
         Command::History(arguments) => arguments.run(),
         Command::Repair(arguments) => arguments.run(),
+        Command::Scale(options) => run_scale_benchmark(&options),
         Command::Heartbeats(arguments) => arguments.run(),
         Command::SimulatedNodes(arguments) => arguments.run(),
         Command::Tables { tables, dir, check } => run_tables_benchmark(&TablesOptions { tables, dir, check }),
@@ -130,6 +136,12 @@ fn main() -> ExitCode {
             ExitCode::FAILURE
         }
     }
+}
+
+fn run_scale_benchmark(options: &ScaleOptions) -> Result<(), BenchError> {
+    let report = measure_scale(options, &mut output::show);
+    output::publish(None, &report.markdown(), |directory| report.write(directory))?;
+    if report.failures.is_empty() { Ok(()) } else { Err(BenchError::Scale(report.failures)) }
 }
 
 fn run_tables_benchmark(options: &TablesOptions) -> Result<(), BenchError> {

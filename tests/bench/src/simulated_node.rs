@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use cairn_proto::ids::{BootId, IncarnationId, NodeId};
 use cairn_proto::transport::{Connector, Liveness, Services, TcpConnector, channel, serve, tcp_incoming};
+use cairn_proto::wire::chunk_batches_server::{ChunkBatches, ChunkBatchesServer};
 use cairn_proto::wire::node_control_server::{NodeControl, NodeControlServer};
 use cairn_proto::wire::registry_client::RegistryClient;
 use cairn_proto::{StatsVersions, wire};
@@ -15,6 +16,8 @@ use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status, async_trait};
+
+use crate::simulated_files::Inventory;
 
 /// Maximum number of nodes that join concurrently.
 const MAX_CONCURRENT_JOINS: usize = 32;
@@ -52,7 +55,7 @@ pub fn simulate_nodes(nodes: u32, master: &str) -> Result<(), SimulationError> {
     let joining = runtime.spawn(async move {
         let starting = stream::iter(0..nodes).map(|number| {
             let (beats, channel) = (Arc::clone(&counted), channel.clone());
-            async move { start(number, beats, channel).await }
+            async move { SimulatedNode::start(info(number), beats, channel).await.map(drop) }
         });
         starting.buffer_unordered(MAX_CONCURRENT_JOINS).try_collect::<()>().await
     });
@@ -67,35 +70,41 @@ pub fn simulate_nodes(nodes: u32, master: &str) -> Result<(), SimulationError> {
     if joining.is_finished() { runtime.block_on(joining).map_err(io::Error::other)? } else { Ok(()) }
 }
 
-async fn start(number: u32, beats: Arc<AtomicU64>, master: Channel) -> Result<(), SimulationError> {
-    let listener = TcpListener::bind("127.0.0.1:0").await?;
-    let node = SimulatedNode {
-        info: info(number, listener.local_addr()?.to_string()),
-        beats,
-        versions: StatsVersions::default(),
-    };
-    let joining = wire::JoinRequest { cluster: Bytes::new(), node: Some(node.info.clone()) };
-    let services = Services::default().with(NodeControlServer::new(node));
-    let stop = CancellationToken::new();
-    tokio::spawn(serve(services, STREAMS_PER_CONNECTION, tcp_incoming(listener), stop, Duration::ZERO));
-    let mut registry = RegistryClient::new(master);
-    for _ in 1..MAX_JOIN_ATTEMPTS {
-        if registry.join(joining.clone()).await.is_ok() {
-            return Ok(());
-        }
-        tokio::time::sleep(JOIN_RETRY_DELAY).await;
+impl SimulatedNode {
+    /// Starts a node whose only failure domain is its host.
+    pub(super) async fn start_on_own_host(number: u32, master: Channel) -> Result<Self, SimulationError> {
+        let mut info = info(number);
+        info.locality.retain(|label| label.key == "host");
+        Self::start(info, Arc::default(), master).await
     }
-    registry.join(joining).await.map(drop).map_err(|status| Box::new(status).into())
+
+    async fn start(info: wire::NodeInfo, beats: Arc<AtomicU64>, master: Channel) -> Result<Self, SimulationError> {
+        let listener = TcpListener::bind("127.0.0.1:0").await?;
+        let info = wire::NodeInfo { address: listener.local_addr()?.to_string(), ..info };
+        let joining = wire::JoinRequest { cluster: Bytes::new(), node: Some(info.clone()) };
+        let stop = CancellationToken::new();
+        let node = Self { info, inventory: Arc::default(), stop: stop.clone(), beats, versions: Arc::default() };
+        let services =
+            Services::default().with(NodeControlServer::new(node.clone())).with(ChunkBatchesServer::new(node.clone()));
+        tokio::spawn(serve(services, STREAMS_PER_CONNECTION, tcp_incoming(listener), stop, Duration::ZERO));
+        let mut registry = RegistryClient::new(master);
+        for _ in 1..MAX_JOIN_ATTEMPTS {
+            if registry.join(joining.clone()).await.is_ok() {
+                return Ok(node);
+            }
+            tokio::time::sleep(JOIN_RETRY_DELAY).await;
+        }
+        registry.join(joining).await.map(|_| node).map_err(|status| Box::new(status).into())
+    }
 }
 
-fn info(number: u32, address: String) -> wire::NodeInfo {
+fn info(number: u32) -> wire::NodeInfo {
     let label = |key: &str, value: String| wire::Label { key: key.to_owned(), value };
     wire::NodeInfo {
         id: NodeId::generate().to_wire(),
         incarnation: IncarnationId::generate().to_wire(),
         boot: BootId::generate().to_wire(),
         name: format!("node-{number}"),
-        address,
         locality: vec![
             label("datacenter", format!("dc-{}", number % 4)),
             label("rack", format!("rack-{}", number % 40)),
@@ -111,11 +120,14 @@ fn info(number: u32, address: String) -> wire::NodeInfo {
     }
 }
 
-/// A fake node that responds to heartbeats, stores no data and rejects all commands.
-struct SimulatedNode {
-    info: wire::NodeInfo,
+/// A fake node that responds to heartbeats, and lists, rebuilds and deletes chunks without storing any data.
+#[derive(Clone)]
+pub(super) struct SimulatedNode {
+    pub(super) info: wire::NodeInfo,
+    pub(super) inventory: Arc<Inventory>,
+    pub(super) stop: CancellationToken,
     beats: Arc<AtomicU64>,
-    versions: StatsVersions,
+    versions: Arc<StatsVersions>,
 }
 
 fn unsupported<T>() -> Result<Response<T>, Status> {
@@ -138,7 +150,7 @@ impl NodeControl for SimulatedNode {
         };
         let full = wire::GetStatsResponse {
             node: Some(self.info.clone()),
-            sealed_chunks: 1_000_000,
+            sealed_chunks: self.inventory.0.lock().len() as u64,
             scrub: Some(scrub),
             ..wire::GetStatsResponse::default()
         };
@@ -156,36 +168,57 @@ impl NodeControl for SimulatedNode {
         &self,
         _: Request<wire::RevokeSessionRequest>,
     ) -> Result<Response<wire::RevokeSessionResponse>, Status> {
-        unsupported()
+        Ok(Response::new(wire::RevokeSessionResponse {}))
     }
 
     async fn delete_blob(
         &self,
-        _: Request<wire::DeleteBlobRequest>,
+        request: Request<wire::DeleteBlobRequest>,
     ) -> Result<Response<wire::DeleteBlobResponse>, Status> {
-        unsupported()
+        request.get_ref().segments.iter().for_each(|segment| self.inventory.delete(segment));
+        Ok(Response::new(wire::DeleteBlobResponse {}))
     }
 
     async fn list_blobs(
         &self,
-        _: Request<wire::ListBlobsRequest>,
+        request: Request<wire::ListBlobsRequest>,
     ) -> Result<Response<wire::ListBlobsResponse>, Status> {
-        Ok(Response::new(wire::ListBlobsResponse::default()))
+        Ok(Response::new(self.inventory.list(request.get_ref())))
     }
 
     type RebuildChunkStream = tokio_stream::Once<Result<wire::RebuildChunkResponse, Status>>;
 
     async fn rebuild_chunk(
         &self,
-        _: Request<wire::RebuildChunkRequest>,
+        request: Request<wire::RebuildChunkRequest>,
     ) -> Result<Response<Self::RebuildChunkStream>, Status> {
-        unsupported()
+        Ok(Response::new(tokio_stream::once(Ok(self.inventory.rebuild(&self.info, request.get_ref())))))
     }
 
     async fn start_scrub(
         &self,
         _: Request<wire::StartScrubRequest>,
     ) -> Result<Response<wire::StartScrubResponse>, Status> {
+        unsupported()
+    }
+}
+
+#[async_trait]
+impl ChunkBatches for SimulatedNode {
+    type RebuildChunksStream = tokio_stream::Once<Result<wire::RebuildChunksResponse, Status>>;
+
+    async fn rebuild_chunks(
+        &self,
+        request: Request<wire::RebuildChunksRequest>,
+    ) -> Result<Response<Self::RebuildChunksStream>, Status> {
+        let results = request.get_ref().chunks.iter().map(|chunk| self.inventory.rebuild(&self.info, chunk)).collect();
+        Ok(Response::new(tokio_stream::once(Ok(wire::RebuildChunksResponse { results }))))
+    }
+
+    async fn get_chunks(
+        &self,
+        _: Request<wire::GetChunksRequest>,
+    ) -> Result<Response<wire::GetChunksResponse>, Status> {
         unsupported()
     }
 }
