@@ -91,8 +91,8 @@ impl GarbagePage {
         }
         let updates: Vec<_> =
             self.garbage.chunks(RECORDS_PER_COMMAND).map(|part| update_records(ledger, part)).collect();
-        let updated: Vec<_> = stream::iter(updates).buffer_unordered(MAX_CONCURRENT_COMMANDS).collect().await;
-        updated.into_iter().chain(self.error.take().map(|error| Err(error.into()))).chain([sent]).collect()
+        let results: Vec<_> = stream::iter(updates).buffer_unordered(MAX_CONCURRENT_COMMANDS).collect().await;
+        results.into_iter().chain(self.error.take().map(|error| Err(error.into()))).chain([sent]).collect()
     }
 }
 
