@@ -25,7 +25,7 @@ const CACHE_LIMIT: usize = 2048;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct SpaceUsage {
     /// The bytes of each [`Account`].
-    used_bytes: [u64; 4],
+    by_account: [u64; 4],
     segment_bytes: u64,
     /// The user bytes of the segments on nodes that only versions use.
     pub held_bytes: u64,
@@ -37,7 +37,7 @@ impl SpaceUsage {
     pub(super) fn count(state: State<'_>, totals: &Totals) -> Result<Self, StateError> {
         let held_bytes = totals.bytes(Counter::HistoryOnNodes);
         let usage = Self {
-            used_bytes: Account::ALL.map(|account| totals.account_bytes(account)),
+            by_account: Account::ALL.map(|account| totals.account_bytes(account)),
             segment_bytes: totals.bytes(Counter::Segments),
             held_bytes,
             expendable_bytes: held_bytes,
@@ -56,8 +56,8 @@ impl SpaceUsage {
 
     /// Returns the accounts, which add up to the size of all segments.
     pub(crate) fn accounts(&self) -> wire::SpaceAccounts {
-        let [files_bytes, uploads_bytes, snapshots_bytes, history_bytes] = self.used_bytes;
-        let reclaimable_bytes = self.used_bytes.into_iter().fold(self.segment_bytes, u64::saturating_sub);
+        let [files_bytes, uploads_bytes, snapshots_bytes, history_bytes] = self.by_account;
+        let reclaimable_bytes = self.by_account.into_iter().fold(self.segment_bytes, u64::saturating_sub);
         wire::SpaceAccounts { files_bytes, uploads_bytes, snapshots_bytes, history_bytes, reclaimable_bytes }
     }
 
@@ -65,7 +65,7 @@ impl SpaceUsage {
     fn remove(&mut self, segment: &Segment, extents: &[Extent], account: Account) -> u64 {
         let (bytes, is_former) = (union_bytes(ranges_in(segment, extents)), account >= Account::Snapshots);
         let subtract = |total: &mut u64| *total = total.saturating_sub(bytes);
-        subtract(&mut self.used_bytes[if is_former { Account::History } else { account } as usize]);
+        subtract(&mut self.by_account[if is_former { Account::History } else { account } as usize]);
         if is_former && segment.contents.is_none() {
             subtract(&mut self.held_bytes);
             subtract(&mut self.expendable_bytes);
@@ -76,7 +76,7 @@ impl SpaceUsage {
     /// Adds a segment with `node_bytes` of user data on nodes, given the byte `ranges` of all its users.
     fn add(&mut self, ranges: &BTreeSet<(Account, (u64, u64))>, node_bytes: u64) {
         let mut counted = 0;
-        for (account, total) in Account::ALL.into_iter().zip(&mut self.used_bytes) {
+        for (account, total) in Account::ALL.into_iter().zip(&mut self.by_account) {
             let bytes = union_bytes(ranges.iter().filter(|(own, _)| *own <= account).map(|(_, range)| *range));
             *total += bytes - std::mem::replace(&mut counted, bytes);
         }
@@ -201,6 +201,6 @@ mod tests {
         let ranges = [(Account::History, (0, 50)), (Account::Files, (10, 30)), (Account::Snapshots, (20, 40))];
         let mut usage = SpaceUsage { segment_bytes: 70, ..SpaceUsage::default() };
         usage.add(&ranges.into(), 70);
-        assert_eq!((usage.used_bytes, usage.accounts().reclaimable_bytes, usage.held_bytes), ([20, 0, 10, 20], 20, 0));
+        assert_eq!((usage.by_account, usage.accounts().reclaimable_bytes, usage.held_bytes), ([20, 0, 10, 20], 20, 0));
     }
 }
