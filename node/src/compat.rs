@@ -14,7 +14,7 @@ use crate::store::{
 use crate::stores::Stores;
 use crate::{DeviceOptions, FatalSignal, IdentityError, NodeDirectory, NodeMetrics, NodeMetricsHandle, RunningNode};
 
-#[deprecated(note = "the threshold now depends on the device; see `StoreOptions::table_threshold_bytes`")]
+#[deprecated(note = "the threshold is now lower; see `StoreOptions::table_threshold_bytes`")]
 pub const BULK_FROM_BYTES: u64 = 8 << 20;
 #[deprecated(note = "renamed to `DeviceOptions`")]
 pub type Places<'a> = DeviceOptions<'a>;

@@ -19,9 +19,10 @@ use std::time::Duration;
 use cairn_proto::RateLimit;
 use cairn_proto::ids::SegmentId;
 use cairn_proto::wire;
-use futures_util::future::join;
+use futures_util::future::join3;
 use parking_lot::Mutex;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::runtime::Handle;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 
 use checkpoint::{CURSOR_KEY, Checkpoint, SCAN_KEY};
@@ -34,6 +35,8 @@ use crate::store::{Store, StoreError};
 
 /// Delay before a failed pass is retried.
 const RETRY_DELAY: Duration = Duration::from_mins(1);
+/// Delay before a failed repack is retried.
+const REPACK_RETRY_DELAY: Duration = Duration::from_secs(5);
 
 /// Interval between housekeeping runs.
 const HOUSEKEEPING_INTERVAL: Duration = Duration::from_secs(1);
@@ -127,9 +130,31 @@ impl Scrubber {
         }
     }
 
-    /// Runs scrub passes and housekeeping until the store closes.
+    /// Runs scrub passes, housekeeping and repacks until the store closes.
     async fn run(self: Arc<Self>) {
-        join(self.verify(), self.run_housekeeping()).await;
+        join3(self.verify(), self.run_housekeeping(), self.run_repacks()).await;
+    }
+
+    /// Merges and rewrites tables until the store closes. Like a pass, that verifies chunks and records their damage.
+    async fn run_repacks(self: &Arc<Self>) {
+        while !self.stop.is_cancelled() {
+            let (scrub, runtime) = (Arc::clone(self), Handle::current());
+            let repack = move |store: &Store| {
+                let spend = |bytes| scrub.stop.run_until_cancelled(scrub.background.spend(bytes));
+                let pause = |bytes| runtime.block_on(spend(bytes)).is_some();
+                store.repack(&pause, &mut |segment, index, why| scrub.record_damage(segment, index, why))
+            };
+            match run_blocking(&self.store, repack).await {
+                Ok(Ok(true)) => {}
+                Ok(Ok(false)) | Err(PassError::Stopped) => {
+                    self.stop.run_until_cancelled(timeout(HOUSEKEEPING_INTERVAL, self.store.repack_requested())).await;
+                }
+                Ok(Err(error)) | Err(PassError::Failed(error)) => {
+                    tracing::warn!(%error, "cannot merge or rewrite tables; retrying later");
+                    self.stop.run_until_cancelled(sleep(REPACK_RETRY_DELAY)).await;
+                }
+            }
+        }
     }
 
     /// Runs scheduled and requested passes until the store closes.

@@ -1,7 +1,8 @@
 //! The chunk store of one device, built on RocksDB. `node/DESIGN.md` describes its segment states and key spaces.
 //!
 //! Cells are stored in two ways. *Logged* cells go through the write-ahead log into the newest *generation* of the
-//! `cells` column family. *Bulk* cells are written to table files, which are ingested into a `files-N` family.
+//! `cells` column family. *Bulk* cells are written to table files, which are ingested into a `files-N` family. Such a
+//! table belongs to one chunk, or is a *pack* of several.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -13,14 +14,15 @@ use cairn_codec::Frame;
 use cairn_proto::ids::{SegmentId, SessionId, TransactionId};
 use fail::fail_point;
 use parking_lot::Mutex;
-use rocksdb::{Direction, IteratorMode, ReadOptions};
 
 mod bulk_families;
+mod catalog;
 mod cells;
 mod change;
 mod chunk_record;
 mod database;
 mod deletion;
+mod derived;
 mod error;
 mod families;
 mod generations;
@@ -30,10 +32,13 @@ mod inventory;
 mod key;
 mod open_segment;
 mod open_segments;
+mod pack;
+mod packer;
 mod placement;
 mod rebuild_transaction;
 mod reclaim;
 mod recovery;
+mod repack;
 mod repair;
 mod reservation;
 mod settings;
@@ -41,6 +46,7 @@ mod space;
 mod staging;
 mod table_tasks;
 mod threshold;
+mod totals;
 mod trim;
 mod verification;
 mod writer;
@@ -69,13 +75,15 @@ use held_cells::HoldBudget;
 use key::chunks;
 use open_segment::{OpenSegment, SegmentProgress, StoreContext};
 use open_segments::OpenSegments;
+use packer::Packer;
 use rebuild_transaction::is_same_writer;
 pub(crate) use rebuild_transaction::{rebuild_transaction, write_order};
 use reclaim::Reclaimer;
+use repack::RepackRequests;
 pub(crate) use reservation::MIN_RESERVED_BYTES;
 use space::SpaceTracker;
 use staging::StagingArea;
-use threshold::TableThreshold;
+use threshold::TableSizes;
 pub(crate) use trim::TrimProgress;
 use verification::DamagedTables;
 pub(crate) use writer::Durability;
@@ -100,7 +108,7 @@ pub struct StoreOptions {
     pub limit_bytes: Option<u64>,
     /// The store's memory budget.
     pub shares: MemoryShares,
-    /// The payload size from which a chunk gets a table. A node uses `None`, which derives it from the device's size.
+    /// The payload size from which a chunk gets a table. A node uses `None`, which selects 256 KiB.
     pub table_threshold_bytes: Option<u64>,
     /// The compression of newly written cells. Existing cells stay readable regardless of this setting.
     pub compression: Compression,
@@ -126,12 +134,13 @@ pub struct Target {
 /// depend on a clean shutdown.
 pub struct Store {
     // Field order matters: the background threads must release the database first.
+    packer: Packer,
     writer: Writer,
     reclaimer: Reclaimer,
     context: Arc<StoreContext>,
     segments: OpenSegments,
     space: SpaceTracker,
-    sealed_chunks: AtomicU64,
+    repack: RepackRequests,
     syncs: AtomicU64,
     last_write_error: Mutex<Option<String>>,
     /// Held while the record of a sealed chunk is changed or deleted.
@@ -158,24 +167,23 @@ impl Store {
             tracing::info!(segments = recovered.dropped.len(), "discarded unsealed segments from the previous run");
         }
         let space = SpaceTracker::open(Arc::clone(&database), options.limit_bytes, options.shares.headroom_bytes())?;
-        let threshold = match options.table_threshold_bytes {
-            Some(bytes) => TableThreshold::fixed(bytes),
-            None => TableThreshold::for_device(space.capacity_bytes(), options.shares.tables),
-        };
+        let writer = start_writer(options, &database, &fatal)?;
+        let context = Arc::new(StoreContext {
+            database,
+            staging,
+            table_tasks: Arc::default(),
+            hold_budget: HoldBudget::new(options.shares.held_bytes),
+            sizes: TableSizes::new(options.table_threshold_bytes, options.shares.tables),
+            fatal,
+        });
         Ok(Self {
-            writer: start_writer(options, &database, &fatal)?,
+            packer: Packer::start(Arc::clone(&context))?,
+            writer,
             reclaimer,
             segments: OpenSegments::default(),
             space,
-            context: Arc::new(StoreContext {
-                database,
-                staging,
-                table_tasks: Arc::default(),
-                hold_budget: HoldBudget::new(options.shares.held_bytes),
-                threshold,
-                fatal,
-            }),
-            sealed_chunks: AtomicU64::new(recovered.sealed_chunks),
+            context,
+            repack: RepackRequests::default(),
             syncs: AtomicU64::new(0),
             last_write_error: Mutex::new(None),
             record_lock: tokio::sync::Mutex::default(),
@@ -336,12 +344,12 @@ impl Store {
 
     /// Returns the number of sealed chunks.
     pub fn sealed_chunks(&self) -> u64 {
-        self.sealed_chunks.load(Ordering::Relaxed)
+        self.context.database.totals().chunks
     }
 
     /// Fails if there is not enough free space for a small write.
     pub fn require_free_space(&self) -> Result<(), StoreError> {
-        self.space.require_free_space(self.context.pending_bytes()).inspect_err(|_| self.reclaimer.expedite())
+        self.space.require_free_space(self.context.pending_bytes()).inspect_err(|_| self.expedite_reclaim())
     }
 
     /// Returns the number of segments that are open for writing.
@@ -356,7 +364,8 @@ impl Store {
         start_after: Option<SegmentId>,
         limit: usize,
     ) -> Result<InventoryPage, StoreError> {
-        let mut segments = self.listed_segments(session, start_after, limit + 1)?;
+        let prefix = session.map_or_else(chunks::record_prefix, chunks::session_prefix);
+        let mut segments = self.context.database.segments(&prefix, start_after, limit + 1)?;
         let more = segments.len() > limit;
         segments.truncate(limit);
         self.list_selected(&segments, limit, more)
@@ -470,7 +479,8 @@ impl Store {
         progress: &mut SegmentProgress,
         mut changes: Vec<Change>,
     ) -> Result<(), StoreError> {
-        changes.extend(segment.keep_or_log_held(progress, &self.context));
+        let logged = segment.keep_or_log_held(progress, &self.context);
+        changes.extend(logged.inspect_err(|error| progress.mark_broken(error))?);
         if !changes.is_empty() {
             changes.extend(segment.open_marker(progress));
             let written = self.write(changes, Durability::Buffered).await;
@@ -489,8 +499,7 @@ impl Store {
     }
 
     fn record(&self, segment: SegmentId) -> Result<Option<ChunkRecord>, StoreError> {
-        let bytes = self.context.database.record(LoggedFamily::Chunks, &chunks::record(segment))?;
-        bytes.map(|bytes| ChunkRecord::decode(&bytes)).transpose()
+        self.context.database.chunk_record(segment)
     }
 
     /// Writes the chunk record. `trimmed` has the totals of the whole chunk, if only its kept cells were written.
@@ -504,6 +513,15 @@ impl Store {
     ) -> Result<Tally, StoreError> {
         let closed = progress.close_tables(&self.context).await;
         closed.inspect_err(|error| progress.mark_broken(error))?;
+        let _pin = match progress.take_for_pack(&self.context) {
+            Some(cells) => {
+                let packed = self.packer.pack(segment.id, cells).await;
+                let (location, pin) = packed.inspect_err(|error| progress.mark_broken(error))?;
+                progress.set_packed(location);
+                Some(pin)
+            }
+            None => None,
+        };
         changes.extend(segment.log_held(progress));
         let mut record = segment.record(progress, commit);
         if let Some((whole, kept)) = trimmed {
@@ -515,7 +533,6 @@ impl Store {
         let tally = record.tally;
         progress.seal(record);
         self.segments.forget(segment.id);
-        self.sealed_chunks.fetch_add(1, Ordering::Relaxed);
         fail_point!("chunk-sealed", |_| Err(StoreError::WriteFailed { why: "failpoint".to_owned() }));
         Ok(tally)
     }
@@ -532,33 +549,6 @@ impl Store {
             records.next();
         }
         records.status().map_err(|error| read_failure(&error))
-    }
-
-    fn listed_segments(
-        &self,
-        session: Option<SessionId>,
-        start_after: Option<SegmentId>,
-        limit: usize,
-    ) -> Result<Vec<SegmentId>, StoreError> {
-        let prefix = session.map_or_else(chunks::record_prefix, chunks::session_prefix);
-        let mut from = prefix.clone();
-        if let Some(segment) = start_after {
-            from.extend_from_slice(segment.as_bytes());
-            from.push(0);
-        }
-        let database = &self.context.database;
-        let family = database.logged(LoggedFamily::Chunks);
-        let mut segments = Vec::new();
-        let mode = IteratorMode::From(&from, Direction::Forward);
-        for entry in database.rocks().iterator_cf_opt(&family, ReadOptions::default(), mode) {
-            let (key, _) = entry.map_err(|error| read_failure(&error))?;
-            if !key.starts_with(&prefix) || segments.len() >= limit {
-                break;
-            }
-            let why = || StoreError::DamagedRecord { why: format!("invalid chunk key of length {}", key.len()) };
-            segments.push(chunks::segment(&key).ok_or_else(why)?);
-        }
-        Ok(segments)
     }
 }
 

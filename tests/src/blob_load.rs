@@ -20,6 +20,10 @@ const THREADS: usize = 2;
 /// Number of clients that write small blobs, which a node stores through its write-ahead log.
 const SMALL_WRITERS: usize = 16;
 const SMALL_BYTES: std::ops::RangeInclusive<usize> = 1..=65_536;
+/// Number of clients that write blobs which share packs, and the number of blobs of each.
+const PACKED_WRITERS: usize = 3;
+const PACKED_BLOBS: usize = 8;
+const PACKED_BYTES: std::ops::RangeInclusive<usize> = 256 << 10..=400 << 10;
 /// Number of large blobs that one additional client writes. A node stores each large blob in separate tables. The
 /// number varies, so that a power cut hits either a half-written large blob or a log with only small blobs.
 const LARGE_BLOBS: std::ops::RangeInclusive<usize> = 2..=3;
@@ -125,6 +129,9 @@ impl BlobLoad {
         });
         for _ in 0..SMALL_WRITERS {
             runtime.spawn(Arc::clone(&shared).work(SMALL_BYTES, usize::MAX));
+        }
+        for _ in 0..PACKED_WRITERS {
+            runtime.spawn(Arc::clone(&shared).work(PACKED_BYTES, PACKED_BLOBS));
         }
         runtime.spawn(Arc::clone(&shared).work(LARGE_BYTES, rand::rng().random_range(LARGE_BLOBS)));
         Self { runtime, shared }

@@ -16,6 +16,7 @@ use super::request::{invalid, segments};
 use super::run_detached;
 use crate::node::Node;
 use crate::rebuild::{Rebuild, RebuildError, RebuildProgress};
+use crate::store::Store;
 use crate::store::{KeptCells, ListedChunk, StoreError, Tally};
 
 /// Interval between the progress messages of a rebuild.
@@ -50,6 +51,11 @@ impl NodeControl for ControlService {
         node.space_wait.record_heartbeat(request.reclaims_space, request.delays_writes);
         if request.delays_writes == Some(true) {
             node.relays.record_delay();
+        }
+        if request.allows_packs {
+            for device in node.devices.online() {
+                device.in_memory(Store::allow_packs);
+            }
         }
         let full = node.stats().map_err(Refusal::from)?;
         let told = if request.known_version == 0 { node.last_seen_state.latest().await } else { None };

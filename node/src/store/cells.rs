@@ -8,7 +8,7 @@ use rocksdb::DBPinnableSlice;
 use super::database::Database;
 use super::error::StoreError;
 use super::key::Position;
-use super::placement::{Lookup, Placement};
+use super::placement::{BulkLocation, Lookup, Placement};
 use super::settings;
 
 /// A reader for the cells of one chunk. Its methods block on disk I/O.
@@ -31,7 +31,7 @@ impl Cells {
     /// Any RocksDB error is attributed to this cell only, because a checksum failure in one block does not affect other
     /// blocks.
     pub fn read(&self, position: Position) -> Result<Option<Frame>, StoreError> {
-        let Some(bytes) = self.stored(position).map_err(|error| self.corrupt(position, &error))? else {
+        let Some(bytes) = self.stored_or_moved(position)? else {
             return Ok(None);
         };
         self.parse_frame(position, bytes).map(Some)
@@ -40,7 +40,7 @@ impl Cells {
     /// Returns the encoded frame at `position` without copying it. Only the frame's id is checked: RocksDB has already
     /// verified the block checksum, and the receiver verifies the frame's own checksum.
     pub fn read_raw(&self, position: Position) -> Result<Option<Bytes>, StoreError> {
-        let Some(bytes) = self.stored(position).map_err(|error| self.corrupt(position, &error))? else {
+        let Some(bytes) = self.stored_or_moved(position)? else {
             return Ok(None);
         };
         let header = FrameHeader::parse(&bytes).map_err(|error| self.corrupt(position, &error))?;
@@ -62,17 +62,25 @@ impl Cells {
     fn stored(&self, position: Position) -> Result<Option<Bytes>, rocksdb::Error> {
         match self.placement.lookup(position) {
             Lookup::Logged => self.logged(position),
-            Lookup::Bulk(family) => self.bulk_or_moved(family, position),
-            Lookup::LoggedThenBulk(family) => match self.logged(position)? {
+            Lookup::Bulk(bulk) => self.bulk(bulk, position),
+            Lookup::LoggedThenBulk(bulk) => match self.logged(position)? {
                 Some(bytes) => Ok(Some(bytes)),
-                None => self.bulk_or_moved(family, position),
+                None => self.bulk(bulk, position),
             },
         }
     }
 
-    /// Reads a bulk cell, which a trim may have moved to the log since the chunk's record was read.
-    fn bulk_or_moved(&self, family: u32, position: Position) -> Result<Option<Bytes>, rocksdb::Error> {
-        self.bulk(family, position)?.map_or_else(|| self.logged(position), |bytes| Ok(Some(bytes)))
+    /// Reads a cell, which a trim, a repair or a repack may have moved since the chunk's record was read.
+    fn stored_or_moved(&self, position: Position) -> Result<Option<Bytes>, StoreError> {
+        if let Some(bytes) = self.stored(position).map_err(|error| self.corrupt(position, &error))? {
+            return Ok(Some(bytes));
+        }
+        match self.database.chunk_record(self.segment)? {
+            Some(record) if record.chunk_index == self.chunk && record.placement != self.placement => {
+                Self { placement: record.placement, ..self.clone() }.stored_or_moved(position)
+            }
+            _ => Ok(None),
+        }
     }
 
     pub(super) fn logged(&self, position: Position) -> Result<Option<Bytes>, rocksdb::Error> {
@@ -84,9 +92,9 @@ impl Cells {
         Ok(stored.map(|value| pinned(value, &self.database)))
     }
 
-    pub(super) fn bulk(&self, family: u32, position: Position) -> Result<Option<Bytes>, rocksdb::Error> {
-        let Some(family) = self.database.bulk(family) else { return Ok(None) };
-        let key = position.key(self.segment);
+    pub(super) fn bulk(&self, bulk: BulkLocation, position: Position) -> Result<Option<Bytes>, rocksdb::Error> {
+        let Some(family) = self.database.bulk(bulk.family) else { return Ok(None) };
+        let key = bulk.key(&position.key(self.segment));
         let stored = self.database.rocks().get_pinned_cf_opt(&family, key, &settings::cell_reads())?;
         Ok(stored.map(|value| pinned(value, &self.database)))
     }

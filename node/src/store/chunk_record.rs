@@ -1,6 +1,6 @@
 use bytes::Bytes;
 use cairn_codec::Digest;
-use cairn_proto::ids::{SessionId, TransactionId};
+use cairn_proto::ids::{SegmentId, SessionId, TransactionId};
 use cairn_proto::records::Trim;
 use cairn_proto::wire;
 use prost::Message;
@@ -8,7 +8,7 @@ use prost::Message;
 use super::Tally;
 use super::error::StoreError;
 use super::key::Position;
-use super::placement::{BulkLocation, Placement};
+use super::placement::{BulkLocation, Membership, Placement};
 
 /// The format byte that precedes the protobuf message. Records with any other value are rejected.
 const FORMAT: u8 = 1;
@@ -91,6 +91,10 @@ struct BulkLocationProto {
     first_stripe: u32,
     #[prost(uint32, tag = "3")]
     first_row: u32,
+    #[prost(bytes = "bytes", tag = "4")]
+    pack: Bytes,
+    #[prost(uint64, tag = "5")]
+    packed_bytes: u64,
 }
 
 impl ChunkRecord {
@@ -118,6 +122,8 @@ impl ChunkRecord {
                 family: bulk.family,
                 first_stripe: bulk.first.stripe,
                 first_row: bulk.first.row,
+                pack: bulk.packed.map(|member| member.pack.to_wire()).unwrap_or_default(),
+                packed_bytes: bulk.packed.map_or(0, |member| member.bytes),
             }),
         };
         [&[FORMAT], text.encode_to_vec().as_slice()].concat().into()
@@ -134,6 +140,8 @@ impl ChunkRecord {
         let text = ChunkRecordProto::decode(message).map_err(|error| damaged(&error.to_string()))?;
         let digest: [u8; 32] =
             text.digest.as_ref().try_into().map_err(|_| damaged("the chunk digest is not 32 bytes long"))?;
+        let pack = text.bulk.as_ref().map_or(Ok(None), |bulk| SegmentId::from_wire_opt(&bulk.pack));
+        let pack = pack.map_err(|error| damaged(&error.to_string()))?;
         let trim = text.trim.map(Trim::try_from).transpose().map_err(|error| damaged(&error.to_string()))?;
         Ok(Self {
             transaction: TransactionId { session: SessionId(text.session), sequence: text.sequence },
@@ -147,6 +155,7 @@ impl ChunkRecord {
                 bulk: text.bulk.map(|bulk| BulkLocation {
                     family: bulk.family,
                     first: Position { stripe: bulk.first_stripe, row: bulk.first_row },
+                    packed: pack.map(|pack| Membership { pack, bytes: bulk.packed_bytes }),
                 }),
             },
             commit: text.commit,
@@ -159,12 +168,12 @@ impl ChunkRecord {
 mod tests {
     use bytes::Bytes;
     use cairn_codec::Digest;
-    use cairn_proto::ids::{SessionId, TransactionId};
+    use cairn_proto::ids::{SegmentId, SessionId, TransactionId};
 
     use super::ChunkRecord;
     use crate::store::Tally;
     use crate::store::key::Position;
-    use crate::store::placement::{BulkLocation, Placement};
+    use crate::store::placement::{BulkLocation, Membership, Placement};
 
     fn record() -> ChunkRecord {
         ChunkRecord {
@@ -176,7 +185,11 @@ mod tests {
                 logged_bytes: 700,
                 generation: 2,
                 shadowed: true,
-                bulk: Some(BulkLocation { family: 3, first: Position { stripe: 0, row: 2 } }),
+                bulk: Some(BulkLocation {
+                    family: 3,
+                    first: Position { stripe: 0, row: 2 },
+                    packed: Some(Membership { pack: SegmentId::from_bytes([6; 16]), bytes: 77 }),
+                }),
             },
             commit: Bytes::from_static(b"commit"),
             kept: None,

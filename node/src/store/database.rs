@@ -2,24 +2,37 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use cairn_disk::{ManifestWatcher, check_manifest, remove_manifest_mark, truncate_torn_record};
 use cairn_proto::ids::SegmentId;
 use fail::fail_point;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use rocksdb::properties::{CUR_SIZE_ALL_MEM_TABLES, LIVE_SST_FILES_SIZE};
-use rocksdb::{BoundColumnFamily, ColumnFamilyDescriptor, Error, ErrorKind, IteratorMode, Options, WriteBatch};
+use rocksdb::{
+    BoundColumnFamily, ColumnFamilyDescriptor, Direction, Error, ErrorKind, IteratorMode, Options, PrefixRange,
+    WriteBatch,
+};
 
 use super::bulk_families::{self, BulkFamilies};
+use super::catalog::Catalog;
+use super::chunk_record::ChunkRecord;
 use super::error::StoreError;
 use super::families::{LoggedFamily, RecordFamily};
 use super::generations::{self, Generations};
+use super::key::chunks;
 use super::settings::{self, Compression, MemoryShares, RecoveryMode, Rocks, Settings};
+use super::totals::Totals;
 
 /// Marker file in the database directory that holds the name of the record family being restored.
 const RESTORE_MARKER: &str = "records.renewed";
 /// Number of record bytes copied in one batch during a restore.
 const BATCH_BYTES: usize = 1 << 20;
+/// An empty column family that marks a store with packs and stored totals. An earlier release would delete the packs,
+/// but it cannot open a database with an unknown family, and its error shows this name.
+const PACKS_MARKER: &str = "this-store-needs-a-later-release";
+/// Size of a record family up to which every start reads all records.
+const CHECKED_RECORD_BYTES: u64 = 1 << 20;
 
 /// The column families that one read-only instance opens.
 pub(crate) enum FamilyGroup {
@@ -40,6 +53,10 @@ pub(crate) struct Database {
     /// The record families that are being restored. Reads use their mirrors instead.
     restoring: Mutex<BTreeSet<RecordFamily>>,
     has_gaps: bool,
+    has_packs: AtomicBool,
+    is_trusted: bool,
+    totals: Mutex<Totals>,
+    catalog: Mutex<Catalog>,
 }
 
 impl Database {
@@ -60,8 +77,26 @@ impl Database {
         let watch = ManifestWatcher::start(dir).map_err(|error| open_error(dir, &error))?;
         let bulk_families = BulkFamilies::measure(&rocks, bulk_families);
         let (dir, restoring) = (dir.to_owned(), Mutex::default());
-        let database = Self { rocks, _watch: watch, settings, dir, bulk_families, generations, restoring, has_gaps };
-        database.restore_damaged_records()?;
+        let has_packs = rocks.cf_handle(PACKS_MARKER).is_some();
+        let shows_damage = has_gaps || generations::is_marked_damaged(&dir) || restore_marker_path(&dir).exists();
+        let is_trusted = has_packs && !shows_damage && has_many_records(&rocks);
+        let database = Self {
+            rocks,
+            _watch: watch,
+            settings,
+            dir,
+            bulk_families,
+            generations,
+            restoring,
+            has_gaps,
+            has_packs: AtomicBool::new(has_packs),
+            is_trusted,
+            totals: Mutex::default(),
+            catalog: Mutex::default(),
+        };
+        if !is_trusted {
+            database.restore_damaged_records()?;
+        }
         if generations::is_marked_damaged(&database.dir) {
             database.retire_generation(database.newest_generation())?;
             generations::remove_marker(&database.dir).map_err(|error| open_error(&database.dir, &error))?;
@@ -77,6 +112,33 @@ impl Database {
     /// cells.
     pub(crate) fn has_gaps(&self) -> bool {
         self.has_gaps
+    }
+
+    /// Returns true if the start relies on the stored totals, and leaves the check of the records to the scrubber.
+    pub(crate) fn is_trusted(&self) -> bool {
+        self.is_trusted
+    }
+
+    /// Returns true if the database may contain packs.
+    pub(crate) fn has_packs(&self) -> bool {
+        self.has_packs.load(Ordering::Relaxed)
+    }
+
+    /// Durably marks the database as one that may contain packs.
+    pub(crate) fn enable_packs(&self) -> Result<(), StoreError> {
+        let created = self.rocks.create_cf(PACKS_MARKER, &self.settings.bulk());
+        created.map_err(|error| StoreError::WriteFailed { why: error.to_string() })?;
+        self.has_packs.store(true, Ordering::Relaxed);
+        Ok(())
+    }
+
+    pub(crate) fn totals(&self) -> MutexGuard<'_, Totals> {
+        self.totals.lock()
+    }
+
+    /// Locks the catalog. The caller must not wait for the disk meanwhile.
+    pub(crate) fn catalog(&self) -> MutexGuard<'_, Catalog> {
+        self.catalog.lock()
     }
 
     /// Returns the database directory.
@@ -221,6 +283,11 @@ impl Database {
         self.bulk_families.tables()
     }
 
+    /// Returns the size of all bulk tables.
+    pub(crate) fn bulk_bytes(&self) -> u64 {
+        self.bulk_families.bytes()
+    }
+
     /// Updates the size of a bulk family. The caller must call this after it adds or deletes tables.
     pub(crate) fn recount_bulk(&self, family: u32) {
         self.bulk_families.recount(&self.rocks, family);
@@ -247,6 +314,36 @@ impl Database {
         })
     }
 
+    /// Reads the record of a sealed chunk, if it exists.
+    pub(crate) fn chunk_record(&self, segment: SegmentId) -> Result<Option<ChunkRecord>, StoreError> {
+        let bytes = self.record(LoggedFamily::Chunks, &chunks::record(segment))?;
+        bytes.map(|bytes| ChunkRecord::decode(&bytes)).transpose()
+    }
+
+    /// Returns the segments whose records reference `pack`.
+    pub(crate) fn members(&self, pack: SegmentId) -> Result<Vec<SegmentId>, StoreError> {
+        self.segments(&chunks::member_prefix(pack), None, usize::MAX)
+    }
+
+    /// Lists up to `limit` segments after `start_after` that have a key with `prefix` in the `chunks` family.
+    pub(crate) fn segments(
+        &self,
+        prefix: &[u8],
+        start_after: Option<SegmentId>,
+        limit: usize,
+    ) -> Result<Vec<SegmentId>, StoreError> {
+        let from = start_after.map_or_else(|| prefix.to_vec(), |segment| [prefix, segment.as_bytes(), &[0]].concat());
+        let (family, bounds) = (self.logged(LoggedFamily::Chunks), settings::scan_range(PrefixRange(prefix)));
+        let entries = self.rocks.iterator_cf_opt(&family, bounds, IteratorMode::From(&from, Direction::Forward));
+        let mut segments = Vec::new();
+        for entry in entries.take(limit) {
+            let (key, _) = entry.map_err(|error| read_failure(&error))?;
+            let why = || StoreError::DamagedRecord { why: format!("invalid chunk key of length {}", key.len()) };
+            segments.push(chunks::segment(&key).ok_or_else(why)?);
+        }
+        Ok(segments)
+    }
+
     /// Returns the size of all tables and write buffers. The write buffers approximate the size of the write-ahead log.
     pub(crate) fn used_bytes(&self) -> Result<u64, StoreError> {
         let mut used = self.bulk_families.bytes();
@@ -261,7 +358,7 @@ impl Database {
 
     /// Restores the record families that are damaged, missing or incomplete. The caller must have exclusive access to
     /// the database.
-    fn restore_damaged_records(&self) -> Result<(), StoreError> {
+    pub(crate) fn restore_damaged_records(&self) -> Result<(), StoreError> {
         let interrupted = fs::read_to_string(restore_marker_path(self.dir())).ok();
         if let Some(copy) = interrupted.as_deref().and_then(RecordFamily::from_name) {
             self.restore_records(copy)?;
@@ -338,6 +435,14 @@ pub(crate) fn reserve_background_threads(stores: usize) -> Result<(), StoreError
     Ok(())
 }
 
+/// Returns true if all record families exist, and one is too large to be read at every start.
+fn has_many_records(rocks: &Rocks) -> bool {
+    let size =
+        |copy: RecordFamily| rocks.property_int_value_cf(&rocks.cf_handle(copy.name())?, LIVE_SST_FILES_SIZE).ok()?;
+    let sizes = RecordFamily::ALL.map(size);
+    !sizes.contains(&None) && sizes.into_iter().flatten().any(|bytes| bytes > CHECKED_RECORD_BYTES)
+}
+
 fn open_error(dir: &Path, why: &dyn std::fmt::Display) -> StoreError {
     StoreError::Open { dir: dir.display().to_string(), why: why.to_string() }
 }
@@ -407,10 +512,12 @@ fn open_families(dir: &Path, settings: &Settings, create: bool, mode: RecoveryMo
     let records = records.map(|copy| (copy.name().to_owned(), settings.records(false)));
     let default = ("default".to_owned(), settings.bulk());
     let bulk = (0..bulk_families).map(|number| (bulk_families::name(number), settings.bulk()));
+    let marker = names.iter().filter(|name| *name == PACKS_MARKER).map(|name| (name.clone(), settings.bulk()));
     let descriptors = cells
         .chain(records)
         .chain([default])
         .chain(bulk)
+        .chain(marker)
         .map(|(name, options): (String, Options)| ColumnFamilyDescriptor::new(name, options));
     let rocks = Rocks::open_cf_descriptors(&options, dir, descriptors)?;
     Ok(OpenedDatabase { rocks, bulk_families, generations, has_gaps: mode == RecoveryMode::SkipDamage })

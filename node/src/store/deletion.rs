@@ -1,5 +1,4 @@
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use cairn_proto::ids::{SegmentId, SessionId, TransactionId};
 use fail::fail_point;
@@ -121,19 +120,19 @@ impl Store {
         }
         let changes = to_delete.iter().flat_map(|segment| segment.changes(&self.context.database)).collect();
         let tables: Vec<(u32, SegmentId)> =
-            to_delete.iter().filter_map(|pending| Some((pending.placement.bulk?.family, pending.segment))).collect();
+            to_delete.iter().filter_map(|pending| Some((pending.placement.own_family()?, pending.segment))).collect();
         let fence = self.segments.fence(tables.iter().map(|(_, segment)| *segment).collect());
         self.write(changes, Durability::Synced).await?;
         fail_point!("chunks-deleted");
-        for PendingDeletion { segment, placement, sealed_by } in &to_delete {
-            if sealed_by.is_some() {
-                self.sealed_chunks.fetch_sub(1, Ordering::Relaxed);
-            }
+        for PendingDeletion { segment, placement, .. } in &to_delete {
             self.reclaimer.dropped(*segment, placement.logged_bytes);
         }
         self.delete_tables(tables, fence).await?;
         for unsealed in to_delete.iter().filter(|pending| pending.sealed_by.is_none()) {
             self.segments.forget(unsealed.segment);
+        }
+        if let Err(error) = self.drop_empty_packs().await {
+            tracing::warn!(%error, "cannot drop the packs of deleted chunks; retrying later");
         }
         Ok(())
     }

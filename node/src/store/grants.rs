@@ -21,7 +21,7 @@ impl Store {
         let own = &segment.reservation;
         self.space.grant((needed, wanted), self.context.pending_bytes(), &self.segments.reservations, own)?;
         if own.granted_bytes() < needed {
-            self.reclaimer.expedite();
+            self.expedite_reclaim();
         }
         Ok(own.granted_bytes())
     }
@@ -42,7 +42,7 @@ impl Store {
         let bytes = frames.iter().map(|frame| frame.bytes().len() as u64).sum();
         let open = target.map_or(Ok(None), |target| self.find_open(target))?;
         let (all, own) = (&self.segments.reservations, open.as_ref().map(|open| &open.reservation));
-        self.space.admit_write(bytes, self.context.pending_bytes(), all, own).inspect_err(|_| self.reclaimer.expedite())
+        self.space.admit_write(bytes, self.context.pending_bytes(), all, own).inspect_err(|_| self.expedite_reclaim())
     }
 
     fn find_open(&self, target: &Target) -> Result<Option<Arc<OpenSegment>>, StoreError> {

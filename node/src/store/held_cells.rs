@@ -53,6 +53,10 @@ impl HeldCells {
         self.cells.first().map(|cell| cell.position)
     }
 
+    pub(crate) fn payload_bytes(&self) -> u64 {
+        self.cells.iter().map(|cell| cell.payload_bytes).sum()
+    }
+
     /// Adds a cell of the current request. Before the request ends, the caller must call `keep` or `take`.
     pub(crate) fn push(&mut self, cell: HeldCell) {
         self.cells.push(cell);

@@ -59,9 +59,9 @@ pub(crate) fn segment_of(key: &[u8]) -> Option<SegmentId> {
     key.get(..SEGMENT_BYTES).and_then(|bytes| SegmentId::from_wire(bytes).ok())
 }
 
-/// Extracts the position from a cell key.
+/// Extracts the position from a cell key, which may have the prefix of a pack.
 pub(crate) fn position_of(key: &[u8]) -> Option<Position> {
-    let (stripe, row) = key.get(SEGMENT_BYTES..CELL_KEY_BYTES)?.split_at(4);
+    let (stripe, row) = key.last_chunk::<CELL_KEY_BYTES>()?[SEGMENT_BYTES..].split_at(4);
     let number = |bytes: &[u8]| bytes.try_into().map(u32::from_be_bytes).ok();
     Some(Position { stripe: number(stripe)?, row: number(row)? })
 }
@@ -73,6 +73,9 @@ pub(crate) mod chunks {
     const RECORD: u8 = b'c';
     const OPEN: u8 = b'o';
     const SESSION: u8 = b's';
+    const MEMBER: u8 = b'm';
+    const LIVE_BYTES: u8 = b'p';
+    const TOTALS: u8 = b't';
     const SESSION_BYTES: usize = 8;
 
     /// Returns the key of a sealed chunk's record.
@@ -105,11 +108,37 @@ pub(crate) mod chunks {
         [&[SESSION], session.0.to_be_bytes().as_slice()].concat()
     }
 
-    /// Extracts the segment id from any key of this column family.
+    /// Returns the key of a segment in the index of a pack's members.
+    pub(crate) fn member(pack: SegmentId, segment: SegmentId) -> Vec<u8> {
+        [member_prefix(pack).as_slice(), segment.as_bytes()].concat()
+    }
+
+    /// Returns the common prefix of the index keys of `pack`.
+    pub(crate) fn member_prefix(pack: SegmentId) -> Vec<u8> {
+        [&[MEMBER], pack.as_bytes().as_slice()].concat()
+    }
+
+    /// Returns the key of the size of a pack's members.
+    pub(crate) fn live_bytes(pack: SegmentId) -> Vec<u8> {
+        [&[LIVE_BYTES], pack.as_bytes().as_slice()].concat()
+    }
+
+    /// Returns the key of the store's totals.
+    pub(crate) fn totals() -> Vec<u8> {
+        vec![TOTALS]
+    }
+
+    /// Extracts the segment id from the key of a chunk record. Returns `None` for other keys.
+    pub(crate) fn segment_of_record(key: &[u8]) -> Option<SegmentId> {
+        segment_of(key.strip_prefix(&[RECORD])?)
+    }
+
+    /// Extracts the segment id from the key of a record, a marker or an index entry.
     pub(crate) fn segment(key: &[u8]) -> Option<SegmentId> {
         let known = match key.first()? {
             &RECORD | &OPEN => key.len() == 1 + SEGMENT_BYTES,
             &SESSION => key.len() == 1 + SESSION_BYTES + SEGMENT_BYTES,
+            &MEMBER => key.len() == 1 + 2 * SEGMENT_BYTES,
             _ => false,
         };
         if known { segment_of(&key[key.len() - SEGMENT_BYTES..]) } else { None }

@@ -21,7 +21,7 @@ use super::placement::{BulkLocation, Placement};
 use super::reservation::Reservation;
 use super::staging::{StagingArea, StagingFile};
 use super::table_tasks::TableTasks;
-use super::threshold::TableThreshold;
+use super::threshold::{OWN_TABLE_BYTES, TableSizes};
 use super::{CellMark, Tally, Target};
 use crate::fatal::FatalSignal;
 
@@ -34,7 +34,7 @@ pub(crate) struct StoreContext {
     pub(crate) staging: StagingArea,
     pub(crate) table_tasks: Arc<TableTasks>,
     pub(crate) hold_budget: HoldBudget,
-    pub(crate) threshold: TableThreshold,
+    pub(crate) sizes: TableSizes,
     pub(crate) fatal: FatalSignal,
 }
 
@@ -42,6 +42,19 @@ impl StoreContext {
     /// Returns the size of the accepted cells that are not in the database yet.
     pub(crate) fn pending_bytes(&self) -> u64 {
         self.staging.staged_bytes() + self.hold_budget.used_bytes() as u64
+    }
+
+    /// Returns the payload size from which a chunk that has `tables` tables may begin another.
+    fn threshold(&self, tables: u64) -> u64 {
+        let further = self.sizes.further_table_bytes(self.database.bulk_tables()).saturating_mul(tables);
+        self.sizes.threshold(self.database.catalog().small_sources()).saturating_add(further)
+    }
+
+    /// Returns true if a chunk of `payload_bytes` stays in memory, in the hope of sharing a pack at its seal.
+    fn awaits_pack(&self, payload_bytes: u64) -> bool {
+        // Large chunks pass through these sizes too, and must not use up the memory.
+        let limit = if self.hold_budget.is_scarce() { OWN_TABLE_BYTES / 2 + 1 } else { OWN_TABLE_BYTES };
+        payload_bytes < limit && self.database.has_packs()
     }
 
     /// Runs an ingestion or a deletion of tables on the blocking thread pool. Dropping the store waits for the task.
@@ -184,9 +197,18 @@ impl OpenSegment {
         Ok(changes)
     }
 
-    /// Keeps the held cells in memory if the budget allows it. Otherwise returns the changes that log them.
-    pub(crate) fn keep_or_log_held(&self, progress: &mut SegmentProgress, context: &StoreContext) -> Vec<Change> {
-        if progress.held.keep(&context.hold_budget) { Vec::new() } else { self.log_held(progress) }
+    /// Keeps the held cells in memory if the budget allows it. Otherwise stages them, or returns the changes that log
+    /// them.
+    pub(crate) fn keep_or_log_held(
+        &self,
+        progress: &mut SegmentProgress,
+        context: &StoreContext,
+    ) -> Result<Vec<Change>, StoreError> {
+        if progress.held.keep(&context.hold_budget) {
+            return Ok(Vec::new());
+        }
+        self.stage_held(progress, context)?;
+        Ok(self.log_held(progress))
     }
 
     /// Removes the held cells, and returns the changes that log them.
@@ -230,19 +252,30 @@ impl OpenSegment {
         cell: HeldCell,
         context: &Arc<StoreContext>,
     ) -> Result<(), StoreError> {
-        let threshold = context.threshold.bytes(context.database.bulk_tables());
-        let may_begin = progress.tally.length_bytes >= threshold.saturating_mul(progress.tables + 1);
-        if may_begin && progress.staging.as_ref().is_some_and(|table| table.stripe() != cell.position.stripe) {
+        let table_bytes = context.sizes.table_bytes(context.database.bulk_bytes());
+        let is_complete =
+            |table: &StagingFile| table.stripe() != cell.position.stripe && table.size_bytes() >= table_bytes;
+        if progress.staging.as_ref().is_some_and(is_complete) && progress.may_begin_table(context) {
             progress.close_table(context).await?;
         }
-        let first = progress.held.first().unwrap_or(cell.position);
         progress.held.push(cell);
-        if may_begin && progress.staging.is_none() {
+        if progress.tables == 0 && context.awaits_pack(progress.tally.length_bytes) {
+            return Ok(());
+        }
+        self.stage_held(progress, context)
+    }
+
+    /// Moves the held cells to the staging table, if the chunk has one or can begin one.
+    fn stage_held(&self, progress: &mut SegmentProgress, context: &StoreContext) -> Result<(), StoreError> {
+        if let Some(first) = progress.held.first()
+            && progress.staging.is_none()
+            && progress.may_begin_table(context)
+        {
             progress.begin_table(self.id, first, context)?;
         }
         if let Some(table) = &mut progress.staging {
             for cell in progress.held.take() {
-                table.put(self.id, cell.position, &cell.frame, &context.fatal)?;
+                table.put(&cell.position.key(self.id), &cell.frame, &context.fatal)?;
             }
         }
         Ok(())
@@ -381,6 +414,21 @@ impl SegmentProgress {
         false
     }
 
+    /// Removes the held cells of a chunk that is being sealed, if they belong in a pack.
+    pub(crate) fn take_for_pack(&mut self, context: &StoreContext) -> Option<Vec<HeldCell>> {
+        let may_pack = self.tables == 0 && context.database.has_packs();
+        (may_pack && self.held.payload_bytes() >= context.threshold(0).max(1)).then(|| self.held.take())
+    }
+
+    /// Sets the location of the cells that `take_for_pack` removed.
+    pub(crate) fn set_packed(&mut self, location: Option<BulkLocation>) {
+        self.placement.bulk = location;
+    }
+
+    fn may_begin_table(&self, context: &StoreContext) -> bool {
+        self.tally.length_bytes >= context.threshold(self.tables)
+    }
+
     /// Creates a staging table that starts at `first`, unless the limit on staging tables is reached.
     fn begin_table(&mut self, segment: SegmentId, first: Position, context: &StoreContext) -> Result<(), StoreError> {
         let family = match self.placement.bulk {
@@ -389,7 +437,7 @@ impl SegmentProgress {
         };
         self.staging = context.staging.begin(family, first.stripe)?;
         if self.staging.is_some() {
-            self.placement.bulk.get_or_insert(BulkLocation { family, first });
+            self.placement.bulk.get_or_insert(BulkLocation { family, first, packed: None });
             self.tables += 1;
         }
         Ok(())
@@ -400,7 +448,8 @@ impl SegmentProgress {
     async fn close_table(&mut self, context: &Arc<StoreContext>) -> Result<(), StoreError> {
         self.await_closing().await?;
         if let Some(table) = self.staging.take() {
-            self.closing = Some(context.spawn_table_task(|context| table.ingest(&context.database, &context.fatal)));
+            let ingest = |context: &StoreContext| context.staging.ingest(table, &context.database, &context.fatal);
+            self.closing = Some(context.spawn_table_task(ingest));
         }
         Ok(())
     }

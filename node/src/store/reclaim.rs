@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use cairn_proto::ids::SegmentId;
 use parking_lot::Mutex;
-use rocksdb::{FlushOptions, Range};
+use rocksdb::{BoundColumnFamily, FlushOptions, Range};
 
+use super::catalog::Source;
 use super::database::{Database, read_failure};
 use super::error::StoreError;
 use super::families::LoggedFamily;
@@ -189,14 +190,40 @@ fn reclaim(database: &Database, dead: &DeadSpace, fatal: &FatalSignal) -> Result
 
 /// Flushes the write buffers of all logged families, which lets RocksDB delete the old log files.
 pub(crate) fn flush(database: &Database, fatal: &FatalSignal) -> Result<(), StoreError> {
-    let families = database.logged_families();
+    flush_families(database, &database.logged_families(), fatal)
+}
+
+/// Flushes the write buffers of `families`, and waits until their tables are durable.
+pub(crate) fn flush_families(
+    database: &Database,
+    families: &[Arc<BoundColumnFamily<'_>>],
+    fatal: &FatalSignal,
+) -> Result<(), StoreError> {
     let mut options = FlushOptions::default();
     options.set_wait(true);
     let handles: Vec<_> = families.iter().collect();
     database.rocks().flush_cfs_opt(&handles, &options).map_err(|error| write_failure(&error, fatal))
 }
 
-/// Deletes the tables of `segment` from a bulk family. Each table holds only one segment, so no other data is affected.
+/// Deletes the packs that the catalog lists as empty. A damaged log can falsify that, so the members decide.
+pub(crate) fn drop_empty(database: &Database, packs: &[Source]) -> Result<(), StoreError> {
+    for pack in packs {
+        drop_if_unused(database, pack)?;
+        database.catalog().set_aside(pack.id);
+    }
+    Ok(())
+}
+
+/// Deletes a pack if it has no members. No record of a further member may be in flight.
+pub(crate) fn drop_if_unused(database: &Database, pack: &Source) -> Result<(), StoreError> {
+    if database.members(pack.id)?.is_empty() {
+        drop_tables(database, pack.family, pack.id)?;
+        database.catalog().remove(pack.id);
+    }
+    Ok(())
+}
+
+/// Deletes the own tables of `segment` from a bulk family. No other data is affected.
 pub(crate) fn drop_tables(database: &Database, family: u32, segment: SegmentId) -> Result<(), StoreError> {
     drop_table(database, family, first_cell(segment), last_cell(segment))
 }

@@ -2,7 +2,8 @@ use std::path::Path;
 
 use bytes::Bytes;
 use cairn_proto::ids::SegmentId;
-use rocksdb::{Direction, IteratorMode, Range, WriteBatch};
+use prost::Message;
+use rocksdb::{IteratorMode, LiveFile, PrefixRange, Range, WriteBatch};
 
 use super::change::Change;
 use super::chunk_record::ChunkRecord;
@@ -10,8 +11,9 @@ use super::database::{Database, read_failure};
 use super::error::StoreError;
 use super::families::LoggedFamily;
 use super::key::{chunks, end_of_cells, first_cell, segment_of};
-use super::reclaim::{UnreclaimedSpace, drop_tables};
-use super::settings;
+use super::reclaim::{UnreclaimedSpace, drop_empty, drop_tables};
+use super::totals::Totals;
+use super::{pack, settings};
 
 /// Maximum number of segments deleted in one write batch during recovery.
 const BATCH_SEGMENTS: usize = 1_024;
@@ -21,7 +23,6 @@ const OWNER: &[u8] = b"owner";
 /// The result of crash recovery.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct RecoveryResult {
-    pub(crate) sealed_chunks: u64,
     /// The unsealed segments that were discarded, each with the approximate size of its logged cells.
     pub(crate) dropped: Vec<(SegmentId, u64)>,
     /// Deleted cells whose space the previous process did not reclaim.
@@ -33,7 +34,9 @@ pub(crate) fn check_owner(database: &Database, owner: &str) -> Result<(), StoreE
     match database.record(LoggedFamily::System, OWNER)? {
         Some(theirs) if theirs == owner.as_bytes() => Ok(()),
         Some(theirs) => Err(foreign(&String::from_utf8_lossy(&theirs), owner)),
-        None if has_chunks(database)? => Err(foreign("an unknown node", owner)),
+        None if !database.segments(&chunks::record_prefix(), None, 1)?.is_empty() => {
+            Err(foreign("an unknown node", owner))
+        }
         None => {
             let mut batch = WriteBatch::new();
             let (key, value) = (OWNER.to_vec(), Bytes::copy_from_slice(owner.as_bytes()));
@@ -45,24 +48,55 @@ pub(crate) fn check_owner(database: &Database, owner: &str) -> Result<(), StoreE
 
 /// Discards all unsealed data. Writers detect the loss from the node's new boot id.
 pub(crate) fn recover(database: &Database) -> Result<RecoveryResult, StoreError> {
+    match recover_from_records(database) {
+        Err(StoreError::ReadFailed { .. }) if database.is_trusted() => {
+            database.restore_damaged_records()?;
+            recover_from_records(database)
+        }
+        recovered => recovered,
+    }
+}
+
+fn recover_from_records(database: &Database) -> Result<RecoveryResult, StoreError> {
     let dropped = drop_open_segments(database)?;
-    drop_unsealed_tables(database)?;
-    let (mut sealed_chunks, mut live_bytes) = (0, 0);
-    for_each_entry(database, &chunks::record_prefix(), |_, record| {
-        sealed_chunks += 1;
-        // An undecodable record is reported when the chunk is read; here it only affects the size estimate.
-        live_bytes += ChunkRecord::decode(record).map_or(0, |record| record.placement.logged_stored_bytes());
-        Ok(())
-    })?;
-    let unreclaimed = unreclaimed(database, live_bytes)?;
-    Ok(RecoveryResult { sealed_chunks, dropped, unreclaimed })
+    let files = database.rocks().live_files().map_err(|error| read_failure(&error))?;
+    load_bulk_tables(database, &files)?;
+    let totals = if database.is_trusted() { read_derived(database, &chunks::totals())? } else { recount(database)? };
+    *database.totals() = totals;
+    Ok(RecoveryResult { dropped, unreclaimed: unreclaimed(database, &files, totals.logged_bytes) })
+}
+
+/// Reads a value that is derived from the chunk records. An absent value is zero.
+fn read_derived<T: Message + Default>(database: &Database, key: &[u8]) -> Result<T, StoreError> {
+    let bytes = database.record(LoggedFamily::Chunks, key)?.unwrap_or_default();
+    T::decode(bytes.as_slice()).map_err(|error| StoreError::DamagedRecord { why: error.to_string() })
+}
+
+/// Computes the totals from all records, and stores them if they differ from the stored totals.
+fn recount(database: &Database) -> Result<Totals, StoreError> {
+    let (family, mut totals) = (LoggedFamily::Chunks, Totals::default());
+    let bounds = settings::scan_range(PrefixRange(chunks::record_prefix()));
+    for entry in database.rocks().iterator_cf_opt(&database.logged(family), bounds, IteratorMode::Start) {
+        match ChunkRecord::decode(&entry.map_err(|error| read_failure(&error))?.1) {
+            Ok(record) => totals.count(&record, u64::saturating_add),
+            // An undecodable record is reported when the chunk is read.
+            Err(_) => totals.chunks += 1,
+        }
+    }
+    if totals != read_derived(database, &chunks::totals())? {
+        let mut batch = WriteBatch::new();
+        Change::Put { family, key: chunks::totals(), value: totals.encode_to_vec().into() }
+            .add_to(&mut batch, database);
+        write(database, batch)?;
+    }
+    Ok(totals)
 }
 
 /// Estimates the deleted data that still occupies space. Tombstones in a table indicate that it has not been compacted,
 /// and everything in the tables beyond `live_bytes` counts as deleted.
-fn unreclaimed(database: &Database, live_bytes: u64) -> Result<Option<UnreclaimedSpace>, StoreError> {
+fn unreclaimed(database: &Database, files: &[LiveFile], live_bytes: u64) -> Option<UnreclaimedSpace> {
     let (mut table_bytes, mut span) = (0_u64, None);
-    for file in database.rocks().live_files().map_err(|error| read_failure(&error))? {
+    for file in files {
         if !database.is_newest_generation(&file.column_family_name) {
             continue;
         }
@@ -75,7 +109,7 @@ fn unreclaimed(database: &Database, live_bytes: u64) -> Result<Option<Unreclaime
             span = Some((first.min(lowest), last.max(highest)));
         }
     }
-    Ok(span.map(|span| UnreclaimedSpace { bytes: table_bytes.saturating_sub(live_bytes), span }))
+    span.map(|span| UnreclaimedSpace { bytes: table_bytes.saturating_sub(live_bytes), span })
 }
 
 /// Converts a failure to read records into an `Open` error, whose message tells the operator how to recover.
@@ -92,21 +126,8 @@ fn foreign(theirs: &str, ours: &str) -> StoreError {
     StoreError::ForeignDatabase { theirs: theirs.to_owned(), ours: ours.to_owned() }
 }
 
-fn has_chunks(database: &Database) -> Result<bool, StoreError> {
-    let mut any = false;
-    for_each_key(database, &chunks::record_prefix(), |_| {
-        any = true;
-        Ok(())
-    })?;
-    Ok(any)
-}
-
 fn drop_open_segments(database: &Database) -> Result<Vec<(SegmentId, u64)>, StoreError> {
-    let mut open = Vec::new();
-    for_each_key(database, &chunks::open_prefix(), |segment| {
-        open.push(segment);
-        Ok(())
-    })?;
+    let open = database.segments(&chunks::open_prefix(), None, usize::MAX)?;
     let mut dropped = Vec::with_capacity(open.len());
     for group in open.chunks(BATCH_SEGMENTS) {
         let mut batch = WriteBatch::new();
@@ -132,43 +153,33 @@ fn table_bytes(database: &Database, segment: SegmentId) -> u64 {
     sizes.sum()
 }
 
-/// Deletes the bulk tables that have no chunk record. The open-segment markers are not sufficient here: a table can be
-/// durable while its marker is lost with the end of the log.
-fn drop_unsealed_tables(database: &Database) -> Result<(), StoreError> {
-    for file in database.rocks().live_files().map_err(|error| read_failure(&error))? {
+/// Adds the bulk tables to the catalog, and deletes those that no chunk record references. The open-segment markers are
+/// not sufficient here: a table can be durable while its marker is lost with the end of the log.
+fn load_bulk_tables(database: &Database, files: &[LiveFile]) -> Result<(), StoreError> {
+    for file in files {
         let Some(family) = Database::bulk_number(&file.column_family_name) else { continue };
-        let Some(segment) = file.start_key.as_deref().and_then(segment_of) else { continue };
-        if database.record(LoggedFamily::Chunks, &chunks::record(segment))?.is_none() {
-            tracing::info!(%segment, table = file.name, "deleted a table of an unsealed segment");
-            drop_tables(database, family, segment)?;
+        let Some(id) = file.start_key.as_deref().and_then(segment_of) else { continue };
+        if let Some((bytes, is_merged)) = file.end_key.as_deref().and_then(pack::summary) {
+            let live_bytes = read_derived(database, &chunks::live_bytes(id))?;
+            database.catalog().add_pack(id, family, bytes, is_merged);
+            database.catalog().set_live_bytes(id, live_bytes);
+            continue;
+        }
+        match database.chunk_record(id) {
+            Ok(Some(record)) if record.placement.own_family().is_some() => {
+                database.catalog().add_chunk(id, family, record.stored().length_bytes);
+            }
+            Ok(_) => {
+                tracing::info!(segment = %id, table = file.name, "deleted a table that no chunk uses");
+                drop_tables(database, family, id)?;
+            }
+            // An undecodable record is reported when the chunk is read.
+            Err(StoreError::DamagedRecord { .. }) => {}
+            Err(error) => return Err(error),
         }
     }
-    Ok(())
-}
-
-fn for_each_key(
-    database: &Database,
-    prefix: &[u8],
-    mut visit: impl FnMut(SegmentId) -> Result<(), StoreError>,
-) -> Result<(), StoreError> {
-    for_each_entry(database, prefix, |segment, _| visit(segment))
-}
-
-fn for_each_entry(
-    database: &Database,
-    prefix: &[u8],
-    mut visit: impl FnMut(SegmentId, &[u8]) -> Result<(), StoreError>,
-) -> Result<(), StoreError> {
-    let family = database.logged(LoggedFamily::Chunks);
-    for entry in database.rocks().iterator_cf(&family, IteratorMode::From(prefix, Direction::Forward)) {
-        let (key, value) = entry.map_err(|error| read_failure(&error))?;
-        if !key.starts_with(prefix) {
-            break;
-        }
-        let why = || StoreError::DamagedRecord { why: format!("invalid chunk key of length {}", key.len()) };
-        visit(chunks::segment(&key).ok_or_else(why)?, &value)?;
-    }
-    Ok(())
+    let empty = database.catalog().empty_packs();
+    drop_empty(database, &empty)
 }
 
 fn write(database: &Database, batch: WriteBatch) -> Result<(), StoreError> {

@@ -52,12 +52,12 @@ pub struct Inspector {
 impl Inspector {
     /// Reads the cell at `position` and returns its status.
     pub fn inspect(&self, position: Position) -> CellStatus {
-        let bulk = |family| self.read(position, self.cells.bulk(family, position), self.is_in_damaged_table(position));
+        let bulk = |place| self.read(position, self.cells.bulk(place, position), self.is_in_damaged_table(position));
         let found = match self.placement.lookup(position) {
             Lookup::Logged => self.read(position, self.cells.logged(position), self.moves_logged),
-            Lookup::Bulk(family) => bulk(family),
-            Lookup::LoggedThenBulk(family) => match self.cells.logged(position) {
-                Ok(None) => bulk(family),
+            Lookup::Bulk(place) => bulk(place),
+            Lookup::LoggedThenBulk(place) => match self.cells.logged(position) {
+                Ok(None) => bulk(place),
                 found => self.read(position, found, self.moves_logged),
             },
         };
@@ -172,9 +172,11 @@ impl Store {
             if self.record(segment)?.as_ref() != Some(&repair.before) {
                 return self.abandon_repair(&repair).await;
             }
-            if repair.has_written || repair.inspector.moves_logged {
+            let leaves_pack = repair.inspector.damaged_tables.contains(&DamagedTable::PACK);
+            if repair.has_written || repair.inspector.moves_logged || leaves_pack {
                 fail_point!("cells-mended", |_| Err(StoreError::WriteFailed { why: "failpoint".to_owned() }));
-                let record = ChunkRecord { placement: repair.after, ..repair.before.clone() };
+                let placement = Placement { bulk: repair.after.bulk.filter(|_| !leaves_pack), ..repair.after };
+                let record = ChunkRecord { placement, ..repair.before.clone() };
                 let (family, key) = (LoggedFamily::Chunks, chunks::record(segment));
                 self.write(vec![Change::Put { family, key, value: record.encode() }], Durability::Synced).await?;
                 fail_point!("chunk-mended", |_| Err(StoreError::WriteFailed { why: "failpoint".to_owned() }));

@@ -2,8 +2,8 @@ use std::path::Path;
 use std::sync::LazyLock;
 
 use rocksdb::{
-    BlockBasedOptions, Cache, DBCompressionType, DBRecoveryMode, DBWithThreadMode, IngestExternalFileOptions, LogLevel,
-    MultiThreaded, Options, ReadOptions, WriteOptions,
+    BlockBasedIndexType, BlockBasedOptions, Cache, DBCompressionType, DBRecoveryMode, DBWithThreadMode,
+    IngestExternalFileOptions, IterateBounds, LogLevel, MultiThreaded, Options, ReadOptions, WriteOptions,
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -40,6 +40,10 @@ const CELL_CACHE_BYTES: usize = 1 << 20;
 /// Memory for each table of a database, whether the table is open or not. Half of it is needed only during the start,
 /// but the allocator keeps it.
 const TABLE_MEMORY_BYTES: u64 = 2 << 10;
+/// Size at which a block of a bulk table ends. It is small, so that the padding of a pack is small.
+pub(crate) const STAGED_BLOCK_BYTES: usize = 256;
+/// Size of a table of records, and of their first level. Each flush overlaps all of that level, so it must be small.
+const RECORD_TABLE_BYTES: u64 = 16 << 20;
 /// The table format version. Version 6 ties a block's checksum to its offset in the file.
 const TABLE_FORMAT: i32 = 6;
 
@@ -80,7 +84,7 @@ pub struct MemoryShares {
     pub staging_files: usize,
     /// Maximum size of the cells that wait in memory until their chunk is large enough for a table.
     pub held_bytes: usize,
-    /// Number of bulk tables from which only large chunks get further tables.
+    /// Number of bulk tables above which small tables are merged.
     pub tables: u64,
     /// Maximum number of concurrent read streams.
     pub read_streams: usize,
@@ -177,7 +181,7 @@ impl Settings {
         clear_cache(&self.cells, CELL_CACHE_BYTES);
     }
 
-    /// Returns the database options for the read-only instance that checks tables. That instance caches nothing and
+    /// Returns the database options for the read-only instance that checks tables. That instance keeps no blocks and
     /// writes its info log to `scratch`.
     pub(crate) fn read_only(scratch: &Path) -> Options {
         let mut options = Options::default();
@@ -197,7 +201,7 @@ impl Settings {
     /// Returns the column family options for the read-only instance that checks tables.
     pub(crate) fn read_only_family() -> Options {
         let mut options = Options::default();
-        options.set_block_based_table_factory(&table(None));
+        options.set_block_based_table_factory(&table(Some(&Cache::new_lru_cache(0))));
         options.set_write_buffer_size(64 << 10);
         options
     }
@@ -236,7 +240,7 @@ impl Settings {
 
     /// Returns the column family options for logged cells.
     pub(crate) fn logged(&self, compacted: bool) -> Options {
-        let mut options = family(self.compression.into(), &self.cells);
+        let mut options = family(self.compression.into(), &filtered(table(Some(&self.cells))));
         options.set_disable_auto_compactions(!compacted);
         options.set_write_buffer_size(self.shares.write_buffer_bytes);
         options.set_max_write_buffer_number(i32::try_from(WRITE_BUFFERS).expect("the constant fits in an i32"));
@@ -247,7 +251,7 @@ impl Settings {
 
     /// Returns the column family options for ingested tables. These tables never overlap, so compaction is disabled.
     pub(crate) fn bulk(&self) -> Options {
-        let mut options = family(self.compression.into(), &self.cells);
+        let mut options = family(self.compression.into(), &filtered(table(Some(&self.cells))));
         options.set_write_buffer_size(64 << 10);
         options.set_disable_auto_compactions(true);
         options
@@ -255,7 +259,11 @@ impl Settings {
 
     /// Returns the column family options for records.
     pub(crate) fn records(&self, compacted: bool) -> Options {
-        let mut options = family(DBCompressionType::Lz4, &self.records);
+        let mut table = filtered(partitioned(table(Some(&self.records))));
+        table.set_partition_filters(true);
+        let mut options = family(DBCompressionType::Lz4, &table);
+        options.set_target_file_size_base(RECORD_TABLE_BYTES);
+        options.set_max_bytes_for_level_base(RECORD_TABLE_BYTES);
         options.set_disable_auto_compactions(!compacted);
         options.set_write_buffer_size(self.shares.record_buffer_bytes);
         options.set_max_write_buffer_number(2);
@@ -269,10 +277,10 @@ fn clear_cache(cache: &Cache, capacity_bytes: usize) {
     cache.set_capacity(capacity_bytes);
 }
 
-fn family(compression: DBCompressionType, cache: &Cache) -> Options {
+fn family(compression: DBCompressionType, table: &BlockBasedOptions) -> Options {
     let mut options = Options::default();
     options.set_compression_type(compression);
-    options.set_block_based_table_factory(&table(Some(cache)));
+    options.set_block_based_table_factory(table);
     options
 }
 
@@ -283,7 +291,17 @@ fn table(cache: Option<&Cache>) -> BlockBasedOptions {
         Some(cache) => table.set_block_cache(cache),
         None => table.disable_cache(),
     }
-    // A Bloom filter helps because most record lookups are for keys that do not exist.
+    table
+}
+
+/// Splits the index into blocks that are read through the cache, so that a large open table needs little memory.
+fn partitioned(mut table: BlockBasedOptions) -> BlockBasedOptions {
+    table.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
+    table
+}
+
+/// Adds a Bloom filter, for tables that are searched for keys that they do not have.
+fn filtered(mut table: BlockBasedOptions) -> BlockBasedOptions {
     table.set_bloom_filter(10.0, false);
     table
 }
@@ -299,10 +317,10 @@ pub(crate) fn staging(compression: Compression) -> &'static Options {
 }
 
 fn staged(compression: DBCompressionType) -> Options {
-    let mut options = Options::default();
-    options.set_compression_type(compression);
+    let mut table = partitioned(table(None));
+    table.set_block_size(STAGED_BLOCK_BYTES);
+    let mut options = family(compression, &table);
     options.set_bytes_per_sync(WRITE_BACK_BYTES);
-    options.set_block_based_table_factory(&table(None));
     options
 }
 
@@ -332,6 +350,13 @@ pub(crate) fn scan() -> ReadOptions {
     let mut options = ReadOptions::default();
     options.set_verify_checksums(true);
     options.fill_cache(false);
+    options
+}
+
+/// Returns options for a scan of `keys`. Without bounds, the end of a scan would skip all deleted keys that follow.
+pub(crate) fn scan_range(keys: impl IterateBounds) -> ReadOptions {
+    let mut options = scan();
+    options.set_iterate_range(keys);
     options
 }
 

@@ -79,11 +79,6 @@ impl SpaceTracker {
         Ok(Self { database, configured_limit: limit, headroom_bytes, state: Mutex::new(state) })
     }
 
-    /// Returns the size of the disk, or the configured limit if that is lower.
-    pub(crate) fn capacity_bytes(&self) -> u64 {
-        self.state.lock().disk.device_bytes.min(self.configured_limit.unwrap_or(u64::MAX))
-    }
-
     /// Fails if there is not enough free space for a small write.
     pub(crate) fn require_free_space(&self, staged_bytes: u64) -> Result<(), StoreError> {
         let mut state = self.state.lock();
@@ -131,12 +126,17 @@ impl SpaceTracker {
         Ok(())
     }
 
-    /// Fails unless the disk can hold `bytes` more. A trim frees more than it writes, so it may exceed the storage limit
-    /// and use the reserve, except for what the write buffers need.
+    /// Returns the space for the copies of a trim or a rewrite. Both free more than they write, so they may exceed the
+    /// storage limit and use the reserve, except for what the write buffers need.
+    pub(crate) fn copy_bytes(&self) -> Result<u64, StoreError> {
+        Ok(device(self.database.dir())?.0.saturating_sub(self.headroom_bytes / 2))
+    }
+
+    /// Fails unless a trim may write `bytes` more.
     pub(crate) fn admit_trim(&self, bytes: u64) -> Result<(), StoreError> {
-        let (free_bytes, _) = device(self.database.dir())?;
-        if free_bytes < self.headroom_bytes / 2 + bytes {
-            return Err(StoreError::NoSpace { why: format!("the disk is full: {free_bytes} bytes are free") });
+        let free_bytes = self.copy_bytes()?;
+        if free_bytes <= bytes {
+            return Err(StoreError::NoSpace { why: format!("the disk is full: {free_bytes} bytes are usable") });
         }
         Ok(())
     }

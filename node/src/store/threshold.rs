@@ -1,69 +1,47 @@
-//! The *table threshold*: a chunk may have one table for each threshold's worth of its payload. Smaller chunks are
-//! logged, so the threshold bounds the number of tables on a full device.
+//! The sizes that decide between the log, a pack and a chunk's own tables. None depends on the size of the disk.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+/// The *table threshold*: a smaller chunk is logged, because the syncs of a table cost more than a second write.
+const THRESHOLD_BYTES: u64 = 256 << 10;
+/// The table threshold while twice as many small tables await a merge as the store has memory for.
+pub(crate) const CROWDED_THRESHOLD_BYTES: u64 = 8 << 20;
+/// A smaller chunk is held until its seal, and then shares a pack with concurrent seals.
+pub(crate) const OWN_TABLE_BYTES: u64 = 1 << 20;
+/// Tables grow with the stored data, which `1 / GROWTH` of the store's share of tables could hold.
+const GROWTH: u64 = 8;
+/// The size at which tables stop growing. The free space reserve of a large disk must hold a copy of one.
+const MAX_TABLE_BYTES: u64 = 512 << 20;
 
-/// Maximum number of bulk tables on a full device.
-const MAX_TABLES: u64 = 1_000_000;
-/// The lowest threshold. For a smaller chunk, the syncs of an ingestion cost more than a second write.
-const MIN_THRESHOLD_BYTES: u64 = 256 << 10;
-/// The lowest threshold of a store whose tables exceed their share of the memory.
-const CROWDED_THRESHOLD_BYTES: u64 = 8 << 20;
-
-/// The table threshold of one store.
-pub(crate) struct TableThreshold {
-    bytes: u64,
-    /// The number of tables from which the threshold is at least `CROWDED_THRESHOLD_BYTES`.
-    crowded_from: u64,
-    has_warned: AtomicBool,
+/// The table sizes of one store.
+pub(crate) struct TableSizes {
+    fixed_threshold: Option<u64>,
+    /// The number of bulk tables that fit in their share of the memory.
+    pub(crate) budget: u64,
 }
 
-impl TableThreshold {
-    /// Returns the threshold for a device of `capacity_bytes`, on a node that has memory for `tables` of its tables.
-    pub(crate) fn for_device(capacity_bytes: u64, tables: u64) -> Self {
-        let bytes = capacity_bytes.div_ceil(MAX_TABLES).max(MIN_THRESHOLD_BYTES);
-        Self { bytes, crowded_from: tables, has_warned: AtomicBool::new(false) }
+impl TableSizes {
+    pub(crate) fn new(fixed_threshold: Option<u64>, budget: u64) -> Self {
+        Self { fixed_threshold, budget }
     }
 
-    /// Returns a threshold that does not depend on the device or the number of tables.
-    pub(crate) fn fixed(bytes: u64) -> Self {
-        Self { bytes, crowded_from: u64::MAX, has_warned: AtomicBool::new(false) }
+    /// Returns the table threshold in payload bytes while `small_tables` await a merge.
+    pub(crate) fn threshold(&self, small_tables: u64) -> u64 {
+        let is_crowded = small_tables / 2 >= self.budget;
+        self.fixed_threshold.unwrap_or(if is_crowded { CROWDED_THRESHOLD_BYTES } else { THRESHOLD_BYTES })
     }
 
-    /// Returns the threshold in payload bytes while the store has `tables` bulk tables.
-    pub(crate) fn bytes(&self, tables: u64) -> u64 {
-        if tables < self.crowded_from {
-            return self.bytes;
-        }
-        if !self.has_warned.swap(true, Ordering::Relaxed) {
-            tracing::warn!(
-                tables,
-                "the tables of a device have used up their share of `memory`: chunks below 8 MiB are now written \
-                 through the log, and each further table needs about 2 KiB beyond the setting; increase `memory`"
-            );
-        }
-        self.bytes.max(CROWDED_THRESHOLD_BYTES)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::{CROWDED_THRESHOLD_BYTES, MAX_TABLES, MIN_THRESHOLD_BYTES, TableThreshold};
-
-    #[test]
-    fn full_device_stays_within_table_limit() {
-        for capacity in [0, 1 << 30, 270_000_000_001, 16_000_000_000_000, u64::MAX] {
-            let threshold = TableThreshold::for_device(capacity, 10).bytes(0);
-            assert!(threshold >= MIN_THRESHOLD_BYTES && capacity / threshold <= MAX_TABLES, "{capacity}");
-        }
-        assert_eq!(TableThreshold::for_device(1 << 30, 10).bytes(0), MIN_THRESHOLD_BYTES);
+    /// Returns the payload that a chunk needs for each table after its first, in a store with `tables` bulk tables.
+    /// Large chunks are not merged, so reads and pauses of their writers must not create many small tables.
+    pub(crate) fn further_table_bytes(&self, tables: u64) -> u64 {
+        self.fixed_threshold.unwrap_or(if tables >= self.budget { CROWDED_THRESHOLD_BYTES } else { THRESHOLD_BYTES })
     }
 
-    #[test]
-    fn threshold_rises_when_tables_exceed_their_memory() {
-        let small = TableThreshold::for_device(1 << 30, 10);
-        assert_eq!((small.bytes(9), small.bytes(10)), (MIN_THRESHOLD_BYTES, CROWDED_THRESHOLD_BYTES));
-        let large = TableThreshold::for_device(1 << 50, 10);
-        assert_eq!(large.bytes(9), large.bytes(10));
+    /// Returns the size from which a table of several stripes ends, in a store with `bulk_bytes` in bulk tables.
+    pub(crate) fn table_bytes(&self, bulk_bytes: u64) -> u64 {
+        (bulk_bytes / self.budget.max(1) * GROWTH).min(MAX_TABLE_BYTES)
+    }
+
+    /// Returns the size of a merged pack. It holds at least two tables that are below any threshold.
+    pub(crate) fn pack_bytes(&self, bulk_bytes: u64) -> u64 {
+        self.table_bytes(bulk_bytes).max(2 * CROWDED_THRESHOLD_BYTES)
     }
 }

@@ -13,11 +13,11 @@ use super::chunk_record::{ChunkRecord, KeptCells};
 use super::database::{Database, FamilyGroup, read_failure};
 use super::error::StoreError;
 use super::families::RecordFamily;
-use super::key::{Position, end_of_cells, first_cell, position_of, segment_of};
+use super::key::{CellKey, Position, end_of_cells, first_cell, position_of, segment_of};
 use super::placement::BulkLocation;
 use super::reclaim::flush;
 use super::settings::Rocks;
-use super::{Store, Tally, generations, settings};
+use super::{Store, Tally, generations, pack, settings};
 
 /// Number of bytes read in one scan step, and between two pauses while verifying a chunk.
 const SCAN_STEP_BYTES: u64 = 4 << 20;
@@ -42,6 +42,15 @@ pub(crate) struct DamagedTable {
     pub(crate) first: Position,
     pub(crate) last: Position,
 }
+
+impl DamagedTable {
+    /// A pack, which has all bulk rows of its members.
+    pub(crate) const PACK: Self =
+        Self { first: Position { stripe: 0, row: 0 }, last: Position { stripe: u32::MAX, row: u32::MAX } };
+}
+
+/// A callback that receives the key and the frame of each bulk cell that is not shadowed, in ascending order.
+type BulkSink<'a> = &'a mut dyn FnMut(&CellKey, &[u8]) -> Result<(), StoreError>;
 
 /// The result of a table check: the tables that cannot be opened, with their error messages.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -88,7 +97,7 @@ pub enum ScanStep {
 }
 
 /// The state of a scan that verifies all cells of one chunk.
-struct ChunkVerifier<'a> {
+pub(super) struct ChunkVerifier<'a> {
     database: &'a Database,
     segment: SegmentId,
     cells: Cells,
@@ -99,6 +108,7 @@ struct ChunkVerifier<'a> {
     /// Bytes read since the last pause.
     read_bytes: u64,
     pause: &'a dyn Fn(u64) -> bool,
+    sink: BulkSink<'a>,
 }
 
 impl Store {
@@ -109,7 +119,7 @@ impl Store {
     pub fn verify(&self, segment: SegmentId, pause: &dyn Fn(u64) -> bool) -> Result<VerifyResult, StoreError> {
         loop {
             let Some(record) = self.record(segment)? else { return Ok(VerifyResult::Gone) };
-            let result = ChunkVerifier::verify(&self.context.database, segment, &record, pause);
+            let result = ChunkVerifier::verify(&self.context.database, segment, &record, pause, &mut |_, _| Ok(()))?;
             if !matches!(result, VerifyResult::Damaged { .. }) || self.record(segment)?.as_ref() == Some(&record) {
                 return Ok(result);
             }
@@ -118,11 +128,10 @@ impl Store {
     }
 
     /// Returns the number of bytes that a scrub pass reads. Logged cells count twice, because they are also scanned by
-    /// generation. Blocks on disk I/O.
+    /// generation.
     pub fn bytes_to_verify(&self) -> Result<u64, StoreError> {
-        let mut bytes = 0;
-        self.for_each_record(|record| bytes += record.stored().length_bytes + record.placement.logged_stored_bytes())?;
-        Ok(bytes)
+        let totals = *self.context.database.totals();
+        Ok(totals.payload_bytes + totals.logged_bytes)
     }
 
     /// Scans one step of a generation, starting at key `from`. This includes cells that belong to no chunk, because a
@@ -176,7 +185,7 @@ impl Store {
             report.tables += files.len();
             for file in &files {
                 if let Some(why) = table_error(&read_only, file) {
-                    self.record_damaged_table(file, why, &mut report);
+                    self.record_damaged_table(file, why, &mut report)?;
                 }
             }
         }
@@ -198,47 +207,59 @@ impl Store {
         opened
     }
 
-    fn record_damaged_table(&self, file: &LiveFile, why: String, report: &mut TableReport) {
+    fn record_damaged_table(&self, file: &LiveFile, why: String, report: &mut TableReport) -> Result<(), StoreError> {
         let family = &file.column_family_name;
         tracing::error!(table = file.name, family, why, "cannot open a table");
         if let Some(generation) = generations::number(family) {
             report.generations.insert(generation, why);
         } else if Database::bulk_number(family).is_some() {
             let keys = file.start_key.as_deref().zip(file.end_key.as_deref());
-            let Some((start, end)) = keys else { return };
+            let Some((start, end)) = keys else { return Ok(()) };
             let rows = position_of(start).zip(position_of(end));
-            let Some((segment, (first, last))) = segment_of(start).zip(rows) else { return };
-            report.segments.insert(segment, why);
+            let Some((id, (first, last))) = segment_of(start).zip(rows) else { return Ok(()) };
+            let (segments, damaged) = match pack::summary(end) {
+                Some(_) => (self.context.database.members(id)?, DamagedTable::PACK),
+                None => (vec![id], DamagedTable { first, last }),
+            };
             let mut damaged_tables = self.damaged_tables.lock();
-            if damaged_tables.len() < MAX_DAMAGED_SEGMENTS {
-                let tables = damaged_tables.entry(segment).or_default();
-                tables.retain(|table| table.first != first);
-                tables.push(DamagedTable { first, last });
+            for segment in segments {
+                report.segments.insert(segment, why.clone());
+                if damaged_tables.len() < MAX_DAMAGED_SEGMENTS {
+                    let tables = damaged_tables.entry(segment).or_default();
+                    tables.retain(|table| table.first != damaged.first);
+                    tables.push(damaged);
+                }
             }
         } else if let Some(copy) = RecordFamily::from_name(family) {
             report.records.insert(copy, why);
         }
+        Ok(())
     }
 }
 
 impl<'a> ChunkVerifier<'a> {
-    fn verify(
+    /// Compares a chunk with `record`. Fails only if `sink` fails.
+    pub(super) fn verify(
         database: &'a std::sync::Arc<Database>,
         segment: SegmentId,
         record: &'a ChunkRecord,
         pause: &'a dyn Fn(u64) -> bool,
-    ) -> VerifyResult {
+        sink: BulkSink<'a>,
+    ) -> Result<VerifyResult, StoreError> {
         let cells = Cells::new(std::sync::Arc::clone(database), segment, record.chunk_index, record.placement);
         let (kept, tally, shadows) = (record.kept.as_ref(), Tally::EMPTY, BTreeSet::new());
-        let mut verifier = ChunkVerifier { database, segment, cells, kept, tally, shadows, read_bytes: 0, pause };
+        let mut verifier = ChunkVerifier { database, segment, cells, kept, tally, shadows, read_bytes: 0, pause, sink };
         let (why, generation) = match verifier.all(record) {
-            Ok(()) if verifier.tally == record.stored() => return VerifyResult::Intact(verifier.tally.length_bytes),
+            Ok(()) if verifier.tally == record.stored() => {
+                return Ok(VerifyResult::Intact(verifier.tally.length_bytes));
+            }
             Ok(()) => (describe_mismatch(&verifier.tally, &record.stored()), None),
-            Err(CountFailure::Interrupted) => return VerifyResult::Interrupted,
+            Err(CountFailure::Interrupted) => return Ok(VerifyResult::Interrupted),
+            Err(CountFailure::Sink(error)) => return Err(error),
             Err(CountFailure::Cell(why)) => (why, None),
             Err(CountFailure::LoggedTable(why)) => (why, Some(record.placement.generation)),
         };
-        VerifyResult::Damaged { chunk_index: record.chunk_index, why, generation }
+        Ok(VerifyResult::Damaged { chunk_index: record.chunk_index, why, generation })
     }
 
     fn all(&mut self, record: &ChunkRecord) -> Result<(), CountFailure> {
@@ -254,7 +275,8 @@ impl<'a> ChunkVerifier<'a> {
     fn logged(&mut self, record: &ChunkRecord) -> Result<(), CountFailure> {
         let Some(family) = self.database.generation(record.placement.generation) else { return Ok(()) };
         let first_bulk = record.placement.bulk.map(|bulk| bulk.first);
-        let mut rows = self.database.rocks().raw_iterator_cf_opt(&family, self.bounds(first_cell(self.segment).into()));
+        let bounds = settings::scan_range(first_cell(self.segment).to_vec()..end_of_cells(self.segment));
+        let mut rows = self.database.rocks().raw_iterator_cf_opt(&family, bounds);
         rows.seek_to_first();
         while let Some((key, value)) = rows.item() {
             let position = position_of(key).ok_or_else(invalid_key)?;
@@ -276,8 +298,8 @@ impl<'a> ChunkVerifier<'a> {
     /// block the scan resumes after the next shadowed row. Any other skipped row causes a tally mismatch.
     fn bulk(&mut self, bulk: BulkLocation, expected: &Tally) -> Result<(), CountFailure> {
         let Some(family) = self.database.bulk(bulk.family) else { return Ok(()) };
-        let from = bulk.first.key(self.segment).to_vec();
-        let mut rows = self.database.rocks().raw_iterator_cf_opt(&family, self.bounds(from));
+        let keys = bulk.key(&bulk.first.key(self.segment))..bulk.key(&end_of_cells(self.segment));
+        let mut rows = self.database.rocks().raw_iterator_cf_opt(&family, settings::scan_range(keys));
         rows.seek_to_first();
         let mut last = None;
         loop {
@@ -293,7 +315,7 @@ impl<'a> ChunkVerifier<'a> {
             };
             let Some(&next) = next else { return Err(CountFailure::Cell(error.to_string())) };
             last = Some(next);
-            rows.seek([next.key(self.segment).as_slice(), &[0]].concat());
+            rows.seek([bulk.key(&next.key(self.segment)).as_slice(), &[0]].concat());
         }
     }
 
@@ -306,6 +328,7 @@ impl<'a> ChunkVerifier<'a> {
             let position = position_of(key).ok_or_else(invalid_key)?;
             if !self.shadows.contains(&position) {
                 self.count(position, value)?;
+                (self.sink)(&position.key(self.segment), value).map_err(CountFailure::Sink)?;
             }
             *last = Some(position);
             rows.next();
@@ -326,13 +349,6 @@ impl<'a> ChunkVerifier<'a> {
         }
         Ok(())
     }
-
-    fn bounds(&self, from: Vec<u8>) -> ReadOptions {
-        let mut options = settings::scan();
-        options.set_iterate_lower_bound(from);
-        options.set_iterate_upper_bound(end_of_cells(self.segment));
-        options
-    }
 }
 
 /// The reason a chunk's cells could not all be counted.
@@ -341,6 +357,8 @@ enum CountFailure {
     Cell(String),
     /// RocksDB cannot read a table of logged cells.
     LoggedTable(String),
+    /// The callback for bulk cells failed.
+    Sink(StoreError),
     /// The `pause` callback interrupted the scan.
     Interrupted,
 }
@@ -361,7 +379,8 @@ fn describe_mismatch(there: &Tally, expected: &Tally) -> String {
 /// Returns the error message if a table cannot be opened. Ignores a table that was compacted or deleted meanwhile.
 fn table_error(read_only: &Rocks, file: &LiveFile) -> Option<String> {
     let (family, start) = (read_only.cf_handle(&file.column_family_name)?, file.start_key.as_ref()?);
-    let mut options = settings::scan();
+    // RocksDB reads the partitions of an index or a filter only if it may cache them.
+    let mut options = ReadOptions::default();
     options.set_iterate_lower_bound(start.clone());
     let mut rows = read_only.raw_iterator_cf_opt(&family, options);
     rows.seek(start);

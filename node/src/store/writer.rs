@@ -6,6 +6,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
 use super::change::Change;
 use super::database::Database;
+use super::derived::Derived;
 use super::error::StoreError;
 use super::families::RecordFamily;
 use super::settings;
@@ -160,10 +161,11 @@ fn write(
     for change in requests.iter().flat_map(|request| &request.changes) {
         change.add_to(&mut batch, database);
     }
+    let derived = Derived::add_to(&mut batch, database, requests.iter().flat_map(|request| &request.changes))?;
     let synced = requests.iter().any(|request| request.durability == Durability::Synced);
     let synced = synced && syncing == WalSyncMode::Synced;
     let options = if synced { settings::durable() } else { WriteOptions::default() };
-    let written = database.rocks().write_opt(batch, &options);
+    let written = database.rocks().write_opt(batch, &options).map(|()| derived.apply(database));
     written.map_err(|error| match error.kind() {
         ErrorKind::Corruption => handle_damaged_table(database, &error, fatal),
         _ => write_failure(&error, fatal),

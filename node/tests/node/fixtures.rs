@@ -45,10 +45,25 @@ pub(crate) fn open(dir: &Path) -> Store {
     Store::open(&options(dir), FatalSignal::new()).unwrap()
 }
 
-/// Returns the options of a node with the default memory on a small device, where the table threshold is 256 KiB.
+/// Returns the options of a node with the default memory and table threshold of 256 KiB.
 pub(crate) fn node_options(dir: &Path) -> StoreOptions {
     let shares = MemoryShares::of(256 << 20);
     StoreOptions { shares, limit_bytes: Some(10 << 30), table_threshold_bytes: None, ..options(dir) }
+}
+
+/// Opens a store that writes packs, and has memory for `tables` bulk tables.
+pub(crate) fn open_with_packs(dir: &Path, tables: u64) -> Store {
+    let mut options = node_options(dir);
+    options.shares.tables = tables;
+    let store = Store::open(&options, FatalSignal::new()).unwrap();
+    store.allow_packs();
+    repack(&store).unwrap();
+    store
+}
+
+/// Runs one repack, which must find no damage. Needs a runtime with several threads.
+pub(crate) fn repack(store: &Store) -> Result<bool, StoreError> {
+    tokio::task::block_in_place(|| store.repack(&|_| true, &mut |_, _, why| panic!("{why}")))
 }
 
 pub(crate) fn at(stripe: u32, row: u32) -> Position {

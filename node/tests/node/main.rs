@@ -8,6 +8,7 @@ mod fixtures;
 mod full_store;
 mod manifest;
 mod model;
+mod packs;
 mod scrub;
 mod service;
 mod store;

@@ -13,7 +13,7 @@ use crate::scrub::{assert_repaired, find, flip, repair_all, scrub, small};
 
 const CELL: usize = 64 << 10;
 /// Number of rows at which a chunk reaches the threshold of `node_options`.
-const THRESHOLD_ROWS: u32 = 4;
+pub(crate) const THRESHOLD_ROWS: u32 = 4;
 /// RocksDB's lowest limit on open files, and a number of further tables after which it has closed an unused table.
 const FEWEST_OPEN_TABLES: i32 = 20;
 const CLOSING_TABLES: u64 = 200;
@@ -33,11 +33,11 @@ fn file_bytes(dir: &Path, extension: &str) -> u64 {
     matching.map(|path| path.metadata().unwrap().len()).sum()
 }
 
-fn log_bytes(dir: &Path) -> u64 {
+pub(crate) fn log_bytes(dir: &Path) -> u64 {
     file_bytes(&dir.join("db"), "log")
 }
 
-async fn streamed(store: &Store, sequence: u64, rows: u32) -> Chunk {
+pub(crate) async fn streamed(store: &Store, sequence: u64, rows: u32) -> Chunk {
     let mut chunk = Chunk::new(sequence);
     for row in 0..rows {
         let frame = chunk.cell(at(0, row), &payload(sequence << 32 | u64::from(row), CELL));
@@ -46,7 +46,7 @@ async fn streamed(store: &Store, sequence: u64, rows: u32) -> Chunk {
     chunk
 }
 
-async fn sealed(store: &Store, sequence: u64, rows: u32) -> Chunk {
+pub(crate) async fn sealed(store: &Store, sequence: u64, rows: u32) -> Chunk {
     let chunk = streamed(store, sequence, rows).await;
     chunk.seal(store).await.unwrap();
     chunk
@@ -103,9 +103,9 @@ async fn small_stripes_and_reads_create_at_most_one_table_per_threshold() {
 }
 
 #[tokio::test]
-async fn small_chunks_are_logged_while_tables_exceed_their_memory() {
+async fn small_chunks_are_logged_while_merges_lag() {
     let dir = tempfile::tempdir().unwrap();
-    let store = open_with(dir.path(), |shares| shares.tables = 2);
+    let store = open_with(dir.path(), |shares| shares.tables = 1);
     let mut chunks = Vec::new();
     for sequence in 0..4 {
         chunks.push(sealed(&store, sequence, THRESHOLD_ROWS).await);

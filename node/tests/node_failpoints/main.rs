@@ -13,7 +13,9 @@ use bytes::Bytes;
 use cairn_node::store::{RecordFamily, Store, StoreError};
 use cairn_node::{DeviceConfig, DeviceError, DeviceOptions, FatalSignal, IdentityError, NodeDirectory};
 use fail::FailScenario;
-use fixtures::{Chunk, SESSION, THRESHOLD_BYTES, allocated_bytes, at, node_options, open, payload};
+use fixtures::{
+    Chunk, SESSION, THRESHOLD_BYTES, allocated_bytes, at, node_options, open, open_with_packs, payload, repack,
+};
 
 const CELL: usize = 64 << 10;
 
@@ -91,6 +93,30 @@ async fn crash_while_sealing_chunk_without_logged_cells_discards_it() {
         let store = open(dir.path());
         assert_eq!(store.bulk_tables(), 0);
         assert_gone(chunk, &store, dir.path()).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn crash_during_merge_keeps_one_copy_of_each_chunk() {
+    for (failpoint, tables) in [("staging-finished", 3), ("staging-ingested", 3), ("chunks-repacked", 2)] {
+        let dir = tempfile::tempdir().unwrap();
+        let _scenario = FailScenario::setup();
+        let store = open_with_packs(dir.path(), 2);
+        let mut chunks = [1, 2, 3].map(Chunk::new);
+        // The merge reads one pack and one chunk's own table.
+        for (chunk, rows) in chunks.iter_mut().zip([4, 16, 16]) {
+            chunk.put_rows(&store, 0, 0, rows, CELL).await;
+            chunk.seal(&store).await.unwrap();
+        }
+        fail::cfg(failpoint, "return").unwrap();
+        repack(&store).unwrap_err();
+        drop(store);
+        fail::remove(failpoint);
+        let store = open(dir.path());
+        assert_eq!(store.bulk_tables(), tables, "{failpoint}");
+        for chunk in &chunks {
+            chunk.assert_reads(&chunk.sealed(&store).unwrap());
+        }
     }
 }
 

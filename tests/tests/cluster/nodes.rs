@@ -5,6 +5,7 @@ mod devices;
 mod drains;
 mod full_nodes;
 mod host_spread;
+mod large_disks;
 mod long_writers;
 mod lost_targets;
 mod node_events;

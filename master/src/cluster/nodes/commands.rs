@@ -1,4 +1,5 @@
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -9,6 +10,9 @@ use tokio::time::timeout;
 
 use super::space_reclaim::SpaceReclaim;
 use super::{NodeClient, SegmentTokens};
+use crate::state::State;
+use crate::state::failure::Failure;
+use crate::state::format::{Format, awaits_first_use};
 use crate::state::ledger::Ledger;
 use crate::state::lineage::RollbackGuard;
 use crate::store::Epoch;
@@ -41,6 +45,8 @@ pub struct NodeCommands {
     guard: Arc<RollbackGuard>,
     tokens: Arc<SegmentTokens>,
     reclaim: Arc<SpaceReclaim>,
+    ledger: Ledger,
+    allows_packs: Arc<AtomicBool>,
 }
 
 async fn with_timeout<T>(
@@ -65,7 +71,9 @@ impl NodeCommands {
             lease_epoch: ledger.epoch(),
             guard,
             tokens,
-            reclaim: Arc::new(SpaceReclaim::new(ledger)),
+            reclaim: Arc::new(SpaceReclaim::new(ledger.clone())),
+            ledger,
+            allows_packs: Arc::default(),
         }
     }
 
@@ -132,6 +140,19 @@ impl NodeCommands {
         Ok(response.probe.map(|probe| Duration::from_micros(probe.sync_micros)))
     }
 
+    /// Returns true once nodes may write packs, after which they cannot be downgraded.
+    fn allows_packs(&self) -> bool {
+        let decide = || -> Result<bool, Failure> {
+            let view = self.ledger.view()?;
+            let state = State(view.as_ref());
+            Ok(Format::Buckets.is_allowed(&state)? && !awaits_first_use(&state)?)
+        };
+        // After a failed read, the next heartbeat decides.
+        let is_allowed = self.allows_packs.load(Ordering::Relaxed) || matches!(decide(), Ok(true));
+        self.allows_packs.fetch_or(is_allowed, Ordering::Relaxed);
+        is_allowed
+    }
+
     async fn request_stats(
         &self,
         node: &Node,
@@ -147,7 +168,7 @@ impl NodeCommands {
             token_keys,
             reclaims_space,
             delays_writes: Some(self.reclaim.delays_writes()),
-            allows_packs: false,
+            allows_packs: self.allows_packs(),
             probe,
         };
         let response = with_timeout(deadline, self.client.get_stats(&node.address, request)).await?;

@@ -1,0 +1,106 @@
+use std::sync::Arc;
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
+
+use cairn_proto::ids::SegmentId;
+use tokio::sync::{mpsc, oneshot};
+
+use super::catalog::Pin;
+use super::error::StoreError;
+use super::held_cells::HeldCell;
+use super::open_segment::StoreContext;
+use super::pack::PackWriter;
+use super::placement::BulkLocation;
+
+/// Maximum number of queued seals.
+const QUEUE_SEALS: usize = 32;
+/// Size of a pack at which no more seals are added. A full disk must still have the space to rewrite the pack.
+const PACK_BYTES: u64 = 8 << 20;
+/// Maximum pause between two packs.
+const MAX_PAUSE: Duration = Duration::from_millis(500);
+
+/// The thread that writes the held cells of concurrent seals to one pack, so that the seals share its syncs.
+pub(crate) struct Packer {
+    queue: Option<mpsc::Sender<Seal>>,
+    thread: Option<JoinHandle<()>>,
+}
+
+type Outcome = Result<(Option<BulkLocation>, Pin), StoreError>;
+
+struct Seal {
+    segment: SegmentId,
+    cells: Vec<HeldCell>,
+    location: Option<BulkLocation>,
+    done: oneshot::Sender<Outcome>,
+}
+
+impl Packer {
+    pub(crate) fn start(context: Arc<StoreContext>) -> Result<Self, StoreError> {
+        let (queue, seals) = mpsc::channel(QUEUE_SEALS);
+        let thread = std::thread::Builder::new()
+            .name("store-packer".to_owned())
+            .spawn(move || write_packs(&context, seals))
+            .map_err(|error| StoreError::WriteFailed { why: format!("cannot start the packer thread: {error}") })?;
+        Ok(Self { queue: Some(queue), thread: Some(thread) })
+    }
+
+    /// Makes ascending cells durable, and returns their location. The caller must keep the pin until it has submitted
+    /// the chunk record.
+    pub(crate) async fn pack(&self, segment: SegmentId, cells: Vec<HeldCell>) -> Outcome {
+        let stopped = || StoreError::WriteFailed { why: "the packer thread has stopped".to_owned() };
+        let (done, outcome) = oneshot::channel();
+        let seal = Seal { segment, cells, location: None, done };
+        self.queue.as_ref().ok_or_else(stopped)?.send(seal).await.map_err(|_| stopped())?;
+        outcome.await.map_err(|_| stopped())?
+    }
+}
+
+impl Drop for Packer {
+    fn drop(&mut self) {
+        self.queue = None;
+        if let Some(thread) = self.thread.take()
+            && thread.join().is_err()
+        {
+            tracing::error!("the store's packer thread panicked");
+        }
+    }
+}
+
+fn write_packs(context: &StoreContext, mut queue: mpsc::Receiver<Seal>) {
+    let size = |seal: &Seal| seal.cells.iter().map(|cell| cell.payload_bytes).sum::<u64>();
+    while let Some(first) = queue.blocking_recv() {
+        let (started, mut bytes, mut seals) = (Instant::now(), size(&first), vec![first]);
+        while bytes < PACK_BYTES
+            && let Ok(seal) = queue.try_recv()
+        {
+            bytes += size(&seal);
+            seals.push(seal);
+        }
+        // The segment of a cancelled seal may have been written again, and must not be in the pack twice.
+        seals.retain(|seal| !seal.done.is_closed());
+        seals.sort_unstable_by_key(|seal| seal.segment);
+        let written = write_pack(context, &mut seals);
+        let is_shared = seals.len() > 1 || !queue.is_empty();
+        for Seal { location, done, .. } in seals {
+            // The caller may have stopped waiting; its cells then count as deleted.
+            let _ = done.send(written.clone().map(|pin| (location, pin)));
+        }
+        drop(written);
+        // The seals now sync their records. Without a pause, their writers would just miss the next pack.
+        if is_shared && bytes < PACK_BYTES {
+            std::thread::park_timeout((started.elapsed() / 2).min(MAX_PAUSE));
+        }
+    }
+}
+
+fn write_pack(context: &StoreContext, seals: &mut [Seal]) -> Result<Pin, StoreError> {
+    let mut pack = PackWriter::begin(&context.database, &context.staging, &context.fatal)?;
+    for seal in seals {
+        let cells = std::mem::take(&mut seal.cells);
+        for cell in &cells {
+            pack.put(&cell.position.key(seal.segment), &cell.frame)?;
+        }
+        seal.location = cells.first().and_then(|first| pack.end_member(first.position));
+    }
+    pack.ingest(false)
+}
