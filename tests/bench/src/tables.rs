@@ -1,6 +1,6 @@
 //! The table-count benchmark, which measures seal latency, start time and memory of a node store with many tables.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use std::{fs, io};
 
@@ -76,16 +76,7 @@ pub enum TablesError {
 pub fn measure_tables(options: &TablesOptions) -> Result<TablesResult, TablesError> {
     let temporary = create_cluster_directory();
     let dir = options.dir.as_deref().unwrap_or(temporary.path());
-    let store_options = StoreOptions {
-        database: dir.join("db"),
-        staging: dir.join("staging"),
-        owner: "bench".to_owned(),
-        limit_bytes: None,
-        shares: MemoryShares::of(NODE_MEMORY_BYTES),
-        table_threshold_bytes: Some(0),
-        compression: Compression::None,
-        syncing: WalSyncMode::Synced,
-    };
+    let store_options = store_options(dir);
     fs::create_dir_all(&store_options.staging)?;
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
     let (mut all, mut last) = (Latencies::default(), Latencies::default());
@@ -119,6 +110,20 @@ pub fn measure_tables(options: &TablesOptions) -> Result<TablesResult, TablesErr
         peak_mib,
         reopen_s,
     })
+}
+
+/// Returns the options of a store in which every chunk gets a table.
+pub(super) fn store_options(dir: &Path) -> StoreOptions {
+    StoreOptions {
+        database: dir.join("db"),
+        staging: dir.join("staging"),
+        owner: "bench".to_owned(),
+        limit_bytes: None,
+        shares: MemoryShares::of(NODE_MEMORY_BYTES),
+        table_threshold_bytes: Some(0),
+        compression: Compression::None,
+        syncing: WalSyncMode::Synced,
+    }
 }
 
 /// Runs `work`, and returns its result and its duration in seconds.

@@ -16,7 +16,7 @@ use std::process::ExitCode;
 use cairn_bench::{HeartbeatsError, HistoryBenchError, KeysError, KvError, RepairError};
 use cairn_bench::{RoundError, SimulationError, SystemError, TablesError, TablesOptions};
 use cairn_bench::{ScaleOptions, measure_scale};
-use cairn_bench::{clean_up_when_stdin_closes, measure_tables, serve_memory_mount};
+use cairn_bench::{clean_up_when_stdin_closes, measure_node_writes, measure_tables, serve_memory_mount};
 use clap::{Parser, Subcommand};
 
 use heartbeats::{HeartbeatsArguments, SimulatedNodesArguments};
@@ -73,6 +73,8 @@ enum Command {
     /// Simulate nodes for the heartbeat benchmark
     #[command(hide = true)]
     SimulatedNodes(SimulatedNodesArguments),
+    /// Measure the bytes and syncs that writes cost the nodes on disks of 16 TB; needs root
+    NodeWrites,
     /// Measure a node's store with many tables
     Tables {
         /// Number of tables to add, each with one small chunk
@@ -127,6 +129,7 @@ fn main() -> ExitCode {
         Command::Scale(options) => run_scale_benchmark(&options),
         Command::Heartbeats(arguments) => arguments.run(),
         Command::SimulatedNodes(arguments) => arguments.run(),
+        Command::NodeWrites => run_node_writes_benchmark(),
         Command::Tables { tables, dir, check } => run_tables_benchmark(&TablesOptions { tables, dir, check }),
     };
     match result {
@@ -142,6 +145,10 @@ fn run_scale_benchmark(options: &ScaleOptions) -> Result<(), BenchError> {
     let report = measure_scale(options, &mut output::show);
     output::publish(None, &report.markdown(), |directory| report.write(directory))?;
     if report.failures.is_empty() { Ok(()) } else { Err(BenchError::Scale(report.failures)) }
+}
+
+fn run_node_writes_benchmark() -> Result<(), BenchError> {
+    Ok(writeln!(io::stdout(), "{}", measure_node_writes()?)?)
 }
 
 fn run_tables_benchmark(options: &TablesOptions) -> Result<(), BenchError> {
