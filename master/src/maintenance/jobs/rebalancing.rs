@@ -5,6 +5,7 @@ mod balance;
 mod tests;
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -52,6 +53,8 @@ pub(crate) struct Rebalancing {
     repair: Arc<Repair>,
     pass: Mutex<RebalancingPass>,
     countdown: Countdown,
+    /// Whether the last round gave way to repairs or drains.
+    has_yielded: AtomicBool,
 }
 
 /// The state of the current pass over all segments.
@@ -74,7 +77,15 @@ impl Rebalancing {
     /// Creates the job for a newly elected master.
     pub(crate) fn new(ledger: Ledger, clock: Arc<dyn Clock>, nodes: Arc<Nodes>, repair: Arc<Repair>) -> Self {
         let pass = Mutex::new(RebalancingPass::Paused { until: clock.now(), stuck: None });
-        Self { ledger, clock, nodes, repair, pass, countdown: Countdown::default() }
+        Self {
+            ledger,
+            clock,
+            nodes,
+            repair,
+            pass,
+            countdown: Countdown::default(),
+            has_yielded: AtomicBool::new(false),
+        }
     }
 
     /// Runs the job until `stop` is cancelled.
@@ -119,7 +130,8 @@ impl Rebalancing {
         let (stopped, balance) = (self.is_stopped()?, self.balance()?);
         let running = !stopped && matches!(*self.pass.lock(), RebalancingPass::Running { .. });
         let remaining = balance.as_ref().filter(|_| running).map(Balance::remaining_bytes);
-        let is_delayed = |balance: Balance| (running || balance.needs_rebalancing()) && !self.repair.is_idle();
+        let is_delayed =
+            |balance: Balance| (running || balance.needs_rebalancing()) && self.has_yielded.load(Ordering::Relaxed);
         Ok(wire::GetRebalanceResponse {
             stopped,
             running,
@@ -135,7 +147,9 @@ impl Rebalancing {
     pub(crate) async fn round(&self) -> Result<usize, Failure> {
         let now = self.clock.now();
         let is_paused = matches!(*self.pass.lock(), RebalancingPass::Paused { until, .. } if now < until);
-        if is_paused || !self.repair.is_idle() || self.is_stopped()? {
+        let yields = !self.repair.is_idle();
+        self.has_yielded.store(yields, Ordering::Relaxed);
+        if is_paused || yields || self.is_stopped()? {
             return Ok(0);
         }
         let Some(balance) = self.balance()? else { return Ok(0) };

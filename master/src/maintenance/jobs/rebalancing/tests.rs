@@ -124,6 +124,7 @@ async fn rebalancing_moves_nothing_while_repairs_are_pending() {
         world.nodes.with(number, |node| node.fail_rebuilds = true);
     }
     world.leader.repair.round().await.unwrap();
-    assert!(world.leader.repair.pending() > 0 && world.leader.rebalancing.report().unwrap().waiting);
+    assert!(world.leader.repair.pending() > 0);
     assert_eq!(world.leader.rebalancing.round().await.unwrap(), 0);
+    assert!(world.leader.rebalancing.report().unwrap().waiting);
 }
