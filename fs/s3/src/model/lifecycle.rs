@@ -135,7 +135,7 @@ fn actions_of(rule: &LifecycleRule, marker: &str) -> S3Result<Vec<Action>> {
     }
     match rule.expiration.as_ref().map(|it| (it.days, &it.date, it.expired_object_delete_marker)) {
         Some((days @ Some(_), None, None | Some(false))) => {
-            actions.push(Action { prefix, filter, due: Due::after(days)? })
+            actions.push(Action { prefix, filter, due: Due::after(days)? });
         }
         Some((None, Some(date), None | Some(false))) => actions.push(Action { prefix, filter, due: Due::on(date)? }),
         None if actions.is_empty() && rule.noncurrent_version_expiration.is_none() => {

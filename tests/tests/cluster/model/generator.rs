@@ -29,7 +29,7 @@ const DRAWS_PER_PHASE: usize = 24;
 type Draw = fn(&mut Generator) -> Option<()>;
 
 /// The draws with their weights.
-const DRAWS: [(usize, Draw); 22] = [
+const DRAWS: [(usize, Draw); 24] = [
     (6, Generator::write),
     (1, Generator::put_tree),
     (2, Generator::post_form),
