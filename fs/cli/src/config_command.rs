@@ -120,7 +120,7 @@ async fn check(path: &Path) -> Result<ConfigKind, Failure> {
     match kind {
         ConfigKind::Master => {
             startup_checks::master(&config_file::load_daemon::<cairn_master::ConfigFile>(path, "master")?.config)
-                .await?
+                .await?;
         }
         ConfigKind::Node => startup_checks::node(&config_file::load_daemon(path, "node")?).await?,
         #[cfg(feature = "s3")]

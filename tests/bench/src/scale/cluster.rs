@@ -139,7 +139,7 @@ impl Cluster {
     }
 
     /// Repeats a request until it succeeds.
-    pub(super) fn call<T>(&self, request: impl AsyncFn(&Client) -> Result<T, ClientError>) -> T {
+    pub(super) fn call<T>(&self, request: impl AsyncFn(&Client) -> Result<T, ClientError> + Copy) -> T {
         let (client, mut last) = (self.client.as_ref().expect("the client is connected"), None);
         let attempt = || self.runtime.block_on(request(client)).map_err(|error| last = Some(error)).ok();
         wait::within(EVENT_TIMEOUT, attempt).unwrap_or_else(|| panic!("a request keeps failing: {last:?}"))
