@@ -29,7 +29,7 @@ const DELAY_PER_SEGMENT: Duration = Duration::from_millis(1);
 /// The key of a lane. Lower values are repaired first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Urgency {
-    work: Work,
+    pub(super) work: Work,
     spare: i64,
     /// Whether a survey would find this work. Other work never overflows; its sources are limited.
     is_indexed: bool,
@@ -73,7 +73,9 @@ pub(super) enum Requeue {
     Awaited,
     Soon(Task),
     Later(Task, Duration),
-    /// The attempt failed as a whole. The segment is retried alone, so that one bad record cannot block others.
+    /// The batch failed as a whole.
+    Again(Duration),
+    /// The batch has an unreadable record. Each segment is retried alone, so that it cannot block the others.
     Alone(Duration),
 }
 
@@ -318,6 +320,7 @@ impl RepairQueue {
                 Requeue::Never | Requeue::Awaited => {}
                 Requeue::Soon(task) => self.push(id, task, now),
                 Requeue::Later(task, delay) => self.postpone(id, task, now + delay),
+                Requeue::Again(delay) => self.postpone(id, task, now + delay),
                 Requeue::Alone(delay) => self.postpone(id, Task { weight_bytes: BATCH_BYTES, ..task }, now + delay),
             }
         }

@@ -50,7 +50,7 @@ impl Repair {
     pub(super) async fn repair_batch(self: Arc<Self>, batch: Batch) -> Result<(), Failure> {
         let shares_targets = batch.segments.len() >= SHARED_TARGETS_FROM;
         let done = self.execute(&batch, |session, places, id| self.plan(session, places, *id, shares_targets)).await;
-        let next = |id| done.as_ref().map_or(Requeue::Alone(RETRY_AFTER), |results| results.next[&id]);
+        let next = |id| done.as_ref().map_or_else(retry, |results| results.next[&id]);
         self.queue.lock().finish(batch, self.clock.now(), next);
         done.map(drop)
     }
@@ -87,7 +87,7 @@ impl Repair {
         let next = |id| match done.as_ref().map(|results| results.next[&id]) {
             Ok(Requeue::Soon(task)) => Requeue::Soon(task),
             Ok(_) => Requeue::Never,
-            Err(_) => Requeue::Alone(RETRY_AFTER),
+            Err(failure) => retry(failure),
         };
         self.queue.lock().finish(batch, self.clock.now(), next);
         Ok(done?.relocated)
@@ -217,6 +217,10 @@ impl Repair {
             _ => Requeue::Never,
         }
     }
+}
+
+fn retry(failure: &Failure) -> Requeue {
+    if matches!(failure, Failure::State(_)) { Requeue::Alone(RETRY_AFTER) } else { Requeue::Again(RETRY_AFTER) }
 }
 
 /// Records the outcome of a transfer. Returns true if the chunk is recorded at a new place.

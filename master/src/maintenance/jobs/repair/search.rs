@@ -6,7 +6,7 @@ use std::sync::Arc;
 use cairn_proto::ids::SegmentId;
 use cairn_proto::records::{ChunkPlace, Segment};
 
-use super::Damage;
+use super::{Damage, Work};
 use crate::cluster::nodes::{PlaceState, PlaceStates};
 use crate::cluster::scheduler::Topology;
 use crate::state::State;
@@ -16,6 +16,19 @@ use crate::state::totals::SegmentSet;
 
 /// Number of segment records in a page.
 const PAGE_SEGMENTS: usize = if cfg!(test) { 16 } else { 512 };
+
+/// The part of the work that a search finds. Missing chunks have their own search, so that a drain cannot delay it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Scope {
+    Missing,
+    Moves,
+}
+
+impl Scope {
+    pub(super) fn of(work: Work) -> Self {
+        if work == Work::Repair { Self::Missing } else { Self::Moves }
+    }
+}
 
 /// The states and failure domains of the nodes, by which a survey judges segments.
 #[derive(Debug, Default)]
@@ -42,18 +55,23 @@ impl Criteria {
         self.places.iter().filter(|(_, state)| **state == PlaceState::Leaving).map(|(place, _)| *place)
     }
 
-    /// Returns sets that include every segment with damage.
-    fn sets(&self, state: &State<'_>) -> Result<Vec<SegmentSet>, StateError> {
+    /// Returns sets that include every segment with work in `scope`.
+    fn sets(&self, state: &State<'_>, scope: Scope) -> Result<Vec<SegmentSet>, StateError> {
         let Some(totals) = state.totals()? else { return Ok(vec![SegmentSet::All]) };
         let unreadable = totals.places().filter(|place| !self.state(*place).is_readable());
-        let of_places = unreadable.chain(self.leaving()).map(SegmentSet::At);
-        Ok(of_places.chain([SegmentSet::WithHoles]).chain(self.topology.poorly_spread(Some(&totals))).collect())
+        Ok(match scope {
+            Scope::Missing => unreadable.map(SegmentSet::At).chain([SegmentSet::WithHoles]).collect(),
+            Scope::Moves => {
+                self.leaving().map(SegmentSet::At).chain(self.topology.poorly_spread(Some(&totals))).collect()
+            }
+        })
     }
 }
 
 /// Returns each damaged segment once, in the order of their ids.
 pub(super) struct Search {
     criteria: Arc<Criteria>,
+    pub(super) scope: Scope,
     /// The unfinished sets, each with the id up to which it was read.
     cursors: Vec<(SegmentSet, Option<SegmentId>)>,
     /// The segments beyond the lowest cursor: at most one page of each set.
@@ -63,9 +81,15 @@ pub(super) struct Search {
 }
 
 impl Search {
-    pub(super) fn new(ledger: &Ledger, criteria: &Arc<Criteria>, after: Option<SegmentId>) -> Result<Self, StateError> {
-        let cursors = criteria.sets(&State(ledger.view()?.as_ref()))?.into_iter().map(|set| (set, after)).collect();
-        Ok(Self { criteria: Arc::clone(criteria), cursors, ahead: BTreeMap::new(), referenced: HashSet::new() })
+    pub(super) fn new(
+        ledger: &Ledger,
+        criteria: &Arc<Criteria>,
+        scope: Scope,
+        after: Option<SegmentId>,
+    ) -> Result<Self, StateError> {
+        let cursors =
+            criteria.sets(&State(ledger.view()?.as_ref()), scope)?.into_iter().map(|set| (set, after)).collect();
+        Ok(Self { criteria: Arc::clone(criteria), scope, cursors, ahead: BTreeMap::new(), referenced: HashSet::new() })
     }
 
     pub(super) fn is_finished(&self) -> bool {
@@ -90,7 +114,7 @@ impl Search {
             Ok((damaged.collect::<Vec<_>>(), leaving, page.next))
         };
         let (damaged, leaving, next) = ledger.scan(0, read).await?;
-        self.ahead.extend(damaged);
+        self.ahead.extend(damaged.into_iter().filter(|(_, damage)| Scope::of(damage.work()) == self.scope));
         self.referenced.extend(leaving);
         self.cursors[lowest].1 = next;
         if next.is_none() {

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use super::Repair;
 use super::queue::{Task, Urgency};
-use super::search::{Criteria, Search};
+use super::search::{Criteria, Scope, Search};
 use crate::cluster::nodes::{PlaceState, PlaceStates};
 use crate::maintenance::inventory::cursor_before;
 use crate::state::backlog::Backlog;
@@ -67,6 +67,8 @@ pub(super) struct Scanner {
     records: Backlog,
     /// The nodes that responded at the last scan.
     responsive: HashSet<NodeId>,
+    /// The number of moved chunks at the start of the latest survey.
+    moved: u64,
 }
 
 struct Survey {
@@ -79,7 +81,7 @@ struct Survey {
 impl Scanner {
     pub(super) fn new(ledger: &Ledger) -> Self {
         let (criteria, refills, responsive) = Default::default();
-        Self { criteria, survey: None, refills, records: Backlog::new(ledger, keys::REPAIRS), responsive }
+        Self { criteria, survey: None, refills, records: Backlog::new(ledger, keys::REPAIRS), responsive, moved: 0 }
     }
 }
 
@@ -98,9 +100,9 @@ impl Repair {
             self.begin_survey(scanner, place_states).await?;
         }
         self.queue_damaged_chunks()?;
+        self.queue_recorded_repairs(scanner).await.inspect_err(|_| scanner.records.restart())?;
         // A running survey would count these segments twice.
         if scanner.survey.is_none() {
-            self.queue_recorded_repairs(scanner).await.inspect_err(|_| scanner.records.restart())?;
             self.queue_poorly_spread_commits(&scanner.criteria).inspect_err(|_| self.nodes.count_relocation())?;
         }
         Ok(())
@@ -122,7 +124,12 @@ impl Repair {
     }
 
     fn survey_is_due(&self, scanner: &mut Scanner, place_states: &PlaceStates) -> bool {
-        let is_idle = self.queue.lock().is_idle();
+        let is_idle = {
+            let queue = self.queue.lock();
+            // Blocked repairs of other segments must not hide the end of a drain.
+            let has_moved = scanner.survey.is_none() && scanner.moved != self.status.moved();
+            queue.is_idle() || (has_moved && queue.batches() == 0 && queue.counts().moving == 0)
+        };
         let (mut last_survey, now) = (self.last_survey.lock(), self.clock.now());
         // A write that was opened before the drain began may have been reported only now.
         last_survey.unreferenced.retain(|place| !self.nodes.has_open_writes(place.node));
@@ -141,10 +148,10 @@ impl Repair {
         // be committed.
         let unwritten = criteria.leaving().filter(|place| !self.nodes.has_open_writes(place.node)).collect();
         self.nodes.spread_check().set_topology(Arc::clone(&criteria.topology));
-        scanner.survey = Some(Survey { search: Search::new(&self.ledger, &criteria, None)?, started, unwritten });
-        scanner.criteria = criteria;
+        scanner.survey =
+            Some(Survey { search: Search::new(&self.ledger, &criteria, Scope::Missing, None)?, started, unwritten });
+        (scanner.criteria, scanner.moved) = (criteria, self.status.moved());
         scanner.refills.clear();
-        scanner.records.restart();
         self.queue.lock().begin_survey();
         {
             let mut last_survey = self.last_survey.lock();
@@ -170,12 +177,16 @@ impl Repair {
                 queue.add_awaited();
             }
         }
+        if survey.search.is_finished() && survey.search.scope == Scope::Missing {
+            survey.search = Search::new(&self.ledger, &scanner.criteria, Scope::Moves, None)?;
+        }
         if let Some(survey) = scanner.survey.take_if(|survey| survey.search.is_finished()) {
             let pause = MIN_SURVEY_PAUSE.max(now.saturating_duration_since(survey.started) * PAUSE_FACTOR);
             let mut last_survey = self.last_survey.lock();
             last_survey.repeat_at = Some(now + pause);
             last_survey.unreferenced = &survey.unwritten - &survey.search.referenced;
             queue.end_survey();
+            scanner.records.restart();
         }
         Ok(true)
     }
@@ -184,9 +195,12 @@ impl Repair {
         let Some((urgency, ids)) = self.queue.lock().wanted_refill(self.clock.now()) else { return Ok(false) };
         let search = match scanner.refills.entry(urgency) {
             Entry::Occupied(running) => running.into_mut(),
-            Entry::Vacant(new) => {
-                new.insert(Search::new(&self.ledger, &scanner.criteria, cursor_before(*ids.start()))?)
-            }
+            Entry::Vacant(new) => new.insert(Search::new(
+                &self.ledger,
+                &scanner.criteria,
+                Scope::of(urgency.work),
+                cursor_before(*ids.start()),
+            )?),
         };
         let found = search.advance(&self.ledger).await?.iter().map(|(id, damage)| (*id, Task::new(damage))).collect();
         let is_last = search.has_passed(*ids.end());

@@ -122,7 +122,9 @@ impl Repair {
         for (index, result) in indexes.into_iter().zip(results) {
             if let Some(stored) = result.chunk {
                 self.status.count_written(stored.length_bytes, self.clock.now());
-                transfers[index].confirm(stored, result.read_bytes)?;
+                if let Err(error) = transfers[index].confirm(stored, result.read_bytes) {
+                    tracing::debug!(%error, "a chunk of a batch is requested again alone");
+                }
             }
         }
         Ok(considered)
