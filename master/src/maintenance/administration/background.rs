@@ -126,6 +126,14 @@ impl<I: Clone + PartialEq, T: Clone + Send + Sync + 'static> Plans<I, T> {
         Ok(Run { inputs, walk, countdown, outcome, is_long: false, is_previewed: false, _cancel: stop.drop_guard() })
     }
 
+    /// Waits for a long plan like [`Self::get`], without using it.
+    pub(super) async fn await_end(&self, place: ChunkPlace) -> Result<(), Refusal> {
+        let watched = |run: &Run<I, T>| run.is_long.then(|| (run.outcome.clone(), Arc::clone(&run.walk)));
+        let Some((mut outcome, walk)) = self.runs.lock().get(&place).and_then(watched) else { return Ok(()) };
+        let ended = timeout(REQUEST_WAIT, outcome.wait_for(Option::is_some)).await.map(drop);
+        ended.map_err(|_| Refusal::planning(walk.examined()))
+    }
+
     /// Stops the plan for `place`.
     pub(super) fn cancel(&self, place: ChunkPlace) {
         self.runs.lock().remove(&place);

@@ -134,6 +134,10 @@ impl NodeAdministration {
         wanted: NodeState,
         maintenance: Duration,
     ) -> Result<wire::NodeInfo, Failure> {
+        if wanted == NodeState::Draining {
+            // Other decisions must not queue behind the requests for a long plan.
+            self.drains.await_end(self.member(id)?.place()).await?;
+        }
         let _guard = self.decision_lock.lock().await;
         let intent = match wanted {
             NodeState::Active => Intent::Active,
@@ -151,8 +155,12 @@ impl NodeAdministration {
 
     /// Returns the intent to drain a node. Fails if the drain is blocked, unless the node is already draining.
     async fn drain_intent(&self, id: NodeId) -> Result<Intent, Failure> {
+        let member = self.member(id)?;
+        let is_draining = member.node.intended_state == NodeState::Draining;
+        if is_draining && let Some(held) = self.held(member.place())? {
+            return Ok(Intent::Draining { bytes: held.bytes });
+        }
         let plan = self.plan_drain(id, Purpose::Decision).await?;
-        let is_draining = self.member(id)?.node.intended_state == NodeState::Draining;
         match plan.blocker.filter(|_| !is_draining) {
             Some(blocker) => Err(Refusal::NodeRefused { why: blocker.to_string() }.into()),
             None => Ok(Intent::Draining { bytes: plan.held.bytes }),
@@ -185,6 +193,7 @@ impl NodeAdministration {
 
     /// Permanently removes a node. Succeeds if the node is already removed.
     pub(crate) async fn remove(&self, id: NodeId, accept_loss: bool) -> Result<RemovalCost, Failure> {
+        self.removals.await_end(self.member(id)?.place()).await?;
         let _guard = self.decision_lock.lock().await;
         let member = self.member(id)?;
         if member.node.intended_state == NodeState::Removed {
