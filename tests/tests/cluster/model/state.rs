@@ -127,7 +127,7 @@ impl Model {
                 self.write(key, File { bytes: data.bytes(), object: None, tag, ..kept.unwrap_or(File::empty(*mode)) });
             }
             Step::PostForm { key, data } => {
-                self.write(key, File { tag: Some(data.id), ..File::object(data.bytes(), Some(data.id)) })
+                self.write(key, File { tag: Some(data.id), ..File::object(data.bytes(), Some(data.id)) });
             }
             Step::Tag { key, tag } => self.set(key, File { tag: *tag, ..self.files[key].clone() }),
             Step::PutTree { directory, data } => {
