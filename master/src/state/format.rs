@@ -116,12 +116,22 @@ fn decide_allowed(needed: u8, is_allowed: bool, state_format: u8, member_formats
 /// Returns whether the cluster was upgraded, and has not reached state format 3. Its administrators then expect that
 /// they can still downgrade it.
 pub(crate) fn awaits_first_use(state: &State<'_>) -> Result<bool, StateError> {
+    Ok(!is_new(state)? && !Format::History.is_reached(state)?)
+}
+
+/// Returns whether nodes may write packs, which release `48d3273` cannot read. A cluster that could return to that
+/// release keeps the possibility until a node `needs_merges`.
+pub(crate) fn allows_packs(state: &State<'_>, needs_merges: bool) -> Result<bool, StateError> {
+    Ok(Format::Buckets.is_allowed(state)?
+        && (needs_merges || Format::FileIdentity.is_reached(state)? || is_new(state)?))
+}
+
+/// Returns whether the cluster is known to have had only leaders later than `48d3273`.
+fn is_new(state: &State<'_>) -> Result<bool, StateError> {
     let elections =
         state.message::<LineageRecord>(keys::LINEAGE)?.map(|found| found.record.elections).unwrap_or_default();
     // Release b327958 recorded no elections.
-    let is_new =
-        elections.first().is_some_and(|first| first.epoch <= 1) && elections.iter().all(|one| one.records_gaps);
-    Ok(!is_new && !Format::History.is_reached(state)?)
+    Ok(elections.first().is_some_and(|first| first.epoch <= 1) && elections.iter().all(|one| one.records_gaps))
 }
 
 /// Returns the format of the state and the bytes of the cluster id.

@@ -12,13 +12,15 @@ use super::space_reclaim::SpaceReclaim;
 use super::{NodeClient, SegmentTokens};
 use crate::state::State;
 use crate::state::failure::Failure;
-use crate::state::format::{Format, awaits_first_use};
+use crate::state::format::allows_packs;
 use crate::state::ledger::Ledger;
 use crate::state::lineage::RollbackGuard;
 use crate::store::Epoch;
 
 /// Timeout for admitting a session. It is short because a client is waiting to open a file.
 const ADMIT_TIMEOUT: Duration = Duration::from_secs(1);
+/// The stored bytes from which a node's tables can exceed their share of the default memory.
+const MERGES_FROM_BYTES: u64 = 4 << 30;
 /// A reserved session id that selects the chunks of all sessions in a listing.
 pub(crate) const ALL_SESSIONS: SessionId = SessionId(0);
 /// Timeout for the commands of background jobs.
@@ -46,6 +48,7 @@ pub struct NodeCommands {
     tokens: Arc<SegmentTokens>,
     reclaim: Arc<SpaceReclaim>,
     ledger: Ledger,
+    needs_merges: Arc<AtomicBool>,
     allows_packs: Arc<AtomicBool>,
 }
 
@@ -73,6 +76,7 @@ impl NodeCommands {
             tokens,
             reclaim: Arc::new(SpaceReclaim::new(ledger.clone())),
             ledger,
+            needs_merges: Arc::default(),
             allows_packs: Arc::default(),
         }
     }
@@ -144,8 +148,7 @@ impl NodeCommands {
     fn allows_packs(&self) -> bool {
         let decide = || -> Result<bool, Failure> {
             let view = self.ledger.view()?;
-            let state = State(view.as_ref());
-            Ok(Format::Buckets.is_allowed(&state)? && !awaits_first_use(&state)?)
+            Ok(allows_packs(&State(view.as_ref()), self.needs_merges.load(Ordering::Relaxed))?)
         };
         // After a failed read, the next heartbeat decides.
         let is_allowed = self.allows_packs.load(Ordering::Relaxed) || matches!(decide(), Ok(true));
@@ -172,6 +175,13 @@ impl NodeCommands {
             probe,
         };
         let response = with_timeout(deadline, self.client.get_stats(&node.address, request)).await?;
+        let used_bytes: u64 = response
+            .node
+            .iter()
+            .flat_map(|node| &node.devices)
+            .map(|device| device.used_bytes)
+            .fold(0, u64::saturating_add);
+        self.needs_merges.fetch_or(used_bytes >= MERGES_FROM_BYTES, Ordering::Relaxed);
         if response.wants_space {
             self.reclaim.request_space().await;
         }
