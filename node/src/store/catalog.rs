@@ -10,12 +10,15 @@ use super::threshold::CROWDED_THRESHOLD_BYTES;
 
 /// Maximum number of sources of one pack.
 const MAX_SOURCES: usize = 2_048;
-/// Time without a change after which a pack may be rewritten. Until then its other members may be deleted too.
-const SETTLE_TIME: Duration = Duration::from_secs(1);
+/// A pack must be unchanged for a second for each `SETTLE_BYTES` of its size before it is rewritten. Until then its
+/// other members may be deleted too.
+const SETTLE_BYTES: u64 = 16 << 20;
 /// A rewrite may copy `COPIES_PER_FREED_BYTE` bytes for each byte that it frees, plus `SPARE_BYTES_PER_SECOND` for each
 /// second since the previous rewrite. All deleted space thus returns, at a bounded cost.
 const COPIES_PER_FREED_BYTE: u64 = 3;
 const SPARE_BYTES_PER_SECOND: u64 = 1 << 20;
+/// The copies for each freed byte on a full device. They suffice for any member of a pack of up to 16 MiB.
+const URGENT_COPIES_PER_FREED_BYTE: u64 = 64;
 
 /// A guard that keeps a pack from being dropped or rewritten.
 pub(crate) type Pin = Arc<()>;
@@ -56,6 +59,10 @@ pub(crate) struct Catalog {
 impl Entry {
     fn unmerged_key(&self) -> (u64, SegmentId) {
         (self.bytes.next_power_of_two(), self.source.id)
+    }
+
+    fn settles_at(&self) -> Instant {
+        self.changed_at + Duration::from_secs(self.bytes.div_ceil(SETTLE_BYTES))
     }
 
     fn sparse_key(&self) -> (u64, SegmentId) {
@@ -132,7 +139,7 @@ impl Catalog {
     }
 
     /// Selects the sparsest packs that are worth rewriting at `now`, and that fit in `free_bytes`. Several are selected
-    /// only if they fit in `pack_bytes`. If `is_urgent`, any deleted cell justifies a rewrite.
+    /// only if they fit in `pack_bytes`. `is_urgent` means that the device is full.
     pub(crate) fn select_rewrite(
         &mut self,
         pack_bytes: u64,
@@ -142,12 +149,12 @@ impl Catalog {
     ) -> Vec<Source> {
         let waited = now.saturating_duration_since(*self.rewritten_at.get_or_insert(now));
         let (mut selected, mut bytes, mut allowed) = (Vec::new(), 0, waited.as_secs() * SPARE_BYTES_PER_SECOND);
-        let is_ready =
-            |entry: &&Entry| entry.live_bytes <= free_bytes && (is_urgent || entry.changed_at + SETTLE_TIME <= now);
+        let copies = if is_urgent { URGENT_COPIES_PER_FREED_BYTE } else { COPIES_PER_FREED_BYTE };
+        let is_ready = |entry: &&Entry| entry.live_bytes <= free_bytes && (is_urgent || entry.settles_at() <= now);
         for entry in self.unpinned(&self.sparse).filter(is_ready).take(MAX_SOURCES) {
             bytes += entry.live_bytes;
-            allowed += (entry.bytes - entry.live_bytes) * COPIES_PER_FREED_BYTE;
-            if (bytes > allowed && !is_urgent) || (bytes > pack_bytes.min(free_bytes) && !selected.is_empty()) {
+            allowed += (entry.bytes - entry.live_bytes) * copies;
+            if bytes > allowed || (bytes > pack_bytes.min(free_bytes) && !selected.is_empty()) {
                 break;
             }
             selected.push(entry.source);
@@ -201,8 +208,8 @@ mod tests {
             let start = *catalog.rewritten_at.insert(Instant::now());
             !catalog.select_rewrite(16 * MIB, free * MIB, is_urgent, start + Duration::from_secs(seconds)).is_empty()
         };
-        assert!(is_due(300, 999, false, 1) && !is_due(399, 999, false, 60) && is_due(399, 999, false, 400));
-        assert!(is_due(399, 999, true, 0) && !is_due(399, 398, true, 0) && !is_due(400, 999, true, 400));
+        assert!(is_due(300, 999, false, 25) && !is_due(399, 999, false, 60) && is_due(399, 999, false, 400));
+        assert!(is_due(390, 999, true, 0) && !is_due(390, 389, true, 0) && !is_due(400, 999, true, 400));
     }
 
     #[test]

@@ -81,7 +81,7 @@ impl Store {
         }
         let mut pack = PackWriter::begin(database, &self.context.staging, &self.context.fatal)?;
         let Some(copied) = self.copy_chunks(segments, &mut pack, pause, on_damage)? else { return Ok(false) };
-        let _ingested = pack.ingest(is_merge)?;
+        let _ingested = (!copied.is_empty()).then(|| pack.ingest(is_merge)).transpose()?;
         for group in copied.chunks(BATCH_RECORDS) {
             self.switch_records(group, &runtime)?;
         }
@@ -99,7 +99,7 @@ impl Store {
         self.repack.changed.notified().await;
     }
 
-    /// Frees the space of all deleted cells now, regardless of the cost. Does not block.
+    /// Frees the space of deleted cells now, even at a high cost. Does not block.
     pub(super) fn expedite_reclaim(&self) {
         self.reclaimer.expedite();
         self.repack.lacks_space.store(true, Ordering::Relaxed);
@@ -126,7 +126,7 @@ impl Store {
         } else if !is_allowed && is_crowded && !self.repack.has_warned.swap(true, Ordering::Relaxed) {
             tracing::warn!(
                 "the tables of a device exceed their share of `memory`, and are not merged while the cluster can be \
-                 downgraded; upgrade all masters and create a snapshot, or increase `memory`"
+                 downgraded; upgrade all masters, or increase `memory`"
             );
         }
         Ok(database.has_packs())
