@@ -37,8 +37,8 @@ fn start_nodes(cluster: &mut BareCluster, names: &[&str]) {
 }
 
 fn put(cluster: &BareCluster, name: &str, size_bytes: u64) {
-    workload::random_file(cluster.root(), name, size_bytes, 1);
-    cairn(cluster, &format!("put {name}")).expect_success();
+    let file = workload::random_file(cluster.root(), name, size_bytes, 1);
+    cairn(cluster, &format!("put {}", file.name)).expect_success();
 }
 
 #[test]
