@@ -183,5 +183,6 @@ fn small_chunks_are_rebuilt_in_few_calls() {
     wait_healed(&cluster, files.len());
     let calls = rebuild_calls(&cluster);
     assert!((1..FILES).contains(&calls), "{FILES} chunks took {calls} calls");
-    cluster.run(&["fsck", "--deep"]).expect_success();
+    remove_dead(&cluster);
+    cluster.wait_clean(HEAL_DEADLINE);
 }
