@@ -105,11 +105,12 @@ fn s47_files_continue_on_other_nodes_and_return_after_a_restore_of_the_masters()
     let _nodes = mounts.cluster().restart_nodes_with_limit("16MiB");
     let script = r#"
 run("master", "backup", f"{dev}/masters")
+small = os.urandom(3 * MIB)
 with mounted() as path:
     create = lambda name: open(f"{path}/{name}", "x+b", buffering=0)
     idle = [create(number) for number in range(3)]
     for file in idle:
-        file.write(large[:300_000])
+        file.write(small[:300_000])
     with create("large") as file:
         file.write(large)
         for offset in [5, 20 * MIB, len(large) - 9]:
@@ -121,13 +122,13 @@ with mounted() as path:
         file.write(b"appended")
     # Another writer has filled nodes of these files.
     for file in idle:
-        file.write(large[300_000:MIB])
+        file.write(small[300_000:])
         file.close()
 
 def assert_all_stored():
     assert_stored("large", large, 3)
     for number in range(3):
-        assert_stored(str(number), large[:MIB], 1)
+        assert_stored(str(number), small, 1)
 
 def all_nodes_respond():
     listed = subprocess.run([cairn, "node", "list", "--json"], capture_output=True).stdout
