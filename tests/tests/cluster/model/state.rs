@@ -270,7 +270,9 @@ impl Model {
     fn set(&mut self, key: &str, file: File) {
         let is_same = self.files.get(key).is_some_and(|old| old.bytes == file.bytes);
         let mut kept = self.settings.remove(key).filter(|_| is_same).unwrap_or_default();
-        kept.values_mut().for_each(|is_certain| *is_certain = is_directory(key));
+        for is_certain in kept.values_mut() {
+            *is_certain = is_directory(key);
+        }
         self.end_version(key);
         self.settings.insert(key.to_owned(), kept);
         self.deleted.remove(key);
