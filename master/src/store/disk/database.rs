@@ -19,8 +19,9 @@ pub(crate) const BASE_CACHE_BYTES: usize = 16 << 20;
 const OPEN_FILES_LIMIT: i32 = 4096;
 /// The same limit for a checkpoint, whose tables are read one after another. RocksDB allows no less.
 const CHECKPOINT_OPEN_FILES_LIMIT: i32 = 20;
-/// Number of tombstones that noticeably slows a scan over them.
-pub(crate) const MANY_TOMBSTONES: usize = 512;
+/// Share of tombstones from which a table of the state is compacted immediately. Every table has some, because each
+/// commit leaves a record that is soon deleted.
+const TOMBSTONE_RATIO: f64 = 0.5;
 /// Number of flush and compaction threads.
 const BACKGROUND_JOBS: i32 = 2;
 /// Size at which the manifest is rolled over. Kept small because every checkpoint copies it.
@@ -80,7 +81,7 @@ impl Database {
         let mut options = options(create, recovery, &table_options(&cache));
         if recovery == WalRecovery::UpToFirstDamage {
             // Scans of the state cross deleted ranges, so such tables are compacted early. Reads of the log do not.
-            options.add_compact_on_deletion_collector_factory(2 * MANY_TOMBSTONES, MANY_TOMBSTONES, 0.0);
+            options.add_compact_on_deletion_collector_factory(0, 0, TOMBSTONE_RATIO);
         }
         let db = DB::open(&options, dir)?;
         let watch = ManifestWatcher::start(dir)?;
@@ -96,9 +97,10 @@ impl Database {
         self.cache.clone().set_capacity(bytes);
     }
 
-    /// Returns the number of tombstones in the memtable.
-    pub(crate) fn unflushed_tombstones(&self) -> Result<u64, rocksdb::Error> {
-        Ok(self.db.property_int_value(properties::NUM_DELETES_ACTIVE_MEM_TABLE)?.unwrap_or(0))
+    /// Returns the number of tombstones in the memtable, and the number of all its entries.
+    pub(crate) fn unflushed_tombstones(&self) -> Result<(u64, u64), rocksdb::Error> {
+        let count = |property| self.db.property_int_value(property).map(Option::unwrap_or_default);
+        Ok((count(properties::NUM_DELETES_ACTIVE_MEM_TABLE)?, count(properties::NUM_ENTRIES_ACTIVE_MEM_TABLE)?))
     }
 
     /// Enables or disables automatic compaction. It starts disabled because a compaction may need as much free space as

@@ -13,7 +13,6 @@ use super::super::{Group, LeaderStatus};
 use super::reserve::StartReserve;
 use super::shortage::{ShortageContext, shortage};
 use super::thresholds::{is_exhausted, measure};
-use crate::store::disk::database::MANY_TOMBSTONES;
 use crate::store::disk::durable_files::free_bytes;
 use crate::store::state::state_store::StateStore;
 
@@ -26,6 +25,8 @@ const PAUSE_FACTOR: u32 = 4;
 const MAX_PAUSE: Duration = Duration::from_mins(1);
 /// If a pass frees less than this, the next pass waits for a state change.
 const MIN_RECLAIMED_BYTES: u64 = 1 << 20;
+/// Number of tombstones that noticeably slows a scan over them.
+const MANY_TOMBSTONES: u64 = 512;
 /// Interval between counts of the tombstones in the state's memtable.
 const TOMBSTONE_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -59,11 +60,11 @@ impl DiskSpaceMonitor {
         loop {
             sleep(TOMBSTONE_INTERVAL).await;
             let state = self.state.current();
-            let now = state.tables().unflushed_tombstones().unwrap_or_else(|error| {
+            let (now, entries) = state.tables().unflushed_tombstones().unwrap_or_else(|error| {
                 tracing::warn!(%error, "cannot count the state's tombstones");
-                0
+                (0, 0)
             });
-            if has_burst_ended(before, now) && !self.is_low_on_space(&room.borrow()) {
+            if has_burst_ended(before, now, entries) && !self.is_low_on_space(&room.borrow()) {
                 let flush = move || state.tables().flush().map_err(rocksdb::Error::into_string);
                 log_compaction_error(spawn_blocking(flush).await);
             }
@@ -224,9 +225,9 @@ impl CompactionBudget {
     }
 }
 
-/// Returns whether two successive counts show many tombstones, and almost no new ones.
-fn has_burst_ended(before: u64, now: u64) -> bool {
-    now >= MANY_TOMBSTONES as u64 && now.abs_diff(before) < now / 100
+/// Returns whether two successive counts show many tombstones among the `entries`, and almost no new ones.
+fn has_burst_ended(before: u64, now: u64, entries: u64) -> bool {
+    now >= MANY_TOMBSTONES.max(entries / 8) && now.abs_diff(before) < now / 100
 }
 
 fn log_compaction_error(compacted: Result<Result<(), String>, tokio::task::JoinError>) {
