@@ -21,7 +21,7 @@ use crate::objects::write::write;
 use crate::request::{ALGORITHM, Credential, Head, SigningKey, check_features, encode_component, object_url};
 use crate::response::XML_DECLARATION;
 use crate::store::{Caller, Frames, RequestBody, Store};
-use multipart::{Fields, Form};
+use multipart::{Fields, Form, insert_file_name};
 use policy::Policy;
 
 pub(super) const OPERATION: &str = "PostObject";
@@ -74,9 +74,7 @@ pub(super) async fn post(
     let Form { mut fields, file_name, file } = form;
     caller.require_valid()?;
     let policy = Policy::parse(field(&fields, "policy")?)?;
-    for value in fields.values_mut() {
-        *value = value.replace("${filename}", &file_name);
-    }
+    insert_file_name(&mut fields, &file_name)?;
     if fields.insert("bucket".to_owned(), bucket.to_owned()).is_some_and(|named| named != bucket) {
         return Err(s3_error!(AccessDenied, "the form names another bucket than its URL"));
     }

@@ -52,6 +52,14 @@ impl Form {
     }
 }
 
+/// Replaces `${filename}` in all fields. Fails if they then exceed their limit.
+pub(super) fn insert_file_name(fields: &mut Fields, file_name: &str) -> S3Result {
+    for value in fields.values_mut() {
+        *value = value.replace("${filename}", file_name);
+    }
+    if fields.values().map(String::len).sum::<usize>() > FIELDS_LIMIT_BYTES { Err(too_long()) } else { Ok(()) }
+}
+
 struct Reader {
     frames: Frames,
     buffer: BytesMut,
@@ -77,10 +85,7 @@ impl Reader {
                 return Ok(bytes);
             }
             if allowed.len() == self.allowance_bytes {
-                return Err(s3_error!(
-                    MaxPostPreDataLengthExceededError,
-                    "the fields of a form may have at most 20 KiB"
-                ));
+                return Err(too_long());
             }
             self.fill().await?;
         }
@@ -159,6 +164,10 @@ fn text(bytes: &[u8]) -> S3Result<&str> {
 
 fn malformed(why: &str) -> S3Error {
     s3_error!(MalformedPOSTRequest, "the form is not valid: {why}")
+}
+
+fn too_long() -> S3Error {
+    s3_error!(MaxPostPreDataLengthExceededError, "the fields of a form may have at most 20 KiB")
 }
 
 fn not_one_file() -> S3Error {

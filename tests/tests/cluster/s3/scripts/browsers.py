@@ -79,6 +79,10 @@ class Forms(BucketTest):
         self.assertEqual(self.keys(), [])
         self.assert_response(self.post(fields), 204)
 
+    def test_file_name_counts_against_the_limit_of_the_fields(self):
+        start = form_start(self.sign() | {"x-ignore-a": "${filename}" * 100}).replace(b"1.txt", b"n" * 1000)
+        self.assert_response(self.request().send(start + END), 400, "MaxPostPreDataLengthExceededError")
+
     def test_file_reaches_the_nodes_before_it_ends(self):
         request, start, before = self.request(), form_start(self.sign()) + content(8 * MIB), node_written_bytes()
         connection = request.open(len(start) + len(END))
