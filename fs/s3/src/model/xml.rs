@@ -20,6 +20,7 @@ pub(crate) fn memory_to_parse(document: &[u8]) -> usize {
 /// latter above U+FFFF.
 pub(crate) fn normalize(document: &[u8]) -> S3Result<Vec<u8>> {
     let (mut reader, mut writer) = (Reader::from_reader(document), Writer::new(Vec::with_capacity(document.len())));
+    let mut allows = text_rule(b"");
     loop {
         let event = match reader.read_event().map_err(malformed)? {
             Event::Eof => return Ok(writer.into_inner()),
@@ -31,7 +32,27 @@ pub(crate) fn normalize(document: &[u8]) -> S3Result<Vec<u8>> {
             },
             other => other,
         };
+        match &event {
+            Event::Start(element) => allows = text_rule(element.name().as_ref()),
+            Event::End(_) => allows = text_rule(b""),
+            Event::Text(_) | Event::GeneralRef(_) if !event.iter().all(allows) => {
+                return Err(malformed("a filter may contain only elements, and a number only digits"));
+            }
+            _ => {}
+        }
         writer.write_event(event).map_err(S3Error::internal_error)?;
+    }
+}
+
+/// Returns a test for the bytes of an element's text. `s3s` would read the filter `logs/` as one for all objects, and
+/// `1,000` days as one day.
+fn text_rule(element: &[u8]) -> fn(&u8) -> bool {
+    match element {
+        b"Filter" | b"And" => u8::is_ascii_whitespace,
+        b"Days" | b"DaysAfterInitiation" | b"ObjectSizeGreaterThan" | b"ObjectSizeLessThan" => {
+            |byte| byte.is_ascii_digit() || *byte == b'-'
+        }
+        _ => |_| true,
     }
 }
 
@@ -55,7 +76,13 @@ fn malformed(error: impl std::fmt::Display) -> S3Error {
 mod tests {
     use s3s::dto::Delete;
 
-    use super::{decode, memory_to_parse};
+    use super::{decode, memory_to_parse, normalize};
+
+    #[test]
+    fn no_text_of_a_lifecycle_rule_is_dropped() {
+        assert!(normalize(b"<Filter> <Prefix>logs/</Prefix> </Filter> <Days>1000</Days> ").is_ok());
+        assert!(normalize(b"<Filter>logs/</Filter>").is_err() && normalize(b"<Days>1,000</Days>").is_err());
+    }
 
     #[test]
     fn every_spelling_of_a_text_is_read() {
