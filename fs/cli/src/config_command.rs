@@ -14,7 +14,7 @@ use crate::startup_checks;
 use cairn_s3::GatewayConfig;
 
 /// The settings of an S3 gateway that a client's file does not have.
-const GATEWAY_SETTINGS: [&str; 14] = [
+const GATEWAY_SETTINGS: [&str; 15] = [
     "listen",
     "tls_certificate",
     "tls_key",
@@ -23,6 +23,7 @@ const GATEWAY_SETTINGS: [&str; 14] = [
     "public_http",
     "region",
     "domains",
+    "cors_origins",
     "max_connections",
     "client_timeout",
     "upload_expiry",
