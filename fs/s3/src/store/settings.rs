@@ -76,7 +76,7 @@ pub(super) fn explain(error: ClientError) -> S3Error {
         ClientError::AccessDenied { why, .. } | ClientError::NotAuthenticated { why, .. } => {
             s3_error!(AccessDenied, "{why}")
         }
-        ClientError::Refused { .. } => needs_newer_masters(),
+        ClientError::Refused { .. } if !error.is_key_reserved() => needs_newer_masters(),
         error => error.into(),
     }
 }
