@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::join_all;
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
@@ -23,10 +24,14 @@ use crate::store::StoreSession;
 
 /// Interval between checks for work.
 const ROUND_INTERVAL: Duration = Duration::from_millis(500);
-/// Delay before a failed build is repeated.
+/// Delay before a failed build or command is repeated.
 const RETRY_DELAY: Duration = Duration::from_secs(2);
 /// Maximum number of index entries that one command corrects.
 const ENTRIES_PER_COMMAND: usize = 1024;
+/// Maximum number of such commands in flight.
+const CONCURRENT_COMMANDS: usize = 4;
+/// Maximum number of attempts of one command before the build starts again.
+const COMMAND_ATTEMPTS: usize = 30;
 
 /// The job that keeps the totals complete and cheap to read.
 pub(crate) struct TotalsUpkeep {
@@ -97,6 +102,23 @@ impl TotalsUpkeep {
         Ok(())
     }
 
+    /// Corrects index entries. A failed commit is repeated here, because a new build would read all records again.
+    async fn correct(&self, entries: &[Bytes]) -> Result<(), Failure> {
+        let mut attempts = 1;
+        loop {
+            self.ledger.check_free_space()?;
+            let plan = |session: &mut StoreSession, batch: &[Bytes]| Ok(plan_entries(session, batch)?);
+            match self.ledger.transact_batches(entries, ENTRIES_PER_COMMAND, plan).await {
+                Err(error @ (Failure::Commit(_) | Failure::Refused(_))) if attempts < COMMAND_ATTEMPTS => {
+                    tracing::warn!(%error, "cannot write index entries; retrying");
+                }
+                outcome => return outcome.map(drop),
+            }
+            attempts += 1;
+            sleep(RETRY_DELAY).await;
+        }
+    }
+
     async fn build(&self) -> Result<(), Failure> {
         let (mut view, mut recount, mut entries) = (self.ledger.view()?, Recount::default(), 0);
         loop {
@@ -105,12 +127,11 @@ impl TotalsUpkeep {
             (wrong, view, recount) = step.await.map_err(|_| stopping())?;
             let Some(wrong) = wrong? else { break };
             self.records.send_replace(recount.records);
-            if !wrong.is_empty() {
-                self.ledger.check_free_space()?;
-                let plan = |session: &mut StoreSession, batch: &[Bytes]| Ok(plan_entries(session, batch)?);
-                self.ledger.transact_batches(&wrong, ENTRIES_PER_COMMAND, plan).await?;
-                entries += wrong.len();
+            for group in wrong.chunks(CONCURRENT_COMMANDS * ENTRIES_PER_COMMAND) {
+                let commands: Vec<_> = group.chunks(ENTRIES_PER_COMMAND).map(|part| self.correct(part)).collect();
+                join_all(commands).await.into_iter().collect::<Result<(), _>>()?;
             }
+            entries += wrong.len();
         }
         let finding = recount.finish(&State(view.as_ref()))?;
         self.ledger.transact(|session| Ok(plan_correction(session, &finding, self.ledger.epoch())?)).await?;
