@@ -17,13 +17,13 @@ from fixture import DEADLINE_S, HTTP, MIB, AccessKey, BucketTest, client, conten
 PROGRAMS = Path(sys.prefix).with_name("minio") / "bin"
 GUIDE = Path(__file__).parents[5] / "fs/MINIO.md"
 NAMES = ["a b/c+d&e=f.txt", "é/日本語 😀", "100%2F<>\"'", "?#;,:@$", "back\\slash", " spaces ", "tab\there", "n" * 255]
+# mc does not copy `Expires`, even between two buckets of MinIO.
 HEADERS = {
     "ContentType": "application/pdf",
     "ContentDisposition": 'attachment; filename="Résumé.pdf"',
     "ContentEncoding": "br",
     "ContentLanguage": "fr",
     "CacheControl": "public, max-age=60",
-    "Expires": "Wed, 21 Oct 2099 07:28:00 GMT",
     "Metadata": {"owner": "a b", "with_underscore": "1"},
 }
 TAGS = "team=web&a%20b=c%2Bd%2F%3D&empty="
@@ -75,7 +75,7 @@ class Migration(BucketTest):
         self.minio.create_bucket(Bucket="photos")
         for seed, name in enumerate(NAMES):
             put(name, content(5000, seed), Tagging=f"number={seed}")
-        for name, size in {"empty": 0, "document": 300_000, "multipart": 70 * MIB}.items():
+        for name, size in {"empty": 0, "document": 300_000, "multipart": 17 * MIB}.items():
             put(name, content(size), Tagging=TAGS, **HEADERS)
         put("reduced", StorageClass="REDUCED_REDUNDANCY")
         for name in ["public/logo", "changed", "same size", "report😀&deleted"]:
@@ -91,6 +91,7 @@ class Migration(BucketTest):
         moved = client(key=self.key)
         self.assertEqual(describe(moved, "photos"), describe(self.minio, "photos"))
 
+        self.assertIn("-", moved.head_object(Bucket="photos", Key="multipart")["ETag"])
         put("changed", b"other data")
         put("same size", b"DATA")
         self.minio.delete_object(Bucket="photos", Key="report😀&deleted")
