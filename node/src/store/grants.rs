@@ -9,7 +9,7 @@ use super::space::AdmittedWrite;
 use super::{Store, StoreError, Target};
 
 impl Store {
-    /// Keeps from `needed` to `wanted` bytes for the target's next cells. Returns its grant, which is unchanged if less
+    /// Keeps from `needed` to `wanted` bytes for the target's next cells. Returns its grant, which does not grow if less
     /// than `needed` is left. `may_open` is called as in [`Self::put`].
     pub(crate) fn grant(
         &self,

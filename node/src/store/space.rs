@@ -108,7 +108,8 @@ impl SpaceTracker {
         Ok(AdmittedWrite { tracker: self, refreshed_at: state.refreshed_at })
     }
 
-    /// Sets the grant of `own` to a size from `needed` to `wanted`. Changes nothing if less than `needed` is left.
+    /// Sets the grant of `own` to a size from `needed` to `wanted`. If less than `needed` is left, the earlier grant
+    /// stays, unless another program has taken its space.
     pub(crate) fn grant(
         &self,
         (needed, wanted): (u64, u64),
@@ -122,6 +123,8 @@ impl SpaceTracker {
         let left = limit(&state.disk, self.configured_limit, self.headroom_bytes).saturating_sub(taken);
         if left >= needed {
             own.set_grant(wanted.min(left / GRANT_DIVISOR).max(needed));
+        } else if state.disk.free_bytes < self.headroom_bytes / 2 + state.admitted_bytes + all.granted_to_others(None) {
+            own.set_grant(0);
         }
         Ok(())
     }

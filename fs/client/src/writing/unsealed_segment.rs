@@ -60,6 +60,8 @@ pub(crate) struct UnsealedSegment {
     pub(crate) inline_limit_bytes: usize,
     /// The rest of the space that the node of each chunk has granted.
     granted_bytes: Vec<u64>,
+    /// The time at which all grants were last renewed.
+    grants_renewed_at: Instant,
     /// False once the write has continued in another segment.
     is_growing: bool,
 }
@@ -111,6 +113,7 @@ impl UnsealedSegment {
             unsent: None,
             inline_limit_bytes,
             granted_bytes: vec![0; layout.chunks()],
+            grants_renewed_at: Instant::now(),
             is_growing: true,
         };
         unsealed.update_report();

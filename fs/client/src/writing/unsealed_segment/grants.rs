@@ -2,12 +2,14 @@
 //! whole chunk, but one that refuses a grant keeps it.
 
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use cairn_codec::FRAME_HEADER_BYTES;
 use cairn_proto::ids::NodeId;
 use cairn_proto::wire::{PutChunkRequest, SpaceRequest};
 use futures_util::future::join_all;
 use futures_util::stream;
+use tokio::time::Instant;
 
 use super::{NEW_CHUNK_BYTES, UnsealedSegment, pad_with_zeros, read_back};
 use crate::error::ClientError;
@@ -15,13 +17,17 @@ use crate::node_connections::WriteTarget;
 
 /// Maximum space that a chunk asks for beyond its need. Below this, it asks for as much as it has.
 const MAX_WANTED_BYTES: u64 = 16 << 20;
+/// Age at which a grant is renewed before its use, because another program may have filled the disk.
+const RENEWAL_INTERVAL: Duration = Duration::from_secs(1);
 
 impl UnsealedSegment {
     /// Obtains space for a row of `length` bytes, and at least `least_bytes` for each of its cells. Returns the nodes
     /// that lack it. Only nodes that are low on space are asked.
     pub(crate) async fn obtain_space(&mut self, length: usize, least_bytes: u64) -> Result<Vec<NodeId>, ClientError> {
         let request = |chunk| Some((chunk, self.space_request(chunk, length, least_bytes)?));
-        let requests: Vec<_> = (0..self.targets.len()).filter_map(request).collect();
+        let mut requests: Vec<_> = (0..self.targets.len()).filter_map(request).collect();
+        let renews = self.grants_renewed_at.elapsed() >= RENEWAL_INTERVAL;
+        requests.retain(|(chunk, request)| renews || self.granted_bytes[*chunk] < request.needed_bytes);
         if !requests.is_empty() {
             // A grant opens the chunk on its node, so an abort must reach the node.
             self.transaction.has_rows.store(true, Ordering::Relaxed);
@@ -29,13 +35,16 @@ impl UnsealedSegment {
             self.flush().await?;
         }
         let mut full = self.request_grants(requests).await;
+        if renews {
+            self.grants_renewed_at = Instant::now();
+        }
         let refused = self.targets.iter().filter(|state| state.failure().is_some_and(|failure| failure.is_full()));
         let refused = refused.filter_map(|state| Some(state.target()?.node));
         full.extend(refused.filter(|node| self.connection.nodes.space.is_low(*node)));
         Ok(full)
     }
 
-    /// Returns the request that `chunk` must make before a row of `length` bytes, if any.
+    /// Returns the grant that `chunk` needs for a row of `length` bytes, if any.
     fn space_request(&self, chunk: usize, length: usize, least_bytes: u64) -> Option<SpaceRequest> {
         self.targets[chunk].live_target().filter(|target| self.connection.nodes.space.is_low(target.node))?;
         let (layout, sent) = (self.coder.layout(), self.tallies[chunk].length_bytes);
@@ -49,7 +58,7 @@ impl UnsealedSegment {
         let needed_bytes = least_bytes.max(cells * (cell + FRAME_HEADER_BYTES) as u64);
         let is_full_row = length == layout.row_size_bytes();
         let wanted_bytes = if is_full_row { sent.clamp(NEW_CHUNK_BYTES, MAX_WANTED_BYTES) } else { 0 };
-        (self.granted_bytes[chunk] < needed_bytes).then_some(SpaceRequest { needed_bytes, wanted_bytes })
+        Some(SpaceRequest { needed_bytes, wanted_bytes })
     }
 
     /// Sends the request of each chunk. Returns the nodes that grant less than is needed.
