@@ -6,6 +6,7 @@ import secrets
 import socket
 import subprocess
 import sys
+import time
 import urllib.error
 import urllib.request
 from pathlib import Path
@@ -95,6 +96,8 @@ class Migration(BucketTest):
         put("changed", b"other data")
         put("same size", b"DATA")
         self.minio.delete_object(Bucket="photos", Key="report😀&deleted")
+        # Cairn lists times in whole seconds, and `mc diff` reports a copy that seems older than its source.
+        time.sleep(1)
         self.shell(switch)
         expected = describe(self.minio, "photos")
         self.assertEqual(describe(moved, "photos"), expected)
