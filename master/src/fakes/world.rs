@@ -1,4 +1,5 @@
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use cairn_proto::ids::{BlobId, NodeId, SegmentId, SessionId, TransactionId};
@@ -20,9 +21,6 @@ use crate::state::ledger::Ledger;
 use crate::state::totals::{Recount, Totals, plan_election};
 use crate::store::{Command, Epoch, LeaderStatus, MemoryStore, Store};
 
-/// Number of blobs up to which each poll of the nodes checks the totals.
-const RECOUNT_LIMIT: usize = 32;
-
 /// An elected master with an in-memory store and fake storage nodes. Tests that use it run on paused time.
 pub(crate) struct TestCluster {
     pub(crate) store: Arc<MemoryStore>,
@@ -30,6 +28,7 @@ pub(crate) struct TestCluster {
     pub(crate) leader: Arc<LeaderState>,
     settings: Settings,
     clock: Arc<dyn Clock>,
+    polls: AtomicU32,
 }
 
 pub(crate) fn settings() -> Settings {
@@ -107,7 +106,7 @@ impl TestCluster {
         let ledger = Ledger::new(Arc::clone(&around.store), epoch);
         ledger.transact(|session| Ok(plan_election(session, epoch)?)).now_or_never().unwrap().unwrap();
         let leader = Arc::new(LeaderState::load(&around, epoch, settings.clone()).unwrap());
-        Self { store, nodes, leader, settings, clock }
+        Self { store, nodes, leader, settings, clock, polls: AtomicU32::new(0) }
     }
 
     /// Elects a new master on the same store and polls the nodes.
@@ -134,10 +133,10 @@ impl TestCluster {
         Self::load(self.store, self.nodes, epoch, settings, self.clock)
     }
 
-    /// Polls every node once and records the resulting state changes. In a small cluster, also checks the totals.
+    /// Polls every node once and records the resulting state changes. Also checks the totals, at growing intervals.
     pub(crate) async fn poll_nodes(&self) {
         self.leader.nodes.round().await;
-        if self.count(crate::state::keys::BLOBS) <= RECOUNT_LIMIT {
+        if self.polls.fetch_add(1, Ordering::Relaxed).is_power_of_two() {
             self.assert_totals();
         }
     }
