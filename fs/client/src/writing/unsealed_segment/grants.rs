@@ -34,19 +34,23 @@ impl UnsealedSegment {
             // Cells that are still on their way would use up the new grant.
             self.flush().await?;
         }
-        let mut full = self.request_grants(requests).await;
+        let full = self.request_grants(requests).await;
         if renews {
             self.grants_renewed_at = Instant::now();
         }
-        let refused = self.targets.iter().filter(|state| state.failure().is_some_and(|failure| failure.is_full()));
-        let refused = refused.filter_map(|state| Some(state.target()?.node));
-        full.extend(refused.filter(|node| self.connection.nodes.space.is_low(*node)));
         Ok(full)
+    }
+
+    /// Returns the target of `chunk` if it is live or has refused cells. Only a request for space tells a full device
+    /// from a failed one.
+    fn granting_target(&self, chunk: usize) -> Option<&WriteTarget> {
+        let state = &self.targets[chunk];
+        state.target().filter(|_| state.failure().is_none_or(|failure| failure.is_full()))
     }
 
     /// Returns the grant that `chunk` needs for a row of `length` bytes, if any.
     fn space_request(&self, chunk: usize, length: usize, least_bytes: u64) -> Option<SpaceRequest> {
-        self.targets[chunk].live_target().filter(|target| self.connection.nodes.space.is_low(target.node))?;
+        self.granting_target(chunk).filter(|target| self.connection.nodes.space.is_low(target.node))?;
         let (layout, sent) = (self.coder.layout(), self.tallies[chunk].length_bytes);
         let cell = layout.cell_length(length, chunk);
         if (cell == 0 && sent == 0) || (self.rows.is_empty() && length <= self.inline_limit_bytes) {
@@ -65,7 +69,7 @@ impl UnsealedSegment {
     async fn request_grants(&mut self, requests: Vec<(usize, SpaceRequest)>) -> Vec<NodeId> {
         let mut calls = Vec::new();
         for (chunk, request) in requests {
-            if let Some(target) = self.targets[chunk].live_target() {
+            if let Some(target) = self.granting_target(chunk) {
                 calls.push(async move { (chunk, target.node, request, request_grant(target, request).await) });
             }
         }
