@@ -207,6 +207,8 @@ impl Repair {
         self.queue.lock().refill(urgency, found, is_last, self.clock.now());
         if is_last {
             scanner.refills.remove(&urgency);
+            // A batch that failed after it was recorded leaves segments in the wrong lane, which a refill skips.
+            scanner.records.restart();
         }
         Ok(true)
     }
