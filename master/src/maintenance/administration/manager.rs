@@ -200,7 +200,8 @@ impl NodeAdministration {
             return Ok(RemovalCost::default());
         }
         let (cost, blocker) = self.plan_removal(id, Purpose::Decision).await?;
-        if let Some(blocker) = blocker.filter(|blocker| !(accept_loss && blocker.can_be_forced())) {
+        let is_forced = accept_loss && blocker.as_ref().is_some_and(RemovalBlocker::can_be_forced);
+        if let Some(blocker) = blocker.filter(|_| !is_forced) {
             self.repair.invalidate_survey(member.place());
             return Err(Refusal::NodeRefused { why: blocker.to_string() }.into());
         }
@@ -208,7 +209,7 @@ impl NodeAdministration {
         fail_point!("node-removed");
         // No commit can reference the node from now on. Recount to catch a commit that raced with the removal.
         let walk = NodeWalk::new(member.place(), CancellationToken::new());
-        if !accept_loss && self.ledger.scan(0, move |state| Ok(walk.each_segment(state, |_| Ok(()))?)).await? > 0 {
+        if !is_forced && self.ledger.scan(0, move |state| Ok(walk.each_segment(state, |_| Ok(()))?)).await? > 0 {
             self.nodes.reinstate(&member.node).await?;
             let why = format!("a file was just stored on {}; retry when its chunks have been moved", member.node.name);
             return Err(Refusal::NodeRefused { why }.into());
