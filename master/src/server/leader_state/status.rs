@@ -53,7 +53,10 @@ impl LeaderState {
         let unreported = sessions.count_awaited(now, self.settings.session_heartbeat * REPORT_WAIT_HEARTBEATS);
         let writes = RedundancyCheck::new(&self.nodes, &self.transactions).count(|id| sessions.is_silent(id, now));
         // Read this flag before the backlog: if it is false, the backlog is complete.
-        let counting_repairs = self.repair.is_backlog_provisional() || !figures.is_redundancy_current;
+        let is_provisional = self.repair.is_backlog_provisional();
+        let counting_repairs = is_provisional || !figures.is_redundancy_current;
+        // Release 48d3273 would report `healthy` while neither count shows a loss yet.
+        let least_pending = u64::from(is_provisional && counting.is_some_and(|counting| counting.redundancy));
         let backlog = self.repair.report();
         let review = self.nodes.review_status(&State(self.ledger.view()?.as_ref()))?;
         Ok(wire::GetStatusResponse {
@@ -72,7 +75,7 @@ impl LeaderState {
             stored_bytes: totals.bytes(Counter::Blobs),
             free_bytes: (placeable_bytes(&free, layout) + history.reclaimable_bytes).min(total_bytes),
             total_bytes,
-            pending_repairs: totals.get(Counter::Repairs).max(backlog.pending),
+            pending_repairs: totals.get(Counter::Repairs).max(backlog.pending).max(least_pending),
             sessions: self.sessions.table().len() as u64,
             open_transactions: self.transactions.len() as u64,
             default_layout: Some(wire_layout(layout)),

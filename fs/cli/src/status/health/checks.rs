@@ -214,7 +214,11 @@ fn redundancy_problems(status: &GetStatusResponse) -> impl Iterator<Item = Probl
         problem_with_count(kind, unprotected, "files that one more failed node would make unreadable", advice),
         problem_with_count(
             ProblemKind::RepairsPending,
-            status.pending_repairs,
+            // While the masters are counting, 1 may be a placeholder for older commands.
+            match status.pending_repairs {
+                1 if status.counting.is_some_and(|counting| counting.redundancy) => 0,
+                pending => pending,
+            },
             "segments with a missing chunk",
             "see cairn heal status",
         ),
