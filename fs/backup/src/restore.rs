@@ -49,6 +49,7 @@ pub struct RestoreReport {
 }
 
 /// The keys to restore, and how to treat them.
+#[expect(clippy::struct_excessive_bools, reason = "independent command-line flags")]
 pub struct RestoreOptions {
     pub wanted: Scope,
     /// Whether to replace files and values that differ.
@@ -57,6 +58,8 @@ pub struct RestoreOptions {
     pub default_layout: bool,
     /// Whether to restore the readable lines of the newest list, even if it is damaged.
     pub salvage: bool,
+    /// Whether to ignore the saved settings of buckets.
+    pub no_bucket_settings: bool,
 }
 
 /// A fault after which a restore continues.
@@ -144,6 +147,7 @@ impl Restore {
             directory: &self.directory,
             overwrite: self.options.overwrite,
             is_write_once,
+            settings_scope: (!self.options.no_bucket_settings).then_some(&self.options.wanted),
             chunks_limit,
         })
     }

@@ -109,6 +109,10 @@ struct RestoreArguments {
     #[arg(long, conflicts_with = "overwrite")]
     salvage: bool,
 
+    /// Leave the settings of S3 buckets as they are, so that no saved policy or lifecycle rule takes effect
+    #[arg(long)]
+    no_bucket_settings: bool,
+
     /// Print the result as JSON
     #[arg(long)]
     json: bool,
@@ -210,8 +214,9 @@ impl VerifyArguments {
 
 impl RestoreArguments {
     async fn run(self) -> Result<ExitStatus, Failure> {
-        let Self { overwrite, default_layout, salvage, .. } = self;
-        let options = RestoreOptions { wanted: self.scope.scope()?, overwrite, default_layout, salvage };
+        let Self { overwrite, default_layout, salvage, no_bucket_settings, .. } = self;
+        let options =
+            RestoreOptions { wanted: self.scope.scope()?, overwrite, default_layout, salvage, no_bucket_settings };
         let mut status = ExitStatus::Done;
         let mut on_problem = |problem: RestoreProblem| {
             notify(format_args!("backup restore: {problem}"));

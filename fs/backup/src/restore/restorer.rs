@@ -15,12 +15,15 @@ use crate::fingerprint::{CopyError, Fingerprint};
 use crate::list::format::SavedValue;
 use crate::list::saved_file::SavedFile;
 use crate::list::saved_setting::SavedSetting;
+use crate::scope::Scope;
 
 pub(super) struct Restorer<'a> {
     pub(super) client: &'a Client,
     pub(super) directory: &'a BackupDirectory,
     pub(super) overwrite: bool,
     pub(super) is_write_once: bool,
+    /// The markers whose bucket settings are restored. Those of a mere parent would affect keys outside the selection.
+    pub(super) settings_scope: Option<&'a Scope>,
     /// Maximum number of chunks in a usable saved layout. Files with wider layouts get the cluster's default layout.
     pub(super) chunks_limit: usize,
 }
@@ -122,6 +125,10 @@ impl Restorer<'_> {
         }
     }
 
+    fn restores_settings_of(&self, file: &SavedFile) -> bool {
+        self.settings_scope.is_some_and(|scope| scope.contains(&file.key))
+    }
+
     /// Restores the ACL of an object or the settings of a bucket. These follow the commit, so that the data is also
     /// restored if they are refused.
     async fn set_s3_settings(
@@ -134,13 +141,23 @@ impl Restorer<'_> {
         if file.public != is_public {
             self.client.set_public(key, entry.blob, file.public, None).await?;
         }
+        if !self.restores_settings_of(file) {
+            if !file.bucket_settings.is_empty() {
+                self.directory.notify(format_args!("backup restore: {:?} was restored without its settings", file.key));
+            }
+            return Ok(());
+        }
         let (current, mut result) = (SavedSetting::read_all(self.client, &file.key, entry.file).await?, Ok(()));
         for kind in BucketSettingKind::ALL {
             let find = |all: &[SavedSetting]| all.iter().map(SavedSetting::to_wire).find(|one| one.kind() == *kind);
             let saved = find(&file.bucket_settings);
             if saved != find(&current) {
                 let saved = saved.unwrap_or_else(|| BucketSetting::new(*kind, String::new()));
-                result = result.and(self.client.set_bucket_setting(key, &saved, None).await);
+                let stored = self.client.set_bucket_setting(key, &saved, None).await;
+                if let (Ok(()), Some(effect)) = (&stored, effect_of(&saved)) {
+                    self.directory.notify(format_args!("backup restore: {:?}: {effect}", file.key));
+                }
+                result = result.and(stored);
             }
         }
         result
@@ -169,7 +186,8 @@ impl Restorer<'_> {
             (saved.mtime_seconds, saved.mtime_nanoseconds) = (existing.mtime_seconds, existing.mtime_nanoseconds);
         }
         let same_settings = file.public == found.is_public()
-            && file.bucket_settings == SavedSetting::read_all(self.client, &file.key, found.entry().file).await?;
+            && (!self.restores_settings_of(file)
+                || file.bucket_settings == SavedSetting::read_all(self.client, &file.key, found.entry().file).await?);
         Ok(Comparison {
             same_bytes,
             same_attributes: existing == saved
@@ -262,6 +280,17 @@ impl Restorer<'_> {
                 Piece::End => return check.finish().map_err(map_copy_error(&path)),
             }
         }
+    }
+}
+
+/// Returns a notice for a setting that also affects keys that are not in the backup.
+fn effect_of(setting: &BucketSetting) -> Option<&'static str> {
+    match setting.kind() {
+        _ if setting.document.is_empty() => None,
+        BucketSettingKind::Acl => Some("the restored ACL lets everyone list the bucket"),
+        BucketSettingKind::Policy => Some("the restored policy makes keys public; see cairn status"),
+        BucketSettingKind::Lifecycle => Some("the restored lifecycle rules now delete the objects that are due"),
+        _ => None,
     }
 }
 

@@ -413,9 +413,8 @@ impl Model {
         let backup = self.file_backup.clone().unwrap();
         let mut files = within(&backup.files, scope);
         files.retain(|key, _| overwrites || !self.files.contains_key(key));
-        let before = self.files.clone();
         self.bring_back(&files, &backup.files);
-        for key in self.files.keys().filter(|key| files.contains_key(*key) || !before.contains_key(*key)) {
+        for key in files.keys() {
             self.settings.insert(key.clone(), backup.settings.get(key).cloned().unwrap_or_default());
         }
         if scope.is_empty() && overwrites && backup.value.is_some() {

@@ -104,8 +104,10 @@ class BucketSettings(RightsTest):
         backup, as_writer = self.scratch / "backup", ["--access-key", self.scratch / "key.pem"]
         cairn("backup", "create", backup, "--prefix", f"{self.bucket}/", *as_writer)
         cairn("rm", "-r", "--yes", f"{self.bucket}/")
-        self.s3.create_bucket(Bucket=self.bucket)
-        self.assert_no_settings()
+        for selection in [["--key", f"{self.bucket}/private"], ["--prefix", f"{self.bucket}/", "--no-bucket-settings"]]:
+            cairn("backup", "restore", backup, *selection)
+            self.assert_no_settings()
+        self.s3.delete_object(**self.at("own"))
 
         run(os.environ["TEST_CAIRN"], "backup", "restore", backup, "--overwrite", *as_writer, exit_codes=[1])
         self.assertEqual((self.keys(), self.public_keys()), (["open", "own", "private"], []))
