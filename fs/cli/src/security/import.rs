@@ -71,7 +71,11 @@ fn value_of<'a>(input: &'a str, name: &str) -> Option<&'a str> {
     let lines = input.lines().filter_map(|line| line.trim().trim_start_matches("export ").split_once('='));
     let mut values = lines.filter(|(found, _)| found.trim().eq_ignore_ascii_case(name)).map(|(_, value)| value.trim());
     let value = values.next().filter(|_| values.next().is_none())?;
-    Some(['"', '\''].into_iter().find_map(|quote| value.strip_prefix(quote)?.strip_suffix(quote)).unwrap_or(value))
+    let quoted = ['"', '\''].into_iter().find_map(|quote| value.strip_prefix(quote)?.split_once(quote));
+    match quoted {
+        Some((text, rest)) => (rest.is_empty() || rest.trim_start().starts_with('#')).then_some(text),
+        None => value.split(" #").next().map(str::trim_end),
+    }
 }
 
 #[cfg(test)]
@@ -80,7 +84,7 @@ mod tests {
 
     #[test]
     fn input_must_have_exactly_one_value() {
-        for input in ["ID=a=b", "export ID='a=b'\r\n", "[default]\n# id = c\nid = a=b\n"] {
+        for input in ["ID=a=b # c", "ID='a=b' # c", "export ID='a=b'\r\n", "[default]\n# id = c\nid = a=b\n"] {
             assert_eq!(value_of(input, "ID"), Some("a=b"), "{input}");
         }
         assert_eq!(["", "ID=a\nID=b"].map(|input| value_of(input, "ID")), [None; 2]);
