@@ -105,7 +105,7 @@ impl BucketManager {
         self.ledger.scan(0, list).await
     }
 
-    /// Lists the passes that have not ended today.
+    /// Lists the passes that have not ended today. None is due while the state may have rules that were removed since.
     pub(crate) async fn due_passes(&self, start_after: &str) -> Result<wire::ListLifecyclePassesResponse, Failure> {
         let (start, now_ms) =
             (keys::successor(&keys::named(keys::LIFECYCLE_PASSES, start_after)), self.clock.unix_ms());
@@ -118,7 +118,8 @@ impl BucketManager {
             });
         }
         let continue_after = passes.get(PASSES_LIMIT - 1).map(|last| last.marker.clone()).unwrap_or_default();
-        passes.retain(|pass| pass.finished_day != now_ms / DAY_MS);
+        let is_outdated = State(self.ledger.view()?.as_ref()).exists(keys::OLDER_STATE)?;
+        passes.retain(|pass| !is_outdated && pass.finished_day != now_ms / DAY_MS);
         Ok(wire::ListLifecyclePassesResponse { passes, continue_after, now_ms })
     }
 }
