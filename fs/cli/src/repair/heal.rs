@@ -178,6 +178,8 @@ impl HealStatus {
         let eta = self.eta_s.map_or_else(|| "unknown".to_owned(), duration);
         let mut lines = vec![if self.pending == 0 {
             if self.counting { "No missing chunks found yet" } else { "No chunks are missing" }.to_owned()
+        } else if self.awaited == self.pending {
+            format!("Missing   {}   no repair is due yet", plural(self.pending, "segment"))
         } else {
             let (missing, rate) = (ByteSize::b(self.pending_bytes), ByteSize::b(self.rate_bytes_per_s));
             let progress = match &self.blocked {
