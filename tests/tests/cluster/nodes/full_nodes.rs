@@ -118,8 +118,9 @@ with mounted() as path:
             os.pwrite(file.fileno(), b"changed", offset)
         assert not stored("large")
         os.fsync(file.fileno())
-        large += b"appended"
-        file.write(b"appended")
+        # Adoption cannot recover a commit that is small enough to be inline.
+        large += small[:9000]
+        file.write(small[:9000])
     # Another writer has filled nodes of these files.
     for file in idle:
         file.write(small[300_000:])
