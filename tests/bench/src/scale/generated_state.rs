@@ -51,6 +51,10 @@ pub(super) fn generate(dir: &Path, files: u64, layout: Layout, nodes: &[Simulate
         }
     }
     existing.into_iter().try_for_each(|(key, value)| db.put(key, value))?;
+    // As after a restore, the state must be ahead of the log. New masters then get a snapshot, which has the files.
+    let mut position = wire::SnapshotMeta::decode(db.get(b"m")?.unwrap_or_default().as_slice())?;
+    position.last_log_id.as_mut().ok_or("the state has no log position")?.index += 1 << 20;
+    db.put(b"m", position.encode_to_vec())?;
     // With this position, the daily orphan sweep counts as done.
     let swept = message(keys::ORPHAN_SWEEP, b"", &vec![u8::MAX; 16]);
     for (key, value) in [swept, message(keys::SERIAL, b"", &(BASE_SERIAL + files + 1))] {
