@@ -103,8 +103,10 @@ async fn pass_without_a_move_is_repeated_only_after_a_change() {
     world.leader.repair.round().await.unwrap();
     let mut scans = Vec::new();
     for _ in 0..2 {
+        tokio::time::advance(NO_PROGRESS_PAUSE).await;
+        world.poll_nodes().await;
         world.store.take_scans(keys::SEGMENTS);
-        assert_eq!(moved_after(&world, NO_PROGRESS_PAUSE).await, 0);
+        assert_eq!(world.leader.rebalancing.round().await.unwrap(), 0);
         scans.push(world.store.take_scans(keys::SEGMENTS));
     }
     assert_eq!(scans, [1, 0]);
