@@ -149,6 +149,7 @@ impl Restore {
             is_write_once,
             settings_scope: (!self.options.no_bucket_settings).then_some(&self.options.wanted),
             chunks_limit,
+            started: std::time::SystemTime::now(),
         })
     }
 }

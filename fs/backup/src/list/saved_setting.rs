@@ -1,5 +1,7 @@
 //! The settings of a bucket, which the record of its marker contains.
 
+use std::time::SystemTime;
+
 use cairn_client::{Client, ClientError};
 use cairn_proto::records::{Key, bucket_of};
 use cairn_proto::wire::{BucketSetting, BucketSettingKind, PublicAction, PublicGrant};
@@ -46,6 +48,23 @@ impl SavedSetting {
             document: setting.document,
             grants: setting.grants.into_iter().map(save).collect(),
         }
+    }
+
+    /// Disables the lifecycle rules whose `Date` is not after `now`, because they would delete the restored objects.
+    /// Gateways store the rules in one form, with escaped text and without white space between the elements.
+    pub(crate) fn with_past_rules_disabled(settings: &[Self], now: SystemTime) -> Vec<Self> {
+        let convert = |rule: &str| {
+            let date = rule.split_once("<Date>").and_then(|(_, rest)| rest.split('<').next());
+            if date.is_none_or(|date| humantime::parse_rfc3339(date).is_ok_and(|date| date > now)) {
+                return rule.to_owned();
+            }
+            rule.replace("<Status>Enabled<", "<Status>Disabled<")
+        };
+        let mut settings = settings.to_vec();
+        for setting in settings.iter_mut().filter(|setting| setting.kind == BucketSettingKind::Lifecycle.name()) {
+            setting.document = setting.document.split_inclusive("</Rule>").map(convert).collect();
+        }
+        settings
     }
 
     /// Converts the setting. With an unknown name, the result fails [`BucketSetting::check`].

@@ -1,6 +1,7 @@
 //! Restore of a single file or key-value entry.
 
 use std::path::Path;
+use std::time::SystemTime;
 
 use cairn_client::{BlobWriter, Client, ClientError, FoundBlob, Precondition, UserAttributeError};
 use cairn_codec::Layout;
@@ -26,6 +27,7 @@ pub(super) struct Restorer<'a> {
     pub(super) settings_scope: Option<&'a Scope>,
     /// Maximum number of chunks in a usable saved layout. Files with wider layouts get the cluster's default layout.
     pub(super) chunks_limit: usize,
+    pub(super) started: SystemTime,
 }
 
 pub(super) enum RestoreOutcome {
@@ -129,6 +131,12 @@ impl Restorer<'_> {
         self.settings_scope.is_some_and(|scope| scope.contains(&file.key))
     }
 
+    /// Returns whether the key has its settings as they were saved, or as a restore stores them.
+    async fn has_settings_of(&self, file: &SavedFile, number: u64) -> Result<bool, ClientError> {
+        let (saved, current) = (&file.bucket_settings, SavedSetting::read_all(self.client, &file.key, number).await?);
+        Ok(current == *saved || current == SavedSetting::with_past_rules_disabled(saved, self.started))
+    }
+
     /// Restores the ACL of an object or the settings of a bucket. These follow the commit, so that the data is also
     /// restored if they are refused.
     async fn set_s3_settings(
@@ -148,9 +156,14 @@ impl Restorer<'_> {
             return Ok(());
         }
         let (current, mut result) = (SavedSetting::read_all(self.client, &file.key, entry.file).await?, Ok(()));
+        let wanted = SavedSetting::with_past_rules_disabled(&file.bucket_settings, self.started);
+        if wanted != file.bucket_settings {
+            let notice = "lifecycle rules with a past Date are disabled, because they would delete restored objects";
+            self.directory.notify(format_args!("backup restore: {:?}: {notice}", file.key));
+        }
         for kind in BucketSettingKind::ALL {
             let find = |all: &[SavedSetting]| all.iter().map(SavedSetting::to_wire).find(|one| one.kind() == *kind);
-            let saved = find(&file.bucket_settings);
+            let saved = find(&wanted);
             if saved != find(&current) {
                 let saved = saved.unwrap_or_else(|| BucketSetting::new(*kind, String::new()));
                 let stored = self.client.set_bucket_setting(key, &saved, None).await;
@@ -186,8 +199,7 @@ impl Restorer<'_> {
             (saved.mtime_seconds, saved.mtime_nanoseconds) = (existing.mtime_seconds, existing.mtime_nanoseconds);
         }
         let same_settings = file.public == found.is_public()
-            && (!self.restores_settings_of(file)
-                || file.bucket_settings == SavedSetting::read_all(self.client, &file.key, found.entry().file).await?);
+            && (!self.restores_settings_of(file) || self.has_settings_of(file, found.entry().file).await?);
         Ok(Comparison {
             same_bytes,
             same_attributes: existing == saved

@@ -99,7 +99,8 @@ class BucketSettings(RightsTest):
         self.s3.put_bucket_acl(Bucket=self.bucket, **PUBLIC)
         self.s3.put_bucket_tagging(Bucket=self.bucket, Tagging={"TagSet": [TAG]})
         rule = EXPIRED | {"ID": "one", "Filter": {"Prefix": "tmp/"}}
-        self.set_rules(rule)
+        later = rule | {"ID": "<Date>", "Expiration": {"Date": datetime(2200, 1, 1, tzinfo=timezone.utc)}}
+        self.set_rules(rule, later)
         self.create_key(all="")
         backup, as_writer = self.scratch / "backup", ["--access-key", self.scratch / "key.pem"]
         cairn("backup", "create", backup, "--prefix", f"{self.bucket}/", *as_writer)
@@ -112,8 +113,10 @@ class BucketSettings(RightsTest):
         run(os.environ["TEST_CAIRN"], "backup", "restore", backup, "--overwrite", *as_writer, exit_codes=[1])
         self.assertEqual((self.keys(), self.public_keys()), (["open", "own", "private"], []))
         self.assertEqual(self.s3.get_bucket_tagging(Bucket=self.bucket)["TagSet"], [TAG])
-        self.assertEqual(self.s3.get_bucket_lifecycle_configuration(Bucket=self.bucket)["Rules"], [rule])
+        restored = self.s3.get_bucket_lifecycle_configuration(Bucket=self.bucket)["Rules"]
+        self.assertEqual(restored, [rule | {"Status": "Disabled"}, later])
         cairn("backup", "restore", backup, "--overwrite")
+        cairn("backup", "restore", backup)
         self.assertEqual(self.public_keys(), ["open", "own"])
 
     def test_rules_expire_objects_into_the_history(self):
