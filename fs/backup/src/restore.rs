@@ -7,6 +7,7 @@ mod restorer;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::pin::pin;
+use std::time::SystemTime;
 
 use cairn_client::Client;
 use cairn_disk::parent_of;
@@ -60,6 +61,8 @@ pub struct RestoreOptions {
     pub salvage: bool,
     /// Whether to ignore the saved settings of buckets.
     pub no_bucket_settings: bool,
+    /// Lifecycle rules with a date up to this time are restored as disabled.
+    pub started: SystemTime,
 }
 
 /// A fault after which a restore continues.
@@ -149,7 +152,7 @@ impl Restore {
             is_write_once,
             settings_scope: (!self.options.no_bucket_settings).then_some(&self.options.wanted),
             chunks_limit,
-            started: std::time::SystemTime::now(),
+            started: self.options.started,
         })
     }
 }

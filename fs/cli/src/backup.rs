@@ -3,6 +3,7 @@
 use std::fmt;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 
 use cairn_backup::{
     BackupDirectory, BackupError, CreateReport, PruneReport, Restore, RestoreOptions, RestoreProblem, RestoreReport,
@@ -215,8 +216,8 @@ impl VerifyArguments {
 impl RestoreArguments {
     async fn run(self) -> Result<ExitStatus, Failure> {
         let Self { overwrite, default_layout, salvage, no_bucket_settings, .. } = self;
-        let options =
-            RestoreOptions { wanted: self.scope.scope()?, overwrite, default_layout, salvage, no_bucket_settings };
+        let (wanted, started) = (self.scope.scope()?, SystemTime::now());
+        let options = RestoreOptions { wanted, overwrite, default_layout, salvage, no_bucket_settings, started };
         let mut status = ExitStatus::Done;
         let mut on_problem = |problem: RestoreProblem| {
             notify(format_args!("backup restore: {problem}"));
