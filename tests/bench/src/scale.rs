@@ -11,12 +11,14 @@ use std::{fmt, io};
 use cairn_codec::Layout;
 use cairn_fs::client::Client;
 use cairn_tests::binary::cairn_binary;
-use cairn_tests::wait;
 use serde::Serialize;
 
 use crate::output;
-use cluster::{Cluster, WORK_TIMEOUT, peak_mib};
+use cluster::Cluster;
 use steps::{Recorder, STEPS, is_counting, seconds};
+
+/// Number of real files after which the progress is shown.
+const FILES_PER_BATCH: u32 = 50_000;
 
 /// Options of the scale benchmark.
 #[derive(Debug, Clone, clap::Args)]
@@ -56,51 +58,80 @@ struct ClusterFigures {
     figures: Vec<(String, f64)>,
 }
 
-/// Measures each cluster in turn, and passes every figure to `show`. A failed step does not end the run.
+/// Measures each size in turn, and passes every figure to `show`. A failed step does not end the run.
 pub fn measure_scale(options: &ScaleOptions, show: &mut dyn FnMut(fmt::Arguments<'_>)) -> ScaleReport {
     let other = options.real.first().filter(|_| options.other.is_some()).map(|files| ("other binary", *files));
     let real = options.real.iter().map(|files| ("real", *files));
     let simulated = options.simulated.iter().map(|files| ("simulated", *files));
     let mut report = ScaleReport::default();
+    let mut previous: Option<Cluster> = None;
     for (part, files) in other.into_iter().chain(real).chain(simulated).filter(|(_, files)| *files > 0) {
-        let mut cluster = match options.other.clone().filter(|_| part == "other binary") {
+        // A real cluster grows to the next size, unless a failed step has left it unusable.
+        let smaller = previous.take().filter(|cluster| part == "real" && cluster.files < files);
+        let reused = smaller.and_then(|mut cluster| {
+            let is_ready = succeeds(|| {
+                cluster.start_nodes();
+                cluster.remove_added_masters();
+            });
+            report.failures.extend((!is_ready).then(|| format!("growing to {files} files")));
+            is_ready.then_some(cluster)
+        });
+        let mut cluster = reused.unwrap_or_else(|| match options.other.clone().filter(|_| part == "other binary") {
             Some(other) => Cluster::start(other, options.layout, String::new()),
             None => Cluster::start(cairn_binary(), options.layout, format!("memory = {:?}", options.memory)),
-        };
-        let (mut figures, mut peak) = (Vec::new(), 0.0);
+        });
+        let is_smallest = report.clusters.iter().all(|measured| measured.part != part);
+        let mut figures = Vec::new();
         let mut run = |step: &str, work: &dyn Fn(&mut Cluster, Recorder<'_>)| {
             let mut record = |name: &str, value: f64| {
                 show(format_args!("{part}, {files} files: {step}: {name}: {value:.2}"));
                 figures.push((format!("{step}: {name}"), value));
             };
-            let has_failed = catch_unwind(AssertUnwindSafe(|| work(&mut cluster, &mut record))).is_err();
-            peak = cluster.masters.values().filter_map(|master| peak_mib(master.process())).fold(peak, f64::max);
-            record("peak memory of a master so far, MiB", peak);
-            report.failures.extend(has_failed.then(|| format!("{step} ({part}, {files} files)")));
-            !has_failed
+            let has_passed = succeeds(|| work(&mut cluster, &mut record));
+            record("peak memory of a master, MiB", cluster.take_peak_mib());
+            if !has_passed {
+                show(format_args!("{part}, {files} files: {step} failed\n{}", cluster.log_tails()));
+                report.failures.push(format!("{step} ({part}, {files} files)"));
+            }
+            has_passed
         };
         if run("load", &|cluster, record| load(cluster, part == "simulated", files, record)) {
-            for (step, work) in STEPS.iter().filter(|(step, _)| !options.skip.iter().any(|skipped| skipped == step)) {
-                run(step, work);
+            for (step, work) in &STEPS {
+                if applies(step, part, is_smallest) && !options.skip.iter().any(|skipped| skipped == step) {
+                    run(step, work);
+                }
             }
         }
         report.clusters.push(ClusterFigures { part, files, figures });
+        previous = (part == "real").then_some(cluster);
     }
     report
 }
 
-fn load(cluster: &mut Cluster, is_simulated: bool, files: u32, record: Recorder<'_>) {
-    if !is_simulated {
-        return record("files per second", f64::from(files) / seconds(|| cluster.load(files)));
+fn succeeds(work: impl FnOnce()) -> bool {
+    catch_unwind(AssertUnwindSafe(work)).is_ok()
+}
+
+fn applies(step: &str, part: &str, is_smallest: bool) -> bool {
+    match step {
+        "drain" | "restore" => part == "simulated",
+        "fsck" => is_smallest,
+        _ => true,
     }
-    record("generating the records, s", seconds(|| cluster.simulate(files)));
-    record("start of the master, s", seconds(|| cluster.call(Client::status)));
-    let is_built = || {
-        let status = cluster.call(Client::status);
-        status.keys == u64::from(files) && !is_counting(&status)
-    };
-    let took = seconds(|| wait::until_true_polling_slowly("the totals are built", WORK_TIMEOUT, is_built));
-    record("building the totals and indexes, s", took);
+}
+
+fn load(cluster: &mut Cluster, is_simulated: bool, files: u32, record: Recorder<'_>) {
+    if is_simulated {
+        record("generating the records, s", seconds(|| cluster.simulate(files)));
+        record("start of the master, s", seconds(|| cluster.call(Client::status)));
+    } else {
+        cluster.start_nodes();
+        while cluster.files < files {
+            let added = FILES_PER_BATCH.min(files - cluster.files);
+            record("files per second, last batch", f64::from(added) / seconds(|| cluster.write_files(added)));
+        }
+    }
+    cluster.wait_for("all files are shown", |status| status.keys == u64::from(files) && !is_counting(status));
 }
 
 impl ScaleReport {
@@ -117,11 +148,11 @@ impl ScaleReport {
             {
                 let mut left = None;
                 let cell = |one: &ClusterFigures| {
-                    let value = one.figures.iter().find(|(other, _)| other == name).map(|(_, value)| *value);
+                    let value = one.figures.iter().rfind(|(other, _)| other == name).map(|(_, value)| *value);
                     match (std::mem::replace(&mut left, value), value) {
                         (Some(left), Some(value)) if left > 0.0 => format!("{value:.2} ({:.2}x)", value / left),
                         (_, Some(value)) => format!("{value:.2}"),
-                        (_, None) => "failed".to_owned(),
+                        (_, None) => "not measured".to_owned(),
                     }
                 };
                 lines.push(format!("| {name} | {} |", clusters.iter().map(cell).collect::<Vec<_>>().join(" | ")));

@@ -20,16 +20,23 @@ use crate::simulated_files::size_bytes;
 use crate::simulated_node::SimulatedNode;
 
 /// Timeout for work that grows with the number of files.
-pub(super) const WORK_TIMEOUT: Duration = Duration::from_hours(2);
+pub(super) const WORK_TIMEOUT: Duration = Duration::from_mins(10);
 /// Timeout for all other events.
 pub(super) const EVENT_TIMEOUT: Duration = Duration::from_mins(2);
 const SIMULATED_NODES: u32 = 100;
+/// Number of lines of each master's log that are shown after a failure.
+const SHOWN_LINES: usize = 25;
 
 pub(super) struct Cluster {
     pub(super) layout: Layout,
-    /// The running masters, by id.
+    pub(super) files: u32,
+    /// The highest peak memory of the masters that were killed in this step, in MiB.
+    killed_peak: f64,
+    /// The number of removed masters, whose ids cannot be used again.
+    removed_masters: usize,
+    /// The running masters, by their number from 1 to 3.
     pub(super) masters: BTreeMap<usize, ForegroundDaemon>,
-    nodes: BTreeMap<usize, ForegroundDaemon>,
+    pub(super) nodes: BTreeMap<usize, ForegroundDaemon>,
     pub(super) simulated: Vec<SimulatedNode>,
     client: Option<Client>,
     runtime: Runtime,
@@ -46,6 +53,9 @@ impl Cluster {
         let reserve = |_| ReservedAddress::on_loopback().expect("cannot reserve a port");
         let mut cluster = Self {
             layout,
+            files: 0,
+            killed_peak: 0.0,
+            removed_masters: 0,
             masters: BTreeMap::new(),
             nodes: BTreeMap::new(),
             simulated: Vec::new(),
@@ -57,10 +67,16 @@ impl Cluster {
             root: scratch_directory(),
         };
         cluster.start_master(1);
-        let connect = || cluster.runtime.block_on(Client::connect(ClientOptions::new(cluster.addresses(), "bench")));
-        cluster.client = Some(wait::until("the master serves", EVENT_TIMEOUT, || connect().ok()));
+        cluster.connect();
         cluster.run(&["node", "rebalance", "stop"]);
         cluster
+    }
+
+    pub(super) fn connect(&mut self) {
+        let connect = || self.runtime.block_on(Client::connect(ClientOptions::new(self.addresses(), "bench")));
+        let client = wait::until("the master serves", EVENT_TIMEOUT, || connect().ok());
+        let _entered = self.runtime.enter();
+        self.client = Some(client);
     }
 
     pub(super) fn addresses(&self) -> Vec<String> {
@@ -79,40 +95,103 @@ impl Cluster {
     }
 
     /// Writes the configuration of a master, and returns its path. Master 1 founds the group.
-    pub(super) fn master_config(&self, name: &str, id: usize) -> String {
-        let first = self.addresses[0].address();
-        let group = match id {
-            1 => format!("members = [{{ id = 1, name = {name:?}, address = \"{first}\" }}]"),
-            _ => format!("join = [\"{first}\"]"),
+    pub(super) fn master_config(&self, number: usize) -> String {
+        let (name, first) = (format!("master-{number}"), self.addresses[0].address());
+        let group = match number {
+            1 => format!("id = 1\nmembers = [{{ id = 1, name = {name:?}, address = \"{first}\" }}]"),
+            _ => format!("id = {}\njoin = [\"{first}\"]", number + self.removed_masters),
         };
         let layout = format!("{}+{}", self.layout.data(), self.layout.code());
-        self.write_config(name, id - 1, &format!("id = {id}\nlayout = {layout:?}\n{group}\n{}", self.settings))
+        self.write_config(&name, number - 1, &format!("layout = {layout:?}\n{group}\n{}", self.settings))
     }
 
     fn spawn(&self, name: &str, arguments: &[&str]) -> ForegroundDaemon {
         ForegroundDaemon::spawn(&self.program, arguments, self.path(&format!("{name}.log")).as_ref())
     }
 
-    pub(super) fn start_master(&mut self, id: usize) {
-        let name = format!("master-{id}");
-        self.masters.insert(id, self.spawn(&name, &["master", "--config", &self.master_config(&name, id)]));
+    pub(super) fn start_master(&mut self, number: usize) {
+        let master = self.spawn(&format!("master-{number}"), &["master", "--config", &self.master_config(number)]);
+        self.masters.insert(number, master);
     }
 
-    /// Starts two more nodes than the layout needs, and writes `files` files.
-    pub(super) fn load(&mut self, files: u32) {
-        for number in 0..self.layout.chunks() + 2 {
+    pub(super) fn kill_master(&mut self, number: usize) {
+        let peak = self.masters.remove(&number).and_then(|master| peak_mib(master.process()));
+        self.killed_peak = self.killed_peak.max(peak.unwrap_or(0.0));
+    }
+
+    /// Kills a master, and deletes its data.
+    pub(super) fn erase_master(&mut self, number: usize) {
+        self.kill_master(number);
+        let dir = PathBuf::from(self.path(&format!("master-{number}")));
+        if dir.exists() {
+            fs::remove_dir_all(dir).expect("cannot delete a master's data");
+        }
+    }
+
+    /// Returns the number of the elected master.
+    pub(super) fn elected(&self) -> usize {
+        let elected = self.call(Client::status).masters.into_iter().find(|master| master.elected);
+        let address = elected.expect("a master is elected").address;
+        1 + self.addresses().iter().position(|known| *known == address).expect("a known master")
+    }
+
+    /// Removes the masters that the step `add` has added.
+    pub(super) fn remove_added_masters(&mut self) {
+        if self.elected() != 1 {
+            self.run(&["master", "transfer-leader", "1"]);
+        }
+        for number in 2..=self.masters.len() {
+            self.run(&["master", "remove", &(number + self.removed_masters).to_string()]);
+            self.erase_master(number);
+        }
+        self.removed_masters += 2;
+    }
+
+    /// Returns the highest memory of any master since the previous call, in MiB.
+    pub(super) fn take_peak_mib(&mut self) -> f64 {
+        let mut highest = std::mem::take(&mut self.killed_peak);
+        for process in self.masters.values().map(ForegroundDaemon::process) {
+            if let Some(peak) = peak_mib(process) {
+                highest = highest.max(peak);
+                fs::write(format!("/proc/{}/clear_refs", process.id()), "5").expect("cannot reset the peak memory");
+            }
+        }
+        highest
+    }
+
+    /// Returns the last lines of the masters' logs.
+    pub(super) fn log_tails(&self) -> String {
+        let mut tails = Vec::new();
+        for (number, master) in &self.masters {
+            let log = master.read_log();
+            let lines = log.lines().skip(log.lines().count().saturating_sub(SHOWN_LINES));
+            tails.extend(lines.map(|line| format!("master-{number}: {line}")));
+        }
+        tails.join("\n")
+    }
+
+    /// Starts the real nodes that do not run. There are two more than the layout needs.
+    pub(super) fn start_nodes(&mut self) {
+        let stopped: Vec<_> = (0..self.layout.chunks() + 2).filter(|number| !self.nodes.contains_key(number)).collect();
+        for number in stopped {
             let name = format!("node-{number}");
             let config = self.write_config(&name, 3 + number, &format!("masters = {:?}", self.addresses()));
             self.nodes.insert(number, self.spawn(&name, &["node", "--config", &config]));
         }
         self.wait_for("all nodes accept writes", |status| status.writable_nodes == self.nodes.len() as u64);
+    }
+
+    /// Writes `added` more files to the real nodes.
+    pub(super) fn write_files(&mut self, added: u32) {
         let random = bytes::Bytes::from(workload::random_bytes(1, 16 << 20));
         let create = move |client, number: u32| {
             let start = (number as usize % 2048) << 13;
             let contents = random.slice(start..start + usize::try_from(size_bytes(number.into())).expect("8 KiB"));
             async move { numbered_keys::create_file(client, number, &contents).await }
         };
-        numbered_keys::for_each(&self.addresses(), 0..files, create).expect("cannot write a file");
+        numbered_keys::for_each(&self.addresses(), self.files..self.files + added, create)
+            .expect("cannot write a file");
+        self.files += added;
     }
 
     /// Starts simulated nodes, and restarts the master with the records of `files` files.
@@ -128,6 +207,7 @@ impl Cluster {
         master.wait_for_exit(EVENT_TIMEOUT);
         let state = self.path("master-1/state/0000000001");
         generate(state.as_ref(), files.into(), self.layout, &self.simulated).expect("cannot generate the state");
+        self.files = files;
         self.start_master(1);
     }
 
@@ -160,7 +240,7 @@ impl Cluster {
 
     /// Like [`Self::run`], for a command that contacts no master.
     pub(super) fn run_offline(&self, arguments: &[&str]) -> f64 {
-        let (mut command, mut peak) = (self.spawn("commands", arguments), 0.0);
+        let (mut command, mut peak) = (self.spawn(&arguments[..2].join("-"), arguments), 0.0);
         let status = wait::until("the command ends", WORK_TIMEOUT, || {
             peak = peak_mib(command.process()).unwrap_or(peak);
             command.exit_status()

@@ -1,4 +1,6 @@
 //! Writes the records of simulated files into the state of a stopped master. Commits would take hours.
+//!
+//! The totals and indexes have the format of `master/src/state/totals`. The step `fsck` verifies them.
 
 use std::error::Error;
 use std::fs;
@@ -20,13 +22,39 @@ use crate::simulated_node::SimulatedNode;
 const TABLE_OPTIONS: &str = "create_if_missing=true;disable_auto_compactions=true;block_based_table_factory={\
     filter_policy=bloomfilter:10;index_type=kTwoLevelIndexSearch;partition_filters=true}";
 const TABLE_BYTES: u64 = 64 << 20;
-/// The record without which the master builds its totals and indexes, as it does after an upgrade.
-const TOTALS_STATE: &[u8] = b"totals-state";
 /// A serial above those that the empty cluster has used.
 const BASE_SERIAL: u64 = 1 << 20;
 const CREATED_AT_MS: u64 = 1_790_000_000_000;
 
 type Record = (Vec<u8>, Vec<u8>);
+
+#[derive(Clone, PartialEq, Eq, Message)]
+struct Totals {
+    #[prost(message, repeated, tag = "1")]
+    amounts: Vec<Amount>,
+}
+
+#[derive(Clone, PartialEq, Eq, Message)]
+struct Amount {
+    #[prost(int32, tag = "1")]
+    counter: i32,
+    #[prost(bytes = "vec", tag = "2")]
+    subject: Vec<u8>,
+    #[prost(sint64, tag = "3")]
+    count: i64,
+    #[prost(sint64, tag = "4")]
+    bytes: i64,
+}
+
+#[derive(Clone, Copy)]
+enum Counter {
+    Keys = 0,
+    Segments = 1,
+    Chunks = 7,
+    Spreads = 8,
+    Blobs = 9,
+    Accounts = 10,
+}
 
 /// Adds `files` files to the empty cluster whose state is in `dir`, and their chunks to `nodes`.
 pub(super) fn generate(dir: &Path, files: u64, layout: Layout, nodes: &[SimulatedNode]) -> Result<(), Box<dyn Error>> {
@@ -35,20 +63,27 @@ pub(super) fn generate(dir: &Path, files: u64, layout: Layout, nodes: &[Simulate
     let existing = DB::open(&options, dir)?.iterator(IteratorMode::Start).collect::<Result<Vec<_>, _>>()?;
     fs::remove_dir_all(dir)?;
     let db = DB::open(&options, dir)?;
-    let (path, mut moving) = (dir.join("generated"), IngestExternalFileOptions::default());
-    moving.set_move_files(true);
-    let kinds: [&dyn Fn(u64) -> Record; 4] = [&blob, &file_index, &entry, &|file| segment(file, layout, nodes)];
-    for kind in kinds {
-        let mut records = (1..=files).map(kind).peekable();
-        while records.peek().is_some() {
-            let mut table = SstFileWriter::create(&options);
-            table.open(&path)?;
-            while let Some((key, value)) = records.next_if(|_| table.file_size() < TABLE_BYTES) {
-                table.put(key, value)?;
-            }
-            table.finish()?;
-            db.ingest_external_file_opts(&moving, vec![&path])?;
-        }
+    // Each chunk is on its own host, so a segment can lose as many hosts as it has code chunks.
+    let code = u8::try_from(layout.code())?;
+    let spread = [u8::try_from(layout.chunks())?, code, code, u8::MAX];
+    ingest(&db, &options, (1..=files).map(blob))?;
+    ingest(&db, &options, (1..=files).map(file_index))?;
+    ingest(&db, &options, (1..=files).map(entry))?;
+    ingest(&db, &options, (1..=files).map(|file| segment(file, layout, nodes)))?;
+    ingest(&db, &options, (1..=files).map(|file| index(b"index/b", &segment_id(file), &blob_id(file))))?;
+    ingest(&db, &options, (1..=files).map(|file| index(b"index/s", &spread, &segment_id(file))))?;
+    let bytes: u64 = (1..=files).map(size_bytes).sum();
+    let mut amounts = vec![
+        amount(Counter::Keys, &[], files, 0),
+        amount(Counter::Segments, &[], files, bytes),
+        amount(Counter::Spreads, &spread, files, 0),
+        amount(Counter::Blobs, &[code], files, bytes),
+        amount(Counter::Accounts, &[0], 0, bytes),
+    ];
+    for node in nodes {
+        let (place, held) = ([&node.info.id[..], &node.info.incarnation[..]].concat(), node.inventory.0.lock());
+        ingest(&db, &options, held.keys().map(|file| index(b"index/n", &place, &segment_id(*file))))?;
+        amounts.push(amount(Counter::Chunks, &place, held.len() as u64, held.keys().copied().map(size_bytes).sum()));
     }
     existing.into_iter().try_for_each(|(key, value)| db.put(key, value))?;
     // As after a restore, the state must be ahead of the log. New masters then get a snapshot, which has the files.
@@ -57,11 +92,41 @@ pub(super) fn generate(dir: &Path, files: u64, layout: Layout, nodes: &[Simulate
     db.put(b"m", position.encode_to_vec())?;
     // With this position, the daily orphan sweep counts as done.
     let swept = message(keys::ORPHAN_SWEEP, b"", &vec![u8::MAX; 16]);
-    for (key, value) in [swept, message(keys::SERIAL, b"", &(BASE_SERIAL + files + 1))] {
+    let totals = message(b"totals", b"", &Totals { amounts });
+    for (key, value) in [swept, totals, message(keys::SERIAL, b"", &(BASE_SERIAL + files + 1))] {
         db.put(key, value)?;
     }
-    db.delete(record(TOTALS_STATE, b"", b"").0)?;
     Ok(db.flush()?)
+}
+
+/// Adds sorted records to the database as new tables.
+fn ingest(db: &DB, options: &Options, records: impl Iterator<Item = Record>) -> Result<(), rocksdb::Error> {
+    let (path, mut moving) = (db.path().join("generated"), IngestExternalFileOptions::default());
+    moving.set_move_files(true);
+    let mut records = records.peekable();
+    while records.peek().is_some() {
+        let mut table = SstFileWriter::create(options);
+        table.open(&path)?;
+        while let Some((key, value)) = records.next_if(|_| table.file_size() < TABLE_BYTES) {
+            table.put(key, value)?;
+        }
+        table.finish()?;
+        db.ingest_external_file_opts(&moving, vec![&path])?;
+    }
+    Ok(())
+}
+
+fn amount(counter: Counter, subject: &[u8], count: u64, bytes: u64) -> Amount {
+    Amount {
+        counter: counter as i32,
+        subject: subject.to_vec(),
+        count: count.cast_signed(),
+        bytes: bytes.cast_signed(),
+    }
+}
+
+fn index(prefix: &[u8], subject: &[u8], id: &[u8]) -> Record {
+    record(prefix, &[subject, id].concat(), b"")
 }
 
 fn record(prefix: &[u8], name: &[u8], value: &[u8]) -> Record {

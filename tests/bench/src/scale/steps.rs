@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use cairn_fs::client::Client;
 use cairn_proto::wire;
-use cairn_tests::{Mount, numbered_keys, wait};
+use cairn_tests::{ForegroundDaemon, Mount, numbered_keys, wait};
 use nix::sys::statvfs::statvfs;
 
 use super::cluster::{Cluster, EVENT_TIMEOUT, WORK_TIMEOUT};
@@ -19,24 +19,26 @@ use crate::spread::median;
 pub(super) type Recorder<'a> = &'a mut dyn FnMut(&str, f64);
 type Step = fn(&mut Cluster, Recorder<'_>);
 
-/// The steps in their order. `election` needs `add`, and the last three leave the cluster damaged.
-pub(super) const STEPS: [(&str, Step); 9] = [
+/// The steps in their order. `election` needs `add`, and `restore` needs `backup`.
+pub(super) const STEPS: [(&str, Step); 11] = [
     ("idle", idle),
     ("status", status),
     ("df", df),
+    ("fsck", fsck),
     ("backup", backup),
     ("add", add_masters),
     ("election", election),
     ("drain", drain),
     ("repair", repair),
     ("loss", loss),
+    ("restore", restore),
 ];
 
-const IDLE_WINDOW: Duration = Duration::from_secs(10);
+const IDLE_WINDOW: Duration = Duration::from_secs(6);
 /// Time after which a mount no longer has the figures of `df` in its cache.
 const DF_PAUSE: Duration = Duration::from_millis(1100);
 /// Maximum duration of the measurement of the repair rate.
-const REPAIR_WINDOW: Duration = Duration::from_secs(20);
+const REPAIR_WINDOW: Duration = Duration::from_secs(15);
 
 pub(super) fn seconds<T>(work: impl FnOnce() -> T) -> f64 {
     let begun = Instant::now();
@@ -61,13 +63,21 @@ pub(super) fn is_counting(status: &wire::GetStatusResponse) -> bool {
 }
 
 fn idle(cluster: &mut Cluster, record: Recorder<'_>) {
-    let master = [cluster.masters[&1].process()];
-    let share = median_of(3, || {
-        let before = cpu_time::of(&master);
+    let nodes: Vec<_> = cluster.nodes.values().map(ForegroundDaemon::process).collect();
+    let groups = [("the master", vec![cluster.masters[&1].process()]), ("all nodes", nodes)];
+    let mut shares = [Vec::new(), Vec::new()];
+    for _ in 0..5 {
+        let before = groups.each_ref().map(|(_, processes)| cpu_time::of(processes));
         wait::pause(IDLE_WINDOW);
-        cpu_time::of(&master).saturating_sub(before).div_duration_f64(IDLE_WINDOW)
-    });
-    record("CPU of the master, % of a core", 100.0 * share);
+        for (((_, processes), before), shares) in groups.iter().zip(before).zip(&mut shares) {
+            shares.push(100.0 * cpu_time::of(processes).saturating_sub(before).div_duration_f64(IDLE_WINDOW));
+        }
+    }
+    for ((name, processes), shares) in groups.iter().zip(shares) {
+        if !processes.is_empty() {
+            record(&format!("CPU of {name}, % of a core"), median(shares).expect("there are samples"));
+        }
+    }
 }
 
 fn status(cluster: &mut Cluster, record: Recorder<'_>) {
@@ -75,7 +85,7 @@ fn status(cluster: &mut Cluster, record: Recorder<'_>) {
         write(cluster);
         1e3 * seconds(|| cluster.call(Client::status))
     };
-    record("request after a write, ms", median_of(21, sample));
+    record("request after a write, ms", median_of(101, sample));
 }
 
 fn df(cluster: &mut Cluster, record: Recorder<'_>) {
@@ -86,18 +96,32 @@ fn df(cluster: &mut Cluster, record: Recorder<'_>) {
         write(cluster);
         1e3 * seconds(|| statvfs(mount.path()).expect("df failed"))
     };
-    record("call after a write, ms", median_of(5, sample));
+    record("call after a write, ms", median_of(9, sample));
+}
+
+fn fsck(cluster: &mut Cluster, record: Recorder<'_>) {
+    record("checking, s", seconds(|| cluster.run(&["fsck"])));
 }
 
 fn backup(cluster: &mut Cluster, record: Recorder<'_>) {
-    let (file, config) = (cluster.path("backup"), cluster.master_config("restored", 1));
+    let file = cluster.path(&format!("backup-{}", cluster.files));
     let took = seconds(|| record("peak memory of the command, MiB", cluster.run(&["master", "backup", &file])));
     record("writing and verifying, s", took);
     record("size, MB", fs::metadata(&file).expect("the backup exists").len() as f64 / 1e6);
+}
+
+/// Replaces all masters with one that is restored from the backup.
+fn restore(cluster: &mut Cluster, record: Recorder<'_>) {
+    (1..=3).for_each(|number| cluster.erase_master(number));
+    let (file, config) = (cluster.path(&format!("backup-{}", cluster.files)), cluster.master_config(1));
     let restore = ["master", "restore", "--config", &config, &file];
-    let took = seconds(|| record("peak memory of the restore, MiB", cluster.run_offline(&restore)));
+    let took = seconds(|| record("peak memory of the command, MiB", cluster.run_offline(&restore)));
     record("restoring, s", took);
-    fs::remove_file(file).and_then(|()| fs::remove_dir_all(cluster.path("restored"))).expect("cannot clean up");
+    cluster.start_master(1);
+    record("start of the master, s", seconds(|| cluster.connect()));
+    let has_all = || cluster.call(Client::status).keys == u64::from(cluster.files);
+    let took = seconds(|| wait::until_true_polling_slowly("all files are shown", WORK_TIMEOUT, has_all));
+    record("status shows all files, s", took);
 }
 
 fn add_masters(cluster: &mut Cluster, record: Recorder<'_>) {
@@ -113,21 +137,19 @@ fn election(cluster: &mut Cluster, record: Recorder<'_>) {
     assert_eq!(cluster.masters.len(), 3, "an election needs the step `add`");
     let sample = || {
         write(cluster);
-        let elected = cluster.call(Client::status).masters.into_iter().find(|master| master.elected);
-        let address = elected.expect("a master is elected").address;
-        let id = 1 + cluster.addresses().iter().position(|known| *known == address).expect("a known master");
-        cluster.masters.remove(&id);
+        let id = cluster.elected();
+        cluster.kill_master(id);
         let gap = seconds(|| write(cluster));
         cluster.start_master(id);
         cluster.run(&["ready", "--wait", "--redundant", "--timeout", "2m"]);
         gap
     };
-    record("write gap, s", median_of(3, sample));
+    record("write gap, s", median_of(5, sample));
 }
 
 /// Drains a simulated node. With real nodes, the step `repair` measures the same work.
 fn drain(cluster: &mut Cluster, record: Recorder<'_>) {
-    let Some(node) = cluster.simulated.last() else { return };
+    let node = cluster.simulated.last().expect("the nodes are simulated");
     record("chunks", node.inventory.0.lock().len() as f64);
     record("planning, s", seconds(|| cluster.run(&["node", "drain", &node.info.name, "--yes"])));
     let is_drained = || cluster.call(Client::nodes).iter().any(|node| node.drained);
@@ -147,7 +169,9 @@ fn repair(cluster: &mut Cluster, record: Recorder<'_>) {
     record("first chunk after the kill, s", detected + first);
     record("first chunk after the node is shown dead, s", first);
     let rest = seconds(|| wait::within(REPAIR_WINDOW, || (rebuilt() >= chunks).then_some(())));
-    record("chunks per second", rebuilt() as f64 / (first + rest));
+    let done = rebuilt() as f64;
+    record("chunks rebuilt", done);
+    record("chunks per second", done / (first + rest));
 }
 
 /// Kills one node more than the layout tolerates.
