@@ -1,13 +1,15 @@
-//! In-memory caches of cells and of key entries, shared by all clones of a client.
+//! Caches of cells and of key entries, shared by all clones of a client.
 
 mod cell_cache;
 mod cell_slot;
+mod disk_cache;
 mod key_cache;
 mod own_changes;
 mod shard;
 
 pub use cell_cache::CellCache;
 pub(crate) use cell_slot::{CellSlot, SlotFiller, SlotTable};
+pub(crate) use disk_cache::{CellAddress, DiskCache};
 pub(crate) use key_cache::KeyCache;
 pub(crate) use own_changes::OwnChanges;
 pub use shard::{Admission, CellKey};

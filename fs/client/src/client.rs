@@ -1,3 +1,5 @@
+use std::io;
+use std::path::Path;
 use std::sync::Arc;
 
 use cairn_proto::ids::SessionId;
@@ -6,6 +8,7 @@ use cairn_proto::wire::metadata_client::MetadataClient;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use crate::cache::DiskCache;
 use crate::connection::Connection;
 use crate::error::ClientError;
 use crate::options::ClientOptions;
@@ -20,6 +23,10 @@ pub struct Client {
 }
 
 impl Client {
+    /// Default size for [`Self::cache_on_disk`].
+    #[doc(hidden)]
+    pub const DISK_CACHE_BYTES: u64 = 10 << 30;
+
     /// Creates a client without contacting the cluster. Unlike [`Self::connect`], this works while no master is
     /// elected, which is enough for [`Self::masters`] and [`Self::leader`].
     pub async fn open(options: ClientOptions) -> Result<Self, ClientError> {
@@ -50,6 +57,24 @@ impl Client {
         self.connection.sessions.keep_open_files();
     }
 
+    /// Caches up to `limit_bytes` of the cells that this client reads below `directory`; 0 does nothing. A client that
+    /// verifies the cluster's data must not call this.
+    ///
+    /// An error is only a warning: reads work, and caching starts once the directory is usable.
+    #[doc(hidden)]
+    pub async fn cache_on_disk(&self, directory: &Path, limit_bytes: u64) -> io::Result<()> {
+        if limit_bytes == 0 {
+            return Ok(());
+        }
+        let explain = |error: io::Error| {
+            let next_step = "missing data is read from the nodes until you correct that or choose another directory";
+            io::Error::new(error.kind(), format!("cannot cache data in {}: {error}; {next_step}", directory.display()))
+        };
+        let (cache, opened) = DiskCache::start(directory.to_owned(), limit_bytes).await.map_err(explain)?;
+        self.connection.disk_cache.set(cache).map_err(|_| io::Error::other("the client already has a disk cache"))?;
+        opened.map_err(explain)
+    }
+
     /// Returns a receiver for the id of the current session and of each later one.
     #[doc(hidden)]
     pub fn session_ids(&self) -> watch::Receiver<Option<SessionId>> {
@@ -67,6 +92,9 @@ impl Client {
     /// afterwards opens a new session without heartbeats, which soon expires.
     pub async fn close(self) {
         self.connection.sessions.close().await;
+        if let Some(cache) = self.connection.disk_cache.get() {
+            cache.flush().await;
+        }
     }
 
     /// Returns the last time that file data was sent to or received from any node. Waiting for the bandwidth limit

@@ -1,7 +1,7 @@
 //! The state that all clones of a client share, and the ways in which they send requests.
 
 use std::num::NonZeroUsize;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use cairn_codec::{Coder, Layout};
 use cairn_proto::records::{Key, StampedEntry};
@@ -14,7 +14,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 use tokio_util::sync::DropGuard;
 
-use crate::cache::{CellCache, KeyCache, OwnChanges, SlotTable};
+use crate::cache::{CellCache, DiskCache, KeyCache, OwnChanges, SlotTable};
 use crate::error::ClientError;
 use crate::master_calls::{Call, CallError, CallKind, MasterClient, UnansweredLimits};
 use crate::node_connections::NodePool;
@@ -51,6 +51,7 @@ pub(crate) struct Connection {
     /// Budget for key-value writes in flight.
     pub(crate) values_budget: MemoryBudget,
     pub(crate) cache: CellCache,
+    pub(crate) disk_cache: OnceLock<DiskCache>,
     pub(crate) slots: Arc<SlotTable>,
     coders: Mutex<LruCache<Layout, Coder>>,
 }
@@ -82,6 +83,7 @@ impl Connection {
             read_ahead_budget: MemoryBudget::new(options.read_memory_bytes / 2),
             values_budget: MemoryBudget::new(VALUES_IN_FLIGHT_BYTES),
             cache: CellCache::new(options.cache_bytes),
+            disk_cache: OnceLock::new(),
             slots: Arc::default(),
             coders: Mutex::new(LruCache::new(CACHED_CODERS_LIMIT)),
             options,

@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep_until};
 use super::cell_request::{CellEvent, CellRequest};
 use super::found_blob::{FoundBlob, RowPlace};
 use super::row_gather::{ChunkHealth, GatherStep, RowGather};
-use crate::cache::{Admission, SlotFiller};
+use crate::cache::{Admission, CellAddress, SlotFiller};
 use crate::connection::Connection;
 use crate::error::ClientError;
 use crate::node_connections::{ChunkFailure, ExpectedCell, FailedNodes, chunk_request};
@@ -102,6 +102,7 @@ impl CellFetch {
 
     /// Runs until every slot is filled or has failed. If cancelled, the remaining slots stay empty.
     pub(crate) async fn run(mut self) {
+        self.fill_from_disk().await;
         let mut backoff = Backoff::new();
         loop {
             self.step();
@@ -126,6 +127,38 @@ impl CellFetch {
                 self.handle(event).await;
             }
         }
+    }
+
+    /// Fills the slots whose cells are in the disk cache, and leaves the others to be fetched.
+    async fn fill_from_disk(&mut self) {
+        let Some(disk) = self.connection.disk_cache.get() else { return };
+        let (mut slots, mut addresses) = (Vec::new(), Vec::new());
+        for (number, row) in std::mem::take(&mut self.rows) {
+            for filler in row.fillers {
+                addresses.push(self.disk_address(&row.place, usize::from(filler.key().chunk)));
+                slots.push((number, filler));
+            }
+        }
+        let payloads = disk.read(&addresses).await;
+        let mut missing = Wanted::new();
+        for ((number, filler), payload) in slots.into_iter().zip(payloads) {
+            if let Some(payload) = payload {
+                self.connection.cache.insert(filler.key(), &payload, payload.len(), self.admission);
+                filler.fill(payload);
+            } else {
+                missing.entry(number).or_default().push(filler);
+            }
+        }
+        for (number, fillers) in missing {
+            self.rows.insert(number, RowFetch::new(&self.found, self.layout, number, fillers));
+        }
+        if !self.rows.is_empty() {
+            disk.throttle().await;
+        }
+    }
+
+    fn disk_address(&self, place: &RowPlace, chunk: usize) -> CellAddress {
+        CellAddress::new(&self.found.segments()[place.segment], &self.layout, place.row, chunk)
     }
 
     /// Waits for the next event of a request. After the deadline it waits only while nodes make progress: on a slow
@@ -180,6 +213,9 @@ impl CellFetch {
             let Some(payload) = cells.get(&chunk) else { continue };
             let pinned_bytes = row.pinned_bytes.get(&chunk).copied().unwrap_or(payload.len());
             self.connection.cache.insert(key, payload, pinned_bytes, self.admission);
+            if let Some(disk) = self.connection.disk_cache.get() {
+                disk.insert(self.disk_address(&row.place, chunk), payload);
+            }
             filler.fill(payload.clone());
         }
     }
