@@ -14,7 +14,7 @@ use crate::startup_checks;
 use cairn_s3::GatewayConfig;
 
 /// The settings of an S3 gateway that a client's file does not have.
-const GATEWAY_SETTINGS: [&str; 15] = [
+const GATEWAY_SETTINGS: [&str; 17] = [
     "listen",
     "tls_certificate",
     "tls_key",
@@ -30,6 +30,8 @@ const GATEWAY_SETTINGS: [&str; 15] = [
     "write_memory",
     "read_memory",
     "cache_size",
+    "cache_dir",
+    "cache_dir_size",
 ];
 
 /// Arguments of `cairn config`.

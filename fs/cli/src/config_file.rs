@@ -83,7 +83,8 @@ pub(crate) fn load_daemon<T: DeserializeOwned + JsonSchema>(path: &Path, daemon:
 pub(crate) fn load_gateway(path: &Path) -> Result<cairn_s3::GatewayConfig, ConfigFileError> {
     let mut config: cairn_s3::GatewayConfig = load_daemon(path, "s3")?;
     let directory = path.parent().unwrap_or(Path::new(""));
-    for file in [&mut config.access_key, &mut config.tls_certificate, &mut config.tls_key].into_iter().flatten() {
+    let paths = [&mut config.access_key, &mut config.tls_certificate, &mut config.tls_key, &mut config.cache_dir];
+    for file in paths.into_iter().flatten() {
         *file = directory.join(&*file);
     }
     Ok(config)

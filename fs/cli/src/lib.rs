@@ -1,6 +1,7 @@
 //! The `cairn` command line. Each command has its own module; see `DESIGN.md`.
 
 mod backup;
+mod cache_arguments;
 mod config_command;
 mod config_file;
 mod connection;

@@ -18,6 +18,7 @@ use cairn_mount::fuse::{Mount, MountOptions};
 use cairn_proto::records::prefix_pattern;
 use clap::Args;
 
+use crate::cache_arguments::CacheArguments;
 use crate::connection::ClusterArguments;
 use crate::history_point::{AtArguments, warn_if_inexact};
 use crate::logging::LogArguments;
@@ -44,14 +45,16 @@ const CLAIM_ATTEMPTS: usize = 3;
     cairn mount /mnt/blobs --daemon\n  \
     cairn mount /mnt/trees -o directories\n  \
     cairn mount /mnt/photos --prefix photos/ -o ro,allow_other\n  \
+    cairn mount /mnt/data --cache-dir /var/cache/data --cache-dir-size 500GiB\n  \
     cairn mount /mnt/before --at 10m")]
 pub(crate) struct MountArguments {
     /// Mount point
     path: PathBuf,
 
     /// Comma-separated mount options: `directories` (show the key `a/b/c` as a path), `allow_other`, `ro`, `noexec`,
-    /// `uid=ID`, `gid=ID`, `umask=MODE`, `layout=N+M`, `cache_size=SIZE` (read cache), `write_memory=SIZE` (write
-    /// buffers), `bandwidth=SIZE` (per second), `on_killed_writer=commit|abort` (for a file whose writer is killed
+    /// `uid=ID`, `gid=ID`, `umask=MODE`, `layout=N+M`, `cache_size=SIZE` (read cache in memory), `cache_dir=DIR`,
+    /// `cache_dir_size=SIZE`, `write_memory=SIZE` (write buffers),
+    /// `bandwidth=SIZE` (per second), `on_killed_writer=commit|abort` (for a file whose writer is killed
     /// before closing it), `locks=cluster|local` (whether other mounts see file locks), `user_xattr` and `nouser_xattr`
     /// (store extended attributes; on with `directories` or `xattrs`), `xattrs` (show blob metadata as extended
     /// attributes), `access_key=FILE`, `prefix=PREFIX`, `at=POINT`, `http=HOST:PORT` (metrics and health),
@@ -68,6 +71,9 @@ pub(crate) struct MountArguments {
 
     #[command(flatten)]
     at: AtArguments,
+
+    #[command(flatten)]
+    cache: CacheArguments,
 
     /// Exit once the mount is ready, and leave it running in the background
     #[arg(long)]
@@ -99,7 +105,30 @@ impl MountArguments {
 
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
         let path = mount_point(&self.path)?;
-        if self.daemon { self.start_in_background(&path).await } else { self.run_in_foreground(&path).await }
+        let cache = self.disk_cache(&path)?;
+        if self.daemon { self.start_in_background(&path).await } else { self.run_in_foreground(&path, cache).await }
+    }
+
+    /// Returns the directory and the size of the disk cache, if any. Does not access the directory, whose disk may hang.
+    fn disk_cache(&self, mount_point: &Path) -> Result<Option<(PathBuf, u64)>, Failure> {
+        let (mut directory, mut size) = (self.cache.cache_dir.as_deref(), self.cache.cache_dir_size);
+        for option in &self.options {
+            match option {
+                MountOption::CacheDir(given) => directory = Some(given.as_path()),
+                MountOption::CacheDirSize(given) => size = Some(*given),
+                _ => {}
+            }
+        }
+        let Some(directory) = directory else {
+            let why = "the disk cache has a size but no directory; add --cache-dir DIR or -o cache_dir=DIR";
+            return if size.is_some() { Err(Failure::usage(why)) } else { Ok(None) };
+        };
+        let directory = std::path::absolute(directory).map_err(MountFailure::file("resolve", directory))?;
+        if directory.strip_prefix(mount_point).is_ok_and(|rest| !rest.starts_with("..")) {
+            let why = format!("the cache directory {} is inside the mount; choose a local disk", directory.display());
+            return Err(Failure::usage(why));
+        }
+        Ok(Some((directory, size.map_or(Client::DISK_CACHE_BYTES, |size| size.as_u64()))))
     }
 
     async fn start_in_background(self, path: &Path) -> Result<ExitStatus, Failure> {
@@ -109,7 +138,7 @@ impl MountArguments {
         Ok(ExitStatus::Done)
     }
 
-    async fn run_in_foreground(self, path: &Path) -> Result<ExitStatus, Failure> {
+    async fn run_in_foreground(self, path: &Path, cache: Option<(PathBuf, u64)>) -> Result<ExitStatus, Failure> {
         prepare_process()?;
         let mut control = claim(path).await?;
         self.log.install()?;
@@ -154,6 +183,12 @@ impl MountArguments {
         let guard = guard::start(abort.ok(), &cluster, client.session_ids()).inspect_err(|error| {
             tracing::warn!(%error, "cannot start the mount guard; there will be no cleanup if this process is killed");
         });
+        // Only now can the cache detect a symbolic link that leads into this mount.
+        if let Some((directory, size)) = cache
+            && let Err(error) = client.cache_on_disk(&directory, size).await
+        {
+            console::warning(format_args!("{error}"));
+        }
         console::line(format_args!("{READY_PREFIX}{}", path.display()))?;
         console::flush()?;
         notify_ready();

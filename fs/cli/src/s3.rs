@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use cairn_proto::values;
 use clap::Args;
 
+use crate::cache_arguments::CacheArguments;
 use crate::logging::LogArguments;
 use crate::output::{ExitStatus, Failure};
 
@@ -31,6 +32,9 @@ pub(crate) struct S3Arguments {
     public_http: bool,
 
     #[command(flatten)]
+    cache: CacheArguments,
+
+    #[command(flatten)]
     log: LogArguments,
 }
 
@@ -51,6 +55,8 @@ impl S3Arguments {
         config.insecure |= self.insecure;
         config.public_http |= self.public_http;
         config.http = self.http.or(config.http);
+        config.cache_dir = self.cache.cache_dir.or(config.cache_dir);
+        config.cache_dir_size = self.cache.cache_dir_size.unwrap_or(config.cache_dir_size);
         self.log.install()?;
         let signals = StopSignals::listen()?;
         startup_checks::gateway(&config).await?;

@@ -39,6 +39,11 @@ pub async fn run(
     stop: impl Future<Output = ()>,
 ) -> Result<(), GatewayError> {
     let client = Client::open(config.client_options()?).await?;
+    if let Some(directory) = &config.cache_dir
+        && let Err(error) = client.cache_on_disk(directory, config.cache_dir_size.as_u64()).await
+    {
+        tracing::warn!("{error}");
+    }
     let served = serve(config, Gateway::new(client.clone(), config.gateway_options()), on_ready, stop).await;
     client.close().await;
     served

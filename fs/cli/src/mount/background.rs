@@ -34,7 +34,7 @@ pub(crate) async fn start(log: &Path) -> Result<(), MountFailure> {
     Err(MountFailure::Background { exit_code: status.code(), log: log.to_owned(), tail: log_tail(log, log_start) })
 }
 
-/// Prints the warnings about a past state that the mount has logged after offset `from`.
+/// Prints the warnings that the mount has logged after offset `from`.
 fn repeat_warnings(log: &Path, from: u64) {
     match read_tail(log, from, STARTUP_LOG_LIMIT_BYTES) {
         Ok(text) => {

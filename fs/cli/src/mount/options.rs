@@ -56,8 +56,12 @@ pub(crate) enum MountOption {
     AllowOther,
     /// Layout of new files.
     Layout(Layout),
-    /// Size of the read cache.
+    /// Size of the read cache in memory.
     CacheSize(ByteSize),
+    /// Directory of the disk cache.
+    CacheDir(PathBuf),
+    /// Size of the disk cache.
+    CacheDirSize(ByteSize),
     /// Memory limit for write buffers.
     WriteMemory(ByteSize),
     /// Policy for a file whose writer is killed.
@@ -106,10 +110,10 @@ pub(crate) enum InvalidOption {
     /// The option is unknown.
     #[error(
         "unknown mount option {0:?}; valid options are directories, allow_other, ro, noexec, uid=ID, gid=ID, \
-         umask=MODE, layout=N+M, cache_size=SIZE, write_memory=SIZE, bandwidth=SIZE, \
-         on_killed_writer=commit|abort, commit=DURATION, locks=cluster|local, hardlinks=refuse|copy, user_xattr, \
-         nouser_xattr, xattrs, access_key=FILE, prefix=PREFIX, at=POINT, http=HOST:PORT, public_http, and generic \
-         fstab options"
+         umask=MODE, layout=N+M, cache_size=SIZE, cache_dir=DIR, cache_dir_size=SIZE, write_memory=SIZE, \
+         bandwidth=SIZE, on_killed_writer=commit|abort, commit=DURATION, locks=cluster|local, hardlinks=refuse|copy, \
+         user_xattr, nouser_xattr, xattrs, access_key=FILE, prefix=PREFIX, at=POINT, http=HOST:PORT, public_http, \
+         and generic fstab options"
     )]
     Unknown(String),
     /// The option's value is invalid.
@@ -134,6 +138,8 @@ impl MountOption {
             Self::Gid(gid) => mount.shown.gid = Some(*gid),
             Self::Umask(umask) => mount.shown.umask = Some(*umask),
             Self::AccessKey(_)
+            | Self::CacheDir(_)
+            | Self::CacheDirSize(_)
             | Self::Prefix(_)
             | Self::At(_)
             | Self::Http(_)
@@ -185,6 +191,11 @@ impl FromStr for MountOption {
             None if ["noexec", "exec"].contains(&word) => Ok(Self::NoExec(word == "noexec")),
             Some(("layout", value)) => with_option_name("layout", value.parse()).map(Self::Layout),
             Some(("cache_size", value)) => with_option_name("cache_size", values::capacity(value)).map(Self::CacheSize),
+            Some(("cache_dir", "")) => Err(invalid("cache_dir", "expected a directory".to_owned())),
+            Some(("cache_dir", value)) => Ok(Self::CacheDir(value.into())),
+            Some(("cache_dir_size", value)) => {
+                with_option_name("cache_dir_size", values::capacity(value)).map(Self::CacheDirSize)
+            }
             Some(("write_memory", value)) => {
                 with_option_name("write_memory", values::capacity(value)).map(Self::WriteMemory)
             }
@@ -332,6 +343,8 @@ mod tests {
         for wrong in [
             "cache_size=big",
             "cache_size=512",
+            "cache_dir=",
+            "cache_dir_size=100",
             "bandwidth=1Gb/s",
             "http=127.0.0.1",
             "commit=30",

@@ -135,7 +135,7 @@ impl ServerConfig {
         for path in self.disks.iter_mut().chain(&mut self.security) {
             *path = absolute(&directory.join(&*path))?;
         }
-        for key in ["access_key", "tls_certificate", "tls_key"] {
+        for key in ["access_key", "tls_certificate", "tls_key", "cache_dir"] {
             if let Some(Value::String(path)) = self.gateway.get_mut(key) {
                 *path = absolute(&directory.join(&*path))?.display().to_string();
             }

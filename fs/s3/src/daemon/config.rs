@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use bytesize::ByteSize;
-use cairn_client::ClientOptions;
+use cairn_client::{Client, ClientOptions};
 use cairn_proto::security::{Credentials, Peer, Protection};
 use cairn_proto::values::field;
 use cairn_proto::wire::Label;
@@ -98,10 +98,18 @@ pub struct GatewayConfig {
     #[serde(default = "default_read_memory", deserialize_with = "field::capacity")]
     #[schemars(with = "String")]
     pub read_memory: ByteSize,
-    /// Size of the read cache; 0 disables it.
+    /// Size of the read cache in memory; 0 disables it.
     #[serde(default = "default_cache_size", deserialize_with = "field::capacity")]
     #[schemars(with = "String")]
     pub cache_size: ByteSize,
+    /// Directory on a local disk in which data that was read is cached, also across restarts. The path is relative to
+    /// the configuration file. Disabled by default.
+    #[serde(default)]
+    pub cache_dir: Option<PathBuf>,
+    /// Disk space for `cache_dir`; 0 disables it.
+    #[serde(default = "default_cache_dir_size", deserialize_with = "field::capacity")]
+    #[schemars(with = "String")]
+    pub cache_dir_size: ByteSize,
 }
 
 /// An error in the gateway's configuration.
@@ -290,6 +298,10 @@ fn default_read_memory() -> ByteSize {
 
 fn default_cache_size() -> ByteSize {
     client_default(|options| options.cache_bytes)
+}
+
+fn default_cache_dir_size() -> ByteSize {
+    ByteSize::b(Client::DISK_CACHE_BYTES)
 }
 
 fn client_default(bytes: fn(&ClientOptions) -> usize) -> ByteSize {
