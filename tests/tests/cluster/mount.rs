@@ -25,6 +25,7 @@ mod ordinary_users;
 mod paused_mount;
 mod programs;
 mod renames;
+mod request_counts;
 mod request_deadline;
 mod shell;
 mod sparse_files;
