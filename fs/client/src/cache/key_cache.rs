@@ -2,7 +2,7 @@
 mod tests;
 
 use cairn_proto::ids::BlobId;
-use cairn_proto::records::{Key, KeyChange, StampedEntry};
+use cairn_proto::records::{Key, KeyChange, StampedEntry, UploadKey};
 use lru::LruCache;
 use parking_lot::Mutex;
 
@@ -23,8 +23,8 @@ pub(crate) struct KeyCache {
 
 #[derive(Debug)]
 struct CacheState {
-    /// Whether a watch of all keys is connected.
-    is_watched: bool,
+    /// The prefixes of the connected watches. Only keys under them are cached.
+    watched: Vec<String>,
     known: LruCache<Key, CachedKey>,
     known_bytes: usize,
     changed: LruCache<Key, LastChange>,
@@ -52,7 +52,7 @@ impl KeyCache {
     pub(crate) fn new() -> Self {
         Self {
             state: Mutex::new(CacheState {
-                is_watched: false,
+                watched: Vec::new(),
                 known: LruCache::unbounded(),
                 known_bytes: 0,
                 changed: LruCache::unbounded(),
@@ -64,8 +64,7 @@ impl KeyCache {
 
     /// Returns the cached entry of `key`, if the watch is connected.
     pub(crate) fn get(&self, key: &Key) -> Option<StampedEntry> {
-        let state = self.state.lock();
-        if state.is_watched { state.known.peek(key).map(|known| known.stamped) } else { None }
+        self.state.lock().known.peek(key).map(|known| known.stamped)
     }
 
     /// Caches the entry of `key` from a response at log index `index`.
@@ -117,38 +116,52 @@ impl KeyCache {
         }
     }
 
-    /// Enables the cache for a new watch that reports every change after `index`.
-    pub(crate) fn resume(&self, index: u64) {
+    /// Enables the cache for a new watch that reports every change under `prefix` after `index`.
+    pub(crate) fn resume(&self, prefix: &str, index: u64) {
         let mut state = self.state.lock();
         state.forget();
-        state.evicted_index = state.evicted_index.max(index);
-        state.is_watched = true;
+        state.evicted_index = state.evicted_index.max(index.saturating_sub(1));
+        state.watch(prefix);
     }
 
-    /// Applies the next changes that the watch has reported.
-    pub(crate) fn apply(&self, changes: &[KeyChange]) {
+    /// Applies the next changes that the watch of `prefix` has reported.
+    pub(crate) fn apply(&self, prefix: &str, changes: &[KeyChange]) {
         let mut state = self.state.lock();
         for change in changes {
             state.apply(change);
         }
-        state.is_watched = true;
+        state.watch(prefix);
     }
 
-    /// Clears and disables the cache after the watch was disconnected or closed.
-    pub(crate) fn suspend(&self) {
+    /// Clears the cache, and disables it for `prefix`, whose watch was disconnected or closed.
+    pub(crate) fn suspend(&self, prefix: &str) {
         let mut state = self.state.lock();
         state.forget();
-        state.is_watched = false;
+        state.watched.retain(|watched| watched != prefix);
     }
 }
 
 impl CacheState {
+    fn watch(&mut self, prefix: &str) {
+        if !self.watched.iter().any(|watched| watched == prefix) {
+            self.watched.push(prefix.to_owned());
+        }
+    }
+
+    /// Returns whether a watch reports the changes of `key`. That of a prefix above the uploads omits their keys.
+    fn is_watched(&self, key: &str) -> bool {
+        self.watched.iter().any(|prefix| key.starts_with(prefix.as_str()) && !UploadKey::is_hidden(key, prefix))
+    }
+
     fn may_cache(&self, key: &Key, index: u64, blob: BlobId) -> bool {
         let is_newer = self.known.peek(key).is_none_or(|known| known.index < index);
         // If the watch reported the change before the response arrived, both must name the same blob.
         let fits =
             |changed: &LastChange| changed.index < index || (changed.index == index && changed.blob == Some(blob));
-        self.is_watched && index > self.evicted_index && is_newer && self.changed.peek(key).is_none_or(fits)
+        self.is_watched(key.as_str())
+            && index > self.evicted_index
+            && is_newer
+            && self.changed.peek(key).is_none_or(fits)
     }
 
     fn keep(&mut self, key: &Key, known: CachedKey) {

@@ -1,7 +1,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cairn_proto::records::KeyChange;
+use cairn_proto::records::{KeyChange, prefix_pattern};
 use cairn_proto::transport::MessageStream;
 use cairn_proto::wire::metadata_client::MetadataClient;
 use cairn_proto::{Refusal, WireRefusal, wire};
@@ -63,8 +63,8 @@ pub struct KeyWatch {
     position: Option<u64>,
     is_disconnected: bool,
     received_at: Instant,
-    /// Whether the watch covers all keys, in which case it keeps the client's key cache valid.
-    watches_all_keys: bool,
+    /// The prefix under which the watch keeps the client's key cache valid.
+    cached_prefix: Option<String>,
     /// Changes that arrived with the first message, to be returned after the start event.
     queued: Option<WatchEvent>,
     backoff: Backoff,
@@ -83,10 +83,18 @@ impl Client {
             position: None,
             is_disconnected: false,
             received_at: Instant::now(),
-            watches_all_keys: pattern.is_empty(),
+            cached_prefix: pattern.is_empty().then(String::new),
             queued: None,
             backoff: Backoff::new(),
         }
+    }
+
+    /// Watches the keys that start with `prefix`, and enables the key cache for them.
+    #[doc(hidden)]
+    pub fn watch_prefix(&self, prefix: &str) -> KeyWatch {
+        let mut watch = self.watch(&prefix_pattern(prefix));
+        watch.cached_prefix = Some(prefix.to_owned());
+        watch
     }
 
     /// Returns whether this client sent the command at log index `index`. Only recent commands are remembered.
@@ -124,8 +132,8 @@ impl KeyWatch {
 
     /// Suspends the key cache, because changes may now be reported late or not at all.
     fn suspend_key_cache(&self) {
-        if self.watches_all_keys {
-            self.connection.key_cache.suspend();
+        if let Some(prefix) = &self.cached_prefix {
+            self.connection.key_cache.suspend(prefix);
         }
     }
 
@@ -198,15 +206,15 @@ impl KeyWatch {
         self.is_disconnected = false;
         self.backoff = Backoff::new();
         if self.position.replace(applied_index).is_some() {
-            if self.watches_all_keys {
-                self.connection.key_cache.apply(&changes);
+            if let Some(prefix) = &self.cached_prefix {
+                self.connection.key_cache.apply(prefix, &changes);
             }
             return Ok(WatchEvent::Changes { changes, applied_index });
         }
         let begun_at = changes.first().map_or(applied_index, |first| first.index - 1);
-        if self.watches_all_keys {
-            self.connection.key_cache.resume(begun_at);
-            self.connection.key_cache.apply(&changes);
+        if let Some(prefix) = &self.cached_prefix {
+            self.connection.key_cache.resume(prefix, begun_at);
+            self.connection.key_cache.apply(prefix, &changes);
         }
         if !changes.is_empty() {
             self.queued = Some(WatchEvent::Changes { changes, applied_index });

@@ -19,7 +19,7 @@ fn change(index: u64, name: &str, event: KeyEvent) -> [KeyChange; 1] {
 /// Returns a cache whose watch started at index 10.
 fn watched_cache() -> KeyCache {
     let known = KeyCache::new();
-    known.resume(10);
+    known.resume("", 10);
     known
 }
 
@@ -27,14 +27,14 @@ fn watched_cache() -> KeyCache {
 fn cached_key_is_valid_until_the_watch_reports_a_change() {
     let (known, first, second) = (watched_cache(), entry(), entry());
     known.insert(&key("a"), 11, first);
-    known.apply(&change(12, "b", KeyEvent::Created(second.entry)));
+    known.apply("", &change(12, "b", KeyEvent::Created(second.entry)));
     assert_eq!(known.get(&key("a")), Some(first));
     assert_eq!(known.get(&key("b")), None, "keys that this client never looked up are not cached");
-    known.apply(&change(13, "a", KeyEvent::Replaced(second.entry)));
+    known.apply("", &change(13, "a", KeyEvent::Replaced(second.entry)));
     assert_eq!(known.get(&key("a")), None);
     known.insert(&key("a"), 14, second);
     assert_eq!(known.get(&key("a")), Some(second));
-    known.apply(&change(15, "a", KeyEvent::Removed));
+    known.apply("", &change(15, "a", KeyEvent::Removed));
     assert_eq!(known.get(&key("a")), None);
 }
 
@@ -42,13 +42,13 @@ fn cached_key_is_valid_until_the_watch_reports_a_change() {
 fn cache_is_empty_without_a_watch() {
     let (known, first) = (KeyCache::new(), entry());
     known.insert(&key("a"), 11, first);
-    known.resume(10);
+    known.resume("", 10);
     assert_eq!(known.get(&key("a")), None);
     known.insert(&key("a"), 11, first);
-    known.suspend();
+    known.suspend("");
     assert_eq!(known.get(&key("a")), None);
     known.insert(&key("a"), 12, first);
-    known.apply(&[]);
+    known.apply("", &[]);
     assert_eq!(known.get(&key("a")), None, "entries from before the disconnection are dropped");
     known.insert(&key("a"), 13, first);
     assert_eq!(known.get(&key("a")), Some(first));
@@ -57,18 +57,18 @@ fn cache_is_empty_without_a_watch() {
 #[test]
 fn answers_older_than_watch_or_change_are_not_cached() {
     let (known, old, new) = (watched_cache(), entry(), entry());
-    known.insert(&key("a"), 10, old);
+    known.insert(&key("a"), 9, old);
     assert_eq!(known.get(&key("a")), None);
-    known.apply(&change(20, "a", KeyEvent::Replaced(new.entry)));
+    known.apply("", &change(20, "a", KeyEvent::Replaced(new.entry)));
     known.insert(&key("a"), 19, old);
     assert_eq!(known.get(&key("a")), None);
     known.insert(&key("a"), 21, new);
     known.insert(&key("a"), 19, old);
     assert_eq!(known.get(&key("a")), Some(new));
-    known.apply(&change(20, "a", KeyEvent::Removed));
+    known.apply("", &change(20, "a", KeyEvent::Removed));
     assert_eq!(known.get(&key("a")), Some(new), "the cached response is newer than the change");
-    known.suspend();
-    known.resume(15);
+    known.suspend("");
+    known.resume("", 15);
     known.insert(&key("a"), 21, old);
     assert_eq!(known.get(&key("a")), None, "later changes were seen and then dropped");
 }
@@ -77,12 +77,12 @@ fn answers_older_than_watch_or_change_are_not_cached() {
 fn own_change_is_cached_in_either_order_of_answer_and_watch() {
     let (known, first, second) = (watched_cache(), entry(), entry());
     known.insert(&key("a"), 11, first);
-    known.apply(&change(11, "a", KeyEvent::Created(first.entry)));
+    known.apply("", &change(11, "a", KeyEvent::Created(first.entry)));
     assert_eq!(known.get(&key("a")), Some(first));
-    known.apply(&change(12, "a", KeyEvent::Replaced(second.entry)));
+    known.apply("", &change(12, "a", KeyEvent::Replaced(second.entry)));
     known.insert(&key("a"), 12, second);
     assert_eq!(known.get(&key("a")), Some(second));
-    known.apply(&change(13, "a", KeyEvent::Replaced(first.entry)));
+    known.apply("", &change(13, "a", KeyEvent::Replaced(first.entry)));
     known.insert(&key("a"), 13, second);
     assert_eq!(known.get(&key("a")), None, "the watch reported another blob at index 13");
 }
@@ -92,7 +92,7 @@ fn own_removal_outranks_older_answers_and_changes() {
     let (known, first) = (watched_cache(), entry());
     known.insert(&key("a"), 11, first);
     known.mark_changed(&key("a"), 12);
-    known.apply(&change(11, "a", KeyEvent::Created(first.entry)));
+    known.apply("", &change(11, "a", KeyEvent::Created(first.entry)));
     known.insert(&key("a"), 11, first);
     assert_eq!(known.get(&key("a")), None);
 }
@@ -155,4 +155,12 @@ fn change_of_a_prefix_drops_its_keys_and_rejects_older_responses() {
         known.insert(&key("a/x"), 13, first);
         assert_eq!(known.get(&key("a/x")), Some(first));
     }
+}
+
+#[test]
+fn watch_of_a_prefix_caches_only_its_keys() {
+    let (known, first) = (KeyCache::new(), entry());
+    known.resume("a/", 10);
+    known.insert_listed(10, &[(key("a/x"), first), (key("b/x"), first)]);
+    assert_eq!((known.get(&key("a/x")), known.get(&key("b/x"))), (Some(first), None));
 }

@@ -216,7 +216,7 @@ impl BlobStore for ClientStore {
 
     fn watch(&self) -> ClientWatch {
         let source = match self.view.index() {
-            None => WatchSource::Masters(Box::new(self.client.watch(&prefix_pattern(&self.prefix.0)))),
+            None => WatchSource::Masters(Box::new(self.client.watch_prefix(&self.prefix.0))),
             index => WatchSource::Past(index),
         };
         ClientWatch { source, store: self.clone() }
