@@ -4,6 +4,7 @@ mod cell_cache;
 mod cell_slot;
 mod disk_cache;
 mod key_cache;
+mod listing_cache;
 mod own_changes;
 mod shard;
 

@@ -6,6 +6,8 @@ use cairn_proto::records::{Key, KeyChange, StampedEntry, UploadKey};
 use lru::LruCache;
 use parking_lot::Mutex;
 
+use super::listing_cache::ListingCache;
+
 /// Memory limit of the cache, enough for about 30,000 keys.
 const KNOWN_LIMIT_BYTES: usize = 8 << 20;
 /// Memory used by an entry in addition to the key's text.
@@ -32,6 +34,7 @@ struct CacheState {
     evicted_index: u64,
     /// Highest log index of any response or change.
     highest_index: u64,
+    listings: ListingCache,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -58,6 +61,7 @@ impl KeyCache {
                 changed: LruCache::unbounded(),
                 evicted_index: 0,
                 highest_index: 0,
+                listings: ListingCache::new(),
             }),
         }
     }
@@ -67,9 +71,16 @@ impl KeyCache {
         self.state.lock().known.peek(key).map(|known| known.stamped)
     }
 
+    /// Calls `access` with the prefetched listings, if a watch reports the changes in `directory`.
+    pub(crate) fn with_listings<T>(&self, directory: &str, access: impl FnOnce(&mut ListingCache) -> T) -> Option<T> {
+        let mut state = self.state.lock();
+        state.is_watched(directory).then(|| access(&mut state.listings))
+    }
+
     /// Caches the entry of `key` from a response at log index `index`.
     pub(crate) fn insert(&self, key: &Key, index: u64, stamped: StampedEntry) {
         let mut state = self.state.lock();
+        state.listings.outdate(key);
         if state.may_cache(key, index, stamped.entry.blob) {
             state.keep(key, CachedKey { index, stamped });
         }
@@ -91,12 +102,15 @@ impl KeyCache {
 
     /// Records that the command at `index` changed `key`.
     pub(crate) fn mark_changed(&self, key: &Key, index: u64) {
-        self.state.lock().change(key, LastChange { index, blob: None });
+        let mut state = self.state.lock();
+        state.listings.outdate(key);
+        state.change(key, LastChange { index, blob: None });
     }
 
     /// Records that the command at `index` may have changed any key under `prefixes`. `None` means an unknown index.
     pub(crate) fn mark_prefixes_changed(&self, prefixes: &[&str], index: Option<u64>) {
         let mut state = self.state.lock();
+        state.listings.outdate_all();
         let stale_through = index.map_or(state.highest_index, |index| index.saturating_sub(1));
         // Older responses may still arrive, for keys that are not cached yet.
         state.evicted_index = state.evicted_index.max(stale_through);
@@ -111,6 +125,7 @@ impl KeyCache {
     /// Drops the cached entry of `key`, which may be stale.
     pub(crate) fn invalidate(&self, key: &Key) {
         let mut state = self.state.lock();
+        state.listings.outdate(key);
         if let Some(index) = state.known.peek(key).map(|known| known.index) {
             state.change(key, LastChange { index, blob: None });
         }
@@ -128,6 +143,7 @@ impl KeyCache {
     pub(crate) fn apply(&self, prefix: &str, changes: &[KeyChange]) {
         let mut state = self.state.lock();
         for change in changes {
+            state.listings.outdate(&change.key);
             state.apply(change);
         }
         state.watch(prefix);
@@ -207,6 +223,7 @@ impl CacheState {
 
     /// Drops all entries: changes may have been missed.
     fn forget(&mut self) {
+        self.listings.outdate_all();
         self.known.clear();
         self.known_bytes = 0;
         self.changed.clear();

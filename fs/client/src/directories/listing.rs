@@ -1,4 +1,4 @@
-use cairn_proto::records::{DELIMITER, Key, StampedEntry};
+use cairn_proto::records::{DELIMITER, Key, StampedEntry, prefix_pattern};
 use cairn_proto::transport::{Method, WireMessage};
 use cairn_proto::wire;
 use cairn_proto::wire::directories_client::DirectoriesClient;
@@ -7,6 +7,9 @@ use crate::error::ClientError;
 use crate::keys::KeyView;
 use crate::master_calls::CallKind;
 use crate::responses::{checked_entry, optional_key};
+
+/// Maximum number of keys that one request fetches ahead of a tree walk.
+const SCAN_KEYS_LIMIT: u32 = 4096;
 
 /// A directory that exists.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -91,11 +94,53 @@ impl KeyView {
             continue_after: optional_key(response.continue_after)?,
         };
         if self.index().is_none() {
-            let markers = page.directories.iter().filter_map(|(key, found)| Some((key.clone(), found.marker?)));
-            connection.key_cache.insert_listed(response.applied_index, &page.keys);
-            connection.key_cache.insert_listed(response.applied_index, &markers.collect::<Vec<_>>());
+            self.cache_entries(response.applied_index, &page);
         }
         Ok(page)
+    }
+
+    /// Returns the first page of [`KeyView::list_directory`], and fetches ahead if the calls walk a tree. The page may
+    /// then lack other clients' changes that the watch has not reported yet.
+    #[doc(hidden)]
+    pub async fn walk_directory(&self, prefix: &str, limit: u32) -> Result<DirectoryPage, ClientError> {
+        if self.index().is_some() {
+            return self.list_directory(prefix, None, limit).await;
+        }
+        let connection = &self.client().connection;
+        let cache = &connection.key_cache;
+        if let Some(page) = self.take_prefetched(prefix, limit) {
+            return Ok(page);
+        }
+        if let Some(scan) = cache.with_listings(prefix, |listings| listings.plan_scan(prefix)).flatten() {
+            let request = connection.list_request(&prefix_pattern(scan.prefix), None, SCAN_KEYS_LIMIT);
+            let request = wire::ListRequest { start_after: scan.start_after.to_owned(), ..request };
+            let (listed, index) = connection.list_page(request).await?;
+            let scanned = scan.split(index, &listed.keys, listed.continue_after);
+            cache.with_listings(scan.prefix, |listings| listings.insert(&scan, scanned));
+            if let Some(page) = self.take_prefetched(prefix, limit) {
+                return Ok(page);
+            }
+        }
+        cache.with_listings(prefix, |listings| listings.start_walk(prefix));
+        self.list_directory(prefix, None, limit).await
+    }
+
+    fn take_prefetched(&self, prefix: &str, limit: u32) -> Option<DirectoryPage> {
+        let listing = self.client().connection.key_cache.with_listings(prefix, |listings| listings.take(prefix))??;
+        if listing.keys.len() + listing.directories.len() > limit as usize {
+            return None;
+        }
+        let directories = listing.directories.into_iter().map(|(key, marker)| (key, FoundDirectory { marker }));
+        let page = DirectoryPage { keys: listing.keys, directories: directories.collect(), continue_after: None };
+        self.cache_entries(listing.index, &page);
+        Some(page)
+    }
+
+    fn cache_entries(&self, index: u64, page: &DirectoryPage) {
+        let cache = &self.client().connection.key_cache;
+        let markers = page.directories.iter().filter_map(|(key, found)| Some((key.clone(), found.marker?)));
+        cache.insert_listed(index, &page.keys);
+        cache.insert_listed(index, &markers.collect::<Vec<_>>());
     }
 
     /// Sends a read. For a past state it gets the timeout of a scan, because the master may have to pass many keys that

@@ -311,7 +311,11 @@ impl BlobStore for ClientStore {
         limit: u32,
     ) -> Result<DirectoryPage, ClientError> {
         let start_after = start_after.map(|name| self.prefix.prepend(name)).transpose()?;
-        let page = self.view.list_directory(&format!("{}{prefix}", self.prefix.0), start_after.as_ref(), limit).await?;
+        let prefix = format!("{}{prefix}", self.prefix.0);
+        let page = match &start_after {
+            None => self.view.walk_directory(&prefix, limit).await?,
+            Some(after) => self.view.list_directory(&prefix, Some(after), limit).await?,
+        };
         Ok(DirectoryPage {
             keys: self.without_prefix(page.keys),
             directories: self.without_prefix(page.directories),
