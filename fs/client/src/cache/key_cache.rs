@@ -2,7 +2,7 @@
 mod tests;
 
 use cairn_proto::ids::BlobId;
-use cairn_proto::records::{Key, KeyChange, StampedEntry, UploadKey};
+use cairn_proto::records::{Key, KeyChange, StampedEntry, UploadKey, parent_markers};
 use lru::LruCache;
 use parking_lot::Mutex;
 
@@ -128,6 +128,13 @@ impl KeyCache {
         state.listings.outdate(key);
         if let Some(index) = state.known.peek(key).map(|known| known.index) {
             state.change(key, LastChange { index, blob: None });
+        }
+    }
+
+    /// Drops the cached marker of the directory that contains `key`.
+    pub(crate) fn invalidate_parent(&self, key: &Key) {
+        if let Some(Ok(parent)) = parent_markers(key.as_str()).last().map(Key::try_from) {
+            self.invalidate(&parent);
         }
     }
 

@@ -73,7 +73,7 @@ impl Client {
         // After an error, the command may still have been applied.
         let index = response.as_ref().ok().map(|response| response.applied_index);
         connection.key_cache.mark_prefixes_changed(&[from.as_str(), to.as_str()], index);
-        connection.record_outcome(response?)
+        connection.record_outcome(response.inspect_err(|_| connection.key_cache.invalidate_parent(to))?)
     }
 
     /// Sets the mtime and ctime of up to [`DIRECTORY_TOUCHES_LIMIT`](crate::DIRECTORY_TOUCHES_LIMIT) markers in

@@ -6,6 +6,7 @@ use cairn_proto::wire::directories_client::DirectoriesClient;
 use crate::error::ClientError;
 use crate::keys::KeyView;
 use crate::master_calls::CallKind;
+use crate::reading::FoundBlob;
 use crate::responses::{checked_entry, optional_key};
 
 /// Maximum number of keys that one request fetches ahead of a tree walk.
@@ -42,7 +43,28 @@ impl KeyView {
     /// Looks up the directory `marker`, which must end in `/`, and the file of the same name, in one request. The file
     /// is `None` if the access key's rights begin at the directory.
     pub async fn find_name(&self, marker: &Key) -> Result<FoundName, ClientError> {
+        Ok(self.request_name(marker, false).await?.0)
+    }
+
+    /// Works like [`KeyView::find_name`], and also returns the file's blob if the same request can open it.
+    #[doc(hidden)]
+    pub async fn find_name_with_blob(&self, marker: &Key) -> Result<(FoundName, Option<FoundBlob>), ClientError> {
+        // As in any lookup of a blob, the session must protect the segments from before the request.
+        let connection = &self.client().connection;
+        let _in_flight = connection.open_segments.start_lookup();
+        connection.session().await?;
+        let (found, lookup) = self.request_name(marker, true).await?;
+        let blob = lookup.map(|lookup| connection.complete_blob(lookup)).transpose()?.flatten();
+        Ok((found, blob.filter(|blob| Some(blob.stamped_entry()) == found.file)))
+    }
+
+    async fn request_name(
+        &self,
+        marker: &Key,
+        with_blob: bool,
+    ) -> Result<(FoundName, Option<wire::LookUpResponse>), ClientError> {
         let request = wire::FindNameRequest {
+            with_blob,
             marker: marker.to_string(),
             min_applied_index: self.client().observed_index(),
             at_index: self.index().unwrap_or(0),
@@ -63,7 +85,7 @@ impl KeyView {
                 }
             }
         }
-        Ok(FoundName { file, directory })
+        Ok((FoundName { file, directory }, response.blob))
     }
 
     /// Lists one page of at most `limit` keys and subdirectories under the literal `prefix`, which may be empty and need

@@ -55,9 +55,10 @@ impl Client {
             no_replace,
             parent_file: parent_file.unwrap_or(0),
         };
-        let response = self.connection.mutate("rename the key", MetadataClient::RENAME, request);
+        let response = self.connection.mutate("rename the key", MetadataClient::RENAME, request).await;
+        let response = response.inspect_err(|_| self.connection.key_cache.invalidate_parent(to));
         let wire::RenameResponse { applied_index, entry } =
-            self.connection.invalidate_on_error(&[from, to], response.await)?;
+            self.connection.invalidate_on_error(&[from, to], response)?;
         self.connection.changed(applied_index);
         self.connection.key_cache.mark_changed(from, applied_index);
         if entry.is_some() {

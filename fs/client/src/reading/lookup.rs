@@ -90,6 +90,15 @@ impl Connection {
         Err(ClientError::invalid_response(format!("{LOOKUP_REQUESTS_LIMIT} responses did not complete the lookup")))
     }
 
+    /// Returns the blob of a single response, or `None` if it needs further ones for its extent pages.
+    pub(crate) fn complete_blob(&self, mut response: wire::LookUpResponse) -> Result<Option<FoundBlob>, ClientError> {
+        self.open_segments.observe_index(response.applied_index);
+        let mut fetched = FetchedMetadata::default();
+        fetched.add(&mut response).map_err(ClientError::invalid_response)?;
+        let is_complete = response.blob.as_ref().is_none_or(|blob| fetched.has_pages_of(blob));
+        is_complete.then(|| FoundBlob::from_wire(response, fetched, None, &self.open_segments)).transpose()
+    }
+
     fn lookup_request(&self, target: wire::look_up_request::Target) -> wire::LookUpRequest {
         let min_applied_index = self.open_segments.applied_index();
         wire::LookUpRequest { target: Some(target), min_applied_index, reads_pages: true, ..Default::default() }

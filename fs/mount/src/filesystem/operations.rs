@@ -82,7 +82,7 @@ impl<S: BlobStore> FileSystem<S> {
         ));
         let files =
             OpenFiles::new(store.clone(), kernel.clone(), sessions.clone(), inodes.clone(), names.clone(), &options);
-        let recent = Arc::new(RecentLookups::new());
+        let recent = Arc::new(if is_tree { RecentLookups::expecting_opens() } else { RecentLookups::new() });
         let tasks = [
             tokio::spawn(names.touches.clone().run()),
             tokio::spawn(sessions.clone().reclaim_memory(files.budget.clone())),

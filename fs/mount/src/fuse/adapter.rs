@@ -73,7 +73,7 @@ impl<S: BlobStore> Adapter<S> {
         self.runner.run(subject, operation, move |result| reply_empty(result, reply));
     }
 
-    /// Runs a request that finds or creates the entry `name`.
+    /// Runs a request that creates the entry `name`.
     fn run_for_entry<F: Future<Output = Result<FileAttributes, FsError>> + Send + 'static>(
         &self,
         label: &'static str,
@@ -124,10 +124,7 @@ impl<S: BlobStore> Filesystem for Adapter<S> {
     }
 
     fn lookup(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
-        let caller = request.pid();
-        self.run_for_entry("lookup", name, reply, |files, name| async move {
-            files.lookup_in(inode_of(parent), &name, caller).await
-        });
+        self.look_up((inode_of(parent), name), request.pid(), reply);
     }
 
     fn forget(&self, _request: &Request, inode: INodeNo, lookups: u64) {

@@ -77,7 +77,7 @@ pub(super) fn find_name(
         Some(key) => find_file(state, &key, at_index)?,
         None => None,
     };
-    Ok(wire::FindNameResponse { file, directory, applied_index: state.0.applied_index() })
+    Ok(wire::FindNameResponse { file, directory, applied_index: state.0.applied_index(), blob: None })
 }
 
 fn find_directory(state: &State<'_>, marker: &Marker, at_index: u64) -> Result<Option<wire::ListedDirectory>, Failure> {

@@ -15,12 +15,31 @@ use crate::server::leader_state::LeaderState;
 #[async_trait]
 impl Directories for LeaderService {
     async fn find_name(&self, request: Request<wire::FindNameRequest>) -> RpcResult<wire::FindNameResponse> {
-        let wire::FindNameRequest { marker, at_index, .. } = request.get_ref();
+        let wire::FindNameRequest { marker, at_index, with_blob, .. } = request.get_ref();
         let right = if *at_index == 0 { Right::List } else { Right::Read };
-        let includes_file = marker.strip_suffix(DELIMITER).is_some_and(|file| has_right(&request, right, file));
-        self.gate
-            .read(|leader| async move { leader.directories.find_name(request.into_inner(), includes_file).await })
-            .await
+        let file = marker.strip_suffix(DELIMITER);
+        let includes_file = file.is_some_and(|file| has_right(&request, right, file));
+        let opened = file.filter(|file| *with_blob && *at_index == 0 && has_right(&request, Right::Read, file));
+        let target = opened.map(|file| wire::look_up_request::Target::Key(file.to_owned()));
+        let find = |leader: Arc<LeaderState>| async move {
+            let mut found = leader.directories.find_name(request.into_inner(), includes_file).await?;
+            if target.is_some() && found.file.is_some() && found.directory.is_none() {
+                let lookup = wire::LookUpRequest {
+                    target,
+                    min_applied_index: found.applied_index,
+                    reads_pages: true,
+                    omits_pages: true,
+                    ..Default::default()
+                };
+                match leader.blobs.look_up(lookup).await {
+                    Ok(blob) => found.blob = Some(blob),
+                    // The name stays usable. An open repeats the lookup and gets the error.
+                    Err(error) => tracing::debug!(%error, "cannot look up the blob of a found name"),
+                }
+            }
+            Ok(found)
+        };
+        self.gate.read(find).await
     }
 
     async fn follow_key(&self, request: Request<wire::FollowKeyRequest>) -> RpcResult<wire::FollowKeyResponse> {

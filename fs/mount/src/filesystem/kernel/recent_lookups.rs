@@ -45,6 +45,26 @@ impl<B> RecentLookups<B> {
         }
     }
 
+    /// Works like [`RecentLookups::new`], but predicts opens from the start.
+    pub(crate) fn expecting_opens() -> Self {
+        let recent = Self::new();
+        recent.state.lock().predictor.score = OpenPredictor::MAX_SCORE;
+        recent
+    }
+
+    /// Returns true if the next open of `inode` by `caller` may get the blob of its lookup.
+    pub(crate) fn holds_blob(&self, caller: u32, inode: Inode) -> bool {
+        let state = self.state.lock();
+        state.lookups.iter().any(|lookup| lookup.caller == caller && lookup.inode == inode && lookup.blob.is_some())
+    }
+
+    /// Drops the blobs of `inode`, because the kernel may now cache its name and open it without a lookup.
+    pub(crate) fn drop_blobs(&self, inode: Inode) {
+        for lookup in self.state.lock().lookups.iter_mut().filter(|lookup| lookup.inode == inode) {
+            lookup.blob = None;
+        }
+    }
+
     /// Returns true if an open is likely to follow the next lookup.
     pub(crate) fn predicts_open(&self) -> bool {
         self.state.lock().predictor.predicts_open()

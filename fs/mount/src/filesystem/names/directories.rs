@@ -3,7 +3,7 @@
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 
-use cairn_client::{Anchor, Anchoring, BlobCommit, ClientError, FileChange, FoundDirectory};
+use cairn_client::{Anchor, Anchoring, BlobCommit, ClientError, FileChange, FoundDirectory, FoundName};
 use cairn_proto::records::{Attributes, DEFAULT_OWNER, Key, KeyChange, KeyEvent, StampedEntry};
 use tokio::sync::MutexGuard;
 
@@ -16,23 +16,37 @@ use crate::filesystem::posix::{AttributeChange, FileAttributes, FsError, Inode, 
 use crate::filesystem::store::BlobStore;
 
 /// The object that the store has under a name.
-pub(crate) enum NamedObject {
+pub(crate) enum NamedObject<B> {
     /// A directory, whose lookup has been counted.
     Directory(FileAttributes),
-    /// A committed file, or nothing.
-    File(Option<StampedEntry>),
+    /// A committed file, or nothing. Has the file's blob if that was fetched too.
+    File(Option<StampedEntry>, Option<B>),
 }
 
 impl<S: BlobStore> Namespace<S> {
-    /// Finds the directory with this marker, or else the file with the same name.
-    pub(crate) async fn find_directory_or_file(&self, marker: &Key) -> Result<NamedObject, FsError> {
+    /// Finds the directory with this marker, or else `file`, which has the same name. Only the store can report a name
+    /// as missing, so that another client's new file is found immediately.
+    pub(crate) async fn find_directory_or_file(
+        &self,
+        marker: &Key,
+        file: Option<&Key>,
+        with_blob: bool,
+    ) -> Result<NamedObject<S::Blob>, FsError> {
         let counted = |(inode, record): (Inode, DirectoryRecord)| NamedObject::Directory(self.shown(inode, &record));
         let is_known = |record: &DirectoryRecord| self.is_current(record) && record.state == DirectoryState::Stored;
         if let Some(known) = self.directories.count_known(marker.as_str(), is_known) {
             return Ok(counted(known));
         }
+        let plain = file.filter(|file| self.directories.take_plain_name(file, marker) && self.kernel.is_watched());
+        if let Some(known) = plain.and_then(|file| self.store.known_stamped_entry(file)) {
+            return Ok(NamedObject::File(Some(known), None));
+        }
         let (path, stamp) = (DirectoryPath::of_marker(marker), self.directories.stamp());
-        let found = self.store.find_name(marker).await?;
+        let (found, blob) = match self.confirm_directory(marker) {
+            Some(found) => (found, None),
+            None if with_blob => Box::pin(self.store.find_name_with_blob(marker)).await?,
+            None => (self.store.find_name(marker).await?, None),
+        };
         if let Some((inode, record)) = self.directories.at(marker.as_str()) {
             self.trace_directory((inode, &record), &found).await?;
         }
@@ -40,13 +54,24 @@ impl<S: BlobStore> Namespace<S> {
             return Ok(NamedObject::Directory(self.count_directory(&path, directory, stamp)));
         }
         self.directories.apply(&path, None, stamp);
+        if let Some(file) = file.filter(|_| found.file.is_none() || blob.is_some()) {
+            self.directories.note_plain_name(file, stamp);
+        }
         if found.file.is_some() {
             self.directories.unlink(&path, DirectoryState::Detached);
-            return Ok(NamedObject::File(found.file));
+            return Ok(NamedObject::File(found.file, blob));
         }
         let has_writers = !self.sessions.below(marker).is_empty();
         let kept = self.directories.count_known(marker.as_str(), |record| record.is_kept || has_writers);
-        Ok(kept.map_or(NamedObject::File(None), counted))
+        Ok(kept.map_or(NamedObject::File(None, None), counted))
+    }
+
+    /// Returns the directory that the table has at `marker`, if the key cache has the current entry of the same marker.
+    fn confirm_directory(&self, marker: &Key) -> Option<FoundName> {
+        let own = self.directories.at(marker.as_str())?.1.marker?;
+        let known = self.store.known_stamped_entry(marker)?;
+        let found = FoundName { file: None, directory: Some(FoundDirectory { marker: Some(known) }) };
+        (known.entry.file == own.entry.file && self.kernel.is_watched()).then_some(found)
     }
 
     /// Asks the kernel to evict an old directory if the inode limit is exceeded.
@@ -76,7 +101,10 @@ impl<S: BlobStore> Namespace<S> {
         };
         if let Some(marker) = record.path.marker().filter(|_| is_doubtful) {
             let stamp = self.directories.stamp();
-            let found = self.store.find_name(&marker).await?;
+            let found = match self.confirm_directory(&marker) {
+                Some(found) => found,
+                None => self.store.find_name(&marker).await?,
+            };
             self.trace_directory((inode, &record), &found).await?;
             self.directories.apply(&record.path, found.directory, stamp);
             record = self.directories.get(inode)?;

@@ -3,6 +3,7 @@
 //! A directory's inode stays with it through renames. If the store no longer has a directory's marker under its path,
 //! the inode is *detached*, and cannot be used until the marker is found elsewhere.
 
+mod plain_names;
 mod record;
 #[cfg(test)]
 mod tests;
@@ -18,6 +19,7 @@ use parking_lot::Mutex;
 
 use super::directory_path::DirectoryPath;
 use crate::filesystem::posix::{FsError, Inode};
+use plain_names::PlainNames;
 
 pub(crate) use record::{DirectoryRecord, DirectoryState};
 
@@ -47,6 +49,7 @@ struct Records {
     order: VecDeque<Inode>,
     /// The directories whose modification time has not been sent to the store.
     touched: BTreeSet<Inode>,
+    plain_names: PlainNames<DirectoryStamp>,
     now: DirectoryStamp,
 }
 
@@ -229,6 +232,7 @@ impl DirectoryTable {
     pub(crate) fn outdate(&self, path: &str, is_affected: impl FnOnce(&DirectoryRecord) -> bool) -> Option<Inode> {
         let mut records = self.records.lock();
         let now = records.advance();
+        records.plain_names.outdate(path, now);
         let inode = *records.by_path.get(path)?;
         Some(records.record(inode)).filter(|record| is_affected(record))?.outdated_at = now;
         Some(inode)
@@ -238,6 +242,7 @@ impl DirectoryTable {
     pub(crate) fn outdate_all(&self) -> Vec<(DirectoryPath, Inode)> {
         let mut records = self.records.lock();
         let now = records.advance();
+        records.plain_names.outdate_all(now);
         records.by_inode.values_mut().for_each(|record| record.outdated_at = now);
         records.below("")
     }
@@ -270,6 +275,18 @@ impl DirectoryTable {
             records.remove_if_unused(inode);
         }
         touches
+    }
+
+    /// Records that a request after `stamp` found no directory with the name of `file`, and that the kernel will not
+    /// cache the result.
+    pub(crate) fn note_plain_name(&self, file: &Key, stamp: DirectoryStamp) {
+        self.records.lock().plain_names.add(file, stamp);
+    }
+
+    /// Returns true once after [`DirectoryTable::note_plain_name`], unless the directory `marker` may have appeared.
+    pub(super) fn take_plain_name(&self, file: &Key, marker: &Key) -> bool {
+        let mut records = self.records.lock();
+        records.plain_names.take(file) && !records.by_path.contains_key(marker.as_str())
     }
 
     /// Records that the file `key` is shown beside a directory with the same component.
@@ -328,6 +345,7 @@ impl Records {
     /// Returns a record for a change by this mount, which responses to earlier requests must not undo.
     fn change(&mut self, inode: Inode) -> &mut DirectoryRecord {
         let now = self.advance();
+        self.plain_names.outdate(self.by_inode[&inode].path.as_str(), now);
         let record = self.record(inode);
         record.changed_here_at = now;
         record
@@ -383,6 +401,8 @@ impl Records {
 
     /// Gives the directories `moved`, which are at or below `from`, their paths at `to`. Returns their inodes.
     fn move_all(&mut self, moved: Vec<(DirectoryPath, Inode)>, from: &DirectoryPath, to: &DirectoryPath) -> Vec<Inode> {
+        let now = self.advance();
+        self.plain_names.outdate_all(now);
         for (old, inode) in &moved {
             self.vacate(old, *inode);
         }

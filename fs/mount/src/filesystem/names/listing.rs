@@ -38,6 +38,7 @@ pub struct DirectoryEntry<S: BlobStore> {
     pub(crate) parent: (Inode, DirectoryPath),
     /// The change counter from before the entry was fetched, or `None` if the name must not be cached for long.
     pub(crate) stamp: Option<ChangeStamp>,
+    pub(crate) directory_stamp: DirectoryStamp,
 }
 
 /// The object to record when the kernel receives a listed entry.
@@ -269,6 +270,7 @@ fn dots<S: BlobStore>(directory: FileAttributes, parent: Inode, position: u64) -
             object: ListedObject::Dot,
             parent: (directory.inode, DirectoryPath::default()),
             stamp: None,
+            directory_stamp: DirectoryStamp::default(),
         })
     };
     let dots = [(1, ".", directory.inode), (DOT_ENTRIES, "..", parent)];

@@ -60,6 +60,9 @@ impl<S: BlobStore> FileSystem<S> {
             return Ok(file);
         }
         self.names.limit_inodes();
+        if blob.is_none() {
+            self.recent.drop_blobs(file.inode);
+        }
         self.recent.add(caller, file.inode, blob, tokio::time::Instant::now());
         // Checked after the lookup is counted, so that a watch that disconnects now finds the inode in the table.
         Ok(FileAttributes { is_watched: self.kernel.is_unchanged_since(stamp) && !keys.is_shadowed, ..file })
@@ -71,16 +74,17 @@ impl<S: BlobStore> FileSystem<S> {
         if let Some(session) = keys.file.as_ref().and_then(|key| self.sessions.bound(key)) {
             return Ok((self.inodes.count_session(&session)?, None));
         }
+        let with_blob = self.kernel.is_watched() && self.recent.predicts_open();
         let fetched = match &keys.marker {
-            Some(marker) => match self.names.find_directory_or_file(marker).await? {
+            Some(marker) => match self.names.find_directory_or_file(marker, keys.file.as_ref(), with_blob).await? {
                 NamedObject::Directory(directory) => return Ok((directory, None)),
-                NamedObject::File(file) => Some(file),
+                NamedObject::File(file, blob) => Some((file, blob)),
             },
             None => None,
         };
         let name = keys.file.as_ref().ok_or(FsError::NotFound)?;
         let (mut found, blob) = match fetched {
-            Some(file) => (file.map(|stamped| FoundFile::Committed(name.clone(), stamped)), None),
+            Some((file, blob)) => (file.map(|stamped| FoundFile::Committed(name.clone(), stamped)), blob),
             None => self.find(name).await?,
         };
         let mut blob = blob.map(Arc::new);
@@ -103,6 +107,23 @@ impl<S: BlobStore> FileSystem<S> {
         }
     }
 
+    /// Returns false if the kernel must not cache the name that `caller` has just looked up. Any later system call then
+    /// starts with its own lookup, so only an open in this one gets the blob that came with the name.
+    pub(crate) fn may_cache_name(&self, caller: u32, inode: Inode) -> bool {
+        !(self.features.directories && self.recent.holds_blob(caller, inode))
+    }
+
+    /// Records that the kernel got a listed entry without attributes, so that its lookup needs no request.
+    pub(crate) fn note_listed_name(&self, entry: &DirectoryEntry<S>) {
+        if let ListedObject::File(InodeFile::Committed { key, .. }) = &entry.object
+            && self.features.directories
+            && entry.stamp.is_some()
+            && self.inodes.inode_for_key(key).is_none()
+        {
+            self.names.directories.note_plain_name(key, entry.directory_stamp);
+        }
+    }
+
     /// Decrements the lookup count of `inode` by `lookups`.
     pub fn forget(&self, inode: Inode, lookups: u64) {
         if inode.is_directory() {
@@ -118,6 +139,7 @@ impl<S: BlobStore> FileSystem<S> {
             ListedObject::File(InodeFile::Session(session)) => self.inodes.count_listed_session(session),
             ListedObject::File(InodeFile::Committed { key, entry: found }) => {
                 let file = self.inodes.count_listed(&self.listed_key(entry, key)?, *found)?;
+                self.recent.drop_blobs(file.inode);
                 // An uncached reply may repeat an older version than the listed one.
                 let listed =
                     StampedEntry { changed: entry.file.changed, hole_bytes: entry.file.hole_bytes, ..(*found).into() };

@@ -265,6 +265,13 @@ pub trait BlobStore: Send + Sync + 'static {
     fn find_name(&self, _marker: &Key) -> impl Future<Output = Result<FoundName, ClientError>> + Send {
         no_directories()
     }
+    /// Works like [`BlobStore::find_name`], and also opens the file if that needs no further request.
+    fn find_name_with_blob(
+        &self,
+        marker: &Key,
+    ) -> impl Future<Output = Result<(FoundName, Option<Self::Blob>), ClientError>> + Send {
+        async move { Ok((self.find_name(marker).await?, None)) }
+    }
     /// Lists up to `limit` keys and subdirectories directly below `prefix`, after `start_after`.
     fn list_directory(
         &self,

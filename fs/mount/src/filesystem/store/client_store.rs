@@ -304,6 +304,11 @@ impl BlobStore for ClientStore {
         self.view.find_name(&self.prefix.prepend(marker)?).await
     }
 
+    async fn find_name_with_blob(&self, marker: &Key) -> Result<(FoundName, Option<ClientBlob>), ClientError> {
+        let (found, blob) = self.view.find_name_with_blob(&self.prefix.prepend(marker)?).await?;
+        Ok((found, blob.map(|blob| self.blob_of(blob))))
+    }
+
     async fn list_directory(
         &self,
         prefix: &str,

@@ -293,6 +293,14 @@ impl<S: NameStore> BlobStore for DeferredNames<S> {
         Ok(found)
     }
 
+    async fn find_name_with_blob(&self, marker: &Key) -> Result<(FoundName, Option<S::Blob>), ClientError> {
+        let file = marker.as_str().strip_suffix('/').and_then(|file| Key::try_from(file).ok());
+        if file.iter().chain([marker]).any(|key| self.pending.shown_entry(key).is_some()) {
+            return Ok((self.find_name(marker).await?, None));
+        }
+        self.store.find_name_with_blob(marker).await
+    }
+
     async fn list_directory(
         &self,
         prefix: &str,

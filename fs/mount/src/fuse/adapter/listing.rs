@@ -1,13 +1,30 @@
-use fuser::{FileHandle, Generation, INodeNo, ReplyDirectory, ReplyDirectoryPlus};
+use std::ffi::OsStr;
+use std::time::Duration;
+
+use fuser::{FileHandle, Generation, INodeNo, ReplyDirectory, ReplyDirectoryPlus, ReplyEntry};
 
 use super::Adapter;
 use super::replies::{attributes, errno, kind, time_to_live};
-use crate::filesystem::BlobStore;
+use crate::filesystem::{BlobStore, Inode};
 
-/// Handlers for READDIR and READDIRPLUS.
+/// Handlers for LOOKUP, READDIR and READDIRPLUS.
 impl<S: BlobStore> Adapter<S> {
+    pub(super) fn look_up(&self, (parent, name): (Inode, &OsStr), caller: u32, reply: ReplyEntry) {
+        let (files, known, shown) = (self.files.clone(), self.files.clone(), self.shown);
+        let (subject, name) = (Self::on_name("lookup", name), name.to_owned());
+        let operation = async move { files.lookup_in(parent, &name, caller).await };
+        self.runner.run(subject, operation, move |found| match found {
+            Ok(file) => {
+                let ttl = time_to_live(&file);
+                let name_ttl = if known.may_cache_name(caller, file.inode) { ttl } else { Duration::ZERO };
+                reply.entry_with_ttls(&ttl, &name_ttl, &attributes(&shown.apply_to(file)), Generation(0));
+            }
+            Err(error) => reply.error(errno(&error)),
+        });
+    }
+
     pub(super) fn list(&self, inode: INodeNo, handle: FileHandle, position: u64, mut reply: ReplyDirectory) {
-        let files = self.files.clone();
+        let (files, known) = (self.files.clone(), self.files.clone());
         let operation = async move { files.read_directory(handle.0, position, false).await };
         self.runner.run(Self::on_inode("readdir", inode), operation, move |read| match read {
             Ok(entries) => {
@@ -16,6 +33,7 @@ impl<S: BlobStore> Adapter<S> {
                     if reply.add(inode, entry.next_position, kind(&entry.file), &entry.name) {
                         break;
                     }
+                    known.note_listed_name(&entry);
                 }
                 reply.ok();
             }

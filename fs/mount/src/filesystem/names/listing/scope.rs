@@ -70,7 +70,15 @@ impl<S: BlobStore> ListingScope<'_, S> {
             let Some((name, is_shadowed)) = self.name(&key, &file, &page).await? else { continue };
             let next_position = first_position + entries.len() as u64 + 1;
             let (parent, stamp) = ((self.inode, self.path.clone()), (!is_shadowed).then_some(stamp));
-            entries.push(Arc::new(DirectoryEntry { next_position, name, file, object, parent, stamp }));
+            entries.push(Arc::new(DirectoryEntry {
+                next_position,
+                name,
+                file,
+                object,
+                parent,
+                stamp,
+                directory_stamp,
+            }));
         }
         Ok(entries)
     }
