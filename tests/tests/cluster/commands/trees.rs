@@ -166,8 +166,9 @@ fn directory_commands_need_the_rights_of_both_ends() {
     let (file, authority) = (cluster.scratch_dir("keys").join("team"), cluster.credentials("authority"));
     let file = file.to_str().unwrap();
     let create = ["key", "create", "team", "-o", file, "--authority", authority.to_str().unwrap()];
-    cluster.run(&[&create[..], &["--all", "team/", "--write", "drop/", "--read", "shared/"]].concat()).expect_success();
-    for key in ["team", "team/a/f", "shared/a/f", "drop/empty/"] {
+    let rights = ["--all", "team/", "--write", "drop/", "--read", "shared/", "--list", "listed/"];
+    cluster.run(&[&create[..], &rights].concat()).expect_success();
+    for key in ["team", "team/a/f", "shared/a/f", "listed/f", "drop/empty/"] {
         cluster.run(&["put", "/dev/null", key]).expect_success();
     }
     let run = |line: &str| cluster.run(&line.split(' ').chain(["--access-key", file]).collect::<Vec<_>>());
@@ -183,6 +184,10 @@ fn directory_commands_need_the_rights_of_both_ends() {
         let view = Client::connect(options).await.unwrap().view();
         let found = view.find_name(&"team/".try_into().unwrap()).await.unwrap();
         assert!(found.directory.is_some() && found.file.is_none(), "the access key may not see the file `team`");
+        for (marker, may_read) in [("team/a/f/", true), ("listed/f/", false)] {
+            let (found, blob) = view.find_name_with_blob(&marker.try_into().unwrap()).await.unwrap();
+            assert_eq!((found.file.is_some(), blob.is_some()), (true, may_read), "{marker}");
+        }
     });
     run("mv -r team/a drop/new").expect_success();
 }

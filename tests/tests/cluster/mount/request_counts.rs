@@ -43,3 +43,65 @@ pub(super) fn run_counting(mounts: &TwoMounts, script: &str) {
     });
     mounts.run(&format!("masters, nodes = {masters:?}, {nodes:?}\n{COUNTERS}{script}"));
 }
+
+const LOOKUPS: &str = r#"
+with tempfile.TemporaryDirectory() as source:
+    tree = [f"tree/d{number // 2}/s{number % 2}/f" for number in range(12)]
+    # The kernel requests attributes only with the first buffer of a listing.
+    wide = [f"wide/{number:0250}" for number in range(100)]
+    for name in tree + wide + ["cold", "examined"]:
+        os.makedirs(os.path.dirname(f"{source}/{name}"), exist_ok=True)
+        write(f"{source}/{name}", b"data")
+    run("put", "-r", source, "p/")
+
+def expect(action, **expected):
+    with counted(masters) as counts:
+        action()
+    counts = {name: counts[name] for name in ("FindName", "LookUp", "List", "ListDirectory") if counts[name]}
+    assert counts == expected, (counts, expected)
+
+def walk(top, expected):
+    found = [f"{directory}/{name}" for directory, _, names in os.walk(top) for name in names]
+    assert found == [f"{path}/{name}" for name in expected] and all(os.stat(name).st_size == 4 for name in found)
+
+def count_requests():
+    expect(lambda: read(f"{path}/cold"), FindName=1)
+    expect(lambda: os.stat(f"{path}/cold"))
+    expect(lambda: read(f"{path}/cold"), LookUp=1)
+    # An open never uses the blob of an earlier system call, and a missing name is never cached.
+    expect(lambda: (os.stat(f"{path}/examined"), read(f"{path}/examined")), FindName=1, LookUp=1)
+    expect(lambda: [os.path.exists(f"{path}/missing") for _ in range(2)], FindName=2)
+    with counted(fuse) as calls:
+        expect(lambda: walk(f"{path}/tree", tree), FindName=1, ListDirectory=3, List=2)
+    assert calls["readdir"] + calls["readdirplus"] <= 2 * 19, calls
+    expect(lambda: walk(f"{path}/wide", wide), FindName=1, ListDirectory=1)
+
+# On an overloaded machine, a late open or a late watch costs further requests.
+for attempts_left in reversed(range(10)):
+    with mounted_with_metrics("-o", "directories", "--prefix", "p/") as (path, fuse):
+        try:
+            count_requests()
+            break
+        except AssertionError:
+            if not attempts_left:
+                raise
+
+with mounted("-o", "directories", "--prefix", "p/") as path:
+    listed = lambda name: os.listdir(f"{path}/tree/{name}")
+    listed(""), listed("d0")
+    # This fetches the other directories ahead.
+    listed("d1")
+    write(f"{path}/tree/d2/own", b"data")
+    assert listed("d2") == ["own", "s0", "s1"]
+    with open(f"{path}/cold") as locked:
+        put("p/tree/d3/new/other", b"data")
+        # A lock waits for the watch.
+        fcntl.flock(locked, fcntl.LOCK_EX)
+        assert listed("d3") == ["new", "s0", "s1"]
+"#;
+
+#[test]
+fn s49_cold_opens_and_walks_need_few_requests_and_show_changes() {
+    let Some(mounts) = TwoMounts::start() else { return };
+    run_counting(&mounts, LOOKUPS);
+}
