@@ -101,9 +101,14 @@ fn capacity_problems(status: &GetStatusResponse) -> Vec<Problem> {
         );
         Problem::new(ProblemKind::NewFilesDegraded, message)
     });
-    let nearly_full = is_nearly_full(status, 0).then(|| {
-        let (free, total) = (size(status.free_bytes), size(status.total_bytes));
-        let message = format!("the cluster is nearly full: {free} of {total} free; delete files or add nodes");
+    // The history of an earlier count may have yielded its space already.
+    let aged_history = status.history.filter(|_| status.counts_age_s.is_some());
+    let aged_bytes = aged_history.map_or(0, |history| history.reclaimable_bytes);
+    let nearly_full = is_nearly_full(status, aged_bytes).then(|| {
+        let (free, total) = (size(status.free_bytes.saturating_sub(aged_bytes)), size(status.total_bytes));
+        let more =
+            if aged_bytes > 0 { format!(", and perhaps {} of history", size(aged_bytes)) } else { String::new() };
+        let message = format!("the cluster is nearly full: {free} of {total} free{more}; delete files or add nodes");
         Problem::new(ProblemKind::NearlyFull, message)
     });
     short.into_iter().chain(nearly_full).collect()

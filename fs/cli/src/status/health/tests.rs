@@ -188,3 +188,12 @@ fn node_that_returned_without_its_data_blocks_full_redundancy_at_once() {
     let health = Health::of(&status);
     assert!(health.blocker(Writes).is_none() && health.blocker(FullRedundancy).is_some());
 }
+
+#[test]
+fn aged_count_of_the_history_does_not_hide_a_lack_of_space() {
+    let mut status = healthy();
+    status.history.get_or_insert_default().reclaimable_bytes = status.free_bytes - GIB / 10;
+    assert!(!Health::of(&status).has(ProblemKind::NearlyFull));
+    status.counts_age_s = Some(5);
+    assert!(Health::of(&status).has(ProblemKind::NearlyFull));
+}
