@@ -124,7 +124,7 @@ impl MonitoredDaemon for MasterMonitor {
     }
 
     async fn cluster_health(&self) -> Option<Health> {
-        Some(match self.client.status().await {
+        Some(match self.client.status_for(wire::StatusScope::Health).await {
             Ok(status) => Health::of(&status),
             Err(error) => Health::without_status(&error.to_string()),
         })

@@ -3,7 +3,7 @@
 use bytesize::ByteSize;
 use cairn_client::{Client, ClientError};
 use cairn_proto::ids::SegmentId;
-use cairn_proto::wire::{GetHealStatusResponse, GetStatusResponse, HealItem, StartHealingResponse};
+use cairn_proto::wire::{GetHealStatusResponse, GetStatusResponse, HealItem, StartHealingResponse, StatusScope};
 use clap::{Args, Subcommand};
 use comfy_table::Cell;
 use serde::Serialize;
@@ -42,7 +42,7 @@ impl HealArguments {
 /// Fetches the repair status and, if repairs are stalled for lack of nodes, a message that says so.
 async fn fetch_status(client: &Client) -> Result<(GetHealStatusResponse, Option<String>), ClientError> {
     let heal = client.heal_status().await?;
-    let blocked = if is_stalled(&heal) { missing_nodes(&client.status().await?) } else { None };
+    let blocked = if is_stalled(&heal) { missing_nodes(&client.status_for(StatusScope::Health).await?) } else { None };
     Ok((heal, blocked))
 }
 

@@ -3,7 +3,7 @@ use std::sync::Arc;
 
 use cairn_client::Client;
 use cairn_proto::ids::ClusterId;
-use cairn_proto::wire::{GetStatusResponse, NodeInfo};
+use cairn_proto::wire::{GetStatusResponse, NodeInfo, StatusScope};
 use tokio::sync::{Notify, watch};
 use tokio_util::task::AbortOnDropHandle;
 
@@ -66,7 +66,7 @@ impl ServerState {
 
     /// Returns the cluster's status, and records the cluster's id the first time. Fails for another cluster.
     pub(super) async fn status(&self) -> Result<GetStatusResponse, Failure> {
-        let status = self.client.status().await?;
+        let status = self.client.status_for(StatusScope::Health).await?;
         let (ours, theirs) = (self.record.borrow().cluster.clone(), cluster_id(&status)?);
         match ours {
             None => self.change_record(|record| record.cluster = Some(theirs)),

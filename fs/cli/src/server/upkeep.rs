@@ -24,8 +24,7 @@ const WATCH_PERIOD: Duration = Duration::from_mins(1);
 /// Interval between later status requests, while work is unfinished.
 const UNFINISHED_INTERVAL: Duration = Duration::from_secs(30);
 
-/// Polls the cluster's status and acts on it. Each request scans all records, so an idle server sends none. Never
-/// returns.
+/// Polls the cluster's status and acts on it. An idle server sends no requests. Never returns.
 pub(super) async fn run(state: &ServerState) {
     let (mut problems, mut is_reachable) = (ProblemLog::default(), true);
     let (mut previous, mut printed) = (None, None);

@@ -1,5 +1,6 @@
 use std::time::Duration;
 
+use cairn_proto::wire::StatusScope;
 use clap::Args;
 use serde::Serialize;
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout_at};
@@ -109,7 +110,8 @@ impl ReadyArguments {
 
     async fn health(&self) -> Result<Health, Failure> {
         let client = self.query.cluster.connect_within("ready", CHECK_TIMEOUT).await?;
-        let status = if self.wait { client.status().await } else { settled_status(&client).await };
+        let scope = StatusScope::Health;
+        let status = if self.wait { client.status_for(scope).await } else { settled_status(&client, scope).await };
         client.close().await;
         Ok(Health::of(&status?))
     }

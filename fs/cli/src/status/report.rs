@@ -5,7 +5,7 @@ use cairn_client::{Client, ClientError};
 use cairn_proto::ids::{ClusterId, NodeId};
 use cairn_proto::wire::{
     Counting, DomainLevel, FailingJob, GetStatusResponse, Layout, MasterStatus, NodeInfo, OlderState,
-    SettingContradiction,
+    SettingContradiction, StatusScope,
 };
 use serde::Serialize;
 use tokio::time::{Instant, interval};
@@ -156,16 +156,16 @@ pub(crate) fn status(query: QueryArguments) -> Invocation {
 }
 
 async fn full_status(client: &Client) -> Result<ClusterStatus, ClientError> {
-    let status = settled_status(client).await?.into();
+    let status = settled_status(client, StatusScope::All).await?.into();
     Ok(ClusterStatus { public: client.list_public().await?.map(PublicAccess::from), ..status })
 }
 
 /// Fetches the status, and waits briefly for a verdict while the redundancy is unknown.
-pub(super) async fn settled_status(client: &Client) -> Result<GetStatusResponse, ClientError> {
+pub(super) async fn settled_status(client: &Client, scope: StatusScope) -> Result<GetStatusResponse, ClientError> {
     let (deadline, mut ticks) = (Instant::now() + SETTLE_TIMEOUT, interval(SETTLE_POLL_INTERVAL));
     loop {
         ticks.tick().await;
-        let status = client.status().await?;
+        let status = client.status_for(scope).await?;
         let is_counting = status.counting.is_some_and(|counting| counting.redundancy);
         if !(is_counting || Health::of(&status).has(ProblemKind::RedundancyUnknown)) || Instant::now() >= deadline {
             return Ok(status);

@@ -10,7 +10,13 @@ use crate::error::ClientError;
 impl Client {
     /// Returns the cluster's status from the elected master.
     pub async fn status(&self) -> Result<wire::GetStatusResponse, ClientError> {
-        self.connection.overview("get the status", MetadataClient::GET_STATUS, wire::GetStatusRequest {}).await
+        self.status_for(wire::StatusScope::All).await
+    }
+
+    /// Like [`Self::status`], but spares the master the counts that `scope` does not need.
+    pub async fn status_for(&self, scope: wire::StatusScope) -> Result<wire::GetStatusResponse, ClientError> {
+        let request = wire::GetStatusRequest { scope: scope.into() };
+        self.connection.overview("get the status", MetadataClient::GET_STATUS, request).await
     }
 
     /// Returns the number of missing chunks and the progress of their repair.

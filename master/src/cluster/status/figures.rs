@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cairn_proto::wire::{self, NodeState};
+use cairn_proto::wire::{self, NodeState, StatusScope};
 use tokio::sync::{Mutex, watch};
 use tokio::time::{Instant, timeout_at};
 
@@ -13,12 +13,20 @@ use super::on_demand::{OnDemand, Request, SHORT_COUNT_RECORDS, WAIT_TIMEOUT};
 use super::redundancy::{Availability, Redundancy};
 use super::space_usage::SpaceUsage;
 use crate::cluster::nodes::Nodes;
+use crate::cluster::scheduler::placeable_bytes;
 use crate::state::State;
 use crate::state::failure::Failure;
 use crate::state::host::{HOST_LABEL, labelled_host};
 use crate::state::ledger::Ledger;
-use crate::state::totals::Totals;
+use crate::state::totals::{Counter, Totals};
 use crate::store::View;
+
+/// Minimum time between the starts of long counts, as a multiple of the last one's duration: for the damaged files,
+/// and for the counts that a healthy cluster needs too.
+const DAMAGE_PERIOD_FACTOR: u32 = 10;
+const ROUTINE_PERIOD_FACTOR: u32 = 100;
+/// The health cannot depend on the size of the history while more than 1/`AMPLE_SPACE_DIVISOR` of the space is free.
+const AMPLE_SPACE_DIVISOR: u64 = 4;
 
 /// The figures of the status. Each is `None` while it is being counted.
 #[derive(Debug, Default)]
@@ -80,8 +88,8 @@ impl FigureReader {
         Self { ledger, nodes, build, counts: Mutex::default() }
     }
 
-    /// Returns the figures that are known within [`WAIT_TIMEOUT`].
-    pub(crate) async fn read(&self) -> Result<Figures, Failure> {
+    /// Returns the figures for `scope` that are known within [`WAIT_TIMEOUT`].
+    pub(crate) async fn read(&self, scope: StatusScope) -> Result<Figures, Failure> {
         let deadline = Instant::now() + WAIT_TIMEOUT;
         self.await_short_build(deadline).await?;
         let mut counts = self.counts.lock().await;
@@ -90,33 +98,71 @@ impl FigureReader {
         let Some(totals) = State(view.as_ref()).totals()? else {
             return Ok(Figures { counted_records: *self.build.borrow(), ..Figures::default() });
         };
+        let needs_space = self.needs_space(scope, State(view.as_ref()), &totals)?;
         let request = Request { view, basis: Arc::new((index, self.availability(totals))), deadline };
         let (Counts { damaged, crowded, space }, chunks) = (&mut *counts, &request.basis.1);
         let premise = (chunks.domains.clone(), chunks.damaged_sets().is_empty() && chunks.absent.is_empty());
         let is_crowded = !chunks.crowded_sets().is_empty();
         let (damaged, crowded, space) = tokio::try_join!(
-            damaged.get(premise, &request, |state, basis| Redundancy::count(state, &basis.1, false)),
+            async {
+                if scope == StatusScope::Capacity {
+                    return Ok(None);
+                }
+                damaged
+                    .get(premise, &request, DAMAGE_PERIOD_FACTOR, |state, basis| {
+                        Redundancy::count(state, &basis.1, false)
+                    })
+                    .await
+            },
             async {
                 if !is_crowded {
                     *crowded = OnDemand::default();
+                }
+                if !is_crowded || scope != StatusScope::All {
                     return Ok(None);
                 }
                 let premise = (chunks.domains.clone(), false);
-                crowded.get(premise, &request, |state, basis| Redundancy::count(state, &basis.1, true)).await
+                crowded
+                    .get(premise, &request, ROUTINE_PERIOD_FACTOR, |state, basis| {
+                        Redundancy::count(state, &basis.1, true)
+                    })
+                    .await
             },
-            space.get((), &request, |state, basis| SpaceUsage::count(state, &basis.1.totals)),
+            async {
+                if !needs_space {
+                    return Ok(None);
+                }
+                space
+                    .get((), &request, ROUTINE_PERIOD_FACTOR, |state, basis| SpaceUsage::count(state, &basis.1.totals))
+                    .await
+            },
         )?;
         let ((redundancy, age), (crowded, crowded_age), (space, space_age)) =
             (damaged.unzip(), crowded.unzip(), space.unzip());
         let endangered = if is_crowded { &crowded } else { &redundancy };
+        let domain_levels = endangered.as_ref().map(|found| chunks.domains.report(&found.endangered));
         Ok(Figures {
             totals: Some(chunks.totals.clone()),
-            domain_levels: endangered.as_ref().map(|found| chunks.domains.report(&found.endangered)),
+            domain_levels: if scope == StatusScope::All { domain_levels } else { Some(Vec::new()) },
             redundancy,
             is_redundancy_current: age == Some(None),
             space,
             age: age.max(crowded_age).max(space_age).flatten(),
             counted_records: 0,
+        })
+    }
+
+    /// Returns whether `scope` needs the count of the used space. The free space needs it only for the history.
+    fn needs_space(&self, scope: StatusScope, state: State<'_>, totals: &Totals) -> Result<bool, Failure> {
+        let has_history = totals.get(Counter::Versions) > 0;
+        Ok(match scope {
+            StatusScope::All => true,
+            StatusScope::Capacity => has_history,
+            StatusScope::Health => {
+                let ((free, limits), layout) = (self.nodes.free_space_and_limits(), state.cluster_settings()?.layout);
+                has_history
+                    && placeable_bytes(&free, &layout) <= placeable_bytes(&limits, &layout) / AMPLE_SPACE_DIVISOR
+            }
         })
     }
 

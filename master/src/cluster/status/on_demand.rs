@@ -18,8 +18,6 @@ use crate::store::{ReadError, Versioned, View};
 pub(super) const WAIT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Number of records up to which a count is short, and is repeated after every change.
 pub(super) const SHORT_COUNT_RECORDS: u64 = 20_000;
-/// Minimum time between the starts of longer counts, as a multiple of the last one's duration.
-const PERIOD_FACTOR: u32 = 10;
 
 /// The inputs of one request. Views with an equal `basis` give equal counts.
 pub(super) struct Request<B> {
@@ -56,11 +54,13 @@ impl<P, B, T> Default for OnDemand<P, B, T> {
 }
 
 impl<P: PartialEq, B: PartialEq + Send + Sync + 'static, T: Clone + Send + 'static> OnDemand<P, B, T> {
-    /// Returns the result of `count`, with its age unless it is current. Returns `None` until there is one.
+    /// Returns the result of `count`, with its age unless it is current. Returns `None` until there is one. A long
+    /// count is repeated only after `period_factor` times its duration.
     pub(super) async fn get(
         &mut self,
         premise: P,
         request: &Request<B>,
+        period_factor: u32,
         count: fn(State<'_>, &B) -> Result<T, StateError>,
     ) -> Result<Option<(T, Option<Duration>)>, Failure> {
         if self.premise.as_ref() != Some(&premise) {
@@ -68,7 +68,7 @@ impl<P: PartialEq, B: PartialEq + Send + Sync + 'static, T: Clone + Send + 'stat
         }
         self.await_running(request.deadline).await?;
         let is_due =
-            |last: &Finished<B, T>| last.basis != request.basis && last.started.elapsed() >= last.cost * PERIOD_FACTOR;
+            |last: &Finished<B, T>| last.basis != request.basis && last.started.elapsed() >= last.cost * period_factor;
         if self.running.is_none() && self.last.as_ref().is_none_or(is_due) {
             self.start(request, count);
             self.await_running(request.deadline).await?;

@@ -253,3 +253,22 @@ async fn blobs_that_share_segments_and_pages_count_once() {
     lose(&client.world, 1).await;
     assert_eq!(redundancy(&client.world).await, (vec![(1, 2)], 0));
 }
+
+#[tokio::test(start_paused = true)]
+async fn health_and_capacity_start_only_the_counts_that_they_need() {
+    let client = KeyClient::new(Duration::from_hours(1)).await;
+    let counted = async |scope: wire::StatusScope| {
+        let status = client.world.leader.status_for(scope).await.unwrap();
+        (!status.redundancy.is_empty(), status.space.is_some())
+    };
+    client.put("a").await.unwrap();
+    assert_eq!(counted(wire::StatusScope::Capacity).await, (false, false));
+    client.put("a").await.unwrap();
+    assert_eq!(counted(wire::StatusScope::Capacity).await, (false, true));
+    assert_eq!(counted(wire::StatusScope::Health).await, (true, false));
+    for number in 1..=6 {
+        client.world.nodes.with(number, |node| node.used_bytes = node.limit_bytes / 10 * 9);
+    }
+    client.world.poll_nodes().await;
+    assert_eq!(counted(wire::StatusScope::Health).await, (true, true));
+}

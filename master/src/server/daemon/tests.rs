@@ -107,7 +107,7 @@ async fn join_six(master: &TestMaster, nodes: &FakeNodes) {
 async fn wait_for_nodes(client: &MetadataClient) {
     let received = async {
         loop {
-            let status = client.clone().get_status(wire::GetStatusRequest {}).await.unwrap().into_inner();
+            let status = client.clone().get_status(wire::GetStatusRequest::default()).await.unwrap().into_inner();
             if status.nodes.iter().all(|node| !node.devices.is_empty()) {
                 return;
             }
@@ -120,7 +120,7 @@ async fn wait_for_nodes(client: &MetadataClient) {
 async fn status_with(client: &MetadataClient, keys: u64) -> wire::GetStatusResponse {
     let counted = async {
         loop {
-            let status = client.clone().get_status(wire::GetStatusRequest {}).await.unwrap().into_inner();
+            let status = client.clone().get_status(wire::GetStatusRequest::default()).await.unwrap().into_inner();
             if status.keys == keys {
                 return status;
             }
@@ -274,7 +274,7 @@ async fn sessions_and_keys_survive_a_restart() {
     assert_eq!(retry_until_ready(commit).await.into_inner(), first, "the stored response must survive a restart");
     let leader = client.clone().get_leader(wire::GetLeaderRequest {}).await.unwrap().into_inner();
     assert_eq!((leader.address.as_str(), leader.lease.unwrap().master), (master.address.as_str(), 1));
-    let status = client.clone().get_status(wire::GetStatusRequest {}).await.unwrap().into_inner();
+    let status = client.clone().get_status(wire::GetStatusRequest::default()).await.unwrap().into_inner();
     assert_eq!((status.keys, status.cluster), (1, session.cluster));
     assert!(status.masters[0].elected && status.masters[0].raft_leader);
     assert_eq!(status.masters[0].state(), wire::MasterState::Active);

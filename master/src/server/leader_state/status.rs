@@ -24,11 +24,16 @@ impl LeaderState {
         self.ledger.jobs()
     }
 
-    /// Returns the cluster status. The caller fills in the list of masters.
+    #[cfg(test)]
     pub(crate) async fn status(&self) -> Result<wire::GetStatusResponse, Failure> {
+        self.status_for(wire::StatusScope::All).await
+    }
+
+    /// Returns the cluster status. The caller fills in the list of masters.
+    pub(crate) async fn status_for(&self, scope: wire::StatusScope) -> Result<wire::GetStatusResponse, Failure> {
         // Read the nodes first, so that the figures and the repair backlog reflect every failure that the list shows.
         let nodes = self.nodes.infos();
-        let figures = self.figures.read().await?;
+        let figures = self.figures.read(scope).await?;
         let (counting, counts_age_s, space) = (figures.counting(), figures.age_s(), figures.space.unwrap_or_default());
         let (totals, redundancy) = (figures.totals.unwrap_or_default(), figures.redundancy.unwrap_or_default());
         let view = self.ledger.view()?;

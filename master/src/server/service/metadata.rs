@@ -175,8 +175,9 @@ impl Metadata for LeaderService {
 
     async fn get_status(&self, request: Request<wire::GetStatusRequest>) -> RpcResult<wire::GetStatusResponse> {
         let (masters, has_key) = (self.group.masters(), matches!(peer_of(&request), Peer::Key(_)));
+        let scope = request.get_ref().scope();
         let status = |leader: Arc<LeaderState>| async move {
-            let mut status = leader.status().await?;
+            let mut status = leader.status_for(scope).await?;
             if has_key {
                 // The access key may not be allowed to list these keys.
                 status.lost_keys.clear();
