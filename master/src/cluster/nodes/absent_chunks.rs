@@ -67,6 +67,13 @@ impl AbsentChunks {
         self.segments.is_empty() && self.nodes_to_sweep.is_empty()
     }
 
+    /// Returns the nodes that have an absent chunk or wait for a sweep.
+    pub(super) fn nodes(&self) -> BTreeSet<NodeId> {
+        let mut nodes = self.nodes_to_sweep.clone();
+        nodes.extend(self.segments.values().flatten().map(|known| known.place.node));
+        nodes
+    }
+
     /// Returns the absent chunks of the segments in a range.
     pub fn damaged_chunks(&self, segments: impl RangeBounds<SegmentId>) -> Vec<(ChunkPlace, DamagedChunk)> {
         let chunks = self.segments.range(segments).flat_map(|(&segment, chunks)| {

@@ -508,6 +508,16 @@ impl Nodes {
         !absent.is_empty() || responsive.iter().any(|node| compared_boot(&node.id) != Some(node.boot))
     }
 
+    /// Returns the nodes, responsive or not, for which [`Self::may_lack_chunks`] holds.
+    pub(crate) fn nodes_in_doubt(&self) -> BTreeSet<NodeId> {
+        let boots: Vec<_> = self.pick_registered(|member| (member.node.id, member.node.boot));
+        let (absent, compared) = (self.absent_chunks(), self.compared.lock());
+        let compared_boot =
+            |id: &NodeId| compared.get(id).copied().unwrap_or_else(|| self.boots_at_election.get(id).copied());
+        let uncompared = boots.iter().filter(|(id, boot)| compared_boot(id) != Some(*boot));
+        uncompared.map(|(id, _)| *id).chain(absent.nodes()).collect()
+    }
+
     /// Returns the progress of a recovery, or an empty status if no recovery is in progress.
     pub fn review_status(&self, state: &State<'_>) -> Result<ReviewStatus, StateError> {
         let is_older = self.orders.guard().is_older();

@@ -136,7 +136,7 @@ impl OrphanSweep {
             }
         }
         if after.is_some() {
-            self.plan.set_position(SweepPass { nodes, after });
+            self.plan.set_position(&SweepPass { nodes, after });
         }
         Ok(())
     }
@@ -218,7 +218,7 @@ impl OrphanSweep {
         }
         let nodes: Vec<Node> = listed.into_iter().map(|listed| listed.node).collect();
         match range.through {
-            Some(_) => self.plan.set_position(SweepPass { nodes, after: range.through }),
+            Some(_) => self.plan.set_position(&SweepPass { nodes, after: range.through }),
             None => self.finish(&nodes).await?,
         }
         self.record_position().await?;
@@ -245,8 +245,11 @@ impl OrphanSweep {
         Ok(())
     }
 
+    /// Prefers the nodes that may lack chunks, because repair and readiness wait for them.
     fn next_pass(&self) -> Option<SweepPass> {
-        self.plan.next(&self.nodes.responsive_nodes(), self.clock.now())
+        let (nodes, in_doubt, now) = (self.nodes.responsive_nodes(), self.nodes.nodes_in_doubt(), self.clock.now());
+        let urgent: Vec<Node> = nodes.iter().filter(|node| in_doubt.contains(&node.id)).cloned().collect();
+        self.plan.next(&urgent, now).or_else(|| self.plan.next(&nodes, now))
     }
 
     /// Lists the next range of a pass on each node. The range ends at the lowest cursor that any node returns. A node
@@ -264,7 +267,7 @@ impl OrphanSweep {
                 }
                 Err(error) => {
                     tracing::warn!(node = %node.name, %error, "cannot list a node's chunks; postponing its sweep");
-                    self.plan.postpone(node.id, self.clock.now());
+                    self.plan.postpone(&node, self.clock.now());
                     self.nodes.mark_compared(&node);
                 }
             }

@@ -10,18 +10,21 @@ const RETRY_AFTER: Duration = Duration::from_secs(10);
 /// Maximum number of nodes per pass. With more, each node's page would be too small to justify a request.
 const MAX_NODES_PER_PASS: usize = 32;
 
+type ProcessIdentity = (IncarnationId, BootId);
+
 /// Decides which nodes to sweep next. Each node is due once per period, and immediately after a restart, because its
 /// data may have been restored from elsewhere.
 #[derive(Debug)]
 pub(super) struct SweepPlan {
     period: Duration,
     swept: HashMap<NodeId, LastSweep>,
-    postponed: HashMap<NodeId, Instant>,
-    current: SweepPass,
+    postponed: HashMap<NodeId, (BootId, Instant)>,
+    /// The last segment swept on each node whose pass has begun.
+    positions: HashMap<NodeId, (ProcessIdentity, SegmentId)>,
 }
 
 /// A group of nodes that are swept together, from the first segment to the last.
-#[derive(Debug, Default, PartialEq)]
+#[derive(Debug, PartialEq)]
 pub(super) struct SweepPass {
     pub(super) nodes: Vec<Node>,
     /// The last segment swept so far, or `None` at the start.
@@ -30,52 +33,53 @@ pub(super) struct SweepPass {
 
 #[derive(Debug)]
 struct LastSweep {
-    process_identity: (IncarnationId, BootId),
+    process_identity: ProcessIdentity,
     due: Instant,
 }
 
 impl SweepPlan {
     pub(super) fn new(period: Duration) -> Self {
-        Self { period, swept: HashMap::new(), postponed: HashMap::new(), current: SweepPass::default() }
+        Self { period, swept: HashMap::new(), postponed: HashMap::new(), positions: HashMap::new() }
     }
 
-    /// Returns the current pass, limited to the nodes that are still due and have not restarted. If none remain,
+    /// Returns a pass that has begun, limited to the `nodes` that are still due and have not restarted. If none remain,
     /// returns a new pass of the first due nodes, or `None` if no node is due.
     pub(super) fn next(&self, nodes: &[Node], now: Instant) -> Option<SweepPass> {
         let due = || nodes.iter().filter(|node| self.is_due(node, now));
-        let is_begun = |node: &&Node| {
-            self.current
-                .nodes
-                .iter()
-                .any(|current| current.id == node.id && process_identity(current) == process_identity(node))
-        };
-        let current = SweepPass { nodes: due().filter(is_begun).cloned().collect(), after: self.current.after };
-        if !current.nodes.is_empty() {
-            return Some(current);
-        }
-        let nodes: Vec<Node> = due().take(MAX_NODES_PER_PASS).cloned().collect();
-        (!nodes.is_empty()).then_some(SweepPass { nodes, after: None })
+        let after = due().filter_map(|node| self.position(node)).max();
+        let nodes: Vec<Node> =
+            due().filter(|node| self.position(node) == after).take(MAX_NODES_PER_PASS).cloned().collect();
+        (!nodes.is_empty()).then_some(SweepPass { nodes, after })
+    }
+
+    fn position(&self, node: &Node) -> Option<SegmentId> {
+        self.positions.get(&node.id).filter(|(process, _)| *process == process_identity(node)).map(|(_, after)| *after)
     }
 
     fn is_due(&self, node: &Node, now: Instant) -> bool {
-        let is_put_off = self.postponed.get(&node.id).is_some_and(|until| now < *until);
-        let is_swept = self
-            .swept
+        let is_put_off = self.postponed.get(&node.id).is_some_and(|(boot, until)| *boot == node.boot && now < *until);
+        !is_put_off && !self.is_swept(node, now)
+    }
+
+    /// Returns whether the node's current process has been swept within the period.
+    pub(super) fn is_swept(&self, node: &Node, now: Instant) -> bool {
+        self.swept
             .get(&node.id)
-            .is_some_and(|swept| swept.process_identity == process_identity(node) && now < swept.due);
-        !is_put_off && !is_swept
+            .is_some_and(|swept| swept.process_identity == process_identity(node) && now < swept.due)
     }
 
     /// Records the position of an unfinished pass.
-    pub(super) fn set_position(&mut self, pass: SweepPass) {
-        self.current = pass;
+    pub(super) fn set_position(&mut self, pass: &SweepPass) {
+        for node in &pass.nodes {
+            self.positions.extend(pass.after.map(|after| (node.id, (process_identity(node), after))));
+        }
     }
 
     /// Records that the node's whole inventory has been swept.
     pub(super) fn mark_swept(&mut self, node: &Node, now: Instant) {
         self.swept.insert(node.id, LastSweep { process_identity: process_identity(node), due: now + self.period });
         self.postponed.remove(&node.id);
-        self.leave_pass(node.id);
+        self.positions.remove(&node.id);
     }
 
     /// Brings the next pass over a swept node forward to `due`.
@@ -85,28 +89,24 @@ impl SweepPlan {
         }
     }
 
-    /// Postpones a node whose listing failed.
-    pub(super) fn postpone(&mut self, node: NodeId, now: Instant) {
-        self.postponed.insert(node, now + RETRY_AFTER);
+    /// Postpones a node whose listing failed, unless it restarts.
+    pub(super) fn postpone(&mut self, node: &Node, now: Instant) {
+        self.postponed.insert(node.id, (node.boot, now + RETRY_AFTER));
     }
 
     /// Makes a node due immediately, starting from its first segment.
     pub(super) fn make_due(&mut self, node: NodeId) {
         self.swept.remove(&node);
-        self.leave_pass(node);
+        self.positions.remove(&node);
     }
 
     /// Makes every node due immediately, starting from its first segment.
     pub(super) fn restart(&mut self) {
         *self = Self::new(self.period);
     }
-
-    fn leave_pass(&mut self, node: NodeId) {
-        self.current.nodes.retain(|current| current.id != node);
-    }
 }
 
-fn process_identity(node: &Node) -> (IncarnationId, BootId) {
+fn process_identity(node: &Node) -> ProcessIdentity {
     (node.incarnation, node.boot)
 }
 
@@ -144,7 +144,7 @@ mod tests {
     fn each_node_is_due_once_per_period() {
         let (mut plan, now, nodes) = (SweepPlan::new(PERIOD), Instant::now(), [node(1), node(2)]);
         assert_eq!(plan.next(&nodes, now), Some(new_pass(&nodes)));
-        plan.set_position(running_pass(&nodes));
+        plan.set_position(&running_pass(&nodes));
         for node in &nodes {
             plan.mark_swept(node, now);
         }
@@ -171,7 +171,7 @@ mod tests {
     #[test]
     fn node_that_joins_during_a_pass_starts_from_first_segment() {
         let (mut plan, now) = (SweepPlan::new(PERIOD), Instant::now());
-        plan.set_position(running_pass(&[node(2), node(3)]));
+        plan.set_position(&running_pass(&[node(2), node(3)]));
         let nodes = [node(1), Node { boot: BootId::from_bytes([2; 16]), ..node(2) }, node(3)];
         assert_eq!(plan.next(&nodes, now), Some(running_pass(&nodes[2..])));
         plan.mark_swept(&nodes[2], now);
@@ -191,7 +191,8 @@ mod tests {
     #[test]
     fn failed_node_does_not_delay_others() {
         let (mut plan, now, nodes) = (SweepPlan::new(PERIOD), Instant::now(), [node(1), node(2)]);
-        plan.postpone(nodes[0].id, now);
+        plan.postpone(&nodes[0], now);
+        assert!(plan.next(&[Node { boot: BootId::from_bytes([2; 16]), ..node(1) }], now).is_some());
         assert_eq!(plan.next(&nodes, now), Some(new_pass(&nodes[1..])));
         assert_eq!(plan.next(&nodes, now + RETRY_AFTER), Some(new_pass(&nodes)));
     }

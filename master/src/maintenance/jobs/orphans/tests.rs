@@ -216,3 +216,21 @@ async fn sweep_repeats_after_its_period() {
     assert!(job.round().await.unwrap());
     assert_eq!(world.count(keys::GARBAGE), 1);
 }
+
+#[tokio::test(start_paused = true)]
+async fn failed_device_interrupts_the_routine_pass() {
+    let world = TestCluster::new(6).await;
+    world.put(world.session().await, 1, "a").await;
+    let world = world.elect_again().await;
+    for id in 10..20 {
+        add_orphan_at(&world, 1, id);
+    }
+    let mut job = world.leader.orphan_sweep().unwrap();
+    job.round().await.unwrap();
+    world.nodes.with(2, |node| node.offline = std::mem::take(&mut node.sealed));
+    world.poll_nodes().await;
+    job.round().await.unwrap();
+    assert_eq!(world.leader.nodes.absent_chunks().damaged_chunks(..).len(), 1);
+    while job.round().await.unwrap() {}
+    assert_eq!(world.count(keys::GARBAGE), 10);
+}
