@@ -13,7 +13,7 @@ use crate::clock::{Clock, SystemClock};
 use crate::cluster::cluster_settings::initialize_settings;
 use crate::cluster::nodes::NodeTiming;
 use crate::cluster::scheduler::Score;
-use crate::maintenance::jobs::RepairSettings;
+use crate::maintenance::jobs::{OrphanSweep, RepairSettings};
 use crate::server::leader_state::{Dependencies, LeaderState, Settings};
 use crate::state::State;
 use crate::state::failure::Failure;
@@ -160,9 +160,17 @@ impl TestCluster {
         self.leader.totals.round().await.unwrap();
     }
 
-    /// Runs the orphan sweep over every node that is due, and then one round of garbage collection.
+    /// Returns an orphan sweep for which the nodes that were swept are due again.
+    pub(crate) async fn repeated_sweep(&self) -> OrphanSweep {
+        let mut command = Command::new();
+        command.delete(crate::state::keys::SWEPT_NODES);
+        self.store.commit(self.leader.epoch(), command).await.unwrap();
+        self.leader.orphan_sweep().unwrap()
+    }
+
+    /// Runs the orphan sweep over every node, and then one round of garbage collection.
     pub(crate) async fn sweep(&self) {
-        let mut sweep = self.leader.orphan_sweep().unwrap();
+        let mut sweep = self.repeated_sweep().await;
         while sweep.round().await.unwrap() {}
         self.leader.collection().round().await.unwrap();
     }

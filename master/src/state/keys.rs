@@ -65,6 +65,8 @@ pub const REVOCATIONS: &[u8] = b"revoke/";
 pub const SERIAL: &[u8] = b"serial";
 /// `job/orphan-sweep`: the progress of the orphan sweep. Absent between sweeps.
 pub const ORPHAN_SWEEP: &[u8] = b"job/orphan-sweep";
+/// `swept-nodes`: the nodes that need no orphan sweep yet, and those that may lack chunks.
+pub(crate) const SWEPT_NODES: &[u8] = b"swept-nodes";
 /// `kv/<key>`: a value of the public key-value service. Stored without a format version, so that appends can extend it.
 pub const VALUES: &[u8] = b"kv/";
 /// `job/rebalance`: whether an administrator has stopped rebalancing.

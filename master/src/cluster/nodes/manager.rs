@@ -485,6 +485,11 @@ impl Nodes {
         self.compared.lock().insert(node.id, Some(node.boot));
     }
 
+    /// Records that the previous master had not ruled out absent chunks on a node.
+    pub(crate) fn mark_uncompared(&self, node: NodeId) {
+        self.compared.lock().insert(node, None);
+    }
+
     /// Marks all nodes as not compared, because the orphan sweep is restarting.
     pub fn reset_compared(&self) {
         self.compared.lock().clear();

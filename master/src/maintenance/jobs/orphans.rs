@@ -10,11 +10,12 @@ mod findings;
 #[cfg(test)]
 mod model;
 mod sweep_plan;
+mod swept_nodes;
 #[cfg(test)]
 mod tests;
 mod trims;
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -27,6 +28,7 @@ use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 
 use sweep_plan::{SweepPass, SweepPlan};
+use swept_nodes::SweptNodes;
 
 use super::Repair;
 use crate::clock::Clock;
@@ -59,6 +61,9 @@ pub(crate) struct OrphanSweep {
     repair: Arc<Repair>,
     requested: Arc<Notify>,
     plan: SweepPlan,
+    /// The time at which each node was last swept, and the stored results.
+    swept_at_ms: HashMap<NodeId, u64>,
+    recorded: SweptNodes,
     /// Whether the metadata was an older copy in the previous round.
     was_older: bool,
     /// Whether an orphan was retained because of an unreviewed node.
@@ -108,11 +113,29 @@ impl OrphanSweep {
         let view = ledger.view()?;
         let recorded = State(view.as_ref()).message::<SweepRecord>(keys::ORPHAN_SWEEP)?;
         let unreviewed = nodes.unreviewed(&State(view.as_ref()))?;
+        let swept = State(view.as_ref()).message::<SweptNodes>(keys::SWEPT_NODES)?;
+        // A master that did not maintain the totals did not maintain the results either.
+        let has_results = swept.is_some() && State(view.as_ref()).has_totals()?;
         let (plan, with_adoptable) = (SweepPlan::new(period), HashSet::new());
         let (was_older, has_retained) = (false, false);
-        let mut sweep = Self { ledger, clock, nodes, repair, requested, plan, was_older, has_retained, with_adoptable };
+        let mut sweep = Self {
+            ledger,
+            clock,
+            nodes,
+            repair,
+            requested,
+            plan,
+            was_older,
+            has_retained,
+            with_adoptable,
+            swept_at_ms: HashMap::new(),
+            recorded: swept.map(|found| found.record).unwrap_or_default(),
+        };
+        if has_results {
+            sweep.resume_swept(period);
+        }
         if let Some(recorded) = recorded {
-            sweep.resume_from(&recorded.record)?;
+            sweep.resume_from(&recorded.record, has_results)?;
         }
         // A node counts as reviewed only after a single master has compared its whole inventory.
         for node in unreviewed {
@@ -121,8 +144,8 @@ impl OrphanSweep {
         Ok(sweep)
     }
 
-    /// Restores the recorded pass. Nodes with lower ids than the recorded nodes count as swept.
-    fn resume_from(&mut self, record: &SweepRecord) -> Result<(), StateError> {
+    /// Restores the recorded pass. Unless the state `has_results`, nodes with lower ids count as swept.
+    fn resume_from(&mut self, record: &SweepRecord, has_results: bool) -> Result<(), StateError> {
         let invalid = |error| damaged(keys::ORPHAN_SWEEP, &error);
         let ids = std::iter::once(&record.node).chain(&record.further_nodes).map(|id| NodeId::from_wire(id));
         let ids = ids.collect::<Result<Vec<_>, _>>().map_err(invalid)?;
@@ -131,7 +154,7 @@ impl OrphanSweep {
         for member in self.nodes.table().all() {
             if ids.contains(&member.node.id) {
                 nodes.push(member.node.clone());
-            } else if member.node.id < ids[0] {
+            } else if !has_results && member.node.id < ids[0] {
                 self.plan.mark_swept(&member.node, now);
             }
         }
@@ -194,7 +217,15 @@ impl OrphanSweep {
             self.plan.make_due(node);
         }
         self.follow_recovery()?;
-        let Some(pass) = self.next_pass().filter(|_| self.nodes.is_first_round_done()) else { return Ok(false) };
+        if !self.nodes.is_first_round_done() {
+            return Ok(false);
+        }
+        let swept = self.sweep_range().await;
+        self.record_swept().await.and(swept)
+    }
+
+    async fn sweep_range(&mut self) -> Result<bool, Failure> {
+        let Some(pass) = self.next_pass() else { return Ok(false) };
         let (range, listed) = self.list(pass).await;
         if listed.is_empty() {
             return Ok(true);
@@ -237,6 +268,7 @@ impl OrphanSweep {
         let now = self.clock.now();
         for node in nodes {
             self.plan.mark_swept(node, now);
+            self.swept_at_ms.insert(node.id, self.clock.unix_ms());
             if pending.contains(&node.id) {
                 self.plan.reschedule_by(node.id, now + REVIEW_INTERVAL);
             }

@@ -130,7 +130,7 @@ impl Model {
 
     /// Runs a few rounds of the sweep.
     async fn sweep(&self) {
-        let mut sweep = self.world.leader.orphan_sweep().unwrap();
+        let mut sweep = self.world.repeated_sweep().await;
         for _ in 0..NODES {
             sweep.round().await.unwrap();
         }
@@ -154,7 +154,7 @@ impl Model {
         for _ in 0..4 {
             tokio::time::advance(Duration::from_secs(11)).await;
             self.world.poll_nodes().await;
-            let mut sweep = self.world.leader.orphan_sweep().unwrap();
+            let mut sweep = self.world.repeated_sweep().await;
             while sweep.round().await.unwrap() {}
             collection.round().await.unwrap();
         }

@@ -6,7 +6,7 @@ use cairn_proto::ids::{NodeId, SegmentId, SessionId};
 use cairn_proto::records::ChunkPlace;
 use cairn_proto::wire;
 
-use crate::fakes::TestCluster;
+use crate::fakes::{KeyClient, TestCluster};
 use crate::state::encode;
 use crate::state::garbage::place_record;
 use crate::state::keys;
@@ -233,4 +233,28 @@ async fn failed_device_interrupts_the_routine_pass() {
     assert_eq!(world.leader.nodes.absent_chunks().damaged_chunks(..).len(), 1);
     while job.round().await.unwrap() {}
     assert_eq!(world.count(keys::GARBAGE), 10);
+}
+
+#[tokio::test(start_paused = true)]
+async fn election_neither_starts_nor_delays_a_sweep() {
+    let mut client = KeyClient::new(Duration::ZERO).await;
+    client.world.sweep().await;
+    for is_due in [false, false, true] {
+        tokio::time::advance(Duration::from_hours(9)).await;
+        client = client.elect_again().await;
+        assert_eq!(client.world.leader.orphan_sweep().unwrap().round().await.unwrap(), is_due);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn node_with_absent_chunks_stays_in_doubt_after_an_election() {
+    let world = TestCluster::new(6).await;
+    world.put(world.session().await, 1, "a").await;
+    world.nodes.with(2, |node| node.sealed.clear());
+    world.sweep().await;
+    let world = world.elect_again().await;
+    let mut job = world.leader.orphan_sweep().unwrap();
+    assert!(world.leader.nodes.may_lack_chunks());
+    job.round().await.unwrap();
+    assert_eq!(world.leader.nodes.absent_chunks().damaged_chunks(..).len(), 1);
 }
