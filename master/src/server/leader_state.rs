@@ -325,7 +325,9 @@ impl LeaderState {
     /// Returns the progress of repairs and garbage collection.
     pub(crate) fn heal_status(&self) -> Result<wire::GetHealStatusResponse, Failure> {
         let collection = GarbageCollection::progress(&self.ledger, &self.collection_countdown, self.clock.now())?;
-        Ok(wire::GetHealStatusResponse { collection, ..self.repair.report() })
+        let may_rise = self.nodes.has_unlisted_absences() || self.nodes.has_unconfirmed_deaths();
+        let report = self.repair.report();
+        Ok(wire::GetHealStatusResponse { collection, counting: report.counting || may_rise, ..report })
     }
 
     /// Creates the job that expires and thins the history.

@@ -35,7 +35,7 @@ struct AbsentChunk {
 pub struct AbsentChunks {
     segments: BTreeMap<SegmentId, Vec<AbsentChunk>>,
     /// Nodes that may have absent chunks that are not in the table.
-    nodes_to_sweep: BTreeSet<NodeId>,
+    pub(super) nodes_to_sweep: BTreeSet<NodeId>,
 }
 
 impl AbsentChunks {

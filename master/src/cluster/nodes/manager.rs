@@ -523,6 +523,19 @@ impl Nodes {
         uncompared.map(|(id, _)| *id).chain(absent.nodes()).collect()
     }
 
+    /// Returns true if a responsive node is expected to have absent chunks that the sweep has not listed yet.
+    pub(crate) fn has_unlisted_absences(&self) -> bool {
+        let responsive = self.responsive_nodes();
+        let (absent, compared) = (self.absent_chunks(), self.compared.lock());
+        responsive.iter().any(|node| absent.nodes_to_sweep.contains(&node.id) || compared.get(&node.id) == Some(&None))
+    }
+
+    /// Returns true until the nodes that were dead before the election have responded or timed out again.
+    pub(crate) fn has_unconfirmed_deaths(&self) -> bool {
+        let is_unconfirmed = |member: &Member| member.was_last_seen_dead() && self.state_of(member) != NodeState::Dead;
+        self.pick_registered::<_, Vec<_>>(is_unconfirmed).contains(&true)
+    }
+
     /// Returns the progress of a recovery, or an empty status if no recovery is in progress.
     pub fn review_status(&self, state: &State<'_>) -> Result<ReviewStatus, StateError> {
         let is_older = self.orders.guard().is_older();

@@ -99,6 +99,7 @@ impl FigureReader {
             return Ok(Figures { counted_records: *self.build.borrow(), ..Figures::default() });
         };
         let needs_space = self.needs_space(scope, State(view.as_ref()), &totals)?;
+        let sweep_age = self.nodes.has_unlisted_absences().then_some(Duration::ZERO);
         let request = Request { view, basis: Arc::new((index, self.availability(totals))), deadline };
         let (Counts { damaged, crowded, space }, chunks) = (&mut *counts, &request.basis.1);
         let premise = (chunks.domains.clone(), chunks.damaged_sets().is_empty() && chunks.absent.is_empty());
@@ -147,7 +148,7 @@ impl FigureReader {
             redundancy,
             is_redundancy_current: age == Some(None),
             space,
-            age: age.max(crowded_age).max(space_age).flatten(),
+            age: age.max(crowded_age).max(space_age).flatten().or(sweep_age),
             counted_records: 0,
         })
     }

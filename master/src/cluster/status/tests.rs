@@ -46,6 +46,8 @@ async fn dead_node_still_reduces_redundancy_after_an_election() {
     world.put(world.session().await, 1, "a").await;
     lose(&world, 1).await;
     let world = world.elect_again().await;
+    world.leader.repair.round().await.unwrap();
+    assert!(world.leader.heal_status().unwrap().counting, "repair does not know yet that the node is dead");
     assert_eq!(redundancy(&world).await, (vec![(1, 1)], 0));
     world.nodes.with(1, |node| node.up = true);
     world.poll_nodes().await;

@@ -80,3 +80,15 @@ async fn data_on_offline_devices_is_unreadable_but_not_permanently_lost() {
     let blob = state.blob(entry.blob).unwrap().unwrap().record;
     assert!(!world.leader.nodes.has_lost_data(&state, &blob).unwrap());
 }
+
+#[tokio::test(start_paused = true)]
+async fn counts_are_marked_until_the_chunks_of_a_failed_device_are_known() {
+    let (world, holders, mut sweep) = with_file(6).await;
+    fail_device(&world, holders[0]);
+    repair_after(&world, Duration::from_secs(1)).await;
+    for is_marked in [true, false] {
+        assert_eq!(world.leader.status().await.unwrap().counts_age_s.is_some(), is_marked);
+        assert_eq!(world.leader.heal_status().unwrap().counting, is_marked);
+        settle(&world, &mut sweep).await;
+    }
+}
