@@ -51,7 +51,7 @@ pub(super) struct GarbagePage {
     error: Option<StateError>,
     /// The keys and versions of all records except those that only wait for the places in `awaited`.
     pub(super) attempted: Vec<(Bytes, u64)>,
-    pub(super) awaited: HashSet<ChunkPlace>,
+    pub(super) awaited: Vec<(ChunkPlace, SegmentId)>,
 }
 
 impl GarbagePage {
@@ -108,14 +108,14 @@ fn decode_actionable(
     nodes: &Nodes,
     key: &Bytes,
     found: &Stored<Bytes>,
-    awaited: &mut HashSet<ChunkPlace>,
+    awaited: &mut Vec<(ChunkPlace, SegmentId)>,
 ) -> Result<Option<PendingGarbage>, StateError> {
     let id = keys::parse_id(keys::GARBAGE, key).ok_or_else(|| damaged(key, &"invalid segment id in the key"))?;
     let segment = SegmentId::from_bytes(id);
     let mut places = places_of(segment, &decode::<GarbageRecord>(key, &found.record)?)?;
     let recorded_places = places.len();
     if recorded_places > 0 && places.iter().all(|place| is_away(nodes, place)) {
-        awaited.extend(places);
+        awaited.extend(places.into_iter().map(|place| (place, segment)));
         return Ok(None);
     }
     let segment_record = state.segment(segment)?.map(|found| found.record);

@@ -1,10 +1,10 @@
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cairn_proto::ids::PageId;
+use cairn_proto::ids::{PageId, SegmentId};
 use cairn_proto::records::ChunkPlace;
 use cairn_proto::wire;
 use futures_util::StreamExt;
@@ -45,6 +45,8 @@ const EXTENTS_PER_COMMAND: usize = 256;
 const PAGES_PER_ROUND: usize = 1024;
 /// Maximum number of extent pages dropped by one command.
 const PAGES_PER_COMMAND: usize = 4;
+/// Maximum number of waiting garbage records that are remembered for a node. With more, its return starts a pass.
+const AWAITED_PER_NODE: usize = 4096;
 
 /// The garbage collection job. It turns deleted blobs into garbage records, deletes garbage chunks from nodes, and
 /// cleans up after ended sessions.
@@ -62,8 +64,8 @@ pub(crate) struct GarbageCollection {
     blobs_per_record: usize,
     /// Whether deletions were skipped because orphans are retained.
     has_skipped: bool,
-    /// The places for which skipped garbage records wait.
-    awaited: HashSet<ChunkPlace>,
+    /// The skipped garbage records, by the places for which they wait.
+    awaited: HashMap<ChunkPlace, HashSet<SegmentId>>,
 }
 
 /// A part of the job that works off the records under one prefix, a batch in each round.
@@ -111,7 +113,7 @@ impl GarbageCollection {
             garbage: Phase::new("chunk deletion", Backlog::new(&ledger, keys::GARBAGE)),
             blobs_per_record: 1,
             has_skipped: false,
-            awaited: HashSet::new(),
+            awaited: HashMap::new(),
             ledger,
             clock,
             sessions,
@@ -243,16 +245,25 @@ impl GarbageCollection {
 
     /// Deletes the chunks of the next garbage records. Those that wait for a node are read again when it returns.
     async fn delete_chunks(&mut self, limit: usize) -> Result<(), Failure> {
-        if !self.awaited.iter().all(|place| is_away(&self.nodes, place)) {
-            self.awaited.clear();
-            self.garbage.backlog.restart();
+        for (_, segments) in self.awaited.extract_if(|place, _| !is_away(&self.nodes, place)) {
+            if segments.len() == AWAITED_PER_NODE {
+                self.garbage.backlog.restart();
+            }
+            for segment in segments {
+                self.garbage.backlog.retry(&keys::garbage(segment));
+            }
         }
         let batch = self.garbage.backlog.next_batch(limit).await?;
         let records = batch.records.len();
         let mut page = GarbagePage::read(batch, Arc::clone(&self.nodes)).await?;
         let outcome = page.delete_chunks(&self.ledger, &self.nodes).await;
         self.garbage.finish(records, &page.attempted);
-        self.awaited.extend(page.awaited);
+        for (place, segment) in page.awaited {
+            let segments = self.awaited.entry(place).or_default();
+            if segments.len() < AWAITED_PER_NODE {
+                segments.insert(segment);
+            }
+        }
         outcome
     }
 

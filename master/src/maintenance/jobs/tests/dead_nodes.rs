@@ -68,3 +68,28 @@ async fn idle_jobs_scan_neither_finished_nor_waiting_records() {
     let queues = [keys::DELETED, keys::GARBAGE, keys::REVOCATIONS, keys::UNUSED_PAGES, keys::TIMELINE, b"job/"];
     assert_eq!(queues.map(|prefix| world.store.take_scans(prefix)), [0; 6]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn returning_node_does_not_start_a_pass_over_all_garbage() {
+    let (world, mut command) = (TestCluster::new(2).await, Command::new());
+    for number in 1..=2 {
+        let incarnation = world.nodes.with(number, |node| {
+            node.up = false;
+            node.incarnation
+        });
+        let place = ChunkPlace { node: NodeId::from_bytes([number; 16]), incarnation };
+        command.put(keys::garbage(SegmentId::generate()), encode(&garbage_record([place])));
+    }
+    tokio::time::advance(Duration::from_secs(6)).await;
+    world.poll_nodes().await;
+    world.tamper(command).await;
+    let mut job = world.leader.collection();
+    job.round().await.unwrap();
+    for (number, left) in [(1, 1), (2, 0)] {
+        world.nodes.with(number, |node| node.up = true);
+        world.poll_nodes().await;
+        world.store.take_scans(b"");
+        job.round().await.unwrap();
+        assert_eq!((world.store.take_scans(keys::GARBAGE), world.count(keys::GARBAGE)), (0, left));
+    }
+}
