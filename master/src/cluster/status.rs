@@ -4,7 +4,6 @@ mod domains;
 mod figures;
 mod on_demand;
 mod redundancy;
-mod segment_ids;
 mod space_usage;
 #[cfg(test)]
 mod tests;

@@ -6,11 +6,13 @@
 mod derivation;
 mod index;
 mod recount;
+mod segment_ids;
 mod spread;
 
 pub(crate) use derivation::{Account, plan_totals, ranges_in, union_bytes};
 pub(crate) use index::{Index, SegmentSet};
 pub(crate) use recount::{Recount, plan_correction, plan_election, plan_entries};
+pub(crate) use segment_ids::each_listed_segment;
 pub(crate) use spread::Spread;
 
 use std::collections::BTreeMap;

@@ -10,9 +10,8 @@ use cairn_proto::ids::{BlobId, PageId, SegmentId};
 use cairn_proto::records::{BlobState, ChunkPlace, Extent, Segment};
 
 use super::domains::Domains;
-use super::segment_ids::each_listed_segment;
 use crate::state::failure::StateError;
-use crate::state::totals::{Counter, Index, SegmentSet, Totals, unless_damaged};
+use crate::state::totals::{Counter, Index, SegmentSet, Totals, each_listed_segment, unless_damaged};
 use crate::state::trim::can_be_trimmed;
 use crate::state::{State, keys};
 

@@ -11,11 +11,12 @@ use cairn_proto::ids::{BlobId, PageId, SegmentId};
 use cairn_proto::records::{BlobState, Extent, Segment};
 use cairn_proto::wire;
 
-use super::segment_ids::each_listed_segment;
 use crate::state::blob_record::BlobRecord;
 use crate::state::failure::StateError;
 use crate::state::history::{Snapshots, Version};
-use crate::state::totals::{Account, Counter, Index, Totals, ranges_in, union_bytes, unless_damaged};
+use crate::state::totals::{
+    Account, Counter, Index, Totals, each_listed_segment, ranges_in, union_bytes, unless_damaged,
+};
 use crate::state::{State, keys};
 
 /// Maximum number of blobs and pages whose extents a count remembers.

@@ -3,6 +3,7 @@
 //! Restoring or deleting a lost file turns it into such a version. It would keep the cluster degraded until it expires,
 //! although nothing can be done about it.
 
+use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,18 +16,19 @@ use crate::cluster::nodes::Nodes;
 use crate::maintenance::jobs::Repair;
 use crate::metadata::blobs::drop_versions;
 use crate::state::backlog::FirstRecord;
+use crate::state::blob_record::BlobRecord;
 use crate::state::failure::{Failure, StateError};
 use crate::state::history::{Snapshots, Version};
 use crate::state::ledger::Ledger;
 use crate::state::{State, keys};
 
-/// Maximum number of versions that one scan drops.
+/// Number of versions at which a scan examines no further blobs.
 const VERSIONS_PER_SCAN: usize = 65_536;
 /// Minimum pause between scans, absolute and as a multiple of the last scan's duration.
 const MIN_PAUSE: Duration = Duration::from_secs(2);
 const PAUSE_FACTOR: u32 = 10;
 
-/// Scans the history for lost versions while the repair job reports unreadable segments, or blobs may lack rows.
+/// Searches for lost versions while the repair job reports unreadable segments, or blobs may lack rows.
 pub(super) struct LostVersions {
     ledger: Ledger,
     clock: Arc<dyn Clock>,
@@ -82,16 +84,74 @@ impl LostVersions {
 /// Returns versions that no snapshot holds, and whose deleted blob has a lost segment.
 fn lost_versions(state: &State<'_>, nodes: &Nodes) -> Result<Vec<Version>, StateError> {
     let (snapshots, mut lost) = (Snapshots::read(state)?, Vec::new());
-    state.each_version(|at, found| {
-        let version = Version::decode(at, found)?;
-        if lost.len() == VERSIONS_PER_SCAN || snapshots.hold(&version) {
-            return Ok(());
-        }
-        let blob = state.blob(version.entry.entry.blob)?.filter(|found| found.record.blob.state != BlobState::Live);
-        if blob.map(|found| nodes.has_lost_data(state, &found.record)).transpose()? == Some(true) {
-            lost.push(version);
+    let (mut listed, mut unlocated) = (HashSet::new(), HashSet::new());
+    nodes.each_lost_segment(state, |segment| {
+        for id in state.blobs_using(segment)? {
+            if lost.len() + unlocated.len() < VERSIONS_PER_SCAN
+                && !listed.contains(&id)
+                && let Some(record) = state.blob(id)?.map(|found| found.record)
+                && record.blob.state != BlobState::Live
+                && record.versions > 0
+                && nodes.has_lost_data(state, &record)?
+            {
+                let versions = versions_of(state, &record)?;
+                if record.versions > versions.len() as u64 {
+                    unlocated.insert(id);
+                } else if !versions.iter().all(|version| snapshots.hold(version)) {
+                    listed.insert(id);
+                    lost.extend(versions);
+                }
+            }
         }
         Ok(())
     })?;
+    if !unlocated.is_empty() {
+        state.each_version(|at, found| {
+            let version = Version::decode(at, found)?;
+            if unlocated.contains(&version.entry.entry.blob) {
+                lost.push(version);
+            }
+            Ok(())
+        })?;
+    }
+    lost.retain(|version| !snapshots.hold(version));
     Ok(lost)
+}
+
+/// Returns the versions of a deleted blob under its recorded keys. An older master may not have recorded the last key.
+fn versions_of(state: &State<'_>, record: &BlobRecord) -> Result<Vec<Version>, StateError> {
+    let (moves, mut versions) = (state.moves(record.blob.id, record.file, 0..u64::MAX, usize::MAX)?, Vec::new());
+    let former = moves.iter().map(|former| former.key.as_str());
+    let names: BTreeSet<_> = former.chain([record.last_key().as_str()]).collect();
+    for key in names {
+        let all = state.versions(key, u64::MAX, usize::MAX)?.into_iter().chain(state.refused_versions(key)?);
+        versions.extend(all.filter(|version| version.entry.entry.blob == record.blob.id));
+    }
+    Ok(versions)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Duration, State, keys, lost_versions};
+    use crate::fakes::KeyClient;
+    use crate::store::Store;
+
+    #[tokio::test(start_paused = true)]
+    async fn search_reads_only_the_versions_of_lost_files() {
+        let client = KeyClient::new(Duration::from_hours(1)).await;
+        let world = &client.world;
+        client.put("a").await.unwrap();
+        for number in 1..=3 {
+            world.nodes.with(number, |node| node.sealed.clear());
+        }
+        client.put("intact").await.unwrap();
+        client.change([KeyClient::rename("a", "b")]).await;
+        client.change([KeyClient::delete("b"), KeyClient::delete("intact")]).await;
+        world.sweep().await;
+        world.store.take_scans(b"");
+        let lost = lost_versions(&State(world.store.view().unwrap().as_ref()), &world.leader.nodes).unwrap();
+        assert_eq!(lost.iter().map(|version| version.key.as_str()).collect::<Vec<_>>(), ["a", "b"]);
+        assert_eq!(["a", "b"].map(|key| world.store.take_scans(&keys::versions(key))), [1, 1]);
+        assert_eq!(world.store.take_scans(keys::HISTORY), 0);
+    }
 }

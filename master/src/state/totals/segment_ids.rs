@@ -10,7 +10,7 @@ use crate::state::State;
 use crate::state::failure::StateError;
 
 /// Calls `visit` once for each segment that is among `further`, or whose id ends a key under one of the `prefixes`.
-pub(super) fn each_listed_segment(
+pub(crate) fn each_listed_segment(
     state: State<'_>,
     prefixes: Vec<Bytes>,
     further: impl IntoIterator<Item = SegmentId>,
