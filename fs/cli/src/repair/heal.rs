@@ -117,7 +117,8 @@ struct RebuildLine {
 /// may be waiting for nodes to return.
 fn eta_s(response: &GetHealStatusResponse) -> Option<u64> {
     let left_bytes = response.pending_bytes + response.moving_bytes;
-    left_bytes.checked_div(response.rate_bytes_per_s).filter(|_| !response.items.is_empty() && !response.counting)
+    let seconds = left_bytes.checked_div(response.rate_bytes_per_s)?.max(1);
+    (!response.items.is_empty() && !response.counting).then_some(seconds)
 }
 
 impl From<(GetHealStatusResponse, Option<String>)> for HealStatus {

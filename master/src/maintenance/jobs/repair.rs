@@ -156,7 +156,7 @@ impl Repair {
             moving_bytes,
             rate_bytes_per_s: rate.bytes,
             rate_chunks_per_s: rate.chunks,
-            eta_s: left_bytes.checked_div(rate.bytes).filter(|_| queue.batches() > 0 && !counting),
+            eta_s: rate.seconds_for(left_bytes).filter(|_| queue.batches() > 0 && !counting),
             counting,
             rebuilt_chunks,
             rebuilt_bytes,

@@ -152,6 +152,13 @@ pub(super) struct Throughput {
     pub(super) chunks: u64,
 }
 
+impl Throughput {
+    /// Returns the time for `bytes` at this rate per second. Work that has not ended needs at least a second.
+    pub(super) fn seconds_for(self, bytes: u64) -> Option<u64> {
+        Some(bytes.checked_div(self.bytes)?.max(1))
+    }
+}
+
 /// Throughput over a sliding window.
 #[derive(Debug, Default)]
 struct Rate(VecDeque<(Instant, Throughput)>);
@@ -189,7 +196,13 @@ mod tests {
 
     use tokio::time::Instant;
 
-    use super::Rate;
+    use super::{Rate, Throughput};
+
+    #[test]
+    fn remaining_time_is_never_zero() {
+        let times = [0, 10, 1000].map(|bytes| Throughput { bytes, chunks: 0 }.seconds_for(100));
+        assert_eq!(times, [None, Some(10), Some(1)]);
+    }
 
     #[test]
     fn rate_covers_the_last_ten_seconds() {
