@@ -189,7 +189,7 @@ impl BlobStore for ClientStore {
     }
 
     async fn capacity(&self) -> Result<Capacity, ClientError> {
-        let status = self.client.status().await?;
+        let status = self.client.status_for(wire::StatusScope::Capacity).await?;
         Ok(Capacity { total_bytes: status.total_bytes, free_bytes: status.free_bytes, keys: status.keys })
     }
 
