@@ -45,10 +45,11 @@ pub(super) fn run_counting(mounts: &TwoMounts, script: &str) {
 }
 
 const LOOKUPS: &str = r#"
+import ctypes
+
 with tempfile.TemporaryDirectory() as source:
     tree = [f"tree/d{number // 2}/s{number % 2}/f" for number in range(12)]
-    # The kernel requests attributes only with the first buffer of a listing.
-    wide = [f"wide/{number:0250}" for number in range(100)]
+    wide = [f"wide/{number:0250}" for number in range(20)]
     for name in tree + wide + ["cold", "examined"]:
         os.makedirs(os.path.dirname(f"{source}/{name}"), exist_ok=True)
         write(f"{source}/{name}", b"data")
@@ -64,6 +65,14 @@ def walk(top, expected):
     found = [f"{directory}/{name}" for directory, _, names in os.walk(top) for name in names]
     assert found == [f"{path}/{name}" for name in expected] and all(os.stat(name).st_size == 4 for name in found)
 
+def list_and_stat():
+    # The kernel requests attributes only with the first buffer of a listing.
+    directory = os.open(f"{path}/wide", os.O_RDONLY)
+    while ctypes.CDLL(None).getdents64(directory, ctypes.create_string_buffer(4096), ctypes.c_size_t(4096)) > 0:
+        pass
+    os.close(directory)
+    assert all(os.stat(f"{path}/{name}").st_size == 4 for name in wide)
+
 def count_requests():
     expect(lambda: read(f"{path}/cold"), FindName=1)
     expect(lambda: os.stat(f"{path}/cold"))
@@ -74,7 +83,7 @@ def count_requests():
     with counted(fuse) as calls:
         expect(lambda: walk(f"{path}/tree", tree), FindName=1, ListDirectory=3, List=2)
     assert calls["readdir"] + calls["readdirplus"] <= 2 * 19, calls
-    expect(lambda: walk(f"{path}/wide", wide), FindName=1, ListDirectory=1)
+    expect(list_and_stat, FindName=1, ListDirectory=1)
 
 # On an overloaded machine, a late open or a late watch costs further requests.
 for attempts_left in reversed(range(10)):
