@@ -17,6 +17,9 @@ const COMMITTED_TTL: Duration = Duration::from_secs(1);
 const WATCHED_TTL: Duration = Duration::from_mins(10);
 /// The preferred I/O size reported in `st_blksize`.
 const PREFERRED_BLOCK_BYTES: u32 = 1 << 20;
+/// The `st_blksize` of a directory, which holds one page of a listing. It sets the size of glibc's buffer, and recent
+/// kernels allocate as much for every READDIR.
+const DIRECTORY_BLOCK_BYTES: u32 = 256 << 10;
 /// The unit of `st_blocks`.
 const STAT_BLOCK_BYTES: u64 = 512;
 /// The block size reported by `statfs`.
@@ -115,7 +118,7 @@ pub(super) fn attributes(file: &FileAttributes) -> FileAttr {
         uid: file.attributes.uid,
         gid: file.attributes.gid,
         rdev: 0,
-        blksize: PREFERRED_BLOCK_BYTES,
+        blksize: if file.inode.is_directory() { DIRECTORY_BLOCK_BYTES } else { PREFERRED_BLOCK_BYTES },
         flags: 0,
     }
 }
