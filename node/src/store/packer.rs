@@ -1,4 +1,5 @@
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -16,13 +17,21 @@ use super::placement::BulkLocation;
 const QUEUE_SEALS: usize = 32;
 /// Size of a pack at which no more seals are added. A full disk must still have the space to rewrite the pack.
 const PACK_BYTES: u64 = 8 << 20;
-/// Maximum pause between two packs.
-const MAX_PAUSE: Duration = Duration::from_millis(500);
+/// A pack waits for further seals for this many times the duration of the previous pack, up to `SHORT_WAIT`.
+const WAIT_FACTOR: u32 = 3;
+const SHORT_WAIT: Duration = Duration::from_millis(80);
+/// On a slow disk, a pack waits for half of that duration, up to this limit.
+const MAX_WAIT: Duration = Duration::from_millis(500);
+/// Number of consecutive seals without another open segment after which the store is taken to have a single writer.
+const LONE_SEALS: u64 = 8;
+/// A single writer's smaller chunk is logged, because an unshared pack costs more than a second write.
+const LONE_THRESHOLD_BYTES: u64 = 512 << 10;
 
 /// The thread that writes the held cells of concurrent seals to one pack, so that the seals share its syncs.
 pub(crate) struct Packer {
     queue: Option<mpsc::Sender<Seal>>,
     thread: Option<JoinHandle<()>>,
+    lone_seals: AtomicU64,
 }
 
 type Outcome = Result<(Option<BulkLocation>, Pin), StoreError>;
@@ -41,7 +50,16 @@ impl Packer {
             .name("store-packer".to_owned())
             .spawn(move || write_packs(&context, seals))
             .map_err(|error| StoreError::WriteFailed { why: format!("cannot start the packer thread: {error}") })?;
-        Ok(Self { queue: Some(queue), thread: Some(thread) })
+        Ok(Self { queue: Some(queue), thread: Some(thread), lone_seals: AtomicU64::new(0) })
+    }
+
+    /// Counts a seal, and returns true if its chunk should be logged because no other seal is likely to share a pack.
+    pub(crate) fn declines(&self, payload_bytes: u64, open_segments: usize) -> bool {
+        if open_segments > 1 {
+            self.lone_seals.store(0, Ordering::Relaxed);
+            return false;
+        }
+        self.lone_seals.fetch_add(1, Ordering::Relaxed) >= LONE_SEALS && payload_bytes < LONE_THRESHOLD_BYTES
     }
 
     /// Makes ascending cells durable, and returns their location. The caller must keep the pin until it has submitted
@@ -51,6 +69,9 @@ impl Packer {
         let (done, outcome) = oneshot::channel();
         let seal = Seal { segment, cells, location: None, done };
         self.queue.as_ref().ok_or_else(stopped)?.send(seal).await.map_err(|_| stopped())?;
+        if let Some(packer) = &self.thread {
+            packer.thread().unpark();
+        }
         outcome.await.map_err(|_| stopped())?
     }
 }
@@ -67,30 +88,46 @@ impl Drop for Packer {
 }
 
 fn write_packs(context: &StoreContext, mut queue: mpsc::Receiver<Seal>) {
-    let size = |seal: &Seal| seal.cells.iter().map(|cell| cell.payload_bytes).sum::<u64>();
+    let (mut writers, mut wait) = (0, Duration::ZERO);
     while let Some(first) = queue.blocking_recv() {
-        let (started, mut bytes, mut seals) = (Instant::now(), size(&first), vec![first]);
-        while bytes < PACK_BYTES
-            && let Ok(seal) = queue.try_recv()
-        {
-            bytes += size(&seal);
-            seals.push(seal);
-        }
+        let mut seals = gather(first, &mut queue, writers, Instant::now() + wait);
+        let started = Instant::now();
         // The segment of a cancelled seal may have been written again, and must not be in the pack twice.
         seals.retain(|seal| !seal.done.is_closed());
         seals.sort_unstable_by_key(|seal| seal.segment);
         let written = write_pack(context, &mut seals);
-        let is_shared = seals.len() > 1 || !queue.is_empty();
+        // None of these seals has returned yet, so each has a different writer.
+        writers = seals.len() + queue.len();
+        wait = longest_wait(started.elapsed());
         for Seal { location, done, .. } in seals {
             // The caller may have stopped waiting; its cells then count as deleted.
             let _ = done.send(written.clone().map(|pin| (location, pin)));
         }
-        drop(written);
-        // The seals now sync their records. Without a pause, their writers would just miss the next pack.
-        if is_shared && bytes < PACK_BYTES {
-            std::thread::park_timeout((started.elapsed() / 2).min(MAX_PAUSE));
+    }
+}
+
+/// Returns the time for which a pack may wait for seals, given the duration of the `previous` pack.
+fn longest_wait(previous: Duration) -> Duration {
+    (previous * WAIT_FACTOR).min(SHORT_WAIT).max(previous / 2).min(MAX_WAIT)
+}
+
+/// Collects the queued seals that fit in a pack. Waits until `deadline` while there are fewer than `writers`.
+fn gather(first: Seal, queue: &mut mpsc::Receiver<Seal>, writers: usize, deadline: Instant) -> Vec<Seal> {
+    let size = |seal: &Seal| seal.cells.iter().map(|cell| cell.payload_bytes).sum::<u64>();
+    let (mut bytes, mut seals) = (size(&first), vec![first]);
+    while bytes < PACK_BYTES {
+        if let Ok(seal) = queue.try_recv() {
+            bytes += size(&seal);
+            seals.push(seal);
+        } else if seals.len() < writers
+            && let Some(left) = deadline.checked_duration_since(Instant::now())
+        {
+            std::thread::park_timeout(left);
+        } else {
+            break;
         }
     }
+    seals
 }
 
 fn write_pack(context: &StoreContext, seals: &mut [Seal]) -> Result<Pin, StoreError> {
