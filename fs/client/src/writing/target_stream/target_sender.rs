@@ -22,6 +22,8 @@ const MESSAGE_BYTES: usize = 512 << 10;
 const HELD_BYTES: usize = 512 << 10;
 /// Cells are sent after this delay even without a seal, to release the write budget.
 const LINGER: Duration = Duration::from_millis(50);
+/// A cell of this size restarts that delay. On a busy client, even a small blob takes longer to write.
+const LARGE_CELL_BYTES: usize = 64 << 10;
 /// A stream is closed after this much idle time, so that idle files hold no streams.
 const IDLE: Duration = Duration::from_millis(100);
 /// While all streams to a node are in use, each is closed at this age, so that long writes do not starve other files.
@@ -170,7 +172,7 @@ impl TargetSender {
     async fn handle(&mut self, command: SenderCommand) -> Result<(), TargetFailure> {
         match command {
             SenderCommand::Cell(cell) => {
-                if self.pending.is_empty() {
+                if self.pending.is_empty() || cell.frame.len() >= LARGE_CELL_BYTES {
                     self.idle_since = Instant::now();
                 }
                 self.pending_bytes += cell.frame.len();
