@@ -1,6 +1,7 @@
-# Shared functions for the peers that run one MinIO server with six drives and erasure coding 4+2. The sourcing script
-# has already sourced namespace.sh.
+# Shared functions for the peers that run MinIO with six drives and erasure coding 4+2. The sourcing script has already
+# sourced namespace.sh, and may set `server_count`.
 
+server_count=${server_count:-1}
 drive_count=6
 parity_count=2
 minio_port=21201
@@ -15,16 +16,24 @@ install_minio() { install_from_conda_forge minio minio-server; }
 
 minio_version() { minio --version | awk 'NR == 1 { print $3 }'; }
 
-minio_accepts_writes() { run_isolated "$directory" curl -fsm "$request_limit_s" "$endpoint/minio/health/cluster"; }
+minio_accepts_writes() {
+  run_isolated "$directory" curl --fail-early -fsm "$request_limit_s" \
+    "http://$address:[$minio_port-$((minio_port + server_count - 1))]/minio/health/cluster"
+}
 
 start_minio() {
-  local drives
-  mapfile -t drives < <(seq -f "$directory/drive-%g" "$drive_count")
-  mkdir -p "${drives[@]}"
-  # Without the threshold, MinIO refuses drives on the disk that holds the root file system.
-  start_daemon minio MINIO_ROOT_USER="$user" MINIO_ROOT_PASSWORD="$password" \
-    MINIO_STORAGE_CLASS_STANDARD="EC:$parity_count" MINIO_ROOTDRIVE_THRESHOLD_SIZE=1MiB \
-    MINIO_UPDATE=off MINIO_CALLHOME_ENABLE=off MINIO_BROWSER=off \
-    minio server --quiet --address "$address:$minio_port" "${drives[@]}"
+  local drives=() number server=""
+  for number in $(seq "$drive_count"); do
+    mkdir -p "$directory/drive-$number"
+    if ((server_count > 1)); then server=http://$address:$((minio_port + number % server_count)); fi
+    drives+=("$server$directory/drive-$number")
+  done
+  for ((number = 0; number < server_count; number++)); do
+    # Without the threshold, MinIO refuses drives on the disk that holds the root file system.
+    start_daemon minio MINIO_ROOT_USER="$user" MINIO_ROOT_PASSWORD="$password" \
+      MINIO_STORAGE_CLASS_STANDARD="EC:$parity_count" MINIO_ROOTDRIVE_THRESHOLD_SIZE=1MiB \
+      MINIO_UPDATE=off MINIO_CALLHOME_ENABLE=off MINIO_BROWSER=off \
+      minio server --quiet --address "$address:$((minio_port + number))" "${drives[@]}"
+  done
   wait_for "MinIO accepts writes" minio_accepts_writes
 }

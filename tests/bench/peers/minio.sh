@@ -21,7 +21,7 @@ if [ "$action" != install ] && [ "$action" != version ]; then directory=$(realpa
 
 install() { install_minio; }
 
-version() { echo "minio $(minio_version)"; }
+version() { echo "minio $(minio_version) (servers: $server_count)"; }
 
 up() {
   make_namespace
@@ -30,7 +30,7 @@ up() {
     AWS_REGION=us-east-1 > "$directory/s3.env"
 }
 
-name_of() { echo minio; }
+name_of() { sed -E 's/.*--address [^ ]*:([0-9]+) .*/minio-\1/' <<< "$1"; }
 
 down() {
   end_action

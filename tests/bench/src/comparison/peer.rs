@@ -20,13 +20,14 @@ use super::system_under_test::{Daemon, SystemUnderTest};
 const SCRIPT_TIMEOUT: Duration = Duration::from_mins(10);
 
 // The scripts are embedded so that the binary also works outside the checkout.
-const SCRIPTS: [(&str, &str); 7] = [
+const SCRIPTS: [(&str, &str); 8] = [
     ("namespace.sh", include_str!("../../peers/namespace.sh")),
     ("gluster.sh", include_str!("../../peers/gluster.sh")),
     ("moosefs.sh", include_str!("../../peers/moosefs.sh")),
     ("seaweedfs.sh", include_str!("../../peers/seaweedfs.sh")),
     ("juicefs-on-minio.sh", include_str!("../../peers/juicefs-on-minio.sh")),
     ("minio-server.sh", include_str!("../../peers/minio-server.sh")),
+    ("minio-cluster.sh", include_str!("../../peers/minio-cluster.sh")),
     ("minio.sh", include_str!("../../peers/minio.sh")),
 ];
 

@@ -104,7 +104,7 @@ fn clean_up(directory: &Path) -> Result<(), SystemError> {
             }
         }
     }
-    for peer in System::PEERS.iter().map(System::to_string).chain([S3System::Minio.to_string()]) {
+    for peer in System::PEERS.iter().map(System::to_string).chain(S3System::PEERS.map(|peer| peer.to_string())) {
         if directory.join(&peer).is_dir() {
             PeerScript::named(&peer, directory).run("down")?;
         }

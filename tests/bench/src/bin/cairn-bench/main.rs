@@ -15,7 +15,7 @@ use std::process::ExitCode;
 
 use cairn_bench::{HeartbeatsError, HistoryBenchError, KeysError, KvError, RepairError};
 use cairn_bench::{RoundError, SimulationError, SystemError, TablesError, TablesOptions};
-use cairn_bench::{ScaleOptions, measure_scale};
+use cairn_bench::{ScaleOptions, measure_disk_cache, measure_round_trips, measure_scale};
 use cairn_bench::{clean_up_when_stdin_closes, measure_node_writes, measure_tables, serve_memory_mount};
 use clap::{Parser, Subcommand};
 
@@ -58,6 +58,14 @@ enum Command {
     ///
     /// Set `CAIRN_PROGRAM` to the absolute path of another `cairn` binary to measure that binary.
     S3(S3Arguments),
+    /// Count the round trips per file of tar, cp, rsync, git and cold reads, on a delayed link; needs root
+    RoundTrips,
+    /// Measure two passes over a data set with a disk cache, with a remount in between; needs root
+    DiskCache {
+        /// Number of files of 64 MiB
+        #[arg(long, default_value_t = 32, value_parser = clap::value_parser!(u32).range(1..=65_536))]
+        files: u32,
+    },
     /// Measure the key-value service, optionally compared with etcd
     Kv(KvArguments),
     /// Measure creates, listings and lookups in a cluster with many keys
@@ -111,6 +119,8 @@ enum BenchError {
     Tables(#[from] TablesError),
     #[error("these steps failed: {}", .0.join(", "))]
     Scale(Vec<String>),
+    #[error("the measurement failed: {0}")]
+    Measurement(io::Error),
     #[error("cannot write the output: {0}")]
     Output(#[from] io::Error),
 }
@@ -122,6 +132,8 @@ fn main() -> ExitCode {
         Command::Clear { dir } => clean_up_when_stdin_closes(&dir).map_err(BenchError::from),
         Command::MemoryMount { dir } => serve_memory_mount(&dir).map_err(BenchError::from),
         Command::S3(arguments) => arguments.run(),
+        Command::RoundTrips => print_table(measure_round_trips()),
+        Command::DiskCache { files } => print_table(measure_disk_cache(files)),
         Command::Kv(arguments) => arguments.run(),
         Command::Keys(arguments) => arguments.run(),
         Command::History(arguments) => arguments.run(),
@@ -145,6 +157,10 @@ fn run_scale_benchmark(options: &ScaleOptions) -> Result<(), BenchError> {
     let report = measure_scale(options, &mut output::show);
     output::publish(None, &report.markdown(), |directory| report.write(directory))?;
     if report.failures.is_empty() { Ok(()) } else { Err(BenchError::Scale(report.failures)) }
+}
+
+fn print_table(table: io::Result<String>) -> Result<(), BenchError> {
+    Ok(writeln!(io::stdout(), "{}", table.map_err(BenchError::Measurement)?)?)
 }
 
 fn run_node_writes_benchmark() -> Result<(), BenchError> {

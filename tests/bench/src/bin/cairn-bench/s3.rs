@@ -17,7 +17,7 @@ pub(crate) struct S3Arguments {
     #[arg(long, value_delimiter = ',')]
     rows: Option<Vec<S3Row>>,
     /// Systems to measure
-    #[arg(long, value_delimiter = ',', default_values_t = [S3System::Cairn, S3System::Minio])]
+    #[arg(long, value_delimiter = ',', default_values_t = S3System::ALL)]
     systems: Vec<S3System>,
     /// Time for which the clients of a row start requests, in seconds
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u64).range(1..=3600))]
@@ -52,7 +52,7 @@ fn show_measurement(measurement: &S3Measurement) {
     let S3Measurement { system, row, round, requests, seconds, cpu_seconds } = measurement;
     let cpu: Vec<String> = cpu_seconds.iter().map(|(kind, seconds)| format!("{kind} {seconds:.2}")).collect();
     show(format_args!(
-        "{system:5} #{round} {:10} {:7.1} {:10} ({requests} requests in {seconds:.1} s; CPU seconds: {})",
+        "{system:13} #{round} {:10} {:7.1} {:10} ({requests} requests in {seconds:.1} s; CPU seconds: {})",
         row.to_string(),
         measurement.rate(),
         row.unit(),

@@ -58,7 +58,7 @@ fn judge(system: S3System, size: ObjectSize, traces: &BTreeMap<String, String>, 
             let is_durable = masters > MASTERS / 2 && nodes >= System::Cairn.required_synced_nodes(size.bytes() as u64);
             (format!("masters {masters} of {MASTERS}, nodes {nodes} of {STORES}"), is_durable)
         }
-        S3System::Minio => {
+        S3System::Minio | S3System::MinioCluster => {
             let drives: usize = (1..=STORES).map(|drive| count("minio", &format!("/drive-{drive}/"))).sum();
             (format!("drives {drives} of {STORES}"), drives == STORES)
         }

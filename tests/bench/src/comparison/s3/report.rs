@@ -32,6 +32,9 @@ struct Summary {
     minio: Option<f64>,
     /// Cairn's rate divided by MinIO's in each round. A PUT row has none unless both were seen to sync.
     ratio: Option<Spread>,
+    minio_cluster: Option<f64>,
+    /// The same ratio for the MinIO cluster.
+    cluster_ratio: Option<Spread>,
 }
 
 impl S3Report {
@@ -58,15 +61,15 @@ impl S3Report {
         let mut lines = vec![
             format!("# S3 benchmark\n\n{}\n", self.machine.line()),
             "Medians, with (lowest..highest) of the ratios. Payloads are not signed.\n".to_owned(),
-            "| row | unit | Cairn | MinIO | Cairn / MinIO |\n|---|---|---:|---:|---:|".to_owned(),
+            "| row | unit | Cairn | MinIO | Cairn / MinIO | MinIO cluster | Cairn / MinIO cluster |".to_owned(),
+            "|---|---|---:|---:|---:|---:|---:|".to_owned(),
         ];
-        for Summary { row, unit, cairn, minio, ratio } in self.rows().map(|row| self.summary(row)) {
-            let [cairn, minio] = [cairn, minio].map(|rate| or_dash(rate.map(format_number)));
-            lines.push(format!(
-                "| {} | {unit} | {cairn} | {minio} | {} |",
-                row.title(),
-                or_dash(ratio.map(format_spread))
-            ));
+        for row in self.rows() {
+            let Summary { unit, cairn, minio, ratio, minio_cluster, cluster_ratio, .. } = self.summary(row);
+            let [cairn, minio, cluster] = [cairn, minio, minio_cluster].map(|rate| or_dash(rate.map(format_number)));
+            let [ratio, cluster_ratio] = [ratio, cluster_ratio].map(|spread| or_dash(spread.map(format_spread)));
+            let title = row.title();
+            lines.push(format!("| {title} | {unit} | {cairn} | {minio} | {ratio} | {cluster} | {cluster_ratio} |"));
         }
         lines.push("\nCPU time per request, in ms:\n".to_owned());
         lines.extend(self.cpu_table());
@@ -109,12 +112,19 @@ impl S3Report {
     }
 
     fn summary(&self, row: S3Row) -> Summary {
-        let [cairn, minio] =
-            S3System::ALL.map(|system| self.of(system, row).map(S3Measurement::rate).collect::<Vec<_>>());
-        let ratios: Vec<f64> = cairn.iter().zip(&minio).map(|(cairn, minio)| cairn / minio).collect();
-        let durable = self.syncs.iter().filter(|syncs| syncs.bytes == row.size.bytes() && syncs.is_durable).count();
-        let ratio = Spread::of(&ratios).filter(|_| row.operation == Operation::Get || durable == S3System::ALL.len());
-        Summary { row, unit: row.unit(), cairn: median(cairn), minio: median(minio), ratio }
+        let rates = |system: S3System| self.of(system, row).map(S3Measurement::rate).collect::<Vec<_>>();
+        let counts = |system: S3System| {
+            let proves =
+                |syncs: &PutSyncs| (syncs.system, syncs.bytes) == (system, row.size.bytes()) && syncs.is_durable;
+            row.operation == Operation::Get || self.syncs.iter().any(proves)
+        };
+        let [ratio, cluster_ratio] = S3System::PEERS.map(|peer| {
+            let pairs = rates(S3System::Cairn).into_iter().zip(rates(peer));
+            let quotients: Vec<f64> = pairs.map(|(own, other)| own / other).collect();
+            Spread::of(&quotients).filter(|_| counts(S3System::Cairn) && counts(peer))
+        });
+        let [cairn, minio, minio_cluster] = S3System::ALL.map(|system| median(rates(system)));
+        Summary { row, unit: row.unit(), cairn, minio, ratio, minio_cluster, cluster_ratio }
     }
 }
 

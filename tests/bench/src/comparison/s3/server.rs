@@ -17,28 +17,31 @@ const MINIO_NAMESPACE: &str = "/run/netns/cairn-bench-minio";
 
 /// A system that the S3 benchmark measures.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, clap::ValueEnum)]
-#[serde(rename_all = "lowercase")]
+#[serde(rename_all = "kebab-case")]
 pub enum S3System {
-    /// Cairn with one gateway, three masters, six nodes and layout 4+2
+    /// Cairn with one gateway, three masters, six nodes and layout 4+2, like three hosts with two disks each
     Cairn,
     /// MinIO with one server, six drives and erasure coding 4+2
     Minio,
+    /// MinIO with the same drives in three servers
+    MinioCluster,
 }
 
 impl S3System {
     /// All systems.
-    pub const ALL: [Self; 2] = [Self::Cairn, Self::Minio];
+    pub const ALL: [Self; 3] = [Self::Cairn, Self::Minio, Self::MinioCluster];
+    pub(crate) const PEERS: [Self; 2] = [Self::Minio, Self::MinioCluster];
 
     /// Returns the control script of a peer.
     pub(super) fn script(self, work_directory: &Path) -> Option<PeerScript> {
-        (self == Self::Minio).then(|| PeerScript::named(&self.to_string(), work_directory))
+        (self != Self::Cairn).then(|| PeerScript::named(&self.to_string(), work_directory))
     }
 
     /// Returns each kind of server process, with the text that begins the names of its daemons.
     pub(super) fn process_kinds(self) -> &'static [(&'static str, &'static str)] {
         match self {
             Self::Cairn => &[("gateway", "s3"), ("masters", "master-"), ("nodes", "node-")],
-            Self::Minio => &[("server", "minio")],
+            Self::Minio | Self::MinioCluster => &[("server", "minio")],
         }
     }
 
@@ -46,13 +49,14 @@ impl S3System {
         match self {
             Self::Cairn => "Cairn",
             Self::Minio => "MinIO",
+            Self::MinioCluster => "MinIO cluster",
         }
     }
 }
 
 impl fmt::Display for S3System {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.pad(&self.title().to_lowercase())
+        formatter.pad(&self.title().to_lowercase().replace(' ', "-"))
     }
 }
 
