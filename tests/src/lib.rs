@@ -4,6 +4,7 @@
 pub mod bare_cluster;
 pub mod binary;
 pub mod blob_load;
+pub mod cache_damage;
 pub mod churn;
 pub mod command_output;
 pub mod datacenters;

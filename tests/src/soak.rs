@@ -8,6 +8,7 @@ mod client;
 mod clock;
 mod cluster;
 mod content;
+mod disk_caches;
 mod event;
 mod fault_plan;
 mod faults;

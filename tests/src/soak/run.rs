@@ -22,7 +22,7 @@ use super::report::Report;
 use super::testbed::{self, RECOVERY_TIMEOUT, Testbed};
 use super::worker::{S3_WORKERS, TENANT_WORKER, WORKERS};
 use super::worker_process::WorkerConfiguration;
-use super::{final_checks, history, operations, planted_bugs, stalls};
+use super::{disk_caches, final_checks, history, operations, planted_bugs, stalls};
 use crate::binary::{cairn_binary, profile_directory};
 use crate::hosts::Hosts;
 use crate::watchdog::MAX_LIFETIME;
@@ -150,6 +150,7 @@ fn run_in(
     let (mut findings, stop) = (Vec::new(), AtomicBool::new(false));
     thread::scope(|scope| {
         let _stop = StopOnDrop(&stop);
+        scope.spawn(|| title.push_str(&disk_caches::keep_damaging(directory, &stop)));
         scope.spawn(|| stalls::record_stalls(&client, directory, &stop));
         operations::prepare(&client).expect("cannot create the initial files");
         if options.plant {

@@ -10,6 +10,7 @@ use serde::de::DeserializeOwned;
 
 use super::client::run_cairn;
 use super::cluster::{Cluster, GATEWAY, Reference};
+use super::disk_caches;
 use super::event::{Place, View};
 use super::tenant::{QUOTA_BYTES, Tenant};
 use super::tree::TREE_PREFIX;
@@ -62,6 +63,7 @@ impl Testbed {
         for view in View::ALL {
             let mut access_key = self.cluster.access_key();
             let path = self.directory.join(view.mount_name(mount));
+            let cache = disk_caches::settings(&self.directory, &view.mount_name(mount), "");
             let mut options = match view {
                 View::Flat => Vec::new(),
                 View::Directories => vec!["-o", "directories", "--prefix", TREE_PREFIX],
@@ -73,6 +75,9 @@ impl Testbed {
             };
             if let Some(file) = &access_key {
                 options.extend(["--access-key", file.to_str().expect("the path is valid UTF-8")]);
+            }
+            if mount == Place::MOUNTS[0] {
+                options.extend(cache.iter().flat_map(|setting| ["-o", setting.as_str()]));
             }
             let started = Mount::start(&path, &self.cluster.masters(), &options, &path.with_extension("log"));
             self.mounts[mount as usize].push(started);

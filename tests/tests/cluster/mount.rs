@@ -8,6 +8,7 @@ mod cross_mount_copies;
 mod deferred_changes;
 mod differential;
 mod directories;
+mod disk_cache;
 mod exclusive_names;
 mod file_guarantees;
 mod followed_files;

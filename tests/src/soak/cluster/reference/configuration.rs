@@ -7,6 +7,7 @@ use super::{CLIENT_HOST, Daemon, NODE_PORTS, Reference, SERVER_HOSTS, disk_paths
 use crate::host_cluster::{MASTER_PORT, members_setting};
 use crate::soak::client::run_cairn;
 use crate::soak::cluster::{Cluster, GATEWAY};
+use crate::soak::disk_caches;
 use crate::soak::testbed::await_recovery;
 
 const MASTER_HTTP_PORT: u16 = 7091;
@@ -74,7 +75,8 @@ impl Reference {
         let daemon = Daemon { name, subcommand: "s3", host: CLIENT_HOST, port, http_port: port + 1, disk: None };
         let (masters, key) = (self.master_addresses(), self.credentials("administrator"));
         let text = format!("masters = {masters:?}\naccess_key = '{}'\ninsecure = true", key.display());
-        self.write_config(GATEWAY, &format!("{text}\n{}", self.address_settings(&daemon)));
+        let cache = disk_caches::settings(&self.directory, GATEWAY, "'").join("\n");
+        self.write_config(GATEWAY, &format!("{text}\n{cache}\n{}", self.address_settings(&daemon)));
         self.daemons.push(daemon);
         let secret = await_recovery(|| {
             let created = run_cairn(&self.masters(), Some(&key), &["key", "create", "soak", "--all", "", "--s3"]);
