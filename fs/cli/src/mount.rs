@@ -109,7 +109,7 @@ impl MountArguments {
         if self.daemon { self.start_in_background(&path).await } else { self.run_in_foreground(&path, cache).await }
     }
 
-    /// Returns the directory and the size of the disk cache, if any. Does not access the directory, whose disk may hang.
+    /// Returns the directory and size of the disk cache, if any. Does not access the directory, whose disk may hang.
     fn disk_cache(&self, mount_point: &Path) -> Result<Option<(PathBuf, u64)>, Failure> {
         let (mut directory, mut size) = (self.cache.cache_dir.as_deref(), self.cache.cache_dir_size);
         for option in &self.options {
