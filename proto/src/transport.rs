@@ -1,6 +1,8 @@
 //! The gRPC transport over HTTP/2: clients, servers, connection settings and failure detection.
 
 mod body_sender;
+mod connection_driver;
+mod cork;
 mod direct_channel;
 pub(crate) mod dispatch;
 mod endpoint;
@@ -21,6 +23,8 @@ use std::time::Duration;
 pub use direct_channel::{DirectChannel, ReceivedBody};
 pub use endpoint::{InvalidAddress, Liveness, channel, endpoint};
 pub use failure_detector::{FailureDetector, PeerFailure};
+#[doc(hidden)]
+pub use messages::Pieces;
 #[cfg(any(test, fuzzing))]
 pub use messages::fuzzing::fuzz_stream_framing;
 pub(crate) use messages::wire_message;

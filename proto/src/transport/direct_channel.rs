@@ -3,9 +3,9 @@ mod tests;
 
 use std::error::Error;
 use std::fmt;
-use std::future::Future;
+use std::future::{Future, poll_fn};
 use std::net::SocketAddr;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::{Arc, Weak};
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -13,13 +13,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use h2::RecvStream;
 use h2::client::{Builder, Connection, SendRequest};
+use h2::{PingPong, RecvStream};
 use http::header::USER_AGENT;
 use http::uri::{Authority, Scheme};
 use http::{Request, Response, Uri};
 use http_body::{Body, Frame};
 use parking_lot::Mutex;
+use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep_until};
 use tokio_util::task::AbortOnDropHandle;
@@ -27,6 +28,7 @@ use tonic::codegen::Service;
 use tonic::{Code, ConnectError, Status};
 
 use super::body_sender::{Batch, SendError, send};
+use super::connection_driver::ConnectionDriver;
 use super::endpoint::{CONNECT_DEADLINE, endpoint};
 use super::keepalive::{PingRequest, ping_until_timeout};
 use super::messages::Pieces;
@@ -89,6 +91,7 @@ enum ConnectionState {
 struct ConnectionHandle {
     sender: SendRequest<Pieces>,
     probes: mpsc::Sender<PingRequest>,
+    driver: Weak<ConnectionDriver>,
 }
 
 impl DirectChannel {
@@ -195,16 +198,25 @@ impl ChannelState {
         if let Some(caller) = attributed_caller() {
             head.headers.insert(CALLER_HEADER, caller);
         }
-        let ConnectionHandle { mut sender, probes } = self.connection().await?;
-        let sent = sender.send_request(Request::from_parts(head, ()), false);
-        // A connection that rejects new requests is unusable, so drop it.
-        let (response, stream) = sent.inspect_err(|_| self.discard_connection(&probes))?;
-        // Ignore stream errors: a peer that refuses a request stops reading it, and its response has the reason.
-        let response = tokio::select! {
-            biased;
-            Err(SendError::Body(status)) = send(first, body, stream) => return Err(status.into()),
-            response = response => response?,
-        };
+        let ConnectionHandle { mut sender, probes, driver } = self.connection().await?;
+        let mut exchange = pin!(async move {
+            let sent = sender.send_request(Request::from_parts(head, ()), false);
+            // A connection that rejects new requests is unusable, so drop it.
+            let (response, stream) = sent.inspect_err(|_| self.discard_connection(&probes))?;
+            // Ignore stream errors: a peer that refuses a request stops reading it, and its response has the reason.
+            let response = tokio::select! {
+                biased;
+                Err(SendError::Body(status)) = send(first, body, stream) => return Err(AnyError::from(status)),
+                response = response => response?,
+            };
+            Ok::<_, AnyError>(response)
+        });
+        let mut driver = if is_outside_workers() { driver.upgrade() } else { None };
+        let response = poll_fn(|context| match driver.take() {
+            Some(driver) => driver.flush_after(|| exchange.as_mut().poll(context)),
+            None => exchange.as_mut().poll(context),
+        })
+        .await?;
         if self.has_host_name() && Status::from_header_map(response.headers()).is_some_and(|it| may_be_misdirected(&it))
         {
             self.resolve_again();
@@ -242,10 +254,17 @@ impl ChannelState {
     /// Records the end of a connection attempt and, if it succeeded, starts the task that drives the connection.
     fn start_connection(&self, connected: Handshake) -> Result<ConnectionHandle, AnyError> {
         *self.attempted_at.lock() = Some(Instant::now());
-        let (sender, connection) = connected?;
+        let (sender, mut connection) = connected?;
+        let pings = connection.ping_pong().expect("the ping handle is taken only once");
+        let running = Arc::new(ConnectionDriver::new(Box::pin(async move {
+            if let Err(error) = connection.await {
+                tracing::debug!(%error, "connection failed");
+            }
+        })));
+        let driver = Arc::downgrade(&running);
         let (probes, asked) = mpsc::channel(PING_QUEUE_CAPACITY);
-        tokio::spawn(drive_connection(connection, asked, self.liveness, Arc::clone(&self.traffic)));
-        Ok(ConnectionHandle { sender, probes })
+        tokio::spawn(drive_connection(running, pings, asked, self.liveness, Arc::clone(&self.traffic)));
+        Ok(ConnectionHandle { sender, probes, driver })
     }
 
     /// Returns the current connection, or waits for a new one.
@@ -254,9 +273,9 @@ impl ChannelState {
             ConnectionState::Connected(live) => Some(live.clone()),
             ConnectionState::Disconnected | ConnectionState::Connecting { .. } => None,
         };
-        if let Some(ConnectionHandle { sender, probes }) = connected {
+        if let Some(ConnectionHandle { sender, probes, driver }) = connected {
             match sender.ready().await {
-                Ok(sender) => return Ok(ConnectionHandle { sender, probes }),
+                Ok(sender) => return Ok(ConnectionHandle { sender, probes, driver }),
                 Err(_) => self.discard_connection(&probes),
             }
         }
@@ -317,6 +336,12 @@ impl ChannelState {
     }
 }
 
+/// Returns true if waking a task from here would wake another thread. A worker runs the woken task itself.
+fn is_outside_workers() -> bool {
+    tokio::task::try_id().is_none()
+        && Handle::try_current().is_ok_and(|runtime| runtime.runtime_flavor() == RuntimeFlavor::MultiThread)
+}
+
 fn may_be_misdirected(status: &Status) -> bool {
     status.code() == Code::Unimplemented || Refusal::from_status(status).is_some_and(|it| it.may_be_misdirected())
 }
@@ -338,19 +363,15 @@ async fn connect(connector: Arc<dyn Connector>, peer: Authority, traffic: Arc<Tr
 
 /// Drives a connection until it closes or a ping times out. Requests in flight then fail.
 async fn drive_connection(
-    mut connection: ClientConnection,
+    driver: Arc<ConnectionDriver>,
+    probes: PingPong,
     asked: mpsc::Receiver<PingRequest>,
     liveness: Liveness,
     traffic: Arc<Traffic>,
 ) {
-    let probes = connection.ping_pong().expect("the ping handle is taken only once");
     tokio::select! {
         biased;
-        ended = connection => {
-            if let Err(error) = ended {
-                tracing::debug!(%error, "connection failed");
-            }
-        }
+        () = driver.run() => {}
         // Ping at every interval, even if the peer is sending.
         () = ping_until_timeout(probes, asked, liveness, &traffic, || false) => {}
     }

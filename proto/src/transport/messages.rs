@@ -11,7 +11,7 @@ mod stream;
 mod unary;
 
 pub(super) use body::{request_body, response_body};
-pub(super) use pieces::Pieces;
+pub use pieces::Pieces;
 pub use stream::MessageStream;
 pub(super) use unary::UntypedCodec;
 pub(crate) use unary::wire_message;

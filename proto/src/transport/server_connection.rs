@@ -24,6 +24,7 @@ use tonic::body::Body;
 use tonic::codegen::Service;
 
 use super::body_sender::{Batch, SendError, send, unless_reset};
+use super::cork::{Cork, CorkedStream};
 use super::keepalive::ping_until_timeout;
 use super::messages::Pieces;
 use super::traffic::{MeteredStream, Traffic};
@@ -67,7 +68,8 @@ where
     let received = Arc::new(AtomicBool::new(false));
     let noting = Arc::clone(&received);
     let traffic = Arc::<Traffic>::default();
-    let stream = MeteredStream::new(stream, Arc::clone(&traffic));
+    let cork = Arc::<Cork>::default();
+    let stream = CorkedStream::new(MeteredStream::new(stream, Arc::clone(&traffic)), Arc::clone(&cork));
     let stream = InspectReader::new(stream, move |_: &[u8]| noting.store(true, Ordering::Relaxed));
     let mut connection = tokio::select! {
         greeted = timeout(HANDSHAKE_TIMEOUT, handshake(stream, streams_limit)) => match greeted {
@@ -84,7 +86,7 @@ where
     events.push(silent.map(|()| Event::Silence).boxed());
     events.push(stop.cancelled_owned().map(|()| Event::Stop).boxed());
     let is_multi_threaded = Handle::current().runtime_flavor() != RuntimeFlavor::CurrentThread;
-    let mut serving = ServerConnection { service, connection, events, is_multi_threaded };
+    let mut serving = ServerConnection { service, connection, cork, events, is_multi_threaded };
     poll_fn(|context| serving.poll(context)).await
 }
 
@@ -121,6 +123,7 @@ enum Event {
 struct ServerConnection<S, T> {
     service: S,
     connection: Connection<T, Pieces>,
+    cork: Arc<Cork>,
     events: FuturesUnordered<Pin<Box<dyn Future<Output = Event> + Send>>>,
     /// Whether the runtime is multi-threaded. If not, requests run inline, because spawning tasks would only add
     /// overhead.
@@ -139,14 +142,25 @@ where
                 return Poll::Ready(Ok(()));
             }
             let polled = self.events.len();
-            while let Poll::Ready(next) = self.connection.poll_accept(context) {
-                let Some((request, respond)) = next.transpose()? else { return Poll::Ready(Ok(())) };
-                self.start_request(request, respond);
+            self.cork.set();
+            if self.poll_connection(context)?.is_ready() {
+                return Poll::Ready(Ok(()));
+            }
+            if self.cork.release() && self.poll_connection(context)?.is_ready() {
+                return Poll::Ready(Ok(()));
             }
             if self.events.len() == polled {
                 return Poll::Pending;
             }
         }
+    }
+
+    /// Starts the requests that have arrived, and writes and flushes queued frames. Ready once the connection ends.
+    fn poll_connection(&mut self, context: &mut Context<'_>) -> Poll<Result<(), h2::Error>> {
+        while let Some((request, respond)) = std::task::ready!(self.connection.poll_accept(context)).transpose()? {
+            self.start_request(request, respond);
+        }
+        Poll::Ready(Ok(()))
     }
 
     fn poll_events(&mut self, context: &mut Context<'_>) -> ControlFlow<()> {

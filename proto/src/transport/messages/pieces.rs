@@ -7,7 +7,7 @@ use super::MIN_SHARED_BYTES;
 
 /// A queue of byte buffers that reads as one [`Buf`].
 #[derive(Debug, Default)]
-pub(crate) struct Pieces {
+pub struct Pieces {
     queue: VecDeque<Piece>,
     length: usize,
     /// Original size of the largest buffer from which a slice was handed out.
@@ -28,7 +28,8 @@ impl Pieces {
         Some(piece.bytes)
     }
 
-    pub(crate) fn push(&mut self, bytes: Bytes) {
+    /// Appends `bytes` without copying them.
+    pub fn push(&mut self, bytes: Bytes) {
         if !bytes.is_empty() {
             self.length += bytes.len();
             self.queue.push_back(Piece { original_bytes: bytes.len(), bytes });
