@@ -9,7 +9,9 @@ mod rebalance;
 mod remove;
 mod selector;
 
+use std::num::NonZeroUsize;
 use std::path::PathBuf;
+use std::thread::available_parallelism;
 
 use bytesize::ByteSize;
 use cairn_node::DeviceConfig;
@@ -96,7 +98,9 @@ impl NodeArguments {
         let Some(command) = self.command else {
             let config = self.config.clone().expect("clap requires --config without a subcommand");
             let subject = format!("node {}", config.display());
-            return Invocation::new(subject, self.run_daemon(config)).daemon();
+            // Each device has threads of its own, so the network gets half of the CPUs.
+            let threads = available_parallelism().ok().and_then(|cpus| NonZeroUsize::new(cpus.get().div_ceil(2)));
+            return Invocation { threads, ..Invocation::new(subject, self.run_daemon(config)).daemon() };
         };
         match command {
             NodeCommand::List(query) => Invocation::new("node list", list::run(query)),

@@ -132,6 +132,11 @@ impl DeviceSet {
         device.run_blocking(move |store| store.sealed(&target, &expected)).await
     }
 
+    /// Returns the device of a node that has only one.
+    pub(crate) fn only_device(&self) -> Option<Arc<OnlineDevice>> {
+        self.online().pop().filter(|_| self.has_one_device())
+    }
+
     /// Returns a reader from the first device that finds the sealed chunk, without waiting for the others.
     pub(crate) async fn sealed_cells(
         &self,

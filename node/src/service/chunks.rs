@@ -11,14 +11,14 @@ use tonic::{Request, Response, Status};
 use wire::chunks_server::Chunks;
 use wire::get_chunk_request::Version;
 
-use super::read_stream::{CellMessages, ChunkRead, ReadPermits, ReadPurpose, ReadStream};
+use super::read_stream::{CellMessages, CellSource, ChunkRead, ReadPermits, ReadPurpose, ReadStream};
 use super::relay_request::relay_targets;
 use super::request::{WriteTarget, check_commit, chunk_index, expected_tally, frames, invalid, row_ranges};
 use super::run_detached;
 use crate::admission::not_admitted;
 use crate::device_set::OnlineDevice;
 use crate::node::Node;
-use crate::store::{Cells, StoreError, Tally, Target};
+use crate::store::{StoreError, Tally, Target};
 
 /// Maximum space that is kept for one chunk.
 const MAX_GRANT_BYTES: u64 = 64 << 20;
@@ -70,8 +70,8 @@ impl Chunks for ChunkService {
         let (device, cells) = readable_cells(&self.node, segment, request).await?;
         let permits = device.offline.run_until_cancelled(read_permits(&self.node, &device, purpose)).await;
         let permits = permits.ok_or_else(|| Refusal::from(StoreError::NotFound { segment }))?;
-        let chunk = ChunkRead { device, segment, sealed_chunk, cells, ranges };
-        Ok(Response::new(ReadStream::start(&self.node, chunk, purpose, permits).await))
+        let chunk = ChunkRead { device, segment, sealed_chunk, ranges };
+        Ok(Response::new(ReadStream::start(&self.node, chunk, cells, purpose, permits).await?))
     }
 }
 
@@ -224,7 +224,7 @@ async fn readable_cells(
     node: &Arc<Node>,
     segment: SegmentId,
     request: wire::GetChunkRequest,
-) -> Result<(Arc<OnlineDevice>, Cells), Status> {
+) -> Result<(Arc<OnlineDevice>, CellSource), Status> {
     let index = chunk_index(request.chunk_index)?;
     match request.version {
         Some(Version::Digest(digest)) => {
@@ -232,7 +232,11 @@ async fn readable_cells(
                 .as_ref()
                 .try_into()
                 .map_err(|_| invalid(format!("the digest has length {}, expected 32", digest.len())))?;
-            Ok(node.devices.sealed_cells(segment, index, &digest).await.map_err(Refusal::from)?)
+            if let Some(device) = node.devices.only_device() {
+                return Ok((device, CellSource::Sealed { index, digest }));
+            }
+            let (device, cells) = node.devices.sealed_cells(segment, index, &digest).await.map_err(Refusal::from)?;
+            Ok((device, CellSource::Found(cells)))
         }
         Some(Version::Unsealed(target)) => {
             let target = WriteTarget::try_from(Some(target))?;
@@ -243,7 +247,8 @@ async fn readable_cells(
             let node = Arc::clone(node);
             let last_stripe = request.ranges.iter().map(|range| range.stripe).max().unwrap_or(0);
             let cells = async move { node.devices.unsealed_cells_through(&target.target, last_stripe).await };
-            run_detached(async move { Ok(cells.await.map_err(Refusal::from)?) }).await
+            let (device, cells) = run_detached(async move { Ok(cells.await.map_err(Refusal::from)?) }).await?;
+            Ok((device, CellSource::Found(cells)))
         }
         None => Err(invalid("the request has no `version` field").into()),
     }

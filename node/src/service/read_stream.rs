@@ -7,7 +7,6 @@ use cairn_proto::ids::SegmentId;
 use cairn_proto::wire::GetChunkResponse;
 use futures_util::stream::{self, BoxStream, StreamExt};
 use tokio::runtime::Handle;
-use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tonic::Status;
 
@@ -35,6 +34,12 @@ struct CellBatch {
     end: Option<Result<(), Status>>,
 }
 
+impl CellBatch {
+    fn failed(cells: Vec<Bytes>, error: StoreError) -> Self {
+        Self { cells, end: Some(Err(Refusal::from(error).into())) }
+    }
+}
+
 /// The kind of a read, which determines its rate limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ReadPurpose {
@@ -57,8 +62,17 @@ pub(super) struct ChunkRead {
     pub(super) segment: SegmentId,
     /// The chunk index if the chunk is sealed, in which case a missing cell indicates damage.
     pub(super) sealed_chunk: Option<u8>,
-    pub(super) cells: Cells,
     pub(super) ranges: Vec<RowRange>,
+}
+
+/// The cells of a request.
+pub(super) enum CellSource {
+    Found(Cells),
+    /// The reading thread looks the chunk up itself, which saves two thread switches.
+    Sealed {
+        index: u8,
+        digest: [u8; 32],
+    },
 }
 
 /// A task that reads the cells of one request from disk and sends them in messages.
@@ -69,67 +83,80 @@ pub(super) struct ReadStream {
     batches: mpsc::Sender<CellBatch>,
 }
 
-/// The error returned when the client has disconnected or stalled, or the device is offline.
-struct Interrupted;
-
 impl ReadStream {
     /// Starts reading on a blocking thread and waits for the first message, so that the headers, data and trailers of a
     /// short response are written to the socket together.
     pub(super) async fn start(
         node: &Arc<Node>,
         chunk: ChunkRead,
+        source: CellSource,
         purpose: ReadPurpose,
         permits: ReadPermits,
-    ) -> CellMessages {
-        let (batches, received) = mpsc::channel(MESSAGES_AHEAD);
-        let (device, segment) = (Arc::clone(&chunk.device), chunk.segment);
-        let stream = Self { node: Arc::clone(node), chunk, purpose, batches: batches.clone() };
-        let runtime = Handle::current();
-        // This task holds the permits, because the thread may never return from a disk that hangs.
-        tokio::spawn(async move {
-            let read = device.run_blocking(move |store| Ok(stream.send_all(store, &runtime))).await;
-            drop(permits);
-            if read.is_err() && device.is_offline() {
-                let end = Some(Err(Refusal::from(StoreError::NotFound { segment }).into()));
-                // An error only means that the client is gone.
-                let _ = batches.send_timeout(CellBatch { cells: Vec::new(), end }, STALL_TIMEOUT).await;
-            }
-        });
-        messages(received).await
+    ) -> Result<CellMessages, Status> {
+        let (batches, mut received) = mpsc::channel(MESSAGES_AHEAD);
+        tokio::spawn(Arc::new(Self { node: Arc::clone(node), chunk, purpose, batches }).run(source, permits));
+        match received.recv().await {
+            Some(CellBatch { cells, end: Some(Err(status)) }) if cells.is_empty() => Err(status),
+            first => Ok(messages(first, received)),
+        }
     }
 
-    fn send_all(&self, store: &Store, runtime: &Handle) -> Result<(), Interrupted> {
+    /// Reads on the device's thread and sends the last batch, so that a short read wakes this runtime only once. Holds
+    /// the permits, because the thread may never return from a disk that hangs.
+    async fn run(self: Arc<Self>, source: CellSource, permits: ReadPermits) {
+        let (device, segment) = (&self.chunk.device, self.chunk.segment);
+        let (stream, runtime) = (Arc::clone(&self), Handle::current());
+        let read = device.run_blocking(move |store| {
+            let cells = match source {
+                CellSource::Found(cells) => cells,
+                CellSource::Sealed { index, digest } => store.sealed_cells(segment, index, &digest)?,
+            };
+            Ok(stream.send_until_last(store, &cells, &runtime))
+        });
+        let error = match read.await {
+            Ok(last) => {
+                if let Some(last) = last {
+                    self.send(last).await;
+                }
+                return;
+            }
+            Err(_) if device.is_offline() => StoreError::NotFound { segment },
+            Err(error) => error,
+        };
+        drop(permits);
+        // An error only means that the client is gone.
+        let _ = self.batches.send_timeout(CellBatch::failed(Vec::new(), error), STALL_TIMEOUT).await;
+    }
+
+    /// Sends all batches but the last, which it returns. Returns `None` if a batch cannot be sent.
+    fn send_until_last(&self, store: &Store, cells: &Cells, runtime: &Handle) -> Option<CellBatch> {
         let mut message = Vec::new();
         let mut bytes = 0;
         for position in self.chunk.ranges.iter().flat_map(|range| range.positions()) {
             // Send only if another cell follows, so that the last message goes out together with the final status.
             if bytes >= MESSAGE_BYTES {
-                self.send(runtime, std::mem::take(&mut message), None)?;
+                runtime.block_on(self.send(CellBatch { cells: std::mem::take(&mut message), end: None }))?;
                 bytes = 0;
             }
-            let frame = match self.chunk.cells.read_raw(position) {
+            let frame = match cells.read_raw(position) {
                 Ok(Some(frame)) => frame,
                 Ok(None) => {
                     let segment = self.chunk.segment;
                     if matches!(store.kept_cells(segment), Ok(Some(kept)) if !kept.contains(position)) {
                         // A trimmed cell is not damage.
-                        return self.send(
-                            runtime,
-                            message,
-                            Some(Err(Refusal::from(StoreError::NotFound { segment }).into())),
-                        );
+                        return Some(CellBatch::failed(message, StoreError::NotFound { segment }));
                     }
-                    return self.refuse(store, runtime, message, StoreError::NotFound { segment });
+                    return Some(self.report_damage(store, message, StoreError::NotFound { segment }));
                 }
-                Err(error) => return self.refuse(store, runtime, message, error),
+                Err(error) => return Some(self.report_damage(store, message, error)),
             };
             bytes += frame.len();
             message.push(frame);
         }
-        self.send(runtime, message, Some(Ok(())))
+        Some(CellBatch { cells: message, end: Some(Ok(())) })
     }
 
-    fn refuse(&self, store: &Store, runtime: &Handle, read: Vec<Bytes>, error: StoreError) -> Result<(), Interrupted> {
+    fn report_damage(&self, store: &Store, read: Vec<Bytes>, error: StoreError) -> CellBatch {
         if let StoreError::CellCorrupt { segment, position, chunk, why } = &error {
             let (stripe, row) = (position.stripe, position.row);
             tracing::error!(node = self.node.name(), %segment, stripe, row, chunk, why, "found a corrupt cell");
@@ -144,36 +171,26 @@ impl ReadStream {
                 &error.to_string(),
             );
         }
-        self.send(runtime, read, Some(Err(Refusal::from(error).into())))
+        CellBatch::failed(read, error)
     }
 
-    /// Sends a batch of cells. The last batch includes the final status in `end`, so that both are written together.
-    fn send(&self, runtime: &Handle, cells: Vec<Bytes>, end: Option<Result<(), Status>>) -> Result<(), Interrupted> {
-        let bytes = cells.iter().map(|cell| cell.len() as u64).sum();
-        match self.purpose {
-            ReadPurpose::Client => self.node.traffic.read(bytes),
-            ReadPurpose::Background if bytes > 0 => self.wait(runtime, self.node.background.spend(bytes))?,
-            ReadPurpose::Background => {}
-        }
-        match self.batches.try_send(CellBatch { cells, end }) {
-            Ok(()) => Ok(()),
-            Err(TrySendError::Closed(_)) => Err(Interrupted),
-            Err(TrySendError::Full(batch)) => self.wait_to_send(runtime, batch),
-        }
-    }
-
-    fn wait_to_send(&self, runtime: &Handle, batch: CellBatch) -> Result<(), Interrupted> {
-        self.wait(runtime, self.batches.send_timeout(batch, STALL_TIMEOUT))?.map_err(|_| Interrupted)
-    }
-
-    /// Blocks until `event`. Fails if the device goes offline, so that its store can be closed.
-    fn wait<T>(&self, runtime: &Handle, event: impl Future<Output = T>) -> Result<T, Interrupted> {
-        runtime.block_on(self.chunk.device.offline.run_until_cancelled(event)).ok_or(Interrupted)
+    /// Sends a batch. Returns `None` if the client has disconnected or stalled, or as soon as the device goes offline,
+    /// so that its store can be closed.
+    async fn send(&self, batch: CellBatch) -> Option<()> {
+        let bytes: u64 = batch.cells.iter().map(|cell| cell.len() as u64).sum();
+        let send = async {
+            match self.purpose {
+                ReadPurpose::Client => self.node.traffic.read(bytes),
+                ReadPurpose::Background if bytes > 0 => self.node.background.spend(bytes).await,
+                ReadPurpose::Background => {}
+            }
+            self.batches.send_timeout(batch, STALL_TIMEOUT).await.ok()
+        };
+        self.chunk.device.offline.run_until_cancelled(send).await?
     }
 }
 
-async fn messages(mut batches: mpsc::Receiver<CellBatch>) -> CellMessages {
-    let first = batches.recv().await;
+fn messages(first: Option<CellBatch>, batches: mpsc::Receiver<CellBatch>) -> CellMessages {
     let messages = stream::try_unfold((first, batches), async |(mut batch, mut batches)| {
         loop {
             let CellBatch { cells, end } = batch.ok_or_else(|| Status::unavailable("the read was interrupted"))?;
@@ -204,8 +221,9 @@ mod tests {
     }
 
     /// Returns `Code::Ok` for each message, followed by the error code if the stream fails.
-    fn codes(batches: mpsc::Receiver<CellBatch>) -> Vec<Code> {
-        let codes = messages(batches).flatten_stream().map(|next| next.err().map_or(Code::Ok, |status| status.code()));
+    fn codes(mut batches: mpsc::Receiver<CellBatch>) -> Vec<Code> {
+        let codes =
+            messages(batches.try_recv().ok(), batches).map(|next| next.err().map_or(Code::Ok, |status| status.code()));
         codes.collect().now_or_never().expect("the stream is ready without waiting")
     }
 
