@@ -123,8 +123,17 @@ impl ChunkStream {
     /// Returns the next cell in request order, or `None` after the last.
     pub(crate) async fn next(&mut self) -> Result<Option<NextCell>, ChunkFailure> {
         let frame = self.next_frame().await?;
-        let pinned_bytes = self.messages.pinned_bytes();
-        Ok(frame.map(|frame| frame.map(|frame| ReceivedCell { payload: frame.payload(), pinned_bytes })))
+        Ok(frame.map(|frame| frame.map(|frame| self.received(&frame))))
+    }
+
+    /// Returns the next cell if its message has already arrived.
+    pub(crate) fn next_buffered(&mut self) -> Option<NextCell> {
+        let frame = self.arrived.pop_front()?;
+        Some(self.expected.pop_front()?.check(frame).map(|frame| self.received(&frame)))
+    }
+
+    fn received(&self, frame: &Frame) -> ReceivedCell {
+        ReceivedCell { payload: frame.payload(), pinned_bytes: self.messages.pinned_bytes() }
     }
 
     /// Like [`Self::next`], but returns the whole frame.

@@ -80,11 +80,24 @@ impl BlobReader {
 
     /// Reads `length` bytes at `offset`. The result is shorter only if the blob ends first.
     pub async fn read(&self, offset: u64, length: usize) -> Result<Bytes, ClientError> {
+        let mut pieces = self.read_pieces(offset, length).await?;
+        Ok(if pieces.len() == 1 { pieces.swap_remove(0) } else { pieces.concat().into() })
+    }
+
+    /// Announces that the caller reads everything from `offset` on, so that read-ahead starts with its largest window.
+    #[doc(hidden)]
+    pub fn stream_from(&self, offset: u64) {
+        self.ahead.lock().stream_from(offset);
+    }
+
+    /// Reads like [`Self::read`], but returns one piece per cell. Each keeps the message alive in which it arrived.
+    #[doc(hidden)]
+    pub async fn read_pieces(&self, offset: u64, length: usize) -> Result<Vec<Bytes>, ClientError> {
         let found = self.view.current();
         let size = found.blob().size_bytes;
         let range = offset..offset.saturating_add(length as u64).min(size);
         if range.is_empty() {
-            return Ok(Bytes::new());
+            return Ok(Vec::new());
         }
         // A blob that is one hole has no layout, and any layout reads it as zeros.
         let layout = found.layout().copied().unwrap_or_default();
@@ -179,8 +192,7 @@ impl BlobReader {
         CellSource::Slot(slot)
     }
 
-    /// Waits for the cells and concatenates the requested pieces. Fetches a cell again if another task failed to fetch
-    /// it.
+    /// Waits for the cells and returns the requested pieces. Fetches a cell again if another task failed to fetch it.
     async fn gather(
         &self,
         found: &FoundBlob,
@@ -188,7 +200,7 @@ impl BlobReader {
         pieces: &[Piece],
         sources: Vec<CellSource>,
         deadline: Instant,
-    ) -> Result<Bytes, ClientError> {
+    ) -> Result<Vec<Bytes>, ClientError> {
         let mut payloads = Vec::with_capacity(pieces.len());
         // Cells arrive in order, so waiting for the last one first usually needs only one wakeup.
         for (piece, source) in pieces.iter().zip(sources).rev() {
@@ -200,14 +212,7 @@ impl BlobReader {
             payloads.push(payload.slice(piece.within.clone()));
         }
         payloads.reverse();
-        if payloads.len() == 1 {
-            return Ok(payloads.swap_remove(0));
-        }
-        let mut bytes = Vec::with_capacity(payloads.iter().map(Bytes::len).sum());
-        for payload in &payloads {
-            bytes.extend_from_slice(payload);
-        }
-        Ok(bytes.into())
+        Ok(payloads)
     }
 
     async fn fetch_again(

@@ -121,10 +121,13 @@ impl CellFetch {
                 continue;
             }
             // Every waiting row has a request in flight.
-            let Some((request, event)) = self.next_event().await else { return self.give_up() };
+            let Some((mut request, event)) = self.next_event().await else { return self.give_up() };
             if let Some(event) = event {
-                self.requests.push(pending(request));
                 self.handle(event).await;
+                while let Some(event) = request.next_buffered() {
+                    self.handle(event).await;
+                }
+                self.requests.push(pending(request));
             }
         }
     }

@@ -76,6 +76,21 @@ impl CellRequest {
         Self { chunk, latency, left: rows.into(), state: RequestState::Opening(opening.boxed()), reported_late: false }
     }
 
+    /// Returns the event of a cell whose message has already arrived.
+    pub(crate) fn next_buffered(&mut self) -> Option<CellEvent> {
+        let RequestState::Open(stream) = &mut self.state else { return None };
+        let cell = stream.next_buffered()?;
+        self.event_of(cell)
+    }
+
+    fn event_of(&mut self, cell: NextCell) -> Option<CellEvent> {
+        let (row, chunk) = (self.left.pop_front()?, self.chunk);
+        Some(match cell {
+            Ok(cell) => CellEvent::Arrived { row, chunk, cell },
+            Err(why) => CellEvent::Damaged { row, chunk, why },
+        })
+    }
+
     /// Returns the next event, or `None` once every row has arrived or failed. Cancel safe.
     pub(crate) async fn next(&mut self) -> Option<CellEvent> {
         if self.left.is_empty() {
@@ -92,13 +107,7 @@ impl CellRequest {
             return Some(CellEvent::Late { rows: self.left.iter().copied().collect(), chunk });
         };
         Some(match cell {
-            Ok(cell) => {
-                let row = self.left.pop_front()?;
-                match cell {
-                    Ok(cell) => CellEvent::Arrived { row, chunk, cell },
-                    Err(why) => CellEvent::Damaged { row, chunk, why },
-                }
-            }
+            Ok(cell) => self.event_of(cell)?,
             Err(failure) => CellEvent::Broken { rows: std::mem::take(&mut self.left).into(), chunk, failure },
         })
     }

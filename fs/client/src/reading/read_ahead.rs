@@ -4,6 +4,10 @@ use std::ops::Range;
 const FIRST_WINDOW_BYTES: u64 = 256 << 10;
 /// Maximum size of the read-ahead window.
 pub(crate) const LARGEST_WINDOW_BYTES: u64 = 8 << 20;
+/// A blob up to this size is fetched whole if its first read has at least [`BULK_READ_BYTES`].
+const WHOLE_BLOB_BYTES: u64 = 4 << 20;
+/// A shorter first read may only inspect a header. This is the kernel's default read-ahead.
+const BULK_READ_BYTES: u64 = 128 << 10;
 /// Concurrent reads of a sequential reader may arrive out of order. They still count as sequential up to a distance of
 /// two reads, within these limits. The kernel's largest read is 1 MiB.
 const REORDER_TOLERANCE_BYTES: u64 = 1 << 20;
@@ -36,6 +40,12 @@ impl ReadAhead {
         Self { size_bytes, expected: 0, window: 0, fetched_to: 0, unread_bytes: size_bytes }
     }
 
+    /// Expects sequential reads from `offset` to the end.
+    pub(crate) fn stream_from(&mut self, offset: u64) {
+        (self.expected, self.fetched_to, self.window) = (offset, offset, LARGEST_WINDOW_BYTES);
+        self.unread_bytes = self.size_bytes.saturating_sub(offset);
+    }
+
     /// Records a read and returns the read-ahead plan.
     pub(crate) fn on_read(&mut self, read: &Range<u64>) -> ReadPlan {
         let length = read.end - read.start;
@@ -44,6 +54,9 @@ impl ReadAhead {
             (self.expected, self.fetched_to, self.window) = (read.end, read.end, 0);
             self.unread_bytes = self.size_bytes.saturating_sub(read.end);
             return ReadPlan { sequential: false, ahead: None, keep_from: u64::MAX };
+        }
+        if read.start == 0 && length >= BULK_READ_BYTES && self.size_bytes <= WHOLE_BLOB_BYTES {
+            self.window = WHOLE_BLOB_BYTES;
         }
         // A window smaller than a read would split each of the next reads into two requests per node.
         let previous = if read.start == 0 { self.window.max(length) } else { self.window };
@@ -147,6 +160,20 @@ mod tests {
         let plans = (0..8).map(|number| ahead.on_read(&(number * LARGE_READ..(number + 1) * LARGE_READ)));
         let fetched: Vec<_> = plans.filter_map(|plan| plan.ahead).collect();
         assert_eq!(fetched, [1..3, 3..6, 6..8].map(|reads| reads.start * LARGE_READ..reads.end * LARGE_READ));
+    }
+
+    #[test]
+    fn small_blob_is_fetched_whole_unless_only_its_header_is_read() {
+        let first = |length| ReadAhead::new(2 * LARGE_READ).on_read(&(0..length)).ahead;
+        assert_eq!(first(READ), Some(READ..2 * LARGE_READ));
+        assert_eq!(first(4096), Some(4096..4096 + FIRST_WINDOW_BYTES));
+    }
+
+    #[test]
+    fn announced_range_is_fetched_with_its_first_read() {
+        let (mut ahead, start) = (ReadAhead::new(SIZE), SIZE - LARGEST_WINDOW_BYTES);
+        ahead.stream_from(start);
+        assert_eq!(ahead.on_read(&(start..start + READ)).ahead, Some(start + READ..SIZE));
     }
 
     #[test]
