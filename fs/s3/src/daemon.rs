@@ -4,6 +4,7 @@ mod client_socket;
 pub(crate) mod config;
 mod connection;
 pub(crate) mod error;
+mod gathered_body;
 mod listener;
 mod metrics;
 mod tls;

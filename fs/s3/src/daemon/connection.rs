@@ -19,6 +19,7 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use super::client_socket::ClientSocket;
+use super::gathered_body::GatheredBody;
 use super::metrics::{METRICS, RequestRecord};
 use super::tls::ServerTls;
 use crate::gateway::Gateway;
@@ -132,16 +133,18 @@ impl<H: Handler> Server<H> {
         request: Request<Incoming>,
         remote: SocketAddr,
         admission: Admission,
-    ) -> Result<Response<s3s::Body>, Infallible> {
+    ) -> Result<Response<GatheredBody>, Infallible> {
         if admission == Admission::Refused {
-            return Ok(closing(Gateway::slow_down("The gateway has reached its connection limit. Retry later.")));
+            let refusal = Gateway::slow_down("The gateway has reached its connection limit. Retry later.");
+            return Ok(closing(refusal).map(GatheredBody::new));
         }
         let (record, has_body) = (RequestRecord::begin(), !request.body().is_end_stream());
         let response = self.handler.handle(request, remote).await;
         record.finish(&response);
         // hyper closes a connection with an unread request body, but only after it has sent the response headers.
         // Without notice, the client could send its next request on that connection.
-        Ok(if has_body && !response.status().is_success() { closing(response) } else { response })
+        let response = if has_body && !response.status().is_success() { closing(response) } else { response };
+        Ok(response.map(GatheredBody::new))
     }
 }
 

@@ -21,6 +21,8 @@ use crate::model::names::ObjectName;
 /// The size of a read while the gateway has large buffers, and otherwise.
 const LARGE_READ_BYTES: usize = 1 << 20;
 const SMALL_READ_BYTES: usize = 64 << 10;
+/// While this much of the large buffers is free, a read is twice as large and so needs half the requests per byte.
+const PLENTY_BYTES: usize = 32 << 20;
 /// Interval at which a download checks that the caller may still read.
 const REVALIDATION_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -43,6 +45,9 @@ impl Store {
         range: Range<u64>,
     ) -> S3Result<Body> {
         let reader = self.client.reader_until(blob, range.end);
+        if range.end - range.start > LARGE_READ_BYTES as u64 {
+            reader.stream_from(range.start);
+        }
         let mut download = Download {
             store: self.clone(),
             caller: caller.clone(),
@@ -51,9 +56,9 @@ impl Store {
             rest: range,
             validated_at: Instant::now(),
         };
-        let first = download.read().await?;
-        if download.rest.is_empty() {
-            return Ok(first.into());
+        let mut first = download.read().await?;
+        if download.rest.is_empty() && first.len() <= 1 {
+            return Ok(first.pop().unwrap_or_default().into());
         }
         let others = stream::try_unfold(download, |mut download| async move {
             if download.rest.is_empty() { Ok(None) } else { Ok(Some((download.read().await?, download))) }
@@ -64,27 +69,35 @@ impl Store {
             let why = why.as_deref().or(error.message());
             tracing::warn!(code = error.code().as_str(), why, "a download was interrupted");
         });
-        let pieces = stream::once(ready(Ok(first))).chain(others).map_ok(Frame::data);
+        // The empty piece makes the connection send one read before it starts the next.
+        let frames = |read: Vec<Bytes>| stream::iter(read.into_iter().chain([Bytes::new()]).map(Ok::<_, S3Error>));
+        let pieces = stream::once(ready(Ok(first))).chain(others).map_ok(frames).try_flatten().map_ok(Frame::data);
         Ok(Body::http_body_unsync(StreamBody::new(pieces)))
     }
 }
 
 impl Download {
-    async fn read(&mut self) -> S3Result<Bytes> {
+    async fn read(&mut self) -> S3Result<Vec<Bytes>> {
         if self.validated_at.elapsed() >= REVALIDATION_INTERVAL {
             // An election must not stall the download.
             let revalidation = self.store.revalidate(&self.caller, &self.name);
             tokio::time::timeout(REVALIDATION_INTERVAL / 4, revalidation).await.unwrap_or(Ok(()))?;
             self.validated_at = Instant::now();
         }
-        let wanted = usize::try_from(self.rest.end - self.rest.start).unwrap_or(usize::MAX).min(LARGE_READ_BYTES);
-        let permit = self.store.buffers.try_take(wanted);
-        let length = if permit.is_some() { wanted } else { wanted.min(SMALL_READ_BYTES) };
-        let bytes = self.reader.read(self.rest.start, length).await?;
-        self.rest.start += length as u64;
-        Ok(match permit {
-            Some(permit) => with_permit(bytes, permit),
-            None => bytes,
-        })
+        let limit = LARGE_READ_BYTES * if self.store.buffers.free_bytes() >= PLENTY_BYTES { 2 } else { 1 };
+        let wanted = usize::try_from(self.rest.end - self.rest.start).unwrap_or(usize::MAX).min(limit);
+        let pieces = if let Some(permit) = self.store.buffers.try_take(wanted) {
+            let mut pieces = self.reader.read_pieces(self.rest.start, wanted).await?;
+            let last = pieces.pop().map(|last| with_permit(last, permit));
+            pieces.extend(last);
+            self.rest.start += wanted as u64;
+            pieces
+        } else {
+            let length = wanted.min(SMALL_READ_BYTES);
+            let bytes = self.reader.read(self.rest.start, length).await?;
+            self.rest.start += length as u64;
+            vec![bytes]
+        };
+        Ok(pieces)
     }
 }

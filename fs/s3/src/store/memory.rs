@@ -17,6 +17,10 @@ impl Budget {
         Self(Arc::new(Semaphore::new(limit_bytes)))
     }
 
+    pub(super) fn free_bytes(&self) -> usize {
+        self.0.available_permits()
+    }
+
     /// Reserves memory if it is free now.
     pub(crate) fn try_take(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
         Arc::clone(&self.0).try_acquire_many_owned(bytes.try_into().ok()?).ok()
