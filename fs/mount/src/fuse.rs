@@ -32,6 +32,7 @@ mod error;
 mod fusermount;
 mod handle_writers;
 mod kernel_notifier;
+mod lazy_task;
 mod metrics;
 mod mount_point;
 mod mount_source;
@@ -59,8 +60,9 @@ use crate::filesystem::{BlobStore, ClientStore, DeferredNames, Drained, FileSyst
 use adapter::Adapter;
 use deadline::Deadline;
 use kernel_notifier::KernelNotifier;
+use lazy_task::PollingPermit;
 use mount_point::MountPoint;
-use request_runner::{PollingPermit, RequestRunner};
+use request_runner::RequestRunner;
 
 pub use crate::filesystem::{LockScope, MountFeatures};
 pub use error::MountError;

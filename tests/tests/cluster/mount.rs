@@ -25,6 +25,7 @@ mod open_writers;
 mod ordinary_users;
 mod paused_mount;
 mod programs;
+mod read_requests;
 mod renames;
 mod request_counts;
 mod request_deadline;

@@ -9,6 +9,7 @@ mod replies;
 
 use std::ffi::{OsStr, OsString};
 use std::io;
+use std::io::IoSlice;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::sync::Arc;
@@ -330,11 +331,11 @@ impl<S: BlobStore> Filesystem for Adapter<S> {
         reply: ReplyData,
     ) {
         let files = self.files.clone();
-        let operation = async move { files.read(handle.0, offset, size as usize).await };
+        let operation = async move { files.read_pieces(handle.0, offset, size as usize).await };
         self.runner.run(Self::on_inode("read", inode), operation, move |read| match read {
-            Ok(bytes) => {
-                READ_BYTES.inc_by(bytes.len() as u64);
-                reply.data(&bytes);
+            Ok(pieces) => {
+                READ_BYTES.inc_by(pieces.iter().map(|piece| piece.len() as u64).sum());
+                reply.data_vectored(&pieces.iter().map(|piece| IoSlice::new(piece)).collect::<Vec<_>>());
             }
             Err(error) => reply.error(errno(&error)),
         });

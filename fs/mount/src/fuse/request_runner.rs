@@ -3,16 +3,15 @@
 use std::future::Future;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
-use std::task::{Context, Poll, Waker};
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use parking_lot::RwLock;
 use tokio::runtime::Handle;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::deadline::Deadline;
+use super::lazy_task::{LazySpawner, PollingPermit};
 use super::metrics::record_request;
 use crate::filesystem::{FsError, Transfers, run_for_caller};
 
@@ -51,29 +50,14 @@ pub(super) struct RequestLabel {
 /// fails the request but does not stop the thread.
 #[derive(Debug, Clone)]
 pub(super) struct RequestRunner {
-    runtime: Handle,
+    spawner: Arc<LazySpawner>,
     deadline: Deadline,
-    /// Locked for reading while a FUSE thread polls an operation.
-    may_poll: Arc<RwLock<bool>>,
-}
-
-/// Lets the FUSE threads poll operations themselves until it is dropped.
-///
-/// Those threads outlive a mount that is still in use, and Tokio panics if they poll a timer during its shutdown. So
-/// this value must be dropped before the runtime. Later requests go to tasks, and fail with EIO once those cannot run.
-#[derive(Debug)]
-pub(super) struct PollingPermit(Arc<RwLock<bool>>);
-
-impl Drop for PollingPermit {
-    fn drop(&mut self) {
-        *self.0.write() = false;
-    }
 }
 
 impl RequestRunner {
     pub(super) fn new(runtime: Handle, deadline: Deadline) -> (Self, PollingPermit) {
-        let may_poll = Arc::new(RwLock::new(true));
-        (Self { runtime, deadline, may_poll: Arc::clone(&may_poll) }, PollingPermit(may_poll))
+        let (spawner, permit) = LazySpawner::new(runtime);
+        (Self { spawner, deadline }, permit)
     }
 
     /// Polls an operation on the calling thread, and moves it to a task if it has to wait.
@@ -83,18 +67,7 @@ impl RequestRunner {
         operation: impl Future<Output = Result<T, FsError>> + Send + 'static,
         respond: impl FnOnce(Result<T, FsError>) + Send + 'static,
     ) {
-        let mut guarded = GuardedOperation::new(operation);
-        let polled = match self.may_poll.try_read() {
-            Some(may_poll) if *may_poll => {
-                let _within_runtime = self.runtime.enter();
-                guarded.operation.as_mut().poll(&mut Context::from_waker(Waker::noop()))
-            }
-            _ => Poll::Pending,
-        };
-        match polled {
-            Poll::Ready(result) => respond(record_result(&subject, guarded.begun, outcome(result))),
-            Poll::Pending => self.spawn(subject, guarded, respond),
-        }
+        self.spawner.start(self.with_deadline(subject, GuardedOperation::new(operation), respond));
     }
 
     /// Runs an operation in a task. Use this for operations that are slow even if they do not wait.
@@ -104,22 +77,22 @@ impl RequestRunner {
         operation: impl Future<Output = Result<T, FsError>> + Send + 'static,
         respond: impl FnOnce(Result<T, FsError>) + Send + 'static,
     ) {
-        self.spawn(subject, GuardedOperation::new(operation), respond);
+        self.spawner.runtime.spawn(self.with_deadline(subject, GuardedOperation::new(operation), respond));
     }
 
     /// Runs a request that may wait indefinitely and sends its own reply. After a panic, fuser replies with EIO.
     pub(super) fn run_without_deadline(&self, request: impl Future<Output = ()> + Send + 'static) {
-        self.runtime.spawn(request);
+        self.spawner.runtime.spawn(request);
     }
 
-    fn spawn<T: Send + 'static>(
+    fn with_deadline<T: Send + 'static>(
         &self,
         subject: RequestLabel,
         GuardedOperation { mut operation, timed_out, transfers, begun }: GuardedOperation<T>,
         respond: impl FnOnce(Result<T, FsError>) + Send + 'static,
-    ) {
+    ) -> BoxFuture<'static, ()> {
         let deadline = self.deadline.clone();
-        self.runtime.spawn(async move {
+        Box::pin(async move {
             let overdue = tokio::select! {
                 biased;
                 result = operation.as_mut() => return respond(record_result(&subject, begun, outcome(result))),
@@ -132,7 +105,7 @@ impl RequestRunner {
                 let RequestLabel { operation, on } = subject;
                 tracing::warn!(operation, on, "the operation succeeded after its request had timed out");
             }
-        });
+        })
     }
 }
 
@@ -208,6 +181,17 @@ mod tests {
         };
         runner.run(subject(), operation, |result| sender.send(result).unwrap());
         assert_eq!(receiver.try_recv(), Err(oneshot::error::TryRecvError::Closed));
+    }
+
+    #[test]
+    fn shutdown_of_the_runtime_drops_a_waiting_request() {
+        let runtime = tokio::runtime::Runtime::new().unwrap();
+        let (runner, permit) =
+            RequestRunner::new(runtime.handle().clone(), Deadline::new(Duration::from_hours(1), None));
+        let (sender, receiver) = oneshot::channel::<Result<(), FsError>>();
+        runner.run(subject(), std::future::pending(), |result| sender.send(result).unwrap());
+        drop((permit, runtime));
+        assert!(receiver.blocking_recv().is_err());
     }
 
     #[tokio::test]

@@ -24,13 +24,13 @@ impl<S: BlobStore> OpenFiles<S> {
         reader: &Reader<S::Blob>,
         offset: u64,
         length: usize,
-    ) -> Result<Bytes, FsError> {
+    ) -> Result<Vec<Bytes>, FsError> {
         for _ in 0..READ_ATTEMPTS {
             match self.inodes.read_source(inode, reader, offset.saturating_add(length as u64)) {
-                ReadSource::Blob(blob) => return Ok(blob.read(offset, length).await?),
+                ReadSource::Blob(blob) => return Ok(blob.read_pieces(offset, length).await?),
                 ReadSource::Session(session) => {
                     if let Some(bytes) = self.read_shown_session(inode, &session, offset, length).await? {
-                        return Ok(bytes);
+                        return Ok(vec![bytes]);
                     }
                 }
                 ReadSource::Unopened => self.open_current_version(inode).await?,

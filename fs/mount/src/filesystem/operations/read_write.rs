@@ -40,20 +40,25 @@ pub enum SeekTarget {
 impl<S: BlobStore> FileSystem<S> {
     /// Reads `length` bytes at `offset`, or fewer at the end of the file.
     pub async fn read(&self, handle: u64, offset: u64, length: usize) -> Result<Bytes, FsError> {
+        Ok(self.read_pieces(handle, offset, length).await?.concat().into())
+    }
+
+    /// Reads like [`Self::read`], but does not copy the bytes into one buffer.
+    pub(crate) async fn read_pieces(&self, handle: u64, offset: u64, length: usize) -> Result<Vec<Bytes>, FsError> {
         match self.handles.get(handle)?.as_ref() {
             // The reader may have seen bytes that were never committed, so it receives the session's error too.
             Handle::Reader { session: Some(session), .. } if session.has_failed() => {
-                session.lock().await.read(offset, length).await
+                Ok(vec![session.lock().await.read(offset, length).await?])
             }
             Handle::Reader { inode, reader, .. } => {
-                let bytes = self.files.read_inode(*inode, reader, offset, length).await?;
-                reader.note_read(offset, length, bytes.len());
-                Ok(bytes)
+                let pieces = self.files.read_inode(*inode, reader, offset, length).await?;
+                reader.note_read(offset, length, pieces.iter().map(Bytes::len).sum());
+                Ok(pieces)
             }
             Handle::Writer(writer) => {
                 let read = writer.session.lock().await.read(offset, length).await;
                 self.files.budget.notify_idle();
-                read
+                Ok(vec![read?])
             }
             Handle::Directory(_) => Err(FsError::IsDirectory),
         }

@@ -511,4 +511,9 @@ pub trait OpenBlob: Send + Sync + 'static {
     fn digest(&self) -> Digest;
     /// Reads `length` bytes at `offset`, or fewer at the end of the blob.
     fn read(&self, offset: u64, length: usize) -> impl Future<Output = Result<Bytes, ClientError>> + Send;
+    /// Reads like [`OpenBlob::read`], but need not copy the bytes into one buffer.
+    #[doc(hidden)]
+    fn read_pieces(&self, offset: u64, length: usize) -> impl Future<Output = Result<Vec<Bytes>, ClientError>> + Send {
+        async move { Ok(vec![self.read(offset, length).await?]) }
+    }
 }

@@ -564,4 +564,9 @@ impl OpenBlob for ClientBlob {
         let _transfer = Transfer::begin();
         self.reader.read(offset, length).await
     }
+
+    async fn read_pieces(&self, offset: u64, length: usize) -> Result<Vec<Bytes>, ClientError> {
+        let _transfer = Transfer::begin();
+        self.reader.read_pieces(offset, length).await
+    }
 }
