@@ -58,16 +58,18 @@ impl PreparedWrites {
         std::iter::from_fn(|| self.waiting.pop_front()).find(suits).map(|(opened, _)| opened)
     }
 
-    /// Returns the number of transactions to request after a file was opened. Returns 0 if the pool is full enough, a
-    /// refill is in flight, or files are opened rarely.
+    /// Returns the number of transactions to request after a file was opened. Returns 0 if the pool is full and fresh
+    /// enough, a refill is in flight, or files are opened rarely.
     pub(crate) fn count_to_request(&mut self, now: Instant) -> usize {
         let is_soon = |earlier: Option<Instant>| earlier.is_some_and(|at| now.duration_since(at) < LIFETIME);
         let follows = is_soon(self.last_take.replace(now));
         let is_refilling = self.refill_deadline.is_some_and(|until| now < until);
-        if !follows || is_refilling || self.waiting.len() > self.batch / 2 {
+        let is_low = self.waiting.len() <= self.batch / 2;
+        let expires_soon = self.opened_at.is_some_and(|at| now.duration_since(at) >= LIFETIME / 2);
+        if !follows || is_refilling || !(is_low || expires_soon) {
             return 0;
         }
-        self.batch = (2 * self.batch).clamp(FIRST_BATCH, LARGEST_BATCH);
+        self.batch = if is_low { 2 * self.batch } else { self.batch }.clamp(FIRST_BATCH, LARGEST_BATCH);
         self.refill_deadline = Some(now + LIFETIME);
         self.batch
     }
@@ -77,7 +79,8 @@ impl PreparedWrites {
         self.refill_deadline = None;
         if self.layout == layout {
             self.waiting.extend(opened.into_iter().map(|opened| (opened, now)));
-            self.waiting.truncate(2 * LARGEST_BATCH);
+            let excess = self.waiting.len().saturating_sub(2 * LARGEST_BATCH);
+            self.waiting.drain(..excess);
             self.opened_at = Some(now);
         }
     }
@@ -133,6 +136,19 @@ mod tests {
             assert!(ahead.take(None, &[], now).is_some());
         }
         assert_eq!(requested[..5], [2, 4, 8, 16, 16]);
+    }
+
+    #[test]
+    fn pool_is_refilled_before_it_expires() {
+        let (mut ahead, start) = (PreparedWrites::default(), Instant::now());
+        for file in 0..100 {
+            let now = start + file * LIFETIME / 7;
+            assert_eq!(ahead.take(None, &[], now).is_some(), file >= 2, "file {file}");
+            let count = ahead.count_to_request(now);
+            if count > 0 {
+                ahead.add(opened(count), None, now);
+            }
+        }
     }
 
     #[test]
