@@ -84,7 +84,12 @@ impl<S: BlobStore> Namespace<S> {
         }
         let is_marker = key.as_str().ends_with('/');
         let mut sessions = if is_marker && file.is_none() { self.sessions.below(key) } else { Vec::new() };
-        sessions.extend(self.sessions.bound(key).filter(|bound| bound.anchor() != file.map(Anchor::File)));
+        // The report of a session's first commit may arrive before the response.
+        let is_first_commit = |bound: &WriteSession<S>| {
+            bound.stored().is_none() && change.event.entry().is_some_and(|entry| bound.is_of_file(entry))
+        };
+        let bound = self.sessions.bound(key);
+        sessions.extend(bound.filter(|bound| !is_first_commit(bound) && bound.anchor() != file.map(Anchor::File)));
         for session in sessions {
             self.suspects.add(Suspect::Session(session.number()));
         }
