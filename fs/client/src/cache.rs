@@ -6,6 +6,7 @@ mod disk_cache;
 mod key_cache;
 mod listing_cache;
 mod own_changes;
+mod own_trees;
 mod shard;
 
 pub use cell_cache::CellCache;
@@ -13,4 +14,5 @@ pub(crate) use cell_slot::{CellSlot, SlotFiller, SlotTable};
 pub(crate) use disk_cache::{CellAddress, DiskCache};
 pub(crate) use key_cache::KeyCache;
 pub(crate) use own_changes::OwnChanges;
+pub(crate) use own_trees::{OwnTrees, TreeRequest};
 pub use shard::{Admission, CellKey};

@@ -14,7 +14,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 use tokio_util::sync::DropGuard;
 
-use crate::cache::{CellCache, DiskCache, KeyCache, OwnChanges, SlotTable};
+use crate::cache::{CellCache, DiskCache, KeyCache, OwnChanges, OwnTrees, SlotTable};
 use crate::error::ClientError;
 use crate::master_calls::{Call, CallError, CallKind, MasterClient, UnansweredLimits};
 use crate::node_connections::NodePool;
@@ -36,6 +36,7 @@ pub(crate) struct Connection {
     pub(crate) masters: Arc<MasterClient>,
     pub(crate) open_segments: Arc<OpenSegments>,
     pub(crate) own_changes: OwnChanges,
+    pub(crate) own_trees: Mutex<OwnTrees>,
     pub(crate) key_cache: KeyCache,
     pub(crate) sessions: Arc<SessionManager>,
     /// Stops the heartbeats when the client is dropped.
@@ -73,6 +74,7 @@ impl Connection {
             masters,
             open_segments,
             own_changes: OwnChanges::default(),
+            own_trees: Mutex::default(),
             key_cache: KeyCache::new(),
             sessions,
             _heartbeats: heartbeats,
@@ -181,18 +183,20 @@ impl Connection {
         applied_index: u64,
         entry: Option<wire::KeyEntry>,
     ) -> Result<StampedEntry, ClientError> {
+        self.own_trees.lock().note([key]);
         let (_, entry) = checked_entry(key.as_str(), entry)?;
         self.key_cache.insert(key, applied_index, entry);
         Ok(entry)
     }
 
     /// Returns the result of a mutation unchanged. On an error, drops the cached entries of `keys`, because the
-    /// mutation may have been applied.
+    /// mutation may have been applied. In either case the keys may exist from now on.
     pub(crate) fn invalidate_on_error<T>(
         &self,
         keys: &[&Key],
         response: Result<T, ClientError>,
     ) -> Result<T, ClientError> {
+        self.own_trees.lock().note(keys.iter().copied());
         if response.is_err() {
             for key in keys {
                 self.key_cache.invalidate(key);

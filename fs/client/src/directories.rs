@@ -3,6 +3,7 @@
 
 mod changes;
 mod following;
+mod leases;
 mod listing;
 
 pub use changes::{DirectoryChange, DirectoryTouch};

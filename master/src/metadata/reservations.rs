@@ -73,6 +73,12 @@ impl ReservationManager {
         self.ledger.reserved_keys().forget(session);
     }
 
+    /// Registers or leases a tree for a live session.
+    pub(crate) fn lease_tree(&self, request: &wire::LeaseTreeRequest) -> Result<wire::LeaseTreeResponse, Failure> {
+        self.check_session(&State(self.ledger.view()?.as_ref()), SessionId(request.session))?;
+        self.ledger.lease_tree(request)
+    }
+
     /// Reserves a key that does not exist. On success, the session's durable record covers it.
     pub(crate) async fn reserve(
         &self,

@@ -7,6 +7,7 @@ mod prefix_reservation;
 mod reserved_keys;
 #[cfg(test)]
 mod tests;
+mod tree_leases;
 
 pub(crate) use exactly_once::{Reply, RequestId};
 pub(crate) use job_health::JobHealth;
@@ -22,9 +23,10 @@ use cairn_proto::ids::SessionId;
 use fail::fail_point;
 use parking_lot::Mutex;
 use tokio::sync::watch;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep_until, timeout};
 
 use self::prefix_reservation::PrefixReservations;
+use self::tree_leases::{TreeLeases, changed_entries};
 use crate::state::State;
 use crate::state::failure::Failure;
 use crate::state::key_reservations::ReservationTable;
@@ -49,6 +51,7 @@ pub struct Ledger {
     queue: CommandQueue,
     reservations: Arc<PrefixReservations>,
     reserved_keys: Arc<Mutex<ReservationTable>>,
+    tree_leases: Arc<Mutex<TreeLeases>>,
     unsettled_commands: Arc<AtomicU64>,
     jobs: Arc<JobHealth>,
     /// The highest log index committed through this ledger.
@@ -99,6 +102,7 @@ impl Ledger {
             queue,
             reservations,
             reserved_keys,
+            tree_leases: Arc::new(Mutex::new(TreeLeases::new(epoch, Instant::now()))),
             unsettled_commands,
             jobs,
             latest_index,
@@ -234,8 +238,19 @@ impl Ledger {
                     continue;
                 }
             }
+            let changed = changed_entries(&command);
+            if let Some(end) = self.revoke_tree_leases(client, &changed) {
+                drop(turn.take());
+                sleep_until(end).await;
+                continue;
+            }
             let own_keys = client.map(|client| self.check_reserved_keys(client, &command)).transpose()?;
-            match self.propose(command).await {
+            let proposed = self.propose(command).await;
+            // A tree may have been registered while the command was in flight.
+            if let Some(end) = self.revoke_tree_leases(client, &changed) {
+                sleep_until(end).await;
+            }
+            match proposed {
                 Ok(index) => {
                     if let Some((client, own_keys)) = client.zip(own_keys) {
                         self.release_created_keys(client, &own_keys);

@@ -33,7 +33,9 @@ use crate::wire::{
 };
 use crate::wire::{FollowKeyRequest, GetS3SecretRequest, ProbeNodesRequest, SetS3SecretRequest};
 use crate::wire::{GetChunksRequest, RebuildChunksRequest};
-use crate::wire::{ListChangesRequest, ListGapsRequest, ReportReservationsRequest, ReserveKeyRequest};
+use crate::wire::{
+    LeaseTreeRequest, ListChangesRequest, ListGapsRequest, ReportReservationsRequest, ReserveKeyRequest,
+};
 use crate::wire::{get_chunk_request, get_quotas_request, look_up_request, name_change};
 
 /// The role that the sender of a request must have.
@@ -170,6 +172,9 @@ needs! {
     ChangeSettingsRequest: |it| Needs::of(Role::Administrator).in_request_session(it.request.as_ref());
     HeartbeatRequest: |it| Needs::of(Role::Client).in_session(it.session);
     ReserveKeyRequest: |it| Needs::keys([(Right::Write, it.key.as_str())]).in_session(it.session);
+    LeaseTreeRequest: |it| {
+        Needs::keys([(Right::List, it.marker.as_str()), (Right::Write, it.marker.as_str())]).in_session(it.session)
+    };
     // The service restores only the keys that the sender may write.
     ReportReservationsRequest: |it| Needs::of(Role::Client).in_session(it.session);
     CloseSessionRequest: |it| Needs::of(Role::Client).in_session(it.session);

@@ -4,6 +4,7 @@ mod admin_tools;
 mod bad_names;
 mod change_times;
 mod cluster_locks;
+mod create_requests;
 mod cross_mount_copies;
 mod deferred_changes;
 mod differential;

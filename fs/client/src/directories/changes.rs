@@ -72,6 +72,7 @@ impl Client {
         let response = connection.call_directories(rename).await;
         // After an error, the command may still have been applied.
         let index = response.as_ref().ok().map(|response| response.applied_index);
+        connection.own_trees.lock().forget(to);
         connection.key_cache.mark_prefixes_changed(&[from.as_str(), to.as_str()], index);
         connection.record_outcome(response.inspect_err(|_| connection.key_cache.invalidate_parent(to))?)
     }

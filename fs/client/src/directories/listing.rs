@@ -63,6 +63,12 @@ impl KeyView {
         marker: &Key,
         with_blob: bool,
     ) -> Result<(FoundName, Option<wire::LookUpResponse>), ClientError> {
+        if self.index().is_none()
+            && let Some([file, entry]) = self.client().connection.leased_entries(marker)
+        {
+            let directory = entry.is_some().then_some(FoundDirectory { marker: entry });
+            return Ok((FoundName { file, directory }, None));
+        }
         let request = wire::FindNameRequest {
             with_blob,
             marker: marker.to_string(),

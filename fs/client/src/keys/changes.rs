@@ -48,12 +48,47 @@ impl Client {
         no_replace: bool,
         parent_file: Option<u64>,
     ) -> Result<(), ClientError> {
+        self.send_rename((from, to), no_replace, parent_file, None).await
+    }
+
+    /// Works like [`Client::rename_into`], once changes that are in flight have given the file the attributes of
+    /// `awaited`. Returns false, without a rename, if the caller must wait for those changes itself.
+    #[doc(hidden)]
+    pub async fn rename_after(
+        &self,
+        keys: (&Key, &Key),
+        no_replace: bool,
+        parent_file: Option<u64>,
+        awaited: &StampedEntry,
+    ) -> Result<bool, ClientError> {
+        if !self.connection.session().await?.cluster().allows_tree_leases {
+            return Ok(false);
+        }
+        let awaited = wire::AwaitedAttributes {
+            file: awaited.entry.file,
+            attributes: Some(awaited.entry.attributes.into()),
+            changed_at_ns: awaited.changed.0,
+        };
+        match self.send_rename(keys, no_replace, parent_file, Some(awaited)).await {
+            Err(ClientError::KeyChanged { .. } | ClientError::KeyNotFound { .. }) => Ok(false),
+            renamed => renamed.map(|()| true),
+        }
+    }
+
+    async fn send_rename(
+        &self,
+        (from, to): (&Key, &Key),
+        no_replace: bool,
+        parent_file: Option<u64>,
+        awaited: Option<wire::AwaitedAttributes>,
+    ) -> Result<(), ClientError> {
         let request = |id| wire::RenameRequest {
             request: Some(id),
             from: from.to_string(),
             to: to.to_string(),
             no_replace,
             parent_file: parent_file.unwrap_or(0),
+            awaited,
         };
         let response = self.connection.mutate("rename the key", MetadataClient::RENAME, request).await;
         let response = response.inspect_err(|_| self.connection.key_cache.invalidate_parent(to));

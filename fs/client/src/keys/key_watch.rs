@@ -202,6 +202,8 @@ impl KeyWatch {
         };
         // Record the index first, so that no later response is older than this change.
         self.connection.open_segments.observe_index(applied_index);
+        // A cancelled request of this client may have created a key.
+        self.connection.own_trees.lock().note(changes.iter().map(|change| &change.key));
         self.received_at = Instant::now();
         self.is_disconnected = false;
         self.backoff = Backoff::new();

@@ -204,6 +204,7 @@ impl Connection {
             return changes.iter().map(|_| Err(ClientError::Unavailable { what: OPERATION, why: why() })).collect();
         };
         self.changed(applied_index);
+        self.own_trees.lock().note(changes.iter().flat_map(NameChange::keys));
         for key in changes.iter().flat_map(NameChange::keys) {
             self.key_cache.mark_changed(key, applied_index);
         }

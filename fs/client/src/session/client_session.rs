@@ -33,6 +33,8 @@ pub(crate) struct ClusterProperties {
     pub(crate) allows_file_tree: bool,
     /// Whether all masters support state format 6, in which they find a file by its number.
     pub(crate) allows_file_identity: bool,
+    /// Whether the masters lease trees, and let a rename wait for attribute changes.
+    pub(crate) allows_tree_leases: bool,
 }
 
 /// A client's registration with the masters.
@@ -70,6 +72,7 @@ impl ClientSession {
                 has_quotas: response.has_quotas,
                 allows_file_tree: response.allows_file_tree,
                 allows_file_identity: response.allows_file_identity,
+                allows_tree_leases: response.allows_tree_leases,
             }),
             own_prefixes: response.own_prefixes.clone(),
             rights: Mutex::new(response.rights.clone()),
@@ -107,6 +110,7 @@ impl ClientSession {
         cluster.has_quotas = response.has_quotas;
         cluster.allows_file_tree = response.allows_file_tree;
         cluster.allows_file_identity = response.allows_file_identity;
+        cluster.allows_tree_leases = response.allows_tree_leases;
         self.rights.lock().clone_from(&response.rights);
         Ok(())
     }

@@ -44,6 +44,17 @@ impl Client {
         };
         Ok(SegmentWriter::new(connection.start_segment(&session, opened, key, precondition)))
     }
+
+    /// Counts the new directory `marker` like a file towards opening transactions in advance.
+    #[doc(hidden)]
+    pub async fn expect_writes(&self, marker: &Key, layout: Option<Layout>) -> Result<(), ClientError> {
+        let (session, layout) = (self.connection.session().await?, layout.or(self.connection.options.layout));
+        let wanted = session.prepared_writes.lock().count_to_request(Instant::now());
+        if wanted > 0 {
+            tokio::spawn(Arc::clone(&self.connection).prepare_writes(session, marker.clone(), layout, wanted));
+        }
+        Ok(())
+    }
 }
 
 impl SegmentWriter {

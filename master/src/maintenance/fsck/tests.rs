@@ -76,6 +76,7 @@ async fn healthy_cluster_with_open_writes_has_no_problems() {
         to: "other".to_owned(),
         no_replace: false,
         parent_file: 0,
+        awaited: None,
     };
     world.leader.blobs.rename(rename).await.unwrap();
     let (problems, progress) = run_checks(&world).await;

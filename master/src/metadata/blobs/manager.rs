@@ -15,6 +15,7 @@ use super::namesake::check_no_namesake;
 use super::publication::{plan_commit_acl, plan_set_public};
 use super::purge::purge_versions;
 use super::refused::plan_refused_version;
+use super::rename::{lacks_attributes, wait_for_attributes};
 use super::restore::{RestoreRequest, check_parents, plan_restore};
 use super::user_attributes::{UserAttributesRequest, plan_change_user_attributes};
 use super::{
@@ -217,11 +218,19 @@ impl Blobs {
     /// Renames a key.
     pub(crate) async fn rename(&self, request: wire::RenameRequest) -> Result<wire::RenameResponse, Failure> {
         let id = RequestId::try_from(request.request)?;
-        let (parent_file, request) = (request.parent_file, RenameRequest::try_from(request)?);
+        let (parent_file, awaited, request) = (request.parent_file, request.awaited, RenameRequest::try_from(request)?);
+        if let Some(awaited) = &awaited {
+            wait_for_attributes(&self.ledger, &request.from, awaited).await?;
+        }
         let now_ms = self.clock.unix_ms();
         let plan = |session: &mut StoreSession, key_changes: &mut KeyChanges| {
             if request.is_longer() {
                 self.ledger.check_free_space()?;
+            }
+            if let Some(awaited) = &awaited
+                && lacks_attributes(&State(session), &request.from, awaited)?
+            {
+                return Err(Failure::from(Refusal::KeyChanged { key: request.from.to_string() }));
             }
             check_parent(&State(session), &request.to, parent_file)?;
             plan_rename(session, &request, ChangeTime::at(now_ms), key_changes)

@@ -1,12 +1,19 @@
+use std::time::Duration;
+
 use cairn_proto::records::{ChangeTime, Key, StampedEntry};
 use cairn_proto::{Refusal, wire};
+use tokio::time::{Instant, timeout_at};
 
 use super::{KeyChanges, KeyUpdate};
 use crate::metadata::access::RemovalCause;
 use crate::state::State;
 use crate::state::failure::Failure;
+use crate::state::ledger::Ledger;
 use crate::state::overwrite::Overwrite;
 use crate::store::StoreSession;
+
+/// Maximum time that a rename waits for the attribute changes that its client has sent beside it.
+const ATTRIBUTES_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// A request to rename a key.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -59,6 +66,35 @@ pub(crate) fn plan_rename(
     ];
     key_changes.apply(session, &updates, RemovalCause::Rename)?;
     Ok(wire::RenameResponse { entry: Some(renamed.into()), applied_index: 0 })
+}
+
+/// Returns true if `key` exists and does not have the `awaited` attributes.
+pub(super) fn lacks_attributes(
+    state: &State<'_>,
+    key: &Key,
+    awaited: &wire::AwaitedAttributes,
+) -> Result<bool, Failure> {
+    Ok(state.stamped_entry(key)?.is_some_and(|found| {
+        found.entry.file != awaited.file
+            || found.changed.0 < awaited.changed_at_ns
+            || awaited.attributes != Some(wire::Attributes::from(found.entry.attributes))
+    }))
+}
+
+/// Waits while `key` lacks the `awaited` attributes, for a limited time.
+pub(super) async fn wait_for_attributes(
+    ledger: &Ledger,
+    key: &Key,
+    awaited: &wire::AwaitedAttributes,
+) -> Result<(), Failure> {
+    let (mut changes, deadline) = (ledger.changes().noticed(), Instant::now() + ATTRIBUTES_TIMEOUT);
+    while Instant::now() < deadline {
+        let lacks = lacks_attributes(&State(ledger.view()?.as_ref()), key, awaited)?;
+        if !lacks || !matches!(timeout_at(deadline, changes.changed()).await, Ok(Ok(()))) {
+            break;
+        }
+    }
+    Ok(())
 }
 
 /// Returns whether the overwrite policy allows the rename. Reading the policy through the session makes the command

@@ -361,6 +361,7 @@ fn rename(session: SessionId, sequence: u64, from: &str, to: &str, no_replace: b
         to: to.into(),
         no_replace,
         parent_file: 0,
+        awaited: None,
     }
 }
 
@@ -484,6 +485,7 @@ async fn a_file_keeps_its_number_until_it_is_deleted_or_replaced_by_a_rename() {
         to: "b".into(),
         no_replace: false,
         parent_file: 0,
+        awaited: None,
     };
     world.leader.blobs.rename(rename).await.unwrap();
     assert_eq!(checked(world.look_up("b").await.unwrap().entry.unwrap()), rewritten);

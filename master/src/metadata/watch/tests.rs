@@ -41,6 +41,7 @@ async fn rename(world: &TestCluster, client: u64, sequence: u64, from: &str, to:
         to: to.to_owned(),
         no_replace: false,
         parent_file: 0,
+        awaited: None,
     };
     world.leader.blobs.rename(request).await.unwrap();
 }

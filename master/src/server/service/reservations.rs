@@ -20,6 +20,11 @@ impl Reservations for LeaderService {
         self.gate.change(reserve).await
     }
 
+    async fn lease_tree(&self, request: Request<wire::LeaseTreeRequest>) -> RpcResult<wire::LeaseTreeResponse> {
+        let request = request.into_inner();
+        self.gate.read(|leader| async move { leader.reservations.lease_tree(&request) }).await
+    }
+
     async fn report_reservations(
         &self,
         request: Request<wire::ReportReservationsRequest>,

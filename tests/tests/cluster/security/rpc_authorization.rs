@@ -101,6 +101,7 @@ const CALLS: [(Audience, &[&str]); 8] = [
             "Locks/TestLock",
             "Locks/ListLocks",
             "Reservations/ReserveKey",
+            "Reservations/LeaseTree",
         ],
     ),
     (

@@ -129,7 +129,11 @@ impl<S: BlobStore> FileSystem<S> {
         let attributes = new_attributes(permissions | inherited, owner.0, owner.1);
         let mut anchoring = Anchoring::from(self.names.anchor_in(parent));
         anchoring.excludes_namesake = true;
-        let written = self.names.write_marker(&marker, attributes, anchoring).await;
+        let preparing = self.store.cluster().prepare_directory(&marker, self.options.layout);
+        let (written, prepared) = tokio::join!(self.names.write_marker(&marker, attributes, anchoring), preparing);
+        if let Err(error) = prepared {
+            tracing::debug!(%marker, %error, "cannot prepare for the files of a new directory");
+        }
         // Also after a failure: the response may have been lost.
         self.kernel.names_changed();
         let (inode, record) = self.names.directories.count_created(&DirectoryPath::of_marker(&marker), written?, stamp);

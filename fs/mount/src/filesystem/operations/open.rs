@@ -91,6 +91,7 @@ impl<S: BlobStore> FileSystem<S> {
         let _held = self.names.hold_names(&[(parent, name)]).await?;
         let removals = self.names.removals();
         let key = self.names.keys_of(parent, name).await?.file()?;
+        self.store.cluster().renew_lease(&key).await?;
         // Until its first commit, the file follows the marker of its directory.
         self.names.mark_directory(parent, Anchoring::default()).await?;
         self.files.repeated_opens.remove(mode.caller);

@@ -3,8 +3,9 @@
 use std::sync::Arc;
 
 use cairn_client::{Anchor, Anchoring, BlobCommit, ClientError, FollowedKey, KeyReservation, KeyView};
+use cairn_codec::Layout;
 use cairn_proto::ids::BlobId;
-use cairn_proto::records::Key;
+use cairn_proto::records::{Key, StampedEntry};
 use cairn_proto::wire::GetQuotasResponse;
 
 /// Converts between the names of a store and the keys of its cluster. May be empty.
@@ -40,6 +41,36 @@ impl<'a> ClusterAccess<'a> {
     pub(crate) async fn reserve(self, key: &Key, anchoring: Anchoring) -> Result<Option<KeyReservation>, ClientError> {
         let Some((view, prefix)) = self.0 else { return Ok(None) };
         view.client().reserve_key(&prefix.prepend(key)?, anchoring).await
+    }
+
+    /// Renews the lease on the tree in which the file `key` is being created, if this store has created that tree.
+    pub(crate) async fn renew_lease(self, key: &Key) -> Result<(), ClientError> {
+        if let Some((view, prefix)) = self.0 {
+            view.client().lease_tree(&prefix.prepend(key)?).await;
+        }
+        Ok(())
+    }
+
+    /// Requests the lease and the transactions that save round trips for the files of a new directory.
+    pub(crate) async fn prepare_directory(self, marker: &Key, layout: Option<Layout>) -> Result<(), ClientError> {
+        let Some((view, prefix)) = self.0 else { return Ok(()) };
+        let marker = prefix.prepend(marker)?;
+        view.client().expect_writes(&marker, layout).await?;
+        view.client().lease_tree(&marker).await;
+        Ok(())
+    }
+
+    /// Renames a file once it has the attributes of `awaited`. Returns false if the caller must wait for them instead.
+    pub(super) async fn rename_after(
+        self,
+        (from, to): (&Key, &Key),
+        no_replace: bool,
+        parent_file: Option<u64>,
+        awaited: &StampedEntry,
+    ) -> Result<bool, ClientError> {
+        let Some((view, prefix)) = self.0 else { return Ok(false) };
+        let (from, to) = (prefix.prepend(from)?, prefix.prepend(to)?);
+        view.client().rename_after((&from, &to), no_replace, parent_file, awaited).await
     }
 
     /// Returns true if the store can keep FIFOs and sockets.

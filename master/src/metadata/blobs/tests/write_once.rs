@@ -62,7 +62,11 @@ async fn rename_cannot_overwrite_but_can_reuse_a_deleted_key() {
     let (first, _) = (world.put(session, 1, "a").await, world.put(session, 2, "b").await);
     let rename = async |sequence, from: &str, to: &str| {
         let (request, from, to) = (Some(request_id(session, sequence)), from.to_owned(), to.to_owned());
-        world.leader.blobs.rename(wire::RenameRequest { request, from, to, no_replace: false, parent_file: 0 }).await
+        world
+            .leader
+            .blobs
+            .rename(wire::RenameRequest { request, from, to, no_replace: false, parent_file: 0, awaited: None })
+            .await
     };
     assert_eq!(refusal(rename(3, "b", "a").await), exists("a"));
     rename(4, "a", "a").await.unwrap();

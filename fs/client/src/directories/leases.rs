@@ -1,0 +1,70 @@
+//! Leases the trees that this client is filling, and answers lookups in them.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use cairn_proto::records::{DELIMITER, Key, StampedEntry};
+use cairn_proto::security::Right;
+use cairn_proto::wire;
+use cairn_proto::wire::reservations_client::ReservationsClient;
+use tokio::time::Instant;
+
+use crate::cache::TreeRequest;
+use crate::client::Client;
+use crate::connection::Connection;
+use crate::error::ClientError;
+use crate::master_calls::{Call, CallKind};
+
+/// Timeout of a request for a lease.
+const LEASE_DEADLINE: Duration = Duration::from_secs(2);
+
+impl Client {
+    /// Renews the lease on the tree in which `key` is being created, in the background. If `key` is a marker outside
+    /// this client's trees, registers a new tree and waits for the response.
+    #[doc(hidden)]
+    pub async fn lease_tree(&self, key: &Key) {
+        let Some(request) = self.connection.own_trees.lock().plan(key, Instant::now()) else { return };
+        let is_new = request.ticket.is_none();
+        let sending = tokio::spawn(Arc::clone(&self.connection).update_tree(request));
+        if is_new && let Err(error) = sending.await {
+            tracing::debug!(%key, %error, "cannot register a tree");
+        }
+    }
+}
+
+impl Connection {
+    /// Returns the entries of the file and of the directory that `marker` names, if a lease shows them to be current.
+    pub(super) fn leased_entries(&self, marker: &Key) -> Option<[Option<StampedEntry>; 2]> {
+        let entry = |key: &str| {
+            let may_exist = self.own_trees.lock().may_exist(key, Instant::now())?;
+            if may_exist { self.key_cache.get(&Key::try_from(key).ok()?).map(Some) } else { Some(None) }
+        };
+        Some([entry(marker.as_str().strip_suffix(DELIMITER)?)?, entry(marker.as_str())?])
+    }
+
+    async fn update_tree(self: Arc<Self>, request: TreeRequest) {
+        let sent = Instant::now();
+        let response = self.request_lease(&request, sent + LEASE_DEADLINE).await.unwrap_or_else(|error| {
+            tracing::debug!(marker = %request.marker, %error, "cannot lease a tree; its lookups go to the masters");
+            None
+        });
+        self.own_trees.lock().apply(&request, &response.unwrap_or_default(), sent);
+    }
+
+    async fn request_lease(
+        &self,
+        TreeRequest { marker, ticket, .. }: &TreeRequest,
+        deadline: Instant,
+    ) -> Result<Option<wire::LeaseTreeResponse>, ClientError> {
+        let session = self.sessions.current(deadline).await?;
+        if !(session.cluster().allows_tree_leases
+            && session.may(Right::List, marker)
+            && session.may(Right::Write, marker))
+        {
+            return Ok(None);
+        }
+        let request = wire::LeaseTreeRequest { session: session.id.0, marker: marker.to_string(), ticket: *ticket };
+        let call = Call { what: "lease the directory", deadline, kind: CallKind::Idempotent };
+        self.masters.call_if_implemented(call, ReservationsClient::LEASE_TREE, request).await
+    }
+}
