@@ -41,7 +41,7 @@ const ORDERING_TIMEOUT: Duration = Duration::from_secs(30);
 /// A store that acknowledges attribute changes before the masters have applied them.
 ///
 /// Each is applied once, in order. Lookups show their result immediately. Commits, renames and deletions are never
-/// deferred, and are sent after all earlier changes are settled. A deferred deletion would destroy what another mount
+/// deferred, and apply after all earlier changes are settled. A deferred deletion would destroy what another mount
 /// appends after the caller has seen it succeed.
 pub struct DeferredNames<S: NameStore> {
     store: Arc<S>,
@@ -147,6 +147,7 @@ impl<S: NameStore> BlobStore for DeferredNames<S> {
     async fn open(&self, key: &Key) -> Result<Option<S::Blob>, ClientError> {
         // Readers do not wait for new attributes: rsync opens each file between setting its times and its mode.
         if let Some(shown) = self.pending.shown_entry(key) {
+            self.pending.queue.lock().expect_more();
             let blob = self.store.open(key).await?.map(|blob| S::with_stamped_entry(blob, shown));
             if blob.as_ref().is_some_and(|blob| blob.entry() == shown.entry) {
                 return Ok(blob);
@@ -181,8 +182,15 @@ impl<S: NameStore> BlobStore for DeferredNames<S> {
         no_replace: bool,
         parent_file: Option<u64>,
     ) -> Result<(), ClientError> {
-        self.wait_for_all_changes().await?;
-        self.store.rename_into(from, to, no_replace, parent_file).await?;
+        if let Some(awaited) = self.pending.flush_for_rename(from)
+            && self.store.cluster().rename_after((from, to), no_replace, parent_file, &awaited).await?
+        {
+            // Until their response arrives, the changes would show the file under its former key.
+            self.pending.wait_for_key(from).await;
+        } else {
+            self.wait_for_all_changes().await?;
+            self.store.rename_into(from, to, no_replace, parent_file).await?;
+        }
         self.pending.queue.lock().failures.rename(from, to);
         Ok(())
     }

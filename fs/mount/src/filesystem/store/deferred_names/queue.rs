@@ -3,7 +3,7 @@ use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use cairn_client::{ClientError, NAME_CHANGES_LIMIT};
-use cairn_proto::records::{Key, KeyChange, StampedEntry};
+use cairn_proto::records::{Key, KeyChange, KeyEvent, StampedEntry};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -15,6 +15,8 @@ use super::failures::Failures;
 const QUEUE_LIMIT: usize = 4 * NAME_CHANGES_LIMIT;
 /// Delay before a change is sent, so that more changes can join its batch.
 const BATCH_DELAY: Duration = Duration::from_millis(5);
+/// The delay after a changed file was opened. It leaves time for the open, after which `rsync` makes another change.
+const OPENED_BATCH_DELAY: Duration = Duration::from_millis(50);
 /// The age of the oldest queued change beyond which callers wait for the masters. This bounds the acknowledged changes
 /// that an outage can lose.
 pub(super) const MAX_QUEUE_AGE: Duration = Duration::from_secs(1);
@@ -26,6 +28,12 @@ pub(super) struct Queue {
     changes: VecDeque<(Instant, DeferredChange)>,
     /// The number of the last change that was applied or failed.
     settled: u64,
+    /// The changes up to this number are sent without delay.
+    urgent: u64,
+    /// The changes up to this number wait for [`OPENED_BATCH_DELAY`], unless they are urgent.
+    postponed: u64,
+    /// The last change beside which a rename of its key was sent.
+    before_rename: u64,
     /// The resulting entry of each changed key, with the number of its last change.
     shown: HashMap<Key, (StampedEntry, u64)>,
     pub(super) failures: Failures,
@@ -41,11 +49,15 @@ impl Queue {
         !is_late && self.changes.len() < QUEUE_LIMIT
     }
 
-    /// Adds a change. Returns true if a full batch is queued.
-    fn push(&mut self, change: DeferredChange, now: Instant) -> bool {
+    /// Adds a change.
+    fn push(&mut self, change: DeferredChange, now: Instant) {
         self.shown.insert(change.key.clone(), (change.result, self.last() + 1));
         self.changes.push_back((now, change));
-        self.changes.len() >= NAME_CHANGES_LIMIT
+    }
+
+    /// Gives further changes more time to join the queued ones.
+    pub(super) fn expect_more(&mut self) {
+        self.postponed = self.last();
     }
 
     /// Returns the number of the last change.
@@ -68,7 +80,14 @@ impl Queue {
 
     /// Returns when the next batch must be sent, or `None` if the queue is empty.
     pub(super) fn due(&self) -> Option<Instant> {
-        self.changes.front().map(|(since, _)| *since + BATCH_DELAY)
+        let delay = if !self.is_settled(self.urgent) || self.changes.len() >= NAME_CHANGES_LIMIT {
+            Duration::ZERO
+        } else if self.is_settled(self.postponed) {
+            BATCH_DELAY
+        } else {
+            OPENED_BATCH_DELAY
+        };
+        self.changes.front().map(|(since, _)| *since + delay)
     }
 
     /// Iterates over the unsettled changes, oldest first.
@@ -102,6 +121,12 @@ impl Queue {
         self.invalidations
     }
 
+    /// Returns true if lookups would not show `change`. No lookup reaches a name while it is being renamed.
+    pub(super) fn hides(&self, change: &KeyChange) -> bool {
+        let is_removal = matches!(change.event, KeyEvent::Removed);
+        self.last_change(&change.key).is_some_and(|number| !(is_removal && number == self.before_rename))
+    }
+
     /// Returns true if a change from the watch is the result of a queued change.
     pub(super) fn expects(&self, change: &KeyChange) -> bool {
         let matches = |shown: StampedEntry| change.event.entry() == Some(&shown.entry);
@@ -115,10 +140,8 @@ impl Queue {
 #[derive(Default)]
 pub(super) struct SharedQueue {
     pub(super) queue: Mutex<Queue>,
-    /// Notified when a change is queued.
+    /// Notified when a change is queued or becomes urgent.
     pub(super) queued: Notify,
-    /// Notified when the next batch should be sent without delay.
-    pub(super) flush_requested: Notify,
     /// Notified when every change of a batch has been applied or has failed.
     pub(super) settled: Notify,
     /// Whether the watch is connected, which means that cached entries are current.
@@ -133,15 +156,27 @@ impl SharedQueue {
             {
                 let mut queue = self.queue.lock();
                 if queue.has_capacity(Instant::now()) {
-                    if queue.push(change, Instant::now()) {
-                        self.flush_requested.notify_one();
-                    }
+                    queue.push(change, Instant::now());
                     self.queued.notify_one();
                     return;
                 }
             }
             settled.await;
         }
+    }
+
+    fn flush(&self, queue: &mut Queue, number: u64) {
+        queue.urgent = queue.urgent.max(number);
+        self.queued.notify_one();
+    }
+
+    /// If changes are queued and all concern `key`, sends them without delay and returns their result.
+    pub(super) fn flush_for_rename(&self, key: &Key) -> Option<StampedEntry> {
+        let mut queue = self.queue.lock();
+        let (shown, number) = *queue.shown.get(key).filter(|_| queue.shown.len() == 1)?;
+        queue.before_rename = number;
+        self.flush(&mut queue, number);
+        Some(shown)
     }
 
     /// Waits until the change with this number and all earlier ones are settled.
@@ -151,7 +186,7 @@ impl SharedQueue {
             if self.queue.lock().is_settled(number) {
                 return;
             }
-            self.flush_requested.notify_one();
+            self.flush(&mut self.queue.lock(), number);
             settled.await;
         }
     }

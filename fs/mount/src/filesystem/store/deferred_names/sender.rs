@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use cairn_client::{ClientError, NAME_CHANGES_LIMIT};
 use cairn_proto::records::AttributeMask;
-use tokio::time::{sleep, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use super::change::{ChangeEvidence, DeferredChange, describe_failure};
 use super::queue::SharedQueue;
@@ -25,9 +25,12 @@ pub(super) async fn send<S: NameStore>(store: Arc<S>, pending: Arc<SharedQueue>)
             pending.queued.notified().await;
             continue;
         };
-        tokio::select! {
-            () = pending.flush_requested.notified() => {}
-            () = sleep_until(due) => {}
+        if Instant::now() < due {
+            tokio::select! {
+                () = pending.queued.notified() => {}
+                () = sleep_until(due) => {}
+            }
+            continue;
         }
         let batch: Vec<DeferredChange> = pending.queue.lock().changes().take(NAME_CHANGES_LIMIT).cloned().collect();
         let results = apply(store.as_ref(), &batch).await;

@@ -30,8 +30,7 @@ impl<S: BlobStore> DeferringWatch<S> {
         let mut queue = self.pending.queue.lock();
         changes.retain(|change| !queue.expects(change));
         // Queued attributes come with a whole entry, which hides another client's change until they are settled.
-        let is_hidden =
-            |change: &KeyChange| queue.shown_entry(&change.key).is_some() && !self.store.made_change(change.index);
+        let is_hidden = |change: &KeyChange| queue.hides(change) && !self.store.made_change(change.index);
         if changes.iter().any(is_hidden) {
             queue.invalidate_when_settled();
         }
