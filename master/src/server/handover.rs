@@ -2,7 +2,7 @@
 
 mod decision;
 
-use std::collections::HashSet;
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use cairn_proto::ids::NodeId;
 use cairn_proto::wire::connectivity_client::ConnectivityClient;
 use cairn_proto::wire::{self, NodeState};
 use futures_util::future::join_all;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tonic::Code;
 
@@ -48,8 +48,8 @@ struct Situation {
     nodes: Vec<NodeId>,
     /// Number of `nodes` that respond to heartbeats.
     responding: usize,
-    /// All nodes that miss heartbeats, including those outside the sample.
-    failing: HashSet<NodeId>,
+    /// All nodes that miss heartbeats, including those outside the sample, and the start of their silence.
+    failing: HashMap<NodeId, Instant>,
 }
 
 impl Handover {
@@ -79,7 +79,7 @@ impl Handover {
         others.retain(|status| status.state == MemberState::Active);
         let nodes = sample(&leader.nodes);
         let failing = leader.nodes.failing_nodes();
-        let responding = nodes.iter().filter(|id| !failing.contains(*id)).count();
+        let responding = nodes.iter().filter(|id| !failing.contains_key(*id)).count();
         Some(Situation { leader, own, others, voters, nodes, responding, failing })
     }
 

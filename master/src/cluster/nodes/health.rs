@@ -161,6 +161,11 @@ impl Health {
         }
     }
 
+    /// Returns the start of the node's current silence, which distinguishes one outage from the next.
+    pub(crate) fn silent_since(&self) -> Instant {
+        self.last_response
+    }
+
     /// Returns the time since the node's last response.
     pub fn silence(&self, now: Instant) -> Duration {
         now.saturating_duration_since(self.last_response)

@@ -10,6 +10,7 @@ use cairn_proto::wire::{NodeEvent, NodeState};
 use cairn_proto::{Refusal, late_node, wire};
 use parking_lot::MutexGuard;
 use tokio::sync::{Mutex, watch};
+use tokio::time::Instant;
 
 use super::events::EventLog;
 use super::health::NodeTiming;
@@ -61,8 +62,8 @@ pub struct Nodes {
     /// Number of segments whose places changed unseen by the repair job. A change triggers a new repair survey.
     relocations: AtomicU64,
     spread_check: SpreadCheck,
-    /// The failing nodes that a handover to another master would not bring back.
-    confirmed_failures: parking_lot::Mutex<Arc<HashSet<NodeId>>>,
+    /// The failing nodes that a handover to another master would not bring back, and the start of their silence.
+    confirmed_failures: parking_lot::Mutex<Arc<HashMap<NodeId, Instant>>>,
     /// Serializes changes to node records.
     pub(super) record_lock: Mutex<()>,
 }
@@ -178,22 +179,26 @@ impl Nodes {
     }
 
     /// Like [`Self::candidates`], but reports a dead node as late until its failure is confirmed. Writers therefore
-    /// wait while the fault may be in this master's own links.
+    /// wait while the fault may be in this master's own links. A confirmation ends when the node responds.
     pub(crate) fn candidates_for_writers(&self) -> (Vec<Candidate>, Vec<String>) {
         let confirmed = Arc::clone(&self.confirmed_failures.lock());
-        self.candidates_with(|member| self.state_of(member) == NodeState::Dead && !confirmed.contains(&member.node.id))
+        self.candidates_with(|member| {
+            self.state_of(member) == NodeState::Dead
+                && confirmed.get(&member.node.id) != Some(&member.health.silent_since())
+        })
     }
 
-    /// Returns the nodes that miss heartbeats. A node stays active for a while after its requests begin to fail.
-    pub(crate) fn failing_nodes(&self) -> HashSet<NodeId> {
+    /// Returns the nodes that miss heartbeats, and the start of their silence. A node stays active for a while after
+    /// its requests begin to fail.
+    pub(crate) fn failing_nodes(&self) -> HashMap<NodeId, Instant> {
         self.table.filter_map(|member| {
             let is_late = self.why_unwritable(member).as_deref() == Some(late_node::NOT_ANSWERING);
-            (is_late || !is_responsive(self.state_of(member))).then_some(member.node.id)
+            (is_late || !is_responsive(self.state_of(member))).then_some((member.node.id, member.health.silent_since()))
         })
     }
 
     /// Records that this master stays elected although the nodes in `failing` do not respond to it.
-    pub(crate) fn confirm_failures(&self, failing: HashSet<NodeId>) {
+    pub(crate) fn confirm_failures(&self, failing: HashMap<NodeId, Instant>) {
         *self.confirmed_failures.lock() = Arc::new(failing);
     }
 

@@ -46,6 +46,21 @@ async fn node_record_is_written_only_on_state_change() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn confirmed_failure_does_not_cover_a_later_outage() {
+    let world = TestCluster::new(1).await;
+    let (nodes, outage) = (&world.leader.nodes, Duration::from_secs(6));
+    let reason = || nodes.candidates_for_writers().1.concat();
+    tokio::time::advance(outage).await;
+    let first = nodes.failing_nodes();
+    nodes.confirm_failures(first.clone());
+    assert!(reason().contains("dead"), "{}", reason());
+    world.poll_nodes().await;
+    nodes.confirm_failures(first);
+    tokio::time::advance(outage).await;
+    assert!(reason().contains("not answering"), "{}", reason());
+}
+
+#[tokio::test(start_paused = true)]
 async fn stopped_node_is_suspect_until_it_rejoins() {
     let world = TestCluster::new(3).await;
     let boot = world.nodes.with(1, |node| node.boot);
