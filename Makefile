@@ -22,7 +22,7 @@ QUICK_WITHOUT_S3 := $(WORKSPACE) --profile quick --no-default-features --feature
 QUICK := $(QUICK_WITHOUT_S3),cairn-fs/s3
 
 # Cluster tests mostly wait for heartbeats, elections and grace periods, so run more tests than there are CPUs.
-export NEXTEST_TEST_THREADS ?= $(shell echo $$((2 * $$(nproc) + 2)))
+export NEXTEST_TEST_THREADS ?= $(shell echo $$((2 * $$(nproc) + 5)))
 NEXTEST := .setup/rocksdb tests/run
 NEXTEST_QUICK := $(subst --profile,--cargo-profile,$(QUICK))
 DOC_TESTS := $(CARGO) test $(QUICK) --doc
@@ -49,7 +49,7 @@ deb: setup-package build ## build a Debian package in ~/.cache/cairn/target/debi
 	@.package/deb $(PROGRAMS)/cairn
 
 quick-build: setup-build ## build `cairn` with the S3 gateway in the quick profile, in ~/.cache/cairn/target/quick
-	$(CARGO) build $(QUICK) --bin cairn
+	RUSTC_WRAPPER=$${RUSTC_WRAPPER:-$(CURDIR)/tests/rustc} $(CARGO) build $(QUICK) --bin cairn
 
 bench-build: setup-load ## build `cairn-bench`; its --help lists the benchmarks
 	$(CARGO) build --release $(WORKSPACE) --bin cairn --bin cairn-bench

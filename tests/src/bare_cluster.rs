@@ -12,7 +12,7 @@ use std::time::Duration;
 use cairn_proto::transport::ReservedAddress;
 use tempfile::TempDir;
 
-use crate::binary::{cairn_binary, profile_directory, subject_binary};
+use crate::binary::{cairn_binary, clusters_directory, subject_binary};
 use crate::foreground_daemon::ForegroundDaemon;
 use crate::fuse::notice;
 use crate::offset_clock::OffsetClock;
@@ -71,15 +71,13 @@ fn hold_address() -> ReservedAddress {
     ReservedAddress::on_loopback().expect("failed to reserve a loopback port")
 }
 
-/// Creates a temporary cluster directory under the cargo target directory.
+/// Creates a temporary cluster directory.
 ///
 /// # Panics
 /// Panics if the directory cannot be created.
 #[must_use]
 pub fn create_cluster_directory() -> TempDir {
-    let parent = profile_directory().join("clusters");
-    fs::create_dir_all(&parent).expect("failed to write to the target directory");
-    tempfile::Builder::new().prefix("bare-").tempdir_in(parent).expect("failed to create a directory")
+    tempfile::Builder::new().prefix("bare-").tempdir_in(clusters_directory()).expect("failed to create a directory")
 }
 
 impl BareCluster {

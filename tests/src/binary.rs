@@ -1,4 +1,4 @@
-//! Paths of the binaries under test.
+//! Paths of the binaries under test, and of their data.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -13,6 +13,19 @@ use crate::{COMMAND_DEADLINE, CommandOutput};
 pub fn profile_directory() -> PathBuf {
     let program = std::env::current_exe().expect("failed to get the path of the running binary");
     profile_directory_of(&program).unwrap_or_else(|| panic!("{} is not in a cargo target directory", program.display()))
+}
+
+/// Creates and returns the parent directory of test clusters: `CAIRN_TEST_DIR`, or `clusters` in the profile directory.
+///
+/// # Panics
+/// Panics if the directory cannot be created.
+#[must_use]
+pub fn clusters_directory() -> PathBuf {
+    let directory =
+        std::env::var_os("CAIRN_TEST_DIR").map_or_else(|| profile_directory().join("clusters"), PathBuf::from);
+    std::fs::create_dir_all(&directory)
+        .unwrap_or_else(|error| panic!("cannot create {}: {error}", directory.display()));
+    directory
 }
 
 fn profile_directory_of(program: &Path) -> Option<PathBuf> {

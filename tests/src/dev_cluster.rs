@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use tempfile::TempDir;
 
-use crate::binary::{cairn_binary, profile_directory};
+use crate::binary::{cairn_binary, clusters_directory};
 use crate::command_output::CommandOutput;
 use crate::disk_usage::allocated_bytes;
 use crate::fuse;
@@ -79,9 +79,7 @@ impl DevCluster {
     #[must_use]
     #[track_caller]
     pub fn start(options: ClusterOptions) -> Self {
-        let parent = profile_directory().join("clusters");
-        fs::create_dir_all(&parent).expect("failed to write to the target directory");
-        Self::start_in(&parent, options)
+        Self::start_in(&clusters_directory(), options)
     }
 
     /// Turns the history off, for a test that waits until deleted data is collected.

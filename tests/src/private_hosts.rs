@@ -10,7 +10,7 @@ use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use nix::unistd::Uid;
 use tempfile::TempDir;
 
-use crate::binary::profile_directory;
+use crate::binary::{clusters_directory, profile_directory};
 use crate::fuse::notice;
 
 const HOSTS: &str = "/etc/hosts";
@@ -74,8 +74,11 @@ impl PrivateHosts {
 fn unmount_other_tests() {
     let mounts = fs::read_to_string("/proc/thread-self/mounts").expect("failed to read the mount table");
     let directories = mounts.lines().filter_map(|line| line.split(' ').nth(1)).map(Path::new);
+    let parents = [profile_directory(), clusters_directory()];
     // Nested mounts are listed after their parents, so unmount in reverse order.
-    for directory in directories.rev().filter(|directory| directory.starts_with(profile_directory())) {
+    for directory in directories.rev().filter(|directory| {
+        parents.iter().any(|parent| directory.starts_with(parent) && *directory != parent.as_path())
+    }) {
         umount2(directory, MntFlags::MNT_DETACH).expect("failed to unmount another test's mount");
     }
 }

@@ -10,8 +10,11 @@ const PROBE_INTERVAL: Duration = Duration::from_millis(10);
 /// processes under test.
 const PAUSE_PER_PROBE: u32 = 10;
 
-/// Maximum pause between two probes. Also the fixed pause while a measurement is running that polling would disturb.
-const MAX_PROBE_INTERVAL: Duration = Duration::from_millis(200);
+/// Maximum pause at the start of a wait. Also the minimum while a measurement is running that polling would disturb.
+const SLOW_PROBE_INTERVAL: Duration = Duration::from_millis(200);
+
+/// The maximum pause grows with a tenth of the time waited, up to this limit.
+const MAX_PROBE_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Calls `probe` until it returns `Some`. Returns `None` if `deadline` passes first.
 ///
@@ -21,16 +24,17 @@ pub fn within<T>(deadline: Duration, probe: impl FnMut() -> Option<T>) -> Option
 }
 
 fn within_every<T>(interval: Duration, deadline: Duration, mut probe: impl FnMut() -> Option<T>) -> Option<T> {
-    let end = Instant::now() + deadline;
+    let start = Instant::now();
     loop {
         let begun = Instant::now();
         if let Some(found) = probe() {
             return Some(found);
         }
-        if begun >= end {
+        if begun >= start + deadline {
             return None;
         }
-        thread::sleep((PAUSE_PER_PROBE * begun.elapsed()).clamp(interval, MAX_PROBE_INTERVAL));
+        let limit = (start.elapsed() / 10).clamp(SLOW_PROBE_INTERVAL, MAX_PROBE_INTERVAL);
+        thread::sleep((PAUSE_PER_PROBE * begun.elapsed()).clamp(interval, limit));
     }
 }
 
@@ -52,7 +56,7 @@ pub fn until_true(what: &str, deadline: Duration, mut holds: impl FnMut() -> boo
 /// Like [`until_true`], but polls infrequently, so as not to disturb a measurement.
 #[track_caller]
 pub fn until_true_polling_slowly(what: &str, deadline: Duration, mut holds: impl FnMut() -> bool) {
-    let held = within_every(MAX_PROBE_INTERVAL, deadline, || holds().then_some(()));
+    let held = within_every(SLOW_PROBE_INTERVAL, deadline, || holds().then_some(()));
     assert!(held.is_some(), "timed out after {deadline:?} waiting until {what}");
 }
 

@@ -2,7 +2,7 @@ use cairn_master::store::LogWriting;
 use tempfile::TempDir;
 use tokio::runtime::{Builder, Runtime};
 
-use crate::binary::profile_directory;
+use crate::binary::clusters_directory;
 
 /// Number of worker threads per master when running in real time.
 const WORKERS: usize = 2;
@@ -10,7 +10,7 @@ const WORKERS: usize = 2;
 /// The time source of a group of masters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum GroupClock {
-    /// Real time, with the data on disk.
+    /// Real time.
     Real,
     /// Simulated time, which advances when all tasks are idle. The data is on a tmpfs if possible, since no power cuts
     /// are simulated.
@@ -37,11 +37,7 @@ impl GroupClock {
     pub(super) fn create_directory(self) -> TempDir {
         let mut builder = tempfile::Builder::new();
         let created = match self {
-            Self::Real => {
-                let parent = profile_directory().join("clusters");
-                std::fs::create_dir_all(&parent).expect("failed to write to the target directory");
-                builder.prefix("group-").tempdir_in(parent)
-            }
+            Self::Real => builder.prefix("group-").tempdir_in(clusters_directory()),
             Self::Simulated if std::path::Path::new("/dev/shm").is_dir() => {
                 builder.prefix("group-").tempdir_in("/dev/shm")
             }

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use cairn_fs::client::{Client, ClientOptions};
-use cairn_tests::binary::profile_directory;
+use cairn_tests::binary::clusters_directory;
 use cairn_tests::private_network::in_private_network;
 use cairn_tests::status::ListedKey;
 use cairn_tests::tools::BULK_DEADLINE;
@@ -70,9 +70,7 @@ pub(super) fn restore_masters(cluster: &DevCluster, sample: &str) -> Value {
 
 /// Starts an archived cluster. Its masters have fixed ports, so the caller must be in a private network.
 pub(crate) fn start_sample(sample: &str, options: ClusterOptions) -> DevCluster {
-    let parent = profile_directory().join("clusters");
-    fs::create_dir_all(&parent).unwrap();
-    let cluster = DevCluster::start_with_data(&parent, options.nodes(7), |dir| {
+    let cluster = DevCluster::start_with_data(&clusters_directory(), options.nodes(7), |dir| {
         run(Command::new("tar").arg("-xJf").arg(file(sample, "tar.xz")).arg("-C").arg(dir));
         // A gateway with the default expiry would delete the sample's open upload.
         let config = dir.join("cairn.toml");

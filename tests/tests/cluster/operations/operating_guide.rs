@@ -83,7 +83,7 @@ fn run_guide(kinds: &[char], min_steps: usize) {
     let mut steps = steps(&guide);
     steps.retain(|step| step.machines[0].starts_with(kinds));
     assert!(steps.len() > min_steps, "{} steps", steps.len());
-    let root = tempfile::Builder::new().prefix("guide-").tempdir_in(cairn_tests::binary::profile_directory()).unwrap();
+    let root = tempfile::Builder::new().prefix("guide-").tempdir_in(cairn_tests::binary::clusters_directory()).unwrap();
     SimulatedMachines::with(root.path(), |mut machines| {
         for Step { machines: names, script } in &steps {
             for name in names {

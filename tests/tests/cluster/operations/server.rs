@@ -26,7 +26,7 @@ struct Hosts(SimulatedMachines);
 
 impl Hosts {
     fn with(count: u8, test: impl FnOnce(&mut Self) + Send) {
-        let parent = cairn_tests::binary::profile_directory();
+        let parent = cairn_tests::binary::clusters_directory();
         let root = tempfile::Builder::new().prefix("server-").tempdir_in(parent).unwrap();
         SimulatedMachines::with(root.path(), |machines| {
             let mut hosts = Self(machines);

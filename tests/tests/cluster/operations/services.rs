@@ -34,7 +34,7 @@ struct Host(SimulatedMachines);
 
 impl Host {
     fn with(test: impl FnOnce(&Self) + Send) {
-        let parent = cairn_tests::binary::profile_directory();
+        let parent = cairn_tests::binary::clusters_directory();
         let root = tempfile::Builder::new().prefix("services-").tempdir_in(parent).unwrap();
         SimulatedMachines::with(root.path(), |mut machines| {
             machines.add("m1", "10.0.0.1");
