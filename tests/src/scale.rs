@@ -5,7 +5,7 @@ use std::time::Duration;
 /// Sizes of the end-to-end tests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Scale {
-    /// Size of the large test file.
+    /// Size of the large test file, which exceeds a stripe of the default layout.
     pub big_file_bytes: u64,
     /// Total size of the files in the repair tests.
     pub repaired_bytes: u64,
@@ -49,10 +49,10 @@ const MIB: u64 = 1 << 20;
 
 /// The default scale, which takes minutes on two cores.
 pub const QUICK: Scale = Scale {
-    big_file_bytes: 128 * MIB,
+    big_file_bytes: 72 * MIB,
     repaired_bytes: 64 * MIB,
-    tree_files: 100,
-    copied_tree_files: 200,
+    tree_files: 30,
+    copied_tree_files: 50,
     installs_pip: false,
     parallel_file_bytes: 32 * MIB,
     open_files: 150,
@@ -67,7 +67,7 @@ pub const QUICK: Scale = Scale {
     master_kills: 2,
     small_files: 1_000,
     stop_master: Duration::from_secs(7),
-    fillings: 4,
+    fillings: 3,
 };
 /// The full scale, which checks the documented figures.
 pub const FULL: Scale = Scale {
@@ -91,6 +91,12 @@ pub const FULL: Scale = Scale {
     stop_master: Duration::from_secs(30),
     fillings: 10,
 };
+
+/// Returns `full` if `CAIRN_FULL=1` is set, and `quick` otherwise.
+#[must_use]
+pub fn sized<T>(quick: T, full: T) -> T {
+    if Scale::from_environment() == FULL { full } else { quick }
+}
 
 impl Scale {
     /// Returns [`FULL`] if `CAIRN_FULL=1` is set, and [`QUICK`] otherwise.

@@ -11,6 +11,9 @@ here, there, cairn = sys.argv[1:4]
 here_pid = int(sys.argv[4])
 os.chdir(here)
 
+def sized(quick, full):
+    return full if os.environ.get("CAIRN_FULL") == "1" else quick
+
 def write(path, data, mode="wb"):
     with open(path, mode) as file:
         file.write(data)
@@ -30,7 +33,7 @@ def until(holds):
     while not holds():
         assert time.monotonic() < deadline, "the condition never held"
         time.sleep(pause)
-        pause = min(2 * pause, 0.2)
+        pause = min(1.5 * pause, 0.5)
 
 def fails_with(code, call, *arguments):
     try:

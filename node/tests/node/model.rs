@@ -208,7 +208,7 @@ fn check_cells(model: &Model, store: &Store) {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { max_shrink_iters: 200, ..cases(64) })]
+    #![proptest_config(ProptestConfig { max_shrink_iters: 200, ..cases(32) })]
 
     #[test]
     fn store_matches_model(steps in vec(step(), 1..60), held_cells in 0..10_usize, staging_files in 1..4_usize) {

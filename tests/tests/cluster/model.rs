@@ -18,6 +18,7 @@ use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::thread;
 
+use cairn_tests::scale::sized;
 use cairn_tests::{fuse, sample};
 use parking_lot::Mutex;
 
@@ -25,7 +26,9 @@ use state::{Model, within};
 use step::Step;
 use subject::Subject;
 
-const DEFAULT_SEEDS: Range<u64> = 0..2;
+/// Seed 0 draws only the options of an earlier release.
+const QUICK_SEEDS: Range<u64> = 1..2;
+const FULL_SEEDS: Range<u64> = 0..2;
 const CONCURRENT_SEEDS: usize = 6;
 
 #[test]
@@ -33,7 +36,7 @@ fn cluster_agrees_with_the_model() {
     if !fuse::is_usable() {
         return;
     }
-    let seeds = Mutex::new(sample::seeds("CAIRN_MODEL_SEEDS").unwrap_or(DEFAULT_SEEDS));
+    let seeds = Mutex::new(sample::seeds("CAIRN_MODEL_SEEDS").unwrap_or_else(|| sized(QUICK_SEEDS, FULL_SEEDS)));
     let failed = Mutex::new(Vec::new());
     let work = || {
         while let Some(seed) = { seeds.lock().next() } {

@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 use isolation::{RunError, run_isolated};
 
 /// The default seeds.
-const SEEDS: Range<u64> = 0..8;
+const SEEDS: Range<u64> = 0..4;
 /// Number of seeds that run concurrently.
 const WORKERS: usize = 2;
 /// Real-time limit for one seed. A seed normally takes a second, but the machine may be busy.

@@ -55,7 +55,7 @@ fn watcher_receives_changes_in_order() {
 
 #[test]
 fn watcher_receives_each_change_once_across_failover() {
-    let cluster = DevCluster::start(ClusterOptions::default());
+    let cluster = DevCluster::start(ClusterOptions::small().masters(3));
     let watcher = KeyWatcher::start(&cluster, &["--json"]);
     let elected = cluster.elected();
     let mut expected = Vec::new();

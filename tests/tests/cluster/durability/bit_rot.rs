@@ -7,7 +7,7 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use cairn_tests::scale::Scale;
+use cairn_tests::scale::{Scale, sized};
 use cairn_tests::workload::SourceFile;
 use cairn_tests::{ClusterOptions, DevCluster, tools, wait, workload};
 use serde::Deserialize;
@@ -51,14 +51,19 @@ struct HealStatus {
     rebuilt_chunks: u64,
 }
 
+/// Starts a cluster and stores the files; the quick scale has a quarter of the data.
 fn cluster_with_files() -> (DevCluster, Vec<SourceFile>) {
     let cluster = DevCluster::start(ClusterOptions::one_master());
     let source = cluster.scratch_dir("source");
     let file = |name: String, size_bytes, seed| workload::random_file(&source, &name, size_bytes, seed);
-    let mut files: Vec<SourceFile> =
-        (0..FILES).map(|number| file(format!("file-{number}"), FILE_BYTES + number, number)).collect();
-    files.extend((0..TINY_FILES).map(|number| file(format!("tiny-{number}"), TINY_FILE_BYTES + number, 1000 + number)));
-    files.push(file("big".to_owned(), BIG_FILE_BYTES, 99));
+    let mut files: Vec<SourceFile> = (0..sized(FILES / 4, FILES))
+        .map(|number| file(format!("file-{number}"), FILE_BYTES + number, number))
+        .collect();
+    files.extend(
+        (0..sized(TINY_FILES / 4, TINY_FILES))
+            .map(|number| file(format!("tiny-{number}"), TINY_FILE_BYTES + number, 1000 + number)),
+    );
+    files.push(file("big".to_owned(), sized(BIG_FILE_BYTES / 4, BIG_FILE_BYTES), 99));
     for file in &files {
         cluster.run(&["put", file.path.to_str().unwrap()]).expect_success();
     }
@@ -242,7 +247,7 @@ fn node_with_both_record_mirrors_damaged_is_rebuilt_after_following_its_advice()
 fn node_with_damaged_manifest_refuses_to_start_and_its_chunks_are_rebuilt() {
     let cluster = DevCluster::start(ClusterOptions::one_master().nodes(7));
     let source = cluster.scratch_dir("source");
-    let files: Vec<SourceFile> = (0..20)
+    let files: Vec<SourceFile> = (0..sized(10, 20))
         .map(|number| workload::random_file(&source, &format!("file-{number}"), FILE_BYTES + number, number))
         .collect();
     for file in &files {

@@ -185,7 +185,7 @@ fn data_directory_of_another_cluster_is_refused() {
 
 #[test]
 fn truncated_current_file_prevents_start() {
-    let cluster = DevCluster::start(ClusterOptions::default());
+    let cluster = DevCluster::start(ClusterOptions::small().masters(3));
     let file = workload::random_file(&cluster.scratch_dir("source"), "file", 2_000_000, 1);
     cluster.run(&["put", file.path.to_str().unwrap(), "file"]).expect_success();
     let master = cluster.master_names().into_iter().find(|name| *name != cluster.elected()).unwrap();
@@ -204,7 +204,7 @@ fn truncated_current_file_prevents_start() {
 
 #[test]
 fn truncated_manifest_prevents_start_until_restored() {
-    let cluster = DevCluster::start(ClusterOptions::default());
+    let cluster = DevCluster::start(ClusterOptions::small().masters(3));
     let file = workload::random_file(&cluster.scratch_dir("source"), "file", FILE_BYTES, 1);
     cluster.run(&["put", file.path.to_str().unwrap(), "file"]).expect_success();
     let master = cluster.master_names().into_iter().find(|name| *name != cluster.elected()).unwrap();

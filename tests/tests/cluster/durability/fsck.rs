@@ -38,6 +38,7 @@ fn copy_directory(from: &Path, to: &Path) {
 #[test]
 fn fsck_under_load_reports_only_the_unreachable_node() {
     let cluster = DevCluster::start(ClusterOptions::one_master());
+    cluster.run(&["settings", "set", "--collection-grace", "2s"]).expect_success();
     let files = put_files(&cluster, "file", 6);
     let load = Churn::start(cluster.addresses(), WRITERS, LOAD_BYTES);
     for _ in 0..3 {
@@ -67,6 +68,7 @@ fn fsck_under_load_reports_only_the_unreachable_node() {
 #[test]
 fn rolled_back_node_is_repaired_and_swept() {
     let cluster = DevCluster::start(ClusterOptions::one_master()).without_history();
+    cluster.run(&["settings", "set", "--collection-grace", "2s"]).expect_success();
     let kept = put_files(&cluster, "kept", 4);
     let deleted = put_files(&cluster, "deleted", 4);
     // Stop the node so that the copy is consistent.

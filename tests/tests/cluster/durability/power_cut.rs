@@ -7,7 +7,7 @@ use cairn_tests::bare_cluster::{BareCluster, DaemonMode};
 use cairn_tests::blob_load::BlobLoad;
 use cairn_tests::linearizability::{NotLinearizable, STEPS_LIMIT, check};
 use cairn_tests::power_cut_disk::{PowerCutDisk, ProcessState};
-use cairn_tests::scale::Scale;
+use cairn_tests::scale::{Scale, sized};
 use cairn_tests::value_load::ValueLoad;
 use cairn_tests::vote_request::VoteRequester;
 use cairn_tests::{Process, wait};
@@ -207,10 +207,10 @@ fn node_without_sync_loses_data() {
     }
 }
 
-/// Cuts the power to three masters and one node that share a disk, while clients write small and large blobs without
+/// Cuts the power to the masters and one node that share a disk, while clients write small and large blobs without
 /// redundancy. The masters always sync.
 fn cut_node(node: DaemonMode, cuts: u32, process_state: ProcessState) -> Result<(), CutFailure> {
-    let mut cluster = BareCluster::with_masters(3, "1+0", DaemonMode::Cairn);
+    let mut cluster = BareCluster::with_masters(sized(1, 3), "1+0", DaemonMode::Cairn);
     cluster.add_node("node-1", node);
     let disk = PowerCutDisk::new(&cluster.disk());
     for _ in 0..cuts {

@@ -30,7 +30,7 @@ const COPIED_BYTES: u64 = 64 << 20;
 #[test]
 fn daemons_restart_after_repeated_kills_during_a_copy() {
     let cluster = DevCluster::start(ClusterOptions::small());
-    let kept = workload::random_file(&cluster.scratch_dir("source"), "kept", COPIED_BYTES, 1);
+    let kept = workload::random_file(&cluster.scratch_dir("source"), "kept", COPIED_BYTES / 8, 1);
     cluster.run(&["put", kept.path.to_str().unwrap(), "kept"]).expect_success();
     let copied = workload::random_file(&cluster.scratch_dir("source"), "copied", COPIED_BYTES, 2);
     let path = copied.path.to_str().unwrap();

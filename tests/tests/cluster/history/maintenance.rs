@@ -3,6 +3,7 @@
 use std::fs;
 use std::time::Duration;
 
+use cairn_tests::scale::sized;
 use cairn_tests::{ClusterOptions, DevCluster, tools, wait, workload};
 use serde_json::Value;
 
@@ -60,7 +61,11 @@ fn version_outlasts_an_outage_but_not_the_loss_of_its_nodes() {
     }
     cluster.restart_daemons(&lost);
     wait::until_true("the lost version is dropped", DEADLINE, || history()["versions"] == 0);
-    cluster.wait_clean(DEADLINE);
+    // The segment stays in the repair queue for another minute.
+    wait::until_true("the version's data is collected", DEADLINE, || {
+        let report = cluster.fsck(&[]);
+        report.ok && report.deleted_blobs + report.garbage_chunks + sized(0, report.pending_repairs) == 0
+    });
     assert!(cluster.log("master-1").contains("dropped a former version whose data is lost"));
     let listed = cluster.run(&["ls", "--at", &point]).expect_success();
     assert!(listed.stderr.contains("file (data lost)"), "{listed}");

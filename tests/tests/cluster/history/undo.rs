@@ -22,7 +22,7 @@ def now():
 fn s72_all_files_come_back_after_rm() {
     let Some(mounts) = TwoMounts::start() else { return };
     let script = r#"
-local, count = tempfile.TemporaryDirectory(), 1000 if os.environ.get("CAIRN_FULL") == "1" else 300
+local, count = tempfile.TemporaryDirectory(), sized(60, 1000)
 for number in range(count):
     write(f"{local.name}/file {number}", os.urandom([0, 100, 5000, 70000][number % 4]))
 shell(f"cp -p {local.name}/* .")
@@ -98,7 +98,7 @@ fn snapshot_keeps_a_sparse_file_while_the_history_is_off() {
     let Some(mounts) = TwoMounts::start() else { return };
     mounts.run(
         r#"
-run("settings", "set", "--history", "off")
+run("settings", "set", "--history", "off", "--collection-grace", "2s")
 with open("image", "wb") as file:
     for number in range(80):
         file.seek(number << 20)

@@ -52,7 +52,7 @@ fn s42_mount_requests_fail_in_time_without_elected_master() {
 
 #[test]
 fn commands_exit_with_6_if_all_masters_are_dead() {
-    let cluster = DevCluster::start(ClusterOptions::default());
+    let cluster = DevCluster::start(ClusterOptions::small().masters(3));
     let file = workload::random_file(&cluster.scratch_dir("source"), "file", 100_000, 1);
     let path = file.path.to_str().unwrap();
     cluster.run(&["put", path, "file"]).expect_success();

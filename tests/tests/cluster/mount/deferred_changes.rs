@@ -91,7 +91,12 @@ fn lose_response_to_chmod(mut cluster: BareCluster, loses_session: bool) -> io::
     let masters = cluster.addresses().join(",");
     let ready = ["ready", "--wait", "--masters", &masters];
     CommandOutput::run(Command::new(cairn_binary()).args(ready), COMMAND_DEADLINE).expect_success();
-    let mount = Mount::start(&cluster.root().join("mount"), &masters, &[], &cluster.root().join("mount.log"));
+    let mount = Mount::start(
+        &cluster.root().join("mount"),
+        &masters,
+        &[super::request_deadline::SHORT_DEADLINE],
+        &cluster.root().join("mount.log"),
+    );
     wait_until_deferring(&mount);
     let path = mount.path().join("file");
     wait::until_true("the file is written", COMMAND_DEADLINE, || fs::write(&path, "contents").is_ok());

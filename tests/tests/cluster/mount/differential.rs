@@ -6,10 +6,12 @@ use std::process::Command;
 use std::time::Duration;
 
 use cairn_tests::sample::seeds;
+use cairn_tests::scale::sized;
 use cairn_tests::tools::BULK_DEADLINE;
 use cairn_tests::{ClusterOptions, CommandOutput, DevCluster, fuse};
 
-const QUICK_SEEDS: Range<u64> = 0..4;
+const QUICK_SEEDS: Range<u64> = 0..2;
+const FULL_SEEDS: Range<u64> = 0..8;
 /// The time that each seed adds to the cluster's watchdog.
 const LIFETIME_PER_SEED: Duration = Duration::from_secs(30);
 
@@ -18,7 +20,7 @@ fn two_mounts_behave_like_a_local_directory() {
     if !fuse::is_usable() {
         return;
     }
-    let seeds = seeds("CAIRN_DIFFERENTIAL_SEEDS").unwrap_or(QUICK_SEEDS);
+    let seeds = seeds("CAIRN_DIFFERENTIAL_SEEDS").unwrap_or_else(|| sized(QUICK_SEEDS, FULL_SEEDS));
     let lifetime = seeds.clone().map(|_| LIFETIME_PER_SEED).sum();
     let cluster = DevCluster::start(ClusterOptions::small().extend_lifetime(lifetime));
     let [a, b] = ["a", "b"].map(|name| cluster.mount_with(name, &["-o", "directories"]));

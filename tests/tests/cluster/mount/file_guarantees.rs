@@ -16,7 +16,7 @@ const EXTENT_LIMIT: usize = 64;
 const LARGE_BYTES: u64 = 64 << 20;
 /// Tolerance for changes in the size of the nodes' logs and tables.
 const SLACK_BYTES: u64 = 24 << 20;
-/// Time allowed for a deleted file's space to be freed. The grace period of a dev cluster is 10 s.
+/// Time allowed for a deleted file's space to be freed.
 const COLLECTED_DEADLINE: Duration = Duration::from_mins(2);
 /// Time within which a listing must fail if no master responds.
 const NO_MASTER_LIMIT: Duration = Duration::from_secs(10);
@@ -47,6 +47,7 @@ fn deleted_file_stays_readable_until_closed() {
     }
     let rounds = if Scale::from_environment() == FULL { 10 } else { 1 };
     let cluster = DevCluster::start(ClusterOptions::small().mounted()).without_history();
+    cluster.run(&["settings", "set", "--collection-grace", "2s"]).expect_success();
     let (source, mount, other) = (cluster.scratch_dir("source"), cluster.mount_path(), cluster.mount("other"));
     let empty_bytes = cluster.stored_bytes();
     let held = random_file(&source, "held", LARGE_BYTES, 1);

@@ -85,12 +85,13 @@ fn mount_killed_during_copy_leaves_no_key_or_data() {
     if !fuse::is_usable() {
         return;
     }
-    let cluster = DevCluster::start(ClusterOptions::default().mounted());
+    let cluster = DevCluster::start(ClusterOptions::one_master().mounted());
     let source = cluster.scratch_dir("source");
     let kept = workload::random_file(&source, "kept", 5_000_000, 1);
     tools::copy(&kept.path, &cluster.mount_path()).expect_success();
     let scale = Scale::from_environment();
-    let (size, sweep_limit) = (scale.big_file_bytes, if scale == FULL { SWEEP_LIMIT } else { BUSY_SWEEP_LIMIT });
+    let (size, sweep_limit) =
+        (scale.big_file_bytes.max(128 << 20), if scale == FULL { SWEEP_LIMIT } else { BUSY_SWEEP_LIMIT });
     let lost = workload::random_file(&source, "lost", size, 2);
     // Otherwise the source file's write-back would delay the masters' syncs on the same disk.
     std::fs::File::open(&lost.path).and_then(|file| file.sync_all()).unwrap();

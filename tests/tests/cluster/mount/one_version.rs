@@ -8,7 +8,7 @@ fn s09_concurrent_opens_after_an_overwrite_elsewhere_read_the_new_version() {
     mounts.run(
         r#"
 import multiprocessing
-FILES, READERS, OLD = 60, 4, 1 << 20
+FILES, READERS, OLD = sized(15, 60), 4, 1 << 20
 new = lambda n: b"2" * [OLD, OLD // 2 + 1, OLD + 1][n % 3]
 def reader():
     wrong = []
@@ -114,7 +114,7 @@ fn s07_reader_gets_no_zeros_while_the_file_is_truncated_and_written_again() {
         r#"
 if tuple(map(int, os.uname().release.split(".")[:2])) < (6, 6):
     sys.exit()
-writers = [threading.Thread(target=lambda: [write("f", b"1" * 5000) for _ in range(100)]) for _ in range(2)]
+writers = [threading.Thread(target=lambda: [write("f", b"1" * 5000) for _ in range(sized(40, 100))]) for _ in range(2)]
 put("f", b"1" * 5000)
 [writer.start() for writer in writers]
 while any(writer.is_alive() for writer in writers):

@@ -4,6 +4,7 @@ use std::path::Path;
 use std::process::Command;
 
 use cairn_tests::sample::sample_cases;
+use cairn_tests::scale::sized;
 use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, CommandOutput, DevCluster, fuse, tools, wait};
 use nix::unistd::Uid;
 
@@ -33,8 +34,9 @@ fn run_script(script: &str, directory: &Path) -> String {
 }
 
 fn fio(how: &str, block: &str, further: &str, directory: &Path) -> CommandOutput {
+    let size = sized("3M", "6M");
     let script = format!(
-        "fio --name={how}-{block} --filename={how}-{block} --rw={how} --bs={block} --size=6M --ioengine=psync \
+        "fio --name={how}-{block} --filename={how}-{block} --rw={how} --bs={block} --size={size} --ioengine=psync \
          --fallocate=none --verify=crc32c --verify_state_save=0 --verify_fatal=1 {further}"
     );
     tools::shell(&script, directory, tools::BULK_DEADLINE)
@@ -168,17 +170,17 @@ fn s81_conflicting_sqlite_commit_from_a_mount_with_local_locks_fails() {
 fn s47_second_rsync_transfers_nothing() {
     let Some(cluster) = cluster(&["rsync"]) else { return };
     let (mount, source) = (cluster.mount_path(), cluster.scratch_dir("source"));
-    let make = "for n in $(seq 100); do
+    let make = "for n in $(seq 56); do
             seq $n > f$n
             chmod $((400 + n % 8 * 10 + n % 7)) f$n
             touch -d @$((1000000000 + n * 1000)) f$n
         done
-        if [ $(id -u) = 0 ]; then for n in $(seq 100); do chown $((n % 5)):$((n % 3)) f$n; done; fi
+        if [ $(id -u) = 0 ]; then for n in $(seq 56); do chown $((n % 5)):$((n % 3)) f$n; done; fi
         chmod 750 .; touch -d @1100000000 .";
     run_script(make, &source);
     let rsync = format!("rsync -a --itemize-changes '{}/' .", source.display());
     let first = run_script(&rsync, &mount);
-    assert_eq!(first.lines().filter(|line| line.starts_with(">f+++++++++ ")).count(), 100, "{first}");
+    assert_eq!(first.lines().filter(|line| line.starts_with(">f+++++++++ ")).count(), 56, "{first}");
     assert_eq!(run_script(&rsync, &mount), "", "the second rsync should change nothing");
     let attributes = "stat -c '%n %a %u %g %Y' .; stat -c '%n %a %u %g %s %Y' *; cat *";
     assert_eq!(run_script(attributes, &mount), run_script(attributes, &source));

@@ -48,15 +48,18 @@ with open(image, "wb") as file:
     file.truncate(100 * GIB + 5000)
 expected = data_of(image)
 
-shell(f"cp {image} {here}/image; cp {there}/image {there}/copy; {cairn} put {image} put; truncate -s 2T {here}/empty")
+shell(f"cp {image} {here}/image; cp {there}/image {there}/copy; {cairn} put {image} put")
+# A backup computes a digest for each row of a hole.
+shell(f"truncate -s {sized('5G', '2T')} {here}/empty")
 shell(f"{cairn} backup create {local.name}/backup; {cairn} rm put; {cairn} backup restore {local.name}/backup")
-shell(f"{cairn} backup verify {local.name}/backup; {cairn} fsck --deep")
+shell(f"{cairn} backup verify {local.name}/backup; {cairn} fsck --deep; truncate -s 2T {here}/empty")
 shell(f"{cairn} get image {local.name}/got; cp {here}/copy {local.name}/copied")
 for path in [f"{there}/image", f"{here}/copy", f"{there}/put", f"{local.name}/got", f"{local.name}/copied"]:
     assert data_of(path) == expected, path
     assert 10 * MIB <= stored_bytes(path) < 15 * MIB, (path, stored_bytes(path))
 with open(f"{there}/put", "rb") as file:
     fails_with(errno.ENXIO, os.lseek, file.fileno(), 91 * GIB, os.SEEK_DATA)
+until(lambda: os.path.getsize(f"{there}/empty") == 2 << 40)
 assert data_of(f"{there}/empty") == (2 << 40, {}) and stored_bytes(f"{there}/empty") == 0
 for path in [f"{there}/image", f"{there}/empty"]:
     with open(path, "rb") as file:

@@ -32,7 +32,7 @@ fn s21_write_that_timed_out_commits_no_fragment() {
         return;
     }
     let cluster = DevCluster::start(ClusterOptions::small());
-    let mount = cluster.mount("mount");
+    let mount = cluster.mount_with("mount", &[super::request_deadline::SHORT_DEADLINE]);
     let mut file = File::create(mount.path().join("f")).unwrap();
     file.write_all(b"committed").unwrap();
     file.sync_all().unwrap();
@@ -78,7 +78,7 @@ fn s28_rotating_a_log_under_its_appenders_loses_no_line() {
         r#"
 from concurrent.futures import ThreadPoolExecutor
 def append(writer):
-    for n in range(100):
+    for n in range(sized(40, 100)):
         write("log", b"%d %d\n" % (writer, n), "ab")
 with ThreadPoolExecutor(2) as pool:
     appenders, rotations = [pool.submit(append, writer) for writer in range(2)], 0
@@ -90,7 +90,7 @@ with ThreadPoolExecutor(2) as pool:
             pass
     [appender.result() for appender in appenders]
 lines = sorted(line for name in os.listdir() for line in read(name).splitlines())
-assert rotations > 0 and lines == sorted(b"%d %d" % (writer, n) for writer in range(2) for n in range(100))
+assert rotations > 0 and lines == sorted(b"%d %d" % (writer, n) for writer in range(2) for n in range(sized(40, 100)))
 "#,
     );
 }

@@ -36,7 +36,7 @@ fn nodes_with_swapped_addresses_serve_masters_and_a_running_mount() {
         run(cluster, &["put", "file", "file"]).expect_success();
         // `Mount` cannot find a mount in this thread's private mount namespace.
         fs::create_dir(&path).unwrap();
-        let arguments = ["mount", path.to_str().unwrap(), "--masters", &cluster.addresses().join(",")];
+        let arguments = ["mount", path.to_str().unwrap(), "--deadline=5s", "--masters", &cluster.addresses().join(",")];
         let mut mount = ForegroundDaemon::start(&arguments, &path.with_extension("log"));
         wait::until_true("the mount shows the file", COMMAND_DEADLINE, || path.join("file").exists());
         restart_swapped(cluster, "node");

@@ -193,6 +193,7 @@ fn s66_a_paused_mount_keeps_its_open_files() {
         return;
     }
     let cluster = DevCluster::start(ClusterOptions::small()).without_history();
+    cluster.run(&["settings", "set", "--collection-grace", "2s"]).expect_success();
     let (paused, other) = (cluster.mount("paused"), cluster.mount("other"));
     let content = workload::random_bytes(1, 4 * ROW_BYTES);
     fs::write(other.path().join("deleted"), &content).unwrap();

@@ -62,8 +62,12 @@ fn copy_survives_loss_of_two_of_seven_nodes() {
         return;
     }
     let cluster = DevCluster::start(ClusterOptions::one_master().nodes(7).mounted());
-    let file =
-        workload::random_file(&cluster.scratch_dir("source"), "file", Scale::from_environment().big_file_bytes, 1);
+    let file = workload::random_file(
+        &cluster.scratch_dir("source"),
+        "file",
+        Scale::from_environment().big_file_bytes.max(2 * STRIPE_BYTES),
+        1,
+    );
     let copy = copy_stopped_at(&cluster, &file, 3 * STRIPE_BYTES / 2);
     let killed = kill_fullest(&cluster, 2);
     finish(copy);

@@ -132,8 +132,11 @@ fn repair_restores_successively_wiped_nodes() {
 #[test]
 fn dead_node_chunks_are_rebuilt_and_stale_copies_deleted() {
     let (cluster, files) = cluster_with_files();
+    let set_grace = |grace| cluster.run(&["settings", "set", "--repair-grace", grace]).expect_success();
+    set_grace("1s");
     lose_node(&cluster, || cluster.kill("node-3"));
     wait_healed(&cluster, files.len());
+    set_grace("15s");
     // The files must now survive the loss of any two remaining nodes.
     for name in ["node-1", "node-6"] {
         cluster.kill(name);

@@ -21,7 +21,7 @@ const CONCURRENT_WRITES: usize = 16;
 const TOLERANCE_DIVISOR: u64 = 10;
 /// Maximum disk usage of a node without chunks.
 const EMPTY_NODE_BYTES: u64 = 16 << 20;
-/// Time allowed for deleted data to be freed: the grace period of a dev cluster plus a minute.
+/// Time allowed for deleted data to be freed: the grace period plus about a minute.
 const SPACE_DEADLINE: Duration = Duration::from_secs(10 + 60);
 const FILE_BYTES: u64 = 24 << 20;
 
@@ -77,6 +77,7 @@ fn recorded_bytes(cluster: &DevCluster, keys: &[String]) -> BTreeMap<String, u64
 #[test]
 fn used_bytes_follow_the_chunks_and_the_disk_after_deletions() {
     let cluster = DevCluster::start(ClusterOptions::one_master()).without_history();
+    cluster.run(&["settings", "set", "--collection-grace", "2s"]).expect_success();
     let source = cluster.scratch_dir("source");
     let mut names = Vec::new();
     for number in 0..12 {

@@ -109,7 +109,7 @@ fn mount_without_a_cluster_exits_with_6() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().to_str().unwrap();
     let mut command = Command::new(cairn_binary());
-    command.args(["mount", path, "--masters", "127.0.0.1:1", "--daemon"]);
+    command.args(["mount", path, "--masters", "127.0.0.1:1", "--daemon", "--deadline=3s"]);
     let refused = CommandOutput::run(&mut command, COMMAND_DEADLINE).expect_code(6);
     assert!(refused.stderr.contains("127.0.0.1:1"), "{refused}");
     assert!(!fuse::is_mounted(directory.path()));

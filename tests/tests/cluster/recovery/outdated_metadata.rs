@@ -46,6 +46,7 @@ fn data_and_copy_paths(cluster: &DevCluster) -> Vec<(PathBuf, PathBuf)> {
 #[test]
 fn rolled_back_masters_delete_nothing_until_accepted() {
     let cluster = DevCluster::start(ClusterOptions::default().nodes(7)).without_history();
+    cluster.run(&["settings", "set", "--collection-grace", "2s"]).expect_success();
     let older = put_files(&cluster, "older");
     let deleted = put_files(&cluster, "deleted");
     cluster.dev_stop().expect_success();
@@ -87,8 +88,8 @@ fn rolled_back_masters_delete_nothing_until_accepted() {
     // `fsck` starts an orphan sweep on all nodes.
     let report = cluster.fsck(&[]);
     assert!(report.kinds().contains_key("orphan"), "{report:?}");
-    let swept = wait::within(SWEEP_TIME, || (cluster.stored_chunks() != stored).then_some(()));
-    assert!(swept.is_none(), "{} chunks are left of {stored}", cluster.stored_chunks());
+    wait::pause(SWEEP_TIME);
+    assert_eq!(cluster.stored_chunks(), stored);
     for file in &older {
         tools::assert_get_matches(&cluster, file);
     }

@@ -60,7 +60,7 @@ fn masters(cluster: &DevCluster) -> Vec<MasterLine> {
 
 #[test]
 fn dead_master_is_replaced_online_and_cannot_rejoin() {
-    let cluster = DevCluster::start(ClusterOptions::default());
+    let cluster = DevCluster::start(ClusterOptions::small().masters(3));
     let files = workload::tree(&cluster.scratch_dir("tree"), 5, 5);
     let elected = cluster.elected();
     let dead = cluster.master_names().into_iter().find(|name| *name != elected).unwrap();

@@ -13,7 +13,7 @@ fn paused_node_delays_copies_by_at_most_six_seconds() {
     if !fuse::is_usable() {
         return;
     }
-    let cluster = DevCluster::start(ClusterOptions::default().mounted());
+    let cluster = DevCluster::start(ClusterOptions::one_master().mounted());
     let source = cluster.scratch_dir("source");
     let large = workload::random_file(&source, "large", 64 << 20, 1);
     let before = workload::random_file(&source, "before", 8 << 20, 2);
@@ -40,7 +40,7 @@ fn copy_in_progress_survives_paused_node() {
     if !fuse::is_usable() {
         return;
     }
-    let cluster = DevCluster::start(ClusterOptions::default().mounted());
+    let cluster = DevCluster::start(ClusterOptions::one_master().mounted());
     let file = workload::random_file(&cluster.scratch_dir("source"), "file", 256 << 20, 1);
     let data = cluster.data("node-3");
     let empty = cairn_tests::disk_usage::allocated_bytes(&data);

@@ -255,11 +255,12 @@ async fn check_past(client: &KeyClient, states: &BTreeMap<u64, Keys>, index: u64
 
 #[tokio::test(start_paused = true)]
 async fn random_changes_keep_every_snapshot_and_leave_nothing_behind() {
+    let is_full = std::env::var_os("CAIRN_FULL").is_some_and(|value| value == "1");
     for (seed, period) in [(1, Duration::ZERO), (2, 2 * MINUTE), (3, DAY)] {
         let (client, mut random) = (KeyClient::new(period).await, StdRng::seed_from_u64(seed));
         client.set_quota("a", Some(wire::QuotaLimits::default())).await;
         let (mut states, mut snapshots) = (BTreeMap::from([(0, Keys::new())]), Vec::new());
-        for step in 0..600 {
+        for step in 0..if is_full { 600 } else { 250 } {
             change_at_random(&client, &mut random).await;
             states.insert(client.index(), client.list(0).await.unwrap());
             match random.random_range(0..30) {
