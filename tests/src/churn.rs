@@ -12,10 +12,13 @@ use tokio::runtime::{Builder, Runtime};
 use tokio::sync::watch;
 use tokio_util::task::TaskTracker;
 
+use crate::scale::sized;
 use crate::wait;
 use crate::workload::random_bytes;
 
 const THREADS: usize = 2;
+/// Pause of each writer after a blob at the quick scale, which leaves processor time to other tests.
+const QUICK_PAUSE: Duration = Duration::from_millis(50);
 /// Number of blobs that each writer keeps before it deletes its oldest one.
 const KEPT_BLOBS: usize = 6;
 /// Timeout for writers to make progress or to stop.
@@ -100,6 +103,7 @@ async fn write(client: Client, writer: u64, size_bytes: usize, shared: Arc<Share
         let outcome = put(&client, &key, &random_bytes(seed, length)).await;
         let counter = if outcome.is_ok() { &shared.written } else { &shared.failed };
         counter.fetch_add(1, Ordering::Relaxed);
+        tokio::time::sleep(sized(QUICK_PAUSE, Duration::ZERO)).await;
         kept.push_back(key);
         if kept.len() > KEPT_BLOBS
             && let Some(oldest) = kept.pop_front()

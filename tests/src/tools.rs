@@ -77,7 +77,8 @@ pub fn shell(script: &str, directory: &Path, deadline: Duration) -> CommandOutpu
 pub fn shell_in_namespace(script: &str, directory: &Path, cluster: &DevCluster) -> CommandOutput {
     let programs = cairn_binary();
     let prepare = "export LC_ALL=C HOME=\"$PWD\"; unset XDG_STATE_HOME
-        mount --bind \"$PROGRAMS\" /usr/local/sbin; mknod -m 666 fuse c 10 229; mount --bind fuse /dev/fuse";
+        mount --bind \"$PROGRAMS\" /usr/local/sbin
+        mkdir fuse; mount -t tmpfs devices fuse; mknod -m 666 fuse/device c 10 229; mount --bind fuse/device /dev/fuse";
     let mut command = Command::new("unshare");
     command.args(["--mount", "--pid", "--fork", "--kill-child", "--mount-proc", "bash", "-c"]);
     // The trailing `:` stops the shell from exec'ing the last command. A command that replaced the shell and switched

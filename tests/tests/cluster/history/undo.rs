@@ -22,9 +22,10 @@ def now():
 fn s72_all_files_come_back_after_rm() {
     let Some(mounts) = TwoMounts::start() else { return };
     let script = r#"
-local, count = tempfile.TemporaryDirectory(), sized(60, 1000)
+# More versions than one command expires.
+local, count = tempfile.TemporaryDirectory(), sized(260, 1000)
 for number in range(count):
-    write(f"{local.name}/file {number}", os.urandom([0, 100, 5000, 70000][number % 4]))
+    write(f"{local.name}/file {number}", os.urandom([0, 100, 5000, 70000][number % 4] if number < sized(40, count) else 10))
 shell(f"cp -p {local.name}/* .")
 for number in range(0, count, 7):
     write(f"{local.name}/file {number}", os.urandom(9000))
