@@ -12,7 +12,8 @@ set -euo pipefail
 
 action=${1:?missing action: install, version, up, processes or down}
 peer=minio
-address=127.0.0.1
+# In a container, a MinIO cluster rejects loopback addresses.
+address=10.213.79.1
 # shellcheck source=namespace.sh
 source "$(dirname "$0")/namespace.sh"
 # shellcheck source=minio-server.sh
@@ -24,7 +25,7 @@ install() { install_minio; }
 version() { echo "minio $(minio_version) (servers: $server_count)"; }
 
 up() {
-  make_namespace
+  make_network
   start_minio
   printf 'export %s\n' "AWS_ENDPOINT_URL=$endpoint" "AWS_ACCESS_KEY_ID=$user" "AWS_SECRET_ACCESS_KEY=$password" \
     AWS_REGION=us-east-1 > "$directory/s3.env"
