@@ -54,7 +54,7 @@ impl<S: BlobStore> Namespace<S> {
             return Ok(NamedObject::Directory(self.count_directory(&path, directory, stamp)));
         }
         self.directories.apply(&path, None, stamp);
-        if let Some(file) = file.filter(|_| found.file.is_none() || blob.is_some()) {
+        if let Some(file) = file.filter(|_| blob.is_some()) {
             self.directories.note_plain_name(file, stamp);
         }
         if found.file.is_some() {
