@@ -48,6 +48,14 @@ struct Cluster<'a> {
     dir: &'a Path,
 }
 
+impl Drop for Cluster<'_> {
+    fn drop(&mut self) {
+        if thread::panicking() {
+            fuse::notice(&self.dev(&cairn_binary(), &["stop"]).to_string());
+        }
+    }
+}
+
 impl Cluster<'_> {
     #[track_caller]
     fn run(&self, program: &Path, arguments: &[&str]) -> CommandOutput {

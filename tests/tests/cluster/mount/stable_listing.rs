@@ -42,7 +42,8 @@ fn listing_shows_stable_keys_once_during_changes() {
         return;
     }
     let keys = Scale::from_environment().listed_keys;
-    let cluster = DevCluster::start(ClusterOptions::small().nodes(1).layout("1+0").mounted());
+    let options = ClusterOptions::small().nodes(1).layout("1+0").mounted();
+    let cluster = DevCluster::start(options.extend_lifetime(std::time::Duration::from_millis(keys.into())));
     create_keys(&cluster.addresses(), 0..keys).unwrap();
     let other = cluster.mount("other");
     let (ends, changes) = (AtomicBool::new(false), AtomicU32::new(0));

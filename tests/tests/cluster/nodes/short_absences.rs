@@ -22,6 +22,8 @@ const FILE_BYTES: u64 = 300_000;
 const FILES: u64 = 12;
 /// Layout 2+2 leaves one spare node, which would receive any rebuilt chunks.
 const NODES: usize = 5;
+/// Pause after each file, without which a long absence would write gigabytes.
+const WRITE_PAUSE: Duration = Duration::from_millis(200);
 /// Length of the outage at full size. The short run waits only until the node is considered dead.
 const LONG_ABSENCE: Duration = Duration::from_mins(5);
 
@@ -88,7 +90,7 @@ fn short_node_outage_moves_no_chunks() {
         let stop = StopOnDrop(&is_over);
         let writer = scope.spawn(|| {
             let numbers = (FILES..).take_while(|_| !is_over.load(Ordering::Relaxed));
-            numbers.map(|number| cairn.put(&source, number)).collect::<Vec<_>>()
+            numbers.map(|number| cairn.put(&source, number)).inspect(|_| wait::pause(WRITE_PAUSE)).collect::<Vec<_>>()
         });
         cluster.process("node-3").expect("the node should be running").signal(Signal::SIGTERM);
         cluster.wait_end("node-3");

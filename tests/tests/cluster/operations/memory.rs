@@ -35,7 +35,7 @@ fn concurrent_large_writes_stay_within_memory_limits() {
     if !fuse::is_usable() {
         return;
     }
-    let cluster = DevCluster::start(ClusterOptions::default().mounted());
+    let cluster = DevCluster::start(ClusterOptions::one_master().mounted());
     let size = Scale::from_environment().parallel_file_bytes;
     let file = workload::random_file(&cluster.scratch_dir("source"), "file", size, 1);
     std::thread::scope(|scope| {
@@ -59,7 +59,7 @@ fn many_open_files_stay_within_memory_limits() {
         return;
     }
     raise_open_file_limit();
-    let cluster = DevCluster::start(ClusterOptions::default().mounted());
+    let cluster = DevCluster::start(ClusterOptions::one_master().mounted());
     let source = cluster.scratch_dir("source");
     let originals: Vec<_> = (0..Scale::from_environment().open_files)
         .map(|n| workload::random_file(&source, &format!("file-{n}"), BYTES_EACH as u64, n))

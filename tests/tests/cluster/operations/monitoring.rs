@@ -97,6 +97,8 @@ fn render_status_page(master: &DaemonStatus) -> Option<String> {
         "--disable-quic",
         "--no-first-run",
         "--disable-background-networking",
+        "--no-proxy-server",
+        "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1",
     ]);
     browser.args(["--disable-component-update", "--disable-sync", "--virtual-time-budget=3000", "--dump-dom"]);
     if nix::unistd::geteuid().is_root() {
