@@ -133,7 +133,7 @@ impl Rebuild {
             let seal = route.device.run(|store| async move { store.seal_trimmed(&target, whole, kept, commit).await });
             return Ok(seal.await?);
         }
-        Ok(devices.seal(target, Vec::new(), expected, self.commit.clone(), || Ok(())).await?)
+        Ok(devices.seal(target, Vec::new(), expected, self.commit.clone(), || Ok(())).await?.0)
     }
 
     fn target(&self) -> Target {

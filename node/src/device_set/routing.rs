@@ -106,7 +106,8 @@ impl DeviceSet {
         route.device.run(|store| async move { store.grant(&target, bytes, may_open) }).await
     }
 
-    /// Seals a chunk on the segment's device, or on the best device if the segment is new.
+    /// Seals a chunk on the segment's device, or on the best device if the segment is new. Also returns whether the
+    /// chunk was sealed before the call.
     pub(crate) async fn seal(
         &self,
         &target: &Target,
@@ -114,14 +115,17 @@ impl DeviceSet {
         &expected: &Tally,
         commit: Bytes,
         may_open: impl FnOnce() -> Result<(), StoreError> + Send + 'static,
-    ) -> Result<Tally, StoreError> {
+    ) -> Result<(Tally, bool), StoreError> {
         let route = self.route(&target).await?;
         let is_new = route.is_new();
         let seal = route.device.run(|store| async move {
+            if let Some(tally) = store.sealed(&target, &expected)? {
+                return Ok((tally, true));
+            }
             if is_new && !frames.is_empty() {
                 store.require_free_space()?;
             }
-            store.seal(&target, frames, &expected, commit, may_open).await
+            store.seal(&target, frames, &expected, commit, may_open).await.map(|tally| (tally, false))
         });
         seal.await
     }

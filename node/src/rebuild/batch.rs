@@ -162,6 +162,6 @@ impl SmallRebuild {
         if sealed.is_err() {
             devices.drop_unsealed(&target).await.inspect_err(log).ok()?;
         }
-        Some((sealed.inspect_err(log).ok()?, self.read_bytes()))
+        Some((sealed.inspect_err(log).ok()?.0, self.read_bytes()))
     }
 }

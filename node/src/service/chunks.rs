@@ -138,11 +138,14 @@ async fn seal(node: &Node, request: wire::SealBlobRequest) -> Result<wire::SealB
     check_commit(&request.commit)?;
     target.require_incarnation(node)?;
     // A repeated seal succeeds even after a restart or the end of the session. The caller is therefore not necessarily
-    // the writer, and gets no read token.
-    if let Some(tally) = node.devices.sealed(&target.target, &expected).await? {
+    // the writer, and gets no read token. The device also checks this, so most seals save a thread switch here.
+    let writer = require_writer(node, &target);
+    if (writer.is_err() || !request.relays.is_empty())
+        && let Some(tally) = node.devices.sealed(&target.target, &expected).await?
+    {
         return Ok(wire::SealBlobResponse { chunk: Some(sealed_chunk(node, &tally)), token: Bytes::new() });
     }
-    let session = require_writer(node, &target)?;
+    let session = writer?;
     let target = target.target;
     let relays = relay_targets(node.id(), &target, request.relays)?;
     let bytes = total_bytes(&request.cells);
@@ -163,9 +166,13 @@ async fn seal(node: &Node, request: wire::SealBlobRequest) -> Result<wire::SealB
         )
     };
     let (sealed, ()) = join(node.space_wait.retry(&session, write), pass_on).await;
-    let tally = sealed.map_err(|error| write_refusal(node, error, &session, &target))?;
-    node.traffic.wrote(bytes);
-    let token = node.token_keys.sign(target.segment);
+    let (tally, is_repeated) = sealed.map_err(|error| write_refusal(node, error, &session, &target))?;
+    let token = if is_repeated {
+        Bytes::new()
+    } else {
+        node.traffic.wrote(bytes);
+        node.token_keys.sign(target.segment)
+    };
     Ok(wire::SealBlobResponse { chunk: Some(sealed_chunk(node, &tally)), token })
 }
 
