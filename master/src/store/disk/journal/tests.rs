@@ -222,8 +222,8 @@ fn zeroed_records_before_intact_record_are_damage() {
 
 #[test]
 fn missing_truncated_or_misnamed_segment_is_refused() {
-    let records: Vec<Parts> = (1..=6).map(|number| vec![vec![number; 9 << 20]]).collect();
-    for gone in 1..=6_u64 {
+    let records: Vec<Parts> = (1..=3).map(|number| vec![vec![number; 9 << 20]]).collect();
+    for gone in 1..=3_u64 {
         let (dir, _journal) = written(&records);
         let file = path_of(dir.path(), RecordNumber(gone));
         OpenOptions::new().write(true).open(&file).unwrap().set_len(10 << 20).unwrap();

@@ -12,6 +12,8 @@ from fixture import DEV_DIR, FULL, HTTPS, MIB, PART, BucketTest, cairn, client, 
 from raw_http import Request
 
 ROUNDS = 5 if FULL else 1
+# Pause before each object. Without it, the writers take a processor for as long as the daemons restart.
+PAUSE_S = 0 if FULL else 0.1
 SIZES = [100, 70_000, MIB + 1]
 
 
@@ -58,7 +60,7 @@ class Crashes(BucketTest):
     def put_objects(self, stop, acknowledged, unknown):
         """Sends each object once."""
         for number in itertools.count():
-            if stop.is_set():
+            if stop.wait(PAUSE_S):
                 return
             key, size = f"object-{number}", SIZES[number % len(SIZES)]
             outcome = acknowledged if attempt(lambda: self.put(key, content(size, key))) else unknown
@@ -69,7 +71,7 @@ class Crashes(BucketTest):
     def upload_objects(self, stop, acknowledged):
         """Repeats each request until it is acknowledged, and never sends an acknowledged part again."""
         for number in itertools.count():
-            if stop.is_set():
+            if stop.wait(PAUSE_S):
                 return
             key, sizes, created = f"parts-{number}", [PART, SIZES[number % len(SIZES)]], []
             repeat(lambda: created.append(self.upload(key)))
