@@ -19,6 +19,18 @@ use crate::master_calls::{Call, CallKind};
 const LEASE_DEADLINE: Duration = Duration::from_secs(2);
 
 impl Client {
+    /// Returns true if `key` exists although a lease reports it as missing, and then drops the lease. That happens only
+    /// if the lease has just ended, or if this host's clock stood still.
+    #[doc(hidden)]
+    pub async fn is_hidden_by_lease(&self, key: &Key) -> Result<bool, ClientError> {
+        let may_exist = self.connection.own_trees.lock().may_exist(key.as_str(), Instant::now());
+        let is_hidden = may_exist == Some(false) && self.view().entry(key).await?.is_some();
+        if is_hidden {
+            self.connection.own_trees.lock().forget(key);
+        }
+        Ok(is_hidden)
+    }
+
     /// Renews the lease on the tree in which `key` is being created, in the background. If `key` is a marker outside
     /// this client's trees, registers a new tree and waits for the response.
     #[doc(hidden)]

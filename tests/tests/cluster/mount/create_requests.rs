@@ -26,7 +26,7 @@ def like_rsync(path):
 
 def expect(create, fuse_limit, **expected):
     """Overload and periodic requests only add to a file's requests, so one file with exactly these is enough."""
-    for _ in range(200):
+    for _ in range(100):
         name = f"{new_tree(one)}/file"
         with counted(fuse) as calls, counted(masters) as requests:
             create(f"{one}/{name}")
@@ -65,7 +65,7 @@ with mounted_with_metrics("-o", "directories") as (one, fuse):
 "#;
 
 #[test]
-fn s1_creates_need_few_requests_and_other_clients_names_are_found_immediately() {
+fn s01_creates_need_few_requests_and_other_clients_names_are_found_immediately() {
     let Some(mounts) = TwoMounts::start() else { return };
     run_counting(&mounts, CREATES);
 }

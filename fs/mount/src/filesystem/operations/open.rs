@@ -17,7 +17,7 @@ use crate::filesystem::kernel::Invalidation;
 use crate::filesystem::names::Turn;
 use crate::filesystem::open_files::{Handle, Writer};
 use crate::filesystem::posix::{
-    FileAttributes, FsError, Inode, OpenMode, check_caller, new_attributes, stale_if_key_changed,
+    FileAttributes, FsError, Inode, OpenMode, check_caller, new_attributes, stale_if_key_changed, while_caller_waits,
 };
 use crate::filesystem::store::{BlobStore, OpenBlob};
 use crate::filesystem::writing::{HandleRole, WriteSession};
@@ -91,6 +91,11 @@ impl<S: BlobStore> FileSystem<S> {
         let _held = self.names.hold_names(&[(parent, name)]).await?;
         let removals = self.names.removals();
         let key = self.names.keys_of(parent, name).await?.file()?;
+        // Such an open must keep the data of an existing file, so it does not rely on a clock.
+        let keeps_data = !(mode.is_exclusive || mode.truncates || mode.appends);
+        if keeps_data && while_caller_waits(self.store.cluster().is_hidden_by_lease(&key)).await? {
+            return Err(FsError::LookAgain);
+        }
         self.store.cluster().renew_lease(&key).await?;
         // Until its first commit, the file follows the marker of its directory.
         self.names.mark_directory(parent, Anchoring::default()).await?;

@@ -51,6 +51,12 @@ impl<'a> ClusterAccess<'a> {
         Ok(())
     }
 
+    /// Returns true if `key` exists although a lease has reported it as missing.
+    pub(crate) async fn is_hidden_by_lease(self, key: &Key) -> Result<bool, ClientError> {
+        let Some((view, prefix)) = self.0 else { return Ok(false) };
+        view.client().is_hidden_by_lease(&prefix.prepend(key)?).await
+    }
+
     /// Requests the lease and the transactions that save round trips for the files of a new directory.
     pub(crate) async fn prepare_directory(self, marker: &Key, layout: Option<Layout>) -> Result<(), ClientError> {
         let Some((view, prefix)) = self.0 else { return Ok(()) };
