@@ -113,16 +113,16 @@ impl ReadStream {
             };
             Ok(stream.send_until_last(store, &cells, &runtime))
         });
-        let error = match read.await {
-            Ok(last) => {
-                if let Some(last) = last {
-                    self.send(last).await;
-                }
-                return;
-            }
-            Err(_) if device.is_offline() => StoreError::NotFound { segment },
-            Err(error) => error,
+        let failure = match read.await {
+            Ok(Some(last)) => match self.send(last).await {
+                Some(()) => return,
+                None => None,
+            },
+            Ok(None) => None,
+            Err(error) => Some(error),
         };
+        // The client must not avoid the node's other devices.
+        let Some(error) = device.is_offline().then_some(StoreError::NotFound { segment }).or(failure) else { return };
         drop(permits);
         // An error only means that the client is gone.
         let _ = self.batches.send_timeout(CellBatch::failed(Vec::new(), error), STALL_TIMEOUT).await;
