@@ -241,6 +241,10 @@ impl MemoryBudget {
         Arc::clone(&self.free).try_acquire_many_owned(self.clamp(bytes)).ok()
     }
 
+    pub(crate) fn free_bytes(&self) -> usize {
+        self.free.available_permits()
+    }
+
     fn clamp(&self, bytes: usize) -> u32 {
         u32::try_from(bytes).unwrap_or(u32::MAX).min(self.limit)
     }

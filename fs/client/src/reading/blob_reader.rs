@@ -101,7 +101,8 @@ impl BlobReader {
         }
         // A blob that is one hole has no layout, and any layout reads it as zeros.
         let layout = found.layout().copied().unwrap_or_default();
-        let plan = self.ahead.lock().on_read(&range);
+        let free_bytes = self.connection.read_ahead_budget.free_bytes() as u64;
+        let plan = self.ahead.lock().plan(&range, free_bytes);
         let bytes = usize::try_from(range.end - range.start).unwrap_or(length);
         let _memory = self.connection.read_budget.take(bytes).await;
         let deadline = self.connection.deadline();

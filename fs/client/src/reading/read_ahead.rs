@@ -4,6 +4,9 @@ use std::ops::Range;
 const FIRST_WINDOW_BYTES: u64 = 256 << 10;
 /// Maximum size of the read-ahead window.
 pub(crate) const LARGEST_WINDOW_BYTES: u64 = 8 << 20;
+/// With the largest window, a fetch has one to [`LARGEST_FETCH_STEPS`] times this size.
+const FETCH_STEP_BYTES: u64 = LARGEST_WINDOW_BYTES / 2;
+const LARGEST_FETCH_STEPS: u64 = 4;
 /// A blob up to this size is fetched whole if its first read has at least [`BULK_READ_BYTES`].
 const WHOLE_BLOB_BYTES: u64 = 4 << 20;
 /// A shorter first read may only inspect a header. This is the kernel's default read-ahead.
@@ -46,8 +49,22 @@ impl ReadAhead {
         self.unread_bytes = self.size_bytes.saturating_sub(offset);
     }
 
-    /// Records a read and returns the read-ahead plan.
-    pub(crate) fn on_read(&mut self, read: &Range<u64>) -> ReadPlan {
+    /// Records a read and returns the read-ahead plan. With the largest window, a fetch uses half of `free_bytes`, the
+    /// unused read-ahead memory: a single reader needs few requests, and further readers still get a share.
+    pub(crate) fn plan(&mut self, read: &Range<u64>, free_bytes: u64) -> ReadPlan {
+        let mut plan = self.on_read(read);
+        if self.window == LARGEST_WINDOW_BYTES
+            && let Some(ahead) = &mut plan.ahead
+        {
+            let steps = (free_bytes / 2 / FETCH_STEP_BYTES).clamp(1, LARGEST_FETCH_STEPS);
+            ahead.end = ahead.start.saturating_add(steps * FETCH_STEP_BYTES).min(self.size_bytes);
+            self.fetched_to = ahead.end;
+        }
+        plan
+    }
+
+    /// Records a read and returns the plan that fills the window.
+    fn on_read(&mut self, read: &Range<u64>) -> ReadPlan {
         let length = read.end - read.start;
         let tolerance = length.saturating_mul(2).clamp(REORDER_TOLERANCE_BYTES, LARGEST_REORDER_TOLERANCE_BYTES);
         if !self.is_sequential(read, tolerance) {
@@ -174,6 +191,18 @@ mod tests {
         let (mut ahead, start) = (ReadAhead::new(SIZE), SIZE - LARGEST_WINDOW_BYTES);
         ahead.stream_from(start);
         assert_eq!(ahead.on_read(&(start..start + READ)).ahead, Some(start + READ..SIZE));
+    }
+
+    #[test]
+    fn fetches_of_a_stream_grow_with_the_free_memory() {
+        for (free_bytes, expected) in [(0, 16), (24 << 20, 6), (SIZE, 4)] {
+            let mut ahead = ReadAhead::new(64 * LARGE_READ);
+            ahead.stream_from(0);
+            let reads = (0..64).map(|number| number * LARGE_READ..(number + 1) * LARGE_READ);
+            let fetched: Vec<_> = reads.filter_map(|read| ahead.plan(&read, free_bytes).ahead).collect();
+            assert_eq!(fetched.len(), expected);
+            assert_eq!(fetched.iter().map(|range| range.end - range.start).sum::<u64>(), 63 * LARGE_READ);
+        }
     }
 
     #[test]
