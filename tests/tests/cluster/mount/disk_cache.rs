@@ -154,8 +154,8 @@ fn check_smaller_size(fixture: &Fixture, cache: &Path) {
 fn check_directory_inside_the_mount(fixture: &Fixture) {
     let (cluster, link) = (&fixture.cluster, fixture.cluster.scratch_dir("links").join("link"));
     symlink(cluster.scratch_dir("inside"), &link).unwrap();
-    cluster.run(&["mount", "inside", "--cache-dir", "inside/cache"]).expect_code(2);
-    cluster.run(&["mount", "inside", "-o", "cache_dir_size=1GiB"]).expect_code(2);
+    let _ = cluster.run(&["mount", "inside", "--cache-dir", "inside/cache"]).expect_code(2);
+    let _ = cluster.run(&["mount", "inside", "-o", "cache_dir_size=1GiB"]).expect_code(2);
     let (mount, _metrics) = fixture.mount("inside", &link, "1GiB");
     wait::until_true("the mount warns", COMMAND_DEADLINE, || mount.read_log().contains("on a FUSE mount"));
     fixture.read(&mount);
