@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use cairn_proto::records::{DELIMITER, Key};
 use cairn_proto::wire;
-use tokio::time::Instant;
 
 /// Maximum number of trees. A further one replaces the oldest.
 const TREES_LIMIT: usize = 8;
@@ -15,7 +14,8 @@ const NAMES_LIMIT: usize = 100_000;
 /// Minimum time between two requests for the lease on one tree.
 const RENEWAL_INTERVAL: Duration = Duration::from_millis(125);
 
-/// Knows which keys cannot exist in a tree while this client has a lease on it. Does no I/O.
+/// Knows which keys cannot exist in a tree while this client has a lease on it. Does no I/O. Times count from
+/// the start of the host.
 #[derive(Debug, Default)]
 pub(crate) struct OwnTrees {
     trees: VecDeque<Tree>,
@@ -28,8 +28,8 @@ struct Tree {
     request: TreeRequest,
     /// The hashes of the keys that may exist, and of the directories above them. A collision only costs a lookup.
     names: HashSet<u64>,
-    leased_until: Instant,
-    next_renewal: Instant,
+    leased_until: Duration,
+    next_renewal: Duration,
 }
 
 /// A request to register a tree or, with a ticket, to lease it.
@@ -48,7 +48,7 @@ impl Tree {
 
 impl OwnTrees {
     /// Returns the request to send, if any, because the file or the marker `key` is being created.
-    pub(crate) fn plan(&mut self, key: &Key, now: Instant) -> Option<TreeRequest> {
+    pub(crate) fn plan(&mut self, key: &Key, now: Duration) -> Option<TreeRequest> {
         if let Some(tree) = self.trees.iter_mut().find(|tree| tree.contains(key.as_str())) {
             if tree.request.ticket.is_none() || now < tree.next_renewal {
                 return None;
@@ -69,7 +69,7 @@ impl OwnTrees {
     }
 
     /// Applies the response to a request that was sent at or after `sent`.
-    pub(crate) fn apply(&mut self, request: &TreeRequest, response: &wire::LeaseTreeResponse, sent: Instant) {
+    pub(crate) fn apply(&mut self, request: &TreeRequest, response: &wire::LeaseTreeResponse, sent: Duration) {
         if response.ticket.is_none() {
             self.trees.retain(|tree| tree.request.id != request.id);
         } else if let Some(tree) = self.trees.iter_mut().find(|tree| tree.request.id == request.id) {
@@ -96,7 +96,7 @@ impl OwnTrees {
     }
 
     /// Returns whether the file or the directory `key` may exist, or `None` if no lease covers it.
-    pub(crate) fn may_exist(&self, key: &str, now: Instant) -> Option<bool> {
+    pub(crate) fn may_exist(&self, key: &str, now: Duration) -> Option<bool> {
         let tree = self.trees.iter().find(|tree| tree.contains(key) && now < tree.leased_until)?;
         Some(tree.names.contains(&self.hasher.hash_one(key)))
     }
@@ -104,11 +104,11 @@ impl OwnTrees {
 
 #[cfg(test)]
 mod tests {
-    use super::{Duration, Instant, Key, OwnTrees, wire};
+    use super::{Duration, Key, OwnTrees, wire};
 
     #[test]
     fn names_are_known_only_during_the_lease() {
-        let (mut trees, now) = (OwnTrees::default(), Instant::now());
+        let (mut trees, now) = (OwnTrees::default(), Duration::ZERO);
         let key = |text: &str| Key::try_from(text).unwrap();
         let granted = |lease_ms| wire::LeaseTreeResponse { ticket: Some(wire::TreeTicket::default()), lease_ms };
         let registration = trees.plan(&key("a/"), now).unwrap();

@@ -7,6 +7,7 @@ use cairn_proto::records::{DELIMITER, Key, StampedEntry};
 use cairn_proto::security::Right;
 use cairn_proto::wire;
 use cairn_proto::wire::reservations_client::ReservationsClient;
+use nix::libc;
 use tokio::time::Instant;
 
 use crate::cache::TreeRequest;
@@ -23,7 +24,7 @@ impl Client {
     /// if the lease has just ended, or if this host's clock stood still.
     #[doc(hidden)]
     pub async fn is_hidden_by_lease(&self, key: &Key) -> Result<bool, ClientError> {
-        let may_exist = self.connection.own_trees.lock().may_exist(key.as_str(), Instant::now());
+        let may_exist = self.connection.own_trees.lock().may_exist(key.as_str(), uptime());
         let is_hidden = may_exist == Some(false) && self.view().entry(key).await?.is_some();
         if is_hidden {
             self.connection.own_trees.lock().forget(key);
@@ -35,7 +36,7 @@ impl Client {
     /// this client's trees, registers a new tree and waits for the response.
     #[doc(hidden)]
     pub async fn lease_tree(&self, key: &Key) {
-        let Some(request) = self.connection.own_trees.lock().plan(key, Instant::now()) else { return };
+        let Some(request) = self.connection.own_trees.lock().plan(key, uptime()) else { return };
         let is_new = request.ticket.is_none();
         let sending = tokio::spawn(Arc::clone(&self.connection).update_tree(request));
         if is_new && let Err(error) = sending.await {
@@ -48,15 +49,15 @@ impl Connection {
     /// Returns the entries of the file and of the directory that `marker` names, if a lease shows them to be current.
     pub(super) fn leased_entries(&self, marker: &Key) -> Option<[Option<StampedEntry>; 2]> {
         let entry = |key: &str| {
-            let may_exist = self.own_trees.lock().may_exist(key, Instant::now())?;
+            let may_exist = self.own_trees.lock().may_exist(key, uptime())?;
             if may_exist { self.key_cache.get(&Key::try_from(key).ok()?).map(Some) } else { Some(None) }
         };
         Some([entry(marker.as_str().strip_suffix(DELIMITER)?)?, entry(marker.as_str())?])
     }
 
     async fn update_tree(self: Arc<Self>, request: TreeRequest) {
-        let sent = Instant::now();
-        let response = self.request_lease(&request, sent + LEASE_DEADLINE).await.unwrap_or_else(|error| {
+        let sent = uptime();
+        let response = self.request_lease(&request, Instant::now() + LEASE_DEADLINE).await.unwrap_or_else(|error| {
             tracing::debug!(marker = %request.marker, %error, "cannot lease a tree; its lookups go to the masters");
             None
         });
@@ -79,4 +80,14 @@ impl Connection {
         let call = Call { what: "lease the directory", deadline, kind: CallKind::Idempotent };
         self.masters.call_if_implemented(call, ReservationsClient::LEASE_TREE, request).await
     }
+}
+
+/// Returns the time since the host started. Unlike an `Instant`, it advances while the host sleeps.
+#[allow(unsafe_code, reason = "the standard library does not offer this clock")]
+fn uptime() -> Duration {
+    let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
+    // SAFETY: `time` is valid for writing, and the call keeps no pointer to it.
+    let result = unsafe { libc::clock_gettime(libc::CLOCK_BOOTTIME, &raw mut time) };
+    assert_eq!(result, 0, "Linux has CLOCK_BOOTTIME");
+    nix::sys::time::TimeSpec::from(time).into()
 }
