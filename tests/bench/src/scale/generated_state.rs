@@ -90,7 +90,8 @@ pub(super) fn generate(dir: &Path, files: u64, layout: Layout, nodes: &[Simulate
     let mut position = wire::SnapshotMeta::decode(db.get(b"m")?.unwrap_or_default().as_slice())?;
     position.last_log_id.as_mut().ok_or("the state has no log position")?.index += 1 << 20;
     db.put(b"m", position.encode_to_vec())?;
-    // With this position, the daily orphan sweep counts as done.
+    // With this position and no results for single nodes, the daily orphan sweep counts as done.
+    db.delete(record(b"swept-nodes", b"", b"").0)?;
     let swept = message(keys::ORPHAN_SWEEP, b"", &vec![u8::MAX; 16]);
     let totals = message(b"totals", b"", &Totals { amounts });
     for (key, value) in [swept, totals, message(keys::SERIAL, b"", &(BASE_SERIAL + files + 1))] {
