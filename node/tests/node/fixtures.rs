@@ -31,11 +31,11 @@ pub(crate) fn options(dir: &Path) -> StoreOptions {
     }
 }
 
-/// Returns a property test configuration with `few` cases, or eight times as many if `CAIRN_FULL=1` is set.
+/// Returns a property test configuration with `few` cases, or 16 times as many if `CAIRN_FULL=1` is set.
 pub(crate) fn cases(few: u32) -> ProptestConfig {
     let is_full = std::env::var_os("CAIRN_FULL").is_some_and(|value| value == "1");
     ProptestConfig {
-        cases: if is_full { 8 * few } else { few },
+        cases: if is_full { 16 * few } else { few },
         failure_persistence: None,
         ..ProptestConfig::default()
     }

@@ -35,7 +35,7 @@ const SWEEPS: [&str; 2] = ["orphans-found", "orphans-condemned"];
 
 /// Small blobs go through a node's write-ahead log; large blobs get their own table files.
 const SMALL: usize = 100_000;
-const LARGE: usize = 9 << 20;
+const LARGE: usize = 20 << 20;
 
 /// One master and two nodes with layout 1+1, so that losing one chunk fails a write.
 struct Fixture {
