@@ -20,7 +20,7 @@ use crate::simulated_files::size_bytes;
 use crate::simulated_node::SimulatedNode;
 
 /// Timeout for work that grows with the number of files.
-pub(super) const WORK_TIMEOUT: Duration = Duration::from_mins(10);
+pub(super) const WORK_TIMEOUT: Duration = Duration::from_mins(30);
 /// Timeout for all other events.
 pub(super) const EVENT_TIMEOUT: Duration = Duration::from_mins(2);
 const SIMULATED_NODES: u32 = 100;

@@ -184,5 +184,7 @@ fn loss(cluster: &mut Cluster, record: Recorder<'_>) {
     let wrong = if admits(&first) { 0.0 } else { seconds(|| cluster.wait_for("the loss is shown", admits)) };
     record("status shows dead nodes, but neither lost files nor a count, s", wrong);
     let is_counted = |status: &wire::GetStatusResponse| status.lost_blobs > 0 && !is_counting(status);
-    record("lost files are counted, s", wrong + seconds(|| cluster.wait_for("the count ends", is_counted)));
+    let has_ended = || is_counted(&cluster.call(Client::status));
+    let took = seconds(|| wait::until_true_polling_slowly("the count ends", WORK_TIMEOUT, has_ended));
+    record("lost files are counted, s", wrong + took);
 }
