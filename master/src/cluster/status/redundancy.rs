@@ -123,6 +123,10 @@ struct Count<'a> {
 impl Count<'_> {
     fn visit_segment(&mut self, id: SegmentId) -> Result<(), StateError> {
         self.visit_blobs(Index::BlobsOfSegment.prefix(id.as_bytes()), (id, None))?;
+        // A lookup of an absent record ends in the Bloom filters, whereas a scan seeks in every level.
+        if !self.state.exists(&keys::page_uses(id))? {
+            return Ok(());
+        }
         for page in self.state.ids_under(Index::PagesOfSegment.prefix(id.as_bytes())) {
             let page = PageId::from_bytes(page?);
             if self.page_health(page)?.first_path == Some((id, Some(page))) {
