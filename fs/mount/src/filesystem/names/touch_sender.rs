@@ -4,7 +4,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cairn_client::{ClientError, DIRECTORY_TOUCHES_LIMIT};
+use cairn_client::{ClientError, DIRECTORY_TOUCHES_LIMIT, DirectoryTouch};
+use cairn_proto::records::{KeyChange, KeyEvent};
+use parking_lot::Mutex;
 use tokio::sync::{Mutex as AsyncMutex, MutexGuard, Notify};
 
 use super::directory_table::DirectoryTable;
@@ -20,11 +22,13 @@ pub(crate) struct TouchSender<S> {
     directories: Arc<DirectoryTable>,
     touched: Notify,
     turn: AsyncMutex<()>,
+    /// The times in flight that the watch has not reported yet.
+    unreported: Mutex<Vec<DirectoryTouch>>,
 }
 
 impl<S: BlobStore> TouchSender<S> {
     pub(crate) fn new(store: Arc<S>, directories: Arc<DirectoryTable>) -> Self {
-        Self { store, directories, touched: Notify::new(), turn: AsyncMutex::new(()) }
+        Self { store, directories, touched: Notify::new(), turn: AsyncMutex::new(()), unreported: Mutex::default() }
     }
 
     /// Sets the modification time of `directory` to now, and schedules sending it.
@@ -39,13 +43,28 @@ impl<S: BlobStore> TouchSender<S> {
         self.turn.lock().await
     }
 
+    /// Returns true for the first report of a time in flight, which often arrives before the response.
+    pub(crate) fn take_report(&self, change: &KeyChange) -> bool {
+        let KeyEvent::Attributes(entry) = &change.event else { return false };
+        let reported = (entry.file, entry.attributes.mtime_seconds, entry.attributes.mtime_nanoseconds);
+        let mut unreported = self.unreported.lock();
+        let position = unreported.iter().position(|touch| {
+            let time = Duration::from_nanos(touch.time.0);
+            (touch.file, time.as_secs().cast_signed(), time.subsec_nanos()) == reported
+        });
+        position.map(|position| unreported.swap_remove(position)).is_some()
+    }
+
     /// Sends all collected times. A batch that fails is not sent again.
     pub(crate) async fn flush(&self) -> Result<(), ClientError> {
         let _turn = self.turn.lock().await;
         loop {
             let touches = self.directories.take_touches(DIRECTORY_TOUCHES_LIMIT);
             if !touches.is_empty() {
-                self.store.touch_directories(&touches).await?;
+                self.unreported.lock().clone_from(&touches);
+                let sent = self.store.touch_directories(&touches).await;
+                self.unreported.lock().clear();
+                sent?;
             }
             if touches.len() < DIRECTORY_TOUCHES_LIMIT {
                 return Ok(());

@@ -88,7 +88,10 @@ impl<S: BlobStore> FileSystem<S> {
 
     async fn apply_remote_changes(&self, changes: &[KeyChange]) {
         let (mut listing_changed, mut of_directories) = (false, HashSet::new());
-        for change in changes.iter().filter(|change| !self.store.made_change(change.index)) {
+        for change in changes {
+            if self.names.touches.take_report(change) || self.store.made_change(change.index) {
+                continue;
+            }
             self.names.suspect_moves(change);
             listing_changed |= change.event.changes_listing();
             // First make the responses in flight uncacheable, then invalidate what is already cached.
