@@ -17,6 +17,8 @@ pub use crate::compat::{DraftFile, ManifestWatch, drop_torn_record, forget_manif
 
 /// Magic bytes at the start of a master backup. The last byte is the format version.
 const MAGIC: &[u8; 8] = b"cairnmb\x01";
+/// Limit for the unsynced part of a backup. A sync of gigabytes would stall the log of a master on the same disk.
+const UNSYNCED_LIMIT_BYTES: usize = 16 << 20;
 
 /// Error returned when a backup file cannot be read.
 #[derive(Debug, thiserror::Error)]
@@ -44,13 +46,14 @@ pub enum BackupFileError {
 pub struct BackupWriter {
     file: BufWriter<AtomicFile>,
     path: PathBuf,
+    unsynced_bytes: usize,
 }
 
 impl BackupWriter {
     /// Starts a backup that only its owner can read.
     pub fn create(path: &Path, header: &wire::BackupHeader) -> io::Result<Self> {
         let file = AtomicFile::create(path)?;
-        let mut writer = Self { file: BufWriter::new(file), path: path.to_owned() };
+        let mut writer = Self { file: BufWriter::new(file), path: path.to_owned(), unsynced_bytes: 0 };
         writer.file.write_all(MAGIC)?;
         writer.message(header)?;
         Ok(writer)
@@ -66,6 +69,11 @@ impl BackupWriter {
         let length = u32::try_from(bytes.len()).map_err(io::Error::other)?;
         self.file.write_all(&length.to_le_bytes())?;
         self.file.write_all(&bytes)?;
+        self.unsynced_bytes += bytes.len();
+        if self.unsynced_bytes >= UNSYNCED_LIMIT_BYTES {
+            self.file.get_ref().as_file().sync_data()?;
+            self.unsynced_bytes = 0;
+        }
         Ok(bytes.len())
     }
 
