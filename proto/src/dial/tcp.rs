@@ -3,12 +3,14 @@
 use std::collections::VecDeque;
 use std::io;
 use std::net::SocketAddr;
+use std::os::fd::AsRawFd;
 use std::time::Duration;
 
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
+use nix::libc::{IPPROTO_TCP, SO_RCVLOWAT, SOL_SOCKET, TCP_WINDOW_CLAMP, c_int, setsockopt, socklen_t};
 use socket2::SockRef;
-use tokio::net::{TcpStream, lookup_host};
+use tokio::net::{TcpSocket, TcpStream, lookup_host};
 use tokio::time::{sleep, timeout};
 use tonic::transport::{Channel, Endpoint};
 
@@ -22,16 +24,41 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum unsent bytes in a socket's buffer. The default of several megabytes would hide progress on a slow link and
 /// delay every ping.
 const UNSENT_LIMIT_BYTES: u32 = 128 << 10;
+/// Receive window of a new connection. The default of 64 KiB costs the first large reads several round trips each.
+const FIRST_WINDOW_BYTES: c_int = 1 << 20;
 
 /// Connects to `address` (`host:port`).
 pub(super) async fn connect(address: &str) -> io::Result<TcpStream> {
     let resolved = with_step_timeout(RESOLVE_TIMEOUT, "name resolution", lookup_host(address)).await?;
-    let stream =
-        with_step_timeout(HANDSHAKE_TIMEOUT, "TCP handshake", connect_to_any(resolved.collect(), TcpStream::connect));
+    let stream = with_step_timeout(HANDSHAKE_TIMEOUT, "TCP handshake", connect_to_any(resolved.collect(), handshake));
     let stream = stream.await?;
     stream.set_nodelay(true)?;
     limit_unsent_bytes(&SockRef::from(&stream));
     Ok(stream)
+}
+
+/// Connects with [`FIRST_WINDOW_BYTES`]. `SO_RCVBUF` would stop the kernel from growing the window further. Linux also
+/// enlarges the buffer to fit the low-water mark, and keeps it when the mark is reset.
+async fn handshake(address: SocketAddr) -> io::Result<TcpStream> {
+    let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+    let mut enlarged = set_option(&socket, SOL_SOCKET, SO_RCVLOWAT, FIRST_WINDOW_BYTES);
+    if enlarged.is_ok() {
+        set_option(&socket, SOL_SOCKET, SO_RCVLOWAT, 1)?;
+        // Some kernels have also made the mark the window's limit.
+        enlarged = set_option(&socket, IPPROTO_TCP, TCP_WINDOW_CLAMP, 0);
+    }
+    if let Err(error) = enlarged {
+        tracing::debug!(%error, "cannot enlarge the first receive window");
+    }
+    socket.connect(address).await
+}
+
+fn set_option(socket: &TcpSocket, level: c_int, name: c_int, value: c_int) -> io::Result<()> {
+    let length: socklen_t = c_int::BITS / 8;
+    #[allow(unsafe_code)]
+    // SAFETY: the descriptor is open while `socket` is borrowed, and the call reads `length` bytes of `value`.
+    let result = unsafe { setsockopt(socket.as_raw_fd(), level, name, (&raw const value).cast(), length) };
+    if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
 /// Applies [`UNSENT_LIMIT_BYTES`]. Accepted sockets inherit it from their listener.
