@@ -99,9 +99,11 @@ fn write_packs(context: &StoreContext, mut queue: mpsc::Receiver<Seal>) {
         // None of these seals has returned yet, so each has a different writer.
         writers = seals.len() + queue.len();
         wait = longest_wait(started.elapsed());
-        for Seal { location, done, .. } in seals {
+        // The last seal takes this thread's pin, so that the pack can be merged as soon as the seals have returned.
+        let pins = std::iter::repeat_n(written, seals.len());
+        for (Seal { location, done, .. }, pinned) in seals.into_iter().zip(pins) {
             // The caller may have stopped waiting; its cells then count as deleted.
-            let _ = done.send(written.clone().map(|pin| (location, pin)));
+            let _ = done.send(pinned.map(|pin| (location, pin)));
         }
     }
 }
