@@ -41,7 +41,8 @@ async fn delete(store: &Store, chunk: &Chunk) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn concurrent_seals_share_tables_that_go_with_their_last_chunk() {
-    let dir = tempfile::tempdir().unwrap();
+    // Seals coincide only if syncs take time, and the temporary directory may be in memory.
+    let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let store = open_with_packs(dir.path(), 100);
     let chunks = join_all((0..16).map(|sequence| streamed(&store, sequence, THRESHOLD_ROWS))).await;
     assert!(join_all(chunks.iter().rev().map(|chunk| chunk.seal(&store))).await.iter().all(Result::is_ok));

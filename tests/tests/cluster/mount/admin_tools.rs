@@ -94,7 +94,9 @@ fn s56_files_in_a_setgid_directory_get_its_group() {
 fn s55_fallocate_behaves_as_on_local_disk() {
     let Some(cluster) = cluster() else { return };
     tools::assert_installed("fallocate");
-    let (mount, local) = (cluster.mount_path(), cluster.scratch_dir("local"));
+    // The cluster's directory may be on a tmpfs, which cannot zero a range.
+    let disk = tempfile::tempdir_in(cairn_tests::binary::profile_directory()).unwrap();
+    let (mount, local) = (cluster.mount_path(), disk.path().to_owned());
     let script = "fallocate -l 3000000 f; stat -c %s f; printf end | dd of=f bs=1 seek=2999997 conv=notrunc status=none
         seq 9 > g; fallocate -l 10 g; fallocate -o 5 -l 20 g; stat -c %s g; fallocate --keep-size -l 5000000 g; stat -c %s g
         fallocate --punch-hole -o 2 -l 3 g; fallocate --zero-range -o 20 -l 10 g; cksum f g";

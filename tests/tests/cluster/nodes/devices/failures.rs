@@ -90,7 +90,8 @@ impl Fixture {
     }
 
     fn wait_logged(&self, text: &str) {
-        let found = wait::within(START_DEADLINE, || self.node.read_log().contains(text).then_some(()));
+        // While another program calls `sync`, a frozen disk completes flushes, and counts as hung only after 2 minutes.
+        let found = wait::within(HEAL_DEADLINE, || self.node.read_log().contains(text).then_some(()));
         assert!(found.is_some(), "{text:?} is not in {}", self.node.read_log());
     }
 
