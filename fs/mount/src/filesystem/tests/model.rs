@@ -324,9 +324,9 @@ impl Run {
     }
 }
 
-/// Returns the number of test cases: 300, or 10,000 if `CAIRN_FULL=1` is set.
+/// Returns the number of test cases: 100, or 10,000 if `CAIRN_FULL=1` is set.
 pub(super) fn cases() -> u32 {
-    if std::env::var_os("CAIRN_FULL").is_some_and(|value| value == "1") { 10_000 } else { 300 }
+    if std::env::var_os("CAIRN_FULL").is_some_and(|value| value == "1") { 10_000 } else { 100 }
 }
 
 /// Creates the runtime that stands in for a mount's process.

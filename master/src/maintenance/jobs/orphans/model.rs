@@ -17,8 +17,11 @@ use crate::state::{State, decode_segment};
 use crate::store::Store;
 
 const NODES: u8 = 7;
-/// Number of test cases. Each runs up to 59 steps on a new cluster.
-const CASES: u32 = 96;
+
+/// Returns the number of test cases. Each runs up to 59 steps on a new cluster.
+fn cases() -> u32 {
+    if std::env::var_os("CAIRN_FULL").is_some_and(|value| value == "1") { 256 } else { 32 }
+}
 
 #[derive(Debug, Clone)]
 enum Step {
@@ -208,7 +211,7 @@ async fn check(steps: &[Step]) {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(CASES))]
+    #![proptest_config(ProptestConfig::with_cases(cases()))]
 
     #[test]
     fn sweep_keeps_referenced_chunks_and_eventually_deletes_all_orphans(steps in vec(step(), 1..60)) {

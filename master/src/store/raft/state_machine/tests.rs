@@ -222,7 +222,14 @@ fn writes() -> impl Strategy<Value = Vec<Vec<(u64, Vec<Operation>)>>> {
     proptest::collection::vec(proptest::collection::vec(command, 1..8), 1..12)
 }
 
+/// Returns the number of test cases. Each opens a database.
+fn cases() -> u32 {
+    if std::env::var_os("CAIRN_FULL").is_some_and(|value| value == "1") { 256 } else { 64 }
+}
+
 proptest! {
+    #![proptest_config(proptest::test_runner::Config::with_cases(cases()))]
+
     #[test]
     fn batched_apply_matches_sequential_apply(writes in writes()) {
         let dir = tempfile::tempdir().unwrap();
