@@ -138,10 +138,11 @@ impl<S: BlobStore> Listing<S> {
     ) -> Result<EntryPage<S>, FsError> {
         let after = cursor.as_ref().map(|Cursor(rest)| Key::try_from(format!("{}{rest}", scope.path)));
         let after = after.transpose().map_err(|error| FsError::InvalidName { why: error.to_string() })?;
+        let written = scope.written_keys(after.as_ref());
         let (listed, stamps) = self.list(scope, after.as_ref()).await?;
         let rest = |key: &Key| Cursor(key.as_str()[scope.path.as_str().len()..].to_owned());
         let continue_after = listed.continue_after.as_ref().map(rest);
-        let entries = scope.entries(listed, after.as_ref(), first_position, stamps).await?;
+        let entries = scope.entries(listed, written, after.as_ref(), first_position, stamps).await?;
         self.starts.push((first_position, cursor));
         Ok(EntryPage { first_position, entries, continue_after })
     }

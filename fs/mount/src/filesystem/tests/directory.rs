@@ -6,6 +6,7 @@ use futures_util::poll;
 use nix::errno::Errno;
 
 use super::kernel::{CALLER, Kernel, ROW, TRUNCATE, WRITE, pattern};
+use crate::filesystem::testing::Call;
 use crate::filesystem::{AttributeChange, FsError, Inode};
 
 #[tokio::test]
@@ -81,6 +82,23 @@ async fn s33_multi_page_listing_has_each_key_once() {
         kernel.close(handle).await.unwrap();
     }
     assert_eq!(kernel.list().await.unwrap(), expected);
+}
+
+#[tokio::test]
+async fn s33_file_that_is_committed_during_a_listing_is_listed() {
+    let kernel = Kernel::new();
+    // With a second page, the listing yields once it has the store's response.
+    for number in 0..1001 {
+        kernel.store.put(&format!("old {number}"), b"");
+    }
+    let writer = kernel.open("new", WRITE).await.unwrap();
+    let handle = kernel.files.open_directory().handle;
+    let mut listing = Box::pin(kernel.files.read_directory(handle, 0, false));
+    assert!(poll!(listing.as_mut()).is_pending());
+    assert_eq!(kernel.store.calls(Call::List), 1);
+    kernel.close(writer).await.unwrap();
+    let entries = listing.await.unwrap();
+    assert_eq!([entries[2].name.as_str(), entries[3].name.as_str()], ["new", "old 0"]);
 }
 
 #[tokio::test]

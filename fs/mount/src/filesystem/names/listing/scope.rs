@@ -1,7 +1,7 @@
 use std::sync::Arc;
 
 use cairn_client::{ClientError, DirectoryPage, FoundDirectory};
-use cairn_proto::records::{Attributes, ChangeTime, Key};
+use cairn_proto::records::{Attributes, ChangeTime, Key, StampedEntry};
 
 use super::{DirectoryEntry, ListedObject};
 use crate::filesystem::inodes::InodeFile;
@@ -49,16 +49,38 @@ impl<S: BlobStore> ListingScope<'_, S> {
         }
     }
 
+    /// Returns the keys after `after` of the files that are being written in the directory.
+    pub(super) fn written_keys(&self, after: Option<&Key>) -> Vec<Key> {
+        let keys = self.names.sessions.between(after, None).into_iter().map(|(key, _)| key);
+        keys.filter(|key| self.contains(key)).collect()
+    }
+
+    fn contains(&self, key: &Key) -> bool {
+        self.directories.is_none()
+            || key.as_str().strip_prefix(self.path.as_str()).is_some_and(|rest| !rest.contains('/'))
+    }
+
     /// Returns the entries for `page`, which starts after `after`, and for the files that are being written in its
-    /// range.
+    /// range. `written` has the [`Self::written_keys`] from before the request.
     pub(super) async fn entries(
         &self,
         mut page: DirectoryPage,
+        mut written: Vec<Key>,
         after: Option<&Key>,
         first_position: u64,
         (stamp, directory_stamp): (ChangeStamp, DirectoryStamp),
     ) -> Result<Vec<Arc<DirectoryEntry<S>>>, FsError> {
         let mut listed = self.files(&mut page, after)?;
+        written.retain(|key| page.continue_after.as_ref().is_none_or(|last| key <= last));
+        for key in written {
+            // A session that has ended since may have committed its file after the store read the page.
+            let found = listed.binary_search_by(|(other, ..)| other.cmp(&key));
+            if found.is_ok_and(|at| matches!(listed[at].2, ListedObject::File(InodeFile::Session(_)))) {
+                continue;
+            }
+            let Some(current) = self.names.entry(&key).await? else { continue };
+            place(&mut listed, committed(key, &current)?);
+        }
         if let Some(table) = self.directories.filter(|_| !page.directories.is_empty()) {
             listed.extend(
                 page.directories.iter().map(|(marker, found)| subdirectory(table, marker, *found, directory_stamp)),
@@ -87,21 +109,12 @@ impl<S: BlobStore> ListingScope<'_, S> {
     fn files(&self, page: &mut DirectoryPage, after: Option<&Key>) -> Result<Vec<Listed<S>>, FsError> {
         let mut files = Vec::with_capacity(page.keys.len() + page.directories.len());
         for (key, stamped) in page.keys.drain(..) {
-            let node = InodeFile::Committed { key: key.clone(), entry: stamped.entry };
-            files.push((key, FileAttributes::from_stamped(&stamped)?, ListedObject::File(node)));
+            files.push(committed(key, &stamped)?);
         }
-        let is_here = |key: &Key| {
-            self.directories.is_none()
-                || key.as_str().strip_prefix(self.path.as_str()).is_some_and(|rest| !rest.contains('/'))
-        };
         for (key, session) in self.names.sessions.between(after, page.continue_after.as_ref()) {
-            if is_here(&key) {
-                let found = files.binary_search_by(|(listed, ..)| listed.cmp(&key));
+            if self.contains(&key) {
                 let file = (key, session.file_attributes(), ListedObject::File(InodeFile::Session(session)));
-                match found {
-                    Ok(at) => files[at] = file,
-                    Err(at) => files.insert(at, file),
-                }
+                place(&mut files, file);
             }
         }
         Ok(files)
@@ -153,6 +166,19 @@ impl<S: BlobStore> ListingScope<'_, S> {
             return Ok(self.names.store.find_name(&marker).await?.directory.is_some());
         }
         Ok(page.directories.binary_search_by(|(listed, _)| listed.cmp(&marker)).is_ok())
+    }
+}
+
+fn committed<S: BlobStore>(key: Key, stamped: &StampedEntry) -> Result<Listed<S>, FsError> {
+    let node = InodeFile::Committed { key: key.clone(), entry: stamped.entry };
+    Ok((key, FileAttributes::from_stamped(stamped)?, ListedObject::File(node)))
+}
+
+/// Adds `file` in key order, or replaces the one with its key.
+fn place<S: BlobStore>(files: &mut Vec<Listed<S>>, file: Listed<S>) {
+    match files.binary_search_by(|(listed, ..)| listed.cmp(&file.0)) {
+        Ok(at) => files[at] = file,
+        Err(at) => files.insert(at, file),
     }
 }
 
