@@ -513,9 +513,7 @@ impl Store {
     ) -> Result<Tally, StoreError> {
         let closed = progress.close_tables(&self.context).await;
         closed.inspect_err(|error| progress.mark_broken(error))?;
-        let is_declined = self.packer.declines(progress.tally().length_bytes, self.segments.count());
-        let for_pack = if is_declined { None } else { progress.take_for_pack(&self.context) };
-        let _pin = match for_pack {
+        let _pin = match progress.take_for_pack(&self.context) {
             Some(cells) => {
                 let packed = self.packer.pack(segment.id, cells).await;
                 let (location, pin) = packed.inspect_err(|error| progress.mark_broken(error))?;

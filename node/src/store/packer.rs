@@ -1,5 +1,4 @@
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -22,16 +21,11 @@ const WAIT_FACTOR: u32 = 3;
 const SHORT_WAIT: Duration = Duration::from_millis(80);
 /// On a slow disk, a pack waits for half of that duration, up to this limit.
 const MAX_WAIT: Duration = Duration::from_millis(500);
-/// Number of consecutive seals without another open segment after which the store is taken to have a single writer.
-const LONE_SEALS: u64 = 8;
-/// A single writer's smaller chunk is logged, because an unshared pack costs more than a second write.
-const LONE_THRESHOLD_BYTES: u64 = 512 << 10;
 
 /// The thread that writes the held cells of concurrent seals to one pack, so that the seals share its syncs.
 pub(crate) struct Packer {
     queue: Option<mpsc::Sender<Seal>>,
     thread: Option<JoinHandle<()>>,
-    lone_seals: AtomicU64,
 }
 
 type Outcome = Result<(Option<BulkLocation>, Pin), StoreError>;
@@ -50,16 +44,7 @@ impl Packer {
             .name("store-packer".to_owned())
             .spawn(move || write_packs(&context, seals))
             .map_err(|error| StoreError::WriteFailed { why: format!("cannot start the packer thread: {error}") })?;
-        Ok(Self { queue: Some(queue), thread: Some(thread), lone_seals: AtomicU64::new(0) })
-    }
-
-    /// Counts a seal, and returns true if its chunk should be logged because no other seal is likely to share a pack.
-    pub(crate) fn declines(&self, payload_bytes: u64, open_segments: usize) -> bool {
-        if open_segments > 1 {
-            self.lone_seals.store(0, Ordering::Relaxed);
-            return false;
-        }
-        self.lone_seals.fetch_add(1, Ordering::Relaxed) >= LONE_SEALS && payload_bytes < LONE_THRESHOLD_BYTES
+        Ok(Self { queue: Some(queue), thread: Some(thread) })
     }
 
     /// Makes ascending cells durable, and returns their location. The caller must keep the pin until it has submitted

@@ -57,23 +57,6 @@ async fn concurrent_seals_share_tables_that_go_with_their_last_chunk() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn small_chunks_of_a_single_writer_are_logged() {
-    let dir = tempfile::tempdir().unwrap();
-    let store = open_with_packs(dir.path(), 100);
-    let mut chunks = Vec::new();
-    for sequence in 0..10 {
-        chunks.push(sealed(&store, sequence, THRESHOLD_ROWS).await);
-    }
-    assert_eq!(store.bulk_tables(), 8);
-    chunks.push(sealed(&store, 10, 2 * THRESHOLD_ROWS).await);
-    assert_eq!(store.bulk_tables(), 9, "a larger chunk must be written once");
-    streamed(&store, 11, 1).await;
-    chunks.push(sealed(&store, 12, THRESHOLD_ROWS).await);
-    assert_eq!(store.bulk_tables(), 10, "a second writer must bring the packs back");
-    assert_repaired(dir.path(), store, &chunks).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn merge_keeps_readers_working_and_deleted_chunks_deleted() {
     let dir = tempfile::tempdir().unwrap();
     let (store, mut chunks) = crowded(dir.path(), OWN_ROWS).await;
