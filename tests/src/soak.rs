@@ -1,7 +1,7 @@
 //! The soak test: a black-box check of real daemons, kernel mounts, the command line and S3 under faults.
 //!
 //! Worker processes run operations and record a history. The main process injects faults. After the run, pure functions
-//! check the history against `fs/SEMANTICS.md`. `tests/DESIGN.md` describes the rules.
+//! check the history against `fs/docs/reference/semantics.md`. `tests/DESIGN.md` describes the rules.
 
 mod checker;
 mod client;

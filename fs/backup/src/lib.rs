@@ -1,4 +1,5 @@
-//! The engine of `cairn backup`, for that program only. `fs/BACKUP.md` has the guarantees and the directory format.
+//! The engine of `cairn backup`, for that program only. `fs/docs/reference/file-backups.md` has the guarantees and the
+//! directory format.
 //!
 //! A backup directory stores each blob once, as a plain file named by its id, and one checksummed list per backup. The
 //! engine prints nothing: each operation returns a report, and passes messages and progress to its caller.

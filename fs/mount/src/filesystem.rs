@@ -1,5 +1,6 @@
-//! A file system that shows the blobs of a store as one flat directory or as a tree. It is independent of FUSE and
-//! runs without a mount. `SEMANTICS.md` specifies each operation, and `DESIGN.md` describes the implementation.
+//! A file system that shows the blobs of a store as one flat directory or as a tree. It is independent of FUSE and runs
+//! without a mount. `fs/docs/reference/semantics.md` specifies each operation, and `DESIGN.md` describes the
+//! implementation.
 
 mod compat;
 mod inodes;

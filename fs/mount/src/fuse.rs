@@ -2,8 +2,8 @@
 //!
 //! [`Mount::new`] mounts the cluster's blobs as the files of one flat directory and serves them in the background on
 //! the current Tokio runtime. [`Mount::unmount`] commits the files that are still being written and reports any lost
-//! data. Mounting needs Linux, access to `/dev/fuse`, and either root or `fusermount3`. `SEMANTICS.md` specifies the
-//! behavior of each system call.
+//! data. Mounting needs Linux, access to `/dev/fuse`, and either root or `fusermount3`.
+//! `fs/docs/reference/semantics.md` specifies the behavior of each system call.
 //!
 //! ```no_run
 //! use std::path::Path;

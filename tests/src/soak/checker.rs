@@ -1,4 +1,4 @@
-//! The checker that validates a history against `fs/SEMANTICS.md`. It performs no I/O.
+//! The checker that validates a history against `fs/docs/reference/semantics.md`. It performs no I/O.
 
 mod comparisons;
 mod exclusion;

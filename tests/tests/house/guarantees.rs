@@ -1,10 +1,10 @@
-//! Checks that every numbered guarantee in `fs/SEMANTICS.md` has a test with that number in its name.
+//! Checks that every numbered guarantee in `fs/docs/reference/semantics.md` has a test with that number in its name.
 
 use std::collections::BTreeSet;
 
 use crate::SourceTree;
 
-const SEMANTICS: &str = "fs/SEMANTICS.md";
+const SEMANTICS: &str = "fs/docs/reference/semantics.md";
 
 /// Returns the numbers at the start of a test's name: 7 and 12 for `s07_s12_appends`.
 fn numbers_in(name: &str) -> impl Iterator<Item = u32> {
@@ -29,7 +29,8 @@ fn tested_numbers(tree: &SourceTree) -> BTreeSet<u32> {
 }
 
 fn untested_guarantees(tree: &SourceTree) -> Vec<String> {
-    let semantics = tree.files().find(|file| file.path == SEMANTICS).expect("fs/SEMANTICS.md is missing");
+    let semantics =
+        tree.files().find(|file| file.path == SEMANTICS).expect("fs/docs/reference/semantics.md is missing");
     let number = |rest: &str| rest.split_once("**")?.0.parse().ok();
     let promised: BTreeSet<u32> = semantics.text.split("**S").skip(1).filter_map(number).collect();
     assert!(!promised.is_empty(), "{SEMANTICS} has no numbered guarantee");

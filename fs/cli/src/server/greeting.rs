@@ -25,7 +25,7 @@ const GREETING_LIMIT_BYTES: u64 = 128 << 10;
 /// Delay before retrying after `accept` fails.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// A server's description of itself. It is not authenticated; see `proto/SECURITY.md`.
+/// A server's description of itself. It is not authenticated; see `fs/docs/reference/security.md`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Greeting {
     pub(super) host: String,

@@ -1,5 +1,5 @@
 //! Goal: random shell commands give the same results on two mounts as in a local directory, except for the differences
-//! that `fs/SEMANTICS.md` lists.
+//! that `fs/docs/reference/semantics.md` lists.
 
 use std::ops::Range;
 use std::process::Command;

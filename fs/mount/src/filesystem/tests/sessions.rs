@@ -1,4 +1,4 @@
-//! Tests of the write session guarantees in `SEMANTICS.md`.
+//! Tests of the write session guarantees in `fs/docs/reference/semantics.md`.
 
 use std::ffi::OsStr;
 use std::time::{Duration, UNIX_EPOCH};

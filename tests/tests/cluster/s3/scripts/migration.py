@@ -1,4 +1,4 @@
-"""The commands of `fs/MINIO.md` move a bucket from a real MinIO, and back. `make setup-full` installs MinIO and mc."""
+"""The commands of `fs/docs/minio.md` move a bucket from a real MinIO, and back. `make setup-full` installs MinIO and mc."""
 
 import os
 import re
@@ -16,7 +16,7 @@ from botocore.exceptions import BotoCoreError, ClientError
 from fixture import DEADLINE_S, HTTP, MIB, AccessKey, BucketTest, client, content, run, wait_until
 
 PROGRAMS = Path(sys.prefix).with_name("minio") / "bin"
-GUIDE = Path(__file__).parents[5] / "fs/MINIO.md"
+GUIDE = Path(__file__).parents[5] / "fs/docs/minio.md"
 NAMES = ["a b/c+d&e=f.txt", "é/日本語 😀", "100%2F<>\"'", "?#;,:@$", "back\\slash", " spaces ", "tab\there", "n" * 255]
 # mc does not copy `Expires`, even between two buckets of MinIO.
 HEADERS = {
