@@ -98,7 +98,7 @@ fn check_session(state: &State<'_>, id: SessionId, peer: Peer) -> Result<(), Fai
 
 fn check_key(state: &State<'_>, id: AccessKeyId, needs: &Needs<'_>, now_ms: u64) -> Result<(), Failure> {
     let Some(key) = access_key_record(state, id)? else {
-        let why = format!("unknown access key {id}; create an access key with cairn key create");
+        let why = format!("unknown access key {id}; create an access key with cairn access-key create");
         return Err(Refusal::NotAuthenticated { why }.into());
     };
     check_valid(id, &key, now_ms)?;

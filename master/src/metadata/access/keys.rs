@@ -174,7 +174,7 @@ fn plan_put(
     let is_demoted = before.as_ref().is_some_and(is_permanent_administrator) && !is_permanent_administrator(&key);
     if is_demoted && !has_other_permanent_administrator(&state, id)? {
         let why = format!(
-            "{:?} is the last administrator without an expiry; first create another with: cairn key create NAME \
+            "{:?} is the last administrator without an expiry; first create another: cairn access-key create NAME \
              --administrator",
             key.name
         );

@@ -61,7 +61,7 @@ pub(super) fn plan_import(
     if let Some(holder) = holder.filter(|holder| *holder != id)
         && access_key_record(&State(session), holder)?.is_some_and(|key| !key.disabled)
     {
-        let why = format!("another access key has this id; first run: cairn key disable {holder}");
+        let why = format!("another access key has this id; first run: cairn access-key disable {holder}");
         return Err(Refusal::InvalidRequest { why }.into());
     }
     Format::Buckets.plan_use(session, "imported access keys")?;

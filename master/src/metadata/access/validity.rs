@@ -23,7 +23,10 @@ pub(crate) fn access_key_record(state: &State<'_>, id: AccessKeyId) -> Result<Op
 pub(crate) fn check_valid(id: AccessKeyId, key: &AccessKey, now_ms: u64) -> Result<(), Refusal> {
     let state = match key.expiry_ms() {
         Some(at_ms) if key.is_expired(now_ms) => {
-            format!("expired at {}; an administrator can extend it with cairn key enable --expires", format_time(at_ms))
+            format!(
+                "expired at {}; an administrator can extend it with cairn access-key enable --expires",
+                format_time(at_ms)
+            )
         }
         _ if key.disabled => "is disabled; an administrator can enable it".to_owned(),
         _ => return Ok(()),
