@@ -19,8 +19,8 @@ pub enum GatewayError {
     Tls { setting: &'static str, path: PathBuf, why: String },
     /// The gateway's credentials do not allow reading S3 secrets.
     #[error(
-        "the gateway needs an administrator's access key to check S3 signatures, but {0}; create one with `cairn access-key \
-         create NAME --administrator`, and set access_key to its file"
+        "the gateway needs an administrator's access key to check S3 signatures, but {0}; create one with \
+         `cairn access-key create NAME --administrator`, and set access_key to its file"
     )]
     NotAdministrator(String),
 }
