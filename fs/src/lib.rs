@@ -52,7 +52,7 @@
 //!
 //! # Secured clusters
 //!
-//! A secured cluster requires an access key, which `cairn key create` writes to a file:
+//! A secured cluster requires an access key, which `cairn access-key create` writes to a file:
 //!
 //! ```no_run
 //! use cairn_fs::client::{Client, ClientOptions, Credentials, Protection};

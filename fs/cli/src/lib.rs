@@ -37,10 +37,11 @@ mod time_parser;
 #[cfg(fuzzing)]
 pub use cairn_backup::fuzz_backup_list;
 
+use std::ffi::OsString;
 use std::process::ExitCode;
 
 use cairn_proto::security::redact;
-use clap::{CommandFactory, Parser, Subcommand};
+use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use invocation::Invocation;
 use output::ExitStatus;
@@ -73,7 +74,7 @@ enum Command {
     /// Run an S3 gateway
     ///
     /// The object KEY in BUCKET is the file BUCKET/KEY. Gateways store nothing themselves, so several can run side by
-    /// side. S3 clients need an access key with an S3 secret; see `cairn key create --s3`.
+    /// side. S3 clients need an access key with an S3 secret; see `cairn access-key create --s3`.
     S3(s3::S3Arguments),
     /// Mount the cluster as a directory, with one file per key
     Mount(mount::MountArguments),
@@ -126,7 +127,11 @@ enum Command {
     /// Create and manage the certificates that secure a cluster
     Security(security::SecurityArguments),
     /// Manage access keys and their permissions
-    Key(security::KeyArguments),
+    ///
+    /// An access key is the credential of a client, with permissions by key prefix. `cairn key` is an alias of this
+    /// command.
+    #[command(visible_alias = "key")]
+    AccessKey(security::AccessKeyArguments),
     /// Show the status of the cluster
     #[command(after_help = "Examples:\n  cairn status\n  cairn status --json --masters 10.0.0.1:7001")]
     Status(connection::QueryArguments),
@@ -153,13 +158,18 @@ enum Command {
 
 /// Parses the process's arguments, runs the command, and returns its exit code.
 pub fn main() -> ExitCode {
-    let line = mount::translate_mount_arguments(std::env::args_os());
-    let line = leading_options::move_after_subcommand(line, &Arguments::command());
-    let arguments = match Arguments::try_parse_from(line) {
+    let arguments = match parse(std::env::args_os()) {
         Ok(arguments) => arguments,
         Err(error) => return report_usage(&error).into(),
     };
     arguments.command.invocation().run().into()
+}
+
+/// Parses a command line that begins with the program's name.
+fn parse(line: impl IntoIterator<Item = OsString>) -> Result<Arguments, clap::Error> {
+    let cairn = Arguments::command();
+    let line = leading_options::move_after_subcommand(mount::translate_mount_arguments(line), &cairn);
+    Arguments::from_arg_matches_mut(&mut cairn.try_get_matches_from(line)?)
 }
 
 /// Prints a usage error. Redacts private keys, because clap quotes the invalid argument.
@@ -216,7 +226,7 @@ impl Command {
             Self::Scrub(scrub) => scrub.invocation(),
             Self::Settings(settings) => Invocation::new(settings.subject(), settings.run()),
             Self::Security(security) => security.invocation(),
-            Self::Key(key) => key.invocation(),
+            Self::AccessKey(access_key) => access_key.invocation(),
             Self::Status(query) => status::status(query),
             Self::Ready(ready) => Invocation::new("ready", ready.run()),
             Self::Config(config) => Invocation::new(config.subject(), config.run()),

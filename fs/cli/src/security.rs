@@ -1,4 +1,4 @@
-//! `cairn security` and `cairn key`: daemon credentials and client access keys.
+//! `cairn security` and `cairn access-key`: daemon credentials and client access keys.
 
 mod create;
 mod credentials_directory;
@@ -86,18 +86,18 @@ impl InitArguments {
     }
 }
 
-/// Arguments of `cairn key`, which manages access keys.
+/// Arguments of `cairn access-key`, which manages access keys.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  \
-    cairn key create web --read photos/ --list photos/\n  \
-    cairn key list")]
-pub(crate) struct KeyArguments {
+    cairn access-key create web --read photos/ --list photos/\n  \
+    cairn access-key list")]
+pub(crate) struct AccessKeyArguments {
     #[command(subcommand)]
-    command: KeyCommand,
+    command: AccessKeyCommand,
 }
 
 #[derive(Debug, Subcommand)]
-enum KeyCommand {
+enum AccessKeyCommand {
     /// Create an access key with the given permissions
     Create(CreateArguments),
     /// Create a new access key with the same permissions; the old access key stays valid until it is disabled
@@ -109,22 +109,34 @@ enum KeyCommand {
     /// List access keys and their permissions
     List(ListArguments),
     /// Disable an access key, so that requests made with it are refused
-    #[command(after_help = "Example:\n  cairn key disable web")]
+    #[command(after_help = "Example:\n  cairn access-key disable web")]
     Disable(ChangeArguments),
     /// Enable a disabled or expired access key, or change its expiry
     Enable(EnableArguments),
 }
 
-impl KeyArguments {
+impl AccessKeyArguments {
     pub(crate) fn invocation(self) -> Invocation {
         match self.command {
-            KeyCommand::Create(create) => Invocation::new(format!("key create {}", create.name), create.run()),
-            KeyCommand::Rotate(rotate) => Invocation::new(format!("key rotate {}", rotate.name), rotate.run()),
-            KeyCommand::S3Secret(secret) => Invocation::new(format!("key s3-secret {}", secret.name), secret.run()),
-            KeyCommand::Import(import) => Invocation::new(format!("key import {}", import.name), import.run()),
-            KeyCommand::List(list) => Invocation::new("key list", list.run()),
-            KeyCommand::Disable(change) => Invocation::new(format!("key disable {}", change.name), change.disable()),
-            KeyCommand::Enable(change) => Invocation::new(format!("key enable {}", change.key.name), change.run()),
+            AccessKeyCommand::Create(create) => {
+                Invocation::new(format!("access-key create {}", create.name), create.run())
+            }
+            AccessKeyCommand::Rotate(rotate) => {
+                Invocation::new(format!("access-key rotate {}", rotate.name), rotate.run())
+            }
+            AccessKeyCommand::S3Secret(secret) => {
+                Invocation::new(format!("access-key s3-secret {}", secret.name), secret.run())
+            }
+            AccessKeyCommand::Import(import) => {
+                Invocation::new(format!("access-key import {}", import.name), import.run())
+            }
+            AccessKeyCommand::List(list) => Invocation::new("access-key list", list.run()),
+            AccessKeyCommand::Disable(change) => {
+                Invocation::new(format!("access-key disable {}", change.name), change.disable())
+            }
+            AccessKeyCommand::Enable(change) => {
+                Invocation::new(format!("access-key enable {}", change.key.name), change.run())
+            }
         }
     }
 }

@@ -2,7 +2,7 @@
 
 mod help_examples;
 
-use super::Arguments;
+use super::{Arguments, parse};
 use clap::{CommandFactory, Parser};
 
 fn parses(line: &str) -> bool {
@@ -84,14 +84,14 @@ fn documented_command_lines_parse() {
         "cairn debug bundle /f.tar --dir /d",
         "cairn security init",
         "cairn security init /d",
-        "cairn key create web --read photos/ --all mine/ --authority /a --output /k --access-key /admin",
-        "cairn key create boss --administrator",
-        "cairn key rotate web -o /k",
-        "cairn key list --json",
-        "cairn key disable web",
-        "cairn key enable web",
-        "cairn key create web --all web/ --expires 90d",
-        "cairn key enable web --expires never",
+        "cairn access-key create web --read photos/ --all mine/ --authority /a --output /k --access-key /admin",
+        "cairn access-key create boss --administrator",
+        "cairn access-key rotate web -o /k",
+        "cairn access-key list --json",
+        "cairn access-key disable web",
+        "cairn access-key enable web",
+        "cairn access-key create web --all web/ --expires 90d",
+        "cairn access-key enable web --expires never",
         "cairn security certificate --authority /a --json",
         "cairn security trust --authority /a /k /l",
         "cairn security distrust --authority /a /k --json",
@@ -100,9 +100,9 @@ fn documented_command_lines_parse() {
         "cairn dev --s3 --secure --mount /m --daemon",
         "cairn s3 --config /f --insecure --http 127.0.0.1:9104 --log-format json",
         "cairn config reference s3",
-        "cairn key create web --all web/ --s3 --json",
-        "cairn key rotate web --s3",
-        "cairn key s3-secret web --remove",
+        "cairn access-key create web --all web/ --s3 --json",
+        "cairn access-key rotate web --s3",
+        "cairn access-key s3-secret web --remove",
         "cairn settings",
         "cairn settings --json --masters a:1",
         "cairn settings set --layout 6+3 --overwrite worm --json",
@@ -118,6 +118,25 @@ fn documented_command_lines_parse() {
 }
 
 #[test]
+fn key_is_an_alias_of_access_key() {
+    for rest in [
+        "create web --all web/ --s3",
+        "rotate web -o /k",
+        "import web --read web/",
+        "s3-secret web --remove",
+        "list --json",
+        "disable web",
+        "enable web --expires never",
+    ] {
+        let [alias, name] = ["key", "access-key"].map(|command| {
+            let line = format!("cairn --access-key /admin {command} {rest}");
+            format!("{:?}", parse(line.split(' ').map(Into::into)).unwrap())
+        });
+        assert_eq!(alias, name);
+    }
+}
+
+#[test]
 fn invalid_command_lines_are_refused() {
     for line in [
         "cairn",
@@ -126,7 +145,7 @@ fn invalid_command_lines_are_refused() {
         "cairn master remove three",
         "cairn node",
         "cairn s3",
-        "cairn key create web --s3",
+        "cairn access-key create web --s3",
         "cairn node drain",
         "cairn node maintenance node-3",
         "cairn node maintenance node-3 --for ever",

@@ -18,7 +18,7 @@ use crate::security::S3Credentials;
 
 /// The region of a gateway whose configuration names none.
 const DEFAULT_REGION: &str = "us-east-1";
-/// The name of the access key in `cairn key list`.
+/// The name of the access key in `cairn access-key list`.
 const KEY_NAME: &str = "dev-s3";
 
 /// Returns new credentials for `s3.env`, or `None` if that file names an access key that has an S3 secret.

@@ -86,8 +86,8 @@ impl RecoveryReport {
                  until you review the orphans: cairn orphans list, cairn orphans adopt --all, cairn orphans delete \
                  --yes.\n\
                  Then add new masters with cairn master add\n\n{LOST_CHANGES}\n\
-                 Recently revoked access keys and S3 secrets may be valid again. Check cairn key list, and repeat the \
-                 latest cairn key disable and cairn key s3-secret commands."
+                 Recently revoked access keys and S3 secrets may be valid again. Check cairn access-key list, and \
+                 repeat the latest cairn access-key disable and cairn access-key s3-secret commands."
             );
         }
         format!(

@@ -60,7 +60,8 @@ impl RestoreOutput {
             warnings.push(format!(
                 "S3 secrets that were replaced or removed since the backup are valid again, and newer ones are not.\n\
                  Access keys with an S3 secret in the backup:\n  {}\n\
-                 Stop the gateways until you have replaced the revoked secrets: cairn key s3-secret ID [--remove].\n\
+                 Stop the gateways until you have replaced the revoked secrets: \
+                 cairn access-key s3-secret ID [--remove].\n\
                  Removed bucket policies, public ACLs and lifecycle rules apply again, also to newer objects, and \
                  public_access has its old value.\n\
                  Review cairn status before you start a gateway, and the lifecycle rules before cairn orphans delete.",

@@ -162,8 +162,8 @@ impl BackupSummary {
         format!(
             "Access keys that were disabled since the backup are enabled again, with the rights they had then.\n\
              Access keys enabled in the backup:\n{}\n\
-             Disable the revoked ones as soon as the master runs: cairn key disable ID. Access keys created since must \
-             be created again.",
+             Disable the revoked ones as soon as the master runs: cairn access-key disable ID. Access keys \
+             created since must be created again.",
             lines.collect::<Vec<_>>().join("\n")
         )
     }

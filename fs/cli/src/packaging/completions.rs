@@ -57,4 +57,16 @@ mod tests {
             assert!(script.contains("rebalance") && !script.contains("man-pages"), "{shell}");
         }
     }
+
+    #[test]
+    fn bash_completes_access_key_and_its_alias() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(file.path(), script(Shell::Bash, &Arguments::command())).unwrap();
+        let complete = r#". "$0"; COMP_WORDS=(cairn "$1" ro); COMP_CWORD=2; _cairn cairn ro "$1"; echo $COMPREPLY"#;
+        for name in ["access-key", "key"] {
+            let mut bash = std::process::Command::new("bash");
+            let output = bash.args(["-c", complete]).arg(file.path()).arg(name).output().unwrap();
+            assert_eq!(output.stdout, b"rotate\n", "{name}: {output:?}");
+        }
+    }
 }

@@ -56,6 +56,8 @@ mod tests {
         let page = |name: &str| std::fs::read_to_string(directory.path().join("new").join(name));
         for (name, expected) in [
             ("cairn.1", "cairn\\-master(1)"),
+            ("cairn-access-key.1", "`cairn key` is an alias"),
+            ("cairn-access-key-create.1", "cairn access\\-key create web"),
             ("cairn-master.1", "CAIRN_LOG"),
             ("cairn-node.1", "\\-\\-background\\-bandwidth"),
             ("cairn-node-drain.1", "cairn\\-node\\-drain \\- "),

@@ -42,12 +42,12 @@ struct SecretArguments {
     query: QueryArguments,
 }
 
-/// Arguments of `cairn key create`.
+/// Arguments of `cairn access-key create`.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  \
-    cairn key create web --read photos/ --list photos/\n  \
-    cairn key create backups --all backups/ --s3\n  \
-    cairn key create alice --administrator --expires 90d")]
+    cairn access-key create web --read photos/ --list photos/\n  \
+    cairn access-key create backups --all backups/ --s3\n  \
+    cairn access-key create alice --administrator --expires 90d")]
 pub(crate) struct CreateArguments {
     /// Name of the new access key
     pub(super) name: String,
@@ -59,9 +59,11 @@ pub(crate) struct CreateArguments {
     secret: SecretArguments,
 }
 
-/// Arguments of `cairn key rotate`.
+/// Arguments of `cairn access-key rotate`.
 #[derive(Debug, Args)]
-#[command(after_help = "Examples:\n  cairn key rotate web --output web-new.pem\n  cairn key rotate backups --s3")]
+#[command(after_help = "Examples:\n  \
+    cairn access-key rotate web --output web-new.pem\n  \
+    cairn access-key rotate backups --s3")]
 pub(crate) struct RotateArguments {
     /// Name or id of the access key
     pub(super) name: String,
@@ -134,7 +136,7 @@ impl RightsArguments {
 impl CreateArguments {
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
         let key = self.rights.key(self.name);
-        self.secret.issue("key create", async |_| Ok(key)).await
+        self.secret.issue("access-key create", async |_| Ok(key)).await
     }
 }
 
@@ -143,8 +145,8 @@ impl RotateArguments {
         let template = async |client: &Client| {
             let key = find(client, &self.name).await?;
             if key.id == Peer::ADMINISTRATOR_KEY.to_wire() {
-                let why =
-                    "administrator.cairn cannot be rotated; run cairn key create NAME --administrator, then disable it";
+                let why = "administrator.cairn cannot be rotated; \
+                     run cairn access-key create NAME --administrator, then disable it";
                 return Err(Failure::usage(why));
             }
             if !self.secret.s3 && client.access_key_listing().await?.ids_with_s3_secret.contains(&key.id) {
@@ -152,7 +154,7 @@ impl RotateArguments {
             }
             Ok(key)
         };
-        self.secret.issue("key rotate", template).await
+        self.secret.issue("access-key rotate", template).await
     }
 }
 
@@ -207,7 +209,8 @@ impl SecretArguments {
         }
         let explain = |_: &Failure| {
             console::message(format_args!(
-                "cairn: the access key was created, but setting its S3 secret failed; retry with: cairn key s3-secret {id}"
+                "cairn: the access key was created, but setting its S3 secret failed; \
+                 retry with: cairn access-key s3-secret {id}"
             ));
         };
         let s3 = if self.s3 { Some(S3Credentials::issue(client, id).await.inspect_err(explain)?) } else { None };
@@ -227,7 +230,7 @@ impl SecretArguments {
     }
 }
 
-/// The output of `cairn key create` and `cairn key rotate`.
+/// The output of `cairn access-key create` and `cairn access-key rotate`.
 #[derive(Serialize)]
 struct CreatedKey {
     id: String,

@@ -1,4 +1,4 @@
-//! `cairn key import`.
+//! `cairn access-key import`.
 
 use std::io::{self, IsTerminal, Read};
 
@@ -15,10 +15,10 @@ use crate::output::{ExitStatus, Failure, console};
 
 const INPUT_LIMIT_BYTES: u64 = 64 << 10;
 
-/// Arguments of `cairn key import`.
+/// Arguments of `cairn access-key import`.
 #[derive(Debug, Args)]
 #[command(after_help = "The input has the lines AWS_ACCESS_KEY_ID=... and AWS_SECRET_ACCESS_KEY=...\n\n\
-    Example:\n  cairn key import web --all photos/ <web.env")]
+    Example:\n  cairn access-key import web --all photos/ <web.env")]
 pub(crate) struct ImportArguments {
     /// Name of the new access key
     pub(super) name: String,
@@ -45,7 +45,7 @@ impl ImportArguments {
             let request = ImportS3KeyRequest { key: Some(key), imported_id: imported_id.clone(), secret };
             Ok(once_supported(|| client.import_s3_key(request.clone())).await?)
         };
-        self.query.cluster.with_client("key import", import).await?;
+        self.query.cluster.with_client("access-key import", import).await?;
         let imported = serde_json::json!({ "id": id.to_string(), "name": self.name, "s3_access_key_id": imported_id });
         self.query.print(&imported, || format!("{} ({id}) has the S3 id {imported_id}", console::name(&self.name)))
     }

@@ -9,9 +9,9 @@ use super::expiry::Expiry;
 use crate::connection::ClusterArguments;
 use crate::output::{ExitStatus, Failure, console, id_text, plain_table};
 
-/// Arguments of `cairn key list`.
+/// Arguments of `cairn access-key list`.
 #[derive(Debug, Args)]
-#[command(after_help = "Example:\n  cairn key list")]
+#[command(after_help = "Example:\n  cairn access-key list")]
 pub(crate) struct ListArguments {
     /// Print one JSON object per line
     #[arg(long)]
@@ -21,7 +21,7 @@ pub(crate) struct ListArguments {
     cluster: ClusterArguments,
 }
 
-/// Arguments shared by `cairn key disable` and `cairn key enable`.
+/// Arguments shared by `cairn access-key disable` and `cairn access-key enable`.
 #[derive(Debug, Args)]
 pub(crate) struct ChangeArguments {
     /// Name or id of the access key; administrator.cairn for the credentials in administrator.pem
@@ -31,9 +31,9 @@ pub(crate) struct ChangeArguments {
     cluster: ClusterArguments,
 }
 
-/// Arguments of `cairn key enable`.
+/// Arguments of `cairn access-key enable`.
 #[derive(Debug, Args)]
-#[command(after_help = "Examples:\n  cairn key enable web\n  cairn key enable web --expires 90d")]
+#[command(after_help = "Examples:\n  cairn access-key enable web\n  cairn access-key enable web --expires 90d")]
 pub(crate) struct EnableArguments {
     #[command(flatten)]
     pub(super) key: ChangeArguments,
@@ -43,7 +43,7 @@ pub(crate) struct EnableArguments {
     expires: Option<Expiry>,
 }
 
-/// An access key in the output of `cairn key list --json`.
+/// An access key in the output of `cairn access-key list --json`.
 #[derive(Debug, Serialize)]
 #[allow(clippy::struct_excessive_bools, reason = "each is a field of the JSON output")]
 struct KeyLine {
@@ -97,7 +97,8 @@ fn quote_prefix(grant: &str) -> String {
 
 impl ListArguments {
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
-        let listing = self.cluster.with_client("key list", async |client| client.access_key_listing().await).await?;
+        let listing =
+            self.cluster.with_client("access-key list", async |client| client.access_key_listing().await).await?;
         let lines: Vec<KeyLine> = listing.keys.iter().map(|key| KeyLine::of(key, &listing)).collect();
         if self.json {
             lines.iter().try_for_each(console::json)?;
@@ -138,7 +139,7 @@ impl ChangeArguments {
             client.put_access_key(key.clone()).await?;
             Ok(key)
         };
-        let key = self.cluster.with_client("key", change).await?;
+        let key = self.cluster.with_client("access-key", change).await?;
         let state = if disabled { "disabled" } else { "enabled" };
         let until = key.expiry_ms().filter(|_| !disabled).map(|at_ms| format!(" until {}", format_time(at_ms)));
         console::line(format_args!("{} ({}) is {state}{}", key.name, key_id(&key), until.unwrap_or_default()))?;
@@ -170,7 +171,7 @@ pub(super) async fn find(client: &Client, name: &str) -> Result<AccessKey, Failu
         0 if name.starts_with("administrator") => Err(unknown(format!(
             "no access key {name:?}; the credentials in administrator.pem are called administrator.cairn"
         ))),
-        0 => Err(unknown(format!("no access key {name:?}; see cairn key list"))),
+        0 => Err(unknown(format!("no access key {name:?}; see cairn access-key list"))),
         _ => Err(unknown(format!("several access keys are named {name:?}; specify the id instead"))),
     }
 }

@@ -1,4 +1,4 @@
-//! `cairn key s3-secret`, and the S3 secrets that other commands create.
+//! `cairn access-key s3-secret`, and the S3 secrets that other commands create.
 
 use std::io;
 use std::time::Duration;
@@ -22,9 +22,9 @@ const SECRET_CHARACTERS: usize = 40;
 const SUPPORT_TIMEOUT: Duration = Duration::from_secs(10);
 const SUPPORT_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Arguments of `cairn key s3-secret`.
+/// Arguments of `cairn access-key s3-secret`.
 #[derive(Debug, Args)]
-#[command(after_help = "Examples:\n  cairn key s3-secret web\n  cairn key s3-secret web --remove")]
+#[command(after_help = "Examples:\n  cairn access-key s3-secret web\n  cairn access-key s3-secret web --remove")]
 pub(crate) struct S3SecretArguments {
     /// Name or id of the access key
     pub(super) name: String,
@@ -89,7 +89,7 @@ fn generate_secret() -> Result<String, Failure> {
 
 impl S3SecretArguments {
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
-        self.query.cluster.with_client("key s3-secret", async |client| self.change(client).await).await
+        self.query.cluster.with_client("access-key s3-secret", async |client| self.change(client).await).await
     }
 
     async fn change(&self, client: &Client) -> Result<ExitStatus, Failure> {
@@ -104,7 +104,7 @@ impl S3SecretArguments {
         let credentials = S3Credentials::issue(client, id).await?;
         if key.disabled {
             console::warning(format_args!(
-                "the access key is disabled; its S3 secret works after cairn key enable {id}"
+                "the access key is disabled; its S3 secret works after cairn access-key enable {id}"
             ));
         }
         self.query.print(&credentials, || credentials.variables().join("\n"))

@@ -20,7 +20,7 @@ const EXEMPT: [(&str, &str); 11] = [
         "only reads",
         "get, cat, ls, stat, versions, changes, du, watch, status, ready, settings, snapshot list, quota list, kv get, \
          backup verify, master leader, master list, master verify, node list, node events, heal status, scrub status, \
-         orphans list, key list, dev status, config check, config reference, debug bundle, completions",
+         orphans list, access-key list, dev status, config check, config reference, debug bundle, completions",
     ),
     (
         "only reads",
@@ -51,8 +51,8 @@ const EXEMPT: [(&str, &str); 11] = [
     ("changes only a digest that release 48d3273 recorded wrongly, which no step can produce", "fsck"),
     (
         "changes credentials, and no key; see `security/`",
-        "security init, security certificate, security trust, security distrust, key create, key rotate, \
-         key import, key s3-secret, key disable, key enable",
+        "security init, security certificate, security trust, security distrust, access-key create, \
+         access-key rotate, access-key import, access-key s3-secret, access-key disable, access-key enable",
     ),
 ];
 

@@ -76,7 +76,7 @@ fn access_key_grants_only_its_rights() {
 
     cluster.run(&["key", "disable", "reader"]).expect_success();
     assert_refused(run_with(&cluster, &reader, &["cat", "photos/a"]), "is disabled");
-    cluster.run(&["key", "enable", "reader"]).expect_success();
+    cluster.run(&["access-key", "enable", "reader"]).expect_success();
     run_with(&cluster, &reader, &["cat", "photos/a"]).expect_success();
     // An access key of another cluster grants nothing.
     let other = DevCluster::start(ClusterOptions::small().secure());
