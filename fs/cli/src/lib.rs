@@ -2,6 +2,7 @@
 
 mod backup;
 mod cache_arguments;
+mod command_groups;
 mod config_command;
 mod config_file;
 mod connection;
@@ -52,7 +53,8 @@ use output::ExitStatus;
 /// found, 4 already exists, 5 degraded or not ready, 6 cluster unreachable.
 #[derive(Debug, Parser)]
 #[command(name = "cairn", version = cairn_proto::build_version(), propagate_version = true)]
-#[command(after_help = "Examples:\n  cairn dev --daemon\n  cairn put photo.jpg\n  cairn status")]
+#[command(after_help = "Run `cairn help COMMAND` for the options and examples of a command.\n\n\
+    Examples:\n  cairn dev --daemon\n  cairn put photo.jpg\n  cairn status")]
 struct Arguments {
     #[command(subcommand)]
     command: Command,
@@ -82,7 +84,7 @@ enum Command {
     Umount(mount::UmountArguments),
     /// Upload a file atomically, or a directory tree
     Put(files::PutArguments),
-    /// Download a blob to a file and verify its digest, or download a directory tree
+    /// Download a file and verify its digest, or download a tree
     Get(files::GetArguments),
     /// Write blobs, or a byte range of each, to standard output
     Cat(files::CatArguments),
@@ -94,13 +96,19 @@ enum Command {
     Rm(files::RmArguments),
     /// Rename a key or a directory
     Mv(files::MvArguments),
-    /// Bring deleted files back from the history; existing keys are never changed
+    /// Restore deleted files from the history
+    ///
+    /// Existing keys are never changed. To undo an overwrite, use `cairn revert`.
     Undelete(history::UndeleteArguments),
-    /// Show recent changes in groups, newest first, each with the point just before it
+    /// Show recent changes, and the points to revert to
+    ///
+    /// Changes are shown in groups, newest first. Each group has the point just before it, for `cairn revert --at`.
     Changes(history::ChangesArguments),
     /// List the current and former versions of a key, newest first
     Versions(history::VersionsArguments),
-    /// Make a key or a tree what it was at an earlier point; the replaced files stay in the history
+    /// Return a file or a tree to an earlier state
+    ///
+    /// The replaced files stay in the history, unless it is off or the cluster needs their space.
     Revert(history::RevertArguments),
     /// Create, list or delete named states of all files
     Snapshot(history::SnapshotArguments),
@@ -112,13 +120,15 @@ enum Command {
     Recode(files::RecodeArguments),
     /// Print changes to keys until interrupted
     Watch(files::WatchArguments),
-    /// Back up files and key-value entries to a directory, or restore a backup
+    /// Back up files to a directory, or restore them
+    ///
+    /// A backup includes the key-value entries. To back up the masters' metadata, use `cairn master backup`.
     Backup(backup::BackupArguments),
     /// Show the progress of repair, or start pending repairs now
     Heal(repair::HealArguments),
     /// Check the masters' metadata against the chunks on the nodes
     Fsck(repair::FsckArguments),
-    /// List, recover or delete files that are missing from restored metadata
+    /// List, recover or delete files missing from restored metadata
     Orphans(repair::OrphansArguments),
     /// Verify the checksums of stored chunks, or show scrub results
     Scrub(repair::ScrubArguments),
@@ -167,7 +177,7 @@ pub fn main() -> ExitCode {
 
 /// Parses a command line that begins with the program's name.
 fn parse(line: impl IntoIterator<Item = OsString>) -> Result<Arguments, clap::Error> {
-    let cairn = Arguments::command();
+    let cairn = command_groups::with_grouped_help(Arguments::command());
     let line = leading_options::move_after_subcommand(mount::translate_mount_arguments(line), &cairn);
     Arguments::from_arg_matches_mut(&mut cairn.try_get_matches_from(line)?)
 }

@@ -110,11 +110,12 @@ fn operations_of(step: &Step) -> &'static [&'static str] {
 fn commands(path: &[&str]) -> Vec<String> {
     let help = CommandOutput::run(Command::new(cairn_binary()).args(path).arg("--help"), COMMAND_DEADLINE);
     let help = help.expect_success().text();
-    let section = |title: &'static str| {
-        help.lines().skip_while(move |line| !line.starts_with(title)).take_while(|line| !line.is_empty())
-    };
-    let own = section("Usage:").any(|line| !line.ends_with("<COMMAND>")).then(|| path.join(" "));
-    let names = section("Commands:").filter_map(|line| line.strip_prefix("  ")?.split(' ').next());
+    let mut lines = help.lines().skip_while(|line| !line.starts_with("Usage:"));
+    let usage: Vec<&str> = lines.by_ref().take_while(|line| !line.is_empty()).collect();
+    let own = usage.iter().any(|line| !line.ends_with("<COMMAND>")).then(|| path.join(" "));
+    // The commands follow the usage, under one heading or several.
+    let rows = lines.take_while(|line| !["Arguments:", "Options:"].contains(line));
+    let names = rows.filter_map(|line| line.strip_prefix("  ")?.split(' ').next());
     let below = names.filter(|name| !["", "help"].contains(name)).flat_map(|name| commands(&[path, &[name]].concat()));
     below.chain(own).collect()
 }
