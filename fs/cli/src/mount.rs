@@ -6,6 +6,7 @@ mod failure;
 mod guard;
 mod mount_helper;
 mod mount_point;
+mod option_table;
 mod options;
 mod shutdown;
 mod umount;
@@ -39,29 +40,22 @@ pub(crate) use umount::UmountArguments;
 /// Number of attempts to claim a mount point while its previous mount shuts down.
 const CLAIM_ATTEMPTS: usize = 3;
 
-/// Arguments of `cairn mount`.
-#[derive(Debug, Args)]
-#[command(after_help = "Examples:\n  \
+const EXAMPLES: &str = "Examples:\n  \
     cairn mount /mnt/blobs --daemon\n  \
     cairn mount /mnt/trees -o directories\n  \
     cairn mount /mnt/photos --prefix photos/ -o ro,allow_other\n  \
     cairn mount /mnt/data --cache-dir /var/cache/data --cache-dir-size 500GiB\n  \
-    cairn mount /mnt/before --at 10m")]
+    cairn mount /mnt/before --at 10m";
+
+/// Arguments of `cairn mount`.
+#[derive(Debug, Args)]
+#[command(after_help = format!("{}\n\n{EXAMPLES}", option_table::table()))]
 pub(crate) struct MountArguments {
     /// Mount point
     path: PathBuf,
 
-    /// Comma-separated mount options: `directories` (show the key `a/b/c` as a path), `allow_other`, `ro`, `noexec`,
-    /// `uid=ID`, `gid=ID`, `umask=MODE`, `layout=N+M`, `cache_size=SIZE` (read cache in memory), `cache_dir=DIR`,
-    /// `cache_dir_size=SIZE`, `write_memory=SIZE` (write buffers),
-    /// `bandwidth=SIZE` (per second), `on_killed_writer=commit|abort` (for a file whose writer is killed
-    /// before closing it), `locks=cluster|local` (whether other mounts see file locks), `user_xattr` and `nouser_xattr`
-    /// (store extended attributes; on with `directories` or `xattrs`), `xattrs` (show blob metadata as extended
-    /// attributes), `access_key=FILE`, `prefix=PREFIX`, `at=POINT`, `http=HOST:PORT` (metrics and health),
-    /// `hardlinks=refuse|copy` (whether `link` fails, or creates an independent file that shares the data),
-    /// `public_http` (allow a non-loopback HTTP address),
-    /// `commit=DURATION` (commit files that are open for appending this often; by default only at close).
-    /// Generic fstab options are accepted and ignored
+    /// Comma-separated mount options from the table below; the last of two conflicting options applies. Generic fstab
+    /// options, such as `noatime` and `_netdev`, are accepted and ignored
     #[arg(short, value_name = "OPTIONS", value_delimiter = ',')]
     options: Vec<MountOption>,
 

@@ -10,6 +10,7 @@ use cairn_mount::fuse::{LockScope, MountFeatures, MountOptions};
 use cairn_proto::records::{InvalidKey, Key};
 use cairn_proto::{RateLimit, values};
 
+use super::option_table;
 use crate::history_point::parse_point;
 
 /// Generic mount and fstab options that are accepted and ignored. In order, they cover:
@@ -109,11 +110,8 @@ pub(crate) enum MountOption {
 pub(crate) enum InvalidOption {
     /// The option is unknown.
     #[error(
-        "unknown mount option {0:?}; valid options are directories, allow_other, ro, noexec, uid=ID, gid=ID, \
-         umask=MODE, layout=N+M, cache_size=SIZE, cache_dir=DIR, cache_dir_size=SIZE, write_memory=SIZE, \
-         bandwidth=SIZE, on_killed_writer=commit|abort, commit=DURATION, locks=cluster|local, hardlinks=refuse|copy, \
-         user_xattr, nouser_xattr, xattrs, access_key=FILE, prefix=PREFIX, at=POINT, http=HOST:PORT, public_http, \
-         and generic fstab options"
+        "unknown mount option {0:?}; valid options are {valid}, and generic fstab options",
+        valid = option_table::syntax_list()
     )]
     Unknown(String),
     /// The option's value is invalid.
