@@ -21,6 +21,8 @@ use crate::invocation::Invocation;
 use crate::mount_description::MountDescription;
 use crate::output::{ExitStatus, Failure, console};
 
+/// Heading that separates the shared options from a command's own.
+const HELP_HEADING: &str = "Connection options";
 /// Environment variable that holds the contents of an access key file.
 const ACCESS_KEY_VARIABLE: &str = "CAIRN_ACCESS_KEY";
 /// Delay before a command reports that it is still waiting for a master.
@@ -39,18 +41,23 @@ type Labels = Vec<Label>;
 pub(crate) struct ClusterArguments {
     /// Comma-separated master addresses (host:port); a DNS name expands to all its addresses
     #[arg(long, env = "CAIRN_MASTERS", value_name = "LIST", value_parser = values::addresses)]
+    #[arg(help_heading = HELP_HEADING)]
     masters: Vec<Addresses>,
 
-    /// Configuration file that lists the masters
+    /// Configuration file that lists the masters [default: the first that lists any of ~/.config/cairn/cairn.toml,
+    /// /etc/cairn/cairn.toml, ./cairn-dev/cairn.toml and ./cairn.toml]
     #[arg(long, env = "CAIRN_CONFIG", value_name = "FILE")]
+    #[arg(help_heading = HELP_HEADING)]
     pub(super) config: Option<PathBuf>,
 
     /// Access key file for a secured cluster; alternatively, put the file's contents in `CAIRN_ACCESS_KEY`
     #[arg(long, env = "CAIRN_ACCESS_KEY_FILE", hide_env_values = true, value_name = "FILE")]
+    #[arg(help_heading = HELP_HEADING)]
     pub(super) access_key: Option<PathBuf>,
 
     /// Locality labels of this machine (key=value, widest first); reads prefer nodes that share more labels
     #[arg(long, env = "CAIRN_LOCALITY", value_name = "LABELS", value_parser = values::labels)]
+    #[arg(help_heading = HELP_HEADING)]
     locality: Vec<Labels>,
 
     /// Bandwidth limit in bytes per second, set by commands that copy data.
