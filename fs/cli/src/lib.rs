@@ -49,6 +49,9 @@ use output::ExitStatus;
 
 /// A distributed store for immutable blobs, erasure-coded to survive machine failures.
 ///
+/// A key is the name of a file, such as photos/a.jpg, and a blob is its contents. Masters store the metadata, and nodes
+/// store the data in chunks. The layout N+M has N data chunks and M code chunks, and survives the loss of any M.
+///
 /// Data goes to standard output, messages to standard error. Exit codes: 0 success, 1 failure, 2 usage error, 3 not
 /// found, 4 already exists, 5 degraded or not ready, 6 cluster unreachable.
 #[derive(Debug, Parser)]
@@ -79,6 +82,9 @@ enum Command {
     /// side. S3 clients need an access key with an S3 secret; see `cairn access-key create --s3`.
     S3(s3::S3Arguments),
     /// Mount the cluster as a directory, with one file per key
+    ///
+    /// The mount is one flat directory unless it has `-o directories`. Without --daemon, the command runs until the
+    /// directory is unmounted.
     Mount(mount::MountArguments),
     /// Unmount a directory and wait until pending writes are stored
     Umount(mount::UmountArguments),
@@ -86,13 +92,15 @@ enum Command {
     Put(files::PutArguments),
     /// Download a file and verify its digest, or download a tree
     Get(files::GetArguments),
-    /// Write blobs, or a byte range of each, to standard output
+    /// Write files, or a byte range of each, to standard output
     Cat(files::CatArguments),
     /// List keys in sorted order
     Ls(files::LsArguments),
-    /// Show a blob's metadata and chunk locations
+    /// Show a file's metadata and chunk locations
     Stat(files::StatArguments),
     /// Delete keys
+    ///
+    /// `cairn undelete` restores deleted files while they are in the history.
     Rm(files::RmArguments),
     /// Rename a key or a directory
     Mv(files::MvArguments),
@@ -127,6 +135,8 @@ enum Command {
     /// Show the progress of repair, or start pending repairs now
     Heal(repair::HealArguments),
     /// Check the masters' metadata against the chunks on the nodes
+    ///
+    /// Exits with code 5 if the check finds a problem.
     Fsck(repair::FsckArguments),
     /// List, recover or delete files missing from restored metadata
     Orphans(repair::OrphansArguments),
@@ -146,6 +156,8 @@ enum Command {
     #[command(after_help = "Examples:\n  cairn status\n  cairn status --json --masters 10.0.0.1:7001")]
     Status(connection::QueryArguments),
     /// Check whether the cluster accepts writes
+    ///
+    /// Exits with code 0 if it does, 5 if it is not ready, and 6 if it is unreachable.
     Ready(status::ReadyArguments),
     /// Check a configuration file, or print the configuration reference
     Config(config_command::ConfigArguments),

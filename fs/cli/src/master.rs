@@ -89,7 +89,8 @@ enum MasterCommand {
     /// Force a single-master group after quorum is lost; permanently excludes all other masters and discards changes
     /// that only they have
     Recover(RecoverArguments),
-    /// Accept outdated metadata and permanently delete the files that are missing from it
+    /// Accept outdated metadata and permanently delete the files that are missing from it; same as `cairn orphans
+    /// delete`
     AcceptOlderState(AcceptOlderStateArguments),
 }
 

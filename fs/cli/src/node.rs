@@ -58,7 +58,8 @@ pub(crate) struct NodeArguments {
     #[arg(long)]
     public_http: bool,
 
-    /// Store chunks in DIR as device NAME; repeat for each device. Overrides the configuration file
+    /// Store chunks in DIR as device NAME, using at most LIMIT bytes; repeat for each device. Overrides the
+    /// configuration file
     #[arg(long = "device", value_name = "NAME=DIR[:LIMIT]")]
     devices: Vec<DeviceConfig>,
 

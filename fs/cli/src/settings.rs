@@ -65,7 +65,7 @@ struct SettingValues {
     #[arg(long, value_name = "SIZE", value_parser = values::block_size)]
     cell_size: Option<ByteSize>,
 
-    /// Stripe size for new blobs
+    /// Stripe size for new blobs; nodes store a large chunk one stripe at a time
     #[arg(long, value_name = "SIZE", value_parser = values::block_size)]
     stripe_size: Option<ByteSize>,
 
@@ -89,7 +89,7 @@ struct SettingValues {
     #[arg(long, value_name = "TIME|off", value_parser = values::retention)]
     history: Option<Duration>,
 
-    /// Let S3 gateways serve what policies and ACLs make public; off also refuses new ones
+    /// Let S3 gateways serve what policies and ACLs make public; off also refuses new public policies and ACLs
     #[arg(long, value_name = "on|off", value_parser = values::switch)]
     public_access: Option<bool>,
 }

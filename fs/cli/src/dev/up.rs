@@ -51,7 +51,8 @@ pub(crate) struct UpArguments {
     #[arg(long, value_enum, value_name = "POLICY", ignore_case = true)]
     overwrite: Option<OverwritePolicy>,
 
-    /// Base port: the S3 gateway listens on P, masters from P+1, nodes from P+11 [default: 7000, or the next free range of 100 ports]
+    /// Base port: the S3 gateway listens on P, masters from P+1, nodes from P+11 [default: 7000, or the next free
+    /// range of 100 ports]
     #[arg(long, value_name = "P")]
     base_port: Option<u16>,
 

@@ -21,12 +21,12 @@ pub(crate) struct CatArguments {
     #[arg(required = true)]
     keys: Vec<String>,
 
-    /// Byte offset at which to start reading each blob
-    #[arg(long, value_name = "N", default_value = "0", value_parser = values::size)]
+    /// Byte offset at which to start reading each file
+    #[arg(long, value_name = "SIZE", default_value = "0", value_parser = values::size)]
     offset: ByteSize,
 
-    /// Number of bytes to read from each blob [default: up to the end]
-    #[arg(long, value_name = "N", value_parser = values::size)]
+    /// Number of bytes to read from each file [default: up to the end]
+    #[arg(long, value_name = "SIZE", value_parser = values::size)]
     length: Option<ByteSize>,
 
     #[command(flatten)]

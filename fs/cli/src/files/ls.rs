@@ -42,7 +42,7 @@ pub(crate) struct LsArguments {
     #[command(flatten)]
     at: AtArguments,
 
-    /// List the deleted files that `cairn undelete` would bring back; with -l, show the time of the deletion
+    /// List the deleted files that `cairn undelete` would restore; with -l, show the time of the deletion
     #[arg(long, conflicts_with = "at")]
     deleted: bool,
 

@@ -27,8 +27,8 @@ pub(crate) struct PutArguments {
     /// Destination key [default: the file's name]
     key: Option<String>,
 
-    /// Upload the contents of the directory FILE under KEY/, with modes, times, links and user.* attributes; an empty KEY
-    /// means the top level
+    /// Upload the contents of the directory FILE under KEY/, with modes, times, links and user.* attributes; an empty
+    /// KEY means the top level
     #[arg(short, long)]
     recursive: bool,
 

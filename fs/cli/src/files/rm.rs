@@ -26,7 +26,7 @@ const CONCURRENT_PURGES: usize = 16;
 #[expect(clippy::struct_excessive_bools, reason = "each is a command-line flag")]
 pub(crate) struct RmArguments {
     /// Keys to delete
-    #[arg(required = true)]
+    #[arg(required = true, value_name = "KEY")]
     keys: Vec<String>,
 
     /// Also delete the directory KEY/ with all its keys
@@ -41,7 +41,8 @@ pub(crate) struct RmArguments {
     #[arg(long)]
     purge: bool,
 
-    /// Confirm --purge; also -r if the history is off, or if KEY is a path with another key
+    /// Confirm a permanent deletion: --purge, or -r while the history is off. Also confirms -r if KEY could be mistaken
+    /// for a path in a mount that has a different key
     #[arg(long, requires = "confirmable")]
     yes: bool,
 

@@ -24,7 +24,7 @@ pub(crate) struct ChangesArguments {
     /// Key prefix, not a pattern [default: all keys]
     prefix: Option<String>,
 
-    /// A pause of this length ends a group; 0s shows every step
+    /// Start a new group after this long without a change; 0s shows every step
     #[arg(long, value_name = "TIME", value_parser = values::duration, default_value = "500ms")]
     pause: Duration,
 

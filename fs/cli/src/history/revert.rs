@@ -26,10 +26,12 @@ pub(crate) struct RevertArguments {
     #[arg(short, long)]
     recursive: bool,
 
-    #[arg(long, value_name = "POINT", value_parser = parse_point, help = format!("The version to bring back: {POINT_FORMS}"))]
+    #[arg(long, value_name = "POINT", value_parser = parse_point)]
+    #[arg(help = format!("The state to restore: {POINT_FORMS}"))]
     at: Point,
 
-    /// Confirm -r, a state that the history no longer has exactly, or losing the current file while the history is off
+    /// Confirm the revert. Needed with -r, if the history no longer has the exact state at POINT, or if the history is
+    /// off and the current file would be lost
     #[arg(long)]
     yes: bool,
 

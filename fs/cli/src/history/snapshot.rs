@@ -22,7 +22,7 @@ enum SnapshotCommand {
     /// Keep the current state of all files under a name, which `--at` accepts
     #[command(after_help = "Example:\n  cairn snapshot create daily-2026-01-31")]
     Create {
-        /// A letter, followed by up to 63 letters, digits, dots, hyphens and underscores
+        /// Name of the snapshot: a letter, followed by up to 63 letters, digits, dots, hyphens and underscores
         name: String,
 
         #[command(flatten)]
@@ -31,7 +31,7 @@ enum SnapshotCommand {
     /// List the snapshots, oldest first
     #[command(after_help = "Example:\n  cairn snapshot list --json")]
     List(QueryArguments),
-    /// Delete a snapshot, and with it the versions that only it holds
+    /// Permanently delete a snapshot and the versions that only it holds
     #[command(after_help = "Example:\n  cairn snapshot delete daily-2026-01-31 --yes")]
     Delete {
         /// Name of the snapshot

@@ -35,11 +35,12 @@ pub(crate) struct UndeleteArguments {
     #[arg(help = format!("Restore only the keys that existed at POINT, as they were then: {POINT_FORMS}"))]
     at: Option<Point>,
 
-    /// Only the files that were deleted after POINT, such as 10m or 14:05
+    /// Restore only the files that were deleted after POINT, such as 10m or 14:05
     #[arg(long, value_name = "POINT", value_parser = parse_point)]
     since: Option<Point>,
 
-    /// Confirm files that were deleted at different times, or a state that the history no longer has exactly
+    /// Restore the files even if they were deleted at different times, or if the history no longer has the exact state
+    /// at POINT
     #[arg(long)]
     yes: bool,
 

@@ -34,7 +34,8 @@ struct SecretArguments {
     #[arg(long, value_name = "WHEN")]
     expires: Option<Expiry>,
 
-    /// Give the new access key an S3 secret and print it once; write a certificate only with --authority or --output
+    /// Give the new access key an S3 secret and print it once; its file is then written only with --authority or
+    /// --output
     #[arg(long)]
     s3: bool,
 
@@ -92,7 +93,7 @@ pub(super) struct RightsArguments {
     #[arg(long, value_name = "PREFIX")]
     list: Vec<String>,
 
-    /// Allow reading, creating, deleting and listing keys with this prefix
+    /// Allow reading, creating, deleting and listing keys with this prefix; '' for all keys
     #[arg(long, value_name = "PREFIX")]
     all: Vec<String>,
 

@@ -73,11 +73,12 @@ fn default_base_port() -> u16 {
 /// The settings that can be given on the command line.
 #[derive(Debug, Args)]
 pub(super) struct ConfigFlags {
-    /// One directory for each disk; at the first start they must be empty, and the first also gets the master
+    /// One directory for each disk; at the first start they must be empty, and the first also stores the master's data
     #[arg(value_name = "DISK")]
     disks: Vec<PathBuf>,
 
-    /// Names or IP addresses of all hosts, in the same order on each [default: only this host, on loopback]
+    /// Comma-separated names or IP addresses of all hosts, in the same order on each [default: only this host, on
+    /// loopback]
     #[arg(long, value_name = "LIST")]
     hosts: Option<HostList>,
 
@@ -97,7 +98,8 @@ pub(super) struct ConfigFlags {
     #[arg(long, value_name = "N+M")]
     layout: Option<ChunkCounts>,
 
-    /// Also run an S3 gateway, on port 9000
+    /// Also run an S3 gateway, on port 9000. It listens only on loopback, unless --insecure is given or the
+    /// configuration file names a certificate
     #[arg(long)]
     s3: bool,
 
