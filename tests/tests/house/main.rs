@@ -8,6 +8,7 @@ mod forbidden_patterns;
 mod guarantees;
 mod import_cycles;
 mod imports;
+mod links;
 mod local_paths;
 mod names;
 mod sizes;

@@ -14,6 +14,8 @@ pub(crate) struct SourceFile {
 #[derive(Debug)]
 pub(crate) struct SourceTree {
     files: Vec<SourceFile>,
+    /// Paths of the files that are not UTF-8, such as images.
+    binary_paths: Vec<String>,
 }
 
 impl SourceTree {
@@ -21,16 +23,21 @@ impl SourceTree {
     pub(crate) fn of_workspace() -> Self {
         let root = workspace_root();
         let ignored = ignored_entries(&root);
-        let mut files = Vec::new();
-        collect(&root, &root, &ignored, &mut files);
-        assert!(files.iter().any(|file| file.path == "Cargo.toml"), "{} is not the workspace root", root.display());
-        Self { files }
+        let mut tree = Self::from_files(&[]);
+        collect(&root, &root, &ignored, &mut tree);
+        assert!(tree.contains("Cargo.toml"), "{} is not the workspace root", root.display());
+        tree
     }
 
     /// Builds a synthetic tree from (path, content) pairs.
     pub(crate) fn from_files(files: &[(&str, &str)]) -> Self {
         let file = |(path, text): &(&str, &str)| SourceFile { path: (*path).to_owned(), text: (*text).to_owned() };
-        Self { files: files.iter().map(file).collect() }
+        Self { files: files.iter().map(file).collect(), binary_paths: Vec::new() }
+    }
+
+    /// Returns true if `path` is a text file, a binary file or a directory.
+    pub(crate) fn contains(&self, path: &str) -> bool {
+        self.files().map(|file| &file.path).chain(&self.binary_paths).any(|file| Path::new(file).starts_with(path))
     }
 
     pub(crate) fn files(&self) -> impl Iterator<Item = &SourceFile> {
@@ -65,7 +72,7 @@ fn ignored_entries(root: &Path) -> Vec<PathBuf> {
     names.chain([".git"]).map(|name| root.join(name.trim_end_matches('/'))).collect()
 }
 
-fn collect(root: &Path, directory: &Path, ignored: &[PathBuf], files: &mut Vec<SourceFile>) {
+fn collect(root: &Path, directory: &Path, ignored: &[PathBuf], tree: &mut SourceTree) {
     for entry in fs::read_dir(directory).unwrap() {
         let entry = entry.unwrap();
         let (path, kind) = (entry.path(), entry.file_type().unwrap());
@@ -73,12 +80,13 @@ fn collect(root: &Path, directory: &Path, ignored: &[PathBuf], files: &mut Vec<S
             continue;
         }
         if kind.is_dir() {
-            collect(root, &path, ignored, files);
+            collect(root, &path, ignored, tree);
         } else if kind.is_file() {
-            // Files that are not UTF-8 are not source files.
-            if let Ok(text) = String::from_utf8(fs::read(&path).unwrap()) {
-                let path = path.strip_prefix(root).unwrap().to_str().expect("the file name is not UTF-8").to_owned();
-                files.push(SourceFile { path, text });
+            let contents = fs::read(&path).unwrap();
+            let path = path.strip_prefix(root).unwrap().to_str().expect("the file name is not UTF-8").to_owned();
+            match String::from_utf8(contents) {
+                Ok(text) => tree.files.push(SourceFile { path, text }),
+                Err(_) => tree.binary_paths.push(path),
             }
         }
     }
