@@ -169,7 +169,7 @@ fn stop(testbed: &Testbed, daemons: &[String], duration: Duration) {
     }
 }
 
-/// Restarts the daemons one at a time, following the upgrade procedure in `master/OPERATING.md`.
+/// Restarts the daemons one at a time, following the upgrade procedure in `fs/docs/upgrade.md`.
 fn restart_in_turn(testbed: &Testbed, daemons: &[String]) {
     for name in daemons {
         testbed.end_daemon(name, Signal::SIGTERM);

@@ -1,8 +1,8 @@
 """Runs steps in a local directory, and records a script with the results that two mounts must give.
 
-This file holds all allowed differences, D1 to D4 of "Differences from a local disk" in `fs/docs/reference/semantics.md`. A step whose
-result would depend on D1, D3 or D4 still runs, but after a `sync` of that one file. Only the writes that
-`Handle.may_write` rejects are left out.
+This file holds all allowed differences, D1 to D4 of "Differences from a local disk" in
+`fs/docs/reference/semantics.md`. A step whose result would depend on D1, D3 or D4 still runs, but after a `sync` of
+that one file. Only the writes that `Handle.may_write` rejects are left out.
 """
 
 import os

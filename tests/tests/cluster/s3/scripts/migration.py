@@ -1,4 +1,7 @@
-"""The commands of `fs/docs/minio.md` move a bucket from a real MinIO, and back. `make setup-full` installs MinIO and mc."""
+"""The commands of `fs/docs/minio.md` move a bucket from a real MinIO, and back.
+
+`make setup-full` installs MinIO and mc.
+"""
 
 import os
 import re
