@@ -3,11 +3,11 @@
 mod background_jobs;
 mod health;
 mod installed;
+mod manual;
 mod many_readers;
 mod many_writers;
 mod memory;
 mod monitoring;
-mod operating_guide;
 mod refused_starts;
 mod server;
 mod services;

@@ -66,7 +66,7 @@ impl ScriptRunner {
 }
 
 /// Returns the interpreter of the virtual environment that `.setup/s3-clients` creates.
-fn python_with_clients() -> PathBuf {
+pub(crate) fn python_with_clients() -> PathBuf {
     let default = || env::home_dir().unwrap().join(".cache/cairn/s3-clients");
     let python = env::var_os("CAIRN_S3_CLIENTS").map_or_else(default, PathBuf::from).join("venv/bin/python");
     assert!(python.exists(), "{} is missing; run `make setup` to install the S3 clients", python.display());

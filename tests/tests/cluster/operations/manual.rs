@@ -1,0 +1,100 @@
+//! Goal: the commands of the manual work as written.
+//!
+//! Each file in `manual/scenarios` runs blocks of the pages on simulated machines, and checks their effects.
+
+mod command_lines;
+mod page;
+mod scenario;
+
+use std::time::Duration;
+
+use cairn_tests::binary::clusters_directory;
+use cairn_tests::fuse;
+use cairn_tests::simulated_machines::SimulatedMachines;
+
+use crate::s3::script_runner::python_with_clients;
+use scenario::{CLIENT, MANUAL, RUN, Step};
+
+/// Time limit for one step on a busy machine.
+const DEADLINE: Duration = Duration::from_mins(4);
+const ONE_HOST: &str = "one_host";
+const THREE_HOSTS: &str = "three_hosts";
+const SEPARATE_DAEMONS: &str = "separate_daemons";
+/// Pages without a scenario. The first two describe no task on a cluster. `make release-check` tests the container
+/// image, and `s3::bucket_moves_from_minio_and_back` runs the blocks of the last page.
+const EXEMPT_PAGES: [&str; 4] = ["README.md", "contributing.md", "container.md", "minio.md"];
+
+#[test]
+fn pages_work_on_one_host() {
+    run_scenario(ONE_HOST);
+}
+
+#[test]
+fn pages_work_on_three_hosts() {
+    run_scenario(THREE_HOSTS);
+}
+
+#[test]
+fn pages_work_with_separate_daemons() {
+    run_scenario(SEPARATE_DAEMONS);
+}
+
+#[test]
+fn opening_block_of_every_task_page_is_in_a_scenario() {
+    let scenarios = [ONE_HOST, THREE_HOSTS, SEPARATE_DAEMONS].map(read_script).concat();
+    for path in page::list(MANUAL) {
+        let name = path.rsplit('/').next().unwrap();
+        let directive = format!("{RUN}{name}");
+        let is_run = scenarios.lines().any(|line| line == directive);
+        assert!(is_run || EXEMPT_PAGES.contains(&name), "{path} has no test; add `{directive}` to a scenario");
+    }
+}
+
+fn read_script(name: &str) -> String {
+    page::read(&format!("tests/tests/cluster/operations/manual/scenarios/{name}.sh"))
+}
+
+/// Returns a machine's address as listed in the manual, or in the machines' `/etc/hosts`.
+fn address(machine: &str) -> String {
+    match machine.split_at(1) {
+        ("m", number) => format!("10.0.0.{number}"),
+        ("n", number) => format!("10.0.0.1{number}"),
+        _ => {
+            let index = [CLIENT, "a", "b", "c", "d"].iter().position(|name| *name == machine);
+            format!("10.0.0.5{}", index.unwrap_or_else(|| panic!("no machine is named {machine}")))
+        }
+    }
+}
+
+fn run_scenario(name: &str) {
+    let steps = scenario::steps(&scenario::insert_blocks(&read_script(name), page::read));
+    if !fuse::is_usable() {
+        return;
+    }
+    let python = python_with_clients();
+    let prelude = format!("PATH='{}':$PATH\n{}", python.parent().unwrap().display(), read_script("prelude"));
+    let root = tempfile::Builder::new().prefix("manual-").tempdir_in(clusters_directory()).unwrap();
+    SimulatedMachines::with(root.path(), |mut machines| {
+        for step in &steps {
+            for machine in &step.machines {
+                machines.add(machine, &address(machine));
+            }
+            run_step(&machines, &prelude, step);
+        }
+    });
+}
+
+/// Runs a step on all its machines concurrently.
+fn run_step(machines: &SimulatedMachines, prelude: &str, step: &Step) {
+    std::thread::scope(|scope| {
+        for name in &step.machines {
+            scope.spawn(move || {
+                let output = machines.run(name, &format!("{prelude}{}", step.script), DEADLINE);
+                assert!(output.succeeded(), "on {name}:\n{}\n{output}\n{}", step.script, machines.logs());
+                for text in &step.expected_output {
+                    assert!(output.text().contains(text), "the output on {name} lacks {text:?}: {output}");
+                }
+            });
+        }
+    });
+}

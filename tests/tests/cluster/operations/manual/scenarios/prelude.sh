@@ -1,0 +1,25 @@
+# The start of every step.
+set -e -o pipefail
+trap 'echo "failed: $BASH_COMMAND" >&2' ERR
+# The developer's settings could direct a client to another cluster, account or proxy.
+unset "${!AWS_@}" "${!CAIRN_@}" "${!XDG_@}" {http,https,all}_proxy {HTTP,HTTPS,ALL}_PROXY
+export HOME=/tmp TMPDIR=/tmp AWS_EC2_METADATA_DISABLED=true
+cd
+
+# fails COMMAND...: replaces `!`, which `set -e` ignores.
+fails() { ! "$@"; }
+
+# is_intact KEY [OPTION...]: compares a stored file with the sample that the scenarios write.
+is_intact() { cairn cat "$@" | cmp - /usr/bin/env; }
+
+# count PATTERN COMMAND...: prints the number of matching lines of output, or nothing if the command fails.
+count() {
+    local output
+    output=$("${@:2}") && { grep -c -e "$1" <<<"$output" || [ $? = 1 ]; }
+}
+
+swap_first_disk() {
+    mv /mnt/disk1 /mnt/failed
+    mkdir /mnt/disk1
+    mount -t tmpfs disk /mnt/disk1
+}

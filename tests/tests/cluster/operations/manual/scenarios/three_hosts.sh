@@ -1,0 +1,91 @@
+# The life of a cluster of `cairn server` on three hosts.
+
+# On a, b, c and d:
+mkdir /mnt/disk{1..5}
+
+# Run install.md
+cairn ready --wait --redundant
+until [ "$(count ' active ' cairn node list)" = 12 ]; do sleep 0.2; done
+test "$(count :7001 cairn master list)" = 3
+cairn put /usr/bin/env env
+
+# Run access.md
+is_intact photos/env --access-key web.pem
+fails cairn cat env --access-key web.pem
+test "$(count 'photos/.*10.* GiB' cairn quota list)" = 1
+
+# Run access.md: Rights
+# Expect env
+fails test -e /srv/photos/env
+
+# Run access.md: S3 secrets
+# Expect AWS_SECRET_ACCESS_KEY=
+
+# Run access.md: Quotas
+test "$(count photos/ cairn quota list)" = 0
+
+# Run access.md: Revoke access
+is_intact photos/env --access-key web.pem
+is_intact env --access-key alice.pem
+fails cairn cat env
+
+# Run troubleshooting.md: Permission denied
+# On the client:
+is_intact env
+
+# Run monitoring.md
+# Expect c-disk4
+# Expect No chunks are missing
+
+# Run monitoring.md: Logs
+# Expect cairn_master=debug
+curl --silent --fail --request PUT --data info "http://$(hostname -i):7091/log"
+
+# Run monitoring.md: Verify the data
+# Expect c-disk4
+
+# Run sizing.md
+# Expect c-disk4
+
+# Run troubleshooting.md
+test "$(count status tar -tf /tmp/bundle.tar)" -gt 0
+
+# Run backup.md
+cairn rm env photos/env
+
+# Run backup.md: Restore files
+is_intact env
+is_intact photos/env
+
+# On a:
+cp /var/lib/cairn-server.pid before-upgrade.pid
+# Run upgrade.md
+cairn master verify /srv/backup/before-upgrade
+is_intact env
+# On a:
+test "$(</var/lib/cairn-server.pid)" != "$(<before-upgrade.pid)"
+
+# On the client:
+cairn node list | grep -oP 'c-disk1 +\K[0-9a-f-]{13}' >failed-node
+# On c:
+swap_first_disk
+# Run hardware.md
+until [ "$(count "$(<failed-node)" cairn node list)" = 0 ]; do sleep 0.2; done
+until [ "$(count 'c-disk1 .* active ' cairn node list)" = 1 ]; do sleep 0.2; done
+is_intact env
+
+# Run hardware.md: Add a disk
+until [ "$(count 'b-disk5 .* active ' cairn node list)" = 1 ]; do sleep 0.2; done
+
+# Run hardware.md: Add a host
+until [ "$(count 'd-disk.* active ' cairn node list)" = 4 ]; do sleep 0.2; done
+is_intact env
+
+# Run hardware.md: Change the layout
+test "$(count 2+2 cairn stat photos/env)" -gt 0
+is_intact photos/env
+
+# Run hardware.md: Remove a disk or host
+# On the client:
+test "$(count b-disk5 cairn node list)" = 0
+is_intact env
