@@ -28,7 +28,7 @@ NEXTEST_QUICK := $(subst --profile,--cargo-profile,$(QUICK))
 DOC_TESTS := $(CARGO) test $(QUICK) --doc
 
 .DEFAULT_GOAL := help
-.PHONY: help setup setup-build setup-package setup-load setup-full build install deb quick-build bench-build demo test test-all compat compat-api sim soak differential model recovery fuzz verify bench bench-peers bench-files bench-trees bench-amplification bench-kv bench-keys bench-history bench-repair bench-scale bench-s3 fmt fix
+.PHONY: help setup setup-build setup-package setup-load setup-full build install deb quick-build bench-build demo test test-all compat compat-api sim soak differential model recovery fuzz verify bench bench-peers bench-files bench-trees bench-amplification bench-kv bench-keys bench-history bench-repair bench-scale bench-s3 figures fmt fix
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "  make %-19s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -138,6 +138,9 @@ bench-scale: bench-build ## benchmark a million small files, ten million simulat
 
 bench-s3: bench-build ## benchmark PUT and GET through the S3 gateway against MinIO (installs MinIO with micromamba)
 	$(PROGRAMS)/cairn-bench s3 $(BENCH)
+
+figures: bench-build ## measure the published figures, and rewrite tests/BENCHMARKS.md and the chart (installs missing peers; needs root): PARTS='mount s3'
+	python3 -B tests/bench/figures $(PROGRAMS) $(PARTS)
 
 fmt: ## format the source code
 	cargo fmt --all
