@@ -42,7 +42,7 @@ setup-build setup-package setup-load setup-full:
 build: setup-build ## build the optimized `cairn` binary
 	$(CARGO) build --release $(WORKSPACE) --bin cairn
 
-install: ## install the binary from `make build`, manual pages, completions and systemd units: PREFIX=/usr/local, DESTDIR
+install: ## install the binary from `make build`, the manual, man pages, completions and systemd units: PREFIX=/usr/local, DESTDIR
 	@PREFIX="$(PREFIX)" DESTDIR="$(DESTDIR)" .package/install $(PROGRAMS)/cairn
 
 deb: setup-package build ## build a Debian package in ~/.cache/cairn/target/debian
