@@ -16,6 +16,7 @@ PROGRAMS := $(CARGO_TARGET_DIR)/release
 PREFIX ?= /usr/local
 PREVIOUS_RELEASE := 48d3273
 OTHER_PROGRAM := $(if $(CAIRN),CAIRN_PROGRAM=$(abspath $(CAIRN)))
+PROGRAM_TO_PACKAGE := $(or $(CAIRN),$(PROGRAMS)/cairn)
 
 # The demo, tests and lints use a profile that compiles quickly (see Cargo.toml).
 QUICK_WITHOUT_S3 := $(WORKSPACE) --profile quick --no-default-features --features cairn-node/failpoints
@@ -45,8 +46,8 @@ build: setup-build ## build the optimized `cairn` binary
 install: ## install the binary from `make build`, the manual, man pages, completions and systemd units: PREFIX=/usr/local, DESTDIR
 	@PREFIX="$(PREFIX)" DESTDIR="$(DESTDIR)" .package/install $(PROGRAMS)/cairn
 
-deb: setup-package build ## build a Debian package in ~/.cache/cairn/target/debian
-	@.package/deb $(PROGRAMS)/cairn
+deb: setup-package $(if $(CAIRN),,build) ## build a Debian package in ~/.cache/cairn/target/debian; CAIRN=FILE packages that binary
+	@.package/deb "$(PROGRAM_TO_PACKAGE)" "$(CARGO_TARGET_DIR)/debian"
 
 quick-build: setup-build ## build `cairn` with the S3 gateway in the quick profile, in ~/.cache/cairn/target/quick
 	RUSTC_WRAPPER=$${RUSTC_WRAPPER:-$(CURDIR)/tests/rustc} $(CARGO) build $(QUICK) --bin cairn
