@@ -29,7 +29,7 @@ NEXTEST_QUICK := $(subst --profile,--cargo-profile,$(QUICK))
 DOC_TESTS := $(CARGO) test $(QUICK) --doc
 
 .DEFAULT_GOAL := help
-.PHONY: help setup setup-build setup-package setup-load setup-full build install deb quick-build bench-build demo test test-all compat compat-api sim soak differential model recovery fuzz verify bench bench-peers bench-files bench-trees bench-amplification bench-kv bench-keys bench-history bench-repair bench-scale bench-s3 figures fmt fix
+.PHONY: help setup setup-build setup-package setup-load setup-full build install deb image quick-build bench-build demo test test-all compat compat-api sim soak differential model recovery fuzz verify bench bench-peers bench-files bench-trees bench-amplification bench-kv bench-keys bench-history bench-repair bench-scale bench-s3 figures fmt fix
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "  make %-19s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -48,6 +48,9 @@ install: ## install the binary from `make build`, the manual, man pages, complet
 
 deb: setup-package $(if $(CAIRN),,build) ## build a Debian package in ~/.cache/cairn/target/debian; CAIRN=FILE packages that binary
 	@.package/deb "$(PROGRAM_TO_PACKAGE)" "$(CARGO_TARGET_DIR)/debian"
+
+image: setup-package $(if $(CAIRN),,build) ## build an OCI image in ~/.cache/cairn/target/image; CAIRN=FILE packages that binary
+	@.package/image "$(PROGRAM_TO_PACKAGE)" "$(CARGO_TARGET_DIR)/image"
 
 quick-build: setup-build ## build `cairn` with the S3 gateway in the quick profile, in ~/.cache/cairn/target/quick
 	RUSTC_WRAPPER=$${RUSTC_WRAPPER:-$(CURDIR)/tests/rustc} $(CARGO) build $(QUICK) --bin cairn
