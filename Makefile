@@ -95,7 +95,7 @@ model: setup quick-build ## compare all features that change data with one model
 recovery: setup-load quick-build ## test restores of the masters after seeded workloads: SEEDS=50, or SEEDS=17..18 for one seed
 	CAIRN_RECOVERY_SEEDS=$(or $(SEEDS),50) $(CARGO) test $(QUICK) --test cluster master_restore::seeded -- --nocapture
 
-fuzz: setup-build ## fuzz the parsers with libFuzzer, one minute each: SECONDS=60 TARGETS='journal key_pattern'
+fuzz: setup-build ## fuzz the parsers with libFuzzer, one minute each: SECONDS=60 TARGETS='journal key_pattern'; OPT_LEVEL=2 optimizes them
 	.setup/rocksdb tests/fuzz/run $(or $(SECONDS),60) $(TARGETS)
 
 verify: setup ## run the CI checks: formatting, lints, documentation, the library-only build and the tests
