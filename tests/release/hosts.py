@@ -66,6 +66,8 @@ def create_hosts(scratch: Path) -> list[Host]:
 
 
 def create_disk(path: Path) -> None:
-    path.mkdir(parents=True)
+    """Mounts a new, empty disk, whose space is freed when it is unmounted."""
+    path.mkdir(parents=True, exist_ok=True)
     run("mkfs.ext4", "-q", "-E", "lazy_journal_init", f"{path}.ext4", "16G")
     run("mount", "-o", "loop,noinit_itable", f"{path}.ext4", path)
+    Path(f"{path}.ext4").unlink()

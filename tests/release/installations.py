@@ -100,8 +100,11 @@ class Image(Installation):
         for namespace in spec["linux"]["namespaces"]:
             if namespace["type"] == "network":
                 namespace["path"] = host.network
-        for path, source in (host.volumes() | {"/etc/hosts": Path("/etc/hosts")}).items():
-            options = ["bind", "ro" if path.startswith("/etc") else "rw"]
+        for source, path, options in (
+            (Path("/etc/hosts"), "/etc/hosts", ["bind", "ro"]),
+            (host.root / "etc/cairn", "/etc/cairn", ["bind", "ro"]),
+            (host.root / "mnt", "/mnt", ["rbind", "rslave"]),
+        ):
             spec["mounts"].append({"type": "bind", "source": str(source), "destination": path, "options": options})
         (host.root / "config.json").write_text(json.dumps(spec))
         return ["runc", "run", "--bundle", host.root, self.container(host)]
