@@ -34,6 +34,7 @@ const BOOT_SCRIPT: &str = "hostname \"$NAME\"; cd \"$FOLDER\"
     grep -q ^cairn: /etc/passwd || echo cairn:x:990:990::/var/lib/cairn:/bin/false >>\"$FOLDER/etc/passwd\"
     chmod 755 \"$FOLDER\"/{etc,etc/cairn,lib,mnt} \"$SHARED\"/{bin,srv,srv/backup}; chmod 1777 \"$FOLDER/tmp\"
     mount --bind \"$SHARED/bin\" /usr/local/sbin; mount --bind \"$SHARED/usr/bin/cairn\" /usr/local/sbin/cairn
+    mount --bind \"$SHARED/usr/share/doc\" /usr/share/doc
     mount --bind \"$FOLDER/etc\" /etc; mount --bind \"$FOLDER/lib\" /var/lib
     mount --bind \"$SHARED/srv\" /srv; mount --bind \"$FOLDER/tmp\" /tmp; mount --bind \"$FOLDER/mnt\" /mnt
     ip link set lo up; touch up; exec sleep infinity";

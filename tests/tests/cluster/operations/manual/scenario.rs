@@ -1,8 +1,10 @@
 //! Parses scenarios, which are shell scripts with these directives:
 //!
 //! - `# On a, b and c:` starts a step, which is one shell on each of the machines. The pages use this line too.
+//!   With the remark `in the same shell` after the colon, it continues the previous step.
 //! - `# Run PAGE` starts a step on the client with the page's opening block. The lines that follow continue the block's
-//!   last step. `# Run PAGE: HEADING` does the same with the `sh` blocks of a section.
+//!   last step. `# Run PAGE: HEADING` does the same with the `sh` blocks of a section, and `# Run PAGE: 2` with the
+//!   second block of the page.
 //! - `# Expect TEXT` requires the text in the standard output of the step.
 
 use super::page;
@@ -34,7 +36,10 @@ pub(super) fn insert_blocks(scenario: &str, read_page: impl Fn(&str) -> String) 
         if heading.is_empty() {
             blocks.truncate(1);
         }
-        blocks.retain(|block| block.heading == heading && block.language == "sh");
+        match heading.parse::<usize>() {
+            Ok(number) => blocks = vec![blocks.remove(number - 1)],
+            Err(_) => blocks.retain(|block| block.heading == heading && block.language == "sh"),
+        }
         assert!(!blocks.is_empty(), "no sh block is at the start of {section}");
         parts.extend(blocks.iter().map(|block| format!("# On the {CLIENT}:\n{}", block.text)));
     }
@@ -43,11 +48,17 @@ pub(super) fn insert_blocks(scenario: &str, read_page: impl Fn(&str) -> String) 
 
 /// Splits a script at its `# On` lines.
 pub(super) fn steps(script: &str) -> Vec<Step> {
-    let mut steps = Vec::new();
+    let mut steps: Vec<Step> = Vec::new();
     for line in script.lines() {
-        if let Some((names, _)) = line.strip_prefix("# On ").and_then(|rest| rest.split_once(':')) {
+        if let Some((names, remark)) = line.strip_prefix("# On ").and_then(|rest| rest.split_once(':')) {
             let names = names.split([',', ' ']).filter(|word| !["", "and", "the"].contains(word));
-            steps.push(Step { machines: names.map(str::to_owned).collect(), ..Step::default() });
+            let machines: Vec<String> = names.map(str::to_owned).collect();
+            steps.retain(|step| !step.script.is_empty() || !step.expected_output.is_empty());
+            if remark == " in the same shell" {
+                assert_eq!(steps.last().map(|step| &step.machines), Some(&machines), "{line}");
+            } else {
+                steps.push(Step { machines, ..Step::default() });
+            }
         } else if let Some(text) = line.strip_prefix("# Expect ") {
             steps.last_mut().expect("no step has started").expected_output.push(text.to_owned());
         } else if !line.is_empty() && !line.starts_with('#') {
@@ -56,7 +67,6 @@ pub(super) fn steps(script: &str) -> Vec<Step> {
             steps.last_mut().expect("no step has started").script.extend([line, ending]);
         }
     }
-    steps.retain(|step| !step.script.is_empty() || !step.expected_output.is_empty());
     steps
 }
 

@@ -87,11 +87,11 @@ class Migration(BucketTest):
         variables = f"AWS_ACCESS_KEY_ID={self.key.id}\nAWS_SECRET_ACCESS_KEY={self.key.secret}\n"
         (self.scratch / "web.env").write_text(variables)
 
-        keys, aliases, objects, settings, switch = re.findall(r"```sh\n(.*?)```", GUIDE.read_text(), re.DOTALL)
-        self.shell(keys + aliases)
+        copy, settings, switch = re.findall(r"```sh\n(.*?)```", GUIDE.read_text(), re.DOTALL)
+        self.shell(copy)
         self.shell("mc anonymous set download minio/photos/public/")
         self.shell("mc ilm rule add --prefix tmp/ --expire-days 7 minio/photos")
-        self.shell(objects + settings)
+        self.shell(settings)
         moved = client(key=self.key)
         self.assertEqual(describe(moved, "photos"), describe(self.minio, "photos"))
 

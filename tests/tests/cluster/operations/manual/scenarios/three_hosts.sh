@@ -33,6 +33,33 @@ fails cairn cat env
 # On the client:
 is_intact env
 
+# Run mount.md
+cairn get -r project copy
+diff -r /usr/share/doc/cairn copy
+
+# Run undo.md
+diff -r /usr/share/doc/cairn /mnt/cairn/project
+
+# Run undo.md: Snapshots
+# Expect before-edit
+test "$(count notes.txt cairn ls)" = 0
+test "$(count before-edit cairn snapshot list)" = 0
+
+# Run undo.md: Delete permanently
+test "$(count project/. cairn ls)" = 0
+test "$(count project/examples cairn ls --deleted)" = 0
+
+# Run mount.md: Unmount
+fails mountpoint /mnt/cairn
+mount -t tmpfs cache /var/cache
+
+# Run mount.md: Disk cache
+cmp /mnt/cairn/env /usr/bin/env
+test -n "$(ls /var/cache/cairn)"
+
+# Run s3.md: Run a separate gateway
+test "$(count 'gateway .* disabled' cairn access-key list)" = 1
+
 # Run monitoring.md
 # Expect c-disk4
 # Expect No chunks are missing
@@ -56,6 +83,15 @@ cairn rm env photos/env
 # Run backup.md: Restore files
 is_intact env
 is_intact photos/env
+
+# On a:
+cp /usr/bin/env logo.png
+# Run s3.md
+fails curl --silent --fail http://127.0.0.1:9000/site/logo.png
+# Run s3.md: Publish an image
+cmp logo.png downloaded.png
+# On the client:
+is_intact site/logo.png
 
 # On a:
 cp /var/lib/cairn-server.pid before-upgrade.pid
