@@ -5,8 +5,10 @@ mod cluster_view;
 mod daemon;
 #[cfg(feature = "s3")]
 mod gateway;
+mod gateway_sessions;
 mod handlers;
 mod http_caller;
+mod listings;
 mod master;
 mod metrics_snapshot;
 mod mount;

@@ -1,12 +1,18 @@
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use cairn_client::ClientError;
 use cairn_master::clock::{SystemClock, WallClock};
 use cairn_proto::build_version;
-use cairn_proto::wire::{GetHealStatusResponse, GetStatusResponse, LeaderLease, MasterStatus, NamedNodeEvent};
+use cairn_proto::ids::NodeId;
+use cairn_proto::wire::{
+    Device, GetHealStatusResponse, GetStatusResponse, LeaderLease, MasterStatus, NamedNodeEvent, NodeInfo,
+};
 use serde::Serialize;
 
+use super::listings::Listings;
 use super::throughput::{POINT_INTERVAL, Throughput, ThroughputPoint};
-use crate::output::sort_by_name;
+use crate::output::{id_text, sort_by_name};
 use crate::repair::HealStatus;
 use crate::status::{ClusterStatus, Event, Health, MasterLine};
 
@@ -26,7 +32,7 @@ pub(super) struct ClusterReport {
     pub(super) events: Vec<NamedNodeEvent>,
 }
 
-/// Data for the status page, served at `/status`. Its parts have the same format as the commands' `--json` output.
+/// Data for the status page, served at `/status`. `cluster` and `heal` match the commands' `--json` output.
 #[derive(Debug, Serialize)]
 pub(super) struct ClusterView {
     /// Time of this view by the serving master's clock, in milliseconds since the Unix epoch.
@@ -42,6 +48,10 @@ pub(super) struct ClusterView {
     lease: Option<Lease>,
     cluster: Option<ClusterStatus>,
     heal: Option<HealStatus>,
+    /// The devices of each node, by node id.
+    devices: BTreeMap<String, Vec<DeviceLine>>,
+    #[serde(flatten)]
+    listings: Listings,
     /// Recent node events, newest first.
     events: Vec<NodeEvent>,
     point_interval_s: u64,
@@ -53,8 +63,15 @@ pub(super) struct ClusterView {
 #[derive(Debug, Clone)]
 pub(super) struct ViewJson {
     pub(super) full: Bytes,
-    /// The view without key names, for non-administrators.
+    /// The view without key names and list items, for non-administrators.
     pub(super) public: Bytes,
+}
+
+#[derive(Debug, Serialize)]
+struct DeviceLine {
+    name: String,
+    used_bytes: u64,
+    limit_bytes: u64,
 }
 
 #[derive(Debug, Serialize)]
@@ -75,6 +92,7 @@ impl ClusterView {
     pub(super) fn new(
         local: LocalState<'_>,
         report: Result<ClusterReport, ClientError>,
+        listings: Listings,
         throughput: &Throughput,
     ) -> Self {
         let (trouble, report) = match report {
@@ -82,6 +100,7 @@ impl ClusterView {
             Err(error) => (Some(error.to_string()), None),
         };
         let masters = report.as_ref().map_or(local.masters, |report| report.status.masters.clone());
+        let devices = report.iter().flat_map(|report| &report.status.nodes).map(devices_of).collect();
         let (cluster, heal, events) = match report {
             Some(ClusterReport { status, heal, events }) => {
                 let heal = HealStatus::new(heal, &status);
@@ -103,13 +122,15 @@ impl ClusterView {
             lease: local.lease.map(|lease| Lease { epoch: lease.epoch, term: local.term, since_ms: lease.start_at_ms }),
             cluster,
             heal,
+            devices,
+            listings,
             events: events.into_iter().filter_map(NodeEvent::of).collect(),
             point_interval_s: POINT_INTERVAL.as_secs(),
             throughput: throughput.points().collect(),
         }
     }
 
-    /// Serializes the view with and without key names.
+    /// Serializes the view for administrators and for other viewers.
     pub(super) fn into_json(mut self) -> ViewJson {
         let json =
             |view: &Self| Bytes::from(serde_json::to_vec(view).expect("a cluster view always serializes to JSON"));
@@ -117,8 +138,18 @@ impl ClusterView {
         if let Some(cluster) = &mut self.cluster {
             cluster.hide_key_names();
         }
+        self.listings = self.listings.into_totals();
         ViewJson { full, public: json(&self) }
     }
+}
+
+fn devices_of(node: &NodeInfo) -> (String, Vec<DeviceLine>) {
+    let line = |device: &Device| DeviceLine {
+        name: device.name.clone(),
+        used_bytes: device.used_bytes,
+        limit_bytes: device.limit_bytes,
+    };
+    (id_text(NodeId::from_wire(&node.id)), node.devices.iter().map(line).collect())
 }
 
 impl NodeEvent {

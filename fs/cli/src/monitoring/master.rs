@@ -1,24 +1,29 @@
+use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_client::{Client, ClientOptions};
-use cairn_master::store::{MemberStatus, ReplicatedStore};
+use cairn_master::store::{MemberStatus, ReplicatedStore, Store};
 use cairn_master::{BackupStatus, Config};
 use cairn_proto::wire;
-use futures_util::future::{try_join, try_join3};
+use futures_util::future::{join, join3, try_join, try_join3};
 use parking_lot::Mutex;
+use tokio::task::spawn_blocking;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::cluster_metrics::add_cluster_metrics;
 use super::cluster_view::{ClusterReport, ClusterView, LocalState, ViewJson};
 use super::daemon::{HttpPage, MonitoredDaemon};
+use super::gateway_sessions::list_gateways;
+use super::listings::Listings;
 use super::metrics_snapshot::MetricsSnapshot;
 use super::throughput::{POINT_INTERVAL, Sample, Throughput};
 use crate::output::Failure;
 use crate::status::Health;
 
-const STATUS_PAGE: &str = include_str!("status_page.html");
+const STATUS_PAGE: &str =
+    concat!(include_str!("status_page.html"), "<script>\n", include_str!("status_page.js"), "</script>\n");
 /// Timeout for requests to the elected master while serving a page or a scrape.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 /// Time for which the status page's data is cached.
@@ -88,6 +93,14 @@ impl MasterMonitor {
         );
     }
 
+    /// Reads the lists separately, so that the page still shows the cluster's health if one of them fails.
+    async fn listings(&self) -> Listings {
+        let store = Arc::clone(&self.store);
+        let gateways = spawn_blocking(move || list_gateways(store.view()?.as_ref()));
+        let (snapshots, quotas, gateways) = join3(self.client.snapshots(), self.client.quotas(), gateways).await;
+        Listings::new(available(snapshots), available(quotas), available(gateways).and_then(available))
+    }
+
     /// Returns the status page's data as JSON, from the cache if it is recent.
     async fn view(&self) -> ViewJson {
         let mut view = self.view.lock().await;
@@ -95,7 +108,8 @@ impl MasterMonitor {
             return view.clone();
         }
         let (status, heal) = (self.client.status(), self.client.heal_status());
-        let report = try_join3(status, heal, self.client.activity(SHOWN_EVENTS)).await;
+        let report = try_join3(status, heal, self.client.activity(SHOWN_EVENTS));
+        let (report, listings) = join(report, Box::pin(self.listings())).await;
         let local = LocalState {
             name: &self.name,
             masters: self.store.members_status().into_iter().map(wire::MasterStatus::from).collect(),
@@ -103,7 +117,7 @@ impl MasterMonitor {
             term: self.store.raft_progress().term,
         };
         let report = report.map(|(status, heal, activity)| ClusterReport { status, heal, events: activity.events });
-        let json = ClusterView::new(local, report, &self.throughput.lock()).into_json();
+        let json = ClusterView::new(local, report, listings, &self.throughput.lock()).into_json();
         *view = Some((Instant::now(), json.clone()));
         json
     }
@@ -181,6 +195,11 @@ impl MonitoredDaemon for MasterMonitor {
             _ => None,
         }
     }
+}
+
+/// Logs a failure to read a list, which the page then marks as unavailable.
+fn available<T, E: Display>(list: Result<T, E>) -> Option<T> {
+    list.inspect_err(|error| tracing::debug!(%error, "cannot read a list for the status page")).ok()
 }
 
 /// Samples the cluster's throughput periodically. Every master samples, so that the history survives an election.

@@ -44,6 +44,7 @@ fn every_master_shows_a_killed_node_within_seconds() {
         CommandOutput::run(start.env("CAIRN_NODE_LOCALITY", format!("rack={name}")), PAGE_DEADLINE).expect_success();
     }
     cluster.run(&["ready", "--wait", "--redundant"]).expect_success();
+    cluster.run(&["quota", "set", "<u>tenant/", "--keys", "5"]).expect_success();
     let daemons = cluster.daemons();
     for daemon in &daemons {
         get_body(daemon, "/livez");
@@ -65,13 +66,16 @@ fn every_master_shows_a_killed_node_within_seconds() {
     });
 
     // The browser's load can cause an election, after which the node is suspect for some seconds.
-    let shows_death = |page: &String| page.contains(">Too few nodes accept writes</h1>") && page.contains(">dead<");
+    let shows_death = |page: &String| {
+        page.contains(">Too few nodes accept writes</h1>") && page.contains(">dead<") && page.contains("tenant/")
+    };
     let rendered = wait::until("the browser shows the dead node", 2 * BROWSER_DEADLINE, || {
         Some(render_status_page(masters[0])).filter(|page| page.as_ref().is_none_or(shows_death))
     });
     if let Some(page) = rendered {
         assert!(page.contains("node-2"), "{page}");
-        assert_eq!(page.matches(r#"<ul class="nodes">"#).count(), 1, "single-node racks must share one grid: {page}");
+        assert_eq!(page.matches(r#"<li class="host""#).count(), 1, "the nodes must share one host: {page}");
+        assert!(page.contains(">&lt;u&gt;tenant/</bdi>"), "a prefix must stay text: {page}");
     }
 
     for master in &masters[1..] {

@@ -88,8 +88,13 @@ fn names_are_quoted_on_terminals_and_unchanged_elsewhere() {
 
 #[test]
 fn with_credentials_only_administrators_change_logs_and_see_names_over_http() {
-    let cluster = cluster_with_lost_key(ClusterOptions::small().secure(), |_| {});
-    assert!(curl(&cluster, "master-1", "/status", &[], None).contains("private"));
+    let cluster = cluster_with_lost_key(ClusterOptions::small().secure(), |cluster| {
+        cluster.run(&["quota", "set", "private-tenant/", "--keys", "5"]).expect_success();
+        cluster.run(&["snapshot", "create", "private-snapshot"]).expect_success();
+    });
+    let shown = curl(&cluster, "master-1", "/status", &[], None);
+    assert!(shown.contains("private-tenant/") && shown.contains("private-snapshot"), "{shown}");
+    assert!(shown.contains(&serde_json::to_string(KEY).unwrap()), "{shown}");
     for (options, user) in unprivileged_callers() {
         for path in ["/status", "/readyz", "/metrics"] {
             let shown = curl(&cluster, "master-1", path, options, user);

@@ -1,0 +1,444 @@
+"use strict";
+const REFRESH_MS = 2000;
+// Items of a list that are visible until the user expands it.
+const VISIBLE_ITEMS = 5;
+// With more disks than this, only hosts with a fault start expanded.
+const VISIBLE_DISKS = 24;
+const VISIBLE_HOSTS = 12;
+const NEARLY_FULL = 0.9;
+
+/** @typedef {Record<string, any>} Json A part of the response to `/status`; see `cluster_view.rs`. */
+/** @typedef {Element | string | null} Part */
+/** @typedef {{name: string, state: string, tone: string, used_bytes: number, limit_bytes: number}} Disk */
+
+// Creates an element. Strings are added as text nodes, never as HTML, because names and messages are untrusted.
+function el(tag, attributes, ...children) {
+  const svg = ["svg", "path", "line"].includes(tag);
+  const element = svg ? document.createElementNS("http://www.w3.org/2000/svg", tag) : document.createElement(tag);
+  for (const [name, value] of Object.entries(attributes || {})) {
+    if (value !== undefined && value !== "") element.setAttribute(name, value);
+  }
+  element.append(...children.filter(child => child !== null && child !== undefined && child !== ""));
+  return element;
+}
+
+const count = number => number.toLocaleString("en");
+const plural = (number, one, more = one + "s") => `${count(number)} ${number === 1 ? one : more}`;
+
+function size(bytes) {
+  const units = ["B", "KiB", "MiB", "GiB", "TiB", "PiB"];
+  let unit = 0;
+  while (bytes >= 1024 && unit < units.length - 1) { bytes /= 1024; unit += 1; }
+  return `${unit > 0 && bytes < 10 ? bytes.toFixed(1) : Math.round(bytes)} ${units[unit]}`;
+}
+
+function time(seconds) {
+  if (seconds < 60) return `${Math.max(0, Math.round(seconds))} s`;
+  if (seconds < 3600) return `${Math.round(seconds / 60)} min`;
+  if (seconds < 48 * 3600) return `${Math.round(seconds / 3600)} h`;
+  return `${Math.round(seconds / 86400)} days`;
+}
+
+const TONES = {healthy: "good", degraded: "warn", critical: "bad"};
+const HEADLINES = {
+  no_master: "No master is elected",
+  files_lost: "Files cannot be read",
+  older_state: "The metadata is outdated",
+  masters_full: "The masters’ disks are full",
+  nodes_full: "The cluster is full",
+  too_few_nodes: "Too few nodes accept writes",
+  no_spare_chunk: "Files have no spare chunk",
+};
+
+// The master computes the health and lists the most severe problem first.
+const headline = health => HEADLINES[health.problems[0]?.kind] || `The cluster is ${health.level}`;
+
+function lost_files(cluster) {
+  const lost = cluster.redundancy.lost || 0, names = cluster.lost_keys.slice(0, 5);
+  if (lost === 0) return null;
+  if (names.length === 0) return el("p", {}, "Only administrators can see the names of unreadable files. Run cairn status to list them.");
+  const list = names.flatMap((name, index) => [index > 0 ? ", " : "", el("bdi", {}, JSON.stringify(name))]);
+  return el("p", {}, "Unreadable: ", ...list, lost > names.length ? ` and ${count(lost - names.length)} more` : "");
+}
+
+function verdict(view) {
+  const {health, cluster} = view;
+  const parts = [el("h1", {class: health.level === "healthy" ? "" : TONES[health.level]}, headline(health))];
+  for (const problem of health.problems) parts.push(el("p", {class: `notice ${TONES[problem.level]}`}, problem.message));
+  if (!cluster) return parts;
+  parts.push(lost_files(cluster));
+  const most = cluster.layout ? Number(cluster.layout.split("+")[1]) : 0;
+  const spares = Object.keys(cluster.redundancy).filter(spare => spare !== "lost").map(Number).sort((a, b) => b - a);
+  // The counts exclude lost files, and include chunks on nodes that are down but not yet declared dead.
+  const doubts = ["files_lost", "nodes_down", "nodes_in_maintenance", "devices_offline", "redundancy_unknown"];
+  const certain = !health.problems.some(problem => doubts.includes(problem.kind));
+  const least = spares.findLast(spare => cluster.redundancy[spare] > 0);
+  if (certain && least > 0) parts.push(el("p", {}, `Every file stays readable if any ${least === 1 ? "one node fails" : `${least} nodes fail`}.`));
+  const tone_of = spare => spare === "lost" || (spare === 0 && most > 0) ? "--bad" : spare < most ? "--warn" : "--good";
+  const kinds = [...spares, "lost"].map(spare => [spare, cluster.redundancy[spare] || 0]);
+  const bar = el("div", {class: "spare", role: "img", "aria-label": "Files by spare chunks"});
+  for (const [spare, files] of kinds) {
+    if (files > 0) bar.append(el("i", {style: `flex: ${files} 1 0; --tone: var(${tone_of(spare)})`}));
+  }
+  if (!bar.childElementCount) bar.append(el("i", {style: "flex: 1; --tone: var(--track)"}));
+  const name = spare => spare === "lost" ? "lost" : spare === 0 ? "with no spare chunk" : `with ${plural(spare, "spare chunk")}`;
+  const entry = ([spare, files]) => el("li", {style: `--tone: var(${files > 0 ? tone_of(spare) : "--track"})`},
+    `${count(files)} `, el("span", {class: "soft"}, name(spare)));
+  const counting = cluster.counting || [];
+  if (!counting.includes("redundancy")) parts.push(bar, el("ul", {class: "key"}, ...kinds.map(entry)));
+  for (const domain of cluster.failure_domains) {
+    const one = `one of the ${domain.domains} ${domain.level} domains`;
+    if (domain.endangered_blobs > 0) parts.push(el("p", {}, `Losing ${one} would make up to ${plural(domain.endangered_blobs, "file")} unreadable.`));
+    else if (certain && least > 0) parts.push(el("p", {}, `Every file stays readable if ${one} is lost.`));
+  }
+  if (cluster.host_limitation) parts.push(el("p", {}, `${cluster.host_limitation}.`));
+  if (counting.length > 0) parts.push(el("p", {class: "soft"}, `Still counting: ${counting.join(", ").replace("_", " ")}.`));
+  else if (cluster.counts_age_s) parts.push(el("p", {class: "soft"}, `Some counts are ${cluster.counts_age_s} s old and may be out of date.`));
+  return parts;
+}
+
+/** @type {(title: string, ...notes: Part[]) => Element} */
+const heading = (title, ...notes) => el("h2", {}, `${title} `, el("span", {class: "soft"}, ...notes));
+/** @type {(left: Part, right: Part) => Element} */
+const pair = (left, right) => el("div", {class: "pair"}, left, right);
+/** @type {(text: string) => Element} Keeps right-to-left text from reordering its neighbours. */
+const user_text = text => el("bdi", {title: text}, text);
+/** @type {(one: string, other: string) => number} */
+const by_name = new Intl.Collator("en", {numeric: true}).compare;
+
+/** @type {(fraction: number, tone?: string) => Element} */
+function meter(fraction, tone) {
+  const width = (100 * Math.min(1, fraction || 0)).toFixed(1);
+  return el("span", {class: "fill"}, el("i", {style: `width: ${width}%; --tone: var(--${tone || "stone"})`}));
+}
+
+/** @type {Map<string, boolean>} The user's choice for each `details` element, which must survive a refresh. */
+const expanded = new Map();
+
+/** @type {(key: string, starts_open: boolean, summary: Element, ...parts: Part[]) => Element} */
+function expandable(key, starts_open, summary, ...parts) {
+  const details = el("details", {}, summary, ...parts);
+  details.open = expanded.get(key) ?? starts_open;
+  summary.id = `expand-${encodeURIComponent(key)}`;
+  summary.addEventListener("click", () => expanded.set(key, !details.open));
+  return details;
+}
+
+/** @type {(key: string, hidden: number, ...parts: Part[]) => Part} */
+const more = (key, hidden, ...parts) =>
+  hidden > 0 ? expandable(key, false, el("summary", {class: "soft item"}, `${count(hidden)} more`), ...parts) : null;
+
+const is_up = line => !["dead", "suspect", "maintenance"].includes(line.state);
+/** @type {(item: {tone: string}) => number} */
+const severity = item => ["warn", "bad"].indexOf(item.tone);
+
+/** @type {(node: Json, devices: Json[]) => Disk[]} Omits the usage of a node that is down, since it is stale. */
+function disks_of(node, devices) {
+  const states = [...new Set([node.state, node.intended, ...(node.slow ? ["slow"] : [])])];
+  const state = states.filter(state => state !== "active").join(", ");
+  const names = [...new Set([...devices.map(device => device.name), ...node.offline_devices])];
+  return (names.length > 0 ? names : [""]).map(name => {
+    const is_offline = node.offline_devices.includes(name);
+    const device = is_up(node) && !is_offline ? devices.find(device => device.name === name) : undefined;
+    const {used_bytes = 0, limit_bytes = 0} = device ?? {};
+    const needs_attention = state || used_bytes > NEARLY_FULL * limit_bytes;
+    return {
+      name: names.length > 1 ? `${node.name} · ${name}` : node.name,
+      state: is_offline && is_up(node) ? "offline" : state,
+      tone: is_offline || node.state === "dead" ? "bad" : needs_attention ? "warn" : "",
+      used_bytes, limit_bytes,
+    };
+  });
+}
+
+/** @type {(disk: Disk) => Element} */
+function disk_item({name, state, tone, used_bytes, limit_bytes}) {
+  const usage = limit_bytes > 0 ? `${size(used_bytes)} of ${size(limit_bytes)}` : "usage unknown";
+  return el("li", {},
+    pair(el("span", {}, user_text(name), " ", el("span", {class: tone}, state)), el("small", {}, usage)),
+    meter(used_bytes / limit_bytes, tone));
+}
+
+/** @type {(view: Json) => Json[]} Groups the nodes by host, and lists hosts with faults first. */
+function hosts_of(view) {
+  const groups = new Map();
+  for (const node of view.cluster.nodes) {
+    const name = node.host || node.address.replace(/:\d+$/, "");
+    groups.set(name, [...(groups.get(name) || []), node]);
+  }
+  return [...groups].map(([name, nodes]) => {
+    const disks = nodes.flatMap(node => disks_of(node, view.devices[node.id] || []));
+    disks.sort((one, other) => severity(other) - severity(one));
+    return {name, nodes, disks, tone: disks[0].tone};
+  }).sort((one, other) => severity(other) - severity(one) || by_name(one.name, other.name));
+}
+
+/** @type {(host: Json, starts_open: boolean) => Element} */
+function host_card({name, nodes, disks, tone}, starts_open) {
+  const sum = field => disks.reduce((bytes, disk) => bytes + disk[field], 0);
+  const used = sum("limit_bytes") > 0 ? `, ${Math.round(100 * sum("used_bytes") / sum("limit_bytes"))} % used` : "";
+  const labels = new Set(nodes.flatMap(node => node.locality.split(",")).filter(label => label !== `host=${name}`));
+  const summary = el("summary", {},
+    el("b", {}, user_text(name)), el("span", {class: "soft"}, plural(disks.length, "disk") + used));
+  const list = disks => el("ul", {class: "disks"}, ...disks.map(disk_item));
+  return el("li", {class: "host", style: tone && `--edge: var(--${tone})`},
+    expandable(`host ${name}`, starts_open || tone !== "", summary,
+      el("small", {}, [...labels].filter(Boolean).join(", ")), list(disks.slice(0, VISIBLE_DISKS)),
+      more(`disks ${name}`, disks.length - VISIBLE_DISKS, list(disks.slice(VISIBLE_DISKS)))));
+}
+
+/** @type {(view: Json) => Part[]} */
+function hosts(view) {
+  if (!view.cluster) return [];
+  const {nodes} = view.cluster, all = hosts_of(view);
+  const is_small = all.flatMap(host => host.disks).length <= VISIBLE_DISKS;
+  const grid = hosts => el("ul", {class: "hosts"}, ...hosts.map(host => host_card(host, is_small)));
+  return [heading("Hosts", `${nodes.filter(is_up).length} of ${plural(nodes.length, "node")} up`),
+    grid(all.slice(0, VISIBLE_HOSTS)), more("hosts", all.length - VISIBLE_HOSTS, grid(all.slice(VISIBLE_HOSTS)))];
+}
+
+/** @type {(space: Json) => Part[]} */
+function accounts(space) {
+  const all = ["files", "history", "snapshots", "uploads", "reclaimable"].map(use => [use, space[`${use}_bytes`]]);
+  const part = ([use, bytes]) => el("i", {style: `flex: ${bytes} 1 0; --tone: var(--${use})`});
+  const entry = ([use, bytes]) =>
+    el("li", {style: `--tone: var(--${use})`}, `${size(bytes)} `, el("span", {class: "soft"}, use));
+  const parts = space.used_bytes > 0 ? all.filter(([, bytes]) => bytes > 0) : [["track", 1]];
+  return [el("div", {class: "spare", role: "img", "aria-label": "Used space by account"}, ...parts.map(part)),
+    el("ul", {class: "key"}, ...all.map(entry))];
+}
+
+/** @type {(view: Json) => Part[]} */
+function space({cluster}) {
+  if (!cluster) return [];
+  const is_counting = cluster.counting.includes("space"), is_known = cluster.space && !is_counting;
+  const age = cluster.counts_age_s ? ` · counted up to ${time(cluster.counts_age_s)} ago` : "";
+  const used = is_known ? `${size(cluster.space.used_bytes)} used, ` : "";
+  const stored = cluster.counting.includes("totals")
+    ? "Still counting the files" : `${size(cluster.stored_bytes)} in ${plural(cluster.keys, "file")}`;
+  const staleness = el("span", {class: "warn"}, is_counting ? " · still counting" : age);
+  return [heading("Space", `${used}${size(cluster.free_bytes)} free`, staleness),
+    ...(is_known ? accounts(cluster.space) : []),
+    el("p", {}, `${stored}. ${plural(cluster.open_transactions, "file")} being written, `
+      + `${plural(cluster.sessions, "client session")}.`),
+    ...(cluster.history ? history_lines(cluster) : [])];
+}
+
+/** @type {(cluster: Json) => Part[]} */
+function history_lines({history, counting}) {
+  const {oldest, period_ms, versions, lost_versions} = history;
+  const reach = oldest ? `History of ${time(period_ms / 1000)}, back to ${oldest.slice(0, 16).replace("T", " ")} UTC`
+    : period_ms > 0 ? "History starts once all masters are running and upgraded" : "History is off";
+  const held = counting.includes("totals") ? "" : `; ${plural(versions, "former version")}`;
+  const lost = `${plural(lost_versions, "former version")} cannot be read; run cairn fsck.`;
+  return [el("p", {}, `${reach}${held}.`), lost_versions > 0 ? el("p", {class: "bad"}, lost) : null];
+}
+
+/** @type {(title: string, list: Json | null, row: (item: Json) => Part[], texts: Json) => Part[]} */
+function listing(title, list, row, {empty, command, note}) {
+  if (!list) return [heading(title), el("p", {class: "warn"}, "This list is unavailable.")];
+  if (list.total === 0) return [heading(title), el("p", {}, empty)];
+  const top = heading(title, count(list.total), note), hint = command ? ` Run ${command}.` : "";
+  if (list.items.length === 0) return [top, el("p", {}, `Only administrators see the list here.${hint}`)];
+  const rows = list.items.map(item => el("div", {class: "item"}, ...row(item)));
+  const omitted = list.total > rows.length ? el("p", {}, `${count(list.total - rows.length)} not shown.${hint}`) : null;
+  return [top, ...rows.slice(0, VISIBLE_ITEMS),
+    more(title, list.total - VISIBLE_ITEMS, ...rows.slice(VISIBLE_ITEMS), omitted)];
+}
+
+/** @type {(view: Json) => Part[]} */
+function snapshots(view) {
+  const row = ({name, created_at_ms}) =>
+    [pair(user_text(name), el("small", {}, `${time((view.at_ms - created_at_ms) / 1000)} ago`))];
+  const texts = {empty: "No snapshots.", command: "cairn snapshot list"};
+  return view.cluster ? listing("Snapshots", view.snapshots, row, texts) : [];
+}
+
+/** @type {(quota: Json) => Part[]} */
+function quota_row({prefix, used_bytes, limit_bytes, used_keys, limit_keys, used_percent}) {
+  const name = prefix ? user_text(prefix) : el("i", {}, "all keys");
+  if (used_percent === null) return [pair(name, el("small", {class: "warn"}, "still counting"))];
+  const limits = [limit_bytes !== null && `${size(used_bytes)} of ${size(limit_bytes)}`,
+    limit_keys !== null && `${count(used_keys)} of ${plural(limit_keys, "key")}`];
+  const used = used_percent / 100, tone = used >= 1 ? "bad" : used >= NEARLY_FULL ? "warn" : "";
+  return [pair(name, el("small", {class: tone}, limits.filter(Boolean).join(", "))), meter(used, tone)];
+}
+
+/** @type {(view: Json) => Part[]} */
+function quotas(view) {
+  const note = view.full_quotas > 0 ? el("span", {class: "bad"}, ` · ${count(view.full_quotas)} full`) : null;
+  const texts = {empty: "No quotas.", command: "cairn quota list", note};
+  return view.cluster ? listing("Quotas", view.quotas, quota_row, texts) : [];
+}
+
+/** @type {(view: Json) => Part[]} */
+function gateways(view) {
+  const row = ({host, address}) => [pair(user_text(address), el("small", {}, user_text(host)))];
+  const texts = {empty: "No gateway is in use."};
+  return view.cluster ? listing("S3 gateways", view.gateways, row, texts) : [];
+}
+
+/** @type {(item: Json) => Element} */
+function rebuild({reason, chunk, segment, node, cells, total_cells}) {
+  const verb = {moved: "Moving a chunk to", corrupt: "Repairing a chunk on"}[reason] || "Rebuilding a chunk on";
+  const done = total_cells > 0 ? cells / total_cells : 0;
+  return el("li", {title: `chunk ${chunk} of segment ${segment}`},
+    pair(el("span", {}, `${verb} `, user_text(node)), el("small", {}, `${Math.floor(100 * done)} %`)), meter(done));
+}
+
+function repairs(view) {
+  const heal = view.heal;
+  if (!heal) return [];
+  const lines = [];
+  const working = heal.pending - heal.awaited;
+  if (working > 0) {
+    const rate = heal.rate_bytes_per_s > 0 ? `, at ${size(heal.rate_bytes_per_s)}/s` : "";
+    const left = heal.eta_s === null ? "" : `, about ${time(heal.eta_s)} left`;
+    lines.push(`${plural(working, "segment")} to repair, ${size(heal.pending_bytes)}${rate}${left}.`);
+  }
+  if (heal.blocked) lines.push(`Repairs are blocked: ${heal.blocked}.`);
+  if (heal.unreadable > 0) lines.push(`${plural(heal.unreadable, "segment")} cannot be rebuilt until missing nodes return.`);
+  if (heal.awaited > 0) {
+    const when = heal.awaited_s === null ? "" : `; repair starts in ${time(heal.awaited_s)}`;
+    lines.push(`${plural(heal.awaited, "segment is", "segments are")} waiting for a node that may return${when}.`);
+  }
+  if (heal.poorly_spread > 0) lines.push(`${plural(heal.poorly_spread, "segment")} to spread over more failure domains.`);
+  if (heal.moving > 0) lines.push(`${plural(heal.moving, "segment")} to move between nodes, ${size(heal.moving_bytes)}.`);
+  if (heal.counting) lines.push("Still finding the affected segments; the counts may rise.");
+  if (lines.length === 0) lines.push("No repairs are pending.");
+  if (heal.rebuilt_chunks > 0) lines.push(`${plural(heal.rebuilt_chunks, "chunk")} rebuilt since the last election, ${size(heal.rebuilt_bytes)}.`);
+  const running = heal.items.length > 0 ? `${count(heal.items.length)} running` : "";
+  return [heading("Repairs", running), ...lines.map(line => el("p", {}, line)),
+    running ? el("ul", {class: "disks"}, ...heal.items.slice(0, VISIBLE_ITEMS).map(rebuild)) : null];
+}
+
+function masters(view) {
+  const elected = view.lease && view.lease.since_ms ? `elected for ${time((view.at_ms - view.lease.since_ms) / 1000)}` : "elected";
+  const row = master => el("tr", {},
+    el("td", {}, el("b", {}, master.name)),
+    el("td", {class: master.state === "unreachable" ? "bad" : "soft"}, master.state),
+    el("td", {class: "soft"}, master.address),
+    el("td", {class: "wide"}, master.elected ? elected + (master.raft_leader ? "" : ", not Raft leader") : master.raft_leader ? "Raft leader" : ""));
+  const lease = view.lease ? `lease epoch ${count(view.lease.epoch)}, Raft term ${count(view.lease.term)}` : "no lease";
+  return [heading("Masters", lease),
+    el("table", {class: "rows"}, el("tbody", {}, ...view.masters.map(row)))];
+}
+
+// Plots one series. The pointer and the arrow keys select individual points.
+function plot(title, series, show, interval_s) {
+  // Use a shorter time axis until an hour of samples is available.
+  const points = Math.min(3600 / interval_s, Math.max(60, series.length)), width = points - 1, height = 100;
+  const peak = Math.max(0, ...series.map(value => value ?? 0)), top = peak || 1;
+  const x = index => points - series.length + index, y = value => height - 96 * value / top;
+  let line = "", area = "", start = null;
+  series.forEach((value, index) => {
+    if (value === null) { start = null; return; }
+    line += `${start === null ? "M" : "L"}${x(index)} ${y(value).toFixed(1)}`;
+    if (start === null) start = index;
+    const ends = index + 1 === series.length || series[index + 1] === null;
+    if (ends) {
+      const run = series.slice(start, index + 1).map((value, step) => `L${x(start + step)} ${y(value).toFixed(1)}`).join("");
+      area += `M${x(start)} ${height}${run}L${x(index)} ${height}Z`;
+    }
+  });
+  const latest = series.length - 1;
+  const value = el("b", {}), when = el("small", {});
+  const cursor = el("line", {y1: 0, y2: height, visibility: "hidden"});
+  const read = index => {
+    const at = series[index];
+    value.textContent = at === null || at === undefined ? "–" : show(at);
+    when.textContent = index === latest || index < 0 ? "now" : `${time((latest - index) * interval_s)} ago`;
+    cursor.setAttribute("x1", x(index)); cursor.setAttribute("x2", x(index));
+    cursor.setAttribute("visibility", index === latest ? "hidden" : "visible");
+  };
+  let chosen = latest;
+  const choose = index => read(chosen = Math.min(latest, Math.max(0, index)));
+  const picture = el("svg", {viewBox: `0 0 ${width} ${height}`, preserveAspectRatio: "none", "aria-hidden": "true"},
+    el("path", {class: "area", d: area}), el("path", {d: line}), cursor);
+  const figure = el("div", {class: "plot", tabindex: 0, role: "group", "aria-label": `${title}, last hour; use the arrow keys to select a point`},
+    el("div", {}, el("span", {}, title), value), picture,
+    el("div", {}, el("small", {}, `${time(points * interval_s)}, peak ${show(peak)}`), when));
+  picture.addEventListener("pointermove", event => {
+    const box = picture.getBoundingClientRect();
+    choose(Math.round((event.clientX - box.left) / box.width * width) - (points - series.length));
+  });
+  picture.addEventListener("pointerleave", () => choose(latest));
+  figure.addEventListener("blur", () => choose(latest));
+  figure.addEventListener("keydown", event => {
+    const step = {ArrowLeft: -1, ArrowRight: 1, Home: -series.length, End: series.length}[event.key];
+    if (step) { event.preventDefault(); choose(chosen + step); }
+  });
+  read(latest);
+  return figure;
+}
+
+function throughput(view) {
+  const series = name => view.throughput.map(point => point && point[name]);
+  const rate = bytes => `${size(bytes)}/s`;
+  return [el("h2", {}, "Throughput in the last hour"), el("div", {class: "plots"},
+    plot("Read from nodes", series("read"), rate, view.point_interval_s),
+    plot("Written to nodes", series("written"), rate, view.point_interval_s),
+    plot("Metadata changes", series("changes"), value => `${count(value)}/s`, view.point_interval_s))];
+}
+
+function events(view) {
+  if (view.events.length === 0) return [];
+  const row = event => el("tr", {},
+    el("td", {class: "when", title: new Date(event.at_ms).toISOString()}, `${time((view.at_ms - event.at_ms) / 1000)} ago`),
+    el("td", {}, el("b", {}, event.node), ` ${event.what.replaceAll("-", " ")}`),
+    el("td", {class: "soft wide"}, event.detail));
+  return [el("h2", {}, "Recent events"), el("table", {class: "rows"}, el("tbody", {}, ...view.events.map(row)))];
+}
+
+const SECTIONS = {verdict, hosts, repairs, space, snapshots, quotas, gateways, masters, throughput, events};
+const shown = {};
+
+function show(view) {
+  document.getElementById("where").textContent =
+    `${view.cluster ? view.cluster.cluster.slice(0, 8) + " · " : ""}${view.master} · ${view.version}`;
+  for (const [id, build] of Object.entries(SECTIONS)) {
+    const section = document.getElementById(id), parts = build(view).filter(part => part !== null);
+    const text = parts.map(part => part.outerHTML).join("");
+    // Keep unchanged sections, and a plot that the user is inspecting, to preserve focus and selection.
+    if (text === shown[id] || (id === "throughput" && section.querySelector(":focus, svg:hover"))) continue;
+    shown[id] = text;
+    const focused = section.querySelector("summary:focus");
+    section.replaceChildren(...parts);
+    if (focused) document.getElementById(focused.id)?.focus({preventScroll: true});
+  }
+  show_in_tab(TONES[view.health.level], headline(view.health));
+}
+
+function show_in_tab(tone, title) {
+  document.title = `${title} – Cairn`;
+  const colour = {good: "%233f7d5e", warn: "%23d08a1d", bad: "%23c8412b"}[tone];
+  const stone = (y, width) => `%3Crect x='${8 - width / 2}' y='${y}' width='${width}' height='4' rx='2'/%3E`;
+  document.getElementById("icon").href = `data:image/svg+xml,%3Csvg xmlns='http://www.w3.org/2000/svg' viewBox='0 0 16 16' fill='${colour}'%3E`
+    + `${stone(1.5, 5)}${stone(6, 9)}${stone(10.5, 14)}%3C/svg%3E`;
+}
+
+let last_response_ms = null;
+
+async function refresh() {
+  const pulse = document.getElementById("pulse");
+  try {
+    const response = await fetch("status", {signal: AbortSignal.timeout(8000)});
+    if (!response.ok) throw new Error(`${response.status}`);
+    show(await response.json());
+    last_response_ms = Date.now();
+    document.body.classList.remove("old");
+    pulse.textContent = "live"; pulse.className = "";
+  } catch (error) {
+    document.body.classList.add("old");
+    pulse.textContent = last_response_ms ? `no response for ${time((Date.now() - last_response_ms) / 1000)}` : "no response";
+    pulse.className = "bad";
+    // Replace the last health summary, which may be stale.
+    const title = "This master is not responding";
+    shown.verdict = null;
+    document.getElementById("verdict").replaceChildren(el("h1", {class: "bad"}, title),
+      el("p", {}, "The cluster’s health is unknown. Open the page of another master, or run cairn status."));
+    show_in_tab("bad", title);
+  }
+  setTimeout(refresh, REFRESH_MS);
+}
+refresh();
