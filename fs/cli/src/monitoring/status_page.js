@@ -273,7 +273,7 @@ function quotas(view) {
 
 /** @type {(view: Json) => Part[]} */
 function gateways(view) {
-  const row = ({host, address}) => [pair(user_text(address), el("small", {}, user_text(host)))];
+  const row = ({host, address}) => [pair(user_text(address), el("small", {}, host && "on ", user_text(host)))];
   const texts = {empty: "No gateway is in use."};
   return view.cluster ? listing("S3 gateways", view.gateways, row, texts) : [];
 }
