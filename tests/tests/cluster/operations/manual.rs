@@ -13,7 +13,7 @@ use cairn_tests::fuse;
 use cairn_tests::simulated_machines::SimulatedMachines;
 
 use crate::s3::script_runner::python_with_clients;
-use scenario::{CLIENT, MANUAL, RUN, Step};
+use scenario::{CLIENT, RUN, Step};
 
 /// Time limit for one step on a busy machine.
 const DEADLINE: Duration = Duration::from_mins(4);
@@ -42,9 +42,9 @@ fn pages_work_with_separate_daemons() {
 #[test]
 fn opening_block_of_every_task_page_is_in_a_scenario() {
     let scenarios = [ONE_HOST, THREE_HOSTS, SEPARATE_DAEMONS].map(read_script).concat();
-    for path in page::list(MANUAL) {
+    for path in page::list("fs/docs") {
         let name = path.rsplit('/').next().unwrap();
-        let directive = format!("{RUN}{name}");
+        let directive = format!("{RUN}{path}");
         let is_run = scenarios.lines().any(|line| line == directive);
         assert!(is_run || EXEMPT_PAGES.contains(&name), "{path} has no test; add `{directive}` to a scenario");
     }

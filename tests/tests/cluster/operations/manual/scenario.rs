@@ -3,14 +3,11 @@
 //! - `# On a, b and c:` starts a step, which is one shell on each of the machines. The pages use this line too.
 //!   With the remark `in the same shell` after the colon, it continues the previous step.
 //! - `# Run PAGE` starts a step on the client with the page's opening block. The lines that follow continue the block's
-//!   last step. `# Run PAGE: HEADING` does the same with the `sh` blocks of a section, and `# Run PAGE: 2` with the
-//!   second block of the page.
+//!   last step. `# Run PAGE: HEADING` does the same with the `sh` blocks of a section.
 //! - `# Expect TEXT` requires the text in the standard output of the step.
 
 use super::page;
 
-/// The directory to which the names of pages are relative.
-pub(super) const MANUAL: &str = "fs/docs";
 /// The machine that runs the commands for which a page names no host.
 pub(super) const CLIENT: &str = "client";
 pub(super) const RUN: &str = "# Run ";
@@ -32,14 +29,8 @@ pub(super) fn insert_blocks(scenario: &str, read_page: impl Fn(&str) -> String) 
             continue;
         };
         let (name, heading) = section.split_once(": ").unwrap_or((section, ""));
-        let mut blocks = page::blocks(&read_page(&format!("{MANUAL}/{name}")));
-        if heading.is_empty() {
-            blocks.truncate(1);
-        }
-        match heading.parse::<usize>() {
-            Ok(number) => blocks = vec![blocks.remove(number - 1)],
-            Err(_) => blocks.retain(|block| block.heading == heading && block.language == "sh"),
-        }
+        let mut blocks = page::blocks(&read_page(name));
+        blocks.retain(|block| block.heading == heading && block.language == "sh");
         assert!(!blocks.is_empty(), "no sh block is at the start of {section}");
         parts.extend(blocks.iter().map(|block| format!("# On the {CLIENT}:\n{}", block.text)));
     }

@@ -1,40 +1,40 @@
 # The life of a cluster with one daemon per machine, up to the loss of all masters.
 
-# Run reference/separate-daemons.md: Install
+# Run fs/docs/reference/separate-daemons.md: Install
 mkdir /srv/cairn
 cairn mount /srv/cairn --daemon
 cp /usr/bin/env /srv/cairn/
 is_intact env
 curl --silent --fail http://10.0.0.1:7091/readyz
 
-# Run backup.md
+# Run fs/docs/backup.md
 
-# Run reference/separate-daemons.md: Upgrade
+# Run fs/docs/reference/separate-daemons.md: Upgrade
 cmp /srv/cairn/env /usr/bin/env
 
-# Run reference/separate-daemons.md: Add a node
+# Run fs/docs/reference/separate-daemons.md: Add a node
 # Expect n6
 
-# Run reference/separate-daemons.md: Replace a node or disk
+# Run fs/docs/reference/separate-daemons.md: Replace a node or disk
 # On the client:
 test "$(count 10.0.0.12: cairn node list)" = 0
 cairn put /usr/bin/env after-backup
 
-# Run reference/separate-daemons.md: Replace a master
+# Run fs/docs/reference/separate-daemons.md: Replace a master
 test "$(count 10.0.0.3: cairn master list)" = 0
 test "$(count 10.0.0.4: cairn master list)" = 1
 
-# Run reference/separate-daemons.md: Change an address
+# Run fs/docs/reference/separate-daemons.md: Change an address
 test "$(count 10.0.0.42: cairn master list)" = 1
 
-# Run reference/separate-daemons.md: Loss of quorum
+# Run fs/docs/reference/separate-daemons.md: Loss of quorum
 # On the client:
 test "$(count :7001 cairn master list)" = 1
 
-# Run reference/separate-daemons.md: Loss of all masters
+# Run fs/docs/reference/separate-daemons.md: Loss of all masters
 # On the client: the backup still lists n2
 until cairn node remove n2 --yes --force; do sleep 0.5; done
 
-# Run backup.md: Recover newer files
+# Run fs/docs/backup.md: Recover newer files
 is_intact env
 is_intact after-backup

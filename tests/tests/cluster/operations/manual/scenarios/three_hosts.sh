@@ -3,99 +3,99 @@
 # On a, b, c and d:
 mkdir /mnt/disk{1..5}
 
-# Run install.md
+# Run fs/docs/install.md
 cairn ready --wait --redundant
 until [ "$(count ' active ' cairn node list)" = 12 ]; do sleep 0.2; done
 test "$(count :7001 cairn master list)" = 3
 cairn put /usr/bin/env env
 
-# Run access.md
+# Run fs/docs/access.md
 is_intact photos/env --access-key web.pem
 fails cairn cat env --access-key web.pem
 test "$(count 'photos/.*10.* GiB' cairn quota list)" = 1
 
-# Run access.md: Rights
+# Run fs/docs/access.md: Rights
 # Expect env
 fails test -e /srv/photos/env
 
-# Run access.md: S3 secrets
+# Run fs/docs/access.md: S3 secrets
 # Expect AWS_SECRET_ACCESS_KEY=
 
-# Run access.md: Quotas
+# Run fs/docs/access.md: Quotas
 test "$(count photos/ cairn quota list)" = 0
 
-# Run access.md: Revoke access
+# Run fs/docs/access.md: Revoke access
 is_intact photos/env --access-key web.pem
 is_intact env --access-key alice.pem
 fails cairn cat env
 
-# Run troubleshooting.md: Permission denied
+# Run fs/docs/troubleshooting.md: Permission denied
 # On the client:
 is_intact env
 
-# Run mount.md
+# Run fs/docs/mount.md
 cairn get -r project copy
 diff -r /usr/share/doc/cairn copy
 
-# Run undo.md
+# Run fs/docs/undo.md
 diff -r /usr/share/doc/cairn /mnt/cairn/project
 
-# Run undo.md: Snapshots
+# Run fs/docs/undo.md: Snapshots
 # Expect before-edit
 test "$(count notes.txt cairn ls)" = 0
 test "$(count before-edit cairn snapshot list)" = 0
 
-# Run undo.md: Delete permanently
+# Run fs/docs/undo.md: Delete permanently
 test "$(count project/. cairn ls)" = 0
 test "$(count project/examples cairn ls --deleted)" = 0
 
-# Run mount.md: Unmount
+# Run fs/docs/mount.md: Unmount
 fails mountpoint /mnt/cairn
 mount -t tmpfs cache /var/cache
 
-# Run mount.md: Disk cache
+# Run fs/docs/mount.md: Disk cache
 cmp /mnt/cairn/env /usr/bin/env
 test -n "$(ls /var/cache/cairn)"
 
-# Run s3.md: Run a separate gateway
+# Run fs/docs/s3.md: Run a separate gateway
 test "$(count 'gateway .* disabled' cairn access-key list)" = 1
 
-# Run monitoring.md
+# Run fs/docs/monitoring.md
 # Expect c-disk4
 # Expect No chunks are missing
 
-# Run monitoring.md: Logs
+# Run fs/docs/monitoring.md: Logs
 # Expect cairn_master=debug
 curl --silent --fail --request PUT --data info "http://$(hostname -i):7091/log"
 
-# Run monitoring.md: Verify the data
+# Run fs/docs/monitoring.md: Verify the data
 # Expect c-disk4
 
-# Run sizing.md
+# Run fs/docs/sizing.md
 # Expect c-disk4
 
-# Run troubleshooting.md
+# Run fs/docs/troubleshooting.md
 test "$(count status tar -tf /tmp/bundle.tar)" -gt 0
 
-# Run backup.md
+# Run fs/docs/backup.md
 cairn rm env photos/env
 
-# Run backup.md: Restore files
+# Run fs/docs/backup.md: Restore files
 is_intact env
 is_intact photos/env
 
 # On a:
 cp /usr/bin/env logo.png
-# Run s3.md
+# Run fs/docs/s3.md
 fails curl --silent --fail http://127.0.0.1:9000/site/logo.png
-# Run s3.md: Publish an image
+# Run fs/docs/s3.md: Publish an image
 cmp logo.png downloaded.png
 # On the client:
 is_intact site/logo.png
 
 # On a:
 cp /var/lib/cairn-server.pid before-upgrade.pid
-# Run upgrade.md
+# Run fs/docs/upgrade.md
 cairn master verify /srv/backup/before-upgrade
 is_intact env
 # On a:
@@ -105,23 +105,23 @@ test "$(</var/lib/cairn-server.pid)" != "$(<before-upgrade.pid)"
 cairn node list | grep -oP 'c-disk1 +\K[0-9a-f-]{13}' >failed-node
 # On c:
 swap_first_disk
-# Run hardware.md
+# Run fs/docs/hardware.md
 until [ "$(count "$(<failed-node)" cairn node list)" = 0 ]; do sleep 0.2; done
 until [ "$(count 'c-disk1 .* active ' cairn node list)" = 1 ]; do sleep 0.2; done
 is_intact env
 
-# Run hardware.md: Add a disk
+# Run fs/docs/hardware.md: Add a disk
 until [ "$(count 'b-disk5 .* active ' cairn node list)" = 1 ]; do sleep 0.2; done
 
-# Run hardware.md: Add a host
+# Run fs/docs/hardware.md: Add a host
 until [ "$(count 'd-disk.* active ' cairn node list)" = 4 ]; do sleep 0.2; done
 is_intact env
 
-# Run hardware.md: Change the layout
+# Run fs/docs/hardware.md: Change the layout
 test "$(count 2+2 cairn stat photos/env)" -gt 0
 is_intact photos/env
 
-# Run hardware.md: Remove a disk or host
+# Run fs/docs/hardware.md: Remove a disk or host
 # On the client:
 test "$(count b-disk5 cairn node list)" = 0
 is_intact env
