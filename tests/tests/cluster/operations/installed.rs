@@ -44,6 +44,7 @@ fn install_includes_manual_completions_units_and_examples() {
         "share/doc/cairn/examples/alerts.yml",
         "share/doc/cairn/examples/dashboard.json",
         "share/doc/cairn/examples/server.toml",
+        "share/doc/cairn/manual/README.md",
         "lib/systemd/system/cairn-server.service",
         "lib/sysusers.d/cairn.conf",
     ] {
