@@ -93,12 +93,12 @@ fn broken_links(tree: &SourceTree) -> Vec<String> {
 }
 
 /// Returns the documents that `line` names: Markdown files with a relative directory or a name in capitals. Other names
-/// belong to files that programs write.
+/// belong to files that programs write or install.
 fn named_documents(line: &str) -> impl Iterator<Item = &str> {
     let words = line.split(|letter: char| !letter.is_alphanumeric() && !"/._-#$~".contains(letter));
     words.map(|word| word.trim_end_matches('.')).filter(|word| {
         is_markdown(word.split_once('#').map_or(*word, |(path, _)| path))
-            && !word.starts_with(['/', '$', '~'])
+            && !["/", "$", "~", "share/"].iter().any(|prefix| word.starts_with(prefix))
             && (word.contains('/') || word.starts_with(char::is_uppercase))
     })
 }

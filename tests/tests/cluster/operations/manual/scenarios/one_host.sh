@@ -16,7 +16,7 @@ echo 'A sample' >README.md
 
 # Run README.md
 # Expect A sample
-fails test -e blobs/README.md
+fails mountpoint blobs
 
 # On a:
 mkdir /mnt/disk{1..4}
