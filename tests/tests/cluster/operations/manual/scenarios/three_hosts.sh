@@ -102,11 +102,11 @@ is_intact env
 test "$(</var/lib/cairn-server.pid)" != "$(<before-upgrade.pid)"
 
 # On the client:
-cairn node list | grep -oP 'c-disk1 +\K[0-9a-f-]{13}' >failed-node
+cairn node list --json | tr -d ' \n' | grep -oP '"name":"c-disk1","id":"\K[^"]+' >failed-node
 # On c:
 swap_first_disk
 # Run fs/docs/hardware.md
-until [ "$(count "$(<failed-node)" cairn node list)" = 0 ]; do sleep 0.2; done
+until [ "$(count "$(<failed-node)" cairn node list --json)" = 0 ]; do sleep 0.2; done
 until [ "$(count 'c-disk1 .* active ' cairn node list)" = 1 ]; do sleep 0.2; done
 is_intact env
 
