@@ -119,7 +119,12 @@ fn lose_response_to_chmod(mut cluster: BareCluster, loses_session: bool) -> io::
         wait::until_true("the mount's session expires", OUTAGE_DEADLINE, || sessions() == 0);
     }
     runtime.block_on(other.set_attributes(&key, entry.blob, Attributes { mode: 0o640, ..entry.attributes })).unwrap();
+    let log_length = mount.read_log().len();
     mount.process().signal(Signal::SIGCONT);
+    // Until the mount has noticed the end of the outage, a request may fail immediately.
+    wait::until_true("the mount reconnects", COMMAND_DEADLINE, || {
+        mount.read_log()[log_length..].contains("watch connected")
+    });
 
     let synced = File::open(mount.path()).unwrap().sync_all();
     assert_eq!(stored().attributes.mode, 0o640, "the change was applied twice");
