@@ -1,13 +1,27 @@
 //! Status reporting for the masters of the Raft group.
 
-use cairn_proto::wire;
+use std::time::Duration;
 
+use cairn_proto::wire;
+use cairn_proto::wire::connectivity_client::ConnectivityClient;
+use futures_util::future::join_all;
+use tokio::time::timeout;
+use tonic::{Code, async_trait};
+
+use crate::cluster::nodes::Nodes;
 use crate::store::{MemberRole, MemberState, MemberStatus, ReplicatedStore};
 
+/// Timeout for checking whether another master is running.
+const CONTACT_TIMEOUT: Duration = Duration::from_secs(1);
+
 /// A source of the status of the Raft group's members.
+#[async_trait]
 pub(crate) trait Group: Send + Sync {
     /// Returns the status of every master in the group.
     fn masters(&self) -> Vec<wire::MasterStatus>;
+
+    /// Contacts the master `id`, and returns whether it responds with its registered directory.
+    async fn responds(&self, id: u64) -> bool;
 }
 
 /// Returns the addresses of all masters, so that clients and nodes can update their address lists.
@@ -15,9 +29,38 @@ pub(crate) fn addresses(group: &dyn Group) -> Vec<String> {
     group.masters().into_iter().map(|master| master.address).collect()
 }
 
+/// Contacts every daemon in `status`, and corrects the state of those that have stopped since their last heartbeat.
+pub(crate) async fn confirm_daemons(status: &mut wire::GetStatusResponse, group: &dyn Group, nodes: &Nodes) {
+    let masters = join_all(status.masters.iter_mut().map(|master| confirm_master(group, master)));
+    let nodes = join_all(status.nodes.iter_mut().map(|node| nodes.confirm_running(node)));
+    tokio::join!(masters, nodes);
+}
+
+async fn confirm_master(group: &dyn Group, listed: &mut wire::MasterStatus) {
+    if !group.responds(listed.id).await {
+        listed.set_state(wire::MasterState::Unreachable);
+    }
+}
+
+#[async_trait]
 impl Group for ReplicatedStore {
     fn masters(&self) -> Vec<wire::MasterStatus> {
         self.members_status().into_iter().map(wire::MasterStatus::from).collect()
+    }
+
+    async fn responds(&self, id: u64) -> bool {
+        let Some(master) = self.members_status().into_iter().find(|status| status.member.id == id) else {
+            return false;
+        };
+        if master.disk == self.master_id() {
+            return true;
+        }
+        let Ok(channel) = self.channel_to(&master.member) else { return false };
+        let mut client = ConnectivityClient::new(channel);
+        let request = wire::ProbeNodesRequest { target_disk: master.disk.to_wire(), nodes: Vec::new() };
+        let response = timeout(CONTACT_TIMEOUT, client.probe_nodes(request)).await;
+        // The refusal of an older master also shows that it is running.
+        response.is_ok_and(|result| result.err().is_none_or(|status| status.code() == Code::Unimplemented))
     }
 }
 

@@ -5,7 +5,7 @@ use std::future::ready;
 use bytes::Bytes;
 
 use super::metrics_snapshot::MetricsSnapshot;
-use crate::status::Health;
+use crate::status::{Health, Requirement};
 
 /// A daemon that reports its readiness and metrics over HTTP.
 pub(crate) trait MonitoredDaemon: Send + Sync + 'static {
@@ -13,7 +13,7 @@ pub(crate) trait MonitoredDaemon: Send + Sync + 'static {
     fn readiness(&self) -> impl Future<Output = Result<String, String>> + Send;
 
     /// Returns the health of the cluster, or `None` if this kind of daemon does not know it.
-    fn cluster_health(&self) -> impl Future<Output = Option<Health>> + Send {
+    fn cluster_health(&self, _requirement: Requirement) -> impl Future<Output = Option<Health>> + Send {
         ready(None)
     }
 

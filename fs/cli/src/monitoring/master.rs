@@ -20,7 +20,7 @@ use super::listings::Listings;
 use super::metrics_snapshot::MetricsSnapshot;
 use super::throughput::{POINT_INTERVAL, Sample, Throughput};
 use crate::output::Failure;
-use crate::status::Health;
+use crate::status::{Health, Requirement, confirmed_health};
 
 const STATUS_PAGE: &str =
     concat!(include_str!("status_page.html"), "<script>\n", include_str!("status_page.js"), "</script>\n");
@@ -137,11 +137,10 @@ impl MonitoredDaemon for MasterMonitor {
         }
     }
 
-    async fn cluster_health(&self) -> Option<Health> {
-        Some(match self.client.status_for(wire::StatusScope::Health).await {
-            Ok(status) => Health::of(&status),
-            Err(error) => Health::without_status(&error.to_string()),
-        })
+    async fn cluster_health(&self, requirement: Requirement) -> Option<Health> {
+        let status = self.client.status_for(wire::StatusScope::Health).await;
+        let health = confirmed_health(&self.client, status, requirement).await;
+        Some(health.unwrap_or_else(|error| Health::without_status(&error.to_string())))
     }
 
     async fn collect_metrics(&self) -> MetricsSnapshot {

@@ -33,13 +33,13 @@ pub(super) async fn readiness(daemon: &impl MonitoredDaemon, query: Option<&str>
         Err(why) => return (StatusCode::SERVICE_UNAVAILABLE, why),
     };
     let Some(requirement) = requirement else {
-        return match timeout(HEALTH_TIMEOUT, daemon.cluster_health()).await {
+        return match timeout(HEALTH_TIMEOUT, daemon.cluster_health(Requirement::Writes)).await {
             Ok(None) => (StatusCode::OK, own),
             Ok(Some(health)) => (StatusCode::OK, with_problems(own, &health)),
             Err(_) => (StatusCode::OK, format!("{own}\nthe cluster's health is unknown: the elected master is slow")),
         };
     };
-    let Some(health) = daemon.cluster_health().await else {
+    let Some(health) = daemon.cluster_health(requirement).await else {
         return (
             StatusCode::BAD_REQUEST,
             "only masters know the cluster's health; send this request to a master".to_owned(),
@@ -65,7 +65,7 @@ mod tests {
 
     use http::StatusCode;
 
-    use super::{Health, MonitoredDaemon, readiness};
+    use super::{Health, MonitoredDaemon, Requirement, readiness};
     use crate::monitoring::metrics_snapshot::MetricsSnapshot;
 
     /// A follower whose elected master never responds.
@@ -76,7 +76,7 @@ mod tests {
             Ok("follows m1".to_owned())
         }
 
-        async fn cluster_health(&self) -> Option<Health> {
+        async fn cluster_health(&self, _: Requirement) -> Option<Health> {
             pending().await
         }
 

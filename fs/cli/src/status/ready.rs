@@ -1,6 +1,7 @@
 use std::time::Duration;
 
-use cairn_proto::wire::StatusScope;
+use cairn_client::{Client, ClientError};
+use cairn_proto::wire::{GetStatusResponse, StatusScope};
 use clap::Args;
 use serde::Serialize;
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout_at};
@@ -112,9 +113,24 @@ impl ReadyArguments {
         let client = self.query.cluster.connect_within("ready", CHECK_TIMEOUT).await?;
         let scope = StatusScope::Health;
         let status = if self.wait { client.status_for(scope).await } else { settled_status(&client, scope).await };
+        let health = confirmed_health(&client, status, self.requirement()).await;
         client.close().await;
-        Ok(Health::of(&status?))
+        Ok(health?)
     }
+}
+
+/// Returns the health for the result of a status request. Heartbeats miss a daemon that has just stopped, so full
+/// redundancy is reported only after the elected master has contacted every daemon.
+pub(crate) async fn confirmed_health(
+    client: &Client,
+    status: Result<GetStatusResponse, ClientError>,
+    requirement: Requirement,
+) -> Result<Health, ClientError> {
+    let health = Health::of(&status?);
+    if requirement < Requirement::FullRedundancy || health.blocker(requirement).is_some() {
+        return Ok(health);
+    }
+    Ok(Health::of(&Box::pin(client.status_for(StatusScope::ConfirmedHealth)).await?))
 }
 
 impl Failure {

@@ -26,7 +26,7 @@ use crate::store::StoreSession;
 
 /// Maximum number of registered nodes.
 const NODES_LIMIT: usize = 4096;
-/// Timeout for checking whether a moved node still responds at its old address.
+/// Timeout for checking whether a node still responds at its recorded address.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Minimum interval between logged changes of a node's conditions. It limits the Raft commands caused by a node that
 /// keeps filling up and freeing space.
@@ -108,6 +108,26 @@ impl Nodes {
             return Err(Refusal::InvalidRequest { why }.into());
         }
         Ok(())
+    }
+
+    /// Contacts a node that `listed` shows as running, and lists it as suspect unless the same process responds with
+    /// the same offline devices. Does not change the node's health, which only heartbeats determine.
+    pub(crate) async fn confirm_running(&self, listed: &mut wire::NodeInfo) {
+        if matches!(listed.state(), NodeState::Suspect | NodeState::Dead) {
+            return;
+        }
+        let found = self.fetch_info(&listed.id).await;
+        if !found.is_some_and(|found| {
+            (&found.id, &found.boot, &found.offline_devices) == (&listed.id, &listed.boot, &listed.offline_devices)
+        }) {
+            listed.set_state(NodeState::Suspect);
+        }
+    }
+
+    /// Returns the description of the process at a node's address, or `None` if none responds.
+    async fn fetch_info(&self, id: &[u8]) -> Option<wire::NodeInfo> {
+        let node = self.table.get(NodeId::from_wire(id).ok()?)?.node;
+        self.orders.get_stats(&node, 0, PROBE_TIMEOUT).await.ok()?.node
     }
 
     /// Records that a node is shutting down, optionally for a planned maintenance. Does nothing if `boot` is not the

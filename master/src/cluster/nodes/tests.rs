@@ -233,3 +233,16 @@ async fn join_polls_only_the_joining_node() {
     assert!(beats(2) <= before[1] + 1, "300 ms is less than one heartbeat interval");
     stop.cancel();
 }
+
+#[tokio::test(start_paused = true)]
+async fn confirmation_detects_a_crash_or_restart_before_the_next_heartbeat() {
+    let world = TestCluster::new(3).await;
+    world.nodes.with(1, |node| node.up = false);
+    world.nodes.with(2, |node| node.boot = cairn_proto::ids::BootId::generate());
+    for (number, expected) in [(1, NodeState::Suspect), (2, NodeState::Suspect), (3, NodeState::Active)] {
+        let mut listed = world.leader.nodes.info(id(number)).unwrap();
+        assert_eq!(listed.state(), NodeState::Active);
+        world.leader.nodes.confirm_running(&mut listed).await;
+        assert_eq!(listed.state(), expected, "node {number}");
+    }
+}

@@ -159,7 +159,7 @@ impl FigureReader {
         Ok(match scope {
             StatusScope::All => true,
             StatusScope::Capacity => has_history,
-            StatusScope::Health => {
+            StatusScope::Health | StatusScope::ConfirmedHealth => {
                 let ((free, limits), layout) = (self.nodes.free_space_and_limits(), state.cluster_settings()?.layout);
                 has_history
                     && placeable_bytes(&free, &layout) <= placeable_bytes(&limits, &layout) / AMPLE_SPACE_DIVISOR

@@ -32,9 +32,14 @@ const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 
 struct SingleMaster;
 
+#[tonic::async_trait]
 impl Group for SingleMaster {
     fn masters(&self) -> Vec<wire::MasterStatus> {
         vec![wire::MasterStatus { id: 1, name: "master-1".into(), elected: true, ..Default::default() }]
+    }
+
+    async fn responds(&self, id: u64) -> bool {
+        id == 1
     }
 }
 

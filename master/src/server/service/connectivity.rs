@@ -46,6 +46,10 @@ impl Connectivity for ConnectivityService {
         request: Request<wire::ProbeNodesRequest>,
     ) -> Result<Response<wire::ProbeNodesResponse>, Status> {
         let nodes = self.validate(request.get_ref())?;
+        if nodes.is_empty() {
+            // The elected master only checks that this master is running.
+            return Ok(Response::new(wire::ProbeNodesResponse { reached: 0 }));
+        }
         let busy = |_| Refusal::NotReady { why: "other probes are running".to_owned() };
         let _permit = self.probes.try_acquire().map_err(busy)?;
         let reached = self.probe.count_reachable(&nodes).await.map_err(|failure| failure.into_status(None))?;

@@ -18,7 +18,7 @@ use super::{LeaderService, RpcResult};
 use crate::cluster::transactions::{AbortRequest, OpenRequest, ReplaceRequest};
 use crate::maintenance::fsck::FSCK_CHANNEL_CAPACITY;
 use crate::metadata::watch::{WatchRequest, Watcher};
-use crate::server::group_status::addresses;
+use crate::server::group_status::{addresses, confirm_daemons};
 use crate::server::leader_state::LeaderState;
 use crate::state::State;
 use crate::state::failure::Failure;
@@ -178,6 +178,10 @@ impl Metadata for LeaderService {
         let scope = request.get_ref().scope();
         let status = |leader: Arc<LeaderState>| async move {
             let mut status = leader.status_for(scope).await?;
+            status.masters = masters;
+            if scope == wire::StatusScope::ConfirmedHealth {
+                confirm_daemons(&mut status, self.group.as_ref(), &leader.nodes).await;
+            }
             if has_key {
                 // The access key may not be allowed to list these keys.
                 status.lost_keys.clear();
@@ -186,7 +190,7 @@ impl Metadata for LeaderService {
                     *mount = wire::MountLosses { count: mount.count, at_ms: mount.at_ms, ..Default::default() };
                 }
             }
-            Ok(wire::GetStatusResponse { masters, ..status })
+            Ok(status)
         };
         self.gate.read(status).await
     }

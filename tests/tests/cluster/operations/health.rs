@@ -99,6 +99,7 @@ impl Fixture {
         let elected = self.cluster.elected();
         self.follower = self.cluster.master_names().into_iter().find(|name| *name != elected).unwrap();
         self.cluster.kill(&self.follower);
+        assert_not_redundant(&self.cluster);
     }
 
     fn kill_one_node(&mut self) {
@@ -208,6 +209,13 @@ fn compare_views(cluster: &DevCluster, state: &State) -> Result<String, String> 
     Ok(metrics)
 }
 
+/// Asserts that a daemon's crash is reported without a wait for its heartbeats to time out.
+#[track_caller]
+fn assert_not_redundant(cluster: &DevCluster) {
+    let ready = cluster.run(&["ready", "--redundant"]);
+    assert!(matches!(ready.code(), Some(5 | 6)), "{ready}");
+}
+
 fn level_number(state: &State) -> usize {
     LEVELS.iter().position(|level| *level == state.level).unwrap()
 }
@@ -272,5 +280,6 @@ fn ready_redundant_waits_for_a_wiped_node_to_be_repaired() {
     cluster.dev_start("node-2").expect_success();
     cluster.run(&["ready", "--wait", "--redundant", "--timeout", "50s"]).expect_success();
     cluster.kill("node-1");
+    assert_not_redundant(&cluster);
     cairn_tests::tools::assert_get_matches(&cluster, &file);
 }
