@@ -127,7 +127,8 @@ impl MasterArguments {
 
     async fn run_daemon(self, file: PathBuf) -> Result<ExitStatus, Failure> {
         prepare_process()?;
-        let cairn_master::ConfigFile { mut config, memory, .. } = config_file::load_daemon(&file, "master")?;
+        let cairn_master::ConfigFile { mut config, memory, expected_masters, .. } =
+            config_file::load_daemon(&file, "master")?;
         config.insecure |= self.insecure;
         config.public_http |= self.public_http;
         config.http = self.http.or(config.http);
@@ -137,6 +138,7 @@ impl MasterArguments {
         let is_public = config.public_http || config.insecure;
         let http = HttpServer::start(config.http.as_deref(), is_public, config.credentials.is_some()).await?;
         let master = cairn_master::ListeningMaster::start_within(&config, memory).await?;
+        master.set_expected_masters(expected_masters);
         if let Some(http) = &http {
             http.started(MasterMonitor::start(&config, Arc::clone(master.store()), master.backup_status()).await?);
         }

@@ -37,7 +37,7 @@ const SNAPSHOT_EVERY_ENTRIES: RangeInclusive<u64> = 100..=1_000_000;
 /// Maximum value of `keep_entries`.
 const KEEP_ENTRIES_LIMIT: u64 = 10_000_000;
 
-/// The settings of a master, except for the `memory` of its [`ConfigFile`].
+/// The settings of a master, except for the further fields of its [`ConfigFile`].
 ///
 /// `layout`, `cell_size`, `stripe_size`, `overwrite`, `history`, `collection_grace` and `repair_grace` are cluster
 /// settings. The first elected master initializes them from its configuration; after that, use `cairn settings set`.

@@ -6,6 +6,7 @@ mod two_threads;
 
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use crate::store::BackupReader;
@@ -152,6 +153,12 @@ impl ListeningMaster {
     /// Returns the replicated store.
     pub fn store(&self) -> &Arc<ReplicatedStore> {
         self.master.store()
+    }
+
+    /// Sets the number of voters that the status requires for full redundancy.
+    #[doc(hidden)]
+    pub fn set_expected_masters(&self, count: u32) {
+        self.master.leadership.expected_masters.store(count, Ordering::Relaxed);
     }
 
     /// Returns the status of the rotating backups, or `None` if none are configured.

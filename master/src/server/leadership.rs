@@ -4,6 +4,7 @@
 mod tests;
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicU32;
 use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
@@ -27,6 +28,8 @@ pub(crate) struct Leadership {
     settings: Settings,
     leader_status: watch::Receiver<LeaderStatus>,
     leader: ArcSwapOption<LeaderState>,
+    /// The number of voters that the status requires for full redundancy.
+    pub(super) expected_masters: AtomicU32,
 }
 
 /// The epoch and background tasks of one period as the elected master.
@@ -40,7 +43,13 @@ impl Leadership {
     /// Creates the tracker. The master serves no requests until [`Self::follow`] runs.
     pub(crate) fn new(dependencies: Dependencies, settings: Settings) -> Self {
         let leader_status = dependencies.store.leader_status();
-        Self { dependencies, settings, leader_status, leader: ArcSwapOption::empty() }
+        Self {
+            dependencies,
+            settings,
+            leader_status,
+            leader: ArcSwapOption::empty(),
+            expected_masters: AtomicU32::new(0),
+        }
     }
 
     /// Returns the leader state. Fails with `NotElected` without a valid lease, and with `NotReady` while the state is

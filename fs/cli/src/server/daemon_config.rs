@@ -16,7 +16,7 @@ use crate::output::Failure;
 const PLANNED_STOP: &str = "10m";
 const GATEWAY_PORT: u16 = 9000;
 /// Settings that `[master]` and `[node]` must not have, because the server derives them.
-const DERIVED_SETTINGS: [&str; 13] = [
+const DERIVED_SETTINGS: [&str; 14] = [
     "id",
     "name",
     "dir",
@@ -27,6 +27,7 @@ const DERIVED_SETTINGS: [&str; 13] = [
     "http",
     "members",
     "join",
+    "expected_masters",
     "masters",
     "credentials",
     "layout",
@@ -67,6 +68,8 @@ pub(super) fn master(host: &Host, disk: &Path, id: u64, group: Group, backups: O
     set(&mut table, "name", host.name.as_str());
     set(&mut table, "dir", text(&disk.join(MASTER_DIR)));
     set(&mut table, "listen", host.listen(Port::Master).to_string());
+    let masters = i64::try_from(host.config.hosts.masters().len()).expect("at most three hosts run a master");
+    set(&mut table, "expected_masters", masters);
     if let Some(credentials) = host.credentials() {
         set(&mut table, "credentials", text(&credentials.master()));
     }

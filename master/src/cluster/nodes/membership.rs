@@ -117,8 +117,8 @@ impl Nodes {
             return;
         }
         let found = self.fetch_info(&listed.id).await;
-        if !found.is_some_and(|found| {
-            (&found.id, &found.boot, &found.offline_devices) == (&listed.id, &listed.boot, &listed.offline_devices)
+        if found.is_none_or(|found| {
+            (&found.id, &found.boot, &found.offline_devices) != (&listed.id, &listed.boot, &listed.offline_devices)
         }) {
             listed.set_state(NodeState::Suspect);
         }

@@ -29,7 +29,7 @@ impl LeaderState {
         self.status_for(wire::StatusScope::All).await
     }
 
-    /// Returns the cluster status. The caller fills in the list of masters.
+    /// Returns the cluster status. The caller fills in the masters and their expected number.
     pub(crate) async fn status_for(&self, scope: wire::StatusScope) -> Result<wire::GetStatusResponse, Failure> {
         // Read the nodes first, so that the figures and the repair backlog reflect every failure that the list shows.
         let nodes = self.nodes.infos();
@@ -67,6 +67,7 @@ impl LeaderState {
         Ok(wire::GetStatusResponse {
             cluster: self.cluster.to_wire(),
             masters: Vec::new(),
+            expected_masters: 0,
             nodes,
             redundancy: redundancy
                 .by_spare_chunks

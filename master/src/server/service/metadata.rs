@@ -1,4 +1,5 @@
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use cairn_proto::ids::SessionId;
 use cairn_proto::records::literal_start;
@@ -179,6 +180,7 @@ impl Metadata for LeaderService {
         let status = |leader: Arc<LeaderState>| async move {
             let mut status = leader.status_for(scope).await?;
             status.masters = masters;
+            status.expected_masters = self.gate.leadership().expected_masters.load(Ordering::Relaxed);
             if scope == wire::StatusScope::ConfirmedHealth {
                 confirm_daemons(&mut status, self.group.as_ref(), &leader.nodes).await;
             }

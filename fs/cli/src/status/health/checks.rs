@@ -267,7 +267,10 @@ fn master_problems(status: &GetStatusResponse) -> impl Iterator<Item = Problem> 
     let learners = status.masters.iter().filter(|master| !master.voter).map(|master| master.name.as_str());
     let advice = "wait until they have caught up; see cairn master list";
     let joining = problem_with_names(ProblemKind::MastersJoining, learners, "masters that do not vote yet", advice);
-    low.chain(outdated).chain(single).chain(two).chain(joining)
+    let missing = u64::from(status.expected_masters).saturating_sub(status.masters.len() as u64);
+    let advice = "start their hosts, and wait until cairn master list shows them";
+    let absent = problem_with_count(ProblemKind::MastersJoining, missing, "masters that have not joined yet", advice);
+    low.chain(outdated).chain(single).chain(two).chain(joining).chain(absent)
 }
 
 /// Node counts that decide whether a write in the default layout is accepted.

@@ -72,6 +72,7 @@ fn healthy_states_report_no_problem() {
         Level::Healthy,
         &[
             (|_| {}, &[], None),
+            (|status| status.expected_masters = 3, &[], None),
             // A master of b327958 does not report the number of writable nodes.
             (|status| status.writable_nodes = 0, &[], None),
             // Files that were written as 4+1.
@@ -99,6 +100,7 @@ fn degraded_states_accept_writes() {
             (|status| status.masters.truncate(1), &["single_master"], None),
             (|status| status.masters.truncate(2), &["two_masters"], None),
             (|status| status.masters[2].voter = false, &["two_masters", "masters_joining"], REDUNDANCY),
+            (|status| status.expected_masters = 5, &["masters_joining"], REDUNDANCY),
             (|status| status.pending_repairs = 1, &["repairs_pending"], REDUNDANCY),
             (|status| status.poorly_spread_segments = 1, &["poor_spread"], REDUNDANCY),
             (|status| status.counting_repairs = true, &["redundancy_unknown"], REDUNDANCY),

@@ -5,6 +5,7 @@ use cairn_tests::fuse;
 use super::{COMPARE, Hosts, PUT, REDUNDANT};
 
 const MASTERS: &str = "h1:7001,h2:7001,h3:7001";
+const THREE_VOTERS: &str = "[ $(cairn master list | grep -cw voter) = 3 ]";
 /// A tree of source files of many sizes.
 const TREE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../codec");
 
@@ -73,21 +74,23 @@ fn one_host_grows_to_three_and_replaces_the_disk_of_a_master() {
         hosts.run(1, &format!("{PUT}; stop"));
         // Debian resolves a host's own name to loopback.
         hosts.run(2, "sed -i s/10.0.0.32/127.0.1.1/ /etc/hosts");
-        for host in [3, 2, 1] {
-            hosts.run(host, "start --insecure --hosts h1,h2,h3 /mnt/disk{1,2}");
-        }
+        let start = "start --insecure --hosts h1,h2,h3 /mnt/disk{1,2}";
+        hosts.set_masters(3, MASTERS);
+        hosts.run(3, start);
+        hosts.run(1, start);
+        hosts.wait_until(3, "cairn ready --redundant --json | grep 'masters that have not joined yet: 1'");
+        hosts.run(2, start);
+        hosts.run(3, &format!("{REDUNDANT}; {THREE_VOTERS}"));
         hosts.wait_for_log(1, "3 hosts, 6 disks, 3 masters");
         hosts.wait_for_log(1, "Layout     3+2");
-        hosts.set_masters(3, MASTERS);
         hosts.run(3, REDUNDANT);
 
         hosts.run(1, "mv /mnt/disk1 /mnt/failed; mkdir /mnt/disk1");
         hosts.wait_for_log(1, "cannot start master: refusing /mnt/disk1");
         hosts.run(1, "[ -z \"$(ls /mnt/disk1)\" ]; cairn server replace-disk --force /mnt/disk1");
+        hosts.run(3, &format!("{REDUNDANT}; {THREE_VOTERS}"));
         hosts.wait_for_log(1, "removed master 1,");
         hosts.wait_for_log(1, "which disk1 has replaced");
-        hosts.wait_until(3, "[ $(cairn master list --json | grep -o voter | wc -l) = 3 ]");
-        hosts.run(3, REDUNDANT);
         hosts.0.power_off("h2");
         hosts.run(3, &format!("{COMPARE}; {PUT}; {COMPARE}"));
     });
