@@ -14,6 +14,7 @@ mod install;
 mod label;
 mod layout;
 mod master;
+mod replacement;
 mod retry;
 mod startup;
 mod state;
@@ -27,11 +28,10 @@ use clap::{Args, Subcommand};
 
 use crate::invocation::Invocation;
 use crate::logging::LogArguments;
-use crate::output::{ExitStatus, Failure, console};
+use crate::output::{ExitStatus, Failure};
 use crate::process::{StopSignals, prepare_process};
 use config::ConfigFlags;
 use daemon::Launcher;
-use disk::Disk;
 use host::Host;
 
 pub(crate) use config::ServerConfig;
@@ -89,7 +89,7 @@ impl ServerArguments {
             None => Invocation::new("server", self.serve()).daemon(),
             Some(ServerCommand::Install(flags)) => Invocation::new("server install", install::run(flags)),
             Some(ServerCommand::ReplaceDisk { disks, force }) => {
-                Invocation::new("server replace-disk", replace_disks(disks, force))
+                Invocation::new("server replace-disk", replacement::run(disks, force))
             }
         }
     }
@@ -106,17 +106,6 @@ impl ServerArguments {
         };
         Box::pin(supervisor::run(&state, &launcher, signals.first())).await.map(|()| ExitStatus::Done)
     }
-}
-
-async fn replace_disks(disks: Vec<PathBuf>, force: bool) -> Result<ExitStatus, Failure> {
-    for path in disks {
-        let disk = Disk::at(config::absolute(&path)?);
-        disk.mark_as_replacement(force).await?;
-        console::line(format_args!(
-            "cairn server may now initialize {disk}; follow the rebuild with: cairn heal status"
-        ))?;
-    }
-    Ok(ExitStatus::Done)
 }
 
 /// Fails if a server cannot start with `config` on this host. Does not access the disks or the other hosts.

@@ -23,3 +23,6 @@ swap_first_disk() {
     mkdir /mnt/disk1
     mount -t tmpfs disk /mnt/disk1
 }
+
+# node_ids PATTERN: prints the full ids of the nodes with a matching name. The table abbreviates ids to varying lengths.
+node_ids() { cairn node list --json | grep -oP "\"name\":\"$1\",\"id\":\"\K[^\"]+"; }

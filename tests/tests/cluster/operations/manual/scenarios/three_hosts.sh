@@ -102,12 +102,12 @@ is_intact env
 test "$(</var/lib/cairn-server.pid)" != "$(<before-upgrade.pid)"
 
 # On the client:
-cairn node list --json | tr -d ' \n' | grep -oP '"name":"c-disk1","id":"\K[^"]+' >failed-node
+node_ids c-disk1 >failed-node
 # On c:
 swap_first_disk
 # Run fs/docs/hardware.md
-until [ "$(count "$(<failed-node)" cairn node list --json)" = 0 ]; do sleep 0.2; done
-until [ "$(count 'c-disk1 .* active ' cairn node list)" = 1 ]; do sleep 0.2; done
+test "$(count "$(<failed-node)" node_ids c-disk1)" = 0
+test "$(count ' voter' cairn master list)" = 3
 is_intact env
 
 # Run fs/docs/hardware.md: Add a disk
