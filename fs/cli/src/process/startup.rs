@@ -1,9 +1,14 @@
 //! The startup of a daemon: resource limits, and readiness notification through `NOTIFY_SOCKET`.
 
+use std::io::{self, Write};
+
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use sd_notify::NotifyState;
 
 use crate::output::Failure;
+
+/// Variable by which `cairn server` requests the readiness notification on standard output.
+pub(crate) const NOTIFY_STDOUT: &str = "NOTIFY_STDOUT";
 
 /// Allocation size from which glibc uses `mmap`, so that freeing the block returns its memory to the system.
 const MMAP_THRESHOLD_BYTES: libc::c_int = 32 << 20;
@@ -41,7 +46,12 @@ fn raise_open_file_limit() -> Result<(), Failure> {
 
 /// Reports that this daemon is ready to serve. Does nothing without a service manager.
 pub(crate) fn notify_ready() {
-    if let Err(error) = sd_notify::notify(&[NotifyState::Ready]) {
+    let sent = if std::env::var_os(NOTIFY_STDOUT).is_some() {
+        io::stdout().write_all(b"READY=1\n")
+    } else {
+        sd_notify::notify(&[NotifyState::Ready])
+    };
+    if let Err(error) = sent {
         tracing::warn!(%error, "cannot notify the service manager of readiness; it may stop this daemon");
     }
 }

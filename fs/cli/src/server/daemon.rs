@@ -6,7 +6,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
-use tokio::process::{Child, ChildStderr};
+use tokio::process::{Child, ChildStderr, ChildStdout};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
@@ -15,7 +15,7 @@ use super::failure::ServerFailure;
 use super::retry::{Backoff, ProblemLog};
 use crate::logging::{LogArguments, LogFormat};
 use crate::output::Failure;
-use crate::process::{DAEMON_STOP_TIMEOUT, Process, StopOutcome, daemon_command, kill_with_parent};
+use crate::process::{DAEMON_STOP_TIMEOUT, NOTIFY_STDOUT, Process, StopOutcome, daemon_command, kill_with_parent};
 
 /// Interval between checks of whether a disk has vanished or returned.
 pub(super) const DISK_POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -35,6 +35,11 @@ pub(super) trait Daemon {
 
     /// Runs alongside the daemon's process, and returns only with a reason to kill it.
     async fn monitor(&self, config: PathBuf) -> Failure;
+
+    /// Returns a token to cancel once the daemon listens or has exited, if the server's start waits for that.
+    fn start_token(&self) -> Option<CancellationToken> {
+        None
+    }
 }
 
 /// The program and log options of all daemons.
@@ -57,7 +62,7 @@ impl Launcher {
         let (name, mut backoff) = (daemon.name(), Backoff::default());
         while let Some(config) = stop.run_until_cancelled(prepare(&daemon)).await {
             let started = Instant::now();
-            let cause = match self.spawn(D::COMMAND, &name, &config) {
+            let cause = match self.spawn(D::COMMAND, &name, &config, daemon.start_token()) {
                 Err(error) => format!("could not be started: {error}"),
                 // Dropping the child kills it without waiting, which a hung disk would block.
                 Ok(mut child) => tokio::select! {
@@ -77,15 +82,25 @@ impl Launcher {
     }
 
     /// Starts a daemon that dies with the calling thread, which must be the main thread.
-    fn spawn(&self, subcommand: &str, name: &str, config: &std::path::Path) -> io::Result<Child> {
+    fn spawn(
+        &self,
+        subcommand: &str,
+        name: &str,
+        config: &std::path::Path,
+        start_token: Option<CancellationToken>,
+    ) -> io::Result<Child> {
         let is_json = self.log.log_format == LogFormat::Json;
         let mut command = daemon_command(&self.program);
         command.args([subcommand, "--config"]).arg(config);
         command.args(["--log", &self.log.log, "--log-format", if is_json { "json" } else { "text" }]);
         kill_with_parent(&mut command);
-        let mut child = command.stdout(Stdio::null()).stderr(Stdio::piped()).kill_on_drop(true).spawn()?;
+        command.env(NOTIFY_STDOUT, "1").stdout(if start_token.is_some() { Stdio::piped() } else { Stdio::null() });
+        let mut child = command.stderr(Stdio::piped()).kill_on_drop(true).spawn()?;
         tracing::info!(pid = child.id(), "started {name}");
         tokio::spawn(forward_log(name.to_owned(), child.stderr.take().expect("standard error is a pipe"), is_json));
+        if let Some((output, token)) = child.stdout.take().zip(start_token) {
+            tokio::spawn(forward_start(output, token));
+        }
         Ok(child)
     }
 }
@@ -121,6 +136,14 @@ pub(super) async fn wait_until_unmounted(disk: &Disk, config: PathBuf) -> Failur
             return ServerFailure::Disk(format!("{disk} was unmounted or erased")).into();
         }
     }
+}
+
+/// Cancels `token` once a daemon reports its readiness or exits.
+async fn forward_start(mut output: ChildStdout, token: CancellationToken) {
+    if let Err(error) = output.read_u8().await {
+        tracing::debug!(%error, "a daemon exited before it was ready");
+    }
+    token.cancel();
 }
 
 async fn forward_log(name: String, log: ChildStderr, is_json: bool) {

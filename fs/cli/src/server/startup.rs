@@ -72,8 +72,7 @@ pub(super) async fn start(config: ServerConfig) -> Result<ServerState, Failure> 
     warn_about_shared_devices(responsive.map(|(known, _)| &disks[&known.number]).collect()).await;
     record.version += u64::from(stored.as_ref() != Some(&record));
     shared.send_replace(record);
-    notify_ready();
-    Ok(ServerState { host, disks, record: shared, client, started, _greeter: greeter })
+    Ok(ServerState { host, disks, new_disks: new, record: shared, client, started, _greeter: greeter })
 }
 
 /// Fails if the cluster has nodes on this host, although none of its disks has a label or is a marked replacement.

@@ -20,6 +20,8 @@ pub(super) struct ServerState {
     pub(super) host: Host,
     /// The listed disks by number, including missing ones.
     pub(super) disks: BTreeMap<u16, Disk>,
+    /// The numbers of the disks that this start has added.
+    pub(super) new_disks: Vec<u16>,
     pub(super) record: watch::Sender<HostRecord>,
     pub(super) client: Client,
     /// Notified when another host or a new node starts, either of which may change the cluster's disks.

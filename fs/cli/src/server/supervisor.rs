@@ -1,19 +1,28 @@
 //! Runs the daemons of a host independently of each other, and stops them in order.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
-use futures_util::future::join_all;
-use tokio::time::sleep;
+use cairn_proto::wire::StatusScope;
+use futures_util::future::{join, join_all};
+use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::daemon::{DISK_POLL_INTERVAL, Daemon, Launcher, wait_until_unmounted};
 use super::disk::{NODE_DIR, read_identity};
 use super::failure::ServerFailure;
+use super::host::Port;
 use super::master::Master;
 use super::retry::ProblemLog;
 use super::state::ServerState;
 use super::{daemon_config, upkeep};
 use crate::output::Failure;
+use crate::process::notify_ready;
+
+/// Maximum delay of the server's start notification. It is well below systemd's timeout, which would stop all daemons.
+const START_TIMEOUT: Duration = Duration::from_secs(40);
+/// Interval between checks of whether the nodes of new disks have registered.
+const REGISTRATION_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Runs all daemons until `stop`. The gateway stops first, so that it can finish its writes. The nodes stop next, while
 /// they can still announce their planned stop to the master.
@@ -22,19 +31,20 @@ pub(super) async fn run(
     launcher: &Launcher,
     stop: impl Future<Output = ()>,
 ) -> Result<(), Failure> {
-    let [stop_gateway, stop_nodes, stop_master] = std::array::from_fn(|_| CancellationToken::new());
+    let [gateway_started, stop_gateway, stop_nodes, stop_master] = std::array::from_fn(|_| CancellationToken::new());
     let background = async {
         let labels = join_all(state.disks.keys().map(|number| keep_label_current(state, *number)));
         tokio::select! {
             () = stop => {}
             _ = labels => {}
-            () = upkeep::run(state) => {}
+            ((), ()) = join(Box::pin(report_start(state, &gateway_started)), upkeep::run(state)) => {}
         }
         tracing::info!("stopping the daemons");
         stop_gateway.cancel();
     };
     let gateway = async {
-        let results = supervise_all(launcher, state.host.config.s3.then_some(Gateway(state)), &stop_gateway).await;
+        let daemon = state.host.config.s3.then_some(Gateway { state, started: &gateway_started });
+        let results = supervise_all(launcher, daemon, &stop_gateway).await;
         stop_nodes.cancel();
         results
     };
@@ -49,6 +59,31 @@ pub(super) async fn run(
         tokio::join!(background, gateway, nodes, supervise_all(launcher, master, &stop_master));
     let errors = [gateway, nodes, master].concat();
     if errors.is_empty() { Ok(()) } else { Err(ServerFailure::Daemon(errors.join("; ")).into()) }
+}
+
+/// Notifies the service manager once the gateway listens and the masters know the nodes of all new disks.
+async fn report_start(state: &ServerState, gateway_started: &CancellationToken) {
+    let started = async {
+        if state.host.config.s3 {
+            gateway_started.cancelled().await;
+        }
+        while !state.new_disks.is_empty() && !are_new_disks_registered(state).await {
+            sleep(REGISTRATION_POLL_INTERVAL).await;
+        }
+    };
+    if timeout(START_TIMEOUT, started).await.is_err() {
+        tracing::warn!("the gateway or the node of a new disk is still starting; check its log lines and cairn status");
+    }
+    notify_ready();
+}
+
+async fn are_new_disks_registered(state: &ServerState) -> bool {
+    // `upkeep` reports an unreachable cluster.
+    let Ok(status) = state.client.status_for(StatusScope::Health).await else { return false };
+    state.new_disks.iter().all(|number| {
+        let address = state.host.address(&state.host.name, Port::Node(*number));
+        status.nodes.iter().any(|node| node.address == address)
+    })
 }
 
 /// Runs `daemons` until `stop`, and returns the errors in stopping them.
@@ -108,7 +143,10 @@ impl Daemon for Node<'_> {
     }
 }
 
-struct Gateway<'a>(&'a ServerState);
+struct Gateway<'a> {
+    state: &'a ServerState,
+    started: &'a CancellationToken,
+}
 
 impl Daemon for Gateway<'_> {
     const COMMAND: &'static str = "s3";
@@ -119,9 +157,9 @@ impl Daemon for Gateway<'_> {
 
     /// Writes the configuration to the first disk that works.
     async fn prepare(&self) -> Result<PathBuf, Failure> {
-        let (config, mut errors) = (daemon_config::gateway(&self.0.host), Vec::new());
-        for number in self.0.disks.keys() {
-            match async { self.0.usable_disk(*number).await?.write_config(Self::COMMAND, config.to_string()).await }
+        let (config, mut errors) = (daemon_config::gateway(&self.state.host), Vec::new());
+        for number in self.state.disks.keys() {
+            match async { self.state.usable_disk(*number).await?.write_config(Self::COMMAND, config.to_string()).await }
                 .await
             {
                 Ok(path) => return Ok(path),
@@ -133,5 +171,9 @@ impl Daemon for Gateway<'_> {
 
     async fn monitor(&self, _: PathBuf) -> Failure {
         std::future::pending().await
+    }
+
+    fn start_token(&self) -> Option<CancellationToken> {
+        Some(self.started.clone())
     }
 }

@@ -113,3 +113,11 @@ fn daemons_are_restarted_and_die_with_the_server() {
         hosts.wait_until(1, "! ls -l /proc/[0-9]*/exe | grep -q cairn");
     });
 }
+
+#[test]
+fn installed_service_starts_with_its_gateway_and_disks() {
+    Hosts::with(1, |hosts| {
+        hosts.set_masters(1, "127.0.0.1:7001");
+        hosts.run(1, "cairn server install --s3 /mnt/disk1; : </dev/tcp/127.0.0.1/9000; cairn node list | grep disk1");
+    });
+}

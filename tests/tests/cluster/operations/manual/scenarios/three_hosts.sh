@@ -111,10 +111,10 @@ test "$(count ' voter' cairn master list)" = 3
 is_intact env
 
 # Run fs/docs/hardware.md: Add a disk
-until [ "$(count 'b-disk5 .* active ' cairn node list)" = 1 ]; do sleep 0.2; done
+node_ids b-disk5
 
 # Run fs/docs/hardware.md: Add a host
-until [ "$(count 'd-disk.* active ' cairn node list)" = 4 ]; do sleep 0.2; done
+test "$(count . node_ids 'd-disk.')" = 4
 is_intact env
 
 # Run fs/docs/hardware.md: Change the layout
