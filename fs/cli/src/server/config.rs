@@ -133,6 +133,13 @@ impl ServerConfig {
         config.relative_to(path.and_then(Path::parent).unwrap_or(Path::new("")))
     }
 
+    /// Formats the file without empty tables, because TOML would refuse an appended table of the same name.
+    pub(super) fn to_toml(&self) -> String {
+        let all = Table::try_from(self).expect("the configuration has only UTF-8 paths and TOML values");
+        let used = all.into_iter().filter(|(_, value)| value.as_table().is_none_or(|table| !table.is_empty()));
+        used.collect::<Table>().to_string()
+    }
+
     fn relative_to(mut self, directory: &Path) -> Result<Self, Failure> {
         for path in self.disks.iter_mut().chain(&mut self.security) {
             *path = absolute(&directory.join(&*path))?;
@@ -179,4 +186,11 @@ pub(super) fn absolute(path: &Path) -> Result<PathBuf, Failure> {
         return Err(ServerFailure::Settings(format!("{} is not valid UTF-8; rename it", path.display())).into());
     }
     Ok(path)
+}
+
+#[test]
+fn tables_can_be_appended_to_a_generated_file() {
+    let generated = toml::from_str::<ServerConfig>("disks = ['/d']").unwrap().to_toml();
+    let edited = format!("{generated}[master]\n[node]\n[gateway]\ninsecure = true\n");
+    assert!(toml::from_str::<ServerConfig>(&edited).unwrap().gateway.contains_key("insecure"));
 }

@@ -55,7 +55,7 @@ pub(super) async fn run(flags: ConfigFlags) -> Result<ExitStatus, Failure> {
     }
     create_public_dir(parent_of(file))?;
     copy_credentials(&mut host, &user)?;
-    let text = toml::to_string(&host.config).expect("the configuration has only UTF-8 paths and TOML values");
+    let text = host.config.to_toml();
     if let Some(previous) = previous.filter(|previous| previous != text.as_bytes()) {
         write(&file.with_added_extension("old"), &previous, None)?;
     }
