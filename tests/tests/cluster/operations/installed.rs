@@ -31,6 +31,7 @@ fn install_includes_manual_completions_units_and_examples() {
     install.arg(cairn_binary()).env("DESTDIR", root.path()).env("PREFIX", "/opt/cairn").current_dir(root.path());
     CommandOutput::run(&mut install, COMMAND_DEADLINE).expect_success();
 
+    assert!(root.path().join("etc/cairn").is_dir());
     let prefix = root.path().join("opt/cairn");
     let mut program = Command::new(prefix.join("bin/cairn"));
     CommandOutput::run(program.args(["help", "dev"]).current_dir(root.path()), COMMAND_DEADLINE).expect_success();
