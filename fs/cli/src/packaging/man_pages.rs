@@ -33,13 +33,22 @@ fn write_all(directory: &Path, cairn: Command) -> io::Result<()> {
     std::fs::create_dir_all(directory)?;
     let mut cairn = cairn.disable_help_subcommand(true);
     cairn.build();
-    write(&cairn, directory)
+    write(&cairn, &[cairn.get_name().to_owned()], directory)
 }
 
-/// Writes the manual pages of a command and its visible subcommands, recursively.
-fn write(command: &Command, directory: &Path) -> io::Result<()> {
-    Man::new(command.clone()).source(PAGE_SOURCE).manual("Cairn").generate_to(directory)?;
-    command.get_subcommands().filter(|command| !command.is_hide_set()).try_for_each(|command| write(command, directory))
+/// Writes a command's manual page under each of `names`, and then the pages of its visible subcommands and aliases.
+fn write(command: &Command, names: &[String], directory: &Path) -> io::Result<()> {
+    let mut page = Vec::new();
+    Man::new(command.clone()).source(PAGE_SOURCE).manual("Cairn").render(&mut page)?;
+    for name in names {
+        std::fs::write(directory.join(format!("{name}.1")), &page)?;
+    }
+    for subcommand in command.get_subcommands().filter(|command| !command.is_hide_set()) {
+        let words = std::iter::once(subcommand.get_name()).chain(subcommand.get_visible_aliases());
+        let longer: Vec<_> = words.flat_map(|word| names.iter().map(move |name| format!("{name}-{word}"))).collect();
+        write(subcommand, &longer, directory)?;
+    }
+    Ok(())
 }
 
 #[cfg(test)]
@@ -58,6 +67,8 @@ mod tests {
             ("cairn.1", "cairn\\-master(1)"),
             ("cairn-access-key.1", "`cairn key` is an alias"),
             ("cairn-access-key-create.1", "cairn access\\-key create web"),
+            ("cairn-key.1", "`cairn key` is an alias"),
+            ("cairn-key-create.1", "cairn access\\-key create web"),
             ("cairn-master.1", "CAIRN_LOG"),
             ("cairn-node.1", "\\-\\-background\\-bandwidth"),
             ("cairn-node-drain.1", "cairn\\-node\\-drain \\- "),
