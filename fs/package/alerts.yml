@@ -121,7 +121,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Unreachable masters: {{ $value }}"
-          description: "The cluster stops if it loses quorum. Start the masters, or replace them with `cairn master add` and `cairn master remove`."
+          description: "The cluster stops if it loses quorum. Start the masters, or replace them with `cairn server replace-disk` (separate daemons: `cairn master add` and `cairn master remove`)."
 
       - alert: CairnMasterBackupOld
         # Fires only if a master has a [backup] section in its configuration.

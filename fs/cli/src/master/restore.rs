@@ -78,7 +78,9 @@ impl RestoreOutput {
              Start it and every node, including those that joined after the backup.\n\
              Newer files and S3 objects are still on the nodes:\n\
              list them with cairn orphans list, and recover them with cairn orphans adopt --all.\n\
-             Then accept the metadata with cairn orphans delete --yes, and add new masters: cairn master add\n\n{warnings}"
+             Then accept the metadata with cairn orphans delete --yes.\n\
+             Replace any other masters: cairn server replace-disk, or for separate daemons cairn master add\n\n\
+             {warnings}"
         )
     }
 }

@@ -14,6 +14,8 @@ use crate::status::warnings::{low_disk_warnings, outdated_master_warnings, recov
 const NEARLY_FULL_PERCENT: u64 = 10;
 /// Maximum number of daemon names in one message.
 const MAX_LISTED_NAMES: usize = 8;
+/// Advice for a group of fewer than three masters. `cairn server` adds its masters itself.
+const MORE_MASTERS: &str = "run cairn server on three hosts, or add separate daemons with cairn master add";
 
 pub(super) fn problems(status: &GetStatusResponse) -> Vec<Problem> {
     let recovery = recovery_warnings(status).map(|message| Problem::new(ProblemKind::RecoveryUnfinished, message));
@@ -257,12 +259,12 @@ fn master_problems(status: &GetStatusResponse) -> impl Iterator<Item = Problem> 
     let voters: Vec<_> = status.masters.iter().filter(|master| master.voter).collect();
     let single = (voters.len() == 1).then(|| {
         let message =
-            format!("{} is the only master, so its failure stops the cluster; use cairn master add", voters[0].name);
+            format!("{} is the only master, so its failure stops the cluster; {MORE_MASTERS}", voters[0].name);
         Problem::new(ProblemKind::SingleMaster, message)
     });
     let two = (voters.len() == 2).then(|| {
-        let message = "only two masters vote, so the failure of either stops the cluster; use cairn master add";
-        Problem::new(ProblemKind::TwoMasters, message.to_owned())
+        let message = format!("only two masters vote, so the failure of either stops the cluster; {MORE_MASTERS}");
+        Problem::new(ProblemKind::TwoMasters, message)
     });
     let learners = status.masters.iter().filter(|master| !master.voter).map(|master| master.name.as_str());
     let advice = "wait until they have caught up; see cairn master list";

@@ -199,3 +199,12 @@ fn aged_count_of_the_history_does_not_hide_a_lack_of_space() {
     status.counts_age_s = Some(5);
     assert!(Health::of(&status).has(ProblemKind::NearlyFull));
 }
+
+#[test]
+fn advice_for_too_few_masters_covers_cairn_server() {
+    for count in [1, 2] {
+        let mut status = healthy();
+        status.masters.truncate(count);
+        assert!(Health::of(&status).messages().any(|message| message.contains("cairn server on three hosts")));
+    }
+}

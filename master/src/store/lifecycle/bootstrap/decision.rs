@@ -48,7 +48,8 @@ pub(super) fn decide(own: &Introduction, responses: &[PeerResponse]) -> Bootstra
             }
             MemberStanding::Stranger => {
                 return BootstrapDecision::Wait(format!(
-                    "waiting to be added to the group of {who}; run: cairn master add {}",
+                    "waiting to be added to the group of {who}; unless cairn server runs this master, run: \
+                     cairn master add {}",
                     own.member.address
                 ));
             }
