@@ -7,12 +7,13 @@ use std::net::{SocketAddr, TcpListener};
 use std::path::Path;
 
 use crate::monitoring::{HttpError, http_addresses};
-use crate::output::Failure;
+use crate::output::{ExitStatus, Failure};
 
 /// Fails if a master cannot start with `config` on this host.
 pub(crate) async fn master(config: &cairn_master::Config) -> Result<(), Failure> {
     use cairn_master::RunError;
 
+    check_master_plaintext(config).map_err(|why| Failure::new(ExitStatus::Failed, why))?;
     config.check().map_err(RunError::from)?;
     config.protection().map_err(RunError::from)?;
     let listen = config.listen_address().map_err(RunError::from)?;
@@ -25,6 +26,7 @@ pub(crate) async fn master(config: &cairn_master::Config) -> Result<(), Failure>
 pub(crate) async fn node(config: &cairn_node::Config) -> Result<(), Failure> {
     use cairn_node::RunError;
 
+    check_node_plaintext(config).map_err(|why| Failure::new(ExitStatus::Failed, why))?;
     config.check().map_err(RunError::from)?;
     config.protection().map_err(RunError::from)?;
     check_local(&[config.listen]).map_err(|source| RunError::Listen { address: config.listen, source })?;
@@ -44,6 +46,25 @@ pub(crate) async fn gateway(config: &cairn_s3::GatewayConfig) -> Result<(), Fail
     config.check_files()?;
     check_local(&[config.listen]).map_err(|source| GatewayError::Listen { address: config.listen, source })?;
     Ok(check_http(config.http.as_deref(), config.public_http || config.insecure, config.listen).await?)
+}
+
+/// Fails if `plaintext` exposes a master that has credentials. The master's own check would advise creating them.
+pub(crate) fn check_master_plaintext(config: &cairn_master::Config) -> Result<(), String> {
+    let is_exposed = matches!(config.listen_address(), Err(cairn_master::InvalidConfig::NotLoopback { .. }));
+    if is_exposed && config.credentials.is_some() { Err(plaintext_refusal(&config.listen)) } else { Ok(()) }
+}
+
+/// Like [`check_master_plaintext`], for a node.
+pub(crate) fn check_node_plaintext(config: &cairn_node::Config) -> Result<(), String> {
+    let is_exposed = matches!(config.check(), Err(cairn_node::InvalidConfig::NotLoopback(_)));
+    if is_exposed && config.credentials.is_some() { Err(plaintext_refusal(config.listen)) } else { Ok(()) }
+}
+
+fn plaintext_refusal(listen: impl std::fmt::Display) -> String {
+    format!(
+        "{listen} is reachable from other machines, and plaintext = true admits peers without credentials; remove \
+         plaintext, or set insecure = true (--insecure) until the migration to TLS is complete"
+    )
 }
 
 async fn check_http(http: Option<&str>, is_public: bool, listen: SocketAddr) -> Result<(), HttpError> {

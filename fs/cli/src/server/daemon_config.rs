@@ -11,6 +11,7 @@ use super::failure::ServerFailure;
 use super::host::{Host, Port};
 use super::layout::ChunkCounts;
 use crate::output::Failure;
+use crate::startup_checks::{check_master_plaintext, check_node_plaintext};
 
 /// Default time for which a cleanly stopped host may be down before its chunks are rebuilt.
 const PLANNED_STOP: &str = "10m";
@@ -137,9 +138,11 @@ pub(super) fn check(host: &Host) -> Result<(), Failure> {
     let disk = &host.config.disks[0];
     let cairn_master::ConfigFile { config: master, .. } =
         parse("master", master(host, disk, 1, Group::New(host.config.layout), None))?;
+    check_master_plaintext(&master).map_err(|why| invalid("master", why))?;
     master.check().map_err(|error| invalid("master", error))?;
     master.protection()?;
     let node: cairn_node::Config = parse("node", node(host, disk, 1, &host.name))?;
+    check_node_plaintext(&node).map_err(|why| invalid("node", why))?;
     node.check().map_err(|error| invalid("node", error))?;
     node.protection()?;
     if node.labels().iter().filter(|label| label.key == "host").count() > 1 {

@@ -29,6 +29,9 @@ fn listening_beyond_loopback_requires_insecure_flag() {
     );
     for (daemon, config) in [("node", node), ("master", master)] {
         let file = directory.path().join(format!("{daemon}.toml"));
+        fs::write(&file, format!("credentials = 'unread.pem'\nplaintext = true\n{config}")).unwrap();
+        let migrating = cairn(&[daemon, "--config", file.to_str().unwrap()]).expect_code(1);
+        assert!(migrating.stderr.contains("remove plaintext"), "{migrating}");
         fs::write(&file, config).unwrap();
         let refused = cairn(&[daemon, "--config", file.to_str().unwrap()]).expect_failure();
         let output = format!("{}{}", refused.text(), refused.stderr);
