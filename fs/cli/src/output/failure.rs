@@ -154,6 +154,7 @@ impl Failure {
             Self::Client(ClientError::Unreachable { .. }) => {
                 Some("start the masters, or a local cluster with: cairn dev")
             }
+            Self::Authority(AuthorityError::File(_)) => Some("--authority FILE selects the cluster's authority.pem"),
             Self::Command { next_step, .. } => *next_step,
             Self::Client(ClientError::KeyNotFound { .. }) => Some("cairn ls"),
             _ => None,
@@ -192,4 +193,12 @@ impl Failure {
         );
         if names_data && !line.contains("PRIVATE KEY-----") { line } else { redact(&line) }
     }
+}
+
+#[test]
+fn missing_authority_names_the_flag() {
+    let directory = tempfile::tempdir().unwrap();
+    let read = cairn_proto::security::Authority::read(&directory.path().join("authority.pem"));
+    let report = Failure::from(read.map(drop).unwrap_err()).report("access-key rotate web");
+    assert!(report.contains("--authority FILE"), "{report}");
 }
