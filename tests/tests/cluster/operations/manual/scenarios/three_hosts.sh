@@ -78,7 +78,8 @@ curl --silent --fail --request PUT --data info "http://$(hostname -i):7091/log"
 test "$(count status tar -tf /tmp/bundle.tar)" -gt 0
 
 # Run fs/docs/backup.md
-cairn rm env photos/env
+cairn rm env
+echo changed >/mnt/cairn/photos/env
 
 # Run fs/docs/backup.md: Restore files
 is_intact env
