@@ -31,3 +31,5 @@ pub use server::daemon::{
 pub use server::environment::Environment;
 pub use server::leader_state::Settings;
 pub use state::keys;
+#[doc(hidden)]
+pub use state::session_clients::session_clients;

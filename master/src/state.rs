@@ -21,6 +21,7 @@ pub(crate) mod quota;
 mod reader;
 pub(crate) mod records;
 pub(crate) mod serials;
+pub(crate) mod session_clients;
 pub(crate) mod settings_record;
 pub(crate) mod totals;
 pub(crate) mod trim;

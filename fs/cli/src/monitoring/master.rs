@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use cairn_client::{Client, ClientOptions};
 use cairn_master::store::{MemberStatus, ReplicatedStore, Store};
-use cairn_master::{BackupStatus, Config};
+use cairn_master::{BackupStatus, Config, session_clients};
 use cairn_proto::wire;
 use futures_util::future::{join, join3, try_join, try_join3};
 use parking_lot::Mutex;
@@ -96,7 +96,7 @@ impl MasterMonitor {
     /// Reads the lists separately, so that the page still shows the cluster's health if one of them fails.
     async fn listings(&self) -> Listings {
         let store = Arc::clone(&self.store);
-        let gateways = spawn_blocking(move || list_gateways(store.view()?.as_ref()));
+        let gateways = spawn_blocking(move || session_clients(store.view()?.as_ref()).map(list_gateways));
         let (snapshots, quotas, gateways) = join3(self.client.snapshots(), self.client.quotas(), gateways).await;
         Listings::new(available(snapshots), available(quotas), available(gateways).and_then(available))
     }
