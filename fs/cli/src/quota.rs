@@ -70,15 +70,16 @@ struct QuotaList {
     quotas: Vec<QuotaLine>,
 }
 
+/// A quota in JSON output.
 #[derive(Debug, Serialize)]
-struct QuotaLine {
-    prefix: String,
+pub(crate) struct QuotaLine {
+    pub(crate) prefix: String,
     /// The limits; null if there is none.
-    limit_bytes: Option<u64>,
-    limit_keys: Option<u64>,
+    pub(crate) limit_bytes: Option<u64>,
+    pub(crate) limit_keys: Option<u64>,
     /// The usage; null while the masters count the existing keys.
-    used_bytes: Option<u64>,
-    used_keys: Option<u64>,
+    pub(crate) used_bytes: Option<u64>,
+    pub(crate) used_keys: Option<u64>,
 }
 
 impl QuotaArguments {
@@ -151,16 +152,21 @@ async fn set(client: &Client, prefix: &str, limits: QuotaLimits) -> Result<Vec<Q
     timeout(COUNT_TIMEOUT, counted).await.unwrap_or(Err(ClientError::Unavailable { what: "enforce the quota", why }))
 }
 
-impl From<Vec<Quota>> for QuotaList {
-    fn from(quotas: Vec<Quota>) -> Self {
-        let line = |quota: Quota| QuotaLine {
+impl From<Quota> for QuotaLine {
+    fn from(quota: Quota) -> Self {
+        Self {
             limit_bytes: quota.limits.and_then(|limits| limits.bytes),
             limit_keys: quota.limits.and_then(|limits| limits.keys),
             used_bytes: quota.counted.then_some(quota.used_bytes),
             used_keys: quota.counted.then_some(quota.used_keys),
             prefix: quota.prefix,
-        };
-        Self { quotas: quotas.into_iter().map(line).collect() }
+        }
+    }
+}
+
+impl From<Vec<Quota>> for QuotaList {
+    fn from(quotas: Vec<Quota>) -> Self {
+        Self { quotas: quotas.into_iter().map(QuotaLine::from).collect() }
     }
 }
 

@@ -6,6 +6,7 @@ use cairn_proto::wire::{Quota, Snapshot};
 use serde::Serialize;
 
 use super::gateway_sessions::GatewayLine;
+use crate::quota::QuotaLine;
 
 /// Maximum number of items in each list.
 const ITEMS_LIMIT: usize = 100;
@@ -16,7 +17,7 @@ pub(super) struct Listings {
     /// Named snapshots, newest first.
     snapshots: Option<Listing<SnapshotLine>>,
     /// Quotas, fullest first.
-    quotas: Option<Listing<QuotaLine>>,
+    quotas: Option<Listing<QuotaUsage>>,
     /// Number of quotas that have reached a limit.
     full_quotas: Option<usize>,
     gateways: Option<Listing<GatewayLine>>,
@@ -36,13 +37,9 @@ struct SnapshotLine {
 }
 
 #[derive(Debug, Serialize)]
-struct QuotaLine {
-    prefix: String,
-    limit_bytes: Option<u64>,
-    limit_keys: Option<u64>,
-    /// The usage; null while the masters count the existing keys.
-    used_bytes: Option<u64>,
-    used_keys: Option<u64>,
+struct QuotaUsage {
+    #[serde(flatten)]
+    line: QuotaLine,
     /// The usage of the limit that is closer to being reached, rounded down.
     used_percent: Option<u64>,
 }
@@ -55,7 +52,7 @@ impl Listings {
         gateways: Option<Vec<GatewayLine>>,
     ) -> Self {
         let quotas = quotas.map(fullest_first);
-        let is_full = |line: &&QuotaLine| line.used_percent >= Some(100);
+        let is_full = |line: &&QuotaUsage| line.used_percent >= Some(100);
         Self {
             snapshots: snapshots.map(newest_first).map(Listing::new),
             full_quotas: quotas.as_ref().map(|lines| lines.iter().filter(is_full).count()),
@@ -92,25 +89,17 @@ fn newest_first(snapshots: Vec<Snapshot>) -> Vec<SnapshotLine> {
     named.map(|snapshot| SnapshotLine { name: snapshot.name, created_at_ms: snapshot.created_at_ms }).collect()
 }
 
-fn fullest_first(quotas: Vec<Quota>) -> Vec<QuotaLine> {
-    let mut lines: Vec<_> = quotas.into_iter().map(QuotaLine::from).collect();
+fn fullest_first(quotas: Vec<Quota>) -> Vec<QuotaUsage> {
+    let mut lines: Vec<_> = quotas.into_iter().map(QuotaUsage::from).collect();
     lines.sort_by_key(|line| Reverse(line.used_percent));
     lines
 }
 
-impl From<Quota> for QuotaLine {
+impl From<Quota> for QuotaUsage {
     fn from(quota: Quota) -> Self {
-        let limits = quota.limits.unwrap_or_default();
-        let used_bytes = quota.counted.then_some(quota.used_bytes);
-        let used_keys = quota.counted.then_some(quota.used_keys);
-        Self {
-            prefix: quota.prefix,
-            limit_bytes: limits.bytes,
-            limit_keys: limits.keys,
-            used_bytes,
-            used_keys,
-            used_percent: percent(used_bytes, limits.bytes).max(percent(used_keys, limits.keys)),
-        }
+        let line = QuotaLine::from(quota);
+        let used_percent = percent(line.used_bytes, line.limit_bytes).max(percent(line.used_keys, line.limit_keys));
+        Self { line, used_percent }
     }
 }
 
@@ -124,7 +113,7 @@ mod tests {
     use cairn_proto::wire::{Quota, QuotaLimits, Snapshot};
     use serde_json::{json, to_value};
 
-    use super::{GatewayLine, ITEMS_LIMIT, Listings, QuotaLine, percent};
+    use super::{GatewayLine, ITEMS_LIMIT, Listings, QuotaUsage, percent};
 
     fn quota(used_keys: u64) -> Quota {
         let limits = Some(QuotaLimits { bytes: Some(100), keys: Some(10) });
@@ -143,7 +132,7 @@ mod tests {
         let listings = long_listings();
         let (snapshots, quotas) = (listings.snapshots.unwrap().items, listings.quotas.unwrap().items);
         assert_eq!((snapshots.len(), snapshots[0].name.as_str()), (ITEMS_LIMIT, "day-999"));
-        assert_eq!((quotas.len(), quotas[0].prefix.as_str()), (ITEMS_LIMIT, "tenant-1999/"));
+        assert_eq!((quotas.len(), quotas[0].line.prefix.as_str()), (ITEMS_LIMIT, "tenant-1999/"));
     }
 
     #[test]
@@ -156,7 +145,7 @@ mod tests {
     #[test]
     fn quota_usage_follows_the_closer_limit_once_counted() {
         let quotas = [quota(1), quota(9), Quota { counted: false, ..quota(9) }];
-        assert_eq!(quotas.map(|quota| QuotaLine::from(quota).used_percent), [Some(30), Some(90), None]);
+        assert_eq!(quotas.map(|quota| QuotaUsage::from(quota).used_percent), [Some(30), Some(90), None]);
         assert_eq!(percent(Some(0), Some(0)), Some(100));
     }
 }
