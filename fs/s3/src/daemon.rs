@@ -28,6 +28,8 @@ use listener::Listener;
 const FIRST_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 /// Delay before the credentials are checked again if no elected master responded.
 const CHECK_RETRY_DELAY: Duration = Duration::from_secs(1);
+/// Interval at which an idle gateway replaces an expired session.
+const SESSION_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// Time in which requests in flight may finish after a stop signal. It is below the stop timeouts of `cairn dev` and of
 /// the systemd unit.
 const STOP_GRACE: Duration = Duration::from_secs(10);
@@ -45,17 +47,18 @@ pub async fn run(
     {
         tracing::warn!("{error}");
     }
-    let served = serve(config, Gateway::new(client.clone(), config.gateway_options()), on_ready, stop).await;
+    let served = serve(config, &client, on_ready, stop).await;
     client.close().await;
     served
 }
 
 async fn serve(
     config: &GatewayConfig,
-    gateway: Gateway,
+    client: &Client,
     on_ready: impl FnOnce(Gateway, String),
     stop: impl Future<Output = ()>,
 ) -> Result<(), GatewayError> {
+    let gateway = Gateway::new(client.clone(), config.gateway_options());
     // After its result, a fused future stays pending.
     let mut checked = pin!(check_credentials(&gateway, config).fuse());
     if timeout(FIRST_CHECK_TIMEOUT, &mut checked).await.ok().transpose()?.is_none() {
@@ -71,7 +74,7 @@ async fn serve(
     on_ready(gateway.clone(), endpoint);
 
     let expiry = async {
-        gateway.clone().expire().await;
+        tokio::join!(Box::pin(gateway.clone().expire()), Box::pin(keep_session_open(client)));
         pending().await
     };
     let end = async {
@@ -86,6 +89,17 @@ async fn serve(
     };
     let (client_timeout, stopping) = (config.client_timeout, CancellationToken::new());
     listener.serve_until(Server { handler: gateway.clone(), tls, client_timeout, stopping }, end, STOP_GRACE).await
+}
+
+/// Keeps a session open even without requests, because the status page finds gateways by their sessions. Never returns.
+async fn keep_session_open(client: &Client) {
+    loop {
+        // This call opens a session if there is none, and otherwise sends no request.
+        if let Err(error) = client.is_write_once().await {
+            tracing::debug!(%error, "cannot open a session; retrying");
+        }
+        sleep(SESSION_CHECK_INTERVAL).await;
+    }
 }
 
 /// Waits until an elected master accepts or refuses the gateway's credentials.

@@ -274,7 +274,7 @@ function quotas(view) {
 /** @type {(view: Json) => Part[]} */
 function gateways(view) {
   const row = ({host, address}) => [pair(user_text(address), el("small", {}, host && "on ", user_text(host)))];
-  const texts = {empty: "No gateway is in use."};
+  const texts = {empty: "No gateway is running."};
   return view.cluster ? listing("S3 gateways", view.gateways, row, texts) : [];
 }
 

@@ -7,7 +7,6 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 use std::{fs, path::Path};
 
-use cairn_tests::s3_client::{PayloadSigning, S3Client, S3Endpoint};
 use cairn_tests::status::DaemonStatus;
 use cairn_tests::{ClusterOptions, CommandOutput, DevCluster, fuse, http, wait, workload};
 use serde_json::Value;
@@ -93,10 +92,8 @@ fn every_master_shows_a_killed_node_within_seconds() {
 }
 
 #[test]
-fn status_page_lists_devices_and_a_gateway_in_use() {
+fn status_page_lists_devices_and_an_idle_gateway() {
     let cluster = DevCluster::start(ClusterOptions::small().s3());
-    let endpoint = S3Endpoint::from_env_file(&cluster.dir().join("s3.env"));
-    S3Client::new(endpoint, PayloadSigning::Signed).create_bucket("photos").unwrap();
     let master = cluster.daemons().into_iter().find(|daemon| daemon.name == "master-1").unwrap();
     let shown = wait::until("the page lists the gateway", PAGE_DEADLINE, || {
         Some(get_status(&master)).filter(|shown| shown["gateways"]["total"] == 1 && shown["trouble"].is_null())
