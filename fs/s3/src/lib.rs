@@ -1,4 +1,4 @@
-//! The S3 gateway: serves S3 requests with the client library. `fs/docs/s3.md` describes the behaviour.
+//! The S3 gateway: serves S3 requests with the client library. `fs/docs/reference/s3.md` describes the behaviour.
 //!
 //! Each module imports only from those below it.
 //!
