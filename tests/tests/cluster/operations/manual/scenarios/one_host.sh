@@ -4,7 +4,7 @@
 cairn cat numbers.txt | cmp - numbers.txt
 
 # Run fs/docs/start.md: Kill two nodes
-test "$(count ' active ' cairn node list)" = 6
+test "$(count . node_ids 'node-.')" = 6
 
 # Run fs/docs/start.md: Use directories and S3
 cmp numbers.txt blobs/photos/numbers.txt

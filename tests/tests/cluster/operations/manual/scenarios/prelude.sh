@@ -26,3 +26,6 @@ swap_first_disk() {
 
 # node_ids PATTERN: prints the full ids of the nodes with a matching name. The table abbreviates ids to varying lengths.
 node_ids() { cairn node list --json | grep -oP "\"name\":\"$1\",\"id\":\"\K[^\"]+"; }
+
+# Waits for repairs and elections. On a busy machine, a write may skip a slow node.
+settle() { cairn ready --wait --redundant --timeout 3m; }

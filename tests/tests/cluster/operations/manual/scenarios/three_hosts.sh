@@ -4,8 +4,9 @@
 mkdir /mnt/disk{1..5}
 
 # Run fs/docs/install.md
-cairn ready --wait --redundant
-until [ "$(count ' active ' cairn node list)" = 12 ]; do sleep 0.2; done
+# A new cluster is redundant before its last empty disks have registered.
+until [ "$(count . node_ids '.-disk.')" = 12 ]; do sleep 0.2; done
+settle
 test "$(count :7001 cairn master list)" = 3
 cairn put /usr/bin/env env
 
@@ -38,7 +39,8 @@ cairn get -r project copy
 diff -r /usr/share/doc/cairn copy
 
 # Run fs/docs/undo.md
-diff -r /usr/share/doc/cairn /mnt/cairn/project
+# The mount learns of the change through its watch.
+until diff -r /usr/share/doc/cairn /mnt/cairn/project; do sleep 0.2; done
 
 # Run fs/docs/undo.md: Snapshots
 # Expect before-edit
@@ -59,6 +61,7 @@ test -n "$(ls /var/cache/cairn)"
 
 # Run fs/docs/s3.md: Run a separate gateway
 test "$(count 'gateway .* disabled' cairn access-key list)" = 1
+settle
 
 # Run fs/docs/monitoring.md
 # Expect c-disk4
@@ -84,6 +87,7 @@ echo changed >/mnt/cairn/photos/env
 # Run fs/docs/backup.md: Restore files
 is_intact env
 is_intact photos/env
+settle
 
 # On a:
 cp /usr/bin/env logo.png
@@ -121,6 +125,7 @@ is_intact env
 # Run fs/docs/hardware.md: Change the layout
 test "$(count 2+2 cairn stat photos/env)" -gt 0
 is_intact photos/env
+settle
 
 # Run fs/docs/hardware.md: Remove a disk or host
 # On the client:
