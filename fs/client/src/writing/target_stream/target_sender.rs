@@ -18,6 +18,10 @@ use crate::retry::Backoff;
 
 /// Maximum bytes of cells in one stream message.
 const MESSAGE_BYTES: usize = 512 << 10;
+/// An open stream waits for this many bytes, because each message costs its node several thread switches.
+const GATHERED_BYTES: usize = 256 << 10;
+/// Fewer bytes are sent after this delay. It is short, because other writers may wait for their write budget.
+const GATHER_DELAY: Duration = Duration::from_millis(5);
 /// Cells are buffered up to this size, so that a small blob is sent in one request together with its seal.
 const HELD_BYTES: usize = 512 << 10;
 /// Cells are sent after this delay even without a seal, to release the write budget.
@@ -133,7 +137,7 @@ impl TargetSender {
                     Err(TryRecvError::Disconnected) => return Ok(()),
                 }
             }
-            if self.stream.is_some() && !self.pending.is_empty() {
+            if self.is_message_due() {
                 self.send_message().await?;
                 if self.has_had_its_turn() {
                     self.end_stream().await?;
@@ -146,14 +150,24 @@ impl TargetSender {
         }
     }
 
+    fn is_message_due(&self) -> bool {
+        let is_gathered = self.pending_bytes >= GATHERED_BYTES || self.idle_since.elapsed() >= GATHER_DELAY;
+        self.stream.is_some() && !self.pending.is_empty() && is_gathered
+    }
+
     fn has_had_its_turn(&self) -> bool {
         let is_old = self.stream.as_ref().is_some_and(|stream| stream.opened.elapsed() >= TURN);
         is_old && self.target.connections.write_streams.available_permits() == 0
     }
 
-    /// Waits for a command, or for the linger or idle timeout. Returns false if the writer was dropped.
+    /// Waits for a command, or until the cells or the stream have waited long enough.
+    /// Returns false if the writer was dropped.
     async fn wait(&mut self) -> Result<bool, TargetFailure> {
-        let delay = if self.stream.is_some() { IDLE } else { LINGER };
+        let delay = match self.stream {
+            None => LINGER,
+            Some(_) if self.pending.is_empty() => IDLE,
+            Some(_) => GATHER_DELAY,
+        };
         let limited = self.stream.is_some() || !self.pending.is_empty();
         tokio::select! {
             biased;
@@ -162,9 +176,11 @@ impl TargetSender {
                 None => return Ok(false),
             },
             failure = early_response(&mut self.stream) => return Err(failure),
-            () = sleep_until(self.idle_since + delay), if limited => {
-                if self.stream.is_some() { self.end_stream().await? } else { self.open_stream().await? }
-            }
+            () = sleep_until(self.idle_since + delay), if limited => match self.stream {
+                None => self.open_stream().await?,
+                Some(_) if self.pending.is_empty() => self.end_stream().await?,
+                Some(_) => {}
+            },
         }
         Ok(true)
     }
@@ -226,7 +242,6 @@ impl TargetSender {
         let response = tokio::spawn(async move { client.put_chunk(OutgoingStream::new(outgoing)).await });
         let response = AbortOnDropHandle::new(response);
         self.stream = Some(OpenStream { messages, response, sent_cells: 0, opened: Instant::now(), _slot: slot });
-        self.idle_since = Instant::now();
         Ok(())
     }
 
