@@ -119,8 +119,9 @@ fn status_of_a_large_cluster_shows_no_redundancy_from_before_a_failure() {
     cluster.run(&["settings", "set", "--cell-size", "4KiB"]).expect_success();
     let mount = cluster.mount("writer");
     let file = File::create(mount.path().join("file")).unwrap();
+    // `std::fs::copy` copies at most 1 GiB per call, and only a copy of the whole file shares its data.
     for segment in 0..500 {
-        file.write_all_at(&[1; 16_384], segment << 22).unwrap();
+        file.write_all_at(&[1; 16_384], segment << 21).unwrap();
         file.sync_all().unwrap();
     }
     drop(file);
