@@ -119,6 +119,12 @@ impl GenericTest {
 
     /// With snapshots enabled, asserts that every master has purged its log and is within the log limits.
     pub(crate) async fn check_logs(&self, group: &StoreGroup) {
+        if self.snapshots && self.crashes {
+            // Each restart resets the count to the next snapshot, and only a snapshot purges the log.
+            let client = RecordingClient::new(0, group.client(0).await, &History::default());
+            let writes = join_all((0..SHORTEST_LOG.snapshot_every).map(|_| client.put("filler", "")));
+            timeout(WAIT_TIMEOUT, writes).await.expect("some writes never completed");
+        }
         if self.snapshots {
             wait_for_purge(group, 0).await;
             wait_for_short_logs(group, &group.ids(), SHORTEST_LOG_ENTRIES).await;

@@ -30,7 +30,6 @@ const LONG_LOG: LogLimits = LogLimits { snapshot_every: 20_000, kept_log: 50_000
 const SHORT_LOG: LogLimits = LogLimits { snapshot_every: 500, kept_log: 1000, purge_batch: 100 };
 const SHORT_LOG_ENTRIES: u64 = 2000;
 
-/// Limits that force snapshots even if a few clients write for only seconds. A restart resets the count to the next
-/// snapshot, so a log may hold twice the snapshot interval.
+/// Limits that force snapshots even if a few clients write for only seconds.
 const SHORTEST_LOG: LogLimits = LogLimits { snapshot_every: 50, kept_log: 20, purge_batch: 7 };
 const SHORTEST_LOG_ENTRIES: u64 = 200;
