@@ -28,6 +28,9 @@ pub struct ChangeHistory {
     pub(crate) watches: WriteWatches,
 }
 
+// Part of the released interface, which the shared state of `watches` would otherwise remove.
+impl std::panic::UnwindSafe for ChangeHistory {}
+
 #[derive(Debug, Default)]
 struct Ring {
     /// The changes, ordered by log index.
