@@ -19,8 +19,8 @@ OTHER_PROGRAM := $(if $(CAIRN),CAIRN_PROGRAM=$(abspath $(CAIRN)))
 PROGRAM_TO_PACKAGE := $(or $(CAIRN),$(PROGRAMS)/cairn)
 
 # The demo, tests and lints use a profile that compiles quickly (see Cargo.toml).
-QUICK_WITHOUT_S3 := $(WORKSPACE) --profile quick --no-default-features --features cairn-node/failpoints
-QUICK := $(QUICK_WITHOUT_S3),cairn-fs/s3
+QUICK_FEATURES := --no-default-features --features cairn-node/failpoints
+QUICK := $(WORKSPACE) --profile quick $(QUICK_FEATURES),cairn-fs/s3
 
 # Cluster tests mostly wait for heartbeats, elections and grace periods, so run more tests than there are CPUs.
 export NEXTEST_TEST_THREADS ?= $(shell echo $$((2 * $$(nproc) + 5)))
@@ -58,10 +58,12 @@ quick-build: setup-build ## build `cairn` with the S3 gateway in the quick profi
 bench-build: setup-load ## build `cairn-bench`; its --help lists the benchmarks
 	$(CARGO) build --release $(WORKSPACE) --bin cairn --bin cairn-bench
 
-# The demo saves minutes of compilation: it omits the S3 gateway and does not optimize the daemons.
-UNOPTIMIZED := $(foreach crate,client master mount node,--config profile.quick.package.cairn-$(crate).opt-level=0)
+# The demo saves minutes of compilation: it omits the S3 gateway and does not optimize the daemons. The gateway's
+# features make cargo compile the unoptimized crates again in any case.
+DEMO_PACKAGES := $(WORKSPACE) --exclude cairn-s3 --exclude cairn-fuzz $(QUICK_FEATURES)
+UNOPTIMIZED := cairn-client cairn-master cairn-mount cairn-node cairn-proto h2 openraft tokio tonic
 demo: setup-build ## start a local cluster, copy a file in and out, kill two nodes and read it again
-	$(CARGO) build $(QUICK_WITHOUT_S3) --exclude cairn-s3 $(UNOPTIMIZED) --bin cairn
+	$(CARGO) build $(DEMO_PACKAGES) --profile quick $(UNOPTIMIZED:%=--config profile.quick.package.%.opt-level=0) --bin cairn
 	@.demo/run $(CARGO_TARGET_DIR)/quick/cairn
 
 test: setup quick-build ## run all tests, or a subset: TESTS='--test cluster dead_nodes'; CAIRN_NO_FUSE=1 skips tests that mount
@@ -103,6 +105,7 @@ verify: setup ## run the CI checks: formatting, lints, documentation, the librar
 	$(CARGO) clippy $(QUICK) --all-targets -- --deny warnings
 	RUSTDOCFLAGS="--deny warnings" $(CARGO) doc $(QUICK) --no-deps --document-private-items
 	.ci/library
+	.ci/demo $(DEMO_PACKAGES)
 	$(MAKE) test
 
 release-check: ## run the checks that are too slow for CI (hours; needs root): PARTS='deb image test-all compat sim model differential recovery soak fuzz cargo-install'
