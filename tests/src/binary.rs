@@ -1,4 +1,4 @@
-//! Paths of the binaries under test, and of their data.
+//! Paths of the binaries under test, of their source and of their data.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -13,6 +13,16 @@ use crate::{COMMAND_DEADLINE, CommandOutput};
 pub fn profile_directory() -> PathBuf {
     let program = std::env::current_exe().expect("failed to get the path of the running binary");
     profile_directory_of(&program).unwrap_or_else(|| panic!("{} is not in a cargo target directory", program.display()))
+}
+
+/// Returns the root of the workspace under test. Prefers the path that cargo sets at run time, because the compile-time
+/// path may belong to another clone that shares the target directory.
+#[must_use]
+pub fn workspace_root() -> PathBuf {
+    let package = std::env::var_os("CARGO_MANIFEST_DIR").unwrap_or_else(|| env!("CARGO_MANIFEST_DIR").into());
+    let mut root = PathBuf::from(package);
+    root.pop();
+    root
 }
 
 /// Creates and returns the parent directory of test clusters: `CAIRN_TEST_DIR`, or `clusters` in the profile directory.

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use crate::binary::cairn_binary;
+use crate::binary::{cairn_binary, workspace_root};
 use crate::command_output::CommandOutput;
 use crate::fuse::UNMOUNT_OTHER_TESTS;
 use crate::private_network::in_private_network;
@@ -15,7 +15,7 @@ use crate::wait;
 /// A stand-in for systemd that starts and stops the package's units and waits for their readiness notification.
 const SYSTEMCTL: &str = include_str!("simulated_machines/systemctl.py");
 /// The script that lays out the package's files.
-const INSTALL: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../.package/install");
+const INSTALL: &str = ".package/install";
 /// A stub for `apt`. The harness has already installed the package's files.
 const APT: &str = "#!/bin/sh\nexit 0\n";
 /// Timeout for a machine to set up its directories.
@@ -70,7 +70,7 @@ impl SimulatedMachines {
                 "chmod +x \"$0\"/systemctl \"$0\"/apt; ip link add switch type bridge; ip link set switch up",
                 &bin,
             );
-            let mut install = Command::new(INSTALL);
+            let mut install = Command::new(workspace_root().join(INSTALL));
             install.arg(cairn_binary()).env("DESTDIR", root).env("PREFIX", "/usr");
             CommandOutput::run(&mut install, STEP_DEADLINE).expect_success();
             test(Self { root: root.to_owned(), machines: BTreeMap::new() });

@@ -1,4 +1,5 @@
-//! Forbids markers of unfinished work and thread sleeps. The patterns are split so that this file does not match them.
+//! Forbids markers of unfinished work, thread sleeps and compile-time paths. The patterns are split so that this file
+//! does not match them.
 
 use crate::SourceTree;
 
@@ -14,6 +15,10 @@ const MARKERS: [&str; 5] = [
 const THREAD_SLEEP: &str = concat!("thread::", "sleep");
 /// The only file that may sleep.
 const SLEEP_ALLOWED_IN: &str = "tests/src/wait.rs";
+/// This path may belong to another clone that shares the target directory.
+const COMPILE_TIME_PATH: &str = concat!("env!(\"CARGO_", "MANIFEST_DIR\")");
+/// The files that use that path only if cargo sets none at run time.
+const PATH_ALLOWED_IN: [&str; 2] = ["tests/src/binary.rs", "tests/tests/house/source_tree.rs"];
 
 fn markers(tree: &SourceTree) -> Vec<String> {
     let mut found = Vec::new();
@@ -33,6 +38,19 @@ fn sleeps(tree: &SourceTree) -> Vec<String> {
         .filter(|(_, _, line)| line.contains(THREAD_SLEEP))
         .map(|(path, number, _)| format!("{path}:{number}: sleeps; wait for an event instead"))
         .collect()
+}
+
+fn compile_time_paths(tree: &SourceTree) -> Vec<String> {
+    tree.rust_files()
+        .filter(|file| file.text.contains(COMPILE_TIME_PATH) && !PATH_ALLOWED_IN.contains(&file.path.as_str()))
+        .map(|file| format!("{}: uses the path of the compiled clone; call `workspace_root` instead", file.path))
+        .collect()
+}
+
+#[test]
+fn tests_read_the_clone_that_runs_them() {
+    crate::assert_violation(compile_time_paths, "tests/src/wait.rs", COMPILE_TIME_PATH);
+    crate::assert_workspace_passes(compile_time_paths);
 }
 
 #[test]

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use cairn_tests::binary::{cairn_binary, profile_directory};
+use cairn_tests::binary::{cairn_binary, profile_directory, workspace_root};
 use cairn_tests::workload::{self, SourceFile};
 use cairn_tests::{CommandOutput, StopOnDrop, fuse, wait};
 
@@ -32,11 +32,7 @@ fn earlier_binary() -> PathBuf {
             exec cargo build --release --locked -p cairn-fs --bin cairn";
         let mut build = Command::new("bash");
         // `git archive` includes only the current directory.
-        build
-            .args(["-c", script])
-            .arg(&target)
-            .arg(EARLIER_RELEASE)
-            .current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/.."));
+        build.args(["-c", script]).arg(&target).arg(EARLIER_RELEASE).current_dir(workspace_root());
         build.env("CARGO_TARGET_DIR", &target).env("CARGO_PROFILE_RELEASE_LTO", "off");
         build.env("CARGO_PROFILE_RELEASE_OPT_LEVEL", "0").env("CARGO_PROFILE_RELEASE_DEBUG", "0");
         CommandOutput::run(&mut build, BUILD_DEADLINE).expect_success();

@@ -1,10 +1,11 @@
 //! Goal: `status`, `ready`, `/readyz`, the status page and the alerts give the same verdict in each state of a cluster.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
+use cairn_tests::binary::workspace_root;
 use cairn_tests::{
     COMMAND_DEADLINE, ClusterOptions, CommandOutput, DevCluster, ForegroundDaemon, http, wait, workload,
 };
@@ -235,7 +236,7 @@ fn alert_test(metrics: &str, state: &State) -> Value {
 }
 
 fn package_file(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../fs/package").join(name)
+    workspace_root().join("fs/package").join(name)
 }
 
 /// Needs `promtool`, which `make setup` installs.

@@ -3,31 +3,25 @@
 use std::fs;
 use std::net::{SocketAddr, TcpStream};
 use std::os::unix::net::UnixDatagram;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
 use cairn_proto::transport::ReservedAddress;
-use cairn_tests::binary::cairn_binary;
+use cairn_tests::binary::{cairn_binary, workspace_root};
 use cairn_tests::status::ClusterStatus;
 use cairn_tests::{COMMAND_DEADLINE, CommandOutput, ForegroundDaemon, wait};
 
 const START_DEADLINE: Duration = Duration::from_secs(20);
 
-/// Returns the root of the source tree under test, preferring the path that Cargo sets at run time.
-fn checkout() -> PathBuf {
-    let received = std::env::var_os("CARGO_MANIFEST_DIR").map(PathBuf::from);
-    received.unwrap_or_else(|| PathBuf::from(env!("CARGO_MANIFEST_DIR"))).parent().unwrap().to_owned()
-}
-
 fn example(name: &str) -> String {
-    fs::read_to_string(checkout().join("fs/package").join(name)).unwrap()
+    fs::read_to_string(workspace_root().join("fs/package").join(name)).unwrap()
 }
 
 #[test]
 fn install_includes_manual_completions_units_and_examples() {
     let root = tempfile::tempdir().unwrap();
-    let mut install = Command::new(checkout().join(".package/install"));
+    let mut install = Command::new(workspace_root().join(".package/install"));
     install.arg(cairn_binary()).env("DESTDIR", root.path()).env("PREFIX", "/opt/cairn").current_dir(root.path());
     CommandOutput::run(&mut install, COMMAND_DEADLINE).expect_success();
 

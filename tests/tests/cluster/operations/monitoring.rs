@@ -2,11 +2,12 @@
 //! packaged dashboard and alerts exists.
 
 use std::collections::BTreeSet;
+use std::fs;
 use std::io::Write;
 use std::process::{Command, Stdio};
 use std::time::Duration;
-use std::{fs, path::Path};
 
+use cairn_tests::binary::workspace_root;
 use cairn_tests::status::DaemonStatus;
 use cairn_tests::{ClusterOptions, CommandOutput, DevCluster, fuse, http, wait, workload};
 use serde_json::Value;
@@ -164,7 +165,7 @@ fn dashboard_and_alerts_use_only_exported_metrics() {
         exported.extend(line.split(['{', ' ']).next());
     }
 
-    let package = Path::new(env!("CARGO_MANIFEST_DIR")).join("../fs/package");
+    let package = workspace_root().join("fs/package");
     let alerts = fs::read_to_string(package.join("alerts.yml")).unwrap();
     let dashboard: Value = serde_json::from_str(&fs::read_to_string(package.join("dashboard.json")).unwrap()).unwrap();
     let used: BTreeSet<&str> =

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use cairn_tests::binary::cairn_binary;
+use cairn_tests::binary::{cairn_binary, workspace_root};
 use cairn_tests::tools::assert_installed;
 use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, CommandOutput, DevCluster};
 
@@ -40,7 +40,6 @@ impl ScriptRunner {
     /// Runs `unittest` modules or single tests, and panics with their report if any fails.
     #[track_caller]
     pub(super) fn run(&self, tests: &[&str]) {
-        let package = env::var_os("CARGO_MANIFEST_DIR").unwrap_or_else(|| env!("CARGO_MANIFEST_DIR").into());
         let home = self.cluster.scratch_dir("client-home");
         let cairn = self.cluster.cairn(&[]);
         // The shell reads `s3.env`, because a failure prints the command with its variables.
@@ -50,7 +49,7 @@ impl ScriptRunner {
             .arg(&self.python)
             .args(["-B", "-m", "unittest", "--verbose"])
             .args(tests)
-            .current_dir(Path::new(&package).join("tests/cluster/s3/scripts"))
+            .current_dir(workspace_root().join("tests/tests/cluster/s3/scripts"))
             .env_clear()
             .envs(INHERITED.into_iter().filter_map(|name| Some((name, env::var_os(name)?))))
             .envs(cairn.get_envs().filter_map(|(name, value)| Some((name, value?))))

@@ -1,7 +1,9 @@
 //! The Markdown pages of the workspace and their code blocks.
 
-use std::path::{Path, PathBuf};
-use std::{env, fs};
+use std::fs;
+use std::path::Path;
+
+use cairn_tests::binary::workspace_root;
 
 /// A fenced code block.
 #[derive(Debug)]
@@ -10,12 +12,6 @@ pub(super) struct Block {
     pub(super) heading: String,
     pub(super) language: String,
     pub(super) text: String,
-}
-
-/// Returns the root of the workspace under test, which may be another clone than the one that was compiled.
-pub(super) fn workspace_root() -> PathBuf {
-    let package = env::var_os("CARGO_MANIFEST_DIR").unwrap_or_else(|| env!("CARGO_MANIFEST_DIR").into());
-    Path::new(&package).parent().unwrap().to_owned()
 }
 
 /// Reads a file of the workspace.

@@ -1,5 +1,6 @@
 //! Clusters of several hosts.
 
+use cairn_tests::binary::workspace_root;
 use cairn_tests::fuse;
 
 use super::{COMPARE, Hosts, PUT, REDUNDANT};
@@ -7,7 +8,7 @@ use super::{COMPARE, Hosts, PUT, REDUNDANT};
 const MASTERS: &str = "h1:7001,h2:7001,h3:7001";
 const THREE_VOTERS: &str = "[ $(cairn master list | grep -cw voter) = 3 ]";
 /// A tree of source files of many sizes.
-const TREE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../codec");
+const TREE: &str = "codec";
 
 #[test]
 fn installed_cluster_serves_a_tree_with_each_host_powered_off() {
@@ -30,7 +31,7 @@ fn installed_cluster_serves_a_tree_with_each_host_powered_off() {
         hosts
             .run(1, "grep 'Layout     4+2' $LOG; grep 'any one host' $LOG; [ ! -e /etc/cairn/security/authority.pem ]");
         hosts.run(4, "curl -sf --noproxy '*' http://h2:7091/ >/dev/null");
-        hosts.0.share(TREE.as_ref());
+        hosts.0.share(&workspace_root().join(TREE));
         hosts.run(4, "cp -r /srv/codec /tmp/tree; cp /bin/bash /tmp/tree; cp -r /tmp/tree /mnt/disk1");
         for host in 1..=3 {
             hosts.run(4, &format!("cairn umount /mnt/disk1; {redundant}"));
