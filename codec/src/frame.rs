@@ -97,7 +97,7 @@ pub fn write_header(frame: &mut [u8], id: &CellId) -> u32 {
     header[SEGMENT_OFFSET..STRIPE_OFFSET].copy_from_slice(&id.segment);
     header[STRIPE_OFFSET..ROW_OFFSET].copy_from_slice(&id.stripe.to_be_bytes());
     header[ROW_OFFSET..].copy_from_slice(&id.row.to_be_bytes());
-    let crc = crc32c::crc32c_append(crc32c::crc32c(header), payload);
+    let crc = crc32c(header, payload);
     header[CRC_OFFSET..SEGMENT_OFFSET].copy_from_slice(&crc.to_be_bytes());
     crc
 }
@@ -206,7 +206,14 @@ fn checksum(frame: &[u8]) -> u32 {
     let (header, payload) = frame.split_first_chunk::<FRAME_HEADER_BYTES>().expect("a frame has a header");
     let mut header = *header;
     header[CRC_OFFSET..SEGMENT_OFFSET].fill(0);
-    crc32c::crc32c_append(crc32c::crc32c(&header), payload)
+    crc32c(&header, payload)
+}
+
+fn crc32c(header: &[u8], payload: &[u8]) -> u32 {
+    let mut crc = crc_fast::Digest::new(crc_fast::CrcAlgorithm::Crc32Iscsi);
+    crc.update(header);
+    crc.update(payload);
+    u32::try_from(crc.finalize()).expect("a CRC32C has 32 bits")
 }
 
 fn field<const LENGTH: usize>(header: &[u8; FRAME_HEADER_BYTES], at: usize) -> [u8; LENGTH] {
