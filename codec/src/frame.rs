@@ -1,6 +1,8 @@
 //! Cell frames: a 32-byte header followed by the payload. The same bytes are sent by the writer, stored on disk and
 //! returned to the reader.
 
+pub(crate) mod slice;
+
 use bytes::{Bytes, BytesMut};
 
 use crate::{CellId, Digest, MAX_CELL_BYTES, cell_digest};

@@ -16,6 +16,8 @@ pub use coder::Coder;
 pub use cpu::{MissingCpuFeature, require_cpu_features};
 pub use decoder::TooFewCells;
 pub use digest::{Digest, HashedRow, cell_digest, row_digest};
+#[doc(hidden)]
+pub use frame::slice::{decode_slice, encode_slice};
 pub use frame::{DamagedFrame, FRAME_HEADER_BYTES, Frame, FrameHeader, WrongCell, write_header};
 pub use geometry::{ChunkSize, Piece, RowPosition};
 pub use layout::{InvalidLayout, Layout, MAX_CELL_BYTES, MAX_CHUNKS, MIN_CELL_BYTES};

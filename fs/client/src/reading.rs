@@ -8,6 +8,7 @@ mod found_blob;
 mod lookup;
 mod read_ahead;
 mod row_gather;
+mod slice_read;
 
 pub use blob_reader::{BlobReader, VerifiedRows};
 pub use chunk_state::ChunkState;

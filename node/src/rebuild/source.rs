@@ -122,6 +122,7 @@ impl Source {
             version: Some(Version::Digest(Bytes::copy_from_slice(&rebuild.chunks[self.chunk()].digest))),
             background: true,
             token: rebuild.token.clone(),
+            slice: None,
         }
     }
 

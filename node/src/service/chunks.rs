@@ -67,10 +67,11 @@ impl Chunks for ChunkService {
             _ => None,
         };
         let purpose = if request.background { ReadPurpose::Background } else { ReadPurpose::Client };
+        let slice = request.slice.map(|range| range.start as usize..range.end as usize);
         let (device, cells) = readable_cells(&self.node, segment, request).await?;
         let permits = device.offline.run_until_cancelled(read_permits(&self.node, &device, purpose)).await;
         let permits = permits.ok_or_else(|| Refusal::from(StoreError::NotFound { segment }))?;
-        let chunk = ChunkRead { device, segment, sealed_chunk, ranges };
+        let chunk = ChunkRead { device, segment, sealed_chunk, ranges, slice };
         Ok(Response::new(ReadStream::start(&self.node, chunk, cells, purpose, permits).await?))
     }
 }

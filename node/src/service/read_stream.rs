@@ -1,7 +1,9 @@
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use cairn_codec::encode_slice;
 use cairn_proto::Refusal;
 use cairn_proto::ids::SegmentId;
 use cairn_proto::wire::GetChunkResponse;
@@ -63,6 +65,8 @@ pub(super) struct ChunkRead {
     /// The chunk index if the chunk is sealed, in which case a missing cell indicates damage.
     pub(super) sealed_chunk: Option<u8>,
     pub(super) ranges: Vec<RowRange>,
+    /// The range of each payload to send, if not the whole frame.
+    pub(super) slice: Option<Range<usize>>,
 }
 
 /// The cells of a request.
@@ -151,7 +155,7 @@ impl ReadStream {
                 Err(error) => return Some(self.report_damage(store, message, error)),
             };
             bytes += frame.len();
-            message.push(frame);
+            message.push(self.chunk.slice.clone().and_then(|range| encode_slice(&frame, range)).unwrap_or(frame));
         }
         Some(CellBatch { cells: message, end: Some(Ok(())) })
     }

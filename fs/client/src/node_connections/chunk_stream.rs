@@ -1,8 +1,9 @@
 use std::collections::VecDeque;
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use cairn_codec::{CellId, Frame, Layout};
+use cairn_codec::{CellId, FRAME_HEADER_BYTES, Frame, Layout, decode_slice};
 use cairn_proto::ids::SegmentId;
 use cairn_proto::transport::{MessageStream, PeerFailure};
 use cairn_proto::wire::get_chunk_request::Version;
@@ -95,6 +96,27 @@ impl ExpectedCell {
         self.id
     }
 
+    /// Requests `range` of this cell's payload. Returns the verified data, or a description of its damage.
+    pub(crate) async fn read_slice(
+        self,
+        connections: &NodeConnections,
+        mut request: wire::GetChunkRequest,
+        range: Range<usize>,
+    ) -> Result<Result<Bytes, String>, ChunkFailure> {
+        let [start, end] = [range.start, range.end].map(|at| u32::try_from(at).expect("a cell's size fits in a u32"));
+        (request.ranges, request.slice) = (ranges(&[self]), Some(wire::PayloadRange { start, end }));
+        let message = connections.small().get_chunk(request).await?.into_inner().message().await?;
+        let received = message.and_then(|mut message| message.cells.pop()).ok_or(ChunkFailure::EndedEarly)?;
+        Ok(match decode_slice(&received, &self.id, self.length, range.clone()) {
+            Some(data) => Ok(data),
+            // Nodes before 0.4.0 send the whole frame.
+            None if received.len() == FRAME_HEADER_BYTES + self.length => {
+                self.check(received).map(|frame| frame.payload().slice(range))
+            }
+            None => Err("wrong checksum, cell id or length".to_owned()),
+        })
+    }
+
     fn check(&self, frame: Bytes) -> Result<Frame, String> {
         let frame = Frame::parse(frame).map_err(|error| error.to_string())?;
         frame.check_id(&self.id).map_err(|error| error.to_string())?;
@@ -172,7 +194,7 @@ pub(crate) fn cell_id(layout: &Layout, segment: SegmentId, row: u64, chunk: usiz
 /// Returns the request for one version of a chunk, without its ranges.
 pub(crate) fn chunk_request(segment: SegmentId, chunk: usize, version: Version, token: Bytes) -> wire::GetChunkRequest {
     let (segment, chunk_index) = (segment.to_wire(), u32::try_from(chunk).expect("a layout has at most 255 chunks"));
-    wire::GetChunkRequest { segment, chunk_index, ranges: Vec::new(), version: Some(version), background: false, token }
+    wire::GetChunkRequest { segment, chunk_index, version: Some(version), token, ..wire::GetChunkRequest::default() }
 }
 
 #[cfg(test)]

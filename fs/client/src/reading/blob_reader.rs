@@ -12,6 +12,7 @@ use tokio::time::Instant;
 use super::cell_fetch::{BlobView, CellFetch, Wanted};
 use super::found_blob::FoundBlob;
 use super::read_ahead::ReadAhead;
+use super::slice_read::{self, SlicePolicy};
 use crate::cache::{Admission, CellKey, CellSlot};
 use crate::client::Client;
 use crate::connection::Connection;
@@ -27,6 +28,7 @@ pub struct BlobReader {
     connection: Arc<Connection>,
     view: Arc<BlobView>,
     ahead: Mutex<ReadAhead>,
+    slices: Mutex<SlicePolicy>,
     /// Read-ahead cells by row and chunk, retained until the reader has passed them.
     held: Mutex<BTreeMap<(u64, usize), HeldCell>>,
 }
@@ -63,7 +65,8 @@ impl Client {
     #[doc(hidden)]
     pub fn reader_until(&self, blob: Arc<FoundBlob>, end: u64) -> BlobReader {
         let (connection, view) = (Arc::clone(&self.connection), Arc::new(BlobView::new(blob)));
-        BlobReader { connection, view, ahead: Mutex::new(ReadAhead::new(end)), held: Mutex::default() }
+        let ahead = Mutex::new(ReadAhead::new(end));
+        BlobReader { connection, view, ahead, slices: Mutex::default(), held: Mutex::default() }
     }
 }
 
@@ -107,6 +110,15 @@ impl BlobReader {
         let _memory = self.connection.read_budget.take(bytes).await;
         let deadline = self.connection.deadline();
         let pieces: Vec<Piece> = layout.pieces(size, range).collect();
+        if let [piece] = &pieces[..]
+            && !plan.sequential
+            && self.prefers_slice(size, &layout, piece)
+            && let Some(data) = slice_read::read(&self.connection, &found, &layout, piece).await
+        {
+            self.forget(&layout, plan.keep_from);
+            self.connection.spend(bytes).await;
+            return Ok(vec![data]);
+        }
         let purpose = Purpose::Waiting { sequential: plan.sequential, deadline };
         let (sources, fetch) = self.claim(&found, &layout, pieces.iter().map(cell_of), purpose);
         if plan.sequential {
@@ -126,6 +138,13 @@ impl BlobReader {
     /// Reads the whole blob row by row, and verifies its digest after the last row.
     pub fn verified_rows(&self) -> VerifiedRows<'_> {
         VerifiedRows { reader: self, offset: 0, digest: Digest::ZERO }
+    }
+
+    /// Returns true if a random read should not fetch its whole cell. A blob that can be cached is read in whole cells.
+    fn prefers_slice(&self, blob_bytes: u64, layout: &Layout, piece: &Piece) -> bool {
+        blob_bytes > self.connection.options.cache_bytes as u64
+            && self.connection.disk_cache.get().is_none()
+            && self.slices.lock().admits(layout, piece)
     }
 
     /// Starts fetching `range` in the background, or postpones it if the read-ahead budget is exhausted.
@@ -289,7 +308,8 @@ impl CellSource {
 
 async fn run(fetch: Option<CellFetch>) {
     if let Some(fetch) = fetch {
-        fetch.run().await;
+        // The future is large, and reads from the cache would copy it too.
+        Box::pin(fetch.run()).await;
     }
 }
 

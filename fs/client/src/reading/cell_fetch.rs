@@ -268,7 +268,7 @@ impl CellFetch {
 
     fn late(&mut self, rows: &[u64], chunk: usize) {
         let Some(segment) = rows.iter().find_map(|row| Some(self.rows.get(row)?.place.segment)) else { return };
-        self.avoid_node(&self.connection.nodes.slow, segment, chunk);
+        avoid_node(&self.connection, &self.connection.nodes.slow, &self.found, segment, chunk);
         self.failures.entry((segment, chunk)).or_insert_with(|| "slow response".to_owned());
         for row in rows {
             if let Some(fetch) = self.rows.get_mut(row) {
@@ -303,20 +303,9 @@ impl CellFetch {
         }
         self.fail(segment, chunk, &rows, failure.to_string());
         if failure.is_node_failure() {
-            self.avoid_node(&self.connection.nodes.unreachable, segment, chunk);
+            avoid_node(&self.connection, &self.connection.nodes.unreachable, &self.found, segment, chunk);
         } else if failure.is_misplaced() {
             self.misplaced(id, chunk);
-        }
-    }
-
-    /// Adds the node of a chunk to `failed`.
-    fn avoid_node(&self, failed: &FailedNodes, segment: usize, chunk: usize) {
-        if let Some(node) = self.found.chunk_node(segment, chunk)
-            // The boot id of an old lookup must not replace the one that a writer has recorded.
-            && !failed.contains(&node.id, Instant::now())
-            && let Ok(connections) = self.connection.nodes.at(&node.address)
-        {
-            failed.add(node.id, node.boot.to_wire(), connections.until_responsive());
         }
     }
 
@@ -432,7 +421,24 @@ fn pending(mut request: CellRequest) -> Pending {
     .boxed()
 }
 
-fn health(connection: &Connection, found: &FoundBlob, segment: usize, chunk: usize) -> ChunkHealth {
+/// Adds the node of a chunk to `failed`.
+pub(super) fn avoid_node(
+    connection: &Connection,
+    failed: &FailedNodes,
+    found: &FoundBlob,
+    segment: usize,
+    chunk: usize,
+) {
+    if let Some(node) = found.chunk_node(segment, chunk)
+            // The boot id of an old lookup must not replace the one that a writer has recorded.
+            && !failed.contains(&node.id, Instant::now())
+            && let Ok(connections) = connection.nodes.at(&node.address)
+    {
+        failed.add(node.id, node.boot.to_wire(), connections.until_responsive());
+    }
+}
+
+pub(super) fn health(connection: &Connection, found: &FoundBlob, segment: usize, chunk: usize) -> ChunkHealth {
     let Some(node) = found.chunk_node(segment, chunk) else { return ChunkHealth::Gone };
     let (nodes, now) = (&connection.nodes, Instant::now());
     let id = found.segments()[segment].id;

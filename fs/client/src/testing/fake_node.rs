@@ -6,7 +6,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use bytes::Bytes;
-use cairn_codec::{CellId, Digest, Frame};
+use cairn_codec::{CellId, Digest, Frame, encode_slice};
 use cairn_proto::ids::{BootId, IncarnationId, NodeId, SegmentId};
 use cairn_proto::records::{Chunk, ChunkPlace};
 use cairn_proto::transport::{MessageStream, Services, serve, tcp_incoming};
@@ -37,6 +37,8 @@ pub(crate) enum NodeFault {
     RefusesWrites(Refusal),
     /// Cells are stored but not relayed.
     DropsRelayedCells,
+    /// Whole frames are sent instead of slices, as before 0.4.0.
+    IgnoresSlices,
 }
 
 /// State of every node in the cluster, by node id.
@@ -144,9 +146,13 @@ impl Service {
             Some(NodeFault::Dead) => Err(Status::unavailable("dead")),
             Some(NodeFault::Stopped) => std::future::pending().await,
             Some(NodeFault::RefusesWrites(refusal)) if write => Err(refusal.into()),
-            Some(NodeFault::RefusesWrites(_) | NodeFault::DropsRelayedCells | NodeFault::SealsAfter(_)) | None => {
-                Ok(())
-            }
+            Some(
+                NodeFault::RefusesWrites(_)
+                | NodeFault::DropsRelayedCells
+                | NodeFault::IgnoresSlices
+                | NodeFault::SealsAfter(_),
+            )
+            | None => Ok(()),
         }
     }
 
@@ -221,8 +227,10 @@ impl Service {
         }
         let rows =
             request.ranges.iter().flat_map(|range| (0..range.rows).map(|row| (range.stripe, range.first_row + row)));
+        let slice = request.slice.filter(|_| stored.fault != Some(NodeFault::IgnoresSlices));
+        let sliced = |cell| slice.and_then(|range| encode_slice(cell, range.start as usize..range.end as usize));
         let message = |row| match cells.get(&row) {
-            Some(cell) => Ok(wire::GetChunkResponse { cells: vec![cell.clone()] }),
+            Some(cell) => Ok(wire::GetChunkResponse { cells: vec![sliced(cell).unwrap_or_else(|| cell.clone())] }),
             None => Err(missing().into()),
         };
         Ok(rows.map(message).collect())

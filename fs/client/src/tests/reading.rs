@@ -29,6 +29,32 @@ async fn healthy_blob_is_read_only_from_data_chunks() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn short_random_read_fetches_cells_only_if_its_slice_fails() {
+    let (cluster, _, found) = cluster_with_blob(small_layout(), 2 << 20).await;
+    let read_caches_cell = async || {
+        let client = crate::Client::connect(ClientOptions { cache_bytes: 1 << 20, ..cluster.options() }).await.unwrap();
+        assert_eq!(client.reader(find(&client, "key").await).read(100, 50).await.unwrap(), bytes(2 << 20)[100..150]);
+        client.connection.cache.used_bytes() > 0
+    };
+    for fault in [None, Some(NodeFault::IgnoresSlices)] {
+        cluster.nodes[0].set_fault(fault);
+        // On an overloaded machine, a slice may be late.
+        tokio::time::timeout(TEST_TIMEOUT, async { while read_caches_cell().await {} }).await.unwrap();
+    }
+    for fault in [NodeFault::Dead, NodeFault::Stopped] {
+        cluster.nodes[0].fail(fault);
+        assert!(read_caches_cell().await);
+    }
+    cluster.nodes[0].set_fault(None);
+    for frame in cluster.nodes[0].stored.lock().chunks.get_mut(&(found.segments()[0].id, 0)).unwrap().values_mut() {
+        let mut damaged = frame.to_vec();
+        damaged[cairn_codec::FRAME_HEADER_BYTES + 120] ^= 1;
+        *frame = damaged.into();
+    }
+    assert!(read_caches_cell().await);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn any_two_nodes_may_be_dead() {
     let content = bytes(300_000);
     for first in 0..6 {

@@ -257,6 +257,7 @@ impl TestNode {
             version: Some(wire::get_chunk_request::Version::Digest(digest)),
             background: false,
             token: Bytes::new(),
+            slice: None,
         };
         let mut stream = self.chunks.get_chunk(request).await?.into_inner();
         let message = stream.message().await?.expect("a response has cells or an error");
@@ -277,6 +278,7 @@ impl TestNode {
             version: Some(version),
             background: false,
             token: Bytes::new(),
+            slice: None,
         };
         let mut stream = self.chunks.get_chunk(request).await?.into_inner();
         let mut cells = Vec::new();

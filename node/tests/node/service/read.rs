@@ -25,6 +25,7 @@ async fn ranges_are_returned_in_request_order() {
         version: Some(Version::Digest(Bytes::copy_from_slice(chunk.tally().digest.as_bytes()))),
         background: false,
         token: Bytes::new(),
+        slice: None,
     };
     let mut stream = node.chunks.get_chunk(request).await.unwrap().into_inner();
     let cells = stream.message().await.unwrap().unwrap().cells;
@@ -79,6 +80,7 @@ async fn background_read_is_limited_to_the_background_bandwidth() {
         version: Some(Version::Digest(Bytes::copy_from_slice(chunk.tally().digest.as_bytes()))),
         background,
         token: Bytes::new(),
+        slice: None,
     };
     let bytes: u64 = chunk.cells.values().map(|frame| frame.bytes().len() as u64).sum();
     let begun = Instant::now();
