@@ -19,7 +19,7 @@ use crate::retry::Backoff;
 /// Maximum bytes of cells in one stream message.
 const MESSAGE_BYTES: usize = 512 << 10;
 /// An open stream waits for this many bytes, because each message costs its node several thread switches.
-const GATHERED_BYTES: usize = 256 << 10;
+const GATHERED_BYTES: usize = 448 << 10;
 /// Fewer bytes are sent after this delay. It is short, because other writers may wait for their write budget.
 const GATHER_DELAY: Duration = Duration::from_millis(5);
 /// Cells are buffered up to this size, so that a small blob is sent in one request together with its seal.
