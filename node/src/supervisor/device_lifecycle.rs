@@ -22,8 +22,9 @@ const MAX_REOPEN_DELAY: Duration = Duration::from_mins(1);
 const RETURN_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Time without cells after which an open segment may lose its staging table and its memory for held cells.
 const IDLE_AFTER: Duration = Duration::from_secs(1);
-/// Minimum number of a device's threads for asynchronous operations.
-const MIN_WORKERS: usize = 2;
+/// The devices get one thread for asynchronous operations per this many cores, and each at least one. A spare thread is
+/// woken by every operation.
+const CORES_PER_WORKER: usize = 2;
 /// Number of a device's blocking threads beyond those for read streams, staging tables and rebuilds.
 const SPARE_BLOCKING_THREADS: usize = 16;
 
@@ -117,7 +118,7 @@ impl DeviceLifecycle {
         let cores = std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
         let runtime = Builder::new_multi_thread()
             .thread_name("device-io")
-            .worker_threads((cores / device_count).max(MIN_WORKERS))
+            .worker_threads((cores / CORES_PER_WORKER / device_count).max(1))
             .max_blocking_threads(shares.read_streams + shares.staging_files + shares.rebuilds + SPARE_BLOCKING_THREADS)
             .enable_time()
             .build()
