@@ -33,10 +33,11 @@ const INFO_LOG_BYTES: usize = 256 << 10;
 const INFO_LOG_FILES: usize = 2;
 const MANIFEST_BYTES: usize = 1 << 20;
 const MANIFEST_PREALLOCATION_BYTES: usize = 64 << 10;
-/// Size of the block cache for cells. The kernel's page cache does the real caching; this cache exists because RocksDB
-/// returns a value without copying only from a cached block. Pinned blocks can exceed this size, and are bounded by the
-/// number of read streams.
-const CELL_CACHE_BYTES: usize = 1 << 20;
+/// Maximum and minimum size of the block cache for cells. The kernel's page cache does the real caching; this cache
+/// exists because RocksDB returns a value without copying only from a cached block. Pinned blocks can exceed its size,
+/// and are bounded by the number of read streams. They then evict the index blocks.
+const CELL_CACHE_BYTES: usize = 4 << 20;
+const MIN_CELL_CACHE_BYTES: usize = 1 << 20;
 /// Memory for each table of a database, whether the table is open or not. Half of it is needed only during the start,
 /// but the allocator keeps it.
 const TABLE_MEMORY_BYTES: u64 = 2 << 10;
@@ -132,6 +133,10 @@ impl MemoryShares {
         }
     }
 
+    fn cell_cache_bytes(&self) -> usize {
+        (self.block_cache_bytes / 4).clamp(MIN_CELL_CACHE_BYTES, CELL_CACHE_BYTES)
+    }
+
     /// Returns the free disk space that flushes and compactions need, so that RocksDB never runs out of space.
     pub fn headroom_bytes(&self) -> u64 {
         2 * self.write_buffer_bytes as u64 * WRITE_BUFFERS as u64
@@ -167,7 +172,7 @@ pub(crate) struct Settings {
 impl Settings {
     pub(crate) fn new(shares: MemoryShares, compression: Compression) -> Self {
         let records = Cache::new_lru_cache(shares.block_cache_bytes);
-        Self { shares, compression, records, cells: Cache::new_lru_cache(CELL_CACHE_BYTES) }
+        Self { shares, compression, records, cells: Cache::new_lru_cache(shares.cell_cache_bytes()) }
     }
 
     /// Clears the block caches for cells and records.
@@ -178,7 +183,7 @@ impl Settings {
 
     /// Clears the block cache for cells.
     pub(crate) fn clear_cell_cache(&self) {
-        clear_cache(&self.cells, CELL_CACHE_BYTES);
+        clear_cache(&self.cells, self.shares.cell_cache_bytes());
     }
 
     /// Returns the database options for the read-only instance that checks tables. That instance keeps no blocks and
