@@ -513,7 +513,7 @@ impl Store {
     ) -> Result<Tally, StoreError> {
         let closed = progress.close_tables(&self.context).await;
         closed.inspect_err(|error| progress.mark_broken(error))?;
-        let _pin = match progress.take_for_pack(&self.context) {
+        let _pin = match progress.take_for_pack(&self.context, self.segments.count() == 1) {
             Some(cells) => {
                 let packed = self.packer.pack(segment.id, cells).await;
                 let (location, pin) = packed.inspect_err(|error| progress.mark_broken(error))?;

@@ -414,10 +414,12 @@ impl SegmentProgress {
         false
     }
 
-    /// Removes the held cells of a chunk that is being sealed, if they belong in a pack.
-    pub(crate) fn take_for_pack(&mut self, context: &StoreContext) -> Option<Vec<HeldCell>> {
+    /// Removes the held cells of a chunk that is being sealed, if they belong in a pack. `is_alone` means that the
+    /// store has no other open segment.
+    pub(crate) fn take_for_pack(&mut self, context: &StoreContext, is_alone: bool) -> Option<Vec<HeldCell>> {
         let may_pack = self.tables == 0 && context.database.has_packs();
-        (may_pack && self.held.payload_bytes() >= context.threshold(0).max(1)).then(|| self.held.take())
+        let least = if is_alone { context.sizes.lone_threshold(context.database.totals().logged_bytes) } else { 0 };
+        (may_pack && self.held.payload_bytes() >= context.threshold(0).max(least).max(1)).then(|| self.held.take())
     }
 
     /// Sets the location of the cells that `take_for_pack` removed.

@@ -43,6 +43,8 @@ const MIN_CELL_CACHE_BYTES: usize = 1 << 20;
 const TABLE_MEMORY_BYTES: u64 = 2 << 10;
 /// Size at which a block of a bulk table ends. It is small, so that the padding of a pack is small.
 pub(crate) const STAGED_BLOCK_BYTES: usize = 256;
+/// Size of a table of logged cells.
+pub(crate) const LOGGED_TABLE_BYTES: u64 = 16 << 20;
 /// Size of a table of records, and of their first level. Each flush overlaps all of that level, so it must be small.
 const RECORD_TABLE_BYTES: u64 = 16 << 20;
 /// The table format version. Version 6 ties a block's checksum to its offset in the file.
@@ -249,7 +251,7 @@ impl Settings {
         options.set_disable_auto_compactions(!compacted);
         options.set_write_buffer_size(self.shares.write_buffer_bytes);
         options.set_max_write_buffer_number(i32::try_from(WRITE_BUFFERS).expect("the constant fits in an i32"));
-        options.set_target_file_size_base(16 << 20);
+        options.set_target_file_size_base(LOGGED_TABLE_BYTES);
         options.set_max_bytes_for_level_base(64 << 20);
         options
     }

@@ -1,7 +1,13 @@
 //! The sizes that decide between the log, a pack and a chunk's own tables. None depends on the size of the disk.
 
+use super::settings::LOGGED_TABLE_BYTES;
+
 /// The *table threshold*: a smaller chunk is logged, because the syncs of a table cost more than a second write.
 const THRESHOLD_BYTES: u64 = 256 << 10;
+/// The table threshold of a seal that no other seal can share those syncs with.
+const LONE_THRESHOLD_BYTES: u64 = 512 << 10;
+/// That threshold ends when logged tables number `1 / LONE_SHARE` of the budget, because they are never merged.
+const LONE_SHARE: u64 = 8;
 /// The table threshold while twice as many small tables await a merge as the store has memory for.
 pub(crate) const CROWDED_THRESHOLD_BYTES: u64 = 8 << 20;
 /// A smaller chunk is held until its seal, and then shares a pack with concurrent seals.
@@ -29,6 +35,12 @@ impl TableSizes {
         self.fixed_threshold.unwrap_or(if is_crowded { CROWDED_THRESHOLD_BYTES } else { THRESHOLD_BYTES })
     }
 
+    /// Returns the payload that a seal needs for a pack of its own, in a store with `logged_bytes` of logged cells.
+    pub(crate) fn lone_threshold(&self, logged_bytes: u64) -> u64 {
+        let has_memory = logged_bytes / LOGGED_TABLE_BYTES < self.budget / LONE_SHARE;
+        self.fixed_threshold.unwrap_or(if has_memory { LONE_THRESHOLD_BYTES } else { THRESHOLD_BYTES })
+    }
+
     /// Returns the payload that a chunk needs for each table after its first, in a store with `tables` bulk tables.
     /// Large chunks are not merged, so reads and pauses of their writers must not create many small tables.
     pub(crate) fn further_table_bytes(&self, tables: u64) -> u64 {
@@ -43,5 +55,17 @@ impl TableSizes {
     /// Returns the size of a merged pack. It holds at least two tables that are below any threshold.
     pub(crate) fn pack_bytes(&self, bulk_bytes: u64) -> u64 {
         self.table_bytes(bulk_bytes).max(2 * CROWDED_THRESHOLD_BYTES)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::TableSizes;
+    use crate::store::MemoryShares;
+
+    #[test]
+    fn lone_seals_stop_adding_to_many_logged_tables() {
+        let sizes = TableSizes::new(None, MemoryShares::of(256 << 20).tables);
+        assert_eq!([31, 32].map(|gib| sizes.lone_threshold(gib << 30)), [512 << 10, 256 << 10]);
     }
 }

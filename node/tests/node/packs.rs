@@ -45,6 +45,8 @@ async fn concurrent_seals_share_tables_that_go_with_their_last_chunk() {
     let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let store = open_with_packs(dir.path(), 100);
     let chunks = join_all((0..16).map(|sequence| streamed(&store, sequence, THRESHOLD_ROWS))).await;
+    // With this open segment, not even the last seal is alone.
+    streamed(&store, 16, 1).await;
     assert!(join_all(chunks.iter().rev().map(|chunk| chunk.seal(&store))).await.iter().all(Result::is_ok));
     assert!(store.bulk_tables() < 16 && log_bytes(dir.path()) < 64 << 10);
     drop(store);
@@ -54,6 +56,24 @@ async fn concurrent_seals_share_tables_that_go_with_their_last_chunk() {
         delete(&store, chunk).await;
     }
     assert_eq!(store.bulk_tables(), 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn small_seal_is_logged_if_no_other_can_share_its_pack() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = open_with_packs(dir.path(), 100);
+    let alone = sealed(&store, 0, THRESHOLD_ROWS).await;
+    assert_eq!(store.bulk_tables(), 0);
+    let larger = sealed(&store, 1, 2 * THRESHOLD_ROWS).await;
+    assert_eq!(store.bulk_tables(), 1);
+    streamed(&store, 2, 1).await;
+    let concurrent = sealed(&store, 3, THRESHOLD_ROWS).await;
+    assert_eq!(store.bulk_tables(), 2);
+    drop(store);
+    let store = open_with_packs(dir.path(), 100);
+    for chunk in [alone, larger, concurrent] {
+        chunk.assert_reads(&chunk.sealed(&store).unwrap());
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
