@@ -65,7 +65,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "Unreadable files: {{ $value }}"
-          description: "More nodes are down than the layout tolerates. Restart the nodes first. `cairn status` lists the files, and `cairn node list` shows the nodes."
+          description: "More chunks are unavailable or corrupt than the layout tolerates. Restart any stopped nodes first. `cairn status` lists the files, and `cairn node list` shows the nodes."
 
       - alert: CairnFilesWithoutSpareChunk
         # Does not fire if the layout has no code chunks, because files then never have a spare chunk.

@@ -186,7 +186,8 @@ impl FigureReader {
             domains.drop_redundant_level(HOST_LABEL);
         }
         let (listed, mut absent) = (self.nodes.absent_chunks().damaged_chunks(..), BTreeMap::<_, Vec<_>>::new());
-        for (place, chunk) in listed {
+        // Nodes do not report which rows are corrupt, so the whole chunk counts as missing.
+        for (place, chunk) in listed.into_iter().chain(self.nodes.damaged_chunks()) {
             absent.entry(chunk.segment).or_default().push(place);
         }
         Availability { totals, domains, absent }

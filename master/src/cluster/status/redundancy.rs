@@ -25,7 +25,7 @@ const CACHE_LIMIT: usize = 16_384;
 pub(super) struct Availability {
     pub totals: Totals,
     pub domains: Domains,
-    /// The responsive nodes that lack their chunk of a segment.
+    /// The responsive nodes whose chunk of a segment is absent or damaged.
     pub absent: BTreeMap<SegmentId, Vec<ChunkPlace>>,
 }
 

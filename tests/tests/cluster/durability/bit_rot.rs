@@ -227,6 +227,22 @@ fn one_scrub_finds_and_repairs_bit_flips_on_two_nodes() {
 }
 
 #[test]
+fn status_lists_a_file_with_too_many_corrupt_cells_in_one_row() {
+    let cluster = DevCluster::start(ClusterOptions::one_master());
+    let file = workload::random_file(&cluster.scratch_dir("source"), "rotten", 4 << 20, 1);
+    cluster.run(&["put", file.path.to_str().unwrap()]).expect_success();
+    for node in ["node-1", "node-2", "node-3"] {
+        let largest = tables(&cluster, node).into_iter().max_by_key(|table| fs::metadata(table).unwrap().len());
+        // This bit is in the second cell of the chunk.
+        flip(&largest.unwrap(), 100_000 * 8);
+    }
+    cluster.run(&["scrub", "start"]).expect_success();
+    wait::until_true("the status lists the file as lost", RESTART_DEADLINE, || {
+        cluster.run(&["status", "--json"]).json::<serde_json::Value>()["lost_keys"] == serde_json::json!(["rotten"])
+    });
+}
+
+#[test]
 fn node_with_both_record_mirrors_damaged_is_rebuilt_after_following_its_advice() {
     /// A bit in the first data block of any table.
     const DATA_BIT: u64 = 20 * 8;

@@ -63,7 +63,7 @@ fn problem_with_names<'a>(
 }
 
 fn unreadable_files(status: &GetStatusResponse) -> Option<Problem> {
-    let advice = "start the missing nodes; cairn fsck lists the files";
+    let advice = "start any missing nodes; cairn fsck lists the files, and with --deep also corrupt ones";
     problem_with_count(ProblemKind::FilesLost, status.lost_blobs, "files that cannot be read", advice)
 }
 
