@@ -68,6 +68,7 @@ impl Database {
             check_manifest(dir)
                 .and_then(|()| truncate_torn_record(dir, || Rocks::list_cf(&Options::default(), dir).is_ok()))
         } else {
+            fs::create_dir_all(dir).map_err(|error| open_error(dir, &error))?;
             remove_manifest_mark(dir)
         }
         .map_err(|error| open_error(dir, &error))?;
@@ -245,7 +246,7 @@ impl Database {
     /// Opens a second, read-only instance with the column families of `group`. The primary instance cannot detect a
     /// damaged table index, because it keeps the indexes of open tables in memory.
     pub(crate) fn open_read_only(&self, scratch: &Path, group: &FamilyGroup) -> Result<Rocks, StoreError> {
-        // The bindings create a missing directory, which could be beneath the mount point of a vanished disk.
+        // The bindings create missing parent directories, which could be beneath the mount point of a vanished disk.
         fs::metadata(&self.dir)
             .map_err(|error| StoreError::ReadFailed { why: format!("{}: {error}", self.dir.display()) })?;
         let options = Settings::read_only(scratch);
@@ -260,7 +261,7 @@ impl Database {
         names.retain(|name| self.rocks.cf_handle(name).is_some());
         names.push("default".to_owned());
         let descriptors = names.into_iter().map(|name| ColumnFamilyDescriptor::new(name, Settings::read_only_family()));
-        Rocks::open_cf_descriptors_read_only(&options, &self.dir, descriptors, false)
+        Rocks::open_cf_descriptors_read_only(&options, existing_only(&self.dir), descriptors, false)
             .map_err(|error| read_failure(&error))
     }
 
@@ -519,8 +520,14 @@ fn open_families(dir: &Path, settings: &Settings, create: bool, mode: RecoveryMo
         .chain(bulk)
         .chain(marker)
         .map(|(name, options): (String, Options)| ColumnFamilyDescriptor::new(name, options));
-    let rocks = Rocks::open_cf_descriptors(&options, dir, descriptors)?;
+    let rocks = Rocks::open_cf_descriptors(&options, existing_only(dir), descriptors)?;
     Ok(OpenedDatabase { rocks, bulk_families, generations, has_gaps: mode == RecoveryMode::SkipDamage })
+}
+
+/// Returns a path of `dir` with which `mkdir` cannot create it. RocksDB calls `mkdir` for each instance and each new
+/// family. After a disk was detached, it would otherwise write its next logs and tables beneath the mount point.
+fn existing_only(dir: &Path) -> PathBuf {
+    dir.join(".")
 }
 
 /// Returns the number of bulk families. They are created in order and never dropped, so the highest number determines
@@ -559,5 +566,15 @@ mod tests {
         let database = Database::open(&dir.path().join("db"), shares, Compression::None).unwrap();
         assert_eq!(database.bulk_numbers(), 0..1);
         assert!(database.bulk(0).is_some());
+    }
+
+    #[test]
+    fn new_family_does_not_recreate_a_vanished_directory() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("db");
+        let database = Database::open(&path, MemoryShares::of(64 << 20), Compression::None).unwrap();
+        std::fs::rename(&path, dir.path().join("away")).unwrap();
+        assert!(database.bulk_family_for_new_chunk(SegmentId::generate()).is_err());
+        assert!(!path.exists());
     }
 }

@@ -55,7 +55,7 @@ async fn wait_offline(node: &mut TestNode, names: &[&str]) {
 
 async fn unmount_fast(dir: &Path, node: &mut TestNode) {
     fs::rename(dir.join("fast"), dir.join("away")).unwrap();
-    fs::create_dir(dir.join("fast")).unwrap();
+    fs::create_dir_all(dir.join("fast")).unwrap();
     wait_offline(node, &["fast"]).await;
 }
 
