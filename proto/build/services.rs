@@ -7,6 +7,9 @@ use std::collections::BTreeSet;
 
 use prost_build::{Method, Service, ServiceGenerator};
 
+/// The unary methods whose requests carry cells. They use the framing of streams, which does not copy large fields.
+const BULK_METHODS: [&str; 1] = ["SealBlob"];
+
 #[derive(Default)]
 pub(crate) struct Services {
     /// Message types that unary calls use.
@@ -34,6 +37,10 @@ impl ServiceGenerator for Services {
 
 fn is_streaming(method: &Method) -> bool {
     method.client_streaming || method.server_streaming
+}
+
+fn unary_kind(method: &Method) -> &'static str {
+    if BULK_METHODS.contains(&method.proto_name.as_str()) { "bulk_unary" } else { "unary" }
 }
 
 fn path(service: &Service, method: &Method) -> String {
@@ -72,7 +79,7 @@ fn client(service: &Service) -> String {
         let (function, constant) = (&method.name, method.name.to_uppercase());
         let (input, output) = messages(method);
         let (kind, request, answer) = match (method.client_streaming, method.server_streaming) {
-            (false, false) => ("unary", input, output),
+            (false, false) => (unary_kind(method), input, output),
             (false, true) => ("server_streaming", input, format!("crate::transport::MessageStream<{output}>")),
             (true, false) => ("client_streaming", stream_of(&input), output),
             (true, true) => ("streaming", stream_of(&input), format!("crate::transport::MessageStream<{output}>")),
@@ -138,7 +145,7 @@ fn server(service: &Service) -> String {
     let arms = each(service, |method| {
         let (function, proto_name, path) = (&method.name, &method.proto_name, path(service, method));
         let kind = match (method.client_streaming, method.server_streaming) {
-            (false, false) => "unary",
+            (false, false) => unary_kind(method),
             (false, true) => "server_streaming",
             (true, false) => "client_streaming",
             (true, true) => "streaming",

@@ -47,7 +47,7 @@ impl Batch {
                 Ok(piece) => data.push(piece),
                 Err(frame) => break frame.into_trailers().map_or(BatchEnd::More, BatchEnd::Trailers),
             }
-            if data.remaining() >= BATCH_BYTES && body.size_hint().lower() == 0 {
+            if data.remaining() >= BATCH_BYTES && body.size_hint().lower() == 0 && !body.is_end_stream() {
                 break BatchEnd::More;
             }
             let Some(ready) = poll_immediate(body.frame()).await else { break BatchEnd::More };
@@ -121,6 +121,14 @@ mod tests {
             stream::iter([message.clone()]).chain(stream::poll_fn(|_| panic!("the next message was polled too early")));
         let batch = Batch::of(&mut request_body(messages, 1 << 20)).await.unwrap();
         assert_eq!(batch.data.remaining(), 5 + message.encoded_len());
+    }
+
+    #[tokio::test]
+    async fn last_long_message_ends_the_request() {
+        let message = GetChunkResponse { cells: vec![Bytes::from(vec![7; 64 << 10])] };
+        let mut body = request_body(stream::iter([message.clone(), message]), 1 << 20);
+        assert!(matches!(Batch::of(&mut body).await.unwrap().then, BatchEnd::More));
+        assert!(matches!(Batch::of(&mut body).await.unwrap().then, BatchEnd::End));
     }
 
     #[tokio::test]

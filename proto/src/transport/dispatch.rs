@@ -87,6 +87,25 @@ async fn serve_unary(
     Ok(measured.finish(response))
 }
 
+/// Serves a unary request without copying its large fields.
+pub(crate) fn bulk_unary<Q, A, F>(
+    measured: &'static MethodMetrics,
+    limit_bytes: usize,
+    request: http::Request<Body>,
+    mut method: impl FnMut(Request<Q>) -> F + Send + 'static,
+) -> ResponseFuture
+where
+    Q: Message + AuthorizedRequest + Default + 'static,
+    A: Message + 'static,
+    F: Future<Output = Result<Response<A>, Status>> + Send + 'static,
+{
+    server_streaming(measured, limit_bytes, request, move |request| method(request).map_ok(into_stream))
+}
+
+fn into_stream<A>(response: Response<A>) -> Response<tokio_stream::Once<Result<A, Status>>> {
+    response.map(|message| tokio_stream::once(Ok(message)))
+}
+
 pub(crate) fn server_streaming<Q, A, S, F>(
     measured: &'static MethodMetrics,
     limit_bytes: usize,
@@ -119,9 +138,7 @@ where
     A: Message + 'static,
     F: Future<Output = Result<Response<A>, Status>> + Send + 'static,
 {
-    streaming(measured, limit_bytes, request, move |request| {
-        method(request).map_ok(|response| response.map(|message| tokio_stream::once(Ok(message))))
-    })
+    streaming(measured, limit_bytes, request, move |request| method(request).map_ok(into_stream))
 }
 
 pub(crate) fn streaming<Q, A, S, F>(

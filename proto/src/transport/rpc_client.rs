@@ -135,6 +135,15 @@ impl RpcClient {
         grpc.unary(Request::new(message), PathAndQuery::from_static(path), UntypedCodec).await
     }
 
+    /// Sends a unary request without copying its large fields.
+    pub(crate) async fn bulk_unary<Q, A>(&mut self, method: Method<Q, A>, request: Q) -> Result<Response<A>, Status>
+    where
+        Q: Message + 'static,
+        A: Message + Default + 'static,
+    {
+        self.client_streaming(method, tokio_stream::once(request)).await
+    }
+
     pub(crate) async fn server_streaming<Q, A>(
         &mut self,
         method: Method<Q, A>,

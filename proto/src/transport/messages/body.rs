@@ -67,6 +67,11 @@ impl http_body::Body for MessageBody {
         }
     }
 
+    fn is_end_stream(&self) -> bool {
+        let is_last = |messages: &BoxStream<'_, _>| !self.is_response && messages.size_hint().1 == Some(0);
+        !self.current.has_remaining() && self.messages.as_ref().is_none_or(is_last)
+    }
+
     /// Reports the unsent bytes of the current message, so that the sender can send the whole message in one write.
     fn size_hint(&self) -> SizeHint {
         let mut hint = SizeHint::new();
