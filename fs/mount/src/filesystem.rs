@@ -30,6 +30,7 @@ pub use operations::{
 };
 pub(crate) use operations::{LockFailure, Space, Unlock};
 pub use options::{FileSystemOptions, KilledWriter, LockScope, MountFeatures};
+pub(crate) use posix::read_process_file;
 pub use posix::{AttributeChange, FileAttributes, FsError, Inode, OpenMode, run_for_caller};
 #[cfg(test)]
 pub(crate) use store::Transfer;

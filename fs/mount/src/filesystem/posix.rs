@@ -16,5 +16,5 @@ pub(crate) use caller::{check_caller, while_caller_waits};
 pub use error::FsError;
 pub(crate) use error::{map_key_error, stale_if_key_changed};
 pub use inode_number::Inode;
-pub(crate) use killed_writer::terminating_signal;
+pub(crate) use killed_writer::{read_process_file, terminating_signal};
 pub use open_mode::OpenMode;

@@ -5,6 +5,8 @@ use std::collections::HashMap;
 
 use parking_lot::RwLock;
 
+use crate::filesystem::read_process_file;
+
 /// The maximum number of threads tracked per handle. Beyond that, every process counts as a writer.
 const THREAD_LIMIT: usize = 16;
 
@@ -78,7 +80,7 @@ impl Writers {
 
 /// Returns the process ID of `thread`, or `None` if the thread has exited or is not visible.
 fn process_of(thread: u32) -> Option<u32> {
-    let status = std::fs::read_to_string(format!("/proc/{thread}/status")).ok()?;
+    let status = read_process_file(thread, "status")?;
     status.lines().find_map(|line| line.strip_prefix("Tgid:"))?.trim().parse().ok()
 }
 

@@ -1,5 +1,10 @@
 //! Detects, through `/proc`, whether the process that closes a file is being killed by a signal.
 
+use std::fs::File;
+use std::io::Read;
+
+/// A buffer of this size receives the usual `/proc/PID/status` in one read.
+const PROCESS_FILE_BYTES: usize = 4096;
 /// The `PF_EXITING` process flag.
 const PF_EXITING: u64 = 0x4;
 /// The positions of `flags` and `exit_code` in `/proc/PID/stat`, counted after the parenthesized command name.
@@ -21,9 +26,16 @@ pub(crate) fn terminating_signal(pid: u32) -> u32 {
     if pid == 0 {
         return 0;
     }
-    let read = |file: &str| std::fs::read_to_string(format!("/proc/{pid}/{file}")).ok();
-    let ending = read("status").filter(|status| has_no_memory(status));
-    ending.and_then(|_| read("stat")).and_then(|stat| parse_exit_signal(&stat)).unwrap_or(0)
+    let ending = read_process_file(pid, "status").filter(|status| has_no_memory(status));
+    ending.and_then(|_| read_process_file(pid, "stat")).and_then(|stat| parse_exit_signal(&stat)).unwrap_or(0)
+}
+
+/// Reads `/proc/PID/FILE`, or returns `None` if the process is not visible. The name of the process need not be UTF-8:
+/// the kernel cuts it after 15 bytes, even within a character.
+pub(crate) fn read_process_file(pid: u32, file: &str) -> Option<String> {
+    let mut bytes = Vec::with_capacity(PROCESS_FILE_BYTES);
+    File::open(format!("/proc/{pid}/{file}")).ok()?.read_to_end(&mut bytes).ok()?;
+    Some(String::from_utf8_lossy(&bytes).into_owned())
 }
 
 fn has_no_memory(status: &str) -> bool {
@@ -40,6 +52,9 @@ fn parse_exit_signal(stat: &str) -> Option<u32> {
 
 #[cfg(test)]
 mod tests {
+    use std::io::Read;
+    use std::process::{Command, Stdio};
+
     use super::{has_no_memory, parse_exit_signal, terminating_signal};
 
     fn stat(flags: u64, exit_code: u32) -> String {
@@ -62,6 +77,17 @@ mod tests {
         assert!(has_no_memory("Name:\tcat\nState:\tX (dead)\nThreads:\t1\n"));
         assert!(!has_no_memory("Name:\tcat\nState:\tR (running)\nVmPeak:\t 8 kB\nVmSize:\t 8 kB\n"));
         assert!(!has_no_memory(&std::fs::read_to_string("/proc/self/status").unwrap()));
+    }
+
+    #[test]
+    fn signal_is_found_if_the_name_is_cut_within_a_character() {
+        let script = "printf éééééééé >/proc/self/comm && kill -KILL $$";
+        let mut child = Command::new("sh").args(["-c", script]).stdout(Stdio::piped()).spawn().unwrap();
+        // The pipe ends when the killed process closes its files.
+        child.stdout.take().unwrap().read_to_end(&mut Vec::new()).unwrap();
+        let signal = terminating_signal(child.id());
+        child.wait().unwrap();
+        assert_eq!(signal, 9);
     }
 
     #[test]
