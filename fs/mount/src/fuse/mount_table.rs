@@ -33,30 +33,31 @@ impl MountEntry {
 
 /// Returns the topmost mount at `path`.
 pub fn mounted_at(path: &Path) -> io::Result<Option<MountEntry>> {
-    let table = std::fs::read_to_string(MOUNT_TABLE)?;
-    Ok(table.lines().filter_map(parse).rfind(|entry| entry.path == path))
+    let table = std::fs::read(MOUNT_TABLE)?;
+    Ok(table.split(|byte| *byte == b'\n').filter_map(parse).rfind(|entry| entry.path == path))
 }
 
-fn parse(line: &str) -> Option<MountEntry> {
-    let (place, what) = line.split_once(" - ")?;
-    let mut place = place.split(' ');
-    let device = place.nth(2)?.to_owned();
-    let path = PathBuf::from(unescape(place.nth(1)?));
-    let mut what = what.split(' ');
-    Some(MountEntry { device, path, kind: what.next()?.to_owned(), source: what.next()?.to_owned() })
+/// Parses a line as bytes, because paths need not be UTF-8.
+fn parse(line: &[u8]) -> Option<MountEntry> {
+    let text = |field| String::from_utf8_lossy(field).into_owned();
+    let mut fields = line.split(|byte| *byte == b' ');
+    let device = text(fields.nth(2)?);
+    let path = PathBuf::from(unescape(fields.nth(1)?));
+    fields.find(|field| *field == b"-")?;
+    Some(MountEntry { device, path, kind: text(fields.next()?), source: text(fields.next()?) })
 }
 
 /// Decodes the octal escapes that the mount table uses for spaces, tabs, newlines and backslashes.
-fn unescape(text: &str) -> OsString {
-    let mut parts = text.split('\\');
-    let mut bytes = parts.next().unwrap_or_default().as_bytes().to_vec();
+fn unescape(field: &[u8]) -> OsString {
+    let mut parts = field.split(|byte| *byte == b'\\');
+    let mut bytes = parts.next().unwrap_or_default().to_vec();
     for part in parts {
-        match part.get(..3).and_then(|code| u8::from_str_radix(code, 8).ok()) {
+        match part.get(..3).and_then(|code| u8::from_str_radix(str::from_utf8(code).ok()?, 8).ok()) {
             Some(byte) => {
                 bytes.push(byte);
-                bytes.extend_from_slice(&part.as_bytes()[3..]);
+                bytes.extend_from_slice(&part[3..]);
             }
-            None => bytes.extend_from_slice(part.as_bytes()),
+            None => bytes.extend_from_slice(part),
         }
     }
     OsString::from_vec(bytes)
@@ -70,7 +71,7 @@ mod tests {
 
     #[test]
     fn parses_mountinfo_line() {
-        let line = r"36 35 0:57 / /mnt/my\040blobs rw,nosuid shared:1 - fuse cairn rw,user_id=0";
+        let line = br"36 35 0:57 / /mnt/my\040blobs rw,nosuid shared:1 - fuse cairn rw,user_id=0";
         let expected = MountEntry {
             device: "0:57".to_owned(),
             path: PathBuf::from("/mnt/my blobs"),
@@ -79,9 +80,15 @@ mod tests {
         };
         assert!(expected.is_cairn());
         assert_eq!(parse(line), Some(expected));
-        assert!(parse("36 35 0:57 / /mnt rw - fuse.cairn host:7001 rw").unwrap().is_cairn());
-        assert!(!parse("36 35 0:57 / /mnt rw - fuse.sshfs host: rw").unwrap().is_cairn());
-        assert_eq!(parse("garbage"), None);
+        assert!(parse(b"36 35 0:57 / /mnt rw - fuse.cairn host:7001 rw").unwrap().is_cairn());
+        assert!(!parse(b"36 35 0:57 / /mnt rw - fuse.sshfs host: rw").unwrap().is_cairn());
+        assert_eq!(parse(b"garbage"), None);
+    }
+
+    #[test]
+    fn path_need_not_be_utf8() {
+        let entry = parse(b"36 35 8:1 / /media/caf\xe9 rw - vfat /dev/sdb1 rw").unwrap();
+        assert_eq!(entry.path.as_os_str().as_encoded_bytes(), b"/media/caf\xe9");
     }
 
     #[test]
