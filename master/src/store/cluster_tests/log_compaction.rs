@@ -12,7 +12,7 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use super::super::{Command, Epoch, LogOptions, ReplicatedStore, Store};
 use super::harness::{Cluster, LONG_LEASE};
-use super::put;
+use super::{FEW_ENTRIES, put};
 
 const SMALL_LOG: LogOptions = LogOptions { keep_entries: 1000, snapshot_every_entries: 500 };
 const LOG_LIMIT_ENTRIES: u64 = 2000;
@@ -82,6 +82,24 @@ async fn log_and_snapshot_sizes_stay_bounded() {
         assert!(count > 0 && largest > 0, "no snapshot was taken");
         assert!(largest <= SNAPSHOT_LIMIT_BYTES, "a snapshot of {largest} bytes");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn restart_purges_the_log_up_to_its_snapshot() {
+    let mut cluster = Cluster::start(1, FEW_ENTRIES).await;
+    while cluster.store(0).group().purged_index() == 0 {
+        cluster.commit(put("key/a", "1")).await;
+    }
+    let index = cluster.commit(put("key/a", "2")).await;
+    // A later entry makes the commit index durable.
+    cluster.commit(put("key/a", "3")).await;
+    cluster.kill(0).await;
+    cluster.restart(0).await;
+    // Fewer commands than an interval, so no periodic snapshot follows.
+    for _ in 0..FEW_ENTRIES.snapshot_every / 2 {
+        cluster.commit(put("key/a", "4")).await;
+    }
+    assert!(cluster.store(0).group().purged_index() >= index);
 }
 
 #[tokio::test(flavor = "multi_thread")]

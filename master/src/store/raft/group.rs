@@ -129,6 +129,13 @@ impl Group {
         let no_followers = log.no_followers();
         let raft =
             Raft::new(me, Arc::new(config), network, log, state).await.map_err(|error| StartError::storage(&error))?;
+        // openraft takes a snapshot at the start and counts the next interval from it, but does not purge the log. The
+        // log of a master that restarts in every interval would grow without limit.
+        let snapshot = raft.with_raft_state(|state| state.snapshot_meta.last_log_id).await;
+        let snapshot = snapshot.map_err(|error| StartError::storage(&error))?;
+        if let Some(upto) = snapshot.and_then(|last| last.index.checked_sub(limits.kept_log)) {
+            raft.trigger().purge_log(upto).await.map_err(|error| StartError::storage(&error))?;
+        }
         let (leader_watch, watching) = LeaderWatch::watch(&raft, me, no_followers);
         Ok((Self { raft, me, peers, change_lock: Arc::default(), leader_watch }, watching))
     }
