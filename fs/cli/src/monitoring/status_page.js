@@ -297,7 +297,7 @@ function repairs(view) {
     lines.push(`${plural(working, "segment")} to repair, ${size(heal.pending_bytes)}${rate}${left}.`);
   }
   if (heal.blocked) lines.push(`Repairs are blocked: ${heal.blocked}.`);
-  if (heal.unreadable > 0) lines.push(`${plural(heal.unreadable, "segment")} cannot be rebuilt until missing nodes return.`);
+  if (heal.unreadable > 0) lines.push(`${plural(heal.unreadable, "segment")} with too few chunks left; cairn fsck lists the affected files and nodes.`);
   if (heal.awaited > 0) {
     const when = heal.awaited_s === null ? "" : `; repair starts in ${time(heal.awaited_s)}`;
     lines.push(`${plural(heal.awaited, "segment is", "segments are")} waiting for a node that may return${when}.`);
