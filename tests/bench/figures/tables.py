@@ -61,7 +61,7 @@ def s3(output: str) -> str:
         rates = [(float(row[peer]), peer) for peer in peers if row[f"Cairn / {peer}"] != MISSING]
         _, best = max(rates, default=(0.0, MISSING))
         table.append([*(row[column] for column in columns), row[f"Cairn / {best}"] if rates else MISSING, best])
-    return "\n\n".join([markdown(table), *re.findall(r"^- .*NOT SHOWN to be durable", output, re.MULTILINE)])
+    return "\n\n".join([markdown(table), *re.findall(r"^- .*NOT SHOWN to be durable.*", output, re.MULTILINE)])
 
 
 def round_trips(output: str) -> str:
