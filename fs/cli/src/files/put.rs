@@ -70,7 +70,7 @@ impl PutArguments {
         let mut source = PutSource::open(&self.file).await?;
         let client = self.copying.cluster().connect("put").await?;
         let mut progress = Progress::new(key.as_str(), source.size_bytes());
-        let to = Destination { client: &client, key: &key, layout: self.layout, user_attributes: None };
+        let to = Destination { client: &client, key: &key, layout: self.layout };
         let stored = to.store(&mut source, &mut progress).await;
         drop(progress);
         client.close().await;

@@ -73,6 +73,17 @@ assert describe('copy') == source
 cairn('get', '-r', 'src/', 'copy')
 assert describe('copy')[1] == source[1]
 
+if 'user.b' in os.listxattr('src/read-only'):
+    for name in 'first', 'second':
+        write(f'{name}/f')
+        for path in name, f'{name}/f':
+            os.setxattr(path, f'user.{name}', b'')
+        cairn('put', '-r', name, 'both')
+    cairn('get', '-r', 'both')
+    for path in 'both', 'both/f':
+        assert sorted(describe(path)[0][2]) == ['user.first', 'user.second'], 'S76: an upload removes no attribute'
+    cairn('rm', '-r', 'both/')
+
 entries = ['src/big', 'src/d/', 'src/dangling', 'src/empty/', 'src/read-only/', 'src/to-directory']
 assert cairn('ls', '-d', 'src/').split() == entries
 assert cairn('ls', '-d', 'src/d').split() == ['src/d/', 'src/dangling'] and cairn('ls', '-d', 'src/empty/') == ''

@@ -1,7 +1,7 @@
 use cairn_client::{BlobWriter, Client, ClientError, Precondition};
 use cairn_codec::Layout;
 use cairn_disk::Piece;
-use cairn_proto::records::{Key, KeyEntry, UserAttributes};
+use cairn_proto::records::{Key, KeyEntry};
 
 use super::source::PutSource;
 use crate::output::{Failure, Progress, console};
@@ -16,8 +16,6 @@ pub(super) struct Destination<'a> {
     pub(super) client: &'a Client,
     pub(super) key: &'a Key,
     pub(super) layout: Option<Layout>,
-    /// The file's extended attributes. With `None`, an overwritten file keeps its own.
-    pub(super) user_attributes: Option<UserAttributes>,
 }
 
 impl Destination<'_> {
@@ -38,9 +36,6 @@ impl Destination<'_> {
 
     async fn store_once(&self, source: &mut PutSource, progress: &mut Progress) -> Result<KeyEntry, Failure> {
         let mut writer = self.client.writer(self.key.clone(), Precondition::None, self.layout);
-        if let Some(user_attributes) = &self.user_attributes {
-            writer.set_user_attributes(user_attributes.clone());
-        }
         match copy(source, &mut writer, progress).await {
             Ok(()) => Ok(writer.commit(source.attributes()).await?),
             Err(failure) => {

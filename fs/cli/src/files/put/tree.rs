@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use cairn_client::{Client, ClientError, UserAttributeError};
 use cairn_codec::Layout;
-use cairn_proto::records::{Attributes, DELIMITER, FileKind, Key, Precondition, UserAttributeChange, UserAttributes};
+use cairn_proto::records::{Attributes, DELIMITER, FileKind, Key, KeyEntry, Precondition, UserAttributeChange};
 use futures_util::{StreamExt, stream};
 
 use super::destination::Destination;
@@ -130,58 +130,48 @@ impl Uploader<'_> {
             let why = "device files cannot be stored";
             return Err(Failure::file("upload", path)(io::Error::other(why)));
         }
-        // The contents are stored even if the extended attributes cannot be.
-        let read = self.user_attributes(path);
-        let user_attributes = read.as_ref().ok().filter(|_| self.stores_attributes).cloned();
-        let copied = if metadata.is_dir() {
-            self.write_marker(&key, file_attributes(&metadata), user_attributes).await?;
-            Copied::Directory
+        let (entry, copied) = if metadata.is_dir() {
+            (self.write_marker(&key, file_attributes(&metadata)).await?, Copied::Directory)
         } else {
-            let to = Destination { client: self.client, key: &key, layout: self.layout, user_attributes };
+            let to = Destination { client: self.client, key: &key, layout: self.layout };
             let entry = to.store(&mut PutSource::open(path).await?, &mut self.copy.file_progress()).await?;
-            Copied::File { size_bytes: entry.size_bytes }
+            (entry, Copied::File { size_bytes: entry.size_bytes })
         };
-        read.map(|_| copied).map_err(Failure::file("copy the extended attributes of", path))
+        self.add_user_attributes(path, &key, &entry).await?;
+        Ok(copied)
     }
 
-    fn user_attributes(&self, path: &Path) -> io::Result<UserAttributes> {
-        let attributes = read_user_attributes(path)?;
-        if attributes.is_empty() || self.stores_attributes {
-            return Ok(attributes);
+    /// Sets each extended attribute of `path`. As with `cp -a`, the file keeps its other ones, such as its S3 tags.
+    async fn add_user_attributes(&self, path: &Path, key: &Key, entry: &KeyEntry) -> Result<(), Failure> {
+        let failed = |error: io::Error| Failure::file("copy the extended attributes of", path)(error);
+        let attributes = read_user_attributes(path).map_err(failed)?;
+        if !attributes.is_empty() && !self.stores_attributes {
+            return Err(failed(io::Error::other("they need support from all masters; start and upgrade them")));
         }
-        Err(io::Error::other("they need support from all masters; start and upgrade them"))
+        for (name, value) in attributes.iter() {
+            let change = UserAttributeChange::Set(name.clone(), value.clone());
+            match self.client.change_user_attributes(key, entry.file, &change).await {
+                Ok(_) => {}
+                Err(UserAttributeError::Client(error)) => return Err(error.into()),
+                Err(fault) => return Err(failed(io::Error::other(fault.to_string()))),
+            }
+        }
+        Ok(())
     }
 
     /// Creates the marker of a directory. An existing one only gets the attributes, so that it keeps its file number and
     /// any data, and the upload needs no right to overwrite it.
-    async fn write_marker(
-        &self,
-        key: &Key,
-        attributes: Attributes,
-        user_attributes: Option<UserAttributes>,
-    ) -> Result<(), Failure> {
-        let mut writer = self.client.writer(key.clone(), Precondition::Absent, self.layout);
-        if let Some(user_attributes) = &user_attributes {
-            writer.set_user_attributes(user_attributes.clone());
-        }
-        match writer.commit(attributes).await {
+    async fn write_marker(&self, key: &Key, attributes: Attributes) -> Result<KeyEntry, Failure> {
+        match self.client.writer(key.clone(), Precondition::Absent, self.layout).commit(attributes).await {
             Err(ClientError::KeyExists { .. }) => {}
-            created => return Ok(created.map(drop)?),
+            created => return Ok(created?),
         }
         let existing = self.client.view().entry(key).await?;
         let existing = existing.ok_or_else(|| ClientError::KeyChanged { key: key.to_string() })?;
         if existing.entry.attributes != attributes {
             self.client.set_attributes(key, existing.entry.blob, attributes).await?;
         }
-        let Some(new) = user_attributes.filter(|new| existing.has_user_attributes || !new.is_empty()) else {
-            return Ok(());
-        };
-        match self.client.change_user_attributes(key, existing.entry.file, &UserAttributeChange::ReplaceAll(new)).await
-        {
-            Ok(_) => Ok(()),
-            Err(UserAttributeError::Client(error)) => Err(error.into()),
-            Err(fault) => Err(ClientError::InvalidRequest { why: fault.to_string() }.into()),
-        }
+        Ok(KeyEntry { attributes, ..existing.entry })
     }
 }
 
