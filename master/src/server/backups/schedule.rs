@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::io;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -77,8 +78,9 @@ impl BackupSchedule {
     /// Writes backups until the future is dropped. Failures are logged, counted and retried.
     pub(crate) async fn run(self) {
         let mut retry_after = FIRST_RETRY_AFTER;
+        let mut device = None;
         loop {
-            let result = self.write_if_due().await;
+            let result = self.write_if_due(&mut device).await;
             self.report(result.as_ref().err());
             if result.is_ok() {
                 retry_after = FIRST_RETRY_AFTER;
@@ -102,11 +104,14 @@ impl BackupSchedule {
         leader.jobs().record_fault(JOB, format!("{}: {error}", self.dir.display()), next_step);
     }
 
-    /// Writes a backup if one is due, and deletes expired backups. Returns the delay until the next check.
-    async fn write_if_due(&self) -> Result<Duration, BackupError> {
+    /// Writes a backup if one is due, and deletes expired backups. Returns the delay until the next check. `device`
+    /// is the file system on which the directory was last seen.
+    async fn write_if_due(&self, device: &mut Option<u64>) -> Result<Duration, BackupError> {
         let Some(cluster) = self.store.cluster().filter(|_| self.store.require_elected().is_ok()) else {
             return Ok(POLL_INTERVAL);
         };
+        let (dir, last_device) = (self.dir.clone(), *device);
+        *device = Some(run_cancellable(move |_| create_if_missing(&dir, last_device)).await??);
         let dir = self.dir.clone();
         let earlier = run_cancellable(move |_| list(&dir, cluster)).await??;
         let made_at_ms = self.clock.unix_ms();
@@ -124,8 +129,8 @@ impl BackupSchedule {
         let pieces = self.store.backup().await?.into_inner();
         let path = self.dir.join(file_name(cluster, now));
         let scratch = self.dir.join(format!(".verifying-{}", self.store.master_id()));
-        let written = path.clone();
-        run_cancellable(move |cancel| write(&written, made_at_ms, pieces, &scratch, cancel)).await??;
+        let (written, device) = (path.clone(), *device);
+        run_cancellable(move |cancel| write(&written, made_at_ms, pieces, &scratch, device, cancel)).await??;
         self.status.latest.store(now, Ordering::Relaxed);
         tracing::info!(file = %path.display(), "wrote and verified a rotating backup");
         let expired = expired(&earlier, now, self.config.keep).into_iter();
@@ -135,12 +140,22 @@ impl BackupSchedule {
     }
 }
 
-/// Creates `dir` if it is missing, and returns the times of the backups of `cluster` in it.
-fn list(dir: &Path, cluster: ClusterId) -> io::Result<Vec<u64>> {
+/// Returns the device of `dir`. Creates a missing directory only on `last_device`, if known: beneath the mount point of
+/// a detached disk, backups would be on the wrong disk, and hidden once that disk is back.
+fn create_if_missing(dir: &Path, last_device: Option<u64>) -> io::Result<u64> {
     if !dir.exists() {
+        let nearest = std::path::absolute(dir)?.ancestors().find_map(|above| fs::metadata(above).ok());
+        if last_device.is_some() && last_device != nearest.map(|above| above.dev()) {
+            return Err(io::Error::other("its file system is no longer mounted; mount it, or create the directory"));
+        }
         create_data_dir(dir)?;
         sync_dir(parent_of(dir))?;
     }
+    Ok(fs::metadata(dir)?.dev())
+}
+
+/// Returns the times of the backups of `cluster` in `dir`.
+fn list(dir: &Path, cluster: ClusterId) -> io::Result<Vec<u64>> {
     let mut times = Vec::new();
     for entry in fs::read_dir(dir)? {
         times.extend(entry?.file_name().to_str().and_then(|name| time_of(cluster, name)));
@@ -154,6 +169,7 @@ fn write(
     made_at_ms: u64,
     mut pieces: mpsc::Receiver<wire::SnapshotPiece>,
     scratch: &Path,
+    device: Option<u64>,
     cancel: &CancellationToken,
 ) -> Result<(), BackupError> {
     let mut file = BackupWriter::create(path, &wire::BackupHeader { made_at_ms, program: VERSION.to_owned() })?;
@@ -162,7 +178,7 @@ fn write(
     }
     let written = file.read_back().map_err(UnpackError::from)?;
     // Removing `scratch` below also cleans up any copy that a killed process left there.
-    create_data_dir(scratch)?;
+    create_if_missing(scratch, device)?;
     let verified = verify_backup(written, scratch, cancel);
     fs::remove_dir_all(scratch)?;
     verified?;

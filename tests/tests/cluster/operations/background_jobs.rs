@@ -3,9 +3,11 @@
 use std::fs::{self, File};
 use std::io::{ErrorKind, Write};
 use std::os::unix::fs::FileExt;
+use std::path::Path;
 use std::time::Duration;
 
 use cairn_tests::s3_client::{Condition, PayloadSigning, S3Client, S3Endpoint};
+use cairn_tests::small_disk::SmallDisk;
 use cairn_tests::{ClusterOptions, DevCluster, ForegroundDaemon, fuse, http, wait, workload};
 use serde_json::{Value, json};
 
@@ -56,17 +58,48 @@ fn deletion_whose_records_exceed_one_command_is_collected() {
     wait::until_true("the chunks are deleted", DEADLINE, || cluster.stored_chunks() == 0);
 }
 
+fn restart_master_with_backups(cluster: &DevCluster, dir: &Path) -> ForegroundDaemon {
+    cluster.kill("master-1");
+    let config = cluster.dir().join("config/master-1.toml");
+    let setting = format!("[backup]\ndir = '{}'\nevery = '1s'\n", dir.display());
+    fs::write(&config, fs::read_to_string(&config).unwrap() + &setting).unwrap();
+    let log = cluster.scratch_dir("master").join("log");
+    ForegroundDaemon::start(&["master", "--config", config.to_str().unwrap()], &log)
+}
+
+fn is_failing(status: &Value) -> bool {
+    status["health"].to_string().contains("job_failing")
+}
+
+#[test]
+fn backups_are_not_written_beneath_the_mount_point_of_a_detached_disk() {
+    if !SmallDisk::is_usable() {
+        return;
+    }
+    let cluster = DevCluster::start(ClusterOptions::small());
+    let point = cluster.scratch_dir("share");
+    let (disk, dir) = (SmallDisk::new(&point, 1 << 30), point.join("rotating"));
+    let _master = restart_master_with_backups(&cluster, &dir);
+    let has_files = || fs::read_dir(&dir).is_ok_and(|mut files| files.next().is_some());
+    wait::until_true("a backup is started", DEADLINE, has_files);
+    fs::rename(&dir, point.join("archived")).unwrap();
+    wait::until_true("the directory is created again on its disk", DEADLINE, has_files);
+
+    drop(disk);
+    status(&cluster, "the health names the cause", |status| {
+        assert!(!dir.exists(), "the directory was created beneath the mount point");
+        is_failing(status) && status["failing_jobs"].to_string().contains("no longer mounted")
+    });
+    fs::create_dir(&dir).unwrap();
+    status(&cluster, "the problem ends", |status| !is_failing(status));
+}
+
 #[test]
 fn failing_backups_degrade_the_health_until_one_succeeds() {
     let cluster = DevCluster::start(ClusterOptions::small());
-    cluster.kill("master-1");
-    let (dir, config) = (cluster.scratch_dir("backup").join("blocked"), cluster.dir().join("config/master-1.toml"));
+    let dir = cluster.scratch_dir("backup").join("blocked");
     fs::write(&dir, "").unwrap();
-    let setting = format!("[backup]\ndir = '{}'\n", dir.display());
-    fs::write(&config, fs::read_to_string(&config).unwrap() + &setting).unwrap();
-    let _master =
-        ForegroundDaemon::start(&["master", "--config", config.to_str().unwrap()], &dir.with_extension("log"));
-    let is_failing = |status: &Value| status["health"].to_string().contains("job_failing");
+    let _master = restart_master_with_backups(&cluster, &dir);
     let failing = status(&cluster, "the health names the job", is_failing);
     assert_eq!(failing["failing_jobs"][0]["job"], "automatic backup");
     assert!(failing["failing_jobs"][0]["cause"].to_string().contains("blocked"), "{failing}");
