@@ -72,7 +72,7 @@ pub use mount_point::clear_stale;
 pub use mount_point::is_disconnected;
 pub use mount_source::MountSource;
 #[doc(hidden)]
-pub use mount_table::mounted_at;
+pub use mount_table::{mount_points, mounted_at};
 pub use options::{MountOptions, ShownAttributes};
 
 /// The number of threads that read FUSE requests.

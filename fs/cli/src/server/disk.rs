@@ -7,6 +7,7 @@ use std::time::Duration;
 use std::{fmt, fs, io};
 
 use cairn_disk::{create_data_dir, if_exists, parent_of, replace_file, sync_dir};
+use cairn_mount::fuse::mount_points;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::{Mutex, oneshot};
@@ -254,10 +255,4 @@ fn missing_mount(path: &Path) -> io::Result<Option<PathBuf>> {
     let above =
         mount_points(&configured).into_iter().filter(|point| point.parent().is_some() && path.starts_with(point));
     Ok(above.max().filter(|point| !is_mounted(point)))
-}
-
-fn mount_points(table: &[u8]) -> Vec<PathBuf> {
-    let table = String::from_utf8_lossy(table);
-    let entries = table.lines().filter(|line| !line.trim_start().starts_with('#'));
-    entries.filter_map(|line| line.split_whitespace().nth(1)).map(|point| point.replace("\\040", " ").into()).collect()
 }

@@ -37,6 +37,14 @@ pub fn mounted_at(path: &Path) -> io::Result<Option<MountEntry>> {
     Ok(table.split(|byte| *byte == b'\n').filter_map(parse).rfind(|entry| entry.path == path))
 }
 
+/// Returns the mount points of a table in the format of `/etc/fstab`.
+pub fn mount_points(table: &[u8]) -> Vec<PathBuf> {
+    let entries = table.split(|byte| *byte == b'\n').filter(|line| !line.trim_ascii_start().starts_with(b"#"));
+    let points =
+        entries.filter_map(|line| line.split(u8::is_ascii_whitespace).filter(|field| !field.is_empty()).nth(1));
+    points.map(|point| unescape(point).into()).collect()
+}
+
 /// Parses a line as bytes, because paths need not be UTF-8.
 fn parse(line: &[u8]) -> Option<MountEntry> {
     let text = |field| String::from_utf8_lossy(field).into_owned();
@@ -67,7 +75,7 @@ fn unescape(field: &[u8]) -> OsString {
 mod tests {
     use std::path::{Path, PathBuf};
 
-    use super::{MountEntry, mounted_at, parse};
+    use super::{MountEntry, mount_points, mounted_at, parse};
 
     #[test]
     fn parses_mountinfo_line() {
@@ -89,6 +97,12 @@ mod tests {
     fn path_need_not_be_utf8() {
         let entry = parse(b"36 35 8:1 / /media/caf\xe9 rw - vfat /dev/sdb1 rw").unwrap();
         assert_eq!(entry.path.as_os_str().as_encoded_bytes(), b"/media/caf\xe9");
+    }
+
+    #[test]
+    fn fstab_may_have_comments_escapes_and_wide_spaces() {
+        let table = " # a /old\n\nb \t/a\\040b\\011c\\134 ext4\r\nc /disk\u{3000}1 xfs";
+        assert_eq!(mount_points(table.as_bytes()), ["/a b\tc\\", "/disk\u{3000}1"].map(PathBuf::from));
     }
 
     #[test]
