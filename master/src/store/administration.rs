@@ -94,7 +94,10 @@ impl ReplicatedStore {
         }
         let members = self.members_status();
         let Some(successor) = members.iter().find(|status| status.member.id == id) else {
-            return Err(ChangeError::Refused { why: format!("there is no master {id}") }.into());
+            return Err(ChangeError::Refused {
+                why: format!("there is no master {id}; `cairn master list` shows the ids"),
+            }
+            .into());
         };
         if successor.role != MemberRole::Voter {
             let why = format!("master {id} is a learner that is still catching up; retry once it is a voter");

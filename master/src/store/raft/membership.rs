@@ -85,7 +85,8 @@ impl Group {
         self.require_raft_leader()?;
         let membership = self.membership();
         if membership.get_node(&id).is_none() {
-            let unknown = || ChangeError::Refused { why: format!("there is no master {id}") };
+            let unknown =
+                || ChangeError::Refused { why: format!("there is no master {id}; `cairn master list` shows the ids") };
             return if id <= highest { Ok(()) } else { Err(unknown()) };
         }
         let voters: BTreeSet<u64> = membership.voter_ids().collect();
