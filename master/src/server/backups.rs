@@ -1,6 +1,7 @@
 //! Backups of the masters' state: verification, and the rotating backups that `[backup]` configures.
 
 mod contents;
+mod mount_watch;
 mod rotation;
 mod schedule;
 

@@ -2,7 +2,6 @@
 
 use std::fs;
 use std::io;
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -16,6 +15,7 @@ use tokio::sync::mpsc;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
+use super::mount_watch::MountWatch;
 use super::rotation::{expired, file_name, latest, time_of, until_due};
 use super::verify_backup;
 use crate::clock::Clock;
@@ -78,9 +78,13 @@ impl BackupSchedule {
     /// Writes backups until the future is dropped. Failures are logged, counted and retried.
     pub(crate) async fn run(self) {
         let mut retry_after = FIRST_RETRY_AFTER;
-        let mut device = None;
+        let mount = Arc::default();
+        // A follower may be elected after the file system was unmounted.
+        if let Err(error) = self.check_mount(&mount).await {
+            tracing::warn!(%error, dir = %self.dir.display(), "cannot find the file system of the backup directory");
+        }
         loop {
-            let result = self.write_if_due(&mut device).await;
+            let result = self.write_if_due(&mount).await;
             self.report(result.as_ref().err());
             if result.is_ok() {
                 retry_after = FIRST_RETRY_AFTER;
@@ -96,6 +100,11 @@ impl BackupSchedule {
         }
     }
 
+    async fn check_mount(&self, mount: &Arc<MountWatch>) -> Result<(), BackupError> {
+        let (dir, mount) = (self.dir.clone(), Arc::clone(mount));
+        Ok(run_cancellable(move |_| mount.check(&dir)).await??)
+    }
+
     /// Adds the result of an attempt to the cluster's health, if this master is still elected.
     fn report(&self, error: Option<&BackupError>) {
         let Ok(leader) = self.leadership.leader() else { return };
@@ -104,14 +113,12 @@ impl BackupSchedule {
         leader.jobs().record_fault(JOB, format!("{}: {error}", self.dir.display()), next_step);
     }
 
-    /// Writes a backup if one is due, and deletes expired backups. Returns the delay until the next check. `device`
-    /// is the file system on which the directory was last seen.
-    async fn write_if_due(&self, device: &mut Option<u64>) -> Result<Duration, BackupError> {
+    /// Writes a backup if one is due, and deletes expired backups. Returns the delay until the next check.
+    async fn write_if_due(&self, mount: &Arc<MountWatch>) -> Result<Duration, BackupError> {
         let Some(cluster) = self.store.cluster().filter(|_| self.store.require_elected().is_ok()) else {
             return Ok(POLL_INTERVAL);
         };
-        let (dir, last_device) = (self.dir.clone(), *device);
-        *device = Some(run_cancellable(move |_| create_if_missing(&dir, last_device)).await??);
+        self.check_mount(mount).await?;
         let dir = self.dir.clone();
         let earlier = run_cancellable(move |_| list(&dir, cluster)).await??;
         let made_at_ms = self.clock.unix_ms();
@@ -129,8 +136,9 @@ impl BackupSchedule {
         let pieces = self.store.backup().await?.into_inner();
         let path = self.dir.join(file_name(cluster, now));
         let scratch = self.dir.join(format!(".verifying-{}", self.store.master_id()));
-        let (written, device) = (path.clone(), *device);
-        run_cancellable(move |cancel| write(&written, made_at_ms, pieces, &scratch, device, cancel)).await??;
+        let written = path.clone();
+        run_cancellable(move |cancel| write(&written, made_at_ms, pieces, &scratch, cancel)).await??;
+        self.check_mount(mount).await?;
         self.status.latest.store(now, Ordering::Relaxed);
         tracing::info!(file = %path.display(), "wrote and verified a rotating backup");
         let expired = expired(&earlier, now, self.config.keep).into_iter();
@@ -140,22 +148,12 @@ impl BackupSchedule {
     }
 }
 
-/// Returns the device of `dir`. Creates a missing directory only on `last_device`, if known: beneath the mount point of
-/// a detached disk, backups would be on the wrong disk, and hidden once that disk is back.
-fn create_if_missing(dir: &Path, last_device: Option<u64>) -> io::Result<u64> {
+/// Creates `dir` if it is missing, and returns the times of the backups of `cluster` in it.
+fn list(dir: &Path, cluster: ClusterId) -> io::Result<Vec<u64>> {
     if !dir.exists() {
-        let nearest = std::path::absolute(dir)?.ancestors().find_map(|above| fs::metadata(above).ok());
-        if last_device.is_some() && last_device != nearest.map(|above| above.dev()) {
-            return Err(io::Error::other("its file system is no longer mounted; mount it, or create the directory"));
-        }
         create_data_dir(dir)?;
         sync_dir(parent_of(dir))?;
     }
-    Ok(fs::metadata(dir)?.dev())
-}
-
-/// Returns the times of the backups of `cluster` in `dir`.
-fn list(dir: &Path, cluster: ClusterId) -> io::Result<Vec<u64>> {
     let mut times = Vec::new();
     for entry in fs::read_dir(dir)? {
         times.extend(entry?.file_name().to_str().and_then(|name| time_of(cluster, name)));
@@ -169,7 +167,6 @@ fn write(
     made_at_ms: u64,
     mut pieces: mpsc::Receiver<wire::SnapshotPiece>,
     scratch: &Path,
-    device: Option<u64>,
     cancel: &CancellationToken,
 ) -> Result<(), BackupError> {
     let mut file = BackupWriter::create(path, &wire::BackupHeader { made_at_ms, program: VERSION.to_owned() })?;
@@ -178,7 +175,7 @@ fn write(
     }
     let written = file.read_back().map_err(UnpackError::from)?;
     // Removing `scratch` below also cleans up any copy that a killed process left there.
-    create_if_missing(scratch, device)?;
+    create_data_dir(scratch)?;
     let verified = verify_backup(written, scratch, cancel);
     fs::remove_dir_all(scratch)?;
     verified?;

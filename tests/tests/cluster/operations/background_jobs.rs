@@ -72,13 +72,16 @@ fn is_failing(status: &Value) -> bool {
 }
 
 #[test]
-fn backups_are_not_written_beneath_the_mount_point_of_a_detached_disk() {
+fn backups_are_not_healthy_while_their_share_is_unmounted() {
     if !SmallDisk::is_usable() {
         return;
     }
     let cluster = DevCluster::start(ClusterOptions::small());
     let point = cluster.scratch_dir("share");
-    let (disk, dir) = (SmallDisk::new(&point, 1 << 30), point.join("rotating"));
+    let dir = point.join("rotating");
+    // The directory also exists beneath the mount point, so writing there would succeed.
+    fs::create_dir(&dir).unwrap();
+    let disk = SmallDisk::new(&point, 1 << 30);
     let _master = restart_master_with_backups(&cluster, &dir);
     let has_files = || fs::read_dir(&dir).is_ok_and(|mut files| files.next().is_some());
     wait::until_true("a backup is started", DEADLINE, has_files);
@@ -87,10 +90,9 @@ fn backups_are_not_written_beneath_the_mount_point_of_a_detached_disk() {
 
     drop(disk);
     status(&cluster, "the health names the cause", |status| {
-        assert!(!dir.exists(), "the directory was created beneath the mount point");
         is_failing(status) && status["failing_jobs"].to_string().contains("no longer mounted")
     });
-    fs::create_dir(&dir).unwrap();
+    let _disk = SmallDisk::new(&point, 1 << 30);
     status(&cluster, "the problem ends", |status| !is_failing(status));
 }
 
