@@ -370,12 +370,16 @@ impl Model {
     /// Restores `files`, and the markers that their parents have in `source` and lack now.
     fn bring_back(&mut self, files: &Tree, source: &Tree) {
         for (key, file) in files {
-            for parent in parents(key) {
-                if let Some(marker) = source.get(parent).filter(|_| !self.files.contains_key(parent)) {
-                    self.set(parent, marker.clone());
-                }
-            }
+            self.bring_back_parents(key, source);
             self.set(key, file.clone());
+        }
+    }
+
+    fn bring_back_parents(&mut self, key: &str, source: &Tree) {
+        for parent in parents(key) {
+            if let Some(marker) = source.get(parent).filter(|_| !self.files.contains_key(parent)) {
+                self.set(parent, marker.clone());
+            }
         }
     }
 
@@ -414,6 +418,8 @@ impl Model {
         let mut files = within(&backup.files, scope);
         files.retain(|key, _| overwrites || !self.files.contains_key(key));
         self.bring_back(&files, &backup.files);
+        // The parents return even if every selected file exists.
+        self.bring_back_parents(scope, &backup.files);
         for key in files.keys() {
             self.settings.insert(key.clone(), backup.settings.get(key).cloned().unwrap_or_default());
         }
