@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use cairn_client::{ChunkFault, Client, ClientError, FormerKeys, FoundBlob, HistoryError, Point};
 use cairn_proto::records::{Key, Segment, UploadKey, prefix_pattern};
+use futures_util::future::try_join_all;
 
 use super::report::{Problem, Report};
 use crate::output::{Failure, Progress};
@@ -116,8 +117,11 @@ async fn check_chunks(
 ) -> Result<Vec<Problem>, ClientError> {
     let mut problems = Vec::new();
     for segment in segments {
-        for chunk in (0..segment.chunks.len()).filter(|chunk| segment.chunks[*chunk].place.is_some()) {
-            if let Err(fault) = client.check_chunk(found, segment, chunk).await? {
+        // The chunks of a segment are on different nodes, so each node serves one read at a time.
+        let chunks = (0..segment.chunks.len()).filter(|chunk| segment.chunks[*chunk].place.is_some());
+        let results = try_join_all(chunks.clone().map(|chunk| client.check_chunk(found, segment, chunk))).await?;
+        for (chunk, result) in chunks.zip(results) {
+            if let Err(fault) = result {
                 problems.push(chunk_problem(key, found, segment, chunk, fault));
             }
         }
