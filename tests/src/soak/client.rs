@@ -27,6 +27,8 @@ use crate::status::ListedKey;
 
 /// Timeout for a `cairn` command. It exceeds the longest injected outage plus the command's own timeouts.
 const COMMAND_TIMEOUT: Duration = Duration::from_mins(4);
+/// Timeout of `fsck --deep`, which reads every version that the run has written.
+const DEEP_CHECK_TIMEOUT: Duration = Duration::from_mins(15);
 /// Size of the range of write ids that each process owns.
 const IDS_PER_PROCESS: usize = 10_000_000;
 /// The text that a flat mount shows for a slash in a key (S31).
@@ -216,7 +218,8 @@ impl Client {
 pub(super) fn run_cairn(masters: &str, access_key: Option<&Path>, arguments: &[&str]) -> CommandOutput {
     let mut command = Command::new(cairn_binary());
     command.env("CAIRN_MASTERS", masters).envs(access_key.map(|file| ("CAIRN_ACCESS_KEY_FILE", file)));
-    CommandOutput::run(command.args(arguments), COMMAND_TIMEOUT)
+    let timeout = if arguments.contains(&"--deep") { DEEP_CHECK_TIMEOUT } else { COMMAND_TIMEOUT };
+    CommandOutput::run(command.args(arguments), timeout)
 }
 
 /// Opens the root directory of a mount. During a restart the mount point is a plain directory, so all calls go through
