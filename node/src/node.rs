@@ -21,11 +21,12 @@ use crate::scrub::Scrubbers;
 use crate::space_wait::SpaceWaitPolicy;
 use crate::store::{MemoryShares, StoreError};
 use crate::token_keys::TokenVerifier;
+use crate::writer_tokens::WriterTokens;
 
 /// The state shared by a node's RPC services and its registration task.
 pub(crate) struct Node {
     pub(crate) devices: Arc<DeviceSet>,
-    pub(crate) admission: Admission,
+    pub(crate) admission: Arc<Admission>,
     pub(crate) scrubbers: Arc<Scrubbers>,
     /// Limits the number of concurrent read streams.
     pub(crate) reads: Arc<Semaphore>,
@@ -42,6 +43,7 @@ pub(crate) struct Node {
     pub(crate) last_seen_state: LastSeenState,
     pub(crate) traffic: TrafficCounters,
     pub(crate) token_keys: Arc<TokenVerifier>,
+    pub(crate) writer_tokens: WriterTokens,
     id: NodeId,
     incarnation: IncarnationId,
     name: String,
@@ -71,7 +73,7 @@ impl Node {
     ) -> Result<Self, StoreError> {
         let identity = directory.identity();
         Ok(Self {
-            admission: Admission::new(BootId::generate()),
+            admission: Arc::new(Admission::new(BootId::generate())),
             background: Arc::clone(scrubbers.background()),
             scrubbers,
             reads: Arc::new(Semaphore::new(shares.read_streams)),
@@ -84,6 +86,7 @@ impl Node {
             last_seen_state: LastSeenState::open(Arc::clone(&devices)).await?,
             traffic: TrafficCounters::default(),
             token_keys: Arc::default(),
+            writer_tokens: WriterTokens::new(rand::random()),
             id: identity.node,
             incarnation: identity.incarnation,
             name: advertisement.name,

@@ -168,7 +168,7 @@ impl Serving {
         let (id, incarnation) = (node.id(), node.incarnation());
         tracing::info!(name = config.name, %id, %incarnation, %address, "node started");
         let door = protection.map(|protection| {
-            let guard = NodeGuard::new(protection.takes_plaintext(), Arc::clone(&node.token_keys));
+            let guard = NodeGuard::new(protection.takes_plaintext(), &node);
             protection.acceptor(Arc::new(guard))
         });
         let server = tokio::spawn(serve(listener, Arc::clone(&node), door, stop.clone()));

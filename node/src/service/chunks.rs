@@ -144,7 +144,7 @@ async fn seal(node: &Node, request: wire::SealBlobRequest) -> Result<wire::SealB
     if (writer.is_err() || !request.relays.is_empty())
         && let Some(tally) = node.devices.sealed(&target.target, &expected).await?
     {
-        return Ok(wire::SealBlobResponse { chunk: Some(sealed_chunk(node, &tally)), token: Bytes::new() });
+        return Ok(wire::SealBlobResponse { chunk: Some(sealed_chunk(node, &tally)), ..Default::default() });
     }
     let session = writer?;
     let target = target.target;
@@ -174,7 +174,12 @@ async fn seal(node: &Node, request: wire::SealBlobRequest) -> Result<wire::SealB
         node.traffic.wrote(bytes);
         node.token_keys.sign(target.segment)
     };
-    Ok(wire::SealBlobResponse { chunk: Some(sealed_chunk(node, &tally)), token })
+    let writer_token = if token.is_empty() {
+        Bytes::new()
+    } else {
+        node.writer_tokens.sign(target.transaction.session, target.segment)
+    };
+    Ok(wire::SealBlobResponse { chunk: Some(sealed_chunk(node, &tally)), token, writer_token })
 }
 
 fn total_bytes(cells: &[Bytes]) -> u64 {

@@ -280,7 +280,11 @@ impl Chunks for Service {
         Self::store(&self.stored, &target, request.cells)?;
         let chunk = self.seal(&target, &request.expected.unwrap())?;
         let token = self.stored.lock().seal_token.clone();
-        Ok(Response::new(wire::SealBlobResponse { chunk: Some(wire::Chunk::from(&chunk)), token }))
+        Ok(Response::new(wire::SealBlobResponse {
+            chunk: Some(wire::Chunk::from(&chunk)),
+            token,
+            writer_token: Bytes::new(),
+        }))
     }
 
     async fn get_chunk(

@@ -4,6 +4,7 @@ mod queued_cells;
 mod target_sender;
 
 pub(crate) use queued_cells::{ATTEMPTS_PER_SENDER, QueuedCell};
+pub(crate) use target_sender::SealTokens;
 
 use std::sync::{Arc, OnceLock};
 
@@ -72,9 +73,9 @@ impl TargetStream {
         self.command(SenderCommand::Flush).await.is_some()
     }
 
-    /// Makes the chunk durable on its node, together with `commit`. Returns its read token, or `None` if the target has
-    /// failed.
-    pub(crate) async fn seal(&self, expected: Chunk, commit: Bytes) -> Option<Bytes> {
+    /// Makes the chunk durable on its node, together with `commit`. Returns its read tokens, or `None` if the target
+    /// has failed.
+    pub(crate) async fn seal(&self, expected: Chunk, commit: Bytes) -> Option<SealTokens> {
         self.command(|done| SenderCommand::Seal { expected, commit, done }).await
     }
 

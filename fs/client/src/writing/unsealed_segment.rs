@@ -382,8 +382,8 @@ impl UnsealedSegment {
         let seals = self.targets.iter_mut().zip(&self.tallies).map(async |(state, tally)| {
             if let TargetState::Started(target, stream) = state {
                 let expected = chunk_record(tally, Some(target.place()));
-                if let Some(token) = stream.seal(expected.clone(), encoded_commit.clone()).await {
-                    *state = TargetState::Sealed { target: target.clone(), chunk: expected, token };
+                if let Some(tokens) = stream.seal(expected.clone(), encoded_commit.clone()).await {
+                    *state = TargetState::Sealed { target: target.clone(), chunk: expected, tokens };
                 }
             }
         });

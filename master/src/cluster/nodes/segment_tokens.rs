@@ -18,7 +18,7 @@ use crate::store::StoreSession;
 /// Key rotation interval. A token is valid for one to two intervals, or less after an election.
 const PERIOD: Duration = Duration::from_hours(1);
 /// Delay of the first rotation after an election. Quick successive elections would otherwise expire the tokens with
-/// which a writer reads its sealed chunks back, and it cannot renew them.
+/// which a writer without writer tokens reads its sealed chunks back, and it cannot renew them.
 const FIRST_ROTATION_AFTER: Duration = Duration::from_mins(1);
 /// Delay before retrying a key rotation that could not be recorded.
 const RETRY_AFTER: Duration = Duration::from_secs(5);

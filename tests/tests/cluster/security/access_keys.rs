@@ -7,7 +7,9 @@ mod malformed;
 mod revocation;
 
 use std::fs;
+use std::io::Write;
 use std::path::{Path, PathBuf};
+use std::process::Stdio;
 use std::sync::Arc;
 
 use cairn_fs::client::{Client, ClientError, ClientOptions, FoundBlob};
@@ -81,6 +83,32 @@ fn access_key_grants_only_its_rights() {
     // An access key of another cluster grants nothing.
     let other = DevCluster::start(ClusterOptions::small().secure());
     assert!(!run_with(&cluster, &other.credentials("administrator"), &["ls"]).succeeded());
+}
+
+/// Each change of an access key invalidates all segment tokens, including those that the seals have just returned.
+#[test]
+fn node_lost_at_the_seal_is_replaced_while_access_keys_change() {
+    let cluster = DevCluster::start(ClusterOptions::small().nodes(4).layout("2+1").secure());
+    create_key(&cluster, "other", &["--read", ""]);
+    let (names, data) = (["a", "b", "c", "d"], workload::random_bytes(1, 2 << 20));
+    let mut puts = names.map(|name| cluster.cairn(&["put", "-", name]).stdin(Stdio::piped()).spawn().unwrap());
+    for put in &mut puts {
+        put.stdin.as_mut().unwrap().write_all(&data).unwrap();
+    }
+    cluster.freeze("node-1");
+    for put in &mut puts {
+        put.stdin = None;
+    }
+    while puts.iter_mut().any(|put| put.try_wait().unwrap().is_none()) {
+        for change in ["disable", "enable"] {
+            cluster.run(&["access-key", change, "other"]).expect_success();
+        }
+    }
+    assert_eq!(puts.map(|mut put| put.wait().unwrap().code()), [Some(0); 4]);
+    cluster.thaw("node-1");
+    for name in names {
+        assert!(cluster.run(&["cat", name]).expect_success().stdout == data, "{name} differs");
+    }
 }
 
 #[test]

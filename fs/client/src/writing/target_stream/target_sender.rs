@@ -39,18 +39,27 @@ const SMALL_SEAL_BYTES: usize = 64 << 10;
 
 const _: () = assert!(HELD_BYTES <= 1 << 20, "the buffered cells must fit in one seal request");
 
+/// The read tokens from a seal. Either may be empty.
+#[derive(Debug)]
+pub(crate) struct SealTokens {
+    /// Valid on all nodes, until the masters invalidate it.
+    pub(crate) segment: Bytes,
+    /// Valid on the node of this chunk, until that node restarts.
+    pub(crate) writer: Bytes,
+}
+
 /// Command from the writer to the sender task of one target.
 #[derive(Debug)]
 pub(crate) enum SenderCommand {
     Cell(QueuedCell),
     /// Completes when the node has stored all earlier cells.
     Flush(oneshot::Sender<()>),
-    /// Completes with the chunk's read token once the chunk is durable and matches `expected`.
+    /// Completes with the chunk's read tokens once the chunk is durable and matches `expected`.
     Seal {
         expected: Chunk,
         /// The encoded commit request, which the node stores with the chunk.
         commit: Bytes,
-        done: oneshot::Sender<Bytes>,
+        done: oneshot::Sender<SealTokens>,
     },
 }
 
@@ -205,9 +214,9 @@ impl TargetSender {
                 }
                 // A seal has its own retries, and `run` could not repeat this command.
                 self.unacknowledged.discard();
-                let token = self.seal(&expected, commit).await?;
+                let tokens = self.seal(&expected, commit).await?;
                 // The writer may have stopped waiting.
-                let _ = done.send(token);
+                let _ = done.send(tokens);
             }
         }
         Ok(())
@@ -303,8 +312,8 @@ impl TargetSender {
         }
     }
 
-    /// Seals the chunk and returns its read token. Sealing is idempotent, so connection errors are retried.
-    async fn seal(&mut self, expected: &Chunk, commit: Bytes) -> Result<Bytes, TargetFailure> {
+    /// Seals the chunk and returns its read tokens. Sealing is idempotent, so connection errors are retried.
+    async fn seal(&mut self, expected: &Chunk, commit: Bytes) -> Result<SealTokens, TargetFailure> {
         let cells: Vec<Bytes> = self.pending.iter().map(|cell| cell.frame.clone()).collect();
         let request = wire::SealBlobRequest {
             target: Some(self.target.chunk.clone()),
@@ -320,12 +329,12 @@ impl TargetSender {
         loop {
             let cause = match connections.unless_write_fails(node.seal_blob(request.clone())).await? {
                 Ok(response) => {
-                    let wire::SealBlobResponse { chunk, token } = response.into_inner();
+                    let wire::SealBlobResponse { chunk, token, writer_token } = response.into_inner();
                     check_seal(chunk, expected)?;
                     self.nodes.unreachable.remove(&self.target.node);
                     self.pending.clear();
                     self.pending_bytes = 0;
-                    return Ok(token);
+                    return Ok(SealTokens { segment: token, writer: writer_token });
                 }
                 Err(status) => failure_of_status(status),
             };

@@ -48,10 +48,10 @@ pub(crate) async fn read(unsealed: &UnsealedSegment, row: u64, length: usize) ->
     Ok(bytes.freeze())
 }
 
-/// Returns a read token from any seal. A token is valid for all chunks of a segment, and a repeated seal returns none.
-fn read_token(targets: &[TargetState]) -> Bytes {
+/// Returns the segment token from any seal. It is valid for all chunks, and a repeated seal returns none.
+fn segment_token(targets: &[TargetState]) -> Bytes {
     let token = targets.iter().find_map(|state| match state {
-        TargetState::Sealed { token, .. } if !token.is_empty() => Some(token.clone()),
+        TargetState::Sealed { tokens, .. } if !tokens.segment.is_empty() => Some(tokens.segment.clone()),
         _ => None,
     });
     token.unwrap_or_default()
@@ -68,15 +68,22 @@ async fn fetch(unsealed: &UnsealedSegment, row: u64, length: usize, chunk: usize
         TargetState::Started(target, _)
         | TargetState::Relayed { target, .. }
         | TargetState::RelayFailed { target, .. } => (target, Version::Unsealed(target.chunk.clone()), Bytes::new()),
-        TargetState::Sealed { target, chunk, .. } => {
-            (target, Version::Digest(Bytes::copy_from_slice(&chunk.digest)), read_token(&unsealed.targets))
+        TargetState::Sealed { target, chunk, tokens } => {
+            (target, Version::Digest(Bytes::copy_from_slice(&chunk.digest)), tokens.writer.clone())
         }
     };
     let segment = unsealed.transaction.segment;
-    let request = chunk_request(segment, chunk, version, token);
     let expected = ExpectedCell::new(unsealed.coder.layout(), segment, row, length, chunk);
+    let open = |token| {
+        let request = chunk_request(segment, chunk, version.clone(), token);
+        ChunkStream::open(Arc::clone(&target.connections), request, vec![expected])
+    };
     let response = async {
-        let mut cells = ChunkStream::open(Arc::clone(&target.connections), request, vec![expected]).await?;
+        let mut cells = match open(token).await {
+            // The node has restarted, or its seal returned no writer token.
+            Err(failure) if failure.needs_token() => open(segment_token(&unsealed.targets)).await?,
+            opened => opened?,
+        };
         cells.next().await
     };
     match response.await {

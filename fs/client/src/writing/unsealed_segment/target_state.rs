@@ -9,7 +9,7 @@ use cairn_proto::wire::NodeRole;
 use tokio::time::Instant;
 
 use crate::node_connections::{PlannedTarget, TargetFailure, WriteTarget};
-use crate::writing::target_stream::TargetStream;
+use crate::writing::target_stream::{SealTokens, TargetStream};
 
 /// Write state of one chunk of an unsealed segment.
 #[derive(Debug)]
@@ -26,8 +26,8 @@ pub(crate) enum TargetState {
     RelayFailed { target: WriteTarget, entry: String },
     /// The masters reported that the chunk's node restarted or died.
     Lost { target: WriteTarget, failure: TargetFailure },
-    /// The chunk is durable on its node, matches `chunk`, and can be read with `token`.
-    Sealed { target: WriteTarget, chunk: Chunk, token: Bytes },
+    /// The chunk is durable on its node, matches `chunk`, and can be read with `tokens`.
+    Sealed { target: WriteTarget, chunk: Chunk, tokens: SealTokens },
 }
 
 impl From<PlannedTarget> for TargetState {
