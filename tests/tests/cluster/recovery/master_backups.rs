@@ -38,17 +38,27 @@ fn a_damaged_state_does_not_replace_a_good_backup() {
     let dir = cluster.scratch_dir("backup");
     let backup = dir.join("masters");
     cluster.run(&["master", "backup", text(&backup)]).expect_success();
-    let good = fs::read(&backup).unwrap();
     assert_eq!(backup.metadata().unwrap().permissions().mode() & 0o777, 0o600, "the backup contains the token keys");
 
     let state = entries(&cluster.data("master-1").join("state")).pop_last().unwrap();
-    let table = with_extension(&state, "sst").into_iter().max_by_key(|table| table.metadata().unwrap().len());
-    let table = File::options().read(true).write(true).open(table.unwrap()).unwrap();
-    let (middle, mut byte) = (table.metadata().unwrap().len() / 2, [0]);
-    table.read_exact_at(&mut byte, middle).unwrap();
-    table.write_all_at(&[byte[0] ^ 1], middle).unwrap();
+    let (good, refused) = wait::until("a table that stays in use is damaged", DEADLINE, || {
+        let good = fs::read(&backup).unwrap();
+        let size = |table: &PathBuf| table.metadata().map_or(0, |metadata| metadata.len());
+        let path = with_extension(&state, "sst").into_iter().max_by_key(size)?;
+        let table = File::options().read(true).write(true).open(&path).ok()?;
+        let (middle, mut byte) = (table.metadata().unwrap().len() / 2, [0]);
+        table.read_exact_at(&mut byte, middle).unwrap();
+        table.write_all_at(&[byte[0] ^ 1], middle).unwrap();
 
-    let refused = cluster.run(&["master", "backup", text(&backup)]).expect_failure();
+        let output = cluster.run(&["master", "backup", text(&backup)]);
+        if !output.succeeded() {
+            return Some((good, output));
+        }
+        // This is correct only if a compaction had already read the table, and has replaced it.
+        wait::until_true("the damaged table is deleted", DEADLINE, || !path.exists());
+        cluster.run(&["master", "verify", text(&backup)]).expect_success();
+        None
+    });
     // On a busy machine, a delayed compaction may find the damage first, which stops the master.
     let has_stopped = cluster.log("master-1").contains("the replicated store has failed");
     assert!(refused.stderr.contains("the state of master-1 is damaged") || has_stopped, "{refused}");
