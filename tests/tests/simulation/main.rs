@@ -21,7 +21,7 @@ use isolation::{RunError, run_isolated};
 const SEEDS: Range<u64> = 0..4;
 /// Number of seeds that run concurrently.
 const WORKERS: usize = 2;
-/// Real-time limit for one seed. A seed normally takes a second, but the machine may be busy.
+/// Real-time limit for one seed. A seed normally takes a few seconds, but the machine may be busy.
 const SEED_TIMEOUT: Duration = Duration::from_mins(2);
 
 /// Returns the seeds that `CAIRN_SEEDS` selects (a count, or `first..end`), or the default seeds.
@@ -49,6 +49,7 @@ impl Runs {
             let played = plan.clone();
             let failure = match run_isolated(SEED_TIMEOUT, move || run(&played, ServiceVariant::Correct)) {
                 Ok(Ok(run)) => {
+                    println!("seed {seed} passed");
                     self.passed.lock().push(run);
                     continue;
                 }
@@ -62,6 +63,7 @@ impl Runs {
                     unfinished.to_string()
                 }
             };
+            println!("seed {seed} failed: {failure}");
             self.failures.lock().push(format!("{failure}\n{plan}"));
         }
     }
