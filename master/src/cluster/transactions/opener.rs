@@ -8,7 +8,7 @@ use cairn_proto::records::{ChunkPlace, Key, Precondition, Usage, wire_layout};
 use cairn_proto::{Refusal, wire};
 use futures_util::future::join_all;
 
-use super::chunk_move::move_targets;
+use super::chunk_move::{move_targets, preparing_move};
 use super::{BeginOutcome, OpenRequest, OpenTransaction, ReplaceRequest, SegmentNodes, TransactionTable};
 use crate::clock::Clock;
 use crate::cluster::nodes::{Member, Nodes};
@@ -346,16 +346,21 @@ impl TransactionOpener {
             .into())
     }
 
-    /// Chooses a node outside `failed` that improves the spread and that the client does not avoid.
+    /// Chooses a node outside `failed` that leads to a better spread and that the client does not avoid.
     fn choose_move_target(&self, request: &ReplaceRequest, failed: &HashSet<NodeId>) -> Option<NodeId> {
         let (open, segment) = (self.table.get(request.open.id)?, request.open.roles.as_ref()?);
         let mut holders = self.nodes.existing_holders(segment.holders());
         let moved = holders.iter().position(|holder| !request.kept.contains(&holder.node))?;
         let (mut candidates, code) = (self.nodes.candidates().0, open.code_chunks);
         candidates.retain(|found| !failed.contains(&found.node) && !request.avoid.contains(found.node, &self.nodes));
+        candidates.retain(|found| found.fits_chunk(open.reserved_bytes()));
         let boot_of = |node| self.nodes.table().look(node, Member::boot);
         let targets: Vec<Candidate> =
             move_targets(segment, &holders, moved, &candidates, code, boot_of).into_iter().cloned().collect();
+        if targets.is_empty() {
+            let (index, to) = preparing_move(segment, &holders, &candidates, code, boot_of)?;
+            return (index == moved).then_some(to.node);
+        }
         holders.swap_remove(moved);
         place_additional_chunk(&holders, &targets, &[], code, open.reserved_bytes(), self.score, &mut rand::rng()).ok()
     }

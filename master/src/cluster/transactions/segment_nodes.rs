@@ -93,6 +93,12 @@ impl SegmentNodes {
         })
     }
 
+    /// Returns whether `to` has received the chunk of `from` before, and accepts only that chunk.
+    pub(super) fn can_return(&self, from: NodeId, to: NodeId, boot_of: impl Fn(NodeId) -> Option<BootId>) -> bool {
+        self.used.iter().any(|used| used.node == to && boot_of(to) == Some(used.boot))
+            && self.can_move(from, to, boot_of)
+    }
+
     /// Returns `None` if every chunk is on an available node. `writable` lists the nodes with enough free space.
     pub(super) fn deficit(
         &self,

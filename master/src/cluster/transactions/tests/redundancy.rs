@@ -154,6 +154,32 @@ async fn a_node_that_returns_without_a_restart_gets_only_its_own_chunk() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn chunks_move_only_as_often_as_the_best_spread_needs() {
+    let (world, _, opened) = open_on_two_hosts().await;
+    // The hosts have one, two and three chunks. Each free node accepts only the chunk that it had before.
+    for former in (0..6 * 6 * 6).map(|case: u32| [case / 36, case / 6 % 6, case % 6]) {
+        let (nodes, boots, roles, chunk_indexes) = Default::default();
+        let mut open = wire::OpenTransactionState { nodes, boots, roles, chunk_indexes, ..opened.clone() };
+        for (number, chunk) in [1, 4, 5, 7, 8, 9].into_iter().zip(0..) {
+            add_node(&mut open, world.nodes.info(number), chunk, NodeRole::Holds);
+        }
+        for (number, chunk) in [2, 3, 6].into_iter().zip(former) {
+            add_node(&mut open, world.nodes.info(number), chunk, NodeRole::Lost);
+        }
+        let moves = match (former[0].max(former[1]), former[2]) {
+            (3.., _) => 1,
+            (1 | 2, 3..) => 2,
+            _ => 0,
+        };
+        for _ in 0..moves {
+            assert!(move_chunk(&world, &mut open, &[]).await.is_some(), "{former:?}");
+        }
+        assert_eq!(move_chunk(&world, &mut open, &[]).await, None, "{former:?}");
+        assert_eq!(restoring_and_degraded(&world).await, (0, u64::from(moves == 0)), "{former:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_poorly_spread_write_of_an_older_client_is_degraded() {
     let (world, session, open) = open_on_two_hosts().await;
     degraded(&world, session, wire::OpenTransactionState { chunk_indexes: Vec::new(), code_chunks: None, ..open });
