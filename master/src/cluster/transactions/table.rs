@@ -225,7 +225,7 @@ impl TransactionTable {
             .map(|(id, _)| *id)
             .collect();
         for id in stale {
-            tracing::info!(transaction = %id, "releasing a transaction that its session no longer reports");
+            tracing::debug!(transaction = %id, "releasing a transaction that its session no longer reports");
             tables.remove(id);
         }
     }
