@@ -91,11 +91,8 @@ pub enum ClientError {
         /// The nodes or masters that are full.
         why: String,
     },
-    /// More nodes failed during a write than the layout tolerates.
-    #[error(
-        "more nodes failed while writing segment {segment} than layout {layout} tolerates: {failures}; retry the \
-     write"
-    )]
+    /// A write has lost too many nodes to continue.
+    #[error("too many nodes failed while writing segment {segment} with layout {layout}: {failures}; retry the write")]
     TargetsLost {
         /// The segment being written.
         segment: SegmentId,
