@@ -126,7 +126,7 @@ pub struct Target {
     /// The chunk's index within the segment.
     pub chunk_index: u8,
     /// The attempt number, which the writer increases after a stream fails. Cells from earlier attempts are then
-    /// refused.
+    /// refused. A higher attempt with another chunk index discards the unsealed cells of the earlier chunk.
     pub attempt: u32,
 }
 
@@ -200,11 +200,12 @@ impl Store {
         frames: Vec<Frame>,
         may_open: impl FnOnce() -> Result<(), StoreError>,
     ) -> Result<(), StoreError> {
+        self.drop_replaced_chunk(target).await?;
         let _admitted = self.admit_write(Some(target), &frames)?;
         let segment = self.open_segment(target, may_open)?;
         let mut progress = segment.progress().await;
         segment.require_writing(&progress)?;
-        segment.accept_attempt(target.attempt)?;
+        segment.accept_attempt(target)?;
         let changes = self.append(&segment, &mut progress, frames).await?;
         self.write_buffered(&segment, &mut progress, changes).await
     }
@@ -219,6 +220,7 @@ impl Store {
         commit: Bytes,
         may_open: impl FnOnce() -> Result<(), StoreError>,
     ) -> Result<Tally, StoreError> {
+        self.drop_replaced_chunk(target).await?;
         let _admitted = if frames.is_empty() { None } else { Some(self.admit_write(Some(target), &frames)?) };
         let opened = if frames.is_empty() {
             self.segments.find(target.segment, target.transaction, target.chunk_index)
@@ -235,7 +237,7 @@ impl Store {
             return check_repeated_seal(target, record, expected);
         }
         segment.require_writing(&progress)?;
-        segment.accept_attempt(target.attempt)?;
+        segment.accept_attempt(target)?;
         let changes = self.append(&segment, &mut progress, frames).await?;
         if progress.tally() != *expected {
             let error = mismatch(&progress.tally(), expected);

@@ -103,7 +103,7 @@ impl DeviceSet {
         may_open: impl FnOnce() -> Result<(), StoreError> + Send + 'static,
     ) -> Result<u64, StoreError> {
         let route = self.route(&target).await?;
-        route.device.run(|store| async move { store.grant(&target, bytes, may_open) }).await
+        route.device.run(|store| async move { store.grant(&target, bytes, may_open).await }).await
     }
 
     /// Seals a chunk on the segment's device, or on the best device if the segment is new. Also returns whether the

@@ -76,6 +76,21 @@ impl Store {
         self.drop_closed(self.segments.take(target.segment, target.transaction).as_slice()).await
     }
 
+    /// Discards the segment's unsealed cells if `target` replaces their chunk. The segment stays open meanwhile, so
+    /// delayed cells of the earlier chunk cannot open it again. After a failure it accepts no more cells.
+    pub(super) async fn drop_replaced_chunk(&self, target: &Target) -> Result<(), StoreError> {
+        let segment = target.segment;
+        let Some(open) = self.segments.get(segment).filter(|open| open.is_replaced_by(target)) else { return Ok(()) };
+        let mut progress = open.progress().await;
+        if open.is_replaced_by(target) && !progress.has_ended() {
+            progress.drop_cells().await;
+            self.delete_stored(&[PendingDeletion { segment, placement: progress.placement(), sealed_by: None }])
+                .await?;
+            open.reset(&mut progress, target);
+        }
+        Ok(())
+    }
+
     /// Discards the cells of closed segments. Waits for in-flight writes, and keeps a segment that such a write seals.
     async fn drop_closed(&self, closed: &[Arc<OpenSegment>]) -> Result<(), StoreError> {
         let mut unsealed = Vec::with_capacity(closed.len());
@@ -118,16 +133,7 @@ impl Store {
         if to_delete.is_empty() {
             return Ok(());
         }
-        let changes = to_delete.iter().flat_map(|segment| segment.changes(&self.context.database)).collect();
-        let tables: Vec<(u32, SegmentId)> =
-            to_delete.iter().filter_map(|pending| Some((pending.placement.own_family()?, pending.segment))).collect();
-        let fence = self.segments.fence(tables.iter().map(|(_, segment)| *segment).collect());
-        self.write(changes, Durability::Synced).await?;
-        fail_point!("chunks-deleted");
-        for PendingDeletion { segment, placement, .. } in &to_delete {
-            self.reclaimer.dropped(*segment, placement.logged_bytes);
-        }
-        self.delete_tables(tables, fence).await?;
+        self.delete_stored(&to_delete).await?;
         for unsealed in to_delete.iter().filter(|pending| pending.sealed_by.is_none()) {
             self.segments.forget(unsealed.segment);
         }
@@ -135,6 +141,20 @@ impl Store {
             tracing::warn!(%error, "cannot drop the packs of deleted chunks; retrying later");
         }
         Ok(())
+    }
+
+    /// Deletes the records, logged cells and own tables of segments.
+    async fn delete_stored(&self, to_delete: &[PendingDeletion]) -> Result<(), StoreError> {
+        let changes = to_delete.iter().flat_map(|segment| segment.changes(&self.context.database)).collect();
+        let tables: Vec<(u32, SegmentId)> =
+            to_delete.iter().filter_map(|pending| Some((pending.placement.own_family()?, pending.segment))).collect();
+        let fence = self.segments.fence(tables.iter().map(|(_, segment)| *segment).collect());
+        self.write(changes, Durability::Synced).await?;
+        fail_point!("chunks-deleted");
+        for PendingDeletion { segment, placement, .. } in to_delete {
+            self.reclaimer.dropped(*segment, placement.logged_bytes);
+        }
+        self.delete_tables(tables, fence).await
     }
 
     /// Deletes the tables of each segment from its bulk family. Runs on the blocking thread pool, because each segment

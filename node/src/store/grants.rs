@@ -11,12 +11,13 @@ use super::{Store, StoreError, Target};
 impl Store {
     /// Keeps from `needed` to `wanted` bytes for the target's next cells. Returns its grant, which does not grow if less
     /// than `needed` is left. `may_open` is called as in [`Self::put`].
-    pub(crate) fn grant(
+    pub(crate) async fn grant(
         &self,
         target: &Target,
         (needed, wanted): (u64, u64),
         may_open: impl FnOnce() -> Result<(), StoreError>,
     ) -> Result<u64, StoreError> {
+        self.drop_replaced_chunk(target).await?;
         let segment = self.open_segment(target, may_open)?;
         let own = &segment.reservation;
         self.space.grant((needed, wanted), self.context.pending_bytes(), &self.segments.reservations, own)?;

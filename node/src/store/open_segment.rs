@@ -1,6 +1,6 @@
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicU8, AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -77,7 +77,8 @@ impl StoreContext {
 pub(crate) struct OpenSegment {
     pub(crate) id: SegmentId,
     pub(crate) transaction: TransactionId,
-    pub(crate) chunk_index: u8,
+    /// Changes only while `progress` is held.
+    chunk_index: AtomicU8,
     /// The generation that receives the segment's logged cells.
     pub(crate) generation: u32,
     pub(super) reservation: Reservation,
@@ -119,27 +120,19 @@ impl OpenSegment {
         generation: u32,
         reservation: Reservation,
     ) -> Self {
-        let progress = SegmentProgress {
-            phase: Phase::Writing,
-            tally: Tally::EMPTY,
-            placement: Placement { generation, ..Placement::default() },
-            highest: None,
-            held: HeldCells::default(),
-            staging: None,
-            tables: 0,
-            written_at: Instant::now(),
-            closing: None,
-            marker_written: false,
-        };
         Self {
             id,
             transaction,
-            chunk_index,
+            chunk_index: AtomicU8::new(chunk_index),
             generation,
             reservation,
             attempt: AtomicU32::new(0),
-            progress: Mutex::new(progress),
+            progress: Mutex::new(SegmentProgress::new(generation)),
         }
+    }
+
+    pub(crate) fn chunk_index(&self) -> u8 {
+        self.chunk_index.load(Ordering::Relaxed)
     }
 
     pub(crate) async fn progress(&self) -> MutexGuard<'_, SegmentProgress> {
@@ -284,14 +277,14 @@ impl OpenSegment {
     /// Returns a reader for the cells written so far. Held rows are visible only after they are logged, and staged rows
     /// only after their table is closed.
     pub(crate) fn cells(&self, progress: &SegmentProgress, context: &StoreContext) -> Cells {
-        Cells::new(Arc::clone(&context.database), self.id, self.chunk_index, progress.placement)
+        Cells::new(Arc::clone(&context.database), self.id, self.chunk_index(), progress.placement)
     }
 
     /// Builds the chunk record for sealing the segment in its current state.
     pub(crate) fn record(&self, progress: &SegmentProgress, commit: Bytes) -> ChunkRecord {
         ChunkRecord {
             transaction: self.transaction,
-            chunk_index: self.chunk_index,
+            chunk_index: self.chunk_index(),
             tally: progress.tally,
             placement: progress.placement,
             commit,
@@ -321,17 +314,34 @@ impl OpenSegment {
     }
 
     /// Refuses an attempt that the writer has replaced with a higher one. The caller must hold `progress`.
-    pub(crate) fn accept_attempt(&self, attempt: u32) -> Result<(), StoreError> {
-        if attempt < self.attempt.fetch_max(attempt, Ordering::Relaxed) {
+    pub(crate) fn accept_attempt(&self, target: &Target) -> Result<(), StoreError> {
+        // The chunk may have been replaced while the caller waited for `progress`.
+        if target.chunk_index != self.chunk_index() {
+            return Err(StoreError::ChunkConflict { segment: self.id });
+        }
+        if target.attempt < self.attempt.fetch_max(target.attempt, Ordering::Relaxed) {
             return Err(StoreError::StaleAttempt { segment: self.id });
         }
         Ok(())
     }
 
+    /// Returns true if `target` is a later attempt of the same writer, for another chunk.
+    pub(crate) fn is_replaced_by(&self, target: &Target) -> bool {
+        let own = self.target();
+        own.transaction == target.transaction && own.chunk_index != target.chunk_index && own.attempt < target.attempt
+    }
+
+    /// Makes the segment an empty chunk for `target`. The caller must have deleted the earlier cells.
+    pub(crate) fn reset(&self, progress: &mut SegmentProgress, target: &Target) {
+        *progress = SegmentProgress::new(self.generation);
+        self.chunk_index.store(target.chunk_index, Ordering::Relaxed);
+        self.attempt.store(target.attempt, Ordering::Relaxed);
+    }
+
     /// Returns the target of the latest attempt.
     pub(crate) fn target(&self) -> Target {
         let attempt = self.attempt.load(Ordering::Relaxed);
-        Target { segment: self.id, transaction: self.transaction, chunk_index: self.chunk_index, attempt }
+        Target { segment: self.id, transaction: self.transaction, chunk_index: self.chunk_index(), attempt }
     }
 
     /// Fails unless the segment accepts cells.
@@ -347,6 +357,26 @@ impl OpenSegment {
 }
 
 impl SegmentProgress {
+    fn new(generation: u32) -> Self {
+        Self {
+            phase: Phase::Writing,
+            tally: Tally::EMPTY,
+            placement: Placement { generation, ..Placement::default() },
+            highest: None,
+            held: HeldCells::default(),
+            staging: None,
+            tables: 0,
+            written_at: Instant::now(),
+            closing: None,
+            marker_written: false,
+        }
+    }
+
+    /// Returns true if the segment is sealed or dropped.
+    pub(crate) fn has_ended(&self) -> bool {
+        matches!(self.phase, Phase::Sealed(_) | Phase::Dropped)
+    }
+
     pub(crate) fn tally(&self) -> Tally {
         self.tally
     }

@@ -90,8 +90,12 @@ impl OpenSegments {
         transaction: TransactionId,
         chunk_index: u8,
     ) -> Result<Option<Arc<OpenSegment>>, StoreError> {
-        let open = self.state.lock().open.get(&segment).map(Arc::clone);
-        open.map(|open| Self::matching(&open, transaction, chunk_index)).transpose()
+        self.get(segment).map(|open| Self::matching(&open, transaction, chunk_index)).transpose()
+    }
+
+    /// Returns the open segment, regardless of its transaction and chunk index.
+    pub(crate) fn get(&self, segment: SegmentId) -> Option<Arc<OpenSegment>> {
+        self.state.lock().open.get(&segment).cloned()
     }
 
     /// Removes a segment from the registry after it was sealed or its cells were deleted.
@@ -185,7 +189,7 @@ impl OpenSegments {
         transaction: TransactionId,
         chunk_index: u8,
     ) -> Result<Arc<OpenSegment>, StoreError> {
-        if open.transaction == transaction && open.chunk_index == chunk_index {
+        if open.transaction == transaction && open.chunk_index() == chunk_index {
             Ok(Arc::clone(open))
         } else {
             Err(StoreError::ChunkConflict { segment: open.id })

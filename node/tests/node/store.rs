@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use cairn_node::FatalSignal;
-use cairn_node::store::{Compression, Store, StoreError, StoreOptions};
+use cairn_node::store::{Compression, Store, StoreError, StoreOptions, Target};
 use cairn_proto::ids::SessionId;
 
 use crate::fixtures::{Chunk, SESSION, THRESHOLD_BYTES, allocated_bytes, at, open, options, payload};
@@ -75,6 +75,38 @@ async fn cell_from_earlier_attempt_is_refused() {
     assert!(matches!(refused, Err(StoreError::StaleAttempt { .. })), "{refused:?}");
     chunk.seal(&store).await.unwrap();
     chunk.assert_reads(&chunk.sealed(&store).unwrap());
+}
+
+#[tokio::test]
+async fn later_attempt_for_another_chunk_discards_the_unsealed_cells() {
+    for rows in [2, logged_rows() * 2] {
+        let dir = tempfile::tempdir().unwrap();
+        let store = open(dir.path());
+        let mut old = Chunk::new(1);
+        old.put_rows(&store, 0, 0, rows + 1, CELL).await;
+        // The rewritten row is logged, and would shadow the new chunk's table.
+        old.put_rows(&store, 0, 1, 1, CELL).await;
+        let mut new = Chunk::new(1);
+        new.target = Target { chunk_index: 2, attempt: 1, ..old.target };
+        new.put_rows(&store, 0, 0, rows, CELL).await;
+        new.put_rows(&store, 0, 0, 1, CELL).await;
+
+        let late = old.cell(at(0, 0), b"late");
+        let other_writer = Target { transaction: Chunk::new(2).target.transaction, attempt: 2, ..old.target };
+        for target in [old.target, Target { attempt: 1, ..old.target }, other_writer] {
+            let refused = store.put(&target, vec![late.clone()], || Ok(())).await;
+            assert!(matches!(refused, Err(StoreError::ChunkConflict { .. })), "{refused:?}");
+        }
+        new.seal(&store).await.unwrap();
+        let refused = store.put(&Target { attempt: 2, ..old.target }, vec![late], || Ok(())).await;
+        assert!(matches!(refused, Err(StoreError::AlreadySealed { .. })), "{refused:?}");
+
+        drop(store);
+        let store = open(dir.path());
+        let cells = new.sealed(&store).unwrap();
+        new.assert_reads(&cells);
+        assert!(cells.read(at(0, rows)).unwrap().is_none());
+    }
 }
 
 #[tokio::test]

@@ -39,8 +39,8 @@ pub(crate) struct OpenTransaction {
 /// The nodes of an open segment, as heartbeats report them.
 #[derive(Debug, Default)]
 pub(crate) struct NodeReport {
-    /// Every node that has been sent cells, with its latest boot id, chunk index and role.
-    pub(crate) nodes: Vec<(NodeId, Bytes, usize, NodeRole)>,
+    /// Every node that has been sent cells, with its latest boot id and role.
+    pub(crate) nodes: Vec<(NodeId, Bytes, NodeRole)>,
     /// Number of chunks in the layout; 0 once lost chunks are no longer restored.
     pub(crate) chunks: usize,
 }
@@ -60,7 +60,7 @@ impl OpenTransaction {
             chunks: narrow(report.chunks),
             boots: restored.iter().map(|(_, boot, ..)| boot.clone()).collect(),
             roles: restored.iter().map(|(.., role)| (*role).into()).collect(),
-            chunk_indexes: restored.iter().map(|(.., chunk, _)| narrow(*chunk)).collect(),
+            moves_chunks: true,
             code_chunks: Some(narrow(self.code_chunks)),
         }
     }

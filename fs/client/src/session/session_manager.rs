@@ -308,7 +308,7 @@ fn fit_into_message(request: &mut wire::HeartbeatRequest) {
         }
         let before = transaction.encoded_len();
         (transaction.chunks, transaction.boots, transaction.roles) = (0, Vec::new(), Vec::new());
-        (transaction.chunk_indexes, transaction.code_chunks) = (Vec::new(), None);
+        (transaction.moves_chunks, transaction.code_chunks) = (false, None);
         length -= before - transaction.encoded_len();
     }
 }

@@ -79,7 +79,7 @@ async fn a_failed_move_leaves_the_chunk_on_its_node() {
     let has_failed = || {
         let state = cluster.master.state.lock();
         let mut reports = state.heartbeats.iter().flat_map(|beat| &beat.transactions);
-        reports.any(|open| open.roles().nth(6) == Some(NodeRole::Lost))
+        reports.any(|open| open.roles().nth(6) == Some(NodeRole::Reusable))
     };
     rewrite_until(segment, has_failed).await;
 }

@@ -8,7 +8,7 @@ use cairn_proto::records::{ChunkPlace, Key, Precondition, Usage, wire_layout};
 use cairn_proto::{Refusal, wire};
 use futures_util::future::join_all;
 
-use super::chunk_move::{move_targets, preparing_move};
+use super::chunk_move::move_targets;
 use super::{BeginOutcome, OpenRequest, OpenTransaction, ReplaceRequest, SegmentNodes, TransactionTable};
 use crate::clock::Clock;
 use crate::cluster::nodes::{Member, Nodes};
@@ -346,27 +346,22 @@ impl TransactionOpener {
             .into())
     }
 
-    /// Chooses a node outside `failed` that leads to a better spread and that the client does not avoid.
+    /// Chooses a node outside `failed` that improves the spread and that the client does not avoid.
     fn choose_move_target(&self, request: &ReplaceRequest, failed: &HashSet<NodeId>) -> Option<NodeId> {
         let (open, segment) = (self.table.get(request.open.id)?, request.open.roles.as_ref()?);
         let mut holders = self.nodes.existing_holders(segment.holders());
         let moved = holders.iter().position(|holder| !request.kept.contains(&holder.node))?;
         let (mut candidates, code) = (self.nodes.candidates().0, open.code_chunks);
         candidates.retain(|found| !failed.contains(&found.node) && !request.avoid.contains(found.node, &self.nodes));
-        candidates.retain(|found| found.fits_chunk(open.reserved_bytes()));
         let boot_of = |node| self.nodes.table().look(node, Member::boot);
         let targets: Vec<Candidate> =
             move_targets(segment, &holders, moved, &candidates, code, boot_of).into_iter().cloned().collect();
-        if targets.is_empty() {
-            let (index, to) = preparing_move(segment, &holders, &candidates, code, boot_of)?;
-            return (index == moved).then_some(to.node);
-        }
         holders.swap_remove(moved);
         place_additional_chunk(&holders, &targets, &[], code, open.reserved_bytes(), self.score, &mut rand::rng()).ok()
     }
 
-    /// Chooses a replacement node outside `failed`. Prefers nodes that the client has not asked to avoid, and uses a
-    /// `reusable` node only as a last resort.
+    /// Chooses a replacement node outside `failed`. Prefers nodes that the client has not asked to avoid, and then
+    /// those that are not `reusable`.
     fn choose_replacement(
         &self,
         request: &ReplaceRequest,
@@ -375,18 +370,23 @@ impl TransactionOpener {
     ) -> Result<NodeId, Refusal> {
         let (mut candidates, missing) = self.nodes.candidates_for_writers();
         candidates.retain(|candidate| !failed.contains(&candidate.node));
-        let empty: Vec<Candidate> =
-            candidates.iter().filter(|candidate| !reusable.contains(&candidate.node)).cloned().collect();
-        let wanted: Vec<Candidate> =
-            empty.iter().filter(|candidate| !request.avoid.contains(candidate.node, &self.nodes)).cloned().collect();
+        let select = |is_selected: &dyn Fn(NodeId) -> bool| -> Vec<Candidate> {
+            candidates.iter().filter(|candidate| is_selected(candidate.node)).cloned().collect()
+        };
+        let is_empty = |node| !reusable.contains(&node);
+        let is_wanted = |node| !request.avoid.contains(node, &self.nodes);
+        let (best, wanted) = (select(&|node| is_empty(node) && is_wanted(node)), select(&is_wanted));
         let kept = self.nodes.existing_holders(request.kept.iter().copied());
         let (code, room) =
             self.table.get(request.open.id).map_or((0, 0), |open| (open.code_chunks, open.reserved_bytes()));
-        let random = &mut rand::rng();
-        place_additional_chunk(&kept, &wanted, &missing, code, room.max(request.open.sent_bytes), self.score, random)
-            .or_else(|_| place_additional_chunk(&kept, &wanted, &missing, code, room, self.score, random))
-            .or_else(|_| place_additional_chunk(&kept, &empty, &missing, code, room, self.score, random))
-            .or_else(|_| place_additional_chunk(&kept, &candidates, &missing, code, room, self.score, random))
+        let place = |nodes: &[Candidate], room| {
+            place_additional_chunk(&kept, nodes, &missing, code, room, self.score, &mut rand::rng())
+        };
+        place(&best, room.max(request.open.sent_bytes))
+            .or_else(|_| place(&best, room))
+            .or_else(|_| place(&wanted, room))
+            .or_else(|_| place(&select(&is_empty), room))
+            .or_else(|_| place(&candidates, room))
             .map_err(Refusal::from)
     }
 }

@@ -8,7 +8,7 @@ use cairn_proto::wire;
 use cairn_proto::wire::NodeState;
 
 use super::TransactionTable;
-use super::chunk_move::{move_targets, preparing_move};
+use super::chunk_move::move_targets;
 use super::segment_nodes::{Deficit, NodeStatus};
 use super::transaction::OpenSegment;
 use crate::cluster::nodes::{Member, Nodes};
@@ -94,7 +94,6 @@ impl<'a> RedundancyCheck<'a> {
         let boot_of = |node| self.nodes.table().look(node, Member::boot);
         let can_move = |index: &usize| !move_targets(&segment.nodes, &holders, *index, &free, code, boot_of).is_empty();
         let crowded = std::iter::once(most_crowded).chain(0..holders.len()).find(can_move);
-        let crowded = crowded.or_else(|| Some(preparing_move(&segment.nodes, &holders, &free, code, boot_of)?.0));
         Some(Deficit { crowded_node: crowded.map(|index| holders[index].node), ..Deficit::default() })
     }
 

@@ -10,6 +10,8 @@ const CHUNKS_LIMIT: usize = 255;
 pub struct SegmentNodes {
     chunks: usize,
     used: Vec<UsedNode>,
+    /// False for clients up to 48d3273.
+    moves_chunks: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -17,8 +19,6 @@ struct UsedNode {
     node: NodeId,
     boot: BootId,
     role: NodeRole,
-    /// The chunk that was last sent to the node; `None` if the client cannot move chunks.
-    chunk: Option<usize>,
 }
 
 /// The current state of a node. `boot` is `None` until the node has responded to this master.
@@ -50,21 +50,21 @@ impl SegmentNodes {
             let why = "the transaction's lists of nodes, boot ids and roles differ in length".to_owned();
             return Err(Refusal::InvalidRequest { why });
         }
-        let mut chunks = state.chunk_indexes.iter().map(|chunk| *chunk as usize);
         let used = state.nodes.iter().zip(&state.boots).zip(&state.roles).map(|((node, boot), role)| {
             let role = NodeRole::try_from(*role).unwrap_or(NodeRole::Lost);
-            Ok(UsedNode { node: NodeId::from_wire(node)?, boot: BootId::from_wire(boot)?, role, chunk: chunks.next() })
+            Ok(UsedNode { node: NodeId::from_wire(node)?, boot: BootId::from_wire(boot)?, role })
         });
-        Ok(Some(Self { chunks: state.chunks as usize, used: used.collect::<Result<_, Refusal>>()? }))
+        let used = used.collect::<Result<_, Refusal>>()?;
+        Ok(Some(Self { chunks: state.chunks as usize, used, moves_chunks: state.moves_chunks }))
     }
 
     /// Builds the node list of a newly placed segment. A target without an id is a hole.
     pub(super) fn from_targets(targets: &[wire::NodeInfo]) -> Result<Self, Refusal> {
-        let used = targets.iter().enumerate().filter(|(_, target)| !target.id.is_empty()).map(|(chunk, target)| {
+        let used = targets.iter().filter(|target| !target.id.is_empty()).map(|target| {
             let (node, boot) = (NodeId::from_wire(&target.id)?, BootId::from_wire(&target.boot)?);
-            Ok(UsedNode { node, boot, role: NodeRole::Holds, chunk: Some(chunk) })
+            Ok(UsedNode { node, boot, role: NodeRole::Holds })
         });
-        Ok(Self { chunks: targets.len(), used: used.collect::<Result<_, Refusal>>()? })
+        Ok(Self { chunks: targets.len(), used: used.collect::<Result<_, Refusal>>()?, moves_chunks: true })
     }
 
     /// Returns whether the client can send a lost chunk to this node again.
@@ -83,20 +83,14 @@ impl SegmentNodes {
         self.used.iter().any(|used| used.role == NodeRole::Filling)
     }
 
-    /// Returns whether the client can move the chunk of `from` to `to`. Until it restarts, a node that has received
-    /// one chunk of the segment accepts no other.
-    pub(super) fn can_move(&self, from: NodeId, to: NodeId, boot_of: impl Fn(NodeId) -> Option<BootId>) -> bool {
-        let find = |node: NodeId| self.used.iter().find(|used| used.node == node);
-        let Some(chunk) = find(from).and_then(|used| used.chunk) else { return false };
-        find(to).is_none_or(|used| {
-            used.role == NodeRole::Lost && (used.chunk == Some(chunk) || boot_of(to) != Some(used.boot))
-        })
-    }
-
-    /// Returns whether `to` has received the chunk of `from` before, and accepts only that chunk.
-    pub(super) fn can_return(&self, from: NodeId, to: NodeId, boot_of: impl Fn(NodeId) -> Option<BootId>) -> bool {
-        self.used.iter().any(|used| used.node == to && boot_of(to) == Some(used.boot))
-            && self.can_move(from, to, boot_of)
+    /// Returns whether the client can move a chunk to `node`, whose current boot id is `boot`.
+    pub(super) fn can_move_to(&self, node: NodeId, boot: Option<BootId>) -> bool {
+        let is_free = |used: &UsedNode| match used.role {
+            NodeRole::Reusable => true,
+            NodeRole::Lost => boot != Some(used.boot),
+            NodeRole::Holds | NodeRole::Filling => false,
+        };
+        self.moves_chunks && self.used.iter().find(|used| used.node == node).is_none_or(is_free)
     }
 
     /// Returns `None` if every chunk is on an available node. `writable` lists the nodes with enough free space.

@@ -181,6 +181,30 @@ fn s47_open_file_survives_successive_node_pauses() {
     open_file.finish(cluster.mount("second").path());
 }
 
+/// From the second pause on, the only free node still has the cells of another chunk.
+#[test]
+fn s47_node_that_returns_from_a_pause_replaces_another_node() {
+    if !fuse::is_usable() {
+        return;
+    }
+    let cluster = DevCluster::start(ClusterOptions::small().nodes(4));
+    cluster.kill("node-4");
+    let mount = cluster.mount("first");
+    let mut program = Program::start(mount.path());
+    program.run("log = open('log', 'w+b', 0); append(log, 16 * ROW); os.pread(log.fileno(), 16 * ROW, 0)");
+    cluster.restart_daemons(&["node-4"]);
+    for node in ["node-1", "node-2", "node-3"] {
+        wait_ready(&cluster);
+        cluster.freeze(node);
+        // This exceeds the send buffers, so the write waits until the node is replaced.
+        program.run("append(log, 128 * ROW)");
+        cluster.thaw(node);
+        cluster.wait_nodes(COMMAND_DEADLINE, "active", &[node]);
+    }
+    let second = cluster.mount("second");
+    program.run(&format!("finish(log, '{}')", second.path().display()));
+}
+
 /// Waits for [`OUTAGE`]. The duration is the fault under test, so there is no event to wait for.
 fn wait_out_outage() {
     let start = Instant::now();

@@ -174,14 +174,13 @@ impl UnsealedSegment {
         let needs_node =
             |chunk: &usize| moved.map_or_else(|| self.targets[*chunk].failure().is_some(), |moved| moved == *chunk);
         let has_cells = |chunk: usize| self.tallies[chunk].cells > 0;
-        if let Some(used) = used.filter(|used| used.boot == boot) {
-            // Cells of the broken stream may still arrive; a higher attempt makes the node refuse them.
-            let attempt = used.attempt.checked_add(if has_cells(used.chunk) { ATTEMPTS_PER_SENDER } else { 0 })?;
-            return needs_node(&used.chunk).then_some((used.chunk, attempt));
-        }
-        // A restarted node gets its own chunk back, which leaves the other lost nodes reusable for theirs.
+        // A node gets its own chunk back if possible, because nodes up to 48d3273 accept no other without a restart.
         let priority = |chunk: &usize| (!has_cells(*chunk), used.is_none_or(|used| used.chunk != *chunk));
-        (0..self.targets.len()).filter(needs_node).min_by_key(priority).map(|chunk| (chunk, 0))
+        let chunk = (0..self.targets.len()).filter(needs_node).min_by_key(priority)?;
+        let Some(used) = used.filter(|used| used.boot == boot) else { return Some((chunk, 0)) };
+        // A higher attempt makes the node discard another chunk, and refuse delayed cells of the broken stream.
+        let step = if used.chunk != chunk || has_cells(chunk) { ATTEMPTS_PER_SENDER } else { 0 };
+        Some((chunk, used.attempt.checked_add(step)?))
     }
 
     /// Rebuilds the next rows of the replacement, and ends it when it is complete or its node is lost. Fails if the

@@ -81,7 +81,6 @@ pub(crate) struct UsedNodes(Vec<UsedNode>);
 pub(crate) struct UsedNode {
     node: NodeId,
     pub(crate) boot: Bytes,
-    /// The chunk sent to the node. Until it restarts, the node accepts no other chunk of the segment.
     pub(crate) chunk: usize,
     pub(crate) attempt: u32,
     failed_at: Option<Instant>,
@@ -116,19 +115,19 @@ impl UsedNodes {
         self.0.iter().map(|used| used.boot.clone()).collect()
     }
 
-    /// Returns each node with its boot, chunk and role. `filling` is the node on which a chunk is being rebuilt.
+    /// Returns each node with its boot and role. `filling` is the node on which a chunk is being rebuilt.
     pub(crate) fn roles(
         &self,
         targets: &[TargetState],
         filling: Option<NodeId>,
         now: Instant,
-    ) -> Vec<(NodeId, Bytes, usize, NodeRole)> {
+    ) -> Vec<(NodeId, Bytes, NodeRole)> {
         let role = |used: &UsedNode| match targets[used.chunk].live_target() {
             _ if filling == Some(used.node) => NodeRole::Filling,
             Some(holder) if holder.node == used.node => NodeRole::Holds,
-            None if used.failed_at.is_none_or(|at| now >= at + REUSE_PAUSE) => NodeRole::Reusable,
-            Some(_) | None => NodeRole::Lost,
+            _ if used.failed_at.is_none_or(|at| now >= at + REUSE_PAUSE) => NodeRole::Reusable,
+            _ => NodeRole::Lost,
         };
-        self.0.iter().map(|used| (used.node, used.boot.clone(), used.chunk, role(used))).collect()
+        self.0.iter().map(|used| (used.node, used.boot.clone(), role(used))).collect()
     }
 }

@@ -104,13 +104,12 @@ async fn open_on_two_hosts() -> (TestCluster, SessionId, wire::OpenTransactionSt
     (1..=3).for_each(|number| world.nodes.with(number, |node| node.up = true));
     world.poll_nodes().await;
     let open = report(session, &opened, NodeRole::Holds);
-    (world, session, wire::OpenTransactionState { chunk_indexes: (0..6).collect(), code_chunks: Some(2), ..open })
+    (world, session, wire::OpenTransactionState { moves_chunks: true, code_chunks: Some(2), ..open })
 }
 
-fn add_node(open: &mut wire::OpenTransactionState, node: wire::NodeInfo, chunk: u32, role: NodeRole) {
+fn add_node(open: &mut wire::OpenTransactionState, node: wire::NodeInfo, role: NodeRole) {
     open.nodes.push(node.id);
     open.boots.push(node.boot);
-    open.chunk_indexes.push(chunk);
     open.roles.push(role.into());
 }
 
@@ -127,9 +126,9 @@ async fn move_chunk(world: &TestCluster, open: &mut wire::OpenTransactionState, 
         ..Default::default()
     };
     let target = world.leader.replace_target(request.try_into().unwrap()).await.unwrap().target.unwrap();
-    let (number, chunk) = (*target.id.first()?, open.chunk_indexes[from]);
-    open.roles[from] = NodeRole::Lost.into();
-    add_node(open, target, chunk, NodeRole::Holds);
+    let number = *target.id.first()?;
+    open.roles[from] = NodeRole::Reusable.into();
+    add_node(open, target, NodeRole::Holds);
     Some(number)
 }
 
@@ -146,43 +145,32 @@ async fn a_poorly_spread_write_is_restoring_until_two_chunks_have_moved() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_that_returns_without_a_restart_gets_only_its_own_chunk() {
-    let (world, _, mut open) = open_on_two_hosts().await;
-    (1..=3).for_each(|number| add_node(&mut open, world.nodes.info(number), number.into(), NodeRole::Lost));
-    let number = move_chunk(&world, &mut open, &[]).await.unwrap();
-    assert_eq!(open.chunk_indexes.last(), Some(&number.into()));
+async fn chunks_move_to_used_nodes_only_if_they_are_reusable() {
+    for (role, moves) in [(NodeRole::Reusable, true), (NodeRole::Lost, false)] {
+        let (world, _, mut open) = open_on_two_hosts().await;
+        (1..=3).for_each(|number| add_node(&mut open, world.nodes.info(number), role));
+        assert_eq!(move_chunk(&world, &mut open, &[]).await.is_some(), moves);
+    }
 }
 
 #[tokio::test(start_paused = true)]
-async fn chunks_move_only_as_often_as_the_best_spread_needs() {
-    let (world, _, opened) = open_on_two_hosts().await;
-    // The hosts have one, two and three chunks. Each free node accepts only the chunk that it had before.
-    for former in (0..6 * 6 * 6).map(|case: u32| [case / 36, case / 6 % 6, case % 6]) {
-        let (nodes, boots, roles, chunk_indexes) = Default::default();
-        let mut open = wire::OpenTransactionState { nodes, boots, roles, chunk_indexes, ..opened.clone() };
-        for (number, chunk) in [1, 4, 5, 7, 8, 9].into_iter().zip(0..) {
-            add_node(&mut open, world.nodes.info(number), chunk, NodeRole::Holds);
-        }
-        for (number, chunk) in [2, 3, 6].into_iter().zip(former) {
-            add_node(&mut open, world.nodes.info(number), chunk, NodeRole::Lost);
-        }
-        let moves = match (former[0].max(former[1]), former[2]) {
-            (3.., _) => 1,
-            (1 | 2, 3..) => 2,
-            _ => 0,
-        };
-        for _ in 0..moves {
-            assert!(move_chunk(&world, &mut open, &[]).await.is_some(), "{former:?}");
-        }
-        assert_eq!(move_chunk(&world, &mut open, &[]).await, None, "{former:?}");
-        assert_eq!(restoring_and_degraded(&world).await, (0, u64::from(moves == 0)), "{former:?}");
-    }
+async fn a_reusable_node_is_preferred_to_one_that_the_client_avoids() {
+    let (world, _, mut open) = open_on_two_hosts().await;
+    open.roles[0] = NodeRole::Reusable.into();
+    let request = wire::ReplaceTargetRequest {
+        open: Some(open.clone()),
+        kept_nodes: open.nodes[1..].to_vec(),
+        avoid_nodes: (1..=3).map(|number| world.nodes.info(number).id).collect(),
+        ..Default::default()
+    };
+    let target = world.leader.replace_target(request.try_into().unwrap()).await.unwrap().target.unwrap();
+    assert_eq!(target.id, open.nodes[0]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_poorly_spread_write_of_an_older_client_is_degraded() {
     let (world, session, open) = open_on_two_hosts().await;
-    degraded(&world, session, wire::OpenTransactionState { chunk_indexes: Vec::new(), code_chunks: None, ..open });
+    degraded(&world, session, wire::OpenTransactionState { moves_chunks: false, code_chunks: None, ..open });
     assert_eq!(restoring_and_degraded(&world).await, (0, 1));
 }
 
