@@ -245,7 +245,7 @@ fn redundancy_problems(status: &GetStatusResponse) -> impl Iterator<Item = Probl
             ProblemKind::OpenFilesDegraded,
             status.degraded_writes,
             "open files that stay poorly spread or cannot rebuild a lost chunk",
-            "no node is available, or the writer is not responding",
+            "no node is available, or the writer is not responding or needs an upgrade",
         ),
     ]
     .into_iter()
