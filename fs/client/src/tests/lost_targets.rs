@@ -81,6 +81,28 @@ async fn a_node_lost_at_the_seal_is_replaced_from_chunks_that_are_sealed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_replacement_waits_a_limited_time_for_an_unreachable_source() {
+    for returns in [true, false] {
+        let cluster = FakeCluster::start_with_spares(small_layout(), 1).await;
+        let mut segment = cluster.client().await.begin(&key("key"), Precondition::None, None).await.unwrap();
+        write_rows(&mut segment, &bytes(small_layout().row_size_bytes() + 100)).await;
+        segment.flush().await.unwrap();
+        for dead in [0, 1, 5] {
+            cluster.nodes[dead].fail(NodeFault::Dead);
+        }
+        // The short row has no cell in chunk 1, so only the other two chunks are lost.
+        segment.write_row(1, bytes(200).into()).await.unwrap();
+        let outage = async {
+            let reads = || cluster.nodes[1].requests().iter().filter(|request| **request == "get").count();
+            wait_until("the read is repeated", || reads() > 2).await;
+            cluster.nodes[1].set_fault((!returns).then_some(NodeFault::Dead));
+        };
+        let (flushed, ()) = tokio::join!(segment.flush(), outage);
+        assert_eq!(flushed.is_ok(), returns, "{flushed:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn lost_replacement_is_replaced() {
     let layout = small_layout();
     let cluster = FakeCluster::start_with_spares(layout, 2).await;

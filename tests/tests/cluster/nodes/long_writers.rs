@@ -205,6 +205,32 @@ fn s47_node_that_returns_from_a_pause_replaces_another_node() {
     program.run(&format!("finish(log, '{}')", second.path().display()));
 }
 
+#[test]
+fn s47_reading_an_open_file_waits_for_unreachable_nodes() {
+    if !fuse::is_usable() {
+        return;
+    }
+    let cluster = DevCluster::start(ClusterOptions::one_master().mounted());
+    let mut program = Program::start(&cluster.mount_path());
+    program.run("log = open('log', 'w+b', 0); append(log, 16 * ROW); os.pread(log.fileno(), 16 * ROW, 0)");
+    let paused = ["node-1", "node-2", "node-3"];
+    for node in paused {
+        cluster.freeze(node);
+    }
+    program.run("os.posix_fadvise(log.fileno(), 0, 0, os.POSIX_FADV_DONTNEED); read = []");
+    program.run("reader = threading.Thread(target=lambda: read.append(os.pread(log.fileno(), 9, 0))); reader.start()");
+    wait::until_true("the mount detects the failures", COMMAND_DEADLINE, || {
+        cluster.log("mount").contains("(does not respond to pings")
+    });
+    for node in paused {
+        cluster.thaw(node);
+    }
+    program.run("reader.join(); assert read == [written[log][0][:9]]");
+    cluster.wait_nodes(COMMAND_DEADLINE, "active", &paused);
+    let second = cluster.mount("second");
+    program.run(&format!("finish(log, '{}')", second.path().display()));
+}
+
 /// Waits for [`OUTAGE`]. The duration is the fault under test, so there is no event to wait for.
 fn wait_out_outage() {
     let start = Instant::now();

@@ -1,23 +1,43 @@
 //! Reads back a row that was sent to the nodes but is not committed yet.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use cairn_proto::wire::get_chunk_request::Version;
 use futures_util::future::join_all;
+use tokio::time::Instant;
 
 use super::UnsealedSegment;
 use super::target_state::TargetState;
 use crate::error::ClientError;
 use crate::node_connections::{ChunkFailure, ChunkStream, ExpectedCell, chunk_request};
 use crate::reading::{GatherStep, RowGather};
+use crate::retry::{Backoff, RetryLog};
 
-/// Reads the `length` bytes of a written row, decoding them if a node has failed.
+/// The reason why a cell could not be read.
+struct FetchFailure {
+    why: String,
+    /// Whether the node is unreachable, and may still have the cell.
+    is_transient: bool,
+}
+
+impl FetchFailure {
+    fn permanent(why: String) -> Self {
+        Self { why, is_transient: false }
+    }
+}
+
+/// Reads the `length` bytes of a written row, decoding them if a node has failed. A failure loses the whole write, so
+/// the read waits for unreachable nodes if their cells would suffice.
 pub(crate) async fn read(unsealed: &UnsealedSegment, row: u64, length: usize) -> Result<Bytes, ClientError> {
-    let layout = *unsealed.coder.layout();
+    let (segment, layout) = (unsealed.transaction.segment, *unsealed.coder.layout());
     let wanted: Vec<usize> = (0..layout.data_cells(length)).collect();
     let mut gather = RowGather::new(layout, length, wanted);
-    let mut failures = Vec::new();
+    let mut failures: BTreeMap<usize, FetchFailure> = BTreeMap::new();
+    // The caller needs the rest of its time to continue the write, or to report the cause.
+    let deadline = Instant::now() + unsealed.connection.options.deadline / 2;
+    let (mut backoff, mut log) = (Backoff::new(), RetryLog::default());
     loop {
         match gather.step(|chunk| unsealed.health(chunk)) {
             GatherStep::Finish => break,
@@ -26,16 +46,24 @@ pub(crate) async fn read(unsealed: &UnsealedSegment, row: u64, length: usize) ->
                 for (chunk, cell) in chunks.iter().zip(join_all(fetches).await) {
                     match cell {
                         Ok(payload) => gather.arrived(*chunk, payload),
-                        Err(why) => {
-                            failures.push(format!("chunk {chunk} ({why})"));
+                        Err(failure) => {
+                            failures.insert(*chunk, failure);
                             gather.failed(*chunk);
                         }
                     }
                 }
             }
             GatherStep::Wait | GatherStep::TooFew { .. } => {
-                let (segment, layout) = (unsealed.transaction.segment, layout.to_string());
-                return Err(ClientError::TargetsLost { segment, layout, failures: failures.join(", ") });
+                let causes = failures.iter().map(|(chunk, failure)| format!("chunk {chunk} ({})", failure.why));
+                let causes = causes.collect::<Vec<_>>().join(", ");
+                let transient: Vec<_> = failures.extract_if(.., |_, failure| failure.is_transient).collect();
+                if gather.available() + transient.len() < layout.data() || !backoff.wait(deadline).await {
+                    return Err(ClientError::TargetsLost { segment, layout: layout.to_string(), failures: causes });
+                }
+                log.record_failure(format_args!("cannot read back a row of segment {segment}"), &causes);
+                for (chunk, _) in transient {
+                    gather.retry(chunk);
+                }
             }
         }
     }
@@ -58,12 +86,13 @@ fn segment_token(targets: &[TargetState]) -> Bytes {
 }
 
 /// Fetches one cell of the row, after the node has stored all queued cells.
-async fn fetch(unsealed: &UnsealedSegment, row: u64, length: usize, chunk: usize) -> Result<Bytes, String> {
+async fn fetch(unsealed: &UnsealedSegment, row: u64, length: usize, chunk: usize) -> Result<Bytes, FetchFailure> {
     let (target, version, token) = match &unsealed.targets[chunk] {
-        TargetState::Hole | TargetState::Unstarted(_) => return Err("never sent".to_owned()),
-        TargetState::Lost { failure, .. } => return Err(failure.to_string()),
+        TargetState::Hole | TargetState::Unstarted(_) => return Err(FetchFailure::permanent("never sent".to_owned())),
+        TargetState::Lost { failure, .. } => return Err(FetchFailure::permanent(failure.to_string())),
         TargetState::Started(_, stream) if !stream.flush().await => {
-            return Err(stream.failure().map_or_else(|| "lost".to_owned(), ToString::to_string));
+            let why = stream.failure().map_or_else(|| "lost".to_owned(), ToString::to_string);
+            return Err(FetchFailure::permanent(why));
         }
         TargetState::Started(target, _)
         | TargetState::Relayed { target, .. }
@@ -87,14 +116,14 @@ async fn fetch(unsealed: &UnsealedSegment, row: u64, length: usize, chunk: usize
         cells.next().await
     };
     match response.await {
-        Ok(Some(cell)) => cell.map(|cell| cell.payload),
-        Ok(None) => Err(ChunkFailure::EndedEarly.to_string()),
+        Ok(Some(cell)) => cell.map(|cell| cell.payload).map_err(FetchFailure::permanent),
+        Ok(None) => Err(FetchFailure::permanent(ChunkFailure::EndedEarly.to_string())),
         Err(failure) => {
             if failure.is_node_failure() {
                 // An idle stream does not notice the failure, so every further row would wait for the node again.
                 target.mark_unreachable(&unsealed.connection.nodes);
             }
-            Err(failure.to_string())
+            Err(FetchFailure { why: failure.to_string(), is_transient: failure.is_node_failure() })
         }
     }
 }
