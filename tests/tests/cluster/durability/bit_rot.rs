@@ -190,8 +190,10 @@ fn scrub(cluster: &DevCluster, meanwhile: impl Fn()) -> (u64, bool) {
     meanwhile();
     let found = wait::until("the scrub and its repairs are finished", REPAIR_DEADLINE, || {
         let nodes = scrub_status(cluster);
-        for node in &nodes {
-            advised |= follow_advice(cluster, node);
+        if nodes.iter().any(|node| follow_advice(cluster, node)) {
+            // The status is from before the restart.
+            advised = true;
+            return None;
         }
         let heal: HealStatus = cluster.run(&["heal", "status", "--json"]).expect_success().json();
         // A restarted node counts its passes from zero.
