@@ -191,7 +191,9 @@ fn s47_node_that_returns_from_a_pause_replaces_another_node() {
     cluster.kill("node-4");
     let mount = cluster.mount("first");
     let mut program = Program::start(mount.path());
-    program.run("log = open('log', 'w+b', 0); append(log, 16 * ROW); os.pread(log.fileno(), 16 * ROW, 0)");
+    program.run("log = open('log', 'w+b', 0); append(log, 16 * ROW)");
+    // A node that stops before it acknowledges its cells loses its chunk. An uncached read waits for the data nodes.
+    program.run("os.posix_fadvise(log.fileno(), 0, 0, os.POSIX_FADV_DONTNEED); os.pread(log.fileno(), 9, 4 * ROW)");
     cluster.restart_daemons(&["node-4"]);
     for node in ["node-1", "node-2", "node-3"] {
         wait_ready(&cluster);
@@ -212,7 +214,9 @@ fn s47_reading_an_open_file_waits_for_unreachable_nodes() {
     }
     let cluster = DevCluster::start(ClusterOptions::one_master().mounted());
     let mut program = Program::start(&cluster.mount_path());
-    program.run("log = open('log', 'w+b', 0); append(log, 16 * ROW); os.pread(log.fileno(), 16 * ROW, 0)");
+    program.run("log = open('log', 'w+b', 0); append(log, 16 * ROW)");
+    // A node that stops before it acknowledges its cells loses its chunk. An uncached read waits for the data nodes.
+    program.run("os.posix_fadvise(log.fileno(), 0, 0, os.POSIX_FADV_DONTNEED); os.pread(log.fileno(), 9, 4 * ROW)");
     let paused = ["node-1", "node-2", "node-3"];
     for node in paused {
         cluster.freeze(node);
