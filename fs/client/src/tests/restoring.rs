@@ -6,7 +6,7 @@ use cairn_proto::wire::NodeRole;
 
 use super::{small_layout, wait_until};
 use crate::testing::{FakeCluster, NodeFault, bytes, holes, key};
-use crate::{Precondition, SegmentWriter};
+use crate::{Client, ClientOptions, Precondition, SegmentWriter};
 
 const ROWS: u64 = 100;
 
@@ -113,6 +113,29 @@ async fn a_node_that_failed_without_a_restart_gets_its_chunk_again() {
     cluster.nodes[1].set_fault(None);
     cluster.master.state.lock().reports_degraded = true;
     wait_until("the chunk is restored", || holds_chunk(&cluster, 1)).await;
+    assert_eq!(holes(&segment.seal().await.unwrap()), [0; 0]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rebuild_with_unreachable_sources_does_not_block_the_writer() {
+    let cluster = FakeCluster::start_with_spares(small_layout(), 0).await;
+    cluster.master.state.lock().reports_degraded = true;
+    let client = Client::connect(ClientOptions { deadline: 10 * super::TEST_TIMEOUT, ..cluster.options() }).await;
+    let mut segment = client.unwrap().begin(&key("key"), Precondition::None, None).await.unwrap();
+    for row in 0..2 {
+        segment.write_row(row, content(0)).await.unwrap();
+    }
+    segment.flush().await.unwrap();
+    for node in &cluster.nodes[..2] {
+        node.fail(NodeFault::Dead);
+    }
+    restart(&cluster, 2);
+    wait_until("the rebuild has started", || cluster.nodes[0].requests().contains(&"get")).await;
+    tokio::time::timeout(super::TEST_TIMEOUT, segment.flush()).await.expect("the segment stays locked").unwrap();
+    for node in &cluster.nodes[..2] {
+        node.set_fault(None);
+    }
+    wait_until("the chunk is restored", || holds_chunk(&cluster, 2)).await;
     assert_eq!(holes(&segment.seal().await.unwrap()), [0; 0]);
 }
 

@@ -9,7 +9,8 @@ use cairn_proto::wire;
 use tokio::sync::{Mutex, watch};
 use tokio_util::task::AbortOnDropHandle;
 
-use super::unsealed_segment::{ROWS_READ_BACK, UnsealedSegment, read_back};
+use super::unsealed_segment::read_back::{self, IfUnreachable};
+use super::unsealed_segment::{ROWS_READ_BACK, UnsealedSegment};
 use crate::commit::{BlobCommit, CommitCopy};
 use crate::connection::Connection;
 use crate::error::ClientError;
@@ -143,7 +144,7 @@ impl SegmentWriter {
             return Ok(bytes.slice(..row_length));
         }
         let length = unsealed.rows.length(row).filter(|length| row_length <= *length).ok_or_else(missing)?;
-        let bytes = read_back::read(&unsealed, row, length).await;
+        let bytes = read_back::read(&unsealed, row, length, IfUnreachable::Wait).await;
         drop(unsealed);
         self.record_error(bytes).await.map(|bytes| bytes.slice(..row_length))
     }
@@ -276,7 +277,7 @@ async fn restore(
     loop {
         let _memory = connection.restore_budget.take(step_bytes).await;
         let mut segment = segment.lock().await;
-        segment.fill_replacement().await?;
+        segment.fill_replacement(IfUnreachable::Fail).await?;
         if segment.replacement.is_none() {
             return Ok(());
         }

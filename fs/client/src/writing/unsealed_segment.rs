@@ -278,7 +278,7 @@ impl UnsealedSegment {
         if let Some(marks) = self.remembered.get(&row) {
             return Ok(marks.clone());
         }
-        let data = read_back::read(self, row, length).await?;
+        let data = read_back::read(self, row, length, read_back::IfUnreachable::Wait).await?;
         Ok(encode_row(&self.coder, self.transaction.segment, row, &data).iter().map(|cell| cell.mark).collect())
     }
 

@@ -84,7 +84,7 @@ impl UnsealedSegment {
     /// Prepares the segment for a seal that needs no space, and returns its grants and its reservation.
     pub(crate) async fn stop_growing(&mut self) -> Result<(), ClientError> {
         while let Some((row, length)) = self.rows.short_row_before_last() {
-            let data = read_back::read(self, row, length).await?;
+            let data = read_back::read(self, row, length, read_back::IfUnreachable::Wait).await?;
             self.send_row(row, pad_with_zeros(data, self.coder.layout().row_size_bytes())).await?;
         }
         self.flush().await?;

@@ -28,15 +28,31 @@ impl FetchFailure {
     }
 }
 
-/// Reads the `length` bytes of a written row, decoding them if a node has failed. A failure loses the whole write, so
-/// the read waits for unreachable nodes if their cells would suffice.
-pub(crate) async fn read(unsealed: &UnsealedSegment, row: u64, length: usize) -> Result<Bytes, ClientError> {
+/// What a read does if it needs cells from unreachable nodes.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum IfUnreachable {
+    /// For calls of the writer, whose failure loses the whole write.
+    Wait,
+    /// For the restorer, which must not keep the segment locked, and retries after the next heartbeat.
+    Fail,
+}
+
+/// Reads the `length` bytes of a written row, decoding them if a node has failed.
+pub(crate) async fn read(
+    unsealed: &UnsealedSegment,
+    row: u64,
+    length: usize,
+    if_unreachable: IfUnreachable,
+) -> Result<Bytes, ClientError> {
     let (segment, layout) = (unsealed.transaction.segment, *unsealed.coder.layout());
     let wanted: Vec<usize> = (0..layout.data_cells(length)).collect();
     let mut gather = RowGather::new(layout, length, wanted);
     let mut failures: BTreeMap<usize, FetchFailure> = BTreeMap::new();
-    // The caller needs the rest of its time to continue the write, or to report the cause.
-    let deadline = Instant::now() + unsealed.connection.options.deadline / 2;
+    let deadline = match if_unreachable {
+        // The caller needs the rest of its time to continue the write, or to report the cause.
+        IfUnreachable::Wait => Instant::now() + unsealed.connection.options.deadline / 2,
+        IfUnreachable::Fail => Instant::now(),
+    };
     let (mut backoff, mut log) = (Backoff::new(), RetryLog::default());
     loop {
         match gather.step(|chunk| unsealed.health(chunk)) {

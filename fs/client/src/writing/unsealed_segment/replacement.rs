@@ -13,8 +13,9 @@ use cairn_proto::wire::metadata_client::MetadataClient;
 use futures_util::{StreamExt, stream};
 use tokio::time::Instant;
 
+use super::UnsealedSegment;
+use super::read_back::{self, IfUnreachable};
 use super::target_state::TargetState;
-use super::{UnsealedSegment, read_back};
 use crate::error::ClientError;
 use crate::master_calls::{Call, CallError, CallKind};
 use crate::node_connections::{TargetFailure, WriteTarget};
@@ -61,7 +62,7 @@ impl UnsealedSegment {
                 let started = self.start_urgent_replacement().await;
                 started.map_err(|error| lost.clone().without_replacement(&error))?;
             }
-            self.fill_replacement().await.map_err(|error| lost.without_replacement(&error))?;
+            self.fill_replacement(IfUnreachable::Wait).await.map_err(|error| lost.without_replacement(&error))?;
         }
         Ok(())
     }
@@ -185,7 +186,7 @@ impl UnsealedSegment {
 
     /// Rebuilds the next rows of the replacement, and ends it when it is complete or its node is lost. Fails if the
     /// other chunks cannot be read. A call that fails or is cancelled can be repeated.
-    pub(crate) async fn fill_replacement(&mut self) -> Result<(), ClientError> {
+    pub(crate) async fn fill_replacement(&mut self, if_unreachable: IfUnreachable) -> Result<(), ClientError> {
         let Some(Replacement { chunk, next_row, stream, .. }) = &self.replacement else { return Ok(()) };
         let first = self.rows.first_from(*next_row);
         let rows = std::iter::successors(first, |(row, _)| self.rows.first_from(row + 1));
@@ -196,7 +197,7 @@ impl UnsealedSegment {
             return Ok(());
         };
         // A repeated step sends cells again. They are current, and the node stores the latest cell of each row.
-        let is_queued = self.send_rebuilt_cells(*chunk, rows, stream).await?;
+        let is_queued = self.send_rebuilt_cells(*chunk, rows, stream, if_unreachable).await?;
         match &mut self.replacement {
             Some(replacement) if is_queued => replacement.next_row = last_row + 1,
             _ => self.end_replacement(false),
@@ -210,9 +211,13 @@ impl UnsealedSegment {
         chunk: usize,
         mut rows: Vec<(u64, usize)>,
         target: &TargetStream,
+        if_unreachable: IfUnreachable,
     ) -> Result<bool, ClientError> {
         rows.retain(|(_, length)| self.coder.layout().cell_length(*length, chunk) > 0);
-        let mut cells = stream::iter(rows).map(|(row, length)| self.cell(row, length, chunk)).buffered(ROWS_READ_BACK);
+        let rebuild = |(row, length)| async move {
+            read_back::read(self, row, length, if_unreachable).await.map(|data| self.encode_cell(row, &data, chunk))
+        };
+        let mut cells = stream::iter(rows).map(rebuild).buffered(ROWS_READ_BACK);
         while let Some(cell) = cells.next().await {
             let EncodedCell { mark, frame } = cell?;
             let length = mark.length as usize;
@@ -223,11 +228,10 @@ impl UnsealedSegment {
         Ok(true)
     }
 
-    async fn cell(&self, row: u64, length: usize, chunk: usize) -> Result<EncodedCell, ClientError> {
-        let data = read_back::read(self, row, length).await?;
-        let cells = encode_row(&self.coder, self.transaction.segment, row, &data);
+    fn encode_cell(&self, row: u64, data: &[u8], chunk: usize) -> EncodedCell {
+        let cells = encode_row(&self.coder, self.transaction.segment, row, data);
         let cell = cells.into_iter().find(|cell| cell.chunk() == chunk);
-        Ok(cell.expect("the row is long enough to have a cell in this chunk"))
+        cell.expect("the row is long enough to have a cell in this chunk")
     }
 
     /// Makes the replacement the chunk's target if it stored all cells, and drops it otherwise.
