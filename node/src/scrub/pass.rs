@@ -56,12 +56,18 @@ impl<'a> Pass<'a> {
         Self { scrub, cancel, throttle: Throttle::start(0), checkpoint, read_bytes: 0, bytes_since_checkpoint: 0 }
     }
 
-    /// Checks all tables and records, then verifies logged cells and chunks from the checkpoint onward. A requested
+    /// Checks all records and tables, then verifies logged cells and chunks from the checkpoint onward. A requested
     /// pass runs at `requested_rate`; a scheduled pass is spread over the scrub period.
     pub(super) async fn run(mut self, requested_rate: Option<u64>) -> Result<(), PassError> {
         self.blocking(Store::clear_block_caches).await?;
-        let damaged = self.check_tables().await?;
-        self.check_records(damaged).await?;
+        // The records come first, because every later step reads them and fails if they are lost.
+        let lost = self.check_records().await?;
+        for (copy, why) in self.check_tables().await? {
+            // A mirror with such a table can still serve as the source, because the store has the table open.
+            if !lost.contains_key(&copy) {
+                self.restore_records(copy, &why).await?;
+            }
+        }
         let rate = match requested_rate {
             Some(rate) => rate,
             None => scheduled_rate(self.blocking(Store::bytes_to_verify).await??, self.scrub.period),
@@ -85,23 +91,21 @@ impl<'a> Pass<'a> {
         Ok(report.records)
     }
 
-    /// Restores each damaged record family from its mirror. A family in `unopenable` can still serve as a source,
-    /// because the store already has its tables open.
-    async fn check_records(&mut self, unopenable: BTreeMap<RecordFamily, String>) -> Result<(), PassError> {
-        let mut unreadable: BTreeMap<RecordFamily, String> =
-            self.blocking(Store::scan_records).await?.into_iter().collect();
-        let mut lost = None;
-        for (copy, why) in unreadable.clone().into_iter().chain(unopenable) {
-            if let Some(other) = unreadable.get(&copy.mirror()) {
-                lost = Some(other.clone());
-                continue;
-            }
-            tracing::error!(family = copy.name(), why, "a record family is damaged; restoring it from its mirror");
-            self.scrub.store.restore_records(copy).await?;
-            unreadable.remove(&copy);
+    /// Restores each unreadable record family from its mirror. Reports and returns those without a readable mirror.
+    async fn check_records(&mut self) -> Result<BTreeMap<RecordFamily, String>, PassError> {
+        let unreadable = BTreeMap::from_iter(self.blocking(Store::scan_records).await?);
+        let (lost, restorable): (BTreeMap<_, _>, _) =
+            unreadable.clone().into_iter().partition(|(copy, _)| unreadable.contains_key(&copy.mirror()));
+        self.scrub.set_records_damage(lost.values().next().cloned());
+        for (copy, why) in restorable {
+            self.restore_records(copy, &why).await?;
         }
-        self.scrub.set_records_damage(lost);
-        Ok(())
+        Ok(lost)
+    }
+
+    async fn restore_records(&self, copy: RecordFamily, why: &str) -> Result<(), StoreError> {
+        tracing::error!(family = copy.name(), why, "a record family is damaged; restoring it from its mirror");
+        self.scrub.store.restore_records(copy).await
     }
 
     /// Scans all logged cells, including cells that no chunk record references.

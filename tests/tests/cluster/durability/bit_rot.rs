@@ -29,6 +29,8 @@ const BIG_FILE_BYTES: u64 = 40 << 20;
 
 /// Number of flips in tables chosen regardless of size, so that small tables are hit too.
 const FLIPS_BY_TABLE: usize = 6;
+/// A bit in the first data block of any table.
+const DATA_BIT: u64 = 20 * 8;
 
 #[derive(Debug, Deserialize)]
 struct ScrubStatus {
@@ -245,9 +247,31 @@ fn status_lists_a_file_with_too_many_corrupt_cells_in_one_row() {
 }
 
 #[test]
+fn running_node_reports_lost_records_although_a_bulk_table_is_damaged_too() {
+    let cluster = DevCluster::start(ClusterOptions::one_master());
+    let file = workload::random_file(&cluster.scratch_dir("source"), "file", 4 << 20, 1);
+    cluster.run(&["put", file.path.to_str().unwrap()]).expect_success();
+    // A scrub flushes the records to tables.
+    scrub(&cluster, || ());
+    let [name, _] = DAMAGED;
+    for table in tables(&cluster, name) {
+        let bytes = fs::read(&table).unwrap();
+        // A table's properties name its family.
+        if bytes.len() >= 1 << 20 || bytes.windows(6).any(|window| window == b"chunks") {
+            flip(&table, DATA_BIT);
+        }
+    }
+    cluster.run(&["scrub", "start", name]).expect_success();
+    let node = wait::until("the node reports its records", RESTART_DEADLINE, || {
+        scrub_status(&cluster).into_iter().find(|node| !node.damaged_records.is_empty())
+    });
+    assert!(follow_advice(&cluster, &node));
+    cluster.run(&["ready", "--wait", "--redundant", "--timeout", "50s"]).expect_success();
+    tools::assert_get_matches(&cluster, &file);
+}
+
+#[test]
 fn node_with_both_record_mirrors_damaged_is_rebuilt_after_following_its_advice() {
-    /// A bit in the first data block of any table.
-    const DATA_BIT: u64 = 20 * 8;
     let (cluster, files) = cluster_with_files();
     let [name, _] = DAMAGED;
     flush_logs(&cluster, &[name]);
