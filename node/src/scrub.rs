@@ -63,6 +63,8 @@ struct ScrubState {
     full_passes: u64,
     last_full_pass: Option<Instant>,
     damaged_records: Option<String>,
+    /// The error that ended the last pass. A scheduled pass takes weeks, so its first progress clears the error.
+    failure: Option<String>,
 }
 
 impl Scrubber {
@@ -77,6 +79,7 @@ impl Scrubber {
             full_passes: 0,
             last_full_pass: None,
             damaged_records: None,
+            failure: None,
         };
         Self { store, period, background, state: Mutex::new(state), stop }
     }
@@ -127,6 +130,7 @@ impl Scrubber {
             repaired_chunks,
             unrepaired_chunks,
             damaged_records: state.damaged_records.clone().unwrap_or_default(),
+            failure: state.failure.clone().unwrap_or_default(),
         }
     }
 
@@ -201,9 +205,17 @@ impl Scrubber {
         }
         let mut state = self.state.lock();
         state.running = false;
-        if passed.is_ok() {
-            state.full_passes += 1;
-            state.last_full_pass = Some(Instant::now());
+        match &passed {
+            Ok(()) => {
+                state.full_passes += 1;
+                (state.last_full_pass, state.failure) = (Some(Instant::now()), None);
+            }
+            // A full disk is no sign of damage, and heartbeats report it separately.
+            Err(PassError::Stopped | PassError::Failed(StoreError::NoSpace { .. })) => {}
+            Err(PassError::Failed(error)) => {
+                let advice = "check the disk, and restart the node if this persists";
+                state.failure = Some(format!("the last scrub pass failed; {advice} ({error})"));
+            }
         }
         // A cancelled token means that a new request arrived, possibly while the checkpoint was being saved.
         if !cancel.is_cancelled() {
@@ -234,6 +246,7 @@ impl Scrubber {
         let mut state = self.state.lock();
         state.progress.add(bytes, now);
         state.progress.chunks += chunks;
+        state.failure = None;
     }
 
     /// Loads the checkpoint of an interrupted pass. Returns the start position if there is no checkpoint.

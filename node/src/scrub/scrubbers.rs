@@ -80,7 +80,7 @@ impl Scrubbers {
 fn combine(devices: Vec<(String, wire::ScrubStatus)>) -> wire::ScrubStatus {
     let several = devices.len() > 1;
     let mut combine = wire::ScrubStatus { full_passes: u64::MAX, since_full_pass_s: Some(0), ..Default::default() };
-    let mut damaged_records = Vec::new();
+    let (mut damaged_records, mut failures) = (Vec::new(), Vec::new());
     for (device, status) in devices {
         combine.running |= status.running;
         combine.ordered |= status.ordered;
@@ -93,12 +93,14 @@ fn combine(devices: Vec<(String, wire::ScrubStatus)>) -> wire::ScrubStatus {
         combine.found_chunks += status.found_chunks;
         combine.repaired_chunks += status.repaired_chunks;
         combine.unrepaired_chunks += status.unrepaired_chunks;
-        if !status.damaged_records.is_empty() {
-            let device = if several { format!("device {device}: ") } else { String::new() };
-            damaged_records.push(format!("{device}{}", status.damaged_records));
+        for (messages, message) in [(&mut damaged_records, status.damaged_records), (&mut failures, status.failure)] {
+            if !message.is_empty() {
+                messages.push(if several { format!("device {device}: {message}") } else { message });
+            }
         }
     }
     combine.damaged_records = damaged_records.join("; ");
+    combine.failure = failures.join("; ");
     combine
 }
 

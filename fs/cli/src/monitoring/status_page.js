@@ -70,7 +70,7 @@ function verdict(view) {
   const most = cluster.layout ? Number(cluster.layout.split("+")[1]) : 0;
   const spares = Object.keys(cluster.redundancy).filter(spare => spare !== "lost").map(Number).sort((a, b) => b - a);
   // The counts exclude lost files, and include chunks on nodes that are down but not yet declared dead.
-  const doubts = ["files_lost", "nodes_down", "nodes_in_maintenance", "devices_offline", "redundancy_unknown"];
+  const doubts = ["files_lost", "nodes_down", "nodes_in_maintenance", "devices_offline", "scrub_failing", "redundancy_unknown"];
   const certain = !health.problems.some(problem => doubts.includes(problem.kind));
   const least = spares.findLast(spare => cluster.redundancy[spare] > 0);
   if (certain && least > 0) parts.push(el("p", {}, `Every file stays readable if any ${least === 1 ? "one node fails" : `${least} nodes fail`}.`));

@@ -63,6 +63,8 @@ struct NodeLine {
     unrepaired_chunks: u64,
     /// Description of any damage to the node's local metadata; empty if there is none.
     damaged_records: String,
+    /// The error that ended the last pass; empty once a later pass verifies data.
+    failure: String,
 }
 
 impl From<GetScrubStatusResponse> for ScrubStatus {
@@ -93,6 +95,7 @@ impl From<NodeScrub> for NodeLine {
             repaired_chunks: status.repaired_chunks,
             unrepaired_chunks: status.unrepaired_chunks,
             damaged_records: status.damaged_records,
+            failure: status.failure,
         }
     }
 }
@@ -110,8 +113,11 @@ impl ScrubStatus {
             rows.add_row(row);
         }
         let mut lines = vec![rows.to_string()];
-        let damaged = self.nodes.iter().filter(|node| !node.damaged_records.is_empty());
-        lines.extend(damaged.map(|node| format!("{}: {}", node.name, node.damaged_records)));
+        for node in &self.nodes {
+            // Lost records also fail the pass, and their advice is more exact.
+            let problem = [&node.damaged_records, &node.failure].into_iter().find(|problem| !problem.is_empty());
+            lines.extend(problem.map(|problem| format!("{}: {problem}", node.name)));
+        }
         lines.join("\n")
     }
 }
@@ -214,7 +220,7 @@ mod tests {
             r#"{"nodes":[{"name":"node-1","id":"01010101-0101-0101-0101-010101010101","state":"scheduled","#,
             r#""verified_chunks":7,"verified_bytes":73400320,"rate_bytes_per_s":10485760,"full_passes":2,"#,
             r#""since_full_pass_s":120,"found_chunks":3,"repaired_chunks":2,"unrepaired_chunks":1,"#,
-            r#""damaged_records":"its records are damaged"}"#
+            r#""damaged_records":"its records are damaged","failure":""}"#
         );
         assert!(text.starts_with(first), "{text}");
         assert!(text.contains(r#""state":"unknown""#) && text.contains(r#""since_full_pass_s":null"#), "{text}");

@@ -72,8 +72,10 @@ impl Member {
         }
         reserve(&mut node.devices, reserved_bytes);
         let program = self.health.stats().map(|stats| stats.program.clone()).unwrap_or_default();
+        let scrub = self.health.stats().map(|stats| &stats.volatile.scrub);
         wire::NodeInfo {
             program,
+            scrub_failing: scrub.is_some_and(|scrub| !scrub.damaged_records.is_empty() || !scrub.failure.is_empty()),
             offline_devices: self.health.offline_devices().to_vec(),
             slow: self.slow.clone().unwrap_or_default(),
             ..wire::NodeInfo::from(&node)

@@ -206,6 +206,14 @@ fn scrub(cluster: &DevCluster, meanwhile: impl Fn()) -> (u64, bool) {
     (found, advised)
 }
 
+fn await_failing_scrub(cluster: &DevCluster, name: &str) {
+    let problem = format!("nodes that cannot verify their data: {name};");
+    wait::until_true("the cluster is not ready because of the node", RESTART_DEADLINE, || {
+        let ready = cluster.run(&["ready", "--redundant"]);
+        !ready.succeeded() && cluster.run(&["status"]).text().contains(&problem)
+    });
+}
+
 fn assert_all_readable(cluster: &DevCluster, files: &[SourceFile]) {
     for file in files {
         tools::assert_get_matches(cluster, file);
@@ -265,9 +273,25 @@ fn running_node_reports_lost_records_although_a_bulk_table_is_damaged_too() {
     let node = wait::until("the node reports its records", RESTART_DEADLINE, || {
         scrub_status(&cluster).into_iter().find(|node| !node.damaged_records.is_empty())
     });
+    await_failing_scrub(&cluster, name);
     assert!(follow_advice(&cluster, &node));
     cluster.run(&["ready", "--wait", "--redundant", "--timeout", "50s"]).expect_success();
     tools::assert_get_matches(&cluster, &file);
+}
+
+#[test]
+fn health_is_degraded_while_the_database_of_a_running_node_could_not_be_reopened() {
+    let cluster = DevCluster::start(ClusterOptions::one_master());
+    let [name, _] = DAMAGED;
+    let current = cluster.data(name).join("db/CURRENT");
+    flip(&current, 0);
+    cluster.run(&["scrub", "start", name]).expect_success();
+    await_failing_scrub(&cluster, name);
+    let status = cluster.run(&["scrub", "status"]).expect_success().text();
+    assert!(status.contains(&format!("{name}: the last scrub pass failed; check the disk")), "{status}");
+    flip(&current, 0);
+    cluster.run(&["scrub", "start", name]).expect_success();
+    cluster.run(&["ready", "--wait", "--redundant", "--timeout", "50s"]).expect_success();
 }
 
 #[test]

@@ -183,10 +183,11 @@ fn daemon_problems(status: &GetStatusResponse) -> impl Iterator<Item = Problem> 
 
 /// Returns the problems of nodes that respond but have failed in part.
 fn hardware_problems(status: &GetStatusResponse) -> impl Iterator<Item = Problem> {
-    let (mut offline, mut slow) = (Vec::new(), Vec::new());
+    let (mut offline, mut unverified, mut slow) = (Vec::new(), Vec::new(), Vec::new());
     for node in status.nodes.iter().filter(|node| node.state() != NodeState::Dead) {
         let devices = node.offline_devices.iter();
         offline.extend(devices.map(|device| format!("{} of {} ({})", device.name, node.name, device.cause)));
+        unverified.extend(node.scrub_failing.then_some(node.name.as_str()));
         slow.extend((!node.slow.is_empty()).then(|| format!("{} ({})", node.name, node.slow)));
     }
     [
@@ -195,6 +196,12 @@ fn hardware_problems(status: &GetStatusResponse) -> impl Iterator<Item = Problem
             offline.iter().map(String::as_str),
             "offline devices",
             "repair and mount them, or restart their nodes with --without-device",
+        ),
+        problem_with_names(
+            ProblemKind::ScrubFailing,
+            unverified.into_iter(),
+            "nodes that cannot verify their data",
+            "do not stop another node; cairn scrub status shows the cause and the next step",
         ),
         problem_with_names(
             ProblemKind::SlowNodes,

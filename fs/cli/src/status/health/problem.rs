@@ -61,10 +61,11 @@ pub(crate) enum ProblemKind {
     TwoMasters,
     MastersJoining,
     JobFailing,
+    ScrubFailing,
 }
 
 impl ProblemKind {
-    pub(crate) const ALL: [Self; 27] = [
+    pub(crate) const ALL: [Self; 28] = [
         Self::NoMaster,
         Self::OlderState,
         Self::MastersFull,
@@ -92,6 +93,7 @@ impl ProblemKind {
         Self::TwoMasters,
         Self::MastersJoining,
         Self::JobFailing,
+        Self::ScrubFailing,
     ];
 
     /// Returns the problem's stable name in JSON and metrics, its severity, and the weakest requirement that it blocks.
@@ -124,6 +126,7 @@ impl ProblemKind {
             Self::PoorSpread => ("poor_spread", Degraded, Some(FullRedundancy)),
             Self::RedundancyUnknown => ("redundancy_unknown", Degraded, Some(FullRedundancy)),
             Self::DevicesOffline => ("devices_offline", Degraded, Some(FullRedundancy)),
+            Self::ScrubFailing => ("scrub_failing", Degraded, Some(FullRedundancy)),
             Self::SlowNodes => ("slow_nodes", Degraded, None),
             Self::JobFailing => ("job_failing", Degraded, None),
             Self::TwoMasters => ("two_masters", Degraded, None),

@@ -105,6 +105,7 @@ fn degraded_states_accept_writes() {
             (|status| status.poorly_spread_segments = 1, &["poor_spread"], REDUNDANCY),
             (|status| status.counting_repairs = true, &["redundancy_unknown"], REDUNDANCY),
             (|status| status.nodes[0].offline_devices.push(OfflineDevice::default()), &["devices_offline"], REDUNDANCY),
+            (|status| status.nodes[0].scrub_failing = true, &["scrub_failing"], REDUNDANCY),
             (|status| status.nodes[0].slow = "200 ms".to_owned(), &["slow_nodes"], None),
             (|status| status.restoring_writes = 1, &["open_files_restoring"], Some(OpenFilesRestored)),
             (|status| status.degraded_writes = 1, &["open_files_degraded"], REDUNDANCY),
