@@ -30,5 +30,5 @@ fn two_mounts_behave_like_a_local_directory() {
         let finished = CommandOutput::run(python.arg(seed.to_string()), BULK_DEADLINE);
         assert!(finished.succeeded(), "seed {seed} failed:\n{}{}", finished.text(), finished.stderr);
     }
-    cluster.run(&["fsck", "--deep"]).expect_success();
+    CommandOutput::run(&mut cluster.cairn(&["fsck", "--deep"]), BULK_DEADLINE).expect_success();
 }
