@@ -11,6 +11,7 @@ use cairn_tests::scale::{Scale, sized};
 use cairn_tests::value_load::ValueLoad;
 use cairn_tests::vote_request::VoteRequester;
 use cairn_tests::{Process, wait};
+use nix::sys::signal::Signal;
 use rand::RngExt;
 
 const CLIENTS: u64 = 8;
@@ -124,10 +125,20 @@ fn cut_and_restart(
     load: &ValueLoad,
     processes: &[Process],
 ) -> Result<(), CutFailure> {
+    // A master can detect the loss from the previous cut after the others serve again, and exit at any time.
+    for process in processes {
+        process.signal(Signal::SIGSTOP);
+    }
+    wait::until_true("each master is paused or has exited", RESTART_DEADLINE, || {
+        processes.iter().all(|process| process.is_stopped() || !process.is_alive())
+    });
+    let count = cluster.names().len();
+    if cluster.processes().len() < count {
+        return Err(CutFailure::from_logs("a master exited between two cuts", cluster));
+    }
     disk.cut(processes, ProcessState::Stopped);
     let returned_at = Instant::now();
     cluster.start_all();
-    let count = cluster.names().len();
     let outcome = wait::within(RESTART_DEADLINE, || {
         let ended = cluster.processes().len() < count;
         ended
