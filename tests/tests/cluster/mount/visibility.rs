@@ -9,6 +9,7 @@ use std::time::Duration;
 use cairn_tests::scale::Scale;
 use cairn_tests::workload::{self, Checksum};
 use cairn_tests::{ClusterOptions, DevCluster, fuse, tools, wait};
+use nix::sys::signal::Signal;
 
 /// Time allowed for a finished copy to appear on another mount.
 const VISIBLE_DEADLINE: Duration = Duration::from_secs(10);
@@ -105,4 +106,34 @@ fn open_reader_is_unaffected_by_overwrite_and_delete() {
     let mut bytes = Vec::new();
     io::Read::read_to_end(&mut open, &mut bytes).unwrap();
     assert_eq!(workload::checksum(&bytes), old.sum);
+}
+
+/// The kernel walks the path again to repeat the open. A link on a stopped mount delays that walk.
+#[test]
+fn overwrite_of_a_file_that_is_being_read_survives_a_slow_path_walk() {
+    /// Time for the open to pass the link and reach the stopped mount.
+    const FIRST_WALK: Duration = Duration::from_secs(1);
+    /// Longer than a session waits for the repeated open.
+    const SECOND_WALK: Duration = Duration::from_secs(7);
+    if !fuse::is_usable() {
+        return;
+    }
+    let cluster = DevCluster::start(ClusterOptions::one_master());
+    let (files, links) = (cluster.mount("files"), cluster.mount("links"));
+    let (file, link) = (files.path().join("file"), links.path().join("link"));
+    fs::write(links.path().join("file"), "old contents").unwrap();
+    std::os::unix::fs::symlink(&file, &link).unwrap();
+    let reader = fs::File::open(&link).unwrap();
+
+    files.process().signal(Signal::SIGSTOP);
+    let writer = std::thread::spawn(move || fs::write(link, "new"));
+    wait::pause(FIRST_WALK);
+    links.process().signal(Signal::SIGSTOP);
+    files.process().signal(Signal::SIGCONT);
+    wait::pause(SECOND_WALK);
+    links.process().signal(Signal::SIGCONT);
+
+    writer.join().unwrap().expect("the overwrite should succeed");
+    assert_eq!(io::read_to_string(reader).unwrap(), "old contents");
+    assert_eq!(fs::read_to_string(file).unwrap(), "new");
 }

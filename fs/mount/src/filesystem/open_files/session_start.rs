@@ -184,16 +184,18 @@ impl<S: BlobStore> OpenFiles<S> {
     }
 
     /// Ensures that a session still waits for `caller` if this lookup precedes a repeated open. A rename may have taken
-    /// the name from the session that was waiting.
+    /// the name from the session that was waiting, or that session may have expired.
     pub(crate) async fn renew_expected_open(&self, key: &Key, caller: u32) -> Result<(), FsError> {
-        let Some(mode) = self.repeated_opens.find(key, caller, Instant::now()) else { return Ok(()) };
+        let Some(open) = self.repeated_opens.record_lookup(key, caller, Instant::now()) else { return Ok(()) };
+        // A late lookup may belong to a `stat`, which must neither see an empty file nor get a writer's error.
+        let mode = if open.is_late { open.mode.keeping_data() } else { open.mode };
         let is_expected = || self.sessions.bound(key).is_some_and(|session| session.expects(caller));
         let expected = if is_expected() { Ok(()) } else { self.expect_repeated_open(key, mode).await };
         if !is_expected() {
-            // The lookup fails, and no open follows.
             self.repeated_opens.remove(caller);
         }
-        expected
+        // An open that follows a late lookup starts the session itself, and reports the error.
+        if open.is_late { Ok(()) } else { expected }
     }
 
     fn expire_expected_open(&self, session: Arc<WriteSession<S>>, ticket: u64) {

@@ -491,9 +491,31 @@ async fn session_expires_if_open_is_not_repeated() {
     assert_eq!(kernel.files.open(inode, TRUNCATE).await, Err(FsError::LookAgain));
     assert_eq!(kernel.stat("f").await.unwrap().size_bytes, 0);
     tokio::time::sleep(Duration::from_secs(6)).await;
+    assert_eq!(kernel.store.open_segments(), 0);
     assert_eq!(kernel.stat("f").await.unwrap().size_bytes, 3);
     assert_eq!(kernel.cat("f").await.unwrap(), b"old");
     assert_eq!(kernel.store.open_segments(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn open_succeeds_if_it_is_repeated_late() {
+    let truncating_append = OpenMode { appends: true, ..TRUNCATE };
+    for (mode, expected) in [(TRUNCATE, "n"), (truncating_append, "n"), (WRITE, "nld")] {
+        let kernel = Kernel::new();
+        kernel.store.put("f", b"old");
+        let old = kernel.files.lookup(OsStr::new("f"), CALLER).await.unwrap().inode;
+        kernel.files.open(old, READ).await.unwrap();
+        assert_eq!(kernel.files.open(old, mode).await, Err(FsError::LookAgain));
+        tokio::time::sleep(Duration::from_mins(1)).await;
+        let revalidated = kernel.files.lookup(OsStr::new("f"), CALLER).await.unwrap().inode;
+        kernel.files.forget(revalidated, 1);
+        tokio::time::sleep(Duration::from_mins(1)).await;
+        let new = kernel.files.lookup(OsStr::new("f"), CALLER).await.unwrap().inode;
+        let writer = kernel.files.open(new, mode).await.unwrap().handle;
+        kernel.write(writer, 0, b"n").await.unwrap();
+        kernel.close(writer).await.unwrap();
+        assert_eq!(kernel.committed_data("f").unwrap(), expected.as_bytes());
+    }
 }
 
 #[tokio::test]
