@@ -1,5 +1,6 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_proto::ids::{BootId, IncarnationId, NodeId, SegmentId, SessionId};
@@ -34,6 +35,8 @@ pub(crate) struct FakeNode {
     pub(crate) listed: BTreeMap<SegmentId, wire::ListedChunk>,
     pub(crate) admit_requests: usize,
     pub(crate) fail_rebuilds: bool,
+    /// Time between reading the sources of a rebuild and storing its chunk.
+    pub(crate) rebuild_delay: Option<Duration>,
     /// Index of the chunk with corrupt cells, by segment.
     pub(crate) damaged: BTreeMap<SegmentId, u32>,
     pub(crate) scrubs_started: usize,
@@ -76,6 +79,7 @@ impl FakeNodes {
             listed: BTreeMap::new(),
             admit_requests: 0,
             fail_rebuilds: false,
+            rebuild_delay: None,
             damaged: BTreeMap::new(),
             scrubs_started: 0,
             highest_epochs: (0, 0),
@@ -319,6 +323,10 @@ impl NodeClient for FakeNodes {
             let nodes = self.0.lock();
             let holder = nodes.get(&source.address).filter(|node| node.up && node.sealed.contains_key(&id));
             assert!(holder.is_some(), "source {source:?} is down or lacks the chunk");
+        }
+        let delay = self.0.lock().get(address).and_then(|node| node.rebuild_delay);
+        if let Some(delay) = delay {
+            tokio::time::sleep(delay).await;
         }
         let is_copied = request.sources.iter().any(|source| source.chunk_index == request.chunk_index);
         let data = segment.layout.unwrap().data as usize;

@@ -28,6 +28,17 @@ pub(crate) fn add_garbage(
     Ok(())
 }
 
+/// Adds a location and rewrites the record even if it lists the location, so that a deletion in flight is repeated.
+pub(crate) fn renew_garbage(
+    session: &mut StoreSession,
+    segment: SegmentId,
+    place: ChunkPlace,
+) -> Result<(), StateError> {
+    let others = read_garbage_places(&State(session), segment)?.into_iter().filter(|other| *other != place);
+    session.put(keys::garbage(segment), encode(&garbage_record(others.chain([place]))));
+    Ok(())
+}
+
 /// Removes locations from a segment's garbage record, and deletes the record once it is empty.
 pub(crate) fn remove_garbage(
     session: &mut StoreSession,

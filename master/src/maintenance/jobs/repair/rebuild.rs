@@ -16,9 +16,10 @@ use super::plan::{ChunkMove, Rebuild, RepairPlan, plan_abort, plan_completion, p
 use super::queue::{Batch, Requeue, Task};
 use super::transfer::{Outcome, Transfer};
 use super::{Damage, Repair};
-use crate::state::State;
 use crate::state::failure::Failure;
+use crate::state::garbage::renew_garbage;
 use crate::state::ledger::stopping;
+use crate::state::{State, keys};
 use crate::store::StoreSession;
 
 /// Delay before retrying a segment whose repair failed or whose target must be cleared of garbage first.
@@ -226,6 +227,11 @@ fn retry(failure: &Failure) -> Requeue {
 /// Records the outcome of a transfer. Returns true if the chunk is recorded at a new place.
 fn plan_outcome(session: &mut StoreSession, places: &Places<'_>, transfer: &Transfer) -> Result<bool, Failure> {
     let rebuild = &transfer.rebuild;
+    if !State(session).exists(&keys::segment(rebuild.segment.id))? {
+        // The deletion may have reached the target before the rebuild did.
+        renew_garbage(session, rebuild.segment.id, rebuild.target)?;
+        return Ok(false);
+    }
     match transfer.outcome {
         _ if rebuild.is_in_place() => Ok(false),
         Outcome::Stored { .. } => {
