@@ -38,5 +38,5 @@ PARTS = {
     "disk-cache": Part("disk-cache", tables.disk_cache),
     "node-writes": Part("node-writes", tables.node_writes),
     "scale-real": Part("scale --simulated 0 --memory 1GiB", tables.scale),
-    "scale-simulated": Part("scale --real 0", tables.scale),
+    "scale-simulated": Part("scale --real 0 --memory 1GiB", tables.scale),
 }
