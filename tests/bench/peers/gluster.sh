@@ -30,6 +30,9 @@ install() { install_packages glusterd glusterd glusterfs -- glusterfs-server glu
 version() { glusterfs --version | head -n 1; }
 
 start_management() {
+  # Killed daemons leave their pid files. If another process has such a pid by now, glusterd takes it for the daemon:
+  # it does not start that daemon, and later kills the process.
+  rm -f /var/run/gluster/{vols,shd}/"$volume"/*.pid
   in_namespace glusterd --log-level WARNING --pid-file "$directory/glusterd.pid"
   wait_for "glusterd responds" gluster_command volume list
 }
