@@ -8,6 +8,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::{fmt, io};
 
+use bytesize::ByteSize;
 use cairn_codec::Layout;
 use cairn_fs::client::Client;
 use cairn_tests::binary::cairn_binary;
@@ -38,9 +39,9 @@ pub struct ScaleOptions {
     /// Layout of the files
     #[arg(long, default_value = "4+2")]
     layout: Layout,
-    /// The masters' memory setting
+    /// The masters' memory setting; a step fails if a master exceeds it
     #[arg(long, default_value = "512MiB")]
-    memory: String,
+    memory: ByteSize,
 }
 
 /// The results of the scale benchmark.
@@ -78,7 +79,7 @@ pub fn measure_scale(options: &ScaleOptions, show: &mut dyn FnMut(fmt::Arguments
         });
         let mut cluster = reused.unwrap_or_else(|| match options.other.clone().filter(|_| part == "other binary") {
             Some(other) => Cluster::start(other, options.layout, String::new()),
-            None => Cluster::start(cairn_binary(), options.layout, format!("memory = {:?}", options.memory)),
+            None => Cluster::start(cairn_binary(), options.layout, format!("memory = '{}'", options.memory.as_u64())),
         });
         let is_smallest = report.clusters.iter().all(|measured| measured.part != part);
         let mut figures = Vec::new();
@@ -88,7 +89,11 @@ pub fn measure_scale(options: &ScaleOptions, show: &mut dyn FnMut(fmt::Arguments
                 figures.push((format!("{step}: {name}"), value));
             };
             let has_passed = succeeds(|| work(&mut cluster, &mut record));
-            record("peak memory of a master, MiB", cluster.take_peak_mib());
+            let peak_mib = cluster.take_peak_mib();
+            record("peak memory of a master, MiB", peak_mib);
+            if part != "other binary" && peak_mib > options.memory.as_mib() {
+                report.failures.push(format!("{step} ({part}, {files} files) within {}", options.memory));
+            }
             if !has_passed {
                 show(format_args!("{part}, {files} files: {step} failed\n{}", cluster.log_tails()));
                 report.failures.push(format!("{step} ({part}, {files} files)"));
