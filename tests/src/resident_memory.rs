@@ -20,6 +20,24 @@ pub fn current_bytes(process: Process) -> u64 {
     field_bytes(process, "VmRSS:")
 }
 
+/// Counts the heaps of glibc's `malloc` outside its main arena. Each is an aligned reservation of 64 MiB, whose unused
+/// end is inaccessible.
+///
+/// # Panics
+/// Panics if the process no longer exists.
+#[must_use]
+pub fn secondary_heaps(process: Process) -> usize {
+    const HEAP_BYTES: u64 = 64 << 20;
+    const MAX_STACK_GUARD_BYTES: u64 = 1 << 20;
+    let address = |hex: &str| u64::from_str_radix(hex, 16).expect("addresses are hexadecimal");
+    let maps = std::fs::read_to_string(format!("/proc/{}/maps", process.id())).expect("the process exists");
+    maps.lines()
+        .filter_map(|line| line.split_once(" ---p ")?.0.split_once('-'))
+        .map(|(start, end)| (address(start), address(end)))
+        .filter(|(start, end)| end.is_multiple_of(HEAP_BYTES) && end - start > MAX_STACK_GUARD_BYTES)
+        .count()
+}
+
 fn field_bytes(process: Process, name: &str) -> u64 {
     let field = process.status_field(name).unwrap_or_else(|| panic!("process {} has no {name}", process.id()));
     parse_kib(&field).unwrap_or_else(|| panic!("{name} of process {} is {field:?}", process.id()))

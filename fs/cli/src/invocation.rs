@@ -8,6 +8,7 @@ use tokio::runtime::{Builder, Runtime};
 
 use crate::logging::install_logging_from_env;
 use crate::output::{ExitStatus, Failure, console};
+use crate::process::use_one_malloc_arena;
 
 /// A command that is ready to run.
 pub(crate) struct Invocation {
@@ -19,6 +20,8 @@ pub(crate) struct Invocation {
     pub(crate) threads: Option<NonZeroUsize>,
     /// A daemon sets up its own logging.
     pub(crate) is_daemon: bool,
+    /// True for a daemon that stores its data in `RocksDB`.
+    pub(crate) has_database: bool,
     pub(crate) work: LocalBoxFuture<'static, Result<ExitStatus, Failure>>,
 }
 
@@ -27,11 +30,16 @@ impl Invocation {
         subject: impl Into<String>,
         work: impl Future<Output = Result<ExitStatus, Failure>> + 'static,
     ) -> Self {
-        Self { subject: subject.into(), key: None, threads: None, is_daemon: false, work: Box::pin(work) }
+        let work = Box::pin(work);
+        Self { subject: subject.into(), key: None, threads: None, is_daemon: false, has_database: false, work }
     }
 
     pub(crate) fn daemon(self) -> Self {
         Self { is_daemon: true, ..self }
+    }
+
+    pub(crate) fn daemon_with_database(self, threads: Option<NonZeroUsize>) -> Self {
+        Self { threads, has_database: true, ..self.daemon() }
     }
 
     pub(crate) fn single_threaded(self) -> Self {
@@ -39,6 +47,9 @@ impl Invocation {
     }
 
     pub(crate) fn run(self) -> ExitStatus {
+        if self.has_database {
+            use_one_malloc_arena();
+        }
         let run = || {
             let runtime =
                 runtime(self.threads).map_err(|source| Failure::System { action: "start threads", source })?;

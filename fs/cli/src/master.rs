@@ -99,7 +99,8 @@ impl MasterArguments {
         let Some(command) = self.command else {
             let config = self.config.clone().expect("clap requires --config without a subcommand");
             let subject = format!("master {}", config.display());
-            return Invocation { threads: self.threads, ..Invocation::new(subject, self.run_daemon(config)).daemon() };
+            let threads = self.threads;
+            return Invocation::new(subject, self.run_daemon(config)).daemon_with_database(threads);
         };
         match command {
             MasterCommand::Leader(query) => Invocation::new("master leader", leader::run(query)),

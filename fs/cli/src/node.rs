@@ -101,7 +101,7 @@ impl NodeArguments {
             let subject = format!("node {}", config.display());
             // Each device has threads of its own, so the network gets half of the CPUs.
             let threads = available_parallelism().ok().and_then(|cpus| NonZeroUsize::new(cpus.get().div_ceil(2)));
-            return Invocation { threads, ..Invocation::new(subject, self.run_daemon(config)).daemon() };
+            return Invocation::new(subject, self.run_daemon(config)).daemon_with_database(threads);
         };
         match command {
             NodeCommand::List(query) => Invocation::new("node list", list::run(query)),

@@ -7,5 +7,5 @@ mod stop_signals;
 
 pub(crate) use child::{DAEMON_STOP_TIMEOUT, Process, StopOutcome, daemon_command, kill_with_parent};
 pub(crate) use directory_owner::become_directory_owner;
-pub(crate) use startup::{NOTIFY_STDOUT, notify_ready, prepare_process};
+pub(crate) use startup::{NOTIFY_STDOUT, notify_ready, prepare_process, use_one_malloc_arena};
 pub(crate) use stop_signals::StopSignals;

@@ -35,6 +35,19 @@ fn set_memory_thresholds() {
     }
 }
 
+/// Makes all threads share one `malloc` arena. Must be called before the process starts a thread.
+///
+/// Any thread may fill the block cache of `RocksDB`, and glibc reuses an evicted block's memory only within its arena.
+/// Each arena, of up to eight per CPU, could therefore grow to the size of the whole cache.
+pub(crate) fn use_one_malloc_arena() {
+    #[cfg(target_env = "gnu")]
+    #[allow(unsafe_code)]
+    // SAFETY: as in `set_memory_thresholds`.
+    unsafe {
+        libc::mallopt(libc::M_ARENA_MAX, 1);
+    }
+}
+
 /// Raises the open file limit to the hard limit. `RocksDB` keeps its table files open, and every peer needs a socket.
 fn raise_open_file_limit() -> Result<(), Failure> {
     let raise = || {

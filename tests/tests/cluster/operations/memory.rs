@@ -78,6 +78,16 @@ fn many_open_files_stay_within_memory_limits() {
     tools::assert_read_back(cluster.mount("second").path(), &originals);
 }
 
+/// Several arenas exceed the `memory` setting only with millions of files, which `cairn-bench scale` checks.
+#[test]
+#[cfg(target_env = "gnu")]
+fn masters_and_nodes_use_one_malloc_arena() {
+    let cluster = DevCluster::start(ClusterOptions::one_master());
+    for name in cluster.master_names().into_iter().chain(cluster.node_names()) {
+        assert_eq!(resident_memory::secondary_heaps(cluster.process(&name)), 0, "{name}");
+    }
+}
+
 fn raise_open_file_limit() {
     let (_, most) = getrlimit(Resource::RLIMIT_NOFILE).unwrap();
     setrlimit(Resource::RLIMIT_NOFILE, most, most).unwrap();
