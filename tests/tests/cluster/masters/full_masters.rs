@@ -103,13 +103,15 @@ fn full_masters_refuse_writes_until_space_is_freed() {
     let source = fixture.cluster.root().join("new");
     fs::write(&source, "new").unwrap();
     let mut values = 0;
-    let refusals = (0..=REFILLS).find_map(|_| {
+    let refusals = (0..=REFILLS).find_map(|refill| {
         let (stored, refused) = fixture.fill_with_values(&client, values);
         values = stored;
         println!("refused after {values} values: {refused}");
         assert!(matches!(&refused, ClientError::NoSpace { why } if why.contains(MINIMUM_TEXT)), "{refused}");
-        let put = fixture.cairn(&["kv", "put", "another", "value"]);
+        // Full masters accept a value that replaces one of the same size, so each attempt needs a new key.
+        let put = fixture.cairn(&["kv", "put", &format!("another {refill}"), "value"]);
         let responses = [put, tools::copy(&source, mount.path()), fixture.cairn(&["ready"])];
+        println!("put, copy and ready succeeded: {:?}", responses.each_ref().map(CommandOutput::succeeded));
         if responses[1].succeeded() {
             fs::remove_file(mount.path().join("new")).unwrap();
         }
