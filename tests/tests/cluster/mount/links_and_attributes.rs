@@ -103,7 +103,7 @@ with mounted("-o", "user_xattr") as one, mounted("-o", "user_xattr") as other:
     fails_with(errno.ENOSPC, os.setxattr, a, "user.c", b"")
     os.removexattr(remote, "user.b")
     os.setxattr(remote, "user.a", b"1", os.XATTR_REPLACE)
-    until(lambda: attributes(a) == {"user.a": b"1"})
+    until(lambda: os.listxattr(a) == ["user.a"] and os.getxattr(a, "user.a") == b"1")
 
     # A mount without attributes, and a command, keep them.
     write("a", b"overwritten")
@@ -190,7 +190,7 @@ with mounted("-o", "directories") as one, mounted("-o", "directories") as other:
     assert described(f"{other}/moved") == expected
     os.removexattr(f"{one}/moved/sub", "user.sub")
     assert attributes(f"{one}/moved/sub") == {}
-    until(lambda: attributes(f"{other}/moved/sub") == {})
+    until(lambda: os.listxattr(f"{other}/moved/sub") == [])
     put("implied/file", b"")
     os.setxattr(f"{one}/implied", "user.a", b"1")
     assert attributes(f"{other}/implied") == {"user.a": b"1"}
