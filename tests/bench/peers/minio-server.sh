@@ -16,9 +16,19 @@ install_minio() { install_from_conda_forge minio minio-server; }
 
 minio_version() { minio --version | awk 'NR == 1 { print $3 }'; }
 
-minio_accepts_writes() {
-  run_isolated "$directory" curl --fail-early -fsm "$request_limit_s" \
-    "http://$address:[$minio_port-$((minio_port + server_count - 1))]/minio/health/cluster"
+# minio_put PATH: creates a bucket or an empty object.
+minio_put() {
+  run_isolated "$directory" curl -fsm "$request_limit_s" --aws-sigv4 aws:amz:us-east-1:s3 --user "$user:$password" \
+    --header 'x-amz-content-sha256: UNSIGNED-PAYLOAD' --request PUT --data '' "$endpoint/$1"
+}
+
+# MinIO's health route succeeds with a quorum of drives. Writes may then still fail, or omit the other drives.
+minio_writes_to_all_drives() {
+  local object copies
+  object=ready/$(date +%s%N)
+  minio_put "$object" || { minio_put ready && minio_put "$object"; } || return 1
+  copies=("$directory"/drive-*/"$object")
+  ((${#copies[@]} == drive_count))
 }
 
 start_minio() {
@@ -35,5 +45,5 @@ start_minio() {
       MINIO_UPDATE=off MINIO_CALLHOME_ENABLE=off MINIO_BROWSER=off \
       minio server --quiet --address "$address:$((minio_port + number))" "${drives[@]}"
   done
-  wait_for "MinIO accepts writes" minio_accepts_writes
+  wait_for "MinIO writes to all drives" minio_writes_to_all_drives
 }
