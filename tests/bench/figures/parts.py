@@ -5,8 +5,8 @@ from dataclasses import dataclass
 
 import tables
 
-# `cairn-bench run` repeats noisy rows until its time limit.
-MAX_MINUTES_PER_ROUND = 6.5
+# `cairn-bench run` repeats noisy rows until its time limit, and skips a round that would exceed it.
+MAX_MINUTES_PER_ROUND = 9
 PEERS = "--peers gluster,moosefs,seaweedfs,minio --no-baselines --rounds {rounds} --minutes {minutes}"
 SIZES = [size + threads for size in ("16k", "300k", "2m", "8m") for threads in ("", "-threads")]
 MOUNT_ROWS = [
