@@ -183,9 +183,21 @@ impl Store {
             let read_only = self.open_read_only(&group)?;
             let files = read_only.live_files().map_err(|error| read_failure(&error))?;
             report.tables += files.len();
-            for file in &files {
-                if let Some(why) = table_error(&read_only, file) {
-                    self.record_damaged_table(file, why, &mut report)?;
+            let mut missing = BTreeSet::new();
+            for file in files {
+                let path = self.context.database.dir().join(file.name.trim_start_matches('/'));
+                if matches!(path.try_exists(), Ok(false)) {
+                    missing.insert(file.name);
+                } else if let Some(why) = table_error(&read_only, &file) {
+                    self.record_damaged_table(&file, why, &mut report)?;
+                }
+            }
+            drop(read_only);
+            if !missing.is_empty() {
+                // RocksDB removes a table from the manifest before it deletes the file.
+                let listed = self.open_read_only(&group)?.live_files().map_err(|error| read_failure(&error))?;
+                for file in listed.iter().filter(|file| missing.contains(&file.name)) {
+                    self.record_damaged_table(file, format!("the table file {} is missing", file.name), &mut report)?;
                 }
             }
         }

@@ -187,6 +187,19 @@ async fn tables_of_several_families_are_counted_and_checked() {
 }
 
 #[tokio::test]
+async fn open_table_whose_file_was_deleted_is_replaced() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = open_with(dir.path(), |_| ());
+    let chunks = [sealed(&store, 0, THRESHOLD_ROWS).await, sealed(&store, 1, THRESHOLD_ROWS).await];
+    assert!(scrub(&store).await.chunks.is_empty());
+    std::fs::remove_file(find(dir.path(), &chunks[0].cells[&at(0, 0)].payload()).0).unwrap();
+    let found = scrub(&store).await;
+    assert_eq!(found.chunks, [chunks[0].target.segment].into());
+    repair_all(&store, &found, &chunks).await;
+    assert_repaired(dir.path(), store, &chunks).await;
+}
+
+#[tokio::test]
 async fn damaged_table_of_a_whole_chunk_is_replaced() {
     let dir = tempfile::tempdir().unwrap();
     let store = open_with(dir.path(), |_| ());
