@@ -21,6 +21,7 @@ use crate::filesystem::writing::{RowBudget, SessionTable};
 
 pub(crate) use handles::{Handle, HandleTable, Writer};
 pub use session_end::LostFile;
+pub(crate) use session_start::InitialContents;
 pub(crate) use versions::RefreshOutcome;
 
 /// Keeps the write sessions, the inodes and the kernel's pages consistent with each other.

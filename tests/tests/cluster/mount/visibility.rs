@@ -137,3 +137,36 @@ fn overwrite_of_a_file_that_is_being_read_survives_a_slow_path_walk() {
     assert_eq!(io::read_to_string(reader).unwrap(), "old contents");
     assert_eq!(fs::read_to_string(file).unwrap(), "new");
 }
+
+/// The kernel walks the path again to repeat the open. A link that is gone by then ends the open, as a signal does.
+#[test]
+fn overwrite_that_fails_before_its_open_is_repeated_keeps_the_data() {
+    if !fuse::is_usable() {
+        return;
+    }
+    let cluster = DevCluster::start(ClusterOptions::one_master());
+    let (files, other, local) = (cluster.mount("files"), cluster.mount("other"), tempfile::tempdir().unwrap());
+    let (file, link) = (files.path().join("file"), local.path().join("link"));
+    fs::write(other.path().join("file"), "old").unwrap();
+    std::os::unix::fs::symlink(files.path(), &link).unwrap();
+    let _reader = fs::File::open(&file).unwrap();
+
+    files.process().signal(Signal::SIGSTOP);
+    let (path, (sender, task)) = (link.join("file"), std::sync::mpsc::channel());
+    let writer = std::thread::spawn(move || {
+        sender.send(fs::canonicalize("/proc/thread-self").unwrap()).unwrap();
+        fs::write(path, "new")
+    });
+    let wait_channel = task.recv().unwrap().join("wchan");
+    wait::until_true("the writer waits for the mount", VISIBLE_DEADLINE, || {
+        let function = fs::read_to_string(&wait_channel).unwrap();
+        function.starts_with("request_wait_answer") || function.starts_with("fuse_")
+    });
+    fs::remove_file(link).unwrap();
+    files.process().signal(Signal::SIGCONT);
+
+    assert_eq!(writer.join().unwrap().unwrap_err().kind(), io::ErrorKind::NotFound);
+    assert_eq!(fs::read_to_string(&file).unwrap(), "old");
+    io::Write::write_all(&mut fs::File::options().append(true).open(&file).unwrap(), b" and more").unwrap();
+    assert_eq!(fs::read_to_string(other.path().join("file")).unwrap(), "old and more");
+}

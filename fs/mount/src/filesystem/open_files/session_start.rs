@@ -24,6 +24,18 @@ pub(crate) struct StartedSession<S: BlobStore> {
     pub(crate) has_shrunk: bool,
 }
 
+/// The contents with which the session of an existing file begins.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum InitialContents {
+    /// The file's data. `overwrites` allows changes other than appends.
+    Kept { overwrites: bool },
+    /// The file's data, until a repeated open truncates it. That open never arrives if its program is killed.
+    KeptUntilOpen,
+    /// No data, because the current request truncates the file. If the session cannot get `required_inode`, it does not
+    /// start, and the result is [`FsError::LookAgain`].
+    Empty { required_inode: Option<Inode> },
+}
+
 impl<S: BlobStore> OpenFiles<S> {
     /// Starts a write session for a new file.
     pub(crate) async fn begin_new(
@@ -57,43 +69,40 @@ impl<S: BlobStore> OpenFiles<S> {
             reservation,
             stored: None,
         };
-        Ok(self.open_or_join(opening, None, true)?.session)
+        Ok(self.open_or_join(opening, None, true, None)?.session)
     }
 
-    /// Starts a write session for the committed file under `key`. `empties` truncates the file, and `overwrites` allows
-    /// changes other than appends.
+    /// Starts a write session for the committed file under `key`.
     pub(crate) async fn begin_on_existing(
         &self,
         key: &Key,
-        empties: bool,
-        overwrites: bool,
+        contents: InitialContents,
     ) -> Result<StartedSession<S>, FsError> {
         if self.store.is_write_once().await? {
             let exists = self.store.stamped_entry(key).await?.is_some();
             return Err(if exists { FsError::Exists } else { FsError::LookAgain });
         }
         let removals = self.names.removals();
-        let begun = if empties {
-            self.begin_replacement(key).await
-        } else {
-            self.begin_with_existing_data(key, true, overwrites).await
+        let begun = match contents {
+            InitialContents::Kept { overwrites } => self.begin_with_existing_data(key, true, overwrites).await,
+            InitialContents::KeptUntilOpen => self.begin_with_existing_data(key, false, true).await,
+            InitialContents::Empty { required_inode } => self.begin_replacement(key, required_inode).await,
         };
         begun.inspect(|begun| self.names.suspect_if_missed(&begun.session, removals))
     }
 
     /// Starts an empty session that replaces the file under `key` and inherits its attributes.
-    async fn begin_replacement(&self, key: &Key) -> Result<StartedSession<S>, FsError> {
+    async fn begin_replacement(&self, key: &Key, required_inode: Option<Inode>) -> Result<StartedSession<S>, FsError> {
         let _name = self.names.name_locks.lock(key).await;
         if let Some(joined) = self.join_concurrent_session(key)? {
             return Ok(joined);
         }
         let stored = self.store.stamped_entry(key).await?.ok_or(FsError::LookAgain)?;
         check_regular(&stored.entry)?;
-        self.store.check_rights(key, REPLACE_RIGHTS).await?;
-        let segment = self.begin(key, Precondition::None).await?;
+        let segment = self.begin_replacing_segment(key).await?;
         let contents = Contents::empty(self.store.clone(), self.budget.clone(), segment);
         let opening = SessionParams::of_stored(contents, key, Precondition::None, stored)?;
-        self.open_or_join(opening, None, true)
+        self.open_or_join(opening, None, true, required_inode)
     }
 
     /// Starts a session that begins with the data of the file under `key`.
@@ -119,7 +128,13 @@ impl<S: BlobStore> OpenFiles<S> {
             contents.adopt(begun.map_err(stale_if_key_changed)?);
         }
         let opening = SessionParams::of_stored(contents, key, precondition, stored)?;
-        self.open_or_join(opening, Some(blob), overwrites)
+        self.open_or_join(opening, Some(blob), overwrites, None)
+    }
+
+    /// Opens the first segment of a file that replaces whichever version `key` has.
+    pub(crate) async fn begin_replacing_segment(&self, key: &Key) -> Result<S::Segment, FsError> {
+        self.store.check_rights(key, REPLACE_RIGHTS).await?;
+        self.begin(key, Precondition::None).await
     }
 
     async fn begin(&self, key: &Key, precondition: Precondition) -> Result<S::Segment, FsError> {
@@ -141,25 +156,33 @@ impl<S: BlobStore> OpenFiles<S> {
         opening: SessionParams<S>,
         base: Option<Arc<S::Blob>>,
         overwrites: bool,
+        required_inode: Option<Inode>,
     ) -> Result<StartedSession<S>, FsError> {
         check_caller()?;
         let (key, home) = (opening.key.clone(), opening.shown_inode);
         let base = base.map(|blob| (blob.entry(), blob));
-        let begun =
-            self.inodes.begin_session((&key, home), base, overwrites, |inode| self.sessions.open(inode, opening));
+        let begun = self.inodes.begin_session((&key, home), base, overwrites, |inode| {
+            required_inode.is_none_or(|required| required == inode).then(|| self.sessions.open(inode, opening))?
+        });
         let joined = || Some((self.sessions.bound(&key)?, false));
         let (session, has_shrunk) = begun.or_else(joined).ok_or(FsError::LookAgain)?;
         Ok(StartedSession { session, has_shrunk })
     }
 
-    /// Keeps a session bound to `key` until the caller repeats its open after ESTALE. Errors that prevent writing are
-    /// reported here.
+    /// Keeps a session bound to `key` until the caller repeats its open after ESTALE. The session keeps the file's
+    /// data, because other programs use it meanwhile.
     pub(crate) async fn expect_repeated_open(&self, key: &Key, mode: OpenMode) -> Result<(), FsError> {
         for _ in 0..RESERVE_SESSION_ATTEMPTS {
             let session = match self.sessions.bound(key) {
                 Some(session) => Ok(session),
+                None if mode.truncates => match self.begin_on_existing(key, InitialContents::KeptUntilOpen).await {
+                    // A truncation needs no right to read. The repeated open starts the session itself.
+                    Err(FsError::Store(ClientError::AccessDenied { .. })) => return Ok(()),
+                    begun => begun.map(|begun| begun.session),
+                },
                 None if mode.changes() => {
-                    self.begin_on_existing(key, mode.truncates, mode.overwrites()).await.map(|begun| begun.session)
+                    let contents = InitialContents::Kept { overwrites: mode.overwrites() };
+                    self.begin_on_existing(key, contents).await.map(|begun| begun.session)
                 }
                 None => self.begin_with_existing_data(key, false, false).await.map(|begun| begun.session),
             };
@@ -187,14 +210,12 @@ impl<S: BlobStore> OpenFiles<S> {
     /// the name from the session that was waiting, or that session may have expired.
     pub(crate) async fn renew_expected_open(&self, key: &Key, caller: u32) -> Result<(), FsError> {
         let Some(open) = self.repeated_opens.record_lookup(key, caller, Instant::now()) else { return Ok(()) };
-        // A late lookup may belong to a `stat`, which must neither see an empty file nor get a writer's error.
-        let mode = if open.is_late { open.mode.keeping_data() } else { open.mode };
         let is_expected = || self.sessions.bound(key).is_some_and(|session| session.expects(caller));
-        let expected = if is_expected() { Ok(()) } else { self.expect_repeated_open(key, mode).await };
+        let expected = if is_expected() { Ok(()) } else { self.expect_repeated_open(key, open.mode).await };
         if !is_expected() {
             self.repeated_opens.remove(caller);
         }
-        // An open that follows a late lookup starts the session itself, and reports the error.
+        // A late lookup may belong to a `stat`. If an open follows, it starts the session and reports the error.
         if open.is_late { Ok(()) } else { expected }
     }
 

@@ -9,7 +9,7 @@ use futures_util::FutureExt;
 use super::FileSystem;
 use crate::filesystem::inodes::{InodeFile, SwitchCause};
 use crate::filesystem::names::Turn;
-use crate::filesystem::open_files::{Handle, RefreshOutcome};
+use crate::filesystem::open_files::{Handle, InitialContents, RefreshOutcome};
 use crate::filesystem::posix::{
     AttributeChange, FileAttributes, FsError, Inode, check_caller, stale_if_key_changed, while_caller_waits,
 };
@@ -212,7 +212,11 @@ impl<S: BlobStore> FileSystem<S> {
         size_bytes: u64,
         old_size_bytes: u64,
     ) -> Result<(KeyEntry, u64), FsError> {
-        let session = self.files.begin_on_existing(key, size_bytes == 0, size_bytes < old_size_bytes).await?.session;
+        let contents = match size_bytes {
+            0 => InitialContents::Empty { required_inode: None },
+            _ => InitialContents::Kept { overwrites: size_bytes < old_size_bytes },
+        };
+        let session = self.files.begin_on_existing(key, contents).await?.session;
         if !session.add_writer(NO_CALLER) {
             return Err(FsError::LookAgain);
         }

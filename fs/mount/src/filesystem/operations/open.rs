@@ -15,7 +15,7 @@ use super::FileSystem;
 use crate::filesystem::inodes::{InodeFile, Pages, Reader, VersionSwitch};
 use crate::filesystem::kernel::Invalidation;
 use crate::filesystem::names::Turn;
-use crate::filesystem::open_files::{Handle, Writer};
+use crate::filesystem::open_files::{Handle, InitialContents, Writer};
 use crate::filesystem::posix::{
     FileAttributes, FsError, Inode, OpenMode, check_caller, new_attributes, stale_if_key_changed, while_caller_waits,
 };
@@ -136,7 +136,12 @@ impl<S: BlobStore> FileSystem<S> {
             }
             Some(_) => Err(FsError::LookAgain),
             None if mode.changes() => {
-                let begun = self.files.begin_on_existing(key, mode.truncates, mode.overwrites()).await?;
+                let contents = if mode.truncates {
+                    InitialContents::Empty { required_inode: Some(inode) }
+                } else {
+                    InitialContents::Kept { overwrites: mode.overwrites() }
+                };
+                let begun = self.files.begin_on_existing(key, contents).await?;
                 if begun.session.inode() != inode || (begun.has_shrunk && !mode.truncates) {
                     return Err(FsError::LookAgain);
                 }
@@ -334,18 +339,28 @@ impl<S: BlobStore> FileSystem<S> {
         // The session's failure concerns only its earlier handles. The name no longer refers to this session.
         state.check().map_err(|_| FsError::LookAgain)?;
         let is_compared = session.was_opened() && self.may_move(session, true);
-        match state.open_segment(self.options.layout, mode, is_compared).await {
+        let segment = if mode.truncates && !session.was_opened() && state.is_clean() {
+            self.files.begin_replacing_segment(&session.key()).await.map(Some)
+        } else {
+            state.open_segment(self.options.layout, mode, is_compared).await.map(|()| None)
+        };
+        let replacement = match segment {
             // The caller's lock will move the session to the current version.
             Err(FsError::Store(ClientError::KeyChanged { .. } | ClientError::KeyNotFound { .. }))
-                if self.is_shared_by_locks(inode) => {}
+                if self.is_shared_by_locks(inode) =>
+            {
+                None
+            }
             opened => opened.map_err(stale_if_key_changed)?,
-        }
+        };
         if !session.was_opened() {
             state.check_limits().await?;
         }
         check_caller()?;
         session.mark_opened();
-        if mode.truncates {
+        if let Some(segment) = replacement {
+            state.replace_at_open(segment);
+        } else if mode.truncates {
             state.truncate_at_open();
         }
         // After `O_TRUNC` the kernel empties the pages of `inode` itself.

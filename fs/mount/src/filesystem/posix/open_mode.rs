@@ -27,9 +27,4 @@ impl OpenMode {
     pub(crate) const fn overwrites(self) -> bool {
         self.truncates || (self.writes && !self.appends)
     }
-
-    /// Returns a mode that needs the same inode as this one, but does not truncate.
-    pub(crate) const fn keeping_data(self) -> Self {
-        Self { writes: self.changes(), appends: self.appends && !self.truncates, truncates: false, ..self }
-    }
 }

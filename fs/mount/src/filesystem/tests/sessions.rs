@@ -489,12 +489,27 @@ async fn session_expires_if_open_is_not_repeated() {
     let inode = kernel.files.lookup(OsStr::new("f"), CALLER).await.unwrap().inode;
     kernel.files.open(inode, READ).await.unwrap();
     assert_eq!(kernel.files.open(inode, TRUNCATE).await, Err(FsError::LookAgain));
-    assert_eq!(kernel.stat("f").await.unwrap().size_bytes, 0);
+    assert_eq!(kernel.stat("f").await.unwrap().size_bytes, 3);
     tokio::time::sleep(Duration::from_secs(6)).await;
     assert_eq!(kernel.store.open_segments(), 0);
     assert_eq!(kernel.stat("f").await.unwrap().size_bytes, 3);
     assert_eq!(kernel.cat("f").await.unwrap(), b"old");
     assert_eq!(kernel.store.open_segments(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn truncating_open_that_is_not_repeated_keeps_the_data() {
+    let kernel = Kernel::new();
+    kernel.store.put("f", b"old");
+    let inode = kernel.files.lookup(OsStr::new("f"), CALLER).await.unwrap().inode;
+    kernel.files.open(inode, READ).await.unwrap();
+    let killed = OpenMode { caller: CALLER + 1, ..TRUNCATE };
+    assert_eq!(kernel.files.open(inode, killed).await, Err(FsError::LookAgain));
+    assert_eq!(kernel.cat("f").await.unwrap(), b"old");
+    let writer = kernel.open("f", WRITE).await.unwrap();
+    kernel.write(writer, 0, b"n").await.unwrap();
+    kernel.close(writer).await.unwrap();
+    assert_eq!(kernel.committed_data("f").unwrap(), b"nld");
 }
 
 #[tokio::test(start_paused = true)]

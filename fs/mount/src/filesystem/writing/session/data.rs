@@ -168,6 +168,15 @@ impl<S: BlobStore> SessionState<S> {
         }
     }
 
+    /// Empties the file for the session's first open, as if the session had begun empty. The file gets the layout of
+    /// `segment`, and its commit does not depend on the old version.
+    pub(crate) fn replace_at_open(&mut self, segment: S::Segment) {
+        self.truncate_at_open();
+        self.committed = None;
+        self.contents = self.contents.new_empty();
+        self.contents.adopt(segment);
+    }
+
     /// Reads from the file, including uncommitted data.
     pub(crate) async fn read(&mut self, offset: u64, length: usize) -> Result<Bytes, FsError> {
         self.check()?;
