@@ -42,6 +42,9 @@ const REPACK_RETRY_DELAY: Duration = Duration::from_secs(5);
 const HOUSEKEEPING_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval between attempts to empty retired generations. Each attempt reads every chunk record.
 const MIGRATION_INTERVAL: Duration = Duration::from_secs(5);
+/// The failure that heartbeats report while a retired generation exists.
+const MIGRATION_PENDING: &str =
+    "a table is damaged or missing; keep the node running until it has moved the cells, which needs free space";
 
 /// The scrubber of one store.
 struct Scrubber {
@@ -65,6 +68,9 @@ struct ScrubState {
     damaged_records: Option<String>,
     /// The error that ended the last pass. A scheduled pass takes weeks, so its first progress clears the error.
     failure: Option<String>,
+    /// The cells of a retired generation may be readable only until a restart. This is a copy of the store's state,
+    /// because heartbeats must not wait for the disk.
+    has_retired_generation: bool,
 }
 
 impl Scrubber {
@@ -80,6 +86,7 @@ impl Scrubber {
             last_full_pass: None,
             damaged_records: None,
             failure: None,
+            has_retired_generation: store.generations().len() > 1,
         };
         Self { store, period, background, state: Mutex::new(state), stop }
     }
@@ -118,6 +125,7 @@ impl Scrubber {
     fn status(&self) -> wire::ScrubStatus {
         let (state, now) = (self.state.lock(), Instant::now());
         let (found_chunks, repaired_chunks, unrepaired_chunks) = state.findings.counts();
+        let migration = state.has_retired_generation.then_some(MIGRATION_PENDING);
         wire::ScrubStatus {
             running: state.running,
             ordered: state.requested_rate.is_some(),
@@ -130,7 +138,7 @@ impl Scrubber {
             repaired_chunks,
             unrepaired_chunks,
             damaged_records: state.damaged_records.clone().unwrap_or_default(),
-            failure: state.failure.clone().unwrap_or_default(),
+            failure: state.failure.as_deref().or(migration).unwrap_or_default().to_owned(),
         }
     }
 
@@ -229,6 +237,7 @@ impl Scrubber {
         if newest == Some(generation) {
             tracing::error!(generation, why, "found a damaged table; moving logged cells to a new generation");
             self.store.retire_generation(generation)?;
+            self.state.lock().has_retired_generation = true;
         }
         Ok(())
     }
@@ -320,6 +329,8 @@ impl Scrubber {
             }
         }
         self.store.drop_retired_generations().await?;
+        let generations = self.store.generations();
+        self.state.lock().has_retired_generation = generations.len() > 1;
         Ok(())
     }
 }

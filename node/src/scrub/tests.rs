@@ -110,3 +110,14 @@ async fn scheduled_pass_lasts_one_scrub_period() {
     scrub.pass(None, &cancel).await.unwrap();
     assert!((period * 9 / 10..=period).contains(&start.elapsed()), "{:?}", start.elapsed());
 }
+
+#[tokio::test]
+async fn retired_generation_is_reported_until_it_is_dropped() {
+    let dir = tempfile::tempdir().unwrap();
+    let scrub = scrub(dir.path(), MONTH).await;
+    scrub.retire_generation(0, "test damage").unwrap();
+    scrub.pass(Some(0), &CancellationToken::new()).await.unwrap();
+    assert_eq!(scrub.status().failure, super::MIGRATION_PENDING);
+    scrub.migrate_retired_generations().await.unwrap();
+    assert_eq!(scrub.status().failure, "");
+}
