@@ -490,7 +490,9 @@ async fn session_expires_if_open_is_not_repeated() {
     kernel.files.open(inode, READ).await.unwrap();
     assert_eq!(kernel.files.open(inode, TRUNCATE).await, Err(FsError::LookAgain));
     assert_eq!(kernel.stat("f").await.unwrap().size_bytes, 3);
+    assert!(!kernel.files.lookup(OsStr::new("f"), CALLER + 1).await.unwrap().is_committed);
     tokio::time::sleep(Duration::from_secs(6)).await;
+    assert!(kernel.files.lookup(OsStr::new("f"), CALLER + 1).await.unwrap().is_committed);
     assert_eq!(kernel.store.open_segments(), 0);
     assert_eq!(kernel.stat("f").await.unwrap().size_bytes, 3);
     assert_eq!(kernel.cat("f").await.unwrap(), b"old");
