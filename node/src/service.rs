@@ -4,6 +4,7 @@ mod batches;
 mod chunks;
 mod control;
 mod probe;
+mod read_cursor;
 mod read_stream;
 mod refusal;
 mod relay_request;

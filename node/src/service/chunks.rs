@@ -11,7 +11,8 @@ use tonic::{Request, Response, Status};
 use wire::chunks_server::Chunks;
 use wire::get_chunk_request::Version;
 
-use super::read_stream::{CellMessages, CellSource, ChunkRead, ReadPermits, ReadPurpose, ReadStream};
+use super::read_cursor::{CellSource, ChunkRead};
+use super::read_stream::{CellMessages, ReadPurpose, ReadStream};
 use super::relay_request::relay_targets;
 use super::request::{WriteTarget, check_commit, chunk_index, expected_tally, frames, invalid, row_ranges};
 use super::run_detached;
@@ -68,11 +69,9 @@ impl Chunks for ChunkService {
         };
         let purpose = if request.background { ReadPurpose::Background } else { ReadPurpose::Client };
         let slice = request.slice.map(|range| range.start as usize..range.end as usize);
-        let (device, cells) = readable_cells(&self.node, segment, request).await?;
-        let permits = device.offline.run_until_cancelled(read_permits(&self.node, &device, purpose)).await;
-        let permits = permits.ok_or_else(|| Refusal::from(StoreError::NotFound { segment }))?;
-        let chunk = ChunkRead { device, segment, sealed_chunk, ranges, slice };
-        Ok(Response::new(ReadStream::start(&self.node, chunk, cells, purpose, permits).await?))
+        let (device, source) = readable_cells(&self.node, segment, request).await?;
+        let chunk = ChunkRead { device, segment, source, sealed_chunk, slice };
+        Ok(Response::new(ReadStream::start(&self.node, chunk, ranges, purpose).await?))
     }
 }
 
@@ -218,19 +217,6 @@ pub(super) fn sealed_chunk(node: &Node, tally: &Tally) -> wire::Chunk {
     })
 }
 
-/// Waits for the permits needed to start a read stream. The wait ends only when a permit is free or the client cancels.
-async fn read_permits(node: &Node, device: &OnlineDevice, purpose: ReadPurpose) -> ReadPermits {
-    const NEVER_CLOSED: &str = "the semaphore is never closed";
-    // Acquire the background permit first, so that a waiting background read does not hold a permit that clients need.
-    let background = match purpose {
-        ReadPurpose::Client => None,
-        ReadPurpose::Background => Some(Arc::clone(&node.background_reads).acquire_owned().await.expect(NEVER_CLOSED)),
-    };
-    let of_device = Arc::clone(&device.reads).acquire_owned().await.expect(NEVER_CLOSED);
-    let any = Arc::clone(&node.reads).acquire_owned().await.expect(NEVER_CLOSED);
-    ReadPermits { _any: any, _device: of_device, _background: background }
-}
-
 /// Returns the cells that the request may read: a sealed chunk with the requested digest, or the unsealed cells of the
 /// caller's own transaction.
 async fn readable_cells(
@@ -259,7 +245,8 @@ async fn readable_cells(
             require_writer(node, &target)?;
             let node = Arc::clone(node);
             let last_stripe = request.ranges.iter().map(|range| range.stripe).max().unwrap_or(0);
-            let cells = async move { node.devices.unsealed_cells_through(&target.target, last_stripe).await };
+            // The future is large, and reads of sealed chunks would copy it too.
+            let cells = Box::pin(async move { node.devices.unsealed_cells_through(&target.target, last_stripe).await });
             let (device, cells) = run_detached(async move { Ok(cells.await.map_err(Refusal::from)?) }).await?;
             Ok((device, CellSource::Found(cells)))
         }

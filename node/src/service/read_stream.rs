@@ -1,24 +1,22 @@
-use std::ops::Range;
+//! The response stream of `GetChunk`: admission, rate limits and flow control.
+
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cairn_codec::encode_slice;
 use cairn_proto::Refusal;
 use cairn_proto::ids::SegmentId;
 use cairn_proto::wire::GetChunkResponse;
+use futures_util::future::OptionFuture;
 use futures_util::stream::{self, BoxStream, StreamExt};
-use tokio::runtime::Handle;
-use tokio::sync::{OwnedSemaphorePermit, mpsc};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tonic::Status;
 
+use super::read_cursor::{ChunkRead, ReadCursor};
 use super::request::RowRange;
 use crate::device_set::OnlineDevice;
 use crate::node::Node;
-use crate::store::{Cells, Store, StoreError};
-
-/// Number of frame bytes after which a message is sent.
-const MESSAGE_BYTES: usize = 512 << 10;
+use crate::store::StoreError;
 
 /// Number of messages to read ahead of the message being sent.
 const MESSAGES_AHEAD: usize = 1;
@@ -51,151 +49,102 @@ pub(super) enum ReadPurpose {
     Background,
 }
 
-/// The semaphore permits that a read stream holds until it ends.
-pub(super) struct ReadPermits {
-    pub(super) _any: OwnedSemaphorePermit,
-    pub(super) _device: OwnedSemaphorePermit,
-    pub(super) _background: Option<OwnedSemaphorePermit>,
-}
-
-/// The chunk and row ranges of a read request.
-pub(super) struct ChunkRead {
-    pub(super) device: Arc<OnlineDevice>,
-    pub(super) segment: SegmentId,
-    /// The chunk index if the chunk is sealed, in which case a missing cell indicates damage.
-    pub(super) sealed_chunk: Option<u8>,
-    pub(super) ranges: Vec<RowRange>,
-    /// The range of each payload to send, if not the whole frame.
-    pub(super) slice: Option<Range<usize>>,
-}
-
-/// The cells of a request.
-pub(super) enum CellSource {
-    Found(Cells),
-    /// The reading thread looks the chunk up itself, which saves two thread switches.
-    Sealed {
-        index: u8,
-        digest: [u8; 32],
-    },
-}
-
-/// A task that reads the cells of one request from disk and sends them in messages.
+/// Sends the cells of one request in messages.
 pub(super) struct ReadStream {
     node: Arc<Node>,
-    chunk: ChunkRead,
+    device: Arc<OnlineDevice>,
+    segment: SegmentId,
     purpose: ReadPurpose,
-    batches: mpsc::Sender<CellBatch>,
+    // The node's permits stay off the device's thread, which may never return from a disk that hangs.
+    _permit: OwnedSemaphorePermit,
+    _background_permit: Option<OwnedSemaphorePermit>,
 }
 
 impl ReadStream {
-    /// Starts reading on a blocking thread and waits for the first message, so that the headers, data and trailers of a
-    /// short response are written to the socket together.
+    /// Waits for permits and reads the first message, so that the headers, data and trailers of a short response are
+    /// written to the socket together. Only a longer response needs a task.
     pub(super) async fn start(
         node: &Arc<Node>,
         chunk: ChunkRead,
-        source: CellSource,
+        ranges: Vec<RowRange>,
         purpose: ReadPurpose,
-        permits: ReadPermits,
     ) -> Result<CellMessages, Status> {
-        let (batches, mut received) = mpsc::channel(MESSAGES_AHEAD);
-        tokio::spawn(Arc::new(Self { node: Arc::clone(node), chunk, purpose, batches }).run(source, permits));
-        match received.recv().await {
-            Some(CellBatch { cells, end: Some(Err(status)) }) if cells.is_empty() => Err(status),
-            first => Ok(messages(first, received)),
-        }
-    }
-
-    /// Reads on the device's thread and sends the last batch, so that a short read wakes this runtime only once. Holds
-    /// the permits, because the thread may never return from a disk that hangs.
-    async fn run(self: Arc<Self>, source: CellSource, permits: ReadPermits) {
-        let (device, segment) = (&self.chunk.device, self.chunk.segment);
-        let (stream, runtime) = (Arc::clone(&self), Handle::current());
-        let read = device.run_blocking(move |store| {
-            let cells = match source {
-                CellSource::Found(cells) => cells,
-                CellSource::Sealed { index, digest } => store.sealed_cells(segment, index, &digest)?,
+        let (device, segment) = (Arc::clone(&chunk.device), chunk.segment);
+        let permits = device.offline.run_until_cancelled(async {
+            // A waiting background read must not hold a permit that clients need.
+            let background = match purpose {
+                ReadPurpose::Client => None,
+                ReadPurpose::Background => Some(acquire(&node.background_reads).await),
             };
-            Ok(stream.send_until_last(store, &cells, &runtime))
+            (background, acquire(&device.reads).await, acquire(&node.reads).await)
         });
-        let failure = match read.await {
-            Ok(Some(last)) => match self.send(last).await {
-                Some(()) => return,
-                None => None,
-            },
-            Ok(None) => None,
-            Err(error) => Some(error),
+        let (background, of_device, any) =
+            permits.await.ok_or_else(|| Refusal::from(StoreError::NotFound { segment }))?;
+        let cursor = Box::new(ReadCursor::new(Arc::clone(node), chunk, ranges, of_device));
+        let stream =
+            Self { node: Arc::clone(node), device, segment, purpose, _permit: any, _background_permit: background };
+        match stream.read(cursor).await {
+            (CellBatch { cells, end: Some(Err(status)) }, _) if cells.is_empty() => Err(status),
+            (only, None) => Ok(messages(only, None)),
+            (first, Some(rest)) => {
+                let (batches, received) = mpsc::channel(MESSAGES_AHEAD);
+                tokio::spawn(stream.send_rest(rest, batches));
+                Ok(messages(first, Some(received)))
+            }
+        }
+    }
+
+    /// Reads one batch on the device's thread. Returns the cursor too, unless the batch is the last.
+    async fn read(&self, cursor: Box<ReadCursor>) -> (CellBatch, Option<Box<ReadCursor>>) {
+        let (cells, rest) = match self.device.run_blocking(move |store| cursor.read(store)).await {
+            Ok(read) => read,
+            Err(_) if self.device.is_offline() => return (self.offline_batch(), None),
+            Err(error) => (Vec::new(), Err(error)),
         };
-        // The client must not avoid the node's other devices.
-        let Some(error) = device.is_offline().then_some(StoreError::NotFound { segment }).or(failure) else { return };
-        drop(permits);
+        let bytes: u64 = cells.iter().map(|cell| cell.len() as u64).sum();
+        if self.purpose == ReadPurpose::Client {
+            self.node.traffic.read(bytes);
+        } else if bytes > 0 {
+            let paced = Box::pin(self.device.offline.run_until_cancelled(self.node.background.spend(bytes)));
+            if paced.await.is_none() {
+                return (self.offline_batch(), None);
+            }
+        }
+        match rest {
+            Ok(rest) => (CellBatch { cells, end: rest.is_none().then_some(Ok(())) }, rest),
+            Err(error) => (CellBatch::failed(cells, error), None),
+        }
+    }
+
+    /// Sends the batches after the first. Ends early if the client disconnects or stalls, and as soon as the device
+    /// goes offline, so that its store can be closed.
+    async fn send_rest(self, mut cursor: Box<ReadCursor>, batches: mpsc::Sender<CellBatch>) {
+        loop {
+            let (batch, rest) = self.read(cursor).await;
+            match (self.device.offline.run_until_cancelled(batches.send_timeout(batch, STALL_TIMEOUT)).await, rest) {
+                (Some(Ok(())), Some(rest)) => cursor = rest,
+                (Some(_), _) => return,
+                (None, _) => break,
+            }
+        }
+        let last = self.offline_batch();
+        drop(self);
         // An error only means that the client is gone.
-        let _ = self.batches.send_timeout(CellBatch::failed(Vec::new(), error), STALL_TIMEOUT).await;
+        let _ = batches.send_timeout(last, STALL_TIMEOUT).await;
     }
 
-    /// Sends all batches but the last, which it returns. Returns `None` if a batch cannot be sent.
-    fn send_until_last(&self, store: &Store, cells: &Cells, runtime: &Handle) -> Option<CellBatch> {
-        let mut message = Vec::new();
-        let mut bytes = 0;
-        for position in self.chunk.ranges.iter().flat_map(|range| range.positions()) {
-            // Send only if another cell follows, so that the last message goes out together with the final status.
-            if bytes >= MESSAGE_BYTES {
-                runtime.block_on(self.send(CellBatch { cells: std::mem::take(&mut message), end: None }))?;
-                bytes = 0;
-            }
-            let frame = match cells.read_raw(position) {
-                Ok(Some(frame)) => frame,
-                Ok(None) => {
-                    let segment = self.chunk.segment;
-                    if matches!(store.kept_cells(segment), Ok(Some(kept)) if !kept.contains(position)) {
-                        // A trimmed cell is not damage.
-                        return Some(CellBatch::failed(message, StoreError::NotFound { segment }));
-                    }
-                    return Some(self.report_damage(store, message, StoreError::NotFound { segment }));
-                }
-                Err(error) => return Some(self.report_damage(store, message, error)),
-            };
-            bytes += frame.len();
-            message.push(self.chunk.slice.clone().and_then(|range| encode_slice(&frame, range)).unwrap_or(frame));
-        }
-        Some(CellBatch { cells: message, end: Some(Ok(())) })
-    }
-
-    fn report_damage(&self, store: &Store, read: Vec<Bytes>, error: StoreError) -> CellBatch {
-        if let StoreError::CellCorrupt { segment, position, chunk, why } = &error {
-            let (stripe, row) = (position.stripe, position.row);
-            tracing::error!(node = self.node.name(), %segment, stripe, row, chunk, why, "found a corrupt cell");
-        }
-        if let Some(chunk_index) = self.chunk.sealed_chunk
-            && !matches!(store.chunk_index(self.chunk.segment), Ok(None))
-        {
-            self.node.scrubbers.record_damage(
-                &self.chunk.device.name,
-                self.chunk.segment,
-                chunk_index,
-                &error.to_string(),
-            );
-        }
-        CellBatch::failed(read, error)
-    }
-
-    /// Sends a batch. Returns `None` if the client has disconnected or stalled, or as soon as the device goes offline,
-    /// so that its store can be closed.
-    async fn send(&self, batch: CellBatch) -> Option<()> {
-        let bytes: u64 = batch.cells.iter().map(|cell| cell.len() as u64).sum();
-        let send = async {
-            match self.purpose {
-                ReadPurpose::Client => self.node.traffic.read(bytes),
-                ReadPurpose::Background if bytes > 0 => self.node.background.spend(bytes).await,
-                ReadPurpose::Background => {}
-            }
-            self.batches.send_timeout(batch, STALL_TIMEOUT).await.ok()
-        };
-        self.chunk.device.offline.run_until_cancelled(send).await?
+    /// Reports the chunk as missing. After any other error, the client would avoid the node's other devices too.
+    fn offline_batch(&self) -> CellBatch {
+        CellBatch::failed(Vec::new(), StoreError::NotFound { segment: self.segment })
     }
 }
 
-fn messages(first: Option<CellBatch>, batches: mpsc::Receiver<CellBatch>) -> CellMessages {
-    let messages = stream::try_unfold((first, batches), async |(mut batch, mut batches)| {
+async fn acquire(permits: &Arc<Semaphore>) -> OwnedSemaphorePermit {
+    Arc::clone(permits).acquire_owned().await.expect("the semaphore is never closed")
+}
+
+fn messages(first: CellBatch, batches: Option<mpsc::Receiver<CellBatch>>) -> CellMessages {
+    let messages = stream::try_unfold((Some(first), batches), async |(mut batch, mut batches)| {
         loop {
             let CellBatch { cells, end } = batch.ok_or_else(|| Status::unavailable("the read was interrupted"))?;
             if !cells.is_empty() {
@@ -204,7 +153,7 @@ fn messages(first: Option<CellBatch>, batches: mpsc::Receiver<CellBatch>) -> Cel
             }
             match end {
                 Some(end) => return end.map(|()| None),
-                None => batch = batches.recv().await,
+                None => batch = OptionFuture::from(batches.as_mut().map(mpsc::Receiver::recv)).await.flatten(),
             }
         }
     });
@@ -226,8 +175,8 @@ mod tests {
 
     /// Returns `Code::Ok` for each message, followed by the error code if the stream fails.
     fn codes(mut batches: mpsc::Receiver<CellBatch>) -> Vec<Code> {
-        let codes =
-            messages(batches.try_recv().ok(), batches).map(|next| next.err().map_or(Code::Ok, |status| status.code()));
+        let codes = messages(batches.try_recv().unwrap(), Some(batches))
+            .map(|next| next.err().map_or(Code::Ok, |status| status.code()));
         codes.collect().now_or_never().expect("the stream is ready without waiting")
     }
 

@@ -13,20 +13,73 @@ use crate::fixtures::{Chunk, SESSION, at, payload};
 /// Number of 100 kB cells in a long read. The total of 8 MB is about twice the rate limiter's burst size.
 const LONG_READ_CELLS: u32 = 80;
 
+async fn long_chunk(node: &mut TestNode) -> Chunk {
+    node.admit(SESSION).await.unwrap();
+    let mut chunk = Chunk::new(1);
+    let frames = (0..LONG_READ_CELLS).map(|row| chunk.cell(at(0, row), &payload(u64::from(row), 100_000))).collect();
+    node.seal(&chunk, frames).await.unwrap();
+    chunk
+}
+
+fn first_rows(chunk: &Chunk, rows: u32) -> wire::GetChunkRequest {
+    wire::GetChunkRequest {
+        segment: chunk.target.segment.to_wire(),
+        chunk_index: 1,
+        ranges: vec![wire::CellRange { stripe: 0, first_row: 0, rows }],
+        version: Some(Version::Digest(Bytes::copy_from_slice(chunk.tally().digest.as_bytes()))),
+        ..wire::GetChunkRequest::default()
+    }
+}
+
+#[tokio::test]
+async fn read_can_end_or_fail_at_any_place_in_a_message() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut node = TestNode::start(dir.path()).await;
+    let chunk = long_chunk(&mut node).await;
+    // A message has six cells.
+    for rows in 1..=19 {
+        let expected: Vec<_> = (0..rows).map(|row| chunk.cells[&at(0, row)].bytes().clone()).collect();
+        assert!(node.read(&chunk, 0, rows).await.unwrap() == expected, "{rows} rows");
+
+        let mut request = first_rows(&chunk, rows);
+        request.ranges.push(wire::CellRange { stripe: 0, first_row: LONG_READ_CELLS, rows: 1 });
+        let mut stream = node.chunks.get_chunk(request).await.unwrap().into_inner();
+        let mut cells = Vec::new();
+        let status = loop {
+            match stream.message().await {
+                Ok(message) => cells.extend(message.expect("the missing row fails the read").cells),
+                Err(status) => break status,
+            }
+        };
+        assert!(cells == expected && has_reason(&status, "CHUNK_NOT_FOUND"), "{rows} rows: {status}");
+    }
+    node.stop().await.unwrap();
+}
+
+#[tokio::test]
+async fn cancelled_reads_release_their_permits() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut node = TestNode::start(dir.path()).await;
+    let chunk = long_chunk(&mut node).await;
+    // The response exceeds the stream's window, so it cannot end before it is cancelled.
+    let mut request = first_rows(&chunk, LONG_READ_CELLS);
+    request.ranges = request.ranges.repeat(2);
+    // More reads than the node has permits.
+    for _ in 0..50 {
+        let response = tokio::time::timeout(Duration::from_secs(20), node.chunks.get_chunk(request.clone()));
+        drop(response.await.expect("a permit is free before any stream times out").unwrap());
+    }
+    assert_eq!(node.read(&chunk, 0, 1).await.unwrap().len(), 1);
+    node.stop().await.unwrap();
+}
+
 #[tokio::test]
 async fn ranges_are_returned_in_request_order() {
     let dir = tempfile::tempdir().unwrap();
     let mut node = TestNode::start(dir.path()).await;
     let chunk = node.sealed_chunk(10).await;
-    let request = wire::GetChunkRequest {
-        segment: chunk.target.segment.to_wire(),
-        chunk_index: 1,
-        ranges: [(7, 2), (0, 1)].map(|(first_row, rows)| wire::CellRange { stripe: 0, first_row, rows }).to_vec(),
-        version: Some(Version::Digest(Bytes::copy_from_slice(chunk.tally().digest.as_bytes()))),
-        background: false,
-        token: Bytes::new(),
-        slice: None,
-    };
+    let ranges = [(7, 2), (0, 1)].map(|(first_row, rows)| wire::CellRange { stripe: 0, first_row, rows }).to_vec();
+    let request = wire::GetChunkRequest { ranges, ..first_rows(&chunk, 1) };
     let mut stream = node.chunks.get_chunk(request).await.unwrap().into_inner();
     let cells = stream.message().await.unwrap().unwrap().cells;
     let rows: Vec<u32> = cells.into_iter().map(|cell| cairn_codec::Frame::parse(cell).unwrap().id().row).collect();
@@ -68,23 +121,11 @@ async fn background_read_is_limited_to_the_background_bandwidth() {
     let master = FakeMaster::start(JoinResponse::Accept(ClusterId::generate())).await;
     let slow = Config { background_bandwidth: ByteSize::mib(16), ..config(dir.path(), &[master.address.to_string()]) };
     let mut node = TestNode::start_with_config(slow, &master).await;
-    node.admit(SESSION).await.unwrap();
-    let mut chunk = Chunk::new(1);
-    let cell = |row| chunk.cell(at(0, row), &payload(u64::from(row), 100_000));
-    let frames = (0..LONG_READ_CELLS).map(cell).collect();
-    node.seal(&chunk, frames).await.unwrap();
-    let request = |background| wire::GetChunkRequest {
-        segment: chunk.target.segment.to_wire(),
-        chunk_index: 1,
-        ranges: vec![wire::CellRange { stripe: 0, first_row: 0, rows: LONG_READ_CELLS }],
-        version: Some(Version::Digest(Bytes::copy_from_slice(chunk.tally().digest.as_bytes()))),
-        background,
-        token: Bytes::new(),
-        slice: None,
-    };
+    let chunk = long_chunk(&mut node).await;
+    let request = wire::GetChunkRequest { background: true, ..first_rows(&chunk, LONG_READ_CELLS) };
     let bytes: u64 = chunk.cells.values().map(|frame| frame.bytes().len() as u64).sum();
     let begun = Instant::now();
-    let mut stream = node.chunks.get_chunk(request(true)).await.unwrap().into_inner();
+    let mut stream = node.chunks.get_chunk(request).await.unwrap().into_inner();
     let mut read = 0;
     while let Some(message) = stream.message().await.unwrap() {
         read += message.cells.len();
