@@ -3,7 +3,7 @@ use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use tokio::sync::watch;
+use tokio::sync::SetOnce;
 
 use super::shard::CellKey;
 use crate::error::ClientError;
@@ -18,18 +18,18 @@ pub(crate) struct SlotTable {
 #[derive(Debug)]
 pub(crate) struct CellSlot {
     key: CellKey,
-    state: watch::Receiver<SlotState>,
+    state: Arc<SetOnce<SlotState>>,
     table: Arc<SlotTable>,
 }
 
-/// The result of a fetch, or `None` while it is in flight.
+/// The result of a fetch, or `None` if it was cancelled.
 type SlotState = Option<Result<Bytes, ClientError>>;
 
 /// Write end of a slot, held by the task that fetches the cell. Dropping it unfilled wakes all waiters.
 #[derive(Debug)]
 pub(crate) struct SlotFiller {
     key: CellKey,
-    state: watch::Sender<SlotState>,
+    state: Arc<SetOnce<SlotState>>,
 }
 
 impl SlotTable {
@@ -41,7 +41,8 @@ impl SlotTable {
         if let Some(slot) = found.as_ref().filter(|slot| !slot.is_broken()) {
             return (Arc::clone(slot), None);
         }
-        let (filler, state) = watch::channel(None);
+        let state = Arc::new(SetOnce::new());
+        let filler = Arc::clone(&state);
         let slot = Arc::new(CellSlot { key, state, table: Arc::clone(self) });
         slots.insert(key, Arc::downgrade(&slot));
         // `found` may be the last owner of its slot, whose drop takes the lock too.
@@ -53,12 +54,12 @@ impl SlotTable {
 impl CellSlot {
     /// Waits for the payload. Returns `None` if the fetch was cancelled.
     pub(crate) async fn wait(&self) -> Option<Result<Bytes, ClientError>> {
-        self.state.clone().wait_for(Option::is_some).await.ok()?.clone()
+        self.state.wait().await.clone()
     }
 
     /// Returns whether the fetch has failed or was cancelled.
     pub(crate) fn is_broken(&self) -> bool {
-        self.state.borrow().as_ref().map_or_else(|| self.state.has_changed().is_err(), Result::is_err)
+        matches!(self.state.get(), Some(None | Some(Err(_))))
     }
 }
 
@@ -77,11 +78,22 @@ impl SlotFiller {
     }
 
     pub(crate) fn fill(self, payload: Bytes) {
-        self.state.send_replace(Some(Ok(payload)));
+        self.finish(Some(Ok(payload)));
     }
 
     pub(crate) fn fail(self, error: ClientError) {
-        self.state.send_replace(Some(Err(error)));
+        self.finish(Some(Err(error)));
+    }
+
+    fn finish(&self, result: SlotState) {
+        // Only the drop after a result finds the slot set.
+        let _ = self.state.set(result);
+    }
+}
+
+impl Drop for SlotFiller {
+    fn drop(&mut self) {
+        self.finish(None);
     }
 }
 
