@@ -227,7 +227,7 @@ impl BlobReader {
             let payload = match source.payload().await {
                 Some(Ok(payload)) => payload,
                 Some(Err(error)) if Instant::now() >= deadline => return Err(error),
-                Some(Err(_)) | None => self.fetch_again(found, layout, cell_of(piece), deadline).await?,
+                Some(Err(_)) | None => Box::pin(self.fetch_again(found, layout, cell_of(piece), deadline)).await?,
             };
             payloads.push(payload.slice(piece.within.clone()));
         }

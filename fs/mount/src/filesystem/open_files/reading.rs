@@ -28,12 +28,13 @@ impl<S: BlobStore> OpenFiles<S> {
         for _ in 0..READ_ATTEMPTS {
             match self.inodes.read_source(inode, reader, offset.saturating_add(length as u64)) {
                 ReadSource::Blob(blob) => return Ok(blob.read_pieces(offset, length).await?),
+                // The other futures are large, and every read of a blob would copy them.
                 ReadSource::Session(session) => {
-                    if let Some(bytes) = self.read_shown_session(inode, &session, offset, length).await? {
+                    if let Some(bytes) = Box::pin(self.read_shown_session(inode, &session, offset, length)).await? {
                         return Ok(vec![bytes]);
                     }
                 }
-                ReadSource::Unopened => self.open_current_version(inode).await?,
+                ReadSource::Unopened => Box::pin(self.open_current_version(inode)).await?,
                 ReadSource::Stale(key) => return Err(FsError::Replaced { key: key.to_string() }),
             }
         }

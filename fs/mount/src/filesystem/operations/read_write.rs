@@ -48,7 +48,7 @@ impl<S: BlobStore> FileSystem<S> {
         match self.handles.get(handle)?.as_ref() {
             // The reader may have seen bytes that were never committed, so it receives the session's error too.
             Handle::Reader { session: Some(session), .. } if session.has_failed() => {
-                Ok(vec![session.lock().await.read(offset, length).await?])
+                Ok(vec![Box::pin(session.lock().await.read(offset, length)).await?])
             }
             Handle::Reader { inode, reader, .. } => {
                 let pieces = self.files.read_inode(*inode, reader, offset, length).await?;
@@ -56,7 +56,7 @@ impl<S: BlobStore> FileSystem<S> {
                 Ok(pieces)
             }
             Handle::Writer(writer) => {
-                let read = writer.session.lock().await.read(offset, length).await;
+                let read = Box::pin(writer.session.lock().await.read(offset, length)).await;
                 self.files.budget.notify_idle();
                 Ok(vec![read?])
             }
