@@ -47,7 +47,7 @@ pub(super) struct ReadCursor {
     _device_permit: OwnedSemaphorePermit,
 }
 
-/// What follows the cells of a message: more cells, nothing, or an error.
+/// The cursor for the next message, `None` after the last message, or the error that ended the read.
 pub(super) type Rest = Result<Option<Box<ReadCursor>>, StoreError>;
 
 impl ReadCursor {
