@@ -270,10 +270,13 @@ impl Nodes {
         self.table.all().into_iter().map(with_state).collect()
     }
 
-    /// Returns the free space of each writable node and the capacity of each registered node.
+    /// Returns the free space of each writable node and the capacity of each registered node. Omits a node that has not
+    /// reported to this master: its capacity is unknown, and a zero could limit the whole cluster to zero.
     pub fn free_space_and_limits(&self) -> (Vec<u64>, Vec<u64>) {
         let free = self.candidates().0.iter().map(|candidate| candidate.free_bytes).collect();
-        (free, self.pick_registered(|member| member.capacity_and_free_space().0))
+        let limits: Vec<_> =
+            self.pick_registered(|member| member.health.stats().map(|_| member.capacity_and_free_space().0));
+        (free, limits.into_iter().flatten().collect())
     }
 
     /// Returns true if the node is responsive, so that commands may be sent to it.

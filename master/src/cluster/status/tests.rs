@@ -95,6 +95,20 @@ async fn status_reports_stored_and_free_user_bytes() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn capacity_after_an_election_awaits_the_nodes_and_omits_a_dead_one() {
+    let world = TestCluster::new(6).await;
+    lose(&world, 1).await;
+    let world = world.elect_again_without_polling();
+    let late_reports = async {
+        tokio::time::sleep(Duration::from_millis(100)).await;
+        world.poll_nodes().await;
+    };
+    let (status, ()) = tokio::join!(world.leader.status_for(wire::StatusScope::Capacity), late_reports);
+    let status = status.unwrap();
+    assert_eq!((status.total_bytes, status.free_bytes), (4 << 30, 4 << 30));
+}
+
+#[tokio::test(start_paused = true)]
 async fn status_includes_latest_commit() {
     let world = TestCluster::new(6).await;
     let session = world.session().await;

@@ -31,6 +31,10 @@ impl LeaderState {
 
     /// Returns the cluster status. The caller fills in the masters and their expected number.
     pub(crate) async fn status_for(&self, scope: wire::StatusScope) -> Result<wire::GetStatusResponse, Failure> {
+        if scope == wire::StatusScope::Capacity {
+            // Until the nodes have reported, the free space is zero, and mounts would refuse `fallocate`.
+            self.nodes.wait_for_first_round().await;
+        }
         // Read the nodes first, so that the figures and the repair backlog reflect every failure that the list shows.
         let nodes = self.nodes.infos();
         let figures = self.figures.read(scope).await?;

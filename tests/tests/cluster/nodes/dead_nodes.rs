@@ -70,6 +70,21 @@ fn writes_succeed_with_one_of_six_nodes_dead() {
 }
 
 #[test]
+fn fallocate_succeeds_under_a_master_that_never_heard_from_the_dead_node() {
+    if !fuse::is_usable() {
+        return;
+    }
+    tools::assert_installed("fallocate");
+    let cluster = DevCluster::start(ClusterOptions::one_master().mounted());
+    let master = cluster.elected();
+    for name in ["node-4", &master] {
+        cluster.dev_kill(name).expect_success();
+    }
+    cluster.dev_start(&master).expect_success();
+    tools::shell("fallocate -l 1M file", &cluster.mount_path(), COMMAND_DEADLINE).expect_success();
+}
+
+#[test]
 fn create_fails_immediately_with_two_of_six_nodes_dead() {
     if !fuse::is_usable() {
         return;
