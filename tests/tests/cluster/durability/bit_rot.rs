@@ -239,6 +239,33 @@ fn one_scrub_finds_and_repairs_bit_flips_on_two_nodes() {
 }
 
 #[test]
+fn scrub_repairs_deleted_tables_before_the_cluster_is_ready_for_a_restart() {
+    let (cluster, files) = cluster_with_files();
+    // A scrub flushes the logs and opens every table, so the nodes can still read the deleted ones.
+    scrub(&cluster, || ());
+    for name in DAMAGED {
+        // A table's properties name its family.
+        let has_cells = |table: &PathBuf| {
+            !fs::read(table).unwrap().windows(6).any(|window| window == b"chunks" || window == b"system")
+        };
+        let cell_tables: Vec<PathBuf> = tables(&cluster, name).into_iter().filter(has_cells).collect();
+        assert!(cell_tables.len() >= 2, "{name} needs tables of logged and of bulk cells: {cell_tables:?}");
+        for table in cell_tables {
+            fs::remove_file(table).unwrap();
+        }
+    }
+    let (_, restarted) = scrub(&cluster, || ());
+    assert!(!restarted);
+    cluster.run(&["ready", "--wait", "--redundant", "--timeout", "50s"]).expect_success();
+    flush_logs(&cluster, &DAMAGED);
+    // With two other nodes down, reads depend on the repaired chunks.
+    for name in ["node-1", "node-3"] {
+        cluster.kill(name);
+    }
+    assert_all_readable(&cluster, &files);
+}
+
+#[test]
 fn status_lists_a_file_with_too_many_corrupt_cells_in_one_row() {
     let cluster = DevCluster::start(ClusterOptions::one_master());
     let file = workload::random_file(&cluster.scratch_dir("source"), "rotten", 4 << 20, 1);
