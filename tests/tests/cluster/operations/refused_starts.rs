@@ -79,7 +79,7 @@ fn dev_refuses_a_layout_wider_than_the_cluster() {
         refused
     };
     let refused = dev("4+2").expect_failure();
-    assert!(refused.stderr.contains("4+2") && refused.stderr.contains('6'), "{refused}");
+    assert!(refused.stderr.contains("layout 4+2 needs 6 nodes"), "{refused}");
     for nonsense in ["4", "0+2", "200+100", "four+two"] {
         let _ = dev(nonsense).expect_code(2);
     }
@@ -97,7 +97,7 @@ fn mount_with_too_wide_a_layout_refuses_writes_at_open() {
     tools::assert_read_back(wide.path(), [&file]);
     fs::File::create(wide.path().join("new")).expect_err("the write should be refused at open");
     assert!(
-        wide.read_log().contains('6') && wide.read_log().contains('3'),
+        wide.read_log().contains("too few nodes accept writes (3, but the layout needs at least 5)"),
         "the log lacks the required and available node counts: {}",
         wide.read_log()
     );
