@@ -3,7 +3,7 @@
 import json
 
 from fixture import HTTPS, MIB, PART, BucketTest, cairn, client, content, etag, multipart_etag, node_written_bytes
-from fixture import ENCODED_ROW, stored_upload_keys
+from fixture import ENCODED_ROW, stored_upload_keys, wait_until
 
 
 class Multipart(BucketTest):
@@ -19,6 +19,16 @@ class Multipart(BucketTest):
         # `cairn get` also verifies the digest of the whole blob.
         cairn("get", f"{self.bucket}/object", self.scratch / "copy")
         self.assert_bytes((self.scratch / "copy").read_bytes(), data)
+
+    def set_layout(self, layout: str, of_parts: str) -> None:
+        """Sets the cluster's layout, and waits for the heartbeat after which the gateway uses it."""
+
+        def layout_of_new_upload() -> str:
+            self.upload("probe").put_all([content(MIB)]).complete()
+            return json.loads(cairn("stat", f"{self.bucket}/probe", "--json"))["layout"]
+
+        cairn("settings", "set", "--layout", layout)
+        wait_until(f"new uploads have the layout {of_parts}", lambda: layout_of_new_upload() == of_parts)
 
     def test_part_copy_and_complete_write_only_the_last_row(self):
         source, first, last = content(2 * PART), content(PART), content(100_000)
@@ -47,10 +57,11 @@ class Multipart(BucketTest):
         self.assert_object("object", source[7 : PART + 100] + source[1:2])
 
     def test_layout_whose_rows_do_not_divide_the_parts(self):
-        self.addCleanup(cairn, "settings", "set", "--layout", json.loads(cairn("settings", "--json"))["layout"])
+        original = json.loads(cairn("settings", "--json"))["layout"]
+        self.addCleanup(self.set_layout, original, of_parts=original)
         across_the_change = self.upload("across")
         across_the_change.put(1, content(PART))
-        cairn("settings", "set", "--layout", "3+2")
+        self.set_layout("3+2", of_parts="2+2")
         self.check_round_trip([content(PART, 1), content(PART, 2), content(MIB)])
         across_the_change.put(2, content(MIB))
         across_the_change.complete()
