@@ -12,7 +12,17 @@ use super::{CRC_OFFSET, FRAME_HEADER_BYTES, FrameHeader, SEGMENT_OFFSET};
 use crate::CellId;
 
 const REMAINDER_BYTES: usize = 4;
-static ZEROS: [u8; 8 << 10] = [0; 8 << 10];
+/// The CRC32C polynomial without its highest term. As in a CRC's state, the highest bit is the coefficient of x^0.
+const POLYNOMIAL: u32 = 0x82F6_3B78;
+/// Entry `n` is the factor by which 2^n zero bytes multiply a CRC's state.
+const ZERO_FACTORS: [u32; usize::BITS as usize] = {
+    let (mut factors, mut n) = ([1 << (31 - 8); usize::BITS as usize], 1);
+    while n < factors.len() {
+        factors[n] = multiply(factors[n - 1], factors[n - 1]);
+        n += 1;
+    }
+    factors
+};
 
 /// Returns the slice for `range` of the payload of `frame`, or `None` if the range is outside the payload.
 pub fn encode_slice(frame: &[u8], range: Range<usize>) -> Option<Bytes> {
@@ -46,7 +56,38 @@ pub fn decode_slice(slice: &Bytes, id: &CellId, payload_len: usize, range: Range
 }
 
 fn add_zeros(crc: &mut Digest, count: usize) {
-    for start in (0..count).step_by(ZEROS.len()) {
-        crc.update(&ZEROS[..ZEROS.len().min(count - start)]);
+    let state = u32::try_from(crc.get_state()).expect("a CRC32C has 32 bits");
+    let factors = ZERO_FACTORS.iter().enumerate().filter(|(n, _)| (count >> n) & 1 == 1);
+    let state = factors.fold(state, |state, (_, factor)| multiply(state, *factor));
+    *crc = Digest::new_with_init_state(CrcAlgorithm::Crc32Iscsi, state.into());
+}
+
+/// Multiplies two polynomials modulo that of CRC32C.
+const fn multiply(mut left: u32, mut right: u32) -> u32 {
+    let mut product = 0;
+    while left != 0 {
+        product ^= right * (left >> 31);
+        right = (right >> 1) ^ (POLYNOMIAL * (right & 1));
+        left <<= 1;
+    }
+    product
+}
+
+#[cfg(test)]
+mod tests {
+    use crc_fast::{CrcAlgorithm, Digest};
+
+    use super::add_zeros;
+
+    #[test]
+    fn multiplication_equals_a_checksum_over_zeros() {
+        for count in (0..=22).flat_map(|bit| [(1 << bit) - 1, 1 << bit]) {
+            let mut computed = Digest::new(CrcAlgorithm::Crc32Iscsi);
+            computed.update(b"header");
+            let mut expected = computed;
+            add_zeros(&mut computed, count);
+            expected.update(&vec![0; count]);
+            assert_eq!(computed.finalize(), expected.finalize(), "{count} zeros");
+        }
     }
 }
