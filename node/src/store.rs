@@ -262,7 +262,7 @@ impl Store {
         if record.tally.digest.as_bytes() != digest {
             return Err(StoreError::Stale { segment });
         }
-        Ok(Cells::new(Arc::clone(&self.context.database), segment, chunk_index, record.placement))
+        Ok(Cells::sealed(Arc::clone(&self.context.database), segment, &record))
     }
 
     /// Returns a reader for the unsealed cells that the target's transaction has written so far.

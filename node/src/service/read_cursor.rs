@@ -1,6 +1,6 @@
-//! Reads the cells of a `GetChunk` request from disk, one response message at a time.
+//! Reads the cells of a `GetChunk` request from disk, one batch at a time.
 
-use std::iter::Peekable;
+use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -13,9 +13,6 @@ use super::request::RowRange;
 use crate::device_set::OnlineDevice;
 use crate::node::Node;
 use crate::store::{Cells, Position, Store, StoreError};
-
-/// Number of frame bytes after which a message ends.
-const MESSAGE_BYTES: usize = 512 << 10;
 
 /// The chunk of a read request.
 pub(super) struct ChunkRead {
@@ -42,37 +39,50 @@ pub(super) enum CellSource {
 pub(super) struct ReadCursor {
     node: Arc<Node>,
     chunk: ChunkRead,
-    positions: Peekable<Box<dyn Iterator<Item = Position> + Send>>,
+    ranges: VecDeque<RowRange>,
     /// Moves to the device's thread with the cursor, so that cancelled reads cannot pile up behind a slow disk.
     _device_permit: OwnedSemaphorePermit,
 }
 
-/// The cursor for the next message, `None` after the last message, or the error that ended the read.
+/// The cursor for the next batch, `None` after the last batch, or the error that ended the read.
 pub(super) type Rest = Result<Option<Box<ReadCursor>>, StoreError>;
 
 impl ReadCursor {
     pub(super) fn new(node: Arc<Node>, chunk: ChunkRead, ranges: Vec<RowRange>, permit: OwnedSemaphorePermit) -> Self {
-        let positions: Box<dyn Iterator<Item = _> + Send> = Box::new(ranges.into_iter().flat_map(RowRange::positions));
-        Self { node, chunk, positions: positions.peekable(), _device_permit: permit }
+        Self { node, chunk, ranges: ranges.into(), _device_permit: permit }
     }
 
-    /// Reads the cells of the next message. Blocks on disk I/O, and fails if the chunk cannot be looked up.
-    pub(super) fn read(mut self: Box<Self>, store: &Store) -> Result<(Vec<Bytes>, Rest), StoreError> {
+    /// Reads cells until they reach `wanted_bytes`. Blocks on disk I/O, and fails if the chunk cannot be looked up.
+    pub(super) fn read(
+        mut self: Box<Self>,
+        store: &Store,
+        wanted_bytes: usize,
+    ) -> Result<(Vec<Bytes>, Rest), StoreError> {
         let cells = match &self.chunk.source {
             CellSource::Found(cells) => cells.clone(),
             CellSource::Sealed { index, digest } => store.sealed_cells(self.chunk.segment, *index, digest)?,
         };
-        let (mut message, mut bytes) = (Vec::new(), 0);
-        while let Some(position) = self.positions.next_if(|_| bytes < MESSAGE_BYTES) {
-            let frame = match self.read_frame(store, &cells, position) {
-                Ok(frame) => frame,
-                Err(error) => return Ok((message, Err(error))),
-            };
-            bytes += frame.len();
-            message.push(self.chunk.slice.clone().and_then(|range| encode_slice(&frame, range)).unwrap_or(frame));
+        let (mut batch, mut bytes) = (Vec::new(), 0);
+        while bytes < wanted_bytes
+            && let Some(rows) = self.ranges.pop_front()
+        {
+            let mut frames = cells.read_batch(rows.positions(), wanted_bytes - bytes);
+            if frames.is_empty() {
+                match self.read_frame(store, &cells, rows.first()) {
+                    Ok(frame) => frames.push(frame),
+                    Err(error) => return Ok((batch, Err(error))),
+                }
+            }
+            if let Some(rest) = rows.skip(frames.len()) {
+                self.ranges.push_front(rest);
+            }
+            for frame in frames {
+                bytes += frame.len();
+                batch.push(self.chunk.slice.clone().and_then(|range| encode_slice(&frame, range)).unwrap_or(frame));
+            }
         }
         self.chunk.source = CellSource::Found(cells);
-        Ok((message, Ok(self.positions.peek().is_some().then_some(self))))
+        Ok((batch, Ok((!self.ranges.is_empty()).then_some(self))))
     }
 
     fn read_frame(&self, store: &Store, cells: &Cells, position: Position) -> Result<Bytes, StoreError> {

@@ -10,6 +10,7 @@ use cairn_proto::wire::GetChunkResponse;
 use futures_util::future::OptionFuture;
 use futures_util::stream::{self, BoxStream, StreamExt};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use tokio::time::timeout;
 use tonic::Status;
 
 use super::read_cursor::{ChunkRead, ReadCursor};
@@ -18,8 +19,11 @@ use crate::device_set::OnlineDevice;
 use crate::node::Node;
 use crate::store::StoreError;
 
-/// Number of messages to read ahead of the message being sent.
-const MESSAGES_AHEAD: usize = 1;
+/// Number of frame bytes after which a message ends.
+const MESSAGE_BYTES: usize = 512 << 10;
+
+/// Number of messages to read ahead of those being sent. One call to the device's thread reads both.
+const MESSAGES_AHEAD: usize = 2;
 
 /// Time after which a stream is closed if the client accepts no data. This frees the stream's memory.
 const STALL_TIMEOUT: Duration = Duration::from_secs(30);
@@ -27,7 +31,7 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// The response stream of `GetChunk`.
 pub(super) type CellMessages = BoxStream<'static, Result<GetChunkResponse, Status>>;
 
-/// The cells of one response message.
+/// Consecutive cells of a response.
 struct CellBatch {
     cells: Vec<Bytes>,
     /// The final status of the stream, or `None` if another batch follows.
@@ -37,6 +41,18 @@ struct CellBatch {
 impl CellBatch {
     fn failed(cells: Vec<Bytes>, error: StoreError) -> Self {
         Self { cells, end: Some(Err(Refusal::from(error).into())) }
+    }
+
+    /// Returns the cells of one message, and any others.
+    fn split(mut self) -> (Self, Option<Self>) {
+        let mut bytes = 0;
+        let last = self.cells.iter().position(|cell| {
+            bytes += cell.len();
+            bytes >= MESSAGE_BYTES
+        });
+        let others = last.map(|last| self.cells.split_off(last + 1)).filter(|cells| !cells.is_empty());
+        let others = others.map(|cells| Self { cells, end: self.end.take() });
+        (self, others)
     }
 }
 
@@ -61,7 +77,7 @@ pub(super) struct ReadStream {
 }
 
 impl ReadStream {
-    /// Waits for permits and reads the first message, so that the headers, data and trailers of a short response are
+    /// Waits for permits and reads the first batch, so that the headers, data and trailers of a short response are
     /// written to the socket together. Only a longer response needs a task.
     pub(super) async fn start(
         node: &Arc<Node>,
@@ -83,12 +99,18 @@ impl ReadStream {
         let cursor = Box::new(ReadCursor::new(Arc::clone(node), chunk, ranges, of_device));
         let stream =
             Self { node: Arc::clone(node), device, segment, purpose, _permit: any, _background_permit: background };
-        match stream.read(cursor).await {
+        let (batch, rest) = stream.read(cursor).await;
+        match batch.split() {
             (CellBatch { cells, end: Some(Err(status)) }, _) if cells.is_empty() => Err(status),
-            (only, None) => Ok(messages(only, None)),
-            (first, Some(rest)) => {
+            (only, None) if rest.is_none() => Ok(messages(only, None)),
+            (first, second) => {
                 let (batches, received) = mpsc::channel(MESSAGES_AHEAD);
-                tokio::spawn(stream.send_rest(rest, batches));
+                if let Some(second) = second {
+                    batches.try_send(second).expect("a new channel is open and empty");
+                }
+                if let Some(rest) = rest {
+                    tokio::spawn(stream.send_rest(rest, batches));
+                }
                 Ok(messages(first, Some(received)))
             }
         }
@@ -96,7 +118,9 @@ impl ReadStream {
 
     /// Reads one batch on the device's thread. Returns the cursor too, unless the batch is the last.
     async fn read(&self, cursor: Box<ReadCursor>) -> (CellBatch, Option<Box<ReadCursor>>) {
-        let (cells, rest) = match self.device.run_blocking(move |store| cursor.read(store)).await {
+        // A rate-limited stream is silent until it may send the whole batch.
+        let wanted_bytes = MESSAGE_BYTES * if self.purpose == ReadPurpose::Client { MESSAGES_AHEAD } else { 1 };
+        let (cells, rest) = match self.device.run_blocking(move |store| cursor.read(store, wanted_bytes)).await {
             Ok(read) => read,
             Err(_) if self.device.is_offline() => return (self.offline_batch(), None),
             Err(error) => (Vec::new(), Err(error)),
@@ -119,16 +143,19 @@ impl ReadStream {
     /// Sends the batches after the first. Ends early if the client disconnects or stalls, and as soon as the device
     /// goes offline, so that its store can be closed.
     async fn send_rest(self, mut cursor: Box<ReadCursor>, batches: mpsc::Sender<CellBatch>) {
-        loop {
+        while let Some(slots) = self.device.offline.run_until_cancelled(reserve(&batches)).await {
+            let Some([first_slot, second_slot]) = slots else { return };
             let (batch, rest) = self.read(cursor).await;
-            match (self.device.offline.run_until_cancelled(batches.send_timeout(batch, STALL_TIMEOUT)).await, rest) {
-                (Some(Ok(())), Some(rest)) => cursor = rest,
-                (Some(_), _) => return,
-                (None, _) => break,
+            let (first, second) = batch.split();
+            first_slot.send(first);
+            if let Some(second) = second {
+                second_slot.send(second);
             }
+            let Some(rest) = rest else { return };
+            cursor = rest;
         }
         let last = self.offline_batch();
-        drop(self);
+        drop((self, cursor));
         // An error only means that the client is gone.
         let _ = batches.send_timeout(last, STALL_TIMEOUT).await;
     }
@@ -137,6 +164,12 @@ impl ReadStream {
     fn offline_batch(&self) -> CellBatch {
         CellBatch::failed(Vec::new(), StoreError::NotFound { segment: self.segment })
     }
+}
+
+/// Waits until the connection has accepted all earlier messages. Returns `None` if the client disconnects or stalls.
+async fn reserve(batches: &mpsc::Sender<CellBatch>) -> Option<[mpsc::Permit<'_, CellBatch>; MESSAGES_AHEAD]> {
+    let slot = || timeout(STALL_TIMEOUT, batches.reserve());
+    Some([slot().await.ok()?.ok()?, slot().await.ok()?.ok()?])
 }
 
 async fn acquire(permits: &Arc<Semaphore>) -> OwnedSemaphorePermit {

@@ -129,6 +129,16 @@ impl RowRange {
     pub(super) fn positions(self) -> impl Iterator<Item = Position> {
         (0..self.rows).map(move |row| Position { stripe: self.stripe, row: self.first_row + row })
     }
+
+    pub(super) fn first(self) -> Position {
+        Position { stripe: self.stripe, row: self.first_row }
+    }
+
+    /// Returns the range without its first `count` rows, or `None` if no row is left.
+    pub(super) fn skip(self, count: usize) -> Option<Self> {
+        let count = u32::try_from(count).ok().filter(|count| *count < self.rows)?;
+        Some(Self { first_row: self.first_row + count, rows: self.rows - count, ..self })
+    }
 }
 
 pub(super) fn row_ranges(ranges: &[wire::CellRange]) -> Result<Vec<RowRange>, Refusal> {

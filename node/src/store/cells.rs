@@ -1,3 +1,4 @@
+use std::num::NonZeroUsize;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -5,11 +6,15 @@ use cairn_codec::{CellId, Frame, FrameHeader};
 use cairn_proto::ids::SegmentId;
 use rocksdb::DBPinnableSlice;
 
+use super::chunk_record::ChunkRecord;
 use super::database::Database;
 use super::error::StoreError;
 use super::key::Position;
 use super::placement::{BulkLocation, Lookup, Placement};
 use super::settings;
+
+/// Maximum number of cells in one lookup.
+const BATCH_CELLS: usize = 16;
 
 /// A reader for the cells of one chunk. Its methods block on disk I/O.
 #[derive(Clone)]
@@ -18,11 +23,19 @@ pub struct Cells {
     segment: SegmentId,
     chunk: u8,
     placement: Placement,
+    /// The mean size of a cell, if the chunk is sealed.
+    cell_bytes: Option<NonZeroUsize>,
 }
 
 impl Cells {
     pub(crate) fn new(database: Arc<Database>, segment: SegmentId, chunk: u8, placement: Placement) -> Self {
-        Self { database, segment, chunk, placement }
+        Self { database, segment, chunk, placement, cell_bytes: None }
+    }
+
+    pub(super) fn sealed(database: Arc<Database>, segment: SegmentId, record: &ChunkRecord) -> Self {
+        let mean = record.tally.length_bytes.checked_div(record.tally.cells);
+        let cell_bytes = mean.and_then(|bytes| NonZeroUsize::new(bytes.try_into().ok()?));
+        Self { cell_bytes, ..Self::new(database, segment, record.chunk_index, record.placement) }
     }
 
     /// Reads and validates the cell at `position`. Fails with `CellCorrupt` if the frame is invalid or has the wrong
@@ -43,9 +56,39 @@ impl Cells {
         let Some(bytes) = self.stored_or_moved(position)? else {
             return Ok(None);
         };
-        let header = FrameHeader::parse(&bytes).map_err(|error| self.corrupt(position, &error))?;
-        header.check_id(&self.cell_id(position)).map_err(|error| self.corrupt(position, &error))?;
+        self.check_id(position, &bytes)?;
         Ok(Some(bytes))
+    }
+
+    /// Returns the encoded frames at the first of the ascending `positions`, until they reach `wanted_bytes`. One
+    /// lookup finds their table and index block.
+    ///
+    /// The batch ends before a cell that is not intact in a bulk table, and may be empty. The caller must read that
+    /// cell with [`Self::read_raw`], because RocksDB may report the error of one block for all keys of a batch.
+    pub(crate) fn read_batch(&self, positions: impl Iterator<Item = Position>, wanted_bytes: usize) -> Vec<Bytes> {
+        let count = self.cell_bytes.map_or(0, |bytes| wanted_bytes.div_ceil(bytes.get()).min(BATCH_CELLS));
+        let positions: Vec<Position> = positions.take(count).collect();
+        let [first, _, ..] = positions[..] else { return Vec::new() };
+        let Lookup::Bulk(bulk) = self.placement.lookup(first) else { return Vec::new() };
+        let Some(family) = self.database.bulk(bulk.family) else { return Vec::new() };
+        let keys: Vec<_> = positions.iter().map(|position| bulk.key(&position.key(self.segment))).collect();
+        let values = self.database.rocks().batched_multi_get_cf_opt(&family, &keys, true, &settings::cell_reads());
+        let (mut frames, mut bytes) = (Vec::with_capacity(values.len()), 0);
+        for (position, value) in positions.into_iter().zip(values) {
+            match value {
+                Ok(Some(value)) if bytes < wanted_bytes && self.check_id(position, &value).is_ok() => {
+                    bytes += value.len();
+                    frames.push(pinned(value, &self.database));
+                }
+                _ => break,
+            }
+        }
+        frames
+    }
+
+    fn check_id(&self, position: Position, frame: &[u8]) -> Result<(), StoreError> {
+        let header = FrameHeader::parse(frame).map_err(|error| self.corrupt(position, &error))?;
+        header.check_id(&self.cell_id(position)).map_err(|error| self.corrupt(position, &error))
     }
 
     /// Parses `bytes` and checks that they are the frame for `position`.

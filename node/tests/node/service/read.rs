@@ -8,6 +8,7 @@ use cairn_proto::wire;
 use wire::get_chunk_request::Version;
 
 use super::cluster::{FakeMaster, JoinResponse, TestNode, config, has_reason};
+use super::repair;
 use crate::fixtures::{Chunk, SESSION, at, payload};
 
 /// Number of 100 kB cells in a long read. The total of 8 MB is about twice the rate limiter's burst size.
@@ -31,26 +32,67 @@ fn first_rows(chunk: &Chunk, rows: u32) -> wire::GetChunkRequest {
     }
 }
 
+async fn read_until_error(node: &mut TestNode, request: wire::GetChunkRequest) -> (Vec<Bytes>, tonic::Status) {
+    let mut stream = node.chunks.get_chunk(request).await.unwrap().into_inner();
+    let mut cells = Vec::new();
+    loop {
+        match stream.message().await {
+            Ok(message) => cells.extend(message.expect("the read must fail").cells),
+            Err(status) => return (cells, status),
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn long_read_returns_every_cell_before_a_damaged_one() {
+    let mut cluster = repair::cluster().await;
+    cluster.damage(1, &[77, 127, 130]).await;
+    let chunk = &cluster.chunks[1];
+    for intact in [0..77, 78..127, 128..130] {
+        let positions: Vec<_> = (intact.start..repair::ROWS).map(repair::position).collect();
+        let ranges = positions.chunk_by(|a, b| a.stripe == b.stripe).map(|rows| wire::CellRange {
+            stripe: rows[0].stripe,
+            first_row: rows[0].row,
+            rows: rows.len().try_into().unwrap(),
+        });
+        let request = wire::GetChunkRequest { ranges: ranges.collect(), ..first_rows(chunk, 1) };
+        let (cells, status) = read_until_error(&mut cluster.nodes[1], request).await;
+        let expected = intact.clone().map(|row| chunk.cells[&repair::position(row)].bytes());
+        assert!(cells.iter().eq(expected) && has_reason(&status, "CELL_CORRUPT"), "{intact:?}: {status}");
+    }
+}
+
+#[tokio::test]
+async fn messages_stay_short_if_the_cells_of_a_chunk_differ_in_size() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut node = TestNode::start(dir.path()).await;
+    node.admit(SESSION).await.unwrap();
+    let mut chunk = Chunk::new(1);
+    let cell = |row| chunk.cell(at(0, row), &payload(u64::from(row), if row < 20 { 300_000 } else { 10 }));
+    let frames = (0..200).map(cell).collect();
+    node.seal(&chunk, frames).await.unwrap();
+    let mut stream = node.chunks.get_chunk(first_rows(&chunk, 20)).await.unwrap().into_inner();
+    let mut lengths = Vec::new();
+    while let Some(message) = stream.message().await.unwrap() {
+        lengths.push(message.cells.len());
+    }
+    assert_eq!(lengths, [2; 10]);
+    node.stop().await.unwrap();
+}
+
 #[tokio::test]
 async fn read_can_end_or_fail_at_any_place_in_a_message() {
     let dir = tempfile::tempdir().unwrap();
     let mut node = TestNode::start(dir.path()).await;
     let chunk = long_chunk(&mut node).await;
-    // A message has six cells.
-    for rows in 1..=19 {
+    // Messages have six and five cells in turn.
+    for rows in 1..=23 {
         let expected: Vec<_> = (0..rows).map(|row| chunk.cells[&at(0, row)].bytes().clone()).collect();
         assert!(node.read(&chunk, 0, rows).await.unwrap() == expected, "{rows} rows");
 
         let mut request = first_rows(&chunk, rows);
         request.ranges.push(wire::CellRange { stripe: 0, first_row: LONG_READ_CELLS, rows: 1 });
-        let mut stream = node.chunks.get_chunk(request).await.unwrap().into_inner();
-        let mut cells = Vec::new();
-        let status = loop {
-            match stream.message().await {
-                Ok(message) => cells.extend(message.expect("the missing row fails the read").cells),
-                Err(status) => break status,
-            }
-        };
+        let (cells, status) = read_until_error(&mut node, request).await;
         assert!(cells == expected && has_reason(&status, "CHUNK_NOT_FOUND"), "{rows} rows: {status}");
     }
     node.stop().await.unwrap();
