@@ -110,21 +110,21 @@ impl BlobReader {
         let _memory = self.connection.read_budget.take(bytes).await;
         let deadline = self.connection.deadline();
         let pieces: Vec<Piece> = layout.pieces(size, range).collect();
+        let first_kept = cell_at(&layout, plan.keep_from);
         if let [piece] = &pieces[..]
             && !plan.sequential
             && self.prefers_slice(size, &layout, piece)
             && let Some(data) = slice_read::read(&self.connection, &found, &layout, piece).await
         {
-            self.forget(&layout, plan.keep_from);
+            self.forget(first_kept);
             self.connection.spend(bytes).await;
             return Ok(vec![data]);
         }
         let purpose = Purpose::Waiting { sequential: plan.sequential, deadline };
         let (sources, fetch) = self.claim(&found, &layout, pieces.iter().map(cell_of), purpose);
-        if plan.sequential {
-            self.hold(&layout, pieces.iter().map(cell_of).zip(sources.iter().cloned()));
-        }
-        self.forget(&layout, plan.keep_from);
+        let cells = pieces.iter().map(cell_of).zip(&sources);
+        self.hold(&layout, cells.filter(|(cell, _)| *cell >= first_kept).map(|(cell, source)| (cell, source.clone())));
+        self.forget(first_kept);
         if let Some(ahead) = plan.ahead {
             self.fetch_ahead(&found, &layout, ahead);
         }
@@ -282,11 +282,9 @@ impl BlobReader {
         }
     }
 
-    fn forget(&self, layout: &Layout, keep_from: u64) {
-        let row_size = layout.row_size_bytes() as u64;
-        let chunk = usize::try_from(keep_from % row_size).unwrap_or(0) / layout.cell_size_bytes();
+    fn forget(&self, first_kept: (u64, usize)) {
         let mut held = self.held.lock();
-        let kept = held.split_off(&(keep_from / row_size, chunk));
+        let kept = held.split_off(&first_kept);
         let passed = std::mem::replace(&mut *held, kept);
         drop(held);
         drop(passed);
@@ -319,6 +317,12 @@ fn inline_cell(contents: &InlineData, layout: &Layout, row: u64, chunk: usize) -
     let row_start = usize::try_from(row).unwrap_or(length).saturating_mul(layout.row_size_bytes());
     let start = row_start.saturating_add(chunk * layout.cell_size_bytes()).min(length);
     contents.bytes().slice(start..length.min(start + layout.cell_size_bytes()))
+}
+
+/// Returns the row and chunk of the cell that contains `offset`.
+fn cell_at(layout: &Layout, offset: u64) -> (u64, usize) {
+    let row_size = layout.row_size_bytes() as u64;
+    (offset / row_size, usize::try_from(offset % row_size).unwrap_or(0) / layout.cell_size_bytes())
 }
 
 fn cell_of(piece: &Piece) -> (u64, usize) {

@@ -36,17 +36,20 @@ pub(crate) struct ReadAhead {
     fetched_to: u64,
     /// Bytes left to read, assuming that no byte is read twice.
     unread_bytes: u64,
+    /// Whether the reader has announced that it reads in order.
+    is_stream: bool,
 }
 
 impl ReadAhead {
     pub(crate) fn new(size_bytes: u64) -> Self {
-        Self { size_bytes, expected: 0, window: 0, fetched_to: 0, unread_bytes: size_bytes }
+        Self { size_bytes, expected: 0, window: 0, fetched_to: 0, unread_bytes: size_bytes, is_stream: false }
     }
 
     /// Expects sequential reads from `offset` to the end.
     pub(crate) fn stream_from(&mut self, offset: u64) {
         (self.expected, self.fetched_to, self.window) = (offset, offset, LARGEST_WINDOW_BYTES);
         self.unread_bytes = self.size_bytes.saturating_sub(offset);
+        self.is_stream = true;
     }
 
     /// Records a read and returns the read-ahead plan. With the largest window, a fetch uses half of `free_bytes`, the
@@ -70,6 +73,7 @@ impl ReadAhead {
         if !self.is_sequential(read, tolerance) {
             (self.expected, self.fetched_to, self.window) = (read.end, read.end, 0);
             self.unread_bytes = self.size_bytes.saturating_sub(read.end);
+            self.is_stream = false;
             return ReadPlan { sequential: false, ahead: None, keep_from: u64::MAX };
         }
         if read.start == 0 && length >= BULK_READ_BYTES && self.size_bytes <= WHOLE_BLOB_BYTES {
@@ -79,14 +83,16 @@ impl ReadAhead {
         let previous = if read.start == 0 { self.window.max(length) } else { self.window };
         self.window = previous.saturating_mul(2).clamp(FIRST_WINDOW_BYTES, LARGEST_WINDOW_BYTES);
         // Retained cells use read-ahead memory, so retain more only for a read that has been overtaken.
-        let retained = if read.start > self.expected { tolerance } else { REORDER_TOLERANCE_BYTES };
+        let usually_retained = if self.is_stream { 0 } else { REORDER_TOLERANCE_BYTES };
+        let retained = if read.start > self.expected { tolerance } else { usually_retained };
         self.expected = self.expected.max(read.end);
         self.fetched_to = self.fetched_to.max(self.expected);
         let target = self.expected.saturating_add(self.window).min(self.size_bytes);
         let due = target.saturating_sub(self.fetched_to);
         // Prefetch at least half a window at a time, so that each request covers many cells.
-        let ahead =
-            (due > 0 && (due >= self.window / 2 || target == self.size_bytes)).then_some(self.fetched_to..target);
+        // `plan` enlarges every fetch of a stream, which can therefore keep its window full.
+        let is_worthwhile = due >= self.window / 2 || target == self.size_bytes || self.is_stream;
+        let ahead = (due > 0 && is_worthwhile).then_some(self.fetched_to..target);
         if ahead.is_some() {
             self.fetched_to = target;
         }
@@ -191,6 +197,23 @@ mod tests {
         let (mut ahead, start) = (ReadAhead::new(SIZE), SIZE - LARGEST_WINDOW_BYTES);
         ahead.stream_from(start);
         assert_eq!(ahead.on_read(&(start..start + READ)).ahead, Some(start + READ..SIZE));
+    }
+
+    #[test]
+    fn stream_retains_nothing_that_it_has_read() {
+        let mut ahead = ReadAhead::new(SIZE);
+        ahead.stream_from(0);
+        assert_eq!(ahead.on_read(&(0..LARGE_READ)).keep_from, LARGE_READ);
+    }
+
+    #[test]
+    fn stream_keeps_its_window_full() {
+        let (mut ahead, mut fetched_to) = (ReadAhead::new(SIZE), 0);
+        ahead.stream_from(0);
+        for read in (0..64).map(|number| number * LARGE_READ..(number + 1) * LARGE_READ) {
+            fetched_to = ahead.plan(&read, SIZE).ahead.map_or(fetched_to, |range| range.end);
+            assert!((LARGEST_WINDOW_BYTES..3 * LARGEST_WINDOW_BYTES).contains(&(fetched_to - read.end)), "{read:?}");
+        }
     }
 
     #[test]
