@@ -8,6 +8,7 @@ pub(crate) mod dispatch;
 mod endpoint;
 mod failure_detector;
 mod keepalive;
+mod local_pacing;
 mod messages;
 mod method_metrics;
 mod reserved_address;
@@ -23,6 +24,8 @@ use std::time::Duration;
 pub use direct_channel::{DirectChannel, ReceivedBody};
 pub use endpoint::{InvalidAddress, Liveness, channel, endpoint};
 pub use failure_detector::{FailureDetector, PeerFailure};
+#[doc(hidden)]
+pub use local_pacing::LocalPacing;
 #[doc(hidden)]
 pub use messages::Pieces;
 #[cfg(any(test, fuzzing))]

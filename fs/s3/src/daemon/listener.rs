@@ -8,6 +8,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cairn_proto::transport::LocalPacing;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
@@ -79,8 +80,10 @@ impl Listener {
     }
 
     async fn accept_all<H: Handler>(&mut self, server: &Arc<Server<H>>) -> std::convert::Infallible {
+        let pacing = LocalPacing::disable(&self.socket);
         loop {
             let (stream, remote) = self.accept().await;
+            pacing.restore_if_remote(&stream);
             let slot = self.take_slot().await;
             // The panic hook has already reported a connection that panicked.
             while self.connections.try_join_next().is_some() {}
