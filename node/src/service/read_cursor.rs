@@ -58,7 +58,7 @@ impl ReadCursor {
         store: &Store,
         wanted_bytes: usize,
     ) -> Result<(Vec<Bytes>, Rest), StoreError> {
-        let cells = match &self.chunk.source {
+        let mut cells = match &self.chunk.source {
             CellSource::Found(cells) => cells.clone(),
             CellSource::Sealed { index, digest } => store.sealed_cells(self.chunk.segment, *index, digest)?,
         };

@@ -23,7 +23,7 @@ pub struct Cells {
     segment: SegmentId,
     chunk: u8,
     placement: Placement,
-    /// The mean size of a cell, if the chunk is sealed.
+    /// The mean size of a cell. `None` disables batches: the chunk is not sealed, or a batch has ended early.
     cell_bytes: Option<NonZeroUsize>,
 }
 
@@ -65,7 +65,7 @@ impl Cells {
     ///
     /// The batch ends before a cell that is not intact in a bulk table, and may be empty. The caller must read that
     /// cell with [`Self::read_raw`], because RocksDB may report the error of one block for all keys of a batch.
-    pub(crate) fn read_batch(&self, positions: impl Iterator<Item = Position>, wanted_bytes: usize) -> Vec<Bytes> {
+    pub(crate) fn read_batch(&mut self, positions: impl Iterator<Item = Position>, wanted_bytes: usize) -> Vec<Bytes> {
         let count = self.cell_bytes.map_or(0, |bytes| wanted_bytes.div_ceil(bytes.get()).min(BATCH_CELLS));
         let positions: Vec<Position> = positions.take(count).collect();
         let [first, _, ..] = positions[..] else { return Vec::new() };
@@ -80,7 +80,11 @@ impl Cells {
                     bytes += value.len();
                     frames.push(pinned(value, &self.database));
                 }
-                _ => break,
+                _ => {
+                    // Each further batch would read a bad sector again, which can take a disk seconds.
+                    self.cell_bytes = None;
+                    break;
+                }
             }
         }
         frames
