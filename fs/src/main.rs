@@ -8,7 +8,7 @@ use std::process::ExitCode;
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 /// By default jemalloc returns any 8 MiB of adjacent free memory to the system at once, and a sequential reader faults
-/// it back in with its next fetch. Below this threshold, free memory is returned over ten seconds.
+/// it back in with its next fetch. Below this threshold, free memory is returned gradually.
 #[cfg(feature = "jemalloc")]
 #[allow(unsafe_code)]
 // SAFETY: jemalloc declares this weak symbol as a pointer to a C string, and nothing else defines it.
