@@ -139,9 +139,11 @@ impl MountArguments {
         let signals = StopSignals::listen()?;
         // Mount options override the other arguments.
         let (mut cluster, mut prefix, mut point, mut http) = (self.cluster, &self.prefix, self.at.point(), None);
+        let mut connects_later = false;
         for option in &self.options {
             match option {
                 MountOption::AccessKey(file) => cluster.access_key = Some(file.clone()),
+                MountOption::ConnectLater(is_wanted) => connects_later = *is_wanted,
                 MountOption::Prefix(given) => prefix = given,
                 MountOption::At(given) => point = Some(given),
                 MountOption::Http(address) => http = Some(address.as_str()),
@@ -157,12 +159,22 @@ impl MountArguments {
         let is_public = self.options.contains(&MountOption::PublicHttp);
         let http = HttpServer::start(http, is_public, client.protection.is_some()).await?;
         let (masters, access_key) = (client.masters.clone(), cluster.access_key_file()?);
-        let client = Client::connect(client).await?;
+        // Only the masters can resolve a point in the past.
+        connects_later &= point.is_none();
+        let client = if connects_later { Client::open(client).await? } else { Client::connect(client).await? };
         let cluster = cluster.resolved_arguments()?;
         options.read_only |= point.is_some();
         let store = store_at(&client, point, prefix.as_str()).await?;
-        let mounted = Mount::of_cluster(store, options, MountOption::features(&self.options), path).await;
+        let force = ControlSocket::bind_for_force(path).map_err(MountFailure::Start)?;
+        let attach = if connects_later { Mount::of_cluster_connecting_later } else { Mount::of_cluster };
+        let mounted = attach(store, options, MountOption::features(&self.options), path).await;
         let mount = mounted.map_err(MountFailure::from)?;
+        if !mount.is_connected() {
+            let masters = masters.join(", ");
+            console::warning(format_args!(
+                "no response from an elected master yet at {masters}; the mount keeps trying"
+            ));
+        }
         let (prefix, directories) = (prefix.as_str().to_owned(), MountOption::features(&self.options).directories);
         if let Err(error) = control.describe(path, &MountDescription { masters, access_key, prefix, directories }) {
             tracing::warn!(%error, "cannot publish the mount's description; commands inside it need --masters");
@@ -186,7 +198,7 @@ impl MountArguments {
         console::line(format_args!("{READY_PREFIX}{}", path.display()))?;
         console::flush()?;
         notify_ready();
-        let outcome = shutdown::serve_until_shutdown(mount, control, signals, client).await?;
+        let outcome = shutdown::serve_until_shutdown(mount, control, force, signals, client).await?;
         if let Ok(guard) = guard {
             guard.release();
         }

@@ -29,11 +29,13 @@
 mod adapter;
 mod deadline;
 mod error;
+mod first_connection;
 mod fusermount;
 mod handle_writers;
 mod kernel_notifier;
 mod lazy_task;
 mod metrics;
+mod mount_end;
 mod mount_point;
 mod mount_source;
 mod mount_table;
@@ -59,13 +61,17 @@ use tokio_util::task::AbortOnDropHandle;
 use crate::filesystem::{BlobStore, ClientStore, DeferredNames, Drained, FileSystem, LostFile};
 use adapter::Adapter;
 use deadline::Deadline;
+use first_connection::FirstConnection;
 use kernel_notifier::KernelNotifier;
 use lazy_task::PollingPermit;
+use mount_end::WaitingCommits;
 use mount_point::MountPoint;
 use request_runner::RequestRunner;
 
 pub use crate::filesystem::{LockScope, MountFeatures};
 pub use error::MountError;
+#[doc(hidden)]
+pub use mount_end::Terminator;
 #[doc(hidden)]
 pub use mount_point::clear_stale;
 #[doc(hidden)]
@@ -80,6 +86,8 @@ const REQUEST_THREADS: usize = 2;
 /// Timeout for the watch of a new mount to connect. The mount also works without the watch, but the kernel then
 /// caches names for only one second.
 const WATCH_CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+/// Time for which a mount that connects later waits after it is attached, so that it can report a refusal.
+const REFUSAL_TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout of [`Mount::unmount`] for programs to close their files.
 const UNMOUNT_GRACE_PERIOD: Duration = Duration::from_secs(10);
 
@@ -88,6 +96,9 @@ pub struct Mount<S: MountSource> {
     files: Arc<FileSystem<DeferredNames<S::Store>>>,
     point: MountPoint,
     session: BackgroundSession,
+    device: OwnedFd,
+    connection: FirstConnection,
+    waiting_commits: WaitingCommits,
     ended: watch::Receiver<bool>,
     /// The task that watches the store, invalidates the kernel's caches and makes the periodic commits.
     following: AbortOnDropHandle<()>,
@@ -118,6 +129,17 @@ impl Mount<ClientStore> {
     ) -> BoxFuture<'_, Result<Self, MountError>> {
         Box::pin(Self::with_features(store, options, features, path))
     }
+
+    /// Works like [`Mount::of_cluster`], but attaches the directory first, and succeeds even if no master responds.
+    #[doc(hidden)]
+    pub fn of_cluster_connecting_later(
+        store: ClientStore,
+        options: MountOptions,
+        features: MountFeatures,
+        path: &Path,
+    ) -> BoxFuture<'_, Result<Self, MountError>> {
+        Box::pin(Self::attach(store, options, features, path, FirstConnection::pending()))
+    }
 }
 
 impl<S: MountSource> Mount<S> {
@@ -137,14 +159,27 @@ impl<S: MountSource> Mount<S> {
         features: MountFeatures,
         path: &Path,
     ) -> Result<Self, MountError> {
+        Self::attach(store, options, features, path, FirstConnection::default()).await
+    }
+
+    async fn attach(
+        store: S,
+        options: MountOptions,
+        features: MountFeatures,
+        path: &Path,
+        connection: FirstConnection,
+    ) -> Result<Self, MountError> {
         let store = store.into_store();
         let deadline = Deadline::new(options.deadline, store.activity());
         let files = Arc::new(FileSystem::with_features(DeferredNames::new(store), options.files.clone(), features));
         let store_error = |source| MountError::Store { path: path.to_path_buf(), source };
-        files.check_features().await.map_err(store_error)?;
-        files.load_directory_attributes().await.map_err(store_error)?;
+        if connection.is_established() {
+            first_connection::connect(&files).await.map_err(store_error)?;
+        }
         let (ended_sender, ended) = watch::channel(false);
-        let (runner, polling) = RequestRunner::new(Handle::current(), deadline);
+        let (mut runner, polling) = RequestRunner::new(Handle::current(), deadline);
+        runner.connection = connection.clone();
+        let waiting_commits = runner.waiting_commits.clone();
         let adapter = Adapter {
             files: files.clone(),
             runner,
@@ -159,22 +194,45 @@ impl<S: MountSource> Mount<S> {
         let mounting = tokio::task::spawn_blocking(move || {
             clear_stale(&place)?;
             let (point, device) = MountPoint::mount_at(&place, &options)?;
-            let session = start(adapter, device).map_err(|source| MountError::Mount { path: place, source })?;
+            let session = device.try_clone().and_then(|device| start(adapter, device));
+            let session = session.map_err(|source| MountError::Mount { path: place, source })?;
             point.raise_read_ahead();
-            Ok((point, session))
+            Ok((point, session, device))
         });
-        let (point, session) = mounting
+        let (point, session, device) = mounting
             .await
             .map_err(|panic| MountError::BadPath { path: path.to_path_buf(), why: panic.to_string() })??;
         files.set_name_cache(Arc::new(KernelNotifier::start(session.notifier(), point.path())?));
-        let watcher = files.clone();
+        let (watcher, connecting) = (files.clone(), connection.clone());
         let following = AbortOnDropHandle::new(tokio::spawn(async move {
+            connecting.establish(&watcher).await;
             tokio::join!(watcher.watch_changes(), watcher.commit_periodically());
         }));
-        if tokio::time::timeout(WATCH_CONNECT_TIMEOUT, files.wait_for_watch()).await.is_err() {
-            tracing::warn!("watch not connected yet; caching names for 1 s until it connects");
+        if let Ok(outcome) = tokio::time::timeout(REFUSAL_TIMEOUT, connection.outcome()).await {
+            outcome.map_err(store_error)?;
+            if tokio::time::timeout(WATCH_CONNECT_TIMEOUT, files.wait_for_watch()).await.is_err() {
+                tracing::warn!("watch not connected yet; caching names for 1 s until it connects");
+            }
         }
-        Ok(Self { files, point, session, ended, following, polling })
+        Ok(Self { files, point, session, device, connection, waiting_commits, ended, following, polling })
+    }
+
+    /// Returns false until the mount has reached the cluster for the first time.
+    #[doc(hidden)]
+    pub fn is_connected(&self) -> bool {
+        self.connection.is_established()
+    }
+
+    /// Returns true if the kernel has ended the mount while it was in use, as `umount -f` does.
+    #[doc(hidden)]
+    pub fn was_aborted(&self) -> bool {
+        mount_end::has_ended(&self.device) && (self.waiting_commits.any() || self.is_there().unwrap_or(false))
+    }
+
+    /// Returns a handle that can end this mount by force, also after [`Mount::detach`].
+    #[doc(hidden)]
+    pub fn terminator(&self) -> Terminator<S> {
+        Terminator { files: self.files.clone(), abort_switch: self.abort_switch().ok() }
     }
 
     /// Returns the canonical path of the mount point.
@@ -217,14 +275,25 @@ impl<S: MountSource> Mount<S> {
 
     /// Removes the mount from the directory tree immediately, even if programs are using it.
     pub async fn detach(self) -> Result<Detached<S>, MountError> {
-        let Self { files, point, session, ended, following, polling } = self;
+        let Self { files, point, session, device, ended, following, polling, .. } = self;
         let taking = tokio::task::spawn_blocking(move || point.unmount());
-        let is_in_use = taking.await.unwrap_or_else(|panic| std::panic::resume_unwind(panic.into_panic()))?;
+        taking.await.unwrap_or_else(|panic| std::panic::resume_unwind(panic.into_panic()))?;
+        let is_in_use = !mount_end::has_ended(&device);
         Ok(Detached { files, is_in_use, ended, _session: session, _following: following, _polling: polling })
     }
 }
 
 impl<S: MountSource> Detached<S> {
+    /// Returns true if an open file, a working directory or another mount of the file system outlasted the unmount.
+    pub const fn is_in_use(&self) -> bool {
+        self.is_in_use
+    }
+
+    /// Waits until no open file, working directory or bind mount refers to the file system.
+    pub async fn ended(&self) {
+        wait_for_end(self.ended.clone()).await;
+    }
+
     /// Returns the number of files and directories that programs still have open, or 0 if the mount was not busy when
     /// it was detached.
     pub fn open_handles(&self) -> usize {
@@ -245,14 +314,16 @@ impl<S: MountSource> Detached<S> {
         }
     }
 
-    /// Lists the files and attribute changes that are lost so far. Waits up to ten seconds for deferred
-    /// changes.
+    /// Lists the files and attribute changes that are lost so far. First waits for the commits of closed files,
+    /// and for deferred changes.
     pub async fn losses(&self) -> Vec<LostFile> {
+        self.files.wait_for_released_files().await;
         self.files.losses().await
     }
 
     /// Commits every file that is still being written, in its current state, and reports the result.
     pub async fn drain(self) -> Drained {
+        self.files.collect_mapped_pages().await;
         self.files.drain().await
     }
 }

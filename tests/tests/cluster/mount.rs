@@ -36,6 +36,7 @@ mod special_files;
 mod stable_listing;
 mod tree_copies;
 mod tree_programs;
+mod unmounting;
 mod visibility;
 mod write_once;
 mod writer_promises;

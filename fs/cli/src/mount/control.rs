@@ -1,9 +1,11 @@
+use std::collections::BTreeSet;
 use std::io;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixListener as BlockingListener, UnixStream as BlockingStream};
 use std::path::Path;
 use std::time::Duration;
 
+use futures_util::future::try_join_all;
 use nix::unistd::geteuid;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
@@ -21,6 +23,8 @@ const WAITING_MESSAGE: &str = "waiting";
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum length of a line on the control socket. An outcome can list about 3,000 lost files.
 const LINE_LIMIT_BYTES: u64 = 16 << 20;
+/// The list of Unix sockets, in which abstract names begin with `@`.
+const SOCKET_TABLE: &str = "/proc/net/unix";
 
 /// The socket on which a mount accepts unmount requests from its owner or root. It is an abstract Unix socket, so its
 /// name is released when the process exits.
@@ -44,8 +48,10 @@ pub(crate) struct UmountOutcome {
     pub(crate) committed: usize,
     /// One message for each file that could not be stored.
     pub(crate) failures: Vec<String>,
-    /// Set if applications still have files open: the timeout in seconds after which those files are committed even if
-    /// not closed.
+    /// Whether the process keeps serving open files, working directories or bind mounts.
+    #[serde(default)]
+    pub(crate) is_in_use: bool,
+    /// Sent instead of `is_in_use` by earlier releases: the seconds after which they stop serving open files.
     #[serde(default)]
     pub(crate) users_limit_s: Option<u64>,
 }
@@ -53,7 +59,16 @@ pub(crate) struct UmountOutcome {
 impl ControlSocket {
     /// Binds the control socket for a mount point. Fails with `AddrInUse` if another process has bound it.
     pub(crate) fn bind(mount_point: &Path) -> io::Result<Self> {
-        let listener = BlockingListener::bind_addr(&address(mount_point)?)?;
+        Self::bind_at(&address(mount_point)?)
+    }
+
+    /// Binds this process's socket for forced unmounts, which it keeps after it has released the mount point.
+    pub(super) fn bind_for_force(mount_point: &Path) -> io::Result<Self> {
+        Self::bind_at(&SocketAddr::from_abstract_name(format!("{}{}", force_prefix(mount_point)?, std::process::id()))?)
+    }
+
+    fn bind_at(address: &SocketAddr) -> io::Result<Self> {
+        let listener = BlockingListener::bind_addr(address)?;
         listener.set_nonblocking(true)?;
         Ok(Self { description: None, listener: UnixListener::from_std(listener)? })
     }
@@ -108,7 +123,26 @@ impl UmountRequest {
 /// Sends an unmount request to the mount's process and waits for the outcome. Returns `None` if no process is
 /// listening.
 pub(crate) async fn request_umount(mount_point: &Path) -> io::Result<Option<UmountOutcome>> {
-    let stream = match BlockingStream::connect_addr(&address(mount_point)?) {
+    request_at(address(mount_point)?).await
+}
+
+/// Forces every process of the mount point to end, even if its mount is already detached, and combines their outcomes.
+/// Returns `None` if there is no such process.
+pub(super) async fn force_umount(mount_point: &Path) -> io::Result<Option<UmountOutcome>> {
+    let (prefix, table) = (force_prefix(mount_point)?, std::fs::read(SOCKET_TABLE)?);
+    let table = String::from_utf8_lossy(&table);
+    let names = table.lines().filter_map(|line| Some(line.split_once(" @")?.1));
+    let names: BTreeSet<&str> = names.filter(|name| name.starts_with(&prefix)).collect();
+    let requests = names.into_iter().map(async |name| request_at(SocketAddr::from_abstract_name(name)?).await);
+    Ok(try_join_all(requests).await?.into_iter().flatten().reduce(|mut all, outcome| {
+        all.committed += outcome.committed;
+        all.failures.extend(outcome.failures);
+        all
+    }))
+}
+
+async fn request_at(address: SocketAddr) -> io::Result<Option<UmountOutcome>> {
+    let stream = match BlockingStream::connect_addr(&address) {
         Ok(stream) => stream,
         Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => return Ok(None),
         Err(error) => return Err(error),
@@ -152,6 +186,14 @@ fn address(mount_point: &Path) -> io::Result<SocketAddr> {
     SocketAddr::from_abstract_name(format!("cairn/mount/{}", digest.to_hex()))
 }
 
+/// Returns the start of the names of a mount point's sockets for forced unmounts. It includes the mount namespace,
+/// because containers can share abstract sockets, and the mount table cannot confirm the owner of a detached mount.
+fn force_prefix(mount_point: &Path) -> io::Result<String> {
+    let mut identity = std::fs::read_link("/proc/self/ns/mnt")?.into_os_string();
+    identity.push(mount_point);
+    Ok(format!("cairn/force/{}/", blake3::hash(identity.as_encoded_bytes()).to_hex()))
+}
+
 #[cfg(test)]
 mod tests {
     use super::{ControlSocket, UmountOutcome, address, request_umount, wait_for_release};
@@ -168,7 +210,7 @@ mod tests {
     async fn umount_request_gets_the_outcome() {
         let path = mount_point("asked");
         let socket = ControlSocket::bind(&path).unwrap();
-        let outcome = UmountOutcome { committed: 2, failures: vec!["a: full".to_owned()], users_limit_s: Some(5) };
+        let outcome = UmountOutcome { committed: 2, failures: vec!["a: full".to_owned()], ..UmountOutcome::default() };
         let response =
             async { socket.accept_umount_request(|| true).await.unwrap().unwrap().respond(&outcome).await.unwrap() };
         let (response, ()) = tokio::join!(request_umount(&path), response);

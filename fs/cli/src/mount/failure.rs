@@ -1,6 +1,8 @@
 use std::io;
 use std::path::PathBuf;
 
+use cairn_client::ClientError;
+use cairn_mount::filesystem::FsError;
 use cairn_mount::fuse::MountError;
 
 use crate::output::{ExitStatus, Failure};
@@ -26,6 +28,9 @@ pub(crate) enum MountFailure {
     /// The mount's process is alive, but its control socket is not reachable from this namespace.
     #[error("cannot reach the process that serves the mount at {}", .0.display())]
     ProcessUnreachable(PathBuf),
+    /// The mount's process did not respond to a forced unmount.
+    #[error("the mount's process does not respond")]
+    Unresponsive,
     /// The background process or the control socket could not be set up.
     #[error("cannot start the mount: {0}")]
     Start(io::Error),
@@ -57,11 +62,16 @@ impl MountFailure {
 impl From<MountFailure> for Failure {
     fn from(error: MountFailure) -> Self {
         let (status, next_step) = match error {
+            MountFailure::Kernel(MountError::Store {
+                source: FsError::Store(error @ ClientError::NotAuthenticated { .. }),
+                ..
+            }) => return error.into(),
             MountFailure::AlreadyMounted(_) => (ExitStatus::Exists, Some("unmount it with: cairn umount PATH")),
             MountFailure::NotMounted(_) => (ExitStatus::NotFound, None),
             MountFailure::ProcessUnreachable(_) => {
-                (ExitStatus::Failed, Some("run umount PATH in the namespace of that process"))
+                (ExitStatus::Failed, Some("for a bind mount or a mount of another namespace, run: umount PATH"))
             }
+            MountFailure::Unresponsive => (ExitStatus::Failed, Some("end it with kill -9, and repeat the command")),
             MountFailure::Background { exit_code: Some(code), .. } => (ExitStatus::from_code(code), None),
             _ => (ExitStatus::Failed, None),
         };

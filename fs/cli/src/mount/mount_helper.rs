@@ -8,7 +8,7 @@ const PLACEHOLDER_SOURCES: &[&str] = &["", "none", "cairn"];
 /// unchanged.
 ///
 /// For an fstab entry or `mount -t fuse.cairn`, `mount.fuse` runs `cairn [MASTERS] PATH -o OPTIONS` and waits for that
-/// process to exit.
+/// process to exit. Such a mount connects later by default, because nothing would repeat it after a failure at boot.
 pub(crate) fn translate_mount_arguments(given: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
     let given: Vec<OsString> = given.into_iter().collect();
     let (program, source, path, options) = match given.as_slice() {
@@ -19,7 +19,7 @@ pub(crate) fn translate_mount_arguments(given: impl IntoIterator<Item = OsString
         _ => return given,
     };
     let mut line = vec![program.clone()];
-    line.extend(["mount", "--daemon", "-o"].map(OsString::from));
+    line.extend(["mount", "--daemon", "-o", "connect=later", "-o"].map(OsString::from));
     line.extend([options, path].map(OsString::clone));
     let names_masters = !PLACEHOLDER_SOURCES.iter().any(|none| source == *none);
     if names_masters {
@@ -48,10 +48,10 @@ mod tests {
         for (given, expected) in [
             (
                 "cairn a:1,b:2 /m -o ro,dev,suid",
-                "cairn mount --daemon -o ro,dev,suid /m --masters a:1,b:2 --source a:1,b:2",
+                "cairn mount --daemon -o connect=later -o ro,dev,suid /m --masters a:1,b:2 --source a:1,b:2",
             ),
-            ("cairn none /m -o rw", "cairn mount --daemon -o rw /m --source none"),
-            ("cairn /m -o rw", "cairn mount --daemon -o rw /m --source cairn"),
+            ("cairn none /m -o rw", "cairn mount --daemon -o connect=later -o rw /m --source none"),
+            ("cairn /m -o rw", "cairn mount --daemon -o connect=later -o rw /m --source cairn"),
         ] {
             assert_eq!(translate_mount_arguments(words(given)), words(expected));
         }

@@ -14,6 +14,10 @@ const OPTIONS: &[(&str, &str)] = &[
     ("allow_other", "Let other users access the mount"),
     ("uid=ID, gid=ID", "Show this numeric owner or group for all files"),
     ("umask=MODE", "Show all files with mode 777 minus these bits"),
+    (
+        "connect=first|later",
+        "Fail without a master, or mount and keep\ntrying; at= always connects first\n[default: first; later for fstab and mount -t]",
+    ),
     ("access_key=FILE", "Same as --access-key"),
     ("layout=N+M", "Data and code chunks of new files\n[default: the cluster's layout]"),
     ("commit=TIME", "Commit files that are open for appending this\noften [default: only at close and fsync]"),

@@ -91,6 +91,8 @@ pub(crate) enum MountOption {
     Gid(u32),
     /// Permission bits to clear: all files are reported with every other permission.
     Umask(u32),
+    /// Whether to attach the mount before a master responds.
+    ConnectLater(bool),
     /// Path of the access key file.
     AccessKey(PathBuf),
     /// Key prefix that the mount is restricted to.
@@ -138,6 +140,7 @@ impl MountOption {
             Self::AccessKey(_)
             | Self::CacheDir(_)
             | Self::CacheDirSize(_)
+            | Self::ConnectLater(_)
             | Self::Prefix(_)
             | Self::At(_)
             | Self::Http(_)
@@ -215,6 +218,11 @@ impl FromStr for MountOption {
                 "refuse" => Ok(Self::CopyHardLinks(false)),
                 "copy" => Ok(Self::CopyHardLinks(true)),
                 _ => Err(invalid("hardlinks", format!("expected refuse or copy, not {value:?}"))),
+            },
+            Some(("connect", value)) => match values::choice(value).as_str() {
+                "first" => Ok(Self::ConnectLater(false)),
+                "later" => Ok(Self::ConnectLater(true)),
+                _ => Err(invalid("connect", format!("expected first or later, not {value:?}"))),
             },
             Some(("locks", value)) => match values::choice(value).as_str() {
                 "cluster" => Ok(Self::Locks(LockScope::Cluster)),

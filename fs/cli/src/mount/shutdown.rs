@@ -1,129 +1,137 @@
-//! Shutdown of a mount, including the handling of files that are still open.
+//! Shutdown of a mount: detaches it, serves its remaining users, and commits pending writes.
 
+use std::cell::RefCell;
 use std::time::Duration;
 
 use cairn_client::Client;
-use cairn_mount::filesystem::{ClientStore, Drained, LostFile};
+use cairn_mount::filesystem::{ClientStore, LostFile};
 use cairn_mount::fuse::{Detached, Mount};
 use tokio::select;
 use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
 
 use super::control::{ControlSocket, UmountOutcome, UmountRequest};
 use super::failure::MountFailure;
 use crate::output::{Failure, quote};
 use crate::process::StopSignals;
 
-/// Time for which applications can keep using open files after `cairn umount` detaches the mount.
-const OPEN_FILES_TIMEOUT: Duration = Duration::from_mins(10);
-/// Time to wait for open files to be closed when a caller is waiting for the process to exit.
+/// Time to wait for open files to be closed after a stop signal.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
+/// Time that a forced unmount leaves for the last commits.
+const FORCE_TIMEOUT: Duration = Duration::from_secs(3);
+/// Timeout for closing the client after those commits have timed out.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The reason for a mount's shutdown.
-enum ShutdownReason {
-    /// The process received a stop signal.
-    Signal,
-    /// `cairn umount` sent a request and waits for the outcome.
-    Request(UmountRequest),
-    /// Another process unmounted the file system.
-    Unmounted,
+/// The demands for a mount's shutdown. A more urgent one can arrive at any stage.
+#[derive(Default)]
+struct Shutdown {
+    /// Cancelled when the mount must no longer wait for its users to leave.
+    stop: CancellationToken,
+    /// Cancelled when the mount must no longer wait for the cluster either.
+    force: CancellationToken,
+    /// The `cairn umount` commands that wait for the outcome: at most one from each socket.
+    requests: RefCell<Vec<UmountRequest>>,
 }
 
 /// Serves until shutdown is requested, then detaches the mount and commits pending writes.
 pub(super) async fn serve_until_shutdown(
     mount: Mount<ClientStore>,
     control: ControlSocket,
+    force: ControlSocket,
     mut signals: StopSignals,
     client: Client,
 ) -> Result<UmountOutcome, Failure> {
-    // This call drops the control socket, so a new mount can claim the mount point immediately afterwards.
-    match wait_for_shutdown(&mount, control, &mut signals).await? {
-        ShutdownReason::Request(request) => {
-            let detached = mount.detach().await.map_err(MountFailure::from)?;
-            if detached.open_handles() > 0 {
-                let users_limit_s = Some(OPEN_FILES_TIMEOUT.as_secs());
-                let failures = describe_lost_files(&detached.losses().await);
-                send_outcome(request, &UmountOutcome { committed: 0, failures, users_limit_s }).await;
-                return Ok(finish_after_files_close(detached, client, signals).await);
+    let (shutdown, terminator) = (Shutdown::default(), mount.terminator());
+    let mut unmounting = Box::pin(shutdown.unmount(mount, control));
+    let committed = select! {
+        committed = &mut unmounting => Some(committed?),
+        () = shutdown.force_expired(&force) => None,
+        () = signals.repeated(|| shutdown.stop.cancel()) => {
+            for failure in describe_lost_files(&terminator.terminate().await) {
+                tracing::error!(failure, "stopped by a second signal before all data was stored");
             }
-            signals.exit_on_next_signal();
-            let outcome = finish_with_stop_timeout(detached, client).await;
-            send_outcome(request, &outcome).await;
-            Ok(outcome)
-        }
-        ShutdownReason::Signal | ShutdownReason::Unmounted => {
-            // Another signal terminates the process immediately.
-            signals.exit_on_next_signal();
-            let detached = mount.detach().await.map_err(MountFailure::from)?;
-            Ok(finish_with_stop_timeout(detached, client).await)
-        }
-    }
-}
-
-/// Waits for a stop signal, an unmount request or an external unmount.
-async fn wait_for_shutdown(
-    mount: &Mount<ClientStore>,
-    control: ControlSocket,
-    signals: &mut StopSignals,
-) -> Result<ShutdownReason, MountFailure> {
-    let is_there = || mount.is_there().unwrap_or(true);
-    let ended = async {
-        select! {
-            () = signals.next() => ShutdownReason::Signal,
-            () = mount.ended() => ShutdownReason::Unmounted,
+            StopSignals::exit_now()
         }
     };
-    let mut ended = std::pin::pin!(ended);
+    let failures = describe_lost_files(&terminator.terminate().await);
+    drop(unmounting);
+    let outcome = UmountOutcome { committed: committed.unwrap_or(0), failures, ..UmountOutcome::default() };
+    let closing_expired =
+        async { if committed.is_some() { shutdown.force_expired(&force).await } else { sleep(CLOSE_TIMEOUT).await } };
     select! {
-        end = &mut ended => return Ok(end),
-        request = control.accept_umount_request(is_there) => {
-            if let Some(request) = request.map_err(MountFailure::ConnectionLost)? {
-                return Ok(ShutdownReason::Request(request));
+        () = client.close() => {}
+        () = closing_expired => tracing::warn!("cannot close the client session; it will time out"),
+    }
+    shutdown.respond(&outcome).await;
+    Ok(outcome)
+}
+
+impl Shutdown {
+    /// Runs all stages of the shutdown, and returns the number of open files that it committed.
+    async fn unmount(&self, mount: Mount<ClientStore>, control: ControlSocket) -> Result<usize, MountFailure> {
+        select! {
+            () = self.stop.cancelled() => {}
+            () = mount.ended() => {
+                if mount.was_aborted() {
+                    self.force.cancel();
+                }
+            }
+            // There is no request if the mount was lazily unmounted, and another mount wants the mount point.
+            request = control.accept_umount_request(|| mount.is_there().unwrap_or(true)) => {
+                self.requests.borrow_mut().extend(request.map_err(MountFailure::ConnectionLost)?);
+            }
+        }
+        let detached = mount.detach().await?;
+        // A new mount can claim the mount point from now on.
+        drop(control);
+        if detached.is_in_use() {
+            select! {
+                biased;
+                () = self.stop.cancelled() => {}
+                () = self.serve_remaining_users(&detached) => {}
+            }
+        }
+        if timeout(STOP_TIMEOUT, self.force.run_until_cancelled(detached.unused())).await.is_err() {
+            tracing::warn!("files are still open after the unmount; committing their current contents");
+        }
+        Ok(detached.drain().await.committed)
+    }
+
+    /// Reports the files that were closed so far, and waits until the kernel releases the file system.
+    async fn serve_remaining_users(&self, detached: &Detached<ClientStore>) {
+        tracing::info!("detached; serving the remaining users until they leave");
+        let failures = describe_lost_files(&detached.losses().await);
+        self.respond(&UmountOutcome { failures, is_in_use: true, ..UmountOutcome::default() }).await;
+        detached.ended().await;
+    }
+
+    /// Completes [`FORCE_TIMEOUT`] after the unmount has been forced.
+    async fn force_expired(&self, socket: &ControlSocket) {
+        while let Some(accepted) = self.force.run_until_cancelled(socket.accept_umount_request(|| true)).await {
+            match accepted {
+                Ok(request) => {
+                    self.requests.borrow_mut().extend(request);
+                    self.force.cancel();
+                }
+                Err(error) => {
+                    tracing::warn!(%error, "cannot accept a request to force the unmount");
+                    sleep(FORCE_TIMEOUT).await;
+                }
+            }
+        }
+        self.stop.cancel();
+        sleep(FORCE_TIMEOUT).await;
+    }
+
+    async fn respond(&self, outcome: &UmountOutcome) {
+        for request in self.requests.take() {
+            if let Err(error) = request.respond(outcome).await {
+                tracing::warn!(%error, "cannot send the unmount result: the requester has disconnected");
             }
         }
     }
-    // The mount was lazily unmounted while in use, and another mount wants the mount point.
-    drop(control);
-    Ok(ended.await)
-}
-
-/// Waits up to [`OPEN_FILES_TIMEOUT`] for open files to be closed, or until a stop signal arrives, then commits pending
-/// writes.
-async fn finish_after_files_close(
-    detached: Detached<ClientStore>,
-    client: Client,
-    mut signals: StopSignals,
-) -> UmountOutcome {
-    select! {
-        () = detached.unused() => {}
-        () = sleep(OPEN_FILES_TIMEOUT) => {
-            tracing::warn!("timed out waiting for open files to be closed; committing their current contents");
-        }
-        () = signals.next() => tracing::warn!("stopping while files are still open; committing their current contents"),
-    }
-    signals.exit_on_next_signal();
-    finish(detached, client).await
-}
-
-/// Waits up to [`STOP_TIMEOUT`] for open files to be closed, then commits pending writes.
-async fn finish_with_stop_timeout(detached: Detached<ClientStore>, client: Client) -> UmountOutcome {
-    if timeout(STOP_TIMEOUT, detached.unused()).await.is_err() {
-        tracing::warn!("files are still open after the unmount; committing their current contents");
-    }
-    finish(detached, client).await
-}
-
-async fn finish(detached: Detached<ClientStore>, client: Client) -> UmountOutcome {
-    let Drained { committed, lost } = detached.drain().await;
-    client.close().await;
-    UmountOutcome { committed, failures: describe_lost_files(&lost), users_limit_s: None }
 }
 
 fn describe_lost_files(lost: &[LostFile]) -> Vec<String> {
     lost.iter().map(|lost| format!("{}: {}", quote(lost.key.as_str()), lost.error)).collect()
-}
-
-async fn send_outcome(request: UmountRequest, outcome: &UmountOutcome) {
-    if let Err(error) = request.respond(outcome).await {
-        tracing::warn!(%error, "cannot send the unmount result: the requester has disconnected");
-    }
 }

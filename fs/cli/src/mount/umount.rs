@@ -1,20 +1,32 @@
 use std::path::{Path, PathBuf};
+use std::pin::pin;
 use std::time::Duration;
 
 use cairn_mount::fuse::clear_stale;
 use clap::Args;
+use tokio::time::timeout;
 
-use super::control::request_umount;
+use super::control::{UmountOutcome, force_umount, request_umount};
 use super::failure::MountFailure;
 use super::mount_point::{is_mounted, mount_point};
-use crate::output::{ExitStatus, Failure, console, plural};
+use crate::output::{ExitStatus, Failure, console, plural, quote};
+
+/// Delay before the command reports that it is still waiting.
+const WAIT_NOTICE_DELAY: Duration = Duration::from_secs(5);
+/// Timeout for the response to a forced unmount. It expires only if the mount's process is stopped or hangs.
+const FORCE_RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Arguments of `cairn umount`.
 #[derive(Debug, Args)]
-#[command(after_help = "Example:\n  cairn umount /mnt/blobs")]
+#[command(after_help = "Examples:\n  cairn umount /mnt/blobs\n  cairn umount --force /mnt/blobs")]
 pub(crate) struct UmountArguments {
     /// Mount point
     path: PathBuf,
+
+    /// Cut off the programs that use the mount, and discard the data that is not stored within three seconds. Also ends
+    /// the detached mounts of this path that are still in use or wait for the cluster
+    #[arg(short, long)]
+    force: bool,
 }
 
 impl UmountArguments {
@@ -24,18 +36,25 @@ impl UmountArguments {
 
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
         let path = mount_point(&self.path)?;
-        // Check the mount table first. Containers can share abstract sockets but not mounts, so the control socket may
-        // belong to another container's mount.
-        if !is_mounted(&path)? {
-            return Err(MountFailure::NotMounted(path).into());
-        }
-        let Some(outcome) = request_umount(&path).await.map_err(MountFailure::ConnectionLost)? else {
+        let outcome = if self.force { force(&path).await? } else { request(&path).await? };
+        let Some(outcome) = outcome else {
+            if !is_mounted(&path)? {
+                return Err(MountFailure::NotMounted(path).into());
+            }
             remove_stale_mount(&path)?;
             console::message(format_args!("removed the stale mount at {}", path.display()));
             return Ok(ExitStatus::Done);
         };
         if !outcome.failures.is_empty() {
             return Err(MountFailure::DataNotStored(outcome.failures).into());
+        }
+        if outcome.is_in_use {
+            console::message(format_args!(
+                "detached {}, but open files, working directories or bind mounts still use it; they keep working, and \
+                 each file is stored when it is closed",
+                path.display()
+            ));
+            return Ok(ExitStatus::Done);
         }
         if let Some(limit) = outcome.users_limit_s {
             let limit = humantime::format_duration(Duration::from_secs(limit));
@@ -53,6 +72,29 @@ impl UmountArguments {
         console::message(format_args!("unmounted {}{committed}", path.display()));
         Ok(ExitStatus::Done)
     }
+}
+
+/// Requests an unmount and waits for its outcome. Returns `None` if no process serves a mount at `path`.
+async fn request(path: &Path) -> Result<Option<UmountOutcome>, MountFailure> {
+    // Check the mount table first. Containers can share abstract sockets but not mounts, so the control socket may
+    // belong to another container's mount.
+    if !is_mounted(path)? {
+        return Ok(None);
+    }
+    let mut response = pin!(request_umount(path));
+    if let Ok(outcome) = timeout(WAIT_NOTICE_DELAY, &mut response).await {
+        return outcome.map_err(MountFailure::ConnectionLost);
+    }
+    console::message(format_args!(
+        "waiting for the cluster to store pending writes; to discard them, run: cairn umount --force {}",
+        quote(&path.to_string_lossy())
+    ));
+    response.await.map_err(MountFailure::ConnectionLost)
+}
+
+async fn force(path: &Path) -> Result<Option<UmountOutcome>, MountFailure> {
+    let response = timeout(FORCE_RESPONSE_TIMEOUT, force_umount(path)).await;
+    response.map_err(|_| MountFailure::Unresponsive)?.map_err(MountFailure::ConnectionLost)
 }
 
 /// Removes a stale Cairn mount. Fails if the mount is still served by an unreachable process.
@@ -73,7 +115,7 @@ mod tests {
         let other = ControlSocket::bind(&path).unwrap();
         let failure = tokio::select! {
             _ = other.accept_umount_request(|| true) => panic!("the other mount received the request"),
-            ended = UmountArguments { path: path.clone() }.run() => ended.unwrap_err(),
+            ended = UmountArguments { path: path.clone(), force: false }.run() => ended.unwrap_err(),
         };
         assert_eq!(failure.to_string(), MountFailure::NotMounted(path).to_string());
     }

@@ -43,11 +43,30 @@ impl StopSignals {
         self.exit_on_next_signal();
     }
 
+    /// Calls `stop` at each stop signal, and completes at the second `SIGINT` or `SIGTERM`. `SIGHUP` is not counted,
+    /// because systemd sends it together with `SIGTERM` to the processes of a login session.
+    pub(crate) async fn repeated(&mut self, stop: impl Fn()) {
+        let mut count = 0;
+        while count < 2 {
+            tokio::select! {
+                _ = self.interrupt.recv() => count += 1,
+                _ = self.terminate.recv() => count += 1,
+                _ = self.hangup.recv() => {}
+            }
+            stop();
+        }
+    }
+
+    /// Exits the process immediately, with the exit code of a second stop signal.
+    pub(crate) fn exit_now() -> ! {
+        exit_immediately(FORCED_EXIT_CODE)
+    }
+
     /// Spawns a task that exits the process immediately on the next stop signal.
     pub(crate) fn exit_on_next_signal(mut self) {
         tokio::spawn(async move {
             self.next().await;
-            exit_immediately(FORCED_EXIT_CODE);
+            Self::exit_now();
         });
     }
 }

@@ -12,6 +12,7 @@ mod remote_changes;
 mod remove;
 mod rename;
 mod space;
+mod unmount;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

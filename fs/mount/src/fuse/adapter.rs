@@ -133,6 +133,9 @@ impl<S: BlobStore> Filesystem for Adapter<S> {
     }
 
     fn getattr(&self, request: &Request, inode: INodeNo, _handle: Option<FileHandle>, reply: ReplyAttr) {
+        if let Some(root) = self.runner.connection.provisional_root(&self.files, request.uid()) {
+            return reply_attributes(Ok(self.shown.apply_to(root)), reply);
+        }
         let (files, shown, caller) = (self.files.clone(), self.shown, request.pid());
         let found = async move { files.attributes(inode_of(inode), caller).await };
         let operation = async move { found.await.map(|file| shown.apply_to(file)) };

@@ -1,6 +1,5 @@
 //! Mounting and unmounting through `fusermount3`, for unprivileged users.
 
-use std::ffi::OsStr;
 use std::io::{self, IoSliceMut};
 use std::os::fd::{AsRawFd, FromRawFd, OwnedFd, RawFd};
 use std::os::unix::net::UnixStream;
@@ -33,16 +32,9 @@ pub(super) fn mount(path: &Path, options: &[String]) -> io::Result<OwnedFd> {
     if ended.status.success() { device } else { Err(helper_error(&ended.stderr)) }
 }
 
-/// Unmounts `path`, or detaches it if it is busy. Returns true if it was detached.
-pub(super) fn unmount(path: &Path) -> io::Result<bool> {
-    match run(["-u"], path) {
-        Ok(()) => Ok(false),
-        Err(_) => run(["-u", "-z"], path).map(|()| true),
-    }
-}
-
-fn run<const N: usize>(arguments: [&str; N], path: &Path) -> io::Result<()> {
-    let ended = Command::new(PROGRAM).args(arguments).args([OsStr::new("--"), path.as_os_str()]).output();
+/// Unmounts `path`, or detaches it if it is busy.
+pub(super) fn unmount(path: &Path) -> io::Result<()> {
+    let ended = Command::new(PROGRAM).args(["-u", "-z", "--"]).arg(path).output();
     let ended = ended.map_err(|error| spawn_error(&error))?;
     if ended.status.success() { Ok(()) } else { Err(helper_error(&ended.stderr)) }
 }

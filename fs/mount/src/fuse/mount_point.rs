@@ -77,15 +77,19 @@ impl MountPoint {
         Ok(matches!((&now, &self.entry), (Some(now), Some(ours)) if now.device == ours.device))
     }
 
-    /// Unmounts, unless another process already did. Returns true if programs are still using the mount.
-    pub(super) fn unmount(mut self) -> Result<bool, MountError> {
+    /// Unmounts, unless another process already did.
+    pub(super) fn unmount(mut self) -> Result<(), MountError> {
         self.take().map_err(|source| MountError::Unmount { path: self.path.clone(), source })
     }
 
-    fn take(&mut self) -> io::Result<bool> {
+    fn take(&mut self) -> io::Result<()> {
         let is_there = self.is_there()?;
-        self.entry = None;
-        if is_there { unmount_or_detach(&self.path) } else { Ok(false) }
+        let entry = self.entry.take();
+        match is_there.then(|| unmount_or_detach(&self.path)) {
+            // Another process may have unmounted it in between.
+            Some(Err(error)) if mounted_at(&self.path)? == entry => Err(error),
+            _ => Ok(()),
+        }
     }
 }
 
@@ -116,9 +120,7 @@ pub fn clear_stale(path: &Path) -> Result<(), MountError> {
         return Err(bad("the path has a dead mount of another file system; unmount it first".to_owned()));
     }
     tracing::warn!(path = %path.display(), "clearing a mount whose process died");
-    unmount_or_detach(&path)
-        .map(drop)
-        .map_err(|error| bad(format!("cannot clear the dead mount at this path: {error}")))
+    unmount_or_detach(&path).map_err(|error| bad(format!("cannot clear the dead mount at this path: {error}")))
 }
 
 /// Opens the FUSE device and mounts it with the `mount` system call.
@@ -157,15 +159,10 @@ fn helper_options(options: &MountOptions) -> Vec<String> {
     words
 }
 
-/// Unmounts `path`. A busy mount is detached: it disappears immediately and is served until its last file is closed.
-/// Returns true if it was detached.
-fn unmount_or_detach(path: &Path) -> io::Result<bool> {
-    match umount2(path, MntFlags::UMOUNT_NOFOLLOW) {
-        Ok(()) => Ok(false),
-        Err(Errno::EBUSY) => {
-            umount2(path, MntFlags::MNT_DETACH | MntFlags::UMOUNT_NOFOLLOW)?;
-            Ok(true)
-        }
+/// Unmounts `path`. A busy mount is detached: it disappears immediately and is served until its last user leaves.
+fn unmount_or_detach(path: &Path) -> io::Result<()> {
+    match umount2(path, MntFlags::MNT_DETACH | MntFlags::UMOUNT_NOFOLLOW) {
+        Ok(()) => Ok(()),
         Err(Errno::EPERM) => fusermount::unmount(path),
         Err(error) => Err(error.into()),
     }

@@ -11,8 +11,10 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::deadline::Deadline;
+use super::first_connection::FirstConnection;
 use super::lazy_task::{LazySpawner, PollingPermit};
 use super::metrics::record_request;
+use super::mount_end::WaitingCommits;
 use crate::filesystem::{FsError, Transfers, run_for_caller};
 
 /// An operation whose panics are caught, with a token that signals that its caller has timed out.
@@ -50,6 +52,8 @@ pub(super) struct RequestLabel {
 /// fails the request but does not stop the thread.
 #[derive(Debug, Clone)]
 pub(super) struct RequestRunner {
+    pub(super) connection: FirstConnection,
+    pub(super) waiting_commits: WaitingCommits,
     spawner: Arc<LazySpawner>,
     deadline: Deadline,
 }
@@ -57,7 +61,8 @@ pub(super) struct RequestRunner {
 impl RequestRunner {
     pub(super) fn new(runtime: Handle, deadline: Deadline) -> (Self, PollingPermit) {
         let (spawner, permit) = LazySpawner::new(runtime);
-        (Self { spawner, deadline }, permit)
+        let (connection, waiting_commits) = Default::default();
+        (Self { connection, waiting_commits, spawner, deadline }, permit)
     }
 
     /// Polls an operation on the calling thread, and moves it to a task if it has to wait.
@@ -88,10 +93,12 @@ impl RequestRunner {
     fn with_deadline<T: Send + 'static>(
         &self,
         subject: RequestLabel,
-        GuardedOperation { mut operation, timed_out, transfers, begun }: GuardedOperation<T>,
+        GuardedOperation { operation, timed_out, transfers, begun }: GuardedOperation<T>,
         respond: impl FnOnce(Result<T, FsError>) + Send + 'static,
     ) -> BoxFuture<'static, ()> {
         let deadline = self.deadline.clone();
+        let mut operation = self.connection.hold(subject.operation, operation, &timed_out);
+        let respond = self.waiting_commits.count(subject.operation, respond);
         Box::pin(async move {
             let overdue = tokio::select! {
                 biased;

@@ -1,6 +1,6 @@
 //! Goal: a cluster can be mounted from `fstab` with the common mount options.
 
-use cairn_tests::{ClusterOptions, DevCluster, fuse, tools};
+use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, DevCluster, fuse, tools, wait};
 use nix::unistd::Uid;
 
 /// Script that mounts a writable and a read-only `fstab` entry, and tries to modify both.
@@ -18,6 +18,19 @@ const FSTAB_SCRIPT: &str = r#"
     done
     { ./f 2>&1 || true; } | grep -o 'Permission denied'
     cd ..; umount open closed; ls -A open closed"#;
+
+/// Script that mounts without a master, and starts requests that must wait for one.
+const LATE_SCRIPT: &str = r#"
+    mkdir place; mount -t fuse.cairn $CAIRN_MASTERS "$PWD/place" -o _netdev,allow_other,directories 2>&1 |
+        grep -o 'keeps trying'
+    mountpoint place; cd place
+    for command in 'cat secret' ls; do
+        setpriv --reuid nobody --regid nogroup --clear-groups $command 2>&1 | grep -o 'Permission denied' &
+    done
+    echo here > f &
+    until [ $(cat /sys/fs/fuse/connections/$(mountpoint -d "$PWD" | cut -d: -f2)/waiting) -ge 2 ]; do sleep 0.1; done
+    touch "$HOME/waiting"; wait
+    cairn cat f; stat -c %a .; cd ..; umount place; ls -A place"#;
 
 const EXPECTED_OUTPUT: &str = "ran\necho ran\n12 34 750\n12 34 750\n";
 
@@ -42,16 +55,26 @@ fn s58_fstab_entry_accepts_common_options() {
 }
 
 #[test]
-fn mount_at_boot_waits_for_masters_that_start_at_the_same_time() {
+fn s101_fstab_mount_attaches_without_masters_and_connects_later() {
     let Some(cluster) = cluster() else { return };
-    let script = "mkdir place; mount -t fuse.cairn $CAIRN_MASTERS \"$PWD/place\" -o _netdev > /dev/null
-        echo here > place/f; cat place/f; umount place";
+    tools::shell("echo x > secret; chmod 700 .", cluster.mount("earlier").path(), COMMAND_DEADLINE).expect_success();
     let work = cluster.scratch_dir("work");
     cluster.kill("master-1");
-    let mounted = std::thread::scope(|scope| {
-        let mounting = scope.spawn(|| tools::shell_in_namespace(script, &work, &cluster));
+    let output = std::thread::scope(|scope| {
+        let script = scope.spawn(|| tools::shell_in_namespace(LATE_SCRIPT, &work, &cluster));
+        wait::until_true("requests wait", COMMAND_DEADLINE, || script.is_finished() || work.join("waiting").exists());
         cluster.restart_daemons(&["master-1"]);
-        mounting.join().expect("the mount thread panicked")
+        script.join().expect("the script's thread panicked")
     });
-    assert_eq!(mounted.expect_success().text(), "here\n");
+    let expected = "keeps trying\nplace is a mountpoint\nPermission denied\nPermission denied\nhere\n700\n";
+    assert_eq!(output.expect_success().text(), expected);
+}
+
+#[test]
+fn s101_unconnected_mount_keeps_its_deadline_and_can_be_unmounted() {
+    let Some(cluster) = cluster() else { return };
+    cluster.kill("master-1");
+    let mount = cluster.mount_with("late", &["-o", "connect=later", "--deadline=1s"]);
+    std::fs::write(mount.path().join("f"), "refused").unwrap_err();
+    cluster.run(&["umount", mount.path().to_str().unwrap()]).expect_success();
 }

@@ -7,7 +7,7 @@ use nix::unistd::Uid;
 const BUSY_UNMOUNT_SCRIPT: &str = r"
     cairn mount m --daemon > /dev/null
     exec 3> m/open; echo first >&3
-    SECONDS=0; cairn umount m 2>&1 | grep -o 'still have files open.*'; test $SECONDS -lt 8
+    SECONDS=0; cairn umount m 2>&1 | grep -o 'they keep working.*'; test $SECONDS -lt 8
     cairn mount m --daemon > /dev/null
     echo second >&3; exec 3>&-
     cat m/open; rm m/open
@@ -51,8 +51,7 @@ fn run_as_root_and_user(script: &str) -> Option<[String; 2]> {
 #[test]
 fn busy_unmount_returns_immediately_and_stores_files_on_close() {
     let Some(output) = run_as_root_and_user(BUSY_UNMOUNT_SCRIPT) else { return };
-    let expected = "still have files open; each file is stored when it is closed, or with its current contents after \
-                    10m\nfirst\nsecond\n";
+    let expected = "they keep working, and each file is stored when it is closed\nfirst\nsecond\n";
     assert_eq!(output, [expected; 2]);
 }
 

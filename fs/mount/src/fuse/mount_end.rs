@@ -1,0 +1,67 @@
+//! Detects how the kernel's connection has ended, and ends it by force.
+
+use std::fs::File;
+use std::io::Write;
+use std::os::fd::{AsRawFd, OwnedFd};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use nix::libc;
+
+use super::MountSource;
+use crate::filesystem::{DeferredNames, FileSystem, LostFile};
+
+/// Ends a mount without waiting for programs or the cluster, at any stage of an unmount.
+#[non_exhaustive]
+pub struct Terminator<S: MountSource> {
+    pub(super) files: Arc<FileSystem<DeferredNames<S::Store>>>,
+    /// Without this file, the connection ends with the process.
+    pub(super) abort_switch: Option<File>,
+}
+
+impl<S: MountSource> Terminator<S> {
+    /// Fails all requests, discards the uncommitted data, and lists everything that the mount has lost.
+    pub async fn terminate(self) -> Vec<LostFile> {
+        if let Some(mut switch) = self.abort_switch
+            && let Err(error) = switch.write_all(b"1\n")
+        {
+            tracing::warn!(%error, "cannot abort the FUSE connection; it ends with this process");
+        }
+        self.files.abandon().await
+    }
+}
+
+/// The number of `close` and `fsync` calls that wait for their reply. Each keeps the mount busy, so only a forced
+/// unmount can end the connection meanwhile. Reads, writes and releases can come from the kernel itself.
+#[derive(Debug, Clone, Default)]
+pub(super) struct WaitingCommits(Arc<AtomicUsize>);
+
+impl WaitingCommits {
+    /// Counts the request `name` until `respond` is called.
+    pub(super) fn count<T, R: FnOnce(T)>(&self, name: &str, respond: R) -> impl FnOnce(T) + use<T, R> {
+        let counter = matches!(name, "flush" | "fsync").then(|| Arc::clone(&self.0));
+        if let Some(counter) = &counter {
+            counter.fetch_add(1, Ordering::SeqCst);
+        }
+        move |result| {
+            if let Some(counter) = counter {
+                counter.fetch_sub(1, Ordering::SeqCst);
+            }
+            respond(result);
+        }
+    }
+
+    pub(super) fn any(&self) -> bool {
+        self.0.load(Ordering::SeqCst) > 0
+    }
+}
+
+/// Returns true if the kernel has ended the connection of `device`. An unmount does so before it returns, unless an
+/// open file, a working directory, a bind mount or another mount namespace still refers to the file system.
+pub(super) fn has_ended(device: &OwnedFd) -> bool {
+    let mut request = libc::pollfd { fd: device.as_raw_fd(), events: 0, revents: 0 };
+    // SAFETY: the pointer refers to one `pollfd`, which outlives the call.
+    #[allow(unsafe_code)]
+    let ready = unsafe { libc::poll(&raw mut request, 1, 0) };
+    ready == 1 && request.revents & libc::POLLERR != 0
+}
