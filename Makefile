@@ -29,7 +29,7 @@ NEXTEST_QUICK := $(subst --profile,--cargo-profile,$(QUICK))
 DOC_TESTS := $(CARGO) test $(QUICK) --doc
 
 .DEFAULT_GOAL := help
-.PHONY: help setup setup-build setup-package setup-load setup-release setup-full build install deb image quick-build bench-build demo test test-all compat compat-api sim soak differential model recovery fuzz verify release-check bench bench-peers bench-files bench-trees bench-amplification bench-kv bench-keys bench-history bench-repair bench-scale bench-s3 figures fmt fix
+.PHONY: help setup setup-build setup-package setup-load setup-release setup-systemd setup-full build install deb image quick-build bench-build demo test test-all compat compat-api sim soak differential model recovery fuzz verify release-check bench bench-peers bench-files bench-trees bench-amplification bench-kv bench-keys bench-history bench-repair bench-scale bench-s3 figures fmt fix
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "  make %-19s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -37,7 +37,7 @@ help: ## list the targets
 setup: ## install missing build and test dependencies (Debian, Ubuntu)
 	@.setup/install test
 
-setup-build setup-package setup-load setup-release setup-full:
+setup-build setup-package setup-load setup-release setup-systemd setup-full:
 	@.setup/install $(@:setup-%=%)
 
 build: setup-build ## build the optimized `cairn` binary
@@ -108,7 +108,7 @@ verify: setup ## run the CI checks: formatting, lints, documentation, the librar
 	.ci/demo $(DEMO_PACKAGES)
 	$(MAKE) test
 
-release-check: ## run the checks that are too slow for CI (hours; needs root): PARTS='deb image test-all compat sim model differential recovery soak fuzz cargo-install'
+release-check: ## run the checks that are too slow for CI (hours; needs root): PARTS='deb image systemd test-all compat sim model differential recovery soak fuzz cargo-install'
 	@tests/release/check $(PARTS)
 
 bench: bench-build ## benchmark the codec against ISA-L, a mount against the local disk, repair, and the key-value service against etcd (needs root)

@@ -179,6 +179,9 @@ enum Command {
     /// Generate manual pages for all commands
     #[command(hide = true)]
     ManPages(packaging::ManPagesArguments),
+    /// Generate systemd drop-ins that order the services after their disks
+    #[command(hide = true)]
+    DiskOrder(packaging::DiskOrderArguments),
 }
 
 /// Parses the process's arguments, runs the command, and returns its exit code.
@@ -259,6 +262,7 @@ impl Command {
             Self::Completions(completions) => {
                 Invocation::new(completions.subject(), async move { completions.run(&Arguments::command()) })
             }
+            Self::DiskOrder(order) => Invocation::new("disk-order", async move { order.run() }).single_threaded(),
             Self::ManPages(man_pages) => {
                 Invocation::new(man_pages.subject(), async move { man_pages.run(Arguments::command()) })
             }

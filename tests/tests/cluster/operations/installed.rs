@@ -41,6 +41,7 @@ fn install_includes_manual_completions_units_and_examples() {
         "share/doc/cairn/examples/server.toml",
         "share/doc/cairn/manual/README.md",
         "lib/systemd/system/cairn-server.service",
+        "libexec/cairn/stop-mounts",
         "lib/sysusers.d/cairn.conf",
     ] {
         assert!(fs::metadata(prefix.join(file)).is_ok_and(|file| file.len() > 0), "{file}");
@@ -48,6 +49,15 @@ fn install_includes_manual_completions_units_and_examples() {
     for daemon in ["master", "node", "s3"] {
         let unit = fs::read_to_string(prefix.join(format!("lib/systemd/system/cairn-{daemon}@.service"))).unwrap();
         assert!(unit.contains(&format!("ExecStart=/opt/cairn/bin/cairn {daemon} --config")), "{unit}");
+    }
+    for (file, line) in [
+        ("system/cairn-server.service", "Before=cairn-mounts.service"),
+        ("system/cairn-master@.service", "Before=cairn-mounts.service"),
+        ("system/cairn-node@.service", "Before=cairn-mounts.service"),
+        ("system/multi-user.target.wants/cairn-mounts.service", "ExecStop=/opt/cairn/libexec/cairn/stop-mounts"),
+        ("system-generators/cairn-disk-order", "exec /opt/cairn/bin/cairn disk-order"),
+    ] {
+        assert!(fs::read_to_string(prefix.join("lib/systemd").join(file)).unwrap().contains(line), "{file}");
     }
 }
 
