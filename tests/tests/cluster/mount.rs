@@ -10,6 +10,7 @@ mod deferred_changes;
 mod differential;
 mod directories;
 mod disk_cache;
+mod early_readers;
 mod exclusive_names;
 mod file_guarantees;
 mod followed_files;

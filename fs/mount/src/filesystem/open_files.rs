@@ -2,6 +2,7 @@
 //! kernel sees.
 
 mod handles;
+mod lock_holders;
 mod reading;
 mod session_end;
 mod session_start;
@@ -20,6 +21,7 @@ use crate::filesystem::store::BlobStore;
 use crate::filesystem::writing::{RowBudget, SessionTable};
 
 pub(crate) use handles::{Handle, HandleTable, Writer};
+pub(crate) use lock_holders::LockHolders;
 pub use session_end::LostFile;
 pub(crate) use session_start::InitialContents;
 pub(crate) use versions::RefreshOutcome;

@@ -17,6 +17,7 @@ mod unmount;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use tokio::sync::Mutex as AsyncMutex;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -24,7 +25,7 @@ use crate::filesystem::inodes::InodeTable;
 use crate::filesystem::kernel::{KernelCache, NameCache, RecentLookups};
 use crate::filesystem::locks::Locks;
 use crate::filesystem::names::Namespace;
-use crate::filesystem::open_files::{HandleTable, OpenFiles};
+use crate::filesystem::open_files::{HandleTable, LockHolders, OpenFiles};
 use crate::filesystem::options::{FileSystemOptions, LockScope, MountFeatures};
 use crate::filesystem::posix::FsError;
 use crate::filesystem::store::{BlobStore, Capacity};
@@ -52,6 +53,7 @@ pub struct FileSystem<S: BlobStore> {
     names: Arc<Namespace<S>>,
     files: OpenFiles<S>,
     handles: HandleTable<S>,
+    lock_holders: Mutex<LockHolders>,
     sessions: Arc<SessionTable<S>>,
     capacity: AsyncMutex<Option<(Instant, Capacity)>>,
     kernel: Arc<KernelCache>,
@@ -100,6 +102,7 @@ impl<S: BlobStore> FileSystem<S> {
             options,
             features,
             handles: HandleTable::new(),
+            lock_holders: Mutex::default(),
             recent,
             user_attribute_cache: UserAttributeCache::new(),
             sessions,

@@ -6,6 +6,7 @@ mod error;
 mod inode_number;
 mod killed_writer;
 mod open_mode;
+mod process;
 
 pub use attributes::{AttributeChange, FileAttributes};
 pub(crate) use attributes::{
@@ -16,5 +17,6 @@ pub(crate) use caller::{check_caller, while_caller_waits};
 pub use error::FsError;
 pub(crate) use error::{map_key_error, stale_if_key_changed};
 pub use inode_number::Inode;
-pub(crate) use killed_writer::{read_process_file, terminating_signal};
+pub(crate) use killed_writer::terminating_signal;
 pub use open_mode::OpenMode;
+pub(crate) use process::{process_of, read_process_file};

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 
 use parking_lot::RwLock;
 
-use crate::filesystem::read_process_file;
+use crate::filesystem::process_of;
 
 /// The maximum number of threads tracked per handle. Beyond that, every process counts as a writer.
 const THREAD_LIMIT: usize = 16;
@@ -76,12 +76,6 @@ impl Writers {
     fn has(&self, thread: u32) -> bool {
         self.matches_any_thread || self.threads.iter().any(|writer| writer.id == thread)
     }
-}
-
-/// Returns the process ID of `thread`, or `None` if the thread has exited or is not visible.
-fn process_of(thread: u32) -> Option<u32> {
-    let status = read_process_file(thread, "status")?;
-    status.lines().find_map(|line| line.strip_prefix("Tgid:"))?.trim().parse().ok()
 }
 
 #[cfg(test)]

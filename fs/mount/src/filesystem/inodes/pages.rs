@@ -103,6 +103,15 @@ impl<B: OpenBlob> KernelPages<B> {
         &self.readers
     }
 
+    pub(super) fn has_lock_holder(&self) -> bool {
+        self.readers.iter().any(|reader| reader.is_of_lock_holder())
+    }
+
+    /// Makes all pinned readers follow this mount's writers.
+    pub(super) fn unpin_readers(&self) {
+        self.readers.iter().filter(|reader| reader.is_pinned()).for_each(|reader| reader.unpin());
+    }
+
     pub(super) fn add_reader(&mut self, reader: Arc<Reader<B>>) {
         self.readers.push(reader);
     }

@@ -20,6 +20,7 @@ pub(crate) struct Reader<B> {
     state: Mutex<ReaderState<B>>,
 }
 
+#[allow(clippy::struct_excessive_bools, reason = "the flags are independent")]
 struct ReaderState<B> {
     /// The handle's own instance of the blob that it opened, so that each handle has its own read-ahead.
     blob: Option<Arc<B>>,
@@ -32,6 +33,8 @@ struct ReaderState<B> {
     is_stale: bool,
     /// Whether `fstat` by the opening thread reports the kernel inode instead of the file's number.
     is_renumbered: bool,
+    /// Whether its process has locked through another handle, so that it must see this mount's overwrites.
+    is_of_lock_holder: bool,
 }
 
 #[derive(Clone, Copy)]
@@ -46,14 +49,24 @@ enum Role {
         /// The last commit when the handle was opened, if the write session had nothing uncommitted.
         opened_at: Option<BlobId>,
     },
-    /// The reader has followed appends, and now follows every change.
+    /// The reader has followed appends or began with an empty file, and now follows every change.
     FollowsAll,
 }
 
+impl Role {
+    /// Returns the role of a reader of a committed version. An empty one has no bytes that a pin could keep.
+    fn at(version: &impl OpenBlob) -> Self {
+        match version.entry().size_bytes {
+            0 => Self::FollowsAll,
+            end => Self::Pinned { end, appends_fetched: 0 },
+        }
+    }
+}
+
 impl<B: OpenBlob> Reader<B> {
-    /// Creates a reader that is pinned to `blob`.
+    /// Creates a reader that is pinned to `blob`, unless that is empty.
     pub(crate) fn pinned(blob: Arc<B>, caller: u32) -> Arc<Self> {
-        let role = Role::Pinned { end: blob.entry().size_bytes, appends_fetched: 0 };
+        let role = Role::at(blob.as_ref());
         Self::new(Some(blob), role, caller)
     }
 
@@ -73,6 +86,7 @@ impl<B: OpenBlob> Reader<B> {
                 has_read_appends: false,
                 is_stale: false,
                 is_renumbered: false,
+                is_of_lock_holder: false,
             }),
         })
     }
@@ -104,7 +118,7 @@ impl<B: OpenBlob> Reader<B> {
     pub(super) fn pin_if_opened_at(&self, last_commit: &B) {
         let (mut state, entry) = (self.state.lock(), last_commit.entry());
         if matches!(state.role, Role::FollowsMount { opened_at: Some(blob) } if blob == entry.blob) {
-            state.role = Role::Pinned { end: entry.size_bytes, appends_fetched: 0 };
+            state.role = Role::at(last_commit);
         }
     }
 
@@ -114,7 +128,7 @@ impl<B: OpenBlob> Reader<B> {
         let mut state = self.state.lock();
         if matches!(state.role, Role::FollowsMount { .. }) && !state.has_read_appends {
             match version {
-                Some(blob) => state.role = Role::Pinned { end: blob.entry().size_bytes, appends_fetched: 0 },
+                Some(blob) => state.role = Role::at(blob),
                 None => state.is_stale = true,
             }
         }
@@ -164,6 +178,14 @@ impl<B: OpenBlob> Reader<B> {
 
     pub(crate) fn set_stale(&self, is_stale: bool) {
         self.state.lock().is_stale = is_stale;
+    }
+
+    pub(super) fn is_of_lock_holder(&self) -> bool {
+        self.state.lock().is_of_lock_holder
+    }
+
+    pub(crate) fn mark_lock_holder(&self) {
+        self.state.lock().is_of_lock_holder = true;
     }
 
     pub(super) fn is_renumbered(&self) -> bool {

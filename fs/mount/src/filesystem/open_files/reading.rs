@@ -60,7 +60,10 @@ impl<S: BlobStore> OpenFiles<S> {
         self.budget.notify_idle();
         match read {
             // Another mount replaced the session's sealed rows. A pinned reader still has its own blob.
-            Err(FsError::Replaced { .. }) if self.separate(session) => Ok(None),
+            Err(FsError::Replaced { .. }) if self.inodes.separate(session) => {
+                self.names.forget_name(&session.key());
+                Ok(None)
+            }
             read => Ok(Some(read?).filter(|_| is_still_shown)),
         }
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use cairn_proto::records::{Key, StampedEntry};
 
 use super::OpenFiles;
-use crate::filesystem::inodes::{InodeFile, SwitchCause, VersionSwitch};
+use crate::filesystem::inodes::{InodeFile, Reader, SwitchCause, VersionSwitch};
 use crate::filesystem::posix::{FsError, Inode};
 use crate::filesystem::store::{BlobStore, OpenBlob};
 use crate::filesystem::writing::{SessionGuard, WriteSession};
@@ -110,11 +110,24 @@ impl<S: BlobStore> OpenFiles<S> {
     /// Moves `session` to a new inode if a pinned reader shares its current inode. Must be called before overwriting
     /// data. Returns true if there was such a reader.
     pub(crate) fn separate(&self, session: &Arc<WriteSession<S>>) -> bool {
-        let is_separated = self.inodes.separate(session);
+        let is_separated = self.inodes.prepare_overwrite(session);
         if is_separated {
             self.names.forget_name(&session.key());
         }
         is_separated
+    }
+
+    /// Moves a lock holder's reader to the current version if this mount has overwritten its own. If that is impossible,
+    /// its reads fail.
+    pub(crate) async fn show_overwrites(&self, inode: Inode, reader: &Reader<S::Blob>) {
+        if !self.inodes.unpin_if_overwritten_here(inode) {
+            return;
+        }
+        if let Err(error) = Box::pin(self.refresh(inode, SwitchCause::Lock)).await {
+            tracing::warn!(%inode, %error, "cannot move a lock holder's handle to the current version; reopen the file");
+            self.inodes.mark_reader_stale(inode, reader);
+        }
+        self.drop_stale_pages_in_use(inode).await;
     }
 
     /// Passes the changes made under `state` to the inode table. Must be called before the lock is released, so that no

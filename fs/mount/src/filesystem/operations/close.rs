@@ -100,6 +100,7 @@ impl<S: BlobStore> FileSystem<S> {
     /// cannot be returned to the program, so it is logged and recorded in [`FileSystem::lost_files`].
     pub async fn release(&self, handle: u64) -> Result<(), FsError> {
         let released = self.handles.remove(handle)?;
+        self.lock_holders.lock().remove(handle);
         if !self.locks.are_shared() {
             // The next holder sees the data without a commit, so it need not wait for one.
             self.release_locks_of_handle(handle, &released).await;

@@ -188,6 +188,7 @@ impl<S: BlobStore> FileSystem<S> {
         if reloads {
             self.reload_idle_session(inode).await;
         }
+        self.move_other_readers(attempt.request, handle).await?;
         if let Handle::Reader { reader, .. } = handle {
             self.move_reader(inode, reader, waits).await?;
         }

@@ -278,12 +278,17 @@ impl<S: BlobStore> FileSystem<S> {
         reader: Arc<Reader<S::Blob>>,
         session: Option<Arc<WriteSession<S>>>,
     ) -> Result<OpenedFile, FsError> {
+        let handle = self.handles.add(Handle::Reader { inode, reader: Arc::clone(&reader), session });
+        if self.lock_holders.lock().add_reader(handle, reader.caller()) {
+            reader.mark_lock_holder();
+            self.files.show_overwrites(inode, &reader).await;
+        }
         self.files.drop_stale_pages(inode).await;
         if let Err(error) = check_caller() {
-            self.release_reader(inode, &reader).await;
+            Box::pin(self.release(handle)).await?;
             return Err(error);
         }
-        Ok(OpenedFile { handle: self.handles.add(Handle::Reader { inode, reader, session }), pages: Pages::Kept })
+        Ok(OpenedFile { handle, pages: Pages::Kept })
     }
 
     /// Opens a writable handle of `session` through `inode`, or through the session's own inode if `inode` is `None`.
@@ -319,6 +324,12 @@ impl<S: BlobStore> FileSystem<S> {
         let usage = self.inodes.add_writer(inode, session, mode)?;
         if usage.pages == Pages::Kept || !mode.truncates {
             self.files.drop_stale_pages(inode).await;
+        }
+        if mode.truncates {
+            // The kernel empties only the inode that is being opened, but lock holders may read another.
+            for (other, _) in self.inodes.in_use(self.inodes.home(inode)).into_iter().filter(|used| used.0 != inode) {
+                self.files.drop_stale_pages_in_use(other).await;
+            }
         }
         // There is no await between the end of this call and the reply, so a caller that gets an error has changed
         // nothing.

@@ -1,10 +1,7 @@
 //! Detects, through `/proc`, whether the process that closes a file is being killed by a signal.
 
-use std::fs::File;
-use std::io::Read;
+use super::process::read_process_file;
 
-/// A buffer of this size receives the usual `/proc/PID/status` in one read.
-const PROCESS_FILE_BYTES: usize = 4096;
 /// The `PF_EXITING` process flag.
 const PF_EXITING: u64 = 0x4;
 /// The positions of `flags` and `exit_code` in `/proc/PID/stat`, counted after the parenthesized command name.
@@ -28,14 +25,6 @@ pub(crate) fn terminating_signal(pid: u32) -> u32 {
     }
     let ending = read_process_file(pid, "status").filter(|status| has_no_memory(status));
     ending.and_then(|_| read_process_file(pid, "stat")).and_then(|stat| parse_exit_signal(&stat)).unwrap_or(0)
-}
-
-/// Reads `/proc/PID/FILE`, or returns `None` if the process is not visible. The name of the process need not be UTF-8:
-/// the kernel cuts it after 15 bytes, even within a character.
-pub(crate) fn read_process_file(pid: u32, file: &str) -> Option<String> {
-    let mut bytes = Vec::with_capacity(PROCESS_FILE_BYTES);
-    File::open(format!("/proc/{pid}/{file}")).ok()?.read_to_end(&mut bytes).ok()?;
-    Some(String::from_utf8_lossy(&bytes).into_owned())
 }
 
 fn has_no_memory(status: &str) -> bool {

@@ -120,6 +120,13 @@ impl<S: BlobStore> InodeTable<S> {
         }
     }
 
+    /// Unpins the readers of `inode` if this mount has overwritten their version. Returns true if it has.
+    pub(crate) fn unpin_if_overwritten_here(&self, inode: Inode) -> bool {
+        let nodes = self.nodes.lock();
+        let overwritten = nodes.by_inode.get(&inode).filter(|record| record.misses_writes);
+        overwritten.inspect(|record| record.pages.unpin_readers()).is_some()
+    }
+
     /// Pins the readers of `session` to `last_commit`, which another client has overwritten. Without that blob, their
     /// reads fail. Skips readers that follow appends, and those that share their pages with a writer.
     pub(crate) fn pin_readers_of(&self, session: &WriteSession<S>, last_commit: Option<&Arc<S::Blob>>) {

@@ -63,6 +63,8 @@ pub(super) struct InodeRecord<S: BlobStore> {
     pub(super) was_locked: bool,
     /// Whether another client has taken a name from the file while it was open.
     pub(super) has_moved: bool,
+    /// Whether this mount has begun to overwrite the file under another inode since this one last switched.
+    pub(super) misses_writes: bool,
 }
 
 impl<S: BlobStore> Clone for InodeFile<S> {
@@ -124,6 +126,7 @@ impl<S: BlobStore> InodeRecord<S> {
             pages: KernelPages::default(),
             was_locked: false,
             has_moved: false,
+            misses_writes: false,
         }
     }
 
@@ -235,7 +238,7 @@ impl<S: BlobStore> InodeRecord<S> {
         let (known, size_before) = (self.node.entry(), self.size_bytes());
         // A session under a pinned reader only appends, so the pinned bytes are still in the pages.
         let kept = known.or_else(|| self.pages.pinned()).filter(|old| base.is_some_and(|base| extends(base, old)));
-        self.node = node;
+        (self.node, self.misses_writes) = (node, false);
         let size_bytes = self.size_bytes();
         match kept {
             Some(old) if known.is_some() && old.size_bytes == size_bytes => {}

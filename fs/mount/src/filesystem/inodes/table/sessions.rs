@@ -1,7 +1,8 @@
 //! Write sessions and their handles in the inode table.
 //!
 //! Invariant: a session that shares an inode with a pinned reader has only appended. Before it does more, it is
-//! *separated*: it moves to a new inode, and the old one keeps the pinned version.
+//! *separated*: it moves to a new inode, and the old one keeps the pinned version. If a lock holder reads that inode, its
+//! readers are unpinned instead.
 
 use std::sync::Arc;
 
@@ -28,6 +29,9 @@ impl<S: BlobStore> InodeTable<S> {
         let (base, blob) = base.unzip();
         let kept = base.as_ref().filter(|_| !overwrites);
         let mut nodes = self.nodes.lock();
+        if overwrites && let Some(member) = nodes.candidates(key, home).next() {
+            nodes.unpin_for_lock_holders(member);
+        }
         let known = nodes.candidates(key, home).find(|inode| nodes.by_inode[inode].accepts(kept));
         let (inode, family) = match known {
             Some(inode) => (inode, nodes.by_inode[&inode].home),
@@ -42,6 +46,7 @@ impl<S: BlobStore> InodeTable<S> {
             false
         };
         nodes.set_key(inode, key);
+        nodes.attach_lock_holders(&session, overwrites);
         Some((session, has_shrunk))
     }
 
@@ -96,6 +101,15 @@ impl<S: BlobStore> InodeTable<S> {
     /// Moves `session` off every inode that has a pinned reader. Returns true if there was such an inode.
     pub(crate) fn separate(&self, session: &Arc<WriteSession<S>>) -> bool {
         self.nodes.lock().separate(session)
+    }
+
+    /// Works like [`InodeTable::separate`], but shows the session to all lock holders that read its file.
+    pub(crate) fn prepare_overwrite(&self, session: &Arc<WriteSession<S>>) -> bool {
+        let mut nodes = self.nodes.lock();
+        nodes.unpin_for_lock_holders(session.inode());
+        let is_separated = nodes.separate(session);
+        nodes.attach_lock_holders(session, true);
+        is_separated
     }
 
     /// Adds a writable handle of `session` to `inode`, and decides whether it uses the page cache.
@@ -231,6 +245,33 @@ impl<S: BlobStore> InodeTable<S> {
 }
 
 impl<S: BlobStore> InodeRecords<S> {
+    /// Unpins the readers of a file that share their pages with a lock holder.
+    fn unpin_for_lock_holders(&self, member: Inode) {
+        for inode in self.family(member) {
+            let pages = &self.by_inode[&inode].pages;
+            if pages.has_lock_holder() {
+                pages.unpin_readers();
+            }
+        }
+    }
+
+    /// Shows `session` on the file's other inodes that a lock holder reads. Reads of cached or mapped pages send no
+    /// request that could do so later.
+    fn attach_lock_holders(&mut self, session: &Arc<WriteSession<S>>, overwrites: bool) {
+        for inode in self.family(session.inode()) {
+            let record = self.record(inode);
+            if record.node.is_session(session) || session.has_ended() {
+                continue;
+            }
+            let is_current = record.node.entry().is_some_and(|shown| Some(shown.blob) == session.clean_commit());
+            if (overwrites || is_current) && record.pages.has_lock_holder() && record.accepts(None) {
+                record.switch(InodeFile::Session(Arc::clone(session)), None, None);
+            } else {
+                record.misses_writes |= overwrites;
+            }
+        }
+    }
+
     fn separate(&mut self, session: &Arc<WriteSession<S>>) -> bool {
         let mut is_separated = false;
         for inode in self.family(session.inode()) {

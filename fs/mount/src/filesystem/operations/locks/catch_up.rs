@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep_until};
 
 use super::FileSystem;
 use crate::filesystem::inodes::{Reader, SwitchCause};
-use crate::filesystem::locks::LockError;
+use crate::filesystem::locks::{Lock, LockError};
 use crate::filesystem::names::Turn;
 use crate::filesystem::open_files::{Handle, RefreshOutcome};
 use crate::filesystem::posix::{FsError, Inode, check_caller, while_caller_waits};
@@ -189,6 +189,30 @@ impl<S: BlobStore> FileSystem<S> {
             return Err(LockError::Conflict);
         }
         self.inodes.mark_reader_stale(inode, reader);
+        Ok(())
+    }
+
+    /// Makes the other read-only handles of a locking process show what this mount has written, and will write.
+    pub(super) async fn move_other_readers(&self, request: Lock, locking: &Handle<S>) -> Result<(), FsError> {
+        let (opener, locked) = match locking {
+            Handle::Reader { inode, reader, .. } => (reader.caller(), Some(*inode)),
+            _ => (locking.writer()?.usage.caller, None),
+        };
+        // The kernel releases the handle only after the caller has returned.
+        check_caller()?;
+        let readers = self.lock_holders.lock().add_lock(request.handle, request.pid, opener);
+        for number in readers {
+            let Ok(handle) = self.handles.get(number) else { continue };
+            let Handle::Reader { inode, reader, .. } = handle.as_ref() else { continue };
+            reader.mark_lock_holder();
+            // `move_reader` decides for the inode of the locking handle.
+            if locked != Some(*inode) {
+                let _held = self.names.hold_inode(*inode, Turn::AfterRenames).await?;
+                self.files.show_overwrites(*inode, reader).await;
+            }
+            // Last, so that the next lock continues after an interrupted request.
+            self.lock_holders.lock().remove_reader(number);
+        }
         Ok(())
     }
 
