@@ -28,11 +28,13 @@
 
 mod adapter;
 mod deadline;
+mod descriptors;
 mod error;
 mod first_connection;
 mod fusermount;
 mod handle_writers;
 mod kernel_notifier;
+mod last_requests;
 mod lazy_task;
 mod metrics;
 mod mount_end;
@@ -187,6 +189,7 @@ impl<S: MountSource> Mount<S> {
             shows_extended_attributes: options.shows_extended_attributes,
             shown: options.shown,
             writers_by_handle: Arc::default(),
+            last_requests: Arc::default(),
             lock_waits: Arc::default(),
             supports_direct_mmap: false,
         };
@@ -194,6 +197,9 @@ impl<S: MountSource> Mount<S> {
         let mounting = tokio::task::spawn_blocking(move || {
             clear_stale(&place)?;
             let (point, device) = MountPoint::mount_at(&place, &options)?;
+            if let Some(number) = point.device_number() {
+                adapter.last_requests.set_device(number);
+            }
             let session = device.try_clone().and_then(|device| start(adapter, device));
             let session = session.map_err(|source| MountError::Mount { path: place, source })?;
             point.raise_read_ahead();

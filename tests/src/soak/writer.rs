@@ -124,7 +124,7 @@ impl Writer {
     }
 
     fn close_file(&mut self) -> Recorded {
-        // Without this, a new empty file is committed only after `close` has returned (S17).
+        // `close` commits an empty file only if the mount finds no other descriptor of it (S17).
         if self.file.is_some() && self.is_dirty && self.bytes.is_empty() {
             self.sync()?;
         }

@@ -16,6 +16,7 @@ mod file_guarantees;
 mod followed_files;
 mod fstab;
 mod killed_mount;
+mod last_close;
 mod late_responses;
 mod links_and_attributes;
 mod locks;

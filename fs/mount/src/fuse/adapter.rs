@@ -26,6 +26,7 @@ use fuser::{
 use tokio::sync::watch;
 
 use super::handle_writers::HandleWriters;
+use super::last_requests::LastRequests;
 use super::metrics::READ_BYTES;
 use super::options::ShownAttributes;
 use super::request_runner::{RequestLabel, RequestRunner};
@@ -51,6 +52,7 @@ pub(super) struct Adapter<S: BlobStore> {
     pub(super) shows_extended_attributes: bool,
     pub(super) shown: ShownAttributes,
     pub(super) writers_by_handle: Arc<HandleWriters>,
+    pub(super) last_requests: Arc<LastRequests>,
     pub(super) lock_waits: Arc<LockWaits>,
     /// Whether the kernel supports `mmap` on handles that bypass the page cache.
     pub(super) supports_direct_mmap: bool,
@@ -277,11 +279,12 @@ impl<S: BlobStore> Filesystem for Adapter<S> {
     fn open(&self, request: &Request, inode: INodeNo, flags: OpenFlags, _drops_privileges: bool, reply: ReplyOpen) {
         let (files, mode) = (self.files.clone(), open_mode(flags, self.supports_direct_mmap, request.pid()));
         let operation = async move { files.open(inode_of(inode), mode).await };
-        let writers_by_handle = self.writers_by_handle.clone();
+        let (writers_by_handle, last_requests) = (self.writers_by_handle.clone(), self.last_requests.clone());
         self.runner.run(Self::on_inode("open", inode), operation, move |opened| match opened {
             Ok(opened) => {
                 if mode.writes || mode.truncates {
                     writers_by_handle.record_open(opened.handle, mode.caller);
+                    last_requests.record_open(inode_of(inode), opened.handle, mode.caller);
                 }
                 reply.opened(FileHandle(opened.handle), open_flags(opened.pages));
             }
@@ -306,10 +309,11 @@ impl<S: BlobStore> Filesystem for Adapter<S> {
         let (files, name) = (self.files.clone(), name.to_owned());
         let (subject, shown) = (Self::on_name("create", &name), self.shown);
         let operation = async move { files.create_in((inode_of(parent), &name), mode, owner, mode_of_open).await };
-        let writers_by_handle = self.writers_by_handle.clone();
+        let (writers_by_handle, last_requests) = (self.writers_by_handle.clone(), self.last_requests.clone());
         self.runner.run(subject, operation, move |created| match created {
             Ok(created) => {
                 writers_by_handle.record_open(created.opened.handle, mode_of_open.caller);
+                last_requests.record_open(created.file.inode, created.opened.handle, mode_of_open.caller);
                 reply.created(
                     &time_to_live(&created.file),
                     &attributes(&shown.apply_to(created.file)),
@@ -371,11 +375,16 @@ impl<S: BlobStore> Filesystem for Adapter<S> {
         let (files, pid) = (self.files.clone(), request.pid());
         let unlocks = files.shares_locks() && files.note_close(handle.0, process.0);
         let commits = self.writers_by_handle.may_have_written(handle.0, pid);
-        if !commits && !unlocks {
+        let last_requests = self.last_requests.clone();
+        let commits = last_requests.record_close(inode_of(inode), handle.0) || commits;
+        if !commits && !unlocks && !files.leaves_empty_file(handle.0) {
             return respond(Ok(()));
         }
         let operation = async move {
-            let flushed = if commits { files.flush(handle.0, pid).await } else { Ok(()) };
+            let mut flushed = if commits { files.flush(handle.0, pid).await } else { Ok(()) };
+            if flushed.is_ok() {
+                flushed = last_requests.close(&files, (inode_of(inode), handle.0), pid).await;
+            }
             if !unlocks {
                 return flushed;
             }
@@ -403,6 +412,7 @@ impl<S: BlobStore> Filesystem for Adapter<S> {
         reply: ReplyEmpty,
     ) {
         self.writers_by_handle.remove(handle.0);
+        self.last_requests.record_release(inode_of(inode), handle.0);
         let files = self.files.clone();
         let operation = async move { files.release(handle.0).await };
         self.run_empty(Self::on_inode("release", inode), operation, reply);

@@ -45,6 +45,11 @@ impl MountPoint {
         &self.path
     }
 
+    /// Returns the device number as `major:minor`.
+    pub(super) fn device_number(&self) -> Option<&str> {
+        self.entry.as_ref().map(|entry| entry.device.as_str())
+    }
+
     /// Opens the connection's `abort` file. The open file keeps referring to this connection even if its device number
     /// is reused.
     pub(super) fn abort_switch(&self) -> io::Result<File> {

@@ -12,11 +12,11 @@ use tokio::time::{MissedTickBehavior, interval};
 use super::FileSystem;
 use crate::filesystem::inodes::{InodeFile, Reader};
 use crate::filesystem::kernel::Invalidation;
-use crate::filesystem::open_files::{Handle, LostFile};
+use crate::filesystem::open_files::{Handle, LostFile, Writer};
 use crate::filesystem::options::KilledWriter;
 use crate::filesystem::posix::{FsError, Inode, terminating_signal, while_caller_waits};
 use crate::filesystem::store::BlobStore;
-use crate::filesystem::writing::WriteSession;
+use crate::filesystem::writing::{SessionGuard, WriteSession};
 
 /// The maximum number of concurrent commits during unmount. In an outage, each commit waits for its timeout.
 const CONCURRENT_COMMITS_LIMIT: usize = 64;
@@ -42,21 +42,75 @@ impl<S: BlobStore> FileSystem<S> {
     pub async fn flush(&self, handle: u64, pid: u32) -> Result<(), FsError> {
         let handle = self.handles.get(handle)?;
         let Handle::Writer(writer) = handle.as_ref() else { return Ok(()) };
-        let (session, signal) = (&writer.session, terminating_signal(pid));
+        let signal = terminating_signal(pid);
+        let mut state = writer.session.lock().await;
+        let flushed = self.commit_for(&writer.session, &mut state, (pid, signal), false).await;
+        self.files.unlock_after_commit(&writer.session, state).await;
+        flushed.and_then(|()| writer.check_refusal())
+    }
+
+    /// Returns true if the release of `handle` would commit an empty file.
+    pub(crate) fn leaves_empty_file(&self, handle: u64) -> bool {
+        let Ok(handle) = self.handles.get(handle) else { return false };
+        let Handle::Writer(Writer { session, role, .. }) = handle.as_ref() else { return false };
+        let file = session.file_attributes();
+        let is_pending = file.size_bytes == 0 && file.has_name && session.clean_commit().is_none();
+        let is_own = || session.has_one_writer() || (session.was_last_truncated_by(*role) && !session.only_appends());
+        is_pending && !session.has_failed() && is_own()
+    }
+
+    /// Commits an empty file after process `pid` has closed the last descriptor of `handle`.
+    pub(crate) async fn flush_last(&self, handle: u64, pid: u32) -> Result<(), FsError> {
+        let session = Arc::clone(&self.handles.get(handle)?.writer()?.session);
+        let signal = terminating_signal(pid);
         let mut state = session.lock().await;
+        if !self.leaves_empty_file(handle) {
+            return Ok(());
+        }
+        let flushed = self.commit_for(&session, &mut state, (pid, signal), true).await;
+        self.files.unlock_after_commit(&session, state).await;
+        // Shells ignore this error, and a process that exits cannot receive it.
+        flushed.inspect_err(|error| self.files.record_lost_file(session.key(), error.clone()))
+    }
+
+    /// Commits during the writeback of a mapping of process `pid`. `munmap` cannot return a failure, so it is recorded.
+    pub(crate) async fn commit_mapped(&self, handle: u64, pid: u32) -> Result<(), FsError> {
+        let session = Arc::clone(&self.handles.get(handle)?.writer()?.session);
+        let signal = terminating_signal(pid);
+        let mut state = session.lock().await;
+        state.check()?;
+        let committed = self.commit_for(&session, &mut state, (pid, signal), false).await;
+        // Dropping stale pages would wait for this request.
+        self.files.publish(&session, &mut state, None);
+        drop(state);
+        self.files.budget.notify_idle();
+        committed.inspect_err(|error| self.files.record_lost_file(session.key(), error.clone()))
+    }
+
+    /// Returns the inode number that programs see for a writable handle.
+    pub(crate) fn shown_inode_of_writer(&self, handle: u64) -> Option<Inode> {
+        Some(self.handles.get(handle).ok()?.writer().ok()?.session.shown_inode())
+    }
+
+    /// Commits for process `pid`, which `signal` is killing unless it is 0.
+    async fn commit_for(
+        &self,
+        session: &WriteSession<S>,
+        state: &mut SessionGuard<'_, S>,
+        (pid, signal): (u32, u32),
+        even_if_empty: bool,
+    ) -> Result<(), FsError> {
         let discards = signal != 0 && self.options.killed_writer == KilledWriter::Aborts;
         if signal != 0 && !discards {
             tracing::warn!(key = %session.key(), pid, signal, "the writer was killed by a signal; committing the data written so far");
         }
-        let flushed = if discards {
+        if discards {
             state.abort_killed_writer(signal).await
-        } else if state.was_only_opened() {
+        } else if state.was_only_opened() && !even_if_empty {
             state.confirm_reservation().await
         } else {
             state.commit(signal).await
-        };
-        self.files.unlock_after_commit(session, state).await;
-        flushed.and_then(|()| writer.check_refusal())
+        }
     }
 
     /// Commits everything that was written to the file on this mount, through any handle, even if the file is empty.

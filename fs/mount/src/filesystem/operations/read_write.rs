@@ -91,6 +91,19 @@ impl<S: BlobStore> FileSystem<S> {
         written
     }
 
+    /// Writes pages that a program changed in a mapping. They are cached even if the handle bypasses the cache, and
+    /// dropping them would wait for this request.
+    pub(crate) async fn write_mapped(&self, handle: u64, offset: u64, data: Bytes) -> Result<(), FsError> {
+        let handle = self.handles.get(handle)?;
+        let writer = handle.writer()?;
+        let mut state = writer.session.lock().await;
+        writer.check_refusal()?;
+        writer.session.check_handle(writer.role)?;
+        let written = state.write(Some(offset), data, false).await;
+        self.files.unlock(&writer.session, state, Some(writer.inode)).await;
+        written
+    }
+
     /// Fails the write session of `handle`, whose program is about to get `error`. The program cannot know which of its
     /// bytes were written, so none may be committed. Does not wait for the operation that failed, which may still be
     /// running. A lack of space fails only the handle if the session has nothing but appends to commit.

@@ -8,8 +8,8 @@ use nix::libc::{
     FALLOC_FL_KEEP_SIZE, FALLOC_FL_PUNCH_HOLE, FALLOC_FL_ZERO_RANGE, O_APPEND, O_DSYNC, SEEK_DATA, SEEK_HOLE,
 };
 
-use super::Adapter;
 use super::replies::errno;
+use super::{Adapter, inode_of};
 use crate::filesystem::{BlobStore, CopyRange, FsError, SeekTarget};
 use crate::fuse::metrics::WRITTEN_BYTES;
 
@@ -21,6 +21,8 @@ const INLINE_WRITE_LIMIT_BYTES: usize = 64 << 10;
 pub(super) struct WriteRequest {
     /// The offset to write at, or `None` to append.
     offset: Option<u64>,
+    /// Whether the kernel is writing back pages that a program changed in a mapping.
+    is_mapped: bool,
     drops_privileges: bool,
     /// Whether the write must be committed before it returns. The kernel sends no FSYNC after a write that bypasses the
     /// page cache.
@@ -34,6 +36,7 @@ impl WriteRequest {
         let has = |flag: i32| !is_mapped && flags.0 & flag != 0;
         Self {
             offset: (!has(O_APPEND)).then_some(offset),
+            is_mapped,
             drops_privileges: write_flags.contains(WriteFlags::FUSE_WRITE_KILL_SUIDGID),
             // `O_SYNC` includes this bit.
             is_synchronous: has(O_DSYNC),
@@ -52,7 +55,14 @@ impl<S: BlobStore> Adapter<S> {
         let files = self.files.clone();
         let length = data.len();
         let data = Bytes::copy_from_slice(data);
+        let writeback = request.offset.filter(|_| request.is_mapped).map(|offset| {
+            let target = (inode_of(inode), handle.0);
+            Box::pin(self.last_requests.clone().write_back(files.clone(), target, offset, data.clone()))
+        });
         let operation = async move {
+            if let Some(writeback) = writeback {
+                return writeback.await;
+            }
             files.write(handle.0, request.offset, data, request.drops_privileges).await?;
             if request.is_synchronous { files.sync(handle.0).await } else { Ok(()) }
         };

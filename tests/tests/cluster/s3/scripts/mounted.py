@@ -42,9 +42,6 @@ class Mounted(BucketTest):
             key = f"files/{size}"
             with (MOUNT / key).open("wb", buffering=0) as file:
                 file.write(content(size))
-                if size == 0:
-                    # `close` returns before an empty file is committed (S17).
-                    os.fsync(file.fileno())
             tag = self.head(key)["ETag"]
             self.assertRegex(tag, FILE_ETAG)
             self.assertEqual(self.s3.list_objects_v2(Bucket=self.bucket, Prefix=key)["Contents"][0]["ETag"], tag)

@@ -120,6 +120,10 @@ impl<S: BlobStore> WriteSession<S> {
         self.handles.lock().writers > 0
     }
 
+    pub(crate) fn has_one_writer(&self) -> bool {
+        self.handles.lock().writers == 1
+    }
+
     /// Returns true if a writable handle is open or being opened.
     pub(crate) fn is_written(&self) -> bool {
         let handles = self.handles.lock();
