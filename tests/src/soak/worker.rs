@@ -40,6 +40,11 @@ impl Worker {
         self.slot == 0 || self.works_on_trees()
     }
 
+    /// Returns true if this worker keeps readers open between operations. It takes no locks, which would unpin them (S9).
+    pub(super) fn keeps_readers(&self) -> bool {
+        self.slot == 0
+    }
+
     /// Returns true if this worker uses the mounts with directories.
     pub(super) fn works_on_trees(&self) -> bool {
         self.slot == WORKERS_PER_MOUNT

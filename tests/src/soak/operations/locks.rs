@@ -8,6 +8,7 @@ use std::time::Duration;
 use nix::fcntl::{FcntlArg, fcntl as control};
 use rand::RngExt;
 
+use super::long_lived;
 use crate::soak::client::{Client, Recorded, Target};
 use crate::soak::content::Content;
 use crate::soak::event::{Access, ChangeKind, Event, Lock, Observation, Outcome};
@@ -27,6 +28,9 @@ pub(super) fn prepare(client: &Client) -> Recorded {
 
 /// Locks a read-only handle and overwrites the file through another one, as `flock FILE sh -c '... >FILE'` does.
 pub(super) fn flock(worker: &mut Worker) -> Recorded {
+    if worker.keeps_readers() {
+        return long_lived::read(worker);
+    }
     let exclusive = worker.random.random_bool(0.8);
     let target = worker.client.target(worker.home, FLOCK_KEY, Access::Read)?;
     let file = target.call("open", || File::open(target.path()))?;
@@ -36,6 +40,9 @@ pub(super) fn flock(worker: &mut Worker) -> Recorded {
 
 /// Takes a write lock and changes the file in place, or takes a read lock on a read-only handle, as databases do.
 pub(super) fn fcntl(worker: &mut Worker) -> Recorded {
+    if worker.keeps_readers() {
+        return long_lived::read(worker);
+    }
     let exclusive = worker.random.random_bool(0.7);
     let target = worker.client.target(worker.home, FCNTL_KEY, Access::Write)?;
     let file = target.call("open", || File::options().read(true).write(exclusive).open(target.path()))?;

@@ -14,7 +14,7 @@ use crate::soak::writer::Writer;
 
 const LIFETIME_SECONDS: [u64; 4] = [15, 40, 90, 180];
 /// Number of read handles that a worker keeps open.
-const READERS: usize = 3;
+const READERS: usize = 9;
 
 fn random_close_time(worker: &mut Worker) -> Time {
     worker.client.clock().now() + Duration::from_secs(worker.pick(&LIFETIME_SECONDS))
@@ -49,6 +49,9 @@ pub(super) fn write(worker: &mut Worker) -> Recorded {
 
 /// Reads a file of any worker in small steps, while its owner overwrites, renames or deletes it.
 pub(super) fn read(worker: &mut Worker) -> Recorded {
+    if !worker.keeps_readers() {
+        return super::readers::read(worker);
+    }
     if worker.state.handles.readers.len() < READERS {
         let (key, until) = (listed_key(worker)?, random_close_time(worker));
         let reader = Reader::open(&worker.client, worker.home, &key)?;
