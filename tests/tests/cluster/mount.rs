@@ -38,6 +38,7 @@ mod special_files;
 mod stable_listing;
 mod tree_copies;
 mod tree_programs;
+mod unfinished_links;
 mod unmounting;
 mod visibility;
 mod write_once;

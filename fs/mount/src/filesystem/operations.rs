@@ -4,6 +4,7 @@ mod attributes;
 mod close;
 mod create;
 mod extended_attributes;
+mod linked_files;
 mod locks;
 mod lookup;
 mod open;
@@ -31,6 +32,7 @@ use crate::filesystem::posix::FsError;
 use crate::filesystem::store::{BlobStore, Capacity};
 use crate::filesystem::writing::SessionTable;
 use extended_attributes::UserAttributeCache;
+use linked_files::LinkTable;
 
 pub use close::Drained;
 pub use extended_attributes::EXTENDED_ATTRIBUTES;
@@ -54,6 +56,7 @@ pub struct FileSystem<S: BlobStore> {
     files: OpenFiles<S>,
     handles: HandleTable<S>,
     lock_holders: Mutex<LockHolders>,
+    links: Mutex<LinkTable>,
     sessions: Arc<SessionTable<S>>,
     capacity: AsyncMutex<Option<(Instant, Capacity)>>,
     kernel: Arc<KernelCache>,
@@ -103,6 +106,7 @@ impl<S: BlobStore> FileSystem<S> {
             features,
             handles: HandleTable::new(),
             lock_holders: Mutex::default(),
+            links: Mutex::default(),
             recent,
             user_attribute_cache: UserAttributeCache::new(),
             sessions,

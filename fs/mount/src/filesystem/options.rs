@@ -73,7 +73,7 @@ pub struct MountFeatures {
     pub directories: bool,
     /// Whether programs can store extended attributes in the `user` namespace.
     pub user_attributes: bool,
-    /// Whether `link` creates an independent file that shares the data. Otherwise it fails.
+    /// Whether `link` creates a copy that shares the data. Otherwise it fails.
     pub copies_hard_links: bool,
     /// The scope of file locks.
     pub locks: LockScope,

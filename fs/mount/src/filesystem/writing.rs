@@ -9,6 +9,6 @@ mod session_table;
 pub(crate) use contents::{CommitTarget, Contents};
 pub(crate) use row_budget::RowBudget;
 pub(crate) use session::{
-    ContentChange, HandleRole, SessionGuard, SessionName, SessionParams, SessionState, WriteSession,
+    ContentChange, HandleRole, LinkedData, SessionGuard, SessionName, SessionParams, SessionState, WriteSession,
 };
 pub(crate) use session_table::SessionTable;

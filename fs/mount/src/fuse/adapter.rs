@@ -180,8 +180,8 @@ impl<S: BlobStore> Filesystem for Adapter<S> {
             TimeOrNow::Now => SystemTime::now(),
         });
         let change = AttributeChange { mode, uid, gid, mtime, size_bytes: size, handle: handle.map(|handle| handle.0) };
-        let (files, shown) = (self.files.clone(), self.shown);
-        let operation = async move { files.change(inode_of(inode), change).await.map(|file| shown.apply_to(file)) };
+        let (files, shown, target) = (self.files.clone(), self.shown, (inode_of(inode), request.pid()));
+        let operation = async move { files.change_with_links(target, change).await.map(|file| shown.apply_to(file)) };
         let (subject, respond) = (Self::on_inode("setattr", inode), move |found| reply_attributes(found, reply));
         match handle.filter(|_| size.is_some()) {
             Some(handle) => self.run_for_writer((subject, handle), operation, respond),
@@ -225,9 +225,10 @@ impl<S: BlobStore> Filesystem for Adapter<S> {
         });
     }
 
-    fn link(&self, _: &Request, source: INodeNo, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
+    fn link(&self, request: &Request, source: INodeNo, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
+        let source = (inode_of(source), request.pid());
         self.run_for_entry("link", name, reply, |files, name| async move {
-            files.link_as_copy(inode_of(source), (inode_of(parent), &name)).await
+            files.link_as_copy(source, (inode_of(parent), &name)).await
         });
     }
 
@@ -446,8 +447,17 @@ impl<S: BlobStore> Filesystem for Adapter<S> {
         self.runner.run(Self::on_inode("statfs", inode), operation, move |found| reply_space(found, reply));
     }
 
-    fn setxattr(&self, _: &Request, inode: INodeNo, name: &OsStr, value: &[u8], flags: i32, _: u32, reply: ReplyEmpty) {
-        self.set_extended_attribute(inode, name, value, flags, reply);
+    fn setxattr(
+        &self,
+        request: &Request,
+        inode: INodeNo,
+        name: &OsStr,
+        value: &[u8],
+        flags: i32,
+        _: u32,
+        reply: ReplyEmpty,
+    ) {
+        self.set_extended_attribute((inode, request.pid()), name, value, flags, reply);
     }
 
     fn getxattr(&self, _: &Request, inode: INodeNo, name: &OsStr, size: u32, reply: ReplyXattr) {
@@ -458,8 +468,8 @@ impl<S: BlobStore> Filesystem for Adapter<S> {
         self.extended_attribute_names(inode, size, reply);
     }
 
-    fn removexattr(&self, _: &Request, inode: INodeNo, name: &OsStr, reply: ReplyEmpty) {
-        self.remove_extended_attribute(inode, name, reply);
+    fn removexattr(&self, request: &Request, inode: INodeNo, name: &OsStr, reply: ReplyEmpty) {
+        self.remove_extended_attribute((inode, request.pid()), name, reply);
     }
 
     fn fallocate(

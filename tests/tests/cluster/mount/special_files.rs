@@ -76,7 +76,7 @@ with mounted("-o", "directories,hardlinks=copy") as one, mounted("-o", "director
         file.write(b"so far")
         os.link("open", "linked")
         file.write(b" and later")
-    assert [stored("linked"), stored("open")] == [b"so far", b"so far and later"]
+    assert [stored("linked"), stored("open")] == [b"so far and later"] * 2
     run("fsck", "--deep")
 "#;
 

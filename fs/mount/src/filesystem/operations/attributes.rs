@@ -11,13 +11,10 @@ use crate::filesystem::inodes::{InodeFile, SwitchCause};
 use crate::filesystem::names::Turn;
 use crate::filesystem::open_files::{Handle, InitialContents, RefreshOutcome};
 use crate::filesystem::posix::{
-    AttributeChange, FileAttributes, FsError, Inode, check_caller, stale_if_key_changed, while_caller_waits,
+    AttributeChange, FileAttributes, FsError, Inode, NO_CALLER, check_caller, stale_if_key_changed, while_caller_waits,
 };
 use crate::filesystem::store::BlobStore;
 use crate::filesystem::writing::{SessionGuard, WriteSession};
-
-/// The caller ID of an internal open. It never matches a thread that is repeating an open.
-const NO_CALLER: u32 = u32::MAX;
 
 impl<S: BlobStore> FileSystem<S> {
     /// Returns the attributes of `inode` for `caller`, which is a thread ID or 0. If the key now points to another

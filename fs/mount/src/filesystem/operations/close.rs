@@ -46,7 +46,9 @@ impl<S: BlobStore> FileSystem<S> {
         let mut state = writer.session.lock().await;
         let flushed = self.commit_for(&writer.session, &mut state, (pid, signal), false).await;
         self.files.unlock_after_commit(&writer.session, state).await;
-        flushed.and_then(|()| writer.check_refusal())
+        flushed?;
+        self.commit_links(&writer.session).await?;
+        writer.check_refusal()
     }
 
     /// Returns true if the release of `handle` would commit an empty file.
@@ -70,7 +72,8 @@ impl<S: BlobStore> FileSystem<S> {
         let flushed = self.commit_for(&session, &mut state, (pid, signal), true).await;
         self.files.unlock_after_commit(&session, state).await;
         // Shells ignore this error, and a process that exits cannot receive it.
-        flushed.inspect_err(|error| self.files.record_lost_file(session.key(), error.clone()))
+        flushed.inspect_err(|error| self.files.record_lost_file(session.key(), error.clone()))?;
+        self.commit_links(&session).await
     }
 
     /// Commits during the writeback of a mapping of process `pid`. `munmap` cannot return a failure, so it is recorded.
@@ -84,7 +87,8 @@ impl<S: BlobStore> FileSystem<S> {
         self.files.publish(&session, &mut state, None);
         drop(state);
         self.files.budget.notify_idle();
-        committed.inspect_err(|error| self.files.record_lost_file(session.key(), error.clone()))
+        committed.inspect_err(|error| self.files.record_lost_file(session.key(), error.clone()))?;
+        self.commit_links(&session).await
     }
 
     /// Returns the inode number that programs see for a writable handle.
@@ -130,6 +134,7 @@ impl<S: BlobStore> FileSystem<S> {
             let synced = state.sync().await;
             self.files.unlock_after_commit(&session, state).await;
             synced?;
+            self.commit_links(&session).await?;
         }
         let key = match handle.as_ref() {
             Handle::Writer(writer) => writer.check_refusal().map(|()| Some(writer.session.key()))?,
@@ -168,6 +173,7 @@ impl<S: BlobStore> FileSystem<S> {
                 } else if writer.session.was_last_truncated_by(writer.role) {
                     self.files.commit_truncation(writer).await;
                 }
+                self.release_links(&writer.session).await;
             }
             Handle::Reader { inode, reader, .. } => {
                 self.release_reader(*inode, reader).await;
@@ -210,13 +216,18 @@ impl<S: BlobStore> FileSystem<S> {
 
     /// Commits every file that is still being written, and lists everything that was lost. No operation may follow.
     pub async fn drain(&self) -> Drained {
-        let draining: Vec<_> =
-            self.sessions.live().into_iter().map(|session| self.files.drain_session(session)).collect();
+        let draining: Vec<_> = self.sessions.live().into_iter().map(|session| self.drain_session(session)).collect();
         let outcomes: Vec<bool> = stream::iter(draining).buffer_unordered(CONCURRENT_COMMITS_LIMIT).collect().await;
         let committed = outcomes.into_iter().filter(|is_committed| *is_committed).count();
         let lost = self.losses().await;
         self.locks.release_all().await;
         Drained { committed, lost }
+    }
+
+    async fn drain_session(&self, session: Arc<WriteSession<S>>) -> bool {
+        // The data of an unlinked file ends with its session.
+        let is_copied = session.file_attributes().has_name || self.commit_links(&session).await.is_ok();
+        self.files.drain_session(Arc::clone(&session)).await && is_copied && self.commit_links(&session).await.is_ok()
     }
 
     /// Waits a limited time for deferred changes. Returns [`FileSystem::lost_files`], followed by the
@@ -283,6 +294,7 @@ impl<S: BlobStore> FileSystem<S> {
                 if let Err(error) = session.renew_segment().await {
                     tracing::debug!(key = %session.key(), %error, "cannot open a segment; the next full row retries");
                 }
+                self.copy_to_links(session).await?;
             }
         }
         Ok(())

@@ -40,30 +40,43 @@ impl<S: BlobStore> FileSystem<S> {
             while_caller_waits(self.store.commit_anchored(commit, FileChange::default(), None, anchoring))
         })
         .await
+        .map(|(file, _)| file)
     }
 
-    /// Implements `link`: creates an independent file with the rows and all attributes of `source`.
-    pub(crate) async fn link_as_copy(&self, source: Inode, entry: (Inode, &OsStr)) -> Result<FileAttributes, FsError> {
+    /// Implements `link`: creates a file with the rows and all attributes of `source`.
+    pub(crate) async fn link_as_copy(
+        &self,
+        (source, caller): (Inode, u32),
+        entry: (Inode, &OsStr),
+    ) -> Result<FileAttributes, FsError> {
         if !self.features.copies_hard_links {
             return Err(FsError::NotPermitted { what: "a hard link without the mount option `-o hardlinks=copy`" });
         }
+        self.check_link_limit()?;
+        let writer = self.files.session_to_sync(source);
         // While the blob is open, the masters keep its rows.
-        let blob = self.commit_and_open(source).await?;
+        let (source_key, blob) = self.commit_and_open(source).await?;
         let user_attributes =
             if blob.stamped_entry().has_user_attributes { Some(self.user_attributes(source).await?) } else { None };
         let user_attributes = user_attributes.map(Into::into);
-        self.create_entry(entry, blob.stamped_entry().hole_bytes, |key, anchoring| {
+        let created = self.create_entry(entry, blob.stamped_entry().hole_bytes, |key, anchoring| {
             let KeyEntry { blob: id, size_bytes, attributes, .. } = blob.entry();
             let empty = BlobCommit::of_new_empty_key(key, attributes);
             let commit = BlobCommit { extents: blob.extents(), size_bytes, digest: blob.digest(), ..empty };
             let file = FileChange { source: Some(id), ..FileChange::default() };
             while_caller_waits(self.store.commit_anchored(commit, file, user_attributes.as_ref(), anchoring))
-        })
-        .await
+        });
+        let (file, copy) = created.await?;
+        if file.attributes.is_regular() {
+            let recorded = self.record_link((source, caller), [(source_key, blob.entry()), copy], writer).await;
+            recorded.inspect_err(|_| self.inodes.forget(file.inode, 1))?;
+        }
+        // The copy may get more data before the kernel has an inode to invalidate.
+        Ok(FileAttributes { is_committed: false, ..file })
     }
 
     /// Commits what this mount has written to the file of `inode`, and opens the file's current version.
-    async fn commit_and_open(&self, inode: Inode) -> Result<S::Blob, FsError> {
+    async fn commit_and_open(&self, inode: Inode) -> Result<(Key, S::Blob), FsError> {
         let _held = self.names.hold_inode(inode, Turn::AfterRenames).await?;
         if let Some(session) = self.files.session_to_sync(inode) {
             let mut state = session.lock().await;
@@ -77,7 +90,7 @@ impl<S: BlobStore> FileSystem<S> {
             InodeFile::Committed { key, entry } => (key, entry),
         };
         let current = while_caller_waits(self.store.open(&key)).await?;
-        current.filter(|blob| blob.entry().file == entry.file).ok_or(FsError::LookAgain)
+        Ok((key, current.filter(|blob| blob.entry().file == entry.file).ok_or(FsError::LookAgain)?))
     }
 
     /// Creates `name` in `parent` with `commit`, which must fail if its key exists. Increments the lookup count.
@@ -86,7 +99,7 @@ impl<S: BlobStore> FileSystem<S> {
         (parent, name): (Inode, &OsStr),
         hole_bytes: u64,
         commit: impl FnOnce(Key, Anchoring) -> F,
-    ) -> Result<FileAttributes, FsError> {
+    ) -> Result<(FileAttributes, (Key, KeyEntry)), FsError> {
         let _held = self.names.hold_names(&[(parent, name)]).await?;
         let key = self.names.keys_of(parent, name).await?.file()?;
         let _name = self.names.name_locks.lock(&key).await;
@@ -102,7 +115,7 @@ impl<S: BlobStore> FileSystem<S> {
         // A reader that has found the file under a later name may already have opened it.
         let created = self.inodes.count_listed(&key, entry)?;
         self.names.limit_inodes();
-        Ok(self.inodes.with_stamp(created, &StampedEntry { hole_bytes, ..entry.into() }))
+        Ok((self.inodes.with_stamp(created, &StampedEntry { hole_bytes, ..entry.into() }), (key, entry)))
     }
 
     /// Returns the owner and group for an entry that `uid` and `gid` create in `parent`, which may be set-group-ID.
@@ -155,7 +168,9 @@ impl<S: BlobStore> FileSystem<S> {
             return Err(FsError::NotPermitted { what: "a symbolic link" });
         }
         let attributes = new_attributes(0, owner.0, owner.1).into_symlink();
-        self.create_entry(entry, 0, |key, anchoring| self.commit_symlink(key, anchoring, target, attributes)).await
+        self.create_entry(entry, 0, |key, anchoring| self.commit_symlink(key, anchoring, target, attributes))
+            .await
+            .map(|(file, _)| file)
     }
 
     async fn commit_symlink(

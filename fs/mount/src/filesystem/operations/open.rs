@@ -56,6 +56,9 @@ impl<S: BlobStore> FileSystem<S> {
             self.files.repeated_opens.add(key, mode, Instant::now());
             return Err(FsError::LookAgain);
         }
+        if mode.changes() {
+            self.leave_finished_group(inode, None);
+        }
         let known_key = self.inodes.key(inode);
         let is_current = is_repeated || self.update_for_open(inode, mode).await?;
         let (key, opened) = match self.files.current_inode_file(inode).await.ok_or(FsError::LookAgain)? {

@@ -19,7 +19,12 @@ impl<S: BlobStore> FileSystem<S> {
         let keys = self.names.keys_of(parent, name).await?;
         let key = self.names.existing_key(&keys).await?;
         self.names.keep_directory(parent).await?;
+        let inode = self.inodes.inode_for_key(&key);
+        let session = self.sessions.bound(&key);
         self.unlink_key(&key).await?;
+        if let Some(inode) = inode.filter(|_| session.is_none_or(|session| !session.has_writers())) {
+            self.leave_group(inode);
+        }
         self.names.file_removed(parent, &keys).await
     }
 

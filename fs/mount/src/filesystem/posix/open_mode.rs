@@ -1,3 +1,6 @@
+/// The caller ID of an internal open. It never matches a thread that is repeating an open.
+pub(crate) const NO_CALLER: u32 = u32::MAX;
+
 /// The flags of an open, and the thread that requested it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[allow(clippy::struct_excessive_bools)]

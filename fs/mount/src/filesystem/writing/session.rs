@@ -7,6 +7,7 @@ mod conflicts;
 mod data;
 mod handles;
 mod limits;
+mod linked_data;
 mod losses;
 
 use std::sync::{Arc, OnceLock};
@@ -28,6 +29,7 @@ use limits::LimitFigures;
 use losses::PendingChanges;
 
 pub(crate) use handles::HandleRole;
+pub(crate) use linked_data::LinkedData;
 
 /// A file that is being written. All writable handles of the file on this mount share the session.
 pub(crate) struct WriteSession<S: BlobStore> {
@@ -137,6 +139,8 @@ pub(crate) struct SessionState<S: BlobStore> {
     failure: Arc<OnceLock<FsError>>,
     /// Changes that the inode table has not received yet.
     change: Option<ContentChange>,
+    /// The lowest offset that has changed since [`SessionState::take_uncopied`].
+    uncopied_from: Option<u64>,
     /// Whether an operation that modifies the data has started but not finished.
     is_changing: bool,
 }
@@ -215,6 +219,7 @@ impl<S: BlobStore> WriteSession<S> {
             is_displaced: false,
             failure: Arc::clone(&failure),
             change: None,
+            uncopied_from: None,
             is_changing: false,
         };
         Self {

@@ -71,7 +71,7 @@ impl<S: BlobStore> Adapter<S> {
 
     pub(super) fn set_extended_attribute(
         &self,
-        inode: INodeNo,
+        target: (INodeNo, u32),
         name: &OsStr,
         value: &[u8],
         flags: i32,
@@ -88,15 +88,20 @@ impl<S: BlobStore> Adapter<S> {
             (AttributeName::Computed(_) | AttributeName::Unsupported, _) => Err(UNSUPPORTED),
         };
         match change {
-            Ok(change) => self.change_extended_attributes("setxattr", inode, change, reply),
+            Ok(change) => self.change_extended_attributes("setxattr", target, change, reply),
             Err(error) => reply_empty(answer_now("setxattr", Err(error)), reply),
         }
     }
 
-    pub(super) fn remove_extended_attribute(&self, inode: INodeNo, name: &OsStr, reply: ReplyEmpty) {
+    pub(super) fn remove_extended_attribute(&self, target: (INodeNo, u32), name: &OsStr, reply: ReplyEmpty) {
         let result = match self.classify(name) {
             AttributeName::Stored(name) => {
-                return self.change_extended_attributes("removexattr", inode, UserAttributeChange::Remove(name), reply);
+                return self.change_extended_attributes(
+                    "removexattr",
+                    target,
+                    UserAttributeChange::Remove(name),
+                    reply,
+                );
             }
             // `rsync -X` removes every listed attribute that the source lacks, and fails if it cannot.
             AttributeName::Computed(_) if self.shows_extended_attributes => Ok(()),
@@ -109,12 +114,13 @@ impl<S: BlobStore> Adapter<S> {
     fn change_extended_attributes(
         &self,
         operation: &'static str,
-        inode: INodeNo,
+        (inode, caller): (INodeNo, u32),
         change: UserAttributeChange,
         reply: ReplyEmpty,
     ) {
         let files = self.files.clone();
-        let changed = async move { files.change_user_attributes(Inode::from_raw(inode.0), &change).await };
+        let changed =
+            async move { files.change_user_attributes_with_links((Inode::from_raw(inode.0), caller), &change).await };
         self.run_empty(Self::on_inode(operation, inode), changed, reply);
     }
 

@@ -239,6 +239,7 @@ impl<S: BlobStore> SessionState<S> {
     }
 
     pub(super) fn add_change(&mut self, change: ContentChange) {
+        self.uncopied_from = Some(self.uncopied_from.map_or(change.from, |from| from.min(change.from)));
         self.change = Some(self.change.map_or(change, |earlier| ContentChange {
             from: earlier.from.min(change.from),
             size_before: earlier.size_before,
