@@ -27,6 +27,8 @@ fn two_mounts_behave_like_a_local_directory() {
     for seed in seeds {
         let mut python = Command::new("python3");
         python.args(["-B", "tests/cluster/mount/differential/compare.py"]).args([a.path(), b.path()]);
+        python.env("CAIRN", cluster.cairn(&[]).get_program()).env("CLUSTER", cluster.dir());
+        python.env("CAIRN_MASTERS", cluster.masters());
         let finished = CommandOutput::run(python.arg(seed.to_string()), BULK_DEADLINE);
         assert!(finished.succeeded(), "seed {seed} failed:\n{}{}", finished.text(), finished.stderr);
     }

@@ -1,7 +1,7 @@
 """Usage: compare.py MOUNT_A MOUNT_B SEED
 
 Runs the steps of a seed in a local directory and on two mounts with directories. If a result differs, prints a
-shortened script that shows a difference, and exits with 1.
+shortened script that shows a difference, and exits with 1. Needs the variables for outages that `prelude.sh` names.
 """
 
 import sys
@@ -23,7 +23,7 @@ SHORTENING_LIMIT_S = 60
 def record(steps_for):
     """Runs steps locally. Returns them, and the script with its results."""
     with tempfile.TemporaryDirectory() as root:
-        reference, steps = Reference(Path(root).resolve()), []
+        reference, steps = Reference(Path(tempfile.mkdtemp(dir=root)).resolve()), []
         for step in steps_for(reference):
             reference.apply(step)
             steps.append(step)
@@ -62,7 +62,7 @@ def main(mount_a, mount_b, seed):
     mounts = Path(mount_a), Path(mount_b)
     steps, script = record(lambda reference: generate(int(seed), ACTIONS, reference))
     if difference := find_difference(mounts, script):
-        print(f"# Seed {seed}. To replay, set A and B to one new directory on two mounts, and run this with bash.")
+        print(f"# Seed {seed}. To replay, set the variables that the prelude names, and run this with bash.")
         print(shorten(mounts, steps, difference))
         sys.exit(1)
 

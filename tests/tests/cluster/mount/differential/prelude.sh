@@ -1,6 +1,8 @@
 # The functions that generated scripts use. A and B name one empty directory, just below the root of two mounts.
+# For outages, CLUSTER names the directory of their `cairn dev`, CAIRN_MASTERS its master, and CAIRN the program.
 export LC_ALL=C
 umask 022
+programs=(python3 -BS "$(dirname "${BASH_SOURCE[0]}")/programs.py")
 pipes=$(mktemp -d)
 trap 'rm -r "$pipes"' EXIT
 
@@ -8,11 +10,16 @@ trap 'rm -r "$pipes"' EXIT
 line() { printf '%-*s\n' "$2" "$1"; }
 
 # start N: starts a job that copies lines to this function's output. Unlike `echo >&N`, it closes nothing in between.
-start() {
+start() { spawn "$1" copy_lines; }
+copy_lines() { exec tee "$pipes/out"; }
+
+# spawn N COMMAND...: starts job N, which must open $pipes/out.
+spawn() {
     mkfifo "$pipes/in" "$pipes/out"
     (
         for fd in {20..49}; do exec {fd}>&-; done
-        exec tee "$pipes/out" <"$pipes/in"
+        exec <"$pipes/in"
+        "${@:2}"
     ) &
     job[$1]=$!
     eval "exec $(($1 + 10))>\$pipes/in $(($1 + 20))<\$pipes/out"
@@ -25,6 +32,32 @@ feed() {
     head -n 1 <&$(($1 + 20)) >/dev/null
     wait $!
 }
+
+# watch N FILE [LOCK]: starts a job that keeps a file open for reading, and may lock another. `peek N` reads the file.
+watch() { spawn "$1" watcher "${@:2}" && read -r <&$(($1 + 20)); }
+watcher() { exec "${programs[@]}" watch "$@" >"$pipes/out"; }
+peek() { echo >&$(($1 + 10)) && read -r <&$(($1 + 20)) && echo "$REPLY"; }
+
+# fill FILE LABEL OFFSET: writes a line through a mapping.
+fill() { "${programs[@]}" fill "$@"; }
+
+# outage pause|kill SECONDS DAEMON...: returns when the daemons are down. `recovered` waits until they are back.
+outage() {
+    [ "$A" != "$B" ] || return 0
+    exec 8< <(
+        for fd in {20..49}; do exec {fd}>&-; done
+        for daemon in "${@:3}"; do "begin_$1" "$daemon" >&2 || exit; done
+        echo && sleep "$2"
+        for daemon in "${@:3}"; do "end_$1" "$daemon" >&2 || exit; done
+        "$CAIRN" ready --wait >&2 && echo
+    )
+    read -r <&8
+}
+recovered() { [ "$A" = "$B" ] || read -r <&8; }
+begin_pause() { kill -STOP "$(<"$CLUSTER/run/$1.pid")"; }
+end_pause() { kill -CONT "$(<"$CLUSTER/run/$1.pid")"; }
+begin_kill() { "$CAIRN" dev kill --dir "$CLUSTER" "$1"; }
+end_kill() { "$CAIRN" dev start --dir "$CLUSTER" "$1"; }
 
 # stop N: ends job N, and ignores the result of its `close`.
 stop() {
@@ -52,5 +85,5 @@ released() {
 # switch FROM TO: waits until the second mount shows the changes of the first (S65, S78).
 switch() {
     [ "$A" != "$B" ] || return 0
-    released "$1" && sync "$1" && flock --shared "$2/../sentinel" true
+    sync "$1" && flock --shared "$2/../sentinel" true
 }

@@ -2,10 +2,12 @@
 
 This file holds all allowed differences, D1 to D4 of "Differences from a local disk" in
 `fs/docs/reference/semantics.md`. A step whose result would depend on D1, D3 or D4 still runs, but after a `sync` of
-that one file. Only the writes that `Handle.may_write` rejects are left out.
+that one file. Only the writes that `Handle.may_write` rejects are left out, and the reads for which a
+handle may keep its version (`Handle.follows`).
 """
 
 import os
+import re
 from dataclasses import dataclass
 from typing import NamedTuple
 
@@ -14,7 +16,10 @@ from steps import MOUNTS, Step, closing
 
 OTHER = dict(zip(MOUNTS, reversed(MOUNTS)))
 # The commands that write or lock a file, and close a descriptor of it before they end.
-CLOSING_WRITERS = {"write", "empty", "truncate", "try-lock", "echo", "lock"}
+CLOSING_WRITERS = {"write", "empty", "truncate", "try-lock", "echo", "lock", "fill"}
+WATCHING = ("watch", "lock-and-watch")
+OPENING = ("open", "start", *WATCHING)
+EXIT_WAITS_FOR_MAPPINGS = [int(part) for part in re.findall(r"\d+", os.uname().release)[:2]] >= [6, 16]
 
 
 @dataclass
@@ -40,6 +45,8 @@ class File:
         # The number of versions that each mount has committed.
         self.versions = dict.fromkeys(MOUNTS, 0)
         self.deleted_by = None
+        # The mounts on which a reader may have been pinned to a version.
+        self.pinned_on: set[str] = set()
 
     def length(self):
         return os.fstat(self.descriptor).st_size
@@ -76,6 +83,12 @@ class Handle(NamedTuple):
     how: str
     # The number of versions that the other mount had committed at the open.
     foreign_versions: int
+    has_lock: bool
+
+    def follows(self) -> bool:
+        """S9: a watcher sees the writes of its own mount. Without a lock, a pinned reader can prevent that."""
+        is_free = self.has_lock or self.mount not in self.file.pinned_on
+        return is_free and self.may_write() and not self.file.deleted_by
 
     def may_write(self):
         """Returns false after the other mount deleted the file (D4), or changed it under an overwriter (D3)."""
@@ -89,6 +102,8 @@ class Reference:
         self.root, self.shell = root, Shell(root, root)
         self.mount = MOUNTS[0]
         self.by_inode, self.handles = {}, {}
+        # Whether a step on the current mount may have left its commit to the release (S17, S102).
+        self.needs_release = False
         # The commands with their results.
         self.script = []
 
@@ -104,22 +119,28 @@ class Reference:
     def apply(self, step):
         """Runs a step. Skips one whose descriptor is in the wrong state, so that any subset of steps is valid."""
         handle = self.handles.get(step.slot)
-        if step.slot and (handle is None) != (step.verb in ("open", "start")):
+        if step.slot and (handle is None) != (step.verb in OPENING):
             return
         if handle:
-            if handle.how == "<" and step.verb != "close":
+            if handle.how == "<" and step.verb not in ("close", "stop", "peek"):
                 return
             step = step._replace(mount=handle.mount, how=handle.how, path=handle.file.path())
         for file, use in self._uses(step):
             self._sync_before(step.mount, file, use)
         if step.verb in ("echo", "feed") and not handle.may_write():
             return
+        if (step.verb == "peek" and not handle.follows()) or (step.verb in WATCHING and not self._file(step.path)):
+            return
         self._switch_to(step.mount)
         if step.verb in ("lock", "try-lock"):
-            self._run(f"released ${step.mount}")
+            self._run("released $A && released $B")
         changed = step.target or step.path
         is_new = self._file(changed) is None
+        if step.outage:
+            self._run(f"outage {step.outage}")
         succeeded = self._run(step.command())
+        if step.outage:
+            self._run("recovered")
         for file in self.by_inode.values():
             if not file.deleted_by and not file.path():
                 file.deleted_by = step.mount
@@ -143,7 +164,7 @@ class Reference:
         verb = step.verb
         if verb in ("close", "stop", "sync") or not step.path:
             return []
-        if verb in ("show", "copy"):
+        if verb in ("show", "copy", "peek", *WATCHING):
             use = "read"
         elif verb in ("chmod", "lock", "try-lock"):
             use = "mode" if verb == "chmod" else "lock"
@@ -178,8 +199,13 @@ class Reference:
     def _record(self, step, file, is_new):
         """Tracks which changes are uncommitted after a step (S16 to S20, S28, S36, S79)."""
         mount, verb = step.mount, step.verb
-        if verb in ("open", "start"):
-            self.handles[step.slot] = Handle(mount, file, step.how, file.versions[OTHER[mount]])
+        is_open = any(other[:2] == (mount, file) and other.how != "<" for other in self.handles.values())
+        self.needs_release |= (is_open and not file.length()) or not EXIT_WAITS_FOR_MAPPINGS
+        if verb in OPENING:
+            has_lock = verb == "lock-and-watch"
+            self.handles[step.slot] = Handle(mount, file, step.how, file.versions[OTHER[mount]], has_lock)
+            if step.how == "<" and file.length() and not has_lock:
+                file.pinned_on.add(mount)
         if verb == "start":
             # The shell closes its own descriptor before the job writes.
             earlier_length = file.length() - max(step.width, len(step.label)) - 1
@@ -194,10 +220,9 @@ class Reference:
             file.outdate(OTHER[mount])
             if mount in file.uncommitted:
                 file.uncommitted[mount].sets_mode = True
-        elif verb in ("sync", "move", "truncate"):
-            file.commit(mount, has_written=verb == "truncate")
+        elif verb in ("sync", "move", "truncate", "fill"):
+            file.commit(mount, has_written=verb in ("truncate", "fill"))
         elif verb not in ("show", "lock") and step.how != "<":
-            is_open = any(other[:2] == (mount, file) and other.how != "<" for other in self.handles.values())
             if file.length() or not is_open or mount not in file.uncommitted:
                 file.commit(mount, has_written=verb in ("write", "echo", "copy") or (verb, step.how) == ("empty", ">"))
             else:
@@ -205,6 +230,9 @@ class Reference:
 
     def _switch_to(self, mount):
         if mount != self.mount:
+            if self.needs_release:
+                self._run(f"released ${self.mount}")
+            self.needs_release = False
             self._run(f"switch ${self.mount} ${mount}")
             self.mount = mount
             for file in self.by_inode.values():

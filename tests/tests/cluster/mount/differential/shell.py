@@ -21,7 +21,8 @@ class Result(NamedTuple):
 class Shell:
     def __init__(self, a, b):
         self.stderr = tempfile.TemporaryFile("a+")
-        variables = {"PATH": os.environ["PATH"], "A": a, "B": b}
+        variables = {name: os.environ[name] for name in ("PATH", "CAIRN", "CAIRN_MASTERS", "CLUSTER")}
+        variables |= {"A": a, "B": b}
         pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "stderr": self.stderr}
         self.process = subprocess.Popen(["bash"], env=variables, errors="replace", **pipes)
         assert self.run(f". '{PRELUDE}'").succeeded, self.errors()

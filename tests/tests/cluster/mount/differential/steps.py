@@ -8,6 +8,10 @@ DIRECTORIES = ("d", "e", "d/s", "e/s")
 NAMES = ("log", "log.1", "f")
 DESCRIPTORS = (20, 21, 22)
 JOBS = (23, 24, 25)
+WATCHERS = (26, 27)
+DAEMONS = ("master-1", "node-1 node-2 node-3", "master-1 node-1 node-2 node-3")
+# The steps that commit an open file. They must outlast any outage, while the others have a deadline.
+WAITING_VERBS = ("echo", "close", "stop")
 # Most lines are short. The others exceed the limit of inline data, or a row.
 WIDTHS = (0,) * 12 + (5_000,) * 3 + (300_000,)
 
@@ -25,6 +29,10 @@ COMMANDS = {
     "start": "start {slot} {how}{path} && feed {slot} {label} {width}",
     "feed": "feed {slot} {label} {width}",
     "stop": "stop {slot}",
+    "fill": "fill {path} {label} {width}",
+    "watch": "watch {slot} {path}",
+    "lock-and-watch": "watch {slot} {path} ${mount}/../guard",
+    "peek": "peek {slot}",
     "show": "show {path}",
     "copy": "cp {path} {target}",
     "chmod": "chmod {how} {path}",
@@ -50,6 +58,8 @@ class Step(NamedTuple):
     slot: int = None
     label: str = None
     width: int = 0
+    # The arguments of an `outage` that begins just before the step.
+    outage: str | None = None
 
     def command(self):
         paths = {"path": f"${self.mount}/{self.path}", "target": f"${self.mount}/{self.target}"}
@@ -57,15 +67,23 @@ class Step(NamedTuple):
 
 
 def closing(mount, slot):
-    return Step(mount, "stop" if slot in JOBS else "close", slot=slot)
+    return Step(mount, "close" if slot in DESCRIPTORS else "stop", slot=slot)
 
 
 def generate(seed, actions, reference):
     """Yields the steps of a seed. The caller applies each one to `reference` before it requests the next."""
     chance = random.Random(seed)
     yield Step("A", "mkdir", "d", how="700")
+    # Two of eight seeds have one slow outage. The pause exceeds the deadline of a mount's requests.
+    slow = {6: "kill 0 master-1", 7: f"pause 35 {chance.choice(DAEMONS)}"}.get(seed % 8)
     for number in range(actions):
-        yield from choose_action(chance, f"w{number}", reference)
+        for step in choose_action(chance, f"w{number}", reference):
+            handle = reference.handles.get(step.slot)
+            if slow and step.verb in WAITING_VERBS and handle and handle.mount in handle.file.uncommitted:
+                step, slow = step._replace(outage=slow), None
+            elif chance.random() < 0.03:
+                step = step._replace(outage=f"pause 0.1 {chance.choice(DAEMONS)}")
+            yield step
 
 
 def choose_action(chance, label, reference):
@@ -92,8 +110,20 @@ def choose_action(chance, label, reference):
     else:
         on_slot = [step("open", file, how=pick([">>", ">>", ">>", ">", "<>", "<"]), slot=slot)]
 
+    watcher = pick(WATCHERS)
+    change = step(pick(["write", "write", "fill", "truncate"]), file, how=pick([">>", ">", "1<>"]))
+    peek, handle = step("peek", slot=watcher), reference.handles.get(watcher)
+    if handle and handle.follows():
+        on_watcher = [change._replace(mount=handle.mount, path=handle.file.path()), peek]
+    else:
+        empty = [step("empty", file, how=">"), step("watch", file, how="<", slot=watcher)]
+        opening = pick([empty, [step("lock-and-watch", file, how="<", slot=watcher)]])
+        on_watcher = [closing(mount, watcher), *opening, peek, change, peek]
+
     weights, actions = zip(
         (36, on_slot),
+        (10, on_watcher),
+        (4, [step("fill", file), step("show", file)._replace(mount=pick(MOUNTS))]),
         (12, [step("write", file, how=redirection)]),
         (2, [step("empty", file, how=redirection)]),
         (2, [step("truncate", file)]),

@@ -1,0 +1,39 @@
+"""The programs of the differential test that need calls which a shell lacks."""
+
+import ctypes
+import fcntl
+import mmap
+import os
+import sys
+import zlib
+
+
+def fill(path: str, label: str, offset: str) -> None:
+    """Writes through a mapping whose descriptor is closed. Python's own `mmap` would keep a duplicate."""
+    text, file = f"{label}\n".encode(), os.open(path, os.O_RDWR | os.O_CREAT, 0o666)
+    end = int(offset) + len(text)
+    if os.fstat(file).st_size < end:
+        os.ftruncate(file, end)
+    libc = ctypes.CDLL(None, use_errno=True)
+    libc.mmap.restype = ctypes.c_ssize_t
+    pages = libc.mmap(None, ctypes.c_size_t(end), mmap.PROT_WRITE, mmap.MAP_SHARED, file, ctypes.c_long(0))
+    if pages == -1:
+        sys.exit(f"cannot map {path}: {os.strerror(ctypes.get_errno())}")
+    os.close(file)
+    ctypes.memmove(pages + int(offset), text, len(text))
+
+
+def watch(path: str, lock: str | None = None) -> None:
+    """Keeps a file open, and prints its length and checksums for each line of input."""
+    file = os.open(path, os.O_RDONLY)
+    if lock:
+        fcntl.flock(os.open(lock, os.O_RDONLY | os.O_CREAT, 0o666), fcntl.LOCK_SH)
+    print("open", flush=True)
+    for _ in sys.stdin:
+        size = os.fstat(file).st_size
+        mapped = mmap.mmap(file, size, prot=mmap.PROT_READ)[:] if size else b""
+        print(size, zlib.crc32(mapped), zlib.crc32(os.pread(file, size + 1, 0)), flush=True)
+
+
+if __name__ == "__main__":
+    {"fill": fill, "watch": watch}[sys.argv[1]](*sys.argv[2:])
