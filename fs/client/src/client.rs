@@ -57,6 +57,18 @@ impl Client {
         self.connection.sessions.keep_open_files();
     }
 
+    /// Limits the wait of operations with [`crate::OnOutage::Wait`]. By default it has no limit.
+    #[doc(hidden)]
+    pub fn set_write_timeout(&self, timeout: Option<std::time::Duration>) {
+        self.connection.masters.waits.set_timeout(timeout);
+    }
+
+    /// Returns the deadline of a request that the current operation starts now.
+    #[doc(hidden)]
+    pub fn request_deadline(&self) -> Instant {
+        self.connection.deadline()
+    }
+
     /// Caches up to `limit_bytes` of the cells that this client reads below `directory`; 0 does nothing. A client that
     /// verifies the cluster's data must not call this.
     ///

@@ -229,10 +229,15 @@ impl Connection {
         request: wire::CommitBlobRequest,
     ) -> Result<wire::CommitBlobResponse, ClientError> {
         let call = self.call(CallKind::Mutation, OPERATION);
-        self.sessions.lock_fence.check(OPERATION)?;
-        let slot = session.requests.take_before(call.deadline, OPERATION).await?;
-        let request = wire::CommitBlobRequest { request: Some(slot.id()), ..request };
-        let response = self.masters.call(call, MetadataClient::COMMIT_BLOB, request).await;
+        let response = loop {
+            self.sessions.lock_fence.check(OPERATION)?;
+            let slot = session.requests.take_before(call.deadline, OPERATION).await?;
+            let request = wire::CommitBlobRequest { request: Some(slot.id()), ..request.clone() };
+            match self.masters.call(call, MetadataClient::COMMIT_BLOB, request).await {
+                Err(error) if error.awaits_reserved_key(call) => {}
+                response => break response,
+            }
+        };
         if let Err(CallError::Refused { refusal: Refusal::SessionExpired { .. }, .. }) = &response {
             session.mark_expired();
         }

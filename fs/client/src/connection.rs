@@ -1,5 +1,6 @@
 //! The state that all clones of a client share, and the ways in which they send requests.
 
+use std::fmt::Display;
 use std::num::NonZeroUsize;
 use std::sync::{Arc, OnceLock};
 
@@ -19,6 +20,7 @@ use crate::error::ClientError;
 use crate::master_calls::{Call, CallError, CallKind, MasterClient, UnansweredLimits};
 use crate::node_connections::NodePool;
 use crate::options::ClientOptions;
+use crate::outage_wait::OutageWait;
 use crate::responses::checked_entry;
 use crate::session::{ClientSession, OpenSegments, SessionManager};
 
@@ -26,6 +28,8 @@ use crate::session::{ClientSession, OpenSegments, SessionManager};
 const VALUES_IN_FLIGHT_BYTES: usize = 4 << 20;
 /// Memory limit for rows that are read back to restore chunks of open segments in the background.
 const RESTORE_BYTES: usize = 8 << 20;
+/// Memory limit for the copies of uncommitted rows.
+const ROW_COPIES_BYTES: usize = 32 << 20;
 /// Maximum number of layouts with cached coding tables.
 const CACHED_CODERS_LIMIT: NonZeroUsize = NonZeroUsize::new(16).expect("not 0");
 
@@ -45,6 +49,8 @@ pub(crate) struct Connection {
     pub(crate) write_budget: MemoryBudget,
     /// Budget for rows that are read back in the background.
     pub(crate) restore_budget: MemoryBudget,
+    /// Budget for the copies of uncommitted rows.
+    pub(crate) copy_budget: MemoryBudget,
     /// Budget for reads that a caller waits for.
     pub(crate) read_budget: MemoryBudget,
     /// Budget for read-ahead.
@@ -81,6 +87,7 @@ impl Connection {
             nodes,
             write_budget: MemoryBudget::new(options.write_memory_bytes),
             restore_budget: MemoryBudget::new(RESTORE_BYTES),
+            copy_budget: MemoryBudget::new(ROW_COPIES_BYTES),
             read_budget: MemoryBudget::new(options.read_memory_bytes / 2),
             read_ahead_budget: MemoryBudget::new(options.read_memory_bytes / 2),
             values_budget: MemoryBudget::new(VALUES_IN_FLIGHT_BYTES),
@@ -93,7 +100,18 @@ impl Connection {
     }
 
     pub(crate) fn deadline(&self) -> Instant {
-        Instant::now() + self.options.deadline
+        Instant::now() + self.masters.waits.request_timeout().unwrap_or(self.options.deadline)
+    }
+
+    /// Returns true if the masters keep this client's uncommitted data while it is disconnected.
+    pub(crate) fn keeps_open_files(&self) -> bool {
+        self.nodes.master_contact.open_file_timeout().is_some()
+    }
+
+    /// Records that a write needs particular nodes that have failed. Returns false if it must stop waiting for them.
+    pub(crate) fn may_wait_for_nodes(&self, wait: &mut OutageWait, cause: &dyn Display) -> bool {
+        wait.record_failure("storage nodes", cause);
+        self.keeps_open_files() && !wait.is_over_for_nodes(self.nodes.master_contact.connected_for(Instant::now()))
     }
 
     /// Charges `bytes` to the bandwidth limit, and waits if the limit is exceeded.
@@ -160,6 +178,7 @@ impl Connection {
             let session = self.sessions.current_for_change(what, call.deadline).await?;
             let slot = session.requests.take_before(call.deadline, what).await?;
             match self.masters.call(call, method, request(slot.id())).await {
+                Err(error) if error.awaits_reserved_key(call) => {}
                 Err(CallError::Refused { refusal: cairn_proto::Refusal::SessionExpired { .. }, maybe_ran: false })
                     if Instant::now() < call.deadline =>
                 {
@@ -243,6 +262,10 @@ impl MemoryBudget {
 
     pub(crate) fn free_bytes(&self) -> usize {
         self.free.available_permits()
+    }
+
+    pub(crate) fn is_half_used(&self) -> bool {
+        self.free_bytes() < self.limit as usize / 2
     }
 
     fn clamp(&self, bytes: usize) -> u32 {

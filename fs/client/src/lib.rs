@@ -21,6 +21,7 @@ mod locks;
 mod master_calls;
 mod node_connections;
 mod options;
+mod outage_wait;
 mod quotas;
 mod reading;
 mod responses;
@@ -70,6 +71,7 @@ pub use {
     commit::{CommitOptions, CommitTarget},
     history::Scope,
     locks::{Acquired, ReleaseError},
+    outage_wait::OnOutage,
     session::{LockLease, locks_lost},
     writing::{Composition, OffsetDigests, SegmentChain},
 };

@@ -28,9 +28,18 @@ impl Backoff {
         delay
     }
 
+    /// Sleeps until the next attempt.
+    pub(crate) async fn pause(&mut self) {
+        sleep_until(self.next_attempt()).await;
+    }
+
+    fn next_attempt(&mut self) -> Instant {
+        Instant::now() + self.step(rand::random_range(0.0..1.0))
+    }
+
     /// Sleeps until the next attempt. Returns false immediately if that attempt would start after `deadline`.
     pub(crate) async fn wait(&mut self, deadline: Instant) -> bool {
-        let attempt = Instant::now() + self.step(rand::random_range(0.0..1.0));
+        let attempt = self.next_attempt();
         if attempt >= deadline {
             return false;
         }

@@ -1,10 +1,14 @@
 use std::time::Duration;
 
-use cairn_proto::Refusal;
 use cairn_proto::security::Rejection;
+use cairn_proto::{Refusal, RefusalCause};
 use tokio::time::Instant;
 
 use crate::error::ClientError;
+use crate::outage_wait::waits_for_outages;
+
+/// Maximum wait for a key that another client reserves. Longer than a new master waits for reports of reservations.
+pub(super) const RESERVED_KEY_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// One request to the elected master, retried until the deadline.
 #[derive(Debug, Clone, Copy)]
@@ -49,6 +53,14 @@ pub(crate) enum CallError {
 }
 
 impl CallError {
+    /// Returns true if the mutation was not applied, and must wait longer for a key that another client reserves. It
+    /// continues under a new request id, because an old one would block the session's other mutations.
+    pub(crate) fn awaits_reserved_key(&self, call: Call) -> bool {
+        let Self::Refused { refusal, maybe_ran: false } = self else { return false };
+        let has_time = Instant::now() + RESERVED_KEY_TIMEOUT < call.deadline;
+        refusal.specific_cause() == Some(RefusalCause::KeyReserved) && waits_for_outages() && has_time
+    }
+
     pub(crate) fn into_client_error(self, what: &'static str) -> ClientError {
         match self {
             Self::Refused { refusal: Refusal::SessionExpired { session }, maybe_ran: true } => {

@@ -76,6 +76,11 @@ impl CallHistory {
         self.maybe_ran
     }
 
+    /// Describes the most specific fault so far.
+    pub(crate) fn cause(&self) -> String {
+        self.not_ready.clone().or_else(|| self.unreachable_elected_master()).unwrap_or_else(|| self.last.clone())
+    }
+
     /// Describes the fault if a master names an elected master that has not responded to this client.
     fn unreachable_elected_master(&self) -> Option<String> {
         let is_silent = |elected: &str| !elected.is_empty() && !self.redirects.contains_key(elected);

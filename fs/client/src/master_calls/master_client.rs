@@ -13,10 +13,11 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, timeout, timeout_at};
 use tonic::{Code, Response, Status};
 
-use super::call::{AttemptFailure, Call, CallError, CallKind, UnansweredLimits};
+use super::call::{AttemptFailure, Call, CallError, CallKind, RESERVED_KEY_TIMEOUT, UnansweredLimits};
 use super::call_history::CallHistory;
 use super::master_ring::{MasterRing, Outage};
 use crate::error::ClientError;
+use crate::outage_wait::{OutageWaits, waits_for_outages};
 use crate::responses::{describe_status, never_sent};
 use crate::retry::Backoff;
 
@@ -31,8 +32,6 @@ const OVERVIEW_TIMEOUT: Duration = Duration::from_secs(9);
 /// A call that starts after other calls have timed out gets this fraction of its timeout. Otherwise, calls made in
 /// sequence during an outage would wait for the sum of all timeouts.
 const OUTAGE_TIMEOUT_DIVISOR: u32 = 6;
-/// Maximum wait for a key that another client reserves. Longer than a new master waits for reports of reservations.
-const RESERVED_KEY_TIMEOUT: Duration = Duration::from_secs(15);
 /// Timeout for resolving a host name.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The start of the gRPC paths of the directory calls, which older masters do not serve.
@@ -60,6 +59,7 @@ pub(crate) struct MasterClient {
     unanswered_limits: UnansweredLimits,
     ring: Mutex<MasterRing>,
     outage: Mutex<Outage>,
+    pub(crate) waits: Arc<OutageWaits>,
     channels: Mutex<HashMap<String, DirectChannel>>,
     /// Master addresses from the last heartbeat response, used in addition to the configured ones.
     learned: Mutex<Vec<String>>,
@@ -77,8 +77,8 @@ impl MasterClient {
         }
         let addresses = resolve(&configured).await;
         let ring = Mutex::new(MasterRing::new(addresses));
-        let (channels, learned) = (Mutex::default(), Mutex::default());
-        Ok(Self { configured, connector, unanswered_limits, ring, outage: Mutex::default(), channels, learned })
+        let (channels, learned, waits) = (Mutex::default(), Mutex::default(), Arc::default());
+        Ok(Self { configured, connector, unanswered_limits, ring, outage: Mutex::default(), waits, channels, learned })
     }
 
     /// Replaces the learned master addresses. They keep the client connected after all configured masters have been
@@ -133,11 +133,11 @@ impl MasterClient {
         R: Future<Output = Result<Response<T>, Status>>,
     {
         let start = Instant::now();
-        let (limit, deadline) = match call.kind {
-            CallKind::Overview => (self.unanswered_limits.overviews, call.deadline.min(start + OVERVIEW_TIMEOUT)),
-            CallKind::Idempotent | CallKind::Scan | CallKind::Mutation => {
-                (self.unanswered_limits.others, call.deadline)
-            }
+        let mut wait = waits_for_outages().then(|| self.waits.begin());
+        let (limit, deadline) = if call.kind == CallKind::Overview && wait.is_none() {
+            (self.unanswered_limits.overviews, call.deadline.min(start + OVERVIEW_TIMEOUT))
+        } else {
+            (self.unanswered_limits.others, call.deadline)
         };
         let call = Call { deadline, ..call };
         let unanswered = deadline.min(start + limit);
@@ -160,6 +160,11 @@ impl MasterClient {
                     self.ring.lock().responded(&address);
                     if refusal.specific_cause() == Some(RefusalCause::KeyReserved) {
                         let end = *reserved_until.get_or_insert(deadline.min(Instant::now() + RESERVED_KEY_TIMEOUT));
+                        // Only this request id can resolve an attempt that got no response.
+                        let end = if wait.is_some() && history.maybe_ran() { deadline } else { end };
+                        if let Some(wait) = &mut wait {
+                            wait.record_failure("a name that another client has reserved", &refusal);
+                        }
                         if backoff.wait(end).await {
                             continue;
                         }
@@ -184,7 +189,13 @@ impl MasterClient {
                     }
                 }
             }
-            let end = self.end(call.kind, start, if history.reached() { deadline } else { unanswered });
+            let end = match &mut wait {
+                Some(wait) if !history.is_rejected_by_all(self.ring.lock().addresses()) => {
+                    wait.record_failure("an elected master", &history.cause());
+                    deadline
+                }
+                _ => self.end(call.kind, start, if history.reached() { deadline } else { unanswered }),
+            };
             if Instant::now() >= end || !self.pace(&mut backoff, end).await {
                 return Err(self.gave_up(call, history));
             }

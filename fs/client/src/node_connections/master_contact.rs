@@ -57,6 +57,15 @@ impl MasterContact {
         contact.is_some_and(|contact| contact.is_interrupted(now) || contact.interrupted_until > Some(start))
     }
 
+    /// Returns the time for which heartbeats have been answered without an interruption.
+    pub(crate) fn connected_for(&self, now: Instant) -> Duration {
+        match *self.contact.borrow() {
+            Some(contact) if contact.is_interrupted(now) => Duration::ZERO,
+            Some(Contact { interrupted_until: Some(end), .. }) => now.duration_since(end),
+            Some(_) | None => Duration::MAX,
+        }
+    }
+
     /// Records the masters' announcement that writes wait for the space of deleted data.
     pub(crate) fn record_delay(&self) {
         *self.last_delay.lock() = Some(Instant::now());

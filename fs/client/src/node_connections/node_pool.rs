@@ -7,11 +7,9 @@ use cairn_proto::BULK_MESSAGE_LIMIT_BYTES;
 use cairn_proto::ids::{NodeId, SegmentId};
 use cairn_proto::transport::{Connector, DirectChannel, FailureDetector, Liveness, PeerFailure};
 use cairn_proto::wire::chunks_client::ChunksClient;
-use futures_util::StreamExt;
-use futures_util::stream::FuturesUnordered;
 use lru::LruCache;
 use parking_lot::Mutex;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep};
 
 use super::estimates::{LatencyEstimate, NodeSpace};
@@ -35,10 +33,6 @@ const CACHED_NODES_LIMIT: NonZeroUsize = NonZeroUsize::new(1024).expect("not 0")
 /// Maximum number of concurrent write streams to one node; further writers wait. This bounds the HTTP/2 buffers for a
 /// stopped node, at about 1 MiB per stream.
 const WRITE_STREAMS_PER_NODE: usize = 32;
-/// Memory for sent cells that are retained for resending, over all streams.
-const RESEND_BUDGET_BYTES: usize = 16 << 20;
-/// Number of nodes that are probed to determine whether the client has network connectivity.
-const PROBED_NODES: usize = 8;
 /// Delay after a failed probe.
 const PROBE_PAUSE: Duration = Duration::from_millis(250);
 
@@ -51,7 +45,6 @@ pub(crate) struct NodePool {
     connector: Arc<dyn Connector>,
     connections: Arc<KnownNodes>,
     latency: Arc<LatencyEstimate>,
-    resend_budget: Arc<Semaphore>,
     pub(crate) master_contact: Arc<MasterContact>,
     pub(crate) space: Arc<NodeSpace>,
     /// Nodes that recently failed or dropped a connection.
@@ -84,7 +77,6 @@ impl NodePool {
             connector,
             connections: Arc::new(Mutex::new(LruCache::new(CACHED_NODES_LIMIT))),
             latency: Arc::default(),
-            resend_budget: Arc::new(Semaphore::new(RESEND_BUDGET_BYTES)),
             master_contact: Arc::default(),
             space: Arc::default(),
             unreachable: FailedNodes::new(AVOID_NODE),
@@ -120,21 +112,6 @@ impl NodePool {
     /// Returns the last time that any node finished a request or transferred data.
     pub(crate) fn last_progress(&self) -> Option<Instant> {
         self.connections.lock().iter().map(|(_, node)| node.detector.last_progress()).max()
-    }
-
-    /// Reserves memory to retain a sent cell. Returns `None` instead of waiting.
-    pub(crate) fn try_reserve_for_resending(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
-        Arc::clone(&self.resend_budget).try_acquire_many_owned(u32::try_from(bytes).ok()?).ok()
-    }
-
-    /// Waits until a master or any node responds, which shows that this client is connected.
-    pub(crate) async fn wait_connected(&self) {
-        let mut probes: FuturesUnordered<_> =
-            self.connections.lock().iter().take(PROBED_NODES).map(|(_, node)| node.until_responsive()).collect();
-        tokio::select! {
-            Some(()) = probes.next() => {}
-            () = self.master_contact.next_response() => {}
-        }
     }
 
     /// Returns the nodes that the masters should not place new segments on, with the boot ids that failed.

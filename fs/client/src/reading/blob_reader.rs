@@ -4,12 +4,14 @@ use std::sync::{Arc, LazyLock};
 
 use bytes::Bytes;
 use cairn_codec::{Digest, Layout, MAX_CELL_BYTES, Piece, row_digest};
+use cairn_proto::ids::SegmentId;
 use cairn_proto::records::InlineData;
 use parking_lot::Mutex;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
 use super::cell_fetch::{BlobView, CellFetch, Wanted};
+use super::chunk_state::ChunkState;
 use super::found_blob::FoundBlob;
 use super::read_ahead::ReadAhead;
 use super::slice_read::{self, SlicePolicy};
@@ -17,6 +19,8 @@ use crate::cache::{Admission, CellKey, CellSlot};
 use crate::client::Client;
 use crate::connection::Connection;
 use crate::error::ClientError;
+use crate::outage_wait::{OnOutage, waits_for_outages};
+use crate::retry::Backoff;
 
 /// The payload of every cell in a hole. No cell is longer.
 static ZERO_CELL: LazyLock<Bytes> = LazyLock::new(|| vec![0; MAX_CELL_BYTES as usize].into());
@@ -96,6 +100,42 @@ impl BlobReader {
     /// Reads like [`Self::read`], but returns one piece per cell. Each keeps the message alive in which it arrived.
     #[doc(hidden)]
     pub async fn read_pieces(&self, offset: u64, length: usize) -> Result<Vec<Bytes>, ClientError> {
+        if waits_for_outages() {
+            // Other readers share the fetches, so each attempt keeps the usual deadline.
+            return Box::pin(OnOutage::Fail.apply_to(self.read_through_outage(offset, length))).await;
+        }
+        self.read_once(offset, length).await
+    }
+
+    /// Repeats a read while nodes that it needs are unreachable.
+    async fn read_through_outage(&self, offset: u64, length: usize) -> Result<Vec<Bytes>, ClientError> {
+        let (mut wait, mut backoff) = (self.connection.masters.waits.begin(), Backoff::new());
+        // The nodes may have returned during an attempt, so only the next one shows that the data is damaged.
+        let mut was_unreachable = true;
+        loop {
+            let read = self.read_once(offset, length).await;
+            let Err(error @ ClientError::TooFewChunks { segment, .. }) = &read else { return read };
+            let is_unreachable = self.has_unreachable_node(*segment);
+            if !((is_unreachable || was_unreachable) && self.connection.may_wait_for_nodes(&mut wait, error)) {
+                return read;
+            }
+            was_unreachable = is_unreachable;
+            backoff.pause().await;
+        }
+    }
+
+    fn has_unreachable_node(&self, segment: SegmentId) -> bool {
+        let (found, failed) = (self.view.current(), &self.connection.nodes.unreachable);
+        let mut chunks =
+            found.segments().iter().filter(|record| record.id == segment).flat_map(|record| &record.chunks);
+        chunks.any(|chunk| match found.chunk_state(chunk) {
+            ChunkState::Suspect | ChunkState::Down => true,
+            ChunkState::Ok => chunk.place.is_some_and(|place| failed.contains(&place.node, Instant::now())),
+            ChunkState::Empty | ChunkState::Lost | ChunkState::Missing => false,
+        })
+    }
+
+    async fn read_once(&self, offset: u64, length: usize) -> Result<Vec<Bytes>, ClientError> {
         let found = self.view.current();
         let size = found.blob().size_bytes;
         let range = offset..offset.saturating_add(length as u64).min(size);

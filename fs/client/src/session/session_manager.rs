@@ -124,7 +124,9 @@ impl SessionManager {
     /// Closes the session immediately, so that the masters need not wait for its timeout.
     pub(crate) async fn close(&self) {
         self.stop.cancel();
-        let Some(session) = self.current.lock().await.take() else { return };
+        // A write that waits for a new session holds the lock throughout an outage.
+        let current = tokio::time::timeout(CLOSE_DEADLINE, self.current.lock()).await;
+        let Some(session) = current.ok().and_then(|mut current| current.take()) else { return };
         session.mark_expired();
         if let Err(error) =
             self.send_close(session.id, self.lost_writes.report(), Instant::now() + CLOSE_DEADLINE).await

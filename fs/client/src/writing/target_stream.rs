@@ -1,8 +1,11 @@
 //! Streams the cells of one chunk to its node.
 
+mod chunk_holders;
 mod queued_cells;
+mod resending;
 mod target_sender;
 
+pub(crate) use chunk_holders::ChunkHolders;
 pub(crate) use queued_cells::{ATTEMPTS_PER_SENDER, QueuedCell};
 pub(crate) use target_sender::SealTokens;
 
@@ -16,7 +19,8 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 use self::target_sender::{SenderCommand, TargetSender};
-use crate::node_connections::{NodePool, TargetFailure, WriteTarget};
+use crate::connection::Connection;
+use crate::node_connections::{TargetFailure, WriteTarget};
 
 /// Capacity of one target's send queue. The writer waits while the queue is full.
 const QUEUE_BYTES: usize = 2 << 20;
@@ -34,7 +38,12 @@ pub(crate) struct TargetStream {
 
 impl TargetStream {
     /// Starts the task. The node relays the cells to `relays`.
-    pub(crate) fn start(target: WriteTarget, relays: Vec<wire::RelayTarget>, nodes: Arc<NodePool>) -> Self {
+    pub(crate) fn start(
+        target: WriteTarget,
+        relays: Vec<wire::RelayTarget>,
+        connection: Arc<Connection>,
+        holders: Arc<ChunkHolders>,
+    ) -> Self {
         let (commands, received) = mpsc::unbounded_channel();
         let capacity = Arc::new(Semaphore::new(QUEUE_BYTES));
         let failure = Arc::new(OnceLock::new());
@@ -43,7 +52,7 @@ impl TargetStream {
         let task_ended = ended.clone().drop_guard();
         let task = tokio::spawn(async move {
             let _ended = task_ended;
-            if let Err(cause) = TargetSender::new(target, relays, nodes, received).run().await {
+            if let Err(cause) = TargetSender::new(target, relays, connection, holders, received).run().await {
                 task_failure.get_or_init(|| cause);
             }
             task_capacity.close();

@@ -118,17 +118,16 @@ impl Connection {
         unsealed
     }
 
-    /// Sends `request`. If too few nodes serve and some are only suspect, waits until the masters know their state,
-    /// because busy nodes also miss heartbeats.
+    /// Sends `request`, and repeats it while the operation waits for nodes.
     async fn request_transaction(
         &self,
         call: Call,
         request: wire::OpenTransactionRequest,
     ) -> Result<wire::OpenTransactionResponse, CallError> {
-        let mut backoff = Backoff::new();
+        let (mut backoff, mut wait) = (Backoff::new(), self.masters.waits.begin());
         loop {
             let response = self.masters.call(call, MetadataClient::OPEN_TRANSACTION, request.clone()).await;
-            let waits = matches!(&response, Err(CallError::Refused { refusal, .. }) if refusal.waits_for_late_nodes());
+            let waits = matches!(&response, Err(CallError::Refused { refusal, .. }) if wait.continues_after(refusal));
             if !waits || !backoff.wait(call.deadline).await {
                 return response;
             }
@@ -190,7 +189,7 @@ impl Connection {
     ) -> Result<(Arc<ClientSession>, PreparedWrite), ClientError> {
         const OPERATION: &str = "open the key for writing";
         let mut call = self.call(CallKind::Idempotent, OPERATION);
-        let (mut backoff, space_deadline) = (Backoff::new(), Instant::now() + SPACE_WAIT_LIMIT);
+        let (mut backoff, mut space_deadline) = (Backoff::new(), None);
         loop {
             let session = self.sessions.current(call.deadline).await?;
             let id = session.next_transactions(1).start;
@@ -209,7 +208,7 @@ impl Connection {
                     if refusal.specific_cause() == Some(RefusalCause::FreeingSpace) =>
                 {
                     self.nodes.master_contact.record_delay();
-                    if !backoff.wait(space_deadline).await {
+                    if !backoff.wait(*space_deadline.get_or_insert(Instant::now() + SPACE_WAIT_LIMIT)).await {
                         let why = "the nodes are still full after a wait for deleted data; delete files or add nodes";
                         return Err(ClientError::NoSpace { why: why.to_owned() });
                     }

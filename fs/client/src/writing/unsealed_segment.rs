@@ -3,6 +3,7 @@
 mod grants;
 pub(super) mod read_back;
 mod replacement;
+mod row_copies;
 mod sent_rows;
 mod target_state;
 
@@ -21,11 +22,12 @@ use lru::LruCache;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
-use self::replacement::{REPLACEMENTS_LIMIT, Replacement};
+use self::replacement::{Replacement, ReplacementAttempts};
+use self::row_copies::RowCopies;
 use self::sent_rows::SentRows;
 use self::target_state::{TargetState, UsedNodes};
 use super::row_encoder::{EncodedCell, encode_row};
-use super::target_stream::{QueuedCell, TargetStream};
+use super::target_stream::{ChunkHolders, QueuedCell, TargetStream};
 use crate::commit::CommitCopy;
 use crate::connection::Connection;
 use crate::error::ClientError;
@@ -47,6 +49,9 @@ pub(crate) struct UnsealedSegment {
     pub(crate) targets: Vec<TargetState>,
     pub(crate) tallies: Vec<Tally>,
     pub(crate) rows: SentRows,
+    /// All of `rows`, or `None` once one did not fit.
+    copies: Option<RowCopies>,
+    holders: Arc<ChunkHolders>,
     pub(crate) has_rewritten_rows: bool,
     pub(crate) used_nodes: UsedNodes,
     /// The chunk that is being rebuilt or moved.
@@ -91,6 +96,10 @@ impl UnsealedSegment {
         targets: Vec<Option<PlannedTarget>>,
     ) -> Self {
         let layout = *coder.layout();
+        let copies = connection.keeps_open_files().then(RowCopies::default);
+        let direct = targets.iter().flatten().filter(|planned| planned.via_chunk.is_none());
+        let direct = direct.map(|planned| planned.target.clone()).collect();
+        let holders = Arc::new(ChunkHolders::new(layout.data(), direct, copies.is_some()));
         let targets: Vec<_> =
             targets.into_iter().map(|planned| planned.map_or(TargetState::Hole, TargetState::from)).collect();
         let tallies = vec![Tally::EMPTY; layout.chunks()];
@@ -105,6 +114,8 @@ impl UnsealedSegment {
             targets,
             tallies,
             rows,
+            copies,
+            holders,
             has_rewritten_rows: false,
             used_nodes,
             replacement: None,
@@ -160,10 +171,9 @@ impl UnsealedSegment {
     /// Switches relayed chunks to direct streams, for their seal. Returns whether there were any.
     pub(crate) fn start_relayed(&mut self) -> bool {
         let mut some = false;
-        for state in &mut self.targets {
-            if let TargetState::Relayed { target, .. } = &*state {
-                let stream = TargetStream::start(target.clone(), Vec::new(), Arc::clone(&self.connection.nodes));
-                *state = TargetState::Started(target.clone(), stream);
+        for chunk in 0..self.targets.len() {
+            if let TargetState::Relayed { target, .. } = &self.targets[chunk] {
+                self.targets[chunk] = TargetState::Started(target.clone(), self.start_stream(target, Vec::new()));
                 some = true;
             }
         }
@@ -191,7 +201,7 @@ impl UnsealedSegment {
     /// Stops sending and aborts the transaction at the masters.
     pub(crate) async fn abort(&mut self) {
         self.targets.clear();
-        self.replacement = None;
+        (self.replacement, self.copies) = (None, None);
         self.connection.abort_transaction(&self.session, self.transaction.id).await;
     }
 
@@ -248,6 +258,7 @@ impl UnsealedSegment {
             None => Vec::new(),
         };
         let data = pad_with_zeros(data, old_length.unwrap_or(0));
+        let copy_memory = self.reserve_copy(row, data.len()).await?;
         self.start_streams(data.len());
         let (queue_permits, budget) = self.reserve(row, data.len()).await;
         // There is no await from here to the send, so cancellation cannot leave the totals and the queues inconsistent.
@@ -264,12 +275,15 @@ impl UnsealedSegment {
             }
         }
         self.rows.insert(row, data.len());
+        if let Some((copies, memory)) = self.copies.as_mut().zip(copy_memory) {
+            copies.insert(row, data, memory);
+        }
         self.has_rewritten_rows |= old_length.is_some();
         self.remembered.put(row, cells.iter().map(|cell| cell.mark).collect());
         self.send(row, cells, queue_permits, budget);
         self.report_sent_bytes();
-        let mut replacements_left = REPLACEMENTS_LIMIT;
-        self.replace_lost_targets(&mut replacements_left).await
+        let mut attempts = ReplacementAttempts::default();
+        self.replace_lost_targets(&mut attempts).await
     }
 
     /// Returns the marks of the cells of a written row. Unless they are remembered, the row is read back and encoded
@@ -282,14 +296,31 @@ impl UnsealedSegment {
         Ok(encode_row(&self.coder, self.transaction.segment, row, &data).iter().map(|cell| cell.mark).collect())
     }
 
+    /// Reserves the memory for the copy of a row. If it does not fit, drops all copies once the nodes have their rows.
+    async fn reserve_copy(&mut self, row: u64, length: usize) -> Result<Option<OwnedSemaphorePermit>, ClientError> {
+        if self.copies.is_none() {
+            return Ok(None);
+        }
+        let memory = RowCopies::reserve(&self.connection.copy_budget, self.coder.layout(), row, length);
+        if memory.is_none() {
+            Box::pin(self.flush()).await?;
+            self.holders.forget_copy();
+            self.copies = None;
+        }
+        Ok(memory)
+    }
+
+    fn start_stream(&self, target: &WriteTarget, relays: Vec<wire::RelayTarget>) -> TargetStream {
+        TargetStream::start(target.clone(), relays, Arc::clone(&self.connection), Arc::clone(&self.holders))
+    }
+
     /// Starts the streams of the chunks that get their first cell from a row of this length.
     fn start_streams(&mut self, row_length: usize) {
         for chunk in 0..self.targets.len() {
             if let TargetState::Unstarted(target) = &self.targets[chunk]
                 && self.coder.layout().cell_length(row_length, chunk) > 0
             {
-                let nodes = Arc::clone(&self.connection.nodes);
-                let stream = TargetStream::start(target.clone(), self.relays_of(chunk), nodes);
+                let stream = self.start_stream(target, self.relays_of(chunk));
                 self.targets[chunk] = TargetState::Started(target.clone(), stream);
             }
         }
@@ -353,13 +384,13 @@ impl UnsealedSegment {
             |chunks| Segment { id, layout, length_bytes, chunks, contents: None, uses: 0, version: 0, transaction };
         let unplaced = self.tallies.iter().map(|tally| chunk_record(tally, None)).collect();
         let encoded_commit = commit.map(|commit| commit.encode_with(&segment(unplaced))).unwrap_or_default();
-        let mut replacements_left = REPLACEMENTS_LIMIT;
+        let mut attempts = ReplacementAttempts::default();
         loop {
             self.seal_targets(&encoded_commit).await;
             if self.check_losses().is_ok() {
                 break;
             }
-            self.replace_lost_targets(&mut replacements_left).await?;
+            self.replace_lost_targets(&mut attempts).await?;
         }
         let chunks = self.targets.iter().zip(&self.tallies).map(|(state, tally)| {
             let place = state.live_target().map(WriteTarget::place);
@@ -408,7 +439,7 @@ impl UnsealedSegment {
 
     /// Waits until enough nodes have stored the written rows.
     pub(crate) async fn flush(&mut self) -> Result<(), ClientError> {
-        let mut replacements_left = REPLACEMENTS_LIMIT;
+        let mut attempts = ReplacementAttempts::default();
         loop {
             let mut flushes = Vec::new();
             for state in &self.targets {
@@ -421,7 +452,7 @@ impl UnsealedSegment {
             if self.check_losses().is_ok() {
                 return Ok(());
             }
-            self.replace_lost_targets(&mut replacements_left).await?;
+            self.replace_lost_targets(&mut attempts).await?;
         }
     }
 }

@@ -48,6 +48,8 @@ impl OpenFile {
 const INTERPRETER: &str = r#"
 import os, sys, threading
 ROW = 256 << 10
+# The mount has no copy of the rows of such a file.
+LONG = 36 * ROW
 written = {}
 def append(file, length):
     written.setdefault(file, []).append(os.urandom(length))
@@ -136,7 +138,7 @@ fn s47_ready_waits_until_open_files_are_restored() {
     let mount = cluster.mount("first");
     let mut program = Program::start(mount.path());
     // Reading a row back waits until it is on the data nodes.
-    program.run("log = open('log', 'w+b', 0); append(log, 4 * ROW); os.pread(log.fileno(), 4 * ROW, 0)");
+    program.run("log = open('log', 'w+b', 0); append(log, LONG); os.pread(log.fileno(), 4 * ROW, 0)");
 
     mount.process().signal(Signal::SIGSTOP);
     cluster.kill("node-1");
@@ -191,7 +193,7 @@ fn s47_node_that_returns_from_a_pause_replaces_another_node() {
     cluster.kill("node-4");
     let mount = cluster.mount("first");
     let mut program = Program::start(mount.path());
-    program.run("log = open('log', 'w+b', 0); append(log, 16 * ROW)");
+    program.run("log = open('log', 'w+b', 0); append(log, LONG)");
     // A node that stops before it acknowledges its cells loses its chunk. An uncached read waits for the data nodes.
     program.run("os.posix_fadvise(log.fileno(), 0, 0, os.POSIX_FADV_DONTNEED); os.pread(log.fileno(), 9, 4 * ROW)");
     cluster.restart_daemons(&["node-4"]);
@@ -214,7 +216,7 @@ fn s47_reading_an_open_file_waits_for_unreachable_nodes() {
     }
     let cluster = DevCluster::start(ClusterOptions::one_master().mounted());
     let mut program = Program::start(&cluster.mount_path());
-    program.run("log = open('log', 'w+b', 0); append(log, 16 * ROW)");
+    program.run("log = open('log', 'w+b', 0); append(log, LONG)");
     // A node that stops before it acknowledges its cells loses its chunk. An uncached read waits for the data nodes.
     program.run("os.posix_fadvise(log.fileno(), 0, 0, os.POSIX_FADV_DONTNEED); os.pread(log.fileno(), 9, 4 * ROW)");
     let paused = ["node-1", "node-2", "node-3"];

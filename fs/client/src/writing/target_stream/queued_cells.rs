@@ -2,16 +2,14 @@
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
-use std::time::Duration;
 
 use bytes::Bytes;
-use cairn_proto::transport::PeerFailure;
 use cairn_proto::wire;
 use futures_util::Stream;
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 
-use crate::node_connections::{NodePool, TargetFailure};
+use crate::connection::MemoryBudget;
 
 /// A cell waiting to be sent, with its permits for the target's queue and the client's write budget.
 #[derive(Debug)]
@@ -58,72 +56,29 @@ impl Stream for OutgoingStream {
 
 /// Number of attempt numbers that one sender may use. A failed node is reused with the next range.
 pub(crate) const ATTEMPTS_PER_SENDER: u32 = 1 << 10;
-/// Maximum bytes of a stream that are retained for resending. A node acknowledges cells only at the end of their
-/// stream.
-const RETAINED_LIMIT_BYTES: usize = 512 << 10;
-/// If no master and no node responds for this long, the client was disconnected.
-const DISCONNECTED_AFTER: Duration = Duration::from_secs(2);
+/// Length at which a stream with retained cells is ended. A node acknowledges cells only at the end of their stream.
+const RETAINED_LIMIT_BYTES: usize = 4 << 20;
 
-/// The cells of the current stream, until the node acknowledges them. Resending them lets a slow writer survive a
+/// The cells of the current stream, until the node acknowledges them. Resending them lets a writer survive a
 /// disconnection, in which every stream fails at once.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct UnacknowledgedCells {
-    /// The retained cells; `None` if any was not retained, so that the stream cannot be resent.
-    cells: Option<Vec<QueuedCell>>,
+    pub(super) cells: Vec<QueuedCell>,
     bytes: usize,
-    first_sent: Option<Instant>,
-    /// Whether the stream was already resent without evidence of a disconnection.
-    was_retried: bool,
+    pub(super) first_sent: Option<Instant>,
 }
 
 impl UnacknowledgedCells {
-    pub(super) fn new() -> Self {
-        Self { cells: Some(Vec::new()), bytes: 0, first_sent: None, was_retried: false }
-    }
-
-    /// Retains a cell that is being sent, if the limits allow it. The copy does not count against the writer's budget.
-    pub(super) fn add(&mut self, cell: &mut QueuedCell, nodes: &NodePool) {
-        let Some(cells) = &mut self.cells else { return };
+    /// Retains a cell that is being sent, with its share of the write budget.
+    pub(super) fn add(&mut self, cell: &mut QueuedCell) {
         self.first_sent.get_or_insert_with(Instant::now);
         self.bytes += cell.frame.len();
-        let is_wanted = self.bytes <= RETAINED_LIMIT_BYTES && nodes.master_contact.open_file_timeout().is_some();
-        match is_wanted
-            .then(|| nodes.try_reserve_for_resending(cell.frame.len()))
-            .flatten()
-            .zip(cell.queue_permit.split(0))
-        {
-            Some((budget, queue_permit)) => {
-                cells.push(QueuedCell { frame: cell.frame.clone(), queue_permit, budget: Some(budget) });
-            }
-            None => self.cells = None,
-        }
+        let queue_permit = cell.queue_permit.split(0).expect("an empty permit can always be split off");
+        self.cells.push(QueuedCell { frame: cell.frame.clone(), queue_permit, budget: cell.budget.take() });
     }
 
-    /// Prevents any further resending.
-    pub(super) fn discard(&mut self) {
-        self.cells = None;
-    }
-
-    /// Waits while the client is disconnected, then returns the cells to send again. Returns `None`, also in later
-    /// calls, if the node must count as lost.
-    pub(super) async fn take_after(&mut self, cause: &TargetFailure, nodes: &NodePool) -> Option<Vec<QueuedCell>> {
-        let cells = self.cells.take()?;
-        let failed_at = Instant::now();
-        let deserves_retry = match cause {
-            // The network may have just recovered.
-            TargetFailure::Transport(_) => true,
-            // Retrying a disk that hangs would double the writer's wait.
-            TargetFailure::Gone(PeerFailure::Hangs(_)) => {
-                nodes.master_contact.was_interrupted(self.first_sent.unwrap_or(failed_at), failed_at)
-            }
-            _ => return None,
-        };
-        timeout(nodes.master_contact.open_file_timeout()?, nodes.wait_connected()).await.ok()?;
-        let was_disconnected = failed_at.elapsed() >= DISCONNECTED_AFTER;
-        if !was_disconnected && (self.was_retried || !deserves_retry) {
-            return None;
-        }
-        *self = Self { was_retried: !was_disconnected, ..Self::new() };
-        Some(cells)
+    /// Returns true if the stream must end to release its memory.
+    pub(super) fn are_due(&self, write_budget: &MemoryBudget) -> bool {
+        self.bytes >= RETAINED_LIMIT_BYTES || (self.bytes > 0 && write_budget.is_half_used())
     }
 }

@@ -11,8 +11,11 @@ use tokio::time::{Instant, sleep_until};
 use tokio_util::task::AbortOnDropHandle;
 use tonic::{Response, Status};
 
+use super::chunk_holders::ChunkHolders;
 use super::queued_cells::{ATTEMPTS_PER_SENDER, OutgoingMessage, OutgoingStream, QueuedCell, UnacknowledgedCells};
-use crate::node_connections::{NodePool, TargetFailure, WriteTarget};
+use super::resending::ResendPolicy;
+use crate::connection::Connection;
+use crate::node_connections::{TargetFailure, WriteTarget};
 use crate::responses::describe_status;
 use crate::retry::Backoff;
 
@@ -71,7 +74,12 @@ pub(crate) enum SenderCommand {
 pub(crate) struct TargetSender {
     target: WriteTarget,
     relays: Vec<wire::RelayTarget>,
-    nodes: Arc<NodePool>,
+    connection: Arc<Connection>,
+    holders: Arc<ChunkHolders>,
+    /// `None` if the client does not resend cells, or once the target is lost.
+    resending: Option<ResendPolicy>,
+    /// Whether the last stream was ended only to get its cells acknowledged, so that more cells are likely to follow.
+    is_between_streams: bool,
     commands: mpsc::UnboundedReceiver<SenderCommand>,
     pending: VecDeque<QueuedCell>,
     pending_bytes: usize,
@@ -92,12 +100,24 @@ impl TargetSender {
     pub(crate) fn new(
         target: WriteTarget,
         relays: Vec<wire::RelayTarget>,
-        nodes: Arc<NodePool>,
+        connection: Arc<Connection>,
+        holders: Arc<ChunkHolders>,
         commands: mpsc::UnboundedReceiver<SenderCommand>,
     ) -> Self {
-        let (pending, pending_bytes, stream) = (VecDeque::new(), 0, None);
-        let (unacknowledged, idle_since) = (UnacknowledgedCells::new(), Instant::now());
-        Self { target, relays, nodes, commands, pending, pending_bytes, stream, unacknowledged, idle_since }
+        Self {
+            target,
+            relays,
+            resending: connection.keeps_open_files().then(ResendPolicy::default),
+            connection,
+            holders,
+            is_between_streams: false,
+            commands,
+            pending: VecDeque::new(),
+            pending_bytes: 0,
+            stream: None,
+            unacknowledged: UnacknowledgedCells::default(),
+            idle_since: Instant::now(),
+        }
     }
 
     /// Runs until the writer is dropped or the target fails.
@@ -110,11 +130,12 @@ impl TargetSender {
         };
         if let Err(cause) = &result {
             let node = self.target.node;
+            self.holders.remove(node);
             tracing::warn!(%node, name = self.target.name, %cause, "node failed during a write");
             if cause.is_node_failure() {
-                self.target.mark_unreachable(&self.nodes);
+                self.target.mark_unreachable(&self.connection.nodes);
             } else if cause.is_full() {
-                self.nodes.refusing_writes.add(node, Instant::now());
+                self.connection.nodes.refusing_writes.add(node, Instant::now());
             }
         }
         result
@@ -124,10 +145,15 @@ impl TargetSender {
     async fn prepare_resend(&mut self, cause: &TargetFailure) -> bool {
         self.stream = None;
         let attempt = self.target.chunk.attempt.wrapping_add(1);
-        if attempt.is_multiple_of(ATTEMPTS_PER_SENDER) {
+        let Some(mut policy) = self.resending.take().filter(|_| !attempt.is_multiple_of(ATTEMPTS_PER_SENDER)) else {
+            return false;
+        };
+        let UnacknowledgedCells { cells, first_sent, .. } = std::mem::take(&mut self.unacknowledged);
+        let since = first_sent.unwrap_or(self.idle_since);
+        if !policy.wait_to_resend(cause, since, &self.target, &self.holders, &self.connection).await {
             return false;
         }
-        let Some(cells) = self.unacknowledged.take_after(cause, &self.nodes).await else { return false };
+        self.resending = Some(policy);
         tracing::debug!(node = self.target.name, %cause, "resending the cells of a broken stream");
         self.target.chunk.attempt = attempt;
         for cell in cells.into_iter().rev() {
@@ -135,6 +161,12 @@ impl TargetSender {
             self.pending.push_front(cell);
         }
         true
+    }
+
+    fn reset_resending(&mut self) {
+        if let Some(policy) = &mut self.resending {
+            *policy = ResendPolicy::default();
+        }
     }
 
     async fn serve(&mut self) -> Result<(), TargetFailure> {
@@ -148,7 +180,8 @@ impl TargetSender {
             }
             if self.is_message_due() {
                 self.send_message().await?;
-                if self.has_had_its_turn() {
+                self.is_between_streams = self.unacknowledged.are_due(&self.connection.write_budget);
+                if self.is_between_streams || self.has_had_its_turn() {
                     self.end_stream().await?;
                 }
             } else if self.pending_bytes >= HELD_BYTES {
@@ -173,6 +206,7 @@ impl TargetSender {
     /// Returns false if the writer was dropped.
     async fn wait(&mut self) -> Result<bool, TargetFailure> {
         let delay = match self.stream {
+            None if self.is_between_streams => GATHER_DELAY,
             None => LINGER,
             Some(_) if self.pending.is_empty() => IDLE,
             Some(_) => GATHER_DELAY,
@@ -212,9 +246,12 @@ impl TargetSender {
                 if self.stream.is_some() || self.pending_bytes > HELD_BYTES {
                     self.drain().await?;
                 }
-                // A seal has its own retries, and `run` could not repeat this command.
-                self.unacknowledged.discard();
-                let tokens = self.seal(&expected, commit).await?;
+                let tokens = loop {
+                    match self.seal(&expected, commit.clone()).await {
+                        Err(cause) if self.prepare_resend(&cause).await => {}
+                        result => break result?,
+                    }
+                };
                 // The writer may have stopped waiting.
                 let _ = done.send(tokens);
             }
@@ -275,7 +312,9 @@ impl TargetSender {
             }
             bytes += cell.frame.len();
             let Some(mut cell) = self.pending.pop_front() else { break };
-            self.unacknowledged.add(&mut cell, &self.nodes);
+            if self.resending.is_some() {
+                self.unacknowledged.add(&mut cell);
+            }
             memory.push((cell.queue_permit, cell.budget));
             cells.push(cell.frame);
         }
@@ -299,9 +338,13 @@ impl TargetSender {
             Ok(Ok(response)) if response.get_ref().stored_cells == sent_cells => {
                 // The figure does not include cells that are still queued.
                 if self.pending.is_empty() && self.commands.is_empty() {
-                    self.nodes.space.record_free(self.target.node, response.get_ref().free_bytes.unwrap_or(u64::MAX));
+                    self.connection
+                        .nodes
+                        .space
+                        .record_free(self.target.node, response.get_ref().free_bytes.unwrap_or(u64::MAX));
                 }
-                self.unacknowledged = UnacknowledgedCells::new();
+                self.unacknowledged = UnacknowledgedCells::default();
+                self.reset_resending();
                 Ok(())
             }
             Ok(Ok(response)) => {
@@ -331,7 +374,8 @@ impl TargetSender {
                 Ok(response) => {
                     let wire::SealBlobResponse { chunk, token, writer_token } = response.into_inner();
                     check_seal(chunk, expected)?;
-                    self.nodes.unreachable.remove(&self.target.node);
+                    self.connection.nodes.unreachable.remove(&self.target.node);
+                    self.reset_resending();
                     self.pending.clear();
                     self.pending_bytes = 0;
                     return Ok(SealTokens { segment: token, writer: writer_token });
@@ -341,6 +385,9 @@ impl TargetSender {
             let end = *end.get_or_insert_with(|| Instant::now() + SEAL_RETRY_PERIOD);
             if !matches!(cause, TargetFailure::Transport(_)) || !backoff.wait(end).await {
                 return Err(cause);
+            }
+            if let Some(policy) = &mut self.resending {
+                policy.was_retried = true;
             }
         }
     }

@@ -44,15 +44,16 @@ pub(crate) async fn read(
     length: usize,
     if_unreachable: IfUnreachable,
 ) -> Result<Bytes, ClientError> {
+    if let Some(copy) = unsealed.copies.as_ref().and_then(|copies| copies.get(row)) {
+        return Ok(copy);
+    }
     let (segment, layout) = (unsealed.transaction.segment, *unsealed.coder.layout());
     let wanted: Vec<usize> = (0..layout.data_cells(length)).collect();
     let mut gather = RowGather::new(layout, length, wanted);
     let mut failures: BTreeMap<usize, FetchFailure> = BTreeMap::new();
-    let deadline = match if_unreachable {
-        // The caller needs the rest of its time to continue the write, or to report the cause.
-        IfUnreachable::Wait => Instant::now() + unsealed.connection.options.deadline / 2,
-        IfUnreachable::Fail => Instant::now(),
-    };
+    let connection = &unsealed.connection;
+    // The caller needs the rest of its time to continue the write, or to report the cause.
+    let (deadline, mut wait) = (Instant::now() + connection.options.deadline / 2, connection.masters.waits.begin());
     let (mut backoff, mut log) = (Backoff::new(), RetryLog::default());
     loop {
         match gather.step(|chunk| unsealed.health(chunk)) {
@@ -73,10 +74,19 @@ pub(crate) async fn read(
                 let causes = failures.iter().map(|(chunk, failure)| format!("chunk {chunk} ({})", failure.why));
                 let causes = causes.collect::<Vec<_>>().join(", ");
                 let transient: Vec<_> = failures.extract_if(.., |_, failure| failure.is_transient).collect();
-                if gather.available() + transient.len() < layout.data() || !backoff.wait(deadline).await {
+                let retries = gather.available() + transient.len() >= layout.data()
+                    && match if_unreachable {
+                        IfUnreachable::Wait if connection.keeps_open_files() => {
+                            connection.may_wait_for_nodes(&mut wait, &causes)
+                        }
+                        IfUnreachable::Wait => Instant::now() < deadline,
+                        IfUnreachable::Fail => false,
+                    };
+                if !retries {
                     return Err(ClientError::TargetsLost { segment, layout: layout.to_string(), failures: causes });
                 }
                 log.record_failure(format_args!("cannot read back a row of segment {segment}"), &causes);
+                backoff.pause().await;
                 for (chunk, _) in transient {
                     gather.retry(chunk);
                 }

@@ -4,14 +4,13 @@
 //!
 //! A chunk in a crowded failure domain moves in the same way. Its old node receives all cells until the move ends.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_proto::ids::NodeId;
 use cairn_proto::wire;
 use cairn_proto::wire::metadata_client::MetadataClient;
 use futures_util::{StreamExt, stream};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use super::UnsealedSegment;
 use super::read_back::{self, IfUnreachable};
@@ -19,6 +18,7 @@ use super::target_state::TargetState;
 use crate::error::ClientError;
 use crate::master_calls::{Call, CallError, CallKind};
 use crate::node_connections::{TargetFailure, WriteTarget};
+use crate::outage_wait::{OnOutage, OutageWait, waits_for_outages};
 use crate::reading::ChunkHealth;
 use crate::retry::Backoff;
 use crate::session::NodeReport;
@@ -27,7 +27,9 @@ use crate::writing::target_stream::{ATTEMPTS_PER_SENDER, QueuedCell, TargetStrea
 
 /// Maximum number of replacements that one write or seal may start. A client that loses more nodes is probably
 /// disconnected itself.
-pub(super) const REPLACEMENTS_LIMIT: usize = 16;
+const REPLACEMENTS_LIMIT: usize = 16;
+/// Delay before each further replacement of a write that waits for outages.
+const REPLACEMENT_PAUSE: Duration = Duration::from_secs(1);
 /// Number of rows read back concurrently to fill a replacement.
 pub(crate) const ROWS_READ_BACK: usize = 4;
 /// Rows rebuilt in one step. A writer adds one row between two steps, so the rebuild always catches up.
@@ -50,16 +52,32 @@ pub(crate) struct Replacement {
     pub(super) next_row: u64,
 }
 
+/// The replacements that one write or seal has started.
+#[derive(Debug, Default)]
+pub(crate) struct ReplacementAttempts {
+    started: usize,
+    wait: Option<OutageWait>,
+}
+
 impl UnsealedSegment {
     /// Replaces lost nodes until no more chunks are missing than the layout allows. On failure, the error names the
     /// lost nodes and the reason why there is no replacement.
-    pub(crate) async fn replace_lost_targets(&mut self, replacements_left: &mut usize) -> Result<(), ClientError> {
+    pub(crate) async fn replace_lost_targets(&mut self, attempts: &mut ReplacementAttempts) -> Result<(), ClientError> {
         self.mark_failed_relays();
         while let Err(lost) = self.check_losses() {
             if self.replacement.is_none() {
-                let Some(left) = replacements_left.checked_sub(1) else { return Err(lost) };
-                *replacements_left = left;
-                let started = self.start_urgent_replacement().await;
+                // No node that returns can cure a lack of space, or the loss of more than M chunks.
+                let waits = waits_for_outages() && self.is_restorable() && !matches!(lost, ClientError::NoSpace { .. });
+                if attempts.started >= REPLACEMENTS_LIMIT {
+                    let wait = attempts.wait.get_or_insert_with(|| self.connection.masters.waits.begin());
+                    if !(waits && self.connection.may_wait_for_nodes(wait, &lost)) {
+                        return Err(lost);
+                    }
+                    sleep(REPLACEMENT_PAUSE).await;
+                }
+                attempts.started += 1;
+                let policy = if waits { OnOutage::Wait } else { OnOutage::Fail };
+                let started = policy.apply_to(self.start_urgent_replacement()).await;
                 started.map_err(|error| lost.clone().without_replacement(&error))?;
             }
             self.fill_replacement(IfUnreachable::Wait).await.map_err(|error| lost.without_replacement(&error))?;
@@ -67,13 +85,14 @@ impl UnsealedSegment {
         Ok(())
     }
 
-    /// Starts a replacement. If no node is free but some are only suspect, waits until the masters know their state.
+    /// Starts a replacement, and repeats the request for it while the operation waits for nodes.
     async fn start_urgent_replacement(&mut self) -> Result<(), ClientError> {
         let (deadline, mut backoff) = (self.connection.deadline(), Backoff::new());
+        let mut wait = self.connection.masters.waits.begin();
         loop {
             let response = self.request_node(self.node_request(None), deadline).await;
             if let Err(CallError::Refused { refusal, .. }) = &response
-                && refusal.waits_for_late_nodes()
+                && wait.continues_after(refusal)
                 && backoff.wait(deadline).await
             {
                 continue;
@@ -118,6 +137,7 @@ impl UnsealedSegment {
     pub(super) fn mark_lost(&mut self, chunk: usize, failure: TargetFailure) {
         if let Some(target) = self.targets[chunk].live_target().cloned() {
             tracing::warn!(segment = %self.transaction.segment, node = target.name, %failure, "lost an unsealed chunk");
+            self.holders.remove(target.node);
             self.targets[chunk] = TargetState::Lost { target, failure };
             self.mark_failed_relays();
         }
@@ -160,7 +180,7 @@ impl UnsealedSegment {
         let mut target = target.ok_or_else(unusable)?;
         target.chunk.attempt = attempt;
         self.used_nodes.add(&target);
-        let stream = TargetStream::start(target.clone(), Vec::new(), Arc::clone(nodes));
+        let stream = self.start_stream(&target, Vec::new());
         self.replacement = Some(Replacement { chunk, target, stream, next_row: 0 });
         self.update_report();
         Ok(())
@@ -244,6 +264,7 @@ impl UnsealedSegment {
                 self.targets[chunk] = TargetState::Lost { target: old, failure: TargetFailure::NotPlaced };
             }
             self.mark_failed_relays();
+            self.holders.insert(&target);
             self.granted_bytes[chunk] = 0;
             let has_cells = self.tallies[chunk].cells > 0;
             self.targets[chunk] =
@@ -257,11 +278,11 @@ impl UnsealedSegment {
         self.update_report();
     }
 
-    /// Returns whether enough chunks are left to rebuild the others.
+    /// Returns whether the lost chunks can be rebuilt.
     pub(crate) fn is_restorable(&self) -> bool {
         let is_gone = |chunk: &usize| self.tallies[*chunk].cells > 0 && self.health(*chunk) == ChunkHealth::Gone;
         let layout = self.coder.layout();
-        (0..layout.chunks()).filter(is_gone).count() <= layout.chunks() - layout.data()
+        self.copies.is_some() || (0..layout.chunks()).filter(is_gone).count() <= layout.chunks() - layout.data()
     }
 
     /// Updates the nodes that heartbeats report.
