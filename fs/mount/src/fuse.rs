@@ -45,6 +45,7 @@ mod options;
 mod request_runner;
 #[cfg(test)]
 mod tests;
+mod tree_copies;
 
 use std::fs::File;
 use std::io;
@@ -172,7 +173,7 @@ impl<S: MountSource> Mount<S> {
         connection: FirstConnection,
     ) -> Result<Self, MountError> {
         let store = store.into_store();
-        let deadline = Deadline::new(options.deadline, store.activity());
+        let deadline = Deadline::new(options.deadline, store.activity()).with_write_timeout(features.write_timeout);
         let files = Arc::new(FileSystem::with_features(DeferredNames::new(store), options.files.clone(), features));
         let store_error = |source| MountError::Store { path: path.to_path_buf(), source };
         if connection.is_established() {

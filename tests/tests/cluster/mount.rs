@@ -26,6 +26,7 @@ mod one_version;
 mod open_files;
 mod open_writers;
 mod ordinary_users;
+mod outages;
 mod paused_mount;
 mod programs;
 mod read_requests;

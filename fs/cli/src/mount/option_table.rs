@@ -21,6 +21,11 @@ const OPTIONS: &[(&str, &str)] = &[
     ("access_key=FILE", "Same as --access-key"),
     ("layout=N+M", "Data and code chunks of new files\n[default: the cluster's layout]"),
     ("commit=TIME", "Commit files that are open for appending this\noften [default: only at close and fsync]"),
+    ("commit_all", "Extend commit= (30s unless set) to all open\nfiles; other hosts see them unfinished"),
+    (
+        "write_timeout=TIME",
+        "Fail a write and discard its uncommitted data\nafter this time without progress\n[default: 0, wait for the cluster]",
+    ),
     (
         "on_killed_writer=commit|abort",
         "Store or discard the uncommitted data of a\nprogram that is killed [default: commit]",

@@ -50,6 +50,9 @@ const IGNORED_OPTIONS: &[&str] = &[
 /// Prefixes of options that are meant for other programs and are ignored.
 const IGNORED_PREFIXES: &[&str] = &["x-", "X-", "comment=", "user="];
 
+/// Time between the commits of `commit_all` unless `commit` sets it.
+const COMMIT_ALL_INTERVAL: Duration = Duration::from_secs(30);
+
 /// One option of `-o`. If options conflict, the last one takes precedence.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum MountOption {
@@ -79,6 +82,10 @@ pub(crate) enum MountOption {
     Locks(LockScope),
     /// Time between commits of files that are open for appending; 0 for none.
     Commit(Duration),
+    /// Extends the periodic commits to every changed open file.
+    CommitAll,
+    /// Time without progress after which a write fails; 0 for no limit.
+    WriteTimeout(Duration),
     /// Whether the mount is read-only.
     ReadOnly(bool),
     /// Whether executing files is forbidden.
@@ -150,6 +157,8 @@ impl MountOption {
             | Self::UserXattr(_)
             | Self::CopyHardLinks(_)
             | Self::Commit(_)
+            | Self::CommitAll
+            | Self::WriteTimeout(_)
             | Self::Locks(_) => {}
         }
     }
@@ -165,6 +174,11 @@ impl MountOption {
                 Self::UserXattr(is_wanted) => features.user_attributes = *is_wanted,
                 Self::CopyHardLinks(is_wanted) => features.copies_hard_links = *is_wanted,
                 Self::Commit(interval) => features.commit_interval = Some(*interval),
+                Self::CommitAll => {
+                    features.commits_all = true;
+                    features.commit_interval.get_or_insert(COMMIT_ALL_INTERVAL);
+                }
+                Self::WriteTimeout(timeout) => features.write_timeout = (!timeout.is_zero()).then_some(*timeout),
                 Self::Locks(scope) => features.locks = *scope,
                 _ => {}
             }
@@ -185,6 +199,7 @@ impl FromStr for MountOption {
         match word.split_once('=').map(|(name, value)| (name.trim_end(), value)) {
             None if word == "allow_other" => Ok(Self::AllowOther),
             None if ["public_http", "insecure"].contains(&word) => Ok(Self::PublicHttp),
+            None if word == "commit_all" => Ok(Self::CommitAll),
             None if word == "xattrs" => Ok(Self::Xattrs),
             None if word == "directories" => Ok(Self::Directories),
             None if ["user_xattr", "nouser_xattr"].contains(&word) => Ok(Self::UserXattr(word == "user_xattr")),
@@ -202,6 +217,9 @@ impl FromStr for MountOption {
             }
             Some(("bandwidth", value)) => with_option_name("bandwidth", values::bandwidth(value)).map(Self::Bandwidth),
             Some(("commit", value)) => with_option_name("commit", values::duration(value)).map(Self::Commit),
+            Some(("write_timeout", value)) => {
+                with_option_name("write_timeout", values::duration(value)).map(Self::WriteTimeout)
+            }
             Some(("access_key", value)) => Ok(Self::AccessKey(value.into())),
             Some(("prefix", value)) => with_option_name("prefix", value.parse()).map(Self::Prefix),
             Some(("at", value)) => with_option_name("at", parse_point(value)).map(Self::At),

@@ -74,6 +74,7 @@ impl<S: BlobStore> FileSystem<S> {
 
     /// Works like [`FileSystem::new`], with optional features.
     pub fn with_features(store: S, options: FileSystemOptions, features: MountFeatures) -> Self {
+        store.cluster().set_write_timeout(features.write_timeout);
         let kernel = Arc::new(KernelCache::new(options.inode_limit));
         let sessions = Arc::new(SessionTable::new(Arc::clone(&kernel)));
         let (store, inodes) = (Arc::new(store), Arc::new(InodeTable::new(options.inode_limit)));

@@ -68,6 +68,7 @@ pub enum LockScope {
 /// The optional features of a mount. Start from the default, and set the fields that differ.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[non_exhaustive]
+#[allow(clippy::struct_excessive_bools, reason = "the flags are independent options")]
 pub struct MountFeatures {
     /// Whether the key `a/b/c` is shown as a path. Otherwise the mount is one flat directory.
     pub directories: bool,
@@ -79,4 +80,9 @@ pub struct MountFeatures {
     pub locks: LockScope,
     /// The time between commits of the files that are open with `O_APPEND`. With `None` or zero, they wait for `close`.
     pub commit_interval: Option<Duration>,
+    /// Whether `commit_interval` applies to every changed open file. Other clients can then see unfinished files.
+    pub commits_all: bool,
+    /// The time without progress after which a write or a commit fails, which discards the file's uncommitted data.
+    /// With `None`, they wait for as long as that data can still be stored.
+    pub write_timeout: Option<Duration>,
 }

@@ -17,7 +17,7 @@ pub(crate) use caller::{check_caller, while_caller_waits};
 pub use error::FsError;
 pub(crate) use error::{map_key_error, stale_if_key_changed};
 pub use inode_number::Inode;
-pub(crate) use killed_writer::terminating_signal;
+pub(crate) use killed_writer::{is_being_killed, terminating_signal};
 pub(crate) use open_mode::NO_CALLER;
 pub use open_mode::OpenMode;
 pub(crate) use process::{process_of, read_process_file};

@@ -60,11 +60,11 @@ pub(super) struct Adapter<S: BlobStore> {
 
 impl<S: BlobStore> Adapter<S> {
     fn on_inode(operation: &'static str, inode: INodeNo) -> RequestLabel {
-        RequestLabel { operation, on: format!("inode {}", inode_of(inode)) }
+        RequestLabel::new(operation, format!("inode {}", inode_of(inode)))
     }
 
     fn on_name(operation: &'static str, name: &OsStr) -> RequestLabel {
-        RequestLabel { operation, on: name.display().to_string() }
+        RequestLabel::new(operation, name.display().to_string())
     }
 
     fn run_empty(
@@ -79,13 +79,13 @@ impl<S: BlobStore> Adapter<S> {
     /// Runs a request that creates the entry `name`.
     fn run_for_entry<F: Future<Output = Result<FileAttributes, FsError>> + Send + 'static>(
         &self,
-        label: &'static str,
+        (label, request): (&'static str, &Request),
         name: &OsStr,
         reply: ReplyEntry,
         operation: impl FnOnce(Arc<FileSystem<S>>, OsString) -> F,
     ) {
         let (operation, shown) = (operation(self.files.clone(), name.to_owned()), self.shown);
-        self.runner.run(Self::on_name(label, name), operation, move |found| {
+        self.runner.run(Self::on_name(label, name).by(request.pid()), operation, move |found| {
             reply_entry(found.map(|file| shown.apply_to(file)), reply);
         });
     }
@@ -107,7 +107,13 @@ impl<S: BlobStore> Adapter<S> {
         respond: A,
     ) -> impl FnOnce(Result<T, FsError>) + Send + use<S, T, A> {
         let files = self.files.clone();
-        move |result| respond(result.inspect_err(|error| files.fail_writer(handle.0, error)))
+        move |result| {
+            // The operation of a killed program continues, and stores the data that earlier writes have accepted.
+            if let Some(error) = result.as_ref().err().filter(|error| **error != FsError::Abandoned) {
+                files.fail_writer(handle.0, error);
+            }
+            respond(result);
+        }
     }
 }
 
@@ -141,7 +147,8 @@ impl<S: BlobStore> Filesystem for Adapter<S> {
         let (files, shown, caller) = (self.files.clone(), self.shown, request.pid());
         let found = async move { files.attributes(inode_of(inode), caller).await };
         let operation = async move { found.await.map(|file| shown.apply_to(file)) };
-        self.runner.run(Self::on_inode("getattr", inode), operation, move |found| reply_attributes(found, reply));
+        self.runner
+            .run(Self::on_inode("getattr", inode).by(caller), operation, move |found| reply_attributes(found, reply));
     }
 
     fn statx(&self, _: &Request, _: INodeNo, _: Option<FileHandle>, _: u32, _: StatxMask, reply: ReplyStatx) {
@@ -184,14 +191,14 @@ impl<S: BlobStore> Filesystem for Adapter<S> {
         let operation = async move { files.change_with_links(target, change).await.map(|file| shown.apply_to(file)) };
         let (subject, respond) = (Self::on_inode("setattr", inode), move |found| reply_attributes(found, reply));
         match handle.filter(|_| size.is_some()) {
-            Some(handle) => self.run_for_writer((subject, handle), operation, respond),
-            None => self.runner.run(subject, operation, respond),
+            Some(handle) => self.run_for_writer((subject.by_writer(request.pid()), handle), operation, respond),
+            None => self.runner.run(subject.by(request.pid()), operation, respond),
         }
     }
 
     fn mknod(
         &self,
-        _request: &Request,
+        request: &Request,
         parent: INodeNo,
         name: &OsStr,
         mode: u32,
@@ -201,7 +208,7 @@ impl<S: BlobStore> Filesystem for Adapter<S> {
         reply: ReplyEntry,
     ) {
         let owner = self.files.owner_in(inode_of(parent), owner.uid, owner.gid);
-        self.run_for_entry("mknod", name, reply, |files, name| async move {
+        self.run_for_entry(("mknod", request), name, reply, |files, name| async move {
             let kind = FileKind::of_mode(mode);
             if !kind.is_special() && mode & nix::libc::S_IFMT != nix::libc::S_IFREG {
                 return Err(FsError::NotPermitted { what: "a device file" });
@@ -210,24 +217,41 @@ impl<S: BlobStore> Filesystem for Adapter<S> {
         });
     }
 
-    fn mkdir(&self, _: &Request, parent: INodeNo, name: &OsStr, mode: u32, _: u32, owner: Owner, reply: ReplyEntry) {
+    fn mkdir(
+        &self,
+        request: &Request,
+        parent: INodeNo,
+        name: &OsStr,
+        mode: u32,
+        _: u32,
+        owner: Owner,
+        reply: ReplyEntry,
+    ) {
         let owner = self.files.owner_in(inode_of(parent), owner.uid, owner.gid);
-        self.run_for_entry("mkdir", name, reply, |files, name| async move {
+        self.run_for_entry(("mkdir", request), name, reply, |files, name| async move {
             files.make_directory(inode_of(parent), &name, mode, owner).await
         });
     }
 
-    fn symlink(&self, _: &Request, parent: INodeNo, name: &OsStr, target: &Path, owner: Owner, reply: ReplyEntry) {
+    fn symlink(
+        &self,
+        request: &Request,
+        parent: INodeNo,
+        name: &OsStr,
+        target: &Path,
+        owner: Owner,
+        reply: ReplyEntry,
+    ) {
         let owner = self.files.owner_in(inode_of(parent), owner.uid, owner.gid);
         let target = target.as_os_str().as_bytes().to_vec();
-        self.run_for_entry("symlink", name, reply, |files, name| async move {
+        self.run_for_entry(("symlink", request), name, reply, |files, name| async move {
             files.make_symlink((inode_of(parent), &name), &target, owner).await
         });
     }
 
     fn link(&self, request: &Request, source: INodeNo, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
         let source = (inode_of(source), request.pid());
-        self.run_for_entry("link", name, reply, |files, name| async move {
+        self.run_for_entry(("link", request), name, reply, |files, name| async move {
             files.link_as_copy(source, (inode_of(parent), &name)).await
         });
     }
@@ -267,7 +291,7 @@ impl<S: BlobStore> Filesystem for Adapter<S> {
         reply: ReplyEmpty,
     ) {
         let (files, from, to) = (self.files.clone(), name.to_owned(), new_name.to_owned());
-        let subject = RequestLabel { operation: "rename", on: format!("{} to {}", from.display(), to.display()) };
+        let subject = RequestLabel::new("rename", format!("{} to {}", from.display(), to.display()));
         let operation = async move {
             if !RenameFlags::RENAME_NOREPLACE.contains(flags) {
                 return Err(FsError::InvalidArgument { why: "exchanging two names is not supported" });
@@ -308,7 +332,7 @@ impl<S: BlobStore> Filesystem for Adapter<S> {
         let owner = self.files.owner_in(inode_of(parent), owner.uid, owner.gid);
         let mode_of_open = open_mode(OpenFlags(flags), self.supports_direct_mmap, request.pid());
         let (files, name) = (self.files.clone(), name.to_owned());
-        let (subject, shown) = (Self::on_name("create", &name), self.shown);
+        let (subject, shown) = (Self::on_name("create", &name).by(request.pid()), self.shown);
         let operation = async move { files.create_in((inode_of(parent), &name), mode, owner, mode_of_open).await };
         let (writers_by_handle, last_requests) = (self.writers_by_handle.clone(), self.last_requests.clone());
         self.runner.run(subject, operation, move |created| match created {
@@ -364,7 +388,7 @@ impl<S: BlobStore> Filesystem for Adapter<S> {
         // Writeback of a mapped page can use any handle, and its thread is unknown.
         let is_mapped = write_flags.contains(WriteFlags::FUSE_WRITE_CACHE);
         self.writers_by_handle.record_write(handle.0, if is_mapped { 0 } else { request.pid() });
-        self.write_bytes((inode, handle), WriteRequest::new(offset, write_flags, flags), data, reply);
+        self.write_bytes((inode, handle), request.pid(), WriteRequest::new(offset, write_flags, flags), data, reply);
     }
 
     fn flush(&self, request: &Request, inode: INodeNo, handle: FileHandle, process: LockOwner, reply: ReplyEmpty) {
@@ -393,13 +417,15 @@ impl<S: BlobStore> Filesystem for Adapter<S> {
             let unlocked = split(Box::pin(files.release_lock(handle.0, Unlock::at_close(process.0)))).await;
             flushed.and(unlocked?.map_err(|refusal| FsError::Internal { why: refusal.to_string() }))
         };
-        self.run_for_writer((Self::on_inode("flush", inode), handle), operation, respond);
+        self.run_for_writer((Self::on_inode("flush", inode).by_writer(pid), handle), operation, respond);
     }
 
-    fn fsync(&self, _request: &Request, inode: INodeNo, handle: FileHandle, _datasync: bool, reply: ReplyEmpty) {
+    fn fsync(&self, request: &Request, inode: INodeNo, handle: FileHandle, _datasync: bool, reply: ReplyEmpty) {
         let files = self.files.clone();
         let operation = async move { files.sync(handle.0).await };
-        self.run_for_writer((Self::on_inode("fsync", inode), handle), operation, |synced| reply_empty(synced, reply));
+        self.run_for_writer((Self::on_inode("fsync", inode).by_writer(request.pid()), handle), operation, |synced| {
+            reply_empty(synced, reply);
+        });
     }
 
     fn release(
@@ -416,7 +442,7 @@ impl<S: BlobStore> Filesystem for Adapter<S> {
         self.last_requests.record_release(inode_of(inode), handle.0);
         let files = self.files.clone();
         let operation = async move { files.release(handle.0).await };
-        self.run_empty(Self::on_inode("release", inode), operation, reply);
+        self.run_empty(Self::on_inode("release", inode).by_kernel(), operation, reply);
     }
 
     fn opendir(&self, _request: &Request, inode: INodeNo, _flags: OpenFlags, reply: ReplyOpen) {
@@ -516,7 +542,7 @@ impl<S: BlobStore> Filesystem for Adapter<S> {
     ) {
         let (owner, range) = (lock_owner(LockFamily::Fcntl, owner), LockRange { first, last });
         let lock = LockRequest { inode, handle: handle.0, owner, range, operation, pid };
-        self.set_lock(request.request_id(), lock, waits, reply);
+        self.set_lock(request, lock, waits, reply);
     }
 
     fn flock(
@@ -532,7 +558,7 @@ impl<S: BlobStore> Filesystem for Adapter<S> {
     ) {
         let (owner, range) = (lock_owner(LockFamily::Flock, owner), LockRange::WHOLE_FILE);
         let lock = LockRequest { inode, handle: handle.0, owner, range, operation, pid };
-        self.set_lock(request.request_id(), lock, waits, reply);
+        self.set_lock(request, lock, waits, reply);
     }
 
     fn lseek(&self, _: &Request, inode: INodeNo, handle: FileHandle, offset: i64, whence: i32, reply: ReplyLseek) {
@@ -555,7 +581,7 @@ impl<S: BlobStore> Filesystem for Adapter<S> {
         self.writers_by_handle.record_write(handle_out.0, request.pid());
         let range =
             CopyRange { from: handle_in.0, from_offset: offset_in, to: handle_out.0, to_offset: offset_out, length };
-        self.copy_bytes(inode_out, range, request.uid() != Some(0), reply);
+        self.copy_bytes(inode_out, request.pid(), range, request.uid() != Some(0), reply);
     }
 
     fn ioctl(

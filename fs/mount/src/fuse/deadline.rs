@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_client::ClientError;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::filesystem::{FsError, StoreActivity, Transfers};
+use crate::filesystem::{FsError, StoreActivity, Transfers, is_being_killed};
 
 /// The divisor of the deadline that gives the shared wait of requests in a long outage: 5 s of 30 s.
 const RETRY_FRACTION: u32 = 6;
@@ -15,11 +15,20 @@ const RETRY_FRACTION: u32 = 6;
 const FAIL_FRACTION: u32 = 30;
 /// The minimum delay of a failure, which rate-limits a program that retries in a loop.
 const MIN_FAILURE_DELAY: Duration = Duration::from_millis(2);
+/// The interval at which a waiting request checks whether its caller is being killed. The kernel's interrupt is no
+/// substitute: it is sent once, for any signal, so a later SIGKILL would go unnoticed.
+const KILL_CHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// Time for which a killed program waits while the masters respond, so that its data is usually stored when it is gone.
+const KILL_GRACE_PERIOD: Duration = Duration::from_secs(5);
+/// A longer write timeout could overflow the clock.
+const MAX_WRITE_TIMEOUT: Duration = Duration::from_hours(365 * 24);
 
 /// The deadline of a mount's requests.
 #[derive(Debug, Clone)]
 pub(super) struct Deadline {
     limit: Duration,
+    /// Replaces `limit` for writes and commits, which have none without it.
+    write_timeout: Option<Duration>,
     /// The store's progress reports. Without them, `limit` bounds the total time of a request.
     activity: Option<Arc<dyn StoreActivity>>,
 }
@@ -51,7 +60,40 @@ impl OutagePolicy {
 
 impl Deadline {
     pub(super) fn new(limit: Duration, activity: Option<Arc<dyn StoreActivity>>) -> Self {
-        Self { limit, activity }
+        Self { limit, write_timeout: None, activity }
+    }
+
+    pub(super) fn with_write_timeout(self, timeout: Option<Duration>) -> Self {
+        Self { write_timeout: timeout.map(|timeout| timeout.min(MAX_WRITE_TIMEOUT)), ..self }
+    }
+
+    /// Works like [`Self::expired`], for a request of `thread` that waits for outages. Returns [`FsError::Abandoned`]
+    /// if the thread is being killed.
+    pub(super) async fn expired_for_writer(
+        &self,
+        thread: u32,
+        operation: &str,
+        begun: Instant,
+        transfers: &Transfers,
+    ) -> FsError {
+        let timed_out = async {
+            let deadline = Self { limit: self.write_timeout?, ..self.clone() };
+            Some(deadline.expired(operation, begun, transfers).await)
+        };
+        tokio::select! {
+            Some(error) = timed_out => error,
+            () = self.killed(thread, begun) => FsError::Abandoned,
+        }
+    }
+
+    async fn killed(&self, thread: u32, begun: Instant) {
+        loop {
+            sleep(KILL_CHECK_INTERVAL).await;
+            let is_outage = self.activity.as_ref().is_some_and(|activity| activity.outage_since().is_some());
+            if (is_outage || begun.elapsed() >= KILL_GRACE_PERIOD) && is_being_killed(thread) {
+                return;
+            }
+        }
     }
 
     /// Waits until a request that started at `begun` is overdue, and returns the error for its caller.

@@ -43,7 +43,8 @@ pub struct MountOptions {
     /// Whether to expose the `user.cairn.*` extended attributes. This makes the kernel request `security.capability`
     /// before it writes to a file.
     pub shows_extended_attributes: bool,
-    /// Timeout of a request that makes no progress.
+    /// Timeout of a request that makes no progress. Writes and commits have
+    /// [`MountFeatures::write_timeout`](super::MountFeatures::write_timeout) instead.
     pub deadline: Duration,
     /// Whether to mount read-only, so that changes fail with EROFS.
     pub read_only: bool,

@@ -2,8 +2,10 @@
 
 use std::future::Future;
 use std::panic::AssertUnwindSafe;
+use std::pin::pin;
 use std::sync::Arc;
 
+use cairn_client::OnOutage;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use tokio::runtime::Handle;
@@ -15,6 +17,7 @@ use super::first_connection::FirstConnection;
 use super::lazy_task::{LazySpawner, PollingPermit};
 use super::metrics::record_request;
 use super::mount_end::WaitingCommits;
+use super::tree_copies::TreeCopies;
 use crate::filesystem::{FsError, Transfers, run_for_caller};
 
 /// An operation whose panics are caught, with a token that signals that its caller has timed out.
@@ -38,11 +41,46 @@ impl<T: Send + 'static> GuardedOperation<T> {
     }
 }
 
-/// The operation name and the target of a request, for logs and metrics.
+/// The operation name, the target and the caller of a request.
 #[derive(Debug, Clone)]
 pub(super) struct RequestLabel {
     pub(super) operation: &'static str,
     pub(super) on: String,
+    caller: Caller,
+}
+
+/// The thread that waits for a request, and its effect on the deadline.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Caller {
+    /// The request always has the deadline.
+    Any,
+    /// The request waits for outages while this thread is copying a tree.
+    Thread(u32),
+    /// The request waits for outages, because its failure would discard data.
+    Writer(u32),
+    /// No program waits. The deadline only frees the request's place in the kernel's queue.
+    Kernel,
+}
+
+impl RequestLabel {
+    pub(super) const fn new(operation: &'static str, on: String) -> Self {
+        Self { operation, on, caller: Caller::Any }
+    }
+
+    /// Marks a request that `thread` may need to copy a tree.
+    pub(super) fn by(self, thread: u32) -> Self {
+        Self { caller: Caller::Thread(thread), ..self }
+    }
+
+    /// Marks a request with which `thread` changes or commits an open file.
+    pub(super) fn by_writer(self, thread: u32) -> Self {
+        Self { caller: Caller::Writer(thread), ..self }
+    }
+
+    /// Marks a request that the kernel sends in the background.
+    pub(super) fn by_kernel(self) -> Self {
+        Self { caller: Caller::Kernel, ..self }
+    }
 }
 
 /// Runs requests and sends exactly one reply for each.
@@ -56,13 +94,14 @@ pub(super) struct RequestRunner {
     pub(super) waiting_commits: WaitingCommits,
     spawner: Arc<LazySpawner>,
     deadline: Deadline,
+    tree_copies: Arc<TreeCopies>,
 }
 
 impl RequestRunner {
     pub(super) fn new(runtime: Handle, deadline: Deadline) -> (Self, PollingPermit) {
         let (spawner, permit) = LazySpawner::new(runtime);
         let (connection, waiting_commits) = Default::default();
-        (Self { connection, waiting_commits, spawner, deadline }, permit)
+        (Self { connection, waiting_commits, spawner, deadline, tree_copies: Arc::new(TreeCopies::new()) }, permit)
     }
 
     /// Polls an operation on the calling thread, and moves it to a task if it has to wait.
@@ -96,20 +135,43 @@ impl RequestRunner {
         GuardedOperation { operation, timed_out, transfers, begun }: GuardedOperation<T>,
         respond: impl FnOnce(Result<T, FsError>) + Send + 'static,
     ) -> BoxFuture<'static, ()> {
-        let deadline = self.deadline.clone();
-        let mut operation = self.connection.hold(subject.operation, operation, &timed_out);
+        let operation = self.connection.hold(subject.operation, operation, &timed_out);
         let respond = self.waiting_commits.count(subject.operation, respond);
+        let (deadline, tree_copies) = (self.deadline.clone(), Arc::clone(&self.tree_copies));
+        let writer = match subject.caller {
+            Caller::Writer(thread) => Some(thread),
+            Caller::Thread(thread) => tree_copies.includes(thread, begun).then_some(thread),
+            Caller::Any | Caller::Kernel => None,
+        };
         Box::pin(async move {
+            let policy = if writer.is_some() { OnOutage::Wait } else { OnOutage::Fail };
+            let mut operation = pin!(policy.apply_to(operation));
+            let expired = async {
+                match writer {
+                    Some(thread) => deadline.expired_for_writer(thread, subject.operation, begun, &transfers).await,
+                    None => deadline.expired(subject.operation, begun, &transfers).await,
+                }
+            };
             let overdue = tokio::select! {
                 biased;
-                result = operation.as_mut() => return respond(record_result(&subject, begun, outcome(result))),
-                overdue = deadline.expired(subject.operation, begun, &transfers) => overdue,
+                result = operation.as_mut() => {
+                    if let Caller::Thread(thread) | Caller::Writer(thread) = subject.caller {
+                        tree_copies.record(thread, subject.operation, begun, Instant::now());
+                    }
+                    return respond(record_result(&subject, begun, outcome(result)));
+                }
+                overdue = expired => overdue,
             };
             timed_out.cancel();
-            respond(record_result(&subject, begun, Err(overdue)));
             // Cancelling the operation could leave a file half changed, and a commit must never be cancelled.
+            if overdue == FsError::Abandoned || subject.caller == Caller::Kernel {
+                // No program sees this error, so only the operation's own result is recorded.
+                respond(Err(overdue));
+                return drop(record_result(&subject, begun, outcome(operation.await)));
+            }
+            respond(record_result(&subject, begun, Err(overdue)));
             if outcome(operation.await).is_ok() {
-                let RequestLabel { operation, on } = subject;
+                let RequestLabel { operation, on, .. } = subject;
                 tracing::warn!(operation, on, "the operation succeeded after its request had timed out");
             }
         })
@@ -130,7 +192,7 @@ fn record_result<T>(subject: &RequestLabel, begun: Instant, result: Result<T, Fs
     if let Err(error) = &result
         && !error.is_ordinary()
     {
-        let RequestLabel { operation, on } = subject;
+        let RequestLabel { operation, on, .. } = subject;
         tracing::warn!(operation, on, errno = %error.errno(), reason = %error, "a request failed");
     }
     result
@@ -146,7 +208,7 @@ mod tests {
     use super::{Deadline, FsError, RequestLabel, RequestRunner};
 
     fn subject() -> RequestLabel {
-        RequestLabel { operation: "test", on: "nothing".to_owned() }
+        RequestLabel::new("test", "nothing".to_owned())
     }
 
     #[tokio::test]

@@ -30,7 +30,7 @@ fn s42_mount_requests_fail_in_time_without_elected_master() {
         waited.display()
     );
     thread::scope(|scope| {
-        scope.spawn(|| run(&inherits));
+        scope.spawn(|| run(&inherits).expect_success());
         let seconds = wait::until("a program that only inherited the open file exits", REQUEST_LIMIT, || {
             std::fs::read_to_string(&waited).ok()?.trim().parse::<u64>().ok()
         });
@@ -42,11 +42,14 @@ fn s42_mount_requests_fail_in_time_without_elected_master() {
             });
             within(LISTING_LIMIT, refused);
         }
-        for change in ["echo > a", "echo > b", "echo > f"] {
-            scope.spawn(|| within(REQUEST_LIMIT, run(change).expect_failure()));
+        let changes = ["echo > a", "echo > b", "echo > f"].map(|change| scope.spawn(move || run(change)));
+        let changes = changes.map(|change| change.join().unwrap());
+        cluster.restart_daemons(&victims);
+        for change in changes {
+            within(REQUEST_LIMIT, change.expect_failure());
         }
     });
-    cluster.restart_daemons(&victims);
+    assert_eq!(cluster.run(&["cat", "inherited"]).text(), "a\n");
     run("echo > a; cat f").expect_success();
 }
 

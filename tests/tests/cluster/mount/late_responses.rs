@@ -7,7 +7,7 @@ use std::time::Duration;
 use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, DevCluster, fuse, tools, wait};
 use nix::fcntl::{FcntlArg, fcntl};
 
-use super::request_deadline::SHORT_DEADLINE;
+use super::request_deadline::{SHORT_DEADLINE, SHORT_WRITE_TIMEOUT};
 
 /// The mount's deadline, and ample time for a busy machine.
 const RESPONSE_DEADLINE: Duration = Duration::from_mins(2);
@@ -66,7 +66,7 @@ fn s22_chunks_of_timed_out_commit_are_deleted() {
         return;
     }
     let cluster = DevCluster::start(ClusterOptions::small());
-    let mount = cluster.mount_with("first", &[SHORT_DEADLINE]);
+    let mount = cluster.mount_with("first", &[SHORT_WRITE_TIMEOUT]);
     let mut file = File::create(mount.path().join("file")).unwrap();
     file.write_all(&vec![7; 1 << 20]).unwrap();
     cluster.freeze("master-1");
@@ -91,7 +91,7 @@ fn s81_timed_out_close_releases_local_locks() {
         return;
     }
     let cluster = DevCluster::start(ClusterOptions::small());
-    let mount = cluster.mount_with("first", &[SHORT_DEADLINE, "-o", "locks=local"]);
+    let mount = cluster.mount_with("first", &[SHORT_WRITE_TIMEOUT, "-o", "locks=local"]);
     let mut file = File::create(mount.path().join("file")).unwrap();
     let other = File::open(mount.path().join("file")).unwrap();
     let whole_file =

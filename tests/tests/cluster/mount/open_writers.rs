@@ -143,11 +143,14 @@ fn s91_open_log_is_committed_periodically_and_survives_an_outage() {
         cluster.kill(&node);
     }
     log.write_all(line.as_bytes()).unwrap();
-    wait_for_log("periodic commit postponed");
-    log.write_all(line.as_bytes()).unwrap();
+    // A commit that starts before the masters notice the failures waits instead.
+    wait::until_true("a commit meets the outage", tools::BULK_DEADLINE, || {
+        ["periodic commit postponed", "writes are waiting"].iter().any(|text| mount.read_log().contains(text))
+    });
     for node in cluster.node_names() {
         cluster.dev_start(&node).expect_success();
     }
+    log.write_all(line.as_bytes()).unwrap();
     wait_for_commit(&line.repeat(3));
     assert_eq!(cluster.run(&["ls"]).text(), "log\n");
 
@@ -162,4 +165,23 @@ fn s91_open_log_is_committed_periodically_and_survives_an_outage() {
     log.write_all(b"lost").unwrap();
     wait_for_log("is lost");
     assert_eq!(log.write_all(b"more").unwrap_err().raw_os_error(), Some(nix::libc::ESTALE));
+}
+
+#[test]
+fn s91_commit_all_stores_a_redirection_but_not_its_truncation() {
+    if !fuse::is_usable() {
+        return;
+    }
+    let cluster = DevCluster::start(ClusterOptions::small());
+    let mount = cluster.mount_with("mount", &["-o", "commit_all,commit=200ms"]);
+    std::fs::write(mount.path().join("result"), "old").unwrap();
+    let _result = File::create(mount.path().join("result")).unwrap();
+    let mut log = File::create(mount.path().join("log")).unwrap();
+    let line = "x".repeat(300_000);
+    for lines in 1..=3 {
+        log.write_all(line.as_bytes()).unwrap();
+        let is_stored = || cluster.run(&["cat", "log"]).text() == line.repeat(lines);
+        wait::until_true("the log is stored", tools::BULK_DEADLINE, is_stored);
+    }
+    assert_eq!(cluster.run(&["cat", "result"]).text(), "old");
 }

@@ -10,12 +10,14 @@ use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, DevCluster, fuse, wait, work
 
 /// The mount option that shortens the deadline. `masters/dead_masters.rs` tests the default.
 pub(super) const SHORT_DEADLINE: &str = "--deadline=10s";
+/// The mount option that gives writes and commits the same deadline.
+pub(super) const SHORT_WRITE_TIMEOUT: &str = "-owrite_timeout=10s";
 /// The deadline, and some time for a busy machine.
 const REQUEST_LIMIT: Duration = Duration::from_secs(25);
 /// Size of the largest request that the kernel sends.
 const FILE_BYTES: u64 = 1 << 20;
 /// Mount options under which one request of [`FILE_BYTES`] takes 15 s.
-const SLOW: [&str; 3] = [SHORT_DEADLINE, "-o", "bandwidth=68K"];
+const SLOW: [&str; 4] = [SHORT_DEADLINE, SHORT_WRITE_TIMEOUT, "-o", "bandwidth=68K"];
 
 #[test]
 fn s42_waiting_for_the_bandwidth_limit_is_progress() {
@@ -31,7 +33,7 @@ fn s42_waiting_for_the_bandwidth_limit_is_progress() {
         (cluster.mount_with("writer", &SLOW), format!("{write} of=file")),
         (cluster.mount_with("reader", &SLOW), format!("dd if=stored iflag=direct bs=1M | cmp - '{source}'")),
         (
-            cluster.mount_with("writers", &[SHORT_DEADLINE, "-o", "bandwidth=1M,write_memory=1M"]),
+            cluster.mount_with("writers", &[SHORT_WRITE_TIMEOUT, "-o", "bandwidth=1M,write_memory=1M"]),
             format!("seq 16 | xargs -P 16 -I % {write} of=copy-%"),
         ),
     ];

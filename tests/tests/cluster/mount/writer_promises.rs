@@ -32,7 +32,7 @@ fn s21_write_that_timed_out_commits_no_fragment() {
         return;
     }
     let cluster = DevCluster::start(ClusterOptions::small());
-    let mount = cluster.mount_with("mount", &[super::request_deadline::SHORT_DEADLINE]);
+    let mount = cluster.mount_with("mount", &[super::request_deadline::SHORT_WRITE_TIMEOUT]);
     let mut file = File::create(mount.path().join("f")).unwrap();
     file.write_all(b"committed").unwrap();
     file.sync_all().unwrap();

@@ -307,5 +307,5 @@ async fn resize_and_commit<S: BlobStore>(
         return Err(state.fail(error).await);
     }
     session.mark_opened();
-    state.commit(0).await
+    state.commit_for_caller(0).await
 }

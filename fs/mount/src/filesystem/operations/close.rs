@@ -4,6 +4,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cairn_client::OnOutage;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt, stream};
 use tokio::sync::Semaphore;
@@ -18,7 +19,7 @@ use crate::filesystem::posix::{FsError, Inode, terminating_signal, while_caller_
 use crate::filesystem::store::BlobStore;
 use crate::filesystem::writing::{SessionGuard, WriteSession};
 
-/// The maximum number of concurrent commits during unmount. In an outage, each commit waits for its timeout.
+/// The maximum number of concurrent commits during unmount.
 const CONCURRENT_COMMITS_LIMIT: usize = 64;
 /// Timeout for sending the deferred changes at unmount.
 const DEFERRED_CHANGES_TIMEOUT: Duration = Duration::from_secs(10);
@@ -244,7 +245,7 @@ impl<S: BlobStore> FileSystem<S> {
         lost
     }
 
-    /// Commits the appended files once per interval, until dropped. Returns immediately if there is no interval.
+    /// Commits the changed open files once per interval, until dropped. Returns immediately if there is no interval.
     pub async fn commit_periodically(&self) {
         let Some(period) = self.features.commit_interval.filter(|period| !period.is_zero()) else { return };
         let (mut ticks, turns) = (interval(period), &Semaphore::new(PERIODIC_COMMITS_LIMIT));
@@ -259,10 +260,10 @@ impl<S: BlobStore> FileSystem<S> {
                 _ = ticks.tick() => {}
             }
             for session in self.sessions.live() {
-                if is_due(&session) && started.insert(session.number()) {
+                if self.is_due(&session) && started.insert(session.number()) {
                     commits.push(async move {
                         let _turn = turns.acquire().await;
-                        if let Err(error) = self.commit_appends(&session).await {
+                        if let Err(error) = self.commit_open_file(&session).await {
                             tracing::warn!(key = %session.key(), %error, "periodic commit postponed; the file keeps its uncommitted data");
                         }
                         session.number()
@@ -273,7 +274,7 @@ impl<S: BlobStore> FileSystem<S> {
     }
 
     /// Commits a session, or records its loss. Fails if the commit has to wait for the next interval.
-    async fn commit_appends(&self, session: &Arc<WriteSession<S>>) -> Result<(), FsError> {
+    async fn commit_open_file(&self, session: &Arc<WriteSession<S>>) -> Result<(), FsError> {
         // During an outage this fails without blocking the writer. The commit reports all other errors.
         if let Err(error) = session.renew_segment().await
             && error.is_temporary()
@@ -281,10 +282,10 @@ impl<S: BlobStore> FileSystem<S> {
             return Err(error);
         }
         let mut state = session.lock().await;
-        if !is_due(session) {
+        if !self.is_due(session) {
             return Ok(());
         }
-        let committed = state.commit_or_postpone().await;
+        let committed = OnOutage::Wait.apply_to(state.commit_or_postpone()).await;
         self.files.unlock_after_commit(session, state).await;
         match committed {
             Err(error) if session.has_failed() => self.files.record_lost_file(session.key(), error),
@@ -299,9 +300,12 @@ impl<S: BlobStore> FileSystem<S> {
         }
         Ok(())
     }
-}
 
-fn is_due<S: BlobStore>(session: &WriteSession<S>) -> bool {
-    let can_commit = !session.has_failed() && !session.has_ended() && session.file_attributes().has_name;
-    can_commit && session.has_appending_handles() && session.clean_commit().is_none()
+    fn is_due(&self, session: &WriteSession<S>) -> bool {
+        let file = session.file_attributes();
+        let can_commit = !session.has_failed() && !session.has_ended() && file.has_name;
+        // `job >result` keeps the old result until the job writes something.
+        let has_output = self.features.commits_all && session.has_positional_handles() && file.size_bytes > 0;
+        can_commit && (session.has_appending_handles() || has_output) && session.clean_commit().is_none()
+    }
 }

@@ -1,7 +1,11 @@
-//! Detects, through `/proc`, whether the process that closes a file is being killed by a signal.
+//! Detects, through `/proc`, whether the process that writes or closes a file is being killed by a signal.
+
+use nix::libc::{SIGCHLD, SIGCONT, SIGSTOP, SIGTSTP, SIGTTIN, SIGTTOU, SIGURG, SIGWINCH};
 
 use super::process::read_process_file;
 
+/// The signals whose default action does not end a process.
+const HARMLESS_SIGNALS: [i32; 8] = [SIGCHLD, SIGCONT, SIGSTOP, SIGTSTP, SIGTTIN, SIGTTOU, SIGURG, SIGWINCH];
 /// The `PF_EXITING` process flag.
 const PF_EXITING: u64 = 0x4;
 /// The positions of `flags` and `exit_code` in `/proc/PID/stat`, counted after the parenthesized command name.
@@ -25,6 +29,24 @@ pub(crate) fn terminating_signal(pid: u32) -> u32 {
     }
     let ending = read_process_file(pid, "status").filter(|status| has_no_memory(status));
     ending.and_then(|_| read_process_file(pid, "stat")).and_then(|stat| parse_exit_signal(&stat)).unwrap_or(0)
+}
+
+/// Returns true if a signal is killing `thread`, or will do so as soon as its request has a reply.
+pub(crate) fn is_being_killed(thread: u32) -> bool {
+    read_process_file(thread, "status").is_some_and(|status| {
+        // A normal exit sends SIGKILL to the other threads, and one of them may close the files.
+        if has_no_memory(&status) { terminating_signal(thread) != 0 } else { fatal_signals(&status) != 0 }
+    })
+}
+
+/// Returns the mask of the pending signals in `/proc/PID/status` that end the process.
+fn fatal_signals(status: &str) -> u64 {
+    let mask = |name: &str| {
+        let digits = status.lines().find_map(|line| line.strip_prefix(name));
+        digits.and_then(|digits| u64::from_str_radix(digits.trim(), 16).ok()).unwrap_or(0)
+    };
+    let harmless = HARMLESS_SIGNALS.iter().fold(0_u64, |all, signal| all | (1 << (signal - 1)));
+    (mask("SigPnd:") | mask("ShdPnd:")) & !(mask("SigBlk:") | mask("SigIgn:") | mask("SigCgt:") | harmless)
 }
 
 fn has_no_memory(status: &str) -> bool {

@@ -1,12 +1,14 @@
 //! The services that only a cluster has, and the prefix under which a store uses its keys.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use cairn_client::{Anchor, Anchoring, BlobCommit, ClientError, FollowedKey, KeyReservation, KeyView};
 use cairn_codec::Layout;
 use cairn_proto::ids::BlobId;
 use cairn_proto::records::{Key, StampedEntry};
 use cairn_proto::wire::GetQuotasResponse;
+use tokio::time::Instant;
 
 /// Converts between the names of a store and the keys of its cluster. May be empty.
 #[derive(Debug, Clone)]
@@ -35,6 +37,18 @@ impl KeyPrefix {
 impl<'a> ClusterAccess<'a> {
     pub(super) const fn new(view: &'a KeyView, prefix: &'a KeyPrefix) -> Self {
         Self(Some((view, prefix)))
+    }
+
+    /// Limits the time for which writes wait for the cluster.
+    pub(crate) fn set_write_timeout(self, timeout: Option<Duration>) {
+        if let Some((view, _)) = self.0 {
+            view.client().set_write_timeout(timeout);
+        }
+    }
+
+    /// Returns the deadline of a request that the current operation starts now.
+    pub(super) fn request_deadline(self) -> Option<Instant> {
+        self.0.map(|(view, _)| view.client().request_deadline())
     }
 
     /// Reserves `key` for an exclusive create. Returns `None` if the store has no reservations.

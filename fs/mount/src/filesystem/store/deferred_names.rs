@@ -22,7 +22,7 @@ use cairn_proto::records::{
 };
 use cairn_proto::security::Right;
 use cairn_proto::wire;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::blob_store::{BlobStore, Capacity, DirectoryAttributes, NameStore, OpenBlob};
@@ -35,7 +35,7 @@ use change::{DeferredChange, describe_failure};
 use queue::{MAX_QUEUE_AGE, SharedQueue};
 use watch::DeferringWatch;
 
-/// Timeout for earlier deferred changes. After it, an operation fails without having been sent.
+/// Timeout for earlier deferred changes in a store without a cluster.
 const ORDERING_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A store that acknowledges attribute changes before the masters have applied them.
@@ -62,14 +62,23 @@ impl<S: NameStore> DeferredNames<S> {
         self.pending.is_watching.load(Ordering::Relaxed) && self.store.owns(&[key]).await
     }
 
-    /// Waits until the queued changes of `key` are settled. Fails after [`ORDERING_TIMEOUT`].
+    /// Waits until the queued changes of `key` are settled.
     async fn wait_for_key_changes(&self, key: &Key) -> Result<(), ClientError> {
-        with_ordering_timeout(self.pending.wait_for_key(key)).await
+        self.before_deadline(self.pending.wait_for_key(key)).await
     }
 
-    /// Waits until all queued changes are settled. Fails after [`ORDERING_TIMEOUT`].
+    /// Waits until all queued changes are settled.
     async fn wait_for_all_changes(&self) -> Result<(), ClientError> {
-        with_ordering_timeout(self.pending.wait_for_all()).await
+        self.before_deadline(self.pending.wait_for_all()).await
+    }
+
+    /// Awaits `settled` for as long as the operation would wait for a master. It then fails without having been sent.
+    async fn before_deadline(&self, settled: impl Future<Output = ()>) -> Result<(), ClientError> {
+        let deadline = self.store.cluster().request_deadline().unwrap_or_else(|| Instant::now() + ORDERING_TIMEOUT);
+        timeout_at(deadline, settled).await.map_err(|_| ClientError::Unavailable {
+            what: "send the request",
+            why: "no master has confirmed earlier attribute changes".to_owned(),
+        })
     }
 
     /// Waits briefly for the queued changes. During an outage the listing then fails within seconds, while the changes
@@ -80,13 +89,6 @@ impl<S: NameStore> DeferredNames<S> {
             self.pending.queue.lock().invalidate_when_settled();
         }
     }
-}
-
-async fn with_ordering_timeout(settled: impl Future<Output = ()>) -> Result<(), ClientError> {
-    timeout(ORDERING_TIMEOUT, settled).await.map_err(|_| ClientError::Unavailable {
-        what: "send the request",
-        why: "no master has confirmed earlier attribute changes".to_owned(),
-    })
 }
 
 /// Implements each listed method by calling the same method of the wrapped store.

@@ -4,10 +4,13 @@ use std::collections::{BTreeMap, HashMap};
 use std::ops::Bound;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use cairn_client::{Anchor, FollowedKey};
 use cairn_proto::records::Key;
 use parking_lot::Mutex;
+use tokio::task::JoinSet;
+use tokio::time::timeout;
 
 use super::quota_claims::{QuotaClaim, QuotaClaims};
 use super::row_budget::RowBudget;
@@ -15,6 +18,9 @@ use super::session::{SessionName, SessionParams, WriteSession};
 use crate::filesystem::kernel::KernelCache;
 use crate::filesystem::posix::Inode;
 use crate::filesystem::store::BlobStore;
+
+/// Time after which the eviction of one row stops delaying the next.
+const EVICTION_TURN: Duration = Duration::from_secs(1);
 
 /// The active write sessions of a mount.
 pub(crate) struct SessionTable<S: BlobStore> {
@@ -171,19 +177,30 @@ impl<S: BlobStore> SessionTable<S> {
 
     /// Evicts the buffered rows of idle files while writers wait for memory. Runs until dropped.
     pub(crate) async fn reclaim_memory(self: Arc<Self>, budget: Arc<RowBudget>) {
+        let mut evictions = JoinSet::new();
         loop {
             budget.wait_for_shortage().await;
             for session in self.live() {
                 if !budget.has_waiters() {
                     break;
                 }
-                if let Some(mut state) = session.try_lock()
-                    && state.holds_memory()
-                    && let Err(error) = state.evict_row().await
-                {
-                    tracing::warn!(key = %session.key(), inode = %session.inode(), %error, "cannot write out a buffered row; the file's uncommitted data is lost");
+                if session.try_lock().is_some_and(|state| state.holds_memory()) {
+                    // A file has at most one eviction in the set, because that holds its lock.
+                    while evictions.try_join_next().is_some() {}
+                    evictions.spawn(evict_row(session));
+                    if timeout(EVICTION_TURN, evictions.join_next()).await.is_err() {
+                        tracing::debug!("a buffered row waits for its nodes; evicting those of other files");
+                    }
                 }
             }
         }
+    }
+}
+
+async fn evict_row<S: BlobStore>(session: Arc<WriteSession<S>>) {
+    if let Some(mut state) = session.try_lock()
+        && let Err(error) = state.evict_row().await
+    {
+        tracing::warn!(key = %session.key(), inode = %session.inode(), %error, "cannot write out a buffered row; the file's uncommitted data is lost");
     }
 }

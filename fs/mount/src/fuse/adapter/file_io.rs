@@ -48,6 +48,7 @@ impl<S: BlobStore> Adapter<S> {
     pub(super) fn write_bytes(
         &self,
         (inode, handle): (INodeNo, FileHandle),
+        pid: u32,
         request: WriteRequest,
         data: &[u8],
         reply: ReplyWrite,
@@ -73,7 +74,7 @@ impl<S: BlobStore> Adapter<S> {
             }
             Err(error) => reply.error(errno(&error)),
         });
-        let subject = Self::on_inode("write", inode);
+        let subject = Self::on_inode("write", inode).by_writer(pid);
         if length <= INLINE_WRITE_LIMIT_BYTES {
             self.runner.run(subject, operation, respond);
         } else {
@@ -82,13 +83,20 @@ impl<S: BlobStore> Adapter<S> {
     }
 
     /// Copies a file by sharing its rows. Otherwise replies EOPNOTSUPP, so that the kernel copies the data itself.
-    pub(super) fn copy_bytes(&self, inode: INodeNo, range: CopyRange, drops_privileges: bool, reply: ReplyWrite) {
+    pub(super) fn copy_bytes(
+        &self,
+        inode: INodeNo,
+        pid: u32,
+        range: CopyRange,
+        drops_privileges: bool,
+        reply: ReplyWrite,
+    ) {
         let files = self.files.clone();
         // The reply has only 32 bits for the length.
         let range = CopyRange { length: range.length.min(u64::from(u32::MAX)), ..range };
         let operation = async move { files.copy(range, drops_privileges).await };
         self.run_for_writer(
-            (Self::on_inode("copy_file_range", inode), FileHandle(range.to)),
+            (Self::on_inode("copy_file_range", inode).by_writer(pid), FileHandle(range.to)),
             operation,
             move |copied| match copied {
                 Ok(Some(copied)) => {
@@ -123,10 +131,12 @@ impl<S: BlobStore> Adapter<S> {
             }
             files.reserve(handle.0, range.start, range.end - range.start, keeps_size).await.map(|()| true)
         };
-        self.run_for_writer((Self::on_inode("fallocate", inode), handle), operation, move |done| match done {
-            Ok(true) => reply.ok(),
-            Ok(false) => reply.error(Errno::EOPNOTSUPP),
-            Err(error) => reply.error(errno(&error)),
+        self.run_for_writer((Self::on_inode("fallocate", inode).by_writer(pid), handle), operation, move |done| {
+            match done {
+                Ok(true) => reply.ok(),
+                Ok(false) => reply.error(Errno::EOPNOTSUPP),
+                Err(error) => reply.error(errno(&error)),
+            }
         });
     }
 

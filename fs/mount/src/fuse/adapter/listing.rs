@@ -11,7 +11,7 @@ use crate::filesystem::{BlobStore, Inode};
 impl<S: BlobStore> Adapter<S> {
     pub(super) fn look_up(&self, (parent, name): (Inode, &OsStr), caller: u32, reply: ReplyEntry) {
         let (files, known, shown) = (self.files.clone(), self.files.clone(), self.shown);
-        let (subject, name) = (Self::on_name("lookup", name), name.to_owned());
+        let (subject, name) = (Self::on_name("lookup", name).by(caller), name.to_owned());
         let operation = async move { files.lookup_in(parent, &name, caller).await };
         self.runner.run(subject, operation, move |found| match found {
             Ok(file) => {

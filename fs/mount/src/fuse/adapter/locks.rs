@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::pin::pin;
 use std::sync::Arc;
 
-use fuser::{Errno, INodeNo, ReplyEmpty, ReplyLock, RequestId};
+use fuser::{Errno, INodeNo, ReplyEmpty, ReplyLock, Request, RequestId};
 use futures_util::poll;
 use nix::libc::{F_RDLCK, F_UNLCK, F_WRLCK};
 use parking_lot::Mutex;
@@ -64,10 +64,12 @@ impl LockWaits {
 }
 
 impl<S: BlobStore> Adapter<S> {
-    pub(super) fn set_lock(&self, id: RequestId, request: LockRequest, waits: bool, reply: ReplyEmpty) {
+    pub(super) fn set_lock(&self, caller: &Request, request: LockRequest, waits: bool, reply: ReplyEmpty) {
         let files = self.files.clone();
         match request.lock() {
-            Some(lock) if waits || !files.shares_locks() => self.lock_until_interrupted(id, lock, waits, reply),
+            Some(lock) if waits || !files.shares_locks() => {
+                self.lock_until_interrupted(caller.request_id(), lock, waits, reply);
+            }
             Some(lock) => {
                 let (runner, operation) = (self.runner.clone(), async move { files.acquire_lock(lock, false).await });
                 // The lock is granted, so the deadline must not turn the wait for a downgrade into an error.
@@ -80,7 +82,8 @@ impl<S: BlobStore> Adapter<S> {
             None => {
                 let unlock = Unlock::Range(request.owner, request.range);
                 let operation = async move { files.release_lock(request.handle, unlock).await };
-                self.runner.run(Self::on_inode("unlock", request.inode), split(operation), |result| match result {
+                let subject = Self::on_inode("unlock", request.inode).by_writer(caller.pid());
+                self.runner.run(subject, split(operation), |result| match result {
                     Ok(unlocked) => respond(unlocked, reply),
                     Err(error) => reply.error(errno(&error)),
                 });

@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use cairn_client::BlobCommit;
+use cairn_client::{BlobCommit, OnOutage};
 use cairn_codec::{Digest, row_digest};
 use cairn_proto::records::Segment;
 use tokio::time::Instant;
@@ -63,9 +63,11 @@ impl<S: BlobStore> Contents<S> {
     async fn send_to(&mut self, target: &CommitTarget, row: u64, open_row: u64, bytes: Bytes) -> Result<(), FsError> {
         let is_full = bytes.len() == self.row_size();
         let is_old = self.next_open_row == 0 && self.begun.elapsed() > EMPTY_SEGMENT_LIFETIME;
-        // Waiting for the masters during an outage would make the write time out.
+        // A write that has a segment need not wait for an outage.
         if self.segment.is_none() || (is_old && self.has_masters()) {
-            match Box::pin(target.begin_for_rows(&*self.store, self.layout, target.only_appends)).await {
+            let request = Box::pin(target.begin_for_rows(&*self.store, self.layout, target.only_appends));
+            let begun = if self.segment.is_some() { OnOutage::Fail.apply_to(request).await } else { request.await };
+            match begun {
                 // Dropping the old segment aborts it in the background.
                 Ok(segment) => self.segment = Some(segment),
                 Err(error) if self.segment.is_none() => return Err(error.into()),

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use cairn_client::{Anchor, Anchoring, BlobCommit, ClientError, FileChange, Precondition};
+use cairn_client::{Anchor, Anchoring, BlobCommit, ClientError, FileChange, OnOutage, Precondition};
 use cairn_codec::Layout;
 use cairn_proto::ids::BlobId;
 use cairn_proto::records::{AttributeMask, Key, KeyEntry, StampedEntry};
@@ -50,7 +50,13 @@ impl<S: BlobStore> SessionState<S> {
     /// the closing process, or 0.
     ///
     /// On success, the data is durable on its nodes and the key is durable on a majority of masters.
+    /// A failure would discard the data, so the commit waits for an outage even if its caller does not.
     pub(crate) async fn commit(&mut self, killed_by: u32) -> Result<(), FsError> {
+        OnOutage::Wait.apply_to(self.commit_for_caller(killed_by)).await
+    }
+
+    /// Works like [`Self::commit`], for changes that only the current call has made. Waits no longer than that call.
+    pub(crate) async fn commit_for_caller(&mut self, killed_by: u32) -> Result<(), FsError> {
         self.check()?;
         if self.is_unlinked || !self.is_dirty {
             return Ok(());

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use cairn_client::{Anchor, Anchoring, BlobCommit, ClientError, FileChange, Precondition};
+use cairn_client::{Anchor, Anchoring, BlobCommit, ClientError, FileChange, OnOutage, Precondition};
 use cairn_proto::records::{AttributeMask, Attributes, DELIMITER, Key};
 
 use super::losses::ChangeKind;
@@ -160,7 +160,7 @@ impl<S: BlobStore> SessionState<S> {
         self.check()?;
         if self.contents.size_bytes() == 0 && self.target.precondition != Precondition::Absent {
             (self.target.precondition, self.is_changing) = (Precondition::Absent, true);
-            let created = self.create_or_join().await;
+            let created = OnOutage::Wait.apply_to(self.create_or_join()).await;
             return self.finish_operation(created).await;
         }
         if !self.target.only_appends {

@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use cairn_client::{ClientError, Precondition};
+use cairn_client::{ClientError, OnOutage, Precondition};
 use cairn_codec::Digest;
 
 use super::limits::PlannedSize;
@@ -95,7 +95,9 @@ impl<S: BlobStore> SessionState<S> {
         self.note_change(size_bytes);
         self.pending.kind = if size_bytes == 0 { ChangeKind::Truncation } else { ChangeKind::Other };
         self.begin_change();
-        let resized = self.contents.resize(&self.target, size_bytes, digest).await;
+        let resized = self.contents.resize(&self.target, size_bytes, digest);
+        // A truncation by name has a deadline, but its failure here would discard the data of open writers.
+        let resized = OnOutage::Wait.apply_to(resized).await;
         self.end_change(resized).await
     }
 
@@ -199,7 +201,7 @@ impl<S: BlobStore> SessionState<S> {
         }
         // The data does not change, but an interrupted eviction would still leave the state unusable.
         self.is_changing = true;
-        let shed = self.contents.evict_row(&self.target).await;
+        let shed = OnOutage::Wait.apply_to(self.contents.evict_row(&self.target)).await;
         self.finish_operation(shed).await
     }
 
