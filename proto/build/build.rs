@@ -12,6 +12,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
             "access",
             "admin",
             "buckets",
+            "client_admin",
             "directories",
             "history",
             "kv",

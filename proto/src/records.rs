@@ -10,6 +10,7 @@ mod extent_page;
 mod file_kind;
 mod key;
 mod key_change;
+mod key_sample;
 mod lock_set;
 mod node;
 mod precondition;

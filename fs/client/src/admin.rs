@@ -1,7 +1,8 @@
-//! Administrative calls: masters, nodes, settings, access keys, fsck and orphan recovery.
+//! Administrative calls: masters, nodes, clients, settings, access keys, fsck and orphan recovery.
 
 mod access_keys;
 mod chunk_check;
+mod clients;
 mod cluster;
 mod masters;
 mod metadata_scans;

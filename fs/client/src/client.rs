@@ -12,6 +12,7 @@ use crate::cache::DiskCache;
 use crate::connection::Connection;
 use crate::error::ClientError;
 use crate::options::ClientOptions;
+use crate::session::{OpenWriteSource, SessionFence};
 
 /// Handle to a cluster. Cloning is cheap: all clones share one session, the node connections, the memory budgets and
 /// the cell cache.
@@ -91,6 +92,18 @@ impl Client {
     #[doc(hidden)]
     pub fn session_ids(&self) -> watch::Receiver<Option<SessionId>> {
         self.connection.sessions.ids()
+    }
+
+    /// Returns the fence of the current session, or of the next one if none is open.
+    #[doc(hidden)]
+    pub fn session_fence(&self) -> SessionFence {
+        self.connection.sessions.fence()
+    }
+
+    /// Adds the keys that `source` lists to every heartbeat, until `source` is dropped.
+    #[doc(hidden)]
+    pub fn report_open_writes(&self, source: &Arc<OpenWriteSource>) {
+        self.connection.sessions.open_writes.add(source);
     }
 
     /// Ends the session of a process that has died. Retries until the client's deadline, which outlasts an election.

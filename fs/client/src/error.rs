@@ -126,8 +126,8 @@ pub enum ClientError {
         /// Description of the mismatch.
         why: String,
     },
-    /// The client's session expired, which aborted all of its open transactions.
-    #[error("session {session} expired and its uncommitted writes are lost; retry the write")]
+    /// The client's session expired or was evicted, which aborted all of its open transactions.
+    #[error("session {session} expired or was evicted, and its uncommitted writes are lost; retry the write")]
     SessionLost {
         /// The id of the expired session.
         session: SessionId,

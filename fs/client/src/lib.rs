@@ -72,6 +72,6 @@ pub use {
     history::Scope,
     locks::{Acquired, ReleaseError},
     outage_wait::OnOutage,
-    session::{LockLease, locks_lost},
+    session::{LockLease, OpenWriteSource, SessionFence, locks_lost},
     writing::{Composition, OffsetDigests, SegmentChain},
 };

@@ -1,5 +1,7 @@
-//! Client sessions. Opening and ending a session are replicated commands; heartbeats are tracked only in memory.
+//! Client sessions. Opening and ending a session are replicated commands; heartbeats are tracked in memory, and only
+//! their absence is recorded.
 
+mod listing;
 mod losses;
 mod manager;
 mod session;

@@ -51,6 +51,7 @@ use crate::state::file_numbers::FileNumbers;
 use crate::state::format::{Format, update_allowed_format};
 use crate::state::history::update_recording;
 use crate::state::key_rules::KeyRules;
+use crate::state::keys;
 use crate::state::ledger::Ledger;
 use crate::state::lineage::RollbackGuard;
 use crate::state::overwrite::Overwrite;
@@ -108,7 +109,7 @@ pub(crate) struct LeaderState {
     settings: Settings,
     cluster: ClusterId,
     pub guard: Arc<RollbackGuard>,
-    sessions: Arc<Sessions>,
+    pub sessions: Arc<Sessions>,
     pub transactions: Arc<TransactionTable>,
     pub nodes: Arc<Nodes>,
     pub cluster_settings: SettingsManager,
@@ -395,7 +396,7 @@ impl LeaderState {
         update_allowed_format(&self.ledger).await?;
         update_recording(&self.ledger, self.clock.as_ref()).await?;
         let numbers = self.file_numbers.first_range().await?;
-        let session = self.sessions.open(request.host, request.purpose, holder, open_file_timeout, numbers).await?;
+        let session = self.sessions.open(request, holder, open_file_timeout, numbers).await?;
         self.file_numbers.add_session(session, numbers);
         let view = self.ledger.view()?;
         let state = State(view.as_ref());
@@ -430,13 +431,22 @@ impl LeaderState {
     pub(crate) fn heartbeat(&self, request: wire::HeartbeatRequest) -> Result<wire::HeartbeatResponse, Failure> {
         let session = SessionId(request.session);
         let report = ReadReport::try_from(&request)?;
+        let open_writes = match &request.open_writes {
+            Some(reported) => reported.bounded(),
+            None => wire::KeySample::of(request.transactions.iter().map(|open| open.key.as_str())),
+        };
         let named = TransactionReport::parse_all(session, request.transactions)?;
         self.sessions.record_heartbeat(session, report)?;
         self.sessions.table().set_limits_index(session, request.limits_index);
+        self.sessions.table().set_open_writes(session, open_writes);
         self.record_losses(session, request.lost_writes.as_ref())?;
         self.tracker.apply_heartbeat(session, &named)?;
         let wants_reservations = self.ledger.reserved_keys().wants_reports(session);
         let view = self.ledger.view()?;
+        // A command that ends the session may have applied after it timed out.
+        if !State(view.as_ref()).exists(&keys::session(session))? {
+            return Err(Refusal::SessionExpired { session: session.to_string() }.into());
+        }
         let cluster = State(view.as_ref()).cluster_settings()?;
         Ok(wire::HeartbeatResponse {
             applied_index: view.applied_index(),
@@ -465,9 +475,17 @@ impl LeaderState {
         Ok(())
     }
 
-    /// Ends the sessions that have timed out.
+    /// Ends a session at an administrator's request.
+    pub(crate) async fn evict_session(&self, session: SessionId) -> Result<(), Failure> {
+        self.sessions.evict(session).await?;
+        self.release_session(session);
+        Ok(())
+    }
+
+    /// Ends the sessions that have timed out, and records the silence of overdue mounts.
     pub(crate) async fn expire_sessions(&self) -> Result<(), Failure> {
-        self.sessions.expire(|session| self.release_session(session)).await
+        self.sessions.expire(|session| self.release_session(session)).await?;
+        self.sessions.record_silences().await
     }
 
     fn release_session(&self, session: SessionId) {

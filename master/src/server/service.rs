@@ -4,6 +4,7 @@
 mod access;
 mod admin;
 mod buckets;
+mod client_admin;
 mod connectivity;
 mod directories;
 mod history;
@@ -47,6 +48,7 @@ pub(crate) fn services(leadership: &Arc<Leadership>, group: Arc<dyn Group>, memo
         .with(wire::metadata_server::MetadataServer::new(service()))
         .with(wire::registry_server::RegistryServer::new(service()))
         .with(wire::node_admin_server::NodeAdminServer::new(service()))
+        .with(wire::client_admin_server::ClientAdminServer::new(service()))
         .with(wire::directories_server::DirectoriesServer::new(service()))
         .with(wire::history_server::HistoryServer::new(service()))
         .with(wire::buckets_server::BucketsServer::new(service()))

@@ -39,6 +39,27 @@ pub struct SessionRecord {
     /// The ranges from which the session gets its file numbers, oldest first.
     #[prost(message, repeated, tag = "7")]
     pub file_numbers: Vec<NumberRange>,
+    /// The client's Cairn version. Informational only.
+    #[prost(string, tag = "8")]
+    pub version: String,
+    /// Present while a mount is overdue. Older masters ignore it.
+    #[prost(message, optional, tag = "9")]
+    pub silence: Option<SilenceRecord>,
+}
+
+/// The state of an overdue mount, which the mount cannot report to the next elected master.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct SilenceRecord {
+    /// The lease epoch of the writer. The record is valid only in the next one, because an epoch in between may have had
+    /// an older master, which receives heartbeats without deleting the record.
+    #[prost(uint64, tag = "1")]
+    pub epoch: u64,
+    /// The time for which elected masters have received no heartbeat.
+    #[prost(uint64, tag = "2")]
+    pub silent_ms: u64,
+    /// The open writes in the last heartbeat, if they are known.
+    #[prost(message, optional, tag = "3")]
+    pub open_writes: Option<cairn_proto::wire::KeySample>,
 }
 
 /// The numbers from `start` up to, but not including, `end`.

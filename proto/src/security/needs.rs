@@ -31,6 +31,7 @@ use crate::wire::{
     ListSnapshotsRequest, ListVersionsRequest, PurgeRequest, ResolvePointRequest, RestoreVersionRequest,
     SetQuotaRequest,
 };
+use crate::wire::{EvictClientRequest, ListClientsRequest};
 use crate::wire::{FollowKeyRequest, GetS3SecretRequest, ProbeNodesRequest, SetS3SecretRequest};
 use crate::wire::{GetChunksRequest, RebuildChunksRequest};
 use crate::wire::{
@@ -152,7 +153,7 @@ require_role!(Administrator:
     AcceptOlderStateRequest, ListOrphansRequest, AdoptOrphanRequest,
     GetHealStatusRequest, StartHealingRequest, FsckRequest, GetScrubStatusRequest, StartScrubsRequest,
     ListAccessKeysRequest, PutAccessKeyRequest, SetS3SecretRequest, GetS3SecretRequest,
-    ImportS3KeyRequest, ListLifecyclePassesRequest,
+    ImportS3KeyRequest, ListLifecyclePassesRequest, ListClientsRequest, EvictClientRequest,
 );
 require_role!(Node: JoinRequest, LeaveRequest, LocateRequest);
 require_role!(Master:

@@ -57,7 +57,10 @@ pub(crate) struct ClientSession {
 }
 
 impl ClientSession {
-    pub(crate) fn from_wire(response: &wire::OpenSessionResponse) -> Result<Self, ClientError> {
+    pub(crate) fn from_wire(
+        response: &wire::OpenSessionResponse,
+        expired: CancellationToken,
+    ) -> Result<Self, ClientError> {
         if response.session == 0 || response.heartbeat_interval_ms == 0 {
             return Err(ClientError::invalid_response("the session has no id or no heartbeat interval"));
         }
@@ -82,7 +85,7 @@ impl ClientSession {
             prepared_writes: Mutex::default(),
             aborts: Aborts::default(),
             reserved_keys: ReservedKeys::default(),
-            expired: CancellationToken::new(),
+            expired,
         })
     }
 

@@ -10,6 +10,7 @@ use std::sync::{Arc, Weak};
 use parking_lot::Mutex;
 
 use super::client_session::ClientSession;
+use super::session_fence::SessionFence;
 use crate::error::ClientError;
 
 /// The sessions in which programs hold locks.
@@ -54,9 +55,9 @@ impl LockFence {
         self.any(|lease| lease.session.id == session.id && lease.cluster_epoch.load(Ordering::Relaxed) < cluster_epoch)
     }
 
-    /// Fails while programs rely on locks of a session that has ended.
+    /// Fails while programs rely on locks of a session that has ended, or if the caller's [`SessionFence`] has ended.
     pub(crate) fn check(&self, what: &'static str) -> Result<(), ClientError> {
-        if self.any(LockLease::is_lost) { Err(locks_lost(what)) } else { Ok(()) }
+        if self.any(LockLease::is_lost) { Err(locks_lost(what)) } else { SessionFence::check_enclosing(what) }
     }
 
     fn any(&self, matches: impl Fn(&LockLease) -> bool) -> bool {

@@ -15,6 +15,8 @@ use super::client_session::ClientSession;
 use super::known_limits::KnownLimits;
 use super::lock_fence::LockFence;
 use super::open_segments::OpenSegments;
+use super::open_writes::OpenWrites;
+use super::session_fence::SessionFence;
 use crate::error::ClientError;
 use crate::master_calls::{Call, CallError, CallKind, MasterClient};
 use crate::node_connections::{MasterContact, NodePool};
@@ -40,6 +42,9 @@ pub(crate) struct SessionManager {
     pub(crate) lock_fence: LockFence,
     pub(crate) limits: KnownLimits,
     pub(crate) lost_writes: LostWrites,
+    pub(crate) open_writes: OpenWrites,
+    /// The expiry signal of the latest session, or of the next one.
+    expiry: Mutex<Arc<CancellationToken>>,
     latest_id: watch::Sender<Option<SessionId>>,
     current: tokio::sync::Mutex<Option<Arc<ClientSession>>>,
     stop: CancellationToken,
@@ -61,6 +66,8 @@ impl SessionManager {
             contact: Arc::clone(&nodes.master_contact),
             limits: KnownLimits::new(Arc::clone(&nodes.space)),
             lost_writes: LostWrites::default(),
+            open_writes: OpenWrites::default(),
+            expiry: Mutex::default(),
             purpose,
             keeps_open_files: AtomicBool::new(false),
             allows_pages: AtomicBool::new(false),
@@ -87,7 +94,20 @@ impl SessionManager {
         self.latest_id.subscribe()
     }
 
-    /// Works like [`Self::current`], but fails while programs rely on locks of an earlier session.
+    /// Returns the fence of the current session, or of the next one if none is open.
+    pub(crate) fn fence(&self) -> SessionFence {
+        SessionFence::new(self.pending_expiry())
+    }
+
+    fn pending_expiry(&self) -> Arc<CancellationToken> {
+        let mut expiry = self.expiry.lock();
+        if expiry.is_cancelled() {
+            *expiry = Arc::default();
+        }
+        Arc::clone(&expiry)
+    }
+
+    /// Works like [`Self::current`], but fails if the change, or a lock that programs rely on, is of an earlier session.
     pub(crate) async fn current_for_change(
         self: &Arc<Self>,
         what: &'static str,
@@ -166,13 +186,14 @@ impl SessionManager {
         // Shown to administrators only, so a missing host name does no harm.
         let host = tokio::fs::read_to_string(HOST_NAME_FILE).await.unwrap_or_default().trim().to_owned();
         let keeps_open_files = self.keeps_open_files.load(Ordering::Relaxed);
-        let request = wire::OpenSessionRequest { host, purpose: self.purpose.clone(), keeps_open_files };
+        let version = cairn_proto::build_version().to_owned();
+        let request = wire::OpenSessionRequest { host, purpose: self.purpose.clone(), keeps_open_files, version };
         // Retrying is safe: a session whose response was lost is never used and times out.
         let call = Call { what: OPERATION, deadline, kind: CallKind::Idempotent };
         let response = self.masters.call(call, MetadataClient::OPEN_SESSION, request);
         let response = response.await.map_err(|error| error.into_client_error(OPERATION))?;
         self.open_segments.observe_index(response.applied_index);
-        let session = ClientSession::from_wire(&response)?;
+        let session = ClientSession::from_wire(&response, CancellationToken::clone(&self.pending_expiry()))?;
         self.limits.update(response.limits, response.has_quotas, response.rights.as_ref());
         self.allows_pages.store(response.allows_pages, Ordering::Relaxed);
         let open_file_timeout = Duration::from_millis(response.open_file_timeout_ms);
@@ -257,6 +278,7 @@ impl SessionManager {
             as_of_index,
             limits_index: Some(self.limits.index()),
             lost_writes: self.lost_writes.report(),
+            open_writes: self.open_writes.report(),
         };
         fit_into_message(&mut request);
         let deadline = Instant::now() + HEARTBEAT_DEADLINE;
@@ -285,7 +307,7 @@ impl SessionManager {
                 session.aborts.retry_queued(&self.masters, Instant::now() + session.heartbeat_interval).await;
             }
             Err(CallError::Refused { refusal: Refusal::SessionExpired { .. }, .. }) => {
-                tracing::warn!(session = %session.id, "the session expired; its uncommitted writes are lost");
+                tracing::warn!(session = %session.id, "the session expired or was evicted; its uncommitted writes are lost");
                 session.mark_expired();
             }
             Err(error) => {

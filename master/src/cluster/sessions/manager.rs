@@ -4,6 +4,7 @@ use std::time::Duration;
 use cairn_proto::ids::SessionId;
 use cairn_proto::{Refusal, wire};
 
+use super::listing::{PAGE_SESSIONS_LIMIT, complete_page};
 use super::{LossTable, ReadReport, Session, SessionTable};
 use crate::clock::Clock;
 use crate::state::State;
@@ -12,15 +13,18 @@ use crate::state::failure::Failure;
 use crate::state::history::Snapshot;
 use crate::state::keys;
 use crate::state::ledger::Ledger;
-use crate::state::records::{NumberRange, RevocationRecord, SessionRecord};
-use crate::store::{Command, CommitError, Expected};
+use crate::state::records::{NumberRange, RevocationRecord, SessionRecord, SilenceRecord};
+use crate::state::settings_record::whole_ms;
+use crate::store::{Command, CommitError, Expected, StoreSession};
 
 /// Maximum number of open sessions.
 const SESSIONS_LIMIT: usize = 100_000;
-/// Maximum length of a session's host and purpose strings.
+/// Maximum length of a session's host, purpose and version strings.
 const PURPOSE_LIMIT_BYTES: usize = 1024;
 /// Maximum number of sessions ended per expiry check.
 const EXPIRY_BATCH: usize = 64;
+/// Maximum number of sessions whose silence one command records. Each may have 64 KiB of keys.
+const SILENCE_BATCH: usize = 12;
 
 /// Opens and ends sessions, and handles their heartbeats.
 pub(crate) struct Sessions {
@@ -47,7 +51,8 @@ impl Sessions {
         };
         let session = |(id, record): (SessionId, SessionRecord)| {
             let open_file_timeout = Duration::from_millis(record.open_file_timeout_ms);
-            (id, Session::loaded(id, recorded_timeout(&record), clock.now()).with_open_file_timeout(open_file_timeout))
+            let loaded = Session::loaded(id, recorded_timeout(&record), clock.now());
+            (id, loaded.with_open_file_timeout(open_file_timeout).with_silence(record.silence, ledger.epoch()))
         };
         let table = SessionTable::new(found.into_iter().map(session));
         Self { ledger, clock, table, losses: LossTable::default(), timeout }
@@ -62,15 +67,16 @@ impl Sessions {
     /// the session timeout, the session ends only after that long without a heartbeat.
     pub(crate) async fn open(
         &self,
-        host: String,
-        purpose: String,
+        request: wire::OpenSessionRequest,
         holder: String,
         open_file_timeout: Duration,
         file_numbers: NumberRange,
     ) -> Result<SessionId, Failure> {
-        if host.len() > PURPOSE_LIMIT_BYTES || purpose.len() > PURPOSE_LIMIT_BYTES {
-            let why =
-                format!("the session's host or purpose is too long; the limit is {PURPOSE_LIMIT_BYTES} bytes each");
+        let wire::OpenSessionRequest { host, purpose, version, .. } = request;
+        if [&host, &purpose, &version].iter().any(|text| text.len() > PURPOSE_LIMIT_BYTES) {
+            let why = format!(
+                "the session's host, purpose or version is too long; the limit is {PURPOSE_LIMIT_BYTES} bytes each"
+            );
             return Err(Refusal::InvalidRequest { why }.into());
         }
         if self.table.len() >= SESSIONS_LIMIT {
@@ -87,6 +93,8 @@ impl Sessions {
             holder,
             open_file_timeout_ms,
             file_numbers: vec![file_numbers],
+            version,
+            silence: None,
         };
         let mut command = Command::new();
         command.put_at_index(keys::SESSIONS, encode(&record));
@@ -127,6 +135,63 @@ impl Sessions {
         self.end(id, false).await
     }
 
+    /// Lists one page of the sessions after `after`. The page is empty only if there are none.
+    pub(crate) async fn list(&self, mut after: SessionId) -> Result<Vec<wire::ClientStatus>, Failure> {
+        loop {
+            let live = self.table.statuses(after, PAGE_SESSIONS_LIMIT, self.clock.now());
+            let Some(last) = live.last() else { return Ok(live) };
+            after = SessionId(last.session);
+            let page = self.ledger.scan(0, |state| Ok(complete_page(state, live)?)).await?;
+            if !page.is_empty() {
+                return Ok(page);
+            }
+        }
+    }
+
+    /// Names a session and its client for the audit trail.
+    pub(crate) fn describe(&self, id: SessionId) -> Result<String, Failure> {
+        Ok(match State(self.ledger.view()?.as_ref()).message::<SessionRecord>(&keys::session(id))? {
+            Some(found) => format!("session {id} on {} ({})", found.record.host, found.record.purpose),
+            None => format!("session {id}"),
+        })
+    }
+
+    /// Ends a session at an administrator's request. On success the session has no record.
+    pub(crate) async fn evict(&self, id: SessionId) -> Result<(), Failure> {
+        let open_writes = self.table.open_writes(id);
+        // The session is not marked as ending: a refused heartbeat would discard its writes even if the command fails.
+        self.end(id, false).await?;
+        log_discarded(id, open_writes);
+        Ok(())
+    }
+
+    /// Stores for how long overdue mounts have been silent, so that an election does not restart their timeout. Calls
+    /// must not overlap.
+    pub(crate) async fn record_silences(&self) -> Result<(), Failure> {
+        for batch in self.table.silences_to_record(self.clock.now()).chunks(SILENCE_BATCH) {
+            let stored = self.ledger.transact(|session| self.plan_silences(session, batch)).await;
+            for (id, silence) in batch {
+                // A command that has failed may still apply.
+                self.table.set_recorded_silence(*id, stored.is_ok().then_some(*silence));
+            }
+            stored?;
+        }
+        Ok(())
+    }
+
+    fn plan_silences(&self, session: &mut StoreSession, batch: &[(SessionId, Duration)]) -> Result<(), Failure> {
+        for &(id, silence) in batch {
+            let Some(found) = State(session).message::<SessionRecord>(&keys::session(id))? else { continue };
+            let silence = (!silence.is_zero()).then(|| SilenceRecord {
+                epoch: self.ledger.epoch().0,
+                silent_ms: whole_ms(silence),
+                open_writes: self.table.open_writes(id),
+            });
+            session.put(keys::session(id), encode(&SessionRecord { silence, ..found.record }));
+        }
+        Ok(())
+    }
+
     /// Ends the sessions that have timed out. Calls `forget` for each as soon as its record is deleted, even if ending
     /// a later session fails.
     pub(crate) async fn expire(&self, forget: impl Fn(SessionId)) -> Result<(), Failure> {
@@ -134,8 +199,10 @@ impl Sessions {
         for id in self.table.expired(now, EXPIRY_BATCH) {
             // Check again, because a heartbeat may have arrived in the meantime.
             if self.table.begin_ending(id, |session| session.is_expired(now)) {
+                let open_writes = self.table.open_writes(id);
                 self.end(id, true).await?;
                 tracing::info!(session = %id, "session timed out");
+                log_discarded(id, open_writes);
                 forget(id);
             }
         }
@@ -164,6 +231,13 @@ impl Sessions {
                 Err(error.into())
             }
         }
+    }
+}
+
+/// Logs the open writes of an ended session, whose client may never return to report them.
+fn log_discarded(id: SessionId, open_writes: Option<wire::KeySample>) {
+    if let Some(wire::KeySample { count: count @ 1.., keys }) = open_writes {
+        tracing::warn!(session = %id, count, ?keys, "a session ended with open writes; their uncommitted data is lost");
     }
 }
 

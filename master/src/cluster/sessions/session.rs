@@ -2,7 +2,15 @@ use std::collections::HashSet;
 use std::time::Duration;
 
 use cairn_proto::ids::{SegmentId, SessionId};
+use cairn_proto::wire::{ClientStatus, KeySample};
 use tokio::time::Instant;
+
+use crate::state::records::SilenceRecord;
+use crate::state::settings_record::whole_ms;
+use crate::store::Epoch;
+
+/// The number of times per session timeout that an overdue mount's silence is recorded. An election loses one step.
+const SILENCE_STEPS: u32 = 6;
 
 /// A heartbeat's report of the segments that the client may still read.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -30,6 +38,12 @@ pub(crate) struct Session {
     is_unreported: bool,
     /// The log index of the write limits that the client applies, or `None` if it applies none.
     limits_index: Option<u64>,
+    /// The time without a heartbeat that earlier masters have recorded.
+    earlier_silence: Duration,
+    /// The silence that the session's record has for this election, or `None` if the record must be written again.
+    recorded_silence: Option<Duration>,
+    /// The open writes in the last heartbeat, unless an election has lost them.
+    open_writes: Option<KeySample>,
 }
 
 impl Session {
@@ -45,12 +59,25 @@ impl Session {
             report,
             is_unreported: false,
             limits_index: Some(id.0),
+            earlier_silence: Duration::ZERO,
+            recorded_silence: Some(Duration::ZERO),
+            open_writes: Some(KeySample::default()),
         }
     }
 
     /// Creates a session that was loaded from its record at an election.
     pub(crate) fn loaded(id: SessionId, timeout: Duration, now: Instant) -> Self {
-        Self { is_unreported: true, ..Self::new(id, timeout, now) }
+        Self { is_unreported: true, open_writes: None, ..Self::new(id, timeout, now) }
+    }
+
+    /// Continues the `silence` in a loaded session's record, if it is valid for the master of `epoch`.
+    #[must_use]
+    pub(super) fn with_silence(mut self, silence: Option<SilenceRecord>, epoch: Epoch) -> Self {
+        let Some(silence) = silence else { return self };
+        if matches!(epoch.0.checked_sub(silence.epoch), Some(0 | 1)) {
+            (self.earlier_silence, self.open_writes) = (Duration::from_millis(silence.silent_ms), silence.open_writes);
+        }
+        Self { recorded_silence: None, ..self }
     }
 
     /// Lets the session keep its open files for `open_file_timeout` without a heartbeat.
@@ -66,7 +93,50 @@ impl Session {
 
     /// Returns whether both the session timeout and the open file timeout have passed.
     pub(crate) fn is_expired(&self, now: Instant) -> bool {
-        now.saturating_duration_since(self.last_heartbeat) >= self.timeout.max(self.open_file_timeout)
+        self.time_left(now).is_zero()
+    }
+
+    /// Returns the time until the session expires. Every client gets one session timeout to find a new master.
+    fn time_left(&self, now: Instant) -> Duration {
+        let allowed = self.timeout.max(self.open_file_timeout.saturating_sub(self.earlier_silence));
+        allowed.saturating_sub(now.saturating_duration_since(self.last_heartbeat))
+    }
+
+    /// Returns the time for which elected masters are known to have received no heartbeat.
+    fn silence(&self, now: Instant) -> Duration {
+        self.earlier_silence + now.saturating_duration_since(self.last_heartbeat)
+    }
+
+    /// Returns the silence to store if the session's record is outdated. Zero deletes the stored silence.
+    pub(super) fn silence_to_record(&self, now: Instant) -> Option<Duration> {
+        let is_recorded = self.open_file_timeout > self.timeout && self.silence(now) >= self.timeout;
+        let silence = if is_recorded { self.silence(now) } else { Duration::ZERO };
+        let is_current = |recorded: Duration| (recorded..=recorded + self.timeout / SILENCE_STEPS).contains(&silence);
+        (!self.recorded_silence.is_some_and(is_current)).then_some(silence)
+    }
+
+    pub(super) fn set_recorded_silence(&mut self, silence: Option<Duration>) {
+        self.recorded_silence = silence;
+    }
+
+    pub(super) fn open_writes(&self) -> Option<&KeySample> {
+        self.open_writes.as_ref()
+    }
+
+    pub(super) fn set_open_writes(&mut self, open_writes: KeySample) {
+        self.open_writes = Some(open_writes);
+    }
+
+    /// Returns the part of the client's status that is in memory.
+    pub(super) fn status(&self, id: SessionId, now: Instant) -> ClientStatus {
+        ClientStatus {
+            session: id.0,
+            silent_ms: whole_ms(self.silence(now)),
+            is_unreported: self.is_unreported,
+            expires_in_ms: whole_ms(self.time_left(now)),
+            open_writes: self.open_writes.clone(),
+            ..ClientStatus::default()
+        }
     }
 
     /// Returns whether the session has sent no heartbeat since the election, and `period` has not yet passed.
@@ -80,6 +150,7 @@ impl Session {
             return false;
         }
         self.last_heartbeat = now;
+        self.earlier_silence = Duration::ZERO;
         self.is_unreported = false;
         if report.as_of_index >= self.report.as_of_index {
             self.report = report;

@@ -1,8 +1,10 @@
 use std::collections::BTreeMap;
+use std::ops::Bound;
 use std::time::Duration;
 
 use cairn_proto::Refusal;
 use cairn_proto::ids::{SegmentId, SessionId};
+use cairn_proto::wire::{ClientStatus, KeySample};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -99,6 +101,37 @@ impl SessionTable {
     /// Returns the lowest [`Session::limits_index`].
     pub(crate) fn lowest_limits_index(&self, now: Instant, period: Duration) -> Option<u64> {
         self.0.lock().values().filter_map(|session| session.limits_index(now, period)).min()
+    }
+
+    /// Records the open writes in a session's heartbeat.
+    pub(crate) fn set_open_writes(&self, id: SessionId, open_writes: KeySample) {
+        if let Some(session) = self.0.lock().get_mut(&id) {
+            session.set_open_writes(open_writes);
+        }
+    }
+
+    /// Returns the open writes in a session's last heartbeat, if they are known.
+    pub(super) fn open_writes(&self, id: SessionId) -> Option<KeySample> {
+        self.0.lock().get(&id)?.open_writes().cloned()
+    }
+
+    /// Lists the sessions that have a [`Session::silence_to_record`].
+    pub(super) fn silences_to_record(&self, now: Instant) -> Vec<(SessionId, Duration)> {
+        self.0.lock().iter().filter_map(|(id, session)| Some((*id, session.silence_to_record(now)?))).collect()
+    }
+
+    /// Sets the silence that a session's record has, or `None` if that is unknown.
+    pub(super) fn set_recorded_silence(&self, id: SessionId, silence: Option<Duration>) {
+        if let Some(session) = self.0.lock().get_mut(&id) {
+            session.set_recorded_silence(silence);
+        }
+    }
+
+    /// Returns the [`Session::status`] of up to `limit` sessions after `after`.
+    pub(super) fn statuses(&self, after: SessionId, limit: usize, now: Instant) -> Vec<ClientStatus> {
+        let table = self.0.lock();
+        let page = table.range((Bound::Excluded(after), Bound::Unbounded)).take(limit);
+        page.map(|(id, session)| session.status(*id, now)).collect()
     }
 
     /// Returns the number of sessions.

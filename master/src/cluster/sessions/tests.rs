@@ -104,11 +104,11 @@ async fn unresponsive_mount_keeps_its_writes_until_open_file_timeout() {
     let world = TestCluster::new(6).await;
     let mount = mount_session(&world).await;
     let opened = world.open(mount, 1, "held", true).await.unwrap();
-    stay_silent(&world, Duration::from_secs(599)).await;
+    stay_silent(&world, Duration::from_secs(300)).await;
     let refused = refusal(world.open(world.session().await, 1, "held", true).await);
     assert_eq!(refused, Refusal::KeyExists { key: "held".to_owned() });
     let world = world.elect_again().await;
-    stay_silent(&world, Duration::from_secs(599)).await;
+    stay_silent(&world, Duration::from_secs(299)).await;
     world.leader.blobs.commit(world.written(mount, 1, "held", &opened, 20_000)).await.unwrap();
     stay_silent(&world, Duration::from_secs(1)).await;
     assert_eq!(refusal(world.heartbeat(mount)), Refusal::SessionExpired { session: mount.to_string() });
@@ -132,4 +132,60 @@ async fn unresponsive_mount_protects_only_the_blobs_it_reads() {
     stay_silent(&world, Duration::from_mins(10)).await;
     collection.round().await.unwrap();
     assert_eq!(world.count(keys::SEGMENTS), 0);
+}
+
+async fn seconds_left(world: &TestCluster) -> u64 {
+    world.leader.sessions.list(SessionId(0)).await.unwrap()[0].expires_in_ms / 1000
+}
+
+#[tokio::test(start_paused = true)]
+async fn silence_adds_up_across_elections_until_a_heartbeat() {
+    let mut world = TestCluster::new(1).await;
+    let mount = mount_session(&world).await;
+    // The last election leaves one session timeout.
+    for (silent, left) in [(200, 400), (0, 400), (200, 200), (199, 10)] {
+        stay_silent(&world, Duration::from_secs(silent)).await;
+        world = world.elect_again().await;
+        assert_eq!(seconds_left(&world).await, left);
+    }
+    stay_silent(&world, Duration::from_secs(9)).await;
+    world.heartbeat(mount).unwrap();
+    stay_silent(&world, Duration::ZERO).await;
+    assert_eq!(seconds_left(&world.elect_again().await).await, 600);
+}
+
+#[tokio::test(start_paused = true)]
+async fn silence_is_void_after_a_master_that_did_not_record_it() {
+    let world = TestCluster::new(1).await;
+    mount_session(&world).await;
+    stay_silent(&world, Duration::from_secs(500)).await;
+    assert_eq!(seconds_left(&world.elect_again().await.elect_again().await).await, 600);
+}
+
+#[tokio::test(start_paused = true)]
+async fn eviction_is_durable_and_safe_to_repeat() {
+    let world = TestCluster::new(6).await;
+    let mount = mount_session(&world).await;
+    let opened = world.open(mount, 1, "held", true).await.unwrap();
+    world.store.fail_next(CommitError::Unavailable { why: "no leader".to_owned() });
+    world.leader.evict_session(mount).await.unwrap_err();
+    world.heartbeat(mount).unwrap();
+    world.leader.evict_session(mount).await.unwrap();
+    let world = world.elect_again().await;
+    let refused = refusal(world.leader.blobs.commit(world.written(mount, 1, "held", &opened, 20_000)).await);
+    assert_eq!(refused, Refusal::SessionExpired { session: mount.to_string() });
+    world.leader.evict_session(mount).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn pages_list_each_session_once() {
+    let (world, mut opened, mut listed) = (TestCluster::new(1).await, Vec::new(), Vec::new());
+    for _ in 0..=super::listing::PAGE_SESSIONS_LIMIT {
+        opened.push(world.session().await);
+    }
+    for _ in 0..3 {
+        let page = world.leader.sessions.list(listed.last().copied().unwrap_or(SessionId(0))).await.unwrap();
+        listed.extend(page.iter().map(|client| SessionId(client.session)));
+    }
+    assert_eq!(listed, opened);
 }

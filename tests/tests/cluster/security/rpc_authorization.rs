@@ -125,6 +125,8 @@ const CALLS: [(Audience, &[&str]); 8] = [
             "Admin/RemoveMaster",
             "Admin/TransferElected",
             "Admin/Backup",
+            "ClientAdmin/ListClients",
+            "ClientAdmin/EvictClient",
             "NodeAdmin/ListNodes",
             "NodeAdmin/ListNodeEvents",
             "NodeAdmin/GetActivity",

@@ -1,0 +1,61 @@
+//! Prevents a change that was accepted in one session from being sent in a later one.
+//!
+//! The masters refuse the requests of an ended session, but cannot recognize buffered data that arrives in the next.
+//! A client opens another session only after it has marked the old one as ended. So if a change checks its fence after
+//! choosing its session, it applies in its own session or not at all.
+
+use std::sync::Arc;
+
+use tokio_util::sync::CancellationToken;
+
+use crate::error::ClientError;
+
+tokio::task_local! {
+    static ENCLOSING: SessionFence;
+}
+
+/// The lifetime of one session, which need not be open yet. The default belongs to no session and never ends.
+#[derive(Debug, Clone, Default)]
+#[doc(hidden)]
+pub struct SessionFence(Option<Arc<CancellationToken>>);
+
+impl SessionFence {
+    pub(super) fn new(ended: Arc<CancellationToken>) -> Self {
+        Self(Some(ended))
+    }
+
+    /// Fails if the session is known to have ended. The error is not retryable, unlike [`ClientError::SessionLost`].
+    pub fn check(&self, what: &'static str) -> Result<(), ClientError> {
+        if self.0.as_ref().is_some_and(|ended| ended.is_cancelled()) {
+            let why = "the client was evicted or its session expired; open the file and repeat the change".to_owned();
+            return Err(ClientError::Refused { what, why });
+        }
+        Ok(())
+    }
+
+    /// Waits until the session is known to have ended.
+    pub async fn ended(&self) {
+        match &self.0 {
+            Some(ended) => ended.cancelled().await,
+            None => std::future::pending().await,
+        }
+    }
+
+    /// Runs `work`, whose changes fail instead of continuing in a later session. Tasks that it spawns are not included.
+    pub fn enclose<F: Future>(self, work: F) -> impl Future<Output = F::Output> {
+        ENCLOSING.scope(self, work)
+    }
+
+    /// Checks the fence that encloses the caller, if there is one.
+    pub(super) fn check_enclosing(what: &'static str) -> Result<(), ClientError> {
+        ENCLOSING.try_with(|fence| fence.check(what)).unwrap_or(Ok(()))
+    }
+}
+
+impl PartialEq for SessionFence {
+    fn eq(&self, other: &Self) -> bool {
+        self.0.as_ref().map(Arc::as_ptr) == other.0.as_ref().map(Arc::as_ptr)
+    }
+}
+
+impl Eq for SessionFence {}
