@@ -5,6 +5,7 @@
 //! after a lock has left it.
 
 mod lock_table;
+mod lost_locks;
 mod watch_progress;
 
 use std::collections::HashMap;
@@ -28,6 +29,7 @@ use lock_table::LockTable;
 use watch_progress::WatchProgress;
 
 pub(crate) use lock_table::{Lock, LockError, LockFamily, LockKind, LockOwner, LockRange};
+pub(crate) use lost_locks::Grant;
 
 /// Maximum time that a program waits for the masters to confirm a release. The release is retried without a deadline.
 const RELEASE_WAIT: Duration = Duration::from_secs(5);
@@ -49,6 +51,7 @@ pub(crate) struct Held {
     pub(crate) ranges: LockSet,
     /// The file number and the lease. Present exactly if there are ranges.
     pub(crate) lease: Option<(u64, Arc<dyn Lease>)>,
+    pub(crate) grant: Option<Grant>,
 }
 
 /// The lock state of a mount.
@@ -254,7 +257,9 @@ impl<S: BlobStore> FileTurn<S> {
         if keep.is_empty() {
             // Dropping the last lost lease allows changes again.
             if let Err(error) = &released {
-                tracing::error!(file, "a lock was lost with the client session; discarding all uncommitted changes");
+                if let Some(grant) = &self.grant {
+                    grant.log_lost_at_unlock();
+                }
                 self.locks.discard_changes(error).await;
             }
             self.lease = None;

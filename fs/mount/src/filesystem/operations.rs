@@ -1,6 +1,7 @@
 //! The [`FileSystem`] type. Each submodule serves one family of system calls.
 
 mod attributes;
+mod client_session;
 mod close;
 mod create;
 mod extended_attributes;
@@ -63,7 +64,7 @@ pub struct FileSystem<S: BlobStore> {
     recent: Arc<RecentLookups<S::Blob>>,
     user_attribute_cache: UserAttributeCache,
     locks: Arc<Locks<S>>,
-    _tasks: [AbortOnDropHandle<()>; 3],
+    _tasks: [AbortOnDropHandle<()>; 4],
 }
 
 impl<S: BlobStore> FileSystem<S> {
@@ -90,14 +91,16 @@ impl<S: BlobStore> FileSystem<S> {
         let files =
             OpenFiles::new(store.clone(), kernel.clone(), sessions.clone(), inodes.clone(), names.clone(), &options);
         let recent = Arc::new(if is_tree { RecentLookups::expecting_opens() } else { RecentLookups::new() });
+        let shared = store.shared_locks().filter(|_| features.locks == LockScope::Cluster);
+        let locks = Arc::new(Locks::new(shared.map(|shared| shared.0), store.clone(), sessions.clone()));
         let tasks = [
+            tokio::spawn(client_session::follow(store.clone(), sessions.clone(), inodes.clone(), locks.clone())),
             tokio::spawn(names.touches.clone().run()),
             tokio::spawn(sessions.clone().reclaim_memory(files.budget.clone())),
             tokio::spawn(recent.clone().expire()),
         ];
-        let shared = store.shared_locks().filter(|_| features.locks == LockScope::Cluster);
         Self {
-            locks: Arc::new(Locks::new(shared.map(|shared| shared.0), store.clone(), sessions.clone())),
+            locks,
             store,
             _tasks: tasks.map(AbortOnDropHandle::new),
             inodes,

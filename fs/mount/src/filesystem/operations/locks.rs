@@ -12,7 +12,8 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use super::FileSystem;
 use crate::filesystem::inodes::InodeFile;
 use crate::filesystem::locks::{
-    FileTurn, Held, Lock, LockError, LockFamily, LockKind, LockOwner, LockRange, LockedFile, Locks, PendingRelease,
+    FileTurn, Grant, Held, Lock, LockError, LockFamily, LockKind, LockOwner, LockRange, LockedFile, Locks,
+    PendingRelease,
 };
 use crate::filesystem::open_files::Handle;
 use crate::filesystem::posix::{FsError, Inode, check_caller, while_caller_waits};
@@ -209,7 +210,8 @@ impl<S: BlobStore> FileSystem<S> {
             let acquired = locks.service()?.acquire(&target, &held.ranges, request.to_wire(), watched).await;
             match acquired.map_err(FsError::from)? {
                 Acquired::Granted { lease, watch_index } => {
-                    *held = Held { ranges: held.ranges.with(request.to_wire()), lease: Some((number, lease)) };
+                    let grant = Some(Grant { inode: attempt.inode, key: target.key, pid: request.pid });
+                    *held = Held { ranges: held.ranges.with(request.to_wire()), lease: Some((number, lease)), grant };
                     self.catch_up_names(watch_index).await?;
                 }
                 Acquired::Conflict => return Ok(Some(target)),

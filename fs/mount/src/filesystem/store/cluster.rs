@@ -3,7 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cairn_client::{Anchor, Anchoring, BlobCommit, ClientError, FollowedKey, KeyReservation, KeyView};
+use cairn_client::{
+    Anchor, Anchoring, BlobCommit, ClientError, FollowedKey, KeyReservation, KeyView, OpenWriteSource, SessionFence,
+};
 use cairn_codec::Layout;
 use cairn_proto::ids::BlobId;
 use cairn_proto::records::{Key, StampedEntry};
@@ -140,6 +142,24 @@ impl<'a> ClusterAccess<'a> {
             return Err(ClientError::Refused { what: "keep the contents", why: "the store has no history".to_owned() });
         };
         view.client().keep_refused(prefix.prepend_to_commit(&commit)?, source, anchor).await
+    }
+
+    /// Returns the fence for a change that is accepted now.
+    pub(crate) fn session_fence(self) -> SessionFence {
+        self.0.map(|(view, _)| view.client().session_fence()).unwrap_or_default()
+    }
+
+    /// Shows the files that `list` returns to the cluster's administrators, until the result is dropped.
+    pub(crate) fn report_open_writes(
+        self,
+        list: impl Fn() -> Vec<Key> + Send + Sync + 'static,
+    ) -> Option<Arc<OpenWriteSource>> {
+        let (view, prefix) = self.0?;
+        let prefix = Arc::clone(&prefix.0);
+        let source: Arc<OpenWriteSource> =
+            Arc::new(move || list().iter().map(|key| format!("{prefix}{key}")).collect());
+        view.client().report_open_writes(&source);
+        Some(source)
     }
 
     /// Reports to the cluster's administrators that an acknowledged change of `key` was not stored.

@@ -223,7 +223,8 @@ impl<S: NameStore> BlobStore for DeferredNames<S> {
                 || self.known_stamped_entry(key).is_none_or(|known| known.has_user_attributes),
             ..*current
         };
-        self.pending.push(DeferredChange { key: key.clone(), result: new, mask }).await;
+        let fence = self.store.cluster().session_fence();
+        self.pending.push(DeferredChange { key: key.clone(), result: new, mask, fence }).await;
         Ok(new)
     }
 

@@ -380,6 +380,7 @@ impl<S: BlobStore> WriteSession<S> {
     fn guard<'a>(&'a self, mut state: MutexGuard<'a, SessionState<S>>) -> SessionGuard<'a, S> {
         let SessionName { key, is_displaced } = self.name();
         (state.target.key, state.is_displaced) = (key, is_displaced);
+        state.fail_if_fenced();
         SessionGuard { state, session: self }
     }
 }

@@ -1,4 +1,4 @@
-use cairn_client::{ClientError, NameChange, NameChangeKind, StampedChange};
+use cairn_client::{ClientError, NameChange, NameChangeKind, SessionFence, StampedChange};
 use cairn_proto::records::{AttributeMask, Key, StampedEntry};
 
 /// An attribute change that was acknowledged before the masters applied it.
@@ -9,6 +9,8 @@ pub(super) struct DeferredChange {
     pub(super) result: StampedEntry,
     /// The attributes that the change sets.
     pub(super) mask: AttributeMask,
+    /// The client session in which the change was accepted.
+    pub(super) fence: SessionFence,
 }
 
 /// The conclusion drawn from a file's current entry about an attribute change whose outcome is unknown.

@@ -33,14 +33,17 @@ pub(super) async fn send<S: NameStore>(store: Arc<S>, pending: Arc<SharedQueue>)
             continue;
         }
         let batch: Vec<DeferredChange> = pending.queue.lock().changes().take(NAME_CHANGES_LIMIT).cloned().collect();
-        let results = apply(store.as_ref(), &batch).await;
+        let mut results = Vec::with_capacity(batch.len());
+        for changes in batch.chunk_by(|one, next| one.fence == next.fence) {
+            results.extend(changes[0].fence.clone().enclose(apply(store.as_ref(), changes)).await);
+        }
         pending.queue.lock().settle(results);
         pending.settled.notify_waiters();
     }
 }
 
-/// Applies a batch and returns the result of each change. Retries indefinitely, because the changes have already been
-/// acknowledged to their callers.
+/// Applies a batch and returns the result of each change. Retries until the client session ends, because the changes
+/// have already been acknowledged to their callers.
 async fn apply<S: NameStore>(store: &S, batch: &[DeferredChange]) -> Vec<Result<(), ClientError>> {
     let mut outcomes: Vec<Outcome> = vec![None; batch.len()];
     loop {

@@ -71,6 +71,7 @@ impl<S: BlobStore> SessionState<S> {
     /// Makes one attempt to commit. After a refusal the contents are as before.
     pub(super) async fn try_commit(&mut self, killed_by: u32) -> Result<(), FsError> {
         self.pending.refused = None;
+        let fence = self.bind_to_client_session().clone();
         let _in_flight = if self.store.cluster().limits_generation(&self.target.key).is_some() {
             Some(self.claim.begin_commit().await)
         } else {
@@ -98,7 +99,8 @@ impl<S: BlobStore> SessionState<S> {
         let attributes = self.commit_attributes();
         let mut anchoring = Anchoring::from(self.target.anchor);
         anchoring.is_displaced = self.is_displaced;
-        let committed = self.store.commit_anchored(commit.clone(), change, Some(&attributes), anchoring).await;
+        let committed =
+            fence.enclose(self.store.commit_anchored(commit.clone(), change, Some(&attributes), anchoring)).await;
         let entry = match committed {
             Ok(entry) => entry,
             Err(error) => {

@@ -1,6 +1,6 @@
 //! Preserves and reports the changes that a failed session had acknowledged.
 
-use cairn_client::{BlobCommit, ClientError, Precondition};
+use cairn_client::{BlobCommit, ClientError, Precondition, SessionFence};
 use cairn_proto::records::Key;
 
 use super::SessionState;
@@ -29,9 +29,25 @@ pub(super) struct PendingChanges {
     pub(super) refused: Option<BlobCommit>,
     /// The key and the number of the refused version that holds the contents.
     kept_as: Option<(Key, u64)>,
+    /// The client session in which the first of the changes was accepted.
+    fence: Option<SessionFence>,
 }
 
 impl<S: BlobStore> SessionState<S> {
+    /// Returns the fence of the uncommitted changes. The first call binds them to the current client session.
+    pub(super) fn bind_to_client_session(&mut self) -> &SessionFence {
+        self.pending.fence.get_or_insert_with(|| self.store.cluster().session_fence())
+    }
+
+    /// Fails the session if its uncommitted changes belong to a client session that has ended.
+    pub(super) fn fail_if_fenced(&mut self) {
+        if let Some(Err(error)) = self.pending.fence.as_ref().map(|fence| fence.check("store the file")) {
+            // The creation or truncation by `open` is lost too.
+            self.pending.are_acknowledged = true;
+            self.failure.get_or_init(|| error.into());
+        }
+    }
+
     /// Stores the changes as a refused version if `error` denies access to the file, or if the last attempt to commit
     /// them lost a conflict.
     pub(super) async fn keep_refused(&mut self, error: &FsError) {
@@ -81,6 +97,7 @@ impl<S: BlobStore> SessionState<S> {
         let failure = self.check().err();
         let has_changes = self.is_dirty && !self.is_unlinked;
         if has_changes && failure.is_none() {
+            self.bind_to_client_session();
             return;
         }
         self.claim.release();
