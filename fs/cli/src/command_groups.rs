@@ -8,7 +8,7 @@ const GROUPS: [(&str, &[&str]); 9] = [
     ("Work with files", &["mount", "umount", "put", "get", "cat", "ls", "stat", "mv", "rm", "watch"]),
     ("Undo and back up", &["changes", "versions", "undelete", "revert", "snapshot", "backup"]),
     ("Manage space", &["du", "quota", "recode"]),
-    ("Control access", &["security", "access-key"]),
+    ("Control access", &["security", "access-key", "client"]),
     ("Monitor", &["status", "ready", "debug"]),
     ("Check and repair", &["heal", "scrub", "fsck", "orphans"]),
     ("Configure", &["settings", "config", "completions"]),

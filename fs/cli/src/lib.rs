@@ -2,6 +2,7 @@
 
 mod backup;
 mod cache_arguments;
+mod client;
 mod command_groups;
 mod config_command;
 mod config_file;
@@ -76,6 +77,8 @@ enum Command {
     Master(master::MasterArguments),
     /// Run a storage node, or manage the cluster's nodes
     Node(node::NodeArguments),
+    /// List the sessions of clients, or evict a client
+    Client(client::ClientArguments),
     /// Run an S3 gateway
     ///
     /// The object KEY in BUCKET is the file BUCKET/KEY. Gateways store nothing themselves, so several can run side by
@@ -242,6 +245,7 @@ impl Command {
                 Invocation { key: Some(revert.key.clone()), ..Invocation::new(revert.subject(), revert.run()) }
             }
             Self::Snapshot(snapshot) => snapshot.invocation(),
+            Self::Client(client) => client.invocation(),
             Self::Quota(quota) => quota.invocation(),
             Self::Recode(recode) => Invocation::new(recode.subject(), recode.run()),
             Self::Du(du) => Invocation::new("du", du.run()),

@@ -11,6 +11,7 @@ mod differential;
 mod directories;
 mod disk_cache;
 mod early_readers;
+mod eviction;
 mod exclusive_names;
 mod file_guarantees;
 mod followed_files;

@@ -1,0 +1,228 @@
+//! Goal: a frozen client loses its session by eviction or in time, and stores nothing from that session afterwards.
+
+use std::fs::{self, File};
+use std::io::{BufRead, BufReader, Write};
+use std::process::{Child, Command, Stdio};
+use std::time::Duration;
+
+use cairn_tests::bare_cluster::{BareCluster, DaemonMode};
+use cairn_tests::binary::cairn_binary;
+use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, CommandOutput, DevCluster, Mount, fuse, wait};
+use nix::sys::signal::Signal;
+use serde_json::{Value, json};
+
+/// Runs each line of its input as a JSON string of statements, and then prints a line.
+const INTERPRETER: &str = r#"
+import errno, fcntl, json, os, sys
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor, wait
+def create(name: str, data: bytes = b"") -> int:
+    handle = os.open(name, os.O_RDWR | os.O_CREAT | os.O_APPEND)
+    os.write(handle, data)
+    return handle
+def synced(name: str) -> int:
+    handle = create(name, b"old")
+    os.fsync(handle)
+    return handle
+def fails(call: Callable[..., object], *arguments: object) -> None:
+    try:
+        call(*arguments)
+    except OSError as error:
+        assert error.errno == errno.EIO, error
+    else:
+        raise AssertionError(f"{call}{arguments} succeeded")
+os.chdir(sys.argv[1])
+for line in sys.stdin:
+    exec(json.loads(line))
+    print(flush=True)
+"#;
+
+/// A process that keeps files open. The test cannot: each command that it starts would flush them on the frozen mount.
+struct Program<'a> {
+    python: Child,
+    mount: &'a Mount,
+}
+
+impl<'a> Program<'a> {
+    fn start(mount: &'a Mount) -> Self {
+        let mut python = Command::new("python3");
+        python.args(["-c", INTERPRETER]).arg(mount.path()).stdin(Stdio::piped()).stdout(Stdio::piped());
+        Self { python: python.spawn().unwrap(), mount }
+    }
+
+    #[track_caller]
+    fn run(&mut self, statements: &str) {
+        writeln!(self.python.stdin.as_mut().unwrap(), "{}", json!(statements)).unwrap();
+        let length = BufReader::new(self.python.stdout.as_mut().unwrap()).read_line(&mut String::new()).unwrap();
+        assert_eq!(length, 1, "{statements} failed; the mount's log:\n{}", self.mount.read_log());
+    }
+}
+
+impl Drop for Program<'_> {
+    fn drop(&mut self) {
+        self.mount.process().signal(Signal::SIGCONT);
+        self.python.kill().and_then(|()| self.python.wait()).unwrap();
+    }
+}
+
+fn freeze(mount: &Mount) {
+    mount.process().signal(Signal::SIGSTOP);
+    mount.process().wait_stopped(COMMAND_DEADLINE);
+}
+
+fn listed(cluster: &DevCluster, mount: &Mount) -> Option<Value> {
+    let list: Value = cluster.run(&["client", "list", "--json"]).expect_success().json();
+    let purpose = format!("mount {}", mount.path().display());
+    list["clients"].as_array().unwrap().iter().find(|client| client["purpose"] == purpose).cloned()
+}
+
+fn has_line(log: &str, parts: &[&str]) -> bool {
+    log.lines().any(|line| parts.iter().all(|part| line.contains(part)))
+}
+
+fn stored(cluster: &DevCluster, key: &str) -> String {
+    cluster.run(&["cat", key]).expect_success().text()
+}
+
+#[test]
+fn s100_evicted_mount_commits_nothing_from_its_old_session() {
+    if !fuse::is_usable() {
+        return;
+    }
+    let cluster = DevCluster::start(ClusterOptions::small());
+    let mount = cluster.mount("frozen");
+    let mut program = Program::start(&mount);
+    program.run(
+        "idle, appended, cut = synced('idle'), synced('appended'), synced('cut')
+os.write(appended, b'stale')
+os.ftruncate(cut, 0)
+lost = [appended, cut, create('empty'), create('inline', b'stale'), create('large', b'x' * 3_000_000)]",
+    );
+    let keys = ["appended", "cut", "empty", "inline", "large"];
+    let client = wait::until("a heartbeat lists the open writes", COMMAND_DEADLINE, || {
+        listed(&cluster, &mount).filter(|client| client["open_write_keys"] == json!(keys))
+    });
+    assert!(client["version"].as_str().unwrap().starts_with(cairn_proto::VERSION), "{client}");
+    freeze(&mount);
+
+    let session = client["session"].to_string();
+    let preview = cluster.run(&["client", "evict", &session]).expect_code(2);
+    assert!(keys.iter().all(|key| preview.text().contains(key)) && preview.stderr.contains("--yes"), "{preview}");
+    let evict = ["client", "evict", client["host"].as_str().unwrap(), "--yes", "--json"];
+    let report: Value = cluster.run(&evict).expect_success().json();
+    assert_eq!((&report["evicted"], &report["clients"][0]["open_writes"]), (&json!(true), &json!(keys.len())));
+    assert!(has_line(&cluster.log("master-1"), &["an administrator's command", "evict client", &session, "frozen"]));
+    cluster.kill("master-1");
+    cluster.restart_daemons(&["master-1"]);
+    cluster.run(&["client", "evict", &session, "--yes"]).expect_code(3);
+
+    mount.process().signal(Signal::SIGCONT);
+    wait::until_true("the mount reports the losses of the idle program", COMMAND_DEADLINE, || {
+        cluster.run(&["status", "--json"]).json::<Value>()["lost_writes"][0]["count"] == keys.len()
+    });
+    program
+        .run("for handle in lost: fails(os.write, handle, b'more'); fails(os.fsync, handle); fails(os.close, handle)");
+    assert_eq!(cluster.run(&["ls"]).expect_success().text(), "appended\ncut\nidle\n");
+    program.run("os.write(idle, b'new'); os.close(idle); os.close(create('appended', b'new'))");
+    assert_eq!(["appended", "cut", "idle"].map(|key| stored(&cluster, key)), ["oldnew", "old", "oldnew"]);
+    assert_ne!(listed(&cluster, &mount).unwrap()["session"], client["session"]);
+}
+
+#[test]
+fn s100_changes_that_wait_for_the_masters_end_with_the_eviction() {
+    if !fuse::is_usable() {
+        return;
+    }
+    let cluster = DevCluster::start(ClusterOptions::small());
+    let mount = cluster.mount("waiting");
+    wait::until_true("the mount defers changes", COMMAND_DEADLINE, || mount.read_log().contains("watch connected"));
+    let mut program = Program::start(&mount);
+    program.run(
+        "mode, appended, cut = synced('mode'), synced('appended'), synced('cut')
+os.write(appended, b'stale')
+os.ftruncate(cut, 0)
+lost = [appended, cut, create('inline', b'stale')]",
+    );
+    let session = listed(&cluster, &mount).unwrap()["session"].to_string();
+    cluster.freeze("master-1");
+    program.run(
+        "pool = ThreadPoolExecutor(3)
+syncs = [pool.submit(os.fsync, handle) for handle in lost]
+assert not wait(syncs, 0.5).done
+os.fchmod(mode, 0o606)",
+    );
+    freeze(&mount);
+    cluster.kill("master-1");
+    cluster.dev_start("master-1").expect_success();
+    cluster.run(&["client", "evict", &session, "--yes"]).expect_success();
+
+    mount.process().signal(Signal::SIGCONT);
+    program.run("assert all(sync.exception() for sync in syncs); fails(os.fsync, mode)");
+    assert_eq!(["appended", "cut"].map(|key| stored(&cluster, key)), ["old", "old"]);
+    cluster.run(&["stat", "inline"]).expect_code(3);
+    assert_ne!(cluster.run(&["stat", "mode", "--json"]).expect_success().json::<Value>()["mode"], "0606");
+}
+
+#[test]
+fn s80_s100_eviction_releases_a_lock_and_the_log_names_its_holder() {
+    if !fuse::is_usable() {
+        return;
+    }
+    let cluster = DevCluster::start(ClusterOptions::small());
+    let (mount, other) = (cluster.mount("frozen"), cluster.mount("other"));
+    let mut program = Program::start(&mount);
+    program.run("lock = create('first'); fcntl.flock(lock, fcntl.LOCK_EX); os.rename('first', 'renamed')");
+    freeze(&mount);
+    let client = listed(&cluster, &mount).unwrap();
+    assert_eq!((&client["locks"], &client["lock_keys"]), (&json!(1), &json!(["renamed"])));
+    let waiter = File::open(other.path().join("renamed")).unwrap();
+    waiter.try_lock().unwrap_err();
+    cluster.run(&["client", "evict", &client["session"].to_string(), "--yes"]).expect_success();
+    waiter.try_lock().unwrap();
+
+    mount.process().signal(Signal::SIGCONT);
+    let pid = format!("pid={}", program.python.id());
+    wait::until_true("the log names the file and the process", COMMAND_DEADLINE, || {
+        has_line(&mount.read_log(), &["a lock was lost", "renamed", &pid, "python"])
+    });
+    fs::write(mount.path().join("data"), "stale").unwrap_err();
+    program.run("fails(fcntl.flock, lock, fcntl.LOCK_UN)");
+    fs::write(mount.path().join("data"), "new").unwrap();
+    assert_eq!(stored(&cluster, "data"), "new");
+}
+
+#[test]
+fn s66_elections_do_not_restart_the_timeout_of_a_frozen_mount() {
+    /// Longer than the session timeout, and half of the open file timeout.
+    const TERM: Duration = Duration::from_secs(4);
+    if !fuse::is_usable() {
+        return;
+    }
+    let mut cluster = BareCluster::with_masters(1, "1+0", DaemonMode::Cairn);
+    let timing = [("session_timeout", "2s"), ("open_file_timeout", "8s")];
+    let timing = timing.map(|(key, value)| (key.to_owned(), value.into()));
+    cluster.configure("master-1", "timing", toml::Table::from_iter(timing));
+    cluster.add_node("node-1", DaemonMode::Cairn);
+    cluster.start_all();
+    let masters = cluster.addresses().join(",");
+    let run = |arguments: [&str; 2]| {
+        let mut cairn = Command::new(cairn_binary());
+        CommandOutput::run(cairn.args(arguments).args(["--masters", &masters]), COMMAND_DEADLINE).expect_success()
+    };
+    run(["ready", "--wait"]);
+    let mount = Mount::start(&cluster.root().join("frozen"), &masters, &[], &cluster.root().join("frozen.log"));
+    let mut program = Program::start(&mount);
+    program.run("fcntl.flock(create('lock'), fcntl.LOCK_EX)");
+    let is_locked = || run(["stat", "lock"]).text().contains("Locked");
+    assert!(is_locked());
+    freeze(&mount);
+    for _ in 0..8 {
+        if wait::within(TERM, || (!is_locked()).then_some(())).is_some() {
+            return;
+        }
+        cluster.kill("master-1");
+        cluster.start("master-1");
+        run(["ready", "--wait"]);
+    }
+    panic!("the frozen mount still holds its lock");
+}
