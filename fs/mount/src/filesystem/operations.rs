@@ -17,6 +17,7 @@ mod space;
 mod unmount;
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
@@ -58,6 +59,8 @@ pub struct FileSystem<S: BlobStore> {
     handles: HandleTable<S>,
     lock_holders: Mutex<LockHolders>,
     links: Mutex<LinkTable>,
+    /// Whether the mount has begun to collect mapped pages for its last commits.
+    is_draining: AtomicBool,
     sessions: Arc<SessionTable<S>>,
     capacity: AsyncMutex<Option<(Instant, Capacity)>>,
     kernel: Arc<KernelCache>,
@@ -111,6 +114,7 @@ impl<S: BlobStore> FileSystem<S> {
             handles: HandleTable::new(),
             lock_holders: Mutex::default(),
             links: Mutex::default(),
+            is_draining: AtomicBool::new(false),
             recent,
             user_attribute_cache: UserAttributeCache::new(),
             sessions,

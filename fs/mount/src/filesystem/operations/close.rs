@@ -2,6 +2,7 @@
 
 use std::collections::HashSet;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use cairn_client::OnOutage;
@@ -79,6 +80,10 @@ impl<S: BlobStore> FileSystem<S> {
 
     /// Commits during the writeback of a mapping of process `pid`. `munmap` cannot return a failure, so it is recorded.
     pub(crate) async fn commit_mapped(&self, handle: u64, pid: u32) -> Result<(), FsError> {
+        if self.is_draining.load(Ordering::Relaxed) {
+            // The kernel sends these pages one by one, and one commit follows them all.
+            return Ok(());
+        }
         let session = Arc::clone(&self.handles.get(handle)?.writer()?.session);
         let signal = terminating_signal(pid);
         let mut state = session.lock().await;

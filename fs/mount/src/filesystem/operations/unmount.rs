@@ -1,6 +1,7 @@
 //! The steps of unmounting a file system that programs still use.
 
 use std::collections::HashSet;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use cairn_client::ClientError;
@@ -25,6 +26,7 @@ impl<S: BlobStore> FileSystem<S> {
     /// Makes the kernel send the pages that programs have changed through mappings.
     pub(crate) async fn collect_mapped_pages(&self) {
         let Some(kernel) = self.kernel.kernel() else { return };
+        self.is_draining.store(true, Ordering::Relaxed);
         let written = self.sessions.live().into_iter().filter(|session| session.has_writers());
         let writebacks: Vec<_> = written.map(|session| kernel.drop_pages(session.inode(), 0)).collect();
         stream::iter(writebacks).buffer_unordered(CONCURRENT_WRITEBACKS_LIMIT).count().await;
