@@ -17,6 +17,7 @@ pub(crate) mod ledger;
 pub(crate) mod lineage;
 pub(crate) mod locks;
 pub(crate) mod overwrite;
+pub(crate) mod pending_rename;
 pub(crate) mod quota;
 mod reader;
 pub(crate) mod records;

@@ -85,6 +85,9 @@ pub const CLUSTER_KEY: &[u8] = b"cluster";
 /// Key prefix of the records that clients can watch.
 pub const WATCHED_PREFIX: &[u8] = b"key/";
 
+/// Key of the record of a rename in batches. Watchers get its change in place of a batch's other changes.
+pub(crate) const PENDING_RENAME_KEY: &[u8] = b"job/rename";
+
 /// Maximum total size of the keys and values in one command.
 pub(crate) const COMMAND_LIMIT_BYTES: usize = 8 << 20;
 
@@ -99,7 +102,7 @@ pub const RECORD_FORMAT: u8 = 1;
 
 /// The newest state format that this program supports. `state/format` describes the formats. The first byte of the
 /// value at [`CLUSTER_KEY`] is the format of the state, so a master that does not support it refuses to start.
-pub const STATE_FORMAT: u8 = 8;
+pub const STATE_FORMAT: u8 = 9;
 
 /// The interface through which a master's managers read and change the replicated state.
 #[async_trait]

@@ -217,6 +217,9 @@ pub enum RefusalCause {
     FreeingSpace,
     /// `NotReady`: the plan of a drain or removal continues in the background. The request had no effect.
     Planning,
+    /// `NotReady`: the request must wait for the rename of a large directory. The reason changes while the masters make
+    /// progress. The request had no effect.
+    Renaming,
 }
 
 impl RefusalCause {
@@ -226,6 +229,7 @@ impl RefusalCause {
             Self::KeyReserved => "another client is creating",
             Self::FreeingSpace => "the nodes are full until deleted data has been freed; try again later",
             Self::Planning => "the plan is still being computed",
+            Self::Renaming => "a large directory is being renamed",
         }
     }
 
@@ -240,7 +244,7 @@ impl RefusalCause {
         let why = format!("{}{details}", self.label());
         match self {
             Self::QuotaExceeded => Refusal::NoSpace { what: why },
-            Self::KeyReserved | Self::FreeingSpace | Self::Planning => Refusal::NotReady { why },
+            Self::KeyReserved | Self::FreeingSpace | Self::Planning | Self::Renaming => Refusal::NotReady { why },
         }
     }
 }
@@ -264,6 +268,12 @@ impl Refusal {
             .refusal(&format!(" (chunks examined: {examined_chunks}); repeat the command to wait for it"))
     }
 
+    /// Returns the refusal of a request that must wait for a rename. Clients of all releases retry it.
+    #[must_use]
+    pub fn renaming(steps_done: u64) -> Self {
+        RefusalCause::Renaming.refusal(&format!(" (step {steps_done}); try again, or check cairn status"))
+    }
+
     /// Returns the refusal to create a key that another session reserves. Clients of all releases retry it.
     #[must_use]
     pub fn key_reserved(key: &str) -> Self {
@@ -275,9 +285,15 @@ impl Refusal {
     pub fn specific_cause(&self) -> Option<RefusalCause> {
         let (causes, reason) = match self {
             Self::NoSpace { what } => (&[RefusalCause::QuotaExceeded][..], what),
-            Self::NotReady { why } => {
-                (&[RefusalCause::KeyReserved, RefusalCause::FreeingSpace, RefusalCause::Planning][..], why)
-            }
+            Self::NotReady { why } => (
+                &[
+                    RefusalCause::KeyReserved,
+                    RefusalCause::FreeingSpace,
+                    RefusalCause::Planning,
+                    RefusalCause::Renaming,
+                ][..],
+                why,
+            ),
             _ => return None,
         };
         causes.iter().copied().find(|cause| cause.labels(reason))

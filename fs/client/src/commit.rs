@@ -231,9 +231,8 @@ impl Connection {
         let call = self.call(CallKind::Mutation, OPERATION);
         let response = loop {
             self.sessions.lock_fence.check(OPERATION)?;
-            let slot = session.requests.take_before(call.deadline, OPERATION).await?;
-            let request = wire::CommitBlobRequest { request: Some(slot.id()), ..request.clone() };
-            match self.masters.call(call, MetadataClient::COMMIT_BLOB, request).await {
+            let request = |id| wire::CommitBlobRequest { request: Some(id), ..request.clone() };
+            match self.send_in_slot(session, call, MetadataClient::COMMIT_BLOB, request).await {
                 Err(error) if error.awaits_reserved_key(call) => {}
                 response => break response,
             }

@@ -22,6 +22,7 @@ use crate::node_connections::NodePool;
 use crate::options::ClientOptions;
 use crate::outage_wait::OutageWait;
 use crate::responses::checked_entry;
+use crate::retry::Backoff;
 use crate::session::{ClientSession, OpenSegments, SessionManager};
 
 /// Memory limit for key-value writes in flight. It is enough to keep a connection busy; further callers wait.
@@ -176,8 +177,7 @@ impl Connection {
         let call = self.call(CallKind::Mutation, what);
         loop {
             let session = self.sessions.current_for_change(what, call.deadline).await?;
-            let slot = session.requests.take_before(call.deadline, what).await?;
-            match self.masters.call(call, method, request(slot.id())).await {
+            match self.send_in_slot(&session, call, method, &request).await {
                 Err(error) if error.awaits_reserved_key(call) => {}
                 Err(CallError::Refused { refusal: cairn_proto::Refusal::SessionExpired { .. }, maybe_ran: false })
                     if Instant::now() < call.deadline =>
@@ -185,6 +185,34 @@ impl Connection {
                     session.mark_expired();
                 }
                 response => return response.map_err(|error| error.into_client_error(what)),
+            }
+        }
+    }
+
+    /// Sends a mutation under a request id of `session`. While it waits for the rename of a large directory, it holds
+    /// no id, because an old id would block the session's mutations of other keys.
+    pub(crate) async fn send_in_slot<Q: WireMessage, A: WireMessage>(
+        &self,
+        session: &ClientSession,
+        mut call: Call,
+        method: Method<Q, A>,
+        request: impl Fn(wire::RequestId) -> Q,
+    ) -> Result<A, CallError> {
+        let extended =
+            |call: Call| Call { deadline: self.masters.rename.extend(call.deadline, self.options.deadline), ..call };
+        let mut backoff = Backoff::new();
+        loop {
+            let error = match session.requests.take_before(call.deadline, call.what).await {
+                Ok(slot) => match self.masters.call_unless_renaming(extended(call), method, request(slot.id())).await {
+                    Err(error) if error.awaits_rename() => error,
+                    response => return response,
+                },
+                // The rename itself keeps its id while the masters check its keys.
+                Err(error) => CallError::GaveUp(error),
+            };
+            call = extended(call);
+            if !backoff.wait(call.deadline).await {
+                return Err(error);
             }
         }
     }

@@ -4,6 +4,7 @@ mod call;
 mod call_history;
 mod master_client;
 mod master_ring;
+mod rename_progress;
 
 pub(crate) use call::{Call, CallError, CallKind, UnansweredLimits};
 pub(crate) use master_client::{MasterClient, UNSUPPORTED};

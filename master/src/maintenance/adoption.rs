@@ -124,6 +124,8 @@ impl Adoption {
     ) -> Result<wire::AdoptOrphanResponse, Failure> {
         self.nodes.wait_for_first_round().await;
         let _turn = self.turn.lock().await;
+        // A restored state may be in the middle of a rename.
+        self.ledger.check_no_rename(&State(self.ledger.view()?.as_ref()))?;
         let (own, _) = self.find(segment).await?;
         let mut commit = CommitRequest { may_lack_rows: mode == AdoptionMode::Salvage, ..own.commit()? };
         let earlier = self.find_earlier_segments(&mut commit, segment).await?;

@@ -7,6 +7,8 @@ mod manager;
 mod marker;
 mod remove;
 mod rename;
+mod rename_check;
+mod rename_job;
 #[cfg(test)]
 mod tests;
 mod touch;

@@ -68,18 +68,19 @@ impl QuotaManager {
     /// Returns the quotas that apply to a key or a prefix.
     pub(crate) async fn get(&self, request: wire::GetQuotasRequest) -> Result<wire::GetQuotasResponse, Failure> {
         let view = self.ledger.view_at(request.min_applied_index).await?;
-        let state = State(view.as_ref());
-        let (start, entry) = match request.target.unwrap_or(Target::Prefix(String::new())) {
-            Target::Key(key) => (key.clone(), state.stamped_entry(&key.try_into().map_err(Refusal::from)?)?),
-            Target::Prefix(prefix) => (prefix, None),
-        };
-        let quotas = state.quotas_over(&KeyRules::read(&state)?, &start)?;
-        let upload_bytes = if quotas.is_empty() { 0 } else { state.upload_bytes_for(&start)?.unsigned_abs() };
-        Ok(wire::GetQuotasResponse {
-            quotas,
-            key_bytes: entry.map_or(0, |entry| entry.stored_bytes()) + upload_bytes,
-            key_exists: entry.is_some(),
-            shortage: self.ledger.shortage().unwrap_or_default(),
+        self.ledger.read_keys(view, |state| {
+            let (start, entry) = match request.target.unwrap_or(Target::Prefix(String::new())) {
+                Target::Key(key) => (key.clone(), state.stamped_entry(&key.try_into().map_err(Refusal::from)?)?),
+                Target::Prefix(prefix) => (prefix, None),
+            };
+            let quotas = state.quotas_over(&KeyRules::read(state)?, &start)?;
+            let upload_bytes = if quotas.is_empty() { 0 } else { state.upload_bytes_for(&start)?.unsigned_abs() };
+            Ok(wire::GetQuotasResponse {
+                quotas,
+                key_bytes: entry.map_or(0, |entry| entry.stored_bytes()) + upload_bytes,
+                key_exists: entry.is_some(),
+                shortage: self.ledger.shortage().unwrap_or_default(),
+            })
         })
     }
 

@@ -139,25 +139,25 @@ impl ReservationManager {
 
     fn current_key(&self, key: &str, directory: u64, rights: Option<&wire::Rights>) -> Result<Key, Failure> {
         let key = Key::try_from(key).map_err(Refusal::from)?;
-        follow_directory(&State(self.ledger.view()?.as_ref()), &key, directory, rights)
+        self.ledger.read_keys(self.ledger.view()?, |state| follow_directory(state, &key, directory, rights))
     }
 
     fn check_creatable(&self, session: SessionId, key: &Key, excludes_namesake: bool) -> Result<(), Failure> {
         // Before the view: a commit ends its transaction after it has applied.
         let is_locked = self.transactions.holder(key).is_some_and(|holder| holder.session != session);
-        let view = self.ledger.view()?;
-        let state = State(view.as_ref());
-        self.check_session(&state, session)?;
-        if is_locked || state.exists(&keys::key(key))? {
-            return Err(Refusal::KeyExists { key: key.to_string() }.into());
-        }
-        if excludes_namesake {
-            check_no_namesake(&state, key)?;
-        }
-        for quota in state.quotas_over(&KeyRules::read(&state)?, key.as_str())? {
-            quota.check(Usage { bytes: 1, keys: 1 })?;
-        }
-        Ok(())
+        self.ledger.read_keys(self.ledger.view()?, |state| {
+            self.check_session(state, session)?;
+            if is_locked || state.exists(&keys::key(key))? {
+                return Err(Refusal::KeyExists { key: key.to_string() }.into());
+            }
+            if excludes_namesake {
+                check_no_namesake(state, key)?;
+            }
+            for quota in state.quotas_over(&KeyRules::read(state)?, key.as_str())? {
+                quota.check(Usage { bytes: 1, keys: 1 })?;
+            }
+            Ok(())
+        })
     }
 
     /// Applies a session's list of its reservations. `rights` are those of the sender.
@@ -201,12 +201,15 @@ impl ReservationManager {
         let mut permitted = Vec::new();
         for reported in listed.iter().filter(|reported| reported.is_granted) {
             let (sequence, directory) = (reported.sequence, reported.directory);
-            match self.current_key(&reported.key, directory, rights) {
-                Ok(key) if permits(rights, Right::Write, key.as_str()) => {
-                    permitted.push((Reservation { sequence, directory, is_moved: key.as_str() != reported.key }, key));
+            match self.possible_keys(&reported.key, directory, rights) {
+                Ok(possible) => {
+                    for key in possible.into_iter().filter(|key| permits(rights, Right::Write, key.as_str())) {
+                        permitted
+                            .push((Reservation { sequence, directory, is_moved: key.as_str() != reported.key }, key));
+                    }
                 }
                 // The commit will be refused for the same reason.
-                Ok(_) | Err(Failure::Refused(_)) => {}
+                Err(Failure::Refused(_)) => {}
                 Err(failure) => return Err(failure),
             }
         }

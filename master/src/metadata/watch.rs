@@ -15,7 +15,8 @@ use super::blobs::Pattern;
 use crate::clock::Clock;
 use crate::state::failure::{Failure, StateError};
 use crate::state::ledger::Ledger;
-use crate::state::{decode_entry, decode_key};
+use crate::state::pending_rename::PendingRename;
+use crate::state::{decode_entry, decode_key, keys};
 use crate::store::{Change, ChangeHistory, ChangePage, HistoryLost, LeaderStatus};
 
 #[cfg(test)]
@@ -94,10 +95,17 @@ impl Watcher {
     }
 
     fn message(&mut self, page: &ChangePage) -> Result<Option<wire::WatchResponse>, Failure> {
+        for change in &page.changes {
+            // No message can hold all changes of such a rename. A new listing waits for its last batch.
+            if PendingRename::takes_effect_in(change, self.pattern.literal_prefix())? {
+                return Err(lost(HistoryLost { lost: change.index }).into());
+            }
+        }
         // The watcher may have reached a higher index on the previous elected master.
         let moves = page.through >= self.position;
         self.position = self.position.max(page.through);
-        let changes = page.changes.iter().filter_map(|change| key_change(change, &self.pattern).transpose());
+        let changes = page.changes.iter().filter(|change| change.key.starts_with(keys::KEYS));
+        let changes = changes.filter_map(|change| key_change(change, &self.pattern).transpose());
         let changes = changes.collect::<Result<Vec<_>, _>>()?;
         let now = Instant::now();
         if changes.is_empty() && (page.is_cut || !moves || now < self.progress_at) {

@@ -278,6 +278,7 @@ impl LeaderState {
         tasks.spawn(self.collection().run(stop.clone()));
         let trimming = Trimming::new(self.ledger.clone(), Arc::clone(&self.clock), Arc::clone(&self.nodes));
         tasks.spawn(trimming.run(stop.clone()));
+        tasks.spawn(self.directories.rename_job().run(stop.clone()));
         tasks.spawn(self.quotas.clone().run_counts(stop.clone()));
         tasks.spawn(Arc::clone(&self.repair).run(stop.clone()));
         tasks.spawn(Arc::clone(&self.rebalancing).run(stop.clone()));

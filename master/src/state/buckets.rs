@@ -62,7 +62,7 @@ impl State<'_> {
 
     /// Returns whether the entry that [`State::entry_at`] finds had a public ACL.
     pub(crate) fn is_public_at(&self, key: &Key, index: u64) -> Result<bool, StateError> {
-        if self.version(&keys::key(key))?.is_some_and(|since| since <= index) {
+        if self.entry_current_at(&keys::key(key), index)?.is_some() {
             return self.is_public(key);
         }
         Ok(self.version_at(key.as_str(), index)?.is_some_and(|version| version.was_public))

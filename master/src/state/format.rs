@@ -31,17 +31,20 @@ pub(crate) enum Format {
     Upkeep = 7,
     /// The settings of buckets, and public objects.
     Buckets = 8,
+    /// Renames of directories in batches, and the backdated entries and versions that they leave.
+    BatchedRenames = 9,
 }
 
 /// Each format with the key that marks it as allowed. [`Format::History`] has none: its first use checks the masters'
 /// reports instead.
-const MARKERS: [(Format, &[u8]); 6] = [
+const MARKERS: [(Format, &[u8]); 7] = [
     (Format::Pages, keys::ALLOWS_PAGES),
     (Format::FileTree, keys::ALLOWS_FILE_TREE),
     (Format::Objects, keys::ALLOWS_OBJECTS),
     (Format::FileIdentity, keys::ALLOWS_FILE_IDENTITY),
     (Format::Upkeep, keys::ALLOWS_UPKEEP),
     (Format::Buckets, keys::ALLOWS_BUCKETS),
+    (Format::BatchedRenames, keys::ALLOWS_BATCHED_RENAMES),
 ];
 
 impl Format {

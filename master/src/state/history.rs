@@ -2,6 +2,7 @@
 //!
 //! The state at a log index consists of the entries and versions whose spans include that index.
 
+mod backdating;
 mod former_key;
 mod gap;
 mod horizon;
@@ -11,6 +12,7 @@ mod snapshots;
 mod timeline;
 mod version;
 
+pub(crate) use backdating::{backdated, is_current_at};
 pub(crate) use former_key::FormerKey;
 pub(crate) use gap::{Gap, VERSIONS_KEPT_WHOLE};
 pub(crate) use horizon::Horizon;

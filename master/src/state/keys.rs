@@ -39,6 +39,10 @@ pub(crate) const ALLOWS_FILE_IDENTITY: &[u8] = b"allows-file-identity";
 pub(crate) const ALLOWS_UPKEEP: &[u8] = b"allows-upkeep";
 /// `allows-buckets`: a marker that all masters support state format 8.
 pub(crate) const ALLOWS_BUCKETS: &[u8] = b"allows-buckets";
+/// `allows-batched-renames`: a marker that all masters support state format 9.
+pub(crate) const ALLOWS_BATCHED_RENAMES: &[u8] = b"allows-batched-renames";
+/// `job/rename`: the directory that is being renamed in batches.
+pub(crate) const PENDING_RENAME: &[u8] = crate::store::PENDING_RENAME_KEY;
 /// `file/<number>`: the current key of a file, or its last key until its last blob is collected.
 pub(crate) const FILES: &[u8] = b"file/";
 /// `file-index`: the latest lease epoch in which the file index was complete.

@@ -4,6 +4,7 @@ mod bounded;
 mod exactly_once;
 mod job_health;
 mod prefix_reservation;
+mod rename_fence;
 mod reserved_keys;
 #[cfg(test)]
 mod tests;
@@ -53,6 +54,7 @@ pub struct Ledger {
     reserved_keys: Arc<Mutex<ReservationTable>>,
     tree_leases: Arc<Mutex<TreeLeases>>,
     unsettled_commands: Arc<AtomicU64>,
+    rename_steps: Arc<AtomicU64>,
     jobs: Arc<JobHealth>,
     /// The highest log index committed through this ledger.
     latest_index: Arc<AtomicU64>,
@@ -104,6 +106,7 @@ impl Ledger {
             reserved_keys,
             tree_leases: Arc::new(Mutex::new(TreeLeases::new(epoch, Instant::now()))),
             unsettled_commands,
+            rename_steps: Arc::default(),
             jobs,
             latest_index,
             acknowledged_below,

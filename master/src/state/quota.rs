@@ -5,6 +5,7 @@ use cairn_proto::wire;
 
 use crate::state::failure::StateError;
 use crate::state::key_rules::KeyRules;
+use crate::state::pending_rename::PendingRename;
 use crate::state::{State, damaged, decode, decode_key, decode_stamped_entry, encode, keys};
 use crate::store::{StoreSession, decode_counter};
 
@@ -71,6 +72,14 @@ impl State<'_> {
             }
             Ok(())
         })?;
+        // The first batch of a rename has charged all its keys to their new quotas.
+        if let Some(pending) = PendingRename::read(self)?.filter(|it| it.has_taken_effect() && it.overlaps(prefix)) {
+            pending.each_unmoved(self, |old, new, entry| {
+                let under = |key: &str| Usage::of(key.starts_with(prefix).then_some(entry));
+                usage = usage.plus(under(new)).minus(under(old));
+                Ok(())
+            })?;
+        }
         Ok(usage)
     }
 

@@ -259,9 +259,9 @@ impl State<'_> {
     /// Returns the extended attributes of the entry that [`State::entry_at`] finds.
     pub(crate) fn user_attributes_at(&self, key: &Key, index: u64) -> Result<UserAttributes, StateError> {
         let at = keys::key(key);
-        match self.message::<wire::KeyEntry>(&at)?.filter(|current| current.version <= index) {
-            Some(mut current) => {
-                Ok(UserAttributes::take_from(&mut current.record).map_err(|error| damaged(&at, &error))?)
+        match self.entry_current_at(&at, index)? {
+            Some(current) => {
+                Ok(UserAttributes::take_from(&mut decode(&at, &current)?).map_err(|error| damaged(&at, &error))?)
             }
             None => Ok(self.version_at(key.as_str(), index)?.map(|found| found.user_attributes).unwrap_or_default()),
         }

@@ -3,7 +3,7 @@
 /// The character that separates the names in a path.
 pub const DELIMITER: char = '/';
 
-/// Maximum number of keys, including markers, that one rename of a directory moves.
+/// Maximum number of keys, including markers, that one command renames. A larger directory moves in batches.
 pub const DIRECTORY_RENAME_LIMIT: usize = 12_000;
 
 /// Maximum number of markers whose times one request advances.

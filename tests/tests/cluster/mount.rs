@@ -17,6 +17,7 @@ mod file_guarantees;
 mod followed_files;
 mod fstab;
 mod killed_mount;
+mod large_renames;
 mod last_close;
 mod late_responses;
 mod links_and_attributes;

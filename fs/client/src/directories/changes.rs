@@ -1,5 +1,6 @@
 use cairn_proto::records::{ChangeTime, Key};
 use cairn_proto::wire::directories_client::DirectoriesClient;
+use cairn_proto::wire::metadata_client::MetadataClient;
 use cairn_proto::wire::{self, DirectoryOutcome};
 
 use crate::client::Client;
@@ -15,7 +16,8 @@ pub enum DirectoryChange {
     /// Nothing changed: the directory to remove or replace has other keys, or its marker has data.
     NotEmpty,
     /// Nothing changed: the directory has more than [`DIRECTORY_RENAME_LIMIT`](crate::DIRECTORY_RENAME_LIMIT)
-    /// keys, or their records do not fit in one command.
+    /// keys, or their records do not fit in one command, and a master is too old to rename it in batches. Directories
+    /// under `.s3/` never move in batches.
     TooLarge,
 }
 
@@ -45,7 +47,8 @@ impl Client {
     /// Renames all keys that begin with `from` atomically. Both names must end in `/`, and `to` must not be inside
     /// `from`. The entries stay the same, except that the change time of the marker rises.
     ///
-    /// An empty directory at `to` is replaced.
+    /// An empty directory at `to` is replaced. A large directory moves in batches; the client's deadline then limits
+    /// only the time without progress.
     ///
     /// # Errors
     /// - [`ClientError::KeyNotFound`] if no key begins with `from`.
@@ -67,6 +70,7 @@ impl Client {
             to: to.to_string(),
             no_replace,
             parent_file: parent_file.unwrap_or_default(),
+            allows_batches: true,
         };
         let rename = || connection.mutate("rename the directory", DirectoriesClient::RENAME_DIRECTORY, request);
         let response = connection.call_directories(rename).await;
@@ -74,7 +78,12 @@ impl Client {
         let index = response.as_ref().ok().map(|response| response.applied_index);
         connection.own_trees.lock().forget(to);
         connection.key_cache.mark_prefixes_changed(&[from.as_str(), to.as_str()], index);
-        connection.record_outcome(response.inspect_err(|_| connection.key_cache.invalidate_parent(to))?)
+        let response = response.inspect_err(|_| connection.key_cache.invalidate_parent(to))?;
+        let outcome = connection.record_outcome(response)?;
+        if response.is_moving {
+            connection.wait_for_last_batch(from, response.applied_index).await;
+        }
+        Ok(outcome)
     }
 
     /// Sets the mtime and ctime of up to [`DIRECTORY_TOUCHES_LIMIT`](crate::DIRECTORY_TOUCHES_LIMIT) markers in
@@ -103,6 +112,18 @@ impl Client {
 }
 
 impl Connection {
+    /// Waits until the masters serve requests under `from` again, after its rename at `min_applied_index`. That rename
+    /// is committed and the masters will complete it, so an error here must not fail it.
+    async fn wait_for_last_batch(&self, from: &Key, min_applied_index: u64) {
+        // Unlike a lookup of only the entry, this needs no other right than the rename did.
+        let target = Some(wire::look_up_request::Target::Key(from.to_string()));
+        let request = wire::LookUpRequest { target, min_applied_index, ..Default::default() };
+        match self.send_idempotent("wait for the rename", MetadataClient::LOOK_UP, request).await {
+            Ok(_) | Err(ClientError::KeyNotFound { .. }) => {}
+            Err(error) => tracing::warn!(%error, "the rename is committed, but its keys may not be readable yet"),
+        }
+    }
+
     /// Records that this client sent the command of `response`, and returns its outcome.
     fn record_outcome(&self, response: wire::DirectoryChangeResponse) -> Result<DirectoryChange, ClientError> {
         self.changed(response.applied_index);

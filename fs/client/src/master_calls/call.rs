@@ -77,6 +77,12 @@ impl CallError {
             Self::GaveUp(error) => error,
         }
     }
+
+    /// Returns true if the mutation was not applied, and must wait for the rename of a large directory.
+    pub(crate) fn awaits_rename(&self) -> bool {
+        let Self::Refused { refusal, maybe_ran: false } = self else { return false };
+        refusal.specific_cause() == Some(RefusalCause::Renaming)
+    }
 }
 
 /// Reason why one attempt of a call got no result.

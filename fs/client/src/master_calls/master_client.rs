@@ -16,6 +16,7 @@ use tonic::{Code, Response, Status};
 use super::call::{AttemptFailure, Call, CallError, CallKind, RESERVED_KEY_TIMEOUT, UnansweredLimits};
 use super::call_history::CallHistory;
 use super::master_ring::{MasterRing, Outage};
+use super::rename_progress::RenameProgress;
 use crate::error::ClientError;
 use crate::outage_wait::{OutageWaits, waits_for_outages};
 use crate::responses::{describe_status, never_sent};
@@ -63,6 +64,7 @@ pub(crate) struct MasterClient {
     channels: Mutex<HashMap<String, DirectChannel>>,
     /// Master addresses from the last heartbeat response, used in addition to the configured ones.
     learned: Mutex<Vec<String>>,
+    pub(crate) rename: RenameProgress,
 }
 
 impl MasterClient {
@@ -77,8 +79,8 @@ impl MasterClient {
         }
         let addresses = resolve(&configured).await;
         let ring = Mutex::new(MasterRing::new(addresses));
-        let (channels, learned, waits) = (Mutex::default(), Mutex::default(), Arc::default());
-        Ok(Self { configured, connector, unanswered_limits, ring, outage: Mutex::default(), waits, channels, learned })
+        let (outage, channels, learned, waits, rename) = Default::default();
+        Ok(Self { configured, connector, unanswered_limits, ring, outage, waits, channels, learned, rename })
     }
 
     /// Replaces the learned master addresses. They keep the client connected after all configured masters have been
@@ -101,7 +103,17 @@ impl MasterClient {
         method: Method<Q, A>,
         request: Q,
     ) -> Result<A, CallError> {
-        read(self.send(call, method.path(), Arc::new(request)).await?).map_err(CallError::GaveUp)
+        read(self.send(call, true, method.path(), Arc::new(request)).await?).map_err(CallError::GaveUp)
+    }
+
+    /// Like [`Self::call`], but does not wait for the rename of a large directory if no attempt can have been applied.
+    pub(crate) async fn call_unless_renaming<Q: WireMessage, A: WireMessage>(
+        &self,
+        call: Call,
+        method: Method<Q, A>,
+        request: Q,
+    ) -> Result<A, CallError> {
+        read(self.send(call, false, method.path(), Arc::new(request)).await?).map_err(CallError::GaveUp)
     }
 
     /// Like [`Self::call`], but returns `None` instead of retrying if a master is too old to have the method.
@@ -122,12 +134,26 @@ impl MasterClient {
     }
 
     /// Like [`Self::call`], with type-erased messages.
-    async fn send(&self, call: Call, path: &'static str, request: AnyMessage) -> Result<Bytes, CallError> {
-        self.call_by(call, |channel| send(channel, path, Arc::clone(&request))).await
+    async fn send(
+        &self,
+        call: Call,
+        waits_for_rename: bool,
+        path: &'static str,
+        request: AnyMessage,
+    ) -> Result<Bytes, CallError> {
+        self.retry(call, waits_for_rename, |channel| send(channel, path, Arc::clone(&request))).await
     }
 
     /// Like [`Self::call`], for arbitrary requests such as streams. `request` is invoked once per attempt.
     pub(crate) async fn call_by<T, F, R>(&self, call: Call, request: F) -> Result<T, CallError>
+    where
+        F: Fn(DirectChannel) -> R,
+        R: Future<Output = Result<Response<T>, Status>>,
+    {
+        self.retry(call, true, request).await
+    }
+
+    async fn retry<T, F, R>(&self, call: Call, waits_for_rename: bool, request: F) -> Result<T, CallError>
     where
         F: Fn(DirectChannel) -> R,
         R: Future<Output = Result<Response<T>, Status>>,
@@ -139,7 +165,7 @@ impl MasterClient {
         } else {
             (self.unanswered_limits.others, call.deadline)
         };
-        let call = Call { deadline, ..call };
+        let mut call = Call { deadline, ..call };
         let unanswered = deadline.min(start + limit);
         let mut backoff = Backoff::new();
         let mut reserved_until = None;
@@ -156,12 +182,26 @@ impl MasterClient {
                     self.ring.lock().responded(&address);
                     return Ok(response);
                 }
+                Attempt::Refused(Refusal::NotReady { why }) if RefusalCause::Renaming.labels(&why) => {
+                    self.ring.lock().responded(&address);
+                    self.rename.record(&why);
+                    if !waits_for_rename && !history.maybe_ran() {
+                        return Err(CallError::Refused { refusal: Refusal::NotReady { why }, maybe_ran: false });
+                    }
+                    history.no_response(&address, &why, false, AttemptFailure::NotReady);
+                    (call.deadline, reserved_until) = (self.rename.extend(call.deadline, deadline - start), None);
+                    if backoff.wait(call.deadline).await {
+                        continue;
+                    }
+                    return Err(self.gave_up(call, history));
+                }
                 Attempt::Refused(refusal) => {
                     self.ring.lock().responded(&address);
                     if refusal.specific_cause() == Some(RefusalCause::KeyReserved) {
-                        let end = *reserved_until.get_or_insert(deadline.min(Instant::now() + RESERVED_KEY_TIMEOUT));
+                        let end =
+                            *reserved_until.get_or_insert(call.deadline.min(Instant::now() + RESERVED_KEY_TIMEOUT));
                         // Only this request id can resolve an attempt that got no response.
-                        let end = if wait.is_some() && history.maybe_ran() { deadline } else { end };
+                        let end = if wait.is_some() && history.maybe_ran() { call.deadline } else { end };
                         if let Some(wait) = &mut wait {
                             wait.record_failure("a name that another client has reserved", &refusal);
                         }
@@ -192,9 +232,9 @@ impl MasterClient {
             let end = match &mut wait {
                 Some(wait) if !history.is_rejected_by_all(self.ring.lock().addresses()) => {
                     wait.record_failure("an elected master", &history.cause());
-                    deadline
+                    call.deadline
                 }
-                _ => self.end(call.kind, start, if history.reached() { deadline } else { unanswered }),
+                _ => self.end(call.kind, start, if history.reached() { call.deadline } else { unanswered }),
             };
             if Instant::now() >= end || !self.pace(&mut backoff, end).await {
                 return Err(self.gave_up(call, history));

@@ -43,6 +43,23 @@ async fn a_commit_whose_reply_is_lost_is_applied_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn request_outlasts_its_deadline_only_while_a_rename_makes_progress() {
+    let (cluster, deadline) = (FakeCluster::start(small_layout()).await, Duration::from_secs(2));
+    let client = Client::connect(ClientOptions { deadline, ..cluster.options() }).await.unwrap();
+    let started = Instant::now();
+    let step = || {
+        cluster.master.state.lock().denied =
+            Some(cairn_proto::Refusal::renaming(started.elapsed().subsec_nanos().into()));
+        started.elapsed() > deadline
+    };
+    step();
+    let name = key("key");
+    let (failed, ()) = tokio::join!(client.entry(&name), wait_until("the last step", step));
+    assert!(failed.unwrap_err().to_string().contains("is being renamed"));
+    assert!(started.elapsed() > deadline * 3 / 2);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn lost_reply_is_retried_at_the_same_master() {
     let cluster = FakeCluster::start(small_layout()).await;
     let stopped = FakeMaster::start(small_layout(), Vec::new()).await;

@@ -38,8 +38,8 @@ pub(super) fn will_free_space(state: &State<'_>, collected_index: u64) -> Result
     for (index, record) in timeline {
         release.records += record.ended.len().max(1);
         for key in &record.ended {
-            let version = state.version_at(key, index - 1)?;
-            if let Some(version) = version.filter(|version| version.until == index && !snapshots.hold(version)) {
+            let version = state.version_listed_at(key, index)?;
+            if let Some(version) = version.filter(|version| !snapshots.hold(version)) {
                 release.blob(state, version.entry.entry.blob)?;
             }
             if release.suffices() {

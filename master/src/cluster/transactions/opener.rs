@@ -174,26 +174,27 @@ impl TransactionOpener {
             (Some(obstacle), Precondition::Absent) => obstacle.refuse_exclusive(key),
             (Some(_), Precondition::None) => Refusal::key_reserved(key),
         };
-        if State(self.ledger.view()?.as_ref()).entry(&request.key)?.is_some() { Ok(()) } else { Err(refusal.into()) }
+        let entry = self.ledger.read_keys(self.ledger.view()?, |state| Ok(state.entry(&request.key)?))?;
+        if entry.is_some() { Ok(()) } else { Err(refusal.into()) }
     }
 
     /// Checks the precondition, the overwrite policy and the quotas. Returns the cluster settings that were used.
     fn check_precondition(&self, request: &OpenRequest) -> Result<ClusterSettings, Failure> {
-        let view = self.ledger.view()?;
-        let state = State(view.as_ref());
-        let entry = state.entry(&request.key)?.map(|found| found.record);
-        state.through_recoding(request.precondition, entry.as_ref())?.check(&request.key, entry.as_ref())?;
-        let cluster = state.cluster_settings()?;
-        cluster.overwrite.check_open(&request.key, entry.as_ref(), request.precondition)?;
-        // An existing file can always be opened, because the write may shrink it.
-        if entry.is_none() {
-            for quota in state.quotas_over(&KeyRules::read(&state)?, request.key.as_str())? {
-                if quota.check(Usage { bytes: 1, keys: 1 }).is_err() {
-                    quota.check(Usage { bytes: 1 - state.upload_bytes_for(request.key.as_str())?, keys: 1 })?;
+        self.ledger.read_keys(self.ledger.view()?, |state| {
+            let entry = state.entry(&request.key)?.map(|found| found.record);
+            state.through_recoding(request.precondition, entry.as_ref())?.check(&request.key, entry.as_ref())?;
+            let cluster = state.cluster_settings()?;
+            cluster.overwrite.check_open(&request.key, entry.as_ref(), request.precondition)?;
+            // An existing file can always be opened, because the write may shrink it.
+            if entry.is_none() {
+                for quota in state.quotas_over(&KeyRules::read(state)?, request.key.as_str())? {
+                    if quota.check(Usage { bytes: 1, keys: 1 }).is_err() {
+                        quota.check(Usage { bytes: 1 - state.upload_bytes_for(request.key.as_str())?, keys: 1 })?;
+                    }
                 }
             }
-        }
-        Ok(cluster)
+            Ok(cluster)
+        })
     }
 
     /// Chooses a node for each chunk and has it admit the session. Repeats the placement without the nodes that fail.

@@ -27,8 +27,8 @@ pub(super) fn check_versions(state: &State<'_>, start: &[u8]) -> Result<CheckedP
         checked.record_damage(outcome.map_err(StateError::from))?;
     }
     // One timeline record may list thousands of keys, so it is decoded once for all its versions in the page.
-    versions.sort_by_key(|version| version.until);
-    for group in versions.chunk_by(|one, other| one.until == other.until) {
+    versions.sort_by_key(|version| version.listed_at);
+    for group in versions.chunk_by(|one, other| one.listed_at == other.listed_at) {
         let outcome = check_group(state, group, &mut checked);
         checked.record_damage(outcome)?;
     }
@@ -37,7 +37,7 @@ pub(super) fn check_versions(state: &State<'_>, start: &[u8]) -> Result<CheckedP
 
 /// Checks versions that ended with the same command.
 fn check_group(state: &State<'_>, group: &[Version], checked: &mut CheckedPage) -> Result<(), StateError> {
-    let timeline = state.message::<TimelineRecord>(&keys::timeline(group[0].until))?;
+    let timeline = state.message::<TimelineRecord>(&keys::timeline(group[0].listed_at))?;
     let ended: HashSet<String> = timeline.into_iter().flat_map(|found| found.record.ended).collect();
     for version in group {
         let outcome = check_version(state, version, &ended).map(|problem| checked.problems.extend(problem));

@@ -4,6 +4,7 @@
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, HashSet};
 
+use cairn_proto::Refusal;
 use cairn_proto::ids::{BlobId, SessionId};
 use cairn_proto::records::{BlobState, Key, KeyEntry, StampedEntry, UploadKey, Usage, UserAttributes};
 use cairn_proto::wire::{self, VersionEnd};
@@ -14,8 +15,9 @@ use crate::state::blob_record::BlobRecord;
 use crate::state::buckets::end_settings;
 use crate::state::failure::{Failure, StateError};
 use crate::state::file_index::put_key_of_file;
-use crate::state::history::{FormerKey, TimelineRecord, Version};
+use crate::state::history::{FormerKey, TimelineRecord, Version, backdated};
 use crate::state::key_rules::KeyRules;
+use crate::state::pending_rename::PendingRename;
 use crate::state::quota::add_usage;
 use crate::state::records::{DeletedRecord, SessionRecord};
 use crate::state::uploads::UploadAccount;
@@ -56,6 +58,10 @@ pub(crate) struct KeyChanges {
     removals: Vec<RemovedBlob>,
     ignores_limits: bool,
     index_bytes: usize,
+    /// The rename whose keys this command must not change.
+    pending_rename: Option<PendingRename>,
+    /// The log index at which the changes take effect, or 0 for that of the command.
+    backdated_to: u64,
 }
 
 impl KeyChanges {
@@ -67,7 +73,8 @@ impl KeyChanges {
         plan: impl FnOnce(&mut StoreSession, &mut Self) -> Result<R, Failure>,
     ) -> Result<R, Failure> {
         let rules = KeyRules::read(&State(session))?;
-        let mut changes = Self { now_ms, rules, ..Self::default() };
+        let pending_rename = PendingRename::read(&State(session.view()))?;
+        let mut changes = Self { now_ms, rules, pending_rename, ..Self::default() };
         let result = plan(session, &mut changes)?;
         changes.finish(session)?;
         Ok(result)
@@ -81,6 +88,13 @@ impl KeyChanges {
     /// Lets the following changes exceed the quotas. Their usage is still counted.
     pub(crate) fn ignore_quota_limits(&mut self) {
         self.ignores_limits = true;
+    }
+
+    /// Makes the command a batch of the pending rename. Its changes take effect with the first batch, and the caller
+    /// counts their usage.
+    pub(crate) fn continue_rename(&mut self) {
+        self.backdated_to = self.pending_rename.take().map_or(0, |pending| pending.index);
+        self.rules.quota_lengths.clear();
     }
 
     /// Returns an upper bound on the bytes that the file index has added to the command so far.
@@ -116,6 +130,10 @@ impl KeyChanges {
         cause: RemovalCause,
     ) -> Result<(), Failure> {
         assert_eq!(updates.len(), user_attributes.len(), "each update has one set of attributes");
+        // The ledger's fence stops clients, but not jobs.
+        if self.pending_rename.as_ref().is_some_and(|it| updates.iter().any(|update| it.covers(update.key.as_str()))) {
+            return Err(Refusal::renaming(0).into());
+        }
         let mut accounts = BTreeMap::new();
         let usage = self.checked_usage(session, updates, &mut accounts)?;
         let keeps_key = |blob| updates.iter().any(|update| update.new.is_some_and(|new| new.entry.blob == blob));
@@ -136,7 +154,10 @@ impl KeyChanges {
         }
         for (&KeyUpdate { key, old, new }, user_attributes) in updates.iter().zip(user_attributes) {
             match new {
-                Some(entry) => session.put(keys::key(key), encode(&user_attributes.attach_to(entry.into()))),
+                Some(entry) => {
+                    let value = encode(&user_attributes.attach_to(entry.into()));
+                    session.put(keys::key(key), backdated(value, self.backdated_to));
+                }
                 None => session.delete(keys::key(key)),
             }
             if let Some(old) = old {
@@ -245,7 +266,7 @@ impl KeyChanges {
         }
         let old_blobs: HashSet<BlobId> = self.changed.values().filter_map(|one| Some(one.before?.entry.blob)).collect();
         for (key, NetChange { before, after }) in &self.changed {
-            let Some((entry, since)) = before.zip(session.committed_version(&keys::key(key))?) else {
+            let Some((entry, written_at)) = before.zip(session.committed_version(&keys::key(key))?) else {
                 timeline.creates = true;
                 match after {
                     Some(new) if old_blobs.contains(&new.entry.blob) => timeline.rename_targets.push(key.to_string()),
@@ -254,6 +275,7 @@ impl KeyChanges {
                 }
                 continue;
             };
+            let since = State(session.view()).current_since(&keys::key(key))?.unwrap_or(written_at);
             let blob = self.blobs.get_mut(&entry.entry.blob).expect("`apply` has read the blob of each old entry");
             blob.versions += 1;
             let is_moved =
@@ -273,7 +295,8 @@ impl KeyChanges {
                 entry,
                 user_attributes,
                 since,
-                until: 0,
+                until: self.backdated_to,
+                listed_at: 0,
                 ended_at_ms: at_ms,
                 end,
                 is_moved,

@@ -6,7 +6,7 @@ use prost::Message;
 use super::Pattern;
 use super::key_scan::{EntryCursor, VersionCursor};
 use crate::state::failure::{Failure, StateError};
-use crate::state::history::{Gap, Version};
+use crate::state::history::{Gap, Version, is_current_at};
 use crate::state::{State, decode_entry, keys};
 
 /// Maximum number of keys in one response.
@@ -50,22 +50,27 @@ pub(crate) fn list(state: &State<'_>, request: &ListRequest) -> Result<wire::Lis
     let (prefix, after) = (request.pattern.literal_prefix(), request.start_after.as_str());
     request.at_index.map(|index| state.check_readable(prefix, index)).transpose()?;
     let mut entries = EntryCursor::new(*state, prefix, after);
-    let mut past = request.at_index.map(|index| (index, VersionCursor::new(*state, prefix, after)));
+    let mut past = request.at_index.map(|_| VersionCursor::new(*state, prefix, after));
+    let index = request.at_index.unwrap_or(u64::MAX);
     let mut page = Page::new(request);
     loop {
-        let former = past.as_mut().map(|(_, versions)| versions.peek()).transpose()?.flatten();
+        let former = past.as_mut().map(VersionCursor::peek).transpose()?.flatten();
         let Some(key) = page.advance(entries.peek()?.into_iter().chain(former).min()) else { break };
         // Uploads have no history, so they belong to no past state.
         let is_wanted = request.pattern.matches(key) && (request.at_index.is_none() || UploadKey::parse(key).is_none());
-        let current = entries.take(key).filter(|(_, stored)| request.at_index.is_none_or(|at| stored.version <= at));
-        let entry = match (current, &mut past) {
-            (Some((at, stored)), _) if is_wanted => Some(decode_entry(&at, &stored.record).map_err(StateError::from)?),
-            (None, Some((index, versions))) if is_wanted => {
-                versions.newest(key, *index)?.filter(|version| *index < version.until).map(|found| found.entry.into())
+        let entry = match (entries.take(key), &mut past) {
+            _ if !is_wanted => None,
+            (Some((at, stored)), _)
+                if is_current_at(&at, stored.version, &stored.record, index).map_err(StateError::from)? =>
+            {
+                Some(decode_entry(&at, &stored.record).map_err(StateError::from)?)
+            }
+            (_, Some(versions)) => {
+                versions.newest(key, index)?.filter(|version| index < version.until).map(|found| found.entry.into())
             }
             _ => None,
         };
-        if let Some((_, versions)) = &mut past {
+        if let Some(versions) = &mut past {
             versions.skip(key);
         }
         let listed = entry.map(|entry| wire::ListedKey { key: key.to_owned(), entry: Some(entry) });

@@ -322,7 +322,7 @@ impl Blobs {
             self.ledger.check_free_space()?;
             // The checks read a view, so that repairs and the times of directories do not conflict with the command.
             let view = self.ledger.view()?;
-            check_parents(&State(view.as_ref()), &request, rights)?;
+            check_parents(&State(session.view()), &request, rights)?;
             let is_lost = |blob: &_| self.nodes.has_lost_data(&State(view.as_ref()), blob);
             plan_restore(session, &request, &context, is_lost, key_changes)
         };
@@ -347,12 +347,22 @@ impl Blobs {
 
     /// Looks up a key or a blob, with the segments, nodes and tokens needed to read it.
     pub(crate) async fn look_up(&self, request: wire::LookUpRequest) -> Result<wire::LookUpResponse, Failure> {
-        let (scope, entry_only) = (LookupScope::try_from(&request)?, request.entry_only);
+        let scope = LookupScope::try_from(&request)?;
         let view = self.ledger.view_at(request.min_applied_index).await?;
+        self.ledger.read_keys(view, |state| self.look_up_in(*state, request, scope))
+    }
+
+    fn look_up_in(
+        &self,
+        state: State<'_>,
+        request: wire::LookUpRequest,
+        scope: LookupScope,
+    ) -> Result<wire::LookUpResponse, Failure> {
+        let entry_only = request.entry_only;
         // Both kinds of lookup need the read right.
         let reads_user_attributes = !entry_only || request.with_user_attributes;
         let trim_of = request.trim_of.clone();
-        let (state, target) = (State(view.as_ref()), LookupTarget::try_from(request)?);
+        let target = LookupTarget::try_from(request)?;
         let found = look_up(&state, &target, entry_only, scope)?;
         let entry = match found.entry {
             Some(entry) if entry.has_user_attributes && reads_user_attributes => {
@@ -367,7 +377,7 @@ impl Blobs {
             pages: found.pages.iter().map(wire::ExtentPage::from).collect(),
             segments: found.segments.iter().map(wire::Segment::from).collect(),
             nodes: found.nodes().into_iter().filter_map(|node| self.nodes.info(node)).collect(),
-            applied_index: view.applied_index(),
+            applied_index: state.0.applied_index(),
             tokens: self.nodes.commands().tokens().of(&found.segments),
             trim: found.trim_of(&state, &trim_of)?.as_ref().map(wire::Trim::from),
         })
@@ -377,14 +387,16 @@ impl Blobs {
     pub(crate) async fn follow_key(&self, request: wire::FollowKeyRequest) -> Result<wire::FollowKeyResponse, Failure> {
         let key = Key::try_from(request.key).map_err(Refusal::from)?;
         let view = self.ledger.view_at(request.min_applied_index).await?;
-        let (key, exists) = Anchor::new(request.anchor, self.rights.as_ref()).follow(&State(view.as_ref()), &key)?;
-        Ok(wire::FollowKeyResponse { key, exists, applied_index: view.applied_index() })
+        self.ledger.read_keys(view, |state| {
+            let (key, exists) = Anchor::new(request.anchor, self.rights.as_ref()).follow(state, &key)?;
+            Ok(wire::FollowKeyResponse { key, exists, applied_index: state.0.applied_index() })
+        })
     }
 
     /// Lists keys.
     pub(crate) async fn list(&self, request: wire::ListRequest) -> Result<wire::ListResponse, Failure> {
         let checked = ListRequest::try_from(&request)?;
-        self.ledger.scan(request.min_applied_index, move |state| list(state, &checked)).await
+        self.ledger.scan_keys(request.min_applied_index, move |state| list(state, &checked)).await
     }
 
     /// Lists deleted keys.
@@ -396,10 +408,13 @@ impl Blobs {
         let list = list.unwrap_or_default();
         let checked = ListRequest::try_from(&list)?;
         if refused {
-            return self.ledger.scan(list.min_applied_index, move |state| Ok(list_refused(state, &checked)?)).await;
+            return self
+                .ledger
+                .scan_keys(list.min_applied_index, move |state| Ok(list_refused(state, &checked)?))
+                .await;
         }
         self.ledger
-            .scan(list.min_applied_index, move |state| Ok(list_deleted(state, &checked, after_index, all_keys)?))
+            .scan_keys(list.min_applied_index, move |state| Ok(list_deleted(state, &checked, after_index, all_keys)?))
             .await
     }
 }

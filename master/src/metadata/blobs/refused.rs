@@ -60,6 +60,7 @@ pub(super) fn plan_refused_version(
         user_attributes,
         since: 0,
         until: 0,
+        listed_at: 0,
         ended_at_ms: now_ms,
         end,
         is_moved: false,

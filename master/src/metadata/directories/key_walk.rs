@@ -5,7 +5,7 @@ use cairn_proto::records::UploadKey;
 use cairn_proto::wire;
 
 use crate::state::failure::StateError;
-use crate::state::history::Version;
+use crate::state::history::{Version, is_current_at};
 use crate::state::{State, Stored, damaged, decode_entry, decode_key, keys};
 use crate::store::{Cursor, Versioned};
 
@@ -86,11 +86,13 @@ impl<'a> KeyWalk<'a> {
             return Ok(None);
         };
         let index = self.past.as_ref().map_or(u64::MAX, |(index, _)| *index);
-        let entry = match (current.filter(|(own, _, stored)| *own == key && stored.version <= index), &mut self.past) {
+        let entry = match (current.filter(|(own, ..)| *own == key), &mut self.past) {
             _ if !self.shows_uploads && UploadKey::parse(&key).is_some() => None,
-            (Some((_, at, stored)), _) => Some(decode_entry(at, &stored.value)?),
-            (None, Some((_, versions))) => former_entry(versions, &key, index)?,
-            (None, None) => None,
+            (Some((_, at, stored)), _) if is_current_at(at, stored.version, &stored.value, index)? => {
+                Some(decode_entry(at, &stored.value)?)
+            }
+            (_, Some((_, versions))) => former_entry(versions, &key, index)?,
+            (_, None) => None,
         };
         self.position = keys::successor(key.as_bytes());
         Ok(Some(VisitedKey { key, entry }))

@@ -1,6 +1,6 @@
 use std::sync::Arc;
 
-use bytes::Bytes;
+use cairn_proto::Refusal;
 use cairn_proto::records::ChangeTime;
 use cairn_proto::security::Requester;
 use cairn_proto::wire::{self, DirectoryChangeResponse, DirectoryOutcome};
@@ -10,6 +10,7 @@ use super::list::{find_name, list_directory};
 use super::marker::Marker;
 use super::remove::plan_remove;
 use super::rename::DirectoryRename;
+use super::rename_job::{RenameJob, plan_pending};
 use super::touch::Touch;
 use crate::clock::Clock;
 use crate::metadata::access::log_removals;
@@ -39,6 +40,11 @@ impl Directories {
         Self { ledger, clock }
     }
 
+    /// Creates the job that completes renames in batches.
+    pub(crate) fn rename_job(&self) -> RenameJob {
+        RenameJob::new(self.ledger.clone(), Arc::clone(&self.clock))
+    }
+
     /// Looks up a directory and, if `includes_file` is set, the file of the same name.
     pub(crate) async fn find_name(
         &self,
@@ -47,7 +53,7 @@ impl Directories {
     ) -> Result<wire::FindNameResponse, Failure> {
         let (marker, at_index) = (Marker::try_from(request.marker.as_str())?, request.at_index);
         self.ledger
-            .scan(request.min_applied_index, move |state| find_name(state, &marker, at_index, includes_file))
+            .scan_keys(request.min_applied_index, move |state| find_name(state, &marker, at_index, includes_file))
             .await
     }
 
@@ -56,7 +62,7 @@ impl Directories {
         &self,
         request: wire::ListDirectoryRequest,
     ) -> Result<wire::ListDirectoryResponse, Failure> {
-        self.ledger.scan(request.min_applied_index, move |state| list_directory(state, &request)).await
+        self.ledger.scan_keys(request.min_applied_index, move |state| list_directory(state, &request)).await
     }
 
     /// Deletes the marker of an empty directory. The audit trail attributes the deletion to `by`.
@@ -67,10 +73,11 @@ impl Directories {
     ) -> Result<DirectoryChangeResponse, Failure> {
         let id = RequestId::try_from(request.request)?;
         let marker = Marker::try_from(request.marker.as_str())?;
-        self.change(id, by, Vec::new(), move |session, key_changes| plan_remove(session, &marker, key_changes)).await
+        self.change(id, by, None, move |session, key_changes| plan_remove(session, &marker, key_changes)).await
     }
 
-    /// Renames a directory in one command. The audit trail attributes the deletion of a replaced marker to `by`.
+    /// Renames a directory in one command, or leaves it to the [`RenameJob`] and fails with `NotReady` until that has
+    /// stored the response. The audit trail attributes the deletion of a replaced marker to `by`.
     pub(crate) async fn rename(
         &self,
         by: &Requester,
@@ -78,15 +85,16 @@ impl Directories {
     ) -> Result<DirectoryChangeResponse, Failure> {
         let id = RequestId::try_from(request.request)?;
         let rename = DirectoryRename::try_from(&request)?;
-        let reserved = vec![keys::key(rename.from.key()), keys::key(rename.to.key())];
         let Self { ledger, clock } = self.clone();
         let plan = move |session: &mut StoreSession, key_changes: &mut KeyChanges| {
             if rename.is_longer() {
+                // The retry of a pending rename must reach the fence first, because that rename may still succeed.
+                rename.from.scan(session, 1)?;
                 ledger.check_free_space()?;
             }
             rename.plan(session, ChangeTime::at(clock.unix_ms()), key_changes)
         };
-        self.change(id, by, reserved, plan).await
+        self.change(id, by, Some(request), plan).await
     }
 
     /// Advances the times of markers in one command.
@@ -111,11 +119,13 @@ impl Directories {
         &self,
         id: RequestId,
         by: &Requester,
-        reserved: Vec<Bytes>,
+        rename: Option<wire::RenameDirectoryRequest>,
         plan: impl Fn(&mut StoreSession, &mut KeyChanges) -> Result<DirectoryOutcome, Failure> + Send + Sync + 'static,
     ) -> Result<DirectoryChangeResponse, Failure> {
         let removals = Arc::new(Mutex::new(Vec::new()));
-        let (clock, planned_removals) = (Arc::clone(&self.clock), Arc::clone(&removals));
+        let reserved =
+            rename.iter().flat_map(|it| [&it.from, &it.to]).map(|name| keys::named(keys::KEYS, name)).collect();
+        let (Self { ledger, clock }, planned_removals) = (self.clone(), Arc::clone(&removals));
         let plan_command = move |session: &mut StoreSession| {
             planned_removals.lock().clear();
             let (outcome, removed, index_bytes) =
@@ -127,9 +137,17 @@ impl Directories {
             let fits_older = written_bytes <= OLDER_WRITES_LIMIT_BYTES;
             let fits = written_bytes <= WRITES_LIMIT_BYTES + index_bytes
                 && (fits_older || Format::FileIdentity.is_allowed(&State(session))?);
-            if outcome != DirectoryOutcome::Done || !fits {
+            let outcome = if fits { outcome } else { DirectoryOutcome::TooLarge };
+            if outcome != DirectoryOutcome::Done {
                 session.discard();
-                return Ok(response(if fits { outcome } else { DirectoryOutcome::TooLarge }));
+                if let (DirectoryOutcome::TooLarge, Some(request)) = (outcome, &rename)
+                    && plan_pending(&ledger, session, request)?
+                {
+                    *planned_removals.lock() = removed;
+                    // This refusal has no specific cause, so the client keeps its request id.
+                    return Err(Refusal::NotReady { why: "the rename has begun".to_owned() }.into());
+                }
+                return Ok(response(outcome));
             }
             Format::FileTree.plan_use(session, "removals and renames of directories")?;
             if !fits_older {
@@ -145,5 +163,5 @@ impl Directories {
 }
 
 fn response(outcome: DirectoryOutcome) -> DirectoryChangeResponse {
-    DirectoryChangeResponse { outcome: outcome.into(), applied_index: 0 }
+    DirectoryChangeResponse { outcome: outcome.into(), applied_index: 0, is_moving: false }
 }

@@ -1,3 +1,4 @@
+use bytes::Bytes;
 use cairn_proto::records::{ChangeTime, DIRECTORY_RENAME_LIMIT, Key, StampedEntry};
 use cairn_proto::wire::DirectoryOutcome;
 use cairn_proto::{Refusal, wire};
@@ -7,7 +8,7 @@ use crate::metadata::access::RemovalCause;
 use crate::metadata::blobs::{KeyChanges, KeyUpdate, check_parent};
 use crate::state::failure::{Failure, StateError};
 use crate::state::overwrite::Overwrite;
-use crate::state::{State, decode_key, decode_stamped_entry, keys};
+use crate::state::{State, Stored, decode_key, decode_stamped_entry, keys};
 use crate::store::StoreSession;
 
 /// A request to rename a directory.
@@ -59,6 +60,24 @@ impl DirectoryRename {
         if self.from == self.to {
             return if self.no_replace { Err(exists(self.to.key())) } else { Ok(DirectoryOutcome::Done) };
         }
+        if !self.clear_target(session, key_changes)? {
+            return Ok(DirectoryOutcome::NotEmpty);
+        }
+        if records.len() > DIRECTORY_RENAME_LIMIT {
+            return Ok(DirectoryOutcome::TooLarge);
+        }
+        self.from.require(session, &records);
+        self.move_keys(session, &records, now, key_changes)?;
+        Ok(DirectoryOutcome::Done)
+    }
+
+    /// Checks the new name, and plans the removal of an empty directory that has it. Returns false if that directory is
+    /// not empty.
+    pub(super) fn clear_target(
+        &self,
+        session: &mut StoreSession,
+        key_changes: &mut KeyChanges,
+    ) -> Result<bool, Failure> {
         check_parent(&State(session), self.to.key(), self.parent_file)?;
         if let Some(file) = self.to.file_key()
             && State(session).exists(&keys::key(&file))?
@@ -68,22 +87,29 @@ impl DirectoryRename {
         let replaced = match self.to.occupancy(session)? {
             Occupancy::Absent => None,
             _ if self.no_replace => return Err(exists(self.to.key())),
-            Occupancy::Occupied => return Ok(DirectoryOutcome::NotEmpty),
+            Occupancy::Occupied => return Ok(false),
             Occupancy::Empty(marker) if State(session).cluster_settings()?.overwrite == Overwrite::Replace => {
                 Some(marker)
             }
             Occupancy::Empty(_) => return Err(exists(self.to.key())),
         };
-        if records.len() > DIRECTORY_RENAME_LIMIT {
-            return Ok(DirectoryOutcome::TooLarge);
-        }
-        self.from.require(session, &records);
         // The old marker goes first, so that the quotas count the room that it leaves.
         if replaced.is_some() {
             let removal = KeyUpdate { key: self.to.key(), old: replaced, new: None };
             key_changes.apply(session, &[removal], RemovalCause::Rename)?;
         }
-        for (at, stored) in &records {
+        Ok(true)
+    }
+
+    /// Plans the move of the entries in `records`, which are under the old name.
+    pub(super) fn move_keys(
+        &self,
+        session: &mut StoreSession,
+        records: &[(Bytes, Stored<Bytes>)],
+        now: ChangeTime,
+        key_changes: &mut KeyChanges,
+    ) -> Result<(), Failure> {
+        for (at, stored) in records {
             let from = Key::try_from(decode_key(at).map_err(StateError::from)?).map_err(Refusal::from)?;
             let name = &from.as_str()[self.from.as_str().len()..];
             let to = Key::try_from([self.to.as_str(), name].concat()).map_err(Refusal::from)?;
@@ -95,7 +121,7 @@ impl DirectoryRename {
             ];
             key_changes.apply(session, &updates, RemovalCause::Rename)?;
         }
-        Ok(DirectoryOutcome::Done)
+        Ok(())
     }
 }
 

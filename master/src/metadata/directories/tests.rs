@@ -1,5 +1,6 @@
 //! Tests of the directory calls, on a master with the store in memory.
 
+mod batches;
 mod changes;
 mod large;
 mod listing;

@@ -44,7 +44,7 @@ fn summarize(
     let mut counted: Vec<&str> = created.iter().map(String::as_str).filter(|key| key.starts_with(prefix)).collect();
     summary.created = counted.len() as u64;
     for key in ended.iter().filter(|key| key.starts_with(prefix)) {
-        let count = match state.version_at(key, index - 1)?.filter(|version| version.until == index) {
+        let count = match state.version_listed_at(key, index)? {
             Some(version) => match version.end {
                 VersionEnd::Deleted => &mut summary.deleted,
                 VersionEnd::Renamed => &mut summary.renamed,

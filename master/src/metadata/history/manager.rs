@@ -49,13 +49,13 @@ impl HistoryManager {
             return Ok(wire::ListVersionsResponse { versions, continue_before: 0 });
         }
         let before = Some(request.before_index).filter(|index| *index != 0);
-        self.ledger.scan(request.min_applied_index, move |state| Ok(list_versions(state, &key, before)?)).await
+        self.ledger.scan_keys(request.min_applied_index, move |state| Ok(list_versions(state, &key, before)?)).await
     }
 
     /// Lists one page of the keys whose state at a log index is no longer known.
     pub(crate) async fn list_gaps(&self, request: wire::ListGapsRequest) -> Result<wire::ListGapsResponse, Failure> {
         let list = request.list.unwrap_or_default();
-        self.ledger.scan(list.min_applied_index, move |state| list_gaps(state, &list, &request.key)).await
+        self.ledger.scan_keys(list.min_applied_index, move |state| list_gaps(state, &list, &request.key)).await
     }
 
     /// Lists one page of the commands that changed keys under a prefix.
@@ -63,7 +63,7 @@ impl HistoryManager {
         &self,
         request: wire::ListChangesRequest,
     ) -> Result<wire::ListChangesResponse, Failure> {
-        self.ledger.scan(request.min_applied_index, move |state| list_changes(state, &request)).await
+        self.ledger.scan_keys(request.min_applied_index, move |state| list_changes(state, &request)).await
     }
 
     /// Creates a snapshot.

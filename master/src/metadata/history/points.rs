@@ -71,10 +71,10 @@ pub(super) fn list_versions(
     let former = state.versions(key.as_str(), before.map_or(u64::MAX, |before| before - 1), VERSIONS_PER_PAGE)?;
     let continue_before = former.last().filter(|_| former.len() == VERSIONS_PER_PAGE).map_or(0, |last| last.since);
     let current = state.message::<wire::KeyEntry>(&keys::key(key))?.filter(|_| before.is_none());
-    let current = current.map(|found| wire::KeyVersion {
+    let current = current.zip(state.current_since(&keys::key(key))?).map(|(found, since_index)| wire::KeyVersion {
         key: key.to_string(),
         entry: Some(wire::KeyEntry { user_attributes: bytes::Bytes::new(), ..found.record }),
-        since_index: found.version,
+        since_index,
         ..wire::KeyVersion::default()
     });
     let snapshots = Snapshots::read(state)?;

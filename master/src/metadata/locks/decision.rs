@@ -6,6 +6,7 @@ use cairn_proto::wire::{RangeLock, WatchPosition};
 
 use crate::state::keys;
 use crate::state::locks::{FileLocks, Holder};
+use crate::state::pending_rename::PendingRename;
 use crate::store::ChangeHistory;
 
 /// Maximum number of locked ranges per file. Each request reads and writes all of them.
@@ -101,6 +102,10 @@ pub(super) fn unreported_changes(history: &ChangeHistory, watch: &WatchPosition,
         Ok(page) if !page.is_cut => page,
         Ok(_) | Err(_) => return (Vec::new(), granted_at),
     };
+    // A rename in batches reaches the watch as a gap, and not as a command.
+    if page.changes.iter().any(|change| !matches!(PendingRename::takes_effect_in(change, &watch.prefix), Ok(false))) {
+        return (Vec::new(), granted_at);
+    }
     let prefix = [keys::KEYS, watch.prefix.as_bytes()].concat();
     let watched = page.changes.iter().filter(|change| change.index <= granted_at && change.key.starts_with(&prefix));
     let mut indexes: Vec<u64> = watched.map(|change| change.index).collect();

@@ -117,13 +117,12 @@ impl LockManager {
         loop {
             // Created before the view, so that no release is missed.
             let released = self.released(file).notified();
-            let conflict = {
-                let view = self.ledger.view_at(request.min_applied_index).await?;
-                let state = State(view.as_ref());
-                self.check_right(&state, rights.as_ref(), right, file, &key)?;
+            let view = self.ledger.view_at(request.min_applied_index).await?;
+            let conflict = self.ledger.read_keys(view, |state| {
+                self.check_right(state, rights.as_ref(), right, file, &key)?;
                 let held = state.valid_locks(file, &state.stored_locks(file)?)?;
-                find_conflict(&held, SessionId(request.session), lock)
-            };
+                Ok(find_conflict(&held, SessionId(request.session), lock))
+            })?;
             if conflict.is_none() || !request.waits || timeout_at(deadline, released).await.is_err() {
                 return Ok(wire::TestLockResponse { conflict });
             }
@@ -134,15 +133,17 @@ impl LockManager {
     pub(crate) async fn list(&self, request: wire::ListLocksRequest) -> Result<wire::ListLocksResponse, Failure> {
         let key = Key::try_from(request.key).map_err(Refusal::from)?;
         let view = self.ledger.view_at(request.min_applied_index).await?;
-        let (state, mut holders) = (State(view.as_ref()), Vec::new());
-        let Some(entry) = state.entry(&key)? else { return Ok(wire::ListLocksResponse::default()) };
-        let held = state.valid_locks(entry.record.file, &state.stored_locks(entry.record.file)?)?;
-        for holder in held.holders {
-            let found = state.message::<SessionRecord>(&keys::session(SessionId(holder.session)))?;
-            let SessionRecord { host, purpose, .. } = found.map(|found| found.record).unwrap_or_default();
-            holders.push(wire::LockHolder { session: holder.session, host, purpose, locks: holder.locks });
-        }
-        Ok(wire::ListLocksResponse { holders })
+        self.ledger.read_keys(view, |state| {
+            let mut holders = Vec::new();
+            let Some(entry) = state.entry(&key)? else { return Ok(wire::ListLocksResponse::default()) };
+            let held = state.valid_locks(entry.record.file, &state.stored_locks(entry.record.file)?)?;
+            for holder in held.holders {
+                let found = state.message::<SessionRecord>(&keys::session(SessionId(holder.session)))?;
+                let SessionRecord { host, purpose, .. } = found.map(|found| found.record).unwrap_or_default();
+                holders.push(wire::LockHolder { session: holder.session, host, purpose, locks: holder.locks });
+            }
+            Ok(wire::ListLocksResponse { holders })
+        })
     }
 
     /// Wakes all waiters, because a session has ended.

@@ -86,7 +86,7 @@ impl State<'_> {
         }
         // A version whose record was never rewritten has not been extended.
         let is_exact = match self.version_at(key, index)? {
-            Some(version) => self.version(&version.store_key())? == Some(version.until),
+            Some(version) => self.version(&version.store_key())? == Some(version.listed_at),
             None => false,
         };
         Ok((!is_exact).then_some(GapCause::Unrecorded))

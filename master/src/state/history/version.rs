@@ -19,6 +19,9 @@ pub(crate) struct Version {
     pub since: u64,
     /// The log index at which it ended. The command that ends it writes 0, and readers use the record's version.
     pub until: u64,
+    /// The log index of the timeline record that lists it, written like `until`. The two differ only if a later batch
+    /// of a rename has ended the version.
+    pub listed_at: u64,
     pub ended_at_ms: u64,
     pub end: VersionEnd,
     /// Whether the blob moved to another key, so that the version has a `moved/` record.
@@ -33,7 +36,7 @@ struct VersionRecord {
     #[prost(message, optional, tag = "1")]
     entry: Option<wire::KeyEntry>,
     #[prost(uint64, tag = "2")]
-    until: u64,
+    listed_at: u64,
     #[prost(uint64, tag = "3")]
     ended_at_ms: u64,
     #[prost(enumeration = "VersionEnd", tag = "4")]
@@ -42,6 +45,9 @@ struct VersionRecord {
     is_moved: bool,
     #[prost(bool, tag = "6")]
     was_public: bool,
+    /// The end of the span if it is before `listed_at`; otherwise 0.
+    #[prost(uint64, tag = "7")]
+    backdated_to: u64,
 }
 
 impl Version {
@@ -51,10 +57,12 @@ impl Version {
         let (key, since) = parsed.ok_or_else(|| damaged(at, &"the record's key names no version"))?;
         let mut record: VersionRecord = decode(at, &stored.record)?;
         let mut entry = record.entry.take().unwrap_or_default();
+        let listed_at = if record.listed_at == 0 { stored.version } else { record.listed_at };
         Ok(Self {
             key: key.try_into().map_err(|error| damaged(at, &error))?,
             since,
-            until: if record.until == 0 { stored.version } else { record.until },
+            until: if record.backdated_to == 0 { listed_at } else { record.backdated_to },
+            listed_at,
             ended_at_ms: record.ended_at_ms,
             end: record.end(),
             is_moved: record.is_moved,
@@ -77,9 +85,11 @@ impl Version {
 
     /// Writes the version's records. The caller counts a new version in its blob.
     pub(crate) fn write(&self, session: &mut StoreSession) {
-        let Self { until, ended_at_ms, is_moved, was_public, .. } = *self;
+        let Self { until, listed_at, ended_at_ms, is_moved, was_public, .. } = *self;
         let entry = Some(self.user_attributes.attach_to(self.entry.into()));
-        let record = VersionRecord { entry, until, ended_at_ms, end: self.end.into(), is_moved, was_public };
+        let backdated_to = if until == listed_at { 0 } else { until };
+        let record =
+            VersionRecord { entry, listed_at, ended_at_ms, end: self.end.into(), is_moved, was_public, backdated_to };
         if self.end == VersionEnd::Refused {
             session.put_at_index(keys::refused_versions(self.key.as_str()), encode(&record));
         } else {
@@ -194,11 +204,16 @@ impl State<'_> {
         Ok(self.versions(key, index, 1)?.pop().filter(|version| index < version.until))
     }
 
+    /// Returns the former version of `key` that the timeline record at log `index` lists.
+    pub(crate) fn version_listed_at(&self, key: &str, index: u64) -> Result<Option<Version>, StateError> {
+        Ok(self.versions(key, index - 1, 1)?.pop().filter(|version| version.listed_at == index))
+    }
+
     /// Returns the entry that `key` had at log `index`. Fails with `HistoryLost` if that is no longer known.
     pub(crate) fn entry_at(&self, key: &Key, index: u64) -> Result<Option<StampedEntry>, Failure> {
         let at = keys::key(key);
-        let entry = match self.0.get(&at)?.filter(|current| current.version <= index) {
-            Some(current) => Some(decode_stamped_entry(&at, &current.value).map_err(StateError::from)?),
+        let entry = match self.entry_current_at(&at, index)? {
+            Some(current) => Some(decode_stamped_entry(&at, &current).map_err(StateError::from)?),
             None => self.version_at(key.as_str(), index)?.map(|version| version.entry),
         };
         // A version that is found is right at any index. Its absence proves nothing beyond the horizon.

@@ -3,7 +3,7 @@ use std::time::Duration;
 
 use cairn_proto::Refusal;
 use cairn_proto::ids::SessionId;
-use cairn_proto::records::Key;
+use cairn_proto::records::{DELIMITER, Key};
 use tokio::time::Instant;
 
 use super::ReservationRecord;
@@ -64,8 +64,8 @@ pub(crate) struct ReservationTable {
     unreported: HashMap<SessionId, ReservationRecord>,
     /// The end of the [`PREFIX_LEASE`] of those records.
     lease_end: Option<Instant>,
-    /// The marker of the directory that is being renamed. New reservations below it wait.
-    renaming: Option<String>,
+    /// The old and new marker of the directory that is being renamed. New reservations below them wait.
+    renaming: Option<[String; 2]>,
 }
 
 impl ReservationTable {
@@ -121,7 +121,7 @@ impl ReservationTable {
             .is_some_and(|held| held.sequence != reservation.sequence && (held.is_moved || reservation.is_moved));
         if is_own_rival
             || self.unreported.get(&session).is_some_and(|record| record.has_key(key))
-            || self.renaming.as_ref().is_some_and(|marker| key.starts_with(marker))
+            || self.renaming.as_ref().is_some_and(|[from, to]| key.starts_with(from) || is_in(key, to))
         {
             return Err(Refusal::key_reserved(key));
         }
@@ -177,8 +177,19 @@ impl ReservationTable {
                 moves.push(Move { session, reservation: Reservation::default(), from: key, to });
             }
         }
-        self.renaming = Some(from.to_owned());
+        self.renaming = Some([from, to].map(str::to_owned));
         Ok(moves)
+    }
+
+    /// Returns the keys that other sessions reserve in the directory `marker`, or with its name. Fails if a report of
+    /// some is expected.
+    pub(crate) fn rivals_in(&self, session: SessionId, marker: &str) -> Result<Vec<String>, Refusal> {
+        let others = self.unreported.iter().filter(|(other, _)| **other != session).map(|(_, record)| record);
+        if self.awaits_reports() && others.clone().any(|record| record.covers_any_below(marker)) {
+            return Err(Refusal::key_reserved(marker));
+        }
+        let known = self.holders.keys().cloned().chain(others.flat_map(|record| record.keys_below("")));
+        Ok(known.filter(|key| is_in(key, marker) && self.obstacle(session, key).is_some()).collect())
     }
 
     /// Admits new reservations below the renamed directory again.
@@ -238,4 +249,9 @@ impl ReservationTable {
             *known = reservation;
         }
     }
+}
+
+/// Returns whether `key` is below `marker`, or is the file with the name of that directory.
+fn is_in(key: &str, marker: &str) -> bool {
+    key.starts_with(marker) || marker.strip_suffix(DELIMITER) == Some(key)
 }

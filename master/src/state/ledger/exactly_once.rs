@@ -16,7 +16,7 @@ use crate::state::failure::Failure;
 use crate::state::keys::SLOTS_PER_CLIENT;
 use crate::state::records::{Outcome, RefusalRecord, SlotRecord};
 use crate::state::{State, Stored, damaged, encode, keys};
-use crate::store::{Expected, StoreSession};
+use crate::store::{Expected, StoreSession, View};
 
 /// A response to a mutation, which can be stored for retries.
 pub trait Reply: Message + Default {
@@ -44,7 +44,7 @@ impl Ledger {
         mut plan: impl FnMut(&mut StoreSession) -> Result<R, Failure>,
     ) -> Result<R, Failure> {
         self.check_not_acknowledged(id)?;
-        let run = |view| ready(Planned::run(view, |session| self.plan_request(id, session, &mut plan)));
+        let run = |view| ready(self.run_request(id, view, &mut plan));
         response(self.transact_planned(Some(id.client), false, run).await?)
     }
 
@@ -61,10 +61,24 @@ impl Ledger {
         let plan = Arc::new(plan);
         let done = self.transact_planned(Some(id.client), reservation.is_some(), |view| {
             let (ledger, plan) = (self.clone(), Arc::clone(&plan));
-            let run = move || Planned::run(view, |session| ledger.plan_request(id, session, &mut &*plan));
+            let run = move || ledger.run_request(id, view, &mut &*plan);
             async { tokio::task::spawn_blocking(run).await.map_err(|_| stopping())? }
         });
         response(done.await?)
+    }
+
+    /// Runs the `plan` of a request that has begun a rename in batches, and stores its response for the next retry.
+    /// Does nothing if the request can no longer run, because its session has ended or its slot is taken.
+    pub(crate) fn plan_late_response<R: Reply>(
+        &self,
+        id: RequestId,
+        session: &mut StoreSession,
+        mut plan: impl FnMut(&mut StoreSession) -> Result<R, Failure>,
+    ) -> Result<(), Failure> {
+        match self.plan_request(id, session, &mut plan) {
+            Ok(_) | Err(Failure::Refused(Refusal::SessionExpired { .. } | Refusal::OutcomeUnknown { .. })) => Ok(()),
+            Err(failure) => Err(failure),
+        }
     }
 
     /// Drops the in-memory request tracking of an ended session.
@@ -82,6 +96,15 @@ impl Ledger {
             });
         }
         Ok(())
+    }
+
+    fn run_request<R: Reply>(
+        &self,
+        id: RequestId,
+        view: Box<dyn View>,
+        plan: &mut impl FnMut(&mut StoreSession) -> Result<R, Failure>,
+    ) -> Result<Planned<PlannedResponse<R>>, Failure> {
+        self.fenced(view, |view| Planned::run(view, |session| self.plan_request(id, session, plan)))
     }
 
     fn plan_request<R: Reply>(
@@ -110,6 +133,12 @@ impl Ledger {
             Err(Failure::Refused(refusal)) if is_final(&refusal) => {
                 session.discard();
                 Err(refusal)
+            }
+            // The plan has begun a rename in batches. Its command commits, and the slot stays free for the response.
+            Err(Failure::Refused(refusal @ Refusal::NotReady { .. }))
+                if session.written_keys().any(|key| key == keys::PENDING_RENAME) =>
+            {
+                return Ok(PlannedResponse::New(Err(refusal)));
             }
             Err(failure) => return Err(failure),
         };

@@ -12,6 +12,7 @@ use tokio::time::Instant;
 
 use super::Ledger;
 use crate::state::failure::Failure;
+use crate::state::pending_rename::PendingRename;
 use crate::state::{State, keys};
 use crate::store::{Command, Epoch, Operation};
 
@@ -114,7 +115,9 @@ impl Ledger {
         // A command that this view lacks finds the tree after it has applied.
         let number = self.tree_leases.lock().register(holder, marker.clone(), Instant::now());
         let view = self.view()?;
-        let is_empty = State(view.as_ref()).page(&marker, &keys::successor(&marker), 1)?.is_empty();
+        let state = State(view.as_ref());
+        let is_empty = PendingRename::read(&state)?.is_none_or(|pending| !pending.overlaps(&request.marker))
+            && state.page(&marker, &keys::successor(&marker), 1)?.is_empty();
         let ticket = number.filter(|_| is_empty).map(|number| wire::TreeTicket { epoch, number });
         Ok(wire::LeaseTreeResponse { ticket, lease_ms: 0 })
     }

@@ -7,7 +7,7 @@ use tokio::sync::watch;
 
 use super::write_watch::WriteWatches;
 use crate::store::apply::{AppliedState, Write};
-use crate::store::{ReadError, WATCHED_PREFIX};
+use crate::store::{PENDING_RENAME_KEY, ReadError, WATCHED_PREFIX};
 
 /// Maximum number of retained changes. The oldest are evicted first.
 const CHANGES_LIMIT: usize = 65_536;
@@ -153,7 +153,9 @@ impl Change {
     /// value does not keep a large message buffer alive.
     pub(crate) fn of(state: &dyn AppliedState, writes: &[Write], index: u64) -> Result<Vec<Self>, ReadError> {
         let mut changes = Vec::new();
-        for (key, written) in writes.iter().filter(|(key, _)| key.starts_with(WATCHED_PREFIX)) {
+        let is_batch = writes.iter().any(|(key, _)| key == PENDING_RENAME_KEY);
+        let watched = if is_batch { PENDING_RENAME_KEY } else { WATCHED_PREFIX };
+        for (key, written) in writes.iter().filter(|(key, _)| key.starts_with(watched)) {
             let before = state.get(key)?.map(|stored| Bytes::copy_from_slice(&stored.value));
             let after = written.as_ref().map(|written| Bytes::copy_from_slice(&written.value));
             if before.is_some() || after.is_some() {

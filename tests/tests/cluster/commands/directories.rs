@@ -1,4 +1,4 @@
-//! Goal: the library's directory calls are atomic on real masters, up to the largest rename.
+//! Goal: the library's directory calls are atomic on real masters, in one command and in batches.
 
 use std::time::Instant;
 
@@ -70,8 +70,9 @@ fn largest_directory_is_renamed_in_one_watched_command() {
         assert_eq!(view.find_name(&marker).await.unwrap().directory.unwrap().marker.unwrap().changed, time);
 
         blobs.put("new/one-more", "").await.unwrap();
-        assert_eq!(client.rename_directory(&marker, &key("old/"), true).await, Ok(DirectoryChange::TooLarge));
-        assert_eq!(client.remove_directory(&marker).await, Ok(DirectoryChange::NotEmpty));
+        assert_eq!(client.rename_directory(&marker, &key("all/"), true).await, Ok(DirectoryChange::Done));
+        while !matches!(watch.next().await.unwrap(), WatchEvent::HistoryLost { .. }) {}
+        assert_eq!(client.remove_directory(&key("all/")).await, Ok(DirectoryChange::NotEmpty));
         rename_while_a_writer_creates_keys(&client, &connect(&cluster).await).await;
     });
     cluster.run(&["fsck"]).expect_success();
@@ -82,14 +83,14 @@ async fn rename_while_a_writer_creates_keys(client: &Client, writer: &Client) {
     let (renamed, created) = (std::cell::Cell::new(false), std::cell::Cell::new(0));
     let write = async |task: usize| {
         while !renamed.get() {
-            writer.blobs().put(&format!("new/0/late-{task}-{}", created.replace(created.get() + 1)), "").await.unwrap();
+            writer.blobs().put(&format!("all/0/late-{task}-{}", created.replace(created.get() + 1)), "").await.unwrap();
         }
     };
     let rename = async {
-        assert_eq!(client.rename_directory(&key("new/0/"), &key("moved/"), true).await, Ok(DirectoryChange::Done));
+        assert_eq!(client.rename_directory(&key("all/0/"), &key("moved/"), true).await, Ok(DirectoryChange::Done));
         renamed.set(true);
     };
     tokio::join!(stream::iter(0..8).for_each_concurrent(None, &write), rename);
     assert_eq!(client.blobs().list("*/late-*").count().await, created.get());
-    assert_eq!(client.list("new/0/0*", None, 1).await.unwrap().keys, []);
+    assert_eq!(client.list("all/0/0*", None, 1).await.unwrap().keys, []);
 }

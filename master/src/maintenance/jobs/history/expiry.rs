@@ -82,7 +82,7 @@ pub(super) fn plan_sweep(session: &mut StoreSession, limit: SweepLimit, drops: u
 /// `None` if a snapshot holds it.
 fn expire(session: &mut StoreSession, snapshots: &Snapshots, key: &str, index: u64) -> Result<Option<u64>, StateError> {
     let state = State(session.view());
-    let found = match state.version_at(key, index - 1)?.filter(|version| version.until == index) {
+    let found = match state.version_listed_at(key, index)? {
         None => state.stored_version(&keys::refused_version(key, index))?,
         former => former,
     };

@@ -65,7 +65,7 @@ pub(super) fn plan_thinning(
         if kept.until == version.since {
             // Both ends of a gap stay in the timeline, so that exactly the times within it resolve to its indexes.
             if gap.since < version.since {
-                remove_end(session, key, version.since)?;
+                remove_end(session, key, kept.listed_at)?;
             }
             kept = extend(session, kept, &version)?;
         }
@@ -81,7 +81,13 @@ pub(super) fn plan_thinning(
 fn extend(session: &mut StoreSession, kept: Version, dropped: &Version) -> Result<Version, StateError> {
     // A concurrent purge must not be undone by this write.
     session.committed_version(&kept.store_key())?;
-    let extended = Version { until: dropped.until, ended_at_ms: dropped.ended_at_ms, end: dropped.end, ..kept };
+    let extended = Version {
+        until: dropped.until,
+        listed_at: dropped.listed_at,
+        ended_at_ms: dropped.ended_at_ms,
+        end: dropped.end,
+        ..kept
+    };
     extended.write(session);
     Ok(extended)
 }

@@ -15,7 +15,7 @@ use crate::state::{State, encode, keys};
 use crate::store::Command;
 
 /// Fills `a/` with `count` empty files whose keys have `key_bytes` bytes. One command is faster than a commit each.
-async fn filled(period: Duration, count: usize, key_bytes: usize) -> KeyClient {
+pub(super) async fn filled(period: Duration, count: usize, key_bytes: usize) -> KeyClient {
     let client = with_keys(period, &[]).await;
     let name = |number: usize| format!("a/{number:0width$}", width = key_bytes - 2);
     let (ledger, entry) = (ledger(&client), create(&client, &name(0)).await);
