@@ -331,6 +331,7 @@ impl<S: MountSource> Detached<S> {
     /// Commits every file that is still being written, in its current state, and reports the result.
     pub async fn drain(self) -> Drained {
         self.files.collect_mapped_pages().await;
+        self.files.wait_for_links().await;
         self.files.drain().await
     }
 }

@@ -16,10 +16,19 @@ use crate::filesystem::store::BlobStore;
 const CONCURRENT_WRITEBACKS_LIMIT: usize = 64;
 
 impl<S: BlobStore> FileSystem<S> {
-    /// Waits for the commits of the files whose last handle has been released.
+    /// Waits for the commits of the files whose last handle has been released, and for those of their links.
     pub(crate) async fn wait_for_released_files(&self) {
         for session in self.sessions.live().into_iter().filter(|session| !session.has_writers()) {
             drop(session.lock().await);
+        }
+        self.wait_for_links().await;
+    }
+
+    /// Waits for the changes that are being passed on to links. Their own sessions may have ended.
+    pub(crate) async fn wait_for_links(&self) {
+        let turns = self.links.lock().turns();
+        for turn in turns {
+            drop(turn.lock().await);
         }
     }
 
@@ -37,7 +46,7 @@ impl<S: BlobStore> FileSystem<S> {
     pub(crate) async fn abandon(&self) -> Vec<LostFile> {
         let why = "the mount ended before the cluster confirmed its last changes".to_owned();
         let error = FsError::from(ClientError::Refused { what: "store the file", why });
-        let mut uncommitted = Vec::new();
+        let mut uncommitted = self.links.lock().changing_keys();
         for session in self.sessions.live() {
             session.fail(&error);
             // A running operation may be the writeback of a mapping.

@@ -56,6 +56,16 @@ impl LinkTable {
         self.groups.is_empty()
     }
 
+    /// Returns the keys of the groups in which a change is being passed on.
+    pub(in crate::filesystem::operations) fn changing_keys(&self) -> Vec<Key> {
+        let changing = self.groups.values().filter(|group| group.turn.try_lock().is_err());
+        changing.flat_map(|group| group.members.values()).map(|member| member.key.clone()).collect()
+    }
+
+    pub(in crate::filesystem::operations) fn turns(&self) -> Vec<Arc<AsyncMutex<()>>> {
+        self.groups.values().map(|group| Arc::clone(&group.turn)).collect()
+    }
+
     pub(super) fn group(&mut self, file: u64) -> Option<&mut Group> {
         self.groups.get_mut(self.group_of.get(&file)?)
     }
