@@ -140,6 +140,7 @@ fn s98_waiting_program_can_be_killed_and_its_data_is_stored() {
 import os, signal, sys
 signal.signal(signal.SIGUSR1, lambda *_: None)
 file = os.open(sys.argv[1], os.O_CREAT | os.O_WRONLY)
+os.link(sys.argv[1], sys.argv[1] + '.link')
 os.write(file, b'accepted')
 print(flush=True)
 sys.stdin.read()
@@ -148,7 +149,7 @@ os.fsync(file)";
         return;
     }
     let cluster = DevCluster::start(ClusterOptions::small());
-    let mount = cluster.mount("mount");
+    let mount = cluster.mount_with("mount", &["-o", "hardlinks=copy"]);
     let mut programs = [Signal::SIGKILL, Signal::SIGTERM].map(|signal| {
         let mut python = Command::new("python3");
         python.args(["-I", "-c", PROGRAM]).arg(mount.path().join(signal.as_str()));
@@ -171,8 +172,8 @@ os.fsync(file)";
         assert_eq!(status.signal(), Some(*signal as i32));
     }
     cluster.restart_daemons(&["master-1"]);
-    for (_, signal) in &programs {
-        let is_stored = || cluster.run(&["cat", signal.as_str()]).text() == "accepted";
+    for name in ["SIGKILL", "SIGKILL.link", "SIGTERM", "SIGTERM.link"] {
+        let is_stored = || cluster.run(&["cat", name]).text() == "accepted";
         wait::until_true("the data is stored", COMMAND_DEADLINE, is_stored);
     }
 }

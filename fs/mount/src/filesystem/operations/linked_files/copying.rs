@@ -2,13 +2,15 @@
 
 use std::sync::Arc;
 
+use cairn_client::OnOutage;
 use cairn_proto::records::{Key, KeyEntry};
+use tokio_util::sync::CancellationToken;
 
 use super::FileSystem;
 use super::table::Member;
 use crate::filesystem::names::Turn;
 use crate::filesystem::open_files::InitialContents;
-use crate::filesystem::posix::{FsError, Inode, NO_CALLER, while_caller_waits};
+use crate::filesystem::posix::{FsError, Inode, NO_CALLER, run_for_caller, while_caller_waits};
 use crate::filesystem::store::{BlobStore, OpenBlob};
 use crate::filesystem::writing::{LinkedData, WriteSession};
 
@@ -29,7 +31,9 @@ impl<S: BlobStore> FileSystem<S> {
                 group.writers.push(session.number());
             }
         }
-        Box::pin(self.copy_file_to_links(stored.file, Some(session))).await
+        // The links need the data even if the caller is killed, or is a release that nothing waits for.
+        let copying = Box::pin(self.copy_file_to_links(stored.file, Some(session)));
+        OnOutage::Wait.apply_to(run_for_caller(CancellationToken::new(), copying)).await
     }
 
     /// Works like [`Self::copy_to_links`], and reports a failure as a lost write.
