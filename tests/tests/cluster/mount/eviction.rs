@@ -114,7 +114,7 @@ lost = [appended, cut, create('empty'), create('inline', b'stale'), create('larg
     assert!(has_line(&cluster.log("master-1"), &["an administrator's command", "evict client", &session, "frozen"]));
     cluster.kill("master-1");
     cluster.restart_daemons(&["master-1"]);
-    cluster.run(&["client", "evict", &session, "--yes"]).expect_code(3);
+    assert_eq!(cluster.run(&["client", "evict", &session, "--yes"]).code(), Some(3));
 
     mount.process().signal(Signal::SIGCONT);
     wait::until_true("the mount reports the losses of the idle program", COMMAND_DEADLINE, || {
@@ -159,7 +159,7 @@ os.fchmod(mode, 0o606)",
     mount.process().signal(Signal::SIGCONT);
     program.run("assert all(sync.exception() for sync in syncs); fails(os.fsync, mode)");
     assert_eq!(["appended", "cut"].map(|key| stored(&cluster, key)), ["old", "old"]);
-    cluster.run(&["stat", "inline"]).expect_code(3);
+    assert_eq!(cluster.run(&["stat", "inline"]).code(), Some(3));
     assert_ne!(cluster.run(&["stat", "mode", "--json"]).expect_success().json::<Value>()["mode"], "0606");
 }
 
