@@ -15,6 +15,8 @@ const KEYS_LIMIT: usize = 10_000;
 const MAX_RESPONSE_BYTES: usize = 2 << 20;
 /// Maximum number of keys scanned for one response, so that a selective pattern does not occupy a thread for long.
 const SCAN_LIMIT: usize = 200_000;
+/// The key that sorts before all others.
+const LOWEST_KEY: &str = "\u{1}";
 
 /// A request to list keys.
 #[derive(Debug, Clone)]
@@ -49,6 +51,15 @@ impl TryFrom<&wire::ListRequest> for ListRequest {
 pub(crate) fn list(state: &State<'_>, request: &ListRequest) -> Result<wire::ListResponse, Failure> {
     let (prefix, after) = (request.pattern.literal_prefix(), request.start_after.as_str());
     request.at_index.map(|index| state.check_readable(prefix, index)).transpose()?;
+    // Clients of all releases connect by listing one key. An empty first page keeps them from waiting for a rename.
+    if (prefix, after, request.limit) == ("", "", 1)
+        && request.at_index.is_none()
+        && state.exists(keys::PENDING_RENAME)?
+        && !state.exists(&keys::named(keys::KEYS, LOWEST_KEY))?
+    {
+        let (continue_after, applied_index) = (LOWEST_KEY.to_owned(), state.0.applied_index());
+        return Ok(wire::ListResponse { keys: Vec::new(), continue_after, applied_index });
+    }
     let mut entries = EntryCursor::new(*state, prefix, after);
     let mut past = request.at_index.map(|_| VersionCursor::new(*state, prefix, after));
     let index = request.at_index.unwrap_or(u64::MAX);

@@ -89,6 +89,8 @@ async fn requests_wait_through_elections_and_the_rename_applies_once() {
         assert_waits(reserve(&client, "p/b/new", 0).await);
         assert_waits(remove(&client, "p/").await);
         assert_waits(rename(&client, "p/", "q/").await);
+        let probe = wire::ListRequest { limit: 1, ..Default::default() };
+        assert_ne!(client.world.leader.blobs.list(probe).await.unwrap().continue_after, "");
         create(&client, "p/beside").await;
         client.world.look_up("p/beside").await.unwrap();
         client = client.elect_again().await;
