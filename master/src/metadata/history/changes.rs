@@ -3,9 +3,9 @@
 use cairn_proto::records::{DELIMITER, StampedEntry, common_directory};
 use cairn_proto::wire::{self, VersionEnd};
 
-use crate::state::State;
 use crate::state::failure::Failure;
 use crate::state::history::{Horizon, TimelineRecord, Version};
+use crate::state::{State, keys};
 
 /// Maximum number of commands in one response. Each takes at most a key and two short names.
 const CHANGES_PER_PAGE: usize = 512;
@@ -41,6 +41,13 @@ fn summarize(
 ) -> Result<Option<wire::ChangeSummary>, Failure> {
     let TimelineRecord { at_ms, host, program, ended, created, rename_targets, .. } = record;
     let mut summary = wire::ChangeSummary { index, at_ms, host, program, ..wire::ChangeSummary::default() };
+    // All batches of a rename are shown at the first one, because only the point before that undoes them.
+    if let Some(key) = ended.first()
+        && let Some(version) = state.version_listed_at(key, index)?.filter(|version| version.until != index)
+    {
+        let Some(first) = state.message::<TimelineRecord>(&keys::timeline(version.until))? else { return Ok(None) };
+        (summary.index, summary.at_ms) = (version.until, first.record.at_ms);
+    }
     let mut counted: Vec<&str> = created.iter().map(String::as_str).filter(|key| key.starts_with(prefix)).collect();
     summary.created = counted.len() as u64;
     for key in ended.iter().filter(|key| key.starts_with(prefix)) {

@@ -109,6 +109,8 @@ async fn every_past_state_has_all_or_nothing_and_the_versions_expire() {
     while step(&client).await {
         assert_eq!(client.fsck().await, []);
     }
+    let changes = client.world.leader.history.list_changes(wire::ListChangesRequest::default()).await.unwrap().changes;
+    assert!(changes[..3].iter().all(|change| change.index == before + 1));
     for mode in [0o600, 0o400] {
         assert_eq!(counts(&client, before).await, [FILES, 0]);
         for index in before + 1..=client.index() {
