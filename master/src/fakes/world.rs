@@ -197,6 +197,7 @@ impl TestCluster {
         let request = wire::HeartbeatRequest {
             limits_index: None,
             lost_writes: None,
+            open_writes: None,
             session: session.0,
             transactions: Vec::new(),
             open_blobs: Vec::new(),
