@@ -129,6 +129,22 @@ lost = [appended, cut, create('empty'), create('inline', b'stale'), create('larg
 }
 
 #[test]
+fn s100_unlinked_file_passes_no_old_data_to_its_link() {
+    if !fuse::is_usable() {
+        return;
+    }
+    let cluster = DevCluster::start(ClusterOptions::small());
+    let mount = cluster.mount_with("linking", &["-o", "hardlinks=copy"]);
+    let mut program = Program::start(&mount);
+    program.run("first = synced('first'); os.link('first', 'link'); os.unlink('first'); os.write(first, b'stale')");
+    let session = listed(&cluster, &mount).unwrap()["session"].to_string();
+    cluster.run(&["client", "evict", &session, "--yes"]).expect_success();
+    wait::until_true("the mount notices the eviction", COMMAND_DEADLINE, || mount.read_log().contains("was evicted"));
+    program.run("fails(os.close, first)");
+    assert_eq!(stored(&cluster, "link"), "old");
+}
+
+#[test]
 fn s100_changes_that_wait_for_the_masters_end_with_the_eviction() {
     if !fuse::is_usable() {
         return;

@@ -102,6 +102,12 @@ impl<S: BlobStore> SessionState<S> {
         }
         self.claim.release();
         let pending = std::mem::take(&mut self.pending);
+        if self.is_dirty && failure.is_none() {
+            // The data of an unlinked file may still be committed to its links.
+            self.pending.fence = pending.fence;
+            self.bind_to_client_session();
+            return;
+        }
         if let Some(error) = failure.filter(|_| has_changes && pending.are_acknowledged) {
             let key = pending.kept_as.as_ref().map_or(&self.target.key, |(key, _)| key);
             let cause = match &pending.kept_as {
