@@ -30,7 +30,7 @@ const VALUES_IN_FLIGHT_BYTES: usize = 4 << 20;
 /// Memory limit for rows that are read back to restore chunks of open segments in the background.
 const RESTORE_BYTES: usize = 8 << 20;
 /// Memory limit for the copies of uncommitted rows.
-const ROW_COPIES_BYTES: usize = 32 << 20;
+const ROW_COPIES_BYTES: usize = 40 << 20;
 /// Maximum number of layouts with cached coding tables.
 const CACHED_CODERS_LIMIT: NonZeroUsize = NonZeroUsize::new(16).expect("not 0");
 

@@ -261,6 +261,7 @@ impl ClientError {
     pub(crate) fn without_replacement(self, reason: &Self) -> Self {
         let why = match reason {
             Self::TooFewNodes { missing, .. } => format!("no replacement node is available: {missing}"),
+            Self::TargetsLost { failures, .. } if failures.is_empty() => "too few chunks are left".to_owned(),
             Self::TargetsLost { failures, .. } => format!("cannot read the written data back: {failures}"),
             other => format!("no replacement node is available: {other}"),
         };

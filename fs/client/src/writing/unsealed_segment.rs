@@ -301,9 +301,14 @@ impl UnsealedSegment {
         if self.copies.is_none() {
             return Ok(None);
         }
-        let memory = RowCopies::reserve(&self.connection.copy_budget, self.coder.layout(), row, length);
+        let reserve = |this: &Self| RowCopies::reserve(&this.connection.copy_budget, this.coder.layout(), row, length);
+        if let Some(memory) = reserve(self) {
+            return Ok(Some(memory));
+        }
+        Box::pin(self.flush()).await?;
+        // Concurrent writers reach the limit together, and the first to drop its copies frees memory for the others.
+        let memory = reserve(self);
         if memory.is_none() {
-            Box::pin(self.flush()).await?;
             self.holders.forget_copy();
             self.copies = None;
         }

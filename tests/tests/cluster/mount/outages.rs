@@ -99,6 +99,11 @@ fn s98_short_files_survive_a_restart_of_all_nodes_and_a_long_one_fails() {
             file.write_all(&bytes).unwrap();
             (file, bytes)
         });
+    // Together with the first two files, these almost fill the 32 MiB of copies.
+    let mut others = ["a", "b", "c", "d"].map(|name| File::create(mount.path().join(name)).unwrap());
+    for file in &mut others {
+        file.write_all(&vec![7; 7 << 20]).unwrap();
+    }
     let nodes = ["node-1", "node-2", "node-3"];
     for node in nodes {
         cluster.kill(node);
@@ -107,7 +112,9 @@ fn s98_short_files_survive_a_restart_of_all_nodes_and_a_long_one_fails() {
     wait_until_waiting(&mount);
     cluster.restart_daemons(&nodes);
     closing.join().unwrap().unwrap();
-    idle.0.sync_all().unwrap();
+    for file in others.iter().chain([&idle.0]) {
+        file.sync_all().unwrap();
+    }
     assert!(cluster.run(&["cat", "closed"]).expect_success().stdout == closed.1);
     assert!(cluster.run(&["cat", "idle"]).expect_success().stdout == idle.1);
     let lost = long.write_all(b"end").and_then(|()| long.sync_all()).unwrap_err();
