@@ -27,7 +27,7 @@ const STEP_DEADLINE: Duration = Duration::from_mins(1);
 /// The names `h1` to `h4` resolve to 10.0.0.31 to 10.0.0.34, and the manual's `a` to `d` to 10.0.0.51 to 10.0.0.54.
 const BOOT_SCRIPT: &str = "hostname \"$NAME\"; cd \"$FOLDER\"
     cp -a /etc/passwd /etc/group /etc/nsswitch.conf /etc/ld.so.cache \"$FOLDER/etc\"
-    cp \"$SHARED\"/usr/lib/systemd/system/* \"$FOLDER/etc/systemd/system\"; rm -f \"$FOLDER\"/lib/*.pid
+    cp \"$SHARED\"/usr/lib/systemd/system/cairn* \"$FOLDER/etc/systemd/system\"; rm -f \"$FOLDER\"/lib/*.pid
     { echo 127.0.0.1 localhost; for i in 1 2 3 4; do echo 10.0.0.3$i h$i; done; } >\"$FOLDER/etc/hosts\"
     printf '10.0.0.5%s\\n' '1 a' '2 b' '3 c' '4 d' >>\"$FOLDER/etc/hosts\"
     chmod 644 \"$FOLDER/etc/hosts\"
