@@ -226,7 +226,8 @@ fn s47_reading_an_open_file_waits_for_unreachable_nodes() {
     program.run("os.posix_fadvise(log.fileno(), 0, 0, os.POSIX_FADV_DONTNEED); read = []");
     program.run("reader = threading.Thread(target=lambda: read.append(os.pread(log.fileno(), 9, 0))); reader.start()");
     wait::until_true("the mount detects the failures", COMMAND_DEADLINE, || {
-        cluster.log("mount").contains("(does not respond to pings")
+        let log = cluster.log("mount");
+        log.contains("(does not respond to pings") || log.contains("writes are waiting for storage nodes")
     });
     for node in paused {
         cluster.thaw(node);
