@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use cairn_proto::records::Key;
+use cairn_proto::records::{Key, StampedEntry};
 use cairn_proto::wire::DirectoryOutcome::{Done, TooLarge};
 use cairn_proto::{Refusal, RefusalCause, wire};
 
@@ -213,7 +213,7 @@ async fn end_of_the_session_cancels_a_rename_only_before_its_first_batch() {
 async fn reservation_follows_the_rename_through_an_election() {
     for steps in 0..2 {
         let client = filled(DAY, FILES, 5).await;
-        let directory = create(&client, "a/z/").await.file;
+        let directory = StampedEntry::try_from(create(&client, "a/z/").await).unwrap().entry.file;
         let session = reserve(&client, "a/z/new", directory).await.unwrap();
         let begun = async { Ok(begin(&client, "b/").await) };
         client.world.leader.reservations.follow_rename("a/", "b/", begun).await.unwrap();
