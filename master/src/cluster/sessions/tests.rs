@@ -104,7 +104,7 @@ async fn unresponsive_mount_keeps_its_writes_until_open_file_timeout() {
     let world = TestCluster::new(6).await;
     let mount = mount_session(&world).await;
     let opened = world.open(mount, 1, "held", true).await.unwrap();
-    stay_silent(&world, Duration::from_secs(300)).await;
+    stay_silent(&world, Duration::from_mins(5)).await;
     let refused = refusal(world.open(world.session().await, 1, "held", true).await);
     assert_eq!(refused, Refusal::KeyExists { key: "held".to_owned() });
     let world = world.elect_again().await;
