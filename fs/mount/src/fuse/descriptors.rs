@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use nix::libc::{ESRCH, O_ACCMODE, O_RDONLY};
 
-use crate::filesystem::read_process_file;
+use crate::filesystem::{process_field, read_process_file};
 
 /// The maximum number of descriptors that one pass examines.
 const DESCRIPTORS_LIMIT: usize = 16_384;
@@ -72,7 +72,8 @@ impl FileIdentity {
 
     fn is_open_in(&self, thread: u32, budget: &mut usize) -> io::Result<bool> {
         // An exiting process has no descriptors, and only root may list them.
-        let has_none = || read_process_file(thread, "status").is_none_or(|text| field(&text, "FDSize:") == Some("0"));
+        let has_none =
+            || read_process_file(thread, "status").is_none_or(|text| process_field(&text, "FDSize:") == Some("0"));
         self.search_thread(thread, budget).or_else(|error| if has_none() { Ok(false) } else { Err(error) })
     }
 
@@ -92,23 +93,19 @@ impl FileIdentity {
 
     /// Returns true if the descriptor with the `fdinfo` text `info` may write this file.
     fn is_written_by(&self, info: &str, mount_table: impl FnOnce() -> Option<String>) -> bool {
-        let flags = field(info, "flags:").and_then(|flags| i32::from_str_radix(flags, 8).ok());
+        let flags = process_field(info, "flags:").and_then(|flags| i32::from_str_radix(flags, 8).ok());
         // Linux reports the inode since 5.14.
-        let inode = field(info, "ino:").and_then(|inode| inode.parse().ok());
+        let inode = process_field(info, "ino:").and_then(|inode| inode.parse().ok());
         if flags.is_some_and(|flags| flags & O_ACCMODE == O_RDONLY)
             || inode.is_some_and(|inode| !self.inodes.contains(&inode))
         {
             return false;
         }
         let table = mount_table().unwrap_or_default();
-        let mount = table.lines().find(|line| line.split(' ').next() == field(info, "mnt_id:"));
+        let mount = table.lines().find(|line| line.split(' ').next() == process_field(info, "mnt_id:"));
         // The table omits a mount that is detached or outside the process's root.
         mount.map_or(inode.is_some(), |line| line.split(' ').nth(2) == Some(self.device.as_str()))
     }
-}
-
-fn field<'a>(text: &'a str, name: &str) -> Option<&'a str> {
-    text.lines().find_map(|line| line.strip_prefix(name)).map(str::trim)
 }
 
 /// Lists the processes whose IDs were assigned after `earlier`.

@@ -2,7 +2,7 @@
 
 use nix::libc::{SIGCHLD, SIGCONT, SIGSTOP, SIGTSTP, SIGTTIN, SIGTTOU, SIGURG, SIGWINCH};
 
-use super::process::read_process_file;
+use super::process::{process_field, read_process_file};
 
 /// The signals whose default action does not end a process.
 const HARMLESS_SIGNALS: [i32; 8] = [SIGCHLD, SIGCONT, SIGSTOP, SIGTSTP, SIGTTIN, SIGTTOU, SIGURG, SIGWINCH];
@@ -42,8 +42,8 @@ pub(crate) fn is_being_killed(thread: u32) -> bool {
 /// Returns the mask of the pending signals in `/proc/PID/status` that end the process.
 fn fatal_signals(status: &str) -> u64 {
     let mask = |name: &str| {
-        let digits = status.lines().find_map(|line| line.strip_prefix(name));
-        digits.and_then(|digits| u64::from_str_radix(digits.trim(), 16).ok()).unwrap_or(0)
+        let digits = process_field(status, name);
+        digits.and_then(|digits| u64::from_str_radix(digits, 16).ok()).unwrap_or(0)
     };
     let harmless = HARMLESS_SIGNALS.iter().fold(0_u64, |all, signal| all | (1 << (signal - 1)));
     (mask("SigPnd:") | mask("ShdPnd:")) & !(mask("SigBlk:") | mask("SigIgn:") | mask("SigCgt:") | harmless)

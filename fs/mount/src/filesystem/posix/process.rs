@@ -14,8 +14,13 @@ pub(crate) fn read_process_file(pid: u32, file: &str) -> Option<String> {
     Some(String::from_utf8_lossy(&bytes).into_owned())
 }
 
+/// Returns the value after `name` in the text of a `status` or `fdinfo` file.
+pub(crate) fn process_field<'a>(text: &'a str, name: &str) -> Option<&'a str> {
+    text.lines().find_map(|line| line.strip_prefix(name)).map(str::trim)
+}
+
 /// Returns the process ID of `thread`, or `None` if the thread has exited or is not visible.
 pub(crate) fn process_of(thread: u32) -> Option<u32> {
     let status = read_process_file(thread, "status")?;
-    status.lines().find_map(|line| line.strip_prefix("Tgid:"))?.trim().parse().ok()
+    process_field(&status, "Tgid:")?.parse().ok()
 }
