@@ -7,8 +7,8 @@
 use std::time::Duration;
 
 use cairn_proto::ids::NodeId;
-use cairn_proto::wire;
 use cairn_proto::wire::metadata_client::MetadataClient;
+use cairn_proto::{Refusal, wire};
 use futures_util::{StreamExt, stream};
 use tokio::time::{Instant, sleep};
 
@@ -256,8 +256,14 @@ impl UnsealedSegment {
 
     /// Makes the replacement the chunk's target if it stored all cells, and drops it otherwise.
     pub(super) fn end_replacement(&mut self, is_stored: bool) {
-        let Some(Replacement { chunk, target, stream, .. }) = self.replacement.take() else { return };
-        if is_stored {
+        let Some(Replacement { chunk, target, mut stream, .. }) = self.replacement.take() else { return };
+        // The response to an earlier seal was lost. The next seal verifies that the node has this very chunk.
+        let was_sealed = matches!(stream.failure(), Some(TargetFailure::Refused(Refusal::AlreadySealed { .. })));
+        if was_sealed {
+            stream = self.start_stream(&target, Vec::new());
+            self.used_nodes.mark_failed(target.node, Instant::now());
+        }
+        if is_stored || was_sealed {
             tracing::info!(segment = %self.transaction.segment, chunk, node = target.name, "restored an unsealed chunk");
             // The new node relays nothing, so the copies that the old one supplied must be restored.
             if let Some(old) = self.targets[chunk].live_target().cloned() {

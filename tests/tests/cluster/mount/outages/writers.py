@@ -8,10 +8,14 @@ import sys
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from pathlib import Path
 
 MOUNT, LOCAL, SIGNALS = map(Path, sys.argv[1:])
 MIB = 1 << 20
+# With several copies, the outage interrupts each step of a commit.
+TREES = 8
+copying: set[str] = set()
 
 
 def has(signal: str) -> bool:
@@ -57,17 +61,19 @@ def log() -> None:
     file.write(500).close()
 
 
-def copy_tree() -> None:
+def copy_tree(tree: str) -> None:
+    started.wait()
     number = 0
     while not has("ended"):
         number += 1
         for root in (MOUNT, LOCAL):
-            (root / f"tree/{number}").mkdir(parents=True)
-        Twin(f"tree/{number}/file", "xb").write(10_000).close()
-        if number == 1:
-            started.wait()
-        if number == 10:
-            (SIGNALS / "ready").touch()
+            (root / f"{tree}/{number}").mkdir(parents=True)
+        Twin(f"{tree}/{number}/file", "xb").write(10_000).close()
+        # A thread that waited for the others here would no longer count as copying a tree (S99).
+        if number == 5:
+            copying.add(tree)
+            if len(copying) == TREES:
+                (SIGNALS / "ready").touch()
 
 
 JOBS = [
@@ -77,7 +83,7 @@ JOBS = [
     lambda: end_during_outage("long", 12 * MIB, 24 * MIB),
     change_stored_file,
     log,
-    copy_tree,
+    *(partial(copy_tree, f"tree-{number}") for number in range(TREES)),
 ]
 started = threading.Barrier(len(JOBS), timeout=120)
 with ThreadPoolExecutor(len(JOBS)) as pool:
