@@ -13,8 +13,7 @@ const MAX_SESSIONS: usize = 65_536;
 /// Maximum number of ended sessions to remember, so that a delayed admission cannot revive them.
 const MAX_ENDED_SESSIONS: usize = 65_536;
 
-/// The sessions that may write to this node. The set is kept in memory only: a restart clears it and discards all
-/// unsealed data.
+/// The sessions that may write to this node. The set is kept in memory only, so a restart clears it.
 pub(crate) struct Admission {
     boot: BootId,
     state: Mutex<AdmissionState>,

@@ -94,6 +94,7 @@ impl Rebuild {
             return Ok(tally);
         }
         devices.readmit(self.segment);
+        devices.drop_resumed(self.segment).await?;
         let made = self.write_chunk(&devices, background, &target, &expected, &progress).await;
         if made.is_err() {
             devices.drop_unsealed(&target).await?;

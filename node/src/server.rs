@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use cairn_proto::BULK_MESSAGE_LIMIT_BYTES;
 use cairn_proto::RateLimit;
+use cairn_proto::ids::BootId;
 use cairn_proto::security::{Acceptor, CredentialsError};
 use cairn_proto::transport::{self, LocalPacing, Services};
 use cairn_proto::wire::chunk_batches_server::ChunkBatchesServer;
@@ -92,6 +93,7 @@ pub struct RunningNode {
 
 /// The tasks of a node that use its devices.
 struct Serving {
+    boot: BootId,
     address: SocketAddr,
     vitals: NodeMetricsHandle,
     registration: Registration,
@@ -134,7 +136,9 @@ impl RunningNode {
 
     /// Keeps the node registered until `shutdown` completes, then waits for in-flight requests.
     pub async fn run_until(self, shutdown: impl Future<Output = ()>) -> Result<(), RunError> {
+        let boot = self.serving.boot;
         let ended = self.serving.run_until(&self.supervisor, shutdown).await;
+        self.supervisor.suspend_writes(boot).await;
         self.supervisor.stop().await;
         ended
     }
@@ -166,7 +170,7 @@ impl Serving {
         let node =
             Node::new(node_dir, devices, advertisement, shares, (relays, peers), stop.clone(), scrubbers).await?;
         let node = Arc::new(node);
-        let (id, incarnation) = (node.id(), node.incarnation());
+        let (id, incarnation, boot) = (node.id(), node.incarnation(), node.admission.boot());
         tracing::info!(name = config.name, %id, %incarnation, %address, "node started");
         let door = protection.map(|protection| {
             let guard = NodeGuard::new(protection.takes_plaintext(), &node);
@@ -176,7 +180,7 @@ impl Serving {
         let vitals = NodeMetricsHandle::new(Arc::clone(&node));
         let registration = Registration::new(node, connectors.masters, config.masters, config.planned_stop).await;
         let removal = AbortOnDropHandle::new(tokio::spawn(removal));
-        Ok(Self { address, vitals, registration, stop, server, _duplicate_removal: removal })
+        Ok(Self { boot, address, vitals, registration, stop, server, _duplicate_removal: removal })
     }
 
     async fn run_until(mut self, supervisor: &Supervisor, shutdown: impl Future<Output = ()>) -> Result<(), RunError> {

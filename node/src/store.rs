@@ -44,6 +44,7 @@ mod reservation;
 mod settings;
 mod space;
 mod staging;
+mod suspension;
 mod table_tasks;
 mod threshold;
 mod totals;
@@ -149,7 +150,7 @@ pub struct Store {
 }
 
 impl Store {
-    /// Opens the store and discards the unsealed data of the previous process. Blocks on disk I/O.
+    /// Opens the store and discards the unsealed data that the previous process did not suspend. Blocks on disk I/O.
     pub fn open(options: &StoreOptions, fatal: FatalSignal) -> Result<Self, StoreError> {
         let unreadable = |error| recovery::to_open_error(&options.database, error);
         let database =
@@ -180,7 +181,7 @@ impl Store {
             packer: Packer::start(Arc::clone(&context))?,
             writer,
             reclaimer,
-            segments: OpenSegments::default(),
+            segments: OpenSegments::resuming(recovered.suspended),
             space,
             context,
             repack: RepackRequests::default(),

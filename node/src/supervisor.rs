@@ -6,6 +6,7 @@ mod watchdog;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use cairn_proto::ids::BootId;
 use futures_util::future::join_all;
 use tokio::runtime::Builder;
 use tokio::sync::{mpsc, oneshot};
@@ -17,7 +18,7 @@ use crate::device_set::DeviceSet;
 use crate::node_directory::{NodeDirectory, StartingDevice};
 use crate::node_lock::NodeLock;
 use crate::scrub::Scrubbers;
-use crate::store::{Compression, MemoryShares, StoreError, WalSyncMode, reserve_background_threads};
+use crate::store::{Compression, MemoryShares, Store, StoreError, WalSyncMode, reserve_background_threads};
 use device_lifecycle::DeviceLifecycle;
 
 /// Maximum time that the start waits for the next store once one is open. Later stores come online when they are open.
@@ -25,6 +26,9 @@ const LATE_STORE_WAIT: Duration = Duration::from_secs(30);
 /// Maximum time that a shutdown waits for an online and for an offline device to close.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(15);
 const OFFLINE_CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
+/// Maximum time that a shutdown waits for a device to make its unsealed chunks durable. `cairn server` kills a
+/// daemon that has not stopped after 15 s.
+const SUSPEND_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The owner of the device threads. Dropping it closes the devices in the background.
 pub(crate) struct Supervisor {
@@ -109,6 +113,22 @@ impl Supervisor {
         }
         self.shared.node_started.get_or_init(Instant::now);
         failure.filter(|_| !has_store).map_or(Ok(()), Err)
+    }
+
+    /// Keeps the unsealed chunks for the next start. The node must have stopped serving.
+    pub(crate) async fn suspend_writes(&self, boot: BootId) {
+        let mut devices = self.shared.devices.online();
+        devices.retain(|device| device.in_memory(Store::open_segments) > 0);
+        let suspensions = devices.into_iter().map(|device| async move {
+            let suspension = device.run(|store| async move { store.suspend(boot).await });
+            let cause = match timeout(SUSPEND_TIMEOUT, suspension).await {
+                Ok(Ok(())) => return,
+                Ok(Err(error)) => error.to_string(),
+                Err(error) => error.to_string(),
+            };
+            tracing::warn!(device = device.name, cause, "cannot keep the unsealed chunks for the next start");
+        });
+        join_all(suspensions).await;
     }
 
     /// Closes all devices, except those that hang, and unlocks the node directory.

@@ -5,7 +5,7 @@ use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use cairn_codec::Frame;
-use cairn_proto::ids::SegmentId;
+use cairn_proto::ids::{BootId, SegmentId};
 use futures_util::StreamExt;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
@@ -223,6 +223,22 @@ impl DeviceSet {
             });
         }
         Ok(route)
+    }
+
+    /// Returns true if the chunk that `target` began in `boot` has survived the restarts since.
+    pub(crate) fn claim_resumed(&self, target: &Target, boot: BootId) -> bool {
+        let device = self.find_open(target.segment);
+        device.is_some_and(|device| device.in_memory(|store| store.claim_resumed(target, boot)))
+    }
+
+    /// Discards the unsealed cells that the segment has from an earlier boot, for a writer that expects none.
+    pub(crate) async fn drop_resumed(&self, segment: SegmentId) -> Result<(), StoreError> {
+        for device in self.online() {
+            if let Some(target) = device.in_memory(|store| store.resumed_target(segment)) {
+                Box::pin(device.run(|store| async move { store.drop_unsealed(&target).await })).await?;
+            }
+        }
+        Ok(())
     }
 
     fn choose_device(&self, segment: SegmentId) -> Result<Arc<OnlineDevice>, StoreError> {

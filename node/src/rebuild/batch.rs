@@ -158,6 +158,7 @@ impl SmallRebuild {
     async fn seal(&self, devices: &DeviceSet, frames: Option<Vec<Frame>>) -> Option<(Tally, u64)> {
         let (target, expected) = (self.rebuild.target(), self.rebuild.expected());
         let log = |error: &StoreError| tracing::debug!(segment = %target.segment, %error, "a batch skips a chunk");
+        devices.drop_resumed(target.segment).await.inspect_err(log).ok()?;
         let sealed = devices.seal(&target, frames?, &expected, self.rebuild.commit.clone(), || Ok(())).await;
         if sealed.is_err() {
             devices.drop_unsealed(&target).await.inspect_err(log).ok()?;

@@ -82,7 +82,7 @@ async fn receive_cells(
 ) -> Result<wire::PutChunkResponse, Status> {
     let Some(first) = stream.message().await? else { return Err(invalid("the PutChunk stream is empty").into()) };
     let target = WriteTarget::try_from(first.target)?;
-    let session = require_writer(&node, &target)?;
+    let session = require_writer(&node, &target).await?;
     let target = target.target;
     if let Some(space) = first.space {
         if !first.cells.is_empty() || !first.relays.is_empty() || stream.message().await?.is_some() {
@@ -91,7 +91,8 @@ async fn receive_cells(
         let bytes = (space.needed_bytes.min(MAX_GRANT_BYTES), space.wanted_bytes.min(MAX_GRANT_BYTES));
         let granted = node.devices.grant(&target, bytes, may_open(session.clone(), target.segment)).await;
         let granted_bytes = Some(granted.map_err(|error| write_refusal(&node, error, &session, &target))?);
-        return Ok(wire::PutChunkResponse { granted_bytes, ..wire::PutChunkResponse::default() });
+        let boot = node.admission.boot().to_wire();
+        return Ok(wire::PutChunkResponse { granted_bytes, boot, ..wire::PutChunkResponse::default() });
     }
     let mut relaying = node.relays.start(relay_targets(node.id(), &target, first.relays)?);
     let mut stored = 0;
@@ -122,7 +123,7 @@ async fn receive_cells(
                 stored_cells: stored,
                 attempt: target.attempt,
                 free_bytes,
-                granted_bytes: None,
+                ..wire::PutChunkResponse::default()
             });
         };
         if next.target.is_some() || !next.relays.is_empty() {
@@ -139,7 +140,7 @@ async fn seal(node: &Node, request: wire::SealBlobRequest) -> Result<wire::SealB
     target.require_incarnation(node)?;
     // A repeated seal succeeds even after a restart or the end of the session. The caller is therefore not necessarily
     // the writer, and gets no read token. The device also checks this, so most seals save a thread switch here.
-    let writer = require_writer(node, &target);
+    let writer = require_writer(node, &target).await;
     if (writer.is_err() || !request.relays.is_empty())
         && let Some(tally) = node.devices.sealed(&target.target, &expected).await?
     {
@@ -185,9 +186,9 @@ fn total_bytes(cells: &[Bytes]) -> u64 {
     cells.iter().map(|cell| cell.len() as u64).sum()
 }
 
-fn require_writer(node: &Node, target: &WriteTarget) -> Result<CancellationToken, Refusal> {
+async fn require_writer(node: &Node, target: &WriteTarget) -> Result<CancellationToken, Refusal> {
     target.require_incarnation(node)?;
-    target.require_boot(node)?;
+    target.require_boot(node).await?;
     node.admission.require(target.target.transaction.session)
 }
 
@@ -242,7 +243,7 @@ async fn readable_cells(
             if target.target.segment != segment || target.target.chunk_index != index {
                 return Err(invalid("the unsealed target does not match the requested segment and chunk").into());
             }
-            require_writer(node, &target)?;
+            require_writer(node, &target).await?;
             let node = Arc::clone(node);
             let last_stripe = request.ranges.iter().map(|range| range.stripe).max().unwrap_or(0);
             // The future is large, and reads of sealed chunks would copy it too.

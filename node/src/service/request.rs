@@ -64,10 +64,19 @@ impl WriteTarget {
         }
     }
 
-    /// Fails if the node has restarted since the write began, because a restart discards unsealed cells.
-    pub(super) fn require_boot(&self, node: &Node) -> Result<(), Refusal> {
-        let current = node.admission.boot();
-        if self.boot == current { Ok(()) } else { Err(Refusal::WrongBoot { current: current.to_string() }) }
+    /// Fails if the write began in an earlier boot and its cells were not kept. A write that began in this boot replaces
+    /// any kept cells.
+    pub(super) async fn require_boot(&self, node: &Node) -> Result<(), Refusal> {
+        let (current, session) = (node.admission.boot(), self.target.transaction.session);
+        if self.boot == current {
+            node.admission.require(session)?;
+            Ok(node.devices.drop_resumed(self.target.segment).await?)
+        } else if node.devices.claim_resumed(&self.target, self.boot) {
+            // The masters admitted the session before the restart, and revoke it on every node when it ends.
+            node.admission.admit(session)
+        } else {
+            Err(Refusal::WrongBoot { current: current.to_string() })
+        }
     }
 }
 

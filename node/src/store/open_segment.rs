@@ -1,11 +1,11 @@
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU8, AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use cairn_codec::Frame;
-use cairn_proto::ids::{SegmentId, TransactionId};
+use cairn_proto::ids::{BootId, SegmentId, TransactionId};
 use tokio::sync::{Mutex, MutexGuard};
 use tokio::task::JoinHandle;
 
@@ -20,6 +20,7 @@ use super::key::{Position, chunks};
 use super::placement::{BulkLocation, Placement};
 use super::reservation::Reservation;
 use super::staging::{StagingArea, StagingFile};
+use super::suspension::{Resumption, SuspendedChunk};
 use super::table_tasks::TableTasks;
 use super::threshold::{OWN_TABLE_BYTES, TableSizes};
 use super::{CellMark, Tally, Target};
@@ -73,7 +74,7 @@ impl StoreContext {
     }
 }
 
-/// A segment that is open for writing. Unsealed segments do not survive a restart.
+/// A segment that is open for writing. Unsealed segments do not survive a crash.
 pub(crate) struct OpenSegment {
     pub(crate) id: SegmentId,
     pub(crate) transaction: TransactionId,
@@ -82,6 +83,7 @@ pub(crate) struct OpenSegment {
     /// The generation that receives the segment's logged cells.
     pub(crate) generation: u32,
     pub(super) reservation: Reservation,
+    pub(super) resumption: Option<Resumption>,
     /// The highest attempt that the writer has used. Readable while a write holds `progress`.
     attempt: AtomicU32,
     progress: Mutex<SegmentProgress>,
@@ -92,7 +94,8 @@ pub(crate) struct SegmentProgress {
     phase: Phase,
     tally: Tally,
     placement: Placement,
-    highest: Option<(Position, CellMark)>,
+    /// The highest cell. Its mark is unknown after a restart.
+    highest: Option<(Position, Option<CellMark>)>,
     /// The latest ascending rows. Empty while `staging` exists.
     held: HeldCells,
     staging: Option<StagingFile>,
@@ -108,6 +111,8 @@ enum Phase {
     Writing,
     Sealed(Box<ChunkRecord>),
     Dropped,
+    /// The node is stopping.
+    Suspended,
     /// A write did not complete, so the tally may not match the stored cells.
     Broken(String),
 }
@@ -126,9 +131,41 @@ impl OpenSegment {
             chunk_index: AtomicU8::new(chunk_index),
             generation,
             reservation,
+            resumption: None,
             attempt: AtomicU32::new(0),
             progress: Mutex::new(SegmentProgress::new(generation)),
         }
+    }
+
+    /// Continues a segment that the previous process suspended.
+    pub(super) fn resume(id: SegmentId, suspended: &SuspendedChunk, reservation: Reservation) -> Self {
+        let ChunkRecord { transaction, chunk_index, tally, placement, .. } = suspended.record;
+        let progress = SegmentProgress {
+            tally,
+            placement,
+            highest: Some((suspended.highest, None)),
+            tables: suspended.tables,
+            marker_written: true,
+            ..SegmentProgress::new(placement.generation)
+        };
+        Self {
+            resumption: Some(Resumption { boot: suspended.boot, is_claimed: AtomicBool::new(false) }),
+            attempt: AtomicU32::new(suspended.attempt),
+            progress: Mutex::new(progress),
+            ..Self::new(id, transaction, chunk_index, placement.generation, reservation)
+        }
+    }
+
+    /// Stops accepting cells, and returns the state for [`Self::resume`] if there are any. All must be readable.
+    pub(super) fn suspend(&self, progress: &mut SegmentProgress, boot: BootId) -> Option<SuspendedChunk> {
+        progress.phase = Phase::Suspended;
+        Some(SuspendedChunk {
+            record: self.record(progress, Bytes::new()),
+            boot: self.resumption.as_ref().map_or(boot, |resumption| resumption.boot),
+            attempt: self.attempt.load(Ordering::Relaxed),
+            highest: progress.highest?.0,
+            tables: progress.tables,
+        })
     }
 
     pub(crate) fn chunk_index(&self) -> u8 {
@@ -166,7 +203,7 @@ impl OpenSegment {
                 HeldCell { position, payload_bytes: frame.payload_len() as u64, frame: frame.into_bytes(), mark };
             if progress.highest.is_none_or(|(highest, _)| position > highest) {
                 progress.tally.add(&mark);
-                progress.highest = Some((position, mark));
+                progress.highest = Some((position, Some(mark)));
                 self.stage_or_hold(progress, cell, context).await?;
                 continue;
             }
@@ -184,7 +221,7 @@ impl OpenSegment {
             if let Some((highest, last)) = &mut progress.highest
                 && *highest == position
             {
-                *last = mark;
+                *last = Some(mark);
             }
         }
         Ok(changes)
@@ -226,7 +263,7 @@ impl OpenSegment {
         if let Some(mark) = in_changes.get(&position) {
             return Ok(Some(*mark));
         }
-        if let Some((highest, mark)) = progress.highest
+        if let Some((highest, Some(mark))) = progress.highest
             && highest == position
         {
             return Ok(Some(mark));
@@ -351,6 +388,7 @@ impl OpenSegment {
             Phase::Writing => Ok(()),
             Phase::Sealed(_) => Err(StoreError::AlreadySealed { segment }),
             Phase::Dropped => Err(StoreError::Dropped { segment }),
+            Phase::Suspended => Err(StoreError::Broken { segment, why: "the node is stopping".to_owned() }),
             Phase::Broken(why) => Err(StoreError::Broken { segment, why: why.clone() }),
         }
     }
@@ -372,9 +410,9 @@ impl SegmentProgress {
         }
     }
 
-    /// Returns true if the segment is sealed or dropped.
+    /// Returns true if the segment is sealed, dropped or suspended.
     pub(crate) fn has_ended(&self) -> bool {
-        matches!(self.phase, Phase::Sealed(_) | Phase::Dropped)
+        matches!(self.phase, Phase::Sealed(_) | Phase::Dropped | Phase::Suspended)
     }
 
     pub(crate) fn tally(&self) -> Tally {

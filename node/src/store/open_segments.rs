@@ -8,6 +8,7 @@ use super::error::StoreError;
 use super::open_segment::OpenSegment;
 use super::rebuild_transaction::is_rebuilt_after;
 use super::reservation::Reservations;
+use super::suspension::SuspendedChunk;
 use crate::recent_ids::RecentIds;
 
 /// Maximum number of open segments per store.
@@ -50,6 +51,16 @@ impl Default for OpenSegments {
 }
 
 impl OpenSegments {
+    /// Creates a registry with the segments that the previous process suspended.
+    pub(crate) fn resuming(suspended: HashMap<SegmentId, SuspendedChunk>) -> Self {
+        let mut segments = Self::default();
+        for (id, chunk) in suspended {
+            let open = OpenSegment::resume(id, &chunk, segments.reservations.begin());
+            segments.state.get_mut().open.insert(id, Arc::new(open));
+        }
+        segments
+    }
+
     /// Returns the open segment, or opens a new segment if `may_open` allows it. `may_open` runs under the lock that
     /// `close` and `close_session` take, so it cannot race with either.
     pub(crate) fn open(

@@ -1,3 +1,4 @@
+use std::collections::HashMap;
 use std::path::Path;
 
 use bytes::Bytes;
@@ -12,6 +13,7 @@ use super::error::StoreError;
 use super::families::LoggedFamily;
 use super::key::{chunks, end_of_cells, first_cell, segment_of};
 use super::reclaim::{UnreclaimedSpace, drop_empty, drop_tables};
+use super::suspension::SuspendedChunk;
 use super::totals::Totals;
 use super::{pack, settings};
 
@@ -25,6 +27,7 @@ const OWNER: &[u8] = b"owner";
 pub(crate) struct RecoveryResult {
     /// The unsealed segments that were discarded, each with the approximate size of its logged cells.
     pub(crate) dropped: Vec<(SegmentId, u64)>,
+    pub(crate) suspended: HashMap<SegmentId, SuspendedChunk>,
     /// Deleted cells whose space the previous process did not reclaim.
     pub(crate) unreclaimed: Option<UnreclaimedSpace>,
 }
@@ -46,7 +49,7 @@ pub(crate) fn check_owner(database: &Database, owner: &str) -> Result<(), StoreE
     }
 }
 
-/// Discards all unsealed data. Writers detect the loss from the node's new boot id.
+/// Discards the unsealed data that was not suspended. Writers detect the loss from the node's new boot id.
 pub(crate) fn recover(database: &Database) -> Result<RecoveryResult, StoreError> {
     match recover_from_records(database) {
         Err(StoreError::ReadFailed { .. }) if database.is_trusted() => {
@@ -58,12 +61,15 @@ pub(crate) fn recover(database: &Database) -> Result<RecoveryResult, StoreError>
 }
 
 fn recover_from_records(database: &Database) -> Result<RecoveryResult, StoreError> {
-    let dropped = drop_open_segments(database)?;
+    let mut open = database.segments(&chunks::open_prefix(), None, usize::MAX)?;
+    let suspended = take_suspended(database, &open)?;
+    open.retain(|segment| !suspended.contains_key(segment));
+    let dropped = drop_open_segments(database, &open)?;
     let files = database.rocks().live_files().map_err(|error| read_failure(&error))?;
-    load_bulk_tables(database, &files)?;
+    load_bulk_tables(database, &files, &suspended)?;
     let totals = if database.is_trusted() { read_derived(database, &chunks::totals())? } else { recount(database)? };
     *database.totals() = totals;
-    Ok(RecoveryResult { dropped, unreclaimed: unreclaimed(database, &files, totals.logged_bytes) })
+    Ok(RecoveryResult { dropped, suspended, unreclaimed: unreclaimed(database, &files, totals.logged_bytes) })
 }
 
 /// Reads a value that is derived from the chunk records. An absent value is zero.
@@ -126,8 +132,27 @@ fn foreign(theirs: &str, ours: &str) -> StoreError {
     StoreError::ForeignDatabase { theirs: theirs.to_owned(), ours: ours.to_owned() }
 }
 
-fn drop_open_segments(database: &Database) -> Result<Vec<(SegmentId, u64)>, StoreError> {
-    let open = database.segments(&chunks::open_prefix(), None, usize::MAX)?;
+/// Returns the suspended chunks among `open`. Empties their markers, which would be stale after the next crash.
+fn take_suspended(database: &Database, open: &[SegmentId]) -> Result<HashMap<SegmentId, SuspendedChunk>, StoreError> {
+    let (family, mut batch, mut suspended) = (LoggedFamily::Chunks, WriteBatch::new(), HashMap::new());
+    // A chunk with missing cells would still pass its seal.
+    if database.has_gaps() {
+        return Ok(suspended);
+    }
+    for &segment in open {
+        let key = chunks::open(segment);
+        if let Some(chunk) = database.record(family, &key)?.as_deref().and_then(SuspendedChunk::decode) {
+            suspended.insert(segment, chunk);
+            Change::Put { family, key, value: Bytes::new() }.add_to(&mut batch, database);
+        }
+    }
+    if !suspended.is_empty() {
+        write(database, batch)?;
+    }
+    Ok(suspended)
+}
+
+fn drop_open_segments(database: &Database, open: &[SegmentId]) -> Result<Vec<(SegmentId, u64)>, StoreError> {
     let mut dropped = Vec::with_capacity(open.len());
     for group in open.chunks(BATCH_SEGMENTS) {
         let mut batch = WriteBatch::new();
@@ -155,7 +180,11 @@ fn table_bytes(database: &Database, segment: SegmentId) -> u64 {
 
 /// Adds the bulk tables to the catalog, and deletes those that no chunk record references. The open-segment markers are
 /// not sufficient here: a table can be durable while its marker is lost with the end of the log.
-fn load_bulk_tables(database: &Database, files: &[LiveFile]) -> Result<(), StoreError> {
+fn load_bulk_tables(
+    database: &Database,
+    files: &[LiveFile],
+    suspended: &HashMap<SegmentId, SuspendedChunk>,
+) -> Result<(), StoreError> {
     for file in files {
         let Some(family) = Database::bulk_number(&file.column_family_name) else { continue };
         let Some(id) = file.start_key.as_deref().and_then(segment_of) else { continue };
@@ -169,6 +198,7 @@ fn load_bulk_tables(database: &Database, files: &[LiveFile]) -> Result<(), Store
             Ok(Some(record)) if record.placement.own_family().is_some() => {
                 database.catalog().add_chunk(id, family, record.stored().length_bytes);
             }
+            Ok(_) if suspended.contains_key(&id) => {}
             Ok(_) => {
                 tracing::info!(segment = %id, table = file.name, "deleted a table that no chunk uses");
                 drop_tables(database, family, id)?;

@@ -22,6 +22,8 @@ const MAX_REOPEN_DELAY: Duration = Duration::from_mins(1);
 const RETURN_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Time without cells after which an open segment may lose its staging table and its memory for held cells.
 const IDLE_AFTER: Duration = Duration::from_secs(1);
+/// Time after the start for which a resumed chunk waits for its writer, which may have restored it on another node.
+const CLAIM_PERIOD: Duration = Duration::from_hours(1);
 /// The devices get one thread for asynchronous operations per this many cores, and each at least one. A spare thread is
 /// woken by every operation.
 const CORES_PER_WORKER: usize = 2;
@@ -139,11 +141,14 @@ impl DeviceLifecycle {
             if shared.stop.run_until_cancelled(sleep_until(*started + MIN_OFFLINE)).await.is_none() {
                 return;
             }
+            // The device has missed revocations, and its writers may have begun their chunks again on another device.
+            drop_unclaimed_chunks(Arc::clone(store), Duration::ZERO).await;
             self.logged_cause.clear();
             tracing::info!(device = self.name, "a device is online again");
         }
         let scrubber = runtime.spawn(shared.scrubbers.add(&self.name, Arc::clone(store), handle.offline.clone()));
         runtime.spawn(release_idle_segments(Arc::clone(store)));
+        runtime.spawn(drop_unclaimed_chunks(Arc::clone(store), CLAIM_PERIOD));
         shared.devices.set_online(self.index, Arc::clone(handle));
         self.report_first_open(Ok(()));
         let failure = tokio::select! {
@@ -184,6 +189,13 @@ impl DeviceLifecycle {
             self.logged_cause.clone_from(&cause);
         }
         self.shared.devices.set_offline(self.index, cause);
+    }
+}
+
+async fn drop_unclaimed_chunks(store: Arc<Store>, delay: Duration) {
+    sleep(delay).await;
+    if let Err(error) = store.drop_unclaimed().await {
+        tracing::warn!(%error, "cannot discard the unsealed chunks of the previous run");
     }
 }
 

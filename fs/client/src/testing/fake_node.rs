@@ -258,6 +258,7 @@ impl Chunks for Service {
             stored_cells += Self::store(&self.stored, target.as_ref().unwrap(), message.cells)?;
         }
         Ok(Response::new(wire::PutChunkResponse {
+            boot: Bytes::new(),
             granted_bytes: None,
             stored_cells,
             free_bytes: None,

@@ -3,6 +3,7 @@
 mod grants;
 pub(super) mod read_back;
 mod replacement;
+mod restarts;
 mod row_copies;
 mod sent_rows;
 mod target_state;

@@ -58,30 +58,57 @@ async fn seal_is_idempotent_across_restart() {
 }
 
 #[tokio::test]
-async fn restart_discards_unsealed_cells() {
-    let dir = tempfile::tempdir().unwrap();
-    let master = FakeMaster::start(JoinResponse::Accept(ClusterId::generate())).await;
-    let mut node = TestNode::start_with(dir.path(), &master).await;
-    node.admit(SESSION).await.unwrap();
-    let mut chunk = Chunk::new(1);
-    let frame = chunk.cell(at(0, 0), b"cell");
-    node.put(&chunk, vec![frame]).await.unwrap();
-    let old_target = node.target(&chunk);
-    node.stop().await.unwrap();
-    let mut node = TestNode::start_with(dir.path(), &master).await;
-    let request = wire::SealBlobRequest {
-        target: Some(old_target),
-        cells: Vec::new(),
-        expected: Some(expected(&chunk)),
-        relays: Vec::new(),
-        commit: Bytes::new(),
-    };
-    let status = node.chunks.seal_blob(request).await.unwrap_err();
-    assert!(has_reason(&status, "WRONG_BOOT"), "{status}");
-    node.admit(SESSION).await.unwrap();
-    let status = node.seal(&chunk, Vec::new()).await.unwrap_err();
-    assert!(has_reason(&status, "SEAL_MISMATCH"), "{status}");
-    node.stop().await.unwrap();
+async fn writer_continues_its_chunk_after_clean_restarts() {
+    // Held in memory, and staged in a table.
+    for rows in [1, 40] {
+        let dir = tempfile::tempdir().unwrap();
+        let master = FakeMaster::start(JoinResponse::Accept(ClusterId::generate())).await;
+        let mut node = TestNode::start_with(dir.path(), &master).await;
+        node.admit(SESSION).await.unwrap();
+        let (first_boot, mut chunk) = (node.info.boot.clone(), Chunk::new(1));
+        for round in 0..3 {
+            // Each round also rewrites the highest row.
+            let written = round * rows..=(round + 1) * rows;
+            let frames = written.map(|row| chunk.cell(at(0, row), &payload(u64::from(row + round), CELL))).collect();
+            node.put(&chunk, frames).await.unwrap();
+            node.stop().await.unwrap();
+            node = TestNode::start_with(dir.path(), &master).await;
+            node.info.boot = BootId::generate().to_wire();
+            assert!(has_reason(&node.put(&chunk, Vec::new()).await.unwrap_err(), "WRONG_BOOT"));
+            node.info.boot = first_boot.clone();
+        }
+        node.seal(&chunk, Vec::new()).await.unwrap();
+        node.stop().await.unwrap();
+        let mut node = TestNode::start_with(dir.path(), &master).await;
+        let cells = node.read(&chunk, 0, 3 * rows + 1).await.unwrap();
+        assert!(cells.iter().eq(chunk.cells.values().map(cairn_codec::Frame::bytes)));
+        node.stop().await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn revocation_or_new_write_discards_a_resumed_chunk() {
+    for is_revoked in [false, true] {
+        let dir = tempfile::tempdir().unwrap();
+        let master = FakeMaster::start(JoinResponse::Accept(ClusterId::generate())).await;
+        let mut node = TestNode::start_with(dir.path(), &master).await;
+        node.admit(SESSION).await.unwrap();
+        let (first_boot, mut chunk) = (node.info.boot.clone(), Chunk::new(1));
+        let frame = chunk.cell(at(0, 0), b"cell");
+        node.put(&chunk, vec![frame]).await.unwrap();
+        node.stop().await.unwrap();
+        let mut node = TestNode::start_with(dir.path(), &master).await;
+        assert_eq!(node.stats().await.unwrap().open_segments, 1);
+        if is_revoked {
+            node.revoke(SESSION).await.unwrap();
+        } else {
+            node.admit(SESSION).await.unwrap();
+            assert!(has_reason(&node.seal(&chunk, Vec::new()).await.unwrap_err(), "SEAL_MISMATCH"));
+        }
+        node.info.boot = first_boot;
+        assert!(has_reason(&node.seal(&chunk, Vec::new()).await.unwrap_err(), "WRONG_BOOT"));
+        node.stop().await.unwrap();
+    }
 }
 
 #[tokio::test]

@@ -77,6 +77,15 @@ fn s98_writers_outlast_an_outage_of_most_nodes() {
 }
 
 #[test]
+fn s98_writers_outlast_a_clean_restart_of_all_servers() {
+    writers_outlast(Duration::from_secs(3), |cluster, is_out| {
+        for name in (1..=6).map(|node| format!("node-{node}")).chain(["master-1".to_owned()]) {
+            if is_out { cluster.stop(&name, Signal::SIGTERM) } else { cluster.start(&name) }
+        }
+    });
+}
+
+#[test]
 fn s99_writers_and_a_tree_copy_outlast_an_outage_of_the_masters() {
     let log = writers_outlast(SHORT_OUTAGE, |cluster, is_out| {
         if is_out { cluster.stop("master-1", Signal::SIGKILL) } else { cluster.start("master-1") }
@@ -87,7 +96,7 @@ fn s99_writers_and_a_tree_copy_outlast_an_outage_of_the_masters() {
 }
 
 #[test]
-fn s98_short_files_survive_a_restart_of_all_nodes_and_a_long_one_fails() {
+fn s98_short_files_survive_a_crash_of_all_nodes_and_a_long_one_fails() {
     if !fuse::is_usable() {
         return;
     }

@@ -57,7 +57,7 @@ impl ChunkHolders {
     }
 
     /// Removes `node` if its chunk can be rebuilt, and otherwise returns false.
-    pub(super) fn try_remove(&self, node: NodeId) -> bool {
+    pub(crate) fn try_remove(&self, node: NodeId) -> bool {
         let mut state = self.state.lock();
         let is_spare = state.has_copy || state.holders.len() > self.data_chunks || !state.includes(node);
         if is_spare {

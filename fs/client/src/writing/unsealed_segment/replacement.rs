@@ -300,15 +300,10 @@ impl UnsealedSegment {
         self.report_sent_bytes();
     }
 
-    /// Marks the chunks of restarted nodes as lost, and starts a replacement or a move if a node is free.
+    /// Checks the chunks of restarted nodes, and starts a replacement or a move if a node is free.
     pub(crate) async fn apply_heartbeat(&mut self, degraded: &wire::DegradedSegment) -> Result<(), ClientError> {
-        let has_restarted = |target: &WriteTarget| degraded.ended_boots.contains(&target.chunk.boot);
-        for chunk in 0..self.targets.len() {
-            if self.targets[chunk].target().is_some_and(has_restarted) {
-                self.mark_lost(chunk, TargetFailure::Restarted);
-            }
-        }
-        if self.replacement.as_ref().is_some_and(|replacement| has_restarted(&replacement.target)) {
+        self.follow_restarts(&degraded.ended_boots).await;
+        if self.replacement.as_ref().is_some_and(|new| self.used_nodes.has_boot(&new.target, &degraded.ended_boots)) {
             self.end_replacement(false);
         }
         self.mark_failed_relays();
@@ -328,7 +323,7 @@ impl UnsealedSegment {
         }
         // Replace a dead node only if the segment is complete, and only one at a time, because several may return
         // together.
-        let is_dead = |target: &WriteTarget| degraded.dead_boots.contains(&target.chunk.boot);
+        let is_dead = |target: &WriteTarget| self.used_nodes.has_boot(target, &degraded.dead_boots);
         match self.targets.iter().position(|state| state.target().is_some_and(is_dead)) {
             Some(dead) if self.coder.layout().chunks() > self.coder.layout().data() => {
                 self.start_early_replacement(Some(dead), deadline).await

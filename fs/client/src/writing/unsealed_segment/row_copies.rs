@@ -1,5 +1,5 @@
-//! The rows of a short segment, retained until its commit. A node that restarts discards its unsealed cells, so only
-//! these copies outlast a restart of all nodes.
+//! The rows of a short segment, retained until its commit. A node that crashes discards its unsealed cells, so only
+//! these copies outlast a crash of all nodes.
 
 use std::collections::BTreeMap;
 

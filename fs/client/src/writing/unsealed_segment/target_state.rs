@@ -104,6 +104,18 @@ impl UsedNodes {
         self.0.iter().find(|used| used.node == node)
     }
 
+    /// Returns true if the latest boot in which the target is known to have its chunk is one of `boots`.
+    pub(crate) fn has_boot(&self, target: &WriteTarget, boots: &[Bytes]) -> bool {
+        self.get(target.node).is_some_and(|used| boots.contains(&used.boot))
+    }
+
+    /// Records that the node has kept its chunk in a new boot. Requests still name the boot that began the chunk.
+    pub(crate) fn set_boot(&mut self, node: NodeId, boot: Bytes) {
+        if let Some(used) = self.0.iter_mut().find(|used| used.node == node) {
+            used.boot = boot;
+        }
+    }
+
     /// Records that reusing the node failed.
     pub(crate) fn mark_failed(&mut self, node: NodeId, now: Instant) {
         if let Some(used) = self.0.iter_mut().find(|used| used.node == node) {
