@@ -33,6 +33,8 @@ pub(crate) enum NodeFault {
     Stopped,
     /// Seals take this long; all other requests, including probes, are served immediately.
     SealsAfter(Duration),
+    /// The next seal is applied, but the writer gets an error.
+    LosesSealResponse,
     /// Writes are refused.
     RefusesWrites(Refusal),
     /// Cells are stored but not relayed.
@@ -150,6 +152,7 @@ impl Service {
                 NodeFault::RefusesWrites(_)
                 | NodeFault::DropsRelayedCells
                 | NodeFault::IgnoresSlices
+                | NodeFault::LosesSealResponse
                 | NodeFault::SealsAfter(_),
             )
             | None => Ok(()),
@@ -278,8 +281,13 @@ impl Chunks for Service {
         let request = request.into_inner();
         let target = request.target.unwrap();
         self.relay(&request.relays, &request.cells);
-        Self::store(&self.stored, &target, request.cells)?;
+        if !request.cells.is_empty() {
+            Self::store(&self.stored, &target, request.cells)?;
+        }
         let chunk = self.seal(&target, &request.expected.unwrap())?;
+        if self.stored.lock().fault.take_if(|fault| *fault == NodeFault::LosesSealResponse).is_some() {
+            return Err(Refusal::NotReady { why: "the response was lost".to_owned() }.into());
+        }
         let token = self.stored.lock().seal_token.clone();
         Ok(Response::new(wire::SealBlobResponse {
             chunk: Some(wire::Chunk::from(&chunk)),

@@ -54,6 +54,18 @@ async fn layout_with_one_code_chunk_replaces_every_lost_node() {
     assert_eq!(holes(&segment.seal().await.unwrap()), [0; 0]);
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_whose_seal_response_was_lost_keeps_its_chunk() {
+    let layout = Layout::new(2, 1, 4096, 1 << 20).unwrap();
+    let cluster = FakeCluster::start_with_spares(layout, 0).await;
+    cluster.master.state.lock().reports_degraded = true;
+    cluster.nodes[0].fail(NodeFault::LosesSealResponse);
+    let client = cluster.client().await;
+    let mut segment = client.begin(&key("key"), Precondition::None, None).await.unwrap();
+    write_rows(&mut segment, &bytes(3 * layout.row_size_bytes())).await;
+    assert_eq!(holes(&segment.seal().await.unwrap()), [0; 0]);
+}
+
 /// The healthy nodes have already sealed their chunks, so the rows are read back from sealed chunks.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_lost_at_the_seal_is_replaced_from_chunks_that_are_sealed() {
