@@ -118,6 +118,8 @@ impl RunningNode {
         match Serving::start(config, node_dir, &mut supervisor, scrubbers).await {
             Ok(serving) => Ok(Self { supervisor, serving }),
             Err(error) => {
+                // The stores have resumed their chunks, each of which keeps the boot that began it.
+                supervisor.suspend_writes(BootId::generate()).await;
                 supervisor.stop().await;
                 Err(error)
             }
