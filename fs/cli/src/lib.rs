@@ -14,6 +14,7 @@ mod history;
 mod history_point;
 mod invocation;
 mod kv;
+mod layout;
 mod leading_options;
 mod logging;
 mod master;

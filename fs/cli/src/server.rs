@@ -12,7 +12,6 @@ mod host;
 mod host_list;
 mod install;
 mod label;
-mod layout;
 mod master;
 mod replacement;
 mod retry;

@@ -195,6 +195,7 @@ impl From<&SettingValues> for ClusterSettings {
             log_deletions: change.log_deletions,
             history_ms: change.history.map(whole_ms),
             public_access: change.public_access,
+            automatic_layout: None,
         }
     }
 }
@@ -237,6 +238,7 @@ mod tests {
             repair_grace_ms: Some(600_000),
             log_deletions: None,
             public_access: None,
+            automatic_layout: None,
             history_ms: None,
         };
         assert_eq!(

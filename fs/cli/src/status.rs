@@ -7,7 +7,7 @@ mod report;
 mod sections;
 mod warnings;
 
-pub(crate) use health::{Health, Level, ProblemKind, Requirement, lacks_space_for_history};
+pub(crate) use health::{Health, Level, MayFail, ProblemKind, Requirement, lacks_space_for_history};
 pub(crate) use ready::{ReadyArguments, confirmed_health};
 pub(crate) use report::{ClusterStatus, MasterLine, OlderStateLine, status};
 pub(crate) use sections::{Event, SpaceLine};

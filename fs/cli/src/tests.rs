@@ -111,6 +111,7 @@ fn documented_command_lines_parse() {
         "cairn ready",
         "cairn ready --wait --timeout 5s",
         "cairn ready --wait --redundant",
+        "cairn recode --exposed",
         "cairn completions bash",
     ] {
         assert!(parses(line), "{line}: {}", Arguments::try_parse_from(line.split(' ')).unwrap_err());
@@ -172,6 +173,8 @@ fn invalid_command_lines_are_refused() {
         "cairn ready --wait --timeout soon",
         "cairn settings set",
         "cairn settings set --layout 6",
+        "cairn recode",
+        "cairn recode --exposed --layout 2+2",
         "cairn settings set --overwrite sometimes",
         "cairn settings --json set --layout 6+3",
         "cairn completions tea",

@@ -2,10 +2,14 @@
 
 mod domains;
 mod figures;
+mod hardware;
 mod on_demand;
 mod redundancy;
 mod space_usage;
 #[cfg(test)]
 mod tests;
+mod tolerance;
 
 pub(crate) use figures::FigureReader;
+pub(crate) use hardware::Hardware;
+pub(crate) use tolerance::retain_exposed;

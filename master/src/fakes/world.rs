@@ -43,6 +43,7 @@ pub(crate) fn settings() -> Settings {
             repair_grace_ms: Some(60_000),
             log_deletions: None,
             public_access: None,
+            automatic_layout: None,
             history_ms: Some(0),
         },
         score: Score::Hybrid,

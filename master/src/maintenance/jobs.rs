@@ -20,7 +20,7 @@ mod walk;
 
 pub(crate) use collection::GarbageCollection;
 pub(crate) use file_index::FileIndexUpkeep;
-pub(crate) use history::HistoryUpkeep;
+pub(crate) use history::{HistoryUpkeep, history_reserve_bytes};
 pub(crate) use orphans::OrphanSweep;
 pub(crate) use rebalancing::Rebalancing;
 pub(crate) use repair::Repair;

@@ -26,7 +26,8 @@ pub(crate) fn host_of(node: &Node) -> String {
     labelled_host(node).map_or_else(|| host_of_address(&node.address), str::to_owned)
 }
 
-fn host_of_address(address: &str) -> String {
+/// Returns the host of a daemon's address, in one spelling.
+pub(crate) fn host_of_address(address: &str) -> String {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
     match host.trim_matches(['[', ']']).parse().map(|ip: IpAddr| ip.to_canonical()) {
         Ok(ip) if ip.is_loopback() || ip.is_unspecified() => "localhost".to_owned(),

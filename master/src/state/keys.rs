@@ -79,6 +79,8 @@ pub const REBALANCING: &[u8] = b"job/rebalance";
 pub const CLUSTER_EPOCH: &[u8] = b"cluster_epoch";
 /// `settings`: the cluster-wide settings.
 pub const SETTINGS: &[u8] = b"settings";
+/// `default-layouts`: the layouts that have been the cluster's default.
+pub(crate) const DEFAULT_LAYOUTS: &[u8] = b"default-layouts";
 /// `lineage`: the election history of the state.
 pub const LINEAGE: &[u8] = b"lineage";
 /// `older-state`: the evidence that the state was rolled back. Deleted when an administrator accepts the state.

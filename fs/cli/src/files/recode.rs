@@ -2,7 +2,7 @@ use std::cell::RefCell;
 
 use cairn_client::{Client, ClientError, Recoded};
 use cairn_codec::Layout;
-use cairn_proto::records::{Key, KeyEntry, wire_layout};
+use cairn_proto::records::{Key, KeyEntry, checked_layout, wire_layout};
 use cairn_proto::wire;
 use clap::Args;
 use futures_util::{StreamExt, stream};
@@ -10,6 +10,7 @@ use serde::Serialize;
 
 use super::du::total_usage;
 use crate::connection::CopyArguments;
+use crate::layout::ChunkCounts;
 use crate::output::{ExitStatus, Failure, Progress, console, plural, size};
 
 /// Number of keys per list request.
@@ -21,13 +22,18 @@ const ATTEMPTS_PER_FILE: usize = 3;
 
 /// Arguments of `cairn recode`.
 #[derive(Debug, Args)]
-#[command(
-    after_help = "Examples:\n  cairn recode '*' --layout 6+3\n  cairn recode 'archive/*' --layout 10+4 --bandwidth 50MiB"
-)]
+#[command(after_help = "Examples:\n  cairn recode --exposed\n  cairn recode '*' --layout 6+3\n  \
+                  cairn recode 'archive/*' --layout 10+4 --bandwidth 50MiB")]
 pub(crate) struct RecodeArguments {
     /// Glob pattern matched against the whole key
     #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
-    pattern: String,
+    #[arg(required_unless_present = "exposed")]
+    pattern: Option<String>,
+
+    /// Recode only the files whose layout no longer fits the hosts and disks, as reported by `cairn status`. If that
+    /// includes the default layout that `cairn server` chose, change it first
+    #[arg(long, conflicts_with = "layout")]
+    exposed: bool,
 
     /// Number of data and code chunks [default: the cluster's layout]
     #[arg(long, value_name = "N+M")]
@@ -55,7 +61,24 @@ struct RecodeReport {
 
 impl RecodeArguments {
     pub(crate) fn subject(&self) -> String {
-        format!("recode {}", console::name_in_message(&self.pattern))
+        format!("recode {}", console::name_in_message(self.pattern()))
+    }
+
+    fn pattern(&self) -> &str {
+        self.pattern.as_deref().unwrap_or("*")
+    }
+
+    /// Returns the new layout, and the size of the files if it is known in advance.
+    async fn prepare(&self, client: &Client) -> Result<(Layout, Option<u64>), Failure> {
+        if self.exposed {
+            return Ok((fit_default_layout(client).await?, None));
+        }
+        let layout = with_sizes_of(self.layout, client.default_layout().await?)?;
+        let total = total_usage(&client.view(), self.pattern()).await?;
+        if total.keys == 0 {
+            return Err(ClientError::KeyNotFound { key: self.pattern().to_owned() }.into());
+        }
+        Ok((layout, Some(total.size_bytes)))
     }
 
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
@@ -64,15 +87,15 @@ impl RecodeArguments {
 
     /// Recodes the files, continuing after a failure of one. The last failure determines the exit code.
     async fn recode_all(&self, client: &Client) -> Result<ExitStatus, Failure> {
-        let layout = with_sizes_of(self.layout, client.default_layout().await?)?;
-        let total = total_usage(&client.view(), &self.pattern).await?;
-        if total.keys == 0 {
-            return Err(ClientError::KeyNotFound { key: self.pattern.clone() }.into());
-        }
-        let progress = RefCell::new(Progress::new("recode", Some(total.size_bytes)));
+        let (layout, total_bytes) = self.prepare(client).await?;
+        let progress = RefCell::new(Progress::new("recode", total_bytes));
         let (mut report, mut status, mut after) = (RecodeReport::default(), ExitStatus::Done, None);
         loop {
-            let page = client.list(&self.pattern, after.as_ref(), LIST_PAGE_SIZE).await?;
+            let page = if self.exposed {
+                client.list_exposed(self.pattern(), after.as_ref(), LIST_PAGE_SIZE).await?.into()
+            } else {
+                client.list(self.pattern(), after.as_ref(), LIST_PAGE_SIZE).await?
+            };
             let recode = async |(key, entry): &(Key, KeyEntry)| {
                 (recode_file(client, key, entry.size_bytes, layout, &progress).await, key.clone(), entry.size_bytes)
             };
@@ -100,6 +123,19 @@ impl RecodeArguments {
             }
         }
     }
+}
+
+/// Returns the default layout, after changing an automatic one that would expose the recoded files too.
+async fn fit_default_layout(client: &Client) -> Result<Layout, ClientError> {
+    let status = client.status_for(wire::StatusScope::Health).await?;
+    let mut layout = status.default_layout.unwrap_or_default();
+    if status.tolerance.as_ref().is_some_and(|tolerance| tolerance.exposes_new_files) {
+        let fitting = ChunkCounts::fitting_cluster(&status);
+        let settings = client.change_cluster_settings(fitting.automatic_setting()).await?;
+        (layout.data, layout.code) = (settings.data(), settings.code());
+        console::message(format_args!("cairn: recode: new files now get layout {fitting}"));
+    }
+    checked_layout(&layout).map_err(|error| ClientError::InvalidLayout { why: error.to_string() })
 }
 
 /// Returns the `requested` numbers of chunks with the cluster's cell and stripe sizes.

@@ -69,11 +69,8 @@ function verdict(view) {
   parts.push(lost_files(cluster));
   const most = cluster.layout ? Number(cluster.layout.split("+")[1]) : 0;
   const spares = Object.keys(cluster.redundancy).filter(spare => spare !== "lost").map(Number).sort((a, b) => b - a);
-  // The counts exclude lost files, and include chunks on nodes that are down but not yet declared dead.
-  const doubts = ["files_lost", "nodes_down", "nodes_in_maintenance", "devices_offline", "scrub_failing", "redundancy_unknown"];
-  const certain = !health.problems.some(problem => doubts.includes(problem.kind));
-  const least = spares.findLast(spare => cluster.redundancy[spare] > 0);
-  if (certain && least > 0) parts.push(el("p", {}, `Every file stays readable if any ${least === 1 ? "one node fails" : `${least} nodes fail`}.`));
+  parts.push(el("p", {}, `May fail: ${[cluster.may_fail.summary, ...cluster.may_fail.notes].join("; ")}.`));
+  if (cluster.free_space_limited_by) parts.push(el("p", {}, `The free space is limited by ${cluster.free_space_limited_by}.`));
   const tone_of = spare => spare === "lost" || (spare === 0 && most > 0) ? "--bad" : spare < most ? "--warn" : "--good";
   const kinds = [...spares, "lost"].map(spare => [spare, cluster.redundancy[spare] || 0]);
   const bar = el("div", {class: "spare", role: "img", "aria-label": "Files by spare chunks"});
@@ -89,7 +86,6 @@ function verdict(view) {
   for (const domain of cluster.failure_domains) {
     const one = `one of the ${domain.domains} ${domain.level} domains`;
     if (domain.endangered_blobs > 0) parts.push(el("p", {}, `Losing ${one} would make up to ${plural(domain.endangered_blobs, "file")} unreadable.`));
-    else if (certain && least > 0) parts.push(el("p", {}, `Every file stays readable if ${one} is lost.`));
   }
   if (cluster.host_limitation) parts.push(el("p", {}, `${cluster.host_limitation}.`));
   if (counting.length > 0) parts.push(el("p", {class: "soft"}, `Still counting: ${counting.join(", ").replace("_", " ")}.`));

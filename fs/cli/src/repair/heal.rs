@@ -297,6 +297,7 @@ mod tests {
             awaited_s: Some(90),
             unreadable: 1,
             poorly_spread: 5,
+            unmovable: 0,
             eta_s: None,
             counting: false,
             rate_chunks_per_s: 9,

@@ -3,7 +3,7 @@
 use super::failure::ServerFailure;
 use super::greeting::Greeting;
 use super::host_list::HostList;
-use super::layout::ChunkCounts;
+use crate::layout::ChunkCounts;
 
 /// The next step of a starting host.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

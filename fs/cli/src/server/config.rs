@@ -10,8 +10,8 @@ use toml::{Table, Value};
 
 use super::failure::ServerFailure;
 use super::host_list::HostList;
-use super::layout::ChunkCounts;
 use crate::config_file;
+use crate::layout::ChunkCounts;
 use crate::output::Failure;
 
 /// Maximum number of disks of one host, which the block of ports limits.

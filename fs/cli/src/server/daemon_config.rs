@@ -9,7 +9,7 @@ use toml::{Table, Value};
 use super::disk::{MASTER_DIR, NODE_DIR};
 use super::failure::ServerFailure;
 use super::host::{Host, Port};
-use super::layout::ChunkCounts;
+use crate::layout::ChunkCounts;
 use crate::output::Failure;
 use crate::startup_checks::{check_master_plaintext, check_node_plaintext};
 

@@ -16,7 +16,7 @@ use super::failure::ServerFailure;
 use super::host::{Host, Port};
 use super::host_list::HostList;
 use super::label::HostRecord;
-use super::layout::ChunkCounts;
+use crate::layout::ChunkCounts;
 
 /// Timeout for sending or fetching a greeting. A host that is down delays another's start by this much.
 const GREETING_TIMEOUT: Duration = Duration::from_secs(2);

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use serde::{Deserialize, Serialize};
 
 use super::host_list::HostList;
-use super::layout::ChunkCounts;
+use crate::layout::ChunkCounts;
 
 /// Version of the label. Increase it whenever an earlier release could misread the contents.
 pub(super) const FORMAT: u32 = 1;

@@ -19,7 +19,8 @@ use super::greeting::{self, Greeting};
 use super::host::Host;
 use super::label::HostRecord;
 use super::retry::ProblemLog;
-use super::state::{ServerState, cluster_id, host_of};
+use super::state::{ServerState, cluster_id};
+use crate::layout::host_of;
 use crate::output::Failure;
 use crate::process::notify_ready;
 

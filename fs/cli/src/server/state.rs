@@ -3,7 +3,7 @@ use std::sync::Arc;
 
 use cairn_client::Client;
 use cairn_proto::ids::ClusterId;
-use cairn_proto::wire::{GetStatusResponse, NodeInfo, StatusScope};
+use cairn_proto::wire::{GetStatusResponse, StatusScope};
 use tokio::sync::{Notify, watch};
 use tokio_util::task::AbortOnDropHandle;
 
@@ -86,9 +86,4 @@ impl ServerState {
 pub(super) fn cluster_id(status: &GetStatusResponse) -> Result<String, ServerFailure> {
     let invalid = |error| ServerFailure::Hosts(format!("the masters sent an invalid cluster id: {error}"));
     ClusterId::from_wire(&status.cluster).map(|id| id.to_string()).map_err(invalid)
-}
-
-/// Returns the host part of a node's address, which is its server's entry in the list.
-pub(super) fn host_of(node: &NodeInfo) -> &str {
-    node.address.rsplit_once(':').map_or(&node.address, |(host, _)| host)
 }

@@ -1,6 +1,5 @@
 //! Follows changes of the cluster's disks: removes replaced nodes, adapts the layout and prints the summary.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use cairn_proto::ids::NodeId;
@@ -9,10 +8,10 @@ use tokio::time::{Instant, sleep};
 
 use super::disk::NODE_DIR;
 use super::greeting;
-use super::layout::ChunkCounts;
 use super::retry::ProblemLog;
-use super::state::{ServerState, host_of};
+use super::state::ServerState;
 use super::summary::ClusterShape;
+use crate::layout::{ChunkCounts, disks_by_host, host_of};
 use crate::output::{Failure, console};
 
 /// Interval between status requests while the cluster's shape changes.
@@ -21,19 +20,19 @@ const BUSY_INTERVAL: Duration = Duration::from_secs(1);
 const WATCH_INTERVAL: Duration = Duration::from_secs(5);
 /// Time after a start, an election or a change in which further nodes and masters are expected to register.
 const WATCH_PERIOD: Duration = Duration::from_mins(1);
-/// Interval between later status requests, while work is unfinished.
-const UNFINISHED_INTERVAL: Duration = Duration::from_secs(30);
+/// Interval between later status requests. Nothing notifies the server if a node is removed or the tolerance changes.
+const IDLE_INTERVAL: Duration = Duration::from_secs(30);
 
-/// Polls the cluster's status and acts on it. An idle server sends no requests. Never returns.
+/// Polls the cluster's status and acts on it. Never returns.
 pub(super) async fn run(state: &ServerState) {
     let (mut problems, mut is_reachable) = (ProblemLog::default(), true);
-    let (mut previous, mut printed) = (None, None);
-    let (mut last_event, mut is_finished) = (Instant::now(), false);
+    let (mut previous, mut printed) = (None::<ClusterShape>, None);
+    let (mut last_event, mut disks_changed) = (Instant::now(), Instant::now());
     loop {
         if last_event.elapsed() >= WATCH_PERIOD {
             tokio::select! {
                 () = state.started.notified() => last_event = Instant::now(),
-                () = sleep(UNFINISHED_INTERVAL), if !is_finished => {}
+                () = sleep(IDLE_INTERVAL) => {}
             }
         }
         sleep(if printed.is_some() && printed == previous { WATCH_INTERVAL } else { BUSY_INTERVAL }).await;
@@ -48,8 +47,12 @@ pub(super) async fn run(state: &ServerState) {
             }
         };
         is_reachable = true;
-        let Some(shape) = shape_of(&status) else { continue };
-        let mut result = remove_replaced_nodes(state, &status).await.and(adapt_layout(state, &shape).await);
+        let Some(shape) = ClusterShape::of(&status) else { continue };
+        if previous.as_ref().is_none_or(|previous| previous.disks != shape.disks) {
+            disks_changed = Instant::now();
+        }
+        let adapted = adapt_layout(state, &status, shape.layout, disks_changed.elapsed() >= WATCH_PERIOD).await;
+        let mut result = remove_replaced_nodes(state, &status).await.and(adapted);
         // Nodes register one by one, so print only a shape that two polls agree on.
         if previous.as_ref() == Some(&shape) && printed != previous && status.total_bytes > 0 {
             result = result.and(console::line(shape.summary(&state.host, status.total_bytes)));
@@ -59,24 +62,11 @@ pub(super) async fn run(state: &ServerState) {
             last_event = Instant::now();
         }
         previous = Some(shape);
-        let is_replacing = state.disks.keys().any(|number| has_replaced_node(state, &status, *number));
-        is_finished = result.is_ok() && printed == previous && !is_replacing;
         match result {
             Ok(()) => problems.clear(),
             Err(failure) => problems.warn(failure),
         }
     }
-}
-
-fn shape_of(status: &GetStatusResponse) -> Option<ClusterShape> {
-    // A replaced node has the address of its successor.
-    let nodes: BTreeSet<_> = status.nodes.iter().map(|node| (host_of(node), &node.address)).collect();
-    let mut disks = BTreeMap::new();
-    for (host, _) in nodes {
-        *disks.entry(host.to_owned()).or_default() += 1;
-    }
-    let masters = status.masters.iter().filter(|master| master.voter).count();
-    Some(ClusterShape { layout: status.default_layout?.into(), disks, masters })
 }
 
 fn has_replaced_node(state: &ServerState, status: &GetStatusResponse, disk: u16) -> bool {
@@ -114,34 +104,47 @@ async fn remove_replaced_nodes(state: &ServerState, status: &GetStatusResponse) 
 }
 
 /// Changes a layout that the server chose once it no longer fits the disks. Only the first host does this.
-async fn adapt_layout(state: &ServerState, shape: &ClusterShape) -> Result<(), Failure> {
+///
+/// It waits until all listed disks have registered. A removed disk never does, so a layout that exposes new files is
+/// also changed once the registered disks `are_settled`.
+async fn adapt_layout(
+    state: &ServerState,
+    status: &GetStatusResponse,
+    layout: ChunkCounts,
+    are_settled: bool,
+) -> Result<(), Failure> {
     let host = &state.host;
-    let (chosen, fitting) = (state.record.borrow().chosen_layout, ChunkCounts::fitting(&shape.disks_per_host()));
-    if host.initial_master_id() != Some(1)
-        || host.config.layout.is_some()
-        || chosen.is_none_or(|chosen| chosen == fitting)
-    {
+    let Some(tolerance) = status.tolerance.as_ref().filter(|_| host.initial_master_id() == Some(1)) else {
+        return Ok(());
+    };
+    let was_chosen_here = state.record.borrow().chosen_layout == Some(layout);
+    let is_automatic = host.config.layout.is_none() && tolerance.automatic_layout.unwrap_or(was_chosen_here);
+    if is_automatic != tolerance.automatic_layout() {
+        change_settings(state, ClusterSettings { automatic_layout: Some(is_automatic), ..Default::default() }).await?;
+    }
+    let fitting = ChunkCounts::fitting_cluster(status);
+    if !is_automatic || fitting == layout {
         return Ok(());
     }
-    // The layout already fits if the server stopped between changing and recording it.
-    if chosen != Some(shape.layout) && fitting != shape.layout {
-        return Ok(());
+    if (tolerance.exposes_new_files && are_settled) || have_all_disks_registered(state, status).await {
+        change_settings(state, fitting.automatic_setting()).await?;
+        state.change_record(|record| record.chosen_layout = Some(fitting));
+        tracing::info!("new files now get layout {fitting}; cairn status shows whether stored files need cairn recode");
     }
-    let (peers, errors) = greeting::fetch_all(host).await;
-    let mut listed = peers.iter().map(|peer| (&peer.host, peer.disks.into())).chain([(&host.name, state.disks.len())]);
-    if !errors.is_empty() || listed.any(|(name, disks)| shape.disks.get(name) != Some(&disks)) {
-        // Some disks have not registered yet.
-        return Ok(());
-    }
-    let (data, code) = (fitting.data.try_into().ok(), fitting.code.try_into().ok());
-    // A change opens a session, which the server's own client would never close.
-    let client = host.client().await?;
-    let changed = client.change_cluster_settings(ClusterSettings { data, code, ..ClusterSettings::default() }).await;
-    client.close().await;
-    changed?;
-    state.change_record(|record| record.chosen_layout = Some(fitting));
-    tracing::info!(
-        "new files now get layout {fitting}; convert stored files with: cairn recode '*' --layout {fitting}"
-    );
     Ok(())
+}
+
+async fn have_all_disks_registered(state: &ServerState, status: &GetStatusResponse) -> bool {
+    let ((peers, errors), registered) = (greeting::fetch_all(&state.host).await, disks_by_host(status));
+    let own = (&state.host.name, state.disks.len());
+    let mut listed = peers.iter().map(|peer| (&peer.host, peer.disks.into())).chain([own]);
+    errors.is_empty() && listed.all(|(name, disks)| registered.get(name.as_str()) == Some(&disks))
+}
+
+async fn change_settings(state: &ServerState, change: ClusterSettings) -> Result<(), Failure> {
+    // A change opens a session, which the server's own client would never close.
+    let client = state.host.client().await?;
+    let changed = client.change_cluster_settings(change).await;
+    client.close().await;
+    Ok(changed.map(drop)?)
 }

@@ -1,6 +1,7 @@
 //! Cluster health evaluation, shared by `status`, `ready`, `/readyz`, the status page and the metrics.
 
 mod checks;
+mod may_fail;
 mod problem;
 #[cfg(test)]
 mod tests;
@@ -11,6 +12,8 @@ use cairn_proto::wire::GetStatusResponse;
 use serde::Serialize;
 
 pub(crate) use checks::lacks_space_for_history;
+pub(super) use checks::space_limit;
+pub(crate) use may_fail::MayFail;
 use problem::Problem;
 pub(crate) use problem::{Level, ProblemKind, Requirement};
 
@@ -40,6 +43,11 @@ impl Health {
         problems.sort_by_key(|problem| Reverse(problem.level));
         let level = problems.first().map_or(Level::Healthy, |problem| problem.level);
         Self { level, problems, unreported_sessions }
+    }
+
+    /// Returns the failures that the cluster survives. `status` must be the source of this health.
+    pub(crate) fn may_fail(&self, status: &GetStatusResponse) -> MayFail {
+        MayFail::of(status, &self.problems)
     }
 
     pub(crate) fn level(&self) -> Level {

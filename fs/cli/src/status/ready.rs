@@ -24,8 +24,8 @@ pub(crate) struct ReadyArguments {
     #[arg(long)]
     wait: bool,
 
-    /// Also require full redundancy: every master and node responds, and no chunk is missing or poorly spread.
-    /// Use this between the steps of a rolling restart
+    /// Also require full redundancy: every master and node responds, no chunk is missing or poorly spread, and no
+    /// file needs `cairn recode --exposed`. Use this between the steps of a rolling restart
     #[arg(long)]
     redundant: bool,
 

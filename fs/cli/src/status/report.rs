@@ -10,7 +10,7 @@ use cairn_proto::wire::{
 use serde::Serialize;
 use tokio::time::{Instant, interval};
 
-use super::health::{Health, ProblemKind};
+use super::health::{Health, MayFail, ProblemKind, space_limit};
 use super::public::PublicAccess;
 use super::sections::{HistoryLine, LostWritesLine, SpaceLine};
 use super::warnings::{host_limitation, recovery_warnings, shortage, warnings};
@@ -54,6 +54,9 @@ pub(crate) struct ClusterStatus {
     /// Warnings about the masters' disks and unfinished recoveries.
     warnings: Vec<String>,
     health: Health,
+    may_fail: MayFail,
+    /// The failure domains that limit `free_bytes`; null if there are none.
+    free_space_limited_by: Option<String>,
     /// Reason why the loss of a host stops the cluster however the chunks are spread; null if there is none.
     host_limitation: Option<String>,
     /// Omitted if the elected master is too old to keep a history.
@@ -181,11 +184,14 @@ impl From<GetStatusResponse> for ClusterStatus {
         let counts = none.chain(counts).chain([("lost".to_owned(), status.lost_blobs)]);
         let Counting { totals, redundancy, space, domains, .. } = status.counting.unwrap_or_default();
         let counting = [("totals", totals), ("redundancy", redundancy), ("space", space), ("failure_domains", domains)];
+        let health = Health::of(&status);
         Self {
             counting: counting.into_iter().filter_map(|(name, is_counting)| is_counting.then_some(name)).collect(),
             cluster: id_text(ClusterId::from_wire(&status.cluster)),
             layout: status.default_layout.map(layout_text),
-            health: Health::of(&status),
+            may_fail: health.may_fail(&status),
+            health,
+            free_space_limited_by: space_limit(&status),
             host_limitation: host_limitation(&status),
             history: status.history.map(HistoryLine::from),
             shortage: shortage(&status),
@@ -316,9 +322,10 @@ impl ClusterStatus {
         } else {
             format!("{}, {} stored", plural(self.keys, "key"), size(self.stored_bytes))
         };
+        let limit = self.free_space_limited_by.as_ref().map(|domains| format!(", limited by {domains}"));
         let summary = [
             format!("Cluster {}   layout {layout}   {}", self.cluster, self.health.level().name()),
-            format!("{stored}, {} free", size(self.free_bytes)),
+            format!("{stored}, {} free{}", size(self.free_bytes), limit.unwrap_or_default()),
         ];
         let age = if self.counting.is_empty() {
             self.counts_age_s.map(|age| format!("Some counts are {} old and may be out of date", duration(age)))
@@ -334,6 +341,7 @@ impl ClusterStatus {
             self.node_table(),
             String::new(),
             self.redundancy_line(),
+            format!("May fail   {}", self.may_fail.text("\n           ")),
         ];
         let problems = self.health.messages().map(|line| format!("Attention: {line}"));
         let causes = self.failing_jobs.iter().filter(|line| !line.cause.is_empty());
@@ -347,24 +355,11 @@ impl ClusterStatus {
         older.chain(summary).chain(lines).chain(after).collect::<Vec<_>>().join("\n")
     }
 
-    /// Returns one line per locality level that describes the impact of losing a failure domain.
+    /// Returns one line per locality level at which the loss of a failure domain would lose files.
     fn domain_lines(&self) -> impl Iterator<Item = String> {
-        // The counts exclude lost files, and include chunks on nodes that are down but not yet declared dead.
-        let disqualifying = [
-            ProblemKind::FilesLost,
-            ProblemKind::NodesDown,
-            ProblemKind::NodesInMaintenance,
-            ProblemKind::DevicesOffline,
-            ProblemKind::RedundancyUnknown,
-        ];
-        let is_certain = !disqualifying.into_iter().any(|kind| self.health.has(kind));
-        self.failure_domains.iter().filter_map(move |line| match line.endangered_blobs {
-            0 => is_certain
-                .then(|| format!("Can tolerate the loss of any one of {} {} domains", line.domains, line.level)),
-            blobs => {
-                let blobs = plural(blobs, "blob");
-                Some(format!("Losing one of {} {} domains would lose up to {blobs}", line.domains, line.level))
-            }
+        self.failure_domains.iter().filter(|line| line.endangered_blobs > 0).map(|line| {
+            let blobs = plural(line.endangered_blobs, "blob");
+            format!("Losing one of {} {} domains would lose up to {blobs}", line.domains, line.level)
         })
     }
 
@@ -521,16 +516,6 @@ mod tests {
                 r#""setting_contradictions":[{"name":"layout","configured":"4+1","cluster":"4+2"}],"shortage":null,"warnings":[]"#
             )
         );
-    }
-
-    #[test]
-    fn domain_tolerance_is_hidden_if_files_are_lost() {
-        let domain_levels = vec![DomainLevel { label: "rack".to_owned(), domains: 3, endangered_blobs: 0 }];
-        for lost_blobs in [0, 1] {
-            let status =
-                GetStatusResponse { lost_blobs, domain_levels: domain_levels.clone(), nodes: Vec::new(), ..response() };
-            assert_eq!(ClusterStatus::from(status).text().contains("Can tolerate"), lost_blobs == 0);
-        }
     }
 
     #[test]

@@ -6,6 +6,7 @@ use cairn_proto::records::{Key, StampedEntry, UserAttributes};
 use cairn_proto::wire;
 use cairn_proto::wire::metadata_client::MetadataClient;
 
+use crate::capabilities::MASTER_TOO_OLD;
 use crate::client::Client;
 use crate::connection::Connection;
 use crate::error::ClientError;
@@ -128,6 +129,21 @@ impl KeyView {
     }
 }
 
+impl Client {
+    /// Like [`Self::list`], but omits the files that `cairn status` does not report as exposed. Any page may be empty.
+    #[doc(hidden)]
+    pub async fn list_exposed(
+        &self,
+        pattern: &str,
+        start_after: Option<&Key>,
+        limit: u32,
+    ) -> Result<StampedPage, ClientError> {
+        let request =
+            wire::ListRequest { only_exposed: true, ..self.connection.list_request(pattern, start_after, limit) };
+        Ok(self.connection.list_page(request).await?.0)
+    }
+}
+
 impl Connection {
     /// Returns the request for one page of the current keys.
     pub(crate) fn list_request(&self, pattern: &str, start_after: Option<&Key>, limit: u32) -> wire::ListRequest {
@@ -137,12 +153,17 @@ impl Connection {
             limit,
             min_applied_index: self.open_segments.applied_index(),
             at_index: 0,
+            only_exposed: false,
         }
     }
 
     /// Lists one page, and returns it with the log index of the response.
     pub(crate) async fn list_page(&self, request: wire::ListRequest) -> Result<(StampedPage, u64), ClientError> {
+        let only_exposed = request.only_exposed;
         let response = self.overview("list keys", MetadataClient::LIST, request).await?;
+        if only_exposed && !response.only_exposed {
+            return Err(ClientError::Refused { what: "list the exposed files", why: MASTER_TOO_OLD.to_owned() });
+        }
         self.open_segments.observe_index(response.applied_index);
         let mut keys = Vec::with_capacity(response.keys.len());
         for listed in response.keys {

@@ -7,6 +7,7 @@ use super::{describe, merge_settings};
 use crate::clock::Clock;
 use crate::cluster::nodes::Nodes;
 use crate::cluster::scheduler::PlacementError;
+use crate::state::default_layouts::DefaultLayouts;
 use crate::state::failure::{Failure, StateError};
 use crate::state::format::Format;
 use crate::state::history::plan_recording;
@@ -31,7 +32,10 @@ pub(crate) async fn initialize_settings(ledger: &Ledger, configured: &wire::Clus
             merge_settings(configured, &wire::ClusterSettings { history_ms, ..ClusterSettings::default().into() });
         let whole = merge_settings(&recorded.unwrap_or_default(), &defaults);
         if recorded != Some(whole) {
-            ClusterSettings::try_from(whole)?;
+            let layout = ClusterSettings::try_from(whole)?.layout;
+            if is_new {
+                DefaultLayouts::default().plan_addition(session, &layout);
+            }
             session.put(keys::SETTINGS, encode(&whole));
         }
         Ok(())
@@ -83,8 +87,17 @@ impl SettingsManager {
         change: &wire::ClusterSettings,
     ) -> Result<wire::ChangeSettingsResponse, Failure> {
         let before = State(session).cluster_settings()?;
-        let settings = merge_settings(change, &current(&State(session))?);
+        let recorded = current(&State(session))?;
+        if change.automatic_layout == Some(true) && recorded.automatic_layout == Some(false) {
+            let why = "cannot fit the layout to the disks, because a user has chosen it; see cairn settings";
+            return Err(Refusal::invalid(why).into());
+        }
+        let mut settings = merge_settings(change, &recorded);
         let after = ClusterSettings::try_from(settings)?;
+        if change.data.or(change.code).is_some() {
+            settings.automatic_layout = change.automatic_layout.or(Some(false));
+            DefaultLayouts::read(State(session))?.plan_addition(session, &after.layout);
+        }
         if after.layout.chunks() > before.layout.chunks() {
             self.check_nodes(after.layout.chunks())?;
         }

@@ -17,6 +17,7 @@ pub(crate) fn merge_settings(first: &wire::ClusterSettings, second: &wire::Clust
         log_deletions: first.log_deletions.or(second.log_deletions),
         history_ms: first.history_ms.or(second.history_ms),
         public_access: first.public_access.or(second.public_access),
+        automatic_layout: first.automatic_layout.or(second.automatic_layout),
     }
 }
 

@@ -27,7 +27,7 @@ impl Candidate {
 
     /// Returns the labels that identify the node's failure domain at `level`, where 0 is the widest. Nodes that lack a
     /// level's label share one domain.
-    pub(super) fn domain(&self, level: usize) -> &[(String, String)] {
+    pub(crate) fn domain(&self, level: usize) -> &[(String, String)] {
         &self.locality[..self.locality.len().min(level + 1)]
     }
 

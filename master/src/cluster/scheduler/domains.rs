@@ -4,7 +4,7 @@ use super::candidate::Candidate;
 use crate::state::totals::Spread;
 
 /// Counts the nodes in each failure domain, for each level.
-fn shares(nodes: &[&Candidate], depth: usize) -> Vec<Vec<usize>> {
+pub(super) fn shares(nodes: &[&Candidate], depth: usize) -> Vec<Vec<usize>> {
     let of_level = |level: usize| {
         let mut shares: BTreeMap<&[(String, String)], usize> = BTreeMap::new();
         for node in nodes {

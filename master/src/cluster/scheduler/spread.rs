@@ -4,7 +4,29 @@ use rand::Rng;
 use rand::seq::SliceRandom;
 
 use super::candidate::{Candidate, Score};
-use super::domains::{Crowding, depth};
+use super::domains::{Crowding, depth, shares};
+use crate::state::totals::Spread;
+
+/// The best placement of a layout on a set of nodes, regardless of their free space.
+pub(crate) struct BestPlacement {
+    /// For each level, the number of chunks in each domain.
+    pub(super) shares: Vec<Vec<usize>>,
+    /// The number of chunks that may be lost. A chunk for which there is no node is lost already.
+    pub spare: usize,
+}
+
+impl BestPlacement {
+    pub(crate) fn of(nodes: &[Candidate], chunks: usize, code: usize) -> Self {
+        let nodes: Vec<&Candidate> = nodes.iter().collect();
+        let chosen = choose(&[], &nodes, chunks, code);
+        Self { shares: shares(&chosen, depth(&nodes)), spare: code.saturating_sub(chunks - chosen.len()) }
+    }
+
+    /// Returns the number of whole domains that may be lost at `level`.
+    pub(crate) fn tolerance(&self, level: usize) -> usize {
+        Spread::tolerated_domains(self.shares[level].clone(), self.spare)
+    }
+}
 
 /// Returns the candidates in order of preference: fast nodes first, then by score, then randomly.
 pub(crate) fn ranked<'a, R: Rng + ?Sized>(

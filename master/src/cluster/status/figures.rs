@@ -4,14 +4,17 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use cairn_proto::wire::{self, NodeState, StatusScope};
 use tokio::sync::{Mutex, watch};
 use tokio::time::{Instant, timeout_at};
 
 use super::domains::Domains;
+use super::hardware::Hardware;
 use super::on_demand::{OnDemand, Request, SHORT_COUNT_RECORDS, WAIT_TIMEOUT};
 use super::redundancy::{Availability, Redundancy};
 use super::space_usage::SpaceUsage;
+use super::tolerance::Goal;
 use crate::cluster::nodes::Nodes;
 use crate::cluster::scheduler::placeable_bytes;
 use crate::state::State;
@@ -36,6 +39,7 @@ pub(crate) struct Figures {
     pub is_redundancy_current: bool,
     pub domain_levels: Option<Vec<wire::DomainLevel>>,
     pub space: Option<SpaceUsage>,
+    pub tolerance: wire::Tolerance,
     /// The age of the oldest figure that may be out of date.
     age: Option<Duration>,
     counted_records: u64,
@@ -71,6 +75,7 @@ struct Counts {
     damaged: RedundancyCount,
     /// Separate, because a cluster with too few domains has to read all its blobs for it.
     crowded: RedundancyCount,
+    exposed: OnDemand<Vec<Bytes>, Basis, Redundancy>,
     space: OnDemand<(), Basis, SpaceUsage>,
 }
 
@@ -89,22 +94,43 @@ impl FigureReader {
     }
 
     /// Returns the figures for `scope` that are known within [`WAIT_TIMEOUT`].
-    pub(crate) async fn read(&self, scope: StatusScope) -> Result<Figures, Failure> {
+    pub(crate) async fn read(
+        &self,
+        scope: StatusScope,
+        hardware: &Hardware,
+        masters: &[wire::MasterStatus],
+    ) -> Result<Figures, Failure> {
         let deadline = Instant::now() + WAIT_TIMEOUT;
         self.await_short_build(deadline).await?;
         let mut counts = self.counts.lock().await;
         let index = self.ledger.latest_index();
         let view: Arc<dyn View> = self.ledger.view()?.into();
+        let goal = Goal::read(State(view.as_ref()), hardware)?;
         let Some(totals) = State(view.as_ref()).totals()? else {
-            return Ok(Figures { counted_records: *self.build.borrow(), ..Figures::default() });
+            let (tolerance, counted_records) = (goal.unknown_tolerance(), *self.build.borrow());
+            return Ok(Figures { tolerance, counted_records, ..Figures::default() });
         };
         let needs_space = self.needs_space(scope, State(view.as_ref()), &totals)?;
         let sweep_age = self.nodes.has_unlisted_absences().then_some(Duration::ZERO);
-        let request = Request { view, basis: Arc::new((index, self.availability(totals))), deadline };
-        let (Counts { damaged, crowded, space }, chunks) = (&mut *counts, &request.basis.1);
+        let request = Request { view, basis: Arc::new((index, self.availability(totals, &goal))), deadline };
+        let (Counts { damaged, crowded, exposed, space }, chunks) = (&mut *counts, &request.basis.1);
         let premise = (chunks.domains.clone(), chunks.damaged_sets().is_empty() && chunks.absent.is_empty());
         let is_crowded = !chunks.crowded_sets().is_empty();
-        let (damaged, crowded, space) = tokio::try_join!(
+        let (exposed, damaged, crowded, space) = tokio::try_join!(
+            async {
+                if scope == StatusScope::Capacity {
+                    return Ok(None);
+                }
+                if chunks.exposed.is_empty() {
+                    *exposed = OnDemand::default();
+                    return Ok(Some((Redundancy::default(), None)));
+                }
+                exposed
+                    .get(chunks.exposed.clone(), &request, DAMAGE_PERIOD_FACTOR, |state, basis| {
+                        Redundancy::count_exposed(state, &basis.1)
+                    })
+                    .await
+            },
             async {
                 if scope == StatusScope::Capacity {
                     return Ok(None);
@@ -142,13 +168,16 @@ impl FigureReader {
             (damaged.unzip(), crowded.unzip(), space.unzip());
         let endangered = if is_crowded { &crowded } else { &redundancy };
         let domain_levels = endangered.as_ref().map(|found| chunks.domains.report(&found.endangered));
+        let (exposed, exposed_age) = exposed.unzip();
+        let tolerance = exposed.map(|exposed| goal.tolerance(&chunks.totals, &exposed, masters));
         Ok(Figures {
+            tolerance: tolerance.unwrap_or_else(|| goal.unknown_tolerance()),
             totals: Some(chunks.totals.clone()),
             domain_levels: if scope == StatusScope::All { domain_levels } else { Some(Vec::new()) },
             redundancy,
             is_redundancy_current: age == Some(None),
             space,
-            age: age.max(crowded_age).max(space_age).flatten().or(sweep_age),
+            age: age.max(crowded_age).max(exposed_age).max(space_age).flatten().or(sweep_age),
             counted_records: 0,
         })
     }
@@ -175,7 +204,7 @@ impl FigureReader {
         Ok(())
     }
 
-    fn availability(&self, totals: Totals) -> Availability {
+    fn availability(&self, totals: Totals, goal: &Goal<'_>) -> Availability {
         let members = self.nodes.members_with_state();
         let counted = members.iter().filter(|(_, state)| !matches!(state, NodeState::Dead | NodeState::Removed));
         // An election restarts the timeouts, which makes a dead node only suspect.
@@ -190,6 +219,6 @@ impl FigureReader {
         for (place, chunk) in listed.into_iter().chain(self.nodes.damaged_chunks()) {
             absent.entry(chunk.segment).or_default().push(place);
         }
-        Availability { totals, domains, absent }
+        Availability { exposed: goal.exposed_lists(&totals).unwrap_or_default(), totals, domains, absent }
     }
 }

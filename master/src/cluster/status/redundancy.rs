@@ -25,6 +25,8 @@ const CACHE_LIMIT: usize = 16_384;
 pub(super) struct Availability {
     pub totals: Totals,
     pub domains: Domains,
+    /// The prefixes of the index entries of the exposed segments.
+    pub exposed: Vec<Bytes>,
     /// The responsive nodes whose chunk of a segment is absent or damaged.
     pub absent: BTreeMap<SegmentId, Vec<ChunkPlace>>,
 }
@@ -72,12 +74,32 @@ impl Redundancy {
         let crowded = if includes_crowded { chunks.crowded_sets() } else { Vec::new() };
         let mut lists: Vec<_> = chunks.damaged_sets().iter().chain(&crowded).map(SegmentSet::prefix).collect();
         lists.push(Bytes::from_static(keys::FOUND_TRIMS));
-        let mut count =
-            Count { state, chunks, includes_crowded, segments: HashMap::new(), pages: HashMap::new(), found };
+        let mut count = Count {
+            state,
+            chunks,
+            includes_crowded,
+            assumed_lost: None,
+            segments: HashMap::new(),
+            pages: HashMap::new(),
+            found,
+        };
         each_listed_segment(state, lists, chunks.absent.keys().copied(), |id| count.visit_segment(id))?;
         count.found.by_spare_chunks.retain(|_, blobs| *blobs > 0);
         Ok(count.found)
     }
+
+    /// Counts the blobs and versions that would be lost without the exposed segments.
+    pub(super) fn count_exposed(state: State<'_>, chunks: &Availability) -> Result<Self, StateError> {
+        let (assumed_lost, (segments, pages, found)) = (Some(chunks.exposed.as_slice()), Default::default());
+        let mut count = Count { state, chunks, includes_crowded: false, assumed_lost, segments, pages, found };
+        each_listed_segment(state, chunks.exposed.clone(), [], |id| count.visit_segment(id))?;
+        Ok(count.found)
+    }
+}
+
+/// Returns whether the segment has an index entry under one of the prefixes in `lists`.
+pub(super) fn is_listed(state: State<'_>, lists: &[Bytes], id: SegmentId) -> Result<bool, StateError> {
+    lists.iter().try_fold(false, |found, list| Ok(found || state.exists(&[&list[..], id.as_bytes()].concat())?))
 }
 
 /// The way from an affected segment to a blob.
@@ -115,6 +137,8 @@ struct Count<'a> {
     state: State<'a>,
     chunks: &'a Availability,
     includes_crowded: bool,
+    /// If set, the segments in these lists count as lost, and all others as complete.
+    assumed_lost: Option<&'a [Bytes]>,
     segments: HashMap<SegmentId, Health>,
     pages: HashMap<PageId, Health>,
     found: Redundancy,
@@ -188,6 +212,10 @@ impl Count<'_> {
     }
 
     fn segment_health(&mut self, id: SegmentId, extents: &[Extent]) -> Result<Health, StateError> {
+        if let Some(lists) = self.assumed_lost {
+            let is_lost = is_listed(self.state, lists, id)?;
+            return Ok(Health { is_lost, first_path: is_lost.then_some((id, None)), ..Health::default() });
+        }
         if let Some(known) = self.segments.get(&id) {
             return Ok(*known);
         }

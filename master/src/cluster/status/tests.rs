@@ -103,7 +103,7 @@ async fn capacity_after_an_election_awaits_the_nodes_and_omits_a_dead_one() {
         tokio::time::sleep(Duration::from_millis(100)).await;
         world.poll_nodes().await;
     };
-    let (status, ()) = tokio::join!(world.leader.status_for(wire::StatusScope::Capacity), late_reports);
+    let (status, ()) = tokio::join!(world.leader.status_for(wire::StatusScope::Capacity, Vec::new()), late_reports);
     let status = status.unwrap();
     assert_eq!((status.total_bytes, status.free_bytes), (4 << 30, 4 << 30));
 }
@@ -274,7 +274,7 @@ async fn blobs_that_share_segments_and_pages_count_once() {
 async fn health_and_capacity_start_only_the_counts_that_they_need() {
     let client = KeyClient::new(Duration::from_hours(1)).await;
     let counted = async |scope: wire::StatusScope| {
-        let status = client.world.leader.status_for(scope).await.unwrap();
+        let status = client.world.leader.status_for(scope, Vec::new()).await.unwrap();
         (!status.redundancy.is_empty(), status.space.is_some())
     };
     client.put("a").await.unwrap();

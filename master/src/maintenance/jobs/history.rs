@@ -18,6 +18,7 @@ use tokio_util::sync::CancellationToken;
 
 use expiry::{DROPS_PER_SWEEP, SweepLimit, Swept, plan_sweep};
 use lost::LostVersions;
+pub(crate) use space::history_reserve_bytes;
 use space::{Pacing, Shortfall};
 use thinning::{DROPS_PER_COMMAND, RECENT_PERIOD, RECENT_VERSIONS_LIMIT, plan_thinning};
 use uploads::UploadCleanup;

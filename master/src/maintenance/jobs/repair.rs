@@ -166,6 +166,7 @@ impl Repair {
             awaited: counts.awaited,
             unreadable: counts.unreadable,
             poorly_spread: counts.poorly_spread + self.nodes.spread_check().count() as u64,
+            unmovable: counts.unmovable,
             awaited_s: remaining_grace.filter(|_| counts.awaited > 0).map(|remaining_grace| remaining_grace.as_secs()),
             collection: None,
         }

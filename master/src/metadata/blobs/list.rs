@@ -58,7 +58,7 @@ pub(crate) fn list(state: &State<'_>, request: &ListRequest) -> Result<wire::Lis
         && !state.exists(&keys::named(keys::KEYS, LOWEST_KEY))?
     {
         let (continue_after, applied_index) = (LOWEST_KEY.to_owned(), state.0.applied_index());
-        return Ok(wire::ListResponse { keys: Vec::new(), continue_after, applied_index });
+        return Ok(wire::ListResponse { only_exposed: false, keys: Vec::new(), continue_after, applied_index });
     }
     let mut entries = EntryCursor::new(*state, prefix, after);
     let mut past = request.at_index.map(|_| VersionCursor::new(*state, prefix, after));
@@ -88,7 +88,7 @@ pub(crate) fn list(state: &State<'_>, request: &ListRequest) -> Result<wire::Lis
         page.add(listed);
     }
     let (keys, continue_after) = page.finish();
-    Ok(wire::ListResponse { keys, continue_after, applied_index: state.0.applied_index() })
+    Ok(wire::ListResponse { only_exposed: false, keys, continue_after, applied_index: state.0.applied_index() })
 }
 
 /// Lists one page of the matching keys that were deleted after log index `after_index` and do not exist now, each with

@@ -1,12 +1,15 @@
 //! Assembles the cluster status from the figures and the managers.
 
+use cairn_codec::Layout;
 use cairn_proto::records::wire_layout;
 use cairn_proto::wire;
 
 use super::LeaderState;
 use crate::cluster::cluster_settings::contradictions;
-use crate::cluster::scheduler::placeable_bytes;
+use crate::cluster::scheduler::{DomainLimit, domain_limit, placeable_bytes};
+use crate::cluster::status::{Hardware, retain_exposed};
 use crate::cluster::transactions::RedundancyCheck;
+use crate::maintenance::jobs::history_reserve_bytes;
 use crate::metadata::history::oldest_time;
 use crate::state::State;
 use crate::state::failure::Failure;
@@ -26,26 +29,56 @@ impl LeaderState {
 
     #[cfg(test)]
     pub(crate) async fn status(&self) -> Result<wire::GetStatusResponse, Failure> {
-        self.status_for(wire::StatusScope::All).await
+        self.status_for(wire::StatusScope::All, Vec::new()).await
     }
 
-    /// Returns the cluster status. The caller fills in the masters and their expected number.
-    pub(crate) async fn status_for(&self, scope: wire::StatusScope) -> Result<wire::GetStatusResponse, Failure> {
+    /// Lists one page of keys, or of the keys of exposed files.
+    pub(crate) async fn list(&self, request: wire::ListRequest) -> Result<wire::ListResponse, Failure> {
+        let only_exposed = request.only_exposed;
+        let page = self.blobs.list(request).await?;
+        if !only_exposed {
+            return Ok(page);
+        }
+        let hardware = Hardware::of(&self.nodes);
+        self.ledger.scan(page.applied_index, move |state| retain_exposed(*state, &hardware, page)).await
+    }
+
+    /// Returns the capacity and the free space that keep the tolerance of new files.
+    fn capacity_and_free_space(&self, hardware: &Hardware, layout: &Layout, history_bytes: u64) -> (u64, DomainLimit) {
+        let (free, limits) = self.nodes.free_space_and_limits();
+        let reserves: Vec<u64> = limits.iter().copied().map(history_reserve_bytes).collect();
+        let [free, total, reserve] = [free, limits, reserves].map(|rooms| placeable_bytes(&rooms, layout));
+        let total = domain_limit(&hardware.nodes, |node| node.limit_bytes, layout)
+            .map_or(total, |limit| limit.bytes.min(total));
+        let (bytes, domains) = match domain_limit(&hardware.nodes, |node| node.free_bytes, layout) {
+            // These domains will be full before the history yields any space.
+            Some(limit) if free.saturating_sub(limit.bytes) > reserve => (limit.bytes, limit.domains),
+            limit => (limit.map_or(free, |limit| limit.bytes.min(free)) + history_bytes, Vec::new()),
+        };
+        (total, DomainLimit { bytes: bytes.min(total), domains })
+    }
+
+    /// Returns the cluster status. The caller fills in the expected number of masters.
+    pub(crate) async fn status_for(
+        &self,
+        scope: wire::StatusScope,
+        masters: Vec<wire::MasterStatus>,
+    ) -> Result<wire::GetStatusResponse, Failure> {
         if scope == wire::StatusScope::Capacity {
             // Until the nodes have reported, the free space is zero, and mounts would refuse `fallocate`.
             self.nodes.wait_for_first_round().await;
         }
         // Read the nodes first, so that the figures and the repair backlog reflect every failure that the list shows.
         let nodes = self.nodes.infos();
-        let figures = self.figures.read(scope).await?;
+        let hardware = Hardware::of(&self.nodes);
+        let figures = self.figures.read(scope, &hardware, &masters).await?;
         let (counting, counts_age_s, space) = (figures.counting(), figures.age_s(), figures.space.unwrap_or_default());
         let (totals, redundancy) = (figures.totals.unwrap_or_default(), figures.redundancy.unwrap_or_default());
         let view = self.ledger.view()?;
         let state = State(view.as_ref());
         let (cluster, period) = (state.cluster_settings()?, history_period(&state)?.unwrap_or_default());
         let layout = &cluster.layout;
-        let (free, limits) = self.nodes.free_space_and_limits();
-        let total_bytes = placeable_bytes(&limits, layout);
+        let (total_bytes, free) = self.capacity_and_free_space(&hardware, layout, space.expendable_bytes);
         let history = wire::HistoryStatus {
             period_ms: whole_ms(period),
             oldest_ms: oldest_time(&state)?,
@@ -70,7 +103,7 @@ impl LeaderState {
         let review = self.nodes.review_status(&State(self.ledger.view()?.as_ref()))?;
         Ok(wire::GetStatusResponse {
             cluster: self.cluster.to_wire(),
-            masters: Vec::new(),
+            masters,
             expected_masters: 0,
             nodes,
             redundancy: redundancy
@@ -83,7 +116,9 @@ impl LeaderState {
             domain_levels: figures.domain_levels.unwrap_or_default(),
             keys: totals.get(Counter::Keys),
             stored_bytes: totals.bytes(Counter::Blobs),
-            free_bytes: (placeable_bytes(&free, layout) + history.reclaimable_bytes).min(total_bytes),
+            free_bytes: free.bytes,
+            limiting_domains: free.domains,
+            tolerance: (scope != wire::StatusScope::Capacity).then_some(figures.tolerance),
             total_bytes,
             pending_repairs: totals.get(Counter::Repairs).max(backlog.pending).max(least_pending),
             sessions: self.sessions.table().len() as u64,
@@ -103,6 +138,7 @@ impl LeaderState {
             lost_writes: self.sessions.recent_losses(),
             history: Some(history),
             poorly_spread_segments: backlog.poorly_spread,
+            unmovable_segments: backlog.unmovable,
             failing_jobs: self.jobs().failing(),
             space: figures.space.map(|space| space.accounts()),
             counting,

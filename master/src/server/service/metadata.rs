@@ -116,7 +116,7 @@ impl Metadata for LeaderService {
     }
 
     async fn list(&self, request: Request<wire::ListRequest>) -> RpcResult<wire::ListResponse> {
-        self.gate.read(|leader| async move { leader.blobs.list(request.into_inner()).await }).await
+        self.gate.read(|leader| async move { leader.list(request.into_inner()).await }).await
     }
 
     type WatchStream = BoxStream<'static, Result<wire::WatchResponse, Status>>;
@@ -178,8 +178,7 @@ impl Metadata for LeaderService {
         let (masters, has_key) = (self.group.masters(), matches!(peer_of(&request), Peer::Key(_)));
         let scope = request.get_ref().scope();
         let status = |leader: Arc<LeaderState>| async move {
-            let mut status = leader.status_for(scope).await?;
-            status.masters = masters;
+            let mut status = leader.status_for(scope, masters).await?;
             status.expected_masters = self.gate.leadership().expected_masters.load(Ordering::Relaxed);
             if scope == wire::StatusScope::ConfirmedHealth {
                 confirm_daemons(&mut status, self.group.as_ref(), &leader.nodes).await;

@@ -2,6 +2,7 @@
 
 mod disks;
 mod hosts;
+mod tolerance;
 
 use std::time::Duration;
 

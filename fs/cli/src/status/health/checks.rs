@@ -7,7 +7,7 @@ use cairn_proto::wire::{Device, GetStatusResponse, MasterState, NodeInfo, NodeSt
 
 use super::problem::{Problem, ProblemKind, Requirement};
 use crate::connection::active_and_needed_nodes;
-use crate::output::{duration, plural, size, sort_by_name};
+use crate::output::{duration, escape, plural, size, sort_by_name};
 use crate::status::warnings::{low_disk_warnings, outdated_master_warnings, recovery_warnings, shortage};
 
 /// Percentage of free space below which a cluster is nearly full. The `CairnFillsUp` alert uses the same threshold.
@@ -35,6 +35,9 @@ pub(super) fn problems(status: &GetStatusResponse) -> Vec<Problem> {
         };
         let message = format!("the masters are still counting {what}; wait before you stop a node");
         found.push(Problem::new(ProblemKind::RedundancyUnknown, message));
+    } else if status.tolerance.as_ref().is_some_and(|tolerance| tolerance.counting) {
+        let message = "the masters are still checking which failures the files survive; wait before you stop a host";
+        found.push(Problem::new(ProblemKind::RedundancyUnknown, message.to_owned()));
     } else if status.counting_repairs
         && !found.iter().any(|problem| problem.kind.blocks() == Some(Requirement::FullRedundancy))
     {
@@ -56,10 +59,41 @@ fn problem_with_names<'a>(
     subject: &str,
     advice: &str,
 ) -> Option<Problem> {
+    name_list(names).map(|names| Problem::new(kind, format!("{subject}: {names}; {advice}")))
+}
+
+fn name_list<'a>(names: impl Iterator<Item = &'a str>) -> Option<String> {
     let names = sort_by_name(names, |name| name);
     let (shown, rest) = names.split_at(names.len().min(MAX_LISTED_NAMES));
     let more = if rest.is_empty() { String::new() } else { format!(" and {} more", rest.len()) };
-    (!shown.is_empty()).then(|| Problem::new(kind, format!("{subject}: {}{more}; {advice}", shown.join(", "))))
+    (!shown.is_empty()).then(|| format!("{}{more}", shown.join(", ")))
+}
+
+/// Names the failure domains that limit the free space, if there are any.
+pub(crate) fn space_limit(status: &GetStatusResponse) -> Option<String> {
+    name_list(status.limiting_domains.iter().map(String::as_str)).map(|names| escape(&names, &[]).into_owned())
+}
+
+fn exposed_files(status: &GetStatusResponse) -> Option<Problem> {
+    let tolerance = status.tolerance.as_ref()?;
+    let files = match (tolerance.exposed_files, tolerance.exposes_new_files) {
+        (0, false) => return None,
+        (0, true) => "new files".to_owned(),
+        (count, _) => plural(count, "file"),
+    };
+    let message = format!(
+        "one failure can make {files} unreadable, because the layout no longer fits the hosts and disks; run cairn \
+         recode --exposed"
+    );
+    Some(Problem::new(ProblemKind::FilesExposed, message))
+}
+
+fn spread_advice(status: &GetStatusResponse) -> String {
+    if status.unmovable_segments == 0 {
+        return "do not stop a host until they have moved; see cairn heal status".to_owned();
+    }
+    let domains = space_limit(status).unwrap_or_else(|| "the other domains".to_owned());
+    format!("no writable node has space for their moves; do not stop a host; add disks to {domains}, or delete files")
 }
 
 fn unreadable_files(status: &GetStatusResponse) -> Option<Problem> {
@@ -104,13 +138,15 @@ fn capacity_problems(status: &GetStatusResponse) -> Vec<Problem> {
         Problem::new(ProblemKind::NewFilesDegraded, message)
     });
     // The history of an earlier count may have yielded its space already.
-    let aged_history = status.history.filter(|_| status.counts_age_s.is_some());
+    let aged_history = status.history.filter(|_| status.counts_age_s.is_some() && status.limiting_domains.is_empty());
     let aged_bytes = aged_history.map_or(0, |history| history.reclaimable_bytes);
     let nearly_full = is_nearly_full(status, aged_bytes).then(|| {
         let (free, total) = (size(status.free_bytes.saturating_sub(aged_bytes)), size(status.total_bytes));
         let more =
             if aged_bytes > 0 { format!(", and perhaps {} of history", size(aged_bytes)) } else { String::new() };
-        let message = format!("the cluster is nearly full: {free} of {total} free{more}; delete files or add nodes");
+        let place = space_limit(status).map(|domains| format!(" to {domains}")).unwrap_or_default();
+        let message =
+            format!("the cluster is nearly full: {free} of {total} free{more}; delete files or add nodes{place}");
         Problem::new(ProblemKind::NearlyFull, message)
     });
     short.into_iter().chain(nearly_full).collect()
@@ -240,8 +276,9 @@ fn redundancy_problems(status: &GetStatusResponse) -> impl Iterator<Item = Probl
             ProblemKind::PoorSpread,
             status.poorly_spread_segments,
             "segments with too many chunks in one failure domain",
-            "do not stop a host until they have moved; see cairn heal status",
+            &spread_advice(status),
         ),
+        exposed_files(status),
         problem_with_count(
             ProblemKind::OpenFilesRestoring,
             status.restoring_writes,

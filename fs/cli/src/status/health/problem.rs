@@ -55,6 +55,7 @@ pub(crate) enum ProblemKind {
     SingleMaster,
     NoCodeChunks,
     PoorSpread,
+    FilesExposed,
     RedundancyUnknown,
     DevicesOffline,
     SlowNodes,
@@ -65,7 +66,7 @@ pub(crate) enum ProblemKind {
 }
 
 impl ProblemKind {
-    pub(crate) const ALL: [Self; 28] = [
+    pub(crate) const ALL: [Self; 29] = [
         Self::NoMaster,
         Self::OlderState,
         Self::MastersFull,
@@ -87,6 +88,7 @@ impl ProblemKind {
         Self::SingleMaster,
         Self::NoCodeChunks,
         Self::PoorSpread,
+        Self::FilesExposed,
         Self::RedundancyUnknown,
         Self::DevicesOffline,
         Self::SlowNodes,
@@ -124,6 +126,7 @@ impl ProblemKind {
             Self::SingleMaster => ("single_master", Degraded, None),
             Self::NoCodeChunks => ("no_code_chunks", Degraded, None),
             Self::PoorSpread => ("poor_spread", Degraded, Some(FullRedundancy)),
+            Self::FilesExposed => ("files_exposed", Degraded, Some(FullRedundancy)),
             Self::RedundancyUnknown => ("redundancy_unknown", Degraded, Some(FullRedundancy)),
             Self::DevicesOffline => ("devices_offline", Degraded, Some(FullRedundancy)),
             Self::ScrubFailing => ("scrub_failing", Degraded, Some(FullRedundancy)),

@@ -1,6 +1,6 @@
 use cairn_proto::wire::{
     Device, DiskRoom, GetStatusResponse, Layout, MasterState, MasterStatus, NodeInfo, NodeState, OfflineDevice,
-    OlderState, RedundancyCount,
+    OlderState, RedundancyCount, Tolerance, ToleratedDomain,
 };
 
 use super::Requirement::{FullRedundancy, OpenFilesRestored, Writes};
@@ -103,6 +103,13 @@ fn degraded_states_accept_writes() {
             (|status| status.expected_masters = 5, &["masters_joining"], REDUNDANCY),
             (|status| status.pending_repairs = 1, &["repairs_pending"], REDUNDANCY),
             (|status| status.poorly_spread_segments = 1, &["poor_spread"], REDUNDANCY),
+            (|status| status.tolerance.get_or_insert_default().exposed_files = 1, &["files_exposed"], REDUNDANCY),
+            (
+                |status| status.tolerance.get_or_insert_default().exposes_new_files = true,
+                &["files_exposed"],
+                REDUNDANCY,
+            ),
+            (|status| status.tolerance.get_or_insert_default().counting = true, &["redundancy_unknown"], REDUNDANCY),
             (|status| status.counting_repairs = true, &["redundancy_unknown"], REDUNDANCY),
             (|status| status.nodes[0].offline_devices.push(OfflineDevice::default()), &["devices_offline"], REDUNDANCY),
             (|status| status.nodes[0].scrub_failing = true, &["scrub_failing"], REDUNDANCY),
@@ -174,6 +181,29 @@ fn blocker_reports_write_failure_before_lost_files() {
         "too few writable nodes: 4 available, and the layout needs 5; not writable: n1 (stopped), n2 (stopped)"
     );
     assert!(health.messages().all(|message| !message.contains("private")));
+}
+
+#[test]
+fn may_fail_promises_no_more_than_files_and_masters_survive() {
+    let text = |nodes, masters, host: Option<bool>, lost_blobs| {
+        let domain = host.map(|includes_masters| ToleratedDomain { label: "host".to_owned(), includes_masters });
+        let tolerance = Some(Tolerance { nodes, masters, domains: Vec::from_iter(domain), ..Tolerance::default() });
+        let status = GetStatusResponse { lost_blobs, tolerance, ..healthy() };
+        Health::of(&status).may_fail(&status).text("; ")
+    };
+    assert!(text(0, 1, None, 0).starts_with("nothing"));
+    assert_eq!(text(2, 0, None, 0), "2 disks without a master, but no host; writes need 5 working disks");
+    assert!(text(1, 1, Some(false), 0).starts_with("one host without a master, or 1 disk;"));
+    assert!(text(2, 1, Some(true), 0).starts_with("any one host, or 2 disks (at most 1 with a master);"));
+    assert!(text(2, 1, Some(true), 1).starts_with("unknown"));
+}
+
+#[test]
+fn moves_without_space_get_no_advice_to_wait() {
+    let limiting_domains = vec!["host c".to_owned()];
+    let status = GetStatusResponse { poorly_spread_segments: 2, unmovable_segments: 1, limiting_domains, ..healthy() };
+    let message = Health::of(&status).blocker(FullRedundancy).unwrap();
+    assert!(message.contains("add disks to host c") && !message.contains("until"), "{message}");
 }
 
 #[test]

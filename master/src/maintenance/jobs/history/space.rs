@@ -30,8 +30,13 @@ struct NodeSpace {
 
 impl NodeSpace {
     fn reserve_bytes(&self) -> u64 {
-        (self.limit_bytes / RESERVE_DIVISOR).min(MAX_RESERVE_BYTES)
+        history_reserve_bytes(self.limit_bytes)
     }
+}
+
+/// Returns the space that the history leaves free on a node with this capacity.
+pub(crate) fn history_reserve_bytes(limit_bytes: u64) -> u64 {
+    (limit_bytes / RESERVE_DIVISOR).min(MAX_RESERVE_BYTES)
 }
 
 /// The lack of free space.

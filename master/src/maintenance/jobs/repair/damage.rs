@@ -36,6 +36,8 @@ pub(super) struct Damage {
     pub(super) has_empty_chunk_to_unassign: bool,
     /// Whether the segment only needs a better spread over failure domains.
     pub(super) is_poorly_spread: bool,
+    /// Whether an attempt has found no node for the next chunk.
+    pub(super) lacks_target: bool,
     /// Whether the segment only waits for an offline device.
     pub(super) awaits_device: bool,
 }

@@ -104,6 +104,7 @@ pub(super) fn plan_rebuild(
             reset_record(session, id, Some(&damage), record.as_ref());
         }
         let can_be_cleared = choose(&held, chunk, &named).is_some();
+        let damage = Damage { lacks_target: !can_be_cleared, ..damage };
         return Ok(if can_be_cleared { RepairPlan::WaitForGarbage(damage) } else { RepairPlan::WaitForNodes(damage) });
     };
     let noticed_at_ms = record.map_or(now_ms, |record| record.noticed_at_ms);

@@ -48,7 +48,9 @@ impl Task {
     /// Creates a task for the `damage` that the segment record and the states of the nodes show.
     pub(super) fn new(damage: &Damage) -> Self {
         let (spare, is_indexed) = (damage.spare.clamp(-1, SPARE_LIMIT), damage.has_work());
-        let amount = Amount { segments: 1, due_bytes: damage.due_bytes, leaving_bytes: damage.leaving_bytes };
+        let unmovable = u64::from(damage.is_poorly_spread && damage.lacks_target);
+        let amount =
+            Amount { segments: 1, unmovable, due_bytes: damage.due_bytes, leaving_bytes: damage.leaving_bytes };
         let bytes = amount.due_bytes + amount.leaving_bytes;
         let weight_bytes = if bytes == 0 && !is_indexed { BATCH_BYTES } else { weight_bytes(bytes) };
         Self { urgency: Urgency { work: damage.work(), spare, is_indexed }, amount, weight_bytes }
@@ -89,6 +91,7 @@ pub(super) struct Batch {
 #[derive(Debug, Clone, Copy, Default)]
 struct Amount {
     segments: u64,
+    unmovable: u64,
     due_bytes: u64,
     leaving_bytes: u64,
 }
@@ -96,6 +99,7 @@ struct Amount {
 impl Amount {
     fn apply(&mut self, operation: fn(u64, u64) -> u64, other: Self) {
         self.segments = operation(self.segments, other.segments);
+        self.unmovable = operation(self.unmovable, other.unmovable);
         self.due_bytes = operation(self.due_bytes, other.due_bytes);
         self.leaving_bytes = operation(self.leaving_bytes, other.leaving_bytes);
     }
@@ -110,6 +114,8 @@ pub(super) struct Counts {
     pub(super) unreadable: u64,
     pub(super) moving: u64,
     pub(super) poorly_spread: u64,
+    /// Number of poorly spread segments that had no target at their last attempt.
+    pub(super) unmovable: u64,
     pub(super) due_bytes: u64,
     pub(super) unreadable_bytes: u64,
     pub(super) leaving_bytes: u64,
@@ -128,6 +134,7 @@ impl Counts {
             self.unreadable += amount.segments;
             self.unreadable_bytes += amount.due_bytes;
         }
+        self.unmovable += amount.unmovable;
         self.due_bytes += amount.due_bytes;
         self.leaving_bytes += amount.leaving_bytes;
     }

@@ -28,8 +28,8 @@ fn installed_cluster_serves_a_tree_with_each_host_powered_off() {
         hosts.run(4, &mount);
 
         hosts.wait_for_log(1, "3 hosts, 12 disks, 3 masters");
-        hosts
-            .run(1, "grep 'Layout     4+2' $LOG; grep 'any one host' $LOG; [ ! -e /etc/cairn/security/authority.pem ]");
+        hosts.wait_for_log(1, "May fail   any one host");
+        hosts.run(1, "grep 'Layout     4+2' $LOG; [ ! -e /etc/cairn/security/authority.pem ]");
         hosts.run(4, "curl -sf --noproxy '*' http://h2:7091/ >/dev/null");
         hosts.0.share(&workspace_root().join(TREE));
         hosts.run(4, "cp -r /srv/codec /tmp/tree; cp /bin/bash /tmp/tree; cp -r /tmp/tree /mnt/disk1");

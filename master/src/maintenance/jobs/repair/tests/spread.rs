@@ -120,6 +120,9 @@ async fn full_host_leaves_segments_poorly_spread_across_elections() {
     let world = world.elect_again().await;
     repair_after(&world, MOMENT).await;
     assert_eq!((poorly_spread(&world).await, world.leader.repair.report().moved_chunks), (1, 0));
+    let status = world.leader.status().await.unwrap();
+    assert_eq!((status.unmovable_segments, status.free_bytes), (1, 0));
+    assert_eq!(status.limiting_domains, ["host 0"]);
     assert!(world.leader.repair.is_idle(), "rebalancing should continue");
     FIRST_HOST.for_each(|number| world.nodes.with(number, |node| node.used_bytes = 0));
     repair_after(&world, Duration::from_mins(1)).await;

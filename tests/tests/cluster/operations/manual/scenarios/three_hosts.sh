@@ -122,6 +122,9 @@ node_ids b-disk5
 test "$(count . node_ids 'd-disk.')" = 4
 is_intact env
 
+# Run fs/docs/hardware.md: Recode exposed files
+# Expect 0 files
+
 # Run fs/docs/hardware.md: Change the layout
 test "$(count 2+2 cairn stat photos/env)" -gt 0
 is_intact photos/env

@@ -1,5 +1,6 @@
-//! The choice of a layout for the hosts and disks. Each function takes the number of disks of every host.
+//! The choice of a layout for the hosts and disks. An argument `disks` has the number of disks of every host.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::str::FromStr;
 
@@ -10,18 +11,35 @@ use serde::{Deserialize, Serialize};
 /// The numbers of data and code chunks to choose from, best first. Two code chunks take precedence over usable space.
 const CANDIDATES: [(usize, usize); 5] = [(4, 2), (3, 2), (2, 2), (1, 2), (1, 1)];
 
+/// Returns the number of disks of each host, without those that are being drained.
+pub(crate) fn disks_by_host(status: &wire::GetStatusResponse) -> BTreeMap<&str, usize> {
+    let staying = status.nodes.iter().filter(|node| node.intended_state() != wire::NodeState::Draining);
+    // A replaced node has the address of its successor.
+    let nodes: BTreeSet<_> = staying.map(|node| (host_of(node), &node.address)).collect();
+    let mut disks = BTreeMap::new();
+    for (host, _) in nodes {
+        *disks.entry(host).or_default() += 1;
+    }
+    disks
+}
+
+/// Returns the host part of a node's address, which is its server's entry in the list.
+pub(crate) fn host_of(node: &wire::NodeInfo) -> &str {
+    node.address.rsplit_once(':').map_or(&node.address, |(host, _)| host)
+}
+
 /// The N+M of a layout.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
-pub(super) struct ChunkCounts {
-    pub(super) data: usize,
-    pub(super) code: usize,
+pub(crate) struct ChunkCounts {
+    pub(crate) data: usize,
+    pub(crate) code: usize,
 }
 
 impl ChunkCounts {
     /// Returns the best layout that can be read and written without any one host, or else one that can be read. On a
     /// single host, each disk counts as a host.
-    pub(super) fn fitting(disks: &[usize]) -> Self {
+    pub(crate) fn fitting(disks: &[usize]) -> Self {
         let domains = if let [only] = disks { vec![1; *only] } else { disks.to_vec() };
         let candidates = CANDIDATES.into_iter().map(|(data, code)| Self { data, code });
         let mut readable = candidates.filter(|layout| layout.is_readable_without_a_host(&domains));
@@ -29,13 +47,24 @@ impl ChunkCounts {
         writable.or_else(|| readable.next()).unwrap_or(Self { data: 1, code: 0 })
     }
 
+    /// Returns the layout that fits the registered disks.
+    pub(crate) fn fitting_cluster(status: &wire::GetStatusResponse) -> Self {
+        Self::fitting(&disks_by_host(status).into_values().collect::<Vec<_>>())
+    }
+
+    /// Returns the change of the settings that makes this the default layout, without marking it as a user's choice.
+    pub(crate) fn automatic_setting(self) -> wire::ClusterSettings {
+        let (data, code) = (self.data.try_into().ok(), self.code.try_into().ok());
+        wire::ClusterSettings { data, code, automatic_layout: Some(true), ..wire::ClusterSettings::default() }
+    }
+
     /// Returns true if the chunks can be placed so that no host has more than may be lost.
-    pub(super) fn is_readable_without_a_host(self, disks: &[usize]) -> bool {
+    fn is_readable_without_a_host(self, disks: &[usize]) -> bool {
         disks.iter().map(|count| self.code.min(*count)).sum::<usize>() >= self.data + self.code
     }
 
     /// Returns true if the N+1 nodes that a write needs remain without the largest host.
-    pub(super) fn is_writable_without_a_host(self, disks: &[usize]) -> bool {
+    pub(crate) fn is_writable_without_a_host(self, disks: &[usize]) -> bool {
         disks.iter().sum::<usize>() - disks.iter().max().unwrap_or(&0) > self.data
     }
 }

@@ -1,0 +1,99 @@
+//! The "may fail" sentence of `cairn status`, `cairn server` and the status page.
+
+use cairn_proto::wire::{GetStatusResponse, Tolerance};
+use serde::Serialize;
+
+use super::problem::{Problem, ProblemKind};
+use crate::layout::{ChunkCounts, disks_by_host};
+use crate::output::{escape, plural};
+
+/// The problems that block readiness, but leave the tolerance that the master reports valid.
+const ACCOUNTED_FOR: [ProblemKind; 5] = [
+    ProblemKind::FilesExposed,
+    ProblemKind::PoorSpread,
+    ProblemKind::MastersJoining,
+    ProblemKind::MastersFull,
+    ProblemKind::NodesFull,
+];
+
+/// The failures that every file and the metadata survive: either one of the domains, or the disks.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
+pub(crate) struct MayFail {
+    summary: String,
+    /// The levels, such as `host`, of which any one domain may fail.
+    domains: Vec<String>,
+    disks: u32,
+    /// The number of masters that the failed disks may hold.
+    masters: u32,
+    notes: Vec<String>,
+}
+
+impl MayFail {
+    pub(super) fn of(status: &GetStatusResponse, problems: &[Problem]) -> Self {
+        let nothing = |summary: &str| Self { summary: summary.to_owned(), ..Self::default() };
+        let Some(tolerance) = &status.tolerance else { return nothing("unknown until the masters are upgraded") };
+        if problems.iter().any(|problem| problem.kind.blocks().is_some() && !ACCOUNTED_FOR.contains(&problem.kind)) {
+            return nothing("unknown until the cluster is fully redundant");
+        }
+        let whole = tolerance.domains.iter().filter(|domain| domain.includes_masters && tolerance.nodes > 0);
+        Self {
+            summary: summary(tolerance),
+            domains: whole.map(|domain| domain.label.clone()).collect(),
+            disks: tolerance.nodes,
+            masters: tolerance.masters.min(tolerance.nodes),
+            notes: notes(status, tolerance),
+        }
+    }
+
+    /// Joins the summary and the notes.
+    pub(crate) fn text(&self, separator: &str) -> String {
+        [&self.summary].into_iter().chain(&self.notes).map(|line| escape(line, &[])).collect::<Vec<_>>().join(separator)
+    }
+}
+
+fn summary(tolerance: &Tolerance) -> String {
+    if tolerance.nodes == 0 {
+        return "nothing: the loss of a disk loses data".to_owned();
+    }
+    let disks = plural(tolerance.nodes.into(), "disk");
+    let disks = match tolerance.masters {
+        0 => format!("{disks} without a master"),
+        masters if masters < tolerance.nodes => format!("{disks} (at most {masters} with a master)"),
+        _ => disks,
+    };
+    if tolerance.domains.is_empty() {
+        return format!("{disks}, but no host");
+    }
+    let domains = tolerance.domains.iter().map(|domain| {
+        let label = &domain.label;
+        if domain.includes_masters { format!("any one {label}") } else { format!("one {label} without a master") }
+    });
+    format!("{}, or {disks}", domains.collect::<Vec<_>>().join(", "))
+}
+
+/// Returns the causes of a low tolerance, and its exceptions. They have no counts, because the server prints each change.
+fn notes(status: &GetStatusResponse, tolerance: &Tolerance) -> Vec<String> {
+    let mut notes = Vec::new();
+    if tolerance.exposed_files > 0 || tolerance.exposes_new_files {
+        notes.push("limited by a layout that no longer fits the disks; run cairn recode --exposed".to_owned());
+    } else if tolerance.exposed_versions > 0 {
+        notes.push("former versions and snapshots in an earlier layout survive less".to_owned());
+    }
+    for layout in &tolerance.chosen_layouts {
+        notes.push(format!("limited by the layout {layout}, which was chosen explicitly"));
+    }
+    for layout in &tolerance.former_layouts {
+        notes.push(format!("limited by files in the earlier layout {layout}; cairn recode '*' converts them"));
+    }
+    let layout = ChunkCounts::from(status.default_layout.unwrap_or_default());
+    let disks: Vec<usize> = disks_by_host(status).into_values().collect();
+    let stops_writes = disks.iter().sum::<usize>() <= layout.data + tolerance.nodes as usize
+        || !(tolerance.domains.is_empty() || layout.is_writable_without_a_host(&disks));
+    if tolerance.nodes > 0 && stops_writes {
+        notes.push(format!("writes need {} working disks", layout.data + 1));
+    }
+    if status.masters.len() == 1 {
+        notes.push("if the master's disk is lost, the metadata must be restored from a backup".to_owned());
+    }
+    notes
+}

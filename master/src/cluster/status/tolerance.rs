@@ -1,0 +1,159 @@
+//! Decides which failures the stored files and the metadata survive, and which files are exposed.
+//!
+//! The *goal* is to survive each single failure that the default layout can survive. An automatic layout must also
+//! survive the loss of one of several hosts. A segment is *exposed* if it has its layout by default, and no move of its
+//! chunks can reach the goal.
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use cairn_codec::Layout;
+use cairn_proto::ids::BlobId;
+use cairn_proto::{Refusal, wire};
+
+use super::hardware::Hardware;
+use super::redundancy::{Redundancy, is_listed};
+use crate::cluster::scheduler::BestPlacement;
+use crate::state::default_layouts::DefaultLayouts;
+use crate::state::failure::{Failure, StateError};
+use crate::state::host::HOST_LABEL;
+use crate::state::totals::{SegmentSet, Spread, Totals};
+use crate::state::{State, keys};
+
+/// Judges segments by the goal.
+pub(super) struct Goal<'a> {
+    hardware: &'a Hardware,
+    layout: Layout,
+    new_files: BestPlacement,
+    is_automatic: Option<bool>,
+    defaults: DefaultLayouts,
+}
+
+impl<'a> Goal<'a> {
+    pub(super) fn read(state: State<'_>, hardware: &'a Hardware) -> Result<Self, StateError> {
+        let layout = state.cluster_settings()?.layout;
+        let settings = state.message::<wire::ClusterSettings>(keys::SETTINGS)?;
+        Ok(Self {
+            hardware,
+            layout,
+            new_files: BestPlacement::of(&hardware.nodes, layout.chunks(), layout.code()),
+            is_automatic: settings.and_then(|found| found.record.automatic_layout),
+            defaults: DefaultLayouts::read(state)?,
+        })
+    }
+
+    /// Returns the prefixes of the index entries of the exposed segments, or `None` while the index is being built.
+    pub(super) fn exposed_lists(&self, totals: &Totals) -> Option<Vec<Bytes>> {
+        let exposed = totals.spreads()?.into_iter().filter(|spread| self.is_exposed(spread));
+        Some(exposed.map(|spread| SegmentSet::Spread(spread).prefix()).collect())
+    }
+
+    /// Returns the report for as long as the files are being counted.
+    pub(super) fn unknown_tolerance(&self) -> wire::Tolerance {
+        wire::Tolerance {
+            counting: true,
+            automatic_layout: self.is_automatic,
+            exposes_new_files: self.is_automatic == Some(true) && self.new_files_need_a_host(),
+            ..wire::Tolerance::default()
+        }
+    }
+
+    /// Returns the failures that everything survives. `exposed` is a count without the exposed segments.
+    pub(super) fn tolerance(
+        &self,
+        totals: &Totals,
+        exposed: &Redundancy,
+        masters: &[wire::MasterStatus],
+    ) -> wire::Tolerance {
+        let Some(mut spreads) = totals.spreads() else { return self.unknown_tolerance() };
+        // Former versions cannot be recoded, so they are reported apart.
+        spreads.retain(|spread| exposed.lost_blobs > 0 || !self.is_exposed(spread));
+        let voters: Vec<_> = masters.iter().filter(|master| master.voter).collect();
+        let spare_masters = voters.len().saturating_sub(1) / 2;
+        let survived = self.hardware.levels.iter().filter(|(level, _)| {
+            self.new_files.tolerance(*level) > 0 && spreads.iter().all(|spread| spread.tolerance(*level) > 0)
+        });
+        let domains = survived.map(|(level, label)| wire::ToleratedDomain {
+            label: label.clone(),
+            includes_masters: self.hardware.most_masters(&voters, *level, label) <= spare_masters,
+        });
+        let narrow = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);
+        let spare = narrow(self.new_files.spare);
+        let lower_codes: BTreeSet<u32> =
+            totals.blobs_by_code().filter_map(|(code, _)| code.filter(|code| *code < spare)).collect();
+        let (mut chosen, mut former) = (BTreeSet::new(), BTreeSet::new());
+        for spread in spreads.iter().filter(|spread| !self.is_exposed(spread)) {
+            if lower_codes.contains(&spread.code.into()) || self.is_out_of_reach(spread) {
+                let layouts = if self.has_default_layout(spread) { &mut former } else { &mut chosen };
+                layouts.insert(format!("{}+{}", spread.chunks - spread.code, spread.code));
+            }
+        }
+        if self.is_automatic != Some(true) && self.new_files_need_a_host() {
+            chosen.insert(self.layout.to_string());
+        }
+        wire::Tolerance {
+            counting: false,
+            nodes: lower_codes.first().copied().unwrap_or(spare),
+            masters: narrow(spare_masters),
+            domains: domains.collect(),
+            exposed_files: exposed.lost_blobs,
+            exposed_versions: exposed.lost_versions,
+            chosen_layouts: chosen.into_iter().collect(),
+            former_layouts: former.into_iter().collect(),
+            ..self.unknown_tolerance()
+        }
+    }
+
+    /// Returns whether new files depend on one of several hosts.
+    fn new_files_need_a_host(&self) -> bool {
+        self.hardware.levels.iter().any(|(level, label)| label == HOST_LABEL && self.new_files.tolerance(*level) == 0)
+    }
+
+    fn is_exposed(&self, spread: &Spread) -> bool {
+        self.has_default_layout(spread) && self.is_out_of_reach(spread)
+    }
+
+    fn has_default_layout(&self, spread: &Spread) -> bool {
+        self.defaults.includes((spread.chunks - spread.code).into(), spread.code.into())
+    }
+
+    /// Returns whether the segments miss the goal, and the best placement of their layout would too.
+    fn is_out_of_reach(&self, spread: &Spread) -> bool {
+        let best = || BestPlacement::of(&self.hardware.nodes, spread.chunks.into(), spread.code.into());
+        let misses = |(level, label): &(usize, String)| {
+            let is_goal =
+                self.new_files.tolerance(*level) > 0 || (label == HOST_LABEL && self.is_automatic == Some(true));
+            is_goal && spread.tolerance(*level) == 0 && best().tolerance(*level) == 0
+        };
+        (spread.code == 0 && self.new_files.spare > 0) || self.hardware.levels.iter().any(misses)
+    }
+}
+
+/// Drops the keys of all files that are not exposed from a page of a listing.
+pub(crate) fn retain_exposed(
+    state: State<'_>,
+    hardware: &Hardware,
+    page: wire::ListResponse,
+) -> Result<wire::ListResponse, Failure> {
+    let goal = Goal::read(state, hardware)?;
+    let counting = || Refusal::NotReady { why: "the masters are still counting the files".to_owned() };
+    let lists = state.totals()?.and_then(|totals| goal.exposed_lists(&totals)).ok_or_else(counting)?;
+    let mut keys = Vec::new();
+    if lists.is_empty() {
+        return Ok(wire::ListResponse { keys, only_exposed: true, continue_after: String::new(), ..page });
+    }
+    for listed in page.keys {
+        let Some(entry) = &listed.entry else { continue };
+        let Some(blob) = state.blob(BlobId::from_wire(&entry.blob).map_err(Refusal::from)?)? else { continue };
+        for segment in blob.record.segments(&state)? {
+            if is_listed(state, &lists, segment)? {
+                keys.push(listed);
+                break;
+            }
+        }
+    }
+    Ok(wire::ListResponse { keys, only_exposed: true, ..page })
+}
