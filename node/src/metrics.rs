@@ -35,7 +35,7 @@ impl NodeMetricsHandle {
     /// Returns the node's current metrics.
     pub fn take(&self) -> Result<NodeMetrics, StoreError> {
         Ok(NodeMetrics {
-            stats: self.node.stats()?,
+            stats: self.node.stats(None)?,
             since_heartbeat: self.node.last_heartbeat().borrow().elapsed(),
             free_read_streams: self.node.reads.available_permits(),
             free_rebuilds: self.node.rebuilds.available_permits(),

@@ -1,7 +1,7 @@
 use std::sync::Arc;
 
 use cairn_proto::RateLimit;
-use cairn_proto::ids::{BootId, ClusterId, IncarnationId, NodeId};
+use cairn_proto::ids::{BootId, ClusterId, IncarnationId, NodeId, SegmentId};
 use cairn_proto::{Refusal, StatsVersions, build_version, records, wire};
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, watch};
@@ -139,14 +139,17 @@ impl Node {
         Ok(wire::NodeInfo { program: build_version().to_owned(), offline_devices, ..wire::NodeInfo::from(&record) })
     }
 
-    /// Returns the complete statistics for a heartbeat response.
-    pub(crate) fn stats(&self) -> Result<wire::GetStatsResponse, StoreError> {
+    /// Returns the complete statistics for a heartbeat response, with the damaged chunks that follow `damaged_after`.
+    pub(crate) fn stats(&self, damaged_after: Option<SegmentId>) -> Result<wire::GetStatsResponse, StoreError> {
+        let (damaged, more_damaged) = self.scrubbers.damaged(damaged_after);
         Ok(wire::GetStatsResponse {
             node: Some(self.info()?),
             sealed_chunks: self.devices.sealed_chunks(),
             open_segments: self.devices.open_segments() as u64,
             scrub: Some(self.scrubbers.status()),
-            damaged: self.scrubbers.damaged(),
+            damaged,
+            damaged_after: damaged_after.map(SegmentId::to_wire).unwrap_or_default(),
+            more_damaged,
             refusing_writes: self.devices.refuses_writes().unwrap_or_default(),
             traffic: Some(self.traffic.sum()),
             supports_trims: true,

@@ -7,32 +7,36 @@
 mod checkpoint;
 mod findings;
 mod pass;
+mod persistence;
 mod progress;
 mod scrubbers;
 #[cfg(test)]
 mod tests;
 
-use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_proto::RateLimit;
 use cairn_proto::ids::SegmentId;
 use cairn_proto::wire;
-use futures_util::future::join3;
+use futures_util::future::join4;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
+use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 
 use checkpoint::{CURSOR_KEY, Checkpoint, SCAN_KEY};
 use findings::Findings;
 use pass::{Pass, PassError, move_logged, run_blocking};
+use persistence::{StoreFaults, load_findings};
 use progress::PassProgress;
 pub(crate) use scrubbers::Scrubbers;
 
 use crate::store::{Store, StoreError};
 
+/// The failure that heartbeats report until a pass has identified the damage that a start found.
+const FULL_PASS_PENDING: &str = "the node started with damaged data; keep it running until this scrub pass ends";
 /// Delay before a failed pass is retried.
 const RETRY_DELAY: Duration = Duration::from_mins(1);
 /// Delay before a failed repack is retried.
@@ -52,6 +56,9 @@ struct Scrubber {
     period: Duration,
     background: Arc<RateLimit>,
     state: Mutex<ScrubState>,
+    /// The faults as they are on disk. The lock serializes access to all stored findings.
+    saved_faults: tokio::sync::Mutex<StoreFaults>,
+    findings_changed: Notify,
     stop: CancellationToken,
 }
 
@@ -65,9 +72,7 @@ struct ScrubState {
     cancel: CancellationToken,
     full_passes: u64,
     last_full_pass: Option<Instant>,
-    damaged_records: Option<String>,
-    /// The error that ended the last pass. A scheduled pass takes weeks, so its first progress clears the error.
-    failure: Option<String>,
+    faults: StoreFaults,
     /// The cells of a retired generation may be readable only until a restart. This is a copy of the store's state,
     /// because heartbeats must not wait for the disk.
     has_retired_generation: bool,
@@ -75,20 +80,22 @@ struct ScrubState {
 
 impl Scrubber {
     fn new(store: Arc<Store>, period: Duration, background: Arc<RateLimit>, stop: CancellationToken) -> Self {
+        let (findings, saved) = load_findings(&store);
+        let faults = StoreFaults { needs_full_pass: saved.needs_full_pass || store.has_gaps(), ..saved.clone() };
         let state = ScrubState {
-            findings: Findings::default(),
+            findings,
             progress: PassProgress::start(Instant::now()),
             running: false,
             // After a lossy recovery, scrub immediately to find the damage before a client needs the data.
-            requested_rate: store.has_gaps().then_some(0),
+            requested_rate: faults.needs_full_pass.then_some(0),
             cancel: stop.child_token(),
             full_passes: 0,
             last_full_pass: None,
-            damaged_records: None,
-            failure: None,
+            faults,
             has_retired_generation: store.generations().len() > 1,
         };
-        Self { store, period, background, state: Mutex::new(state), stop }
+        let (saved_faults, findings_changed) = (saved.into(), Notify::new());
+        Self { store, period, background, state: Mutex::new(state), saved_faults, findings_changed, stop }
     }
 
     /// Requests an immediate full pass that reads at most `bytes_per_second`. With 0, only the node's background
@@ -108,17 +115,19 @@ impl Scrubber {
     fn record_damage(&self, segment: SegmentId, chunk_index: u8, why: &str) {
         if self.state.lock().findings.add(segment, chunk_index) {
             tracing::error!(%segment, chunk = chunk_index, why, "found a damaged chunk");
+            self.findings_changed.notify_one();
         }
     }
 
     /// Records that the segment's chunk was repaired.
     fn repaired(&self, segment: SegmentId) {
         self.state.lock().findings.repaired(segment);
+        self.findings_changed.notify_one();
     }
 
-    /// Returns a bounded list of damaged chunks to report to the master.
-    fn damaged(&self) -> Vec<wire::DamagedChunk> {
-        self.state.lock().findings.report()
+    /// Returns up to `limit` damaged chunks that follow the segment `after`, in order.
+    fn damaged(&self, after: Option<SegmentId>, limit: usize) -> Vec<(SegmentId, u8)> {
+        self.state.lock().findings.after(after).take(limit).collect()
     }
 
     /// Returns the scrubber's progress and counters.
@@ -126,6 +135,7 @@ impl Scrubber {
         let (state, now) = (self.state.lock(), Instant::now());
         let (found_chunks, repaired_chunks, unrepaired_chunks) = state.findings.counts();
         let migration = state.has_retired_generation.then_some(MIGRATION_PENDING);
+        let full_pass = state.faults.needs_full_pass.then_some(FULL_PASS_PENDING);
         wire::ScrubStatus {
             running: state.running,
             ordered: state.requested_rate.is_some(),
@@ -137,14 +147,15 @@ impl Scrubber {
             found_chunks,
             repaired_chunks,
             unrepaired_chunks,
-            damaged_records: state.damaged_records.clone().unwrap_or_default(),
-            failure: state.failure.as_deref().or(migration).unwrap_or_default().to_owned(),
+            damaged_records: state.faults.damaged_records.clone().unwrap_or_default(),
+            failure: state.faults.failure.as_deref().or(migration).or(full_pass).unwrap_or_default().to_owned(),
         }
     }
 
     /// Runs scrub passes, housekeeping and repacks until the store closes.
     async fn run(self: Arc<Self>) {
-        join3(self.verify(), self.run_housekeeping(), self.run_repacks()).await;
+        join4(self.run_persistence(), self.verify(), self.run_housekeeping(), self.run_repacks()).await;
+        self.save_findings().await;
     }
 
     /// Merges and rewrites tables until the store closes. Like a pass, that verifies chunks and records their damage.
@@ -179,6 +190,7 @@ impl Scrubber {
                 continue;
             }
             let started = Instant::now();
+            let requested_rate = requested_rate.or(self.state.lock().faults.needs_full_pass.then_some(0));
             match self.pass(requested_rate, &cancel).await {
                 Ok(()) => due = started + self.period,
                 Err(PassError::Stopped) => {}
@@ -216,15 +228,17 @@ impl Scrubber {
         match &passed {
             Ok(()) => {
                 state.full_passes += 1;
-                (state.last_full_pass, state.failure) = (Some(Instant::now()), None);
+                (state.last_full_pass, state.faults.failure) = (Some(Instant::now()), None);
+                state.faults.needs_full_pass = false;
             }
             // A full disk is no sign of damage, and heartbeats report it separately.
             Err(PassError::Stopped | PassError::Failed(StoreError::NoSpace { .. })) => {}
             Err(PassError::Failed(error)) => {
                 let advice = "check the disk, and restart the node if this persists";
-                state.failure = Some(format!("the last scrub pass failed; {advice} ({error})"));
+                state.faults.failure = Some(format!("the last scrub pass failed; {advice} ({error})"));
             }
         }
+        self.findings_changed.notify_one();
         // A cancelled token means that a new request arrived, possibly while the checkpoint was being saved.
         if !cancel.is_cancelled() {
             state.requested_rate = None;
@@ -245,17 +259,18 @@ impl Scrubber {
     fn set_records_damage(&self, why: Option<String>) {
         let advice = "the node's metadata records are damaged; stop the node, move its `db` directory aside, and \
          restart it to have its chunks rebuilt";
-        self.state.lock().damaged_records = why.map(|why| {
+        self.state.lock().faults.damaged_records = why.map(|why| {
             tracing::error!(why, "{advice}");
             format!("{advice} ({why})")
         });
+        self.findings_changed.notify_one();
     }
 
     fn advance(&self, bytes: u64, chunks: u64, now: Instant) {
         let mut state = self.state.lock();
         state.progress.add(bytes, now);
         state.progress.chunks += chunks;
-        state.failure = None;
+        state.faults.failure = None;
     }
 
     /// Loads the checkpoint of an interrupted pass. Returns the start position if there is no checkpoint.
@@ -266,6 +281,10 @@ impl Scrubber {
 
     /// Saves a checkpoint without syncing. If a crash loses the checkpoint, some data is verified twice.
     async fn save_checkpoint(&self, checkpoint: &Checkpoint) {
+        // A pass that resumes after a restart must not skip a chunk whose finding was lost.
+        if !self.save_findings().await {
+            return;
+        }
         for (name, value) in checkpoint.records() {
             if let Err(error) = self.store.put_system_record(name, value).await {
                 tracing::warn!(%error, "cannot save the scrub checkpoint");
@@ -291,15 +310,10 @@ impl Scrubber {
 
     fn forget_deleted(&self) {
         // Heartbeats need the lock, so it is not held while the disk is read.
-        let found = self.state.lock().findings.segments();
-        let deleted: HashSet<SegmentId> = found.into_iter().filter(|segment| !self.has_chunk(*segment)).collect();
-        let again = {
-            let mut state = self.state.lock();
-            state.findings.retain(|segment| !deleted.contains(&segment));
-            state.findings.wants_another_pass()
-        };
-        if again {
-            self.request_pass(0);
+        for (segment, _) in self.damaged(None, usize::MAX) {
+            if !self.has_chunk(segment) {
+                self.state.lock().findings.remove(segment);
+            }
         }
     }
 

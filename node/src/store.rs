@@ -20,6 +20,7 @@ mod catalog;
 mod cells;
 mod change;
 mod chunk_record;
+mod damage_marks;
 mod database;
 mod deletion;
 mod derived;

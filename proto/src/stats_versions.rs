@@ -37,6 +37,8 @@ impl StatsVersions {
             hasher.write(&damaged.segment);
             hasher.write_u32(damaged.chunk_index);
         }
+        hasher.write(&answer.damaged_after);
+        hasher.write_u8(answer.more_damaged.into());
         hasher.finish().max(1)
     }
 }
@@ -70,6 +72,8 @@ mod tests {
         let moved = NodeInfo { address: "127.0.0.1:1".to_owned(), ..full().node.unwrap() };
         for changed in [
             GetStatsResponse { refusing_writes: "full".to_owned(), ..full() },
+            GetStatsResponse { damaged_after: vec![1; 16].into(), ..full() },
+            GetStatsResponse { more_damaged: true, ..full() },
             GetStatsResponse { damaged: vec![DamagedChunk::default()], ..full() },
             GetStatsResponse { node: Some(moved), ..full() },
         ] {

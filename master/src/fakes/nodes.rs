@@ -213,6 +213,9 @@ fn info(address: &str, node: &FakeNode) -> wire::NodeInfo {
     }
 }
 
+/// Small, so that tests cross pages.
+const DAMAGED_PER_PAGE: usize = 4;
+
 fn damaged_chunk((segment, chunk_index): (&SegmentId, &u32)) -> wire::DamagedChunk {
     wire::DamagedChunk { segment: segment.to_wire(), chunk_index: *chunk_index }
 }
@@ -224,12 +227,13 @@ impl NodeClient for FakeNodes {
         address: &str,
         request: wire::GetStatsRequest,
     ) -> Result<wire::GetStatsResponse, WireRefusal> {
-        let wire::GetStatsRequest { order, known_version, .. } = request;
+        let wire::GetStatsRequest { order, known_version, damaged_after, .. } = request;
         let order = order.ok_or_else(|| Status::invalid_argument("order is missing"))?;
         let mark = order.state.clone();
         let stats = |node: &mut FakeNode| {
             let told = node.told.clone().filter(|_| known_version == 0);
             node.told = mark.or_else(|| node.told.take());
+            let mut damaged = node.damaged.iter().map(damaged_chunk).filter(|chunk| chunk.segment > damaged_after);
             let full = wire::GetStatsResponse {
                 node: Some(info(address, node)),
                 sealed_chunks: node.sealed.len() as u64,
@@ -238,7 +242,9 @@ impl NodeClient for FakeNodes {
                     unrepaired_chunks: node.damaged.len() as u64,
                     ..wire::ScrubStatus::default()
                 }),
-                damaged: node.damaged.iter().map(damaged_chunk).collect(),
+                damaged: damaged.by_ref().take(DAMAGED_PER_PAGE).collect(),
+                more_damaged: damaged.next().is_some(),
+                damaged_after: damaged_after.clone(),
                 traffic: Some(wire::Traffic { read_bytes: 0, written_bytes: node.beats as u64 }),
                 ..wire::GetStatsResponse::default()
             };

@@ -9,8 +9,10 @@ use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 use super::Scrubber;
-use super::findings::MAX_REPORTED_CHUNKS;
 use crate::store::Store;
+
+/// Maximum number of damaged chunks in one heartbeat response.
+const PAGE_CHUNKS: usize = 1_024;
 
 /// The scrubbers of a node, one per online device. They share the scrub period and the background rate limiter.
 pub(crate) struct Scrubbers {
@@ -36,7 +38,7 @@ impl Scrubbers {
         scrub.run()
     }
 
-    /// Removes the scrubber of an offline device, with its findings.
+    /// Removes the scrubber of an offline device. Its findings return with the device.
     pub(crate) fn remove(&self, device: &str) {
         self.devices.lock().remove(device);
     }
@@ -65,9 +67,15 @@ impl Scrubbers {
         self.devices.lock().values().for_each(|scrub| scrub.repaired(segment));
     }
 
-    /// Returns a bounded list of damaged chunks to report to the master.
-    pub(crate) fn damaged(&self) -> Vec<wire::DamagedChunk> {
-        self.devices.lock().values().flat_map(|scrub| scrub.damaged()).take(MAX_REPORTED_CHUNKS).collect()
+    /// Returns the page of damaged chunks that follows the segment `after`, and whether there are more.
+    pub(crate) fn damaged(&self, after: Option<SegmentId>) -> (Vec<wire::DamagedChunk>, bool) {
+        let chunks: BTreeMap<SegmentId, u8> =
+            self.devices.lock().values().flat_map(|scrub| scrub.damaged(after, PAGE_CHUNKS + 1)).collect();
+        let page = chunks.iter().take(PAGE_CHUNKS).map(|(segment, chunk_index)| wire::DamagedChunk {
+            segment: segment.to_wire(),
+            chunk_index: u32::from(*chunk_index),
+        });
+        (page.collect(), chunks.len() > PAGE_CHUNKS)
     }
 
     /// Returns the combined scrub status of all devices.

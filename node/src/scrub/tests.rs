@@ -64,7 +64,7 @@ async fn scrub_drops_stale_findings_and_retires_a_generation_mid_pass() {
     scrub.store.retire_generation(0).unwrap();
     scrub.record_damage(SegmentId::generate(), 0, "test finding for a deleted chunk");
     let running = tokio::spawn(Arc::clone(&scrub).run());
-    while scrub.store.generations() != [1] || !scrub.damaged().is_empty() {
+    while scrub.store.generations() != [1] || !scrub.damaged(None, 1).is_empty() {
         sleep(Duration::from_millis(100)).await;
         assert_eq!(scrub.status().full_passes, 0, "housekeeping must not wait for the pass to end");
     }

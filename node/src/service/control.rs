@@ -57,7 +57,8 @@ impl NodeControl for ControlService {
                 device.in_memory(Store::allow_packs);
             }
         }
-        let full = node.stats().map_err(Refusal::from)?;
+        let damaged_after = SegmentId::from_wire_opt(&request.damaged_after).map_err(Refusal::from)?;
+        let full = node.stats(damaged_after).map_err(Refusal::from)?;
         let told = if request.known_version == 0 { node.last_seen_state.latest().await } else { None };
         let answer = node.stats_versions.answer(request.known_version, full);
         Ok(Response::new(wire::GetStatsResponse { told, wants_space: node.space_wait.take_has_waited(), ..answer }))

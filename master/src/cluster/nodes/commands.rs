@@ -127,9 +127,20 @@ impl NodeCommands {
         known_version: u64,
         deadline: Duration,
     ) -> Result<wire::GetStatsResponse, NodeCommandError> {
+        self.heartbeat(node, known_version, None, deadline).await
+    }
+
+    /// Like [`Self::get_stats`], with the page of damaged chunks that follows the segment `damaged_after`.
+    pub(super) async fn heartbeat(
+        &self,
+        node: &Node,
+        known_version: u64,
+        damaged_after: Option<SegmentId>,
+        deadline: Duration,
+    ) -> Result<wire::GetStatsResponse, NodeCommandError> {
         let state = if known_version == 0 { None } else { self.guard.mark() };
         let order = wire::Order { state, ..self.order(node) };
-        self.request_stats(node, order, known_version, Bytes::new(), deadline).await
+        self.request_stats(node, order, known_version, damaged_after, Bytes::new(), deadline).await
     }
 
     /// Sends `payload` to a node, which syncs its devices and returns the payload. Returns the duration of the sync,
@@ -140,7 +151,7 @@ impl NodeCommands {
         payload: Bytes,
         deadline: Duration,
     ) -> Result<Option<Duration>, NodeCommandError> {
-        let response = self.request_stats(node, self.order(node), 0, payload, deadline).await?;
+        let response = self.request_stats(node, self.order(node), 0, None, payload, deadline).await?;
         Ok(response.probe.map(|probe| Duration::from_micros(probe.sync_micros)))
     }
 
@@ -161,6 +172,7 @@ impl NodeCommands {
         node: &Node,
         order: wire::Order,
         known_version: u64,
+        damaged_after: Option<SegmentId>,
         probe: Bytes,
         deadline: Duration,
     ) -> Result<wire::GetStatsResponse, NodeCommandError> {
@@ -173,6 +185,7 @@ impl NodeCommands {
             delays_writes: Some(self.reclaim.delays_writes()),
             allows_packs: self.allows_packs(),
             probe,
+            damaged_after: damaged_after.map(SegmentId::to_wire).unwrap_or_default(),
         };
         let response = with_timeout(deadline, self.client.get_stats(&node.address, request)).await?;
         let used_bytes: u64 = response

@@ -1,10 +1,11 @@
-use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_proto::ids::SegmentId;
 use cairn_proto::late_node;
 use cairn_proto::wire::{self, Device, NodeState};
 use tokio::time::Instant;
+
+use super::reported_damage::ReportedDamage;
 
 /// The heartbeat interval and failure detection timeouts for nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -30,6 +31,8 @@ pub struct Health {
     stats: Option<Stats>,
     /// The time since which the node has reported at least one offline device.
     device_offline_since: Option<Instant>,
+    /// The node's chunks with missing or corrupt cells.
+    pub(crate) damage: ReportedDamage,
 }
 
 /// The stats that a node reports in a heartbeat response.
@@ -45,8 +48,6 @@ pub struct Stats {
     pub refusing_writes: String,
     /// The stats that every heartbeat response includes.
     pub volatile: VolatileStats,
-    /// A subset of the node's chunks with missing or corrupt cells.
-    pub damaged_chunks: Arc<[DamagedChunk]>,
     /// The node's version number for its devices, write status and damaged chunks. Reset to 0 when this copy is
     /// modified locally, which requests a full response.
     pub version: u64,
@@ -75,7 +76,14 @@ pub struct DamagedChunk {
 impl Health {
     /// Creates the health of a node that has not responded yet. Its timeouts start at `now`.
     pub fn new(now: Instant) -> Self {
-        Self { last_response: now, failing: false, stopping: false, stats: None, device_offline_since: None }
+        Self {
+            last_response: now,
+            failing: false,
+            stopping: false,
+            stats: None,
+            device_offline_since: None,
+            damage: ReportedDamage::default(),
+        }
     }
 
     /// Restarts the timeouts when the same process joins again, and keeps its stats. A node that does not respond joins
@@ -154,11 +162,19 @@ impl Health {
 
     /// Removes a repaired chunk from the cached stats, and requests full stats with the next heartbeat.
     pub fn mark_repaired(&mut self, segment: SegmentId) {
+        let known = self.damage.count();
+        self.damage.remove(segment);
         if let Some(stats) = &mut self.stats {
-            stats.damaged_chunks =
-                stats.damaged_chunks.iter().copied().filter(|damaged| damaged.segment != segment).collect();
+            let unrepaired = &mut stats.volatile.scrub.unrepaired_chunks;
+            *unrepaired = unrepaired.saturating_sub(known - self.damage.count());
             stats.version = 0;
         }
+    }
+
+    /// Returns the number of damaged chunks that the node has counted, but that this master cannot identify yet.
+    pub(crate) fn unidentified_damage(&self) -> u64 {
+        let counted = self.stats.as_ref().map_or(0, |stats| stats.volatile.scrub.unrepaired_chunks);
+        counted.saturating_sub(self.damage.count())
     }
 
     /// Returns the start of the node's current silence, which distinguishes one outage from the next.
@@ -212,7 +228,6 @@ mod tests {
     use super::{Health, NodeTiming, Stats, VolatileStats};
     use cairn_proto::ids::SegmentId;
     use cairn_proto::wire::NodeState;
-    use std::sync::Arc;
     use std::time::Duration;
     use tokio::time::Instant;
 
@@ -231,7 +246,6 @@ mod tests {
             offline_devices: Vec::new(),
             refusing_writes,
             volatile,
-            damaged_chunks: Arc::default(),
             version: 5,
         }
     }

@@ -17,8 +17,7 @@ use super::health::NodeTiming;
 use super::heartbeat_schedule::JoinedNodes;
 use super::spread_check::SpreadCheck;
 use super::{
-    Absence, AbsentChunks, Admissions, DamagedChunk, Member, NodeCommandError, NodeCommands, NodeTable, PlaceState,
-    PlaceStates,
+    Absence, AbsentChunks, Admissions, Member, NodeCommandError, NodeCommands, NodeTable, PlaceState, PlaceStates,
 };
 use crate::clock::Clock;
 use crate::cluster::scheduler::Candidate;
@@ -169,7 +168,7 @@ impl Nodes {
         self.pick_registered(|member| member.node.id)
     }
 
-    fn pick_registered<T, C: FromIterator<T>>(&self, mut pick: impl FnMut(&Member) -> T) -> C {
+    pub(super) fn pick_registered<T, C: FromIterator<T>>(&self, mut pick: impl FnMut(&Member) -> T) -> C {
         self.table.filter_map(|member| (member.node.intended_state != NodeState::Removed).then(|| pick(member)))
     }
 
@@ -554,24 +553,6 @@ impl Nodes {
         let mut unreviewed: Vec<String> = others.into_iter().filter(|_| !is_older).map(|node| node.name).collect();
         unreviewed.sort_unstable();
         Ok(ReviewStatus { comparing: comparing.len() as u64, unreviewed })
-    }
-
-    /// Returns the damaged chunks that the nodes reported in their latest heartbeats.
-    pub fn damaged_chunks(&self) -> Vec<(ChunkPlace, DamagedChunk)> {
-        let of = |member: &Member| {
-            let place = member.place();
-            let damaged_chunks = member
-                .health
-                .stats()
-                .map(|stats| Arc::clone(&stats.damaged_chunks))
-                .filter(|damaged_chunks| !damaged_chunks.is_empty())?;
-            Some((place, damaged_chunks))
-        };
-        let damaged: Vec<(ChunkPlace, Arc<[DamagedChunk]>)> = self.table.filter_map(of);
-        damaged
-            .iter()
-            .flat_map(|(place, damaged_chunks)| damaged_chunks.iter().map(move |damaged| (*place, *damaged)))
-            .collect()
     }
 
     /// Records that a damaged chunk was repaired in place.

@@ -5,7 +5,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cairn_proto::ids::{BootId, ClusterId, NodeId, SegmentId};
+use cairn_proto::ids::{BootId, ClusterId, NodeId};
 use cairn_proto::records::Node;
 use cairn_proto::wire::{NodeEventKind, NodeState};
 use cairn_proto::{Refusal, WireRefusal, wire};
@@ -15,9 +15,10 @@ use tokio::time::{Instant, MissedTickBehavior, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 use super::events::{Conditions, EventContext, EventLog, PendingEvent, events_for_change};
-use super::health::{DamagedChunk, Stats, VolatileStats};
+use super::health::{Stats, VolatileStats};
 use super::heartbeat_schedule::HeartbeatSchedule;
 use super::manager::Nodes;
+use super::reported_damage::DamagePage;
 use super::{Intent, JoinDecision, Member, NodeCommandError, decide_intent, decide_join};
 use crate::state::failure::Failure;
 use crate::state::keys;
@@ -31,12 +32,10 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Minimum interval between logged changes of a node's conditions. It limits the Raft commands caused by a node that
 /// keeps filling up and freeing space.
 const CONDITION_LOG_INTERVAL: Duration = Duration::from_secs(10);
-/// Maximum number of damaged chunks kept from one response. A node reports the rest once these are repaired.
-const DAMAGED_CHUNKS_LIMIT: usize = 256;
 
 /// A validated heartbeat response.
 enum HeartbeatReply {
-    Full(BootId, Stats),
+    Full(BootId, Stats, DamagePage),
     /// Only the frequently changing stats were sent. The rest is unchanged since `version`.
     Unchanged {
         version: u64,
@@ -275,7 +274,8 @@ impl Nodes {
     /// that process has to join first.
     async fn poll_node(&self, id: NodeId) {
         let Some(Member { node, health, .. }) = self.table.get(id) else { return };
-        let response = self.orders.get_stats(&node, health.known_version(), self.timing.suspect).await;
+        let response =
+            self.orders.heartbeat(&node, health.known_version(), health.damage.cursor(), self.timing.suspect).await;
         match &response {
             Ok(response) => self.orders.guard().compare(&node.name, response.told.as_ref()),
             // A node of b327958 refuses a stale epoch instead of reporting its state mark.
@@ -285,7 +285,7 @@ impl Nodes {
             Err(_) => {}
         }
         let reply = response.map_err(|error| error.to_string()).and_then(|response| validate_reply(&node, response));
-        if let Ok(HeartbeatReply::Full(_, stats)) = &reply
+        if let Ok(HeartbeatReply::Full(_, stats, _)) = &reply
             && device_names(&stats.offline_devices) != device_names(health.offline_devices())
         {
             let offline = device_names(&stats.offline_devices);
@@ -430,7 +430,8 @@ fn device_names(devices: &[wire::OfflineDevice]) -> Vec<&str> {
 
 fn apply_reply(member: &mut Member, reply: HeartbeatReply, now: Instant) {
     match reply {
-        HeartbeatReply::Full(boot, stats) => {
+        HeartbeatReply::Full(boot, stats, damage) => {
+            member.health.damage.refresh(damage);
             member.set_boot(boot);
             member.health.record_response(now, stats);
         }
@@ -441,6 +442,7 @@ fn apply_reply(member: &mut Member, reply: HeartbeatReply, now: Instant) {
 }
 
 fn validate_reply(node: &Node, response: wire::GetStatsResponse) -> Result<HeartbeatReply, String> {
+    let damage = DamagePage::of(&response).map_err(|error| error.to_string())?;
     let wire::GetStatsResponse { sealed_chunks, refusing_writes, scrub, traffic, version, .. } = response;
     let (scrub, traffic) = (scrub.unwrap_or_default(), traffic.unwrap_or_default());
     let volatile = VolatileStats { sealed_chunks, scrub, traffic };
@@ -452,15 +454,11 @@ fn validate_reply(node: &Node, response: wire::GetStatsResponse) -> Result<Heart
         return Err("a different node or incarnation responded at this address".to_owned());
     }
     let boot = BootId::from_wire(&info.boot).map_err(|error| error.to_string())?;
-    let damaged = |damaged: wire::DamagedChunk| {
-        let segment = SegmentId::from_wire(&damaged.segment).ok()?;
-        Some(DamagedChunk { segment, chunk: damaged.chunk_index as usize })
-    };
-    let damaged_chunks = response.damaged.into_iter().take(DAMAGED_CHUNKS_LIMIT).filter_map(damaged).collect();
     let wire::NodeInfo { program, devices, offline_devices, .. } = info;
     Ok(HeartbeatReply::Full(
         boot,
-        Stats { program, devices, offline_devices, refusing_writes, volatile, damaged_chunks, version },
+        Stats { program, devices, offline_devices, refusing_writes, volatile, version },
+        damage,
     ))
 }
 

@@ -111,7 +111,8 @@ impl FigureReader {
             return Ok(Figures { tolerance, counted_records, ..Figures::default() });
         };
         let needs_space = self.needs_space(scope, State(view.as_ref()), &totals)?;
-        let sweep_age = self.nodes.has_unlisted_absences().then_some(Duration::ZERO);
+        let may_rise = self.nodes.has_unlisted_absences() || self.nodes.unidentified_damage() > 0;
+        let sweep_age = may_rise.then_some(Duration::ZERO);
         let request = Request { view, basis: Arc::new((index, self.availability(totals, &goal))), deadline };
         let (Counts { damaged, crowded, exposed, space }, chunks) = (&mut *counts, &request.basis.1);
         let premise = (chunks.domains.clone(), chunks.damaged_sets().is_empty() && chunks.absent.is_empty());
@@ -214,9 +215,9 @@ impl FigureReader {
         if members.iter().all(|(member, _)| labelled_host(&member.node).is_none()) {
             domains.drop_redundant_level(HOST_LABEL);
         }
-        let (listed, mut absent) = (self.nodes.absent_chunks().damaged_chunks(..), BTreeMap::<_, Vec<_>>::new());
+        let mut absent = BTreeMap::<_, Vec<_>>::new();
         // Nodes do not report which rows are corrupt, so the whole chunk counts as missing.
-        for (place, chunk) in listed.into_iter().chain(self.nodes.damaged_chunks()) {
+        for (place, chunk) in self.nodes.damaged_chunks(..) {
             absent.entry(chunk.segment).or_default().push(place);
         }
         Availability { exposed: goal.exposed_lists(&totals).unwrap_or_default(), totals, domains, absent }

@@ -300,7 +300,10 @@ impl OrphanSweep {
                 Err(error) => {
                     tracing::warn!(node = %node.name, %error, "cannot list a node's chunks; postponing its sweep");
                     self.plan.postpone(&node, self.clock.now());
-                    self.nodes.mark_compared(&node);
+                    // A node that may lack chunks stays in doubt, unless a recovery waits for the comparison.
+                    if self.was_older || self.has_retained || !self.nodes.nodes_in_doubt().contains(&node.id) {
+                        self.nodes.mark_compared(&node);
+                    }
                 }
             }
         }

@@ -118,10 +118,7 @@ impl Relocation<'_> {
     }
 
     fn reports_damage(self, place: ChunkPlace, id: SegmentId) -> bool {
-        let reports = |member: &Member| {
-            let stats = member.health.stats();
-            stats.is_some_and(|stats| stats.damaged_chunks.iter().any(|damaged| damaged.segment == id))
-        };
+        let reports = |member: &Member| member.health.damage.within(id..=id).next().is_some();
         self.nodes.table().look(place.node, reports).unwrap_or(false)
     }
 

@@ -187,7 +187,7 @@ impl Trimming {
     fn must_wait(&self, segment: SegmentId) -> Result<bool, StateError> {
         Ok(self.is_suspended()?
             || State(self.ledger.view()?.as_ref()).exists(&keys::repair(segment))?
-            || self.nodes.damaged_chunks().iter().any(|(_, damaged)| damaged.segment == segment))
+            || !self.nodes.damaged_chunks(segment..=segment).is_empty())
     }
 
     /// Runs a step on all nodes of the segment, and returns the totals of each chunk's kept cells. Returns `None` if

@@ -1,6 +1,6 @@
 //! Finds the damaged and absent chunks, which are repaired in place.
 //!
-//! They are not recorded in the metadata. A node reports its damaged chunks to the elected master until they are
+//! They are not recorded in the metadata. A node stores its list of damaged chunks and reports them until they are
 //! repaired, and the orphan sweep finds absent chunks again.
 
 use std::collections::HashMap;
@@ -8,6 +8,7 @@ use std::ops::RangeBounds;
 
 use cairn_proto::ids::SegmentId;
 use cairn_proto::records::{ChunkPlace, Segment};
+use rand::seq::IteratorRandom;
 
 use super::places::Places;
 use super::plan::Rebuild;
@@ -36,14 +37,25 @@ impl Repair {
     /// Returns the damaged and absent chunks of `segments` whose places are readable.
     pub(super) fn damaged_chunks(
         &self,
-        segments: impl RangeBounds<SegmentId>,
+        segments: impl RangeBounds<SegmentId> + Clone,
         place_state: impl Fn(ChunkPlace) -> PlaceState,
     ) -> Vec<(ChunkPlace, DamagedChunk)> {
-        let mut damaged_chunks = self.nodes.damaged_chunks();
-        damaged_chunks.retain(|(_, damaged)| segments.contains(&damaged.segment));
-        damaged_chunks.extend(self.nodes.absent_chunks().damaged_chunks(segments));
+        let mut damaged_chunks = self.nodes.damaged_chunks(segments);
         damaged_chunks.retain(|(place, _)| place_state(*place).is_readable());
         damaged_chunks
+    }
+
+    /// Returns true if the queue may lack the segment of a damaged chunk.
+    pub(super) fn has_unqueued_damage(&self) -> bool {
+        let is_recorded = |reported: (ChunkPlace, DamagedChunk)| -> Result<bool, StateError> {
+            let found = State(self.ledger.view()?.as_ref()).segment(reported.1.segment)?;
+            Ok(found.is_some_and(|found| recorded_damage(&found.record, &[reported]).next().is_some()))
+        };
+        let places = self.places();
+        let damaged = self.damaged_chunks(.., |place| places.state(place)).into_iter();
+        let mut unqueued = damaged.filter(|(_, damaged)| !self.queue.lock().has(damaged.segment));
+        // The next scan reports an unreadable record.
+        self.nodes.unidentified_damage() > 0 || unqueued.any(|reported| is_recorded(reported).unwrap_or(true))
     }
 
     /// Queues the segments that have a damaged or absent chunk.
@@ -93,7 +105,8 @@ pub(super) fn plan_in_place(
         due.contains(chunk)
             || segment.chunks[*chunk].place.is_some_and(|place| !places.chunk_state(segment.id, place).is_awaited())
     };
-    let chunk = recorded_damage(&segment, damaged_chunks).find(is_due)?;
+    // The choice is random, so that a chunk whose repair always fails does not block the others.
+    let chunk = recorded_damage(&segment, damaged_chunks).filter(is_due).choose(&mut rand::rng())?;
     let (target, damage) =
         (segment.chunks[chunk].place?, assess(&segment, damaged_chunks, |place| places.state(place)));
     Some(Rebuild { segment, chunk, target, damage })

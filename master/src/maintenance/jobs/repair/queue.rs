@@ -25,6 +25,8 @@ const SMALL_CHUNK_BYTES: u64 = 256 << 10;
 const BATCH_LOOKAHEAD: usize = 4 * BATCH_CHUNKS_LIMIT;
 /// Additional delay for each postponed segment that overflows, so that retries take a small share of the time.
 const DELAY_PER_SEGMENT: Duration = Duration::from_millis(1);
+/// Additional delay of a failed repair for each other one in its lane, which limits the rate of futile attempts.
+const DELAY_PER_FAILURE: Duration = Duration::from_millis(20);
 
 /// The key of a lane. Lower values are repaired first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -33,6 +35,8 @@ pub(super) struct Urgency {
     spare: i64,
     /// Whether a survey would find this work. Other work never overflows; its sources are limited.
     is_indexed: bool,
+    /// Whether the last attempt failed while the segment had a damaged chunk. It may be beyond repair.
+    has_failed: bool,
 }
 
 /// The work that one segment needs.
@@ -53,13 +57,19 @@ impl Task {
             Amount { segments: 1, unmovable, due_bytes: damage.due_bytes, leaving_bytes: damage.leaving_bytes };
         let bytes = amount.due_bytes + amount.leaving_bytes;
         let weight_bytes = if bytes == 0 && !is_indexed { BATCH_BYTES } else { weight_bytes(bytes) };
-        Self { urgency: Urgency { work: damage.work(), spare, is_indexed }, amount, weight_bytes }
+        Self { urgency: Urgency { work: damage.work(), spare, is_indexed, has_failed: false }, amount, weight_bytes }
     }
 
     /// Keeps the task in memory, because a refill might not find it.
     pub(super) fn pinned(mut self) -> Self {
         self.urgency.is_indexed = false;
         self
+    }
+
+    /// Pins the task, and ranks it after all work that has not failed.
+    pub(super) fn failed(mut self) -> Self {
+        self.urgency.has_failed = true;
+        self.pinned()
     }
 }
 
@@ -247,7 +257,10 @@ impl RepairQueue {
         is_new
     }
 
-    fn postpone(&mut self, id: SegmentId, task: Task, not_before: Instant) {
+    fn postpone(&mut self, id: SegmentId, task: Task, mut not_before: Instant) {
+        if let Some(lane) = self.lanes.get(&task.urgency).filter(|_| task.urgency.has_failed) {
+            not_before += DELAY_PER_FAILURE * u32::try_from(lane.postponed).unwrap_or(u32::MAX);
+        }
         self.insert(id, Waiting { task, not_before, is_postponed: true });
         let lane = &self.lanes[&task.urgency];
         // All postponed segments overflow together, so that a refill counts each of them once.
@@ -284,8 +297,10 @@ impl RepairQueue {
             return None;
         }
         let may_move = self.move_batches < slots / 2 && self.in_flight.len() < IN_FLIGHT_LIMIT / 2;
-        let mut allowed = self.lanes.iter().take_while(|(urgency, _)| may_move || urgency.work == Work::Repair);
-        let (urgency, lane) = allowed.find(|(_, lane)| lane.order.first().is_some_and(|(at, _)| *at <= now))?;
+        let allowed = self.lanes.iter().take_while(|(urgency, _)| may_move || urgency.work == Work::Repair);
+        let due = allowed.filter(|(_, lane)| lane.order.first().is_some_and(|(at, _)| *at <= now));
+        // Failed repairs come last and take turns, because the most endangered ones may never succeed.
+        let (urgency, lane) = due.min_by_key(|(urgency, lane)| lane.order.first().filter(|_| urgency.has_failed))?;
         let ready = lane.order.iter().take(BATCH_LOOKAHEAD).take_while(|(at, _)| *at <= now);
         let (tasks, is_move) = (fill(ready.map(|(_, id)| (*id, self.waiting[id].task))), urgency.work != Work::Repair);
         Some(self.start(tasks, is_move))

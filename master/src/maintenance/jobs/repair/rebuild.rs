@@ -195,7 +195,7 @@ impl Repair {
         let is_reported = || !self.damaged_chunks(id..=id, |place| places.state(place)).is_empty();
         let read_bytes = match transfer.outcome {
             Outcome::Stored { read_bytes } if is_relocated || is_in_place => read_bytes,
-            Outcome::Unconfirmed if is_in_place || is_reported() => return Requeue::Later(task.pinned(), RETRY_AFTER),
+            Outcome::Unconfirmed if is_in_place || is_reported() => return Requeue::Later(task.failed(), RETRY_AFTER),
             Outcome::Unconfirmed => return Requeue::Later(task, RETRY_AFTER),
             Outcome::Stored { .. } | Outcome::Cancelled => return Requeue::Soon(task.pinned()),
         };

@@ -160,6 +160,8 @@ impl Repair {
             }
             (last_survey.place_states, last_survey.relocations) = (Some(place_states), relocations);
         }
+        // The survey does not find these, and the backlog must include them when it ends.
+        self.queue_damaged_chunks()?;
         for _ in 0..FIRST_PAGES {
             self.advance_survey(scanner).await?;
         }
@@ -250,7 +252,7 @@ impl Repair {
     /// Returns true if the backlog may still rise because of a node change that has already happened.
     pub fn is_backlog_provisional(&self) -> bool {
         let place_states = self.nodes.place_states(self.grace());
-        if self.nodes.may_lack_chunks() {
+        if self.nodes.may_lack_chunks() || self.has_unqueued_damage() {
             return true;
         }
         let is_surveyed = {
