@@ -65,6 +65,9 @@ pub struct FsckReport {
     pub ok: bool,
     /// The inconsistencies that were found.
     pub problems: Vec<FsckProblem>,
+    /// The keys of the files that cannot be read, in order. Earlier releases omit them.
+    #[serde(default)]
+    pub lost_keys: Vec<String>,
     /// The number of chunks that were checked.
     pub chunks: u64,
     /// The number of deleted blobs that await garbage collection.

@@ -1,8 +1,10 @@
 //! Consistency check of the metadata against itself and against the nodes' chunk listings.
 //!
 //! All records are read from one view, so concurrent commands cannot cause false reports. A mismatch with a node is
-//! reported only if it persists in a second listing and a newer view.
+//! reported only if it persists in a second listing and a newer view. The number of records read is proportional to
+//! the number stored.
 
+mod affected_files;
 mod comparison;
 mod extent_pages;
 mod history;
@@ -10,11 +12,11 @@ mod inventories;
 mod keys_and_blobs;
 mod merge;
 mod paged_list;
+mod references;
 mod reporter;
 mod runner;
 mod segments;
 #[cfg(test)]
 mod tests;
-mod uses;
 
 pub(crate) use runner::{FSCK_CHANNEL_CAPACITY, FsckRunner};

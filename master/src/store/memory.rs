@@ -41,6 +41,8 @@ struct Inner {
     /// The start of each scan.
     #[cfg(test)]
     scans: Arc<Mutex<Vec<Bytes>>>,
+    #[cfg(test)]
+    records_read: Arc<Mutex<usize>>,
 }
 
 impl MemoryStore {
@@ -106,6 +108,12 @@ impl MemoryStore {
     #[cfg(test)]
     pub(crate) fn take_scans(&self, prefix: &[u8]) -> usize {
         self.inner.lock().scans.lock().extract_if(.., |start| start.starts_with(prefix)).count()
+    }
+
+    /// Returns the number of lookups, scans and scanned records since the last call.
+    #[cfg(test)]
+    pub(crate) fn take_records_read(&self) -> usize {
+        std::mem::take(&mut self.inner.lock().records_read.lock())
     }
 
     fn record_lease(&self, epoch: Epoch) {
@@ -175,6 +183,8 @@ impl Store for MemoryStore {
             contents: Arc::clone(&inner.contents),
             #[cfg(test)]
             scans: Arc::clone(&inner.scans),
+            #[cfg(test)]
+            records_read: Arc::clone(&inner.records_read),
         }))
     }
 
@@ -213,9 +223,18 @@ impl AppliedState for Contents {
 
 struct MemoryView {
     #[cfg(test)]
+    records_read: Arc<Mutex<usize>>,
+    #[cfg(test)]
     scans: Arc<Mutex<Vec<Bytes>>>,
     index: u64,
     contents: Arc<Contents>,
+}
+
+#[cfg(test)]
+impl MemoryView {
+    fn count_read(&self, records: usize) {
+        *self.records_read.lock() += records;
+    }
 }
 
 impl View for MemoryView {
@@ -224,6 +243,8 @@ impl View for MemoryView {
     }
 
     fn get(&self, key: &[u8]) -> Result<Option<Versioned>, ReadError> {
+        #[cfg(test)]
+        self.count_read(1);
         AppliedState::get(&*self.contents, key)
     }
 
@@ -234,6 +255,8 @@ impl View for MemoryView {
         let range = Bytes::copy_from_slice(start)..Bytes::copy_from_slice(end);
         #[cfg(test)]
         self.scans.lock().push(range.start.clone());
+        #[cfg(test)]
+        self.count_read(1 + self.contents.range(range.clone()).take(limit).count());
         Ok(self.contents.range(range).take(limit).map(|(key, stored)| (key.clone(), stored.clone())).collect())
     }
 }

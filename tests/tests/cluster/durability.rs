@@ -4,6 +4,7 @@ mod bit_rot;
 mod crash_points;
 mod damaged_data;
 mod fsck;
+mod known_damage;
 mod move_crash_points;
 mod power_cut;
 mod restart;

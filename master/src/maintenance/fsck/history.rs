@@ -1,16 +1,14 @@
 //! Checks of the former versions and of the usage of quotas.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashSet;
 
-use bytes::Bytes;
-use cairn_proto::ids::BlobId;
 use cairn_proto::wire::{self, FsckProblemKind};
 
 use super::keys_and_blobs::{CheckedPage, RECORDS_PER_PAGE};
 use super::reporter::Problem;
 use crate::state::failure::StateError;
 use crate::state::history::{TimelineRecord, Version};
-use crate::state::{State, decode_blob, keys};
+use crate::state::{State, keys};
 
 /// Returns the prefix of the former or of the refused versions, whichever contains the store key `at`.
 fn table_of(at: &[u8]) -> &'static [u8] {
@@ -56,46 +54,6 @@ fn check_version(state: &State<'_>, version: &Version, ended: &HashSet<String>) 
     };
     let why = format!("former version {} {fault}", version.since);
     Ok(Some(Problem::of_blob(FsckProblemKind::WrongHistory, blob, Some(key), why)))
-}
-
-/// The recorded and the actual number of versions of a batch of blobs.
-#[derive(Debug, Default)]
-pub(super) struct VersionCounts(HashMap<BlobId, (u64, u64)>);
-
-impl VersionCounts {
-    /// Returns the number of blobs in the batch.
-    pub(super) fn len(&self) -> usize {
-        self.0.len()
-    }
-
-    /// Adds the blobs with versions among the next blobs from `start`. Returns the key at which to continue.
-    pub(super) fn add_blobs(&mut self, state: &State<'_>, start: &[u8]) -> Result<Option<Bytes>, StateError> {
-        let page = state.page(keys::BLOBS, start, RECORDS_PER_PAGE)?;
-        // `check_blobs` has already reported damaged records.
-        let records = page.iter().filter_map(|(at, found)| decode_blob(at, &found.record).ok());
-        self.0
-            .extend(records.filter(|record| record.versions > 0).map(|record| (record.blob.id, (record.versions, 0))));
-        Ok(CheckedPage::of(&page).next)
-    }
-
-    /// Counts the next versions from `start`. Returns the key at which to continue.
-    pub(super) fn count(&mut self, state: &State<'_>, start: &[u8]) -> Result<Option<Bytes>, StateError> {
-        let page = state.page(table_of(start), start, RECORDS_PER_PAGE)?;
-        // `check_versions` has already reported damaged records.
-        for version in page.iter().filter_map(|(at, found)| Version::decode(at, found).ok()) {
-            self.0.entry(version.entry.entry.blob).and_modify(|(_, actual)| *actual += 1);
-        }
-        Ok(CheckedPage::of(&page).next)
-    }
-
-    /// Returns a problem for each blob whose count is wrong.
-    pub(super) fn wrong_counts(&self) -> Vec<Problem> {
-        let problem = |(blob, (recorded, actual)): (&BlobId, &(u64, u64))| {
-            let why = format!("{actual} former versions point at the blob, but its record says {recorded}");
-            Problem::of_blob(FsckProblemKind::WrongHistory, *blob, None, why)
-        };
-        self.0.iter().filter(|(_, (recorded, actual))| recorded != actual).map(problem).collect()
-    }
 }
 
 /// Compares the counters of a quota with the keys under its prefix.

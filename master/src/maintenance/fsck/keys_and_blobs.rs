@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use bytes::Bytes;
 use cairn_proto::ids::{BlobId, SegmentId};
-use cairn_proto::records::{Blob, BlobState, Extent, Key, checked_layout};
+use cairn_proto::records::{BlobState, Extent, checked_layout};
 use cairn_proto::wire::FsckProblemKind;
 
 use super::reporter::Problem;
@@ -24,8 +24,6 @@ pub(super) struct CheckedPage {
     pub(super) records: u64,
     /// The start key of the next page, or `None` after the last page.
     pub(super) next: Option<Bytes>,
-    /// Live blobs that their original key no longer points at. Each was either renamed or has lost its key.
-    pub(super) moved_blobs: Vec<(BlobId, String)>,
 }
 
 impl CheckedPage {
@@ -67,12 +65,12 @@ fn check_key(state: &State<'_>, at: &[u8], value: &[u8], problems: &mut Vec<Prob
     Ok(())
 }
 
-fn blob_of(at: &[u8], value: &[u8]) -> Result<BlobId, StateError> {
+pub(super) fn blob_of(at: &[u8], value: &[u8]) -> Result<BlobId, StateError> {
     let entry = decode_entry(at, value)?;
     Ok(BlobId::from_wire(&entry.blob).map_err(|error| crate::state::damaged(at, &error))?)
 }
 
-/// Checks that each blob has valid extents, and that a key, a version or a deletion record refers to it.
+/// Checks that each blob has valid extents, and that a deleted blob has a version or a deletion record.
 pub(super) fn check_blobs(state: &State<'_>, start: &[u8]) -> Result<CheckedPage, StateError> {
     let page = state.page(keys::BLOBS, start, RECORDS_PER_PAGE)?;
     let mut checked = CheckedPage::of(&page);
@@ -91,25 +89,25 @@ fn check_blob(
 ) -> Result<(), StateError> {
     let record = decode_blob(at, &found.record)?.written_at(found.version);
     let blob = &record.blob;
-    let mut key = None;
-    if let BlobState::Deleted { index, .. } = blob.state {
-        if record.versions == 0 && !deleted_blobs_at(state, index)?.contains(&blob.id) {
-            let why = "the blob is marked deleted but is not queued for garbage collection";
-            checked.problems.push(Problem::of_blob(FsckProblemKind::BlobWithoutKey, blob.id, None, why));
-        }
-    } else if points_at(state, &blob.key, blob)? {
-        key = Some(blob.key.to_string());
-    } else {
-        key = key_of(state, &record)?;
-        checked.moved_blobs.push((blob.id, blob.key.to_string()));
+    if let BlobState::Deleted { index, .. } = blob.state
+        && record.versions == 0
+        && !deleted_blobs_at(state, index)?.contains(&blob.id)
+    {
+        let why = "the blob is marked deleted but is not queued for garbage collection";
+        checked.problems.push(Problem::of_blob(FsckProblemKind::BlobWithoutKey, blob.id, None, why));
     }
-    checked.problems.extend(check_extents_of(state, &record, key.as_deref())?);
+    let mut problems = check_extents_of(state, &record)?;
     if record.is_retained()
         && let Some(id) = segment_with_lost_rows(state, &record)?
     {
         let why = "the blob refers to rows that were freed after this copy of the metadata was made";
-        let problem = Problem::of_blob(FsckProblemKind::LostSegment, blob.id, key, why);
-        checked.problems.push(Problem { segment: Some(id), ..problem });
+        let problem = Problem::of_blob(FsckProblemKind::LostSegment, blob.id, None, why);
+        problems.push(Problem { segment: Some(id), ..problem });
+    }
+    for problem in problems {
+        let key = record.is_retained().then(|| state.reported_key_of_blob(&record)).transpose()?;
+        let is_former_version = key.is_some() && blob.state != BlobState::Live;
+        checked.problems.push(Problem { key: key.map(|key| key.to_string()), is_former_version, ..problem });
     }
     Ok(())
 }
@@ -136,13 +134,9 @@ fn deleted_blobs_at(state: &State<'_>, index: u64) -> Result<Vec<BlobId>, StateE
     Ok(decode_deleted(&at, &found.value)?)
 }
 
-fn points_at(state: &State<'_>, key: &Key, blob: &Blob) -> Result<bool, StateError> {
-    Ok(state.entry(key)?.is_some_and(|found| found.record.blob == blob.id))
-}
-
-fn check_extents_of(state: &State<'_>, record: &BlobRecord, key: Option<&str>) -> Result<Vec<Problem>, StateError> {
+fn check_extents_of(state: &State<'_>, record: &BlobRecord) -> Result<Vec<Problem>, StateError> {
     let blob = &record.blob;
-    let of_blob = |kind, why: String| Problem::of_blob(kind, blob.id, key.map(str::to_owned), why);
+    let of_blob = |kind, why: String| Problem::of_blob(kind, blob.id, None, why);
     let checked = if record.is_paged() {
         let pages = record.pages.iter().map(|id| state.page_record(*id)).collect::<Result<Option<Vec<_>>, _>>()?;
         let Some(pages) = pages else {
@@ -182,29 +176,6 @@ pub(super) fn geometry_of(
         }
     }
     Ok(if problems.is_empty() { Ok(known) } else { Err(problems) })
-}
-
-/// Removes from `blobs` the blobs that one page of keys points at. Returns the start key of the next page.
-pub(super) fn remove_referenced(
-    state: &State<'_>,
-    start: &[u8],
-    blobs: &mut HashMap<BlobId, String>,
-) -> Result<Option<Bytes>, StateError> {
-    let page = state.page(keys::KEYS, start, RECORDS_PER_PAGE)?;
-    for (at, found) in &page {
-        // `check_keys` has already reported damaged entries.
-        if let Ok(blob) = blob_of(at, &found.record) {
-            blobs.remove(&blob);
-        }
-    }
-    Ok(CheckedPage::of(&page).next)
-}
-
-/// Returns the blob's current key, or its last one if only former versions point at it.
-pub(super) fn key_of(state: &State<'_>, record: &BlobRecord) -> Result<Option<String>, StateError> {
-    let (key, blob) = (state.reported_key_of_blob(record)?, &record.blob);
-    let is_named = if blob.state == BlobState::Live { points_at(state, &key, blob)? } else { record.versions > 0 };
-    Ok(is_named.then(|| key.to_string()))
 }
 
 /// Checks the numbers of one page of keys. The file index must be complete.

@@ -73,6 +73,8 @@ impl Reporter {
 pub(super) struct Problem {
     pub(super) kind: FsckProblemKind,
     pub(super) key: Option<String>,
+    /// Whether the blob is only a former version of the key.
+    pub(super) is_former_version: bool,
     pub(super) blob: Option<BlobId>,
     pub(super) segment: Option<SegmentId>,
     pub(super) chunk: Option<usize>,
@@ -85,7 +87,7 @@ pub(super) struct Problem {
 impl Problem {
     pub(super) fn new(kind: FsckProblemKind, detail: impl Into<String>) -> Self {
         let detail = detail.into();
-        Self { kind, key: None, blob: None, segment: None, chunk: None, node: None, detail }
+        Self { kind, key: None, is_former_version: false, blob: None, segment: None, chunk: None, node: None, detail }
     }
 
     pub(super) fn of_blob(kind: FsckProblemKind, blob: BlobId, key: Option<String>, detail: impl Into<String>) -> Self {
@@ -113,6 +115,7 @@ impl From<Problem> for wire::FsckProblem {
             chunk_index: problem.chunk.map(|chunk| u32::try_from(chunk).expect("a layout has at most 255 chunks")),
             node: problem.node.unwrap_or_default(),
             detail: problem.detail,
+            former_version: problem.is_former_version,
         }
     }
 }

@@ -1,17 +1,18 @@
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
-use cairn_proto::ids::{BlobId, NodeId};
+use cairn_proto::ids::NodeId;
 use cairn_proto::wire::FsckProblemKind;
 use cairn_proto::{Refusal, wire};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc};
 use tonic::Status;
 
-use super::extent_pages::PageUseCounts;
-use super::history::{VersionCounts, check_usage, check_versions};
-use super::inventories::Inventories;
-use super::keys_and_blobs::{CheckedPage, check_blobs, check_file_numbers, check_keys, remove_referenced};
+use super::extent_pages::check_pages;
+use super::history::{check_usage, check_versions};
+use super::keys_and_blobs::{CheckedPage, check_blobs, check_file_numbers, check_keys};
+use super::references::check_references;
 use super::reporter::{FsckError, Problem, Reporter, run_blocking, run_step};
 use super::segments::SegmentPass;
 use crate::clock::Clock;
@@ -30,11 +31,9 @@ use crate::store::View;
 const MAX_CONCURRENT_RUNS: usize = 1;
 /// Capacity of the channel that carries fsck responses to the client.
 pub(crate) const FSCK_CHANNEL_CAPACITY: usize = 4;
-/// Maximum number of blobs to look for in one scan of all keys. The scan is needed for blobs that are no longer under
-/// the key they were committed under.
-const MAX_MOVED_BLOBS: usize = 1 << 18;
-/// Number of extent pages or blobs whose counts are verified together.
-const COUNTS_PER_BATCH: usize = 1 << 18;
+/// Interval and maximum number of the polls for the nodes' findings before a check.
+const FINDINGS_POLL_INTERVAL: Duration = Duration::from_millis(250);
+const FINDINGS_POLLS: u32 = 160;
 
 /// Starts consistency checks, one at a time.
 pub(crate) struct FsckRunner {
@@ -94,38 +93,47 @@ impl FsckRun {
     async fn run_checks(&self, reporter: &mut Reporter) -> Result<(), FsckError> {
         let FsckRunner { ledger, clock, nodes, reconstruction, .. } = &*self.fsck_runner;
         nodes.wait_for_first_round().await;
+        self.await_findings(reporter).await?;
         let view: Arc<dyn View> = Arc::from(ledger.view()?);
         check_all(&view, keys::KEYS, check_keys, reporter, |progress, keys| progress.keys += keys).await?;
-        let moved_blobs =
-            check_all(&view, keys::BLOBS, check_blobs, reporter, |progress, blobs| progress.blobs += blobs).await?;
-        report_unreferenced(&view, moved_blobs, reporter).await?;
+        check_all(&view, keys::BLOBS, check_blobs, reporter, |progress, blobs| progress.blobs += blobs).await?;
         if State(view.as_ref()).is_file_index_complete(ledger.epoch())? {
             check_all(&view, keys::KEYS, check_file_numbers, reporter, |_, _| ()).await?;
         }
-        check_extent_pages(&view, reporter).await?;
-        check_history(&view, reporter).await?;
+        check_all(&view, keys::PAGES, check_pages, reporter, |_, _| ()).await?;
+        check_all(&view, keys::HISTORY, check_versions, reporter, |_, _| ()).await?;
+        check_all(&view, keys::REFUSED, check_versions, reporter, |_, _| ()).await?;
+        check_references(&view, reporter).await?;
         check_quotas(&view, reporter).await?;
-        check_totals(&view, reporter).await?;
-        let repair_grace = reconstruction.grace();
-        let place_state = |place| nodes.place_state(place, repair_grace);
-        let pass = SegmentPass::new(ledger, reconstruction, Arc::clone(&view), place_state, Inventories::begin(nodes));
+        let has_indexes = check_totals(&view, reporter).await?;
+        let pass = SegmentPass::new(ledger, nodes, reconstruction, Arc::clone(&view), has_indexes);
         let unresponsive = pass.run(reporter).await?;
         count_pending_garbage(&view, &unresponsive, reporter).await?;
         reporter.progress.pending_repairs = reconstruction.pending();
         ledger.require_leader(clock.now()).map_err(|refusal| FsckError::Failed(refusal.into()))
     }
+
+    /// Waits a limited time for the nodes' findings, which take several heartbeats after a restart or an election.
+    async fn await_findings(&self, reporter: &mut Reporter) -> Result<(), FsckError> {
+        for _ in 0..FINDINGS_POLLS {
+            if self.fsck_runner.nodes.unidentified_damage() == 0 {
+                break;
+            }
+            tokio::time::sleep(FINDINGS_POLL_INTERVAL).await;
+            reporter.report([]).await?;
+        }
+        Ok(())
+    }
 }
 
-/// Runs `check` on every page of records under `prefix`. Returns the live blobs that are no longer under their original
-/// key, with that key.
+/// Runs `check` on every page of records under `prefix`.
 async fn check_all(
     view: &Arc<dyn View>,
     prefix: &'static [u8],
     check: fn(&State<'_>, &[u8]) -> Result<CheckedPage, StateError>,
     reporter: &mut Reporter,
     count: fn(&mut wire::FsckProgress, u64),
-) -> Result<HashMap<BlobId, String>, FsckError> {
-    let mut moved_blobs = HashMap::new();
+) -> Result<(), FsckError> {
     let mut next = Some(Bytes::from_static(prefix));
     while let Some(start) = next {
         let page = {
@@ -134,73 +142,7 @@ async fn check_all(
         };
         count(&mut reporter.progress, page.records);
         reporter.report(page.problems).await?;
-        moved_blobs.extend(page.moved_blobs);
-        if moved_blobs.len() >= MAX_MOVED_BLOBS {
-            report_unreferenced(view, std::mem::take(&mut moved_blobs), reporter).await?;
-        }
         next = page.next;
-    }
-    Ok(moved_blobs)
-}
-
-/// Scans all keys, and reports each of `blobs` that no key points at.
-async fn report_unreferenced(
-    view: &Arc<dyn View>,
-    mut blobs: HashMap<BlobId, String>,
-    reporter: &mut Reporter,
-) -> Result<(), FsckError> {
-    let mut next = Some(Bytes::from_static(keys::KEYS)).filter(|_| !blobs.is_empty());
-    while let Some(start) = next {
-        (blobs, next) = run_step(view, blobs, move |blobs, state| remove_referenced(state, &start, blobs)).await?;
-        reporter.report([]).await?;
-    }
-    let problem = |(blob, key): (BlobId, String)| {
-        let why = format!("no key points at this live blob, which was committed as {key:?}");
-        Problem::of_blob(FsckProblemKind::BlobWithoutKey, blob, None, why)
-    };
-    Ok(reporter.report(blobs.into_iter().map(problem)).await?)
-}
-
-/// Checks all extent pages. Their use counts are verified in batches, each with a scan of all blobs.
-async fn check_extent_pages(view: &Arc<dyn View>, reporter: &mut Reporter) -> Result<(), FsckError> {
-    let mut next = Some(Bytes::from_static(keys::PAGES));
-    while next.is_some() {
-        let mut counts = PageUseCounts::default();
-        while let Some(start) = next.take_if(|_| counts.len() < COUNTS_PER_BATCH) {
-            let checked;
-            (counts, checked) = run_step(view, counts, move |counts, state| counts.check_pages(state, &start)).await?;
-            reporter.report(checked.problems).await?;
-            next = checked.next;
-        }
-        let mut blobs = Some(Bytes::from_static(keys::BLOBS)).filter(|_| counts.len() > 0);
-        while let Some(start) = blobs {
-            (counts, blobs) = run_step(view, counts, move |counts, state| counts.count_uses(state, &start)).await?;
-            reporter.report([]).await?;
-        }
-        reporter.report(counts.wrong_counts()).await?;
-    }
-    Ok(())
-}
-
-/// Checks all former versions. The blobs' counts are verified in batches, each with a scan of all versions.
-async fn check_history(view: &Arc<dyn View>, reporter: &mut Reporter) -> Result<(), FsckError> {
-    check_all(view, keys::HISTORY, check_versions, reporter, |_, _| ()).await?;
-    check_all(view, keys::REFUSED, check_versions, reporter, |_, _| ()).await?;
-    let mut next = Some(Bytes::from_static(keys::BLOBS));
-    while next.is_some() {
-        let mut counts = VersionCounts::default();
-        while let Some(start) = next.take_if(|_| counts.len() < COUNTS_PER_BATCH) {
-            (counts, next) = run_step(view, counts, move |counts, state| counts.add_blobs(state, &start)).await?;
-            reporter.report([]).await?;
-        }
-        for table in [keys::HISTORY, keys::REFUSED] {
-            let mut versions = Some(Bytes::from_static(table)).filter(|_| counts.len() > 0);
-            while let Some(start) = versions {
-                (counts, versions) = run_step(view, counts, move |counts, state| counts.count(state, &start)).await?;
-                reporter.report([]).await?;
-            }
-        }
-        reporter.report(counts.wrong_counts()).await?;
     }
     Ok(())
 }
@@ -215,10 +157,11 @@ async fn check_quotas(view: &Arc<dyn View>, reporter: &mut Reporter) -> Result<(
     Ok(())
 }
 
-/// Compares the totals and their indexes with the records, unless they are being built.
-async fn check_totals(view: &Arc<dyn View>, reporter: &mut Reporter) -> Result<(), FsckError> {
+/// Compares the totals and their indexes with the records, unless they are being built. Returns false if the
+/// indexes may lack entries.
+async fn check_totals(view: &Arc<dyn View>, reporter: &mut Reporter) -> Result<bool, FsckError> {
     if !Recount::must_agree(&State(view.as_ref()))? {
-        return Ok(());
+        return Ok(State(view.as_ref()).has_totals()?);
     }
     let (mut recount, mut step, mut entries) = (Recount::default(), Some(Vec::new()), 0);
     while let Some(wrong) = step {
@@ -233,7 +176,8 @@ async fn check_totals(view: &Arc<dyn View>, reporter: &mut Reporter) -> Result<(
     ];
     let problems: Vec<_> =
         details.into_iter().flatten().map(|why| Problem::new(FsckProblemKind::WrongTotals, why)).collect();
-    Ok(reporter.report(problems).await?)
+    reporter.report(problems).await?;
+    Ok(entries == 0)
 }
 
 /// Counts the deleted blobs and chunks that await garbage collection, and reports garbage on unresponsive nodes.

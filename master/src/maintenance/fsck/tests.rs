@@ -1,5 +1,7 @@
 //! Tests of fsck on a healthy cluster and on each kind of damage.
 
+mod lost_files;
+
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -246,7 +248,7 @@ async fn damage_to_each_record_of_an_extent_page_is_reported() {
     use FsckProblemKind::{DamagedRecord, WrongExtents, WrongUses};
     for (damage, expected) in [
         ("none", &[][..]),
-        ("segment uses", &[WrongUses]),
+        ("segment uses", &[WrongUses, WrongUses]),
         ("page uses", &[WrongUses]),
         ("page", &[WrongUses, WrongExtents]),
         ("extents", &[WrongUses, DamagedRecord]),

@@ -73,21 +73,21 @@ fn cluster_with_files() -> (DevCluster, Vec<SourceFile>) {
 }
 
 /// Restarts the nodes, which flushes their write-ahead logs to tables.
-fn flush_logs(cluster: &DevCluster, names: &[&str]) {
+pub(super) fn flush_logs(cluster: &DevCluster, names: &[&str]) {
     for name in names {
         cluster.dev_kill(name).expect_success();
         cluster.restart_daemons(&[*name]);
     }
 }
 
-fn tables(cluster: &DevCluster, node: &str) -> Vec<PathBuf> {
+pub(super) fn tables(cluster: &DevCluster, node: &str) -> Vec<PathBuf> {
     let files = fs::read_dir(cluster.data(node).join("db")).unwrap().map(|file| file.unwrap().path());
     let mut tables: Vec<PathBuf> = files.filter(|path| path.extension().is_some_and(|it| it == "sst")).collect();
     tables.sort();
     tables
 }
 
-fn flip(path: &Path, bit: u64) {
+pub(super) fn flip(path: &Path, bit: u64) {
     let file = OpenOptions::new().read(true).write(true).open(path).unwrap();
     let mut byte = [0];
     file.read_exact_at(&mut byte, bit / 8).unwrap();

@@ -139,13 +139,18 @@ async fn verify_blob(
     let Some(found) = client.look_up(key).await?.map(Arc::new) else { return Ok(Vec::new()) };
     // Check the chunks first: reading the blob can trigger a repair, which would hide the damage from the report.
     let mut problems = check_chunks(client, key, &found, found.segments()).await?;
-    match read_rows(client, &found, progress).await {
-        Ok(()) => report.count_read(found.blob().size_bytes),
+    let read = read_rows(client, &found, progress).await;
+    let is_lost = read.is_err();
+    match read {
+        Ok(()) => report.count_read(key.as_str(), found.blob().size_bytes),
         Err(error @ ClientError::Corrupt { .. }) => problems.push(blob_problem("corrupt", key, &found, &error)),
         Err(error @ ClientError::TooFewChunks { .. }) => problems.push(blob_problem("unreadable", key, &found, &error)),
         Err(error) => return Err(error.into()),
     }
     if problems.is_empty() || is_same(client.look_up(key).await?.as_ref(), &found) {
+        if is_lost {
+            report.add_lost(key.as_str());
+        }
         Ok(problems)
     } else {
         Ok(Vec::new())

@@ -1,3 +1,5 @@
+use std::collections::BTreeSet;
+
 use cairn_proto::ids::{BlobId, SegmentId};
 use cairn_proto::wire::{FsckProblem, FsckProblemKind, FsckProgress, FsckResponse};
 use comfy_table::Cell;
@@ -17,6 +19,8 @@ pub(super) struct Report {
     problems: Vec<Problem>,
     /// Number of problems left out of `problems` because of the size limit.
     problems_omitted: u64,
+    /// The keys of all current files that cannot be read. No limit applies, because users restore files by this list.
+    lost_keys: BTreeSet<String>,
     keys: u64,
     blobs: u64,
     segments: u64,
@@ -52,6 +56,10 @@ impl Report {
     /// Adds the problems and progress counters from one response of the master.
     pub(super) fn merge(&mut self, message: FsckResponse) {
         for problem in message.problems {
+            let is_lost = matches!(problem.kind(), FsckProblemKind::LostSegment | FsckProblemKind::BlobWithoutSegment);
+            if is_lost && !problem.former_version && !problem.key.is_empty() {
+                self.add_lost(&problem.key);
+            }
             self.add(problem.into());
         }
         let progress = message.progress.unwrap_or_default();
@@ -72,8 +80,13 @@ impl Report {
         self.update_ok();
     }
 
-    /// Records that a blob of the given size was read completely.
-    pub(super) fn count_read(&mut self, bytes: u64) {
+    pub(super) fn add_lost(&mut self, key: &str) {
+        self.lost_keys.insert(key.to_owned());
+    }
+
+    /// Records that a file was read completely. The master counts it as lost even if its damage is in different rows.
+    pub(super) fn count_read(&mut self, key: &str, bytes: u64) {
+        self.lost_keys.remove(key);
         self.read_blobs += 1;
         self.read_bytes += bytes;
     }
@@ -115,6 +128,10 @@ impl Report {
                 lines.push(format!("... and {hidden} more"));
             }
         }
+        if !self.lost_keys.is_empty() {
+            lines.push(format!("\n{} cannot be read:", plural(self.lost_keys.len() as u64, "file")));
+            lines.extend(self.lost_keys.iter().map(|key| format!("Lost   {}", console::name(key))));
+        }
         lines.join("\n")
     }
 
@@ -139,6 +156,10 @@ impl Report {
 impl From<FsckProblem> for Problem {
     fn from(problem: FsckProblem) -> Self {
         let (kind, next_step) = name_and_next_step(problem.kind());
+        // Restoring or deleting the key would replace a current file that may be intact.
+        let is_lost_version = problem.former_version && problem.kind() == FsckProblemKind::LostSegment;
+        let next_step =
+            if is_lost_version { "start the missing nodes; if all are up, let the version expire" } else { next_step };
         let text = |text: String| Some(text).filter(|text| !text.is_empty());
         Self {
             kind,
@@ -147,7 +168,7 @@ impl From<FsckProblem> for Problem {
             segment: SegmentId::from_wire(&problem.segment).ok().map(|id| id.to_string()),
             chunk: problem.chunk_index.map(|chunk| chunk as usize),
             node: text(problem.node),
-            detail: problem.detail,
+            detail: if problem.former_version { format!("former version: {}", problem.detail) } else { problem.detail },
             next_step,
         }
     }
@@ -160,6 +181,8 @@ fn name_and_next_step(kind: FsckProblemKind) -> (&'static str, &'static str) {
         FsckProblemKind::Unspecified => ("unknown", "use the same version of cairn as the masters"),
         FsckProblemKind::MissingChunk => ("missing", "cairn heal status"),
         FsckProblemKind::DifferentChunk => ("different", "cairn fsck --deep"),
+        FsckProblemKind::DamagedChunk => ("damaged", "cairn heal status"),
+        FsckProblemKind::Incomplete => ("incomplete", "run cairn fsck again later, or with --deep"),
         FsckProblemKind::Orphan => ("orphan", "none; during a recovery: cairn orphans list"),
         FsckProblemKind::UnreachableNode => ("unreachable", "restart the node"),
         FsckProblemKind::LostSegment => {
@@ -185,7 +208,7 @@ mod tests {
     use cairn_proto::ids::SegmentId;
     use cairn_proto::wire::{FsckProblem, FsckProblemKind, FsckProgress, FsckResponse};
 
-    use super::Report;
+    use super::{MAX_PROBLEMS, Report};
 
     fn response() -> FsckResponse {
         let problem = FsckProblem {
@@ -211,10 +234,23 @@ mod tests {
                 r#"{"ok":false,"problems":[{"kind":"missing","key":"a b","blob":null,"#,
                 r#""segment":"01010101-0101-0101-0101-010101010101","chunk":0,"node":"node-3","#,
                 r#""detail":"its node does not have it","next_step":"cairn heal status"}],"problems_omitted":0,"#,
-                r#""keys":1,"blobs":1,"segments":1,"chunks":5,"unchecked_chunks":0,"deleted_blobs":0,"#,
+                r#""lost_keys":[],"keys":1,"blobs":1,"segments":1,"chunks":5,"unchecked_chunks":0,"deleted_blobs":0,"#,
                 r#""garbage_chunks":0,"pending_repairs":0,"read_blobs":0,"read_bytes":0}"#
             )
         );
+    }
+
+    #[test]
+    fn lost_files_are_listed_beyond_the_limit_on_problems() {
+        let mut report = Report::default();
+        let lost = [("b", false), ("old", true), ("a", false), ("b", false)].map(|(key, former_version)| {
+            let kind = FsckProblemKind::LostSegment.into();
+            FsckProblem { kind, key: key.to_owned(), former_version, ..FsckProblem::default() }
+        });
+        report.merge(FsckResponse { problems: vec![FsckProblem::default(); MAX_PROBLEMS], progress: None });
+        report.merge(FsckResponse { problems: lost.to_vec(), progress: None });
+        assert_eq!(report.problems_omitted, 4);
+        assert!(report.text().ends_with("2 files cannot be read:\nLost   a\nLost   b"));
     }
 
     #[test]

@@ -97,7 +97,7 @@ fn spread_advice(status: &GetStatusResponse) -> String {
 }
 
 fn unreadable_files(status: &GetStatusResponse) -> Option<Problem> {
-    let advice = "start any missing nodes; cairn fsck lists the files, and with --deep also corrupt ones";
+    let advice = "start any missing nodes; cairn fsck lists the files";
     problem_with_count(ProblemKind::FilesLost, status.lost_blobs, "files that cannot be read", advice)
 }
 
