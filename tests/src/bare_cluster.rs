@@ -6,12 +6,13 @@ mod tests;
 use std::fmt::Write;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::ExitStatus;
+use std::process::{Command, ExitStatus};
 use std::time::Duration;
 
 use cairn_proto::transport::ReservedAddress;
 use tempfile::TempDir;
 
+use crate::bad_blocks::BadBlocks;
 use crate::binary::{cairn_binary, clusters_directory, subject_binary};
 use crate::foreground_daemon::ForegroundDaemon;
 use crate::fuse::notice;
@@ -63,6 +64,7 @@ pub struct BareCluster {
     layout: String,
     short_logs: bool,
     short_timeouts: bool,
+    preload: Option<PathBuf>,
     held: Vec<ReservedAddress>,
     root: TempDir,
 }
@@ -106,6 +108,7 @@ impl BareCluster {
             layout: layout.to_owned(),
             short_logs: false,
             short_timeouts: false,
+            preload: None,
             held: Vec::new(),
             root: create_cluster_directory(),
         };
@@ -134,6 +137,13 @@ impl BareCluster {
         for (id, address) in &self.members {
             self.set_listen(*id, address);
         }
+        self
+    }
+
+    /// Lets `blocks` make files unreadable for the daemons. Call this before starting them.
+    #[must_use]
+    pub fn with_bad_blocks(mut self, blocks: &BadBlocks) -> Self {
+        self.preload = Some(blocks.library());
         self
     }
 
@@ -320,6 +330,7 @@ impl BareCluster {
     fn start_with(&mut self, name: &str, crash: &[&str]) {
         fs::create_dir_all(self.disk()).expect("failed to write to the test directory");
         let (config, log, offset) = (self.config(name), self.log(name), self.clock_offset(name));
+        let preload = self.preload.clone().map(|library| ("LD_PRELOAD", library));
         let daemon = self.daemon(name);
         let mut arguments = [crash, &[daemon.kind, "--config", path_str(&config)]].concat();
         let program = match daemon.program {
@@ -335,7 +346,8 @@ impl BareCluster {
                 subject_binary()
             }
         };
-        daemon.running = Some(ForegroundDaemon::spawn(&program, &arguments, &log));
+        daemon.running =
+            Some(ForegroundDaemon::spawn_command(Command::new(program).args(arguments).envs(preload), &log));
     }
 
     /// Returns a daemon's process, or `None` if the daemon is not running.

@@ -32,10 +32,18 @@ impl ForegroundDaemon {
     /// Panics if the process cannot be spawned.
     #[must_use]
     pub fn spawn(program: &Path, arguments: &[&str], log: &Path) -> Self {
+        Self::spawn_command(Command::new(program).args(arguments), log)
+    }
+
+    /// Like [`Self::spawn`], for a prepared command.
+    ///
+    /// # Panics
+    /// Panics if the process cannot be spawned.
+    #[must_use]
+    pub fn spawn_command(command: &mut Command, log: &Path) -> Self {
         let output = File::options().create(true).append(true).open(log);
         let output = output.unwrap_or_else(|error| panic!("cannot open {}: {error}", log.display()));
-        let child = Command::new(program)
-            .args(arguments)
+        let child = command
             .stdin(Stdio::null())
             .stdout(output.try_clone().expect("failed to duplicate a file descriptor"))
             .stderr(output)

@@ -1,6 +1,7 @@
 //! Cairn's test harness: test clusters, fault injection, load generators, a linearizability checker and the soak
 //! test. `DESIGN.md` describes how they fit together.
 
+pub mod bad_blocks;
 pub mod bare_cluster;
 pub mod binary;
 pub mod blob_load;
