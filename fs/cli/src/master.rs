@@ -2,6 +2,7 @@
 
 mod accept_older_state;
 mod backup;
+mod daemon;
 mod leader;
 mod list;
 mod membership;
@@ -11,7 +12,6 @@ mod verify;
 
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
-use std::sync::Arc;
 
 use cairn_proto::values;
 use clap::{Args, Subcommand};
@@ -20,9 +20,8 @@ use crate::config_file;
 use crate::connection::QueryArguments;
 use crate::invocation::Invocation;
 use crate::logging::LogArguments;
-use crate::monitoring::{HttpServer, MasterMonitor};
 use crate::output::{ExitStatus, Failure};
-use crate::process::{StopSignals, notify_ready, prepare_process};
+use crate::process::{StopSignals, prepare_process};
 use crate::startup_checks;
 use accept_older_state::AcceptOlderStateArguments;
 use backup::BackupArguments;
@@ -136,15 +135,7 @@ impl MasterArguments {
         self.log.install()?;
         let signals = StopSignals::listen()?;
         startup_checks::master(&config).await?;
-        let is_public = config.public_http || config.insecure;
-        let http = HttpServer::start(config.http.as_deref(), is_public, config.credentials.is_some()).await?;
-        let master = cairn_master::ListeningMaster::start_within(&config, memory).await?;
-        master.set_expected_masters(expected_masters);
-        if let Some(http) = &http {
-            http.started(MasterMonitor::start(&config, Arc::clone(master.store()), master.backup_status()).await?);
-        }
-        notify_ready();
-        master.run_until(signals.first()).await?;
+        daemon::run(&config, memory, expected_masters, signals).await?;
         Ok(ExitStatus::Done)
     }
 }

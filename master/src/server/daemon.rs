@@ -40,6 +40,8 @@ use crate::store::{
 const STREAMS_PER_CONNECTION: u32 = 1024;
 /// Timeout for releasing the lease at shutdown. If it passes, the lease is left to expire.
 const LEASE_RELEASE_TIMEOUT: Duration = Duration::from_millis(600);
+/// The same timeout before a damaged store is opened again, for which the shutdown must finish.
+const RESTART_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(15);
 /// Time that in-flight requests get to finish at shutdown.
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(300);
 
@@ -62,9 +64,8 @@ pub enum RunError {
     },
     /// The store cannot be opened.
     #[error(
-        "cannot use {}: {error}; a damaged master cannot be repaired in place: keep the directory for \
-         analysis, and let the other masters serve",
-        dir.display()
+        "cannot use {}: {error}; if the cause is damage, {advice}",
+        dir.display(), advice = store::IF_DAMAGE_LASTS
     )]
     Open {
         /// The master's directory.
@@ -288,7 +289,8 @@ impl Master {
         };
         retire.cancel();
         following.await?;
-        release_lease(&store).await;
+        let restarts = ended.is_err() && store.restart_helps();
+        release_lease(&store, if restarts { RESTART_SHUTDOWN_TIMEOUT } else { LEASE_RELEASE_TIMEOUT }).await;
         close.cancel();
         serving.await??;
         ended
@@ -300,8 +302,8 @@ fn unexpected_end() -> RunError {
 }
 
 /// Shuts down the store and releases the lease. Must run while the server still accepts Raft requests.
-async fn release_lease(store: &ReplicatedStore) {
-    if tokio::time::timeout(LEASE_RELEASE_TIMEOUT, store.shutdown()).await.is_err() {
+async fn release_lease(store: &ReplicatedStore, limit: Duration) {
+    if tokio::time::timeout(limit, store.shutdown()).await.is_err() {
         tracing::warn!("timed out releasing the lease during shutdown; the lease will expire instead");
     }
 }

@@ -45,7 +45,9 @@ async fn confirm_master(group: &dyn Group, listed: &mut wire::MasterStatus) {
 #[async_trait]
 impl Group for ReplicatedStore {
     fn masters(&self) -> Vec<wire::MasterStatus> {
-        self.members_status().into_iter().map(wire::MasterStatus::from).collect()
+        let listed =
+            |status: MemberStatus| wire::MasterStatus { damaged: self.is_damaged(status.member.id), ..status.into() };
+        self.members_status().into_iter().map(listed).collect()
     }
 
     async fn responds(&self, id: u64) -> bool {
@@ -79,6 +81,7 @@ impl From<MemberStatus> for wire::MasterStatus {
             room: status.room,
             program: status.program,
             lapsed: status.lapsed,
+            damaged: false,
         }
     }
 }

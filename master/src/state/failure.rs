@@ -57,6 +57,10 @@ impl Failure {
             Self::State(StateError::Read(error @ ReadError::Stopping)) => {
                 Refusal::NotReady { why: error.to_string() }.into()
             }
+            Self::State(StateError::Read(error @ ReadError::Damaged { .. })) => {
+                tracing::error!(%error, "cannot read the replicated state");
+                Status::internal(format!("{error}; if no master is intact, use cairn master restore"))
+            }
             Self::State(error) => {
                 tracing::error!(%error, "cannot read the replicated state");
                 Status::internal(error.to_string())

@@ -29,8 +29,8 @@ pub enum AdministrationError {
     },
     /// The state of this master failed verification.
     #[error(
-        "the state of {master} is damaged: {what}; elect another master (cairn master transfer-leader), back up again \
-         and replace {master}. If it is the only master, restore the latest good backup"
+        "the state of {master} is damaged: {what}; back up again once another master is elected. If it is the only \
+         master, run cairn master restore with the latest good backup"
     )]
     DamagedState {
         /// Name of this master.
@@ -101,6 +101,10 @@ impl ReplicatedStore {
         };
         if successor.role != MemberRole::Voter {
             let why = format!("master {id} is a learner that is still catching up; retry once it is a voter");
+            return Err(ChangeError::Refused { why }.into());
+        }
+        if self.is_damaged(id) {
+            let why = format!("master {id} is damaged; retry once it has renewed its state, or choose another master");
             return Err(ChangeError::Refused { why }.into());
         }
         if !self.group().is_reachable(id, self.active_window()).await {

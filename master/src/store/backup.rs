@@ -24,6 +24,11 @@ impl ReplicatedStore {
     /// is damaged or this master is not elected.
     pub async fn backup(&self) -> Result<ReceiverStream<wire::SnapshotPiece>, AdministrationError> {
         self.require_elected()?;
+        self.copy_state().await
+    }
+
+    /// Streams a verified snapshot of the state that this master has applied, whether or not it is elected.
+    pub(crate) async fn copy_state(&self) -> Result<ReceiverStream<wire::SnapshotPiece>, AdministrationError> {
         let applied_index = *self.state().applied().borrow();
         let state = self.state().current();
         let dir = self.snapshots_dir().ok_or(AdministrationError::NotElected { elected: None })?;
@@ -44,6 +49,7 @@ impl ReplicatedStore {
         match taking.await.map_err(|source| AdministrationError::Backup { source })? {
             Ok((header, snapshot)) => Ok(pieces(header, Arc::new(snapshot)).0),
             Err(ReadError::Damaged { what }) => {
+                self.state().damage().record(&what);
                 Err(AdministrationError::DamagedState { master: self.introduction().member.name, what })
             }
             Err(error) => Err(AdministrationError::Backup { source: io::Error::other(error) }),

@@ -1,5 +1,6 @@
 //! A master's data directory, and the files and databases in it.
 
+pub(super) mod damage;
 pub(super) mod database;
 pub(super) mod directory;
 pub(super) mod durable_files;

@@ -12,6 +12,7 @@ use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, async_trait};
 
+use crate::store::state::verification::VerifiedState;
 use crate::store::{
     Admission, Group, Introduction, ReceiveError, RequestError, SnapshotFiles, SnapshotReceiver, run_cancellable,
 };
@@ -53,13 +54,7 @@ impl RaftService {
             .snapshots
             .try_acquire()
             .map_err(|_| Status::from(Refusal::NotReady { why: "another snapshot is being received".to_owned() }))?;
-        let incoming = self.incoming.clone();
-        let files = header.files;
-        let mut receiver = blocking(move |_| SnapshotReceiver::begin(&incoming, files)).await?;
-        while let Some(piece) = next_piece(pieces).await? {
-            receiver = blocking(move |_| receiver.take(piece).map(|()| receiver)).await?;
-        }
-        let (files, _) = blocking(move |cancel| receiver.finish_verified(cancel)).await?;
+        let (files, _) = receive_files(self.incoming.clone(), header.files, pieces).await?;
         Ok(ReceivedSnapshot { vote: header.vote, meta: header.meta, files })
     }
 }
@@ -143,6 +138,19 @@ impl Raft for RaftService {
         let standing = self.admission.standing(theirs.member.id, theirs.disk);
         Ok(Response::new(wire::IntroduceResponse { introduction: Some(own.to_wire()), standing: standing.into() }))
     }
+}
+
+/// Receives the pieces after a snapshot's header into a new directory in `incoming`, and verifies every record.
+pub(super) async fn receive_files(
+    incoming: PathBuf,
+    files: Vec<wire::SnapshotFile>,
+    pieces: &mut MessageStream<wire::SnapshotPiece>,
+) -> Result<(SnapshotFiles, VerifiedState), Status> {
+    let mut receiver = blocking(move |_| SnapshotReceiver::begin(&incoming, files)).await?;
+    while let Some(piece) = next_piece(pieces).await? {
+        receiver = blocking(move |_| receiver.take(piece).map(|()| receiver)).await?;
+    }
+    blocking(move |cancel| receiver.finish_verified(cancel)).await
 }
 
 async fn next_piece(pieces: &mut MessageStream<wire::SnapshotPiece>) -> Result<Option<wire::SnapshotPiece>, Status> {

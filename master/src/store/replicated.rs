@@ -27,6 +27,8 @@ const COMMIT_DEADLINE: Duration = Duration::from_secs(10);
 const RETRY_AFTER: Duration = Duration::from_millis(50);
 /// Maximum wait for the log database to close at shutdown.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
+/// Maximum wait for the last request to release the databases before they are opened again.
+const REOPEN_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// An error after which the master process must exit.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -94,6 +96,34 @@ impl ReplicatedStore {
             status.elected = elected == Some(status.member.id);
         }
         members
+    }
+
+    /// Returns true if the master `id` is known to have a bad block in its log or state.
+    pub(crate) fn is_damaged(&self, id: u64) -> bool {
+        self.group.is_damaged(id)
+    }
+
+    /// Returns true if opening the store again may repair the damage that it has found.
+    pub(crate) fn restart_helps(&self) -> bool {
+        self.state.damage().restart_helps()
+    }
+
+    /// Returns a future to await after a fatal error, once all references to the store are dropped. It yields true if
+    /// the databases have closed, and opening them again may repair the damage that the store has found.
+    #[doc(hidden)]
+    pub fn should_reopen(&self) -> impl Future<Output = bool> + use<> {
+        let (damage, state_dropped) = (Arc::clone(self.state.damage()), self.state.applied());
+        let databases = self.closed();
+        async move {
+            let closing = async {
+                // An installed snapshot may have replaced the state's database since this call.
+                wait_for_drop(state_dropped).await;
+                for database in databases {
+                    wait_for_drop(database).await;
+                }
+            };
+            damage.restart_helps() && timeout(REOPEN_TIMEOUT, closing).await.is_ok()
+        }
     }
 
     /// Returns the time within which a member must have responded to count as active.
@@ -210,6 +240,10 @@ impl ReplicatedStore {
         let alive = seen.seen_at.elapsed() < self.lease_options.period + self.lease_options.buffer;
         (alive && !seen.record.is_released()).then_some(seen.record.master)
     }
+}
+
+async fn wait_for_drop<T>(mut sender: watch::Receiver<T>) {
+    while sender.changed().await.is_ok() {}
 }
 
 #[async_trait]

@@ -77,6 +77,7 @@ mod tests {
             room: None,
             program: String::new(),
             lapsed: false,
+            damaged: false,
         })
     }
 

@@ -10,6 +10,7 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::net::{TcpListener, TcpStream, lookup_host};
 use tokio::sync::Semaphore;
+use tokio::task::JoinSet;
 use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -51,7 +52,7 @@ impl From<HttpError> for Failure {
     }
 }
 
-/// HTTP server for the monitoring endpoints of a daemon of type `D`. Stops accepting connections when dropped.
+/// HTTP server for the monitoring endpoints of a daemon of type `D`. Closes its connections when dropped.
 pub(crate) struct HttpServer<D> {
     daemon: Arc<OnceLock<D>>,
     _serving: AbortOnDropHandle<()>,
@@ -94,12 +95,14 @@ pub(crate) async fn http_addresses(http: &str, is_public: bool) -> Result<Vec<So
 
 async fn serve<D: MonitoredDaemon>(listener: TcpListener, daemon: Arc<OnceLock<D>>, has_credentials: bool) {
     let places = Arc::new(Semaphore::new(MAX_CONNECTIONS));
+    let mut connections = JoinSet::new();
     loop {
+        while connections.try_join_next().is_some() {}
         let place = Arc::clone(&places).acquire_owned().await.expect("the semaphore is never closed");
         match listener.accept().await {
             Ok((stream, _)) => {
                 let daemon = Arc::clone(&daemon);
-                tokio::spawn(async move {
+                connections.spawn(async move {
                     if let Err(error) = serve_connection(stream, daemon, has_credentials).await {
                         tracing::debug!(%error, "HTTP connection failed");
                     }

@@ -44,6 +44,7 @@ const HEADLINES = {
   no_master: "No master is elected",
   files_lost: "Files cannot be read",
   older_state: "The metadata is outdated",
+  metadata_damaged: "The metadata is damaged",
   masters_full: "The masters’ disks are full",
   nodes_full: "The cluster is full",
   too_few_nodes: "Too few nodes accept writes",

@@ -9,6 +9,7 @@ use tokio::time::timeout;
 use tonic::{Request, Response, Status, async_trait};
 
 use super::sender::Sender;
+use crate::server::group_status::Group;
 use crate::store::{AdministrationError, ChangeError, ReplicatedStore};
 
 /// Timeout for one call. The operation continues afterwards, and a retry returns its outcome.
@@ -54,7 +55,7 @@ impl Admin for AdminService {
         &self,
         _request: Request<wire::ListMastersRequest>,
     ) -> Result<Response<wire::ListMastersResponse>, Status> {
-        let masters = self.store.members_status().into_iter().map(wire::MasterStatus::from).collect();
+        let masters = self.store.masters();
         Ok(Response::new(wire::ListMastersResponse { masters }))
     }
 
@@ -95,11 +96,15 @@ impl Admin for AdminService {
 
     async fn backup(&self, request: Request<wire::BackupRequest>) -> Result<Response<Self::BackupStream>, Status> {
         Sender::of(&request).log_command("back up", "masters");
-        self.store.require_elected().map_err(refusal)?;
+        let from_any_master = request.get_ref().from_any_master;
+        if !from_any_master {
+            self.store.require_elected().map_err(refusal)?;
+        }
         // Verifying a large state takes longer than the client's response timeout, so it runs inside the stream.
         let store = Arc::clone(&self.store);
         let verified = async move {
-            let pieces = store.backup().await.map_err(|error| {
+            let pieces = if from_any_master { store.copy_state().await } else { store.backup().await };
+            let pieces = pieces.map_err(|error| {
                 tracing::error!(%error, "a backup failed");
                 Status::unavailable(error.to_string())
             })?;

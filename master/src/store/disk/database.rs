@@ -1,6 +1,7 @@
 use std::path::Path;
 
 use cairn_disk::{ManifestError, ManifestWatcher, check_manifest, remove_manifest_mark, truncate_torn_record};
+use rocksdb::checkpoint::Checkpoint;
 use rocksdb::{
     BlockBasedIndexType, BlockBasedOptions, BlockBasedTablePinningTier, Cache, DB, DBRecoveryMode, IteratorMode,
     LogLevel, Options, ReadOptions, WriteOptions, properties,
@@ -112,6 +113,12 @@ impl Database {
     /// Flushes the memtables to table files.
     pub(crate) fn flush(&self) -> Result<(), rocksdb::Error> {
         self.db.flush()
+    }
+
+    /// Links the tables and copies the other files into `dir`, which must not exist. Does not flush, because frequent
+    /// flushes would cause compactions.
+    pub(crate) fn link_files(&self, dir: &Path) -> Result<(), rocksdb::Error> {
+        Checkpoint::new(&self.db)?.create_checkpoint_with_log_size(dir, u64::MAX)
     }
 
     /// Flushes, then compacts all tables to reclaim the space of deleted data. Skips the compaction if the tables

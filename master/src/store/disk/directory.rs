@@ -1,8 +1,8 @@
-use std::fs::{File, TryLockError};
+use std::fs::{self, File, TryLockError};
 use std::io;
 use std::path::{Path, PathBuf};
 
-use super::durable_files::{create_dir, create_dirs, empty_dir};
+use super::durable_files::{create_dir, create_dirs, empty_dir, rename_dir};
 
 /// Advice appended to errors about a missing or damaged part of the data directory.
 pub(crate) const IF_LOST: &str = "If it is lost, remove this master (`cairn master remove`) and add a replacement \
@@ -62,7 +62,30 @@ impl StoreDirectory {
         DirectoryError::Unusable { dir: self.root.clone(), source }
     }
 
+    /// Replaces the closed log with the complete, synced directory `rebuilt`. A crash leaves the old log or the new one.
+    pub(crate) fn replace_log(&self, rebuilt: &Path) -> io::Result<()> {
+        rename_dir(&self.log(), &self.replaced_log())?;
+        rename_dir(rebuilt, &self.log())?;
+        self.finish_log_replacement()
+    }
+
+    /// Deletes a replaced log, or restores it if its successor is not in place.
+    fn finish_log_replacement(&self) -> io::Result<()> {
+        if !self.replaced_log().try_exists()? {
+            Ok(())
+        } else if self.log().join("CURRENT").try_exists()? {
+            fs::remove_dir_all(self.replaced_log())
+        } else {
+            rename_dir(&self.replaced_log(), &self.log())
+        }
+    }
+
+    fn replaced_log(&self) -> PathBuf {
+        self.root.join("log.replaced")
+    }
+
     fn prepare(&self) -> io::Result<()> {
+        self.finish_log_replacement()?;
         for dir in [self.log(), self.state(), self.snapshots(), self.incoming()] {
             create_dir(&dir)?;
         }
@@ -102,6 +125,20 @@ mod tests {
         assert!(matches!(StoreDirectory::lock(dir.path()), Err(DirectoryError::InUse { .. })));
         drop(taken);
         StoreDirectory::lock(dir.path()).unwrap();
+    }
+
+    #[test]
+    fn interrupted_log_replacement_leaves_one_log() {
+        for logs in [&["log.replaced"][..], &["log", "log.replaced"]] {
+            let dir = tempfile::tempdir().unwrap();
+            for log in logs {
+                std::fs::create_dir(dir.path().join(log)).unwrap();
+                std::fs::write(dir.path().join(log).join("CURRENT"), log).unwrap();
+            }
+            let taken = StoreDirectory::lock(dir.path()).unwrap();
+            assert_eq!(std::fs::read_to_string(taken.log().join("CURRENT")).unwrap(), logs[0]);
+            assert!(!taken.replaced_log().exists());
+        }
     }
 
     #[test]

@@ -144,9 +144,13 @@ impl DiskSpaceMonitor {
         let (begun, free_before, change) = (Instant::now(), self.free_bytes(), self.state.last_change());
         let (log, state, compaction_budget) =
             (self.log.clone(), self.state.current(), self.compaction_budget(&room.borrow()));
+        let is_damaged = self.state.damage().is_known();
         let compact_state = move || {
             // Flush the log first, because the compaction may use nearly all remaining space.
             log.flush()?;
+            if is_damaged {
+                return Ok(());
+            }
             state.tables().compact(|| compaction_budget.bytes()).map_err(|error| error.to_string())
         };
         log_compaction_error(spawn_blocking(compact_state).await);

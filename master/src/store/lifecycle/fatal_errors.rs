@@ -1,6 +1,7 @@
 //! Background tasks that report fatal errors, which stop the master.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_proto::ids::ClusterId;
@@ -8,6 +9,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use crate::store::Group;
+use crate::store::disk::damage::{Damage, IF_DAMAGE_LASTS, is_bad_block};
 use crate::store::disk::identity::Identity;
 use crate::store::disk::marker::Marker;
 use crate::store::replicated::FatalError;
@@ -74,9 +76,17 @@ async fn record_removal(root: PathBuf, why: String) -> String {
 }
 
 /// Reports a fatal error if Raft fails on this master.
-pub(super) fn watch_group(group: Group, failure: watch::Sender<Option<FatalError>>) -> JoinHandle<()> {
+pub(super) fn watch_group(
+    group: Group,
+    damage: Arc<Damage>,
+    failure: watch::Sender<Option<FatalError>>,
+) -> JoinHandle<()> {
     tokio::spawn(async move {
-        let why = group.failed().await;
+        let mut why = group.failed().await;
+        if is_bad_block(&why) {
+            damage.record(&why);
+            why = format!("{why}; if a restart does not repair this damage, {IF_DAMAGE_LASTS}");
+        }
         tracing::error!(why, "Raft failed on this master");
         failure.send_replace(Some(FatalError { why }));
     })

@@ -11,6 +11,7 @@ use super::cluster_check::wait_for_cluster_mismatch;
 use super::fatal_errors::{persist_cluster_id, watch_expulsion, watch_group, watch_keeper};
 use super::removal::wait_for_removal;
 use crate::store::RaftService;
+use crate::store::disk::damage::is_marked;
 use crate::store::disk::directory::{DirectoryError, StoreDirectory};
 use crate::store::disk::identity::{Identity, IdentityError};
 use crate::store::disk::marker::Marker;
@@ -18,6 +19,7 @@ use crate::store::disk_space::{DiskSpaceMonitor, release_start_reserve};
 use crate::store::lease::Incarnation;
 use crate::store::lease::keeper::{LeaseHolder, LeaseInputs, LeaseKeeper};
 use crate::store::raft::{LogLimits, LogStore, Peers, StartError, StateMachine};
+use crate::store::renewal::{DamageMonitor, repair};
 use crate::store::replicated::{FatalError, Parts, ReplicatedStore, RunningTasks};
 use crate::store::state::state_store::{StateError, StateStore};
 use crate::store::{Admission, Group, Introduction, LeaderStatus, Member, ReadError, StoreOptions};
@@ -108,8 +110,39 @@ pub async fn open_with(
     options: StoreOptions,
     limits: LogLimits,
 ) -> Result<(Arc<ReplicatedStore>, RaftService), OpenError> {
-    let stored = OpenedStore::load(&options, None).await?;
-    start(options, limits, stored).await
+    validate_options(&options)?;
+    let attempt = || Box::pin(async { start(options.clone(), limits, OpenedStore::load(&options, None).await?).await });
+    if !is_marked(&options.dir) {
+        match attempt().await {
+            Err(error @ (OpenError::Log(_) | OpenError::State(_) | OpenError::Start(StartError::Storage { .. }))) => {
+                tracing::warn!(%error, "cannot open the store; checking it for damage");
+            }
+            opened => return opened,
+        }
+    }
+    if let (directory, Some(identity)) = lock_own_directory(&options, None)?
+        && let Err(error) = Box::pin(repair(&options, directory, identity.id)).await
+    {
+        // A damaged master that opens can still vote, and a single one can serve its other records.
+        tracing::error!(%error, "cannot renew this master");
+    }
+    attempt().await
+}
+
+/// Locks the directory and returns it with its identity. Fails if it belongs to another master, or if any marker but
+/// `allowed` is set.
+fn lock_own_directory(
+    options: &StoreOptions,
+    allowed: Option<Marker>,
+) -> Result<(StoreDirectory, Option<Identity>), OpenError> {
+    let directory = StoreDirectory::lock(&options.dir)?;
+    check_markers(&directory, allowed)?;
+    let known = Identity::read(directory.root())?;
+    if let Some(identity) = known.filter(|identity| identity.master != options.master) {
+        return Err(OpenError::OtherMaster { found: identity.master, expected: options.master });
+    }
+    release_start_reserve(directory.root()).map_err(|source| directory.unusable(source))?;
+    Ok((directory, known))
 }
 
 /// A store's opened and validated files, before Raft starts.
@@ -131,13 +164,7 @@ impl OpenedStore {
     }
 
     fn open(options: &StoreOptions, allowed: Option<Marker>) -> Result<Self, OpenError> {
-        let directory = StoreDirectory::lock(&options.dir)?;
-        check_markers(&directory, allowed)?;
-        let known = Identity::read(directory.root())?;
-        if let Some(identity) = known.filter(|identity| identity.master != options.master) {
-            return Err(OpenError::OtherMaster { found: identity.master, expected: options.master });
-        }
-        release_start_reserve(directory.root()).map_err(|source| directory.unusable(source))?;
+        let (directory, known) = lock_own_directory(options, allowed)?;
         let create = known.is_none();
         let log = LogStore::open(&directory.log(), create, options.log_writing).map_err(OpenError::Log)?;
         let state = Arc::new(StateStore::open(&directory.state(), create)?);
@@ -211,7 +238,9 @@ async fn start(
     let state_machine = state_machine.with_disk_full_retry(full_disk.clone());
     let cluster = known_cluster(&identity, &state);
     let connector = Arc::clone(&options.connector);
-    let peers = Arc::new(Peers::new(options.master, identity.id, &options.members, cluster, connector));
+    state.damage().attach(directory.root());
+    let peers = Peers::new(options.master, identity.id, &options.members, cluster, connector);
+    let peers = Arc::new(peers.with_damage(Arc::clone(state.damage())));
     let (group, watch_roles) = Group::start(options.master, limits, Arc::clone(&peers), log, state_machine).await?;
     let own = introduction(&options, &identity);
 
@@ -229,6 +258,15 @@ async fn start(
     let keeper = LeaseKeeper::new(holder, watched, group.clone(), status_sender);
     let keeper = watch_keeper(tokio::spawn(keeper.run(stop)), failure_sender.clone());
 
+    let damage_monitor = DamageMonitor {
+        options: options.clone(),
+        disk: identity.id,
+        incoming: directory.incoming(),
+        group: group.clone(),
+        state: Arc::clone(&state),
+        log: log_tables.clone(),
+        failure: failure_sender.clone(),
+    };
     let (shortage_sender, shortage) = watch::channel(None);
     let disk_space_monitor = DiskSpaceMonitor {
         dir: directory.root().to_owned(),
@@ -244,8 +282,9 @@ async fn start(
     let tasks = vec![
         watch_roles,
         tokio::spawn(disk_space_monitor.run()),
+        tokio::spawn(damage_monitor.run()),
         group.spawn_membership_reconciler(),
-        watch_group(group.clone(), failure_sender.clone()),
+        watch_group(group.clone(), Arc::clone(state.damage()), failure_sender.clone()),
         watch_expulsion(
             peers.expelled(),
             wait_for_removal(own.clone(), group.clone(), Arc::clone(&peers)),

@@ -243,6 +243,15 @@ impl Group {
         members.collect()
     }
 
+    /// Returns true if the master `id` is known to be damaged. Only the leader receives the reports of others.
+    pub(crate) fn is_damaged(&self, id: u64) -> bool {
+        if id == self.me {
+            self.peers.own_damage.is_known()
+        } else {
+            *self.leader_watch.leads.borrow() && self.peers.has_reported_damage(id)
+        }
+    }
+
     /// Returns the newest state format that each member has reported.
     pub(crate) fn member_formats(&self) -> Vec<Option<u32>> {
         let membership = Arc::clone(&self.raft.metrics().borrow_watched().membership_config);
@@ -337,7 +346,8 @@ impl Group {
         let response = self.raft.append_entries(append_from_wire(request)?).await.map_err(stopped)?;
         let program = if room.is_some() { build_version().to_owned() } else { String::new() };
         let state_format = STATE_FORMAT.into();
-        Ok(wire::AppendEntriesResponse { room, program, state_format, ..append_response_to_wire(&response) })
+        let damaged = self.is_damaged(self.me);
+        Ok(wire::AppendEntriesResponse { room, program, state_format, damaged, ..append_response_to_wire(&response) })
     }
 
     pub(crate) async fn vote(&self, request: wire::VoteRequest) -> Result<wire::VoteResponse, RequestError> {

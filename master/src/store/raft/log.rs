@@ -27,6 +27,9 @@ const PURGE_STEP_ENTRIES: u64 = 4096;
 /// Number of entries from which a purge deletes them as one range. Raft waits for the purge, which follows a long
 /// snapshot transfer with millions of entries.
 pub(super) const RANGE_PURGE_ENTRIES: u64 = 50_000;
+/// Number of writes after which the vote and the purge mark are stored again. A rebuild of a damaged log needs both,
+/// and must not depend on an old table for them.
+const REPEAT_MARKS_WRITES: u64 = 16;
 
 /// Storage for the Raft log and vote: a dedicated RocksDB instance with a journal.
 ///
@@ -126,6 +129,15 @@ impl LogStore {
         (batch, self.writes)
     }
 
+    fn repeat_marks(&self, batch: &mut WriteBatch) {
+        if let Some(vote) = *self.log.vote.lock() {
+            batch.put(VOTE_KEY, encode_vote(&vote));
+        }
+        if let Some(purged) = self.log.tail.lock().purged() {
+            batch.put(PURGED_KEY, encode_log_id(&purged));
+        }
+    }
+
     async fn write_and_wait(&mut self, batch: WriteBatch) -> io::Result<()> {
         let (waiter, written) = oneshot::channel();
         let (batch, number) = self.next_batch(batch);
@@ -185,6 +197,9 @@ impl RaftLogStorage<Types> for LogStore {
         I::IntoIter: OptionalSend,
     {
         let (mut batch, number) = self.next_batch(WriteBatch::default());
+        if number % REPEAT_MARKS_WRITES == 1 {
+            self.repeat_marks(&mut batch);
+        }
         let mut appended = 0;
         {
             let mut tail = self.log.tail.lock();

@@ -1,4 +1,4 @@
-use std::sync::Weak;
+use std::sync::{Arc, Weak};
 
 use super::log_records::{PURGED_KEY, entry_key, read_log_id};
 use crate::store::disk::database::Database;
@@ -10,6 +10,11 @@ pub(crate) struct LogTables(Weak<Database>);
 impl LogTables {
     pub(super) fn new(database: Weak<Database>) -> Self {
         Self(database)
+    }
+
+    /// Returns the database, or `None` once the log is closed.
+    pub(crate) fn database(&self) -> Option<Arc<Database>> {
+        self.0.upgrade()
     }
 
     /// Calls [`Database::set_auto_compaction`] on the log database.

@@ -206,7 +206,9 @@ impl PeerClient {
             header: Some(self.header()),
             vote: Some(vote_to_wire(vote)),
             meta: Some(snapshot_meta_to_wire(&meta, snapshot.id())),
-            files: verify_and_list_files(&snapshot).await.map_err(|error| failed(&error.into()))?,
+            files: verify_and_list_files(&snapshot, &self.peers.own_damage)
+                .await
+                .map_err(|error| failed(&error.into()))?,
         };
         let (stream, progress) = pieces(header, Arc::clone(&snapshot));
         let sending = async {
@@ -248,6 +250,7 @@ impl RaftNetworkV2<Types> for PeerClient {
             let mut client = self.peers.client(self.target, &self.peer.address, TrafficClass::Control)?;
             let mut response = client.append_entries(message).await?.into_inner();
             self.peers.record_state_format(self.target, response.state_format);
+            self.peers.record_damage(self.target, response.damaged);
             if let Some(room) = response.room.take() {
                 self.peers.record_disk_space(self.target, room);
                 self.peers.record_version(self.target, std::mem::take(&mut response.program));

@@ -14,6 +14,7 @@ use tonic::transport::Channel;
 use tonic::{Code, Status};
 
 use super::super::Member;
+use super::super::disk::damage::Damage;
 use super::super::introduction::{Introduction, InvalidIntroduction, PeerResponse};
 use super::catch_up::CatchUps;
 use super::link_states::{LinkStates, TrafficClass};
@@ -42,6 +43,9 @@ pub(crate) struct Peers {
     state_formats: Mutex<HashMap<u64, u32>>,
     /// Masters that have lost entries which they had acknowledged.
     lapsed: Mutex<HashSet<u64>>,
+    /// Peers whose last heartbeat response reported damage.
+    damaged: Mutex<HashSet<u64>>,
+    pub(super) own_damage: Arc<Damage>,
     /// Addresses changed by an administrator since startup. They take precedence over the configuration.
     moved: Mutex<HashMap<u64, String>>,
     /// The address at which each master last failed to respond.
@@ -104,11 +108,32 @@ impl Peers {
             versions: Mutex::default(),
             state_formats: Mutex::default(),
             lapsed: Mutex::default(),
+            damaged: Mutex::default(),
+            own_damage: Arc::default(),
             moved: Mutex::default(),
             failed_addresses: Mutex::default(),
             links: Mutex::default(),
             catch_ups: CatchUps::default(),
         }
+    }
+
+    /// Sets the finding of damage that this master reports.
+    pub(crate) fn with_damage(self, own_damage: Arc<Damage>) -> Self {
+        Self { own_damage, ..self }
+    }
+
+    /// Records whether a peer reports damage.
+    pub(super) fn record_damage(&self, master: u64, is_damaged: bool) {
+        let mut damaged = self.damaged.lock();
+        if is_damaged {
+            damaged.insert(master);
+        } else {
+            damaged.remove(&master);
+        }
+    }
+
+    pub(super) fn has_reported_damage(&self, master: u64) -> bool {
+        self.damaged.lock().contains(&master)
     }
 
     /// Returns this master's disk id.

@@ -12,6 +12,7 @@ use tokio::task::spawn_blocking;
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::snapshot::{PIECE_BYTES, SnapshotFiles};
+use crate::store::disk::damage::Damage;
 use crate::store::run_cancellable;
 
 /// Pieces read ahead of the network.
@@ -39,18 +40,16 @@ pub(crate) fn pieces(
     (ReceiverStream::new(receiver), progress)
 }
 
-/// Verifies the snapshot on another thread, and returns its files with their checksums. Fails if it is damaged.
-pub(super) async fn verify_and_list_files(snapshot: &Arc<SnapshotFiles>) -> io::Result<Vec<wire::SnapshotFile>> {
-    let snapshot = Arc::clone(snapshot);
+/// Verifies the snapshot on another thread, and returns its files with their checksums. Records damage and fails.
+pub(super) async fn verify_and_list_files(
+    snapshot: &Arc<SnapshotFiles>,
+    damage: &Arc<Damage>,
+) -> io::Result<Vec<wire::SnapshotFile>> {
+    let (snapshot, damage) = (Arc::clone(snapshot), Arc::clone(damage));
     run_cancellable(move |cancel| {
-        let is_reported = snapshot.is_known_damaged();
         snapshot.verify(cancel).map_err(io::Error::other).inspect_err(|error| {
-            if !is_reported && snapshot.is_known_damaged() {
-                tracing::error!(
-                    %error,
-                    "cannot send a snapshot: this master's state is damaged; elect another master (`cairn master \
-                     transfer-leader`) and replace this one"
-                );
+            if snapshot.is_known_damaged() {
+                damage.record(&error.to_string());
             }
         })?;
         snapshot.files().map(<[_]>::to_vec)
@@ -141,7 +140,7 @@ mod tests {
         bytes[100] ^= 1;
         fs::write(&table, bytes).unwrap();
         let snapshot = Arc::new(SnapshotFiles::from_checkpoint(dir));
-        let refused = verify_and_list_files(&snapshot).await.unwrap_err();
+        let refused = verify_and_list_files(&snapshot, &Arc::default()).await.unwrap_err();
         assert!(refused.to_string().contains("checksum mismatch") && snapshot.is_known_damaged(), "{refused}");
 
         // Simulate a sender that does not verify, so that the transfer checksums match the damaged files.

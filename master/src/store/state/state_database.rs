@@ -11,6 +11,7 @@ use tokio::sync::watch;
 
 use super::value_cache::ValueCache;
 use crate::store::apply::{AppliedState, Write};
+use crate::store::disk::damage::is_bad_block;
 use crate::store::disk::database::{
     Database, DatabaseError, WalRecovery, is_disk_full, open_checkpoint, synced, unsynced,
 };
@@ -132,7 +133,7 @@ impl StateDatabase {
     pub(crate) fn checkpoint(&self, dir: &Path) -> Result<(), ReadError> {
         // The flush fails with the error of an earlier compaction, which may have found damage.
         let created = Checkpoint::new(self.db()).and_then(|checkpoint| checkpoint.create_checkpoint(dir));
-        created.map_err(damage_or_database_error)
+        created.map_err(database_error)
     }
 
     /// Returns the database, for the maintenance of its tables.
@@ -236,15 +237,12 @@ pub(super) fn data_key(key: &[u8]) -> Vec<u8> {
     data_key
 }
 
-pub(super) fn database_error(error: rocksdb::Error) -> ReadError {
-    let is_disk_full = is_disk_full(&error);
-    let why = error.into_string();
-    if is_disk_full { ReadError::DiskFull { why } } else { ReadError::Database { why } }
-}
-
-pub(super) fn damage_or_database_error(error: rocksdb::Error) -> ReadError {
-    match error.kind() {
-        rocksdb::ErrorKind::Corruption => ReadError::Damaged { what: error.into_string() },
-        _ => database_error(error),
+pub(crate) fn database_error(error: rocksdb::Error) -> ReadError {
+    if is_disk_full(&error) {
+        ReadError::DiskFull { why: error.into_string() }
+    } else if is_bad_block(error.as_ref()) {
+        ReadError::Damaged { what: error.into_string() }
+    } else {
+        ReadError::Database { why: error.into_string() }
     }
 }

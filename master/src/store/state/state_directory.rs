@@ -28,6 +28,10 @@ impl StateDirectory {
     /// start leaves all files for manual repair.
     pub(crate) fn remove_others(&self) -> io::Result<()> {
         let newest = self.newest_number()?;
+        if self.renewal().try_exists()? {
+            // A crash must not leave a partial copy under this name.
+            rename_dir(&self.renewal(), &self.staging()?)?;
+        }
         for entry in fs::read_dir(&self.root)? {
             let entry = entry?;
             if newest.is_none() || number(&entry.path()) != newest {
@@ -42,6 +46,11 @@ impl StateDirectory {
         let dir = self.root.join(format!("staging-{}", Uuid::now_v7()));
         create_dir(&dir)?;
         Ok(dir)
+    }
+
+    /// Returns the path at which a verified copy of another master's state waits for the next start.
+    pub(crate) fn renewal(&self) -> PathBuf {
+        self.root.join("renewal")
     }
 
     /// Makes a complete, synced staging directory the newest generation. A crash leaves the old one or the new one.

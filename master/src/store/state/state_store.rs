@@ -14,6 +14,7 @@ use super::state_database::{StateDatabase, index_of};
 use super::state_directory::StateDirectory;
 use super::state_view::StateView;
 use crate::store::apply::{AppliedState, Write, decode_lease};
+use crate::store::disk::damage::Damage;
 use crate::store::disk::database::BASE_CACHE_BYTES;
 use crate::store::disk::durable_files::create_dir;
 use crate::store::lease::{AppliedLease, LeaseRecord};
@@ -39,6 +40,7 @@ pub(crate) struct StateStore {
     /// Size of the block cache. Also applies to a state installed later.
     cache_bytes: AtomicUsize,
     stopping: Arc<AtomicBool>,
+    damage: Arc<Damage>,
 }
 
 /// Error opening or replacing the state.
@@ -86,6 +88,7 @@ impl StateStore {
             auto_compaction: AtomicBool::new(false),
             cache_bytes: AtomicUsize::new(BASE_CACHE_BYTES),
             stopping: Arc::default(),
+            damage: Arc::default(),
         };
         store.publish_all()?;
         Ok(store)
@@ -101,9 +104,16 @@ impl StateStore {
         let mut latest = self.latest.lock();
         let view = match &*latest {
             Some(view) => view.clone(),
-            None => latest.insert(StateView::new(self.current(), Arc::clone(&self.stopping))?).clone(),
+            None => latest
+                .insert(StateView::new(self.current(), Arc::clone(&self.stopping), Arc::clone(&self.damage))?)
+                .clone(),
         };
         Ok(Box::new(view))
+    }
+
+    /// Returns the finding of damage, which also covers the log.
+    pub(crate) fn damage(&self) -> &Arc<Damage> {
+        &self.damage
     }
 
     /// Makes all further scans fail, including those on existing views, so that long reads do not delay shutdown.
@@ -173,8 +183,10 @@ impl StateStore {
         self.current().tables().set_cache_bytes(bytes);
     }
 
-    /// Enables or disables automatic compaction.
+    /// Enables or disables automatic compaction. It stays disabled in a damaged state, because RocksDB refuses all
+    /// writes once a compaction has read a bad block.
     pub(crate) fn set_auto_compaction(&self, allowed: bool) -> Result<(), ReadError> {
+        let allowed = allowed && !self.damage.is_known();
         self.auto_compaction.store(allowed, Ordering::Relaxed);
         self.current().set_auto_compaction(allowed)
     }

@@ -5,6 +5,7 @@ use bytes::Bytes;
 use rocksdb::{DB, DBRawIterator, ReadOptions, SnapshotWithThreadMode};
 
 use super::state_database::{POSITION_KEY, StateDatabase, data_key, database_error, decode_position, index_of};
+use crate::store::disk::damage::Damage;
 use crate::store::{Cursor, ReadError, Versioned, View};
 
 /// A point-in-time view of the state. Clones share one RocksDB snapshot.
@@ -20,11 +21,25 @@ struct OwnedSnapshot {
     database: Arc<StateDatabase>,
     applied_index: u64,
     stopping: Arc<AtomicBool>,
+    damage: Arc<Damage>,
+}
+
+/// Converts the error of a read, and records it if it shows a bad block.
+fn read_error(error: rocksdb::Error, damage: &Damage) -> ReadError {
+    let error = database_error(error);
+    if let ReadError::Damaged { what } = &error {
+        damage.record(what);
+    }
+    error
 }
 
 impl StateView {
     /// Creates a view of the current state. Scans fail once `stopping` is set.
-    pub(crate) fn new(database: Arc<StateDatabase>, stopping: Arc<AtomicBool>) -> Result<Self, ReadError> {
+    pub(crate) fn new(
+        database: Arc<StateDatabase>,
+        stopping: Arc<AtomicBool>,
+        damage: Arc<Damage>,
+    ) -> Result<Self, ReadError> {
         let snapshot = database.db().snapshot();
         // SAFETY: the snapshot borrows the `DB` inside `database`. The `Arc` keeps that `DB` at its place on the heap
         // for as long as this view lives, nothing moves out of it, and the snapshot is the first field to be dropped.
@@ -32,9 +47,11 @@ impl StateView {
         let snapshot = unsafe {
             std::mem::transmute::<SnapshotWithThreadMode<'_, DB>, SnapshotWithThreadMode<'static, DB>>(snapshot)
         };
-        let position = snapshot.get_pinned(POSITION_KEY).map_err(database_error)?;
+        let position = snapshot.get_pinned(POSITION_KEY).map_err(|error| read_error(error, &damage))?;
         let position = position.map(|stored| decode_position(&stored)).transpose()?.unwrap_or_default();
-        Ok(Self { taken: Arc::new(OwnedSnapshot { snapshot, database, applied_index: index_of(&position), stopping }) })
+        Ok(Self {
+            taken: Arc::new(OwnedSnapshot { snapshot, database, applied_index: index_of(&position), stopping, damage }),
+        })
     }
 }
 
@@ -44,9 +61,9 @@ impl View for StateView {
     }
 
     fn get(&self, key: &[u8]) -> Result<Option<Versioned>, ReadError> {
-        let OwnedSnapshot { snapshot, database, applied_index, .. } = &*self.taken;
+        let OwnedSnapshot { snapshot, database, applied_index, damage, .. } = &*self.taken;
         database.value_cache().get_or_else(key, *applied_index, || {
-            let stored = snapshot.get_pinned(data_key(key)).map_err(database_error)?;
+            let stored = snapshot.get_pinned(data_key(key)).map_err(|error| read_error(error, damage))?;
             stored.map(|stored| Versioned::decode(Bytes::copy_from_slice(&stored))).transpose()
         })
     }
@@ -75,7 +92,7 @@ impl View for StateView {
                 items.next();
             }
         }
-        items.status().map_err(database_error)?;
+        items.status().map_err(|error| read_error(error, &self.taken.damage))?;
         let mut page = Bytes::from(page);
         let record = |(key, stored)| Ok((page.split_to(key), Versioned::decode(page.split_to(stored))?));
         lengths.into_iter().map(record).collect()
@@ -84,23 +101,23 @@ impl View for StateView {
     fn cursor(&self, end: Bytes) -> Box<dyn Cursor + '_> {
         let mut options = ReadOptions::default();
         options.set_iterate_upper_bound(data_key(&end));
-        Box::new(StateCursor { items: self.taken.snapshot.raw_iterator_opt(options), stopping: &self.taken.stopping })
+        Box::new(StateCursor { items: self.taken.snapshot.raw_iterator_opt(options), taken: &self.taken })
     }
 }
 
 /// A cursor that uses one RocksDB iterator for all its seeks.
 struct StateCursor<'a> {
     items: DBRawIterator<'a>,
-    stopping: &'a AtomicBool,
+    taken: &'a OwnedSnapshot,
 }
 
 impl StateCursor<'_> {
     fn current(&self) -> Result<Option<(Bytes, Versioned)>, ReadError> {
-        if self.stopping.load(Ordering::Relaxed) {
+        if self.taken.stopping.load(Ordering::Relaxed) {
             return Err(ReadError::Stopping);
         }
         let Some(([_, key @ ..], stored)) = self.items.item() else {
-            return self.items.status().map(|()| None).map_err(database_error);
+            return self.items.status().map(|()| None).map_err(|error| read_error(error, &self.taken.damage));
         };
         Ok(Some((Bytes::copy_from_slice(key), Versioned::decode(Bytes::copy_from_slice(stored))?)))
     }

@@ -7,7 +7,7 @@ use cairn_proto::wire;
 use rocksdb::ReadOptions;
 use tokio_util::sync::CancellationToken;
 
-use super::state_database::{DATA_PREFIX, damage_or_database_error, position_of};
+use super::state_database::{DATA_PREFIX, database_error, position_of};
 use crate::store::disk::database::open_checkpoint;
 use crate::store::{ReadError, WATCHED_PREFIX};
 
@@ -28,7 +28,7 @@ pub(crate) struct VerifiedState {
 ///
 /// Fails with [`ReadError::Damaged`] for damage, and with [`ReadError::Stopping`] once `cancel` is cancelled.
 pub(crate) fn verify_checkpoint(dir: &Path, cancel: &CancellationToken) -> Result<VerifiedState, ReadError> {
-    let db = open_checkpoint(dir).map_err(damage_or_database_error)?;
+    let db = open_checkpoint(dir).map_err(database_error)?;
     let mut options = ReadOptions::default();
     options.set_verify_checksums(true);
     options.fill_cache(false);
@@ -43,7 +43,7 @@ pub(crate) fn verify_checkpoint(dir: &Path, cancel: &CancellationToken) -> Resul
         files += u64::from(matches!(key, [DATA_PREFIX, key @ ..] if key.starts_with(WATCHED_PREFIX)));
         records.next();
     }
-    records.status().map_err(damage_or_database_error)?;
+    records.status().map_err(database_error)?;
     Ok(VerifiedState { position: position_of(&db)?, files })
 }
 

@@ -250,15 +250,18 @@ fn cut_in_half(path: &Path) -> Vec<u8> {
     whole
 }
 
-/// Returns the `CURRENT` files of the `RocksDB` databases in a directory: one for a node, two for a master.
+/// Returns the `CURRENT` files of a node's database or a master's log. A master renews its state instead of failing.
 fn current_files(directory: &Path) -> Vec<PathBuf> {
-    let files = files_below(directory).into_iter();
+    let is_state =
+        |path: &PathBuf| ["state", "snapshots", "incoming"].iter().any(|it| path.starts_with(directory.join(it)));
+    let files = files_below(directory).into_iter().filter(|path| !is_state(path));
     let found: Vec<_> = files.filter(|path| path.file_name().is_some_and(|name| name == "CURRENT")).collect();
     assert!(!found.is_empty(), "{} has no database", directory.display());
     found
 }
 
 fn tables_below(directory: &Path) -> BTreeSet<PathBuf> {
-    let files = files_below(directory).into_iter();
+    // A master that is killed during a scrub leaves a checkpoint.
+    let files = files_below(directory).into_iter().filter(|path| !path.starts_with(directory.join("incoming")));
     files.filter(|path| path.extension().is_some_and(|extension| extension == "sst")).collect()
 }

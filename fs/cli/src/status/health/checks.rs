@@ -22,6 +22,7 @@ pub(super) fn problems(status: &GetStatusResponse) -> Vec<Problem> {
     let found = unreadable_files(status).into_iter().chain(write_problems(status)).chain(daemon_problems(status));
     let found = found.chain(hardware_problems(status)).chain(redundancy_problems(status));
     let mut found: Vec<Problem> = found.chain(recovery).chain(master_problems(status)).collect();
+    found.extend(damaged_masters(status));
     found.extend(status.failing_jobs.iter().map(|failing| {
         let (job, time, next_step) = (&failing.job, duration(failing.failing_s), &failing.next_step);
         let message = format!("the job \"{job}\" has failed for {time} (cairn status shows the error); {next_step}");
@@ -99,6 +100,20 @@ fn spread_advice(status: &GetStatusResponse) -> String {
 fn unreadable_files(status: &GetStatusResponse) -> Option<Problem> {
     let advice = "start any missing nodes; cairn fsck lists the files";
     problem_with_count(ProblemKind::FilesLost, status.lost_blobs, "files that cannot be read", advice)
+}
+
+fn damaged_masters(status: &GetStatusResponse) -> Option<Problem> {
+    let (kind, advice) = if status.masters.iter().all(|master| master.damaged) {
+        let advice = "no intact master is left; try cairn master backup, and restart them. If the damage remains, move \
+                      their directories aside and run cairn master restore with the latest backup";
+        (ProblemKind::MetadataDamaged, advice)
+    } else {
+        let advice = "they are copying it from another master. If this lasts, their log has the cause; replace them \
+                      with cairn master remove and cairn master add";
+        (ProblemKind::MasterDamaged, advice)
+    };
+    let names = status.masters.iter().filter(|master| master.damaged).map(|master| master.name.as_str());
+    problem_with_names(kind, names, "masters with damaged metadata", advice)
 }
 
 fn write_problems(status: &GetStatusResponse) -> Vec<Problem> {
@@ -210,7 +225,7 @@ fn daemon_problems(status: &GetStatusResponse) -> impl Iterator<Item = Problem> 
             ProblemKind::MastersDown,
             masters.map(|master| master.name.as_str()),
             "unreachable masters",
-            "start or replace them before quorum is lost",
+            "start or replace them before quorum is lost (cairn master remove, cairn master add)",
         ),
     ]
     .into_iter()

@@ -45,6 +45,8 @@ pub(crate) enum ProblemKind {
     NodesInMaintenance,
     MastersDown,
     MasterOutdated,
+    MasterDamaged,
+    MetadataDamaged,
     RepairsPending,
     NewFilesDegraded,
     OpenFilesRestoring,
@@ -66,7 +68,7 @@ pub(crate) enum ProblemKind {
 }
 
 impl ProblemKind {
-    pub(crate) const ALL: [Self; 29] = [
+    pub(crate) const ALL: [Self; 31] = [
         Self::NoMaster,
         Self::OlderState,
         Self::MastersFull,
@@ -78,6 +80,8 @@ impl ProblemKind {
         Self::NodesInMaintenance,
         Self::MastersDown,
         Self::MasterOutdated,
+        Self::MasterDamaged,
+        Self::MetadataDamaged,
         Self::RepairsPending,
         Self::NewFilesDegraded,
         Self::OpenFilesRestoring,
@@ -116,6 +120,8 @@ impl ProblemKind {
             Self::NodesInMaintenance => ("nodes_in_maintenance", Degraded, Some(FullRedundancy)),
             Self::MastersDown => ("masters_down", Degraded, Some(FullRedundancy)),
             Self::MasterOutdated => ("master_outdated", Degraded, Some(FullRedundancy)),
+            Self::MasterDamaged => ("master_damaged", Degraded, Some(FullRedundancy)),
+            Self::MetadataDamaged => ("metadata_damaged", Critical, Some(FullRedundancy)),
             Self::RepairsPending => ("repairs_pending", Degraded, Some(FullRedundancy)),
             Self::NewFilesDegraded => ("new_files_degraded", Degraded, Some(FullRedundancy)),
             Self::OpenFilesRestoring => ("open_files_restoring", Degraded, Some(OpenFilesRestored)),

@@ -96,6 +96,7 @@ fn degraded_states_accept_writes() {
                 REDUNDANCY,
             ),
             (|status| status.masters[2].state = MasterState::Unreachable.into(), &["masters_down"], REDUNDANCY),
+            (|status| status.masters[2].damaged = true, &["master_damaged"], REDUNDANCY),
             (|status| status.masters[2].lapsed = true, &["master_outdated"], REDUNDANCY),
             (|status| status.masters.truncate(1), &["single_master"], None),
             (|status| status.masters.truncate(2), &["two_masters"], None),
@@ -151,6 +152,11 @@ fn critical_states_report_their_problems() {
     check(
         Level::Critical,
         &[
+            (
+                |status| status.masters.iter_mut().for_each(|it| it.damaged = true),
+                &["metadata_damaged"],
+                Some(FullRedundancy),
+            ),
             (|status| stop_nodes(status, 2, NodeState::Dead), &["too_few_nodes", "nodes_down"], Some(Writes)),
             // Less than a cell is free on each node.
             (|status| set_free_bytes(status, 1000), &["nodes_full"], Some(Writes)),

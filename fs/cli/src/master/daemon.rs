@@ -1,0 +1,49 @@
+//! Runs a master, and starts it again in the same process to repair damage.
+
+use std::sync::{Arc, Once};
+use std::time::Duration;
+
+use cairn_master::{Config, ListeningMaster, MemoryBudget, RunError};
+use futures_util::FutureExt;
+use tokio::time::sleep;
+
+use crate::monitoring::{HttpServer, MasterMonitor};
+use crate::output::Failure;
+use crate::process::{StopSignals, notify_ready};
+
+/// Pause before a restart. It limits the load from a disk that keeps failing.
+const RESTART_PAUSE: Duration = Duration::from_millis(500);
+/// Time in which a start may finish after a stop signal. A start that downloads the state can take much longer.
+const START_GRACE: Duration = Duration::from_secs(10);
+
+/// Runs the master until a stop signal, or until an error that a restart cannot repair.
+pub(super) async fn run(
+    config: &Config,
+    memory: MemoryBudget,
+    expected_masters: u32,
+    signals: StopSignals,
+) -> Result<(), Failure> {
+    let (stop, ready) = (signals.first().shared(), Once::new());
+    let is_public = config.public_http || config.insecure;
+    loop {
+        let http = HttpServer::start(config.http.as_deref(), is_public, config.credentials.is_some()).await?;
+        let master = tokio::select! {
+            started = Box::pin(ListeningMaster::start_within(config, memory)) => started?,
+            () = stop.clone().then(|()| sleep(START_GRACE)) => return Ok(()),
+        };
+        master.set_expected_masters(expected_masters);
+        if let Some(http) = &http {
+            http.started(MasterMonitor::start(config, Arc::clone(master.store()), master.backup_status()).await?);
+        }
+        ready.call_once(notify_ready);
+        let should_reopen = master.store().should_reopen();
+        let Err(error) = master.run_until(stop.clone()).await else { return Ok(()) };
+        // The monitor refers to the store.
+        drop(http);
+        if !(matches!(error, RunError::Store(_)) && should_reopen.await) {
+            return Err(error.into());
+        }
+        tracing::warn!(%error, "restarting this master");
+        sleep(RESTART_PAUSE).await;
+    }
+}
