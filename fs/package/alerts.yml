@@ -213,3 +213,11 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} keeps refusing S3 connections"
           description: "Raise `max_connections` in the gateway's configuration, or add a gateway."
+
+      - alert: CairnS3CertificateExpires
+        expr: (cairn_s3_certificate_expiry_timestamp_seconds > 0) - time() < 7 * 86400
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The certificate of {{ $labels.instance }} has expired, or expires within 7 days"
+          description: "Replace the files `tls_certificate` and `tls_key`. The gateway needs no restart."

@@ -203,3 +203,15 @@ tests:
         eval_time: 9m
         exp_samples:
           - {labels: '{}', value: 1}
+
+  - name: only a certificate near its end fires an alert
+    interval: 1m
+    input_series:
+      - {series: 'cairn_s3_certificate_expiry_timestamp_seconds{job="cairn",instance="plain"}', values: '0x20'}
+      - {series: 'cairn_s3_certificate_expiry_timestamp_seconds{job="cairn",instance="old"}', values: '86400x20'}
+      - {series: 'cairn_s3_certificate_expiry_timestamp_seconds{job="cairn",instance="new"}', values: '8640000x20'}
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertstate="firing",alertname="CairnS3CertificateExpires"})
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{instance="old"}', value: 1}

@@ -8,13 +8,16 @@ mod gathered_body;
 mod listener;
 mod metrics;
 mod tls;
+mod validity;
 
 use std::future::pending;
 use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_client::{Client, ClientError};
 use futures_util::FutureExt;
+use futures_util::future::OptionFuture;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
@@ -23,6 +26,7 @@ use config::GatewayConfig;
 use connection::Server;
 use error::GatewayError;
 use listener::Listener;
+use tls::ServerTls;
 
 /// Time that a starting gateway waits for the masters to accept its credentials. It then starts without that result.
 const FIRST_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
@@ -65,7 +69,7 @@ async fn serve(
         tracing::warn!("no elected master has responded yet; S3 requests fail until one does");
     }
 
-    let tls = config.tls()?;
+    let tls = config.tls()?.map(Arc::new);
     let cannot_listen = |source| GatewayError::Listen { address: config.listen, source };
     let listener = Listener::bind(config.listen, config.max_connections).map_err(cannot_listen)?;
     let scheme = if tls.is_some() { "https" } else { "http" };
@@ -73,8 +77,9 @@ async fn serve(
     tracing::info!(endpoint, "serving S3 requests");
     on_ready(gateway.clone(), endpoint);
 
+    let certificate = OptionFuture::from(tls.clone().map(ServerTls::watch_validity));
     let expiry = async {
-        tokio::join!(Box::pin(gateway.clone().expire()), Box::pin(keep_session_open(client)));
+        tokio::join!(Box::pin(gateway.clone().expire()), Box::pin(keep_session_open(client)), certificate);
         pending().await
     };
     let end = async {

@@ -243,3 +243,18 @@ fn check_https(cluster: &DevCluster) {
     assert_eq!((status(&old, "1.3"), status(&new, "1.3")), (0, 200));
     assert_eq!(without_handshake.read(&mut [0]).unwrap(), 0, "the gateway must close a silent connection");
 }
+
+#[test]
+fn expired_certificate_is_logged_and_exported() {
+    let cluster = DevCluster::start(ClusterOptions::small());
+    let script = "openssl req -x509 -nodes -newkey ed25519 -subj /CN=gateway -keyout key.pem -out valid.pem \
+                  && openssl x509 -in valid.pem -signkey key.pem -days 0 -out expired.pem";
+    cairn_tests::tools::shell(script, &cluster.scratch_dir("gateways"), COMMAND_DEADLINE).expect_success();
+    let gateway = OwnGateway::start(&cluster, "expired", "tls_certificate = 'expired.pem'\ntls_key = 'key.pem'");
+    wait::until_true("the gateway warns", COMMAND_DEADLINE, || {
+        gateway.daemon.read_log().lines().any(|line| line.contains("WARN") && line.contains("certificate expired at"))
+    });
+    let metrics = http::get(&gateway.http.address().to_string(), "/metrics").unwrap().body;
+    let expiry = metrics.lines().find_map(|line| line.strip_prefix("cairn_s3_certificate_expiry_timestamp_seconds "));
+    assert!(expiry.is_some_and(|seconds| seconds != "0"), "{metrics}");
+}

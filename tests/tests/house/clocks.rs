@@ -8,13 +8,14 @@ const WALL_CLOCK: &str = concat!("SystemTime::", "now");
 
 /// Paths that may read the wall clock, for displayed times, file modification times, certificates, signatures and
 /// comparisons with the times of `strace`.
-const ALLOWED_PATHS: [&str; 11] = [
+const ALLOWED_PATHS: [&str; 12] = [
     "fs/client/src/blobs/put_options.rs",
     "master/src/clock.rs",
     "fs/mount/src/fuse/adapter.rs",
     "fs/mount/src/filesystem/posix/attributes.rs",
     "fs/backup/src/create.rs",
     "fs/cli/src/",
+    "fs/s3/src/daemon/tls.rs",
     "fs/s3/src/objects/copy.rs",
     "fs/s3/src/store/write_plan.rs",
     "proto/src/security/authority.rs",

@@ -4,6 +4,7 @@ use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 use http::header::CONNECTION;
@@ -61,7 +62,7 @@ pub(super) enum Admission {
 /// The state that all connections share.
 pub(super) struct Server<H> {
     pub(super) handler: H,
-    pub(super) tls: Option<ServerTls>,
+    pub(super) tls: Option<Arc<ServerTls>>,
     pub(super) client_timeout: Duration,
     /// When cancelled, each connection closes after its current request.
     pub(super) stopping: CancellationToken,

@@ -29,6 +29,7 @@ pub(super) struct Metrics {
     pub(super) open_connections: IntGauge,
     pub(super) max_connections: IntGauge,
     pub(super) refused_connections: IntCounter,
+    pub(super) certificate_expiry: IntGauge,
 }
 
 impl Metrics {
@@ -62,6 +63,10 @@ impl Metrics {
             refused_connections: register_int_counter!(
                 "cairn_s3_refused_connections_total",
                 "Number of S3 connections refused because max_connections was reached"
+            )?,
+            certificate_expiry: register_int_gauge!(
+                "cairn_s3_certificate_expiry_timestamp_seconds",
+                "Time at which the gateway's certificate expires; 0 without HTTPS"
             )?,
         })
     }

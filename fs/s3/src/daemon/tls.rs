@@ -5,6 +5,7 @@ use std::io::Read;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::{Duration, SystemTime};
 
 use parking_lot::Mutex;
 use rustls::ServerConfig;
@@ -14,9 +15,13 @@ use rustls::version::{TLS12, TLS13};
 use tokio_rustls::TlsAcceptor;
 
 use super::error::GatewayError;
+use super::metrics::METRICS;
+use super::validity::Validity;
 
 /// Maximum number of bytes read from a PEM file, far more than a certificate chain has.
 const FILE_LIMIT_BYTES: u64 = 1 << 20;
+/// Interval between checks of the certificate's validity period.
+const VALIDITY_INTERVAL: Duration = Duration::from_hours(1);
 
 /// The TLS configuration for new connections. If changed files are unusable, the previous certificate stays in use,
 /// which covers the moment in a renewal when only one of the two files has been replaced.
@@ -28,6 +33,7 @@ pub(super) struct ServerTls {
 
 struct LoadedTls {
     acceptor: TlsAcceptor,
+    validity: Option<Validity>,
     /// The state of both files at the last attempt to load them.
     seen: [Option<FileStamp>; 2],
 }
@@ -52,7 +58,8 @@ impl ServerTls {
     pub(super) fn load(certificate: &Path, key: &Path) -> Result<Self, GatewayError> {
         // Stat before reading, so that a change in between triggers a reload.
         let seen = [certificate, key].map(FileStamp::of);
-        let latest = Mutex::new(LoadedTls { acceptor: read_acceptor(certificate, key)?, seen });
+        let (acceptor, validity) = read_acceptor(certificate, key)?;
+        let latest = Mutex::new(LoadedTls { acceptor, validity, seen });
         Ok(Self { certificate: certificate.to_owned(), key: key.to_owned(), latest })
     }
 
@@ -63,19 +70,42 @@ impl ServerTls {
         if seen != latest.seen {
             latest.seen = seen;
             match read_acceptor(&self.certificate, &self.key) {
-                Ok(acceptor) => {
+                Ok((acceptor, validity)) => {
                     tracing::info!(file = %self.certificate.display(), "reloaded the certificate for new connections");
-                    latest.acceptor = acceptor;
+                    *latest = LoadedTls { acceptor, validity, seen };
+                    self.report_validity(validity);
                 }
                 Err(error) => tracing::warn!(%error, "cannot reload the certificate; keeping the previous one"),
             }
         }
         latest.acceptor.clone()
     }
+
+    /// Reports the certificate's validity now and periodically. Never returns.
+    pub(super) async fn watch_validity(self: Arc<Self>) {
+        loop {
+            // An idle gateway must notice a renewal too.
+            self.acceptor();
+            self.report_validity(self.latest.lock().validity);
+            tokio::time::sleep(VALIDITY_INTERVAL).await;
+        }
+    }
+
+    /// Updates the metric and logs any warning. The certificate stays in use, because this host's clock may be wrong.
+    fn report_validity(&self, validity: Option<Validity>) {
+        METRICS.certificate_expiry.set(validity.map_or(0, |validity| validity.end.timestamp()));
+        let warning = match validity {
+            Some(validity) => validity.warning(SystemTime::now().into()),
+            None => Some("the certificate has a malformed validity period; replace it".to_owned()),
+        };
+        if let Some(warning) = warning {
+            tracing::warn!(file = %self.certificate.display(), "{warning}");
+        }
+    }
 }
 
 /// Builds an acceptor from both files. The PEM parser's errors are replaced, because they quote the file.
-fn read_acceptor(certificate: &Path, key: &Path) -> Result<TlsAcceptor, GatewayError> {
+fn read_acceptor(certificate: &Path, key: &Path) -> Result<(TlsAcceptor, Option<Validity>), GatewayError> {
     let bad_certificate = |why| GatewayError::Tls { setting: "tls_certificate", path: certificate.to_owned(), why };
     let bad_key = |why| GatewayError::Tls { setting: "tls_key", path: key.to_owned(), why };
     let chain: Result<Vec<_>, _> =
@@ -83,6 +113,7 @@ fn read_acceptor(certificate: &Path, key: &Path) -> Result<TlsAcceptor, GatewayE
     let chain = chain.ok().filter(|chain| !chain.is_empty());
     let chain =
         chain.ok_or_else(|| bad_certificate("it has no valid CERTIFICATE section; use a PEM file".to_owned()))?;
+    let validity = Validity::of(&chain[0]);
     let private_key = PrivateKeyDer::from_pem_slice(&read(key).map_err(bad_key)?)
         .map_err(|_| bad_key("it has no valid PRIVATE KEY section; use a PEM file without a passphrase".to_owned()))?;
 
@@ -98,7 +129,7 @@ fn read_acceptor(certificate: &Path, key: &Path) -> Result<TlsAcceptor, GatewayE
         _ => bad_key(format!("{error}; use an ECDSA key, an Ed25519 key, or an RSA key of 2048 to 4096 bits")),
     })?;
     config.alpn_protocols = vec![b"http/1.1".to_vec()];
-    Ok(Arc::new(config).into())
+    Ok((Arc::new(config).into(), validity))
 }
 
 fn read(path: &Path) -> Result<Vec<u8>, String> {
