@@ -62,12 +62,20 @@ function lost_files(cluster) {
   return el("p", {}, "Unreadable: ", ...list, lost > names.length ? ` and ${count(lost - names.length)} more` : "");
 }
 
+/** @type {(losses: Json) => Element} Only administrators receive the mount, the key and the cause. */
+function lost_writes({host, mount, count, last_at, last_key, last_cause}) {
+  const lost = ` has lost ${plural(count, "write")}, the last at ${last_at}`, style = {class: "notice bad"};
+  if (!last_key) return el("p", style, `A mount${lost}. Run cairn status as an administrator for details.`);
+  return el("p", style, "The mount ", user_text(`${host}:${mount}`), `${lost} to `,
+    user_text(JSON.stringify(last_key)), ": ", user_text(last_cause));
+}
+
 function verdict(view) {
   const {health, cluster} = view;
   const parts = [el("h1", {class: health.level === "healthy" ? "" : TONES[health.level]}, headline(health))];
   for (const problem of health.problems) parts.push(el("p", {class: `notice ${TONES[problem.level]}`}, problem.message));
   if (!cluster) return parts;
-  parts.push(lost_files(cluster));
+  parts.push(lost_files(cluster), ...cluster.lost_writes.map(lost_writes));
   const most = cluster.layout ? Number(cluster.layout.split("+")[1]) : 0;
   const spares = Object.keys(cluster.redundancy).filter(spare => spare !== "lost").map(Number).sort((a, b) => b - a);
   parts.push(el("p", {}, `May fail: ${[cluster.may_fail.summary, ...cluster.may_fail.notes].join("; ")}.`));
