@@ -63,7 +63,7 @@ impl Invocation {
             // A closed pipe, as in `cairn ls | head`, is not a failure.
             Err(failure) if failure.is_closed_pipe() => ExitStatus::Done,
             Err(failure) => {
-                console::message(failure.report(&self.subject));
+                console::fatal(failure.report(&self.subject));
                 failure.suggest_key(self.key.as_deref());
                 failure.exit_status()
             }

@@ -15,7 +15,7 @@ use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::reload::Handle;
 use tracing_subscriber::util::SubscriberInitExt;
 
-use crate::output::Failure;
+use crate::output::{Failure, LeveledStderr};
 use escaping::EscapedFields;
 pub(crate) use file::{log_tail, open_log, read_tail};
 
@@ -70,7 +70,7 @@ impl LogArguments {
         let filter = parse_filter(&self.log)?;
         // Do not report logging errors: they also go to standard error, where a second write failure would panic.
         let lines = tracing_subscriber::fmt().log_internal_errors(false);
-        let lines = lines.with_writer(std::io::stderr).with_env_filter(filter);
+        let lines = lines.with_writer(LeveledStderr(tracing::Level::INFO)).with_env_filter(filter);
         match self.log_format {
             LogFormat::Text => {
                 let lines = lines.fmt_fields(EscapedFields).with_ansi(use_color()).with_filter_reloading();

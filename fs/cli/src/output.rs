@@ -4,6 +4,7 @@ pub(crate) mod console;
 mod exit_status;
 mod failure;
 mod format;
+mod journal;
 mod progress;
 mod quoting;
 
@@ -13,5 +14,6 @@ pub(crate) use format::{
     duration, id_text, locality, master_state, node_state, number, plain_table, plural, precise_time, size,
     sort_by_name,
 };
+pub(crate) use journal::LeveledStderr;
 pub(crate) use progress::Progress;
 pub(crate) use quoting::{escape, quote};

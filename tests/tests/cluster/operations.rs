@@ -3,6 +3,7 @@
 mod background_jobs;
 mod health;
 mod installed;
+mod journal;
 mod manual;
 mod many_readers;
 mod many_writers;

@@ -7,9 +7,11 @@ use std::sync::LazyLock;
 
 use cairn_client::ClientError;
 use serde::Serialize;
+use tracing::Level;
 
 use super::exit_status::ExitStatus;
 use super::failure::Failure;
+use super::journal::LeveledStderr;
 use super::quoting::{escape, quote};
 use crate::mount_description::key_of_path;
 
@@ -74,7 +76,18 @@ pub(crate) const WARNING_PREFIX: &str = "cairn: warning: ";
 
 /// Prints a warning to standard error.
 pub(crate) fn warning(text: impl Display) {
-    message(format_args!("{WARNING_PREFIX}{text}"));
+    message_at(Level::WARN, format_args!("{WARNING_PREFIX}{text}"));
+}
+
+/// Prints the error that ends the process.
+pub(crate) fn fatal(text: impl Display) {
+    message_at(Level::ERROR, text);
+}
+
+/// Like [`message`], with a priority for the journal.
+fn message_at(level: Level, text: impl Display) {
+    let mut lines = Vec::new();
+    drop(write_line(&mut lines, *STDERR_IS_TERMINAL, text).and_then(|()| LeveledStderr(level).write_all(&lines)));
 }
 
 /// Returns true if standard error is a terminal, so that progress bars can be drawn.

@@ -9,12 +9,14 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
 use tokio::process::{Child, ChildStderr, ChildStdout};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
+use tracing::Level;
 
 use super::disk::Disk;
 use super::failure::ServerFailure;
 use super::retry::{Backoff, ProblemLog};
 use crate::logging::{LogArguments, LogFormat};
-use crate::output::Failure;
+use crate::output::console::WARNING_PREFIX;
+use crate::output::{Failure, LeveledStderr};
 use crate::process::{DAEMON_STOP_TIMEOUT, NOTIFY_STDOUT, Process, StopOutcome, daemon_command, kill_with_parent};
 
 /// Interval between checks of whether a disk has vanished or returned.
@@ -149,11 +151,22 @@ async fn forward_start(mut output: ChildStdout, token: CancellationToken) {
 async fn forward_log(name: String, log: ChildStderr, is_json: bool) {
     let (mut log, mut line) = (BufReader::new(log), Vec::new());
     while let Ok(1..) = (&mut log).take(LINE_LIMIT_BYTES).read_until(b'\n', &mut line).await {
-        let text = attributed(&name, String::from_utf8_lossy(&line).trim_end(), is_json);
+        let text = String::from_utf8_lossy(&line);
+        let (level, text) = (level_of(&text), attributed(&name, text.trim_end(), is_json));
         // A failure to log cannot be reported anywhere.
-        drop(io::stderr().write_all(text.as_bytes()));
+        drop(LeveledStderr(level).write_all(text.as_bytes()));
         line.clear();
     }
+}
+
+/// Returns the level of a daemon's log line. A line without a level is a fatal error or a panic.
+fn level_of(line: &str) -> Level {
+    let level = match serde_json::from_str::<serde_json::Value>(line) {
+        Ok(object) => object["level"].as_str().and_then(|level| level.parse().ok()),
+        Err(_) if line.starts_with(WARNING_PREFIX) => Some(Level::WARN),
+        Err(_) => line.split_whitespace().nth(1).and_then(|level| level.parse().ok()),
+    };
+    level.unwrap_or(Level::ERROR)
 }
 
 /// Adds the daemon's name to one of its log lines.
@@ -174,4 +187,12 @@ fn json_log_lines_stay_json() {
         let object: serde_json::Value = serde_json::from_str(&attributed("disk1", line, true)).unwrap();
         assert!(object["daemon"] == "disk1" && object["fields"]["message"] == "full", "{object}");
     }
+}
+
+#[test]
+fn forwarded_lines_keep_their_level() {
+    assert_eq!(level_of("2027-01-01T00:00:00.000000Z  WARN cairn_node: slow\n"), Level::WARN);
+    assert_eq!(level_of("2027-01-01T00:00:00.000000Z  INFO cairn_node: key=ERROR\n"), Level::INFO);
+    assert_eq!(level_of(r#"{"level":"WARN","fields":{"message":"a INFO"}}"#), Level::WARN);
+    assert_eq!(level_of("cairn: master m.toml: cannot listen\n"), Level::ERROR);
 }
