@@ -19,6 +19,7 @@ pub use device::Device;
 pub(crate) use device::lock;
 pub(crate) use directory_contents::{database_is_absent, entry_names};
 pub use error::DeviceError;
+pub(crate) use error::is_damaged_text;
 pub use options::DeviceOptions;
 pub(crate) use probe::Probe;
 pub(crate) use registered_device::{RegisteredDevice, describe_hang, find_failed};

@@ -5,7 +5,7 @@ use cairn_disk::replace_file;
 use cairn_proto::ids::{ClusterId, IncarnationId, NodeId};
 use serde::{Deserialize, Serialize};
 
-use crate::devices::{DeviceError, KnownDevice};
+use crate::devices::{DeviceError, KnownDevice, is_damaged_text};
 
 /// Format version of the node directory. Increase it whenever an older binary could misread the contents.
 pub const FORMAT_VERSION: u32 = 2;
@@ -133,6 +133,9 @@ impl Identity {
         let text = match fs::read_to_string(&path) {
             Ok(text) => text,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Err(IdentityError::NotANode(dir.into())),
+            Err(error) if is_damaged_text(&error) => {
+                return Err(IdentityError::Damaged { path, why: error.to_string() });
+            }
             Err(source) => return Err(IdentityError::Io { path, source }),
         };
         let damaged = |why: String| IdentityError::Damaged { path: path.clone(), why };

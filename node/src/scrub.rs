@@ -28,7 +28,7 @@ use tokio_util::sync::CancellationToken;
 
 use checkpoint::{CURSOR_KEY, Checkpoint, SCAN_KEY};
 use findings::Findings;
-use pass::{Pass, PassError, move_logged, run_blocking};
+use pass::{Pass, PassError, run_blocking};
 use persistence::{StoreFaults, load_findings};
 use progress::PassProgress;
 pub(crate) use scrubbers::Scrubbers;
@@ -44,11 +44,10 @@ const REPACK_RETRY_DELAY: Duration = Duration::from_secs(5);
 
 /// Interval between housekeeping runs.
 const HOUSEKEEPING_INTERVAL: Duration = Duration::from_secs(1);
-/// Interval between attempts to empty retired generations. Each attempt reads every chunk record.
+/// Interval between attempts to evacuate retired generations. An attempt may read every chunk record.
 const MIGRATION_INTERVAL: Duration = Duration::from_secs(5);
 /// The failure that heartbeats report while a retired generation exists.
-const MIGRATION_PENDING: &str =
-    "a table is damaged or missing; keep the node running until it has moved the cells, which needs free space";
+const MIGRATION_PENDING: &str = "a table is damaged or missing; keep the node running until it has moved the cells";
 
 /// The scrubber of one store.
 struct Scrubber {
@@ -247,13 +246,16 @@ impl Scrubber {
     }
 
     fn retire_generation(&self, generation: u32, why: &str) -> Result<(), StoreError> {
-        let newest = self.store.generations().last().copied();
-        if newest == Some(generation) {
-            tracing::error!(generation, why, "found a damaged table; moving logged cells to a new generation");
-            self.store.retire_generation(generation)?;
-            self.state.lock().has_retired_generation = true;
-        }
+        self.store.retire_damaged(generation, why)?;
+        self.note_retired_generations();
         Ok(())
+    }
+
+    /// Updates `has_retired_generation`, and returns it.
+    fn note_retired_generations(&self) -> bool {
+        let has_retired = self.store.generations().len() > 1;
+        self.state.lock().has_retired_generation = has_retired;
+        has_retired
     }
 
     fn set_records_damage(&self, why: Option<String>) {
@@ -294,11 +296,11 @@ impl Scrubber {
 
     /// Periodically removes deleted chunks from the findings and empties retired generations, until the store closes.
     /// This runs independently of scrub passes, which can take weeks.
-    async fn run_housekeeping(&self) {
+    async fn run_housekeeping(self: &Arc<Self>) {
         let mut next_migration = Instant::now();
         while self.stop.run_until_cancelled(sleep(HOUSEKEEPING_INTERVAL)).await.is_some() {
             self.forget_deleted();
-            if Instant::now() < next_migration {
+            if !self.note_retired_generations() || Instant::now() < next_migration {
                 continue;
             }
             if let Err(PassError::Failed(error)) = self.migrate_retired_generations().await {
@@ -317,34 +319,16 @@ impl Scrubber {
         }
     }
 
-    /// Moves readable cells out of retired generations, then drops the generations that are no longer used.
-    async fn migrate_retired_generations(&self) -> Result<(), PassError> {
-        if self.store.generations().len() < 2 {
-            return Ok(());
-        }
-        let mut cursor = None;
-        loop {
-            let page = run_blocking(&self.store, move |store| store.list(None, cursor, 1024)).await??;
-            for chunk in &page.chunks {
-                if self.stop.is_cancelled() {
-                    return Err(PassError::Stopped);
-                }
-                match move_logged(&self.store, chunk.segment).await {
-                    Ok(_) => {}
-                    Err(error @ (StoreError::WriteFailed { .. } | StoreError::NoSpace { .. })) => {
-                        return Err(error.into());
-                    }
-                    Err(error) => self.record_damage(chunk.segment, chunk.chunk_index, &error.to_string()),
-                }
-            }
-            cursor = page.chunks.last().map(|chunk| chunk.segment);
-            if !page.more {
-                break;
-            }
-        }
-        self.store.drop_retired_generations().await?;
-        let generations = self.store.generations();
-        self.state.lock().has_retired_generation = generations.len() > 1;
+    /// Evacuates the retired generations, and records the chunks that must be repaired first.
+    async fn migrate_retired_generations(self: &Arc<Self>) -> Result<(), PassError> {
+        let scrub = Arc::clone(self);
+        let evacuate = move |store: &Store| {
+            store.evacuate(&|| scrub.stop.is_cancelled(), &|segment, index, why| {
+                scrub.record_damage(segment, index, why)
+            })
+        };
+        run_blocking(&self.store, evacuate).await??;
+        self.note_retired_generations();
         Ok(())
     }
 }

@@ -1,6 +1,6 @@
 //! The chunk store of one device, built on RocksDB. `node/DESIGN.md` describes its segment states and key spaces.
 //!
-//! Cells are stored in two ways. *Logged* cells go through the write-ahead log into the newest *generation* of the
+//! Cells are stored in two ways. *Logged* cells go through the write-ahead log into the current *generation* of the
 //! `cells` column family. *Bulk* cells are written to table files, which are ingested into a `files-N` family. Such a
 //! table belongs to one chunk, or is a *pack* of several.
 
@@ -20,11 +20,13 @@ mod catalog;
 mod cells;
 mod change;
 mod chunk_record;
+mod damage;
 mod damage_marks;
 mod database;
 mod deletion;
 mod derived;
 mod error;
+mod evacuation;
 mod families;
 mod generations;
 mod grants;
@@ -33,8 +35,10 @@ mod inventory;
 mod key;
 mod open_segment;
 mod open_segments;
+mod opening;
 mod pack;
 mod packer;
+mod placeholders;
 mod placement;
 mod rebuild_transaction;
 mod reclaim;
@@ -42,6 +46,7 @@ mod recovery;
 mod repack;
 mod repair;
 mod reservation;
+mod reserve;
 mod settings;
 mod space;
 mod staging;
@@ -203,7 +208,7 @@ impl Store {
         may_open: impl FnOnce() -> Result<(), StoreError>,
     ) -> Result<(), StoreError> {
         self.drop_replaced_chunk(target).await?;
-        let _admitted = self.admit_write(Some(target), &frames)?;
+        let _admitted = self.admit_write(target, &frames)?;
         let segment = self.open_segment(target, may_open)?;
         let mut progress = segment.progress().await;
         segment.require_writing(&progress)?;
@@ -223,7 +228,7 @@ impl Store {
         may_open: impl FnOnce() -> Result<(), StoreError>,
     ) -> Result<Tally, StoreError> {
         self.drop_replaced_chunk(target).await?;
-        let _admitted = if frames.is_empty() { None } else { Some(self.admit_write(Some(target), &frames)?) };
+        let _admitted = if frames.is_empty() { None } else { Some(self.admit_write(target, &frames)?) };
         let opened = if frames.is_empty() {
             self.segments.find(target.segment, target.transaction, target.chunk_index)
         } else {
@@ -442,8 +447,8 @@ impl Store {
         may_open: impl FnOnce() -> Result<(), StoreError>,
     ) -> Result<Arc<OpenSegment>, StoreError> {
         let database = &self.context.database;
-        let newest = || database.newest_generation();
-        self.segments.open(target.segment, target.transaction, target.chunk_index, newest, || {
+        let current = || database.current_generation();
+        self.segments.open(target.segment, target.transaction, target.chunk_index, current, || {
             match self.record(target.segment)? {
                 Some(_) => Err(StoreError::AlreadySealed { segment: target.segment }),
                 None => may_open(),

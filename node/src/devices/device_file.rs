@@ -6,7 +6,7 @@ use cairn_proto::ids::{DeviceId, NodeId};
 use serde::{Deserialize, Serialize};
 
 use super::DEVICE_FORMAT;
-use super::error::{DeviceError, io_error};
+use super::error::{DeviceError, io_error, is_damaged_text};
 
 pub(super) const DEVICE_FILE: &str = "device.toml";
 /// Temporary file that remains if the process crashes while writing the device file.
@@ -40,8 +40,11 @@ impl DeviceFile {
     /// Reads the device file in `dir`.
     pub(super) fn read(dir: &Path) -> Result<Self, DeviceError> {
         let path = dir.join(DEVICE_FILE);
-        let text = fs::read_to_string(&path).map_err(io_error(&path))?;
         let damaged = |why: String| DeviceError::Damaged { path: path.clone(), why };
+        let text = match fs::read_to_string(&path) {
+            Err(error) if is_damaged_text(&error) => return Err(damaged(error.to_string())),
+            read => read.map_err(io_error(&path))?,
+        };
         let format = toml::from_str::<FormatHeader>(&text).map_err(|error| damaged(error.message().to_owned()))?.format;
         if format > DEVICE_FORMAT {
             return Err(DeviceError::UnsupportedFormat { dir: dir.into(), found: format });

@@ -147,3 +147,8 @@ pub(super) fn io_error(path: &Path) -> impl FnOnce(io::Error) -> DeviceError {
     let path = path.to_owned();
     move |source| DeviceError::Io { path, source }
 }
+
+/// Returns true if a text file cannot be read because of a bad sector, or is no longer valid UTF-8.
+pub(crate) fn is_damaged_text(error: &io::Error) -> bool {
+    error.kind() == io::ErrorKind::InvalidData || error.raw_os_error() == Some(nix::libc::EIO)
+}

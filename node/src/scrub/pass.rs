@@ -198,10 +198,3 @@ pub(super) async fn run_blocking<T: Send + 'static>(
     let done = spawn_blocking(move || work(&store)).await;
     done.map_err(|error| PassError::Failed(StoreError::ReadFailed { why: error.to_string() }))
 }
-
-/// Moves a chunk's logged cells to the newest generation, on the blocking thread pool.
-pub(super) async fn move_logged(store: &Arc<Store>, segment: SegmentId) -> Result<bool, StoreError> {
-    let (store, runtime) = (Arc::clone(store), Handle::current());
-    let moved = spawn_blocking(move || runtime.block_on(store.move_logged(segment))).await;
-    moved.map_err(|error| StoreError::ReadFailed { why: error.to_string() })?
-}

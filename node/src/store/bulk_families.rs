@@ -98,7 +98,7 @@ impl BulkFamilies {
 }
 
 /// Returns false if the table that follows `segment` in a family is unreadable. An ingestion reads the first block of
-/// that table and fails with its error, which stops the node if it is an I/O error.
+/// that table and fails with its error.
 fn is_next_table_readable(rocks: &Rocks, number: u32, segment: SegmentId) -> bool {
     let Some(family) = rocks.cf_handle(&name(number)) else { return false };
     let mut rows = rocks.raw_iterator_cf_opt(&family, settings::scan());

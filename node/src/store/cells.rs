@@ -119,15 +119,26 @@ impl Cells {
 
     /// Reads a cell, which a trim, a repair or a repack may have moved since the chunk's record was read.
     fn stored_or_moved(&self, position: Position) -> Result<Option<Bytes>, StoreError> {
-        if let Some(bytes) = self.stored(position).map_err(|error| self.corrupt(position, &error))? {
-            return Ok(Some(bytes));
+        // After an evacuation, the old place of a rewritten cell can show its earlier version.
+        let is_bulk = matches!(self.placement.lookup(position), Lookup::Bulk(_));
+        let is_settled = || is_bulk || self.database.is_only_generation(self.placement.generation);
+        if !is_settled()
+            && let Some(moved) = self.moved()?
+        {
+            return moved.stored_or_moved(position);
         }
-        match self.database.chunk_record(self.segment)? {
-            Some(record) if record.chunk_index == self.chunk && record.placement != self.placement => {
-                Self { placement: record.placement, ..self.clone() }.stored_or_moved(position)
-            }
-            _ => Ok(None),
+        let stored = self.stored(position).map_err(|error| self.corrupt(position, &error))?;
+        if stored.is_some() && is_settled() {
+            return Ok(stored);
         }
+        self.moved()?.map_or(Ok(stored), |moved| moved.stored_or_moved(position))
+    }
+
+    /// Returns a new reader if the chunk's placement has changed.
+    fn moved(&self) -> Result<Option<Self>, StoreError> {
+        let record = self.database.chunk_record(self.segment)?;
+        let moved = record.filter(|record| record.chunk_index == self.chunk && record.placement != self.placement);
+        Ok(moved.map(|record| Self { placement: record.placement, ..self.clone() }))
     }
 
     pub(super) fn logged(&self, position: Position) -> Result<Option<Bytes>, rocksdb::Error> {

@@ -8,7 +8,7 @@ use prost::Message;
 use super::Tally;
 use super::error::StoreError;
 use super::key::Position;
-use super::placement::{BulkLocation, Membership, Placement};
+use super::placement::{BulkLocation, Lookup, Membership, Placement};
 
 /// The format byte that precedes the protobuf message. Records with any other value are rejected.
 const FORMAT: u8 = 1;
@@ -98,6 +98,11 @@ struct BulkLocationProto {
 }
 
 impl ChunkRecord {
+    /// Returns false if all cells are bulk cells.
+    pub(crate) fn may_have_logged_cells(&self) -> bool {
+        !matches!(self.placement.lookup(Position { stripe: 0, row: 0 }), Lookup::Bulk(_))
+    }
+
     /// Returns the totals of the cells that the store must have.
     pub(crate) fn stored(&self) -> Tally {
         self.kept.as_ref().map_or(self.tally, |kept| kept.tally)

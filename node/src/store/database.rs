@@ -9,28 +9,26 @@ use cairn_proto::ids::SegmentId;
 use fail::fail_point;
 use parking_lot::{Mutex, MutexGuard};
 use rocksdb::properties::{CUR_SIZE_ALL_MEM_TABLES, LIVE_SST_FILES_SIZE};
-use rocksdb::{
-    BoundColumnFamily, ColumnFamilyDescriptor, Direction, Error, ErrorKind, IteratorMode, Options, PrefixRange,
-    WriteBatch,
-};
+use rocksdb::{BoundColumnFamily, ColumnFamilyDescriptor, Direction, IteratorMode, Options, PrefixRange, WriteBatch};
 
 use super::bulk_families::{self, BulkFamilies};
 use super::catalog::Catalog;
 use super::chunk_record::ChunkRecord;
+use super::damage::table_number;
 use super::error::StoreError;
 use super::families::{LoggedFamily, RecordFamily};
-use super::generations::{self, Generations};
+use super::generations::{self, Generations, LoggedTable};
 use super::key::chunks;
-use super::settings::{self, Compression, MemoryShares, RecoveryMode, Rocks, Settings};
+use super::opening::{OpenedDatabase, PACKS_MARKER, existing_only, open_with_recovery};
+use super::placeholders;
+use super::reserve::{Reserve, device_space};
+use super::settings::{self, Compression, MemoryShares, Rocks, Settings};
 use super::totals::Totals;
 
 /// Marker file in the database directory that holds the name of the record family being restored.
 const RESTORE_MARKER: &str = "records.renewed";
 /// Number of record bytes copied in one batch during a restore.
 const BATCH_BYTES: usize = 1 << 20;
-/// An empty column family that marks a store with packs and stored totals. An earlier release would delete the packs,
-/// but it cannot open a database with an unknown family, and its error shows this name.
-const PACKS_MARKER: &str = "this-store-needs-a-later-release";
 /// Size of a record family up to which every start reads all records.
 const CHECKED_RECORD_BYTES: u64 = 1 << 20;
 
@@ -72,14 +70,16 @@ impl Database {
             remove_manifest_mark(dir)
         }
         .map_err(|error| open_error(dir, &error))?;
-        let settings = Settings::new(shares, compression);
-        let opened = open_with_recovery(dir, &settings, !exists).map_err(|error| open_error(dir, &error))?;
-        let OpenedDatabase { rocks, bulk_families, generations, has_gaps } = opened;
+        let settings = Settings::new(shares, compression, Reserve::of(device_space(dir)?.1, shares.headroom_bytes()));
+        let (opened, skipped) = open_with_recovery(dir, &settings, !exists).map_err(|error| open_error(dir, &error))?;
+        let OpenedDatabase { rocks, bulk_families, generations } = opened;
+        placeholders::remove(&rocks).map_err(|error| open_error(dir, &error))?;
+        let (has_gaps, marked) = (skipped.is_some(), generations::marked_damage(dir));
         let watch = ManifestWatcher::start(dir).map_err(|error| open_error(dir, &error))?;
         let bulk_families = BulkFamilies::measure(&rocks, bulk_families);
         let (dir, restoring) = (dir.to_owned(), Mutex::default());
         let has_packs = rocks.cf_handle(PACKS_MARKER).is_some();
-        let shows_damage = has_gaps || generations::is_marked_damaged(&dir) || restore_marker_path(&dir).exists();
+        let shows_damage = has_gaps || marked.is_some() || restore_marker_path(&dir).exists();
         let is_trusted = has_packs && !shows_damage && has_many_records(&rocks);
         let database = Self {
             rocks,
@@ -98,8 +98,11 @@ impl Database {
         if !is_trusted {
             database.restore_damaged_records()?;
         }
-        if generations::is_marked_damaged(&database.dir) {
-            database.retire_generation(database.newest_generation())?;
+        if let Some(why) = skipped.filter(|why| table_number(why).is_some()) {
+            database.retire_damaged(database.current_generation(), &why)?;
+        }
+        if let Some(why) = marked {
+            database.retire_damaged(database.current_generation(), &why)?;
             generations::remove_marker(&database.dir).map_err(|error| open_error(&database.dir, &error))?;
         }
         Ok(database)
@@ -157,7 +160,7 @@ impl Database {
             (None, LoggedFamily::Cells(generation)) => self.generation(generation),
             (None, _) => None,
         };
-        found.expect("record families and the newest generation always exist")
+        found.expect("record families and the current generation always exist")
     }
 
     /// Returns the column families that a change must be written to: both mirrors for records, and none for a dropped
@@ -185,11 +188,11 @@ impl Database {
         self.settings.records(true)
     }
 
-    /// Enables automatic compaction of the record families and the newest generation. The caller must finish recovery
+    /// Enables automatic compaction of the record families and the current generation. The caller must finish recovery
     /// first, because RocksDB refuses all writes once a compaction has read a damaged table.
     pub(crate) fn enable_compaction(&self) -> Result<(), StoreError> {
         let records = RecordFamily::ALL.into_iter().filter_map(|copy| self.rocks.cf_handle(copy.name()));
-        for family in records.chain(self.generation(self.newest_generation())) {
+        for family in records.chain(self.generation(self.current_generation())) {
             let compacted = self.rocks.set_options_cf(&family, &[("disable_auto_compactions", "false")]);
             compacted.map_err(|error| StoreError::WriteFailed { why: error.to_string() })?;
         }
@@ -214,18 +217,94 @@ impl Database {
     }
 
     /// Returns the generation that new cells are written to.
-    pub(crate) fn newest_generation(&self) -> u32 {
-        self.generations.newest()
+    pub(crate) fn current_generation(&self) -> u32 {
+        self.generations.current()
     }
 
-    /// Retires a generation that has a damaged table, so that new cells go to a newer generation.
+    /// Returns how often the current generation has changed since the start.
+    pub(crate) fn generation_switches(&self) -> u64 {
+        self.generations.switches()
+    }
+
+    /// Returns true if `generation` is the only generation, so that no cells are being moved.
+    pub(crate) fn is_only_generation(&self, generation: u32) -> bool {
+        self.generations.is_only(generation)
+    }
+
+    /// Retires a generation permanently, so that new cells go to another generation.
     pub(crate) fn retire_generation(&self, retired: u32) -> Result<(), StoreError> {
-        self.generations.retire(retired, &self.rocks, &self.settings.logged(true))
+        self.generations.retire(retired, None, &self.rocks, &self.settings.logged(true))
     }
 
-    /// Creates a marker file that makes the next start retire the newest generation.
-    pub(crate) fn mark_damaged(&self) -> std::io::Result<()> {
-        generations::mark_damaged(&self.dir)
+    /// Retires the generation, if any, that has the table which the error `why` names. An error that names no table
+    /// retires `suspect` permanently.
+    pub(crate) fn retire_damaged(&self, suspect: u32, why: &str) -> Result<(), StoreError> {
+        let (table, mut generation) = (table_number(why), suspect);
+        if let Some(table) = table {
+            if suspect != self.current_generation()
+                && self.damaged_tables(suspect).is_none_or(|known| known.contains(&table))
+            {
+                return Ok(());
+            }
+            let files = self.rocks.live_files().map_err(|error| read_failure(&error))?;
+            let file = files.iter().find(|file| table_number(&file.name) == Some(table));
+            let Some(owner) = file.and_then(|file| generations::number(&file.column_family_name)) else {
+                return Ok(());
+            };
+            generation = owner;
+        }
+        if generation == self.current_generation() {
+            tracing::error!(generation, why, "found a damaged table; moving its logged cells to a new generation");
+        }
+        self.generations.retire(generation, table, &self.rocks, &self.settings.logged(true))
+    }
+
+    /// Returns the damaged tables of a retired generation, or `None` if it is retired permanently.
+    pub(crate) fn damaged_tables(&self, retired: u32) -> Option<BTreeSet<u64>> {
+        self.generations.damaged_tables(retired)
+    }
+
+    /// Makes a generation current again after its damaged tables were `dropped`. Returns false if it has to wait.
+    pub(crate) fn reinstate_generation(&self, retired: u32, dropped: &BTreeSet<u64>) -> Result<bool, StoreError> {
+        self.generations.reinstate(retired, dropped, &self.rocks)
+    }
+
+    /// Lists the tables of a generation. Each comes after the tables within its key range.
+    pub(crate) fn logged_tables(&self, generation: u32) -> Result<Vec<LoggedTable>, StoreError> {
+        let files = self.rocks.live_files().map_err(|error| read_failure(&error))?;
+        let own = files.iter().filter(|file| generations::number(&file.column_family_name) == Some(generation));
+        let mut tables: Vec<_> = own.filter_map(LoggedTable::of).collect();
+        tables.sort_by_key(|table| (*table.segments.end(), std::cmp::Reverse(*table.segments.start())));
+        Ok(tables)
+    }
+
+    /// Returns the generation that uses the most space.
+    pub(crate) fn largest_generation(&self) -> Result<u32, StoreError> {
+        let mut largest = (0, 0);
+        for generation in self.generations() {
+            largest = largest.max((self.size_of(self.generation(generation))?, generation));
+        }
+        Ok(largest.1)
+    }
+
+    /// Estimates the space of moved and deleted cells that await an evacuation. Returns 0 if no generation is retired.
+    pub(crate) fn surplus_bytes(&self) -> Result<u64, StoreError> {
+        let all = self.generations();
+        if all.len() == 1 {
+            return Ok(0);
+        }
+        let stored = self.size_of(all.into_iter().filter_map(|generation| self.generation(generation)))?;
+        Ok(stored.saturating_sub(self.totals().logged_bytes))
+    }
+
+    /// Returns the reserve for which the tables and compactions are sized.
+    pub(crate) fn reserve(&self) -> Reserve {
+        self.settings.reserve
+    }
+
+    /// Stores the error of a compaction, so that the next start does not compact the damaged table again.
+    pub(crate) fn mark_damaged(&self, why: &str) -> std::io::Result<()> {
+        generations::mark_damaged(&self.dir, why)
     }
 
     /// Drops a retired generation that is no longer referenced.
@@ -294,9 +373,9 @@ impl Database {
         self.bulk_families.recount(&self.rocks, family);
     }
 
-    /// Returns true if `name` is the column family of the newest generation.
-    pub(crate) fn is_newest_generation(&self, name: &str) -> bool {
-        generations::number(name) == Some(self.newest_generation())
+    /// Returns true if `name` is the column family of the current generation.
+    pub(crate) fn is_current_generation(&self, name: &str) -> bool {
+        generations::number(name) == Some(self.current_generation())
     }
 
     /// Parses the number from the name of a bulk family.
@@ -347,8 +426,12 @@ impl Database {
 
     /// Returns the size of all tables and write buffers. The write buffers approximate the size of the write-ahead log.
     pub(crate) fn used_bytes(&self) -> Result<u64, StoreError> {
-        let mut used = self.bulk_families.bytes();
-        for family in self.logged_families() {
+        Ok(self.bulk_families.bytes() + self.size_of(self.logged_families())?)
+    }
+
+    fn size_of<'a>(&self, families: impl IntoIterator<Item = Arc<BoundColumnFamily<'a>>>) -> Result<u64, StoreError> {
+        let mut used = 0;
+        for family in families {
             for property in [LIVE_SST_FILES_SIZE, CUR_SIZE_ALL_MEM_TABLES] {
                 let size = self.rocks.property_int_value_cf(&family, property).map_err(|error| read_failure(&error))?;
                 used += size.unwrap_or(0);
@@ -450,90 +533,6 @@ fn open_error(dir: &Path, why: &dyn std::fmt::Display) -> StoreError {
 
 pub(crate) fn read_failure(error: &rocksdb::Error) -> StoreError {
     StoreError::ReadFailed { why: error.to_string() }
-}
-
-/// A newly opened RocksDB instance and its column family layout.
-struct OpenedDatabase {
-    rocks: Rocks,
-    /// Number of bulk families.
-    bulk_families: u32,
-    generations: Generations,
-    /// Whether synced data was skipped, so that records may reference missing cells.
-    has_gaps: bool,
-}
-
-/// Opens the database in `dir` with the strictest recovery mode that succeeds. A partial database is more useful than
-/// none, because the masters rebuild the missing chunks.
-fn open_with_recovery(dir: &Path, settings: &Settings, create: bool) -> Result<OpenedDatabase, Error> {
-    let mut errors = Vec::new();
-    for mode in RecoveryMode::ALL {
-        match open_families(dir, settings, create, mode) {
-            Ok(opened) => {
-                log_recovery(dir, mode, &errors);
-                return Ok(opened);
-            }
-            // Other errors, such as I/O errors, do not imply that data is lost.
-            Err(error) if error.kind() != ErrorKind::Corruption => return Err(error),
-            Err(error) => errors.push(error),
-        }
-    }
-    Err(errors.pop().expect("every recovery mode failed with an error"))
-}
-
-fn log_recovery(dir: &Path, mode: RecoveryMode, errors: &[Error]) {
-    let dir = dir.display();
-    let why = errors.iter().map(AsRef::as_ref).collect::<Vec<&str>>().join("; ");
-    match mode {
-        RecoveryMode::Strict => {}
-        RecoveryMode::TruncateLog => tracing::warn!(
-            %dir,
-            why,
-            "the end of the log cannot be read and was discarded; after a power failure this affects only \
-             unacknowledged writes, and after disk corruption the masters rebuild the missing chunks"
-        ),
-        RecoveryMode::SkipDamage => tracing::error!(
-            %dir,
-            why,
-            "the database is damaged; skipping unreadable data and starting a full scrub, and the masters \
-             will rebuild the missing chunks"
-        ),
-    }
-}
-
-/// Opens the database with all its column families, and with automatic compaction disabled.
-fn open_families(dir: &Path, settings: &Settings, create: bool, mode: RecoveryMode) -> Result<OpenedDatabase, Error> {
-    let options = settings.database(create, mode);
-    let names = if create { Vec::new() } else { Rocks::list_cf(&options, dir)? };
-    let (bulk_families, generations) = (count_bulk(&names), Generations::from_families(&names));
-    let cells = generations.all().into_iter().map(|generation| (generations::name(generation), settings.logged(false)));
-    // Missing record families are created after opening. A family is missing if the store predates mirroring or a
-    // restore was interrupted.
-    let is_there = |copy: &RecordFamily| create || names.iter().any(|name| name == copy.name());
-    let records = RecordFamily::ALL.into_iter().filter(is_there);
-    let records = records.map(|copy| (copy.name().to_owned(), settings.records(false)));
-    let default = ("default".to_owned(), settings.bulk());
-    let bulk = (0..bulk_families).map(|number| (bulk_families::name(number), settings.bulk()));
-    let marker = names.iter().filter(|name| *name == PACKS_MARKER).map(|name| (name.clone(), settings.bulk()));
-    let descriptors = cells
-        .chain(records)
-        .chain([default])
-        .chain(bulk)
-        .chain(marker)
-        .map(|(name, options): (String, Options)| ColumnFamilyDescriptor::new(name, options));
-    let rocks = Rocks::open_cf_descriptors(&options, existing_only(dir), descriptors)?;
-    Ok(OpenedDatabase { rocks, bulk_families, generations, has_gaps: mode == RecoveryMode::SkipDamage })
-}
-
-/// Returns a path of `dir` with which `mkdir` cannot create it. RocksDB calls `mkdir` for each instance and each new
-/// family. After a disk was detached, it would otherwise write its next logs and tables beneath the mount point.
-fn existing_only(dir: &Path) -> PathBuf {
-    dir.join(".")
-}
-
-/// Returns the number of bulk families. They are created in order and never dropped, so the highest number determines
-/// the count.
-fn count_bulk(names: &[String]) -> u32 {
-    names.iter().filter_map(|name| Database::bulk_number(name)).max().map_or(0, |highest| highest + 1)
 }
 
 fn restore_marker_path(dir: &Path) -> PathBuf {

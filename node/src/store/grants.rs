@@ -35,13 +35,9 @@ impl Store {
     }
 
     /// Accounts for `frames`, which use up the grant of `target`. Fails if they lack space.
-    pub(super) fn admit_write(
-        &self,
-        target: Option<&Target>,
-        frames: &[Frame],
-    ) -> Result<AdmittedWrite<'_>, StoreError> {
+    pub(super) fn admit_write(&self, target: &Target, frames: &[Frame]) -> Result<AdmittedWrite<'_>, StoreError> {
         let bytes = frames.iter().map(|frame| frame.bytes().len() as u64).sum();
-        let open = target.map_or(Ok(None), |target| self.find_open(target))?;
+        let open = self.find_open(target)?;
         let (all, own) = (&self.segments.reservations, open.as_ref().map(|open| &open.reservation));
         self.space.admit_write(bytes, self.context.pending_bytes(), all, own).inspect_err(|_| self.expedite_reclaim())
     }

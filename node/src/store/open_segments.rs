@@ -154,6 +154,11 @@ impl OpenSegments {
         self.state.lock().all().any(|open| open.generation == generation)
     }
 
+    /// Returns true if any unsealed segment among `segments` has cells in `generation`.
+    pub(crate) fn uses_range(&self, generation: u32, segments: &std::ops::RangeInclusive<SegmentId>) -> bool {
+        self.state.lock().all().any(|open| open.generation == generation && segments.contains(&open.id))
+    }
+
     pub(crate) fn was_deleted(&self, segment: SegmentId) -> bool {
         self.state.lock().dropped.contains(segment)
     }

@@ -1,18 +1,18 @@
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::thread::JoinHandle;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use cairn_proto::ids::SegmentId;
 use parking_lot::Mutex;
+use rocksdb::properties::BACKGROUND_ERRORS;
 use rocksdb::{BoundColumnFamily, FlushOptions, Range};
 
 use super::catalog::Source;
 use super::database::{Database, read_failure};
 use super::error::StoreError;
-use super::families::LoggedFamily;
 use super::key::{CellKey, end_of_cells, first_cell, last_cell};
-use super::writer::write_failure;
+use super::writer::{database_failure, require_writable};
 use crate::fatal::FatalSignal;
 
 /// Amount of deleted logged data that triggers a flush and compaction.
@@ -21,6 +21,8 @@ const DEAD_BYTES: u64 = 4 << 20;
 const IDLE_DEAD_BYTES: u64 = 256 << 10;
 /// Time without deletions after which the store counts as idle.
 const IDLE_AFTER: Duration = Duration::from_secs(10);
+/// Delay before a failed compaction is repeated.
+const RETRY_DELAY: Duration = Duration::from_secs(5);
 /// Minimum logged size for which a deleted segment's key range is compacted separately.
 const LARGE_SEGMENT_BYTES: u64 = 1 << 20;
 /// Maximum number of large deleted segments that are tracked individually.
@@ -141,6 +143,8 @@ fn reclaim_when_woken(database: &Database, dead: &Mutex<DeadSpace>, woken: &Rece
     let mut before = 0;
     // Deletions whose key range is too costly to compact while the store has free space.
     let mut postponed = DeadSpace::default();
+    // The first deletions on a full store end the urgency, but the user expects the space of the others too.
+    let mut was_full = false;
     loop {
         let idle = match woken.recv_timeout(IDLE_AFTER) {
             Ok(()) => false,
@@ -149,7 +153,10 @@ fn reclaim_when_woken(database: &Database, dead: &Mutex<DeadSpace>, woken: &Rece
         };
         let mut batch = {
             let mut dead = dead.lock();
-            let is_due = dead.is_due(idle && dead.bytes == before);
+            let is_quiet = idle && dead.bytes == before;
+            was_full |= dead.is_urgent;
+            dead.is_urgent |= is_quiet && std::mem::take(&mut was_full);
+            let is_due = dead.is_due(is_quiet);
             before = dead.bytes;
             if !is_due {
                 continue;
@@ -161,7 +168,14 @@ fn reclaim_when_woken(database: &Database, dead: &Mutex<DeadSpace>, woken: &Rece
         }
         match reclaim(database, &batch, fatal) {
             Ok(left) => postponed.add_unreclaimed(left),
-            Err(error) => tracing::warn!(%error, bytes = batch.bytes, "cannot reclaim the space of deleted cells yet"),
+            Err(error) => {
+                tracing::warn!(%error, bytes = batch.bytes, "cannot reclaim the space of deleted cells; retrying later");
+                let retry_at = Instant::now() + RETRY_DELAY;
+                while woken.recv_timeout(retry_at.saturating_duration_since(Instant::now())).is_ok() {}
+                let mut dead = dead.lock();
+                dead.is_urgent |= batch.is_urgent;
+                dead.add_unreclaimed(batch.into_unreclaimed());
+            }
         }
     }
 }
@@ -172,8 +186,11 @@ fn reclaim(database: &Database, dead: &DeadSpace, fatal: &FatalSignal) -> Result
     flush(database, fatal)?;
     let (from, to) = (first_cell(first), end_of_cells(last));
     let span = Range::new(&from, &to);
-    // Retired generations are never compacted; they are dropped as a whole.
-    let cells = database.logged(LoggedFamily::Cells(database.newest_generation()));
+    // Retired generations are evacuated instead.
+    let Some(cells) = database.generation(database.current_generation()) else { return Ok(None) };
+    // The bindings discard the result of a compaction, but RocksDB counts the failures.
+    let failures = || database.rocks().property_int_value(BACKGROUND_ERRORS).map_err(|error| read_failure(&error));
+    let failures_before = failures()?;
     let span_bytes: u64 = database.rocks().get_approximate_sizes_cf(&cells, &[span]).iter().sum();
     let compacts_span = dead.is_urgent || span_bytes <= SPAN_FACTOR * dead.bytes + SPAN_CHEAP_BYTES;
     if compacts_span {
@@ -183,6 +200,11 @@ fn reclaim(database: &Database, dead: &DeadSpace, fatal: &FatalSignal) -> Result
             let (from, to) = (first_cell(*segment), end_of_cells(*segment));
             database.rocks().compact_range_cf(&cells, Some(from.as_slice()), Some(to.as_slice()));
         }
+    }
+    if failures()? != failures_before {
+        require_writable(database, fatal)?;
+        let why = format!("a compaction lacks space; remove other files from the disk of {}", database.dir().display());
+        return Err(StoreError::NoSpace { why });
     }
     tracing::debug!(bytes = dead.bytes, span_bytes, "reclaimed the space of deleted cells");
     Ok((!compacts_span).then_some(UnreclaimedSpace { bytes: dead.bytes, span: (first, last) }))
@@ -202,7 +224,7 @@ pub(crate) fn flush_families(
     let mut options = FlushOptions::default();
     options.set_wait(true);
     let handles: Vec<_> = families.iter().collect();
-    database.rocks().flush_cfs_opt(&handles, &options).map_err(|error| write_failure(&error, fatal))
+    database.rocks().flush_cfs_opt(&handles, &options).map_err(|error| database_failure(database, &error, fatal))
 }
 
 /// Deletes the packs that the catalog lists as empty. A damaged log can falsify that, so the members decide.

@@ -103,7 +103,7 @@ fn recount(database: &Database) -> Result<Totals, StoreError> {
 fn unreclaimed(database: &Database, files: &[LiveFile], live_bytes: u64) -> Option<UnreclaimedSpace> {
     let (mut table_bytes, mut span) = (0_u64, None);
     for file in files {
-        if !database.is_newest_generation(&file.column_family_name) {
+        if !database.is_current_generation(&file.column_family_name) {
             continue;
         }
         table_bytes += file.size as u64;

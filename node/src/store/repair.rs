@@ -14,12 +14,13 @@ use fail::fail_point;
 use super::cells::Cells;
 use super::change::Change;
 use super::chunk_record::ChunkRecord;
+use super::damage::is_damage;
 use super::database::read_failure;
 use super::error::StoreError;
 use super::families::LoggedFamily;
 use super::key::{Position, chunks, end_of_cells, first_cell, position_of};
 use super::placement::{Lookup, Placement};
-use super::reclaim::drop_table;
+use super::reclaim::{drop_table, flush};
 use super::verification::DamagedTable;
 use super::writer::Durability;
 use super::{Store, Tally, settings};
@@ -92,6 +93,8 @@ pub struct ChunkRepair {
     after: Placement,
     inspector: Inspector,
     has_written: bool,
+    /// The count of generation switches at the start. After a switch, an evacuation may delete the written cells.
+    switches: u64,
 }
 
 impl ChunkRepair {
@@ -138,20 +141,41 @@ impl Store {
         }
         let database = &self.context.database;
         database.clear_cell_cache();
-        let generation = database.newest_generation();
+        self.retire_if_unreadable(segment, &before)?;
+        let switches = database.generation_switches();
+        let generation = database.current_generation();
         let moved = Placement { generation, logged_cells: 0, logged_bytes: 0, ..before.placement };
         let moves_logged = before.placement.generation != generation;
         let after = if moves_logged { moved } else { before.placement };
         let cells = Cells::new(Arc::clone(database), segment, chunk_index, before.placement);
         let damaged_tables = self.damaged_tables.lock().get(&segment).cloned().unwrap_or_default();
         let inspector = Inspector { cells, placement: before.placement, moves_logged, damaged_tables };
-        Ok(Some(ChunkRepair { segment, before, after, inspector, has_written: false }))
+        Ok(Some(ChunkRepair { segment, before, after, inspector, has_written: false, switches }))
+    }
+
+    /// Retires the current generation if it has unreadable cells of the chunk. Repaired cells would only shadow the
+    /// damaged table, and then be compacted with it.
+    fn retire_if_unreadable(&self, segment: SegmentId, record: &ChunkRecord) -> Result<(), StoreError> {
+        let (database, generation) = (&self.context.database, record.placement.generation);
+        let is_current = generation == database.current_generation();
+        let Some(family) = database.generation(generation).filter(|_| is_current) else { return Ok(()) };
+        let bounds = settings::scan_range(first_cell(segment).to_vec()..end_of_cells(segment));
+        let mut rows = database.rocks().raw_iterator_cf_opt(&family, bounds);
+        rows.seek_to_first();
+        while rows.valid() {
+            rows.next();
+        }
+        match rows.status() {
+            Err(error) if is_damage(&error) => database.retire_damaged(generation, error.as_ref()),
+            status => status.map_err(|error| read_failure(&error)),
+        }
     }
 
     /// Writes repaired cells. The chunk record references them only after [`Self::finish_repair`].
     pub async fn write_repaired_cells(&self, repair: &mut ChunkRepair, frames: Vec<Frame>) -> Result<(), StoreError> {
-        let _admitted = self.admit_write(None, &frames)?;
-        self.require_newest(repair)?;
+        let bytes = frames.iter().map(|frame| frame.bytes().len() as u64).sum();
+        self.space.admit_repair(bytes).inspect_err(|_| self.expedite_reclaim())?;
+        self.require_current(repair)?;
         let mut changes = Vec::with_capacity(frames.len());
         for frame in frames {
             let position = Position { stripe: frame.id().stripe, row: frame.id().row };
@@ -165,10 +189,14 @@ impl Store {
 
     /// Durably updates the chunk record to reference the repaired cells, then drops the chunk's damaged tables.
     pub async fn finish_repair(&self, repair: ChunkRepair) -> Result<Tally, StoreError> {
+        self.finish_repair_as(repair, Durability::Synced).await
+    }
+
+    async fn finish_repair_as(&self, repair: ChunkRepair, durability: Durability) -> Result<Tally, StoreError> {
         let (segment, tally) = (repair.segment, repair.before.tally);
         {
             let _sealed = self.record_lock.lock().await;
-            self.require_newest(&repair)?;
+            self.require_current(&repair)?;
             if self.record(segment)?.as_ref() != Some(&repair.before) {
                 return self.abandon_repair(&repair).await;
             }
@@ -178,7 +206,7 @@ impl Store {
                 let placement = Placement { bulk: repair.after.bulk.filter(|_| !leaves_pack), ..repair.after };
                 let record = ChunkRecord { placement, ..repair.before.clone() };
                 let (family, key) = (LoggedFamily::Chunks, chunks::record(segment));
-                self.write(vec![Change::Put { family, key, value: record.encode() }], Durability::Synced).await?;
+                self.write(vec![Change::Put { family, key, value: record.encode() }], durability).await?;
                 fail_point!("chunk-mended", |_| Err(StoreError::WriteFailed { why: "failpoint".to_owned() }));
             }
         }
@@ -204,8 +232,8 @@ impl Store {
         Err(StoreError::NotFound { segment })
     }
 
-    fn require_newest(&self, repair: &ChunkRepair) -> Result<(), StoreError> {
-        if self.context.database.newest_generation() == repair.after.generation {
+    fn require_current(&self, repair: &ChunkRepair) -> Result<(), StoreError> {
+        if self.context.database.generation_switches() == repair.switches {
             return Ok(());
         }
         Err(StoreError::Broken {
@@ -219,32 +247,35 @@ impl Store {
         self.context.database.retire_generation(generation)
     }
 
-    /// Returns the generations of logged cells, oldest first. All except the newest are retired.
+    /// Returns the generations of logged cells, oldest first. All except one are retired.
     pub fn generations(&self) -> Vec<u32> {
         self.context.database.generations()
     }
 
-    /// Moves a sealed chunk's logged cells to the newest generation. Returns true if they were moved. Fails if a cell
+    /// Moves a sealed chunk's logged cells to the current generation. Returns true if they were moved. Fails if a cell
     /// is unreadable, in which case the chunk must be repaired from other nodes.
     pub async fn move_logged(&self, segment: SegmentId) -> Result<bool, StoreError> {
+        self.move_logged_as(segment, Durability::Synced).await
+    }
+
+    pub(super) async fn move_logged_as(&self, segment: SegmentId, durability: Durability) -> Result<bool, StoreError> {
         let Some(record) = self.record(segment)? else { return Ok(false) };
-        if record.placement.generation == self.context.database.newest_generation() {
+        if record.placement.generation == self.context.database.current_generation() {
             return Ok(false);
         }
         let Some(mut repair) = self.begin_repair(segment, record.chunk_index, &record.tally)? else {
             return Ok(false);
         };
-        let mut from = Some(first_cell(segment).to_vec());
+        if repair.before != record {
+            return Ok(false);
+        }
+        let mut from = record.may_have_logged_cells().then(|| first_cell(segment).to_vec());
         while let Some(key) = from {
             let (frames, next) = self.read_logged_batch(segment, &record, &repair, &key)?;
             self.write_repaired_cells(&mut repair, frames).await?;
             from = next;
         }
-        self.finish_move(repair).await
-    }
-
-    async fn finish_move(&self, repair: ChunkRepair) -> Result<bool, StoreError> {
-        match self.finish_repair(repair.without_damaged_tables()).await {
+        match self.finish_repair_as(repair.without_damaged_tables(), durability).await {
             Err(StoreError::NotFound { .. }) => Ok(false),
             ended => ended.map(|_| true),
         }
@@ -284,25 +315,25 @@ impl Store {
     /// remain.
     pub async fn drop_retired_generations(&self) -> Result<usize, StoreError> {
         let database = &self.context.database;
-        let newest = database.newest_generation();
+        let current = database.current_generation();
         let (used, left): (Vec<u32>, Vec<u32>) = database
             .generations()
             .into_iter()
-            .filter(|generation| *generation != newest)
+            .filter(|generation| *generation != current)
             .partition(|generation| self.segments.uses_generation(*generation));
         let mut kept = used.len();
         // Read the records after checking the open segments, so that a segment sealed in between is not missed.
         let named = if left.is_empty() { BTreeSet::new() } else { self.referenced_generations()? };
-        let _sealed = self.record_lock.lock().await;
         for generation in left {
             if named.contains(&generation) {
                 kept += 1;
                 continue;
             }
             // The moved cells must be durable before their old generation is dropped.
-            database.rocks().flush_wal(true).map_err(|error| StoreError::WriteFailed { why: error.to_string() })?;
+            flush(database, &self.context.fatal)?;
+            let _sealed = self.record_lock.lock().await;
             database.drop_generation(generation)?;
-            tracing::info!(generation, "dropped a generation of logged cells that had a damaged table");
+            tracing::info!(generation, "dropped a retired generation of logged cells");
         }
         Ok(kept)
     }

@@ -8,6 +8,8 @@ use rocksdb::{
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::reserve::Reserve;
+
 /// Number of write buffers for logged cells: one is active while the others are flushed.
 const WRITE_BUFFERS: usize = 3;
 /// Maximum and minimum size of a write buffer for logged cells.
@@ -18,8 +20,6 @@ const RECORD_BUFFER_BYTES: usize = 1 << 20;
 const MIN_RECORD_BUFFER_BYTES: usize = 256 << 10;
 /// Minimum capacity of a store's write queue.
 const MIN_WRITE_QUEUE_BYTES: usize = 2 << 20;
-/// Size of the write-ahead log at which the oldest write buffers are flushed, so that log files can be deleted.
-const LOG_BYTES: u64 = 48 << 20;
 /// Maximum number of open tables per node, and the minimum per device. Each open table holds its index and a file
 /// descriptor.
 const OPEN_TABLES: i32 = 512;
@@ -43,10 +43,6 @@ const MIN_CELL_CACHE_BYTES: usize = 1 << 20;
 const TABLE_MEMORY_BYTES: u64 = 2 << 10;
 /// Size at which a block of a bulk table ends. It is small, so that the padding of a pack is small.
 pub(crate) const STAGED_BLOCK_BYTES: usize = 256;
-/// Size of a table of logged cells.
-pub(crate) const LOGGED_TABLE_BYTES: u64 = 16 << 20;
-/// Size of a table of records, and of their first level. Each flush overlaps all of that level, so it must be small.
-const RECORD_TABLE_BYTES: u64 = 16 << 20;
 /// The table format version. Version 6 ties a block's checksum to its offset in the file.
 const TABLE_FORMAT: i32 = 6;
 
@@ -139,7 +135,7 @@ impl MemoryShares {
         (self.block_cache_bytes / 4).clamp(MIN_CELL_CACHE_BYTES, CELL_CACHE_BYTES)
     }
 
-    /// Returns the free disk space that flushes and compactions need, so that RocksDB never runs out of space.
+    /// Returns the minimum free space reserve of a device. Flushes and compactions are sized to fit in the reserve.
     pub fn headroom_bytes(&self) -> u64 {
         2 * self.write_buffer_bytes as u64 * WRITE_BUFFERS as u64
     }
@@ -167,14 +163,15 @@ impl RecoveryMode {
 pub(crate) struct Settings {
     shares: MemoryShares,
     compression: Compression,
+    pub(crate) reserve: Reserve,
     records: Cache,
     cells: Cache,
 }
 
 impl Settings {
-    pub(crate) fn new(shares: MemoryShares, compression: Compression) -> Self {
+    pub(crate) fn new(shares: MemoryShares, compression: Compression, reserve: Reserve) -> Self {
         let records = Cache::new_lru_cache(shares.block_cache_bytes);
-        Self { shares, compression, records, cells: Cache::new_lru_cache(shares.cell_cache_bytes()) }
+        Self { shares, compression, reserve, records, cells: Cache::new_lru_cache(shares.cell_cache_bytes()) }
     }
 
     /// Clears the block caches for cells and records.
@@ -232,7 +229,7 @@ impl Settings {
         options.set_advise_random_on_open(false);
         options.set_max_open_files(self.shares.open_tables);
         options.set_max_background_jobs(2);
-        options.set_max_total_wal_size(LOG_BYTES);
+        options.set_max_total_wal_size(self.reserve.log_bytes());
         options.set_bytes_per_sync(WRITE_BACK_BYTES);
         options.set_wal_bytes_per_sync(WRITE_BACK_BYTES);
         options.set_max_manifest_file_size(MANIFEST_BYTES);
@@ -249,10 +246,9 @@ impl Settings {
     pub(crate) fn logged(&self, compacted: bool) -> Options {
         let mut options = family(self.compression.into(), &filtered(table(Some(&self.cells))));
         options.set_disable_auto_compactions(!compacted);
-        options.set_write_buffer_size(self.shares.write_buffer_bytes);
+        self.fit_in_reserve(&mut options, self.shares.write_buffer_bytes);
         options.set_max_write_buffer_number(i32::try_from(WRITE_BUFFERS).expect("the constant fits in an i32"));
-        options.set_target_file_size_base(LOGGED_TABLE_BYTES);
-        options.set_max_bytes_for_level_base(64 << 20);
+        options.set_max_bytes_for_level_base(self.reserve.base_level_bytes());
         options
     }
 
@@ -269,12 +265,20 @@ impl Settings {
         let mut table = filtered(partitioned(table(Some(&self.records))));
         table.set_partition_filters(true);
         let mut options = family(DBCompressionType::Lz4, &table);
-        options.set_target_file_size_base(RECORD_TABLE_BYTES);
-        options.set_max_bytes_for_level_base(RECORD_TABLE_BYTES);
+        // Each flush overlaps all of the first level, so that level must be small.
+        options.set_max_bytes_for_level_base(self.reserve.table_bytes());
         options.set_disable_auto_compactions(!compacted);
-        options.set_write_buffer_size(self.shares.record_buffer_bytes);
+        self.fit_in_reserve(&mut options, self.shares.record_buffer_bytes);
         options.set_max_write_buffer_number(2);
         options
+    }
+
+    /// Limits a family's tables and compactions, so that a full disk can still compact them.
+    fn fit_in_reserve(&self, options: &mut Options, buffer_bytes: usize) {
+        let table_bytes = self.reserve.table_bytes();
+        options.set_write_buffer_size(buffer_bytes.min(usize::try_from(table_bytes).unwrap_or(usize::MAX)));
+        options.set_target_file_size_base(table_bytes);
+        options.set_max_compaction_bytes(self.reserve.compaction_bytes());
     }
 }
 

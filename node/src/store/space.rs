@@ -1,13 +1,12 @@
-use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use nix::sys::statvfs::statvfs;
 use parking_lot::Mutex;
 
 use super::database::Database;
 use super::error::StoreError;
 use super::reservation::{Reservation, Reservations};
+use super::reserve::{Reserve, device_space};
 
 /// Maximum age of the cached disk statistics.
 const REFRESH_INTERVAL: Duration = Duration::from_millis(250);
@@ -15,9 +14,6 @@ const REFRESH_INTERVAL: Duration = Duration::from_millis(250);
 const REFRESH_AFTER_BYTES: u64 = 16 << 20;
 /// A store that lacks space for a write of this size reports that it refuses writes.
 const SMALL_WRITE_BYTES: u64 = 1 << 20;
-/// The free space reserve is 1/`RESERVE_DIVISOR` of the disk, capped at `MAX_RESERVE_BYTES`.
-const RESERVE_DIVISOR: u64 = 20;
-const MAX_RESERVE_BYTES: u64 = 1 << 30;
 /// Beyond its need, a segment is granted at most 1/`GRANT_DIVISOR` of the space that is left.
 const GRANT_DIVISOR: u64 = 8;
 
@@ -132,16 +128,18 @@ impl SpaceTracker {
     /// Returns the space for the copies of a trim or a rewrite. Both free more than they write, so they may exceed the
     /// storage limit and use the reserve, except for what the write buffers need.
     pub(crate) fn copy_bytes(&self) -> Result<u64, StoreError> {
-        Ok(device(self.database.dir())?.0.saturating_sub(self.headroom_bytes / 2))
+        Ok(device_space(self.database.dir())?.0.saturating_sub(self.headroom_bytes / 2))
     }
 
     /// Fails unless a trim may write `bytes` more.
     pub(crate) fn admit_trim(&self, bytes: u64) -> Result<(), StoreError> {
-        let free_bytes = self.copy_bytes()?;
-        if free_bytes <= bytes {
-            return Err(StoreError::NoSpace { why: format!("the disk is full: {free_bytes} bytes are usable") });
-        }
-        Ok(())
+        check_usable(self.copy_bytes()?, bytes)
+    }
+
+    /// Fails unless a repair may write `bytes` more. It may exceed the storage limit and use most of the reserve.
+    pub(crate) fn admit_repair(&self, bytes: u64) -> Result<(), StoreError> {
+        let (free_bytes, _) = device_space(self.database.dir())?;
+        check_usable(free_bytes.saturating_sub(self.database.reserve().repair_floor_bytes()), bytes)
     }
 
     pub(crate) fn usage(&self, staged_bytes: u64) -> Result<Usage, StoreError> {
@@ -163,21 +161,26 @@ impl SpaceTracker {
     }
 }
 
-fn read_disk_stats(database: &Database, staged_bytes: u64) -> Result<DiskStats, StoreError> {
-    let (free_bytes, device_bytes) = device(database.dir())?;
-    Ok(DiskStats { used_bytes: database.used_bytes()? + staged_bytes, free_bytes, device_bytes })
+fn check_usable(usable_bytes: u64, bytes: u64) -> Result<(), StoreError> {
+    if usable_bytes <= bytes {
+        return Err(StoreError::NoSpace { why: format!("the disk is full: {usable_bytes} bytes are usable") });
+    }
+    Ok(())
 }
 
-#[allow(clippy::useless_conversion, reason = "the field widths differ between platforms")]
-fn device(dir: &Path) -> Result<(u64, u64), StoreError> {
-    let stat = statvfs(dir).map_err(|error| StoreError::ReadFailed { why: format!("{}: {error}", dir.display()) })?;
-    let unit = u64::from(stat.fragment_size());
-    Ok((u64::from(stat.blocks_available()) * unit, u64::from(stat.blocks()) * unit))
+fn read_disk_stats(database: &Database, staged_bytes: u64) -> Result<DiskStats, StoreError> {
+    let (free_bytes, device_bytes) = device_space(database.dir())?;
+    // An evacuation borrows from the reserve. Otherwise writers would be refused, and the masters would give up the
+    // history, for space that is about to return.
+    let lendable = database.reserve().evacuation_bytes().min(free_bytes);
+    let borrowed = database.surplus_bytes()?.min(lendable);
+    let used_bytes = (database.used_bytes()? + staged_bytes).saturating_sub(borrowed);
+    Ok(DiskStats { used_bytes, free_bytes: free_bytes + borrowed, device_bytes })
 }
 
 /// Returns the free space reserve. Writes that would use the reserve are refused.
 fn reserve(disk: &DiskStats, headroom_bytes: u64) -> u64 {
-    (disk.device_bytes / RESERVE_DIVISOR).min(MAX_RESERVE_BYTES).max(headroom_bytes)
+    Reserve::of(disk.device_bytes, headroom_bytes).bytes
 }
 
 fn limit(disk: &DiskStats, configured: Option<u64>, headroom_bytes: u64) -> u64 {

@@ -10,7 +10,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use super::database::Database;
 use super::error::StoreError;
 use super::settings::{self, Compression};
-use super::writer::{ingestion_failure, write_failure};
+use super::writer::{database_failure, write_failure};
 use crate::fatal::FatalSignal;
 
 /// The directory in which tables are written before ingestion, with a limit on concurrent tables.
@@ -141,7 +141,7 @@ fn ingest_group(group: &[Arc<FinishedTable>], database: &Database, fatal: &Fatal
         Some(Err(error)) if error.kind() == ErrorKind::Corruption && group.len() > 1 => {
             return group.chunks(1).for_each(|single| ingest_group(single, database, fatal));
         }
-        Some(ingested) => ingested.map_err(|error| ingestion_failure(database, &error, fatal)),
+        Some(ingested) => ingested.map_err(|error| database_failure(database, &error, fatal)),
         None => Err(StoreError::WriteFailed { why: format!("bulk column family {number} does not exist") }),
     };
     database.recount_bulk(number);

@@ -1,6 +1,6 @@
 //! The sizes that decide between the log, a pack and a chunk's own tables. None depends on the size of the disk.
 
-use super::settings::LOGGED_TABLE_BYTES;
+use super::reserve::LOGGED_TABLE_BYTES;
 
 /// The *table threshold*: a smaller chunk is logged, because the syncs of a table cost more than a second write.
 const THRESHOLD_BYTES: u64 = 256 << 10;

@@ -73,7 +73,7 @@ impl Store {
         let _changing = self.record_lock.lock().await;
         let database = &self.context.database;
         let mut record = self.record(segment)?.ok_or(StoreError::NotFound { segment })?;
-        if record.placement.generation != database.newest_generation() {
+        if record.placement.generation != database.current_generation() {
             return Err(StoreError::Broken { segment, why: "its logged cells must be moved first".to_owned() });
         }
         let changes = self.plan_trim_batch(segment, &mut record, layout, rows, &mut progress)?;

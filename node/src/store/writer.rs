@@ -5,6 +5,7 @@ use rocksdb::{ErrorKind, WriteBatch, WriteOptions};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
 use super::change::Change;
+use super::damage::is_damage;
 use super::database::Database;
 use super::derived::Derived;
 use super::error::StoreError;
@@ -166,32 +167,36 @@ fn write(
     let synced = synced && syncing == WalSyncMode::Synced;
     let options = if synced { settings::durable() } else { WriteOptions::default() };
     let written = database.rocks().write_opt(batch, &options).map(|()| derived.apply(database));
-    written.map_err(|error| match error.kind() {
-        ErrorKind::Corruption => handle_damaged_table(database, &error, fatal),
-        _ => write_failure(&error, fatal),
-    })
+    written.map_err(|error| refused_write(database, &error, fatal))
+}
+
+fn refused_write(database: &Database, error: &rocksdb::Error, fatal: &FatalSignal) -> StoreError {
+    if is_damage(error) { handle_damaged_table(database, error, fatal) } else { write_failure(error, fatal) }
+}
+
+/// Fails if RocksDB refuses all writes because a flush or a compaction has failed.
+pub(crate) fn require_writable(database: &Database, fatal: &FatalSignal) -> Result<(), StoreError> {
+    database.rocks().write(WriteBatch::new()).map_err(|error| refused_write(database, &error, fatal))
 }
 
 /// Handles a compaction that found a damaged block, after which RocksDB refuses all writes. Fails the store and marks
 /// the database, so that the damaged table is not compacted when the store is opened again.
 fn handle_damaged_table(database: &Database, error: &rocksdb::Error, fatal: &FatalSignal) -> StoreError {
     let why = error.to_string();
-    if let Err(error) = database.mark_damaged() {
+    if let Err(error) = database.mark_damaged(&why) {
         tracing::error!(%error, "cannot write the damage marker; the next start will hit the damaged table again");
     }
     fatal.raise(format!("a database table is damaged: {why}"));
     StoreError::WriteFailed { why }
 }
 
-/// Converts the error of a failed ingestion. A corruption error comes either from a damaged bulk table, which fails
-/// only this ingestion, or from a compaction, after which RocksDB refuses all writes. An empty write distinguishes the
-/// two cases.
-pub(crate) fn ingestion_failure(database: &Database, error: &rocksdb::Error, fatal: &FatalSignal) -> StoreError {
-    let is_corruption = |error: &rocksdb::Error| error.kind() == ErrorKind::Corruption;
-    if is_corruption(error) && database.rocks().write(WriteBatch::new()).is_err_and(|error| is_corruption(&error)) {
-        return handle_damaged_table(database, error, fatal);
+/// Converts the error of an ingestion, a flush or a deletion of tables. Damage was found either by the operation, which
+/// then fails alone, or by a compaction, after which RocksDB refuses all writes.
+pub(crate) fn database_failure(database: &Database, error: &rocksdb::Error, fatal: &FatalSignal) -> StoreError {
+    if !is_damage(error) {
+        return write_failure(error, fatal);
     }
-    write_failure(error, fatal)
+    require_writable(database, fatal).err().unwrap_or_else(|| StoreError::WriteFailed { why: error.to_string() })
 }
 
 /// Converts a RocksDB write error. An I/O error fails the store, unless it is a full disk, from which RocksDB recovers
