@@ -6,6 +6,7 @@ mod damaged_data;
 mod fsck;
 mod known_damage;
 mod move_crash_points;
+mod node_blocks;
 mod power_cut;
 mod restart;
 mod soak;
