@@ -24,7 +24,7 @@ use crate::state::totals::{SegmentSet, Spread, Totals};
 use crate::state::{State, keys};
 
 /// Judges segments by the goal.
-pub(super) struct Goal<'a> {
+pub(crate) struct Goal<'a> {
     hardware: &'a Hardware,
     layout: Layout,
     new_files: BestPlacement,
@@ -33,7 +33,7 @@ pub(super) struct Goal<'a> {
 }
 
 impl<'a> Goal<'a> {
-    pub(super) fn read(state: State<'_>, hardware: &'a Hardware) -> Result<Self, StateError> {
+    pub(crate) fn read(state: State<'_>, hardware: &'a Hardware) -> Result<Self, StateError> {
         let layout = state.cluster_settings()?.layout;
         let settings = state.message::<wire::ClusterSettings>(keys::SETTINGS)?;
         Ok(Self {
@@ -107,6 +107,12 @@ impl<'a> Goal<'a> {
         }
     }
 
+    /// Returns whether a write with these numbers of chunks is exposed once it has filled a row.
+    pub(crate) fn exposes_write(&self, chunks: usize, code: usize) -> bool {
+        let counts = u32::try_from(chunks.saturating_sub(code)).ok().zip(u32::try_from(code).ok());
+        counts.is_some_and(|(data, code)| self.defaults.includes(data, code)) && self.misses_goal(chunks, code, |_| 0)
+    }
+
     /// Returns whether new files depend on one of several hosts.
     fn new_files_need_a_host(&self) -> bool {
         self.hardware.levels.iter().any(|(level, label)| label == HOST_LABEL && self.new_files.tolerance(*level) == 0)
@@ -120,15 +126,19 @@ impl<'a> Goal<'a> {
         self.defaults.includes((spread.chunks - spread.code).into(), spread.code.into())
     }
 
-    /// Returns whether the segments miss the goal, and the best placement of their layout would too.
     fn is_out_of_reach(&self, spread: &Spread) -> bool {
-        let best = || BestPlacement::of(&self.hardware.nodes, spread.chunks.into(), spread.code.into());
+        self.misses_goal(spread.chunks.into(), spread.code.into(), |level| spread.tolerance(level))
+    }
+
+    /// Returns whether segments with this `tolerance` at each level miss the goal, and their best placement would too.
+    fn misses_goal(&self, chunks: usize, code: usize, tolerance: impl Fn(usize) -> usize) -> bool {
+        let best = || BestPlacement::of(&self.hardware.nodes, chunks, code);
         let misses = |(level, label): &(usize, String)| {
             let is_goal =
                 self.new_files.tolerance(*level) > 0 || (label == HOST_LABEL && self.is_automatic == Some(true));
-            is_goal && spread.tolerance(*level) == 0 && best().tolerance(*level) == 0
+            is_goal && tolerance(*level) == 0 && best().tolerance(*level) == 0
         };
-        (spread.code == 0 && self.new_files.spare > 0) || self.hardware.levels.iter().any(misses)
+        (code == 0 && self.new_files.spare > 0) || self.hardware.levels.iter().any(misses)
     }
 }
 

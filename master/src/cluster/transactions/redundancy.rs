@@ -2,6 +2,7 @@
 //! because only the client has the unsealed rows.
 
 use std::cell::OnceCell;
+use std::collections::HashMap;
 
 use cairn_proto::ids::{BootId, NodeId, SessionId};
 use cairn_proto::wire;
@@ -19,7 +20,7 @@ use crate::cluster::scheduler::{Candidate, Topology, better_spread};
 pub(crate) struct DegradedWrites {
     /// Writes whose client is expected to restore it soon.
     pub restoring: u64,
-    /// Writes for which no node is free, or whose client is unresponsive.
+    /// Writes for which no node is free, whose client is unresponsive, or whose layout is exposed.
     pub stuck: u64,
 }
 
@@ -55,11 +56,19 @@ impl<'a> RedundancyCheck<'a> {
         degraded.collect()
     }
 
-    /// Counts the degraded segments of all sessions.
-    pub(crate) fn count(&self, is_silent: impl Fn(SessionId) -> bool) -> DegradedWrites {
-        let mut count = DegradedWrites::default();
+    /// Counts the degraded segments of all sessions. `is_exposed` judges a layout by all its chunks and its code chunks.
+    pub(crate) fn count(
+        &self,
+        is_silent: impl Fn(SessionId) -> bool,
+        is_exposed: impl Fn(usize, usize) -> bool,
+    ) -> DegradedWrites {
+        let (mut count, mut layouts) = (DegradedWrites::default(), HashMap::new());
         for segment in self.table.open_segments(None) {
-            let Some(deficit) = self.deficit(&segment) else { continue };
+            let Some(deficit) = self.deficit(&segment) else {
+                let (chunks, code) = (segment.nodes.chunks(), segment.code_chunks);
+                count.stuck += u64::from(*layouts.entry((chunks, code)).or_insert_with(|| is_exposed(chunks, code)));
+                continue;
+            };
             let has_target = deficit.has_free_node || deficit.crowded_node.is_some() || segment.nodes.is_filling();
             if (has_target || deficit.has_suspect_node) && !is_silent(segment.id.session) {
                 count.restoring += 1;

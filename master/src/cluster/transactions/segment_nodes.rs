@@ -67,6 +67,11 @@ impl SegmentNodes {
         Ok(Self { chunks: targets.len(), used: used.collect::<Result<_, Refusal>>()?, moves_chunks: true })
     }
 
+    /// Returns the number of chunks in the segment's layout.
+    pub(super) fn chunks(&self) -> usize {
+        self.chunks.min(CHUNKS_LIMIT)
+    }
+
     /// Returns whether the client can send a lost chunk to this node again.
     pub(super) fn is_reusable(&self, node: NodeId) -> bool {
         self.used.iter().any(|used| used.node == node && used.role == NodeRole::Reusable)

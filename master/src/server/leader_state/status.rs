@@ -7,7 +7,7 @@ use cairn_proto::wire;
 use super::LeaderState;
 use crate::cluster::cluster_settings::contradictions;
 use crate::cluster::scheduler::{DomainLimit, domain_limit, placeable_bytes};
-use crate::cluster::status::{Hardware, retain_exposed};
+use crate::cluster::status::{Goal, Hardware, retain_exposed};
 use crate::cluster::transactions::RedundancyCheck;
 use crate::maintenance::jobs::history_reserve_bytes;
 use crate::metadata::history::oldest_time;
@@ -93,7 +93,9 @@ impl LeaderState {
         let (sessions, now) = (self.sessions.table(), self.clock.now());
         // Count unreported sessions first, so that a session that reports in between appears in at least one count.
         let unreported = sessions.count_awaited(now, self.settings.session_heartbeat * REPORT_WAIT_HEARTBEATS);
-        let writes = RedundancyCheck::new(&self.nodes, &self.transactions).count(|id| sessions.is_silent(id, now));
+        let goal = Goal::read(state, &hardware)?;
+        let writes = RedundancyCheck::new(&self.nodes, &self.transactions)
+            .count(|id| sessions.is_silent(id, now), |chunks, code| goal.exposes_write(chunks, code));
         // Read this flag before the backlog: if it is false, the backlog is complete.
         let is_provisional = self.repair.is_backlog_provisional();
         let counting_repairs = is_provisional || !figures.is_redundancy_current;

@@ -304,7 +304,8 @@ fn redundancy_problems(status: &GetStatusResponse) -> impl Iterator<Item = Probl
             ProblemKind::OpenFilesDegraded,
             status.degraded_writes,
             "open files that stay poorly spread or cannot rebuild a lost chunk",
-            "no node is available, or the writer is not responding or needs an upgrade",
+            "no node is available, or the writer is not responding or needs an upgrade; if the layout has changed, \
+             close the files and run cairn recode --exposed",
         ),
     ]
     .into_iter()

@@ -246,6 +246,19 @@ async fn shrinking_exposes_exactly_the_files_that_depend_on_a_host() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn open_write_that_depends_on_a_host_is_degraded() {
+    let mut cluster = Cluster::new(&[6, 1, 1]).await;
+    for (layout, degraded) in [((1, 2), 0), ((4, 2), 1)] {
+        cluster.set_layout(layout, Some(true)).await.unwrap();
+        let transaction = Some(wire::TransactionId { session: cluster.session.0, sequence: cluster.sequence });
+        let request = wire::OpenTransactionRequest { transaction, key: "open".to_owned(), ..Default::default() };
+        cluster.world.leader.open_transaction(request.try_into().unwrap()).await.unwrap();
+        cluster.fit_layout().await;
+        assert_eq!(cluster.status().await.degraded_writes, degraded);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn chosen_layouts_lower_the_tolerance_without_exposing_files() {
     let mut cluster = Cluster::new(&[3, 3, 3]).await;
     cluster.put("a", SIZES[2], Some((5, 1))).await.unwrap();
