@@ -27,7 +27,7 @@ pub(crate) struct DomainLimit {
     pub domains: Vec<String>,
 }
 
-/// Returns the limit that the failure domains put on the `room` of the nodes, if it is below [`placeable_bytes`].
+/// Returns the limit that the failure domains put on the `room` of the nodes, if any of them may fail.
 ///
 /// A domain that may hold `share` chunks of each segment contributes at most `share * t`.
 pub(crate) fn domain_limit(nodes: &[Candidate], room: fn(&Candidate) -> u64, layout: &Layout) -> Option<DomainLimit> {
@@ -46,8 +46,7 @@ pub(crate) fn domain_limit(nodes: &[Candidate], room: fn(&Candidate) -> u64, lay
         let names = domains.keys().filter_map(|labels| labels.last()).map(|(key, value)| format!("{key} {value}"));
         Some(DomainLimit { bytes: per_chunk.saturating_mul(layout.data() as u64), domains: names.collect() })
     };
-    let lowest = best.shares.iter().enumerate().filter_map(of_level).min_by_key(|limit| limit.bytes)?;
-    (lowest.bytes < placeable_bytes(&nodes.iter().map(room).collect::<Vec<_>>(), layout)).then_some(lowest)
+    best.shares.iter().enumerate().filter_map(of_level).min_by_key(|limit| limit.bytes)
 }
 
 fn contribution(rooms: &[u64], per_chunk: u64) -> u128 {

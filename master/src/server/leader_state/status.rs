@@ -46,6 +46,7 @@ impl LeaderState {
     /// Returns the capacity and the free space that keep the tolerance of new files.
     fn capacity_and_free_space(&self, hardware: &Hardware, layout: &Layout, history_bytes: u64) -> (u64, DomainLimit) {
         let (free, limits) = self.nodes.free_space_and_limits();
+        let free_per_chunk = free.iter().copied().fold(0, u64::saturating_add) / layout.chunks() as u64;
         let reserves: Vec<u64> = limits.iter().copied().map(history_reserve_bytes).collect();
         let [free, total, reserve] = [free, limits, reserves].map(|rooms| placeable_bytes(&rooms, layout));
         let total = domain_limit(&hardware.nodes, |node| node.limit_bytes, layout)
@@ -53,6 +54,10 @@ impl LeaderState {
         let (bytes, domains) = match domain_limit(&hardware.nodes, |node| node.free_bytes, layout) {
             // These domains will be full before the history yields any space.
             Some(limit) if free.saturating_sub(limit.bytes) > reserve => (limit.bytes, limit.domains),
+            // Most of the free space is unusable, because the other domains have too few nodes for a whole segment.
+            Some(limit) if limit.bytes / (layout.data() as u64) < free_per_chunk / 2 => {
+                (limit.bytes.min(free) + history_bytes, limit.domains)
+            }
             limit => (limit.map_or(free, |limit| limit.bytes.min(free)) + history_bytes, Vec::new()),
         };
         (total, DomainLimit { bytes: bytes.min(total), domains })

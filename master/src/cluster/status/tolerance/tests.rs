@@ -297,3 +297,11 @@ async fn small_host_limits_the_free_space_even_while_it_is_down() {
     tokio::time::advance(Duration::from_secs(6)).await;
     assert_eq!(cluster.settle().await.free_bytes, limited.0);
 }
+
+#[tokio::test(start_paused = true)]
+async fn small_host_is_named_if_the_layout_needs_all_its_disks() {
+    let cluster = Cluster::new(&[2, 2, 2]).await;
+    cluster.change_host(2, 0, GIB / 8);
+    let status = cluster.settle().await;
+    assert_eq!((status.free_bytes, status.limiting_domains), (GIB / 2, vec!["host 2".to_owned()]));
+}
