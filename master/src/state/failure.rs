@@ -59,7 +59,7 @@ impl Failure {
             }
             Self::State(StateError::Read(error @ ReadError::Damaged { .. })) => {
                 tracing::error!(%error, "cannot read the replicated state");
-                Status::internal(format!("{error}; if no master is intact, use cairn master restore"))
+                Refusal::NotReady { why: format!("{error}; cairn status shows the next step") }.into()
             }
             Self::State(error) => {
                 tracing::error!(%error, "cannot read the replicated state");

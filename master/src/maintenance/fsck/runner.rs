@@ -49,6 +49,7 @@ pub(crate) struct FsckRunner {
 /// One run of the consistency check.
 pub(crate) struct FsckRun {
     fsck_runner: Arc<FsckRunner>,
+    known: Vec<Problem>,
     _permit: OwnedSemaphorePermit,
 }
 
@@ -70,14 +71,23 @@ impl FsckRunner {
         let place = Arc::clone(&self.permits).try_acquire_owned();
         let place = place
             .map_err(|_| Refusal::NotReady { why: "another fsck is running; wait for it to finish".to_owned() })?;
-        Ok(FsckRun { fsck_runner: Arc::clone(self), _permit: place })
+        Ok(FsckRun { fsck_runner: Arc::clone(self), known: Vec::new(), _permit: place })
     }
 }
 
 impl FsckRun {
+    /// Also reports the damaged `masters`. The check itself may not read their bad blocks.
+    pub(crate) fn with_masters(self, masters: &[wire::MasterStatus]) -> Self {
+        let known = masters.iter().filter(|master| master.damaged).map(|master| {
+            let why = format!("the metadata on {} is damaged; see cairn status", master.name);
+            Problem::new(FsckProblemKind::Incomplete, why)
+        });
+        Self { known: known.collect(), ..self }
+    }
+
     /// Checks all records and nodes, and streams problems and progress to `messages`. Stops early if the client
     /// disconnects.
-    pub(crate) async fn run(self, messages: mpsc::Sender<Result<wire::FsckResponse, Status>>) {
+    pub(crate) async fn run(mut self, messages: mpsc::Sender<Result<wire::FsckResponse, Status>>) {
         let mut reporter = Reporter::new(messages);
         match self.run_checks(&mut reporter).await {
             Ok(()) => {
@@ -90,7 +100,8 @@ impl FsckRun {
         }
     }
 
-    async fn run_checks(&self, reporter: &mut Reporter) -> Result<(), FsckError> {
+    async fn run_checks(&mut self, reporter: &mut Reporter) -> Result<(), FsckError> {
+        reporter.report(std::mem::take(&mut self.known)).await?;
         let FsckRunner { ledger, clock, nodes, reconstruction, .. } = &*self.fsck_runner;
         nodes.wait_for_first_round().await;
         self.await_findings(reporter).await?;

@@ -220,7 +220,7 @@ impl Metadata for LeaderService {
         let begun = self.gate.read(|leader| async move { Ok(leader.fsck_runner.begin()?) }).await?.into_inner();
         Sender::of(&request).log_command("fsck", "cluster");
         let (messages, stream) = mpsc::channel(FSCK_CHANNEL_CAPACITY);
-        tokio::spawn(begun.run(messages));
+        tokio::spawn(begun.with_masters(&self.group.masters()).run(messages));
         Ok(Response::new(ReceiverStream::new(stream)))
     }
 

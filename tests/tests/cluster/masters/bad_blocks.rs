@@ -144,6 +144,7 @@ fn single_master_keeps_its_damaged_state_and_names_the_restore() {
     assert!(!fixture.run(&["master", "backup", "backup"]).succeeded());
     fixture.restart();
     fixture.wait_for_problem("metadata_damaged", "cairn master restore");
+    assert!(!fixture.run(&["fsck"]).succeeded());
     fixture.run(&["put", "file", "new"]).expect_success();
     assert!(file.metadata().unwrap().nlink() > 0);
 
