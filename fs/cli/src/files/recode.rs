@@ -19,6 +19,8 @@ const LIST_PAGE_SIZE: u32 = 1000;
 const CONCURRENT_FILES: usize = 8;
 /// Maximum number of times that a file is copied, if writers keep changing it.
 const ATTEMPTS_PER_FILE: usize = 3;
+/// Maximum number of listings of the exposed files. A rename can hide a file from one listing.
+const EXPOSED_PASSES: usize = 3;
 
 /// Arguments of `cairn recode`.
 #[derive(Debug, Args)]
@@ -90,6 +92,7 @@ impl RecodeArguments {
         let (layout, total_bytes) = self.prepare(client).await?;
         let progress = RefCell::new(Progress::new("recode", total_bytes));
         let (mut report, mut status, mut after) = (RecodeReport::default(), ExitStatus::Done, None);
+        let (mut passes, mut handled_before) = (1, 0);
         loop {
             let page = if self.exposed {
                 client.list_exposed(self.pattern(), after.as_ref(), LIST_PAGE_SIZE).await?.into()
@@ -117,11 +120,21 @@ impl RecodeArguments {
             }
             drop(files);
             after = page.continue_after;
-            if after.is_none() {
-                drop(progress);
-                return console::print_result(self.json, &report, || report.text(layout)).map(|_| status);
+            if after.is_some() {
+                continue;
             }
+            let handled = report.recoded_files + report.vanished_files;
+            if !self.exposed || handled == handled_before || report.failed_files > 0 {
+                break;
+            }
+            if passes == EXPOSED_PASSES {
+                console::warning("exposed files keep changing; stop their writers, and run the command again");
+                break;
+            }
+            (passes, handled_before) = (passes + 1, handled);
         }
+        drop(progress);
+        console::print_result(self.json, &report, || report.text(layout)).map(|_| status)
     }
 }
 
