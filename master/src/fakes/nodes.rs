@@ -335,7 +335,9 @@ impl NodeClient for FakeNodes {
             tokio::time::sleep(delay).await;
         }
         let is_copied = request.sources.iter().any(|source| source.chunk_index == request.chunk_index);
-        let data = segment.layout.unwrap().data as usize;
+        // An empty data chunk needs no source.
+        let data_chunks = &segment.chunks[..segment.layout.unwrap().data as usize];
+        let data = data_chunks.iter().filter(|chunk| chunk.cells > 0).count();
         let rebuild = |node: &mut FakeNode| {
             if (request.sources.len() < data && !is_copied) || node.fail_rebuilds {
                 return Err(Refusal::RebuildFailed { why: "too few sources".to_owned() });

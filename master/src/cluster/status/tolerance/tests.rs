@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use cairn_proto::ids::{BootId, SegmentId, SessionId};
+use cairn_proto::records::checked_layout;
 use cairn_proto::wire;
 use rand::rngs::StdRng;
 use rand::seq::IteratorRandom;
@@ -112,7 +113,12 @@ impl Cluster {
             }),
             ..Default::default()
         };
-        let opened = self.world.leader.open_transaction(request.try_into()?).await?;
+        let mut opened = self.world.leader.open_transaction(request.try_into()?).await?;
+        // A client gives an empty chunk no place.
+        let layout = checked_layout(&opened.layout.unwrap()).unwrap();
+        for empty in (0..layout.data()).filter(|chunk| layout.chunk_size(size_bytes, *chunk).cells == 0) {
+            opened.targets[empty] = wire::NodeInfo::default();
+        }
         let commit = self.world.written(self.session, self.sequence, key, &opened, size_bytes);
         self.world.leader.blobs.commit(commit).await.unwrap();
         self.sizes.insert(key.to_owned(), size_bytes);
