@@ -158,8 +158,11 @@ impl From<FsckProblem> for Problem {
         let (kind, next_step) = name_and_next_step(problem.kind());
         // Restoring or deleting the key would replace a current file that may be intact.
         let is_lost_version = problem.former_version && problem.kind() == FsckProblemKind::LostSegment;
-        let next_step =
-            if is_lost_version { "start the missing nodes; if all are up, let the version expire" } else { next_step };
+        let next_step = if is_lost_version {
+            "start the missing nodes; if all are up, let the version expire, or save the file and run cairn rm --purge"
+        } else {
+            next_step
+        };
         let text = |text: String| Some(text).filter(|text| !text.is_empty());
         Self {
             kind,
