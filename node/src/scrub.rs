@@ -324,7 +324,7 @@ impl Scrubber {
         let scrub = Arc::clone(self);
         let evacuate = move |store: &Store| {
             store.evacuate(&|| scrub.stop.is_cancelled(), &|segment, index, why| {
-                scrub.record_damage(segment, index, why)
+                scrub.record_damage(segment, index, why);
             })
         };
         run_blocking(&self.store, evacuate).await??;

@@ -21,6 +21,7 @@ pub(super) enum Work {
 
 /// The chunks of a segment that have to be rebuilt or moved.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[allow(clippy::struct_excessive_bools, reason = "the flags occur in combination")]
 pub(super) struct Damage {
     /// Number of further chunks that the segment can lose. Negative if the segment is already unreadable.
     pub(super) spare: i64,
