@@ -52,18 +52,36 @@ impl ImportArguments {
 }
 
 fn read_credentials() -> Result<S3Credentials, Failure> {
-    let mut input = String::new();
+    let mut input = Vec::new();
     // A terminal would show the secret.
     if !io::stdin().is_terminal() {
-        let read = io::stdin().take(INPUT_LIMIT_BYTES).read_to_string(&mut input);
+        let read = io::stdin().take(INPUT_LIMIT_BYTES).read_to_end(&mut input);
         read.map_err(|source| Failure::System { action: "read standard input", source })?;
     }
+    let input = decode(&input);
     let find = |name| {
         let missing =
             || Failure::usage(format!("standard input must be a file or pipe with exactly one line {name}=..."));
-        value_of(&input, name).map(str::to_owned).ok_or_else(missing)
+        let value = value_of(&input, name).ok_or_else(missing)?;
+        if value.contains(char::REPLACEMENT_CHARACTER) {
+            return Err(Failure::usage(format!("{name} has an unknown encoding; save the input as UTF-8")));
+        }
+        Ok(value.to_owned())
     };
     Ok(S3Credentials { id: find("AWS_ACCESS_KEY_ID")?, secret: find("AWS_SECRET_ACCESS_KEY")? })
+}
+
+/// Decodes UTF-8, or UTF-16 with a byte order mark, which is common on Windows. Joined files have several marks.
+fn decode(bytes: &[u8]) -> String {
+    let utf16 = |unit: fn([u8; 2]) -> u16| {
+        String::from_utf16_lossy(&bytes.as_chunks::<2>().0.iter().copied().map(unit).collect::<Vec<_>>())
+    };
+    let text = match bytes {
+        [0xff, 0xfe, ..] => utf16(u16::from_le_bytes),
+        [0xfe, 0xff, ..] => utf16(u16::from_be_bytes),
+        _ => String::from_utf8_lossy(bytes).into_owned(),
+    };
+    text.replace('\u{feff}', "").replace('\r', "\n")
 }
 
 /// Returns the only value of `name` in an environment file or an AWS credentials file.
@@ -80,7 +98,16 @@ fn value_of<'a>(input: &'a str, name: &str) -> Option<&'a str> {
 
 #[cfg(test)]
 mod tests {
-    use super::value_of;
+    use super::{decode, value_of};
+
+    #[test]
+    fn byte_order_marks_select_the_encoding() {
+        let text = "\u{feff}ID=ä\r\n";
+        let utf16 = |bytes: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(bytes).collect::<Vec<_>>();
+        for input in [text.as_bytes().to_vec(), utf16(u16::to_le_bytes), utf16(u16::to_be_bytes)] {
+            assert_eq!(value_of(&decode(&input), "ID"), Some("ä"));
+        }
+    }
 
     #[test]
     fn input_must_have_exactly_one_value() {

@@ -135,6 +135,8 @@ fn read_acceptor(certificate: &Path, key: &Path) -> Result<(TlsAcceptor, Option<
 fn read(path: &Path) -> Result<Vec<u8>, String> {
     let mut bytes = Vec::new();
     let read = File::open(path).and_then(|file| file.take(FILE_LIMIT_BYTES).read_to_end(&mut bytes));
+    // PEM is ASCII, so this drops byte order marks and decodes UTF-16.
+    bytes.retain(|byte| *byte != 0 && byte.is_ascii());
     read.map(|_| bytes).map_err(|error| error.to_string())
 }
 
@@ -173,6 +175,15 @@ mod tests {
         let second = tls.acceptor();
         assert!(!Arc::ptr_eq(first.config(), second.config()));
         assert!(Arc::ptr_eq(second.config(), tls.acceptor().config()), "unchanged files must not be loaded again");
+    }
+
+    #[test]
+    fn byte_order_marks_and_utf_16_are_accepted() {
+        let (file, text) = (tempfile::NamedTempFile::new().unwrap(), format!("\u{feff}{}", new_pem()));
+        for bytes in [text.as_bytes().to_vec(), text.encode_utf16().flat_map(u16::to_le_bytes).collect()] {
+            fs::write(&file, bytes).unwrap();
+            assert!(ServerTls::load(file.path(), file.path()).is_ok());
+        }
     }
 
     #[test]

@@ -8,6 +8,7 @@ use tokio::sync::OwnedSemaphorePermit;
 
 use super::head::Head;
 use crate::model::body_check::BodyCheck;
+use crate::model::text::without_byte_order_mark;
 use crate::model::xml;
 use crate::store::{Budget, Frames, REQUEST_DOCUMENTS_LIMIT_BYTES, SMALL_DOCUMENT_BYTES, Store};
 
@@ -62,8 +63,13 @@ pub(crate) async fn read_document(
         return Err(s3_error!(MalformedXML, "the document has more elements than any valid request"));
     }
     let memory = reserve(&store.parsed_documents, parsed_bytes).await?;
-    let is_json = head.parameters.get("policy").is_some();
-    Ok((if is_json { document } else { xml::normalize(&document)? }, memory))
+    let text = without_byte_order_mark(&document);
+    let normalized = if head.parameters.get("policy").is_some() {
+        text.map_err(|why| s3_error!(MalformedPolicy, "{why}"))?.to_vec()
+    } else {
+        xml::normalize(text.map_err(|why| s3_error!(MalformedXML, "{why}"))?)?
+    };
+    Ok((normalized, memory))
 }
 
 async fn reserve(budget: &Budget, bytes: usize) -> S3Result<Option<OwnedSemaphorePermit>> {
