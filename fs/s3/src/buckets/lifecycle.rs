@@ -32,12 +32,26 @@ pub(crate) async fn put(
         rule.id = Some(Uuid::now_v7().to_string());
     }
     Rules::new(&configuration.rules, bucket_marker(&bucket)?.as_str())?;
+    configuration.rules.iter().try_for_each(require_selection)?;
     let document = xml::encode(&configuration)?;
     if xml::decode::<BucketLifecycleConfiguration>(document.as_bytes())? != configuration {
         return Err(s3_error!(InvalidArgument, "a rule has a control character, or a Date that is not in UTC"));
     }
     store.write_setting(caller, &bucket, BucketSettingKind::Lifecycle, Some(document)).await?;
     Ok(S3Response::new(dto::PutBucketLifecycleConfigurationOutput::default()))
+}
+
+/// Fails if a new rule selects all objects only by omission. Stored rules of that kind stay in effect.
+fn require_selection(rule: &dto::LifecycleRule) -> S3Result<()> {
+    let only_empty_and =
+        dto::LifecycleRuleFilter { and: Some(dto::LifecycleRuleAndOperator::default()), ..Default::default() };
+    if rule.prefix.is_none() && rule.filter.as_ref().is_none_or(|filter| *filter == only_empty_and) {
+        return Err(s3_error!(
+            MalformedXML,
+            "a rule has no selection; add a Filter with a condition, or an empty Filter for all objects"
+        ));
+    }
+    Ok(())
 }
 
 pub(crate) async fn delete(
@@ -47,4 +61,13 @@ pub(crate) async fn delete(
 ) -> S3Result<S3Response<dto::DeleteBucketLifecycleOutput>> {
     store.write_setting(caller, &request.input.bucket, BucketSettingKind::Lifecycle, None).await?;
     Ok(S3Response::new(dto::DeleteBucketLifecycleOutput::default()))
+}
+
+#[test]
+fn stored_rule_without_a_selection_stays_in_effect() {
+    let stored =
+        b"<LifecycleConfiguration><Rule><Expiration><Days>1</Days></Expiration><Status>Enabled</Status></Rule>\
+        </LifecycleConfiguration>";
+    let rules = xml::decode::<BucketLifecycleConfiguration>(stored).unwrap().rules;
+    assert!(Rules::new(&rules, "b/").is_ok() && require_selection(&rules[0]).is_err());
 }

@@ -1,10 +1,14 @@
 //! XML documents.
 
+mod structure;
+
 use memchr::{memchr_iter, memchr2_iter, memmem};
 use quick_xml::events::{BytesText, Event};
 use quick_xml::{Reader, Writer};
 use s3s::xml::{Deserialize, Deserializer, Serialize, Serializer};
 use s3s::{S3Error, S3Result, s3_error};
+
+use structure::StructureCheck;
 
 /// Upper estimate of the memory for one parsed element. The worst case is an empty `Part` in a growing list.
 const ELEMENT_BYTES: usize = 320;
@@ -17,10 +21,10 @@ pub(crate) fn memory_to_parse(document: &[u8]) -> usize {
 }
 
 /// Rewrites CDATA sections and character references as text. `s3s` would drop the former, and refuse most of the
-/// latter above U+FFFF.
+/// latter above U+FFFF. Fails if `s3s` would skip a part of the document.
 pub(crate) fn normalize(document: &[u8]) -> S3Result<Vec<u8>> {
     let (mut reader, mut writer) = (Reader::from_reader(document), Writer::new(Vec::with_capacity(document.len())));
-    let mut allows = text_rule(b"");
+    let mut structure = StructureCheck::default();
     loop {
         let event = match reader.read_event().map_err(malformed)? {
             Event::Eof => return Ok(writer.into_inner()),
@@ -32,27 +36,8 @@ pub(crate) fn normalize(document: &[u8]) -> S3Result<Vec<u8>> {
             },
             other => other,
         };
-        match &event {
-            Event::Start(element) => allows = text_rule(element.name().as_ref()),
-            Event::End(_) => allows = text_rule(b""),
-            Event::Text(_) | Event::GeneralRef(_) if !event.iter().all(allows) => {
-                return Err(malformed("a filter may contain only elements, and a number only digits"));
-            }
-            _ => {}
-        }
+        structure.check(&event).map_err(malformed)?;
         writer.write_event(event).map_err(S3Error::internal_error)?;
-    }
-}
-
-/// Returns a test for the bytes of an element's text. `s3s` would read the filter `logs/` as one for all objects, and
-/// `1,000` days as one day.
-fn text_rule(element: &[u8]) -> fn(&u8) -> bool {
-    match element {
-        b"Filter" | b"And" => u8::is_ascii_whitespace,
-        b"Days" | b"DaysAfterInitiation" | b"ObjectSizeGreaterThan" | b"ObjectSizeLessThan" => {
-            |byte| byte.is_ascii_digit() || *byte == b'-'
-        }
-        _ => |_| true,
     }
 }
 
@@ -79,9 +64,34 @@ mod tests {
     use super::{decode, memory_to_parse, normalize};
 
     #[test]
-    fn no_text_of_a_lifecycle_rule_is_dropped() {
-        assert!(normalize(b"<Filter> <Prefix>logs/</Prefix> </Filter> <Days>1000</Days> ").is_ok());
-        assert!(normalize(b"<Filter>logs/</Filter>").is_err() && normalize(b"<Days>1,000</Days>").is_err());
+    fn no_part_of_a_document_is_dropped() {
+        for document in [
+            "\u{feff}<?xml version='1.0'?>\r\n<Rule xmlns='a'> <Filter/>&#13; <Prefix>logs/</Prefix> </Rule>\n",
+            "<Expiration><Days>-1000</Days></Expiration>",
+            "<Grant><Grantee xmlns:xsi='a' xsi:type='Group'/></Grant>",
+        ] {
+            assert!(normalize(document.as_bytes()).is_ok(), "{document}");
+        }
+        for document in [
+            "<Filter>logs/</Filter>",
+            "<Filter><Prefix></Prefix>logs/</Filter>",
+            "<Filter Prefix='logs/'/>",
+            "<Rule>logs/<Prefix/></Rule>",
+            "<Rule><Prefix/><![CDATA[logs/]]></Rule>",
+            "<LifecycleConfiguration><Prefix>logs/</Prefix></LifecycleConfiguration>",
+            "<Days>1,000</Days>",
+            "<Days>1-30</Days>",
+            "<Days>1&#45;30</Days>",
+            "<Delete><VersionId>1</VersionId></Delete>",
+            "<Object><Key>a</Key>.tmp</Object>",
+            "<AccessControlList><Deny/></AccessControlList>",
+            "<CompleteMultipartUpload><part/></CompleteMultipartUpload>",
+            "<TagSet>keep=yes</TagSet>",
+            "a<Delete/>",
+            "<Delete/>a",
+        ] {
+            assert!(normalize(document.as_bytes()).is_err(), "{document}");
+        }
     }
 
     #[test]

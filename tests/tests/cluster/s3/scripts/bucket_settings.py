@@ -7,6 +7,7 @@ from datetime import datetime, timezone
 from botocore import UNSIGNED
 
 from fixture import HTTP, AccessKey, allow, cairn, client, content, policy, run, wait_until
+from raw_http import Request
 from rights import RightsTest
 
 PUBLIC = {"ACL": "public-read"}
@@ -84,6 +85,29 @@ class BucketSettings(RightsTest):
         cairn("recode", f"{self.bucket}/recoded", "--layout", "1+1")
         self.assertEqual(self.public_keys(), ["parts", "recoded"])
 
+    def test_policy_may_have_a_byte_order_mark(self) -> None:
+        self.put("open")
+        document = policy(allow("GetObject", f"{self.bucket}/open"))
+        request = Request("PUT", f"/{self.bucket}", {"policy": ""}).sign()
+        self.assertIn(b"save it as UTF-8", request.send(document.encode("utf-16")).body)
+        self.assertIsNone(request.send(document.encode("utf-8-sig")).code)
+        self.assertEqual(self.s3.get_bucket_policy(Bucket=self.bucket)["Policy"], document)
+        self.assertEqual(self.public_keys(), ["open"])
+
+    def test_rule_selects_all_objects_only_explicitly(self) -> None:
+        def error_code(selection: str, outside: str = "") -> str | None:
+            rule = f"<Rule>{selection}<Status>Enabled</Status><Expiration><Days>1</Days></Expiration></Rule>"
+            document = f"<LifecycleConfiguration>{outside}{rule}</LifecycleConfiguration>"
+            return Request("PUT", f"/{self.bucket}", {"lifecycle": ""}).sign().send(document.encode("utf-8-sig")).code
+
+        for selection in ["", "a/", "<Prefix/>a/", "<Filter Prefix='a/'/>", "<Filter><And/></Filter>"]:
+            self.assertEqual(error_code(selection), "MalformedXML", selection)
+        self.assertEqual(error_code("<Filter/>", outside="<Prefix>a/</Prefix>"), "MalformedXML")
+        self.assertIsNotNone(error_code("<Filter><Tag/></Filter>"))
+        self.assert_no_settings()
+        for selection in ["<Filter/>", "<Prefix/>", "<Filter>\n  <Prefix></Prefix>\n</Filter>"]:
+            self.assertIsNone(error_code(selection), selection)
+
     def test_bucket_can_refuse_acls(self):
         self.bucket += "-enforced"
         self.s3.create_bucket(Bucket=self.bucket, ObjectOwnership="BucketOwnerEnforced")
@@ -144,7 +168,7 @@ class BucketSettings(RightsTest):
 
     def test_imported_key_signs_with_its_own_rights(self):
         key, file = AccessKey("minio-app", "an old+/s"), self.scratch / "key.env"
-        file.write_text(f"AWS_ACCESS_KEY_ID={key.id}\nAWS_SECRET_ACCESS_KEY={key.secret}\n")
+        file.write_text(f"AWS_ACCESS_KEY_ID={key.id}\nAWS_SECRET_ACCESS_KEY={key.secret}\n", encoding="utf-8-sig")
 
         def import_key(right, exit_code=0):
             command = f'"$TEST_CAIRN" key import app --{right} {self.bucket}/ <"$0" 2>&1'
