@@ -1,6 +1,7 @@
 //! The option `--at`, which names a point in the history.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use cairn_client::{Client, ClientError, FoundBlob, KeyVersion, KeyView, Point, Scope};
 use cairn_proto::records::{Key, check_snapshot_name};
@@ -17,8 +18,9 @@ pub(crate) const VERSION_PREFIX: &str = "version:";
 /// The prefix of a point that is a state of all keys, as `cairn changes` shows it.
 const STATE_PREFIX: &str = "point:";
 /// The accepted forms of a point, for help texts and errors.
-pub(crate) const POINT_FORMS: &str = "a span before now (10m, yesterday), a local time (2026-01-31 14:05, or 14:05 for today), a time \
-     with a zone (2026-01-31 14:05 UTC), a snapshot's name, point:N from cairn changes, or version:N from cairn versions";
+pub(crate) const POINT_FORMS: &str = "now, a span before now (10m, yesterday), a local time (2026-01-31 14:05, Jan 31 14:05, \
+     2:05 PM, or today for midnight), a time with a zone (2026-01-31 14:05 UTC, or the output of date in English), \
+     a snapshot's name, point:N from cairn changes, or version:N from cairn versions";
 /// Maximum number of keys that a message about an inexact state names.
 const NAMED_KEYS_LIMIT: usize = 5;
 
@@ -142,13 +144,31 @@ fn parse_in_zone<Zone: TimeZone>(text: &str, now: &DateTime<Zone>) -> Result<Poi
         return Ok(Point::Yesterday);
     }
     if check_snapshot_name(text).is_ok() {
-        return Ok(Point::Snapshot(text.to_owned()));
+        return Ok(match named_time(text, now) {
+            Some(time) => Point::SnapshotOr(text.to_owned(), Box::new(time)),
+            None => Point::Snapshot(text.to_owned()),
+        });
+    }
+    if let Some(time) = parse_time(text, now)? {
+        return Ok(Point::Time(time));
     }
     if text.starts_with(|first: char| first.is_ascii_digit()) && !text.contains(['-', ':']) {
         let span = values::duration(text.strip_suffix("ago").unwrap_or(text));
         return span.map(Point::Ago).map_err(|error| error.to_string());
     }
-    parse_time(text, now)?.map(Point::Time).ok_or_else(invalid)
+    Err(invalid())
+}
+
+/// Returns the time that `word` names, if any.
+fn named_time<Zone: TimeZone>(word: &str, now: &DateTime<Zone>) -> Option<Point> {
+    let today_at = |hour| now.date_naive().and_hms_opt(hour, 0, 0)?.and_local_timezone(now.timezone()).earliest();
+    match word.to_ascii_lowercase().as_str() {
+        "now" => Some(Point::Ago(Duration::ZERO)),
+        "yesterday" => Some(Point::Ago(Duration::from_hours(24))),
+        // Some zones skip midnight when summer time begins.
+        "today" => today_at(0).or_else(|| today_at(1)).map(|start| Point::Time(start.into())),
+        _ => None,
+    }
 }
 
 #[cfg(test)]
@@ -191,7 +211,7 @@ mod tests {
         assert_eq!(parse("2026-01-31 UTC"), Ok(at(NOON - 12 * 3600, 0)));
         assert_eq!(parse("yesterday 14:00"), Ok(at(NOON - 24 * 3600, 0)));
         assert_eq!([parse("yesterday"), parse("point:7")], [Ok(Point::Yesterday), Ok(Point::State(7))]);
-        for text in ["26-12-27", "20-12-27Z", "26-12-27 10:00Z", "2026-01-31-05", "12:00 CET", "12:00 UTC+2", "+01:00"]
+        for text in ["26-12-27", "20-12-27Z", "26-12-27 10:00Z", "2026-01-31-05", "12:00 ABC", "12:00 UTC+2", "+01:00"]
         {
             assert!(parse(text).is_err(), "{text}");
         }
@@ -203,6 +223,10 @@ mod tests {
             assert_eq!(parse(text), Ok(Point::Ago(Duration::from_mins(90))), "{text}");
         }
         assert_eq!(parse("daily-2026-01-31"), Ok(Point::Snapshot("daily-2026-01-31".to_owned())));
+        assert_eq!(parse("2 pm"), Ok(at(NOON, 0)));
+        for (word, time) in [("now", Point::Ago(Duration::ZERO)), ("Today", at(NOON - 14 * 3600, 0))] {
+            assert_eq!(parse(word), Ok(Point::SnapshotOr(word.to_owned(), Box::new(time))));
+        }
         assert_eq!(parse("version:12"), Ok(Point::Index(12)));
         for text in
             ["", "10", "-10m", "2026-02-30", "25:00", "version:0", "version:x", "@-1", "@1e99", "a b", "31/01/2026"]

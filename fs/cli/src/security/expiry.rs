@@ -5,7 +5,7 @@ use cairn_client::{Client, ClientError};
 use cairn_proto::values;
 use chrono::Utc;
 
-use crate::time_parser::parse_time;
+use crate::time_parser::parse_future_time;
 
 const EXPECTED: &str =
     "expected a duration (90d), a time in UTC or with a zone (2031-05-01, 2031-05-01 12:00+02:00), or never";
@@ -27,7 +27,7 @@ impl FromStr for Expiry {
         if text.eq_ignore_ascii_case("never") {
             return Ok(Self::Never);
         }
-        if let Some(time) = parse_time(text, &Utc::now())? {
+        if let Some(time) = parse_future_time(text, &Utc::now())? {
             return Ok(Self::At(time.duration_since(UNIX_EPOCH).unwrap_or_default()));
         }
         match values::duration(text) {

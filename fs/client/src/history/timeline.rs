@@ -29,6 +29,9 @@ pub enum Point {
     State(u64),
     /// The snapshot named `yesterday` if there is one, and otherwise 24 hours before now.
     Yesterday,
+    /// The snapshot with this name if there is one, and otherwise the other point.
+    #[doc(hidden)]
+    SnapshotOr(String, Box<Point>),
 }
 
 /// Error of [`Client::view_at`].
@@ -108,12 +111,16 @@ impl Client {
                 Some(snapshot) => WirePoint::Snapshot(snapshot.name),
                 None => WirePoint::AgoMs(whole_ms(Duration::from_hours(24))),
             },
+            Point::SnapshotOr(name, _) if self.snapshots().await?.iter().any(|one| one.name == *name) => {
+                WirePoint::Snapshot(name.clone())
+            }
+            Point::SnapshotOr(_, other) => return Box::pin(self.view_at(other)).await,
             Point::Index(index) | Point::State(index) => WirePoint::Index((*index).max(1)),
         };
         let request = wire::ResolvePointRequest { point: Some(wire_point), min_applied_index: self.observed_index() };
         let response = self.connection.send_idempotent(OPERATION, HistoryClient::RESOLVE_POINT, request).await?;
         match (response.index, point, response.oldest_ms) {
-            (0, Point::Snapshot(name), _) => Err(HistoryError::NoSnapshot(name.clone())),
+            (0, Point::Snapshot(name) | Point::SnapshotOr(name, _), _) => Err(HistoryError::NoSnapshot(name.clone())),
             (0, _, None) => Err(HistoryError::Off),
             (0, _, Some(oldest_ms)) => Err(HistoryError::TooEarly { oldest_ms }),
             (index, ..) => Ok(KeyView { client: self.clone(), index: Some(index) }),
