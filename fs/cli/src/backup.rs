@@ -15,8 +15,10 @@ use cairn_proto::records::{InvalidKey, Key};
 use clap::{Args, Subcommand};
 use serde::Serialize;
 
+use crate::backup_target::warn_if_inside_cluster;
 use crate::connection::CopyArguments;
 use crate::invocation::Invocation;
+use crate::key_prefix::KeyPrefix;
 use crate::output::{ExitStatus, Failure, Progress, console, plural, size};
 
 /// Arguments of `cairn backup`.
@@ -148,8 +150,8 @@ struct PruneArguments {
 #[derive(Debug, Args)]
 struct ScopeArguments {
     /// Select only the keys with this prefix
-    #[arg(long, conflicts_with = "key")]
-    prefix: Option<String>,
+    #[arg(long, conflicts_with = "key", default_value = "", hide_default_value = true)]
+    prefix: KeyPrefix,
 
     /// Select only this key
     #[arg(long)]
@@ -158,10 +160,10 @@ struct ScopeArguments {
 
 impl ScopeArguments {
     fn scope(&self) -> Result<Scope, InvalidKey> {
-        match (&self.key, &self.prefix) {
+        match (&self.key, self.prefix.as_str()) {
             (Some(key), _) => Key::check(key).map(|()| Scope::Key(key.clone())),
-            (None, Some(prefix)) if !prefix.is_empty() => Key::check(prefix).map(|()| Scope::Prefix(prefix.clone())),
-            (None, _) => Ok(Scope::All),
+            (None, "") => Ok(Scope::All),
+            (None, prefix) => Ok(Scope::Prefix(prefix.to_owned())),
         }
     }
 }
@@ -183,8 +185,11 @@ impl BackupArguments {
 impl CreateArguments {
     async fn run(self) -> Result<ExitStatus, Failure> {
         let (directory, scope) = (BackupDirectory::new(&self.directory, notify), self.scope.scope()?);
-        let create =
-            async |client: &Client| create(client, &directory, &scope, self.switch_to, progress("backup")).await;
+        let create = async |client: &Client| {
+            self.scope.prefix.warn_by_keys(client).await;
+            warn_if_inside_cluster(client, &self.directory).await?;
+            create(client, &directory, &scope, self.switch_to, progress("backup")).await
+        };
         let outcome = self.copying.cluster().with_client("backup create", create).await;
         let Some(mut backup) = outcome.map_err(|failure| add_next_step(failure, &directory, &scope))? else {
             let path = self.directory.display();
@@ -216,6 +221,7 @@ impl VerifyArguments {
 impl RestoreArguments {
     async fn run(self) -> Result<ExitStatus, Failure> {
         let Self { overwrite, default_layout, salvage, no_bucket_settings, .. } = self;
+        self.scope.prefix.warn();
         let (wanted, started) = (self.scope.scope()?, SystemTime::now());
         let options = RestoreOptions { wanted, overwrite, default_layout, salvage, no_bucket_settings, started };
         let mut status = ExitStatus::Done;

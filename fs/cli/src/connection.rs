@@ -84,6 +84,11 @@ impl CopyArguments {
 }
 
 impl ClusterArguments {
+    /// Returns the arguments that connect to the cluster of a mount.
+    pub(crate) fn of_mount(mount: MountDescription) -> Self {
+        Self { masters: vec![mount.masters], access_key: mount.access_key, ..Self::default() }
+    }
+
     /// Returns the client options: masters, credentials, locality and bandwidth limit. Timeouts keep their defaults,
     /// which suit a daemon.
     pub(crate) fn client_options(&self, purpose: &str) -> Result<ClientOptions, Failure> {

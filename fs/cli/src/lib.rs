@@ -1,6 +1,7 @@
 //! The `cairn` command line. Each command has its own module; see `DESIGN.md`.
 
 mod backup;
+mod backup_target;
 mod cache_arguments;
 mod client;
 mod command_groups;
@@ -13,6 +14,7 @@ mod files;
 mod history;
 mod history_point;
 mod invocation;
+mod key_prefix;
 mod kv;
 mod layout;
 mod leading_options;

@@ -22,6 +22,7 @@ use clap::Args;
 use crate::cache_arguments::CacheArguments;
 use crate::connection::ClusterArguments;
 use crate::history_point::{AtArguments, warn_if_inexact};
+use crate::key_prefix::KeyPrefix;
 use crate::logging::LogArguments;
 use crate::monitoring::HttpServer;
 use crate::mount_description::MountDescription;
@@ -30,7 +31,7 @@ use crate::process::{StopSignals, notify_ready, prepare_process};
 use background::READY_PREFIX;
 use control::ControlSocket;
 use failure::MountFailure;
-use options::{MountOption, Prefix};
+use options::MountOption;
 
 pub(crate) use guard::MountGuardArguments;
 pub(crate) use mount_helper::translate_mount_arguments;
@@ -61,7 +62,7 @@ pub(crate) struct MountArguments {
 
     /// Mount only the keys with this prefix, and strip it: with `photos/`, the key `photos/a.jpg` is the file `a.jpg`
     #[arg(long, value_name = "PREFIX", default_value = "", hide_default_value = true)]
-    prefix: Prefix,
+    prefix: KeyPrefix,
 
     #[command(flatten)]
     at: AtArguments,
@@ -150,6 +151,7 @@ impl MountArguments {
                 _ => {}
             }
         }
+        prefix.warn();
         let mut client = cluster.client_options(&format!("mount {}", path.display()))?;
         let mut options = MountOptions { source: self.source, ..MountOptions::default() };
         if let Some(deadline) = self.deadline {

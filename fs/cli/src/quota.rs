@@ -13,6 +13,7 @@ use tokio::time::timeout;
 
 use crate::connection::{ClusterArguments, QueryArguments};
 use crate::invocation::Invocation;
+use crate::key_prefix::KeyPrefix;
 use crate::output::{ExitStatus, Failure, console, number, plain_table, size};
 
 /// Interval and time limit for waiting until the masters have counted the keys under a new quota.
@@ -39,7 +40,7 @@ enum QuotaCommand {
     #[command(after_help = "Example:\n  cairn quota remove photos/")]
     Remove {
         /// The quota's prefix
-        prefix: String,
+        prefix: KeyPrefix,
 
         #[command(flatten)]
         cluster: ClusterArguments,
@@ -50,7 +51,7 @@ enum QuotaCommand {
 #[command(group = ArgGroup::new("limits").required(true).multiple(true))]
 struct SetArguments {
     /// Key prefix, not a pattern; '' for all keys
-    prefix: String,
+    prefix: KeyPrefix,
 
     /// Maximum total size of the files, without their holes, code chunks and history
     #[arg(long, value_name = "SIZE", value_parser = values::capacity, group = "limits")]
@@ -84,24 +85,25 @@ pub(crate) struct QuotaLine {
 
 impl QuotaArguments {
     pub(crate) fn invocation(self) -> Invocation {
-        let subject = |verb: &str, prefix: &str| format!("quota {verb} {}", console::name_in_message(prefix));
+        let subject =
+            |verb: &str, prefix: &KeyPrefix| format!("quota {verb} {}", console::name_in_message(prefix.as_str()));
         match self.command {
             QuotaCommand::Set(SetArguments { prefix, bytes, keys, query }) => {
                 Invocation::new(subject("set", &prefix), async move {
-                    if let Some(warning) = prefix_warning(&prefix) {
-                        console::message(format_args!("cairn: quota set: warning: {warning}"));
-                    }
+                    prefix.warn();
                     let limits = QuotaLimits { bytes: bytes.map(|size| size.as_u64()), keys };
-                    let set = async |client: &Client| set(client, &prefix, limits).await;
+                    let set = async |client: &Client| set(client, prefix.as_str(), limits).await;
                     let quotas = QuotaList::from(query.cluster.with_client("quota set", set).await?);
                     query.print(&quotas, || quotas.text())
                 })
             }
             QuotaCommand::List(query) => query.invocation("quota list", Client::quotas, QuotaList::text),
             QuotaCommand::Remove { prefix, cluster } => Invocation::new(subject("remove", &prefix), async move {
-                if cluster.with_client("quota remove", async |client| client.set_quota(&prefix, None).await).await? {
+                let remove = async |client: &Client| client.set_quota(prefix.as_str(), None).await;
+                if cluster.with_client("quota remove", remove).await? {
                     return Ok(ExitStatus::Done);
                 }
+                prefix.warn_if_misspelled();
                 Err(Failure::NotFound("no quota has this prefix (cairn quota list)".to_owned()))
             }),
         }
@@ -117,21 +119,6 @@ fn parse_count(text: &str) -> Result<u64, String> {
     let is_whole = whole.ends_with(|last: char| last.is_ascii_digit()) && fraction.len() <= zeros;
     let count = format!("{whole}{fraction:0<zeros$}").parse().ok().filter(|_| is_whole);
     count.ok_or_else(|| "expected a whole number, such as 5000, 100k or 1.5M".to_owned())
-}
-
-/// Returns a warning if `prefix` looks like a pattern, a path or a URL. Keys may look like that too, so it is valid.
-fn prefix_warning(prefix: &str) -> Option<String> {
-    if prefix.contains('*') {
-        return Some("a prefix is no pattern, so this quota covers only keys with a literal *".to_owned());
-    }
-    let meant =
-        prefix.split_once("://").map_or(prefix, |(_, path)| path).trim_start_matches("./").trim_start_matches('/');
-    (meant != prefix).then(|| {
-        format!(
-            "this quota covers only keys that begin with a literal {prefix:?}; to limit a directory or a bucket, remove \
-             it and use the path within the store, such as {meant:?}"
-        )
-    })
 }
 
 /// Sets a quota, and waits until it applies.

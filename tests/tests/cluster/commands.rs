@@ -1,5 +1,6 @@
 //! The command line and the client library.
 
+mod arguments;
 mod cluster_settings;
 mod command_line;
 mod config_check;

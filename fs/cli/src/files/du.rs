@@ -5,6 +5,7 @@ use serde::Serialize;
 
 use crate::connection::ClusterArguments;
 use crate::history_point::{AtArguments, warn_if_inexact};
+use crate::key_prefix::KeyPrefix;
 use crate::output::{ExitStatus, Failure, Progress, console, plural, size};
 
 /// Number of keys per list request.
@@ -16,7 +17,7 @@ const LIST_PAGE_SIZE: u32 = 10_000;
 pub(crate) struct DuArguments {
     /// Count only the keys with this prefix [default: all keys]
     #[arg(default_value = "", hide_default_value = true)]
-    prefix: String,
+    prefix: KeyPrefix,
 
     #[command(flatten)]
     at: AtArguments,
@@ -57,6 +58,7 @@ impl DuArguments {
 
     /// Uses the counters of a quota with exactly this prefix, and otherwise lists the keys.
     async fn count(&self, client: &Client) -> Result<DuReport<'_>, Failure> {
+        self.prefix.warn_by_keys(client).await;
         let (prefix, view) = (self.prefix.as_str(), self.at.view(client).await?);
         let quota = client.quotas_over(prefix).await?.pop();
         if let Some(quota) = quota.filter(|quota| quota.counted && quota.prefix == prefix && view.index().is_none()) {

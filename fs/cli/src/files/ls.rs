@@ -11,6 +11,7 @@ use serde::Serialize;
 use super::deleted_files::{DeletedFiles, nothing_deleted};
 use crate::connection::ClusterArguments;
 use crate::history_point::{AtArguments, parse_point, warn_if_inexact};
+use crate::key_prefix::KeyPrefix;
 use crate::output::{ExitStatus, Failure, console, precise_time};
 
 /// Number of keys per list request.
@@ -110,6 +111,12 @@ impl LsArguments {
             self.list_keys(client, pattern).await?
         };
         console::flush()?;
+        if self.directory
+            && !found
+            && let Ok(prefix) = pattern.parse::<KeyPrefix>()
+        {
+            prefix.warn_if_misspelled();
+        }
         match &self.pattern {
             Some(_) if !found && self.deleted => Err(nothing_deleted(client).await),
             Some(pattern) if !found => Err(ClientError::KeyNotFound { key: pattern.clone() }.into()),

@@ -7,6 +7,7 @@ use serde::Serialize;
 
 use super::ls::mtime;
 use crate::connection::ClusterArguments;
+use crate::key_prefix::KeyPrefix;
 use crate::output::{ExitStatus, Failure, console};
 use crate::process::StopSignals;
 
@@ -48,6 +49,11 @@ impl WatchArguments {
     }
 
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
+        // A pattern that matches nothing looks like a quiet cluster.
+        let start = self.pattern.as_deref().and_then(|pattern| pattern.split(['*', '?', '[', '{', '\\']).next());
+        if let Some(start) = start.and_then(|start| start.parse::<KeyPrefix>().ok()) {
+            start.warn_if_misspelled();
+        }
         let stop = StopSignals::listen()?;
         tokio::select! {
             () = stop.first() => Ok(ExitStatus::Done),

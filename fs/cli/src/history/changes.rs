@@ -10,8 +10,8 @@ use clap::Args;
 use serde::Serialize;
 
 use crate::connection::ClusterArguments;
-use crate::files::directory_note::warn_if_other_path;
 use crate::history_point::{POINT_FORMS, exact_point, parse_point};
+use crate::key_prefix::KeyPrefix;
 use crate::output::{ExitStatus, Failure, Progress, console, plain_table, precise_time};
 
 /// Maximum value of `--limit`.
@@ -22,7 +22,7 @@ const GROUPS_LIMIT: i64 = 10_000;
 #[command(after_help = "Examples:\n  cairn changes\n  cairn changes photos/ --before 14:05 --pause 1m")]
 pub(crate) struct ChangesArguments {
     /// Key prefix, not a pattern [default: all keys]
-    prefix: Option<String>,
+    prefix: Option<KeyPrefix>,
 
     /// Start a new group after this long without a change; 0s shows every step
     #[arg(long, value_name = "TIME", value_parser = values::duration, default_value = "500ms")]
@@ -76,9 +76,6 @@ struct Grouping {
 
 impl ChangesArguments {
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
-        if let Some(prefix) = &self.prefix {
-            warn_if_other_path(prefix);
-        }
         let found = self.cluster.with_client("changes", async |client| self.collect(client).await).await?;
         if self.json {
             found.groups.iter().try_for_each(console::json)?;
@@ -95,6 +92,8 @@ impl ChangesArguments {
     }
 
     async fn collect(&self, client: &Client) -> Result<Grouping, Failure> {
+        let prefix = self.prefix.clone().unwrap_or_default();
+        prefix.warn_by_keys(client).await;
         let mut through = match &self.before {
             _ if client.cluster_settings().await?.history_ms() == 0 => return Err(HistoryError::Off.into()),
             Some(point) => client.view_at(point).await?.index().unwrap_or(0),
@@ -103,7 +102,7 @@ impl ChangesArguments {
         let mut grouping = Grouping { pause: self.pause, limit: self.limit.into(), ..Grouping::default() };
         let mut progress = Progress::counter("changes read");
         loop {
-            let page = client.changes(self.prefix.as_deref().unwrap_or_default(), through).await?;
+            let page = client.changes(prefix.as_str(), through).await?;
             progress.advance(page.changes.len());
             through = page.continue_through;
             if !page.changes.iter().all(|change| grouping.add(change)) || through == 0 {

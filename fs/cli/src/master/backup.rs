@@ -11,6 +11,7 @@ use clap::Args;
 use serde::Serialize;
 
 use super::verify::verify;
+use crate::backup_target::warn_if_inside_cluster;
 use crate::connection::QueryArguments;
 use crate::output::{ExitStatus, Failure, Progress, size};
 
@@ -44,6 +45,7 @@ impl BackupArguments {
 }
 
 async fn write(client: &Client, path: &Path) -> Result<BackupOutput, Failure> {
+    warn_if_inside_cluster(client, path).await?;
     let made_at_ms = SystemClock.unix_ms();
     let header = BackupHeader { made_at_ms, program: VERSION.to_owned() };
     let mut file = BackupWriter::create(path, &header).map_err(Failure::file("create", path))?;

@@ -1,12 +1,15 @@
 //! Runs a master, and starts it again in the same process to repair damage.
 
-use std::sync::{Arc, Once};
+use std::convert::Infallible;
+use std::sync::{Arc, Once, Weak};
 use std::time::Duration;
 
+use cairn_master::store::ReplicatedStore;
 use cairn_master::{Config, ListeningMaster, MemoryBudget, RunError};
 use futures_util::FutureExt;
 use tokio::time::sleep;
 
+use crate::backup_target::MountedTarget;
 use crate::monitoring::{HttpServer, MasterMonitor};
 use crate::output::Failure;
 use crate::process::{StopSignals, notify_ready};
@@ -37,7 +40,12 @@ pub(super) async fn run(
         }
         ready.call_once(notify_ready);
         let should_reopen = master.store().should_reopen();
-        let Err(error) = master.run_until(stop.clone()).await else { return Ok(()) };
+        let watch = watch_backup_target(config, Arc::downgrade(master.store()));
+        let outcome = tokio::select! {
+            outcome = master.run_until(stop.clone()) => outcome,
+            never = watch => match never {},
+        };
+        let Err(error) = outcome else { return Ok(()) };
         // The monitor refers to the store.
         drop(http);
         if !(matches!(error, RunError::Store(_)) && should_reopen.await) {
@@ -45,5 +53,19 @@ pub(super) async fn run(
         }
         tracing::warn!(%error, "restarting this master");
         sleep(RESTART_PAUSE).await;
+    }
+}
+
+/// Logs a warning in each period in which the automatic backups may be stored in this cluster. One check at startup
+/// would precede the mount.
+async fn watch_backup_target(config: &Config, store: Weak<ReplicatedStore>) -> Infallible {
+    let Some(dir) = &config.backup.dir else { return std::future::pending().await };
+    loop {
+        if let Some(target) = MountedTarget::find(dir).await
+            && let Some(warning) = store.upgrade().and_then(|store| target.warning(store.cluster()?))
+        {
+            tracing::warn!("backup.dir {warning}");
+        }
+        sleep(config.backup.every).await;
     }
 }

@@ -7,11 +7,11 @@ use cairn_client::{ClientOptions, Point};
 use cairn_codec::Layout;
 use cairn_mount::filesystem::KilledWriter;
 use cairn_mount::fuse::{LockScope, MountFeatures, MountOptions};
-use cairn_proto::records::{InvalidKey, Key};
 use cairn_proto::{RateLimit, values};
 
 use super::option_table;
 use crate::history_point::parse_point;
+use crate::key_prefix::KeyPrefix;
 
 /// Generic mount and fstab options that are accepted and ignored. In order, they cover:
 /// - who may mount, and when;
@@ -103,7 +103,7 @@ pub(crate) enum MountOption {
     /// Path of the access key file.
     AccessKey(PathBuf),
     /// Key prefix that the mount is restricted to.
-    Prefix(Prefix),
+    Prefix(KeyPrefix),
     /// Past state to mount, read-only.
     At(Point),
     /// Address of the HTTP endpoint for metrics and health.
@@ -269,24 +269,6 @@ fn invalid(option: &str, why: String) -> InvalidOption {
 /// Converts a memory size to `usize`, saturating on overflow.
 fn saturating_usize(size: ByteSize) -> usize {
     usize::try_from(size.as_u64()).unwrap_or(usize::MAX)
-}
-
-/// The key prefix of a mount. It is either empty or a valid key.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(crate) struct Prefix(Option<Key>);
-
-impl Prefix {
-    pub(crate) fn as_str(&self) -> &str {
-        self.0.as_ref().map_or("", Key::as_str)
-    }
-}
-
-impl FromStr for Prefix {
-    type Err = InvalidKey;
-
-    fn from_str(text: &str) -> Result<Self, InvalidKey> {
-        if text.is_empty() { Ok(Self::default()) } else { Key::try_from(text).map(|key| Self(Some(key))) }
-    }
 }
 
 #[cfg(test)]

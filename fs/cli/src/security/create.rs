@@ -1,3 +1,4 @@
+use std::collections::HashSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -14,6 +15,7 @@ use super::expiry::Expiry;
 use super::keys::find;
 use super::s3_secret::S3Credentials;
 use crate::connection::{ClusterArguments, QueryArguments};
+use crate::key_prefix::KeyPrefix;
 use crate::output::{ExitStatus, Failure, console};
 
 const DEFAULT_AUTHORITY: &str = "./cairn-security/authority.pem";
@@ -79,27 +81,27 @@ pub(crate) struct RotateArguments {
 pub(super) struct RightsArguments {
     /// Allow reading keys with this prefix
     #[arg(long, value_name = "PREFIX")]
-    read: Vec<String>,
+    read: Vec<KeyPrefix>,
 
     /// Allow creating files, changing their attributes, and overwriting key-value entries with this prefix
     #[arg(long, value_name = "PREFIX")]
-    write: Vec<String>,
+    write: Vec<KeyPrefix>,
 
     /// Allow deleting keys with this prefix, and together with --write overwriting them
     #[arg(long, value_name = "PREFIX")]
-    delete: Vec<String>,
+    delete: Vec<KeyPrefix>,
 
     /// Allow listing keys with this prefix
     #[arg(long, value_name = "PREFIX")]
-    list: Vec<String>,
+    list: Vec<KeyPrefix>,
 
     /// Allow reading, creating, deleting and listing keys with this prefix; '' for all keys
     #[arg(long, value_name = "PREFIX")]
-    all: Vec<String>,
+    all: Vec<KeyPrefix>,
 
     /// Allow making keys with this prefix public through S3; --all does not include this
     #[arg(long, value_name = "PREFIX")]
-    publish: Vec<String>,
+    publish: Vec<KeyPrefix>,
 
     /// Allow full access to all keys, and administrative commands
     #[arg(long)]
@@ -112,13 +114,20 @@ impl RightsArguments {
         AccessKey { name, grants: self.grants(), administrator: self.administrator, ..AccessKey::default() }
     }
 
+    /// Warns once about each prefix that may grant other keys than intended.
+    pub(super) fn warn(&self) {
+        let prefixes = [&self.read, &self.write, &self.delete, &self.list, &self.all, &self.publish];
+        let mut seen = HashSet::new();
+        prefixes.into_iter().flatten().filter(|prefix| seen.insert(prefix.as_str())).for_each(KeyPrefix::warn);
+    }
+
     fn grants(&self) -> Vec<Grant> {
         let mut grants: Vec<Grant> = Vec::new();
-        let mut give = |prefixes: &[String], set: fn(&mut Grant)| {
+        let mut give = |prefixes: &[KeyPrefix], set: fn(&mut Grant)| {
             for prefix in prefixes {
-                let known = grants.iter().position(|grant| grant.prefix == *prefix);
+                let known = grants.iter().position(|grant| grant.prefix == prefix.as_str());
                 let at = known.unwrap_or_else(|| {
-                    grants.push(Grant { prefix: prefix.clone(), ..Grant::default() });
+                    grants.push(Grant { prefix: prefix.as_str().to_owned(), ..Grant::default() });
                     grants.len() - 1
                 });
                 set(&mut grants[at]);
@@ -136,6 +145,7 @@ impl RightsArguments {
 
 impl CreateArguments {
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
+        self.rights.warn();
         let key = self.rights.key(self.name);
         self.secret.issue("access-key create", async |_| Ok(key)).await
     }
@@ -292,7 +302,7 @@ mod tests {
 
     #[test]
     fn rights_on_same_prefix_merge_into_one_grant() {
-        let prefixes = |prefixes: &[&str]| prefixes.iter().map(|prefix| (*prefix).to_owned()).collect::<Vec<_>>();
+        let prefixes = |prefixes: &[&str]| prefixes.iter().map(|prefix| prefix.parse().unwrap()).collect::<Vec<_>>();
         let rights = RightsArguments {
             read: prefixes(&["photos/", ""]),
             write: prefixes(&["photos/"]),

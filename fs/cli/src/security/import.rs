@@ -37,6 +37,7 @@ pub(crate) struct ImportArguments {
 impl ImportArguments {
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
         let (S3Credentials { id: imported_id, secret }, id) = (read_credentials()?, AccessKeyId::generate());
+        self.rights.warn();
         let import = async |client: &Client| -> Result<(), Failure> {
             let mut key = AccessKey { id: id.to_wire(), ..self.rights.key(self.name.clone()) };
             if let Some(expiry) = self.expires {

@@ -214,7 +214,7 @@ with mounted("--prefix", "d/", "-o", "directories") as inner:
 
 put("sub/top", b""), os.chdir("d")
 assert "is the key d/sub" in run("rm", "-r", "sub", code=2)
-assert "is the key d/sub" in run("changes", "sub")
+assert "did you mean d/sub" in run("changes", "sub")
 assert "acts on all keys" in run("revert", "-r", "", "--at", good, code=2)
 run("rm", "-r", "sub", "--yes"), os.chdir(tree)
 

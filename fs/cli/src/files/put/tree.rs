@@ -16,6 +16,7 @@ use super::source::{PutSource, file_attributes};
 use crate::files::key_streams::directory_prefix;
 use crate::files::local_attributes::read_user_attributes;
 use crate::files::tree_copy::{Copied, TreeCopy, TreeReport};
+use crate::key_prefix::KeyPrefix;
 use crate::output::Failure;
 
 /// The source and destination of an upload.
@@ -36,8 +37,9 @@ impl TreeUpload {
             let name = root.file_name().or(real.file_name()).and_then(|name| name.to_str());
             directory_prefix(name.ok_or_else(|| Failure::NoFileName(root.to_owned()))?)
         };
-        if !prefix.is_empty() {
-            Key::check(&prefix)?;
+        let checked: KeyPrefix = prefix.parse()?;
+        if given.is_some() {
+            checked.warn_if_misspelled();
         }
         Ok(Self { root: root.to_owned(), prefix, layout })
     }

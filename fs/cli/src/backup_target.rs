@@ -1,0 +1,71 @@
+//! Detects a backup that is written into the cluster that it should protect.
+
+use std::path::Path;
+use std::time::Duration;
+
+use cairn_client::{Client, ClientError};
+use cairn_mount::fuse::mounted_at;
+use cairn_proto::ids::ClusterId;
+
+use crate::connection::ClusterArguments;
+use crate::mount_description::MountDescription;
+use crate::output::{Failure, console};
+
+/// Timeout for each request to the masters of a mount.
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// A backup destination inside a Cairn mount.
+pub(crate) struct MountedTarget {
+    path: String,
+    /// The mount's cluster; `None` if the mount or its masters do not respond to this user.
+    cluster: Option<ClusterId>,
+}
+
+impl MountedTarget {
+    /// Returns `None` unless `path`, which need not exist, is inside a Cairn mount.
+    pub(crate) async fn find(path: &Path) -> Option<Self> {
+        let absolute = std::path::absolute(path).ok()?;
+        let describe = move || {
+            let real = absolute.ancestors().find_map(|existing| existing.canonicalize().ok())?;
+            let mount = real.ancestors().find_map(|root| mounted_at(root).ok()?)?;
+            mount.is_cairn().then(|| MountDescription::containing(&real).map(|(description, _)| description))
+        };
+        let cluster = match tokio::task::spawn_blocking(describe).await.ok()?? {
+            Some(mount) => Box::pin(cluster_of_mount(mount)).await.ok(),
+            None => None,
+        };
+        Some(Self { path: path.display().to_string(), cluster })
+    }
+
+    /// Returns the warning for a backup of the cluster `source`, unless the mount is known to show another cluster.
+    pub(crate) fn warning(&self, source: ClusterId) -> Option<String> {
+        let place = match self.cluster {
+            Some(cluster) if cluster != source => return None,
+            Some(_) => "a mount of the same cluster, so",
+            None => "a Cairn mount; if that shows the same cluster,",
+        };
+        Some(format!("{} is in {place} the backup would be lost with the cluster; use storage outside it", self.path))
+    }
+}
+
+/// Prints a warning if `path` may be stored in the cluster of `client`.
+pub(crate) async fn warn_if_inside_cluster(client: &Client, path: &Path) -> Result<(), ClientError> {
+    if let Some(target) = MountedTarget::find(path).await
+        && let Some(warning) = target.warning(cluster_of(client).await?)
+    {
+        console::warning(warning);
+    }
+    Ok(())
+}
+
+/// Queries the masters of a mount, because different addresses may lead to the same cluster.
+async fn cluster_of_mount(mount: MountDescription) -> Result<ClusterId, Failure> {
+    let client = ClusterArguments::of_mount(mount).connect_within("backup", TIMEOUT).await?;
+    let cluster = cluster_of(&client).await;
+    client.close().await;
+    Ok(cluster?)
+}
+
+async fn cluster_of(client: &Client) -> Result<ClusterId, ClientError> {
+    ClusterId::from_wire(&client.status().await?.cluster).map_err(|error| ClientError::protocol("master", error))
+}

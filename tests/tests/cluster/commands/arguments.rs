@@ -1,0 +1,98 @@
+//! Goal: prefixes, times and backup paths mean what the user intends, or the command says that they do not.
+
+use std::fs;
+use std::time::Duration;
+
+use cairn_tests::{ClusterOptions, DevCluster, ForegroundDaemon, TwoMounts, fuse, wait};
+
+#[test]
+fn doubtful_prefixes_stay_literal_and_cause_a_warning() {
+    let Some(mounts) = TwoMounts::start() else { return };
+    mounts.run(
+        r#"
+os.chdir(os.path.dirname(here))
+for key in ["site/sub/a", "site-private/a", "app/a", "apps/a", "alone/a"]:
+    put(key, b"x")
+commands = ["du", "changes", "quota set --keys 99", "backup create saved --prefix", "backup restore saved --prefix"]
+for command in commands + ["key create --s3 key{} --all"]:
+    assert "use site/" in run(*command.format(1).split(), "site"), command
+    assert "warning" not in run(*command.format(2).split(), "site/"), command
+assert "in 2 keys" in (counted := run("du", "app")) and "such as apps/a" in counted, counted
+assert "warning" not in run("du", "alone") + run("changes", "app/a") + run("quota", "set", "team-", "--keys", "1")
+for command, code in [("du", 0), ("ls -d", 3), ("quota remove", 3), ("put -r saved", 0)]:
+    assert "did you mean app/?" in run(*command.split(), "s3://app/", code=code), command
+
+for arguments in [["mount", tempfile.mkdtemp(dir="."), "-o", "prefix=/app/"], ["watch", "/app/*"]]:
+    with subprocess.Popen([cairn, *arguments], stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True) as process:
+        first = next(line for line in process.stdout if line.startswith(("cairn: ", "mounted")))
+        process.terminate(), process.communicate()
+    assert "did you mean app/?" in first, first
+
+with mounted("-o", "directories") as tree:
+    put("site/b", b"x"), run("rm", "-r", "site/sub", "site-private")
+    assert "such as site-private/a" in run("changes", "site")
+    for spelling in [f"{tree}/site/sub", f"{tree}/site/sub/*", "site/sub/*"]:
+        assert "did you mean site/sub" in run("changes", spelling), spelling
+    assert b"did you mean site/sub" in shell(f"cd {tree}/site; {cairn} changes sub 2>&1")
+    assert b"warning" not in shell(f"cd {tree}/site; {cairn} changes site/sub 2>&1")
+"#,
+    );
+}
+
+#[test]
+fn times_are_accepted_as_date_prints_them() {
+    let Some(mounts) = TwoMounts::start() else { return };
+    mounts.run(
+        r#"
+put("file", b"old")
+second = int(time.time()) + 2
+until(lambda: time.time() > second + 1)
+run("snapshot", "create", "today"), put("file", b"new")
+assert [run("cat", "file", "--at", word) for word in ["now", "today"]] == ["new", "old"]
+for os.environ["TZ"] in ["IST-5:30", "<-03>3"]:
+    for form in ["", "-R", "'+%b %e %T'", "'+%a %d %b %Y %r %Z'"]:
+        printed = shell(f"LC_ALL=C date -d @{second} {form}").decode()
+        assert run("cat", "file", "--at", printed) == "old", printed
+assert "write UTC or an offset" in run("ls", "--at", "14:05 IST", code=2)
+
+# This hour occurs twice, and the name of the zone selects one.
+os.environ["TZ"] = "CET-1CEST,M3.5.0,M10.5.0/3"
+for zone, utc in [("CEST", "00:30"), ("CET", "01:30")]:
+    run("key", "create", zone.lower(), "--s3", "--all", "", "--expires", f"Sun Oct 25 02:30:00 {zone} 2099")
+    assert utc in (listed := run("key", "list")), listed
+"#,
+    );
+}
+
+#[test]
+fn backups_into_their_own_cluster_cause_a_warning() {
+    const WARNING: &str = "is in a mount of the same cluster";
+    if !fuse::is_usable() {
+        return;
+    }
+    let [own, other] = [(); 2].map(|()| DevCluster::start(ClusterOptions::small().nodes(1).layout("1+0")));
+    let (scratch, config) = (own.scratch_dir("backup"), own.dir().join("config/master-1.toml"));
+    let (link, log) = (scratch.join("link"), scratch.join("master.log"));
+    std::os::unix::fs::symlink("missing", &link).unwrap();
+    own.kill("master-1");
+    let setting = format!("[backup]\ndir = '{}/rotating'\nevery = '1s'\n", link.display());
+    fs::write(&config, fs::read_to_string(&config).unwrap() + &setting).unwrap();
+    let _master = ForegroundDaemon::start(&["master", "--config", config.to_str().unwrap()], &log);
+    own.run(&["ready", "--wait"]).expect_success();
+    let mount = own.mount_with("tree", &["-o", "directories"]);
+
+    for (cluster, name) in [(&own, "own"), (&other, "other")] {
+        for [command, verb] in [["backup", "create"], ["master", "backup"]] {
+            let path = mount.path().join(format!("{name}-{command}"));
+            let done = cluster.run(&[command, verb, path.to_str().unwrap()]).expect_success();
+            assert_eq!([WARNING, "warning"].map(|text| done.stderr.contains(text)), [name == "own"; 2], "{done}");
+        }
+    }
+
+    // This file keeps the master from using the mount while the test unmounts it.
+    fs::write(mount.path().join("rotating"), "").unwrap();
+    std::os::unix::fs::symlink(mount.path(), scratch.join("missing")).unwrap();
+    let has_warned = || fs::read_to_string(&log).unwrap().contains(WARNING);
+    wait::until_true("the master logs a warning", Duration::from_mins(1), has_warned);
+    fs::remove_file(scratch.join("missing")).unwrap();
+}
