@@ -1,8 +1,10 @@
 //! The history of keys: reading past states, restoring former versions, and snapshots.
 
+mod key_changes;
 mod snapshots;
 mod timeline;
 mod versions;
 
+pub use key_changes::ChangedKey;
 pub use timeline::{HistoryError, Point, Scope};
 pub use versions::{FormerKeys, KeyVersion, VersionPage};

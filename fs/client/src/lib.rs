@@ -69,7 +69,7 @@ pub use writing::{BlobWriter, Part, Recoded, SegmentWriter};
 #[doc(hidden)]
 pub use {
     commit::{CommitOptions, CommitTarget},
-    history::Scope,
+    history::{ChangedKey, Scope},
     locks::{Acquired, ReleaseError},
     outage_wait::OnOutage,
     session::{LockLease, OpenWriteSource, SessionFence, locks_lost},

@@ -1,6 +1,8 @@
 //! Requests on the history: resolving points in time, listing versions and changes, and managing snapshots.
 
 mod changes;
+mod key_changes;
+mod lost_settings;
 mod manager;
 mod points;
 mod snapshots;

@@ -46,7 +46,7 @@ pub(crate) fn end_settings(
     if State(session.view()).is_public(key)? {
         write_public(session, key, false);
     }
-    if bucket_of(key.as_str()) == Some(key.as_str()) && new.is_none_or(|new| new.file != old.file) {
+    if ends_bucket(key, old, new) {
         for kind in BucketSettingKind::ALL {
             write_setting(session, key.as_str(), &wire::BucketSetting::new(*kind, String::new()));
         }
@@ -54,7 +54,29 @@ pub(crate) fn end_settings(
     Ok(())
 }
 
+fn ends_bucket(key: &Key, old: &KeyEntry, new: Option<KeyEntry>) -> bool {
+    bucket_of(key.as_str()) == Some(key.as_str()) && new.is_none_or(|new| new.file != old.file)
+}
+
 impl State<'_> {
+    /// Returns the bucket settings that [`end_settings`] deletes.
+    pub(crate) fn ending_settings(
+        &self,
+        key: &Key,
+        old: &KeyEntry,
+        new: Option<KeyEntry>,
+    ) -> Result<Vec<wire::BucketSetting>, StateError> {
+        let mut settings = Vec::new();
+        if ends_bucket(key, old, new) {
+            for kind in BucketSettingKind::ALL {
+                settings.extend(
+                    self.message::<wire::BucketSetting>(&setting_key(*kind, key.as_str()))?.map(|found| found.record),
+                );
+            }
+        }
+        Ok(settings)
+    }
+
     /// Returns whether `key` has a public ACL.
     pub(crate) fn is_public(&self, key: &Key) -> Result<bool, StateError> {
         Ok(bucket_of(key.as_str()).is_some() && self.exists(&keys::named(keys::PUBLIC_KEYS, key.as_str()))?)

@@ -33,7 +33,7 @@ use crate::wire::{
 };
 use crate::wire::{EvictClientRequest, ListClientsRequest};
 use crate::wire::{FollowKeyRequest, GetS3SecretRequest, ProbeNodesRequest, SetS3SecretRequest};
-use crate::wire::{GetChunksRequest, RebuildChunksRequest};
+use crate::wire::{GetChunksRequest, ListKeyChangesRequest, ListLostSettingsRequest, RebuildChunksRequest};
 use crate::wire::{
     LeaseTreeRequest, ListChangesRequest, ListGapsRequest, ReportReservationsRequest, ReserveKeyRequest,
 };
@@ -240,6 +240,10 @@ needs! {
         key => Needs::keys([(Right::Read, key)]),
     };
     ListChangesRequest: |it| Needs::to_read_history(&it.prefix);
+    ListKeyChangesRequest: |it| Needs::to_read_history(&it.prefix);
+    ListLostSettingsRequest: |it| {
+        Needs::keys(it.keys.iter().map(|past| (Right::Read, past.key.as_str())).collect::<Vec<_>>())
+    };
     ListDeletedRequest: |it| Needs::to_read_history(it.list.as_ref().map_or("", |list| literal_start(&list.pattern)));
     // The service checks the right to overwrite an existing key separately.
     RestoreVersionRequest: |it| {

@@ -301,6 +301,11 @@ impl KeyChanges {
                 end,
                 is_moved,
                 was_public,
+                bucket_settings: State(session.view()).ending_settings(
+                    key,
+                    &entry.entry,
+                    after.map(|new| new.entry),
+                )?,
             }
             .write(session);
             timeline.ended.push(key.to_string());

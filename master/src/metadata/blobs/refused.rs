@@ -65,6 +65,7 @@ pub(super) fn plan_refused_version(
         end,
         is_moved: false,
         was_public: false,
+        bucket_settings: Vec::new(),
     }
     .write(session);
     let (planned_on, ended) = (session.applied_index(), vec![key.to_string()]);

@@ -10,7 +10,7 @@ use crate::state::{State, keys};
 /// Maximum number of commands in one response. Each takes at most a key and two short names.
 const CHANGES_PER_PAGE: usize = 512;
 /// Number of commands and keys after which a response examines no further command.
-const EXAMINED_PER_PAGE: usize = 10_000;
+pub(super) const EXAMINED_PER_PAGE: usize = 10_000;
 
 /// Lists one page of the commands after the horizon that changed keys under a prefix, newest first.
 pub(super) fn list_changes(
@@ -85,7 +85,7 @@ fn summarize(
 
 /// Returns whether `version` ended with a change of only a directory's times. A mount sends those a second after their
 /// cause, so they would fill the pauses that separate one activity from the next.
-fn is_directory_touch(state: &State<'_>, version: &Version) -> Result<bool, Failure> {
+pub(super) fn is_directory_touch(state: &State<'_>, version: &Version) -> Result<bool, Failure> {
     let access = |StampedEntry { entry, .. }| (entry.attributes.mode, entry.attributes.uid, entry.attributes.gid);
     Ok(version.key.as_str().ends_with(DELIMITER)
         && state.entry_at(&version.key, version.until)?.map(access) == Some(access(version.entry))

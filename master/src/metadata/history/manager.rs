@@ -4,6 +4,8 @@ use cairn_proto::records::Key;
 use cairn_proto::{Refusal, wire};
 
 use super::changes::list_changes;
+use super::key_changes::list_key_changes;
+use super::lost_settings::list_lost_settings;
 use super::points::{list_versions, resolve};
 use super::snapshots::{plan_create, plan_delete, requested_snapshot};
 use crate::clock::Clock;
@@ -56,6 +58,25 @@ impl HistoryManager {
     pub(crate) async fn list_gaps(&self, request: wire::ListGapsRequest) -> Result<wire::ListGapsResponse, Failure> {
         let list = request.list.unwrap_or_default();
         self.ledger.scan_keys(list.min_applied_index, move |state| list_gaps(state, &list, &request.key)).await
+    }
+
+    /// Lists one page of the changes of single keys, for a sender with `rights`.
+    pub(crate) async fn list_key_changes(
+        &self,
+        rights: Option<wire::Rights>,
+        request: wire::ListKeyChangesRequest,
+    ) -> Result<wire::ListKeyChangesResponse, Failure> {
+        self.ledger
+            .scan_keys(request.through_index, move |state| list_key_changes(state, &request, rights.as_ref()))
+            .await
+    }
+
+    /// Lists the public ACLs and bucket settings that keys have lost.
+    pub(crate) async fn list_lost_settings(
+        &self,
+        request: wire::ListLostSettingsRequest,
+    ) -> Result<wire::ListLostSettingsResponse, Failure> {
+        self.ledger.scan_keys(request.min_applied_index, move |state| list_lost_settings(state, &request.keys)).await
     }
 
     /// Lists one page of the commands that changed keys under a prefix.

@@ -49,6 +49,24 @@ impl History for LeaderService {
         self.gate.read(|leader| async move { leader.history.list_changes(request.into_inner()).await }).await
     }
 
+    async fn list_key_changes(
+        &self,
+        request: Request<wire::ListKeyChangesRequest>,
+    ) -> RpcResult<wire::ListKeyChangesResponse> {
+        let list = |leader: Arc<LeaderState>| async move {
+            let rights = leader.rights(peer_of(&request))?;
+            leader.history.list_key_changes(rights, request.into_inner()).await
+        };
+        self.gate.read(list).await
+    }
+
+    async fn list_lost_settings(
+        &self,
+        request: Request<wire::ListLostSettingsRequest>,
+    ) -> RpcResult<wire::ListLostSettingsResponse> {
+        self.gate.read(|leader| async move { leader.history.list_lost_settings(request.into_inner()).await }).await
+    }
+
     async fn restore_version(
         &self,
         request: Request<wire::RestoreVersionRequest>,

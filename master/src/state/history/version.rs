@@ -10,7 +10,7 @@ use crate::state::{State, Stored, damaged, decode, decode_deleted, decode_stampe
 use crate::store::{StoreSession, View};
 
 /// A former entry of a key, or a refused one, whose span is empty. It holds one of its blob's `versions`.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Version {
     pub key: Key,
     pub entry: StampedEntry,
@@ -26,12 +26,14 @@ pub(crate) struct Version {
     pub end: VersionEnd,
     /// Whether the blob moved to another key, so that the version has a `moved/` record.
     pub is_moved: bool,
-    /// Whether the key had a public ACL. A backup saves that; a restore of the version ignores it.
+    /// Whether the key had a public ACL.
     pub was_public: bool,
+    /// The settings of the bucket that ended with this version of its marker.
+    pub bucket_settings: Vec<wire::BucketSetting>,
 }
 
 /// The stored form of a [`Version`]. The key and `since` are part of the store key.
-#[derive(Clone, PartialEq, Eq, prost::Message)]
+#[derive(Clone, PartialEq, prost::Message)]
 struct VersionRecord {
     #[prost(message, optional, tag = "1")]
     entry: Option<wire::KeyEntry>,
@@ -48,6 +50,8 @@ struct VersionRecord {
     /// The end of the span if it is before `listed_at`; otherwise 0.
     #[prost(uint64, tag = "7")]
     backdated_to: u64,
+    #[prost(message, repeated, tag = "12")]
+    bucket_settings: Vec<wire::BucketSetting>,
 }
 
 impl Version {
@@ -67,6 +71,7 @@ impl Version {
             end: record.end(),
             is_moved: record.is_moved,
             was_public: record.was_public,
+            bucket_settings: record.bucket_settings,
             user_attributes: UserAttributes::take_from(&mut entry).map_err(|error| damaged(at, &error))?,
             entry: entry.try_into().map_err(|error| damaged(at, &error))?,
         })
@@ -88,8 +93,16 @@ impl Version {
         let Self { until, listed_at, ended_at_ms, is_moved, was_public, .. } = *self;
         let entry = Some(self.user_attributes.attach_to(self.entry.into()));
         let backdated_to = if until == listed_at { 0 } else { until };
-        let record =
-            VersionRecord { entry, listed_at, ended_at_ms, end: self.end.into(), is_moved, was_public, backdated_to };
+        let record = VersionRecord {
+            entry,
+            listed_at,
+            ended_at_ms,
+            end: self.end.into(),
+            is_moved,
+            was_public,
+            backdated_to,
+            bucket_settings: self.bucket_settings.clone(),
+        };
         if self.end == VersionEnd::Refused {
             session.put_at_index(keys::refused_versions(self.key.as_str()), encode(&record));
         } else {

@@ -55,7 +55,8 @@ const CALLS: [(Audience, &[&str]); 8] = [
             "Metadata/LookUp",
             "Metadata/ChangeNames",
             "Metadata/GetStatus",
-            // A request without markers needs no rights.
+            // A request without keys needs no rights.
+            "History/ListLostSettings",
             "Directories/TouchDirectories",
             "History/ResolvePoint",
             "History/ListSnapshots",
@@ -90,6 +91,7 @@ const CALLS: [(Audience, &[&str]); 8] = [
             "History/ListDeleted",
             "History/ListGaps",
             "History/ListChanges",
+            "History/ListKeyChanges",
             "History/RestoreVersion",
             "History/CreateSnapshot",
             "Buckets/GetBucketSettings",

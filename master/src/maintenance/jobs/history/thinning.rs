@@ -86,6 +86,7 @@ fn extend(session: &mut StoreSession, kept: Version, dropped: &Version) -> Resul
         listed_at: dropped.listed_at,
         ended_at_ms: dropped.ended_at_ms,
         end: dropped.end,
+        bucket_settings: dropped.bucket_settings.clone(),
         ..kept
     };
     extended.write(session);
