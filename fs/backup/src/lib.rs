@@ -24,6 +24,8 @@ pub use error::BackupError;
 #[cfg(any(test, fuzzing))]
 pub use list::fuzz_target::fuzz_backup_list;
 pub use list::saved_file::{SpecialFile, to_hex};
+#[doc(hidden)]
+pub use list::saved_setting::disable_past_rules;
 pub use prune::{PruneReport, prune};
 pub use restore::{Restore, RestoreOptions, RestoreProblem, RestoreReport};
 pub use scope::Scope;

@@ -6,7 +6,7 @@ use clap::Command;
 const GROUPS: [(&str, &[&str]); 9] = [
     ("Run a cluster", &["dev", "server", "master", "node", "s3"]),
     ("Work with files", &["mount", "umount", "put", "get", "cat", "ls", "stat", "mv", "rm", "watch"]),
-    ("Undo and back up", &["changes", "versions", "undelete", "revert", "snapshot", "backup"]),
+    ("Undo and back up", &["undo", "changes", "versions", "undelete", "revert", "snapshot", "backup"]),
     ("Manage space", &["du", "quota", "recode"]),
     ("Control access", &["security", "access-key", "client"]),
     ("Monitor", &["status", "ready", "debug"]),

@@ -165,6 +165,25 @@ impl ClusterArguments {
         Ok(ClientConfigFile { masters, ..file.unwrap_or_default() })
     }
 
+    /// Selects the cluster of `mount`, unless the command line or the environment names one.
+    pub(crate) fn prefer_mount(&mut self, mount: &MountDescription) {
+        let found = self.resolve_config();
+        if found.is_ok_and(|found| found.masters.iter().any(|address| mount.masters.contains(address))) {
+            return;
+        }
+        if self.config.is_some() || !self.named_masters().is_empty() {
+            let masters = mount.masters.join(",");
+            console::warning(format_args!(
+                "the path is in a mount of {masters}, but this command uses other addresses"
+            ));
+            return;
+        }
+        self.masters = vec![mount.masters.clone()];
+        if self.access_key.is_none() && access_key_text().is_none() {
+            self.access_key.clone_from(&mount.access_key);
+        }
+    }
+
     /// Returns the masters from the command line or the environment.
     pub(super) fn named_masters(&self) -> Vec<String> {
         self.masters.concat()

@@ -1,16 +1,22 @@
 //! Commands that show the history and bring files back from it.
 
+mod border;
 mod changes;
+mod journals;
 mod parents;
+mod preview;
 mod revert;
 mod revert_tree;
+mod settings;
 mod snapshot;
 mod states;
 mod undelete;
+mod undo;
 mod versions;
 
 pub(crate) use changes::ChangesArguments;
 pub(crate) use revert::RevertArguments;
 pub(crate) use snapshot::SnapshotArguments;
 pub(crate) use undelete::UndeleteArguments;
+pub(crate) use undo::UndoArguments;
 pub(crate) use versions::VersionsArguments;

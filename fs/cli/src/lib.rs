@@ -109,10 +109,14 @@ enum Command {
     Stat(files::StatArguments),
     /// Delete keys
     ///
-    /// `cairn undelete` restores deleted files while they are in the history.
+    /// `cairn undo` restores deleted files while they are in the history.
     Rm(files::RmArguments),
     /// Rename a key or a directory
     Mv(files::MvArguments),
+    /// Reverse a recent deletion, overwrite, move or chmod
+    ///
+    /// Lists the recent destructive changes, shows how it would reverse the latest, and asks. Other work is kept.
+    Undo(history::UndoArguments),
     /// Restore deleted files from the history
     ///
     /// Existing keys are never changed. To undo an overwrite, use `cairn revert`.
@@ -238,6 +242,7 @@ impl Command {
             Self::Stat(stat) => Invocation::new(stat.subject(), stat.run()),
             Self::Rm(rm) => Invocation::new("rm", rm.run()),
             Self::Mv(mv) => Invocation::new(mv.subject(), mv.run()),
+            Self::Undo(undo) => Invocation::new("undo", undo.run()),
             Self::Undelete(undelete) => Invocation {
                 key: Some(undelete.pattern.clone()),
                 ..Invocation::new(undelete.subject(), undelete.run())

@@ -87,7 +87,8 @@ pub(crate) fn key_of_path(text: &str) -> Option<String> {
         .ancestors()
         .skip(usize::from(path.is_symlink()))
         .find_map(|existing| Some(existing.canonicalize().ok()?.join(path.strip_prefix(existing).ok()?)))?;
-    let (mount, rest) = MountDescription::containing(&real)?;
+    // With a final slash, a mount point would have another socket address.
+    let (mount, rest) = MountDescription::containing(real.components().as_path())?;
     let parts = rest.iter().map(|name| match name.to_str()? {
         name if mount.directories => tree_names::parse(name).filter(|name| !name.is_shortened).map(|name| name.text),
         name => Some(name),

@@ -1,5 +1,6 @@
 //! Former versions, snapshots, quotas and recoding.
 
+mod accidents;
 mod maintenance;
 mod points;
 mod quotas;

@@ -24,6 +24,19 @@ struct SavedGrant {
     exact: bool,
 }
 
+/// Disables the rules of a lifecycle `document` whose date has passed, because they would delete restored objects.
+#[must_use]
+pub fn disable_past_rules(document: &str, now: SystemTime) -> String {
+    let convert = |rule: &str| {
+        let date = rule.split_once("<Date>").and_then(|(_, rest)| rest.split('<').next());
+        if date.is_none_or(|date| humantime::parse_rfc3339(date).is_ok_and(|date| date > now)) {
+            return rule.to_owned();
+        }
+        rule.replace("<Status>Enabled<", "<Status>Disabled<")
+    };
+    document.split_inclusive("</Rule>").map(convert).collect()
+}
+
 impl SavedSetting {
     /// Returns the current settings if `key` is the marker of a bucket, and still has the file number `file`.
     pub(crate) async fn read_all(client: &Client, key: &str, file: u64) -> Result<Vec<Self>, ClientError> {
@@ -53,16 +66,9 @@ impl SavedSetting {
     /// Disables the lifecycle rules whose `Date` is not after `now`, because they would delete the restored objects.
     /// Gateways store the rules in one form, with escaped text and without white space between the elements.
     pub(crate) fn with_past_rules_disabled(settings: &[Self], now: SystemTime) -> Vec<Self> {
-        let convert = |rule: &str| {
-            let date = rule.split_once("<Date>").and_then(|(_, rest)| rest.split('<').next());
-            if date.is_none_or(|date| humantime::parse_rfc3339(date).is_ok_and(|date| date > now)) {
-                return rule.to_owned();
-            }
-            rule.replace("<Status>Enabled<", "<Status>Disabled<")
-        };
         let mut settings = settings.to_vec();
         for setting in settings.iter_mut().filter(|setting| setting.kind == BucketSettingKind::Lifecycle.name()) {
-            setting.document = setting.document.split_inclusive("</Rule>").map(convert).collect();
+            setting.document = disable_past_rules(&setting.document, now);
         }
         settings
     }

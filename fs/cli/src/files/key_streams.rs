@@ -110,7 +110,8 @@ pub(crate) fn children_first<'a, T: 'a>(keys: Keys<'a, T>) -> Batches<'a, T> {
     batches.try_flatten().boxed_local()
 }
 
-fn pages<'a, T: 'a>(keys: Keys<'a, T>) -> Batches<'a, T> {
+/// Returns batches in key order.
+pub(crate) fn pages<'a, T: 'a>(keys: Keys<'a, T>) -> Batches<'a, T> {
     keys.try_chunks(PAGE_KEYS as usize).map_err(|failed| failed.1).boxed_local()
 }
 

@@ -6,11 +6,12 @@ use std::ops::Range;
 
 use cairn_client::{Client, ClientError, HistoryError, KeyVersion, Point, Scope};
 use cairn_proto::records::{
-    Attributes, CLOSED_MODE, DEFAULT_OWNER, Key, KeyEntry, OPEN_BITS, Precondition, parent_markers,
+    Attributes, CLOSED_MODE, DEFAULT_OWNER, Key, KeyEntry, OPEN_BITS, Precondition, bucket_of, parent_markers,
 };
 use cairn_proto::security::Right;
 use futures_util::{StreamExt, stream};
 
+use super::settings::SettingsRestorer;
 use crate::files::key_streams::{CONCURRENT_KEYS, by_depth};
 use crate::output::console;
 
@@ -42,11 +43,13 @@ impl FailedParents {
 pub(super) struct ParentRestorer<'a> {
     client: &'a Client,
     has_warned: Cell<bool>,
+    /// Restores the settings of returning buckets. Callers use it for their own keys too.
+    pub(super) settings: SettingsRestorer<'a>,
 }
 
 impl<'a> ParentRestorer<'a> {
     pub(super) fn new(client: &'a Client) -> Self {
-        Self { client, has_warned: Cell::new(false) }
+        Self { client, has_warned: Cell::new(false), settings: SettingsRestorer::new(client) }
     }
 
     /// Restores the directories above one key as they were at log `index`.
@@ -98,6 +101,9 @@ impl<'a> ParentRestorer<'a> {
             let index = starts.max().unwrap_or(newest.since_index);
             match restore_key(self.client, marker, index, Precondition::Absent).await {
                 Err(ClientError::AccessDenied { .. }) if open_bits(newest) == OPEN_BITS => Ok(()),
+                Ok(_) if bucket_of(marker.as_str()) == Some(marker.as_str()) => {
+                    self.settings.restore(&[(marker.clone(), index)]).await
+                }
                 restored => restored.map(drop),
             }
         } else {

@@ -6,6 +6,7 @@ use serde::Serialize;
 
 use super::parents::{ParentRestorer, restore_key};
 use super::revert_tree::TreeRevert;
+use super::settings::SettingCounts;
 use super::states::Comparison;
 use crate::connection::ClusterArguments;
 use crate::files::directory_note::{Contents, note_contents};
@@ -39,6 +40,11 @@ pub(crate) struct RevertArguments {
     #[arg(long, requires = "recursive")]
     no_undo: bool,
 
+    /// With -r, change nothing outside the directory: delete the files that were moved in, and copy those that were
+    /// moved out
+    #[arg(long, requires = "recursive")]
+    ignore_moves: bool,
+
     /// Print the result as JSON
     #[arg(long)]
     json: bool,
@@ -57,6 +63,8 @@ struct RevertReport {
     changed: bool,
     /// The value for `--at` that undoes the change; null if no version was replaced or none is kept.
     replaced: Option<String>,
+    #[serde(flatten)]
+    settings: SettingCounts,
 }
 
 impl RevertArguments {
@@ -76,13 +84,13 @@ impl RevertArguments {
             result
         };
         let report = self.cluster.with_client("revert", revert).await?;
-        console::print_result(self.json, &report, || report.text())
+        console::print_result(self.json, &report, || report.text() + &report.settings.suffix())
     }
 
     async fn revert_tree(&self, client: &Client) -> Result<ExitStatus, Failure> {
         let (target, prefix) = (client.view_at(&self.at).await?, directory_prefix(&self.key));
         let revert = async |second: &Client| {
-            let revert = TreeRevert::new(&target, second, &prefix).await?;
+            let revert = Box::pin(TreeRevert::new(&target, second, &prefix, self.ignore_moves)).await?;
             Box::pin(revert.run(self.yes, self.no_undo, self.json)).await
         };
         self.cluster.with_client("revert", revert).await
@@ -104,24 +112,29 @@ impl RevertArguments {
         }
         let (wanted, at_index) = wanted.zip(view.index()).ok_or_else(absent)?;
         let current = client.versions(key).await?.into_iter().find(|version| version.end == VersionEnd::Current);
-        let report = |entry: KeyEntry, changed, replaced| RevertReport {
-            key: key.to_string(),
-            size: entry.size_bytes,
-            uuid: entry.blob.to_string(),
-            changed,
-            replaced,
-        };
         let parents = ParentRestorer::new(client);
+        let finish = async |entry: KeyEntry, changed: bool, replaced: Option<String>| {
+            parents.settings.restore(&[(key.clone(), at_index)]).await?;
+            let (uuid, settings) = (entry.blob.to_string(), parents.settings.counts());
+            Ok::<_, Failure>(RevertReport {
+                key: key.to_string(),
+                size: entry.size_bytes,
+                uuid,
+                changed,
+                replaced,
+                settings,
+            })
+        };
         let Some(current) = current else {
             parents.restore_above(key, at_index).await?;
-            return Ok(report(restore_key(client, key, at_index, Precondition::Absent).await?, true, None));
+            return finish(restore_key(client, key, at_index, Precondition::Absent).await?, true, None).await;
         };
         let entry = current.entry.entry;
         let comparison = Comparison { wanted: &view, current: &client.view() };
         if entry.attributes == wanted.entry.attributes
             && comparison.has_same_contents(key, &wanted, &current.entry).await?
         {
-            return Ok(report(entry, false, None));
+            return finish(entry, false, None).await;
         }
         client.check_replace(key, "revert the file").await?;
         let is_kept = !current.snapshots.is_empty() || client.cluster_settings().await?.history_ms() > 0;
@@ -131,7 +144,7 @@ impl RevertArguments {
         }
         parents.restore_above(key, at_index).await?;
         let restored = restore_key(client, key, at_index, Precondition::Blob(entry.blob)).await?;
-        Ok(report(restored, true, is_kept.then(|| format!("{VERSION_PREFIX}{}", current.since_index))))
+        finish(restored, true, is_kept.then(|| format!("{VERSION_PREFIX}{}", current.since_index))).await
     }
 }
 

@@ -8,18 +8,21 @@ use std::collections::BTreeSet;
 use cairn_client::{Client, ClientError, DirectoryChange, KeyView, Point, Scope};
 use cairn_proto::records::{Attributes, CLOSED_MODE, Key, Precondition, Usage, parent_markers, prefix_pattern};
 use cairn_proto::security::Right;
-use futures_util::{StreamExt, TryStreamExt, stream};
+use futures_util::{StreamExt, TryStreamExt, future, stream};
 use serde::Serialize;
 
+use super::border::BorderMoves;
 use super::parents::{ParentRestorer, restore_key};
+use super::preview::Preview;
+use super::settings::{SettingCounts, SettingsRestorer};
 use super::states::{Comparison, Difference, HeldState};
 use crate::files::directory_note::warn_if_other_path;
-use crate::files::key_streams::{CONCURRENT_KEYS, children_first, entries, is_marker, parents_first};
+use crate::files::key_streams::{
+    Batches, CONCURRENT_KEYS, Keys, children_first, entries, is_marker, pages, parents_first,
+};
 use crate::output::{ExitStatus, Failure, Progress, console, plural, quote};
 use crate::status::lacks_space_for_history;
 
-/// Number of keys that the preview names for each kind of change.
-const PREVIEW_KEYS: u64 = 10;
 /// Number of the newest snapshots that are compared with the tree to find an undo point.
 const UNDO_SNAPSHOTS_LIMIT: usize = 16;
 /// Number of failed keys at which the command stops.
@@ -74,15 +77,15 @@ struct Counts {
 }
 
 impl Counts {
-    /// Counts a key, and returns the verb for its change and the new count.
-    fn add(&mut self, difference: &Difference) -> (&'static str, u64) {
+    /// Counts a key, and returns the verb for its change.
+    fn add(&mut self, difference: &Difference) -> &'static str {
         let (verb, count) = match (difference.wanted, difference.current) {
             (None, _) => ("delete", &mut self.deleted),
             (_, None) => ("restore", &mut self.created),
             _ => ("change", &mut self.changed),
         };
         *count += 1;
-        (verb, *count)
+        verb
     }
 
     fn total(&self) -> u64 {
@@ -99,7 +102,11 @@ struct TreeReport {
     exact: bool,
     #[serde(flatten)]
     counts: Counts,
+    /// The files that move back across the border of the tree. Those that enter it also count as created.
+    moved_keys: u64,
     failed_keys: usize,
+    #[serde(flatten)]
+    settings: SettingCounts,
     /// The value for `--at` that repeats the command.
     at: String,
     /// The value for `--at` that undoes the command; null if nothing was changed or nothing keeps the previous state.
@@ -115,6 +122,8 @@ struct Survey {
     removes_contents: bool,
     /// The size of the contents that return.
     restored_bytes: u64,
+    /// The number of public ACLs and bucket settings that return.
+    settings: u64,
 }
 
 /// The results of the steps so far.
@@ -167,18 +176,31 @@ pub(super) struct TreeRevert<'a> {
     start: HeldState,
     /// Whether the history has the exact state of all keys in `target`.
     is_exact: bool,
+    ignores_moves: bool,
+    moves: BorderMoves,
 }
 
 impl<'a> TreeRevert<'a> {
     /// Holds the state `target` and, in the session of `second`, the present.
-    pub(super) async fn new(target: &'a KeyView, second: &Client, prefix: &'a str) -> Result<Self, Failure> {
+    pub(super) async fn new(
+        target: &'a KeyView,
+        second: &Client,
+        prefix: &'a str,
+        ignores_moves: bool,
+    ) -> Result<Self, Failure> {
         let (client, pattern) = (target.client(), prefix_pattern(prefix));
         let (target, start) =
             (HeldState::new(target, &pattern).await?, HeldState::new(&second.view(), &pattern).await?);
         let first = entries(&start.view, &pattern).chain(entries(&target.view, &pattern)).try_next().await?;
         if prefix.is_empty() || first.is_some() {
             let is_exact = target.check_exact(&pattern).await?;
-            return Ok(Self { client, prefix, pattern, target, start, is_exact });
+            let states = Comparison { wanted: &target.view, current: &start.view };
+            let moves = if ignores_moves || prefix.is_empty() {
+                BorderMoves::default()
+            } else {
+                BorderMoves::find(states, prefix).await?
+            };
+            return Ok(Self { client, prefix, pattern, target, start, is_exact, ignores_moves, moves });
         }
         let why = "no such directory exists now or existed at that point; omit -r for a file, or write '' for all keys";
         Err(Failure::NotFound(why.to_owned()))
@@ -207,11 +229,13 @@ impl<'a> TreeRevert<'a> {
         waives_undo: bool,
         as_json: bool,
     ) -> Result<ExitStatus, Failure> {
-        let Survey { counts, steps, removes_contents, restored_bytes } = self.survey(!is_confirmed && !as_json).await?;
+        let Survey { counts, steps, removes_contents, restored_bytes, settings } =
+            self.survey(!is_confirmed && !as_json).await?;
         let at = self.target.point();
         let mut report =
             TreeReport { preview: !is_confirmed, exact: self.is_exact, counts, at, ..TreeReport::default() };
-        if steps.is_empty() && (self.is_exact || is_confirmed) {
+        (report.moved_keys, report.settings.restored) = (self.moves.files().count() as u64, settings);
+        if steps.is_empty() && report.moved_keys + settings == 0 && (self.is_exact || is_confirmed) {
             return console::print_result(as_json, &report, || "nothing differs from that point");
         }
         let undo = if waives_undo {
@@ -225,8 +249,10 @@ impl<'a> TreeRevert<'a> {
             let Counts { created, changed, deleted } = report.counts;
             let (created, risk) =
                 (plural(created, "key"), undo.err().map(|risk| format!("; {risk}")).unwrap_or_default());
+            let moved =
+                if report.moved_keys == 0 { String::new() } else { format!(", and move {} back", report.moved_keys) };
             return Err(Failure::Unconfirmed(format!(
-                "this would restore {created}, change {changed} and delete {deleted}{risk}"
+                "this would restore {created}, change {changed} and delete {deleted}{moved}{risk}"
             )));
         }
         console::message(
@@ -235,9 +261,17 @@ impl<'a> TreeRevert<'a> {
         // No snapshot has the half-reverted tree, so a second run could be refused unless the history keeps it.
         let resume = self.command(&report.at, undo != Ok(self.start.point()));
         console::message(format_args!("to resume: {resume}"));
-        let Outcome { counts, status, failed, .. } = self.apply(&report.counts, &steps).await?;
+        let parents = ParentRestorer::new(self.client);
+        let Outcome { counts, status, failed, .. } = self.apply(&report.counts, &steps, &parents).await?;
+        let mut keys = self.former_keys();
+        while settings > 0
+            && let Some(batch) = keys.try_next().await?
+        {
+            parents.settings.restore(&batch).await?;
+        }
+        report.settings = parents.settings.counts();
         (report.counts, report.failed_keys, report.undo) = (counts, failed.len(), undo.ok());
-        console::print_result(as_json, &report, || report.text()).map(|_| status)
+        console::print_result(as_json, &report, || report.text() + &report.settings.suffix()).map(|_| status)
     }
 
     /// Returns a point that keeps the present tree, or the reason why none does. Fails if the history is on, but would
@@ -272,8 +306,9 @@ impl<'a> TreeRevert<'a> {
 
     fn command(&self, point: &str, waives_undo: bool) -> String {
         let option = if waives_undo { "--no-undo " } else { "" };
+        let moves = if self.ignores_moves { "--ignore-moves " } else { "" };
         let separator = if self.prefix.starts_with('-') { "-- " } else { "" };
-        format!("cairn revert -r --at {point} --yes {option}{separator}{}", quote(self.prefix))
+        format!("cairn revert -r --at {point} --yes {option}{moves}{separator}{}", quote(self.prefix))
     }
 
     /// Examines the differences. Fails if a right or `worm` forbids one of them, or if their sum exceeds a quota.
@@ -282,8 +317,8 @@ impl<'a> TreeRevert<'a> {
         let below = self.client.quotas().await?.into_iter().filter(|quota| quota.prefix.starts_with(self.prefix));
         let quotas = below.chain(self.client.quotas_over(self.prefix).await?);
         let mut quotas: Vec<_> = quotas.map(|quota| (quota, Usage::default())).collect();
-        let (mut progress, mut lines) = (Progress::counter("keys differ"), Vec::new());
-        let mut differences = self.compare(&self.start.view).differences(&self.pattern, |_, _| true);
+        let (mut progress, mut preview) = (Progress::counter("keys differ"), Preview::default());
+        let mut differences = self.differences(&self.start.view, |_, _| true);
         while let Some((key, difference)) = differences.try_next().await? {
             if difference.wanted.is_none() {
                 self.client.check_rights(&key, &[Right::Delete]).await?;
@@ -302,20 +337,31 @@ impl<'a> TreeRevert<'a> {
                 for (quota, growth) in quotas.iter_mut().filter(|(quota, _)| key.as_str().starts_with(&quota.prefix)) {
                     quota.used_bytes = quota.used_bytes.saturating_add_signed(bytes.min(0));
                     quota.used_keys = quota.used_keys.saturating_add_signed(keys.min(0));
-                    *growth = growth.plus(Usage { bytes: bytes.max(0), keys: keys.max(0) });
+                    if self.moves.returning.get(&key).is_none_or(|outside| !outside.as_str().starts_with(&quota.prefix))
+                    {
+                        *growth = growth.plus(Usage { bytes: bytes.max(0), keys: keys.max(0) });
+                    }
                 }
             }
-            match survey.counts.add(&difference) {
-                (verb, ..=PREVIEW_KEYS) => lines.push((verb, console::name(key.as_str()).into_owned())),
-                (verb, count) if count == PREVIEW_KEYS + 1 => lines.push((verb, "...".to_owned())),
-                _ => {}
-            }
+            preview.add(survey.counts.add(&difference), console::name(key.as_str()));
             progress.set(survey.counts.total());
         }
         drop(progress);
+        let (settings, mut keys) = (SettingsRestorer::new(self.client), self.former_keys());
+        while let Some(batch) = keys.try_next().await? {
+            for (verb, subject) in settings.preview(&batch).await? {
+                survey.settings += 1;
+                preview.add(verb, subject);
+            }
+        }
+        for (from, to) in self.moves.files() {
+            preview.add("move", format!("{} -> {}", console::name(from.as_str()), console::name(to.as_str())));
+        }
+        for key in &self.moves.staying {
+            preview.add("keep", format!("{} (moved out of the tree)", console::name(key.as_str())));
+        }
         if names_keys {
-            lines.sort_by_key(|(verb, _)| *verb);
-            lines.iter().try_for_each(|(verb, name)| console::line(format_args!("{verb:7} {name}")))?;
+            preview.print()?;
         }
         for (quota, growth) in quotas {
             quota.check(growth).map_err(|refusal| ClientError::from_refusal("revert the tree", refusal))?;
@@ -323,11 +369,35 @@ impl<'a> TreeRevert<'a> {
         Ok(survey)
     }
 
+    /// Lists the keys of the target, each with its log index. Even an equal entry may have lost its ACL, to a rename.
+    fn former_keys(&self) -> Batches<'_, u64> {
+        pages(entries(&self.target.view, &self.pattern).map_ok(|(key, _)| (key, self.target.index)).boxed_local())
+    }
+
+    /// Lists the differences that remain once the files that were moved in have left.
+    fn differences<'b>(
+        &'b self,
+        current: &'b KeyView,
+        selects: impl Fn(&Key, &Difference) -> bool + 'b,
+    ) -> Keys<'b, Difference> {
+        let moves = &self.moves;
+        let selects =
+            move |key: &Key, listed: &Difference| moves.remaining(key, *listed).is_some_and(|rest| selects(key, &rest));
+        let keys = self.compare(current).differences(&self.pattern, selects);
+        keys.try_filter_map(move |(key, found)| future::ok(moves.remaining(&key, found).map(|rest| (key, rest))))
+            .boxed_local()
+    }
+
     fn compare<'b>(&'b self, current: &'b KeyView) -> Comparison<'b> {
         Comparison { wanted: &self.target.view, current }
     }
 
-    async fn apply(&self, planned: &Counts, steps: &BTreeSet<Step>) -> Result<Outcome, Failure> {
+    async fn apply(
+        &self,
+        planned: &Counts,
+        steps: &BTreeSet<Step>,
+        parents: &ParentRestorer<'_>,
+    ) -> Result<Outcome, Failure> {
         let mut outcome = Outcome {
             counts: Counts::default(),
             progress: Progress::counter(&format!("of {} reverted", plural(planned.total(), "key"))),
@@ -335,8 +405,9 @@ impl<'a> TreeRevert<'a> {
             failed: BTreeSet::new(),
             remaining: BTreeSet::new(),
         };
+        self.moves.move_out(self.client, parents).await?;
         if !self.prefix.is_empty() && planned.created + planned.changed > 0 {
-            ParentRestorer::new(self.client).restore_above(&Key::try_from(self.prefix)?, self.target.index).await?;
+            parents.restore_above(&Key::try_from(self.prefix)?, self.target.index).await?;
         }
         for step in steps.range(..Step::Finish) {
             self.run_step(*step, &self.start.view, &mut outcome).await?;
@@ -347,11 +418,12 @@ impl<'a> TreeRevert<'a> {
             outcome.fail(&key, &difference, ClientError::KeyChanged { key: key.to_string() })?;
         }
         self.run_step(Step::Finish, &present, &mut outcome).await?;
+        self.moves.remove_empty_directories(self.client).await?;
         Ok(outcome)
     }
 
     async fn run_step(&self, step: Step, current: &KeyView, outcome: &mut Outcome) -> Result<(), Failure> {
-        let keys = self.compare(current).differences(&self.pattern, move |key, difference| {
+        let keys = self.differences(current, move |key, difference| {
             if step == Step::Finish { is_marker(key) } else { Step::of(key, difference) == step }
         });
         let mut batches = if step == Step::Delete { children_first(keys) } else { parents_first(keys) };
@@ -405,6 +477,9 @@ impl<'a> TreeRevert<'a> {
             (Some(wanted), Some(current)) if difference.is_in_attributes => {
                 client.set_attributes(key, current.blob, wanted.attributes).await.map(|_| true)
             }
+            (Some(_), None) if !is_marker(key) && self.moves.returning.contains_key(key) => {
+                client.rename_into(&self.moves.returning[key], key, true, None).await.map(|()| true)
+            }
             (Some(_), _) => restore_key(client, key, self.target.index, unchanged).await.map(|_| true),
         }
     }
@@ -413,8 +488,9 @@ impl<'a> TreeRevert<'a> {
 impl TreeReport {
     fn text(&self) -> String {
         let Counts { created, changed, deleted } = self.counts;
+        let moved = if self.moved_keys == 0 { String::new() } else { format!(", {} moved back", self.moved_keys) };
         let failed = if self.failed_keys == 0 { String::new() } else { format!(", {} failed", self.failed_keys) };
         let undo = self.undo.as_ref().map(|undo| format!("; the previous state is {undo}")).unwrap_or_default();
-        format!("{} restored, {changed} changed, {deleted} deleted{failed}{undo}", plural(created, "key"))
+        format!("{} restored, {changed} changed, {deleted} deleted{moved}{failed}{undo}", plural(created, "key"))
     }
 }

@@ -87,28 +87,36 @@ impl<'a> Comparison<'a> {
         Ok(differs.then_some((key, Difference { is_in_attributes, ..listed })))
     }
 
-    /// Returns whether the metadata proves that both entries have the same type, bytes, ETag and extended attributes.
-    /// A restored blob has a new id, but the extents of its source.
+    /// Applies [`have_same_contents`] to the entries of `key` in both states.
     pub(super) async fn has_same_contents(
         self,
         key: &Key,
         wanted: &StampedEntry,
         current: &StampedEntry,
     ) -> Result<bool, ClientError> {
-        let outline = |file: &StampedEntry| {
-            (file.entry.size_bytes, file.entry.attributes.kind(), file.etag, file.has_user_attributes)
-        };
-        if outline(wanted) != outline(current) {
-            return Ok(false);
-        }
-        let (old, new) = (wanted.entry, current.entry);
-        let has_same_bytes = old.size_bytes == 0 || old.blob == new.blob || new.is_recoding_of(&old);
-        if has_same_bytes && !wanted.has_user_attributes {
-            return Ok(true);
-        }
-        let found = future::try_join(self.wanted.look_up(key), self.current.look_up(key)).await?;
-        let (Some(one), Some(other)) = found else { return Ok(false) };
-        Ok(one.user_attributes() == other.user_attributes()
-            && (has_same_bytes || one.blob().extents == other.blob().extents))
+        have_same_contents((self.wanted, key, wanted), (self.current, key, current)).await
     }
+}
+
+/// Returns whether the metadata proves that both entries have the same type, bytes, ETag and extended attributes.
+/// A restored blob has a new id, but the extents of its source.
+pub(super) async fn have_same_contents(
+    (past, former_key, wanted): (&KeyView, &Key, &StampedEntry),
+    (present, key, current): (&KeyView, &Key, &StampedEntry),
+) -> Result<bool, ClientError> {
+    let outline = |file: &StampedEntry| {
+        (file.entry.size_bytes, file.entry.attributes.kind(), file.etag, file.has_user_attributes)
+    };
+    if outline(wanted) != outline(current) {
+        return Ok(false);
+    }
+    let (old, new) = (wanted.entry, current.entry);
+    let has_same_bytes = old.size_bytes == 0 || old.blob == new.blob || new.is_recoding_of(&old);
+    if has_same_bytes && !wanted.has_user_attributes {
+        return Ok(true);
+    }
+    let found = future::try_join(past.look_up(former_key), present.look_up(key)).await?;
+    let (Some(one), Some(other)) = found else { return Ok(false) };
+    Ok(one.user_attributes() == other.user_attributes()
+        && (has_same_bytes || one.blob().extents == other.blob().extents))
 }

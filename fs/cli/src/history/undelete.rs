@@ -1,11 +1,12 @@
-use std::io::{self, IsTerminal};
-
-use cairn_client::{Client, ClientError, KeyVersion, Point, Precondition};
+use cairn_client::{Client, ClientError, Key, KeyVersion, Point, Precondition};
 use clap::Args;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use serde::Serialize;
 
+use super::journals::is_stale_journal;
 use super::parents::{ParentRestorer, Span, restore_key, span_at, span_of};
+use super::preview::ask;
+use super::settings::SettingCounts;
 use super::states::{Comparison, HeldState};
 use crate::connection::ClusterArguments;
 use crate::files::deleted_files::{DeletedFiles, nothing_deleted};
@@ -60,6 +61,10 @@ struct UndeleteReport {
     /// Keys that were created or restored by another client after they were listed.
     existing_files: u64,
     failed_files: u64,
+    /// Journals that would have damaged their SQLite databases.
+    skipped_journals: u64,
+    #[serde(flatten)]
+    settings: SettingCounts,
 }
 
 impl UndeleteArguments {
@@ -81,9 +86,10 @@ impl UndeleteArguments {
         } else {
             let deleted = DeletedFiles::new(client, &pattern, self.since.as_ref()).await?;
             self.confirm_times(deleted.stream()).await?;
-            restore_all(client, deleted.stream().map_ok(|(key, last)| (key, span_of(&last))).boxed_local()).await?
+            self.restore_all(client, deleted.stream().map_ok(|(key, last)| (key, span_of(&last))).boxed_local()).await?
         };
-        let was_found = report.restored_files + report.existing_files + report.failed_files > 0;
+        let was_found =
+            report.restored_files + report.existing_files + report.failed_files + report.skipped_journals > 0;
         if !self.recursive {
             note_contents(client, "undelete", &pattern, was_found, Contents::CurrentAndFormer).await;
         }
@@ -106,7 +112,8 @@ impl UndeleteArguments {
         }
         let comparison = Comparison { wanted: &past.view, current: &present };
         let missing = comparison.differences(pattern, |_, difference| difference.current.is_none());
-        let result = restore_all(client, missing.map_ok(|(key, _)| (key, span_at(past.index))).boxed_local()).await?;
+        let result =
+            self.restore_all(client, missing.map_ok(|(key, _)| (key, span_at(past.index))).boxed_local()).await?;
         past.release().await.map(|()| result)
     }
 
@@ -127,15 +134,9 @@ impl UndeleteArguments {
         let [first, last] = [first_ms, last_ms].map(precise_time);
         console::warning(format_args!(
             "these {count} keys were deleted at different times, from {first} to {last}; an old journal \
-             or lock file among them can damage a database; to restore one state, use --at POINT (cairn changes)"
+             or lock file among them can damage a database; to restore one state, use cairn undo, or --at POINT"
         ));
-        if self.yes || !io::stdin().is_terminal() || !io::stderr().is_terminal() {
-            return Ok(());
-        }
-        console::message("Restore all of them? [y/N]");
-        let reply = tokio::task::spawn_blocking(|| io::stdin().lines().next().transpose()).await;
-        let reply = reply.unwrap_or_else(|error| Err(error.into())).map_err(Failure::Input)?.unwrap_or_default();
-        let agrees = ["y", "yes"].contains(&reply.trim().to_lowercase().as_str());
+        let agrees = self.yes || ask("Restore all of them?").await?.unwrap_or(true);
         if agrees { Ok(()) } else { Err(Failure::Unconfirmed("the restore was not confirmed".to_owned())) }
     }
 
@@ -153,44 +154,70 @@ impl UndeleteArguments {
         }
         Ok(nothing_deleted(client).await)
     }
-}
 
-/// Restores the keys, continuing after a failure of one. The last failure determines the exit code.
-async fn restore_all(client: &Client, keys: Keys<'_, Span>) -> Result<(UndeleteReport, ExitStatus), Failure> {
-    let (mut report, mut status) = (UndeleteReport::default(), ExitStatus::Done);
-    let (mut batches, parents) = (parents_first(keys), ParentRestorer::new(client));
-    let mut progress = Progress::counter("files restored");
-    while let Some(batch) = batches.try_next().await? {
-        let failed_parents = &parents.restore(&batch).await;
-        let restores = stream::iter(batch).map(|(key, span)| async move {
-            match failed_parents.check(&key) {
-                Ok(()) => (restore_key(client, &key, span.start, Precondition::Absent).await, key),
-                Err(error) => (Err(error), key),
-            }
-        });
-        let mut restores = restores.buffer_unordered(CONCURRENT_KEYS);
-        while let Some((restored, key)) = restores.next().await {
-            match restored {
-                Ok(entry) => {
-                    report.restored_files += 1;
-                    report.restored_bytes += entry.size_bytes;
-                    progress.set(report.restored_files);
-                }
-                Err(ClientError::KeyExists { .. }) => report.existing_files += 1,
-                Err(error) if error.is_no_answer() => return Err(error.into()),
-                Err(error) => {
-                    status = Failure::from(error).print_for("undelete", key.as_str());
-                    report.failed_files += 1;
-                }
-            }
+    /// Returns whether `key` is a journal that stays deleted. One that the user names returns with a warning.
+    async fn skips_journal(&self, client: &Client, key: &Key, span: &Span) -> Result<bool, ClientError> {
+        if !is_stale_journal(client, key, span, self.at.is_some()).await? {
+            return Ok(false);
         }
+        let (name, skips) = (console::name_in_message(key.as_str()), key.as_str() != self.pattern);
+        let effect = if skips { "it stays deleted" } else { "move it away before you open the database" };
+        console::warning(format_args!("{name} is an outdated journal, and would damage its SQLite database; {effect}"));
+        Ok(skips)
     }
-    Ok((report, status))
+
+    /// Restores the keys, continuing after a failure of one. The last failure determines the exit code.
+    async fn restore_all(
+        &self,
+        client: &Client,
+        keys: Keys<'_, Span>,
+    ) -> Result<(UndeleteReport, ExitStatus), Failure> {
+        let (mut report, mut status) = (UndeleteReport::default(), ExitStatus::Done);
+        let (mut batches, parents) = (parents_first(keys), ParentRestorer::new(client));
+        let mut progress = Progress::counter("files restored");
+        while let Some(listed) = batches.try_next().await? {
+            let (mut batch, mut returned) = (Vec::new(), Vec::new());
+            for (key, span) in listed {
+                if self.skips_journal(client, &key, &span).await? {
+                    report.skipped_journals += 1;
+                } else {
+                    batch.push((key, span));
+                }
+            }
+            let failed_parents = &parents.restore(&batch).await;
+            let restores = stream::iter(batch).map(|(key, span)| async move {
+                match failed_parents.check(&key) {
+                    Ok(()) => (restore_key(client, &key, span.start, Precondition::Absent).await, key, span.start),
+                    Err(error) => (Err(error), key, span.start),
+                }
+            });
+            let mut restores = restores.buffer_unordered(CONCURRENT_KEYS);
+            while let Some((restored, key, index)) = restores.next().await {
+                match restored {
+                    Ok(entry) => {
+                        returned.push((key, index));
+                        report.restored_files += 1;
+                        report.restored_bytes += entry.size_bytes;
+                        progress.set(report.restored_files);
+                    }
+                    Err(ClientError::KeyExists { .. }) => report.existing_files += 1,
+                    Err(error) if error.is_no_answer() => return Err(error.into()),
+                    Err(error) => {
+                        status = Failure::from(error).print_for("undelete", key.as_str());
+                        report.failed_files += 1;
+                    }
+                }
+            }
+            parents.settings.restore(&returned).await?;
+        }
+        Ok((UndeleteReport { settings: parents.settings.counts(), ..report }, status))
+    }
 }
 
 impl UndeleteReport {
     fn text(&self) -> String {
-        let restored = format!("{} restored ({})", plural(self.restored_files, "file"), size(self.restored_bytes));
+        let restored = format!("{} restored ({})", plural(self.restored_files, "file"), size(self.restored_bytes))
+            + &self.settings.suffix();
         match self.existing_files {
             0 => restored,
             existing => format!("{restored}; {existing} had returned meanwhile and were left unchanged"),

@@ -3,7 +3,7 @@
 use cairn_tests::{TwoMounts, tools};
 
 /// Python helpers. The script runs in `tree`, a mount with directories.
-const TREES: &str = r#"
+pub(super) const TREES: &str = r#"
 import atexit, pty, shlex, stat
 stack = contextlib.ExitStack()
 atexit.register(lambda: (os.chdir("/"), stack.close()))

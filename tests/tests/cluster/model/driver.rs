@@ -57,7 +57,10 @@ pub(super) fn perform(subject: &mut Subject, step: &Step, before: &Model, after:
             command(subject, &["undelete", &pattern(scope), "--at", &subject.points[at]])?;
         }
         Step::Revert { scope, at } => {
-            command(subject, &recursive(&["revert", scope, "--at", &subject.points[at], "--yes"], scope))?;
+            let mut arguments = recursive(&["revert", scope, "--at", &subject.points[at], "--yes"], scope);
+            // The model does not know the identity of files. `history/accidents.rs` tests the moves.
+            arguments.extend(arguments.contains(&"-r").then_some("--ignore-moves"));
+            command(subject, &arguments)?;
         }
         Step::Recode { scope, layout } => command(subject, &["recode", &pattern(scope), "--layout", layout])?,
         Step::StartUpload { key, id } => {

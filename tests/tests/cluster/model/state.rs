@@ -89,8 +89,10 @@ pub(super) struct Model {
     pub(super) uploads: BTreeMap<String, Upload>,
     /// The states that must be exact.
     pub(super) points: BTreeMap<Point, Tree>,
-    /// The settings of each key. `false` means that an ACL may have ended, because a step wrote the same bytes again.
+    /// The settings of each key. `false` means that one may exist, after a step that wrote or restored the same bytes.
     pub(super) settings: BTreeMap<String, BTreeMap<Setting, bool>>,
+    /// The settings that each key has ever had, which may return with it.
+    former_settings: BTreeSet<(String, Setting)>,
     pub(super) quotas: BTreeSet<String>,
     /// The one entry of the key-value store.
     pub(super) value: Option<String>,
@@ -161,7 +163,7 @@ impl Model {
             Step::Revert { scope, at } => {
                 let past = self.points[at].clone();
                 self.remove_where(scope, |key| !past.contains_key(key));
-                self.bring_back(&within(&past, scope), &past);
+                self.restore_versions(&within(&past, scope), &past);
             }
             Step::Recode { scope, .. } => within(&self.files, scope).keys().for_each(|key| self.keep_version(key)),
             Step::StartUpload { key, id } => {
@@ -271,7 +273,7 @@ impl Model {
         let is_same = self.files.get(key).is_some_and(|old| old.bytes == file.bytes);
         let mut kept = self.settings.remove(key).filter(|_| is_same).unwrap_or_default();
         for is_certain in kept.values_mut() {
-            *is_certain = is_directory(key);
+            *is_certain &= is_directory(key);
         }
         self.end_version(key);
         self.settings.insert(key.to_owned(), kept);
@@ -364,7 +366,18 @@ impl Model {
 
     fn undelete(&mut self, scope: &str, at: Option<Point>) {
         let source = at.map_or(&self.deleted, |point| &self.points[&point]).clone();
-        self.bring_back(&self.undeletable(scope, at), &source);
+        self.restore_versions(&self.undeletable(scope, at), &source);
+    }
+
+    /// Brings `files` back from the history, where they and their missing buckets may have settings.
+    fn restore_versions(&mut self, files: &Tree, source: &Tree) {
+        let before = self.files.clone();
+        self.bring_back(files, source);
+        for (key, setting) in &self.former_settings {
+            if files.contains_key(key) || (self.files.contains_key(key) && !before.contains_key(key)) {
+                self.settings.entry(key.clone()).or_default().entry(*setting).or_insert(false);
+            }
+        }
     }
 
     /// Restores `files`, and the markers that their parents have in `source` and lack now.
@@ -390,6 +403,7 @@ impl Model {
         let settings = self.settings.entry(key.to_owned()).or_default();
         settings.remove(&setting);
         settings.extend(is_set.then_some((setting, true)));
+        self.former_settings.extend(is_set.then(|| (key.to_owned(), setting)));
     }
 
     fn set_part(&mut self, key: &str, index: usize, bytes: Bytes) {

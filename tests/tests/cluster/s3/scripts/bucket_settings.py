@@ -83,7 +83,47 @@ class BucketSettings(RightsTest):
         cairn("mv", f"{self.bucket}/renamed", f"{self.bucket}/moved")
         writer.put_object(**self.at("renamed"))
         cairn("recode", f"{self.bucket}/recoded", "--layout", "1+1")
-        self.assertEqual(self.public_keys(), ["parts", "recoded"])
+        self.assertEqual(self.public_keys(), ["parts", "recoded", "undeleted"])
+
+    def test_site_is_public_again_after_an_undo_by_a_publisher(self) -> None:
+        for key, options in [("open", {}), ("own", PUBLIC), ("private", {})]:
+            self.put(key, **options)
+        self.publish("open")
+        self.s3.put_bucket_tagging(Bucket=self.bucket, Tagging={"TagSet": [TAG]})
+        rule = EXPIRED | {"ID": "one", "Filter": {"Prefix": "tmp/"}}
+        self.set_rules(rule)
+        self.create_key(all="")
+        site, program = f"{self.bucket}/", os.environ["TEST_CAIRN"]
+        point = json.loads(cairn("changes", site, "--limit", "1", "--json"))["after"]
+        remove, move = ["rm", "-r", site], ["mv", "-r", site, f"{self.bucket}-moved/"]
+        undo, revert = ["undo", self.bucket, "--all", "--pause", "1m"], ["revert", "-r", site, "--at", point]
+
+        cairn(*remove)
+        report = run(program, *undo, "--yes", "--json", "--access-key", self.scratch / "key.pem", exit_codes=[5])
+        self.assertEqual((json.loads(report)["unrestored_settings"], self.public_keys()), (2, []))
+        self.assertIn(f"publish {site}own", run(program, *undo, exit_codes=[2]))
+        for accident, cure in [(["ls"], undo), (move, undo), (remove, ["undelete", "-r", site]), (remove, revert)]:
+            cairn(*accident)
+            cairn(*cure, "--yes")
+            self.assertEqual(self.public_keys(), ["open", "own"], cure)
+            self.assertEqual(self.s3.get_bucket_tagging(Bucket=self.bucket)["TagSet"], [TAG])
+            restored = self.s3.get_bucket_lifecycle_configuration(Bucket=self.bucket)["Rules"]
+            self.assertEqual(restored, [rule | {"Status": "Disabled"}])
+
+        cairn("rm", f"{site}own")
+        self.put("own", b"secret")
+        run(program, *undo, "--yes", exit_codes=[5])
+        self.assertEqual(self.public_keys(), ["open"])
+
+    def test_undo_neither_names_nor_deletes_what_came_from_beyond_its_rights(self) -> None:
+        self.put("secret")
+        self.create_key(all="own/")
+        point = json.loads(cairn("changes", f"{self.bucket}/", "--limit", "1", "--json"))["after"]
+        cairn("mv", f"{self.bucket}/secret", f"{self.bucket}/own/file")
+        for command in [["undo"], ["revert", "-r", "--at", point]]:
+            options = [f"{self.bucket}/own", "--yes", "--access-key", self.scratch / "key.pem"]
+            self.assertNotIn("secret", run(os.environ["TEST_CAIRN"], *command, *options, exit_codes=[5]))
+        self.assertEqual(self.keys(), ["own/file"])
 
     def test_policy_may_have_a_byte_order_mark(self) -> None:
         self.put("open")

@@ -1,0 +1,95 @@
+//! The argument of `cairn undo`: a key, or a path in a mount.
+
+use std::fs::File;
+use std::path::{Component, Path, PathBuf};
+
+use cairn_proto::records::{Key, common_directory};
+
+use crate::files::key_streams::directory_prefix;
+use crate::mount_description::{MountDescription, key_of_path};
+use crate::output::{Failure, console};
+
+/// A file or a directory, which need not exist.
+#[derive(Debug)]
+pub(super) struct Place {
+    /// The key if the place is a file.
+    pub(super) name: String,
+    /// The start of the keys if the place is a directory.
+    pub(super) prefix: String,
+    /// The mount through which the place was named, and its mount point.
+    pub(super) mount: Option<(MountDescription, PathBuf)>,
+    /// An argument that names the place again.
+    pub(super) argument: String,
+}
+
+impl Place {
+    /// Reads `text` as a path if that leads into a mount, and otherwise as a key. The default is the working directory
+    /// in a mount, and all keys elsewhere.
+    pub(super) fn resolve(text: Option<&str>) -> Result<Self, Failure> {
+        let path =
+            Some(text.unwrap_or(".")).filter(|text| !text.is_empty()).and_then(|text| real_path(Path::new(text)));
+        let Some((path, (mount, rest))) =
+            path.as_ref().and_then(|path| Some((path, MountDescription::containing(path)?)))
+        else {
+            let name = text.unwrap_or_default().to_owned();
+            return Ok(Self { prefix: directory_prefix(&name), argument: name.clone(), name, mount: None });
+        };
+        let unknown = || Failure::usage("the key of this path is unknown; name the directory above it");
+        let argument = path.to_str().ok_or_else(unknown)?.to_owned();
+        let name = key_of_path(&argument).ok_or_else(unknown)?;
+        let prefix = if name == mount.prefix { name.clone() } else { directory_prefix(&name) };
+        let root = path.ancestors().nth(rest.iter().count()).unwrap_or(path).to_owned();
+        Ok(Self { name, prefix, mount: Some((mount, root)), argument })
+    }
+
+    pub(super) fn contains(&self, key: &Key) -> bool {
+        key.as_str() == self.name || key.as_str().starts_with(&self.prefix)
+    }
+
+    /// Waits until the mount has sent its deferred attribute changes, which may be the end of the accident.
+    pub(super) fn flush(&self) {
+        if let Some((_, root)) = &self.mount
+            && let Err(error) = File::open(root).and_then(|directory| directory.sync_all())
+        {
+            console::warning(format_args!("cannot sync the mount {}: {error}", root.display()));
+        }
+    }
+
+    /// Returns an argument for a place that also contains `keys`.
+    pub(super) fn widened<'a>(&self, keys: impl Iterator<Item = &'a Key>) -> String {
+        let outside = keys.filter(|key| !self.contains(key));
+        let directory = outside.map(Key::as_str).fold(self.prefix.as_str(), common_directory);
+        match &self.mount {
+            _ if directory == self.prefix => self.argument.clone(),
+            Some((mount, root)) => directory
+                .strip_prefix(&mount.prefix)
+                .map(|rest| format!("{}/{rest}", root.display()))
+                .unwrap_or_default(),
+            None => directory.to_owned(),
+        }
+    }
+}
+
+/// Makes `path` absolute and resolves the links above it, as far as its directories still exist.
+fn real_path(path: &Path) -> Option<PathBuf> {
+    let deleted_directory = || {
+        let link = std::fs::read_link("/proc/self/cwd").ok()?;
+        link.to_str()?.strip_suffix(" (deleted)").map(PathBuf::from)
+    };
+    let mut real =
+        if path.is_absolute() { PathBuf::new() } else { std::env::current_dir().ok().or_else(deleted_directory)? };
+    for component in path.components() {
+        real = real.canonicalize().unwrap_or(real);
+        match component {
+            Component::CurDir => {}
+            Component::ParentDir => _ = real.pop(),
+            name => real.push(name),
+        }
+    }
+    // A link in a mount has a key of its own. Any other link may lead into a mount.
+    Some(if real.is_symlink() && MountDescription::containing(&real).is_none() {
+        real.canonicalize().unwrap_or(real)
+    } else {
+        real
+    })
+}
