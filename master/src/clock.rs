@@ -1,7 +1,7 @@
 //! Clock traits, so that tests can inject time.
 
 use std::fmt::Debug;
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use tokio::time::Instant;
 
@@ -15,6 +15,11 @@ pub trait WallClock: Debug + Send + Sync {
 pub trait Clock: WallClock {
     /// Returns the monotonic time, which all timeouts use.
     fn now(&self) -> Instant;
+
+    /// Returns the time since the host's boot, if it is known. Unlike [`Self::now`], it includes suspensions.
+    fn uptime(&self) -> Option<Duration> {
+        None
+    }
 }
 
 /// The system's clocks. Monotonic time comes from tokio, so it follows a runtime's paused time in tests.
@@ -31,5 +36,9 @@ impl WallClock for SystemClock {
 impl Clock for SystemClock {
     fn now(&self) -> Instant {
         Instant::now()
+    }
+
+    fn uptime(&self) -> Option<Duration> {
+        nix::sys::sysinfo::sysinfo().ok().map(|system| system.uptime())
     }
 }

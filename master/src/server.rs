@@ -2,6 +2,7 @@
 
 pub(crate) mod access_guard;
 pub(crate) mod backups;
+mod clock_probe;
 pub(crate) mod config;
 pub(crate) mod daemon;
 pub(crate) mod environment;

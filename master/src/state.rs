@@ -3,6 +3,7 @@
 pub(crate) mod backlog;
 pub(crate) mod blob_record;
 pub(crate) mod buckets;
+pub(crate) mod cluster_clock;
 pub(crate) mod default_layouts;
 pub(crate) mod failure;
 pub(crate) mod file_index;

@@ -341,7 +341,9 @@ impl BareCluster {
                 subject_binary()
             }
             DaemonMode::OffsetClock => {
-                OffsetClock::set(&offset, 0);
+                if !offset.exists() {
+                    OffsetClock::set(&offset, 0);
+                }
                 arguments.extend(["--clock-offset", path_str(&offset)]);
                 subject_binary()
             }
@@ -383,7 +385,7 @@ impl BareCluster {
         started.unwrap_or_else(|| panic!("{name} was never started")).wait_for_exit(EXIT_TIMEOUT)
     }
 
-    /// Sets the wall clock offset of a master that was started with [`DaemonMode::OffsetClock`].
+    /// Sets the wall clock offset of a master with [`DaemonMode::OffsetClock`]. The offset survives restarts.
     pub fn move_clock(&self, name: &str, milliseconds: i64) {
         OffsetClock::set(&self.clock_offset(name), milliseconds);
     }

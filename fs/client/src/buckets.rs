@@ -80,6 +80,15 @@ impl Client {
         Ok(page.await?.unwrap_or_default())
     }
 
+    /// Returns the ages of keys, or `None` if the elected master is too old to know them.
+    pub async fn key_ages(
+        &self,
+        request: wire::GetKeyAgesRequest,
+    ) -> Result<Option<wire::GetKeyAgesResponse>, ClientError> {
+        let call = self.connection.call(CallKind::Idempotent, "read the ages of keys");
+        self.connection.masters.call_if_implemented(call, BucketsClient::GET_KEY_AGES, request).await
+    }
+
     /// Deletes the `expired` keys whose entries are unchanged, and records `pass`. Returns its new version.
     pub async fn advance_lifecycle_pass(
         &self,

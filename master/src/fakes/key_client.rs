@@ -3,10 +3,12 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use cairn_proto::ids::SessionId;
 use cairn_proto::records::Precondition;
+use cairn_proto::security::Requester;
 use cairn_proto::wire::{self, name_change::Change};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
@@ -26,17 +28,25 @@ pub(crate) const FILE_BYTES: u64 = 20_000;
 const START_MS: u64 = 20_000 * 86_400_000;
 
 #[derive(Debug)]
-struct PausedClock(Instant);
+struct PausedClock {
+    start: Instant,
+    shift_ms: AtomicI64,
+    slept_ms: AtomicI64,
+}
 
 impl WallClock for PausedClock {
     fn unix_ms(&self) -> u64 {
-        START_MS + whole_ms(self.0.elapsed())
+        (START_MS + whole_ms(self.start.elapsed())).saturating_add_signed(self.shift_ms.load(Ordering::Relaxed))
     }
 }
 
 impl Clock for PausedClock {
     fn now(&self) -> Instant {
         Instant::now()
+    }
+
+    fn uptime(&self) -> Option<Duration> {
+        Some(self.start.elapsed() + Duration::from_millis(self.slept_ms.load(Ordering::Relaxed).unsigned_abs()))
     }
 }
 
@@ -51,7 +61,8 @@ pub(crate) struct KeyClient {
 impl KeyClient {
     /// Starts a cluster of six nodes whose setting `history` is `period`.
     pub(crate) async fn new(period: Duration) -> Self {
-        let (mut settings, clock) = (settings(), Arc::new(PausedClock(Instant::now())));
+        let clock = Arc::new(PausedClock { start: Instant::now(), shift_ms: 0.into(), slept_ms: 0.into() });
+        let mut settings = settings();
         settings.cluster.history_ms = Some(whole_ms(period));
         let world = TestCluster::with_clock(6, settings, Arc::clone(&clock) as Arc<dyn Clock>).await;
         let jobs = RefCell::new(Some((world.leader.history_upkeep(), world.leader.collection())));
@@ -68,6 +79,33 @@ impl KeyClient {
 
     pub(crate) fn now_ms(&self) -> u64 {
         self.clock.unix_ms()
+    }
+
+    /// Sets the master's wall clock ahead by a further `ms`.
+    pub(crate) fn shift_clock(&self, ms: i64) {
+        self.clock.shift_ms.fetch_add(ms, Ordering::Relaxed);
+    }
+
+    /// Shifts the wall clock while the master runs, and waits until the date has followed.
+    pub(crate) async fn step_clock(&self, ms: i64) {
+        self.shift_clock(ms);
+        for seconds in [1, 30, 1] {
+            self.pass(Duration::from_secs(seconds)).await;
+        }
+    }
+
+    /// Restarts the master, with a wall clock that is then ahead by a further `ms`.
+    pub(crate) async fn restart_after(self, ms: i64) -> Self {
+        self.shift_clock(ms);
+        let restarted = self.elect_again().await;
+        restarted.pass(Duration::from_secs(1)).await;
+        restarted
+    }
+
+    /// Suspends the master's host for `ms`.
+    pub(crate) fn suspend(&self, ms: i64) {
+        self.clock.slept_ms.fetch_add(ms, Ordering::Relaxed);
+        self.shift_clock(ms);
     }
 
     pub(crate) fn index(&self) -> u64 {
@@ -91,6 +129,7 @@ impl KeyClient {
     /// Lets time pass, and runs one round of the background jobs.
     pub(crate) async fn pass(&self, time: Duration) {
         tokio::time::advance(time).await;
+        self.world.leader.clock.round(Vec::new()).await.unwrap();
         self.world.poll_nodes().await;
         let (mut upkeep, mut collection) = self.jobs.take().unwrap();
         upkeep.round().await.unwrap();
@@ -133,6 +172,12 @@ impl KeyClient {
 
     pub(crate) fn rename(from: &str, to: &str) -> Change {
         Change::Rename(wire::RenameRequest { from: from.to_owned(), to: to.to_owned(), ..Default::default() })
+    }
+
+    pub(crate) async fn rename_directory(&self, from: &str, to: &str) {
+        let request =
+            wire::RenameDirectoryRequest { request: self.id(), from: from.into(), to: to.into(), ..Default::default() };
+        self.world.leader.directories.rename(&Requester::default(), request).await.unwrap();
     }
 
     pub(crate) fn chmod(key: &str, mode: u32) -> Change {

@@ -16,6 +16,7 @@ use crate::cluster::scheduler::Score;
 use crate::maintenance::jobs::{OrphanSweep, RepairSettings};
 use crate::server::leader_state::{Dependencies, LeaderState, Settings};
 use crate::state::State;
+use crate::state::cluster_clock::ClusterClock;
 use crate::state::failure::Failure;
 use crate::state::ledger::Ledger;
 use crate::state::totals::{Recount, Totals, plan_election};
@@ -106,7 +107,9 @@ impl TestCluster {
         establishing.expect("the in-memory store should respond immediately").unwrap();
         let ledger = Ledger::new(Arc::clone(&around.store), epoch);
         ledger.transact(|session| Ok(plan_election(session, epoch)?)).now_or_never().unwrap().unwrap();
-        let leader = Arc::new(LeaderState::load(&around, epoch, settings.clone()).unwrap());
+        let starting = ClusterClock::start(Arc::clone(&around.store), epoch, Arc::clone(&clock), Vec::new());
+        let cluster_clock = Arc::new(starting.now_or_never().unwrap().unwrap());
+        let leader = Arc::new(LeaderState::load(&around, epoch, cluster_clock, settings.clone()).unwrap());
         Self { store, nodes, leader, settings, clock, polls: AtomicU32::new(0) }
     }
 

@@ -6,18 +6,20 @@ mod tests;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use cairn_proto::records::{Key, UploadKey, bucket_of};
+use cairn_proto::records::{EXPIRED_KEYS_LIMIT, Key, UploadKey, bucket_of};
 use cairn_proto::security::Right;
 use cairn_proto::wire::{BucketSettingKind, PublicAction};
 use cairn_proto::{Refusal, wire};
 
-use crate::clock::Clock;
+use crate::clock::WallClock;
 use crate::metadata::access::{check_s3_signer, permits};
 use crate::metadata::blobs::plan_public_access;
-use crate::state::buckets::{setting_key, write_setting};
+use crate::state::buckets::{restart_pass, setting_key, write_setting};
+use crate::state::cluster_clock::{CLIENT_TOLERANCE_MS, ClusterClock};
 use crate::state::failure::{Failure, StateError};
 use crate::state::format::Format;
 use crate::state::ledger::{Ledger, RequestId};
+use crate::state::settings_record::whole_ms;
 use crate::state::{State, damaged, decode, keys};
 use crate::store::StoreSession;
 
@@ -32,12 +34,12 @@ const DAY_MS: u64 = 86_400_000;
 /// Handles requests that read or change the settings of buckets.
 pub(crate) struct BucketManager {
     ledger: Ledger,
-    clock: Arc<dyn Clock>,
+    clock: Arc<ClusterClock>,
 }
 
 impl BucketManager {
     /// Creates the manager for one election.
-    pub(crate) fn new(ledger: Ledger, clock: Arc<dyn Clock>) -> Self {
+    pub(crate) fn new(ledger: Ledger, clock: Arc<ClusterClock>) -> Self {
         Self { ledger, clock }
     }
 
@@ -81,7 +83,13 @@ impl BucketManager {
             if !setting.grants.is_empty() {
                 plan_public_access(session)?;
             }
-            write_setting(session, marker, setting);
+            let stored = State(session).message::<wire::BucketSetting>(&setting_key(setting.kind(), marker))?;
+            // Programs repeat their rules at each start. That is no change, so it must not confirm a downtime.
+            if stored.is_some_and(|stored| stored.record == *setting) {
+                restart_pass(session, marker, setting);
+            } else {
+                write_setting(session, marker, setting);
+            }
             Ok(wire::BucketChangeResponse::default())
         };
         self.ledger.transact_once(id, plan).await
@@ -107,8 +115,8 @@ impl BucketManager {
 
     /// Lists the passes that have not ended today. None is due while the state may have rules that were removed since.
     pub(crate) async fn due_passes(&self, start_after: &str) -> Result<wire::ListLifecyclePassesResponse, Failure> {
-        let (start, now_ms) =
-            (keys::successor(&keys::named(keys::LIFECYCLE_PASSES, start_after)), self.clock.unix_ms());
+        let start = keys::successor(&keys::named(keys::LIFECYCLE_PASSES, start_after));
+        let now_ms = self.clock.read(&State(self.ledger.view()?.as_ref()))?.confirmed_date_ms();
         let mut passes = Vec::new();
         let page = move |state: &State<'_>| Ok(state.page(keys::LIFECYCLE_PASSES, &start, PASSES_LIMIT)?);
         for (at, found) in self.ledger.scan(0, page).await? {
@@ -121,6 +129,29 @@ impl BucketManager {
         let is_outdated = State(self.ledger.view()?.as_ref()).exists(keys::OLDER_STATE)?;
         passes.retain(|pass| !is_outdated && pass.finished_day != now_ms / DAY_MS);
         Ok(wire::ListLifecyclePassesResponse { passes, continue_after, now_ms })
+    }
+
+    /// Returns the time since each key got its present contents.
+    pub(crate) async fn key_ages(&self, request: wire::GetKeyAgesRequest) -> Result<wire::GetKeyAgesResponse, Failure> {
+        if request.keys.len() > EXPIRED_KEYS_LIMIT {
+            return Err(Refusal::invalid(format!("the request must have at most {EXPIRED_KEYS_LIMIT} keys")).into());
+        }
+        let clock = Arc::clone(&self.clock);
+        let read = move |state: &State<'_>| {
+            let mut time = clock.read(state)?;
+            // A user who writes new rules after a downtime expects them to apply to the ages that listings show.
+            if request.client_ms.abs_diff(time.date_ms) <= CLIENT_TOLERANCE_MS
+                && let Some(changed_at) = state.version(&setting_key(BucketSettingKind::Lifecycle, &request.marker))?
+            {
+                time = time.confirming(changed_at);
+            }
+            let mut ages_ms = Vec::new();
+            for key in request.keys {
+                ages_ms.push(whole_ms(state.age_of_key(&Key::try_from(key).map_err(Refusal::from)?, &time)?));
+            }
+            Ok(wire::GetKeyAgesResponse { ages_ms, now_ms: time.date_ms })
+        };
+        self.ledger.scan(0, read).await
     }
 }
 

@@ -8,6 +8,8 @@ mod points;
 mod snapshots;
 #[cfg(test)]
 mod tests;
+mod times;
 
 pub(crate) use manager::HistoryManager;
 pub(crate) use points::oldest_time;
+pub(crate) use times::HistoryTimes;

@@ -57,7 +57,7 @@ impl AccessGuard {
     }
 
     fn now_ms(&self) -> u64 {
-        self.leadership.dependencies().clock.unix_ms()
+        self.leadership.date_ms()
     }
 }
 

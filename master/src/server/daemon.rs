@@ -22,6 +22,7 @@ use crate::clock::{Clock, WallClock};
 use crate::cluster::nodes::GrpcNodeClient;
 use crate::server::access_guard::AccessGuard;
 use crate::server::backups::{BackupContents, BackupSchedule, BackupStatus, backup_time, inspect};
+use crate::server::clock_probe::ClockProbe;
 use crate::server::config::{Config, InvalidConfig, MemoryBudget};
 use crate::server::environment::Environment;
 use crate::server::group_status::Group;
@@ -137,13 +138,11 @@ impl ListeningMaster {
         listener: TcpListener,
     ) -> Result<Self, RunError> {
         config.backup.check(&config.dir)?;
-        let clock = Arc::clone(&environment.clock);
         let master = Master::open_within(environment, config, memory).await?;
         let backups = config.backup.dir.clone().map(|dir| BackupSchedule {
             dir,
             config: config.backup.clone(),
             store: Arc::clone(master.store()),
-            clock,
             status: Arc::default(),
             leadership: Arc::clone(&master.leadership),
         });
@@ -245,13 +244,14 @@ impl Master {
         let probe = NodeProbe { store: Arc::clone(&store), connector: Arc::clone(&connector) };
         let dependencies = Dependencies {
             store: Arc::clone(&store) as Arc<dyn Store>,
-            clock,
+            clock: Arc::clone(&clock),
             node_client: Arc::new(GrpcNodeClient::new(connector)),
         };
-        let leadership = Arc::new(Leadership::new(dependencies, settings));
+        let leadership =
+            Arc::new(Leadership::new(dependencies, settings).with_clock_probe(ClockProbe(Some(Arc::clone(&store)))));
         let services = services(&leadership, Arc::clone(&store) as Arc<dyn Group>, memory)
             .with(raft.into_server())
-            .with(ConnectivityService::new(store.master_id(), probe.clone()).into_server())
+            .with(ConnectivityService::new(store.master_id(), probe.clone(), clock).into_server())
             .with(AdminService::new(Arc::clone(&store)).into_server())
             .with_acceptor(protection.map(|protection| {
                 let guard = AccessGuard::new(Arc::clone(&leadership), protection.takes_plaintext());

@@ -1,4 +1,4 @@
-//! Transfers leadership to a master that reaches more nodes, or that has free space when this master runs out.
+//! Transfers leadership to a master that reaches more nodes, or has the free space or right clock that this one lacks.
 
 mod decision;
 
@@ -100,7 +100,7 @@ impl Handover {
             reached
         };
         let other_probes = async {
-            let probed = join_all(others.iter().map(|other| self.probe_from(other, nodes))).await;
+            let probed = join_all(others.iter().map(|other| self.probe_from(other, &situation))).await;
             stop.run_until_cancelled(sleep(OWN_PROBE_MARGIN)).await;
             stop.cancel();
             probed
@@ -108,21 +108,21 @@ impl Handover {
         let (reached, others) = tokio::join!(own_probe, other_probes);
         let reached = reached.inspect_err(|error| tracing::warn!(%error, "cannot probe the nodes")).ok()?;
         let others: Vec<Candidate> = others.into_iter().flatten().collect();
-        let successor = decide_successor(&candidate(own, Some(reached.max(*responding))), &others, *voters);
+        let successor = decide_successor(&situation.candidate(own, Some(reached.max(*responding))), &others, *voters);
         if successor.is_none() {
             situation.confirm_failures(others.len());
         }
         successor
     }
 
-    /// Has another master probe `nodes`. Returns `None` if that master does not respond.
-    async fn probe_from(&self, other: &MemberStatus, nodes: &[NodeId]) -> Option<Candidate> {
+    /// Has another master probe the nodes. Returns `None` if that master does not respond.
+    async fn probe_from(&self, other: &MemberStatus, situation: &Situation) -> Option<Candidate> {
         let mut client = ConnectivityClient::new(self.store.channel_to(&other.member).ok()?);
-        let nodes = nodes.iter().copied().map(NodeId::to_wire).collect();
+        let nodes = situation.nodes.iter().copied().map(NodeId::to_wire).collect();
         let request = wire::ProbeNodesRequest { target_disk: other.disk.to_wire(), nodes };
         match timeout(2 * PROBE_TIMEOUT, client.probe_nodes(request)).await {
-            Ok(Ok(response)) => Some(candidate(other, Some(response.into_inner().reached as usize))),
-            Ok(Err(status)) if status.code() == Code::Unimplemented => Some(candidate(other, None)),
+            Ok(Ok(response)) => Some(situation.candidate(other, Some(response.into_inner().reached as usize))),
+            Ok(Err(status)) if status.code() == Code::Unimplemented => Some(situation.candidate(other, None)),
             failure => {
                 tracing::debug!(master = other.member.id, ?failure, "another master did not probe the nodes");
                 None
@@ -138,6 +138,9 @@ impl Handover {
             ),
             (Ok(()), Reason::LowSpace) => {
                 tracing::info!(successor = id, "transferred leadership because this master's disk is nearly full");
+            }
+            (Ok(()), Reason::WrongClock) => {
+                tracing::warn!(successor = id, "transferred leadership because this master's clock is wrong; set it");
             }
             (Err(error), _) => {
                 tracing::info!(%error, successor = id, ?reason, "cannot transfer leadership");
@@ -157,13 +160,16 @@ impl Situation {
 
     /// Returns true if this master would hand over, provided that the others reach every node.
     fn may_have_successor(&self) -> bool {
-        let others: Vec<_> = self.others.iter().map(|other| candidate(other, Some(self.nodes.len()))).collect();
-        decide_successor(&candidate(&self.own, Some(self.responding)), &others, self.voters).is_some()
+        let others: Vec<_> = self.others.iter().map(|other| self.candidate(other, Some(self.nodes.len()))).collect();
+        decide_successor(&self.candidate(&self.own, Some(self.responding)), &others, self.voters).is_some()
     }
-}
 
-fn candidate(status: &MemberStatus, reached: Option<usize>) -> Candidate {
-    Candidate { id: status.member.id, reached, room: status.room.clone().unwrap_or_default() }
+    fn candidate(&self, status: &MemberStatus, reached: Option<usize>) -> Candidate {
+        let id = status.member.id;
+        let has_wrong_clock =
+            self.leader.clock.error_ms((id != self.own.member.id).then_some(id)).map(|error| error != 0);
+        Candidate { id, reached, room: status.room.clone().unwrap_or_default(), has_wrong_clock }
+    }
 }
 
 fn sample(nodes: &Nodes) -> Vec<NodeId> {

@@ -46,6 +46,7 @@ use crate::metadata::quotas::QuotaManager;
 use crate::metadata::reservations::ReservationManager;
 use crate::metadata::watch::Watchers;
 use crate::state::State;
+use crate::state::cluster_clock::ClusterClock;
 use crate::state::failure::{Failure, StateError};
 use crate::state::file_numbers::FileNumbers;
 use crate::state::format::{Format, update_allowed_format};
@@ -105,7 +106,7 @@ pub(crate) struct Dependencies {
 /// The managers and in-memory state of the elected master, valid for one election.
 pub(crate) struct LeaderState {
     ledger: Ledger,
-    clock: Arc<dyn Clock>,
+    pub clock: Arc<ClusterClock>,
     settings: Settings,
     cluster: ClusterId,
     pub guard: Arc<RollbackGuard>,
@@ -142,14 +143,18 @@ pub(crate) struct LeaderState {
 
 impl LeaderState {
     /// Loads the sessions and nodes from the replicated state, and creates the managers for `epoch`.
-    pub(crate) fn load(dependencies: &Dependencies, epoch: Epoch, settings: Settings) -> Result<Self, Failure> {
+    pub(crate) fn load(
+        dependencies: &Dependencies,
+        epoch: Epoch,
+        clock: Arc<ClusterClock>,
+        settings: Settings,
+    ) -> Result<Self, Failure> {
         let ledger = Ledger::new(Arc::clone(&dependencies.store), epoch);
-        let clock = Arc::clone(&dependencies.clock);
         let view = ledger.view()?;
         let state = State(view.as_ref());
         let missing = || Refusal::NotReady { why: "the cluster has no id yet".to_owned() };
         let cluster = state.cluster()?.ok_or_else(missing)?;
-        let guard = Arc::new(RollbackGuard::load(ledger.clone(), Arc::clone(&clock))?);
+        let guard = Arc::new(RollbackGuard::load(ledger.clone(), clock.clone())?);
         let tokens = Arc::new(SegmentTokens::load(ledger.clone(), settings.nodes_require_tokens)?);
         let orders = NodeCommands::new(Arc::clone(&dependencies.node_client), cluster, ledger.clone(), guard, tokens);
         let found_nodes = state.nodes()?.into_iter().map(|found| found.record).collect();
@@ -157,15 +162,14 @@ impl LeaderState {
         drop(view);
         let transactions = Arc::new(TransactionTable::default());
         let timing = settings.nodes;
-        let nodes =
-            Nodes::new(ledger.clone(), Arc::clone(&clock), timing, orders, Arc::clone(&transactions), found_nodes);
-        let sessions = Sessions::new(ledger.clone(), Arc::clone(&clock), found_sessions, settings.session_timeout);
+        let nodes = Nodes::new(ledger.clone(), clock.clone(), timing, orders, Arc::clone(&transactions), found_nodes);
+        let sessions = Sessions::new(ledger.clone(), clock.clone(), found_sessions, settings.session_timeout);
         Self::assemble(ledger, clock, settings, cluster, Arc::new(sessions), transactions, Arc::new(nodes))
     }
 
     fn assemble(
         ledger: Ledger,
-        clock: Arc<dyn Clock>,
+        clock: Arc<ClusterClock>,
         settings: Settings,
         cluster: ClusterId,
         sessions: Arc<Sessions>,
@@ -176,7 +180,7 @@ impl LeaderState {
         let file_numbers = Arc::new(FileNumbers::new(ledger.clone(), Arc::clone(&serials)));
         let repair = Arc::new(Repair::new(
             ledger.clone(),
-            Arc::clone(&clock),
+            clock.clone(),
             Arc::clone(&nodes),
             settings.repair,
             State(ledger.view()?.as_ref()).cluster_settings()?.repair_grace,
@@ -186,38 +190,38 @@ impl LeaderState {
         Ok(Self {
             rebalancing: Arc::new(Rebalancing::new(
                 ledger.clone(),
-                Arc::clone(&clock),
+                clock.clone(),
                 Arc::clone(&nodes),
                 Arc::clone(&repair),
             )),
             administration: NodeAdministration::new(
                 ledger.clone(),
-                Arc::clone(&clock),
+                clock.clone(),
                 Arc::clone(&nodes),
                 Arc::clone(&sessions),
                 Arc::clone(&repair),
             ),
-            cluster_settings: SettingsManager::new(ledger.clone(), Arc::clone(&clock), Arc::clone(&nodes)),
-            access_keys: AccessKeys::new(ledger.clone(), Arc::clone(&clock), Arc::clone(nodes.commands().tokens())),
+            cluster_settings: SettingsManager::new(ledger.clone(), clock.clone(), Arc::clone(&nodes)),
+            access_keys: AccessKeys::new(ledger.clone(), clock.clone(), Arc::clone(nodes.commands().tokens())),
             blobs: Blobs::new(
                 ledger.clone(),
-                Arc::clone(&clock),
+                clock.clone(),
                 Arc::clone(&serials),
                 Arc::clone(&transactions),
                 Arc::clone(&nodes),
             ),
-            directories: Directories::new(ledger.clone(), Arc::clone(&clock)),
-            history: HistoryManager::new(ledger.clone(), Arc::clone(&clock)),
-            buckets: BucketManager::new(ledger.clone(), Arc::clone(&clock)),
+            directories: Directories::new(ledger.clone(), clock.clone()),
+            history: HistoryManager::new(ledger.clone(), clock.clone()),
+            buckets: BucketManager::new(ledger.clone(), clock.clone()),
             quotas: QuotaManager::new(ledger.clone()),
-            adoption: Adoption::new(ledger.clone(), Arc::clone(&clock), Arc::clone(&serials), Arc::clone(&nodes)),
+            adoption: Adoption::new(ledger.clone(), clock.clone(), Arc::clone(&serials), Arc::clone(&nodes)),
             values: KeyValueManager::new(ledger.clone()),
             locks: LockManager::new(ledger.clone()),
             reservations: ReservationManager::load(ledger.clone(), Arc::clone(&transactions))?,
-            watchers: Watchers::new(ledger.clone(), Arc::clone(&clock)),
+            watchers: Watchers::new(ledger.clone(), clock.clone()),
             opener: TransactionOpener::new(
                 ledger.clone(),
-                Arc::clone(&clock),
+                clock.clone(),
                 Arc::clone(&file_numbers),
                 Arc::clone(&sessions),
                 Arc::clone(&nodes),
@@ -232,17 +236,17 @@ impl LeaderState {
             ),
             tracker: TransactionTracker::new(
                 ledger.clone(),
-                Arc::clone(&clock),
+                clock.clone(),
                 Arc::clone(&nodes),
                 Arc::clone(&transactions),
             ),
             file_numbers,
-            file_index: Arc::new(FileIndexUpkeep::new(ledger.clone(), Arc::clone(&clock), serials)),
+            file_index: Arc::new(FileIndexUpkeep::new(ledger.clone(), clock.clone(), serials)),
             figures: FigureReader::new(ledger.clone(), Arc::clone(&nodes), totals.progress()),
             totals,
             fsck_runner: Arc::new(FsckRunner::new(
                 ledger.clone(),
-                Arc::clone(&clock),
+                clock.clone(),
                 Arc::clone(&nodes),
                 Arc::clone(&repair),
                 Arc::clone(&sweep_wanted),
@@ -276,7 +280,7 @@ impl LeaderState {
         tasks.spawn(slowness.run(stop.clone()));
         tasks.spawn(Arc::clone(&self.file_index).run(stop.clone()));
         tasks.spawn(self.collection().run(stop.clone()));
-        let trimming = Trimming::new(self.ledger.clone(), Arc::clone(&self.clock), Arc::clone(&self.nodes));
+        let trimming = Trimming::new(self.ledger.clone(), self.clock.clone(), Arc::clone(&self.nodes));
         tasks.spawn(trimming.run(stop.clone()));
         tasks.spawn(self.directories.rename_job().run(stop.clone()));
         tasks.spawn(self.quotas.clone().run_counts(stop.clone()));
@@ -292,7 +296,7 @@ impl LeaderState {
     pub(crate) fn orphan_sweep(&self) -> Result<OrphanSweep, StateError> {
         OrphanSweep::load(
             self.ledger.clone(),
-            Arc::clone(&self.clock),
+            self.clock.clone(),
             Arc::clone(&self.nodes),
             Arc::clone(&self.repair),
             self.settings.orphan_sweep_period,
@@ -317,7 +321,7 @@ impl LeaderState {
     pub(crate) fn collection(&self) -> GarbageCollection {
         GarbageCollection::new(
             self.ledger.clone(),
-            Arc::clone(&self.clock),
+            self.clock.clone(),
             Arc::clone(&self.sessions),
             Arc::clone(&self.nodes),
             Arc::clone(&self.collection_countdown),
@@ -334,12 +338,7 @@ impl LeaderState {
 
     /// Creates the job that expires and thins the history.
     pub(crate) fn history_upkeep(&self) -> HistoryUpkeep {
-        HistoryUpkeep::new(
-            self.ledger.clone(),
-            Arc::clone(&self.clock),
-            Arc::clone(&self.nodes),
-            Arc::clone(&self.repair),
-        )
+        HistoryUpkeep::new(self.ledger.clone(), self.clock.clone(), Arc::clone(&self.nodes), Arc::clone(&self.repair))
     }
 
     async fn run_orphan_sweep(self: Arc<Self>, stop: CancellationToken) {

@@ -13,8 +13,11 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
+use crate::clock::WallClock;
 use crate::cluster::cluster_settings::{initialize_settings, log_config_conflicts};
+use crate::server::clock_probe::ClockProbe;
 use crate::server::leader_state::{Dependencies, LeaderState, Settings};
+use crate::state::cluster_clock::ClusterClock;
 use crate::state::failure::Failure;
 use crate::state::ledger::Ledger;
 use crate::store::{Epoch, LeaderStatus};
@@ -28,6 +31,7 @@ pub(crate) struct Leadership {
     settings: Settings,
     leader_status: watch::Receiver<LeaderStatus>,
     leader: ArcSwapOption<LeaderState>,
+    clock_probe: ClockProbe,
     /// The number of voters that the status requires for full redundancy.
     pub(super) expected_masters: AtomicU32,
 }
@@ -48,8 +52,14 @@ impl Leadership {
             settings,
             leader_status,
             leader: ArcSwapOption::empty(),
+            clock_probe: ClockProbe::default(),
             expected_masters: AtomicU32::new(0),
         }
+    }
+
+    /// Compares this master's clock with those that `clock_probe` reads.
+    pub(super) fn with_clock_probe(self, clock_probe: ClockProbe) -> Self {
+        Self { clock_probe, ..self }
     }
 
     /// Returns the leader state. Fails with `NotElected` without a valid lease, and with `NotReady` while the state is
@@ -69,6 +79,11 @@ impl Leadership {
     /// Returns the address of the elected master, unless this master is elected or the address is unknown.
     pub(crate) fn other_elected_master(&self) -> Option<String> {
         other_elected_address(&self.leader_status.borrow())
+    }
+
+    /// Returns the cluster's date if this master is elected, and otherwise its own wall clock.
+    pub(crate) fn date_ms(&self) -> u64 {
+        self.leader().map_or_else(|_| self.dependencies.clock.unix_ms(), |leader| leader.clock.unix_ms())
     }
 
     /// Returns the store, clock and node client that the leader state uses.
@@ -109,14 +124,18 @@ impl Leadership {
 
     async fn load(&self, epoch: Epoch) -> Result<LeaderState, Failure> {
         initialize_settings(&Ledger::new(Arc::clone(&self.dependencies.store), epoch), &self.settings.cluster).await?;
-        LeaderState::load(&self.dependencies, epoch, self.settings.clone())
+        let Dependencies { store, clock, .. } = self.dependencies.clone();
+        let samples = self.clock_probe.sample(Some(clock.as_ref())).await;
+        let clock = Arc::new(ClusterClock::start(store, epoch, clock, samples).await?);
+        LeaderState::load(&self.dependencies, epoch, clock, self.settings.clone())
     }
 
     async fn begin(&self, epoch: Epoch) -> Option<ServingTerm> {
         match self.load(epoch).await {
             Ok(leader) => {
                 let (leader, stop) = (Arc::new(leader), CancellationToken::new());
-                let tasks = leader.start(&stop);
+                let mut tasks = leader.start(&stop);
+                tasks.spawn(self.clock_probe.clone().run(Arc::clone(&leader), stop.clone()));
                 self.leader.store(Some(leader));
                 tracing::info!(%epoch, "this master is elected and serving");
                 Some(ServingTerm { epoch, stop, tasks })

@@ -18,11 +18,25 @@ pub(crate) fn setting_key(kind: BucketSettingKind, marker: &str) -> Bytes {
 
 /// Writes or removes a setting. New lifecycle rules start a new pass.
 pub(crate) fn write_setting(session: &mut StoreSession, marker: &str, setting: &wire::BucketSetting) {
-    let mut write = |at, value| if setting.document.is_empty() { session.delete(at) } else { session.put(at, value) };
-    write(setting_key(setting.kind(), marker), encode(setting));
+    let at = setting_key(setting.kind(), marker);
+    if setting.document.is_empty() {
+        session.delete(at);
+    } else {
+        session.put(at, encode(setting));
+    }
+    restart_pass(session, marker, setting);
+}
+
+/// Starts a new pass if `setting` has lifecycle rules, and ends the pass if it removes them.
+pub(crate) fn restart_pass(session: &mut StoreSession, marker: &str, setting: &wire::BucketSetting) {
     if setting.kind() == BucketSettingKind::Lifecycle {
+        let at = keys::named(keys::LIFECYCLE_PASSES, marker);
         let pass = wire::LifecyclePass { marker: marker.to_owned(), ..Default::default() };
-        write(keys::named(keys::LIFECYCLE_PASSES, marker), encode(&pass));
+        if setting.document.is_empty() {
+            session.delete(at);
+        } else {
+            session.put(at, encode(&pass));
+        }
     }
 }
 

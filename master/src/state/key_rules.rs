@@ -1,7 +1,8 @@
 //! The record that every change of a key reads.
 //!
-//! A command that starts the history or a rename in batches, or changes a snapshot or a quota, writes this record. Key
-//! changes that were planned before it are therefore planned again, and need no condition on those other records.
+//! A command that starts the history or a rename in batches, steps the date, or changes a snapshot or a quota, writes
+//! this record. Key changes that were planned before it are therefore planned again, and need no condition on those
+//! other records.
 
 use crate::state::failure::StateError;
 use crate::state::{State, encode, keys};

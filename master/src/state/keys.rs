@@ -71,6 +71,10 @@ pub const SERIAL: &[u8] = b"serial";
 pub const ORPHAN_SWEEP: &[u8] = b"job/orphan-sweep";
 /// `swept-nodes`: the nodes that need no orphan sweep yet, and those that may lack chunks.
 pub(crate) const SWEPT_NODES: &[u8] = b"swept-nodes";
+/// The latest stored reading of the cluster clock.
+pub(crate) const CLOCK: &[u8] = b"clock";
+/// The steps of the cluster's date.
+pub(crate) const CLOCK_STEPS: &[u8] = b"clock-steps";
 /// `kv/<key>`: a value of the public key-value service. Stored without a format version, so that appends can extend it.
 pub const VALUES: &[u8] = b"kv/";
 /// `job/rebalance`: whether an administrator has stopped rebalancing.

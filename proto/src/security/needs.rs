@@ -19,8 +19,8 @@ use crate::wire::{
 };
 use crate::wire::{AcquireLockRequest, ListLocksRequest, LockTarget, RangeLock, ReleaseLocksRequest, TestLockRequest};
 use crate::wire::{
-    AdvanceLifecyclePassRequest, GetBucketSettingsRequest, ImportS3KeyRequest, ListLifecyclePassesRequest,
-    ListPublicRequest, SetBucketSettingRequest, SetPublicRequest,
+    AdvanceLifecyclePassRequest, GetBucketSettingsRequest, GetKeyAgesRequest, ImportS3KeyRequest,
+    ListLifecyclePassesRequest, ListPublicRequest, SetBucketSettingRequest, SetPublicRequest,
 };
 use crate::wire::{
     ChangeUserAttributesRequest, FindNameRequest, ListDirectoryRequest, RemoveDirectoryRequest, RenameDirectoryRequest,
@@ -153,7 +153,7 @@ require_role!(Administrator:
     AcceptOlderStateRequest, ListOrphansRequest, AdoptOrphanRequest,
     GetHealStatusRequest, StartHealingRequest, FsckRequest, GetScrubStatusRequest, StartScrubsRequest,
     ListAccessKeysRequest, PutAccessKeyRequest, SetS3SecretRequest, GetS3SecretRequest,
-    ImportS3KeyRequest, ListLifecyclePassesRequest, ListClientsRequest, EvictClientRequest,
+    ImportS3KeyRequest, GetKeyAgesRequest, ListLifecyclePassesRequest, ListClientsRequest, EvictClientRequest,
 );
 require_role!(Node: JoinRequest, LeaveRequest, LocateRequest);
 require_role!(Master:

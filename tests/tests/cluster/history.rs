@@ -1,6 +1,7 @@
 //! Former versions, snapshots, quotas and recoding.
 
 mod accidents;
+mod clocks;
 mod maintenance;
 mod points;
 mod quotas;

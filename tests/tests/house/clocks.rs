@@ -8,8 +8,9 @@ const WALL_CLOCK: &str = concat!("SystemTime::", "now");
 
 /// Paths that may read the wall clock, for displayed times, file modification times, certificates, signatures and
 /// comparisons with the times of `strace`.
-const ALLOWED_PATHS: [&str; 12] = [
+const ALLOWED_PATHS: [&str; 13] = [
     "fs/client/src/blobs/put_options.rs",
+    "fs/client/src/history/timeline.rs",
     "master/src/clock.rs",
     "fs/mount/src/fuse/adapter.rs",
     "fs/mount/src/filesystem/posix/attributes.rs",

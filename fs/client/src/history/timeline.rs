@@ -17,7 +17,8 @@ use crate::master_calls::CallKind;
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Point {
-    /// A time, which is compared with the elected master's clock to the millisecond.
+    /// A time, which is compared with the cluster's date to the millisecond. It is refused if a wrong clock makes it
+    /// ambiguous.
     Time(SystemTime),
     /// A time span before now.
     Ago(Duration),
@@ -117,7 +118,9 @@ impl Client {
             Point::SnapshotOr(_, other) => return Box::pin(self.view_at(other)).await,
             Point::Index(index) | Point::State(index) => WirePoint::Index((*index).max(1)),
         };
-        let request = wire::ResolvePointRequest { point: Some(wire_point), min_applied_index: self.observed_index() };
+        let client_ms = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).ok().map(whole_ms);
+        let request =
+            wire::ResolvePointRequest { point: Some(wire_point), client_ms, min_applied_index: self.observed_index() };
         let response = self.connection.send_idempotent(OPERATION, HistoryClient::RESOLVE_POINT, request).await?;
         match (response.index, point, response.oldest_ms) {
             (0, Point::Snapshot(name) | Point::SnapshotOr(name, _), _) => Err(HistoryError::NoSnapshot(name.clone())),

@@ -6,11 +6,12 @@ use std::time::Duration;
 
 use cairn_client::{ClientError, Key};
 use cairn_proto::records::{EXPIRED_KEYS_LIMIT, StampedEntry};
-use cairn_proto::wire::{BucketSettingKind, LifecyclePass, ListedKey};
+use cairn_proto::wire::{BucketSettingKind, GetKeyAgesRequest, LifecyclePass, ListedKey};
+use chrono::Utc;
 use s3s::dto::BucketLifecycleConfiguration;
 use tokio::time::{Instant, sleep};
 
-use crate::model::lifecycle::{Action, DAY_SECONDS, Rules};
+use crate::model::lifecycle::{Action, Age, DAY_SECONDS, Rules};
 use crate::model::properties::tags_of;
 use crate::model::tags::Tags;
 use crate::model::xml;
@@ -36,7 +37,7 @@ async fn run_due_passes(store: &Store) -> Result<(), ClientError> {
     loop {
         let page = store.client.lifecycle_passes(after).await?;
         for mut pass in page.passes {
-            // The masters' clock, so that a gateway whose clock is ahead deletes nothing early.
+            // The confirmed date of the cluster, so that no clock that is ahead deletes anything early.
             match run_pass(store, &mut pass, page.now_ms / 1000 / DAY_SECONDS).await {
                 // Another gateway was faster, the rules have changed, or the bucket is gone.
                 Ok(()) | Err(ClientError::KeyChanged { .. } | ClientError::KeyNotFound { .. }) => {}
@@ -81,8 +82,14 @@ async fn step(
 ) -> Result<bool, ClientError> {
     let (started, mut expired) = (Instant::now(), Vec::new());
     let page = store.list(Query { prefix, after: &pass.after, limit: EXPIRED_KEYS_LIMIT, ..Query::default() }).await?;
-    for (key, file) in page.files.iter().filter(|(key, _)| *key != pass.marker) {
-        if any_matches(store, &rules.due(key, file, today), key, file).await? {
+    let keys = page.files.iter().map(|(key, _)| key.clone()).collect();
+    let client_ms = Utc::now().timestamp_millis().try_into().unwrap_or(0);
+    // An older master knows no ages, so only the rules with a date apply.
+    let found = store.client.key_ages(GetKeyAgesRequest { keys, marker: pass.marker.clone(), client_ms }).await?;
+    let found = found.unwrap_or_default();
+    for (position, (key, file)) in page.files.iter().enumerate().filter(|(_, (key, _))| *key != pass.marker) {
+        let age = Age { now_ms: found.now_ms, age_ms: found.ages_ms.get(position).copied().unwrap_or(0) };
+        if any_matches(store, &rules.due(key, file, age, today), key, file).await? {
             expired.push(ListedKey { key: key.clone(), entry: Some((*file).into()) });
         }
     }

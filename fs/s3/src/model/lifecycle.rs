@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 
-use cairn_proto::records::{ChangeTime, StampedEntry};
+use cairn_proto::records::StampedEntry;
 use s3s::dto::{
     ExpirationStatus, LifecycleRule, LifecycleRuleAndOperator, LifecycleRuleFilter, Tag, Timestamp, TimestampFormat,
 };
@@ -28,6 +28,13 @@ pub(crate) struct Action {
     prefix: String,
     filter: LifecycleRuleAndOperator,
     due: Due,
+}
+
+/// The time since a key got its contents, and the cluster's date at which it was measured.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Age {
+    pub(crate) age_ms: u64,
+    pub(crate) now_ms: u64,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -63,7 +70,7 @@ impl Rules {
 
     /// Returns sorted and disjoint prefixes, which cover all keys that can expire `today`.
     pub(crate) fn prefixes(&self, today: u64) -> Vec<&str> {
-        let active = self.0.iter().filter(|action| action.due.is_reached(0, today));
+        let active = self.0.iter().filter(|action| action.due.is_reached(u64::MAX, today));
         let mut prefixes: Vec<&str> = active.map(|action| action.prefix.as_str()).collect();
         prefixes.sort_unstable();
         prefixes.dedup_by(|next, first| next.starts_with(*first));
@@ -71,15 +78,16 @@ impl Rules {
     }
 
     /// Returns the actions that delete `key` today, if it has their tags.
-    pub(crate) fn due(&self, key: &str, file: &StampedEntry, today: u64) -> Vec<&Action> {
+    pub(crate) fn due(&self, key: &str, file: &StampedEntry, age: Age, today: u64) -> Vec<&Action> {
         let name = if key.starts_with(UPLOADS) { UploadId::split_from(key).map_or("", |(name, _)| name) } else { key };
-        // Neither `cp -p` nor `touch` may make a file older than its contents.
-        let written = ChangeTime::of_blob(file.entry.blob).0 / 1_000_000_000;
-        let day = written.max(file.entry.attributes.mtime_seconds.try_into().unwrap_or(0)) / DAY_SECONDS;
+        // Neither `cp -p` nor `touch` may make a file older than its arrival.
+        let arrived = age.now_ms.saturating_sub(age.age_ms) / 1000;
+        let day = arrived.max(file.entry.attributes.mtime_seconds.try_into().unwrap_or(0)) / DAY_SECONDS;
+        let midnights = (age.now_ms / 1000 / DAY_SECONDS).saturating_sub(day);
         let size = signed(file.entry.size_bytes);
         let applies = |Action { prefix, filter, due }: &&Action| {
             name.starts_with(prefix)
-                && due.is_reached(day, today)
+                && due.is_reached(midnights, today)
                 && filter.object_size_greater_than.is_none_or(|bound| size > bound)
                 && filter.object_size_less_than.is_none_or(|bound| size < bound)
         };
@@ -112,9 +120,9 @@ impl Due {
     }
 
     /// As in S3, an age is rounded up to the next midnight.
-    fn is_reached(self, written_day: u64, today: u64) -> bool {
+    fn is_reached(self, midnights: u64, today: u64) -> bool {
         match self {
-            Self::AfterDays(days) => today > written_day + days,
+            Self::AfterDays(days) => midnights > days,
             Self::OnDay(day) => today >= day,
         }
     }
@@ -176,21 +184,22 @@ mod tests {
     use cairn_proto::records::{Attributes, KeyEntry};
     use s3s::dto::BucketLifecycleConfiguration;
 
-    use super::{Rules, UploadId};
+    use super::{Age, Rules, UploadId};
     use crate::model::xml;
 
     #[test]
-    fn age_counts_whole_days_since_the_later_of_write_and_modification() {
+    fn age_counts_whole_days_since_the_later_of_arrival_and_modification() {
         let document = b"<LifecycleConfiguration><Rule><Status>Enabled</Status><Prefix>a</Prefix>\
             <Expiration><Days>2</Days></Expiration><AbortIncompleteMultipartUpload>\
             <DaysAfterInitiation>1</DaysAfterInitiation></AbortIncompleteMultipartUpload></Rule></LifecycleConfiguration>";
         let rules = Rules::new(&xml::decode::<BucketLifecycleConfiguration>(document).unwrap().rules, "b/").unwrap();
-        // The blob was written on day 19,045.
-        let blob = "017f22e2-79b0-7cc3-98c4-dc0c0c07398f".parse().unwrap();
+        // The key arrived on day 19,045. The time in the blob's id is from the writer's clock.
+        let blob = "007f22e2-79b0-7cc3-98c4-dc0c0c07398f".parse().unwrap();
         let first_day = |key: &str, mtime_seconds| {
             let attributes = Attributes { mtime_seconds, ..Attributes::default() };
             let file = KeyEntry { blob, serial: 1, size_bytes: 0, attributes, file: 1, grown_since: 1 }.into();
-            (19_000..19_100).find(|today| !rules.due(key, &file, *today).is_empty())
+            let age = |today: u64| Age { age_ms: (today - 19_045) * 86_400_000, now_ms: today * 86_400_000 };
+            (19_045..19_100).find(|today| !rules.due(key, &file, age(*today), *today).is_empty())
         };
         assert_eq!(rules.prefixes(19_000), [".s3/uploads/b/a", "b/a"]);
         assert_eq!([first_day("b/a1", 0), first_day("b/a1", 19_050 * 86_400)], [Some(19_048), Some(19_053)]);

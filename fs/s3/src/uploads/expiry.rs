@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use cairn_client::{ClientError, Key};
-use cairn_proto::records::{ChangeTime, DELIMITER};
+use cairn_proto::records::{DELIMITER, EXPIRED_KEYS_LIMIT};
+use cairn_proto::wire::GetKeyAgesRequest;
 
 use super::upload::{delete_parts, stored_parts};
 use crate::model::names::{PARTS, UPLOADS, UploadId, uploads_of};
@@ -27,17 +28,14 @@ pub(crate) async fn run(store: &Store) {
 }
 
 async fn sweep(store: &Store, expiry: Duration) -> Result<(), ClientError> {
-    // The masters' clock, so that one gateway whose clock is ahead cannot delete the uploads of the others.
-    let cutoff = Duration::from_millis(store.client.access_clock_ms().await?).saturating_sub(expiry);
-    let cutoff = ChangeTime(u64::try_from(cutoff.as_nanos()).unwrap_or(u64::MAX));
-    delete_uploads(store, UPLOADS, cutoff).await?;
+    delete_uploads(store, UPLOADS, expiry).await?;
     // A gateway that died while it ended an upload has left parts without a record.
     let (delimiter, mut next) = (DELIMITER.to_string(), Some(String::new()));
     while let Some(after) = next {
         let query = Query { root: PARTS, delimiter: &delimiter, after: &after, limit: PAGE_LIMIT, ..Query::default() };
         let page = store.list(query).await?;
         for id in page.groups.iter().filter_map(|group| UploadId::parse(group.trim_end_matches(DELIMITER))) {
-            if has_only_parts_before(store, id, cutoff).await? {
+            if has_only_old_parts(store, id, expiry).await? {
                 delete_parts(store, id).await?;
             }
         }
@@ -48,20 +46,20 @@ async fn sweep(store: &Store, expiry: Duration) -> Result<(), ClientError> {
 
 /// Deletes the uploads of a bucket that was deleted, so that they do not appear in a new one with its name.
 pub(crate) async fn abort_uploads_of(store: &Store, bucket: &str) {
-    if let Err(error) = delete_uploads(store, &uploads_of(bucket), ChangeTime(u64::MAX)).await {
+    if let Err(error) = delete_uploads(store, &uploads_of(bucket), Duration::ZERO).await {
         tracing::warn!(%error, bucket, "cannot delete the uploads of a deleted bucket; they will expire");
     }
 }
 
-/// Deletes the uploads under `root` that have not changed since `cutoff`.
-async fn delete_uploads(store: &Store, root: &str, cutoff: ChangeTime) -> Result<(), ClientError> {
+/// Deletes the uploads under `root` that have not changed for `expiry`.
+async fn delete_uploads(store: &Store, root: &str, expiry: Duration) -> Result<(), ClientError> {
     let mut next = Some(String::new());
     while let Some(after) = next {
         let page = store.list(Query { root, after: &after, limit: PAGE_LIMIT, ..Query::default() }).await?;
-        for (name, record) in &page.files {
+        for (name, _) in &page.files {
             let Some((_, id)) = UploadId::split_from(name) else { continue };
-            if record.changed < cutoff && has_only_parts_before(store, id, cutoff).await? {
-                let key = Key::try_from([root, name].concat()).expect("the key was listed");
+            let key = Key::try_from([root, name].concat()).expect("the key was listed");
+            if have_age(store, &[key.to_string()], expiry).await? && has_only_old_parts(store, id, expiry).await? {
                 store.delete_all([key]).await.into_iter().collect::<Result<(), _>>()?;
                 delete_parts(store, id).await?;
                 tracing::info!(upload = %id, "deleted an abandoned upload");
@@ -72,6 +70,21 @@ async fn delete_uploads(store: &Store, root: &str, cutoff: ChangeTime) -> Result
     Ok(())
 }
 
-async fn has_only_parts_before(store: &Store, id: UploadId, cutoff: ChangeTime) -> Result<bool, ClientError> {
-    Ok(stored_parts(store, id).await?.iter().all(|(_, part)| part.changed < cutoff))
+async fn has_only_old_parts(store: &Store, id: UploadId, expiry: Duration) -> Result<bool, ClientError> {
+    let parts: Vec<_> = stored_parts(store, id).await?.iter().map(|(number, _)| id.part(*number).to_string()).collect();
+    have_age(store, &parts, expiry).await
+}
+
+/// Returns whether all `keys` are known to be at least `age` old. The masters decide, so no gateway's clock matters.
+async fn have_age(store: &Store, keys: &[String], age: Duration) -> Result<bool, ClientError> {
+    if age.is_zero() {
+        return Ok(true);
+    }
+    for keys in keys.chunks(EXPIRED_KEYS_LIMIT) {
+        let found = store.client.key_ages(GetKeyAgesRequest { keys: keys.to_vec(), ..Default::default() }).await?;
+        if found.is_none_or(|found| found.ages_ms.into_iter().any(|ms| Duration::from_millis(ms) < age)) {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }

@@ -21,11 +21,11 @@ use crate::cluster::nodes::Nodes;
 use crate::cluster::sessions::Sessions;
 use crate::maintenance::countdown::Countdown;
 use crate::state::backlog::{Backlog, RETRIES_PER_BATCH};
+use crate::state::cluster_clock::ClusterClock;
 use crate::state::failure::{Failure, StateError};
 use crate::state::history::Horizon;
 use crate::state::keys;
 use crate::state::ledger::Ledger;
-use crate::state::settings_record::whole_ms;
 use crate::state::totals::Counter;
 use crate::state::{State, damaged, decode_deleted};
 use crate::store::StoreSession;
@@ -52,7 +52,7 @@ const AWAITED_PER_NODE: usize = 4096;
 /// cleans up after ended sessions.
 pub(crate) struct GarbageCollection {
     ledger: Ledger,
-    clock: Arc<dyn Clock>,
+    clock: Arc<ClusterClock>,
     sessions: Arc<Sessions>,
     nodes: Arc<Nodes>,
     countdown: Arc<Countdown>,
@@ -101,7 +101,7 @@ impl GarbageCollection {
     /// Creates the job for a newly elected master.
     pub(crate) fn new(
         ledger: Ledger,
-        clock: Arc<dyn Clock>,
+        clock: Arc<ClusterClock>,
         sessions: Arc<Sessions>,
         nodes: Arc<Nodes>,
         countdown: Arc<Countdown>,
@@ -273,7 +273,7 @@ impl GarbageCollection {
         let period = State(view.as_ref()).cluster_settings()?.collection_grace;
         // An election restarts the tracker, but must not delay the space that the history has given up for a writer.
         let horizon = Horizon::read(&State(view.as_ref()))?;
-        if horizon.at_ms.saturating_add(whole_ms(period)) <= self.clock.unix_ms() {
+        if self.clock.read(&State(view.as_ref()))?.age(horizon.index, horizon.at_ms) >= period {
             self.grace.expire_through(horizon.index);
         }
         Ok(self.grace.advance(self.clock.now(), view.applied_index(), period))

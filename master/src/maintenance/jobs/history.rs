@@ -24,13 +24,14 @@ use thinning::{DROPS_PER_COMMAND, RECENT_PERIOD, RECENT_VERSIONS_LIMIT, plan_thi
 use uploads::UploadCleanup;
 
 use super::Repair;
-use crate::clock::Clock;
+use crate::clock::{Clock, WallClock};
 use crate::cluster::nodes::Nodes;
+use crate::metadata::history::HistoryTimes;
 use crate::state::backlog::FirstRecord;
+use crate::state::cluster_clock::{ClusterClock, ClusterTime};
 use crate::state::failure::{Failure, StateError};
 use crate::state::history::{Horizon, Snapshot, TimelineRecord, VERSIONS_KEPT_WHOLE, history_period, update_recording};
 use crate::state::ledger::Ledger;
-use crate::state::settings_record::whole_ms;
 use crate::state::{State, damaged, decode, keys};
 use crate::store::StoreSession;
 
@@ -49,7 +50,7 @@ const DELETION_WAIT: Duration = Duration::from_secs(20);
 /// The upkeep of the history.
 pub(crate) struct HistoryUpkeep {
     ledger: Ledger,
-    clock: Arc<dyn Clock>,
+    clock: Arc<ClusterClock>,
     nodes: Arc<Nodes>,
     pacing: Pacing,
     lost: LostVersions,
@@ -67,10 +68,10 @@ pub(crate) struct HistoryUpkeep {
 
 impl HistoryUpkeep {
     /// Creates the job for a newly elected master.
-    pub(crate) fn new(ledger: Ledger, clock: Arc<dyn Clock>, nodes: Arc<Nodes>, repair: Arc<Repair>) -> Self {
+    pub(crate) fn new(ledger: Ledger, clock: Arc<ClusterClock>, nodes: Arc<Nodes>, repair: Arc<Repair>) -> Self {
         // Writers that are waiting for the previous master must keep waiting until the first round has decided.
         nodes.commands().reclaim().set_possible(true);
-        let lost = LostVersions::new(ledger.clone(), Arc::clone(&clock), Arc::clone(&nodes), repair);
+        let lost = LostVersions::new(ledger.clone(), clock.clone(), Arc::clone(&nodes), repair);
         Self {
             unthinned: [(); 2].map(|()| FirstRecord::new(&ledger, keys::TIMELINE)),
             unswept: FirstRecord::new(&ledger, keys::TIMELINE),
@@ -108,9 +109,7 @@ impl HistoryUpkeep {
             return Ok(());
         }
         let period = history_period(&State(self.ledger.view()?.as_ref()))?.unwrap_or_default();
-        // Without a period, versions expire whatever their time, which a wrong clock may have put in the future.
-        let before_ms = if period.is_zero() { u64::MAX } else { self.clock.unix_ms().saturating_sub(whole_ms(period)) };
-        self.sweep(SweepLimit { before_ms, bytes: u64::MAX }).await?;
+        self.sweep(period, u64::MAX).await?;
         self.free_space().await?;
         self.thin().await?;
         self.uploads.round(&self.ledger, self.clock.unix_ms()).await?;
@@ -127,21 +126,29 @@ impl HistoryUpkeep {
         self.ledger.transact_batches(&ended, ended.len(), plan).await.map(drop)
     }
 
-    /// Returns whether a change up to the time `before_ms` has not been swept.
-    fn can_sweep(&mut self, before_ms: u64) -> Result<bool, StateError> {
-        let swept_index = Horizon::read(&State(self.ledger.view()?.as_ref()))?.swept_index;
-        Ok(next_change_ms(&mut self.unswept, swept_index)?.is_some_and(|at_ms| at_ms <= before_ms))
+    fn time(&self) -> Result<ClusterTime, StateError> {
+        self.clock.read(&State(self.ledger.view()?.as_ref()))
     }
 
-    /// Drops the oldest versions up to `limit`.
-    async fn sweep(&mut self, limit: SweepLimit) -> Result<Swept, Failure> {
+    /// Returns whether a change that is at least `min_age` old has not been swept.
+    fn can_sweep(&mut self, min_age: Duration) -> Result<bool, StateError> {
+        let swept_index = Horizon::read(&State(self.ledger.view()?.as_ref()))?.swept_index;
+        let time = self.time()?;
+        Ok(next_change_age(&mut self.unswept, swept_index, &time)?.is_some_and(|age| age >= min_age))
+    }
+
+    /// Drops the oldest versions that are at least `min_age` old, until it has released `bytes`.
+    async fn sweep(&mut self, min_age: Duration, bytes: u64) -> Result<Swept, Failure> {
         let mut total = Swept::default();
-        if !self.can_sweep(limit.before_ms)? {
+        if !self.can_sweep(min_age)? {
             return Ok(total);
         }
         for _ in 0..COMMANDS_PER_ROUND {
-            let left = SweepLimit { bytes: limit.bytes.saturating_sub(total.bytes), ..limit };
-            let plan = |session: &mut StoreSession, drops| Ok(plan_sweep(session, left, drops)?);
+            let bytes = bytes.saturating_sub(total.bytes);
+            let plan = |session: &mut StoreSession, drops| {
+                let time = &self.clock.read(&State(session.view()))?;
+                Ok(plan_sweep(session, SweepLimit { time, min_age, bytes }, drops)?)
+            };
             let swept = self.ledger.transact_bounded(DROPS_PER_SWEEP, plan).await?.result;
             if swept.records == 0 {
                 break;
@@ -159,8 +166,7 @@ impl HistoryUpkeep {
         let view = self.ledger.view()?;
         let (settings, now) = (State(view.as_ref()).cluster_settings()?, self.clock.now());
         // Garbage collection would keep the data of younger versions anyway.
-        let before_ms =
-            self.clock.unix_ms().saturating_sub(whole_ms(settings.collection_grace.saturating_sub(GRACE_LEAD)));
+        let min_age = settings.collection_grace.saturating_sub(GRACE_LEAD);
         let released = keys::deleted(Horizon::read(&State(view.as_ref()))?.index);
         drop(view);
         let shortfall = Shortfall::of(&self.nodes, &settings.layout);
@@ -173,7 +179,7 @@ impl HistoryUpkeep {
             self.pacing.next_step(now, shortfall, is_collecting)
         };
         if let Some(bytes) = bytes {
-            let swept = self.sweep(SweepLimit { before_ms, bytes }).await?;
+            let swept = self.sweep(min_age, bytes).await?;
             if swept.bytes > 0 {
                 self.pacing.record_step(now, shortfall);
                 tracing::info!(bytes = swept.bytes, "dropped the oldest history because space is short");
@@ -181,25 +187,23 @@ impl HistoryUpkeep {
         }
         let swept_index = Horizon::read(&State(self.ledger.view()?.as_ref()))?.swept_index;
         let is_deleting = swept_index > 0 && self.clock.now() < self.released_at + DELETION_WAIT;
-        let is_possible = is_deleting || self.can_sweep(before_ms)?;
+        let is_possible = is_deleting || self.can_sweep(min_age)?;
         self.nodes.commands().reclaim().set_possible(is_possible);
         Ok(())
     }
 
     /// Thins the keys that have changed since the last round, and those with a change that is no longer recent.
     async fn thin(&mut self) -> Result<(), Failure> {
-        let now_ms = self.clock.unix_ms();
-        let aged_ms = now_ms.saturating_sub(whole_ms(RECENT_PERIOD));
-        let is_recent = |at_ms| aged_ms < at_ms && at_ms <= now_ms;
+        let time = self.time()?;
         if let Some([after_present, after_aged]) = self.thinned_indexes
-            && next_change_ms(&mut self.unthinned[0], after_present)?.is_none()
-            && next_change_ms(&mut self.unthinned[1], after_aged)?.is_none_or(is_recent)
+            && next_change_age(&mut self.unthinned[0], after_present, &time)?.is_none()
+            && next_change_age(&mut self.unthinned[1], after_aged, &time)?.is_none_or(|age| age < RECENT_PERIOD)
         {
             return Ok(());
         }
         let view = self.ledger.view()?;
         let (state, present) = (State(view.as_ref()), view.applied_index());
-        let aged = state.index_at_time(Horizon::read(&state)?.index, aged_ms)?;
+        let aged = HistoryTimes::read(&state, &time)?.index_at_age(RECENT_PERIOD)?;
         drop(view);
         let [after_present, after_aged] = *self.thinned_indexes.get_or_insert([present, aged]);
         self.thinned_indexes = Some([
@@ -218,8 +222,10 @@ impl HistoryUpkeep {
             self.ledger.scan(0, move |state| Ok(crowded_keys(state, after, through, limit)?)).await?;
         for key in crowded {
             for _ in 0..COMMANDS_PER_ROUND {
-                let plan =
-                    |session: &mut StoreSession, drops| Ok(plan_thinning(session, &key, self.clock.unix_ms(), drops)?);
+                let plan = |session: &mut StoreSession, drops| {
+                    let time = self.clock.read(&State(session.view()))?;
+                    Ok(plan_thinning(session, &key, &time, drops)?)
+                };
                 match self.ledger.transact_bounded(DROPS_PER_COMMAND, plan).await {
                     Ok(done) if done.result => {}
                     Ok(_) => break,
@@ -249,10 +255,11 @@ fn ended_snapshots(state: &State<'_>) -> Result<Vec<Snapshot>, StateError> {
     Ok(ended)
 }
 
-/// Returns the time of the first change in the `timeline` after log index `after`.
-fn next_change_ms(timeline: &mut FirstRecord, after: u64) -> Result<Option<u64>, StateError> {
+/// Returns the age of the first change in the `timeline` after log index `after`.
+fn next_change_age(timeline: &mut FirstRecord, after: u64, time: &ClusterTime) -> Result<Option<Duration>, StateError> {
     let Some((at, value)) = timeline.find(keys::timeline(after + 1))? else { return Ok(None) };
-    Ok(Some(decode::<TimelineRecord>(&at, &value)?.at_ms))
+    let index = keys::parse_number(keys::TIMELINE, &at).ok_or_else(|| damaged(&at, &"invalid log index"))?;
+    Ok(Some(time.age(index, decode::<TimelineRecord>(&at, &value)?.at_ms)))
 }
 
 /// Returns the keys that changed after log index `after`, up to `through`, and have more than `limit` versions. Also

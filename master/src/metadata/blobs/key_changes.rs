@@ -13,6 +13,7 @@ use super::user_attributes::inherited_user_attributes;
 use crate::metadata::access::{RemovalCause, RemovedBlob};
 use crate::state::blob_record::BlobRecord;
 use crate::state::buckets::end_settings;
+use crate::state::cluster_clock::{ARRIVAL_LIMIT_BYTES, Moment, arrival_at, with_arrival};
 use crate::state::failure::{Failure, StateError};
 use crate::state::file_index::put_key_of_file;
 use crate::state::history::{FormerKey, TimelineRecord, Version, backdated};
@@ -47,6 +48,7 @@ struct NetChange {
 #[derive(Debug, Default)]
 pub(crate) struct KeyChanges {
     now_ms: u64,
+    arrival: Moment,
     client: Option<SessionId>,
     rules: KeyRules,
     /// The changes for the history, which omits the keys of uploads.
@@ -74,7 +76,8 @@ impl KeyChanges {
     ) -> Result<R, Failure> {
         let rules = KeyRules::read(&State(session))?;
         let pending_rename = PendingRename::read(&State(session.view()))?;
-        let mut changes = Self { now_ms, rules, pending_rename, ..Self::default() };
+        let arrival = arrival_at(&State(session.view()), now_ms)?;
+        let mut changes = Self { now_ms, arrival, rules, pending_rename, ..Self::default() };
         let result = plan(session, &mut changes)?;
         changes.finish(session)?;
         Ok(result)
@@ -97,7 +100,7 @@ impl KeyChanges {
         self.rules.quota_lengths.clear();
     }
 
-    /// Returns an upper bound on the bytes that the file index has added to the command so far.
+    /// Returns an upper bound on the bytes that the file index and the arrivals have added to the command so far.
     pub(crate) fn index_bytes(&self) -> usize {
         self.index_bytes
     }
@@ -155,7 +158,10 @@ impl KeyChanges {
         for (&KeyUpdate { key, old, new }, user_attributes) in updates.iter().zip(user_attributes) {
             match new {
                 Some(entry) => {
-                    let value = encode(&user_attributes.attach_to(entry.into()));
+                    let keeps_contents = old.is_some_and(|old| old.entry.blob == entry.entry.blob);
+                    let arrival = if keeps_contents { State(session).arrival(key)? } else { Some(self.arrival) };
+                    let value = with_arrival(&encode(&user_attributes.attach_to(entry.into())), arrival);
+                    self.index_bytes += ARRIVAL_LIMIT_BYTES;
                     session.put(keys::key(key), backdated(value, self.backdated_to));
                 }
                 None => session.delete(keys::key(key)),

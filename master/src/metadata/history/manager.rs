@@ -8,9 +8,10 @@ use super::key_changes::list_key_changes;
 use super::lost_settings::list_lost_settings;
 use super::points::{list_versions, resolve};
 use super::snapshots::{plan_create, plan_delete, requested_snapshot};
-use crate::clock::Clock;
+use crate::clock::WallClock;
 use crate::metadata::blobs::list_gaps;
 use crate::state::State;
+use crate::state::cluster_clock::ClusterClock;
 use crate::state::failure::Failure;
 use crate::state::history::{Snapshot, Snapshots};
 use crate::state::ledger::{Ledger, RequestId};
@@ -19,12 +20,12 @@ use crate::store::StoreSession;
 /// Handles the requests on the history that change no key.
 pub(crate) struct HistoryManager {
     ledger: Ledger,
-    clock: Arc<dyn Clock>,
+    clock: Arc<ClusterClock>,
 }
 
 impl HistoryManager {
     /// Creates the history manager for one election.
-    pub(crate) fn new(ledger: Ledger, clock: Arc<dyn Clock>) -> Self {
+    pub(crate) fn new(ledger: Ledger, clock: Arc<ClusterClock>) -> Self {
         Self { ledger, clock }
     }
 
@@ -36,7 +37,8 @@ impl HistoryManager {
         let missing = || Refusal::invalid("the request names no time, snapshot or index");
         let point = request.point.ok_or_else(missing)?;
         let view = self.ledger.view_at(request.min_applied_index).await?;
-        resolve(&State(view.as_ref()), &point, self.clock.unix_ms())
+        let state = State(view.as_ref());
+        resolve(&state, &point, &self.clock.read(&state)?, request.client_ms)
     }
 
     /// Lists one page of a key's versions.

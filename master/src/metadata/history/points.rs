@@ -1,43 +1,39 @@
 //! Resolves times and snapshot names to log indexes, and lists the versions of a key.
 
 use cairn_proto::records::Key;
+use cairn_proto::wire;
 use cairn_proto::wire::resolve_point_request::Point;
-use cairn_proto::{Refusal, wire};
 
+use super::times::HistoryTimes;
+use crate::state::cluster_clock::ClusterTime;
 use crate::state::failure::{Failure, StateError};
-use crate::state::history::{Horizon, LostSpan, Snapshot, Snapshots, Version, history_period};
+use crate::state::history::{LostSpan, Snapshot, Snapshots, Version, history_period};
 use crate::state::key_rules::KeyRules;
 use crate::state::{State, keys};
 
-/// A time up to this far ahead counts as the present, because the client's clock may be ahead of the master's.
-const CLOCK_SKEW_MS: u64 = 60_000;
 /// Maximum number of former versions in one response.
 const VERSIONS_PER_PAGE: usize = 1000;
 /// Maximum number of snapshots that are named for one version.
 const SNAPSHOTS_PER_VERSION: usize = 8;
 
 /// Returns the earliest time that can be read, or `None` if the history is off.
-pub(crate) fn oldest_time(state: &State<'_>) -> Result<Option<u64>, StateError> {
+pub(crate) fn oldest_time(state: &State<'_>, time: &ClusterTime) -> Result<Option<u64>, StateError> {
     let is_on = KeyRules::read(state)?.keeps_history && history_period(state)?.is_some_and(|period| !period.is_zero());
-    Ok(if is_on { Some(Horizon::read(state)?.at_ms) } else { None })
+    Ok(if is_on { Some(HistoryTimes::read(state, time)?.oldest_ms()) } else { None })
 }
 
 /// Returns the log index of `point`, or 0 if the history does not include it.
-pub(super) fn resolve(state: &State<'_>, point: &Point, now_ms: u64) -> Result<wire::ResolvePointResponse, Failure> {
-    let oldest_ms = oldest_time(state)?;
-    let at_time = |at_ms: u64| match oldest_ms {
-        Some(oldest_ms) if at_ms >= oldest_ms => {
-            LostSpan::check(state, |lost| lost.includes_time(at_ms))?;
-            Ok::<_, Failure>(state.index_at_time(Horizon::read(state)?.index, at_ms)?)
-        }
-        _ => Ok(0),
-    };
+pub(super) fn resolve(
+    state: &State<'_>,
+    point: &Point,
+    time: &ClusterTime,
+    client_ms: Option<u64>,
+) -> Result<wire::ResolvePointResponse, Failure> {
+    let oldest_ms = oldest_time(state, time)?;
     let index = match point {
-        Point::AtMs(at_ms) if *at_ms > now_ms.saturating_add(CLOCK_SKEW_MS) => {
-            return Err(Refusal::invalid("the time is in the future").into());
-        }
-        Point::AtMs(at_ms) => at_time(*at_ms)?,
-        Point::AgoMs(ago_ms) => at_time(now_ms.saturating_sub(*ago_ms))?,
+        Point::AtMs(_) | Point::AgoMs(_) if oldest_ms.is_none() => 0,
+        Point::AtMs(at_ms) => HistoryTimes::read(state, time)?.index_at(*at_ms, client_ms)?,
+        Point::AgoMs(ago_ms) => HistoryTimes::read(state, time)?.index_ago(*ago_ms)?,
         Point::Snapshot(name) if name.starts_with('\0') => 0,
         Point::Snapshot(name) => Snapshot::read(state, &keys::snapshot(name))?.map_or(0, |snapshot| snapshot.index),
         // Each read checks an index itself, because single keys may be known at an index before the horizon.

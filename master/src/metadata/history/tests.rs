@@ -18,7 +18,7 @@ const DAY: Duration = Duration::from_hours(24);
 const SECOND: Duration = Duration::from_secs(1);
 
 async fn resolve(client: &KeyClient, point: Point) -> u64 {
-    let request = wire::ResolvePointRequest { point: Some(point), min_applied_index: 0 };
+    let request = wire::ResolvePointRequest { point: Some(point), ..Default::default() };
     client.world.leader.history.resolve(request).await.unwrap().index
 }
 

@@ -35,7 +35,8 @@ pub(super) fn until_due(latest: Option<u64>, now: u64, every: Duration) -> Durat
 /// Returns the `earlier` backups to delete so that `keep` backups remain, including the new backup `written`.
 pub(super) fn expired(earlier: &[u64], written: u64, keep: usize) -> Vec<u64> {
     let mut others: Vec<u64> = earlier.iter().copied().filter(|time| *time != written).collect();
-    others.sort_unstable();
+    // A backup with a future time was written before the clock went back, so it must not outlast the newer ones.
+    others.sort_unstable_by_key(|time| (*time < written, *time));
     others.truncate(others.len().saturating_sub(keep.saturating_sub(1)));
     others
 }
@@ -69,5 +70,6 @@ mod tests {
         assert_eq!(expired(&[30, 10, 20], 40, 2), [10, 20]);
         assert_eq!(expired(&[30, 10], 40, 3), [0; 0]);
         assert_eq!(expired(&[90, 40, 80], 40, 1), [80, 90]);
+        assert_eq!(expired(&[900, 910, 30], 40, 3), [900]);
     }
 }

@@ -18,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 use super::mount_watch::MountWatch;
 use super::rotation::{expired, file_name, latest, time_of, until_due};
 use super::verify_backup;
-use crate::clock::Clock;
+use crate::clock::WallClock;
 use crate::server::config::BackupConfig;
 use crate::server::leadership::Leadership;
 use crate::state::keys;
@@ -69,7 +69,6 @@ pub(crate) struct BackupSchedule {
     pub(crate) dir: PathBuf,
     pub(crate) config: BackupConfig,
     pub(crate) store: Arc<ReplicatedStore>,
-    pub(crate) clock: Arc<dyn Clock>,
     pub(crate) status: Arc<BackupStatus>,
     pub(crate) leadership: Arc<Leadership>,
 }
@@ -121,7 +120,9 @@ impl BackupSchedule {
         self.check_mount(mount).await?;
         let dir = self.dir.clone();
         let earlier = run_cancellable(move |_| list(&dir, cluster)).await??;
-        let made_at_ms = self.clock.unix_ms();
+        let Ok(made_at_ms) = self.leadership.leader().map(|leader| leader.clock.unix_ms()) else {
+            return Ok(POLL_INTERVAL);
+        };
         let now = made_at_ms / 1000;
         let latest = latest(&earlier, now);
         self.status.latest.store(latest.unwrap_or(0), Ordering::Relaxed);

@@ -1,4 +1,4 @@
-//! The choice of a successor. One rule covers both reasons for a handover, so that neither undoes the other.
+//! The choice of a successor. One rule covers all reasons for a handover, so that none undoes another.
 
 use cairn_proto::wire::DiskRoom;
 
@@ -13,6 +13,8 @@ pub(super) struct Candidate {
     pub(super) reached: Option<usize>,
     /// The master's disk space; all zero if it has not been reported.
     pub(super) room: DiskRoom,
+    /// Whether the master's clock differs from the cluster's date, or `None` if it has not been read.
+    pub(super) has_wrong_clock: Option<bool>,
 }
 
 /// The master that should take over.
@@ -27,10 +29,12 @@ pub(super) struct Successor {
 pub(super) enum Reason {
     UnreachableNodes,
     LowSpace,
+    WrongClock,
 }
 
 /// Returns a successor if the elected master `own` is cut off from nodes, or if its disk is nearly full and a majority
-/// of the `voters` has space. A successor is neither cut off nor full.
+/// of the `voters` has space. A successor is neither cut off nor full. A wrong clock is the weakest reason, because
+/// the cluster clock works without it.
 pub(super) fn decide_successor(own: &Candidate, others: &[Candidate], voters: usize) -> Option<Successor> {
     let best = others.iter().chain([own]).filter(|it| !it.is_full()).filter_map(|it| it.reached).max().unwrap_or(0);
     let eligible = others.iter().filter(|it| !it.is_full() && !it.is_cut_off(best));
@@ -41,7 +45,9 @@ pub(super) fn decide_successor(own: &Candidate, others: &[Candidate], voters: us
     }
     let majority_has_space = others.iter().filter(|it| it.has_space()).count() * 2 > voters;
     if own.room.free_bytes >= own.room.warning_bytes || !majority_has_space {
-        return None;
+        let better = eligible.filter(|it| it.has_wrong_clock == Some(false) && it.has_space());
+        let chosen = better.max_by_key(|it| it.room.free_bytes).filter(|_| own.has_wrong_clock == Some(true))?;
+        return Some(Successor { id: chosen.id, reason: Reason::WrongClock });
     }
     let chosen = eligible.filter(|it| it.has_space()).max_by_key(|it| it.room.free_bytes)?;
     Some(Successor { id: chosen.id, reason: Reason::LowSpace })
@@ -72,11 +78,19 @@ mod tests {
 
     use super::{Candidate, decide_successor};
 
-    /// Returns the index of the successor of `elected`. Each master is given as its reached nodes and free space.
+    /// Returns the index of the successor of `elected`. Each master is given as its reached nodes and free space. A
+    /// last digit of 9 there stands for a wrong clock.
     fn successor(elected: usize, masters: &[(Option<usize>, u64)]) -> Option<usize> {
         let room = |free_bytes| DiskRoom { dir: String::new(), free_bytes, floor_bytes: 64, warning_bytes: 128 };
-        let mut others: Vec<_> =
-            (0..).zip(masters).map(|(id, &(reached, free))| Candidate { id, reached, room: room(free) }).collect();
+        let mut others: Vec<_> = (0..)
+            .zip(masters)
+            .map(|(id, &(reached, free))| Candidate {
+                id,
+                reached,
+                room: room(free),
+                has_wrong_clock: Some(free % 10 == 9),
+            })
+            .collect();
         let own = others.remove(elected);
         decide_successor(&own, &others, masters.len().max(3)).map(|chosen| chosen.id.try_into().unwrap())
     }
@@ -99,11 +113,18 @@ mod tests {
         assert_eq!(successor(0, &[(Some(6), 127), (Some(6), 500), (Some(2), 900)]), Some(1));
     }
 
+    #[test]
+    fn wrong_clock_needs_a_successor_with_a_right_clock_and_space() {
+        for (free, expected) in [([509, 909, 500], Some(2)), ([509, 509, 127], None), ([127, 509, 500], Some(1))] {
+            assert_eq!(successor(0, &free.map(|bytes| (Some(6), bytes))), expected, "{free:?}");
+        }
+    }
+
     proptest! {
         #[test]
         fn handovers_end(masters in vec((proptest::option::weighted(0.9, 0_usize..13), 0_u64..400), 3..6)) {
             let elected = std::iter::successors(Some(0), |elected| successor(*elected, &masters));
-            assert!(elected.take(4).count() < 4);
+            assert!(elected.take(5).count() < 5);
         }
     }
 }

@@ -5,6 +5,7 @@ use cairn_proto::records::wire_layout;
 use cairn_proto::wire;
 
 use super::LeaderState;
+use crate::clock::Clock;
 use crate::cluster::cluster_settings::contradictions;
 use crate::cluster::scheduler::{DomainLimit, domain_limit, placeable_bytes};
 use crate::cluster::status::{Goal, Hardware, retain_exposed};
@@ -83,10 +84,11 @@ impl LeaderState {
         let state = State(view.as_ref());
         let (cluster, period) = (state.cluster_settings()?, history_period(&state)?.unwrap_or_default());
         let layout = &cluster.layout;
+        let time = self.clock.read(&state)?;
         let (total_bytes, free) = self.capacity_and_free_space(&hardware, layout, space.expendable_bytes);
         let history = wire::HistoryStatus {
             period_ms: whole_ms(period),
-            oldest_ms: oldest_time(&state)?,
+            oldest_ms: oldest_time(&state, &time)?,
             versions: totals.get(Counter::Versions),
             lost_versions: redundancy.lost_versions,
             held_bytes: space.held_bytes,
@@ -110,6 +112,7 @@ impl LeaderState {
         let review = self.nodes.review_status(&State(self.ledger.view()?.as_ref()))?;
         Ok(wire::GetStatusResponse {
             cluster: self.cluster.to_wire(),
+            clocks: Some(self.clock.status(&time, &masters)),
             masters,
             expected_masters: 0,
             nodes,

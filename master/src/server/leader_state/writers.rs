@@ -4,6 +4,7 @@ use cairn_proto::ids::{NodeId, SessionId};
 use cairn_proto::wire;
 
 use super::LeaderState;
+use crate::clock::Clock;
 use crate::state::failure::Failure;
 use crate::state::format::Format;
 use crate::state::{State, keys};

@@ -62,6 +62,10 @@ impl Buckets for LeaderService {
         self.gate.read(|leader| async move { leader.buckets.due_passes(&request.get_ref().start_after).await }).await
     }
 
+    async fn get_key_ages(&self, request: Request<wire::GetKeyAgesRequest>) -> RpcResult<wire::GetKeyAgesResponse> {
+        self.gate.read(|leader| async move { leader.buckets.key_ages(request.into_inner()).await }).await
+    }
+
     async fn advance_lifecycle_pass(
         &self,
         request: Request<wire::AdvanceLifecyclePassRequest>,

@@ -28,8 +28,10 @@ impl LostSpan {
         Ok(Self { index, since_ms: changed_ms.max(backup_ms.unwrap_or(0)), until_ms: now_ms })
     }
 
-    pub(crate) fn includes_time(&self, at_ms: u64) -> bool {
-        self.since_ms < at_ms && at_ms < self.until_ms
+    /// Returns whether the span includes `at_ms`. `errors` returns those of the dates before and after a log index.
+    pub(crate) fn includes_time(&self, at_ms: i64, errors: impl Fn(u64) -> [i64; 2]) -> bool {
+        let [before_ms, after_ms] = errors(self.index);
+        self.since_ms.cast_signed() + before_ms < at_ms && at_ms < self.until_ms.cast_signed() + after_ms
     }
 
     pub(crate) fn includes_index(&self, index: u64) -> bool {

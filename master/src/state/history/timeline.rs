@@ -15,7 +15,7 @@ pub(crate) struct TimelineRecord {
     /// The time at which the command was planned, in milliseconds since 1970.
     #[prost(uint64, tag = "1")]
     pub at_ms: u64,
-    /// The log index of the view on which it was planned. All commands up to that index have earlier times.
+    /// The log index of the view on which it was planned. The commands of its era up to there have earlier times.
     #[prost(uint64, tag = "2")]
     pub planned_on: u64,
     /// The keys that have a former version which ended with this command.
@@ -125,9 +125,10 @@ impl State<'_> {
     }
 
     /// Returns the log index, from `oldest` on, before the first command that was planned after `at_ms`. That state has
-    /// every change that was acknowledged by then, and none that began later.
-    pub(crate) fn index_at_time(&self, oldest: u64, at_ms: u64) -> Result<u64, StateError> {
-        let (mut low, mut high, mut planned_on) = (oldest, self.0.applied_index(), oldest);
+    /// every change that was acknowledged by then, and none that began later. The date must not step between
+    /// `oldest` and `newest`, at which the search ends.
+    pub(crate) fn index_at_time(&self, oldest: u64, newest: u64, at_ms: u64) -> Result<u64, StateError> {
+        let (mut low, mut high, mut planned_on) = (oldest, newest.min(self.0.applied_index()), oldest);
         while low < high {
             let middle = low + (high - low) / 2;
             match self.next_in_timeline(middle)? {
@@ -180,7 +181,8 @@ mod tests {
             ledger.commit(command).await.unwrap();
         }
         let view = ledger.view().unwrap();
-        let found = [9, 10, 29, 30, 31, 40, 99].map(|at_ms| State(view.as_ref()).index_at_time(base, at_ms).unwrap());
+        let found =
+            [9, 10, 29, 30, 31, 40, 99].map(|at_ms| State(view.as_ref()).index_at_time(base, u64::MAX, at_ms).unwrap());
         assert_eq!(found, [0, 1, 2, 2, 4, 6, 7].map(|commands| base + commands));
     }
 }

@@ -117,6 +117,7 @@ const CALLS: [(Audience, &[&str]); 8] = [
             "History/Purge",
             "Quotas/SetQuota",
             "Buckets/ListLifecyclePasses",
+            "Buckets/GetKeyAges",
             "Buckets/AdvanceLifecyclePass",
             "Buckets/ImportS3Key",
             "Access/ListAccessKeys",

@@ -1,9 +1,8 @@
-//! Goal: a jump of one master's wall clock under load has no effect on the cluster.
+//! Goal: a jump of one master's wall clock under load has no effect, except that an elected master hands over.
 
 use std::time::{Duration, Instant};
 
 use cairn_fs::client::{Client, ClientOptions};
-use cairn_master::clock::{SystemClock, WallClock};
 use cairn_proto::wire;
 use cairn_tests::bare_cluster::{BareCluster, DaemonMode};
 use cairn_tests::value_load::ValueLoad;
@@ -14,8 +13,6 @@ const SECOND_MS: i64 = 1000;
 const HOUR_MS: i64 = 3600 * SECOND_MS;
 /// Successive offsets applied to each master's clock. The last one restores the clock.
 const OFFSETS_MS: [i64; 5] = [HOUR_MS, -HOUR_MS, 10 * SECOND_MS, -10 * SECOND_MS, 0];
-/// Maximum distance between a lease's recorded end and its holder's clock: the lease period plus some delay.
-const LEASE_SLACK_MS: i64 = 4 * SECOND_MS;
 /// Number of responses between two jumps. They take about a second, during which the lease is extended.
 const RESPONSES_PER_JUMP: usize = 300;
 /// Time after which a lease expires unless it is extended.
@@ -58,7 +55,7 @@ fn wall_clock_jumps_do_not_affect_cluster() {
     }
 }
 
-/// Moves a master's clock under load. Fails with a description if an election or a pause follows.
+/// Moves a master's clock under load. Fails with a description if a needless election or a pause follows.
 fn jump(
     cluster: &BareCluster,
     load: &ValueLoad,
@@ -70,26 +67,14 @@ fn jump(
     load.responses().require_load(Duration::from_secs(1));
     let (before, jumps_at) = (lease(), Instant::now());
     cluster.move_clock(name, to_ms);
-    if name == cluster.master_at(&before.address) {
-        let what = format!("the lease of {name} shows a clock that is off by {to_ms} ms");
-        wait::until_true(&what, DEADLINE, || reflects_offset(&lease(), to_ms) || lease().epoch != before.epoch);
+    let hands_over = to_ms != 0 && name == cluster.master_at(&before.address);
+    if hands_over {
+        wait::until_true(&format!("{name} hands over"), DEADLINE, || lease().address != before.address);
     }
     load.wait_for_responses(RESPONSES_PER_JUMP);
     let (after, gap) = (lease(), load.responses().longest_gap_since(jumps_at));
-    if (after.epoch, &after.address) != (before.epoch, &before.address) {
+    if !hands_over && (after.epoch, &after.address) != (before.epoch, &before.address) {
         return Err(format!("{} was elected after {}", after.address, before.address));
     }
     if gap < LEASE_PERIOD { Ok(()) } else { Err(format!("no response for {gap:?}")) }
-}
-
-/// Returns true if the lease record was written by a clock that is off by `offset_ms`.
-fn reflects_offset(lease: &wire::LeaderLease, offset_ms: i64) -> bool {
-    let signed = |unix_ms: u64| i64::try_from(unix_ms).unwrap();
-    let ahead_ms = signed(lease.end_at_ms) - signed(SystemClock.unix_ms());
-    if offset_ms < 0 {
-        // A lease never ends before its start, however far the clock jumps back.
-        ahead_ms < -LEASE_SLACK_MS
-    } else {
-        (ahead_ms - offset_ms).abs() < LEASE_SLACK_MS
-    }
 }

@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 
 use cairn_proto::ids::NodeId;
-use cairn_proto::wire::{Device, GetStatusResponse, MasterState, NodeInfo, NodeState};
+use cairn_proto::wire::{ClockStatus, Device, GetStatusResponse, MasterState, NodeInfo, NodeState};
 
 use super::problem::{Problem, ProblemKind, Requirement};
 use crate::connection::active_and_needed_nodes;
@@ -22,6 +22,7 @@ pub(super) fn problems(status: &GetStatusResponse) -> Vec<Problem> {
     let found = unreadable_files(status).into_iter().chain(write_problems(status)).chain(daemon_problems(status));
     let found = found.chain(hardware_problems(status)).chain(redundancy_problems(status));
     let mut found: Vec<Problem> = found.chain(recovery).chain(master_problems(status)).collect();
+    found.extend(status.clocks.iter().flat_map(clock_problems));
     found.extend(damaged_masters(status));
     found.extend(status.failing_jobs.iter().map(|failing| {
         let (job, time, next_step) = (&failing.job, duration(failing.failing_s), &failing.next_step);
@@ -115,6 +116,22 @@ fn damaged_masters(status: &GetStatusResponse) -> Option<Problem> {
     };
     let names = status.masters.iter().filter(|master| master.damaged).map(|master| master.name.as_str());
     problem_with_names(kind, names, "masters with damaged metadata", advice)
+}
+
+fn clock_problems(clocks: &ClockStatus) -> Vec<Problem> {
+    let offset = |ms: i64, back| {
+        format!("{} {}", duration(ms.unsigned_abs().saturating_add(500) / 1000), if ms > 0 { "ahead" } else { back })
+    };
+    let names: Vec<_> =
+        clocks.wrong.iter().map(|it| format!("{} ({})", it.master, offset(it.ahead_ms, "behind"))).collect();
+    let (subject, advice) = ("masters whose clocks differ from the cluster's", "synchronize all clocks with NTP");
+    let wrong = problem_with_names(ProblemKind::ClockWrong, names.iter().map(String::as_str), subject, advice);
+    let stepped = (clocks.corrected_ms != 0).then(|| {
+        let step = offset(clocks.corrected_ms, "back");
+        let message = format!("the masters' clocks were set {step} in the last hour; check that they are right now");
+        Problem::new(ProblemKind::ClockStepped, message)
+    });
+    wrong.into_iter().chain(stepped).collect()
 }
 
 fn write_problems(status: &GetStatusResponse) -> Vec<Problem> {

@@ -45,6 +45,8 @@ pub(crate) enum ProblemKind {
     NodesInMaintenance,
     MastersDown,
     MasterOutdated,
+    ClockWrong,
+    ClockStepped,
     MasterDamaged,
     MetadataDamaged,
     RepairsPending,
@@ -68,7 +70,7 @@ pub(crate) enum ProblemKind {
 }
 
 impl ProblemKind {
-    pub(crate) const ALL: [Self; 31] = [
+    pub(crate) const ALL: [Self; 33] = [
         Self::NoMaster,
         Self::OlderState,
         Self::MastersFull,
@@ -80,6 +82,8 @@ impl ProblemKind {
         Self::NodesInMaintenance,
         Self::MastersDown,
         Self::MasterOutdated,
+        Self::ClockWrong,
+        Self::ClockStepped,
         Self::MasterDamaged,
         Self::MetadataDamaged,
         Self::RepairsPending,
@@ -120,6 +124,8 @@ impl ProblemKind {
             Self::NodesInMaintenance => ("nodes_in_maintenance", Degraded, Some(FullRedundancy)),
             Self::MastersDown => ("masters_down", Degraded, Some(FullRedundancy)),
             Self::MasterOutdated => ("master_outdated", Degraded, Some(FullRedundancy)),
+            Self::ClockWrong => ("clock_wrong", Degraded, None),
+            Self::ClockStepped => ("clock_stepped", Degraded, None),
             Self::MasterDamaged => ("master_damaged", Degraded, Some(FullRedundancy)),
             Self::MetadataDamaged => ("metadata_damaged", Critical, Some(FullRedundancy)),
             Self::RepairsPending => ("repairs_pending", Degraded, Some(FullRedundancy)),

@@ -1,7 +1,10 @@
 //! Drops the oldest versions, in the order of the timeline.
 
+use std::time::Duration;
+
 use cairn_proto::wire::VersionEnd;
 
+use crate::state::cluster_clock::ClusterTime;
 use crate::state::failure::StateError;
 use crate::state::history::{Horizon, Snapshots, TimelineRecord};
 use crate::state::{State, keys};
@@ -14,9 +17,10 @@ pub(super) const DROPS_PER_SWEEP: usize = 1024;
 
 /// The point at which a sweep stops.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct SweepLimit {
-    /// Versions that ended after this time are kept.
-    pub(super) before_ms: u64,
+pub(super) struct SweepLimit<'a> {
+    pub(super) time: &'a ClusterTime,
+    /// Versions that ended less than this long ago are kept.
+    pub(super) min_age: Duration,
     /// The sweep stops once it has released this many bytes.
     pub(super) bytes: u64,
 }
@@ -32,17 +36,17 @@ pub(super) struct Swept {
 
 /// Plans the next part of a sweep, with up to `drops` versions of a record. A version that a snapshot holds stays, and
 /// so does its place in the timeline.
-pub(super) fn plan_sweep(session: &mut StoreSession, limit: SweepLimit, drops: usize) -> Result<Swept, StateError> {
+pub(super) fn plan_sweep(session: &mut StoreSession, limit: SweepLimit<'_>, drops: usize) -> Result<Swept, StateError> {
     let (mut horizon, mut swept) = (Horizon::read(&State(session))?, Swept::default());
-    let is_due = |record: &TimelineRecord| record.at_ms <= limit.before_ms;
+    let is_due = |index, record: &TimelineRecord| limit.time.age(index, record.at_ms) >= limit.min_age;
     if limit.bytes == 0
-        || State(session).next_in_timeline(horizon.swept_index)?.is_none_or(|(_, first)| !is_due(&first))
+        || State(session).next_in_timeline(horizon.swept_index)?.is_none_or(|(index, first)| !is_due(index, &first))
     {
         return Ok(swept);
     }
     let snapshots = Snapshots::read(&State(session))?;
     for (index, record) in State(session.view()).timeline_batch(horizon.swept_index, VERSIONS_PER_COMMAND.min(drops))? {
-        if !is_due(&record) || swept.bytes >= limit.bytes {
+        if !is_due(index, &record) || swept.bytes >= limit.bytes {
             break;
         }
         let (mut held, mut remaining) = (Vec::new(), record.ended.iter());
@@ -63,7 +67,7 @@ pub(super) fn plan_sweep(session: &mut StoreSession, limit: SweepLimit, drops: u
         swept.records += 1;
         let is_complete = remaining.len() == 0;
         let swept_index = if is_complete { index } else { horizon.swept_index };
-        horizon = Horizon { index: horizon.index.max(index), at_ms: horizon.at_ms.max(record.at_ms), swept_index };
+        horizon = Horizon { index: horizon.index.max(index), at_ms: time_after(&horizon, index, &record), swept_index };
         held.extend(remaining.cloned());
         if held.is_empty() {
             session.delete(keys::timeline(index));
@@ -76,6 +80,18 @@ pub(super) fn plan_sweep(session: &mut StoreSession, limit: SweepLimit, drops: u
     }
     horizon.write(session);
     Ok(swept)
+}
+
+/// Returns the time of `horizon` once it has passed `record`. An earlier time there means that the date has stepped
+/// back, unless the two commands were concurrent.
+fn time_after(horizon: &Horizon, index: u64, record: &TimelineRecord) -> u64 {
+    if index <= horizon.index {
+        horizon.at_ms
+    } else if record.planned_on < horizon.index {
+        horizon.at_ms.max(record.at_ms)
+    } else {
+        record.at_ms
+    }
 }
 
 /// Drops the version of `key` that ended at log `index`, if there is one, and returns the bytes released. Returns

@@ -190,7 +190,7 @@ async fn every_time_gives_the_true_state_or_names_the_keys_that_may_differ() {
         }
         let mut missing = 0;
         for (at_ms, truth, is_exact) in states {
-            let index = State(client.world.store.view().unwrap().as_ref()).index_at_time(1, at_ms).unwrap();
+            let index = State(client.world.store.view().unwrap().as_ref()).index_at_time(1, u64::MAX, at_ms).unwrap();
             let Ok(listed) = client.list(index).await else {
                 assert!(truth.is_empty());
                 continue;

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use cairn_proto::wire::GapCause;
 
+use crate::state::cluster_clock::ClusterTime;
 use crate::state::failure::StateError;
 use crate::state::history::{Gap, Snapshots, TimelineRecord, VERSIONS_KEPT_WHOLE, Version};
 use crate::state::settings_record::whole_ms;
@@ -30,9 +31,8 @@ pub(super) const DROPS_PER_COMMAND: usize = 256;
 /// Maximum size of a timeline record that thinning rewrites, so that all rewrites fit in one command.
 const REWRITTEN_LIMIT_BYTES: usize = 16 << 10;
 
-/// Returns whether a version that was current from `start_ms` until just before `end_ms` is kept at `now_ms`.
-fn spans_tick(start_ms: u64, end_ms: u64, now_ms: u64) -> bool {
-    let age = Duration::from_millis(now_ms.saturating_sub(end_ms));
+/// Returns whether a version that was current from `start_ms` until just before `end_ms` is kept at `age`.
+fn spans_tick(start_ms: u64, end_ms: u64, age: Duration) -> bool {
     let tick = whole_ms(TICKS.iter().find(|(below, _)| age < *below).map_or(OLDEST_TICK, |(_, tick)| *tick));
     start_ms.div_ceil(tick) < end_ms.div_ceil(tick)
 }
@@ -41,20 +41,21 @@ fn spans_tick(start_ms: u64, end_ms: u64, now_ms: u64) -> bool {
 pub(super) fn plan_thinning(
     session: &mut StoreSession,
     key: &str,
-    now_ms: u64,
+    time: &ClusterTime,
     limit: usize,
 ) -> Result<bool, StateError> {
     let snapshots = Snapshots::read(&State(session))?;
     let versions = State(session).versions(key, u64::MAX, EXAMINED_LIMIT)?;
     let is_complete = versions.len() < EXAMINED_LIMIT;
-    let is_recent = |version: &Version| now_ms.saturating_sub(version.ended_at_ms) < whole_ms(RECENT_PERIOD);
+    let age = |version: &Version| time.age(version.listed_at, version.ended_at_ms);
+    let is_recent = |version: &Version| age(version) < RECENT_PERIOD;
     let recent = versions.iter().take(RECENT_VERSIONS_LIMIT).rposition(is_recent).map_or(0, |oldest| oldest + 1);
     let mut older = versions.into_iter().skip(recent.max(VERSIONS_KEPT_WHOLE)).rev();
     let Some(mut kept) = older.next() else { return Ok(false) };
     let (mut previous_end_ms, mut dropped) = (kept.ended_at_ms, 0);
     for version in older {
         let start_ms = std::mem::replace(&mut previous_end_ms, version.ended_at_ms);
-        if snapshots.hold(&version) || spans_tick(start_ms, version.ended_at_ms, now_ms) {
+        if snapshots.hold(&version) || spans_tick(start_ms, version.ended_at_ms, age(&version)) {
             kept = version;
             continue;
         }
@@ -108,23 +109,29 @@ fn remove_end(session: &mut StoreSession, key: &str, index: u64) -> Result<(), S
 
 #[cfg(test)]
 mod tests {
-    use super::spans_tick;
+    use super::{Duration, spans_tick};
 
     const MINUTE: u64 = 60_000;
     const HOUR: u64 = 60 * MINUTE;
 
     #[test]
     fn ticks_grow_with_the_age_of_a_version() {
-        let around = |tick: u64, age: u64| spans_tick(tick, tick + 1, tick + age);
+        let around = |tick: u64, age: u64| spans_tick(tick, tick + 1, Duration::from_millis(age));
         assert!(around(MINUTE, HOUR - 1) && !around(MINUTE, HOUR + 1));
         assert!(around(HOUR, 47 * HOUR) && !around(HOUR, 49 * HOUR));
         assert!(around(24 * HOUR, 1000 * HOUR));
-        assert!(!spans_tick(MINUTE - 5, MINUTE, MINUTE), "the version ended at the tick");
+        assert!(!spans_tick(MINUTE - 5, MINUTE, Duration::ZERO), "the version ended at the tick");
     }
 
     #[test]
     fn a_day_of_changes_every_100_ms_keeps_83_versions() {
         let day = 24 * HOUR;
-        assert_eq!((0..day).step_by(100).filter(|start| spans_tick(*start, start + 100, day)).count(), 60 + 23);
+        assert_eq!(
+            (0..day)
+                .step_by(100)
+                .filter(|start| spans_tick(*start, start + 100, Duration::from_millis(day - start - 100)))
+                .count(),
+            60 + 23
+        );
     }
 }
