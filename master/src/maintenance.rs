@@ -6,3 +6,4 @@ pub(crate) mod countdown;
 pub(crate) mod fsck;
 pub(crate) mod inventory;
 pub(crate) mod jobs;
+pub(crate) mod snapshot_retention;

@@ -131,7 +131,7 @@ enum Command {
     ///
     /// The replaced files stay in the history, unless it is off or the cluster needs their space.
     Revert(history::RevertArguments),
-    /// Create, list or delete named states of all files
+    /// Create, schedule, lock or delete named states of all files
     Snapshot(history::SnapshotArguments),
     /// Show the number and size of the files under a prefix
     Du(files::DuArguments),

@@ -1,6 +1,7 @@
 //! The history of keys: reading past states, restoring former versions, and snapshots.
 
 mod key_changes;
+mod snapshot_retention;
 mod snapshots;
 mod timeline;
 mod versions;

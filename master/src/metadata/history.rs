@@ -12,4 +12,5 @@ mod times;
 
 pub(crate) use manager::HistoryManager;
 pub(crate) use points::oldest_time;
+pub(crate) use snapshots::{SNAPSHOTS_LIMIT, claimed_snapshots, plan_create};
 pub(crate) use times::HistoryTimes;

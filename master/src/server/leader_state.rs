@@ -35,6 +35,7 @@ use crate::maintenance::jobs::{
     FileIndexUpkeep, GarbageCollection, HistoryUpkeep, OrphanSweep, Rebalancing, Repair, RepairSettings, TotalsUpkeep,
     Trimming,
 };
+use crate::maintenance::snapshot_retention::SnapshotRetention;
 use crate::metadata::access::{AccessKeys, own_prefixes, rights};
 use crate::metadata::blobs::Blobs;
 use crate::metadata::buckets::BucketManager;
@@ -118,6 +119,7 @@ pub(crate) struct LeaderState {
     pub blobs: Blobs,
     pub directories: Directories,
     pub history: HistoryManager,
+    pub snapshot_retention: SnapshotRetention,
     pub quotas: QuotaManager,
     /// The settings of buckets.
     pub buckets: BucketManager,
@@ -215,6 +217,7 @@ impl LeaderState {
             buckets: BucketManager::new(ledger.clone(), clock.clone()),
             quotas: QuotaManager::new(ledger.clone()),
             adoption: Adoption::new(ledger.clone(), clock.clone(), Arc::clone(&serials), Arc::clone(&nodes)),
+            snapshot_retention: SnapshotRetention::new(ledger.clone(), clock.clone(), Arc::clone(&nodes)),
             values: KeyValueManager::new(ledger.clone()),
             locks: LockManager::new(ledger.clone()),
             reservations: ReservationManager::load(ledger.clone(), Arc::clone(&transactions))?,
@@ -271,6 +274,7 @@ impl LeaderState {
         // First, because the heartbeats report its state.
         tasks.spawn(self.history_upkeep().run(stop.clone()));
         tasks.spawn(Arc::clone(&self.totals).run(stop.clone()));
+        tasks.spawn(self.snapshot_retention.clone().run(stop.clone()));
         tasks.spawn(Arc::clone(&self.guard).keep_records(stop.clone()));
         tasks.spawn(Arc::clone(&self.nodes).run_heartbeats(stop.clone()));
         tasks.spawn(Arc::clone(self.nodes.commands().tokens()).run_key_rotation(stop.clone()));

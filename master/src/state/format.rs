@@ -48,6 +48,9 @@ const MARKERS: [(Format, &[u8]); 7] = [
 ];
 
 impl Format {
+    /// The format that adds the locks and schedules of snapshots, and the prefixes of named ones.
+    pub(crate) const SNAPSHOT_RETENTION: Self = Self::BatchedRenames;
+
     /// Returns whether the state has this format or a later one.
     pub(crate) fn is_reached(self, state: &State<'_>) -> Result<bool, StateError> {
         Ok(stored_cluster(state)?.0 >= self as u8)

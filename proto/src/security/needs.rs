@@ -37,6 +37,7 @@ use crate::wire::{GetChunksRequest, ListKeyChangesRequest, ListLostSettingsReque
 use crate::wire::{
     LeaseTreeRequest, ListChangesRequest, ListGapsRequest, ReportReservationsRequest, ReserveKeyRequest,
 };
+use crate::wire::{ListSnapshotSchedulesRequest, LockSnapshotRequest, SetSnapshotScheduleRequest};
 use crate::wire::{get_chunk_request, get_quotas_request, look_up_request, name_change};
 
 /// The role that the sender of a request must have.
@@ -154,6 +155,7 @@ require_role!(Administrator:
     GetHealStatusRequest, StartHealingRequest, FsckRequest, GetScrubStatusRequest, StartScrubsRequest,
     ListAccessKeysRequest, PutAccessKeyRequest, SetS3SecretRequest, GetS3SecretRequest,
     ImportS3KeyRequest, GetKeyAgesRequest, ListLifecyclePassesRequest, ListClientsRequest, EvictClientRequest,
+    ListSnapshotSchedulesRequest,
 );
 require_role!(Node: JoinRequest, LeaveRequest, LocateRequest);
 require_role!(Master:
@@ -258,6 +260,8 @@ needs! {
     DeleteSnapshotRequest: |it| {
         Needs::of(if it.name.is_empty() { Role::Client } else { Role::Administrator }).in_request_session(it.request.as_ref())
     };
+    LockSnapshotRequest: |it| Needs::of(Role::Administrator).in_request_session(it.request.as_ref());
+    SetSnapshotScheduleRequest: |it| Needs::of(Role::Administrator).in_request_session(it.request.as_ref());
     SetQuotaRequest: |it| Needs::of(Role::Administrator).in_request_session(it.request.as_ref());
     GetQuotasRequest: |it| match &it.target {
         Some(get_quotas_request::Target::Key(key)) => Needs::keys([(Right::Write, key.as_str())]),

@@ -288,7 +288,7 @@ impl<'a> TreeRevert<'a> {
             "the history is off".to_owned()
         };
         let named = self.client.snapshots().await?.into_iter().filter(|snapshot| !snapshot.name.is_empty());
-        for snapshot in named.rev().take(UNDO_SNAPSHOTS_LIMIT) {
+        for snapshot in named.rev().filter(|snapshot| snapshot.covers(self.prefix)).take(UNDO_SNAPSHOTS_LIMIT) {
             let held = self.client.view_at(&Point::State(snapshot.index)).await?;
             let comparison = Comparison { wanted: &held, current: &self.start.view };
             if comparison.differences(&self.pattern, |_, _| true).try_next().await?.is_none() {

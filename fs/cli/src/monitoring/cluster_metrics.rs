@@ -24,6 +24,7 @@ pub(super) fn add_cluster_metrics(
     add_health_metrics(snapshot, &Health::of(status));
     add_blob_metrics(snapshot, status);
     add_repair_metrics(snapshot, heal);
+    add_snapshot_metrics(snapshot, status);
     let of_nodes = NODE_STATES.map(|state| (node_state(state), 0)).into_iter();
     let nodes = status.nodes.iter().map(|node| (node_state(node.state()), 1));
     snapshot.gauges("cairn_nodes", "Number of storage nodes by state", "state", of_nodes.chain(nodes));
@@ -78,6 +79,15 @@ fn add_blob_metrics(snapshot: &MetricsSnapshot, status: &GetStatusResponse) {
     snapshot.gauge("cairn_counts_age_seconds", age, status.counts_age_s.unwrap_or(0));
     snapshot.gauge("cairn_free_bytes", "Free space for user data in the default layout", status.free_bytes);
     snapshot.gauge("cairn_capacity_bytes", "Total capacity for user data in the default layout", status.total_bytes);
+}
+
+fn add_snapshot_metrics(snapshot: &MetricsSnapshot, status: &GetStatusResponse) {
+    let (Some(history), Some(figures)) = (&status.history, &status.snapshots) else { return };
+    snapshot.gauge("cairn_snapshots", "Number of named snapshots", history.snapshots);
+    snapshot.gauge("cairn_snapshots_locked", "Number of snapshots that cannot be deleted yet", figures.locked);
+    snapshot.gauge("cairn_snapshot_schedules", "Number of snapshot schedules", figures.schedules);
+    let skipped = "Number of intervals in which an existing schedule took no snapshot";
+    snapshot.gauge("cairn_snapshot_skipped_runs", skipped, figures.skipped_runs);
 }
 
 fn add_repair_metrics(snapshot: &MetricsSnapshot, heal: &GetHealStatusResponse) {

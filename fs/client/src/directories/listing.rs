@@ -104,6 +104,7 @@ impl KeyView {
         start_after: Option<&Key>,
         limit: u32,
     ) -> Result<DirectoryPage, ClientError> {
+        self.check_covers(prefix)?;
         let request = wire::ListDirectoryRequest {
             prefix: prefix.to_owned(),
             start_after: start_after.map(Key::to_string).unwrap_or_default(),

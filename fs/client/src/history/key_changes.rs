@@ -56,7 +56,7 @@ impl Client {
     /// Returns a view of the keys at a log index that the masters have reported.
     #[must_use]
     pub fn view_at_index(&self, index: u64) -> KeyView {
-        KeyView { client: self.clone(), index: Some(index) }
+        KeyView { client: self.clone(), index: Some(index), prefix: None }
     }
 
     /// Lists one page of changes, and advances `request` to the next. Returns `None` if the elected master is too old.

@@ -1,3 +1,5 @@
+use std::sync::Arc;
+
 use cairn_proto::records::check_snapshot_name;
 use cairn_proto::wire;
 use cairn_proto::wire::history_client::HistoryClient;
@@ -8,13 +10,21 @@ use crate::error::ClientError;
 use crate::keys::KeyView;
 
 const CREATE: &str = "create the snapshot";
+const READ: &str = "read the snapshot";
 const DELETE: &str = "delete the snapshot";
 
 impl Client {
     /// Creates a snapshot of all keys. Returns false if the name exists. Needs an administrator.
     pub async fn create_snapshot(&self, name: &str) -> Result<bool, ClientError> {
+        self.create_snapshot_of(name, "").await
+    }
+
+    /// Like [`Self::create_snapshot`], for the keys that begin with `prefix`.
+    #[doc(hidden)]
+    pub async fn create_snapshot_of(&self, name: &str, prefix: &str) -> Result<bool, ClientError> {
         check_snapshot_name(name).map_err(|refusal| ClientError::from_refusal(CREATE, refusal))?;
-        let request = wire::CreateSnapshotRequest { name: name.to_owned(), ..wire::CreateSnapshotRequest::default() };
+        let (name, prefix) = (name.to_owned(), prefix.to_owned());
+        let request = wire::CreateSnapshotRequest { name, prefix, ..wire::CreateSnapshotRequest::default() };
         Ok(self.send_create(request).await?.is_some())
     }
 
@@ -26,10 +36,17 @@ impl Client {
         Ok(self.connection.overview(OPERATION, HistoryClient::LIST_SNAPSHOTS, request).await?.snapshots)
     }
 
-    /// Deletes a snapshot. Returns false if it does not exist. Needs an administrator.
+    /// Deletes a snapshot. Returns false if it does not exist, and fails if it is locked. Needs an administrator.
     pub async fn delete_snapshot(&self, name: &str) -> Result<bool, ClientError> {
         check_snapshot_name(name).map_err(|refusal| ClientError::from_refusal(DELETE, refusal))?;
         self.send_delete(name).await
+    }
+
+    /// Returns the prefix of the snapshot `name`, if it has one that this client may list.
+    pub(super) async fn snapshot_prefix(&self, name: &str) -> Result<Option<Arc<str>>, ClientError> {
+        let request = wire::ListSnapshotsRequest { min_applied_index: self.observed_index() };
+        let listed = self.connection.send_idempotent(READ, HistoryClient::LIST_SNAPSHOTS, request).await?.snapshots;
+        Ok(listed.into_iter().find(|one| one.name == name && !one.prefix.is_empty()).map(|one| one.prefix.into()))
     }
 
     /// Returns the log index of the command, or `None` if it created nothing.
@@ -51,12 +68,21 @@ impl Client {
 }
 
 impl KeyView {
+    /// Fails if the view's snapshot lacks keys that begin with `start`. The masters refuse such a read only once the
+    /// history no longer has that state, so a trial would succeed and the emergency fail.
+    pub(crate) fn check_covers(&self, start: &str) -> Result<(), ClientError> {
+        let Some(prefix) = self.prefix.as_deref().filter(|prefix| !start.starts_with(prefix)) else { return Ok(()) };
+        let why = format!("it has only the keys that begin with {prefix:?}; name those, or choose another point");
+        Err(ClientError::Refused { what: READ, why })
+    }
+
     /// Keeps this state of the keys under `prefix` in a temporary snapshot, and returns a view of that snapshot. The
     /// snapshot ends with [`Self::release`] or with the client's session.
     ///
     /// Returns `None` if the session already has one, or if an upgraded cluster has never used history: its first use
     /// would prevent a downgrade of the masters.
     pub async fn hold(&self, prefix: &str) -> Result<Option<Self>, ClientError> {
+        self.check_covers(prefix)?;
         let connection = &self.client.connection;
         if !connection.supports(Feature::History).await? {
             return Ok(None);
@@ -64,7 +90,7 @@ impl KeyView {
         let (prefix, index) = (prefix.to_owned(), self.index.unwrap_or(0));
         let request = wire::CreateSnapshotRequest { prefix, index, ..wire::CreateSnapshotRequest::default() };
         let created_at = self.client.send_create(request).await?;
-        Ok(created_at.map(|now| Self { client: self.client.clone(), index: self.index.or(Some(now)) }))
+        Ok(created_at.map(|now| Self { client: self.client.clone(), index: self.index.or(Some(now)), prefix: None }))
     }
 
     /// Deletes the snapshot of [`Self::hold`]. Returns false if it had already ended with an expired session.

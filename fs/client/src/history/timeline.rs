@@ -118,6 +118,7 @@ impl Client {
             Point::SnapshotOr(_, other) => return Box::pin(self.view_at(other)).await,
             Point::Index(index) | Point::State(index) => WirePoint::Index((*index).max(1)),
         };
+        let prefix = if let WirePoint::Snapshot(name) = &wire_point { self.snapshot_prefix(name).await? } else { None };
         let client_ms = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).ok().map(whole_ms);
         let request =
             wire::ResolvePointRequest { point: Some(wire_point), client_ms, min_applied_index: self.observed_index() };
@@ -126,7 +127,7 @@ impl Client {
             (0, Point::Snapshot(name) | Point::SnapshotOr(name, _), _) => Err(HistoryError::NoSnapshot(name.clone())),
             (0, _, None) => Err(HistoryError::Off),
             (0, _, Some(oldest_ms)) => Err(HistoryError::TooEarly { oldest_ms }),
-            (index, ..) => Ok(KeyView { client: self.clone(), index: Some(index) }),
+            (index, ..) => Ok(KeyView { client: self.clone(), index: Some(index), prefix }),
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use cairn_proto::records::{Key, StampedEntry, UserAttributes};
+use cairn_proto::records::{Key, StampedEntry, UserAttributes, literal_start};
 use cairn_proto::wire;
 use cairn_proto::wire::metadata_client::MetadataClient;
 
@@ -30,12 +30,14 @@ pub struct KeyView {
     pub(crate) client: Client,
     /// The log index of the state, or `None` for the present.
     pub(crate) index: Option<u64>,
+    /// The prefix of the named snapshot that the view shows, if it has one.
+    pub(crate) prefix: Option<Arc<str>>,
 }
 
 impl Client {
     /// Returns a view that follows the current keys.
     pub fn view(&self) -> KeyView {
-        KeyView { client: self.clone(), index: None }
+        KeyView { client: self.clone(), index: None, prefix: None }
     }
 }
 
@@ -83,6 +85,7 @@ impl KeyView {
 
     /// Like [`Client::look_up`].
     pub async fn look_up(&self, key: &Key) -> Result<Option<FoundBlob>, ClientError> {
+        self.check_covers(key.as_str())?;
         match self.index {
             Some(index) => self.client.connection.look_up_at(key, index).await,
             None => self.client.look_up(key).await,
@@ -92,6 +95,7 @@ impl KeyView {
     /// Lists one page of at most `limit` keys after `start_after`, in key order. `pattern` is a shell pattern; an empty
     /// pattern matches all keys. [`Blobs::list`](crate::Blobs::list) returns all pages as a stream.
     pub async fn list(&self, pattern: &str, start_after: Option<&Key>, limit: u32) -> Result<StampedPage, ClientError> {
+        self.check_covers(literal_start(pattern))?;
         let (connection, at_index) = (&self.client.connection, self.index.unwrap_or(0));
         let request = wire::ListRequest { at_index, ..connection.list_request(pattern, start_after, limit) };
         let (page, applied_index) = connection.list_page(request).await?;
@@ -115,6 +119,7 @@ impl KeyView {
         key: &Key,
         with_user_attributes: bool,
     ) -> Result<Option<wire::LookUpResponse>, ClientError> {
+        self.check_covers(key.as_str())?;
         let connection = &self.client.connection;
         let request = wire::LookUpRequest {
             target: Some(wire::look_up_request::Target::Key(key.to_string())),

@@ -41,8 +41,14 @@ const DIRECTORY_CALLS: &str = "/cairn.v1.Directories/";
 pub(crate) const UNSUPPORTED: &str = "the elected master does not support directories; upgrade all masters";
 /// The end of the gRPC paths of the calls for S3, which need support from every master.
 const S3_CALLS: &str = "S3Secret";
-/// The starts of the paths of the calls that need state format 8.
-const BUCKET_CHANGES: [&str; 2] = ["/cairn.v1.Buckets/Set", "/cairn.v1.Buckets/Import"];
+/// The starts of the paths of the calls that need state format 8 or 9.
+const RECENT_CALLS: [&str; 5] = [
+    "/cairn.v1.Buckets/Set",
+    "/cairn.v1.Buckets/Import",
+    "/cairn.v1.History/LockSnapshot",
+    "/cairn.v1.History/SetSnapshotSchedule",
+    "/cairn.v1.History/ListSnapshotSchedules",
+];
 
 /// Outcome of one attempt of a call.
 enum Attempt<T> {
@@ -364,7 +370,7 @@ async fn send(channel: DirectChannel, path: &'static str, request: AnyMessage) -
         Code::Unimplemented if path.starts_with(DIRECTORY_CALLS) => {
             Refusal::GroupRefused { why: UNSUPPORTED.to_owned() }.into()
         }
-        Code::Unimplemented if BUCKET_CHANGES.iter().any(|start| path.starts_with(start)) => {
+        Code::Unimplemented if RECENT_CALLS.iter().any(|start| path.starts_with(start)) => {
             Refusal::GroupRefused { why: "a master does not support it; upgrade all masters".to_owned() }.into()
         }
         Code::Unimplemented if path.ends_with(S3_CALLS) => {

@@ -127,7 +127,7 @@ impl Sessions {
         // The upkeep of the history would delete the snapshot too, but too late for a purge that follows.
         let held = Snapshot::read(&State(self.ledger.view()?.as_ref()), &keys::temporary_snapshot(id))?;
         if let Some(snapshot) = held {
-            self.ledger.transact(|session| Ok(snapshot.plan_delete(session)?)).await?;
+            self.ledger.transact(|session| Ok(snapshot.plan_end(session)?)).await?;
         }
         if !self.table.begin_ending(id, |_| true) {
             return Ok(());

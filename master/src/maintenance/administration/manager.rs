@@ -15,13 +15,16 @@ use tokio_util::sync::CancellationToken;
 
 use super::background::{Plans, Purpose};
 use super::node_walk::NodeWalk;
+use super::removal::OtherPlaces;
 use super::{DrainPlan, DrainPlanner, RemovalBlocker, RemovalCost, compute_removal_cost};
 use crate::clock::Clock;
 use crate::cluster::nodes::{Intent, Member, Nodes};
 use crate::cluster::sessions::Sessions;
 use crate::maintenance::jobs::Repair;
 use crate::state::State;
+use crate::state::cluster_clock::ClusterClock;
 use crate::state::failure::{Failure, StateError};
+use crate::state::history::Snapshots;
 use crate::state::ledger::Ledger;
 use crate::state::totals::ChunkTotals;
 
@@ -34,13 +37,13 @@ type DrainInputs = (Layout, BTreeMap<NodeId, Vec<(String, String)>>);
 /// Handles administrative requests for storage nodes while this master is elected.
 pub(crate) struct NodeAdministration {
     ledger: Ledger,
-    clock: Arc<dyn Clock>,
+    clock: Arc<ClusterClock>,
     nodes: Arc<Nodes>,
     sessions: Arc<Sessions>,
     repair: Arc<Repair>,
     drains: Plans<DrainInputs, DrainPlan>,
     /// The cost of a removal depends on the places of the other nodes.
-    removals: Plans<HashSet<ChunkPlace>, RemovalCost>,
+    removals: Plans<OtherPlaces, RemovalCost>,
     /// Held from a decision until it is recorded, because two drains that are each safe may be unsafe together.
     decision_lock: Mutex<()>,
 }
@@ -49,7 +52,7 @@ impl NodeAdministration {
     /// Creates the handler for a newly elected master.
     pub(crate) fn new(
         ledger: Ledger,
-        clock: Arc<dyn Clock>,
+        clock: Arc<ClusterClock>,
         nodes: Arc<Nodes>,
         sessions: Arc<Sessions>,
         repair: Arc<Repair>,
@@ -184,11 +187,20 @@ impl NodeAdministration {
             return Ok((known, blocker));
         }
         let cost = self.removal_cost(member.place(), chunks, purpose).await?;
+        if state == NodeState::Dead && cost.unreadable_blobs > 0 && self.has_locked_snapshot()? {
+            return Ok((cost, Some(RemovalBlocker::Locked { name: name.clone(), blobs: cost.unreadable_blobs })));
+        }
         let is_unreviewed = self.nodes.commands().guard().is_older()
             || self.nodes.unreviewed(&State(self.ledger.view()?.as_ref()))?.iter().any(|node| node.id == id);
         let unreviewed =
             (is_unreviewed && state == NodeState::Dead).then(|| RemovalBlocker::Unreviewed { name: name.clone() });
         Ok((cost, RemovalBlocker::find(name, state, intended, cost, may_be_written).or(unreviewed)))
+    }
+
+    fn has_locked_snapshot(&self) -> Result<bool, StateError> {
+        let view = self.ledger.view()?;
+        let now = self.clock.read(&State(view.as_ref()))?;
+        Ok(Snapshots::read(&State(view.as_ref()))?.iter().any(|one| one.lock_end(&now).is_some()))
     }
 
     /// Permanently removes a node. Succeeds if the node is already removed.
@@ -232,10 +244,17 @@ impl NodeAdministration {
         }
         let members = self.nodes.members_with_state();
         let registered = members.into_iter().filter(|(_, state)| *state != NodeState::Removed);
-        let others: HashSet<ChunkPlace> =
-            registered.map(|(member, _)| member.place()).filter(|other| *other != place).collect();
+        // Only a lock needs the nodes' health, whose changes restart the plan.
+        let (is_locked, offline) =
+            (self.has_locked_snapshot()?, self.nodes.place_states(Duration::ZERO).offline_devices);
+        let works = |other: ChunkPlace| {
+            is_locked && self.nodes.is_responsive(other.node) && offline.iter().all(|(at, _)| *at != other)
+        };
+        let others = registered.map(|(member, _)| member.place()).filter(|other| *other != place);
+        let others: OtherPlaces = others.map(|other| (other, works(other))).collect();
+        let damaged: HashSet<_> = self.nodes.damaged_chunks(..).into_iter().map(|(at, it)| (at, it.segment)).collect();
         let counting = self.removals.get(place, purpose, others.clone(), move |state, walk| {
-            compute_removal_cost(state, walk, chunks, &|other| others.contains(&other))
+            compute_removal_cost(state, walk, chunks, &others, &damaged)
         });
         counting.await.map(|cost| RemovalCost { chunks: chunks.unwrap_or(cost.chunks), ..cost })
     }

@@ -1,3 +1,6 @@
+use std::collections::{HashMap, HashSet};
+
+use cairn_proto::ids::SegmentId;
 use cairn_proto::records::{ChunkPlace, Segment};
 use cairn_proto::wire::NodeState;
 
@@ -14,6 +17,8 @@ pub(crate) struct RemovalCost {
     pub blobs: u64,
     /// Number of affected blobs that stay unreadable even if every other node returns.
     pub lost_blobs: u64,
+    /// Number of affected blobs that cannot be rebuilt from the chunks that are readable now.
+    pub unreadable_blobs: u64,
     /// Whether the blobs were not counted.
     pub is_uncounted: bool,
 }
@@ -66,6 +71,17 @@ pub(crate) enum RemovalBlocker {
         /// Number of blobs that are unreadable without the node.
         lost_blobs: u64,
     },
+    /// The node is dead, and a locked snapshot may need its chunks.
+    #[error(
+        "a snapshot is locked, and {name} holds chunks that the running nodes cannot rebuild (blobs: {blobs}); start \
+         it or the other stopped nodes, or leave it registered until those files are purged (cairn fsck)"
+    )]
+    Locked {
+        /// The node's name.
+        name: String,
+        /// Number of blobs that are unreadable without the node.
+        blobs: u64,
+    },
     /// The node is dead and may hold chunks that the restored metadata does not list.
     #[error(
         "the metadata was restored, and {name} may hold chunks of files that are missing from the metadata; \
@@ -106,20 +122,29 @@ impl RemovalBlocker {
     }
 }
 
-/// Counts the blobs of `walk`, and those that cannot be rebuilt from the places for which `may_be_read` returns true.
-/// Also counts the `chunks`, unless they are known.
+/// The places of the other registered nodes, each with whether all its devices are known to work now.
+pub(super) type OtherPlaces = HashMap<ChunkPlace, bool>;
+
+/// Counts the blobs of `walk`, and those that cannot be rebuilt from `others`. Also counts the `chunks`, unless they are
+/// known.
 pub(crate) fn compute_removal_cost(
     state: &State<'_>,
     walk: &NodeWalk,
     chunks: Option<u64>,
-    may_be_read: &impl Fn(ChunkPlace) -> bool,
+    others: &OtherPlaces,
+    damaged: &HashSet<(ChunkPlace, SegmentId)>,
 ) -> Result<RemovalCost, StateError> {
     let chunks = chunks.map_or_else(|| walk.each_segment(state, |_| Ok(())), Ok)?;
     let mut cost = RemovalCost { chunks, ..RemovalCost::default() };
+    let is_lost = |segment: &Segment| is_lost_without(segment, &|place| others.contains_key(&place));
+    let is_unreadable = |segment: &Segment| {
+        is_lost_without(segment, &|place| others.get(&place) == Some(&true) && !damaged.contains(&(place, segment.id)))
+    };
     if chunks > 0 {
         walk.each_blob(state, |_, segments| {
             cost.blobs += 1;
-            cost.lost_blobs += u64::from(segments.iter().any(|segment| is_lost_without(segment, may_be_read)));
+            cost.lost_blobs += u64::from(segments.iter().any(is_lost));
+            cost.unreadable_blobs += u64::from(segments.iter().any(is_unreadable));
             Ok(())
         })?;
     }

@@ -121,7 +121,7 @@ impl HistoryUpkeep {
     async fn end_temporary_snapshots(&self) -> Result<(), Failure> {
         let ended = ended_snapshots(&State(self.ledger.view()?.as_ref()))?;
         let plan = |session: &mut StoreSession, batch: &[Snapshot]| {
-            Ok(batch.iter().try_for_each(|one| one.plan_delete(session))?)
+            Ok(batch.iter().try_for_each(|one| one.plan_end(session))?)
         };
         self.ledger.transact_batches(&ended, ended.len(), plan).await.map(drop)
     }

@@ -110,9 +110,11 @@ impl HistoryManager {
         request: wire::ListSnapshotsRequest,
     ) -> Result<wire::ListSnapshotsResponse, Failure> {
         let view = self.ledger.view_at(request.min_applied_index).await?;
+        let now = self.clock.read(&State(view.as_ref()))?;
         let listed = |snapshot: &Snapshot| {
-            let Snapshot { index, session, created_at_ms, .. } = *snapshot;
-            wire::Snapshot { name: snapshot.name.clone(), index, created_at_ms, session }
+            let Snapshot { name, index, session, created_at_ms, prefix, schedule, .. } = snapshot.clone();
+            let (locked_until_ms, prefix_hidden) = (snapshot.lock_end(&now), false);
+            wire::Snapshot { name, index, created_at_ms, session, prefix, prefix_hidden, locked_until_ms, schedule }
         };
         Ok(wire::ListSnapshotsResponse {
             snapshots: Snapshots::read(&State(view.as_ref()))?.iter().map(listed).collect(),
@@ -126,8 +128,9 @@ impl HistoryManager {
     ) -> Result<wire::DeleteSnapshotResponse, Failure> {
         let id = RequestId::try_from(request.request)?;
         let plan = |session: &mut StoreSession| {
+            let now = self.clock.read(&State(session.view()))?;
             Ok(wire::DeleteSnapshotResponse {
-                existed: plan_delete(session, &request.name, id.client)?,
+                existed: plan_delete(session, &request.name, id.client, &now)?,
                 applied_index: 0,
             })
         };

@@ -147,6 +147,7 @@ impl LeaderState {
             counting_repairs,
             lost_writes: self.sessions.recent_losses(),
             history: Some(history),
+            snapshots: Some(self.snapshot_retention.status(&state)?),
             poorly_spread_segments: backlog.poorly_spread,
             unmovable_segments: backlog.unmovable,
             failing_jobs: self.jobs().failing(),

@@ -104,7 +104,17 @@ impl History for LeaderService {
         &self,
         request: Request<wire::ListSnapshotsRequest>,
     ) -> RpcResult<wire::ListSnapshotsResponse> {
-        self.gate.read(|leader| async move { leader.history.list_snapshots(request.into_inner()).await }).await
+        let list = |leader: Arc<LeaderState>| async move {
+            let rights = leader.rights(peer_of(&request))?;
+            let mut listed = leader.history.list_snapshots(request.into_inner()).await?;
+            for snapshot in &mut listed.snapshots {
+                if !snapshot.prefix.is_empty() && !permits(rights.as_ref(), Right::List, &snapshot.prefix) {
+                    (snapshot.prefix, snapshot.prefix_hidden) = (String::new(), true);
+                }
+            }
+            Ok(listed)
+        };
+        self.gate.read(list).await
     }
 
     async fn delete_snapshot(
@@ -116,6 +126,44 @@ impl History for LeaderService {
             leader.history.delete_snapshot(request.into_inner()).await
         };
         self.gate.change(delete).await
+    }
+
+    async fn lock_snapshot(
+        &self,
+        request: Request<wire::LockSnapshotRequest>,
+    ) -> RpcResult<wire::LockSnapshotResponse> {
+        let lock = |leader: Arc<LeaderState>| async move {
+            let wire::LockSnapshotRequest { name, period_ms, create, .. } = request.get_ref();
+            let command = if *create { "create locked snapshot" } else { "lock snapshot" };
+            Sender::of(&request).log_command(command, format!("{name} period_ms={period_ms}"));
+            leader.snapshot_retention.lock(request.into_inner()).await
+        };
+        self.gate.change(lock).await
+    }
+
+    async fn set_snapshot_schedule(
+        &self,
+        request: Request<wire::SetSnapshotScheduleRequest>,
+    ) -> RpcResult<wire::SetSnapshotScheduleResponse> {
+        let set = |leader: Arc<LeaderState>| async move {
+            let (sender, name) = (Sender::of(&request), &request.get_ref().name);
+            if let Some(wire::SnapshotSchedule { every_ms, keep, prefix, lock_ms }) = &request.get_ref().schedule {
+                let what = format!("{name} every_ms={every_ms} keep={keep} lock_ms={lock_ms} prefix={prefix}");
+                sender.log_command("set snapshot schedule", what);
+            } else {
+                sender.log_command("remove snapshot schedule", name);
+            }
+            leader.snapshot_retention.set_schedule(request.into_inner()).await
+        };
+        self.gate.change(set).await
+    }
+
+    async fn list_snapshot_schedules(
+        &self,
+        request: Request<wire::ListSnapshotSchedulesRequest>,
+    ) -> RpcResult<wire::ListSnapshotSchedulesResponse> {
+        let request = request.into_inner();
+        self.gate.read(|leader| async move { leader.snapshot_retention.list_schedules(request).await }).await
     }
 }
 

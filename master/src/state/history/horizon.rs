@@ -18,6 +18,11 @@ pub(crate) struct Horizon {
     /// The versions that ended up to this log index are dropped or held by a snapshot.
     #[prost(uint64, tag = "3")]
     pub swept_index: u64,
+    /// The same is true between these two log indexes, so a sweep that was rewound skips them. Older masters drop both.
+    #[prost(uint64, tag = "10")]
+    pub skip_after: u64,
+    #[prost(uint64, tag = "11")]
+    pub skip_through: u64,
 }
 
 impl Horizon {
@@ -25,6 +30,16 @@ impl Horizon {
     pub(crate) fn read(state: &State<'_>) -> Result<Self, StateError> {
         let Some(found) = state.message::<Self>(keys::HORIZON)? else { return Ok(Self::default()) };
         Ok(if found.record.index == 0 { Self { index: found.version, ..found.record } } else { found.record })
+    }
+
+    /// Lets the expiry examine the timeline after log index `after` and up to `through` again.
+    pub(super) fn rewind(&mut self, after: u64, through: u64) {
+        if self.skip_through <= self.swept_index {
+            (self.skip_after, self.skip_through) = (through, self.swept_index);
+        } else if after < self.skip_through {
+            self.skip_after = self.skip_after.max(through);
+        }
+        self.swept_index = self.swept_index.min(after);
     }
 
     /// Writes the horizon.

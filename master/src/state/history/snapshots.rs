@@ -1,13 +1,22 @@
 use std::ops::Range;
+use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
+use cairn_proto::Refusal;
 use cairn_proto::ids::SessionId;
+use cairn_proto::records::DELIMITER;
 
 use super::{Horizon, Version};
-use crate::state::failure::StateError;
+use crate::state::cluster_clock::{ClusterTime, Deadline};
+use crate::state::failure::{Failure, StateError};
+use crate::state::format::Format;
 use crate::state::key_rules::KeyRules;
+use crate::state::settings_record::whole_ms;
 use crate::state::{State, decode, encode, keys};
 use crate::store::StoreSession;
+
+/// The last second of the year 9999. Later times cannot be formatted.
+const LAST_SECOND: u64 = 253_402_300_799;
 
 /// A log index whose versions are kept regardless of their age.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
@@ -27,12 +36,41 @@ pub(crate) struct Snapshot {
     /// Milliseconds since 1970. Informational only.
     #[prost(uint64, tag = "5")]
     pub created_at_ms: u64,
+    /// The deadline before which the snapshot cannot be deleted.
+    #[prost(message, optional, tag = "6")]
+    pub locked_until: Option<Deadline>,
+    /// The schedule that took it, if any.
+    #[prost(string, tag = "7")]
+    pub schedule: String,
+    /// Whether a rename in batches was pending at its creation. Later commands may then end versions before `index`.
+    #[prost(bool, tag = "8")]
+    pub is_within_rename: bool,
 }
 
 impl Snapshot {
-    /// Returns whether the snapshot holds an entry of `key` that was current in `span`.
-    pub(crate) fn holds(&self, key: &str, span: Range<u64>) -> bool {
-        span.contains(&self.index) && key.starts_with(&self.prefix)
+    /// Returns whether the snapshot holds all keys that begin with `start`, at a log index in `span`.
+    pub(crate) fn holds(&self, start: &str, span: Range<u64>) -> bool {
+        span.contains(&self.index) && start.starts_with(&self.prefix)
+    }
+
+    /// Returns whether the snapshot holds `key`. A named one also holds the directories above its prefix, because its
+    /// files would otherwise return into directories that are open to all users.
+    fn includes(&self, key: &str) -> bool {
+        key.starts_with(&self.prefix)
+            || (!self.name.is_empty() && key.ends_with(DELIMITER) && self.prefix.starts_with(key))
+    }
+
+    /// Returns the deadline of a lock that begins `now`. Its running time guarantees the period, so its date omits
+    /// unconfirmed steps: a clock that is years ahead would otherwise lock the space for years.
+    pub(crate) fn lock_deadline(now: &ClusterTime, period_ms: u64) -> Deadline {
+        let date_ms = now.confirmed_date_ms().saturating_add(period_ms);
+        Deadline { date_ms, ..now.deadline_after(Duration::from_millis(period_ms)) }
+    }
+
+    /// Returns the date at which the lock is expected to end, or `None` if the snapshot is not locked.
+    pub(crate) fn lock_end(&self, now: &ClusterTime) -> Option<u64> {
+        let deadline = self.locked_until.filter(|deadline| !now.has_passed(*deadline))?;
+        Some(now.date_ms.saturating_add(whole_ms(now.remaining(deadline))))
     }
 
     /// Returns the store key of the snapshot `name`, or of the temporary snapshot of `session` if the name is empty.
@@ -45,18 +83,41 @@ impl Snapshot {
         Ok(state.message::<Self>(at)?.map(|found| found.record.written_at(found.version)))
     }
 
-    /// Writes a new snapshot. The caller must start the history if it is off.
-    pub(crate) fn plan_create(&self, session: &mut StoreSession) -> Result<(), StateError> {
+    /// Writes a new snapshot, or a longer lock. The caller must start the history if it is off.
+    pub(crate) fn plan_write(&self, session: &mut StoreSession) -> Result<(), Failure> {
+        if self.locked_until.is_some() || !(self.name.is_empty() || self.prefix.is_empty()) {
+            Format::SNAPSHOT_RETENTION.plan_use(session, "snapshots with a lock or a prefix")?;
+        }
         session.put(Self::store_key(&self.name, SessionId(self.session)), encode(self));
         KeyRules::read(&State(session))?.write(session);
         Ok(())
     }
 
-    /// Deletes the snapshot, and lets the expiry examine the versions that it held again.
-    pub(crate) fn plan_delete(&self, session: &mut StoreSession) -> Result<(), StateError> {
+    /// Deletes the snapshot. Fails if it is locked.
+    pub(crate) fn plan_delete(&self, session: &mut StoreSession, now: &ClusterTime) -> Result<(), Failure> {
+        if let Some(end_ms) = self.lock_end(now) {
+            let why = format!("the snapshot is locked until {}; delete it afterwards", utc_text(end_ms));
+            return Err(Refusal::GroupRefused { why }.into());
+        }
+        Ok(self.remove(session)?)
+    }
+
+    /// Deletes a temporary snapshot, which cannot be locked.
+    pub(crate) fn plan_end(&self, session: &mut StoreSession) -> Result<(), StateError> {
+        assert!(self.name.is_empty(), "a named snapshot may be locked");
+        self.remove(session)
+    }
+
+    /// Deletes the record, and lets the expiry examine the versions that only this snapshot may have held.
+    fn remove(&self, session: &mut StoreSession) -> Result<(), StateError> {
         session.delete(Self::store_key(&self.name, SessionId(self.session)));
-        let horizon = Horizon::read(&State(session))?;
-        Horizon { swept_index: horizon.swept_index.min(self.index), ..horizon }.write(session);
+        // The next snapshot of the same keys holds each of this one's versions that ends after it.
+        let all = Snapshots::read(&State(session))?;
+        let mut bounds = all.iter().filter(|other| !other.name.is_empty() && !other.is_within_rename);
+        let next = bounds.find(|other| other.holds(&self.prefix, self.index..u64::MAX));
+        let mut horizon = Horizon::read(&State(session))?;
+        horizon.rewind(self.index, next.map_or(u64::MAX, |next| next.index));
+        horizon.write(session);
         KeyRules::read(&State(session))?.write(session);
         Ok(())
     }
@@ -71,7 +132,7 @@ impl Snapshot {
 pub(crate) struct Snapshots(Vec<Snapshot>);
 
 impl Snapshots {
-    /// Reads all snapshots. In a [`StoreSession`], the command applies only if none was created or deleted since.
+    /// Reads all snapshots. In a [`StoreSession`], the command applies only if none was written or deleted since.
     pub(crate) fn read(state: &State<'_>) -> Result<Self, StateError> {
         KeyRules::read(state)?;
         let mut all = Vec::new();
@@ -87,14 +148,24 @@ impl Snapshots {
         self.0.iter()
     }
 
+    pub(crate) fn count_named(&self) -> u64 {
+        self.iter().filter(|snapshot| !snapshot.name.is_empty()).count() as u64
+    }
+
     /// Returns the snapshots that hold an entry of `key` that was current in `span`.
     pub(crate) fn holding(&self, key: &str, span: Range<u64>) -> impl Iterator<Item = &Snapshot> {
         let [first, end] = [span.start, span.end].map(|index| self.0.partition_point(|one| one.index < index));
-        self.0[first..end.max(first)].iter().filter(move |snapshot| key.starts_with(&snapshot.prefix))
+        self.0[first..end.max(first)].iter().filter(move |snapshot| snapshot.includes(key))
     }
 
     /// Returns whether any snapshot holds `version`.
     pub(crate) fn hold(&self, version: &Version) -> bool {
         self.holding(version.key.as_str(), version.since..version.until).next().is_some()
     }
+}
+
+/// Formats milliseconds since 1970 as RFC 3339, to the second.
+pub(super) fn utc_text(at_ms: u64) -> String {
+    let time = SystemTime::UNIX_EPOCH + Duration::from_secs((at_ms / 1000).min(LAST_SECOND));
+    humantime::format_rfc3339_seconds(time).to_string()
 }

@@ -234,6 +234,8 @@ replies!(
     PurgeResponse,
     CreateSnapshotResponse,
     DeleteSnapshotResponse,
+    LockSnapshotResponse,
+    SetSnapshotScheduleResponse,
     SetQuotaResponse
 );
 

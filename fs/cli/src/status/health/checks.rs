@@ -29,6 +29,10 @@ pub(super) fn problems(status: &GetStatusResponse) -> Vec<Problem> {
         let message = format!("the job \"{job}\" has failed for {time} (cairn status shows the error); {next_step}");
         Problem::new(ProblemKind::JobFailing, message)
     }));
+    found.extend(status.snapshots.as_ref().and_then(|snapshots| {
+        let (count, subject) = (snapshots.missed.len() as u64, "missed snapshots (cairn snapshot schedules)");
+        problem_with_count(ProblemKind::SnapshotMissed, count, subject, snapshots.missed.first()?)
+    }));
     if let Some(counting) = status.counting.filter(|counting| counting.redundancy) {
         let what = if counting.totals {
             format!("all files ({} read)", plural(counting.records, "record"))

@@ -63,6 +63,7 @@ pub(crate) enum ProblemKind {
     RedundancyUnknown,
     DevicesOffline,
     SlowNodes,
+    SnapshotMissed,
     TwoMasters,
     MastersJoining,
     JobFailing,
@@ -70,7 +71,7 @@ pub(crate) enum ProblemKind {
 }
 
 impl ProblemKind {
-    pub(crate) const ALL: [Self; 33] = [
+    pub(crate) const ALL: [Self; 34] = [
         Self::NoMaster,
         Self::OlderState,
         Self::MastersFull,
@@ -100,6 +101,7 @@ impl ProblemKind {
         Self::RedundancyUnknown,
         Self::DevicesOffline,
         Self::SlowNodes,
+        Self::SnapshotMissed,
         Self::TwoMasters,
         Self::MastersJoining,
         Self::JobFailing,
@@ -142,6 +144,7 @@ impl ProblemKind {
             Self::RedundancyUnknown => ("redundancy_unknown", Degraded, Some(FullRedundancy)),
             Self::DevicesOffline => ("devices_offline", Degraded, Some(FullRedundancy)),
             Self::ScrubFailing => ("scrub_failing", Degraded, Some(FullRedundancy)),
+            Self::SnapshotMissed => ("snapshot_missed", Degraded, None),
             Self::SlowNodes => ("slow_nodes", Degraded, None),
             Self::JobFailing => ("job_failing", Degraded, None),
             Self::TwoMasters => ("two_masters", Degraded, None),

@@ -116,6 +116,7 @@ fn degraded_states_accept_writes() {
             (|status| status.nodes[0].offline_devices.push(OfflineDevice::default()), &["devices_offline"], REDUNDANCY),
             (|status| status.nodes[0].scrub_failing = true, &["scrub_failing"], REDUNDANCY),
             (|status| status.nodes[0].slow = "200 ms".to_owned(), &["slow_nodes"], None),
+            (|status| status.snapshots.get_or_insert_default().missed.push("full".into()), &["snapshot_missed"], None),
             (|status| status.restoring_writes = 1, &["open_files_restoring"], Some(OpenFilesRestored)),
             (|status| status.degraded_writes = 1, &["open_files_degraded"], REDUNDANCY),
             (|status| status.unreviewed_nodes = vec!["n1".to_owned()], &["recovery_unfinished"], None),

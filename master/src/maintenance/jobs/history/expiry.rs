@@ -49,6 +49,10 @@ pub(super) fn plan_sweep(session: &mut StoreSession, limit: SweepLimit<'_>, drop
         if !is_due(index, &record) || swept.bytes >= limit.bytes {
             break;
         }
+        if horizon.skip_after < index && index <= horizon.skip_through {
+            (horizon.swept_index, swept.records) = (horizon.skip_through, swept.records + 1);
+            break;
+        }
         let (mut held, mut remaining) = (Vec::new(), record.ended.iter());
         while record.ended.len() - remaining.len() - held.len() < drops
             && let Some(key) = remaining.next()
@@ -67,7 +71,12 @@ pub(super) fn plan_sweep(session: &mut StoreSession, limit: SweepLimit<'_>, drop
         swept.records += 1;
         let is_complete = remaining.len() == 0;
         let swept_index = if is_complete { index } else { horizon.swept_index };
-        horizon = Horizon { index: horizon.index.max(index), at_ms: time_after(&horizon, index, &record), swept_index };
+        horizon = Horizon {
+            index: horizon.index.max(index),
+            at_ms: time_after(&horizon, index, &record),
+            swept_index,
+            ..horizon
+        };
         held.extend(remaining.cloned());
         if held.is_empty() {
             session.delete(keys::timeline(index));

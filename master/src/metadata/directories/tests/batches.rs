@@ -251,3 +251,17 @@ async fn batches_need_all_masters_and_unreserved_keys() {
     finish(&client).await;
     assert_eq!((send(&client, request).await.unwrap(), client.world.count(b"key/b/")), (Done, 4000));
 }
+
+#[tokio::test(start_paused = true)]
+async fn deleted_snapshot_releases_versions_that_ended_in_batches_after_the_next_snapshot() {
+    let client = filled(Duration::ZERO, FILES, 5).await;
+    client.snapshot("before").await;
+    begin(&client, "b/").await;
+    step(&client).await;
+    client.snapshot("within").await;
+    finish(&client).await;
+    client.settle().await;
+    client.delete_snapshot("before").await;
+    client.settle().await;
+    assert_eq!(client.world.count(keys::HISTORY), 0);
+}
