@@ -1,19 +1,13 @@
 //! Damage to one block of a daemon's file: a flipped bit, or a sector that cannot be read.
 
-use std::fs::{self, File, Permissions};
-use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt, symlink};
+use std::fs::{File, Permissions};
+use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
-use std::process::Command;
-use std::time::Duration;
 
-use tempfile::TempDir;
-
-use crate::binary::profile_directory;
-use crate::command_output::CommandOutput;
+use crate::preload::Preload;
 
 /// Size of an unreadable block.
 const BLOCK_BYTES: u64 = 512;
-const COMPILE_DEADLINE: Duration = Duration::from_mins(2);
 
 /// The ways in which a block goes bad.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -26,7 +20,7 @@ pub enum BlockFault {
 
 /// An injector of bad blocks. It must outlive the daemons that preload its [library](Self::library).
 #[derive(Debug)]
-pub struct BadBlocks(TempDir);
+pub struct BadBlocks(Preload);
 
 impl BadBlocks {
     /// Compiles the library.
@@ -35,22 +29,13 @@ impl BadBlocks {
     /// Panics if `cc` fails.
     #[must_use]
     pub fn compile() -> Self {
-        // The directory of the clusters may be mounted with `noexec`.
-        let directory = tempfile::Builder::new().prefix("bad-blocks-").tempdir_in(profile_directory());
-        let blocks = Self(directory.expect("failed to create a directory"));
-        let source = blocks.0.path().join("unreadable.c");
-        fs::write(&source, include_str!("bad_blocks/unreadable.c")).expect("failed to write to the test directory");
-        let mut command = Command::new("cc");
-        command.arg(format!("-DMARKS=\"{}\"", blocks.0.path().display())).arg(format!("-DBLOCK_BYTES={BLOCK_BYTES}"));
-        command.args(["-shared", "-fPIC", "-o"]).arg(blocks.library()).arg(source).arg("-ldl");
-        CommandOutput::run(&mut command, COMPILE_DEADLINE).expect_success();
-        blocks
+        Self(Preload::compile(include_str!("bad_blocks/unreadable.c"), &[format!("-DBLOCK_BYTES={BLOCK_BYTES}")]))
     }
 
     /// Returns the library that a process needs in `LD_PRELOAD` to be affected by [`BlockFault::Unreadable`].
     #[must_use]
     pub fn library(&self) -> PathBuf {
-        self.0.path().join("unreadable.so")
+        self.0.library()
     }
 
     /// Damages the block at `offset`, also for daemons that have the file open. A file can have one unreadable block.
@@ -66,10 +51,8 @@ impl BadBlocks {
             BlockFault::FlippedBit => file.write_all_at(&[byte[0] ^ 8], offset).expect("failed to flip a bit"),
             BlockFault::Unreadable => {
                 let metadata = file.metadata().expect("failed to stat the file");
-                let new = self.0.path().join("new");
-                symlink((offset - offset % BLOCK_BYTES).to_string(), &new).expect("failed to mark the block");
-                let mark = self.0.path().join(format!("{}-{}", metadata.dev(), metadata.ino()));
-                fs::rename(new, mark).expect("failed to mark the block");
+                let name = format!("{}-{}", metadata.dev(), metadata.ino());
+                self.0.mark(&name, &(offset - offset % BLOCK_BYTES).to_string());
                 let sticky = Permissions::from_mode(metadata.mode() | libc::S_ISVTX);
                 file.set_permissions(sticky).expect("failed to mark the file");
             }

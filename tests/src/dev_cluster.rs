@@ -159,7 +159,7 @@ impl DevCluster {
     /// Runs `cairn dev` with this cluster's options. Does not check the exit status.
     #[track_caller]
     pub fn start_command(&self, deadline: Duration) -> CommandOutput {
-        let mut command = Command::new(cairn_binary());
+        let mut command = self.program();
         command.args(["dev", "--daemon", "--dir"]).arg(self.dir());
         command.arg("--masters").arg(self.options.masters.to_string());
         command.arg("--nodes").arg(self.options.nodes.to_string());
@@ -185,6 +185,12 @@ impl DevCluster {
             command.arg("--mount").arg(self.mount_path());
         }
         CommandOutput::run(&mut command, deadline)
+    }
+
+    fn program(&self) -> Command {
+        let mut command = Command::new(cairn_binary());
+        command.envs(self.options.preload.iter().map(|library| ("LD_PRELOAD", library)));
+        command
     }
 
     fn root(&self) -> &Path {
@@ -289,7 +295,7 @@ impl DevCluster {
     /// Returns a `cairn` command with `arguments` and with the cluster's masters in its environment.
     #[must_use]
     pub fn cairn(&self, arguments: &[&str]) -> Command {
-        let mut command = Command::new(cairn_binary());
+        let mut command = self.program();
         command.args(arguments).current_dir(self.root()).env("CAIRN_MASTERS", &self.masters);
         if self.options.secure {
             command.env("CAIRN_ACCESS_KEY_FILE", self.credentials("administrator"));
@@ -305,7 +311,7 @@ impl DevCluster {
 
     #[track_caller]
     fn dev(&self, action: &str, arguments: &[&str]) -> CommandOutput {
-        let mut command = Command::new(cairn_binary());
+        let mut command = self.program();
         command.args(["dev", action, "--dir"]).arg(self.dir()).args(arguments);
         CommandOutput::run(&mut command, START_DEADLINE)
     }

@@ -1,5 +1,6 @@
 //! Options for test clusters.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use crate::watchdog::MAX_LIFETIME;
@@ -19,6 +20,7 @@ pub struct ClusterOptions {
     pub(crate) secure: bool,
     pub(crate) s3: bool,
     pub(crate) max_lifetime: Duration,
+    pub(crate) preload: Option<PathBuf>,
 }
 
 impl Default for ClusterOptions {
@@ -35,6 +37,7 @@ impl Default for ClusterOptions {
             secure: false,
             s3: false,
             max_lifetime: MAX_LIFETIME,
+            preload: None,
         }
     }
 }
@@ -89,6 +92,12 @@ impl ClusterOptions {
     /// Makes `cairn dev` run an S3 gateway.
     pub fn s3(mut self) -> Self {
         self.s3 = true;
+        self
+    }
+
+    /// Loads `library` into the daemons and the commands.
+    pub fn preloading(mut self, library: PathBuf) -> Self {
+        self.preload = Some(library);
         self
     }
 
