@@ -138,7 +138,12 @@ pub trait Store: Send + Sync {
 
     /// Returns whether this master's disk is close to the point where growth is refused.
     fn is_low_on_space(&self) -> bool {
-        self.shortage().is_some()
+        self.missing_bytes() > 0
+    }
+
+    /// Returns the space that would end the refusal of growth or, without one, the warning about this master's disk.
+    fn missing_bytes(&self) -> u64 {
+        self.shortage().is_some().into()
     }
 
     /// Returns the newest state format that each master of the group supports, or `None` for a master that has not

@@ -49,6 +49,10 @@ struct SetArguments {
     #[command(flatten)]
     change: SettingValues,
 
+    /// Apply a shorter --history at once, which permanently drops the older versions
+    #[arg(long)]
+    yes: bool,
+
     #[command(flatten)]
     shown: ShowArguments,
 }
@@ -85,7 +89,7 @@ struct SettingValues {
     #[arg(long, value_name = "on|off", value_parser = values::switch)]
     log_deletions: Option<bool>,
 
-    /// Time for which deleted and overwritten files can be restored; a shorter time permanently drops older versions
+    /// Time for which deleted and overwritten files can be restored; a shorter time has a grace time, off has none
     #[arg(long, value_name = "TIME|off", value_parser = values::retention)]
     history: Option<Duration>,
 
@@ -123,9 +127,10 @@ impl SettingsArguments {
                 let settings = self.shown.cluster.with_client(purpose, async |client| client.cluster_settings().await);
                 self.shown.show(&settings.await?)
             }
-            Some(SettingsCommand::Set(SetArguments { change, shown })) => {
+            Some(SettingsCommand::Set(SetArguments { change, yes, shown })) => {
                 let change = ClusterSettings::from(&change);
-                let changed = shown.cluster.with_client(purpose, async |client| apply(client, change).await).await?;
+                let changed =
+                    shown.cluster.with_client(purpose, async |client| apply(client, change, yes).await).await?;
                 let ignored = [
                     (change.log_deletions() && !changed.log_deletions(), "log deletions"),
                     (change.history_ms() > 0 && changed.history_ms() == 0, "keep a history"),
@@ -143,10 +148,19 @@ impl SettingsArguments {
 }
 
 /// Changes the settings, and reports what a shorter history drops.
-async fn apply(client: &Client, change: ClusterSettings) -> Result<ClusterSettings, ClientError> {
+async fn apply(client: &Client, change: ClusterSettings, yes: bool) -> Result<ClusterSettings, ClientError> {
     let before_ms = if change.history_ms.is_some() { client.cluster_settings().await?.history_ms() } else { 0 };
-    let settings = client.change_cluster_settings(change).await?;
-    if settings.history_ms() < before_ms {
+    let response = client.change_cluster_settings_with(change, yes).await?;
+    let settings = response.settings.unwrap_or_default();
+    if response.history_grace_ms > 0 {
+        let period = duration(settings.history_ms().div_ceil(1000));
+        let grace = duration(response.history_grace_ms.div_ceil(1000));
+        let unit = if period.ends_with('m') { " (m means minutes; a month is 30d)" } else { "" };
+        console::message(format_args!(
+            "cairn: settings set: in {grace}, this permanently drops the versions that ended more than {period} \
+             ago{unit}; to keep them, set a longer history before then; to drop them now, add --yes"
+        ));
+    } else if settings.history_ms() < before_ms {
         let dropped = match settings.history_ms() {
             0 => "all former versions".to_owned(),
             period_ms => format!("the versions that ended more than {} ago", duration(period_ms.div_ceil(1000))),

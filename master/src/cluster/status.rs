@@ -10,6 +10,6 @@ mod space_usage;
 mod tests;
 mod tolerance;
 
-pub(crate) use figures::FigureReader;
+pub(crate) use figures::{FigureReader, Figures};
 pub(crate) use hardware::Hardware;
 pub(crate) use tolerance::{Goal, retain_exposed};

@@ -132,7 +132,7 @@ pub(crate) struct LeaderState {
     aborter: TransactionAborter,
     tracker: TransactionTracker,
     pub totals: Arc<TotalsUpkeep>,
-    figures: FigureReader,
+    figures: Arc<FigureReader>,
     pub repair: Arc<Repair>,
     pub administration: NodeAdministration,
     sweep_wanted: Arc<Notify>,
@@ -245,7 +245,7 @@ impl LeaderState {
             ),
             file_numbers,
             file_index: Arc::new(FileIndexUpkeep::new(ledger.clone(), clock.clone(), serials)),
-            figures: FigureReader::new(ledger.clone(), Arc::clone(&nodes), totals.progress()),
+            figures: Arc::new(FigureReader::new(ledger.clone(), Arc::clone(&nodes), totals.progress())),
             totals,
             fsck_runner: Arc::new(FsckRunner::new(
                 ledger.clone(),
@@ -342,7 +342,13 @@ impl LeaderState {
 
     /// Creates the job that expires and thins the history.
     pub(crate) fn history_upkeep(&self) -> HistoryUpkeep {
-        HistoryUpkeep::new(self.ledger.clone(), self.clock.clone(), Arc::clone(&self.nodes), Arc::clone(&self.repair))
+        HistoryUpkeep::new(
+            self.ledger.clone(),
+            Arc::clone(&self.figures),
+            Arc::clone(&self.clock),
+            Arc::clone(&self.nodes),
+            Arc::clone(&self.repair),
+        )
     }
 
     async fn run_orphan_sweep(self: Arc<Self>, stop: CancellationToken) {

@@ -4,6 +4,7 @@
 
 mod backdating;
 mod former_key;
+mod former_period;
 mod gap;
 mod horizon;
 mod lost_span;
@@ -15,6 +16,7 @@ mod version;
 
 pub(crate) use backdating::{backdated, is_current_at};
 pub(crate) use former_key::FormerKey;
+pub(crate) use former_period::FormerPeriod;
 pub(crate) use gap::{Gap, VERSIONS_KEPT_WHOLE};
 pub(crate) use horizon::Horizon;
 pub(crate) use lost_span::LostSpan;

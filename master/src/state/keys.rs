@@ -121,6 +121,8 @@ pub(crate) const LOST_SPANS: &[u8] = b"lost-span/";
 pub const TIMELINE: &[u8] = b"timeline/";
 /// `horizon`: the oldest state that the history includes, and the progress of its expiry.
 pub const HORIZON: &[u8] = b"horizon";
+/// `former-period`: the period of the history before it was shortened, and the end of the grace time.
+pub(crate) const FORMER_PERIOD: &[u8] = b"former-period";
 /// `moved/<blob><index>`: the key from which a blob was renamed, while that version is kept.
 pub const MOVED: &[u8] = b"moved/";
 /// `snapshot/<name>`: a named snapshot. `snapshot/\0<session>`: the temporary snapshot of a session.

@@ -296,9 +296,9 @@ impl Ledger {
         self.store.shortage()
     }
 
-    /// Returns whether the masters' disks are close to a shortage.
-    pub fn is_low_on_space(&self) -> bool {
-        self.store.is_low_on_space()
+    /// Returns the space that the masters' disks lack, which is 0 unless they are close to a shortage.
+    pub fn missing_bytes(&self) -> u64 {
+        self.store.missing_bytes()
     }
 
     /// Fails with `NoSpace` if the masters' disks are nearly full. Only requests that grow the state call this.

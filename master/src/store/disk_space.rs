@@ -7,3 +7,4 @@ mod thresholds;
 
 pub(super) use monitor::DiskSpaceMonitor;
 pub(super) use reserve::release_start_reserve;
+pub(super) use shortage::missing_bytes;

@@ -301,10 +301,8 @@ impl Store for ReplicatedStore {
         self.shortage.borrow().clone()
     }
 
-    fn is_low_on_space(&self) -> bool {
-        let own = self.members_status().into_iter().find(|status| status.member.id == self.group.me());
-        self.shortage().is_some()
-            || own.and_then(|own| own.room).is_some_and(|room| room.free_bytes < room.warning_bytes)
+    fn missing_bytes(&self) -> u64 {
+        super::disk_space::missing_bytes(self.group.me(), self.shortage().is_some(), &self.members_status())
     }
 
     fn member_formats(&self) -> Vec<Option<u32>> {

@@ -8,6 +8,7 @@ mod quotas;
 mod recode;
 mod refused;
 mod rights;
+mod shortening;
 mod snapshots;
 mod space;
 mod trees;

@@ -75,6 +75,8 @@ fn add_blob_metrics(snapshot: &MetricsSnapshot, status: &GetStatusResponse) {
         snapshot.gauges("cairn_used_bytes", "Bytes of user data by use; shared data counts once", "account", accounts);
         snapshot.gauge("cairn_history_bytes", "Bytes of user data that only former versions use", history.held_bytes);
     }
+    let cut = "1 if the history is shorter than configured, because space was short";
+    snapshot.gauge("cairn_history_cut_short", cut, u64::from(history.is_cut_short));
     let age = "Age of the oldest count of space or redundancy; 0 while all are current";
     snapshot.gauge("cairn_counts_age_seconds", age, status.counts_age_s.unwrap_or(0));
     snapshot.gauge("cairn_free_bytes", "Free space for user data in the default layout", status.free_bytes);

@@ -231,12 +231,15 @@ function space({cluster}) {
 
 /** @type {(cluster: Json) => Part[]} */
 function history_lines({history, counting}) {
-  const {oldest, period_ms, versions, lost_versions} = history;
+  const {oldest, period_ms, versions, lost_versions, cut_short, former_period_ms, grace_left_ms} = history;
   const reach = oldest ? `History of ${time(period_ms / 1000)}, back to ${oldest.slice(0, 16).replace("T", " ")} UTC`
     : period_ms > 0 ? "History starts once all masters are running and upgraded" : "History is off";
   const held = counting.includes("totals") ? "" : `; ${plural(versions, "former version")}`;
   const lost = `${plural(lost_versions, "former version")} cannot be read; run cairn fsck.`;
-  return [el("p", {}, `${reach}${held}.`), lost_versions > 0 ? el("p", {class: "bad"}, lost) : null];
+  const cut = "The history is shorter than configured, because space was short.";
+  const grace = `The former ${time(former_period_ms / 1000)} applies for another ${time(grace_left_ms / 1000)}.`;
+  return [el("p", {}, `${reach}${held}.`), lost_versions > 0 ? el("p", {class: "bad"}, lost) : null,
+    cut_short ? el("p", {class: "warn"}, cut) : null, grace_left_ms > 0 ? el("p", {class: "warn"}, grace) : null];
 }
 
 /** @type {(title: string, list: Json | null, row: (item: Json) => Part[], texts: Json) => Part[]} */

@@ -18,12 +18,25 @@ pub(super) struct HistoryLine {
     held_bytes: u64,
     reclaimable_bytes: u64,
     snapshots: u64,
+    /// Whether versions were dropped for space that the period would still keep.
+    cut_short: bool,
+    /// After a shortening without `--yes`: the former period, and the time for which it still applies. Otherwise 0.
+    former_period_ms: u64,
+    grace_left_ms: u64,
 }
 
 impl From<HistoryStatus> for HistoryLine {
     fn from(status: HistoryStatus) -> Self {
-        let HistoryStatus { period_ms, oldest_ms, versions, lost_versions, held_bytes, reclaimable_bytes, snapshots } =
-            status;
+        let HistoryStatus {
+            period_ms,
+            oldest_ms,
+            versions,
+            lost_versions,
+            held_bytes,
+            reclaimable_bytes,
+            snapshots,
+            ..
+        } = status;
         Self {
             period_ms,
             oldest: oldest_ms.map(precise_time),
@@ -32,6 +45,9 @@ impl From<HistoryStatus> for HistoryLine {
             held_bytes,
             reclaimable_bytes,
             snapshots,
+            cut_short: status.is_cut_short,
+            former_period_ms: status.former_period_ms,
+            grace_left_ms: status.grace_left_ms,
         }
     }
 }
@@ -43,6 +59,9 @@ impl HistoryLine {
             None if self.period_ms > 0 => "History starts once all masters are running and upgraded".to_owned(),
             None => "History off".to_owned(),
         };
+        let cut = self.cut_short.then(|| "shorter than configured, because space was short".to_owned());
+        let [former, left] = [self.former_period_ms, self.grace_left_ms].map(|ms| duration(ms.div_ceil(1000)));
+        let grace = (self.grace_left_ms > 0).then(|| format!("the former {former} applies for another {left}"));
         let held = (self.versions > 0)
             .then(|| format!("{} in {}", size(self.held_bytes), plural(self.versions, "former version")));
         let pinned = self.held_bytes.saturating_sub(self.reclaimable_bytes);
@@ -50,7 +69,7 @@ impl HistoryLine {
             (self.snapshots > 0).then(|| format!("{} holding {}", plural(self.snapshots, "snapshot"), size(pinned)));
         let lost = (self.lost_versions > 0)
             .then(|| format!("{} unreadable (cairn fsck)", plural(self.lost_versions, "version")));
-        [Some(reach), held, snapshots, lost].into_iter().flatten().collect::<Vec<_>>().join("; ")
+        [Some(reach), cut, grace, held, snapshots, lost].into_iter().flatten().collect::<Vec<_>>().join("; ")
     }
 }
 

@@ -59,13 +59,21 @@ impl Client {
     }
 
     /// Applies the settings that are set in `change`, exactly once, and returns all settings. On return, the change is
-    /// in effect and on stable storage at a majority of the masters.
+    /// in effect and on stable storage at a majority of the masters. A shorter history has a grace time.
     pub async fn change_cluster_settings(
         &self,
         change: wire::ClusterSettings,
     ) -> Result<wire::ClusterSettings, ClientError> {
-        let request = |id| wire::ChangeSettingsRequest { request: Some(id), change: Some(change) };
-        let response = self.connection.mutate("change the settings", SettingsClient::CHANGE_SETTINGS, request);
-        Ok(response.await?.settings.unwrap_or_default())
+        Ok(self.change_cluster_settings_with(change, false).await?.settings.unwrap_or_default())
+    }
+
+    /// Like [`Self::change_cluster_settings`], but if `is_confirmed`, a shorter history applies at once.
+    pub async fn change_cluster_settings_with(
+        &self,
+        change: wire::ClusterSettings,
+        is_confirmed: bool,
+    ) -> Result<wire::ChangeSettingsResponse, ClientError> {
+        let request = |id| wire::ChangeSettingsRequest { request: Some(id), change: Some(change), is_confirmed };
+        self.connection.mutate("change the settings", SettingsClient::CHANGE_SETTINGS, request).await
     }
 }

@@ -4,13 +4,14 @@ use std::time::Duration;
 use cairn_proto::{Refusal, wire};
 
 use super::{describe, merge_settings};
-use crate::clock::Clock;
+use crate::clock::WallClock;
 use crate::cluster::nodes::Nodes;
 use crate::cluster::scheduler::PlacementError;
+use crate::state::cluster_clock::ClusterClock;
 use crate::state::default_layouts::DefaultLayouts;
 use crate::state::failure::{Failure, StateError};
 use crate::state::format::Format;
-use crate::state::history::plan_recording;
+use crate::state::history::{FormerPeriod, plan_recording};
 use crate::state::keys;
 use crate::state::ledger::{Ledger, RequestId};
 use crate::state::settings_record::{ClusterSettings, whole_ms};
@@ -52,13 +53,13 @@ pub(crate) fn current(state: &State<'_>) -> Result<wire::ClusterSettings, StateE
 /// Handles requests that read or change the cluster settings.
 pub(crate) struct SettingsManager {
     ledger: Ledger,
-    clock: Arc<dyn Clock>,
+    clock: Arc<ClusterClock>,
     nodes: Arc<Nodes>,
 }
 
 impl SettingsManager {
     /// Creates the settings manager for one election.
-    pub(crate) fn new(ledger: Ledger, clock: Arc<dyn Clock>, nodes: Arc<Nodes>) -> Self {
+    pub(crate) fn new(ledger: Ledger, clock: Arc<ClusterClock>, nodes: Arc<Nodes>) -> Self {
         Self { ledger, clock, nodes }
     }
 
@@ -76,7 +77,8 @@ impl SettingsManager {
         let id = RequestId::try_from(request.request)?;
         let change = request.change.unwrap_or_default();
         self.nodes.wait_for_first_round().await;
-        let changed = self.ledger.transact_once(id, |session| self.plan_change(session, &change)).await?;
+        let changed =
+            self.ledger.transact_once(id, |session| self.plan_change(session, &change, request.is_confirmed)).await?;
         tracing::info!(settings = describe(&changed.settings.unwrap_or_default()), "changed the cluster settings");
         Ok(changed)
     }
@@ -85,6 +87,7 @@ impl SettingsManager {
         &self,
         session: &mut StoreSession,
         change: &wire::ClusterSettings,
+        is_confirmed: bool,
     ) -> Result<wire::ChangeSettingsResponse, Failure> {
         let before = State(session).cluster_settings()?;
         let recorded = current(&State(session))?;
@@ -105,11 +108,20 @@ impl SettingsManager {
             // An older master would erase the setting.
             Format::Buckets.plan_use(session, "limits on public access")?;
         }
+        let mut grace = Duration::ZERO;
+        if let Some(period) = change.history_ms.map(Duration::from_millis) {
+            let time = self.clock.read(&State(session.view()))?;
+            grace = FormerPeriod::plan_change(session, &time, period, is_confirmed)?;
+        }
         session.put(keys::SETTINGS, encode(&settings));
         if change.history_ms.is_some() {
             plan_recording(session, &self.ledger.member_formats(), self.clock.unix_ms())?;
         }
-        Ok(wire::ChangeSettingsResponse { settings: Some(settings), applied_index: 0 })
+        Ok(wire::ChangeSettingsResponse {
+            settings: Some(settings),
+            applied_index: 0,
+            history_grace_ms: whole_ms(grace),
+        })
     }
 
     /// Fails if fewer than `needed` nodes accept writes.

@@ -37,7 +37,7 @@ async fn change(
     change: wire::ClusterSettings,
 ) -> Result<wire::ClusterSettings, Failure> {
     let request = wire::RequestId { client: session.0, sequence, lowest_unanswered: 1 };
-    let request = wire::ChangeSettingsRequest { request: Some(request), change: Some(change) };
+    let request = wire::ChangeSettingsRequest { request: Some(request), change: Some(change), is_confirmed: false };
     world.leader.cluster_settings.change(request).await.map(|response| response.settings.unwrap())
 }
 

@@ -139,7 +139,7 @@ impl Member {
         DeviceSpace::of(self.devices(), 0)
     }
 
-    pub(super) fn devices(&self) -> &[wire::Device] {
+    pub(crate) fn devices(&self) -> &[wire::Device] {
         self.health.stats().map_or(&[], |stats| &stats.devices)
     }
 

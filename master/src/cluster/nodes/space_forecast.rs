@@ -19,8 +19,9 @@ const MIN_FREED_BYTES: u64 = 1 << 20;
 /// Number of examined records after which the prediction is that space will be freed.
 const RECORDS_LIMIT: usize = 16_384;
 
-/// Returns whether dropping the blobs that were deleted after `collected_index`, and the history, would free space.
-pub(super) fn will_free_space(state: &State<'_>, collected_index: u64) -> Result<bool, StateError> {
+/// Returns whether dropping the blobs that were deleted after `collected_index`, and the versions that ended after
+/// `kept_index`, would free space.
+pub(super) fn will_free_space(state: &State<'_>, collected_index: u64, kept_index: u64) -> Result<bool, StateError> {
     if state.cluster_settings()?.collection_grace > MAX_AWAITED_GRACE {
         return Ok(false);
     }
@@ -34,7 +35,7 @@ pub(super) fn will_free_space(state: &State<'_>, collected_index: u64) -> Result
         }
     }
     let snapshots = Snapshots::read(state)?;
-    let timeline = state.timeline_batch(Horizon::read(state)?.swept_index, RECORDS_LIMIT)?;
+    let timeline = state.timeline_batch(Horizon::read(state)?.swept_index.max(kept_index), RECORDS_LIMIT)?;
     for (index, record) in timeline {
         release.records += record.ended.len().max(1);
         for key in &record.ended {

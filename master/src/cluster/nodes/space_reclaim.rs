@@ -29,6 +29,7 @@ struct ReclaimState {
     requested_at: Option<Instant>,
     predicted_at: Option<Instant>,
     collected_index: u64,
+    kept_index: u64,
 }
 
 fn is_within(time: Option<Instant>, period: Duration) -> bool {
@@ -57,6 +58,11 @@ impl SpaceReclaim {
     /// Records whether the history can yield space now.
     pub fn set_possible(&self, can_drop_history: bool) {
         self.state.lock().can_drop_history = can_drop_history;
+    }
+
+    /// Records that the history up to log `index` cannot end the shortage, so that no writer waits for it.
+    pub(crate) fn set_kept_index(&self, index: u64) {
+        self.state.lock().kept_index = index;
     }
 
     /// Returns whether a writer has found the nodes full since the election.
@@ -107,10 +113,12 @@ impl SpaceReclaim {
         let committed = self.ledger.latest_index();
         let mut examined = self.examined.lock().await;
         let collected = self.state.lock().collected_index;
+        let kept = self.state.lock().kept_index;
         if is_within(self.state.lock().predicted_at, FORECAST_INTERVAL) || *examined >= Some(committed) {
             return;
         }
-        let scan = self.ledger.scan(0, move |state| Ok((will_free_space(state, collected)?, state.0.applied_index())));
+        let scan =
+            self.ledger.scan(0, move |state| Ok((will_free_space(state, collected, kept)?, state.0.applied_index())));
         match scan.await {
             Ok((true, _)) => self.state.lock().predicted_at = Some(Instant::now()),
             Ok((false, index)) => *examined = Some(index),

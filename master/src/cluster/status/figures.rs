@@ -41,7 +41,7 @@ pub(crate) struct Figures {
     pub space: Option<SpaceUsage>,
     pub tolerance: wire::Tolerance,
     /// The age of the oldest figure that may be out of date.
-    age: Option<Duration>,
+    pub age: Option<Duration>,
     counted_records: u64,
 }
 

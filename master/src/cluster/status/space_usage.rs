@@ -32,6 +32,8 @@ pub(crate) struct SpaceUsage {
     pub held_bytes: u64,
     /// The part of `held_bytes` that no snapshot holds.
     pub expendable_bytes: u64,
+    /// The bytes on nodes that only the history uses, in segments that also have other users.
+    pub trimmable_bytes: u64,
 }
 
 impl SpaceUsage {
@@ -42,6 +44,7 @@ impl SpaceUsage {
             segment_bytes: totals.bytes(Counter::Segments),
             held_bytes,
             expendable_bytes: held_bytes,
+            trimmable_bytes: 0,
         };
         let mut count = Count { state, snapshots: Snapshots::read(&state)?, users: HashMap::new(), usage };
         if count.snapshots.iter().next().is_some() {
@@ -76,7 +79,7 @@ impl SpaceUsage {
 
     /// Adds a segment with `node_bytes` of user data on nodes, given the byte `ranges` of all its users.
     fn add(&mut self, ranges: &BTreeSet<(Account, (u64, u64))>, node_bytes: u64) {
-        let mut counted = 0;
+        let (mut counted, history_before) = (0, self.by_account[Account::History as usize]);
         for (account, total) in Account::ALL.into_iter().zip(&mut self.by_account) {
             let bytes = union_bytes(ranges.iter().filter(|(own, _)| *own <= account).map(|(_, range)| *range));
             *total += bytes - std::mem::replace(&mut counted, bytes);
@@ -87,6 +90,8 @@ impl SpaceUsage {
         }
         if first == Some(Account::History) {
             self.expendable_bytes += node_bytes;
+        } else if node_bytes > 0 {
+            self.trimmable_bytes += self.by_account[Account::History as usize] - history_before;
         }
     }
 }

@@ -13,24 +13,28 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_proto::ids::SessionId;
+use cairn_proto::wire::StatusScope;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use expiry::{DROPS_PER_SWEEP, SweepLimit, Swept, plan_sweep};
 use lost::LostVersions;
 pub(crate) use space::history_reserve_bytes;
-use space::{Pacing, Shortfall};
+use space::{HistorySize, Pacing, Shortfall};
 use thinning::{DROPS_PER_COMMAND, RECENT_PERIOD, RECENT_VERSIONS_LIMIT, plan_thinning};
 use uploads::UploadCleanup;
 
 use super::Repair;
 use crate::clock::{Clock, WallClock};
 use crate::cluster::nodes::Nodes;
+use crate::cluster::status::{FigureReader, Hardware};
 use crate::metadata::history::HistoryTimes;
 use crate::state::backlog::FirstRecord;
 use crate::state::cluster_clock::{ClusterClock, ClusterTime};
 use crate::state::failure::{Failure, StateError};
-use crate::state::history::{Horizon, Snapshot, TimelineRecord, VERSIONS_KEPT_WHOLE, history_period, update_recording};
+use crate::state::history::{
+    FormerPeriod, Horizon, Snapshot, TimelineRecord, VERSIONS_KEPT_WHOLE, history_period, update_recording,
+};
 use crate::state::ledger::Ledger;
 use crate::state::{State, damaged, decode, keys};
 use crate::store::StoreSession;
@@ -50,6 +54,7 @@ const DELETION_WAIT: Duration = Duration::from_secs(20);
 /// The upkeep of the history.
 pub(crate) struct HistoryUpkeep {
     ledger: Ledger,
+    figures: Arc<FigureReader>,
     clock: Arc<ClusterClock>,
     nodes: Arc<Nodes>,
     pacing: Pacing,
@@ -68,7 +73,13 @@ pub(crate) struct HistoryUpkeep {
 
 impl HistoryUpkeep {
     /// Creates the job for a newly elected master.
-    pub(crate) fn new(ledger: Ledger, clock: Arc<ClusterClock>, nodes: Arc<Nodes>, repair: Arc<Repair>) -> Self {
+    pub(crate) fn new(
+        ledger: Ledger,
+        figures: Arc<FigureReader>,
+        clock: Arc<ClusterClock>,
+        nodes: Arc<Nodes>,
+        repair: Arc<Repair>,
+    ) -> Self {
         // Writers that are waiting for the previous master must keep waiting until the first round has decided.
         nodes.commands().reclaim().set_possible(true);
         let lost = LostVersions::new(ledger.clone(), clock.clone(), Arc::clone(&nodes), repair);
@@ -78,6 +89,7 @@ impl HistoryUpkeep {
             oldest_deletion: FirstRecord::new(&ledger, keys::DELETED),
             uploads: UploadCleanup::new(&ledger),
             ledger,
+            figures,
             released_at: clock.now(),
             clock,
             nodes,
@@ -108,8 +120,7 @@ impl HistoryUpkeep {
             commands.reclaim().set_possible(!commands.guard().is_older());
             return Ok(());
         }
-        let period = history_period(&State(self.ledger.view()?.as_ref()))?.unwrap_or_default();
-        self.sweep(period, u64::MAX).await?;
+        self.sweep(SweepLimit::expired(self.period()?)).await?;
         self.free_space().await?;
         self.thin().await?;
         self.uploads.round(&self.ledger, self.clock.unix_ms()).await?;
@@ -126,6 +137,14 @@ impl HistoryUpkeep {
         self.ledger.transact_batches(&ended, ended.len(), plan).await.map(drop)
     }
 
+    /// Returns the period that applies. It reads one view, because a correction also deletes the former period.
+    fn period(&self) -> Result<Duration, StateError> {
+        let view = self.ledger.view()?;
+        let state = State(view.as_ref());
+        let former = FormerPeriod::read(&state, &self.clock.read(&state)?)?;
+        Ok(history_period(&state)?.unwrap_or_default().max(former.period))
+    }
+
     fn time(&self) -> Result<ClusterTime, StateError> {
         self.clock.read(&State(self.ledger.view()?.as_ref()))
     }
@@ -137,23 +156,27 @@ impl HistoryUpkeep {
         Ok(next_change_age(&mut self.unswept, swept_index, &time)?.is_some_and(|age| age >= min_age))
     }
 
-    /// Drops the oldest versions that are at least `min_age` old, until it has released `bytes`.
-    async fn sweep(&mut self, min_age: Duration, bytes: u64) -> Result<Swept, Failure> {
+    /// Drops the oldest versions up to `limit`.
+    async fn sweep(&mut self, limit: SweepLimit) -> Result<Swept, Failure> {
         let mut total = Swept::default();
-        if !self.can_sweep(min_age)? {
+        if !self.can_sweep(limit.min_age)? {
             return Ok(total);
         }
         for _ in 0..COMMANDS_PER_ROUND {
-            let bytes = bytes.saturating_sub(total.bytes);
+            let left = limit.after(total);
             let plan = |session: &mut StoreSession, drops| {
                 let time = &self.clock.read(&State(session.view()))?;
-                Ok(plan_sweep(session, SweepLimit { time, min_age, bytes }, drops)?)
+                Ok(plan_sweep(session, time, left, drops)?)
             };
             let swept = self.ledger.transact_bounded(DROPS_PER_SWEEP, plan).await?.result;
             if swept.records == 0 {
                 break;
             }
-            total = Swept { records: total.records + swept.records, bytes: total.bytes.saturating_add(swept.bytes) };
+            total = Swept {
+                records: total.records + swept.records,
+                versions: total.versions + swept.versions,
+                bytes: total.bytes.saturating_add(swept.bytes),
+            };
         }
         if total.bytes > 0 {
             self.released_at = self.clock.now();
@@ -171,23 +194,36 @@ impl HistoryUpkeep {
         drop(view);
         let shortfall = Shortfall::of(&self.nodes, &settings.layout);
         // Whether a blob that an earlier sweep released still awaits garbage collection.
-        let is_collecting = shortfall != Shortfall::default()
-            && self.oldest_deletion.find(keys::deleted(0))?.is_some_and(|(at, _)| at <= released);
-        let bytes = if self.ledger.is_low_on_space() {
-            Some(u64::MAX)
+        let is_collecting =
+            shortfall.exists() && self.oldest_deletion.find(keys::deleted(0))?.is_some_and(|(at, _)| at <= released);
+        let (missing_bytes, counted_index) = (self.ledger.missing_bytes(), self.ledger.latest_index());
+        let is_master_step_due = self.pacing.is_master_step_due(now, missing_bytes);
+        let history = if shortfall.exists() || is_master_step_due {
+            HistorySize::of(&self.figures.read(StatusScope::Capacity, &Hardware::of(&self.nodes), &[]).await?)
         } else {
-            self.pacing.next_step(now, shortfall, is_collecting)
+            None
         };
-        if let Some(bytes) = bytes {
-            let swept = self.sweep(min_age, bytes).await?;
+        let limit = SweepLimit { is_early: true, ..SweepLimit::expired(min_age) };
+        if is_master_step_due && let Some(versions) = history.and_then(|size| size.master_step(missing_bytes)) {
+            let versions = self.sweep(SweepLimit { versions, ..limit }).await?.versions;
+            if versions > 0 {
+                tracing::warn!(versions, "dropped the oldest history because the masters' disks are nearly full");
+            }
+        }
+        if let Some(bytes) = self.pacing.next_step(now, shortfall, is_collecting)
+            && shortfall.is_relieved_by(history)
+        {
+            let swept = self.sweep(SweepLimit { bytes, ..limit }).await?;
             if swept.bytes > 0 {
                 self.pacing.record_step(now, shortfall);
                 tracing::info!(bytes = swept.bytes, "dropped the oldest history because space is short");
             }
         }
+        let is_kept = shortfall.exceeds(history);
+        self.nodes.commands().reclaim().set_kept_index(if is_kept { counted_index } else { 0 });
         let swept_index = Horizon::read(&State(self.ledger.view()?.as_ref()))?.swept_index;
         let is_deleting = swept_index > 0 && self.clock.now() < self.released_at + DELETION_WAIT;
-        let is_possible = is_deleting || self.can_sweep(min_age)?;
+        let is_possible = is_deleting || (!is_kept && self.can_sweep(min_age)?);
         self.nodes.commands().reclaim().set_possible(is_possible);
         Ok(())
     }

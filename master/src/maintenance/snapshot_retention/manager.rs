@@ -141,6 +141,6 @@ impl SnapshotRetention {
         let (layout, nodes) = (state.cluster_settings()?.layout, self.nodes.candidates().0);
         let (free, wanted): (Vec<_>, Vec<_>) =
             nodes.iter().map(|node| (node.free_bytes, history_reserve_bytes(node.limit_bytes) / 2)).unzip();
-        Ok(self.ledger.is_low_on_space() || placeable_bytes(&free, &layout) < placeable_bytes(&wanted, &layout))
+        Ok(self.ledger.missing_bytes() > 0 || placeable_bytes(&free, &layout) < placeable_bytes(&wanted, &layout))
     }
 }

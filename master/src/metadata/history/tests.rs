@@ -89,7 +89,7 @@ async fn worm_allows_undeleting_but_not_reverting() {
         .world
         .leader
         .cluster_settings
-        .change(wire::ChangeSettingsRequest { request: client.id(), change })
+        .change(wire::ChangeSettingsRequest { request: client.id(), change, is_confirmed: false })
         .await
         .unwrap();
     client.change([KeyClient::delete("a")]).await;

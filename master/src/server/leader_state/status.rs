@@ -14,7 +14,7 @@ use crate::maintenance::jobs::history_reserve_bytes;
 use crate::metadata::history::oldest_time;
 use crate::state::State;
 use crate::state::failure::Failure;
-use crate::state::history::{Snapshots, history_period};
+use crate::state::history::{FormerPeriod, Horizon, Snapshots, history_period};
 use crate::state::ledger::JobHealth;
 use crate::state::settings_record::whole_ms;
 use crate::state::totals::Counter;
@@ -86,7 +86,11 @@ impl LeaderState {
         let layout = &cluster.layout;
         let time = self.clock.read(&state)?;
         let (total_bytes, free) = self.capacity_and_free_space(&hardware, layout, space.expendable_bytes);
+        let (horizon, former) = (Horizon::read(&state)?, FormerPeriod::read(&state, &time)?);
         let history = wire::HistoryStatus {
+            is_cut_short: horizon.is_early && time.age(horizon.index, horizon.at_ms) < period,
+            former_period_ms: whole_ms(former.period),
+            grace_left_ms: whole_ms(former.grace_left),
             period_ms: whole_ms(period),
             oldest_ms: oldest_time(&state, &time)?,
             versions: totals.get(Counter::Versions),

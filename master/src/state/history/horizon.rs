@@ -18,6 +18,9 @@ pub(crate) struct Horizon {
     /// The versions that ended up to this log index are dropped or held by a snapshot.
     #[prost(uint64, tag = "3")]
     pub swept_index: u64,
+    /// Whether a shortage of space has moved the horizon to this state.
+    #[prost(bool, tag = "9")]
+    pub is_early: bool,
     /// The same is true between these two log indexes, so a sweep that was rewound skips them. Older masters drop both.
     #[prost(uint64, tag = "10")]
     pub skip_after: u64,

@@ -29,9 +29,25 @@ pub(super) fn shortage(from: ShortageContext, members: &[MemberStatus]) -> Optio
     (concerned && !all_full.is_empty()).then(|| all_full.into_iter().map(describe).collect::<Vec<_>>().join("; "))
 }
 
+/// Returns the space that the master `me` lacks up to its warning threshold. While growth is refused, returns what it
+/// lacks up to its floor, or else what the full voter with the most space lacks.
+pub(crate) fn missing_bytes(me: u64, refusing: bool, members: &[MemberStatus]) -> u64 {
+    let missing = |member: &MemberStatus| {
+        let room = member.room.as_ref()?;
+        let wanted = if refusing { required_bytes(room, true) } else { room.warning_bytes };
+        wanted.checked_sub(room.free_bytes).filter(|bytes| *bytes > 0)
+    };
+    let own = members.iter().find(|status| status.member.id == me).and_then(missing);
+    let others = members.iter().filter(|status| refusing && status.role == MemberRole::Voter);
+    own.or_else(|| others.filter_map(missing).min()).unwrap_or(0)
+}
+
+fn required_bytes(room: &DiskRoom, refusing: bool) -> u64 {
+    room.floor_bytes.saturating_add(if refusing { room.floor_bytes / HYSTERESIS_DIVISOR } else { 0 })
+}
+
 fn is_full(room: &DiskRoom, refusing: bool) -> bool {
-    let more = if refusing { room.floor_bytes / HYSTERESIS_DIVISOR } else { 0 };
-    room.free_bytes < room.floor_bytes.saturating_add(more)
+    room.free_bytes < required_bytes(room, refusing)
 }
 
 fn describe(full: &MemberStatus) -> String {
@@ -48,7 +64,7 @@ mod tests {
     use cairn_proto::wire::DiskRoom;
 
     use super::super::super::{Member, MemberRole, MemberState, MemberStatus};
-    use super::{ShortageContext, shortage};
+    use super::{ShortageContext, missing_bytes, shortage};
 
     const CONTEXT: ShortageContext = ShortageContext { me: 1, settled: true, refusing: false };
 
@@ -109,6 +125,14 @@ mod tests {
         assert_eq!(shortage(CONTEXT, &[master(1, 99), learner(2), learner(3)]), None);
         let older = |id| MemberStatus { room: None, ..master(id, 0) };
         assert_eq!(shortage(CONTEXT, &[master(1, 99), older(2), older(3)]), None);
+    }
+
+    #[test]
+    fn missing_space_is_what_ends_the_refusal_or_the_warning() {
+        for (refusing, own_mib, expected_mib) in [(false, 128, 0), (false, 85, 43), (true, 50, 22), (true, 85, 12)] {
+            let members = [master(1, own_mib), master(2, 60), master(3, 10)];
+            assert_eq!(missing_bytes(1, refusing, &members), expected_mib << 20);
+        }
     }
 
     #[test]

@@ -57,5 +57,6 @@ fn cluster_is_filled_and_emptied_repeatedly_without_a_refused_write() {
             "round {round} left only {held_bytes} bytes to undelete"
         );
     }
+    assert_eq!(status(&cluster)["history"]["cut_short"], true);
     cluster.run(&["fsck"]).expect_success();
 }

@@ -86,7 +86,12 @@ impl Cluster {
             Some(wire::RequestId { client: self.session.0, sequence: self.sequence, lowest_unanswered: self.sequence });
         let change =
             Some(wire::ClusterSettings { data: Some(data), code: Some(code), automatic_layout, ..Default::default() });
-        self.world.leader.cluster_settings.change(wire::ChangeSettingsRequest { request, change }).await.map(drop)
+        self.world
+            .leader
+            .cluster_settings
+            .change(wire::ChangeSettingsRequest { request, change, is_confirmed: false })
+            .await
+            .map(drop)
     }
 
     async fn fit_layout(&mut self) {

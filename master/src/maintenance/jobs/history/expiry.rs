@@ -17,12 +17,33 @@ pub(super) const DROPS_PER_SWEEP: usize = 1024;
 
 /// The point at which a sweep stops.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct SweepLimit<'a> {
-    pub(super) time: &'a ClusterTime,
+pub(super) struct SweepLimit {
     /// Versions that ended less than this long ago are kept.
     pub(super) min_age: Duration,
-    /// The sweep stops once it has released this many bytes.
+    /// The sweep stops once it has released this many bytes, or dropped this many versions.
     pub(super) bytes: u64,
+    pub(super) versions: u64,
+    /// Whether the versions are dropped before the end of their period.
+    pub(super) is_early: bool,
+}
+
+impl SweepLimit {
+    pub(super) fn expired(min_age: Duration) -> Self {
+        Self { min_age, bytes: u64::MAX, versions: u64::MAX, is_early: false }
+    }
+
+    /// Returns the limit that is left after `swept`.
+    pub(super) fn after(self, swept: Swept) -> Self {
+        Self {
+            bytes: self.bytes.saturating_sub(swept.bytes),
+            versions: self.versions.saturating_sub(swept.versions),
+            ..self
+        }
+    }
+
+    fn is_reached(self) -> bool {
+        self.bytes == 0 || self.versions == 0
+    }
 }
 
 /// The result of a sweep.
@@ -30,23 +51,29 @@ pub(super) struct SweepLimit<'a> {
 pub(super) struct Swept {
     /// The number of timeline records examined.
     pub(super) records: usize,
+    pub(super) versions: u64,
     /// An estimate of the bytes released. It is too high for blobs that share data, other than by an append.
     pub(super) bytes: u64,
 }
 
 /// Plans the next part of a sweep, with up to `drops` versions of a record. A version that a snapshot holds stays, and
 /// so does its place in the timeline.
-pub(super) fn plan_sweep(session: &mut StoreSession, limit: SweepLimit<'_>, drops: usize) -> Result<Swept, StateError> {
+pub(super) fn plan_sweep(
+    session: &mut StoreSession,
+    time: &ClusterTime,
+    limit: SweepLimit,
+    drops: usize,
+) -> Result<Swept, StateError> {
     let (mut horizon, mut swept) = (Horizon::read(&State(session))?, Swept::default());
-    let is_due = |index, record: &TimelineRecord| limit.time.age(index, record.at_ms) >= limit.min_age;
-    if limit.bytes == 0
+    let is_due = |index, record: &TimelineRecord| time.age(index, record.at_ms) >= limit.min_age;
+    if limit.is_reached()
         || State(session).next_in_timeline(horizon.swept_index)?.is_none_or(|(index, first)| !is_due(index, &first))
     {
         return Ok(swept);
     }
     let snapshots = Snapshots::read(&State(session))?;
     for (index, record) in State(session.view()).timeline_batch(horizon.swept_index, VERSIONS_PER_COMMAND.min(drops))? {
-        if !is_due(index, &record) || swept.bytes >= limit.bytes {
+        if !is_due(index, &record) || limit.after(swept).is_reached() {
             break;
         }
         if horizon.skip_after < index && index <= horizon.skip_through {
@@ -69,6 +96,10 @@ pub(super) fn plan_sweep(session: &mut StoreSession, limit: SweepLimit<'_>, drop
             }
         }
         swept.records += 1;
+        swept.versions += (record.ended.len() - remaining.len() - held.len()) as u64;
+        if index > horizon.index {
+            horizon.is_early = limit.is_early;
+        }
         let is_complete = remaining.len() == 0;
         let swept_index = if is_complete { index } else { horizon.swept_index };
         horizon = Horizon {

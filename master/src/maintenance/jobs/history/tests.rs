@@ -29,6 +29,18 @@ fn set_free_bytes(client: &KeyClient, bytes: u64) {
     }
 }
 
+async fn status(client: &KeyClient) -> wire::HistoryStatus {
+    client.world.leader.status().await.unwrap().history.unwrap()
+}
+
+/// Repeats a write for as long as a shortage must last.
+async fn wait_for_space(client: &KeyClient) {
+    for time in [Duration::ZERO, MINUTE / 2] {
+        assert!(matches!(refusal(client.put("a").await), Refusal::NotReady { .. }));
+        client.pass(time).await;
+    }
+}
+
 async fn deleted_files(client: &KeyClient, count: usize) {
     for key in (0..count).map(|number| format!("{number:03}")) {
         client.put(&key).await.unwrap();
@@ -45,14 +57,16 @@ async fn shortage_drops_only_the_oldest_history_and_frees_it_without_another_gra
     deleted_files(&client, 20).await;
     // Each node lacks the space of one file of its reserve, and a file takes a quarter of its size there.
     set_free_bytes(&client, 9 * FILE_BYTES);
-    client.pass(Duration::from_secs(1)).await;
-    assert_eq!(client.world.count(keys::HISTORY), 21, "dropping a version within its grace period would free nothing");
-    client.pass(Duration::from_secs(11)).await;
+    client.settle().await;
+    assert_eq!(client.world.count(keys::HISTORY), 21, "a brief shortage costs no history");
+    assert!(!status(&client).await.is_cut_short);
+    client.pass(5 * MINUTE).await;
     assert_eq!([keys::HISTORY, keys::SEGMENTS].map(|prefix| client.world.count(prefix)), [17, 17]);
     assert_eq!(
         [client.versions("held").await.len(), client.versions("003").await.len(), client.versions("004").await.len()],
         [1, 0, 1]
     );
+    assert!(status(&client).await.is_cut_short);
 }
 
 #[tokio::test(start_paused = true)]
@@ -62,7 +76,7 @@ async fn writer_waits_on_a_full_cluster_only_while_history_can_yield() {
     client.settle().await;
     set_free_bytes(&client, 0);
     client.world.poll_nodes().await;
-    assert!(matches!(refusal(client.put("a").await), Refusal::NotReady { .. }));
+    wait_for_space(&client).await;
     client.settle().await;
     assert_eq!(client.world.count(keys::SEGMENTS), 0);
     assert!(matches!(refusal(client.put("a").await), Refusal::NoSpace { .. }));
@@ -75,8 +89,7 @@ async fn election_neither_fails_a_waiting_writer_nor_restarts_the_grace_period_o
     client.settle().await;
     set_free_bytes(&client, 0);
     let client = client.elect_again().await;
-    assert!(matches!(refusal(client.put("a").await), Refusal::NotReady { .. }));
-    client.pass(Duration::from_millis(500)).await;
+    wait_for_space(&client).await;
     assert_eq!(client.world.count(keys::SEGMENTS), 0);
 }
 
@@ -92,12 +105,49 @@ async fn writers_keep_waiting_while_a_new_master_has_not_polled_the_nodes() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn full_masters_drop_the_history() {
+async fn full_masters_drop_the_history_in_steps() {
     let client = KeyClient::new(DAY).await;
     deleted_files(&client, 3).await;
     client.world.store.set_shortage(Some("full"));
-    client.settle().await;
-    assert_eq!(client.world.count(keys::BLOBS), 0);
+    for left in [3, 2, 1] {
+        client.settle().await;
+        assert_eq!(client.world.count(keys::HISTORY), left);
+        client.pass(MINUTE).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn history_stays_and_writers_fail_if_another_program_took_more_than_it_holds() {
+    let client = KeyClient::new(DAY).await;
+    deleted_files(&client, 3).await;
+    for node in 1..=6 {
+        client.world.nodes.with(node, |node| (node.limit_bytes, node.used_bytes) = (50 * FILE_BYTES, 60 * FILE_BYTES));
+    }
+    for _ in 0..8 {
+        client.pass(MINUTE).await;
+        assert!(matches!(refusal(client.put("a").await), Refusal::NoSpace { .. }));
+    }
+    assert_eq!(client.world.count(keys::HISTORY), 3);
+}
+
+/// Sets the period without confirmation, and returns the grace time.
+async fn set_period(client: &KeyClient, period: Duration) -> Duration {
+    let change = Some(wire::ClusterSettings { history_ms: period.as_millis().try_into().ok(), ..Default::default() });
+    let request = wire::ChangeSettingsRequest { request: client.id(), change, is_confirmed: false };
+    Duration::from_millis(client.world.leader.cluster_settings.change(request).await.unwrap().history_grace_ms)
+}
+
+#[tokio::test(start_paused = true)]
+async fn shortened_history_keeps_its_versions_for_the_grace_time() {
+    let client = KeyClient::new(60 * DAY).await;
+    deleted_files(&client, 1).await;
+    assert_eq!(set_period(&client, 3 * MINUTE).await, 7 * DAY);
+    assert_eq!(set_period(&client, 2 * MINUTE).await, 7 * DAY, "a second slip keeps the first period");
+    client.pass(6 * DAY).await;
+    assert_eq!(set_period(&client, 2 * MINUTE).await, DAY);
+    assert_eq!(client.world.count(keys::HISTORY), 1);
+    client.pass(DAY).await;
+    assert_eq!((client.world.count(keys::HISTORY), status(&client).await.grace_left_ms), (0, 0));
 }
 
 #[tokio::test(start_paused = true)]

@@ -87,7 +87,7 @@ async fn refused_rename_changes_nothing() {
     let change =
         Some(wire::ClusterSettings { overwrite: Some(wire::OverwritePolicy::Worm.into()), ..Default::default() });
     let settings = &client.world.leader.cluster_settings;
-    settings.change(wire::ChangeSettingsRequest { request: client.id(), change }).await.unwrap();
+    settings.change(wire::ChangeSettingsRequest { request: client.id(), change, is_confirmed: false }).await.unwrap();
     assert!(matches!(refusal(rename(&client, "full/", "empty/").await), Refusal::KeyExists { .. }));
     assert_eq!(client.list(0).await.unwrap(), before);
     assert_eq!(client.fsck().await, []);

@@ -88,7 +88,7 @@ fn versions_expire_only_after_the_metadata_is_accepted() {
     fixture.wait_active();
 
     // This has the effect of a backup that is older than the period of the history.
-    fixture.run(&["settings", "set", "--history", SHORT_HISTORY]).expect_success();
+    fixture.run(&["settings", "set", "--history", SHORT_HISTORY, "--yes"]).expect_success();
     let has_expired = || fixture.run(&["status", "--json"]).json::<Value>()["history"]["versions"] == 0;
     assert_eq!(wait::within(NO_EXPIRY_WINDOW, || has_expired().then_some(())), None, "the version expired");
     assert_state(&fixture, &["--at", &time], &[("deleted", &bytes)]);
