@@ -6,6 +6,7 @@
 mod coverage;
 mod disaster;
 mod driver;
+mod faults;
 mod generator;
 mod settings;
 mod space;
@@ -87,6 +88,9 @@ fn check(subject: &mut Subject, step: &Step, before: &Model, model: &Model) {
         | Step::Configure { .. }
         | Step::SetValue { .. }
         | Step::SetLayout(_)
+        | Step::LockSnapshot(_)
+        | Step::ShiftClock { .. }
+        | Step::RunShortOfSpace(_)
         | Step::BackUpFiles => return subject.synchronize_mount(),
         _ => views::check_files(subject, model, |key| before.files.get(key) != model.files.get(key)),
     }

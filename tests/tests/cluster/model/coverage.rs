@@ -15,7 +15,7 @@ const GATEWAY_SOURCE: &str = include_str!("../../../../fs/s3/src/exchange.rs");
 const SEEDS: u64 = 12;
 
 /// Reasons, each with the comma-separated operations that it exempts.
-const EXEMPT: [(&str, &str); 14] = [
+const EXEMPT: [(&str, &str); 13] = [
     (
         "only reads",
         "get, cat, ls, stat, versions, changes, du, watch, status, ready, settings, snapshot list, quota list, kv get, \
@@ -48,10 +48,9 @@ const EXEMPT: [(&str, &str); 14] = [
     ),
     ("removes a setting in the same way as `DeleteBucketTagging`", "DeleteBucketOwnershipControls"),
     ("lists or ends client sessions, and changes no key; see `mount/eviction.rs`", "client list, client evict"),
-    ("chooses its keys by the times of their changes; see `history/accidents.rs`", "undo"),
     (
         "decides when snapshots are created and deleted, and changes no key; see `history/snapshots.rs`",
-        "snapshot lock, snapshot schedule, snapshot schedules, snapshot unschedule",
+        "snapshot schedule, snapshot schedules, snapshot unschedule",
     ),
     ("is a synonym of `orphans delete`", "master accept-older-state"),
     ("changes only a digest that release 48d3273 recorded wrongly, which no step can produce", "fsck"),
@@ -90,6 +89,8 @@ fn operations_of(step: &Step) -> &'static [&'static str] {
         Step::Expire(_) => &["PutBucketLifecycleConfiguration", "DeleteBucketLifecycle"],
         Step::Undelete { .. } => &["undelete"],
         Step::Revert { .. } => &["revert"],
+        Step::Undo { .. } => &["undo"],
+        Step::LockSnapshot(_) => &["snapshot lock"],
         Step::Recode { .. } => &["recode"],
         Step::StartUpload { .. } => &["CreateMultipartUpload"],
         Step::UploadPart { .. } => &["UploadPart"],

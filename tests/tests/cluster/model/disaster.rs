@@ -1,4 +1,4 @@
-//! Destroys the master, follows the recovery guide, and checks the result.
+//! Destroys the masters, follows the recovery guide, and checks the result.
 //!
 //! The guide allows several outcomes for changes that only the masters had. After the check, a file backup therefore
 //! brings the cluster to the one state that the model continues from.
@@ -10,11 +10,11 @@ use std::os::unix::fs::MetadataExt;
 use cairn_tests::wait;
 
 use super::state::{Model, within};
-use super::step::{bucket_of, is_directory};
+use super::step::{MASTERS, bucket_of, is_directory};
 use super::subject::{DEADLINE, FILE_BACKUP, MASTER_BACKUP, Subject, owner};
 use super::views::{self, INTERNAL};
 
-const MASTER: &str = "master-1";
+const MASTER: &str = MASTERS[0];
 
 pub(super) fn lose_masters(subject: &mut Subject, before: &Model, after: &Model) {
     let backup = before.master_backup.as_deref().unwrap();
@@ -31,7 +31,9 @@ pub(super) fn lose_masters(subject: &mut Subject, before: &Model, after: &Model)
 
 fn restore_master(subject: &Subject) {
     let cluster = &subject.cluster;
-    cluster.dev_kill(MASTER).expect_success();
+    for master in MASTERS {
+        cluster.dev_kill(master).expect_success();
+    }
     fs::remove_dir_all(cluster.data(MASTER)).unwrap();
     let config = cluster.dir().join(format!("config/{MASTER}.toml"));
     subject.run(&["master", "restore", "--config", config.to_str().unwrap(), MASTER_BACKUP]);

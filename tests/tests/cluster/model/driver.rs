@@ -7,17 +7,19 @@ use std::io::Write;
 use std::os::unix::fs::{FileExt, PermissionsExt, chown, symlink};
 use std::path::Path;
 use std::process::Command;
+use std::time::{Duration, Instant};
 
 use cairn_tests::s3_client::Condition;
-use cairn_tests::{COMMAND_DEADLINE, CommandOutput};
+use cairn_tests::{COMMAND_DEADLINE, CommandOutput, wait};
 use nix::fcntl::{FallocateFlags, fallocate};
 
 use super::state::{HOLE_BYTES, LINK_TARGET, Model, within};
 use super::step::{Data, Edit, Point, Step, Via, bucket_of, is_directory};
-use super::subject::{FILE_BACKUP, MASTER_BACKUP, METADATA, Subject, VALUE_KEY, owner};
-use super::{disaster, settings, space, views};
+use super::subject::{DEADLINE, FILE_BACKUP, MASTER_BACKUP, METADATA, Subject, VALUE_KEY, owner};
+use super::{disaster, faults, settings, space, views};
 
 const UNREACHABLE_QUOTA_BYTES: usize = 1 << 30;
+const LOCK_PERIOD: Duration = Duration::from_secs(10);
 
 type Outcome = Result<(), Box<dyn Error>>;
 
@@ -78,7 +80,11 @@ pub(super) fn perform(subject: &mut Subject, step: &Step, before: &Model, after:
         Step::CompleteUpload(key) => complete_upload(subject, key, before)?,
         Step::AbortUpload(key) => subject.s3.abort_upload(&subject.uploads[&before.uploads[key].id].0)?,
         Step::Record(point) => record(subject, *point),
-        Step::DeleteSnapshot(point) => command(subject, &["snapshot", "delete", &subject.points[point], "--yes"])?,
+        Step::DeleteSnapshot(point) => delete_snapshot(subject, *point),
+        Step::LockSnapshot(point) => lock_snapshot(subject, *point),
+        Step::ShiftClock { daemon, seconds } => faults::shift_clock(subject, *daemon, *seconds),
+        Step::RunShortOfSpace(daemon) => faults::run_short_of_space(subject, daemon),
+        Step::Undo { key, .. } => command(subject, &["undo", key, "--all", "--pause", "0s", "--yes"])?,
         Step::SetHistory(false) => command(subject, &["settings", "set", "--history", "off"])?,
         Step::SetHistory(true) => {
             // Versions that the masters have not dropped yet would stay for the new period.
@@ -239,6 +245,21 @@ fn record(subject: &mut Subject, point: Point) {
         }
     };
     subject.points.insert(point, text);
+}
+
+fn lock_snapshot(subject: &mut Subject, point: Point) {
+    subject.locks.insert(point, Instant::now() + LOCK_PERIOD);
+    subject.run(&["snapshot", "lock", &subject.points[&point], "--for", &format!("{LOCK_PERIOD:?}"), "--yes"]);
+}
+
+fn delete_snapshot(subject: &mut Subject, point: Point) {
+    let lock = subject.locks.remove(&point);
+    wait::until_true_polling_slowly("the snapshot is deleted", DEADLINE, || {
+        let output = subject.cluster.run(&["snapshot", "delete", &subject.points[&point], "--yes"]);
+        assert!(output.succeeded() || (lock.is_some() && output.stderr.contains("is locked")), "{output}");
+        output.succeeded()
+    });
+    assert!(lock.is_none_or(|end| Instant::now() >= end), "{point:?} was deleted while it was locked");
 }
 
 fn set_quota(subject: &Subject, prefix: &str, bytes: usize) -> Outcome {

@@ -8,7 +8,7 @@ use rand::seq::IteratorRandom;
 use rand::{RngExt, SeedableRng};
 
 use super::state::{Model, SENTINEL, Tree, within};
-use super::step::{Data, Edit, Point, Setting, Step, Via, bucket_of, is_directory, parents};
+use super::step::{Data, Edit, MASTERS, Point, Setting, Step, Via, bucket_of, is_directory, parents};
 
 const BUCKETS: [&str; 2] = ["one/", "two/"];
 const SUBDIRECTORIES: [&str; 4] = ["one/d/", "one/e/", "two/d/", "two/e/"];
@@ -21,6 +21,10 @@ const LAYOUTS: [&str; 2] = ["1+1", "2+1"];
 const INTERFACES: [Via; 3] = [Via::Command, Via::Mount, Via::S3];
 /// The smallest size of a part other than the last.
 const FULL_PART_BYTES: usize = 5 << 20;
+const YEAR_SECONDS: i64 = 365 * 86_400;
+const CLOCK_OFFSETS: [i64; 4] = [-YEAR_SECONDS, -7200, 7200, YEAR_SECONDS];
+/// A gateway refuses the signatures of clients whose clocks differ by much more.
+const MAX_GATEWAY_OFFSET: i64 = 600;
 const MAX_SNAPSHOTS: usize = 2;
 /// Number of draws before the backup of the masters, between the backup and their loss, and afterwards.
 const DRAWS_PER_PHASE: usize = 24;
@@ -29,7 +33,7 @@ const DRAWS_PER_PHASE: usize = 24;
 type Draw = fn(&mut Generator) -> Option<()>;
 
 /// The draws with their weights.
-const DRAWS: [(usize, Draw); 24] = [
+const DRAWS: [(usize, Draw); 28] = [
     (6, Generator::write),
     (1, Generator::put_tree),
     (2, Generator::post_form),
@@ -54,6 +58,10 @@ const DRAWS: [(usize, Draw); 24] = [
     (3, Generator::administer),
     (6, Generator::configure),
     (1, Generator::expire),
+    (4, Generator::undo),
+    (3, Generator::wrong_clock),
+    (1, Generator::shortage),
+    (1, Generator::locked_snapshot),
 ];
 
 pub(super) fn steps(seed: u64) -> Vec<Step> {
@@ -77,7 +85,7 @@ struct Generator {
     /// The file key that was drawn last.
     focus: String,
     last_id: u64,
-    /// Whether to use `rm -r`, `revert -r` and `undelete --at`.
+    /// Whether to use `rm -r`, `revert -r`, `undelete --at`, `undo`, locks and faults.
     undoes_trees: bool,
 }
 
@@ -381,6 +389,59 @@ impl Generator {
         self.remove_tree()?;
         let remedies: [Draw; 3] = [Self::undelete, Self::revert, Self::restore_files];
         self.pick(remedies)?(self).or_else(|| self.undelete())
+    }
+
+    /// Deletes, overwrites or moves a file, and undoes that.
+    fn undo(&mut self) -> Option<()> {
+        let key = self.regular_file().filter(|_| self.model.has_history && self.undoes_trees)?;
+        let (via, data, to) = (self.pick(INTERFACES)?, self.data(1), self.any_key());
+        self.make_parents(&key);
+        self.make_parents(&to);
+        let (accident, moved_to) = match self.rng.random_range(0..3) {
+            0 if to != key => (Step::Rename { via, from: key.clone(), to: to.clone() }, Some(to)),
+            1 => (Step::Write { via, key: key.clone(), data, mode: 0o600 }, None),
+            _ => (Step::Remove { via, key: key.clone() }, None),
+        };
+        let before = Point::Time(self.id());
+        self.extend([Step::Record(before), accident]);
+        self.push(Step::Undo { key, before, moved_to })
+    }
+
+    fn master(&mut self) -> Option<&'static str> {
+        if self.steps.contains(&Step::LoseMasters) { Some(MASTERS[0]) } else { self.pick(MASTERS) }
+    }
+
+    /// Changes files while one clock is wrong, and then reads the states before and after that.
+    fn wrong_clock(&mut self) -> Option<()> {
+        let master = self.master().filter(|_| self.model.has_history && self.undoes_trees)?;
+        let daemon = if self.rng.random() { Some(master) } else { self.pick([None, Some("mount"), Some("s3")])? };
+        let limit = if daemon == Some("s3") { MAX_GATEWAY_OFFSET } else { YEAR_SECONDS };
+        let seconds = self.pick(CLOCK_OFFSETS)?.clamp(-limit, limit);
+        let [before, after] = [self.id(), self.id()].map(Point::Time);
+        self.extend([Step::Record(before), Step::ShiftClock { daemon, seconds }]);
+        self.remove();
+        self.write();
+        self.extend([Step::ShiftClock { daemon, seconds: 0 }, Step::Record(after)]);
+        self.write();
+        self.push(Step::VerifyPoint(before));
+        self.push(Step::VerifyPoint(after))
+    }
+
+    fn shortage(&mut self) -> Option<()> {
+        let master = self.master().filter(|_| self.undoes_trees)?;
+        let daemon = self.pick([master, master, "node-1"])?;
+        self.push(Step::RunShortOfSpace(daemon));
+        self.verify_point()
+    }
+
+    /// Tries to destroy a locked snapshot, with the help of a master whose clock is ahead.
+    fn locked_snapshot(&mut self) -> Option<()> {
+        let (daemon, point) = (Some(self.master().filter(|_| self.undoes_trees)?), Point::Snapshot(self.id()));
+        self.extend([Step::Record(point), Step::LockSnapshot(point)]);
+        self.purge();
+        self.extend([Step::VerifyPoint(point), Step::ShiftClock { daemon, seconds: YEAR_SECONDS }]);
+        self.push(Step::DeleteSnapshot(point));
+        self.push(Step::ShiftClock { daemon, seconds: 0 })
     }
 
     fn recode(&mut self) -> Option<()> {

@@ -202,7 +202,15 @@ impl Model {
                 self.master_backup = Some(Rc::new(self.clone()));
             }
             Step::LoseMasters => self.lose_masters(),
-            Step::SetLayout(_) | Step::PruneBackups | Step::Verify | Step::VerifyPoint(_) | Step::Settle => {}
+            Step::Undo { key, before, moved_to } => self.undo(key, *before, moved_to.as_deref()),
+            Step::LockSnapshot(_)
+            | Step::ShiftClock { .. }
+            | Step::RunShortOfSpace(_)
+            | Step::SetLayout(_)
+            | Step::PruneBackups
+            | Step::Verify
+            | Step::VerifyPoint(_)
+            | Step::Settle => {}
         }
     }
 
@@ -404,6 +412,16 @@ impl Model {
         settings.remove(&setting);
         settings.extend(is_set.then_some((setting, true)));
         self.former_settings.extend(is_set.then(|| (key.to_owned(), setting)));
+    }
+
+    /// Moves the file back, and restores whatever the change replaced.
+    fn undo(&mut self, key: &str, before: Point, moved_to: Option<&str>) {
+        if let Some(moved_to) = moved_to {
+            self.rename(moved_to, key);
+        }
+        for key in moved_to.into_iter().chain([key]) {
+            self.apply(&Step::Revert { scope: key.to_owned(), at: before });
+        }
     }
 
     fn set_part(&mut self, key: &str, index: usize, bytes: Bytes) {

@@ -6,6 +6,9 @@
 use bytes::Bytes;
 use cairn_tests::workload::random_bytes;
 
+/// Only the first remains after [`Step::LoseMasters`].
+pub(super) const MASTERS: [&str; 3] = ["master-1", "master-2", "master-3"];
+
 /// The interface through which a step changes data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Via {
@@ -134,6 +137,12 @@ pub(super) enum Step {
         scope: String,
         at: Point,
     },
+    /// Undoes the last change of the file `key`, which came right after the point `before`.
+    Undo {
+        key: String,
+        before: Point,
+        moved_to: Option<String>,
+    },
     Recode {
         scope: String,
         layout: &'static str,
@@ -157,7 +166,17 @@ pub(super) enum Step {
     CompleteUpload(String),
     AbortUpload(String),
     Record(Point),
+    /// Locks a snapshot for some seconds.
+    LockSnapshot(Point),
+    /// Repeats the deletion until a lock has ended.
     DeleteSnapshot(Point),
+    /// Sets the offset of a daemon's wall clock, or else of the commands' clock.
+    ShiftClock {
+        daemon: Option<&'static str>,
+        seconds: i64,
+    },
+    /// Leaves a daemon little free space for some seconds.
+    RunShortOfSpace(&'static str),
     SetHistory(bool),
     SetLayout(&'static str),
     /// Sets a quota that the run cannot reach.

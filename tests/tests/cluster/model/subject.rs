@@ -4,15 +4,16 @@ use std::collections::BTreeMap;
 use std::fs::{self, File, Permissions};
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use cairn_tests::host_readings::HostReadings;
 use cairn_tests::s3_client::{PayloadSigning, S3Client, S3Endpoint, Upload};
 use cairn_tests::{ClusterOptions, CommandOutput, DevCluster, fuse, wait};
 use nix::unistd::{getegid, geteuid};
 use serde_json::Value;
 
 use super::state::SENTINEL;
-use super::step::Point;
+use super::step::{MASTERS, Point};
 
 /// Timeout for background work.
 pub(super) const DEADLINE: Duration = Duration::from_mins(2);
@@ -27,6 +28,7 @@ const OTHER_OWNER: (u32, u32) = (4242, 4343);
 
 pub(super) struct Subject {
     pub(super) cluster: DevCluster,
+    pub(super) readings: HostReadings,
     pub(super) s3: S3Client,
     /// Each upload with the `ETag`s of its parts, by its id in the model.
     pub(super) uploads: BTreeMap<u64, (Upload, BTreeMap<usize, String>)>,
@@ -34,13 +36,17 @@ pub(super) struct Subject {
     pub(super) etags: BTreeMap<u64, String>,
     /// The argument of `--at` for each point.
     pub(super) points: BTreeMap<Point, String>,
+    /// The earliest end of each snapshot's lock.
+    pub(super) locks: BTreeMap<Point, Instant>,
     /// The first violation of each rule, for rules after whose violation the run can continue.
     pub(super) findings: Vec<(&'static str, String)>,
 }
 
 impl Subject {
     pub(super) fn start() -> Self {
-        let cluster = DevCluster::start(ClusterOptions::small().s3().mounted_with_directories());
+        let readings = HostReadings::compile();
+        let options = ClusterOptions::small().masters(MASTERS.len()).preloading(readings.library());
+        let cluster = DevCluster::start(options.s3().mounted_with_directories());
         cluster.run(&["settings", "set", "--cell-size", "16KiB", "--collection-grace", "1s"]).expect_success();
         let sentinel = File::create(cluster.mount_path().join(SENTINEL)).unwrap();
         sentinel.set_permissions(Permissions::from_mode(0o600)).unwrap();
@@ -48,6 +54,8 @@ impl Subject {
         Self {
             s3: S3Client::new(S3Endpoint::from_env_file(&cluster.dir().join("s3.env")), PayloadSigning::Unsigned),
             cluster,
+            readings,
+            locks: BTreeMap::new(),
             uploads: BTreeMap::new(),
             etags: BTreeMap::new(),
             points: BTreeMap::new(),
