@@ -108,11 +108,11 @@ impl UndoArguments {
         let now = HeldState::new(&client.view(), &pattern).await?.index;
         let pause_ms = u64::try_from(self.pause.unwrap_or(DEFAULT_PAUSE).as_millis()).unwrap_or(u64::MAX);
         let search = Search { number: self.change, pause_ms, includes_routine: self.all };
-        let (events, complete_ms) = search.read(client, place, prefix, now).await?;
+        let (events, border_ms) = search.read(client, place, prefix, now).await?;
         let changes = search.changes(&events);
         let chosen = choose(&changes, self.change).ok_or_else(|| self.explain_no_change(place, &events))?;
         let mut listed: Vec<&Change<'_>> =
-            changes.iter().filter(|change| change.first().at_ms >= complete_ms).collect();
+            changes.iter().filter(|change| !border_ms.contains(&change.first().at_ms)).collect();
         listed.sort_by_key(|change| (change.number() != chosen.number(), change.is_minor));
         listed.truncate(self.limit);
         listed.sort_by_key(|change| std::cmp::Reverse(change.last().index));

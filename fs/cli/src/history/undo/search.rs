@@ -1,6 +1,7 @@
 //! Reads the history backwards until it has the change to undo.
 
 use std::collections::HashSet;
+use std::ops::Range;
 
 use cairn_client::{ChangedKey, Client};
 use cairn_proto::records::Key;
@@ -31,14 +32,14 @@ impl Search {
     }
 
     /// Reads the events of `place`, whose keys begin with `prefix`, up to log index `through_index`. Also returns the
-    /// time before which changes may be incomplete.
+    /// times at which changes may be incomplete. Later changes can have earlier times, if the date has stepped back.
     pub(super) async fn read(
         self,
         client: &Client,
         place: &Place,
         prefix: &str,
         through_index: u64,
-    ) -> Result<(Events, u64), Failure> {
+    ) -> Result<(Events, Range<u64>), Failure> {
         let too_old = || {
             Failure::Incomplete(
                 "the elected master is too old; upgrade it, or use cairn changes and cairn revert -r".to_owned(),
@@ -73,13 +74,13 @@ impl Search {
             let (is_last, is_full) = (request.through_index == 0, events.all.len() >= EVENTS_LIMIT);
             if is_last || is_full || (pages >= FIRST_PAGES && pages.is_power_of_two()) {
                 events.sort();
-                let complete_ms =
-                    if is_last { 0 } else { page.reached_ms.saturating_add(self.pause_ms).saturating_add(BUSY_MS) };
+                let margin_ms = if is_last { 0 } else { self.pause_ms.saturating_add(BUSY_MS) };
+                let border_ms = page.reached_ms.saturating_sub(margin_ms)..page.reached_ms.saturating_add(margin_ms);
                 let is_final = |change: &Change<'_>| {
-                    change.first().at_ms >= complete_ms && (self.number.is_some() || !change.is_minor)
+                    !border_ms.contains(&change.first().at_ms) && (self.number.is_some() || !change.is_minor)
                 };
                 if is_last || choose(&self.changes(&events), self.number).is_some_and(is_final) {
-                    return Ok((events, complete_ms));
+                    return Ok((events, border_ms));
                 }
             }
             if is_full {
