@@ -60,8 +60,8 @@ impl Crossings {
         crossings
     }
 
-    /// Reads the moves between both states from the timeline. Returns `None` if that does not reach back far enough.
-    async fn read(states: Comparison<'_>, prefix: &str) -> Result<Option<Self>, Failure> {
+    /// Reads the moves between both states from the timeline. Also returns whether that has all of them.
+    async fn read(states: Comparison<'_>, prefix: &str) -> Result<(Self, bool), Failure> {
         let [after_index, through_index] = [states.wanted, states.current].map(|view| view.index().unwrap_or_default());
         let mut request = ListKeyChangesRequest {
             prefix: prefix.to_owned(),
@@ -70,12 +70,12 @@ impl Crossings {
             only_moves: true,
             ..Default::default()
         };
-        let mut moves = Vec::new();
+        let (mut moves, mut is_complete) = (Vec::new(), true);
         while request.through_index != 0 {
             let page = states.current.client().key_changes(&mut request).await?;
-            let Some(page) = page.filter(|page| page.oldest_index <= after_index && moves.len() < MOVES_LIMIT) else {
-                return Ok(None);
-            };
+            let page = page.filter(|_| moves.len() < MOVES_LIMIT);
+            is_complete &= page.as_ref().is_some_and(|page| page.oldest_index <= after_index);
+            let Some(page) = page else { break };
             for change in
                 page.changes.into_iter().filter(|change| change.moved_from.is_some() && change.index > after_index)
             {
@@ -83,7 +83,7 @@ impl Crossings {
             }
         }
         moves.sort_by_key(|change| change.index);
-        Ok(Some(Self::of(&moves, prefix)))
+        Ok((Self::of(&moves, prefix), is_complete))
     }
 
     /// Searches all keys of the wanted state for the files that are new in the tree.
@@ -126,11 +126,13 @@ impl BorderMoves {
     /// Finds the moves. Fails if a file that was moved in cannot return.
     pub(super) async fn find(states: Comparison<'_>, prefix: &str) -> Result<Self, Failure> {
         let crossings = match Crossings::read(states, prefix).await? {
-            Some(crossings) => crossings,
-            None => match Crossings::search(states, prefix).await {
+            (crossings, true) => crossings,
+            (recent, false) => match Crossings::search(states, prefix).await {
                 Err(error) if !error.is_no_answer() => {
-                    console::warning(format_args!("files that were moved into the tree count as new: {error}"));
-                    Crossings::default()
+                    console::warning(format_args!(
+                        "files that were moved in before the history begins count as new: {error}"
+                    ));
+                    recent
                 }
                 crossings => crossings?,
             },

@@ -245,5 +245,10 @@ run("settings", "set", "--history", "off"), run(*revert, "kept")
 assert keys("*thesis/?") == ["thesis/1", "thesis/2"]
 run("mv", "-r", "thesis/", "project/thesis/"), run(*revert, "kept", "--ignore-moves")
 assert "thesis" not in run("ls")
+
+run("snapshot", "create", "part", "--prefix", "project/"), put("outside", b"text")
+until(lambda: not run("changes", "outside").count("created"))
+run("settings", "set", "--history", "1d"), run("mv", "outside", "project/inside")
+assert "before the history begins" in run(*revert, "part") and stored("outside") == b"text"
 "#);
 }
