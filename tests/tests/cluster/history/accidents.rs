@@ -132,10 +132,19 @@ project.check(expected, project.rows)
 change("rm -rf project/.git; echo new > project/new")
 recipe("Return a tree to an earlier state", **{"point:5210": point, "# shows": "|| test $? = 2 #"})
 project.check(expected, rows)
-sections["Snapshots"] = sections["Snapshots"][:1]
+sections["Schedules"] = [sections["Snapshots"].pop()]
 recipe("Snapshots"), project.check(expected, rows)
 recipe("Delete permanently"), run("undo", "project", code=3), run("versions", "project/live.db", code=3)
-assert all("snapshot" in title.lower() for title, blocks in sections.items() if blocks), "a recipe has no test"
+
+project = Project("locked")
+expected, listed = files("locked"), lambda: re.findall(r"daily-[\w-]+", run("snapshot", "list"))
+with project.live():
+    rows = project.rows
+    recipe("Schedules"), until(listed)
+run("rm", "-r", "locked", "--purge", "--yes", code=5), run("snapshot", "delete", min(listed()), "--yes", code=1)
+until(lambda: not os.path.exists("locked"))
+run("revert", "-r", "locked", "--at", min(listed()), "--yes"), project.check(expected, rows)
+assert not any(sections.values()), "a recipe has no test"
 "##;
     run(&format!("page = {}{script}", serde_json::Value::from(page)));
 }
