@@ -24,7 +24,7 @@ impl HostReadings {
 
     /// Sets the offset of the wall clock of `process`, or else of all processes that start later.
     pub fn shift_clock(&self, process: Option<Process>, seconds: i64) {
-        self.0.mark(&format!("clock-{}", process.map_or(0, |process| process.id())), &seconds.to_string());
+        self.0.mark(&format!("clock-{}", process.map_or(0, Process::id)), &seconds.to_string());
     }
 
     /// Sets the free space that `process` finds on every disk, or returns to the true value. No write fails.

@@ -97,7 +97,7 @@ impl KeyClient {
     /// Restarts the master, with a wall clock that is then ahead by a further `ms`.
     pub(crate) async fn restart_after(self, ms: i64) -> Self {
         self.shift_clock(ms);
-        let restarted = self.elect_again().await;
+        let restarted = Box::pin(self.elect_again()).await;
         restarted.pass(Duration::from_secs(1)).await;
         restarted
     }

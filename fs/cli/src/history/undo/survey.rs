@@ -164,7 +164,7 @@ impl Survey {
             |states: &&KeyStates| number(states.wanted.file).is_some_and(|file| self.damaged.contains(&file));
         let Some(states) = self.keys.get(database).filter(is_damaged).cloned() else {
             for journal in journals_of(database) {
-                if self.keys.get(&journal).filter(is_damaged).is_some() {
+                if self.keys.get(&journal).as_ref().is_some_and(is_damaged) {
                     self.keys
                         .entry(journal)
                         .and_modify(|states| states.doubt = Some("is a journal, and can damage its database"));

@@ -74,6 +74,7 @@ impl HistorySize {
 
 /// The space of one node that accepts writes, or would if it were not full.
 #[derive(Debug, Clone, Copy)]
+#[allow(clippy::struct_field_names, reason = "names end in their unit")]
 struct NodeSpace {
     free_bytes: u64,
     limit_bytes: u64,
