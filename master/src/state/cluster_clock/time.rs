@@ -86,7 +86,11 @@ impl ClusterTime {
     /// Returns the part of the recent steps that neither downtime nor a later step explains, or 0.
     pub(super) fn recent_correction_ms(&self) -> i64 {
         let first = self.steps.partition_point(|step| step.run_ms + REPORT_PERIOD_MS < self.run_ms);
-        Some(self.eras[first].error_ms).filter(|error| error.unsigned_abs() >= REPORTED_STEP_MS).unwrap_or(0)
+        // Downtime can explain a later step back, but not a later jump forward.
+        let restarts = self.steps[first..].iter().take_while(|step| !step.is_jump && step.size_ms() >= 0).count();
+        Some(self.eras[first].error_ms.min(0) + self.eras[first + restarts].error_ms.max(0))
+            .filter(|error| error.unsigned_abs() >= REPORTED_STEP_MS)
+            .unwrap_or(0)
     }
 
     /// Returns whether the times that an older master recorded have yet to be checked.
@@ -106,4 +110,13 @@ impl ClusterTime {
 
 fn span(ms: i64) -> Duration {
     Duration::from_millis(ms.max(0).unsigned_abs())
+}
+
+#[test]
+fn jump_after_a_restart_is_reported_unless_it_corrects_it() {
+    let restart = Step { index: 1, from_ms: 0, to_ms: 100_000, ..Step::default() };
+    for (to_ms, expected) in [(300_000, 200_000), (0, 0)] {
+        let jump = Step { index: 2, from_ms: 100_000, to_ms, is_jump: true, ..restart };
+        assert_eq!(ClusterTime::new(to_ms, 0, 0, vec![restart, jump]).recent_correction_ms(), expected);
+    }
 }
