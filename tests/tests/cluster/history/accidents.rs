@@ -256,7 +256,7 @@ run("mv", "-r", "thesis/", "project/thesis/"), run(*revert, "kept", "--ignore-mo
 assert "thesis" not in run("ls")
 
 run("snapshot", "create", "part", "--prefix", "project/"), put("outside", b"text")
-until(lambda: not run("changes", "outside").count("created"))
+put("outside", b"text"), until(lambda: len(run("versions", "outside", "--json").splitlines()) == 1)
 run("settings", "set", "--history", "1d"), run("mv", "outside", "project/inside")
 assert "before the history begins" in run(*revert, "part") and stored("outside") == b"text"
 "#);
