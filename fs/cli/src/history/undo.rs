@@ -117,11 +117,6 @@ impl UndoArguments {
         listed.truncate(self.limit);
         listed.sort_by_key(|change| std::cmp::Reverse(change.last().index));
         let earlier = changes.iter().find(|other| !other.is_minor && other.last().index < chosen.first().index);
-        if let Some((earlier, pause)) = earlier.and_then(|other| Some((other.number(), chosen.pause_to_join(other)?))) {
-            console::message(format_args!(
-                "cairn: undo: if change {earlier} belongs to the same accident, add --pause {pause}s"
-            ));
-        }
         // The second session holds the past, and its name marks the keys that it changes as one change.
         let reverse = async |writer: &Client| {
             let past = HeldState::new(&writer.view_at_index(chosen.first().index - 1), &pattern).await?;
@@ -134,7 +129,16 @@ impl UndoArguments {
             let report = Report::new(&listed, chosen, &plan, &events);
             Box::pin(self.confirm_and_apply(writer, place, &plan, report, [chosen.number(), now])).await
         };
-        Box::pin(self.cluster.with_client(&format!("{UNDO_PROGRAM}{now}"), reverse)).await
+        let outcome = Box::pin(self.cluster.with_client(&format!("{UNDO_PROGRAM}{now}"), reverse)).await;
+        let earlier = changes.iter().skip_while(|change| change.number() != chosen.number()).skip(1);
+        if let Some(other) = earlier.take_while(|it| !it.has(Kind::Restore)).find(|it| chosen.may_hide(it)) {
+            let (number, keys) = (other.number(), plural(other.events.len() as u64, "key"));
+            console::warning(format_args!(
+                "this omits the earlier change {number} of {keys}; if that belongs to the accident, run: {}",
+                self.command(&place.argument, number)
+            ));
+        }
+        outcome
     }
 
     async fn confirm_and_apply(
@@ -175,13 +179,19 @@ impl UndoArguments {
         console::print_result(self.json, &report, || match remaining {
             0 if !has_work => format!("change {number} is already undone; choose another one with --change"),
             0 => format!("change {number} is undone{}", report.settings.suffix()),
+            _ if failed.len() >= plan.actions.len() => {
+                format!("no file was changed; {} of change {number} did not return", plural(remaining, "key"))
+            }
             _ => {
                 format!("change {number} is undone except for {}{}", plural(remaining, "key"), report.settings.suffix())
             }
         })?;
         if !plan.conflicts.is_empty() {
-            let next_step =
-                if self.overwrite { "" } else { "; to replace the later work, stop its writers and add --overwrite" };
+            let next_step = if self.overwrite {
+                String::new()
+            } else {
+                format!("; to replace later work, stop its writers and repeat with --change {number} --overwrite")
+            };
             return Err(Failure::Incomplete(format!(
                 "skipped {}{next_step}",
                 plural(plan.conflicts.len() as u64, "conflict")

@@ -15,6 +15,8 @@ pub(super) const UNDO_PROGRAM: &str = "undo-";
 /// A key is busy while it is rewritten or deleted this often within [`BUSY_MS`].
 const BUSY_CHANGES: usize = 5;
 pub(super) const BUSY_MS: u64 = 60_000;
+/// It is also busy if three changes are evenly spaced, within one part in this many.
+const JITTER_DIVISOR: u64 = 20;
 /// A file is young for this long after its creation.
 pub(super) const YOUNG_MS: u64 = 1000;
 
@@ -89,11 +91,17 @@ impl Events {
             let moved = if event.moved_from.is_some() { event.after } else { event.before };
             let is_new = moved.is_some_and(|file| births.contains_key(&file.entry.file));
             let source = event.moved_from.as_ref().unwrap_or(&event.key);
-            let kind = kind_of(event, is_new && is_temporary(source));
+            let target = event.moved_to.as_ref().unwrap_or(&event.key);
+            let is_draft =
+                young_since(moved).is_some() && source != target && source.as_str().starts_with(target.as_str());
+            let kind = kind_of(event, is_draft || (is_new && is_temporary(source)));
             let is_routine = !includes_routine
                 && match kind {
                     Kind::Delete => {
-                        self.is_journal(&event.key) || self.is_editor_backup(event) || (is_new && is_temporary(source))
+                        self.is_journal(&event.key)
+                            || self.is_editor_backup(event)
+                            || ((young_since(moved).is_some() || (is_new && is_in_repository(source)))
+                                && is_temporary(source))
                     }
                     Kind::Access => event.is_inexact || (is_new && is_temporary(source)),
                     Kind::Overwrite => event.is_inexact || self.is_transaction(event),
@@ -107,6 +115,8 @@ impl Events {
             let is_minor = young_since.is_some()
                 || match kind {
                     Kind::Copy => event.before.is_none(),
+                    Kind::Delete => is_rotated_log(source) || (is_new && is_temporary(source)),
+                    Kind::Move => is_rotated_log(target) && file_name(source) != file_name(target),
                     Kind::Overwrite => is_in_repository(&event.key),
                     Kind::Access => is_new && self.finishes_copy(event),
                     _ => false,
@@ -114,7 +124,7 @@ impl Events {
             Meaning { kind, is_routine, is_minor, young_since }
         };
         let mut meanings: Vec<Meaning> = self.all.iter().map(meaning).collect();
-        for positions in self.by_key.values().filter(|positions| !includes_routine && positions.len() >= BUSY_CHANGES) {
+        for positions in self.by_key.values().filter(|positions| !includes_routine && positions.len() > 1) {
             self.mark_busy(positions, &mut meanings);
         }
         meanings
@@ -152,11 +162,15 @@ impl Events {
                 alike.entry((kind, is_truncation(event), &event.host, &event.program)).or_default().push(position);
             }
         }
-        for window in alike.values().flat_map(|positions| positions.windows(BUSY_CHANGES)) {
-            if self.all[window[0]].at_ms.abs_diff(self.all[window[BUSY_CHANGES - 1]].at_ms) < BUSY_MS {
-                for &position in window {
-                    meanings[position].is_routine = true;
-                }
+        let gap_ms = |one: usize, other: usize| self.all[one].at_ms.abs_diff(self.all[other].at_ms);
+        for positions in alike.values() {
+            let frequent = positions.windows(BUSY_CHANGES).filter(|it| gap_ms(it[0], it[BUSY_CHANGES - 1]) < BUSY_MS);
+            let periodic = positions.windows(3).filter(|it| {
+                let (first, second) = (gap_ms(it[0], it[1]), gap_ms(it[1], it[2]));
+                first * BUSY_CHANGES as u64 >= BUSY_MS && first.abs_diff(second) < first / JITTER_DIVISOR
+            });
+            for &position in frequent.chain(periodic).flatten() {
+                meanings[position].is_routine = true;
             }
         }
     }
@@ -210,12 +224,19 @@ fn is_temporary(key: &Key) -> bool {
     }
 }
 
+/// Returns whether `key` is named like `app.log.1` or `app.log-20260131.gz`.
+fn is_rotated_log(key: &Key) -> bool {
+    let suffix = file_name(key).rsplit_once(".log").and_then(|(_, end)| end.strip_prefix(['.', '-']));
+    suffix.is_some_and(|suffix| suffix.starts_with(|first: char| first.is_ascii_digit()))
+}
+
 /// Returns whether `source` is the name under which rsync writes `target`.
 fn is_from_rsync(source: &Key, target: &Key) -> bool {
     let parts = file_name(source).strip_prefix('.').and_then(|name| name.rsplit_once('.'));
-    parts.is_some_and(|(name, end)| {
-        is_random(end) && name.trim_start_matches('.') == file_name(target).trim_start_matches('.')
-    })
+    source.as_str().contains(".~tmp~/")
+        || parts.is_some_and(|(name, end)| {
+            is_random(end) && name.trim_start_matches('.') == file_name(target).trim_start_matches('.')
+        })
 }
 
 /// Returns whether `mkstemp` could have chosen `text`.

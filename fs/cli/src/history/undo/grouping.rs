@@ -11,8 +11,12 @@ use crate::files::key_streams::is_marker;
 /// A long command may stall, as during an election. So the pause that ends it grows with this many events, up to a limit.
 const EVENTS_PER_PAUSE: u64 = 200;
 const PAUSES_LIMIT: u64 = 10;
-/// A change that follows a similar one within this time may be the rest of a stalled command.
+/// A change that follows another within this time may be the rest of a stalled command.
 const STALL_MS: u64 = 10_000;
+/// A file appears when its transfer ends. So a pause may also last as long as that takes on a slow link, up to a stall.
+const SLOW_LINK_BYTES_PER_MS: u64 = 8;
+/// A larger change within this time before the chosen one may be the accident.
+const RECENT_MS: u64 = 600_000;
 /// Number of neighboring changes with which an event or a change is compared.
 const NEIGHBORS_LIMIT: usize = 64;
 
@@ -49,13 +53,22 @@ impl<'a> Change<'a> {
         self.kinds.contains(&kind)
     }
 
-    /// Returns the pause in seconds that would join `earlier` with this change, if both may be one stalled command.
-    pub(super) fn pause_to_join(&self, earlier: &Self) -> Option<u64> {
-        let (end, start) = (earlier.last(), self.first());
-        let is_similar = client(end) == client(start) && !earlier.kinds.is_disjoint(&self.kinds);
-        let gap_ms = end.at_ms.abs_diff(start.at_ms);
-        (is_similar && end.index < start.index && end.key != start.key && gap_ms < STALL_MS)
-            .then_some(gap_ms / 1000 + 1)
+    /// Returns whether the `earlier` change may be the accident, or another part of it.
+    pub(super) fn may_hide(&self, earlier: &Self) -> bool {
+        let limit_ms = if earlier.events.len() > self.events.len() { RECENT_MS } else { STALL_MS };
+        !earlier.is_minor && earlier.last().at_ms.abs_diff(self.first().at_ms) < limit_ms
+    }
+
+    /// Returns the pause that a command of this size may have.
+    fn pause_ms(&self, base_ms: u64) -> u64 {
+        base_ms.saturating_mul((1 + self.events.len() as u64 / EVENTS_PER_PAUSE).min(PAUSES_LIMIT))
+    }
+
+    /// Returns whether `later` may be the `--delete-after` of this copy: it spares the files that the copy replaced.
+    fn is_pruned_by(&self, later: &Self) -> bool {
+        let replaced = self.events.iter().filter(|event| event.moved_from.is_some() && event.before.is_some());
+        let replaced: HashSet<_> = replaced.map(|event| &event.key).collect();
+        later.has(Kind::Delete) && !replaced.is_empty() && later.events.iter().all(|it| !replaced.contains(&it.key))
     }
 
     /// Returns whether `later`, which did not begin earlier, is another part of the same command.
@@ -63,14 +76,22 @@ impl<'a> Change<'a> {
         let (start, end) = (later.first(), later.last());
         let next = self.events.get(self.events.partition_point(|event| event.index < start.index));
         // rsync deletes before it copies, and sets the modes of directories last.
-        let is_near = start.at_ms.abs_diff(self.last().at_ms) < pause_ms;
+        let gap_ms = start.at_ms.abs_diff(self.last().at_ms);
         let is_rsync = if later.has(Kind::Copy) {
+            let is_near = gap_ms < pause_ms.saturating_add(transfer_ms(start, pause_ms));
             next.is_some() || (is_near && (self.has(Kind::Delete) || self.has(Kind::Access)))
         } else {
-            self.has(Kind::Copy) && (next.is_some() || (is_near && later.has(Kind::Access) && is_marker(&end.key)))
+            let is_ending = || (later.has(Kind::Access) && is_marker(&end.key)) || self.is_pruned_by(later);
+            self.has(Kind::Copy) && (next.is_some() || (gap_ms < pause_ms && is_ending()))
         };
+        // A command may stall before it has become long.
+        let has_stalled = self.kinds == later.kinds
+            && self.has(Kind::Delete)
+            && self.is_minor == later.is_minor
+            && (pause_ms..later.pause_ms(pause_ms)).contains(&gap_ms);
         let alternates = self.is_minor == later.is_minor && next.is_some_and(|next| next.index <= end.index);
-        client(self.first()) == client(start) && (self.first().index == start.index || alternates || is_rsync)
+        client(self.first()) == client(start)
+            && (self.first().index == start.index || alternates || is_rsync || has_stalled)
     }
 
     /// Returns whether an event that starts no change of its own belongs to this one. `removed` has the directories that
@@ -88,6 +109,11 @@ impl<'a> Change<'a> {
                 kind => !meaning.is_routine && self.has(kind) && is_during && existed,
             }
     }
+}
+
+fn transfer_ms(event: &ChangedKey, pause_ms: u64) -> u64 {
+    let bytes = event.after.map_or(0, |file| file.entry.size_bytes);
+    (bytes / SLOW_LINK_BYTES_PER_MS).min(STALL_MS).min(pause_ms.saturating_mul(PAUSES_LIMIT))
 }
 
 fn client(event: &ChangedKey) -> (&str, &str) {
@@ -131,9 +157,9 @@ fn runs(events: Vec<(&ChangedKey, Meaning)>, pause_ms: u64) -> Vec<Change<'_>> {
     for (event, Meaning { kind, is_minor, .. }) in events {
         let continues = |&number: &usize| {
             let (run, last) = (&runs[number], runs[number].last());
-            let pauses = (1 + run.events.len() as u64 / EVENTS_PER_PAUSE).min(PAUSES_LIMIT);
-            let is_near =
-                last.at_ms.abs_diff(event.at_ms) < pause_ms.saturating_mul(pauses) && restored_at <= last.index;
+            let extra_ms = if kind == Kind::Copy { transfer_ms(event, pause_ms) } else { 0 };
+            let is_near = last.at_ms.abs_diff(event.at_ms) < run.pause_ms(pause_ms).saturating_add(extra_ms)
+                && restored_at <= last.index;
             run.is_undo() || last.index == event.index || (is_near && !overwritten.contains(&(number, &event.key)))
         };
         let number = open.get(&(client(event), kind)).copied().filter(continues).unwrap_or(runs.len());

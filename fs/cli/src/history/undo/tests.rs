@@ -93,3 +93,23 @@ fn one_command_is_one_change() {
     assert_chosen("rm a; new d/; new other; new d/.b.Ab12Cd; mv d/.b.Ab12Cd d/b", "a d/ d/b");
     assert_chosen("write a; mv a x; write b; mv b y", "a x a b y b");
 }
+
+#[test]
+fn status_files_and_log_rotation_hide_no_accident() {
+    let replaced = "new s.new; mv s.new s; 2000; ".repeat(6);
+    assert_chosen(&format!("{replaced} rm a; {replaced} 0"), "a");
+    assert_chosen("write s; 15000; write s; 5000; rm a; 10000; write s", "a");
+    assert_chosen("write s; 50000; write s; 5000; rm a; 10000; write s", "s");
+    assert_chosen("rm a; 2000; rm b.log.2; mv b.log.1 b.log.2; mv b.log b.log.1; new b.log", "a");
+    assert_chosen("new .b.swp; rm a; 5000; rm .b.swp", "a");
+}
+
+#[test]
+fn late_and_early_parts_belong_to_their_command() {
+    let copy = "new x; mv x a; 5000; new .a.Ab12Cd; mv .a.Ab12Cd a";
+    assert_chosen(&format!("{copy}; rm b"), "a b");
+    assert_chosen(&format!("{copy}; rm b; rm a"), "b a");
+    assert_chosen("new d/a.tmp; 5000; rm d/a.tmp; rm d/b; rm d/", "d/a.tmp d/b d/");
+    let names: Vec<String> = (0..600).map(|number| format!("f{number}")).collect();
+    assert_chosen(&format!("rm a; 3000; rm {}", names.join("; rm ")), &format!("a {}", names.join(" ")));
+}
