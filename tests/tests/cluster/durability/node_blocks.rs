@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use cairn_tests::bad_blocks::{BadBlocks, BlockFault};
 use cairn_tests::bare_cluster::{BareCluster, DaemonMode};
 use cairn_tests::small_disk::SmallDisk;
+use cairn_tests::status::FsckReport;
 use cairn_tests::wait;
 use nix::sys::signal::Signal;
 
@@ -101,6 +102,11 @@ fn renew_files(nodes: &mut SmallNodes) {
         nodes.put(key, size_bytes).unwrap();
     }
     nodes.cairn(&["rm", DELETED]).expect_success();
+    // A deletion that is lost with the log leaves an orphan, which stays until a later sweep.
+    wait::until_true_polling_slowly("the purged files are collected", DEADLINE, || {
+        let report: FsckReport = nodes.cairn(&["fsck", "--json"]).json();
+        report.deleted_blobs + report.garbage_chunks == 0
+    });
     // A scrub flushes the log to tables. This one is too slow to reach the damage.
     nodes.cairn(&["scrub", "start", NODE, "--rate", "1KiB"]).expect_success();
     wait::until_true("the cells are in tables", DEADLINE, || locate(nodes, Block::Log).is_none());
