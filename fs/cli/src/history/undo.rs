@@ -116,7 +116,6 @@ impl UndoArguments {
         listed.sort_by_key(|change| (change.number() != chosen.number(), change.is_minor));
         listed.truncate(self.limit);
         listed.sort_by_key(|change| std::cmp::Reverse(change.last().index));
-        let earlier = changes.iter().find(|other| !other.is_minor && other.last().index < chosen.first().index);
         // The second session holds the past, and its name marks the keys that it changes as one change.
         let reverse = async |writer: &Client| {
             let past = HeldState::new(&writer.view_at_index(chosen.first().index - 1), &pattern).await?;
@@ -131,7 +130,8 @@ impl UndoArguments {
         };
         let outcome = Box::pin(self.cluster.with_client(&format!("{UNDO_PROGRAM}{now}"), reverse)).await;
         let earlier = changes.iter().skip_while(|change| change.number() != chosen.number()).skip(1);
-        if let Some(other) = earlier.take_while(|it| !it.has(Kind::Restore)).find(|it| chosen.may_hide(it)) {
+        let hidden = earlier.take_while(|it| !it.has(Kind::Restore)).filter(|it| chosen.may_hide(it));
+        if let Some(other) = hidden.max_by_key(|it| (it.events.len(), it.number())) {
             let (number, keys) = (other.number(), plural(other.events.len() as u64, "key"));
             console::warning(format_args!(
                 "this omits the earlier change {number} of {keys}; if that belongs to the accident, run: {}",

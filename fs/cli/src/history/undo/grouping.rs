@@ -79,7 +79,7 @@ impl<'a> Change<'a> {
         let gap_ms = start.at_ms.abs_diff(self.last().at_ms);
         let is_rsync = if later.has(Kind::Copy) {
             let is_near = gap_ms < pause_ms.saturating_add(transfer_ms(start, pause_ms));
-            next.is_some() || (is_near && (self.has(Kind::Delete) || self.has(Kind::Access)))
+            next.is_some() || (is_near && self.has(Kind::Delete)) || (gap_ms < pause_ms && self.has(Kind::Access))
         } else {
             let is_ending = || (later.has(Kind::Access) && is_marker(&end.key)) || self.is_pruned_by(later);
             self.has(Kind::Copy) && (next.is_some() || (gap_ms < pause_ms && is_ending()))

@@ -24,6 +24,11 @@ fn events(script: &str) -> Events {
         let (before, after) = match words[0] {
             "new" => (None, Some(old)),
             "write" => (Some(old), Some(entry(old.entry.file, index, 100))),
+            "chmod" => {
+                let mut new = old;
+                new.entry.attributes.mode ^= 1;
+                (Some(old), Some(new))
+            }
             "empty" => (Some(old), Some(entry(old.entry.file, index, 0))),
             _ => (Some(old), None),
         };
@@ -82,6 +87,7 @@ fn wanted_work_just_before_and_after_stays() {
     assert_chosen("write a; mv b c; rm d; rm e; new f", "d e");
     assert_chosen("rm a; 1500; rm b", "b");
     assert_chosen("write a; write a", "a");
+    assert_chosen("new a; chmod d/; 985; new .a.Ab12Cd; mv .a.Ab12Cd a", "a");
     assert_chosen("rm a; write b; rm c", "a c");
     assert_chosen("new .a.Ab12Cd; mv .a.Ab12Cd a; rm b", "b");
 }
