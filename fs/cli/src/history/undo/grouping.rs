@@ -237,10 +237,21 @@ fn merge(mut runs: Vec<Change<'_>>, pause_ms: u64) -> Vec<Change<'_>> {
 /// events that destroyed nothing.
 fn complete_copy<'a>(change: &mut Change<'a>, others: &[(&'a ChangedKey, Meaning)]) {
     let (first, last) = (change.first(), change.last());
-    let during = &others[others.partition_point(|(event, _)| event.index < first.index)..];
+    let (before, during) = others.split_at(others.partition_point(|(event, _)| event.index < first.index));
+    // rsync may create directories before anything else.
+    let parents = |had_file: bool| -> HashSet<&'a str> {
+        let events = change.events.iter().copied().filter(|it| it.before.is_some() == had_file);
+        events
+            .filter(|it| it.moved_from.is_some() || it.after.is_none())
+            .flat_map(|it| parent_markers(it.key.as_str()))
+            .collect()
+    };
+    let filled = &parents(false) - &parents(true);
+    let before = before.iter().rev().take_while(|(event, _)| event.at_ms.abs_diff(first.at_ms) < YOUNG_MS);
+    let before = before.filter(|(event, _)| filled.contains(event.key.as_str()));
     let during = during.iter().take_while(|(event, _)| event.index <= last.index);
     let mut temporary = HashSet::new();
-    for &(event, meaning) in during.filter(|(event, _)| client(event) == client(first)) {
+    for &(event, meaning) in before.chain(during).filter(|(event, _)| client(event) == client(first)) {
         let has_no_data = is_marker(&event.key) || event.after.is_some_and(|file| !file.entry.attributes.is_regular());
         if event.moved_to.is_some() {
             temporary.insert(&event.key);

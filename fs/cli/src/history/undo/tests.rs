@@ -96,6 +96,7 @@ fn wanted_work_just_before_and_after_stays() {
 fn one_command_is_one_change() {
     assert_chosen("new d/a; rm d/a; rm d/b; new d/c; rm d/c; rm d/", "d/a d/b d/c d/");
     assert_chosen("new a; rm a", "a");
+    assert_chosen("new other/; new d/; rm a; new d/.b.Ab12Cd; mv d/.b.Ab12Cd d/b", "d/ a d/b");
     assert_chosen("rm a; new d/; new other; new d/.b.Ab12Cd; mv d/.b.Ab12Cd d/b", "a d/ d/b");
     assert_chosen("write a; mv a x; write b; mv b y", "a x a b y b");
 }
