@@ -46,9 +46,9 @@ async fn time_selects_the_right_state_or_none_after_a_wrong_clock() {
             let case = format!("{error_ms} ms, restarts {restarts:?}");
             let client = KeyClient::new(DAY).await;
             let before = change(&client).await;
-            let client = shift(client, error_ms, restarts[0]).await;
+            let client = Box::pin(shift(client, error_ms, restarts[0])).await;
             let during = [change(&client).await, change(&client).await];
-            let client = shift(client, -error_ms, restarts[1]).await;
+            let client = Box::pin(shift(client, -error_ms, restarts[1])).await;
             let after = [change(&client).await, change(&client).await];
             let truly = during.map(|(at_ms, index)| (at_ms.saturating_add_signed(-error_ms), index));
             for (at_ms, index) in [&during[..], &truly, &[before]].concat() {
