@@ -170,19 +170,24 @@ fn start_node(nodes: &mut SmallNodes) -> Result<(), String> {
 
 /// Damages the block, and follows the node's advice if it then refuses to start.
 fn damage(nodes: &mut SmallNodes, blocks: &BadBlocks, (block, fault, reader): Row) {
-    if block == Block::Log {
-        nodes.put(LATEST, SMALL_BYTES).unwrap();
-    } else if let Block::File(DEVICE_FILE, _) = block {
+    if let Block::File(DEVICE_FILE, _) = block {
         let dir = nodes.cluster.data(NODE).display().to_string();
         nodes.cluster.configure(NODE, "devices", vec![toml::toml! { name = "disk" dir = dir }]);
         nodes.cluster.kill(NODE);
         start_node(nodes).unwrap();
     }
-    // A compaction must not delete the file meanwhile.
     let process = nodes.cluster.process(NODE).unwrap();
-    process.signal(Signal::SIGSTOP);
-    process.wait_stopped(DEADLINE);
-    let (path, offset) = locate(nodes, block).expect("no file has the block");
+    // A flush may empty the log before the node stops.
+    let (path, offset) = wait::until("a file has the block", DEADLINE, || {
+        process.signal(Signal::SIGCONT);
+        if block == Block::Log {
+            nodes.put(LATEST, SMALL_BYTES).unwrap();
+        }
+        // A compaction must not delete the file meanwhile.
+        process.signal(Signal::SIGSTOP);
+        process.wait_stopped(DEADLINE);
+        locate(nodes, block)
+    });
     let original = fs::read(&path).unwrap();
     blocks.damage(&path, offset, fault);
     if reader != Reader::Start {
