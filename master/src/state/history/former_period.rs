@@ -51,7 +51,7 @@ impl FormerPeriod {
             session.delete(keys::FORMER_PERIOD);
             return Ok(Duration::ZERO);
         }
-        // A script that repeats the setting must not prolong the grace time for ever.
+        // Repeating the setting must not extend the grace time.
         if new >= current {
             return Ok(former.grace_left);
         }

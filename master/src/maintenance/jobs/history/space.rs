@@ -41,7 +41,7 @@ const MASTER_STEP_DIVISOR: u64 = 4;
 /// An estimate of the records of one version on a master's disk, without inline data.
 const VERSION_BYTES: u64 = 1024;
 
-/// What the whole history would free.
+/// The space that the history uses.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct HistorySize {
     versions: u64,
