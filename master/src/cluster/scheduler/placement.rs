@@ -187,6 +187,21 @@ mod tests {
     }
 
     #[test]
+    fn small_files_are_spread_evenly() {
+        let (nodes, layout, mut random) = (nodes(&[1000; 6]), layout(4, 2), StdRng::seed_from_u64(1));
+        let mut counts = [0_u32; 6];
+        for _ in 0..10_000 {
+            let placement = place(&nodes, &[], &layout, 1, Score::Hybrid, &mut random).unwrap();
+            // A small file has only the first data chunk and the code chunks.
+            for chunk in [0, 4, 5] {
+                counts[nodes.iter().position(|node| Some(node.node) == placement[chunk]).unwrap()] += 1;
+            }
+        }
+        // The standard deviation is 50.
+        assert!(counts.iter().all(|count| count.abs_diff(5000) <= 300), "{counts:?}");
+    }
+
+    #[test]
     fn a_hole_is_the_highest_data_chunk() {
         assert_eq!(holes(&placed(&layout(4, 2), 5).unwrap()), [3]);
         assert_eq!(holes(&placed(&layout(4, 3), 5).unwrap()), [2, 3]);

@@ -57,7 +57,10 @@ fn small_files_fill_equal_nodes_evenly() {
     // Each file has one data chunk and two code chunks.
     let mean = files * 3 / 6;
     assert_eq!(chunks.values().sum::<u64>(), files * 3);
-    assert!(chunks.values().all(|count| count.abs_diff(mean) <= mean / TOLERANCE_DIVISOR), "{chunks:?}");
+    // A node gets a chunk of each file with probability 1/2. Some node exceeds six standard deviations of that binomial
+    // distribution in fewer than one of ten million runs.
+    let tolerance = 6 * files.isqrt() / 2;
+    assert!(chunks.values().all(|count| count.abs_diff(mean) <= tolerance), "{chunks:?}");
 }
 
 /// Returns the size of the chunks that the metadata assigns to each node.
