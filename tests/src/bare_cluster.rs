@@ -18,7 +18,7 @@ use crate::foreground_daemon::ForegroundDaemon;
 use crate::fuse::notice;
 use crate::offset_clock::OffsetClock;
 use crate::process::Process;
-use crate::wait;
+use crate::{COMMAND_DEADLINE, CommandOutput, wait};
 
 /// Timeout for a daemon to exit after a signal.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(20);
@@ -260,6 +260,20 @@ impl BareCluster {
     #[must_use]
     pub fn addresses(&self) -> Vec<String> {
         self.members.iter().map(|(_, address)| address.clone()).collect()
+    }
+
+    /// Returns a `cairn` command with `arguments` and with the cluster's masters in its environment.
+    #[must_use]
+    pub fn cairn(&self, arguments: &[&str]) -> Command {
+        let mut command = Command::new(cairn_binary());
+        command.args(arguments).current_dir(self.root()).env("CAIRN_MASTERS", self.addresses().join(","));
+        command
+    }
+
+    /// Runs `cairn` with `arguments` and waits for it to exit.
+    #[track_caller]
+    pub fn run(&self, arguments: &[&str]) -> CommandOutput {
+        CommandOutput::run(&mut self.cairn(arguments), COMMAND_DEADLINE)
     }
 
     /// Returns the name of the master that advertises `address`.

@@ -79,7 +79,27 @@ impl DevCluster {
     #[must_use]
     #[track_caller]
     pub fn start(options: ClusterOptions) -> Self {
-        Self::start_in(&clusters_directory(), options)
+        let parent = options.parent.clone().unwrap_or_else(clusters_directory);
+        let root =
+            tempfile::Builder::new().prefix("cluster-").tempdir_in(parent).expect("failed to create a directory");
+        let dir = root.path().join("dev");
+        let mut cluster = Self {
+            ports: None,
+            masters: String::new(),
+            _watchdog: Watchdog::start(&dir, &root.path().join("mount"), options.max_lifetime),
+            root: Some(root),
+            options,
+        };
+        if let Some(existing) = &cluster.options.existing {
+            // Its ports are in `cairn.toml`.
+            fs::rename(existing, &dir).expect("failed to move the existing cluster");
+            cluster.restart();
+        } else {
+            fs::create_dir(&dir).expect("failed to write to the test directory");
+            cluster.start_on_free_ports();
+        }
+        cluster.masters = cluster.master_addresses();
+        cluster
     }
 
     /// Turns the history off, for a test that waits until deleted data is collected.
@@ -91,46 +111,6 @@ impl DevCluster {
     pub fn without_history(self) -> Self {
         self.run(&["settings", "set", "--history", "off"]).expect_success();
         self
-    }
-
-    /// Starts a cluster in a new subdirectory of the existing directory `parent`.
-    ///
-    /// # Panics
-    /// Panics if the cluster fails to start.
-    #[must_use]
-    #[track_caller]
-    pub fn start_in(parent: &Path, options: ClusterOptions) -> Self {
-        Self::start_with_data(parent, options, |_| ())
-    }
-
-    /// Like [`Self::start_in`], but first lets `prepare` populate the `--dir` of `cairn dev`.
-    ///
-    /// # Panics
-    /// Panics if the cluster fails to start.
-    #[must_use]
-    #[track_caller]
-    pub fn start_with_data(parent: &Path, options: ClusterOptions, prepare: impl FnOnce(&Path)) -> Self {
-        let root =
-            tempfile::Builder::new().prefix("cluster-").tempdir_in(parent).expect("failed to create a directory");
-        let dir = root.path().join("dev");
-        fs::create_dir(&dir).expect("failed to write to the test directory");
-        prepare(&dir);
-        // An existing cluster already has its ports in `cairn.toml`.
-        let is_new = !dir.join("cairn.toml").exists();
-        let mut cluster = Self {
-            ports: None,
-            masters: String::new(),
-            _watchdog: Watchdog::start(&dir, &root.path().join("mount"), options.max_lifetime),
-            root: Some(root),
-            options,
-        };
-        if is_new {
-            cluster.start_on_free_ports();
-        } else {
-            cluster.restart();
-        }
-        cluster.masters = cluster.master_addresses();
-        cluster
     }
 
     /// Starts the cluster on a port range that no other test cluster has claimed, so that the ports stay free while

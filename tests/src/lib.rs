@@ -8,7 +8,6 @@ pub mod blob_load;
 pub mod cache_damage;
 pub mod churn;
 pub mod command_output;
-pub mod datacenters;
 pub mod direct_requests;
 pub mod disk_usage;
 pub mod file_load;

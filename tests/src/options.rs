@@ -1,6 +1,6 @@
 //! Options for test clusters.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use crate::watchdog::MAX_LIFETIME;
@@ -21,6 +21,8 @@ pub struct ClusterOptions {
     pub(crate) s3: bool,
     pub(crate) max_lifetime: Duration,
     pub(crate) preload: Option<PathBuf>,
+    pub(crate) parent: Option<PathBuf>,
+    pub(crate) existing: Option<PathBuf>,
 }
 
 impl Default for ClusterOptions {
@@ -38,6 +40,8 @@ impl Default for ClusterOptions {
             s3: false,
             max_lifetime: MAX_LIFETIME,
             preload: None,
+            parent: None,
+            existing: None,
         }
     }
 }
@@ -98,6 +102,18 @@ impl ClusterOptions {
     /// Loads `library` into the daemons and the commands.
     pub fn preloading(mut self, library: PathBuf) -> Self {
         self.preload = Some(library);
+        self
+    }
+
+    /// Puts the cluster in a new subdirectory of `parent`, instead of beside the other test clusters.
+    pub fn inside(mut self, parent: &Path) -> Self {
+        self.parent = Some(parent.to_owned());
+        self
+    }
+
+    /// Starts the stopped cluster in `dir` instead of a new one. `dir` is renamed, so it must be on the same disk.
+    pub fn existing(mut self, dir: PathBuf) -> Self {
+        self.existing = Some(dir);
         self
     }
 

@@ -82,7 +82,7 @@ pub enum KeysError {
 pub fn measure_keys(options: &KeysOptions, on_result: &mut dyn FnMut(&KeysResult)) -> Result<KeysReport, KeysError> {
     let parent = profile_directory().join("clusters");
     std::fs::create_dir_all(&parent)?;
-    let cluster = DevCluster::start_in(&parent, ClusterOptions::default().nodes(1).layout("1+0"));
+    let cluster = DevCluster::start(ClusterOptions::default().nodes(1).layout("1+0").inside(&parent));
     let mut sizes = options.keys.clone();
     sizes.sort_unstable();
     let mut figures = Vec::new();

@@ -46,7 +46,7 @@ pub fn measure_node_writes() -> Result<String, TablesError> {
 }
 
 fn start_cluster(dir: &Path) -> DevCluster {
-    DevCluster::start_in(dir, ClusterOptions::one_master().mounted())
+    DevCluster::start(ClusterOptions::one_master().mounted().inside(dir))
 }
 
 fn cluster_cost(dir: &Path, file_mib: u32) -> io::Result<f64> {

@@ -21,7 +21,7 @@ impl CairnCluster {
     pub(super) fn start(directory: &Path, with_directories: bool) -> Self {
         let options = ClusterOptions::default();
         let options = if with_directories { options.mounted_with_directories() } else { options.mounted() };
-        Self(DevCluster::start_in(directory, options))
+        Self(DevCluster::start(options.inside(directory)))
     }
 
     fn restart(&self) -> Result<(), SystemError> {

@@ -57,7 +57,7 @@ impl DirectoryResult {
 pub fn measure_directory(keys_below: u32) -> Result<DirectoryResult, KeysError> {
     let parent = profile_directory().join("clusters");
     std::fs::create_dir_all(&parent)?;
-    let cluster = DevCluster::start_in(&parent, ClusterOptions::default().nodes(1).layout("1+0"));
+    let cluster = DevCluster::start(ClusterOptions::default().nodes(1).layout("1+0").inside(&parent));
     let masters = cluster.addresses();
     let create = |count, name: fn(u32) -> String| {
         for_each(&masters, 0..count, move |client, number| async move {

@@ -16,8 +16,8 @@ pub(in crate::soak) struct Dev(DevCluster);
 
 impl Dev {
     pub(in crate::soak) fn new(directory: &Path, duration: Duration) -> Self {
-        let options = ClusterOptions::default().nodes(NODES).extend_lifetime(duration);
-        Self(DevCluster::start_in(directory, if has_gateway() { options.s3() } else { options }))
+        let options = ClusterOptions::default().nodes(NODES).inside(directory).extend_lifetime(duration);
+        Self(DevCluster::start(if has_gateway() { options.s3() } else { options }))
     }
 }
 

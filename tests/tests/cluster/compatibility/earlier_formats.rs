@@ -70,12 +70,12 @@ pub(super) fn restore_masters(cluster: &DevCluster, sample: &str) -> Value {
 
 /// Starts an archived cluster. Its masters have fixed ports, so the caller must be in a private network.
 pub(crate) fn start_sample(sample: &str, options: ClusterOptions) -> DevCluster {
-    let cluster = DevCluster::start_with_data(&clusters_directory(), options.nodes(7), |dir| {
-        run(Command::new("tar").arg("-xJf").arg(file(sample, "tar.xz")).arg("-C").arg(dir));
-        // A gateway with the default expiry would delete the sample's open upload.
-        let config = dir.join("cairn.toml");
-        fs::write(&config, fs::read_to_string(&config).unwrap().replace("s3 = true", "s3 = false")).unwrap();
-    });
+    let dir = tempfile::tempdir_in(clusters_directory()).unwrap().keep();
+    run(Command::new("tar").arg("-xJf").arg(file(sample, "tar.xz")).arg("-C").arg(&dir));
+    // A gateway with the default expiry would delete the sample's open upload.
+    let config = dir.join("cairn.toml");
+    fs::write(&config, fs::read_to_string(&config).unwrap().replace("s3 = true", "s3 = false")).unwrap();
+    let cluster = DevCluster::start(options.nodes(7).existing(dir));
     for master in cluster.master_names() {
         cluster.process(&master).prioritize();
     }

@@ -1,11 +1,9 @@
 //! Goal: one master's wrong clock shows in the health, erases no history, and selects no wrong state.
 
 use std::fs;
-use std::process::Command;
 
 use cairn_master::clock::{SystemClock, WallClock};
 use cairn_tests::bare_cluster::{BareCluster, DaemonMode};
-use cairn_tests::binary::cairn_binary;
 use cairn_tests::status::ClusterStatus;
 use cairn_tests::{COMMAND_DEADLINE, CommandOutput, wait};
 
@@ -22,17 +20,11 @@ fn start(masters: u64) -> BareCluster {
     cluster
 }
 
-fn run(cluster: &BareCluster, arguments: &[&str]) -> CommandOutput {
-    let mut command = Command::new(cairn_binary());
-    command.args(arguments).env("CAIRN_MASTERS", cluster.addresses().join(","));
-    CommandOutput::run(command.current_dir(cluster.root()), COMMAND_DEADLINE)
-}
-
 /// Writes `text` to the key `file`. Returns a time at which that version is current, with a margin for network delays.
 fn write(cluster: &BareCluster, text: &str) -> String {
-    wait::until_true("the cluster is ready", COMMAND_DEADLINE, || run(cluster, &["ready"]).succeeded());
+    wait::until_true("the cluster is ready", COMMAND_DEADLINE, || cluster.run(&["ready"]).succeeded());
     fs::write(cluster.root().join("source"), text).unwrap();
-    run(cluster, &["put", "source", "file"]).expect_success();
+    cluster.run(&["put", "source", "file"]).expect_success();
     let second = (SystemClock.unix_ms() + 500).div_ceil(1000);
     wait::until_true("the time has passed", COMMAND_DEADLINE, || SystemClock.unix_ms() > second * 1000 + 500);
     format!("@{second}")
@@ -40,7 +32,7 @@ fn write(cluster: &BareCluster, text: &str) -> String {
 
 /// Returns the elected master, if the health `reports` a wrong clock or does not, as expected.
 fn elected(cluster: &BareCluster, reports: bool) -> Option<String> {
-    let status = Some(run(cluster, &["status", "--json"])).filter(CommandOutput::succeeded)?;
+    let status = Some(cluster.run(&["status", "--json"])).filter(CommandOutput::succeeded)?;
     let name = status.json::<ClusterStatus>().elected()?.name.clone();
     (status.text().contains("clock_wrong") == reports).then_some(name)
 }
@@ -59,7 +51,7 @@ fn master_with_a_wrong_clock_hands_over_and_leaves_the_times_right() {
         cluster.move_clock(&outlier, 0);
     }
     for (number, time) in times.iter().enumerate() {
-        assert_eq!(run(&cluster, &["cat", "file", "--at", time]).expect_success().text(), number.to_string());
+        assert_eq!(cluster.run(&["cat", "file", "--at", time]).expect_success().text(), number.to_string());
     }
 }
 
@@ -73,9 +65,9 @@ fn single_master_that_starts_a_year_ahead_keeps_the_history() {
         cluster.start("master-1");
     }
     let after = write(&cluster, "after");
-    assert_eq!(run(&cluster, &["cat", "file", "--at", &after]).expect_success().text(), "after");
-    let refusal = run(&cluster, &["cat", "file", "--at", &times[1]]).expect_failure().to_string();
+    assert_eq!(cluster.run(&["cat", "file", "--at", &after]).expect_success().text(), "after");
+    let refusal = cluster.run(&["cat", "file", "--at", &times[1]]).expect_failure().to_string();
     assert!(refusal.contains("ambiguous"), "{refusal}");
     let first = refusal.split(' ').find(|word| word.starts_with("point:")).unwrap();
-    assert_eq!(run(&cluster, &["cat", "file", "--at", first]).expect_success().text(), "before");
+    assert_eq!(cluster.run(&["cat", "file", "--at", first]).expect_success().text(), "before");
 }

@@ -4,13 +4,11 @@
 use std::fs::{self, File};
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
-use std::process::Command;
 
 use cairn_proto::transport::ReservedAddress;
 use cairn_tests::bad_blocks::BadBlocks;
 use cairn_tests::bad_blocks::BlockFault::{self, FlippedBit, Unreadable};
 use cairn_tests::bare_cluster::{BareCluster, DaemonMode};
-use cairn_tests::binary::cairn_binary;
 use cairn_tests::small_disk::SmallDisk;
 use cairn_tests::status::ClusterStatus;
 use cairn_tests::{COMMAND_DEADLINE, CommandOutput, http, wait, workload};
@@ -221,9 +219,7 @@ impl Fixture {
     }
 
     fn run(&self, arguments: &[&str]) -> CommandOutput {
-        let mut command = Command::new(cairn_binary());
-        command.args(arguments).env("CAIRN_MASTERS", self.cluster.addresses().join(","));
-        CommandOutput::run(command.current_dir(self.cluster.root()), COMMAND_DEADLINE)
+        self.cluster.run(arguments)
     }
 
     fn stop(&mut self, signal: Signal) {

@@ -2,15 +2,13 @@
 
 use std::fs;
 use std::path::Path;
-use std::process::Command;
 use std::time::{Duration, Instant};
 
 use cairn_tests::bare_cluster::{BareCluster, DaemonMode};
-use cairn_tests::binary::cairn_binary;
 use cairn_tests::power_cut_disk::{PowerCutDisk, ProcessState};
 use cairn_tests::status::ClusterStatus;
 use cairn_tests::value_load::ValueLoad;
-use cairn_tests::{COMMAND_DEADLINE, CommandOutput, ForegroundDaemon, tools, wait};
+use cairn_tests::{COMMAND_DEADLINE, ForegroundDaemon, tools, wait};
 
 /// The master with the faulty disk.
 const VICTIM: &str = "master-1";
@@ -129,16 +127,11 @@ fn elect_victim(cluster: &BareCluster) {
 #[track_caller]
 fn elect(cluster: &BareCluster, id: &str) {
     wait::until_true("the chosen master is elected", COMMAND_DEADLINE, || {
-        run(cluster, &["master", "transfer-leader", id]).succeeded() && elected(cluster) == Some(format!("master-{id}"))
+        cluster.run(&["master", "transfer-leader", id]).succeeded() && elected(cluster) == Some(format!("master-{id}"))
     });
 }
 
 fn elected(cluster: &BareCluster) -> Option<String> {
-    let status: ClusterStatus = serde_json::from_slice(&run(cluster, &["status", "--json"]).stdout).ok()?;
+    let status: ClusterStatus = serde_json::from_slice(&cluster.run(&["status", "--json"]).stdout).ok()?;
     Some(status.elected()?.name.clone())
-}
-
-fn run(cluster: &BareCluster, arguments: &[&str]) -> CommandOutput {
-    let mut command = Command::new(cairn_binary());
-    CommandOutput::run(command.args(arguments).env("CAIRN_MASTERS", cluster.addresses().join(",")), COMMAND_DEADLINE)
 }

@@ -3,14 +3,12 @@
 use std::cell::Cell;
 use std::fs;
 use std::io::{ErrorKind, Write};
-use std::process::Command;
 use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_fs::client::{Client, ClientError, ClientOptions};
 use cairn_proto::records::Key;
 use cairn_tests::bare_cluster::{BareCluster, DaemonMode};
-use cairn_tests::binary::cairn_binary;
 use cairn_tests::small_disk::SmallDisk;
 use cairn_tests::workload::random_bytes;
 use cairn_tests::{CommandOutput, Mount, fuse, tools, wait};
@@ -51,9 +49,7 @@ impl SmallDiskCluster {
     }
 
     fn cairn(&self, arguments: &[&str]) -> CommandOutput {
-        let mut command = Command::new(cairn_binary());
-        command.args(arguments).env("CAIRN_MASTERS", self.cluster.addresses().join(","));
-        CommandOutput::run(&mut command, DEADLINE)
+        CommandOutput::run(&mut self.cluster.cairn(arguments), DEADLINE)
     }
 
     fn client(&self) -> Client {

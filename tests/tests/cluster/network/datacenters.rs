@@ -1,85 +1,44 @@
 //! Goal: a cluster that spans three datacenters reads locally, sends each copy across a link once, and survives the
 //! loss of one datacenter.
 
-use std::fmt::Write;
 use std::fs;
 use std::path::Path;
-use std::time::Duration;
 
-use cairn_tests::bare_cluster::create_cluster_directory;
 use cairn_tests::binary::cairn_binary;
-use cairn_tests::datacenters::{Datacenters, Traffic};
+use cairn_tests::host_cluster::HostCluster;
+use cairn_tests::hosts::{Hosts, Traffic};
 use cairn_tests::status::{ClusterStatus, KeyStatus};
 use cairn_tests::workload::{SourceFile, checksum, random_file, tree};
-use cairn_tests::{COMMAND_DEADLINE, CommandOutput, ForegroundDaemon, fuse, tools, wait};
-use tempfile::TempDir;
+use cairn_tests::{COMMAND_DEADLINE, CommandOutput, fuse, tools, wait};
 
-const DATACENTERS: usize = 3;
+/// Each datacenter is one host.
+const DATACENTERS: [usize; 3] = [1, 2, 3];
 const FILE_BYTES: u64 = 32 << 20;
 /// Allowance for heartbeats, elections, lookups and packet overhead.
 const CONTROL_BYTES: u64 = FILE_BYTES / 16;
 /// Number of read attempts, of which one must stay local. A reader skips a slow node, so a stalled machine can cause a
 /// remote read.
 const READS: usize = 5;
-/// Time allowed for all nodes to become active after startup or after a datacenter reconnects.
-const ACTIVE_DEADLINE: Duration = Duration::from_mins(1);
 
 /// A cluster with one master and several nodes in each datacenter.
 struct MultiSiteCluster {
-    // Field order matters: the daemons must stop before their networks and directories are removed.
-    daemons: Vec<ForegroundDaemon>,
-    datacenters: Datacenters,
-    nodes: usize,
-    root: TempDir,
+    servers: HostCluster,
 }
 
 impl MultiSiteCluster {
     fn start(layout: &str, nodes_each: usize) -> Self {
-        let (datacenters, root) = (Datacenters::new(DATACENTERS), create_cluster_directory());
-        let mut cluster = Self { daemons: Vec::new(), datacenters, nodes: nodes_each * DATACENTERS, root };
-        for number in cluster.datacenters.numbers() {
-            cluster.start_daemon(number, "master", &format!("master-{number}"), &cluster.master(number, layout));
-            for node in 1..=nodes_each {
-                let name = format!("node-{number}-{node}");
-                cluster.start_daemon(number, "node", &name, &cluster.node(number, node));
-            }
+        let mut servers = HostCluster::new(DATACENTERS.len());
+        servers.start_masters(&DATACENTERS, &format!("layout = '{layout}'"));
+        for number in DATACENTERS.repeat(nodes_each) {
+            servers.add_node(number, &format!("locality = ['dc={number}']"));
         }
-        cluster.wait_active();
-        cluster
-    }
-
-    fn start_daemon(&mut self, number: usize, kind: &str, name: &str, config: &str) {
-        let file = self.root.path().join(format!("{name}.toml"));
-        let dir = self.directory(name);
-        let config = format!("name = {name:?}\ndir = \"{}\"\ninsecure = true\n{config}", dir.display());
-        fs::write(&file, config).unwrap();
-        let arguments = [kind, "--config", file.to_str().unwrap()];
-        let daemon = self.datacenters.daemon(number, &cairn_binary(), &arguments, &file.with_extension("log"));
-        self.daemons.push(daemon);
-    }
-
-    fn master(&self, number: usize, layout: &str) -> String {
-        let listen = format!("{}:7001", self.datacenters.address(number));
-        let mut config = format!("id = {number}\nlisten = {listen:?}\nlayout = {layout:?}\n");
-        for (id, address) in (1..).zip(self.addresses()) {
-            write!(config, "[[members]]\nid = {id}\nname = \"master-{id}\"\naddress = {address:?}\n").unwrap();
-        }
-        config
-    }
-
-    fn node(&self, number: usize, node: usize) -> String {
-        let listen = format!("{}:{}", self.datacenters.address(number), 7100 + node);
-        format!("listen = {listen:?}\nmasters = {:?}\nlocality = [\"dc={number}\"]\n", self.addresses())
-    }
-
-    fn addresses(&self) -> Vec<String> {
-        self.datacenters.numbers().map(|number| format!("{}:7001", self.datacenters.address(number))).collect()
+        servers.wait_ready();
+        Self { servers }
     }
 
     /// Runs `cairn` in datacenter `number`, with the matching locality.
     fn run(&self, number: usize, arguments: &[&str]) -> CommandOutput {
-        let mut command = self.datacenters.command(number, &cairn_binary());
-        command.args(arguments).env("CAIRN_MASTERS", self.addresses().join(","));
+        let mut command = self.servers.cairn_on(number, arguments);
         CommandOutput::run(command.env("CAIRN_LOCALITY", format!("dc={number}")), COMMAND_DEADLINE)
     }
 
@@ -94,9 +53,9 @@ impl MultiSiteCluster {
         let script = r#""$1" mount mount --daemon --log-file "$PWD/mount.log" || exit
             cp "$2" mount; copied=$?; "$1" umount mount && exit $copied"#;
         self.directory("mount");
-        let mut command = self.datacenters.command(number, Path::new("bash"));
-        command.args(["-c", script, "bash"]).arg(cairn_binary()).arg(&file.path).current_dir(self.root.path());
-        command.env("CAIRN_MASTERS", self.addresses().join(",")).env("CAIRN_LOCALITY", format!("dc={number}"));
+        let mut command = self.servers.hosts().command(number, Path::new("bash"));
+        command.args(["-c", script, "bash"]).arg(cairn_binary()).arg(&file.path).current_dir(self.servers.dir());
+        command.env("CAIRN_MASTERS", self.servers.masters()).env("CAIRN_LOCALITY", format!("dc={number}"));
         CommandOutput::run(&mut command, COMMAND_DEADLINE).expect_success();
     }
 
@@ -115,19 +74,8 @@ impl MultiSiteCluster {
         (level.domains, level.endangered_blobs)
     }
 
-    #[track_caller]
-    fn wait_active(&self) {
-        wait::until_true("every node is active", ACTIVE_DEADLINE, || {
-            let response = self.run(1, &["status", "--json"]);
-            response.succeeded() && {
-                let nodes = response.json::<ClusterStatus>().nodes;
-                nodes.iter().filter(|node| node.state == "active").count() == self.nodes
-            }
-        });
-    }
-
     fn traffic(&self) -> Vec<Traffic> {
-        self.datacenters.numbers().map(|number| self.datacenters.traffic(number)).collect()
+        DATACENTERS.into_iter().map(|number| self.servers.hosts().traffic(number)).collect()
     }
 
     /// Runs `work` and returns the traffic that it caused on each link.
@@ -138,7 +86,7 @@ impl MultiSiteCluster {
     }
 
     fn directory(&self, name: &str) -> std::path::PathBuf {
-        let directory = self.root.path().join(name);
+        let directory = self.servers.dir().join(name);
         fs::create_dir_all(&directory).unwrap();
         directory
     }
@@ -150,7 +98,7 @@ fn one_file(directory: &Path) -> SourceFile {
 
 #[test]
 fn writes_cross_each_link_once_and_reads_stay_local() {
-    if !Datacenters::is_supported() {
+    if !Hosts::is_supported() {
         return;
     }
     tools::assert_installed("ip");
@@ -163,7 +111,7 @@ fn writes_cross_each_link_once_and_reads_stay_local() {
         assert!(copies(1).contains(&remote.received_bytes), "{written:?}");
         assert!(remote.sent_bytes < CONTROL_BYTES, "{written:?}");
     }
-    for number in cluster.datacenters.numbers() {
+    for number in DATACENTERS {
         let mut crossed = (0..READS).map(|_| {
             let read = cluster.traffic_of(|| cluster.assert_reads(number, &file));
             read.iter().map(|traffic| traffic.sent_bytes).sum::<u64>()
@@ -177,7 +125,7 @@ fn writes_cross_each_link_once_and_reads_stay_local() {
 
 #[test]
 fn s54_two_remote_copies_cross_the_link_once() {
-    if !Datacenters::is_supported() || !fuse::is_usable() {
+    if !Hosts::is_supported() || !fuse::is_usable() {
         return;
     }
     tools::assert_installed("ip");
@@ -195,7 +143,7 @@ fn s54_two_remote_copies_cross_the_link_once() {
     let stat = cluster.run(1, &["stat", "--json", &file.name]).expect_success().text();
     assert_eq!(stat.matches("\"ok\"").count(), 6, "{stat}");
     // Disconnects one of the remote datacenters; the other must be able to serve the file.
-    cluster.datacenters.set_connected(2, false);
+    cluster.servers.hosts().set_connected(2, false);
     wait::until_true("the other two datacenters elect a master", COMMAND_DEADLINE, || {
         cluster.run(3, &["stat", &file.name]).succeeded()
     });
@@ -204,7 +152,7 @@ fn s54_two_remote_copies_cross_the_link_once() {
 
 #[test]
 fn files_stay_readable_with_any_datacenter_disconnected() {
-    if !Datacenters::is_supported() {
+    if !Hosts::is_supported() {
         return;
     }
     tools::assert_installed("ip");
@@ -214,23 +162,23 @@ fn files_stay_readable_with_any_datacenter_disconnected() {
         cluster.put(1, file);
     }
     assert_eq!(cluster.endangered(1), (3, 0));
-    for lost in cluster.datacenters.numbers() {
-        let reader = lost % DATACENTERS + 1;
-        cluster.datacenters.set_connected(lost, false);
+    for lost in DATACENTERS {
+        let reader = lost % DATACENTERS.len() + 1;
+        cluster.servers.hosts().set_connected(lost, false);
         wait::until_true("the other two datacenters elect a master", COMMAND_DEADLINE, || {
             cluster.run(reader, &["stat", &files[0].name]).succeeded()
         });
         for file in &files {
             cluster.assert_reads(reader, file);
         }
-        cluster.datacenters.set_connected(lost, true);
-        cluster.wait_active();
+        cluster.servers.hosts().set_connected(lost, true);
+        cluster.servers.wait_ready();
     }
 }
 
 #[test]
 fn status_reports_endangered_and_lost_files() {
-    if !Datacenters::is_supported() {
+    if !Hosts::is_supported() {
         return;
     }
     tools::assert_installed("ip");
@@ -238,22 +186,21 @@ fn status_reports_endangered_and_lost_files() {
     let cluster = MultiSiteCluster::start("4+1", 2);
     let file = one_file(&cluster.directory("source"));
     cluster.put(1, &file);
-    wait::until_true("the status reports the file as endangered", ACTIVE_DEADLINE, || cluster.endangered(1) == (3, 1));
-    let lost = cluster.datacenters.numbers().find(|number| {
-        let others =
-            cluster.datacenters.numbers().find(|other| other != number).expect("there should be another datacenter");
+    wait::until_true("the status reports the file as endangered", COMMAND_DEADLINE, || cluster.endangered(1) == (3, 1));
+    let lost = DATACENTERS.into_iter().find(|number| {
+        let others = DATACENTERS.into_iter().find(|other| other != number).expect("there should be another datacenter");
         let shown = cluster.run(others, &["stat", &file.name, "--json"]).expect_success().json::<KeyStatus>();
-        let here = format!("node-{number}-");
-        shown.chunks.iter().filter(|chunk| chunk.node.as_ref().is_some_and(|node| node.starts_with(&here))).count() == 2
+        let nodes = shown.chunks.iter().filter_map(|chunk| chunk.node.as_ref());
+        nodes.filter(|node| cluster.servers.host_of(node) == *number).count() == 2
     });
     let lost = lost.expect("one datacenter should hold two chunks");
-    let reader = lost % DATACENTERS + 1;
-    cluster.datacenters.set_connected(lost, false);
-    wait::until_true("the status reports the file as lost", ACTIVE_DEADLINE, || {
+    let reader = lost % DATACENTERS.len() + 1;
+    cluster.servers.hosts().set_connected(lost, false);
+    wait::until_true("the status reports the file as lost", COMMAND_DEADLINE, || {
         let response = cluster.run(reader, &["status", "--json"]);
         response.succeeded() && response.json::<ClusterStatus>().lost_keys == [file.name.clone()]
     });
-    cluster.datacenters.set_connected(lost, true);
-    cluster.wait_active();
+    cluster.servers.hosts().set_connected(lost, true);
+    cluster.servers.wait_ready();
     cluster.assert_reads(reader, &file);
 }

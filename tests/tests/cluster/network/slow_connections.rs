@@ -1,7 +1,6 @@
 //! Goal: clients and daemons connect despite slow name resolution, TCP and TLS, and still skip a dead master.
 
 use std::io;
-use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,9 +9,8 @@ use cairn_proto::records::{Attributes, Key};
 use cairn_proto::security::{Credentials, Protection};
 use cairn_proto::transport::{ByteStream, Connector, Dialling, TcpConnector, lazy_channel};
 use cairn_tests::bare_cluster::{BareCluster, DaemonMode};
-use cairn_tests::binary::cairn_binary;
 use cairn_tests::slow_resolver::with_slow_resolver;
-use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, CommandOutput, DevCluster, workload};
+use cairn_tests::{ClusterOptions, DevCluster, workload};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, duplex, split};
 use tokio::runtime::Runtime;
 use tokio::time::sleep;
@@ -94,11 +92,7 @@ fn cluster_starts_and_serves_with_a_slow_resolver() {
         cluster.configure("node-1", "listen", "127.0.0.1:7100");
         cluster.configure("node-1", "advertise", "node.cairn.test:7100");
         cluster.start_all();
-        let cairn = |arguments: &[&str]| {
-            let mut command = Command::new(cairn_binary());
-            command.args(arguments).env("CAIRN_MASTERS", cluster.addresses().join(","));
-            CommandOutput::run(&mut command, COMMAND_DEADLINE).expect_success()
-        };
+        let cairn = |arguments: &[&str]| cluster.run(arguments).expect_success();
         cairn(&["ready", "--wait"]);
         let file = workload::random_file(cluster.root(), "file", FILE_BYTES as u64, 1);
         cairn(&["put", file.path.to_str().unwrap(), "file"]);

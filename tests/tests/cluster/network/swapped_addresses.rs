@@ -1,11 +1,9 @@
 //! Goal: after daemons restart with each other's IP addresses, all connections recover once the host names follow.
 
 use std::fs;
-use std::process::Command;
 use std::time::Duration;
 
 use cairn_tests::bare_cluster::{BareCluster, DaemonMode};
-use cairn_tests::binary::cairn_binary;
 use cairn_tests::private_hosts::PrivateHosts;
 use cairn_tests::private_network::in_private_network;
 use cairn_tests::{COMMAND_DEADLINE, CommandOutput, ForegroundDaemon, fuse, wait, workload};
@@ -92,9 +90,7 @@ fn restart_swapped(cluster: &mut BareCluster, kind: &str) {
 }
 
 fn run(cluster: &BareCluster, arguments: &[&str]) -> CommandOutput {
-    let mut command = Command::new(cairn_binary());
-    command.args(arguments).current_dir(cluster.root()).env("CAIRN_MASTERS", cluster.addresses().join(","));
-    CommandOutput::run(&mut command, 2 * COMMAND_DEADLINE)
+    CommandOutput::run(&mut cluster.cairn(arguments), 2 * COMMAND_DEADLINE)
 }
 
 #[track_caller]

@@ -23,7 +23,7 @@ fn files_on_large_disks_bypass_the_log_and_return_their_space() {
     }
     let root = tempfile::tempdir().unwrap();
     let _disk = SmallDisk::new(root.path(), 51 << 40);
-    let cluster = DevCluster::start_in(root.path(), ClusterOptions::small().mounted()).without_history();
+    let cluster = DevCluster::start(ClusterOptions::small().mounted().inside(root.path())).without_history();
     wait::until_true("the node writes packs", DEADLINE, || cluster.log("node-1").contains("packs are enabled"));
     let path = |number| cluster.mount_path().join(format!("file-{number}"));
     thread::scope(|scope| {

@@ -5,7 +5,6 @@ use std::time::Duration;
 use std::{fs, thread};
 
 use cairn_tests::bare_cluster::{BareCluster, DaemonMode};
-use cairn_tests::binary::cairn_binary;
 use cairn_tests::command_output::CommandOutput;
 use cairn_tests::{wait, workload};
 use serde_json::Value;
@@ -15,9 +14,7 @@ const DEADLINE: Duration = Duration::from_mins(2);
 const PLAN_DURATION: Duration = Duration::from_secs(6);
 
 fn command(cluster: &BareCluster, line: &str) -> Command {
-    let mut command = Command::new(cairn_binary());
-    command.args(line.split(' ')).current_dir(cluster.root()).env("CAIRN_MASTERS", cluster.addresses().join(","));
-    command
+    cluster.cairn(&line.split(' ').collect::<Vec<_>>())
 }
 
 fn cairn(cluster: &BareCluster, line: &str) -> CommandOutput {

@@ -1,19 +1,15 @@
 //! Goal: rebalancing moves a fair share of the existing data to new nodes without losing any.
 
 use std::fs;
-use std::process::Command;
 use std::time::Duration;
 
 use cairn_tests::bare_cluster::{BareCluster, DaemonMode};
-use cairn_tests::binary::cairn_binary;
-use cairn_tests::command_output::CommandOutput;
 use cairn_tests::status::ListedNode;
 use cairn_tests::{wait, workload};
 use serde_json::Value;
 
 /// Time allowed for rebalancing, with slack for a busy machine.
 const DEADLINE: Duration = Duration::from_mins(4);
-const COMMAND_DEADLINE: Duration = Duration::from_mins(1);
 /// Storage limit of each node. The files fill three nodes to about 60 %.
 const LIMIT: &str = "96MiB";
 const FILES: u64 = 56;
@@ -21,18 +17,12 @@ const FILE_BYTES: u64 = 2 << 20;
 /// Maximum difference in usage between nodes after rebalancing, in percent of the limit.
 const MAX_GAP_PERCENT: u64 = 5;
 
-fn cairn(cluster: &BareCluster, arguments: &[&str]) -> CommandOutput {
-    let mut command = Command::new(cairn_binary());
-    command.args(arguments).current_dir(cluster.root()).env("CAIRN_MASTERS", cluster.addresses().join(","));
-    CommandOutput::run(&mut command, COMMAND_DEADLINE)
-}
-
 fn list_nodes(cluster: &BareCluster) -> Vec<ListedNode> {
-    cairn(cluster, &["node", "list", "--json"]).expect_success().json()
+    cluster.run(&["node", "list", "--json"]).expect_success().json()
 }
 
 fn rebalance(cluster: &BareCluster, action: &str) -> Value {
-    cairn(cluster, &["node", "rebalance", action, "--json"]).expect_success().json()
+    cluster.run(&["node", "rebalance", action, "--json"]).expect_success().json()
 }
 
 /// Returns the difference in usage between the fullest and the emptiest node, in percent of the limit.
@@ -52,14 +42,14 @@ fn rebalance_fills_new_nodes_evenly() {
     for name in ["master-1", "node-1", "node-2", "node-3"] {
         cluster.start(name);
     }
-    cairn(&cluster, &["ready", "--wait", "--timeout", "50s"]).expect_success();
+    cluster.run(&["ready", "--wait", "--timeout", "50s"]).expect_success();
     let source = cluster.root().join("source");
     fs::create_dir_all(&source).unwrap();
     let files: Vec<_> = (0..FILES)
         .map(|number| {
             let name = format!("file-{number}");
             let file = workload::random_file(&source, &name, FILE_BYTES, number);
-            cairn(&cluster, &["put", file.path.to_str().unwrap()]).expect_success();
+            cluster.run(&["put", file.path.to_str().unwrap()]).expect_success();
             file
         })
         .collect();
@@ -85,7 +75,7 @@ fn rebalance_fills_new_nodes_evenly() {
     });
     for file in &files {
         let out = cluster.root().join("copy");
-        cairn(&cluster, &["get", &file.name, out.to_str().unwrap()]).expect_success();
+        cluster.run(&["get", &file.name, out.to_str().unwrap()]).expect_success();
         assert!(fs::read(&out).unwrap() == fs::read(&file.path).unwrap(), "{} has wrong contents", file.name);
     }
 }

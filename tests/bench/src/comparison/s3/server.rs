@@ -85,7 +85,7 @@ impl Server {
             let endpoint = S3Endpoint::from_env_file(&work_directory.join(system.to_string()).join("s3.env"));
             return Ok(Self { system, endpoint, daemons: peer.0.daemons()?, _cluster: None, peer: Some(peer) });
         }
-        let cluster = DevCluster::start_in(work_directory, ClusterOptions::default().s3());
+        let cluster = DevCluster::start(ClusterOptions::default().s3().inside(work_directory));
         let endpoint = S3Endpoint::from_env_file(&cluster.dir().join("s3.env"));
         let processes = watchdog::named_processes_of(&cluster.dir()).into_iter();
         let daemons = processes.map(|(name, process)| Daemon { name, process }).collect();

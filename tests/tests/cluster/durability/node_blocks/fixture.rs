@@ -1,10 +1,8 @@
 use std::collections::BTreeMap;
-use std::process::Command;
 use std::time::Duration;
 
 use cairn_fs::client::{Client, ClientError, ClientOptions};
 use cairn_tests::bare_cluster::{BareCluster, DaemonMode};
-use cairn_tests::binary::cairn_binary;
 use cairn_tests::small_disk::SmallDisk;
 use cairn_tests::workload::random_bytes;
 use cairn_tests::{CommandOutput, wait};
@@ -82,6 +80,5 @@ impl SmallNodes {
 }
 
 fn cairn(cluster: &BareCluster, arguments: &[&str]) -> CommandOutput {
-    let mut command = Command::new(cairn_binary());
-    CommandOutput::run(command.args(arguments).env("CAIRN_MASTERS", cluster.addresses().join(",")), DEADLINE)
+    CommandOutput::run(&mut cluster.cairn(arguments), DEADLINE)
 }

@@ -2,14 +2,12 @@
 
 use std::fs;
 use std::path::PathBuf;
-use std::process::Command;
 use std::time::Duration;
 
 use cairn_tests::Mount;
 use cairn_tests::bare_cluster::{BareCluster, DaemonMode};
-use cairn_tests::binary::cairn_binary;
 use cairn_tests::status::{FsckReport, ListedNode};
-use cairn_tests::{COMMAND_DEADLINE, CommandOutput, fuse, wait};
+use cairn_tests::{CommandOutput, fuse, wait};
 
 /// Time limit for one step on a busy machine.
 pub(super) const DEADLINE: Duration = Duration::from_mins(2);
@@ -42,9 +40,7 @@ impl Fixture {
     }
 
     pub(super) fn run(&self, arguments: &[&str]) -> CommandOutput {
-        let mut command = Command::new(cairn_binary());
-        command.args(arguments).env("CAIRN_MASTERS", self.cluster.addresses().join(","));
-        CommandOutput::run(&mut command, COMMAND_DEADLINE)
+        self.cluster.run(arguments)
     }
 
     /// Mounts the cluster. Returns `None` if FUSE is not available.
