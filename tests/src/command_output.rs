@@ -35,11 +35,16 @@ impl CommandOutput {
     /// Panics if the command cannot be spawned, or if it exceeds `deadline`, in which case it is killed.
     #[track_caller]
     pub fn run(command: &mut Command, deadline: Duration) -> Self {
+        Self::run_with_input(command, Stdio::null(), deadline)
+    }
+
+    #[track_caller]
+    pub(crate) fn run_with_input(command: &mut Command, input: Stdio, deadline: Duration) -> Self {
         let line = format!("{command:?}");
         let (mut stdout, mut stderr) = (unnamed_file(), unnamed_file());
         let start = Instant::now();
         let mut child = command
-            .stdin(Stdio::null())
+            .stdin(input)
             .stdout(stdout.try_clone().expect("failed to duplicate a file descriptor"))
             .stderr(stderr.try_clone().expect("failed to duplicate a file descriptor"))
             .spawn()

@@ -2,6 +2,7 @@
 
 mod faults;
 mod inspection;
+mod settling;
 
 use std::collections::BTreeMap;
 use std::fs;

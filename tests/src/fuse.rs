@@ -49,6 +49,13 @@ pub fn is_mounted(path: &Path) -> bool {
     device(path).is_some()
 }
 
+/// Returns the FUSE mount points below `directory`.
+pub(crate) fn mounts_below(directory: &Path) -> Vec<PathBuf> {
+    let table = fs::read_to_string("/proc/self/mountinfo").expect("failed to read the mount table");
+    let points = table.lines().filter(|line| line.contains(" - fuse")).filter_map(|line| line.split(' ').nth(4));
+    points.map(PathBuf::from).filter(|point| point.starts_with(directory)).collect()
+}
+
 /// Returns the `major:minor` device number of the file system mounted at `path`.
 fn device(path: &Path) -> Option<String> {
     let mounts = fs::read_to_string("/proc/self/mountinfo").expect("failed to read the mount table");

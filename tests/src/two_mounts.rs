@@ -1,6 +1,11 @@
 //! A small cluster with two mounts, for tests that make exact system calls from Python.
 
+use std::io::{Read, Write};
+use std::net::Shutdown;
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
 use std::process::Command;
+use std::thread;
 
 use crate::{ClusterOptions, CommandOutput, DevCluster, Mount, fuse, tools};
 
@@ -10,6 +15,8 @@ import contextlib, errno, fcntl, json, os, signal, subprocess, sys, tempfile, th
 here, there, cairn = sys.argv[1:4]
 here_pid = int(sys.argv[4])
 os.chdir(here)
+harness = os.dup(0)
+os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
 
 def sized(quick, full):
     return full if os.environ.get("CAIRN_FULL") == "1" else quick
@@ -34,6 +41,11 @@ def until(holds):
         assert time.monotonic() < deadline, "the condition never held"
         time.sleep(pause)
         pause = min(1.5 * pause, 0.5)
+
+def settle() -> None:
+    """Calls `DevCluster::settle`."""
+    os.write(harness, b".")
+    assert os.read(harness, 1), "the cluster did not settle"
 
 def fails_with(code, call, *arguments):
     try:
@@ -116,7 +128,31 @@ impl TwoMounts {
         python.arg("-c").arg(format!("{PRELUDE}\n{script}")).args([self.here.path(), self.there.path()]);
         python.arg(self.cluster.cairn(&[]).get_program()).arg(self.here.process().id().to_string());
         python.env("CAIRN_MASTERS", self.cluster.masters());
-        let finished = CommandOutput::run(&mut python, tools::BULK_DEADLINE);
+        let (requests, input) = UnixStream::pair().expect("failed to create sockets");
+        let cluster = &self.cluster;
+        let finished = thread::scope(|scope| {
+            let _connection = Connection(&requests);
+            scope.spawn(|| Connection(&requests).serve(cluster));
+            CommandOutput::run_with_input(&mut python, OwnedFd::from(input).into(), tools::BULK_DEADLINE)
+        });
         assert!(finished.succeeded(), "{finished}\nthe mount's log:\n{}", self.here.read_log());
+    }
+}
+
+/// The socket on which a script calls `settle`. Dropping it ends the waits on both sides, also after a panic.
+struct Connection<'socket>(&'socket UnixStream);
+
+impl Connection<'_> {
+    fn serve(mut self, cluster: &DevCluster) {
+        while self.0.read(&mut [0]).expect("failed to read from the script") > 0 {
+            cluster.settle();
+            self.0.write_all(b".").expect("failed to respond to the script");
+        }
+    }
+}
+
+impl Drop for Connection<'_> {
+    fn drop(&mut self) {
+        self.0.shutdown(Shutdown::Both).expect("failed to shut down a socket");
     }
 }

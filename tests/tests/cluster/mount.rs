@@ -35,6 +35,7 @@ mod read_requests;
 mod renames;
 mod request_counts;
 mod request_deadline;
+mod settling;
 mod shell;
 mod sparse_files;
 mod special_files;

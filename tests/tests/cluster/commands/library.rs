@@ -87,6 +87,7 @@ fn many_parts_are_composed_without_copying() {
     });
 
     cluster.wait_clean(Duration::from_mins(3));
+    cluster.settle();
     assert_eq!(cluster.stored_chunks(), 6 * count as u64, "the whole has the parts' chunks and no others");
     let copy = cluster.scratch_dir("copy").join("whole");
     cluster.run(&["get", "whole", copy.to_str().unwrap()]).expect_success();

@@ -74,7 +74,8 @@ fn s93_status_shows_lost_writes_after_a_restart_and_an_unmount() {
 write("doc", b"1")
 assert losses() == {}
 lose("doc", b"2", lambda: put("doc", b"3"))
-until(lambda: losses() == {"doc": 1})
+settle()
+assert losses() == {"doc": 1}
 status = run("status")
 assert f"{here} has lost 1 write" in status and refused("doc")[0] in status, status
 "#;

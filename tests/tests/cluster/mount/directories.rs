@@ -33,6 +33,7 @@ until(lambda: os.stat(f"{two}/made").st_mtime_ns == os.stat("made").st_mtime_ns)
 
 put("implied/by/key", b"1")
 os.unlink("implied/by/key")
+settle()
 assert os.listdir(f"{two}/implied/by") == []
 put("emptied/key", b"1")
 with contextlib.chdir("emptied"):
@@ -45,7 +46,8 @@ put("a", b"file")
 assert read("a") == b"file"
 for key in ["a/b", "a//c", "a/..", "k" * 300]:
     put(key, key.encode())
-until(lambda: os.path.isdir("a"))
+settle()
+assert os.path.isdir("a")
 assert [read(path) for path in ["a%file", "a/%key/c", "a/..%key"]] == [b"file", b"a//c", b"a/.."]
 assert read(next(name for name in os.listdir() if name.endswith("%long"))) == b"k" * 300
 fails_with(errno.ENAMETOOLONG, os.makedirs, "/".join(["d" * 250] * 5))
@@ -59,6 +61,7 @@ assert stored("made/new") == b""
 
 run("snapshot", "create", "before")
 shell("rm -r -- *")
+settle()
 assert os.listdir(two) == [] and os.listdir(here) == []
 with mounted("-o", "directories", "--prefix", "made/", "--at", "before") as past:
     assert sorted(os.listdir(past)) == ["below", "new"] and read(f"{past}/below/file") == b"data"
@@ -89,7 +92,8 @@ with open("old/sub/log", "ab", 0) as log, open("old/new", "wb", 0) as new, open(
     for file in log, new, excl:
         file.write(b"2")
 assert [stored(f"new/{name}") for name in ["sub/log", "new", "excl", "sub/later"]] == [b"12", b"2", b"2", b"3"]
-until(lambda: os.listdir(f"{two}/old") == ["excl"])
+settle()
+assert os.listdir(f"{two}/old") == ["excl"]
 assert os.stat(f"{two}/new/sub/log").st_mode == 0o100600
 
 os.mkdir("followed", dir_fd=elsewhere)

@@ -41,6 +41,7 @@ assert os.readlink(f"{there}/long".encode()) == longest
 os.utime("link", (5, 5), follow_symlinks=False)
 os.lchown("link", os.getuid(), os.getgid())
 os.rename("link", "moved")
+settle()
 assert stat.S_ISLNK(os.lstat(f"{there}/moved").st_mode) and os.lstat(f"{there}/moved").st_mtime == 5
 with mounted("-o", "umask=077") as masked:
     assert os.readlink(f"{masked}/moved") == "file"
@@ -144,6 +145,7 @@ with mounted("-o", "user_xattr") as one, mounted("-o", "user_xattr") as other:
     run("mv", "a", "b")
     run("rm", "b")
     run("undelete", "b")
+    settle()
     assert attributes(f"{other}/b") == {"user.a": b"1"}
     os.unlink(f"{other}/b")
     write(f"{other}/b", b"another file")
@@ -187,6 +189,7 @@ for prefix, option, command in [
 with mounted("-o", "directories") as one, mounted("-o", "directories") as other:
     run("snapshot", "create", "copied")
     os.rename(f"{one}/tar", f"{one}/moved")
+    settle()
     assert described(f"{other}/moved") == expected
     os.removexattr(f"{one}/moved/sub", "user.sub")
     assert attributes(f"{one}/moved/sub") == {}

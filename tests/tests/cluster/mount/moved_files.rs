@@ -83,6 +83,7 @@ for name, (remove, successor) in {
     assert stored(path) == expected, name
     until(lambda: os.path.exists(path) and read(path) == expected)
     assert os.stat(path).st_mode == (0o100600 if name == "created" else 0o100640), name
+settle()
 assert json.loads(run("status", "--json"))["lost_writes"] == []
 
 put("tree/log", b"0"), put("idle", b"0")

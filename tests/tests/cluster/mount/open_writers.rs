@@ -78,7 +78,7 @@ fn s36_s75_commit_changes_only_the_attributes_that_its_session_set() {
     let Some(mounts) = TwoMounts::start() else { return };
     mounts.run(
         r#"
-def settle(mount):
+def sync_directory(mount):
     directory = os.open(mount, os.O_RDONLY)
     os.fsync(directory)
     os.close(directory)
@@ -106,7 +106,7 @@ put("f", b"old")
 for n in range(1, 9):
     os.chmod("f", 0o600 + n)
     os.utime(f"{there}/f", (n, n))
-    settle(here), settle(there)
+    sync_directory(here), sync_directory(there)
     until(lambda: shown("f") == (0o600 + n, n) == shown(f"{there}/f"))
 
 log = os.open("f", os.O_WRONLY | os.O_APPEND)

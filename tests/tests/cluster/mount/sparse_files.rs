@@ -87,6 +87,7 @@ assert before.read() == original, "a reader keeps its version"
 assert MIB <= stored_bytes(f"{here}/f") <= MIB + 256 * 1024
 until(lambda: stored_bytes(f"{there}/f") == stored_bytes(f"{here}/f"))
 shell(f"chmod 600 {here}/f; mv {here}/f {here}/g; ls -l {here}")
+settle()
 assert stored_bytes(f"{here}/g") < 2 * MIB and stored_bytes(f"{there}/g") < 2 * MIB
 shell(f"fallocate --punch-hole -l {4 * MIB} {there}/g; echo end >> {there}/g; {cairn} fsck --deep")
 assert stored("g") == bytes(4 * MIB) + b"end\n"

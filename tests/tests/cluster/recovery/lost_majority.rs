@@ -47,9 +47,8 @@ fn last_master_recovers_with_every_file() {
     }
     cluster.run(&["put", files[0].path.to_str().unwrap(), "new"]).expect_success();
     assert!(cluster.fsck(&[]).ok);
-    wait::until_true("the nodes report every chunk", DEADLINE, || {
-        cluster.stored_chunks() == CHUNKS_PER_FILE * (FILES + 1)
-    });
+    cluster.settle();
+    assert_eq!(cluster.stored_chunks(), CHUNKS_PER_FILE * (FILES + 1));
 }
 
 fn recover(cluster: &DevCluster, name: &str, arguments: &[&str]) -> CommandOutput {
@@ -71,8 +70,8 @@ fn excluded_masters_delete_nothing_and_stop_permanently() {
     wait::until_true("the state is accepted", DEADLINE, || cluster.run(&["orphans", "delete", "--yes"]).succeeded());
     cluster.run(&["ready", "--wait"]).expect_success();
     put("file").expect_success();
-    // The heartbeats that report these chunks also carry the accepted state to the nodes.
-    wait::until_true("all nodes were polled", DEADLINE, || cluster.stored_chunks() == CHUNKS_PER_FILE);
+    // Heartbeats carry the accepted state to the nodes.
+    cluster.settle();
     let second_recovery = recover(&cluster, "master-2", &[]);
 
     // The excluded masters return while the survivor is down and elect a master, but the nodes know a later epoch.
