@@ -5,7 +5,6 @@ mod cluster_settings;
 mod command_line;
 mod config_check;
 mod dev_directories;
-mod directories;
 mod key_values;
 mod library;
 mod option_formats;

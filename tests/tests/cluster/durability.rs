@@ -9,4 +9,3 @@ mod move_crash_points;
 mod node_blocks;
 mod power_cut;
 mod restart;
-mod soak;

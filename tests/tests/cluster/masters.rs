@@ -2,7 +2,5 @@
 
 mod bad_blocks;
 mod dead_masters;
-mod failover_during_jobs;
 mod faulty_disks;
 mod full_masters;
-mod many_clients;

@@ -13,4 +13,5 @@ mod plans;
 mod rebalance;
 mod repairs;
 mod short_absences;
+mod slow_node;
 mod space;

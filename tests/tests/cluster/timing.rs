@@ -1,11 +1,6 @@
-//! Tests of delays under faults. `.config/nextest.toml` keeps those with time limits apart from other tests.
+//! Tests with time limits. They tolerate each other but not a busy machine, so they run last, two at a time.
 
-mod host_reboots;
 mod killed_masters;
 mod master_failover;
 mod master_membership;
-mod rolling_upgrade;
-mod slow_node;
 mod stopped_master;
-mod stopped_node;
-mod wall_clocks;

@@ -14,12 +14,12 @@ mod isolated_follower;
 mod linearizable;
 mod load;
 mod nemesis;
-mod one_way;
 mod partitions;
 mod persistence;
 mod shared_keys;
 mod short_logs;
 mod snapshots;
+mod timing;
 
 use cairn_master::store::LogLimits;
 

@@ -3,7 +3,7 @@
 use cairn_tests::TwoMounts;
 
 /// Runs a script in `one`. `one` and `two` are mounts with directories, and `here` is a flat mount.
-pub(super) fn run_on_trees(mounts: &TwoMounts, script: &str) {
+pub(crate) fn run_on_trees(mounts: &TwoMounts, script: &str) {
     let indented: Vec<String> = script.lines().map(|line| format!("    {line}")).collect();
     mounts.run(&format!(
         "with mounted('-o', 'directories') as one, mounted('-o', 'directories') as two, contextlib.chdir(one):\n{}",

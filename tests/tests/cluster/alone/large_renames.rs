@@ -7,7 +7,7 @@ use cairn_tests::bare_cluster::{BareCluster, DaemonMode};
 use cairn_tests::binary::cairn_binary;
 use cairn_tests::{CommandOutput, TwoMounts, numbered_keys, scale, tools};
 
-use super::directories::run_on_trees;
+use crate::mount::directories::run_on_trees;
 
 /// Creates empty files under `old/data/`, and returns their number. With long keys, fewer exceed one command.
 fn fill(masters: &[String]) -> u32 {
