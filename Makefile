@@ -66,7 +66,7 @@ demo: setup-build ## start a local cluster, copy a file in and out, kill two nod
 	$(CARGO) build $(DEMO_PACKAGES) --profile quick $(UNOPTIMIZED:%=--config profile.quick.package.%.opt-level=0) --bin cairn
 	@.demo/run $(CARGO_TARGET_DIR)/quick/cairn
 
-test: setup quick-build ## run all tests, or a subset: TESTS='--test cluster dead_nodes'; CAIRN_NO_FUSE=1 skips tests that mount
+test: setup quick-build ## run the quick tests, or a subset: TESTS='--test cluster dead_nodes'; CAIRN_NO_FUSE=1 skips tests that mount
 	$(NEXTEST) default $(NEXTEST_QUICK) $(TESTS)
 	$(if $(TESTS),,$(DOC_TESTS))
 
@@ -95,7 +95,7 @@ model: setup quick-build ## compare all features that change data with one model
 	$(OTHER_PROGRAM) CAIRN_MODEL_SEEDS=$(or $(SEEDS),50) $(CARGO) test $(QUICK) --test cluster model::cluster_agrees -- --nocapture
 
 recovery: setup-load quick-build ## test restores of the masters after seeded workloads: SEEDS=50, or SEEDS=17..18 for one seed
-	CAIRN_RECOVERY_SEEDS=$(or $(SEEDS),50) $(CARGO) test $(QUICK) --test cluster master_restore::seeded -- --nocapture
+	CAIRN_RECOVERY_SEEDS=$(or $(SEEDS),50) $(CARGO) test $(QUICK) --test cluster master_restore::seeded -- --include-ignored --nocapture
 
 fuzz: setup-build ## fuzz the parsers with libFuzzer, one minute each: SECONDS=60 TARGETS='journal key_pattern'; OPT_LEVEL=2 optimizes them
 	.setup/rocksdb tests/fuzz/run $(or $(SECONDS),60) $(TARGETS)

@@ -258,6 +258,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(24))]
 
     #[test]
+    #[ignore = "extends other_layouts_survive_up_to_m_losses"]
     fn sampled_losses_of_large_layouts_are_decoded(
         (data, code, length, lost) in sample::select(vec![(200_usize, 55_usize), (1, 254), (254, 1)]).prop_flat_map(
             |(data, code)| {

@@ -27,6 +27,11 @@ pub(crate) async fn elected_store() -> Arc<MemoryStore> {
     store
 }
 
+/// Returns `full` if `CAIRN_FULL=1` is set, and `quick` otherwise.
+pub(crate) fn sized<T>(quick: T, full: T) -> T {
+    if std::env::var_os("CAIRN_FULL").is_some_and(|value| value == "1") { full } else { quick }
+}
+
 /// Returns a ledger on an empty in-memory store.
 pub(crate) fn ledger() -> Ledger {
     Ledger::new(Arc::new(MemoryStore::elected()), Epoch(1))

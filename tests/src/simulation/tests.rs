@@ -21,11 +21,13 @@ fn plan_is_determined_by_seed() {
 }
 
 #[test]
+#[ignore = "extends all_seeds_pass"]
 fn detects_stale_reads() {
     assert!(finds_violation(ServiceVariant::StaleReads));
 }
 
 #[test]
+#[ignore = "extends all_seeds_pass"]
 fn detects_duplicate_writes() {
     assert!(finds_violation(ServiceVariant::DuplicateWrites));
 }

@@ -10,7 +10,7 @@ use script_runner::ScriptRunner;
 
 #[test]
 fn real_clients_round_trip_over_http_and_https() {
-    ScriptRunner::start(ClusterOptions::one_master()).run(&["round_trips", "backup_programs"]);
+    ScriptRunner::start(ClusterOptions::small()).run(&["round_trips", "backup_programs"]);
 }
 
 #[test]
@@ -35,6 +35,7 @@ fn uploads_become_ordinary_files_or_expire() {
 }
 
 #[test]
+#[ignore = "extends uploads_become_ordinary_files_or_expire"]
 fn uploads_are_safe_beside_general_commands() {
     if !fuse::is_usable() {
         return;
@@ -55,6 +56,7 @@ fn killed_daemons_lose_no_acknowledged_upload() {
 }
 
 #[test]
+#[ignore = "extends cluster_agrees_with_the_model"]
 fn objects_return_after_a_restore_of_the_masters() {
     ScriptRunner::start(ClusterOptions::small()).run(&["master_restore"]);
 }

@@ -95,6 +95,7 @@ impl OwnGateway {
 }
 
 #[test]
+#[ignore = "extends gateway_works_in_a_secure_cluster"]
 fn gateway_works_in_a_cluster_without_credentials() {
     let cluster = DevCluster::start(ClusterOptions::small());
     let endpoint = check_gateway_is_added_to_running_cluster(&cluster);

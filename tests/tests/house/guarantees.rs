@@ -1,4 +1,5 @@
-//! Checks that every numbered guarantee in `fs/docs/reference/semantics.md` has a test with that number in its name.
+//! Checks that every numbered guarantee in `fs/docs/reference/semantics.md` has a test with that number in its name,
+//! and that `make test` runs each test that an ignored one extends.
 
 use std::collections::BTreeSet;
 
@@ -11,21 +12,21 @@ fn numbers_in(name: &str) -> impl Iterator<Item = u32> {
     name.split('_').map_while(|word| word.strip_prefix('s')?.parse().ok())
 }
 
-/// Returns the numbers of the tests that `make test` runs.
-fn tested_numbers(tree: &SourceTree) -> BTreeSet<u32> {
-    let mut numbers = BTreeSet::new();
+/// Returns the names of the tests that `make test` runs.
+fn quick_tests(tree: &SourceTree) -> BTreeSet<&str> {
+    let mut names = BTreeSet::new();
     for file in tree.rust_files() {
         let (mut is_test, mut is_ignored) = (false, false);
         for (_, line) in file.code_lines() {
             is_test |= line.starts_with("#[test") || line.starts_with("#[tokio::test");
             is_ignored |= line.starts_with("#[ignore");
             if let Some(name) = line.trim_start_matches("async ").strip_prefix("fn ") {
-                numbers.extend(numbers_in(name).filter(|_| is_test && !is_ignored));
+                names.extend(name.split('(').next().filter(|_| is_test && !is_ignored));
                 (is_test, is_ignored) = (false, false);
             }
         }
     }
-    numbers
+    names
 }
 
 fn untested_guarantees(tree: &SourceTree) -> Vec<String> {
@@ -34,7 +35,7 @@ fn untested_guarantees(tree: &SourceTree) -> Vec<String> {
     let number = |rest: &str| rest.split_once("**")?.0.parse().ok();
     let promised: BTreeSet<u32> = semantics.text.split("**S").skip(1).filter_map(number).collect();
     assert!(!promised.is_empty(), "{SEMANTICS} has no numbered guarantee");
-    let tested = tested_numbers(tree);
+    let tested = quick_tests(tree).into_iter().flat_map(numbers_in).collect();
     promised.difference(&tested).map(|number| format!("{SEMANTICS}: no test is named s{number:02}_...")).collect()
 }
 
@@ -56,4 +57,26 @@ fn detects_untested_guarantee() {
     ] {
         assert_eq!(missing(code), [format!("{SEMANTICS}: no test is named s12_...")], "{code}");
     }
+}
+
+fn missing_extended_tests(tree: &SourceTree) -> Vec<String> {
+    let (quick, mut missing) = (quick_tests(tree), Vec::new());
+    for file in tree.rust_files() {
+        let names =
+            file.code_lines().filter_map(|(_, line)| line.strip_prefix("#[ignore = \"extends ")?.strip_suffix("\"]"));
+        let absent = names.filter(|name| !quick.contains(name));
+        missing.extend(absent.map(|name| format!("{}: `make test` runs no test named {name}", file.path)));
+    }
+    missing
+}
+
+#[test]
+fn extended_tests_are_not_ignored() {
+    crate::assert_workspace_passes(missing_extended_tests);
+}
+
+#[test]
+fn detects_ignored_extended_test() {
+    let code = "#[test]\n#[ignore = \"extends one\"]\nfn one() {}";
+    assert_eq!(missing_extended_tests(&SourceTree::from_files(&[("fs/src/tests.rs", code)])).len(), 1);
 }

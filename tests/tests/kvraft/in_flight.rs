@@ -16,6 +16,7 @@ const IN_FLIGHT: usize = 64;
 const OPERATIONS_PER_KEY: u64 = 500;
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "extends test_persist_partition_unreliable"]
 async fn test_persist_partition_unreliable_many_in_flight() {
     run(
         GenericTest { crashes: true, partitions: true, unreliable: true, ..GenericTest::RELIABLE },

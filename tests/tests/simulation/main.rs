@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 use isolation::{RunError, run_isolated};
 
 /// The default seeds.
-const SEEDS: Range<u64> = 0..4;
+const SEEDS: Range<u64> = 0..2;
 /// Number of seeds that run concurrently.
 const WORKERS: usize = 2;
 /// Real-time limit for one seed. A seed normally takes a few seconds, but the machine may be busy.

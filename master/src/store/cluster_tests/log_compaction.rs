@@ -69,6 +69,7 @@ async fn wait_for_compaction(store: &ReplicatedStore) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "extends test_snapshot_size"]
 async fn log_and_snapshot_sizes_stay_bounded() {
     let cluster = Cluster::start_with(1, SMALL_LOG, LONG_LEASE).await;
     let (elected, epoch) = cluster.stable_leader().await;
@@ -130,6 +131,7 @@ async fn idle_master_drops_the_tombstones_of_many_deletions() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "extends follower_catches_up_by_snapshot_after_log_purge"]
 async fn lagging_and_new_masters_catch_up_by_snapshot_under_load() {
     let mut cluster = Cluster::start_with(3, SMALL_LOG, LONG_LEASE).await;
     let (elected, epoch) = cluster.stable_leader().await;

@@ -40,11 +40,13 @@ fn storage_suite_passes_with_writer_thread() {
 }
 
 #[test]
+#[ignore = "extends storage_suite_passes_with_writer_thread"]
 fn storage_suite_passes_with_in_place_writes() {
     test_all(LogWriting::Thread, true);
 }
 
 #[test]
+#[ignore = "extends storage_suite_passes_with_writer_thread"]
 fn storage_suite_passes_with_inline_writes() {
     test_all(LogWriting::Inline, false);
 }

@@ -20,6 +20,7 @@ const BLOCK_BYTES: usize = 64 << 10;
 const BLOCK_INTERVAL: Duration = Duration::from_millis(50);
 
 #[test]
+#[ignore = "extends installed_cluster_serves_a_tree_with_each_host_powered_off"]
 fn open_files_survive_a_power_cut_or_clean_stop_of_each_host() {
     if !fuse::is_usable() || !Hosts::is_supported() {
         return;

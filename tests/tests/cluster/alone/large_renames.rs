@@ -21,6 +21,7 @@ fn fill(masters: &[String]) -> u32 {
 }
 
 #[test]
+#[ignore = "extends s85_mv_of_a_large_directory_survives_a_crash_between_batches"]
 fn s85_large_directory_moves_whole_with_its_open_files_and_locks() {
     let Some(mounts) = TwoMounts::start() else { return };
     fill(&mounts.cluster().addresses());

@@ -25,6 +25,7 @@ async fn started_watch(client: &Client) -> KeyWatch {
 }
 
 #[test]
+#[ignore = "extends s85_mv_of_a_large_directory_survives_a_crash_between_batches"]
 fn largest_directory_is_renamed_in_one_watched_command() {
     let cluster = DevCluster::start(ClusterOptions::default().nodes(1).layout("1+0"));
     tokio::runtime::Runtime::new().unwrap().block_on(async {

@@ -21,6 +21,7 @@ fn expects_s3_workers() -> bool {
 }
 
 #[test]
+#[ignore = "extends cluster_agrees_with_the_model"]
 fn one_minute_soak_has_no_findings() {
     if !fuse::is_usable() {
         return;
@@ -35,6 +36,7 @@ fn one_minute_soak_has_no_findings() {
 }
 
 #[test]
+#[ignore = "extends cluster_agrees_with_the_model"]
 fn planted_faults_are_found() {
     if !fuse::is_usable() {
         return;

@@ -36,6 +36,7 @@ fn paused_node_delays_copies_by_at_most_six_seconds() {
 }
 
 #[test]
+#[ignore = "extends paused_node_delays_copies_by_at_most_six_seconds"]
 fn copy_in_progress_survives_paused_node() {
     if !fuse::is_usable() {
         return;

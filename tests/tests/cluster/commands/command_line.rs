@@ -97,6 +97,7 @@ fn stat_shows_chunk_locations() {
 }
 
 #[test]
+#[ignore = "extends every_master_shows_a_killed_node_within_seconds"]
 fn status_shows_live_and_dead_daemons() {
     let cluster = DevCluster::start(ClusterOptions::default());
     let file = workload::random_file(&cluster.scratch_dir("source"), "file", 1_000_000, 1);

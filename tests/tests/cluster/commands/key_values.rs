@@ -42,6 +42,7 @@ fn kv_put_append_and_get_preserve_bytes() {
 }
 
 #[test]
+#[ignore = "extends history_is_consistent_while_two_of_five_masters_are_killed"]
 fn kv_stays_consistent_when_elected_master_is_killed() {
     let cluster = DevCluster::start(ClusterOptions::small().masters(3));
     let elected = cluster.elected();

@@ -52,6 +52,7 @@ fn library_and_mount_see_the_same_blobs() {
 }
 
 #[test]
+#[ignore = "extends uploads_become_ordinary_files_or_expire"]
 fn many_parts_are_composed_without_copying() {
     const PART_BYTES: usize = 8 << 10;
     let count: usize = if Scale::from_environment() == FULL { 10_000 } else { 1000 };

@@ -164,6 +164,7 @@ assert len(files('pages')) == 1002 and {'p%file', 'p/f'} < files('pages').keys()
 ";
 
 #[test]
+#[ignore = "extends cluster_agrees_with_the_model"]
 fn trees_are_copied_listed_and_renamed() {
     let cluster = DevCluster::start(ClusterOptions::small());
     for (name, script) in [("round-trip", ROUND_TRIP), ("failed", FAILED_UPLOADS), ("odd", ODD_KEYS)] {

@@ -22,6 +22,7 @@ fn put(cluster: &DevCluster, key: &str, contents: &str) {
 }
 
 #[test]
+#[ignore = "extends watcher_receives_each_change_once_across_failover"]
 fn watcher_receives_changes_in_order() {
     let cluster = DevCluster::start(ClusterOptions::small());
     put(&cluster, "before", "1");
@@ -116,6 +117,7 @@ fn size(path: &Path) -> Option<u64> {
 }
 
 #[test]
+#[ignore = "extends s50_cached_file_is_invalidated_by_changes_on_another_mount"]
 fn s50_mount_sees_remote_changes() {
     if !fuse::is_usable() {
         return;

@@ -221,6 +221,7 @@ fn assert_all_readable(cluster: &DevCluster, files: &[SourceFile]) {
 }
 
 #[test]
+#[ignore = "extends node_heals_a_flipped_bit_among_small_files_and_a_bad_sector_in_its_log"]
 fn one_scrub_finds_and_repairs_bit_flips_on_two_nodes() {
     let (cluster, files) = cluster_with_files();
     flush_logs(&cluster, &DAMAGED);
@@ -239,6 +240,7 @@ fn one_scrub_finds_and_repairs_bit_flips_on_two_nodes() {
 }
 
 #[test]
+#[ignore = "extends node_heals_a_flipped_bit_among_small_files_and_a_bad_sector_in_its_log"]
 fn scrub_repairs_deleted_tables_before_the_cluster_is_ready_for_a_restart() {
     let (cluster, files) = cluster_with_files();
     // A scrub flushes the logs and opens every table, so the nodes can still read the deleted ones.
@@ -282,6 +284,7 @@ fn status_lists_a_file_with_too_many_corrupt_cells_in_one_row() {
 }
 
 #[test]
+#[ignore = "extends node_with_damaged_manifest_refuses_to_start_and_its_chunks_are_rebuilt"]
 fn running_node_reports_lost_records_although_a_bulk_table_is_damaged_too() {
     let cluster = DevCluster::start(ClusterOptions::one_master());
     let file = workload::random_file(&cluster.scratch_dir("source"), "file", 4 << 20, 1);
@@ -322,6 +325,7 @@ fn health_is_degraded_while_the_database_of_a_running_node_could_not_be_reopened
 }
 
 #[test]
+#[ignore = "extends node_with_damaged_manifest_refuses_to_start_and_its_chunks_are_rebuilt"]
 fn node_with_both_record_mirrors_damaged_is_rebuilt_after_following_its_advice() {
     let (cluster, files) = cluster_with_files();
     let [name, _] = DAMAGED;

@@ -27,6 +27,7 @@ const LOGGED_FILE_BYTES: u64 = 200_000;
 const REPAIR_DEADLINE: Duration = Duration::from_mins(2);
 
 #[test]
+#[ignore = "extends deep_fsck_reports_a_flipped_bit"]
 fn corrupt_cell_is_logged_and_read_succeeds() {
     let cluster = DevCluster::start(ClusterOptions::small());
     let file = workload::random_file(&cluster.scratch_dir("source"), "file", FILE_BYTES, 1);
@@ -45,6 +46,7 @@ fn corrupt_cell_is_logged_and_read_succeeds() {
 }
 
 #[test]
+#[ignore = "extends node_heals_a_flipped_bit_among_small_files_and_a_bad_sector_in_its_log"]
 fn chunks_lost_to_a_corrupt_write_ahead_log_are_rebuilt() {
     let cluster = DevCluster::start(ClusterOptions::one_master());
     let source = cluster.scratch_dir("source");
@@ -184,6 +186,7 @@ fn data_directory_of_another_cluster_is_refused() {
 }
 
 #[test]
+#[ignore = "extends node_with_damaged_manifest_refuses_to_start_and_its_chunks_are_rebuilt"]
 fn truncated_current_file_prevents_start() {
     let cluster = DevCluster::start(ClusterOptions::small().masters(3));
     let file = workload::random_file(&cluster.scratch_dir("source"), "file", 2_000_000, 1);
@@ -203,6 +206,7 @@ fn truncated_current_file_prevents_start() {
 }
 
 #[test]
+#[ignore = "extends node_with_damaged_manifest_refuses_to_start_and_its_chunks_are_rebuilt"]
 fn truncated_manifest_prevents_start_until_restored() {
     let cluster = DevCluster::start(ClusterOptions::small().masters(3));
     let file = workload::random_file(&cluster.scratch_dir("source"), "file", FILE_BYTES, 1);

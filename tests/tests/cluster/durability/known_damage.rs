@@ -76,6 +76,7 @@ fn lost_file_and_its_copy_stay_listed_through_a_crash_of_all_daemons() {
 }
 
 #[test]
+#[ignore = "extends lost_file_and_its_copy_stay_listed_through_a_crash_of_all_daemons"]
 fn many_lost_files_are_all_listed_and_do_not_block_the_repair_of_another() {
     let cluster = DevCluster::start(options());
     // The full size needs two heartbeats.

@@ -278,6 +278,7 @@ fn node_heals_a_flipped_bit_among_small_files_and_a_bad_sector_in_its_log() {
 }
 
 #[test]
+#[ignore = "extends node_heals_a_flipped_bit_among_small_files_and_a_bad_sector_in_its_log"]
 fn node_heals_when_a_compaction_finds_a_bad_sector() {
     check([(Block::Cell(LOGGED), BlockFault::Unreadable, Reader::Compaction)]);
 }

@@ -70,6 +70,7 @@ fn acknowledged_values_survive_power_cuts_of_all_masters() {
 
 /// A single master writes its log from two alternating threads.
 #[test]
+#[ignore = "extends acknowledged_values_survive_power_cuts_of_all_masters"]
 fn acknowledged_values_survive_power_cuts_of_a_single_master() {
     if PowerCutDisk::is_usable() {
         let cuts = Scale::from_environment().power_cuts;
@@ -203,6 +204,7 @@ fn sealed_blobs_survive_power_cuts() {
 
 /// Unsynced data is then partially written, and must not be mistaken for damage.
 #[test]
+#[ignore = "extends sealed_blobs_survive_power_cuts"]
 fn sealed_blobs_survive_power_cuts_under_running_daemons() {
     if PowerCutDisk::is_usable() {
         let cuts = Scale::from_environment().power_cuts;

@@ -28,6 +28,7 @@ const KILLS: u64 = 2;
 const COPIED_BYTES: u64 = 64 << 20;
 
 #[test]
+#[ignore = "extends files_survive_killing_all_daemons"]
 fn daemons_restart_after_repeated_kills_during_a_copy() {
     let cluster = DevCluster::start(ClusterOptions::small());
     let kept = workload::random_file(&cluster.scratch_dir("source"), "kept", COPIED_BYTES / 8, 1);
@@ -50,6 +51,7 @@ fn daemons_restart_after_repeated_kills_during_a_copy() {
 }
 
 #[test]
+#[ignore = "extends files_survive_killing_all_daemons"]
 fn restarted_cluster_keeps_its_keys() {
     let cluster = DevCluster::start(ClusterOptions::small());
     let file = workload::random_file(&cluster.scratch_dir("source"), "file", 3_000_000, 1);
@@ -101,6 +103,7 @@ fn cluster_starts_if_a_removed_node_exits_early() {
 }
 
 #[test]
+#[ignore = "extends files_survive_killing_all_daemons"]
 fn cluster_restarts_with_drained_and_removed_daemons() {
     let cluster = DevCluster::start(ClusterOptions::default().nodes(6).layout("2+1"));
     let file = workload::random_file(&cluster.scratch_dir("source"), "file", 3_000_000, 1);

@@ -10,6 +10,7 @@ use serde_json::Value;
 const DEADLINE: Duration = Duration::from_mins(2);
 
 #[test]
+#[ignore = "extends version_outlasts_an_outage_but_not_the_loss_of_its_nodes"]
 fn versions_survive_the_replacement_of_more_nodes_than_the_layout_tolerates() {
     let cluster = DevCluster::start(ClusterOptions::small().nodes(5));
     let source = cluster.scratch_dir("source");

@@ -52,6 +52,7 @@ assert objects("changes", "moved/")[0]["renamed"] == objects("changes", "moved/c
 }
 
 #[test]
+#[ignore = "extends every_time_gives_the_true_state_or_names_the_keys_that_may_differ"]
 fn every_reader_of_a_thinned_state_is_warned() {
     let Some(mounts) = TwoMounts::start() else { return };
     let script = r#"

@@ -82,6 +82,7 @@ assert {name: stored(name) for name in expected} == expected
 }
 
 #[test]
+#[ignore = "extends s73_no_write_is_lost_while_a_file_is_recoded_back_and_forth"]
 fn s73_synced_writer_continues_after_its_file_is_recoded() {
     let Some(mounts) = TwoMounts::start() else { return };
     let script = r#"

@@ -29,6 +29,7 @@ fn empty(mount: &Path) {
 }
 
 #[test]
+#[ignore = "extends writers_on_a_full_cluster_wait_for_deleted_data"]
 fn cluster_is_filled_and_emptied_repeatedly_without_a_refused_write() {
     if !fuse::is_usable() {
         return;

@@ -46,6 +46,7 @@ fn run(script: &str) {
 }
 
 #[test]
+#[ignore = "extends cluster_agrees_with_the_model"]
 fn two_commands_bring_back_a_repository_and_a_database() {
     for program in ["git", "rsync", "sqlite3"] {
         tools::assert_installed(program);
@@ -117,6 +118,7 @@ assert "worm" in run("revert", "-r", "", "--at", "kept", "--yes", code=1) and st
 }
 
 #[test]
+#[ignore = "extends undo_reverses_accidents_beside_a_live_database_and_log"]
 fn undelete_restores_one_state_and_its_directories() {
     run(r#"
 change("mkdir -m 700 home; mkdir -m 750 home/a; echo old > home/a/journal; rm home/a/journal")
@@ -169,6 +171,7 @@ assert run("ls", "--at", good) == ""
 }
 
 #[test]
+#[ignore = "extends revert_of_a_tree_previews_resumes_and_can_be_undone"]
 fn revert_on_a_nearly_full_cluster_needs_a_snapshot_or_no_undo() {
     let Some(mounts) = TwoMounts::start() else { return };
     let _nodes = mounts.cluster().restart_nodes_with_limit("24MiB");

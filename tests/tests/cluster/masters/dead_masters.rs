@@ -13,6 +13,7 @@ const LISTING_LIMIT: Duration = Duration::from_secs(15);
 const REQUEST_LIMIT: Duration = Duration::from_secs(45);
 
 #[test]
+#[ignore = "extends s42_queued_requests_time_out_while_a_transfer_continues"]
 fn s42_mount_requests_fail_in_time_without_elected_master() {
     if !fuse::is_usable() {
         return;
@@ -54,6 +55,7 @@ fn s42_mount_requests_fail_in_time_without_elected_master() {
 }
 
 #[test]
+#[ignore = "extends commands_exit_with_6_without_cluster"]
 fn commands_exit_with_6_if_all_masters_are_dead() {
     let cluster = DevCluster::start(ClusterOptions::small().masters(3));
     let file = workload::random_file(&cluster.scratch_dir("source"), "file", 100_000, 1);

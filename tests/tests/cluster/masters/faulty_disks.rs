@@ -27,6 +27,7 @@ fn elected_master_with_a_frozen_disk_is_replaced_and_rejoins() {
 }
 
 #[test]
+#[ignore = "extends elected_master_with_a_frozen_disk_is_replaced_and_rejoins"]
 fn elected_master_whose_syncs_hang_is_replaced() {
     with_elected_victim(|cluster, _, load| {
         let _fault = inject_into_syncs(cluster, "delay_enter=600s");

@@ -182,6 +182,7 @@ fn s63_with_full_masters_a_mount_refuses_only_what_needs_space() {
 }
 
 #[test]
+#[ignore = "extends s63_with_full_masters_a_mount_refuses_only_what_needs_space"]
 fn writes_fail_only_while_majority_of_masters_is_full() {
     if !SmallDisk::is_usable() {
         return;

@@ -24,6 +24,7 @@ fn copied_files_read_back_on_second_mount() {
 }
 
 #[test]
+#[ignore = "extends copied_files_read_back_on_second_mount"]
 fn files_read_back_in_narrow_and_wide_layouts() {
     if !fuse::is_usable() {
         return;

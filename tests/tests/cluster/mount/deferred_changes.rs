@@ -135,6 +135,7 @@ fn lose_response_to_chmod(mut cluster: BareCluster, loses_session: bool) -> io::
 }
 
 #[test]
+#[ignore = "extends s65_change_applies_once_after_lost_response_and_expired_session"]
 fn s65_change_applies_once_after_lost_response() {
     if !fuse::is_usable() {
         return;

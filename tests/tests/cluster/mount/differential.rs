@@ -10,7 +10,7 @@ use cairn_tests::scale::sized;
 use cairn_tests::tools::BULK_DEADLINE;
 use cairn_tests::{ClusterOptions, CommandOutput, DevCluster, fuse};
 
-const QUICK_SEEDS: Range<u64> = 0..2;
+const QUICK_SEEDS: Range<u64> = 0..1;
 const FULL_SEEDS: Range<u64> = 0..8;
 /// The time that each seed adds to the cluster's watchdog.
 const LIFETIME_PER_SEED: Duration = Duration::from_secs(30);

@@ -208,6 +208,7 @@ fn s80_s100_eviction_releases_a_lock_and_the_log_names_its_holder() {
 }
 
 #[test]
+#[ignore = "extends s66_disconnected_mount_keeps_open_files_and_new_writes"]
 fn s66_elections_do_not_restart_the_timeout_of_a_frozen_mount() {
     /// Longer than the session timeout, and half of the open file timeout.
     const TERM: Duration = Duration::from_secs(4);

@@ -111,6 +111,7 @@ fn s02_s94_a_name_has_one_creator_and_the_others_find_it() {
 }
 
 #[test]
+#[ignore = "extends s02_s94_a_name_has_one_creator_and_the_others_find_it"]
 fn s02_names_stay_reserved_through_a_rename_and_an_election() {
     if !fuse::is_usable() {
         return;

@@ -24,6 +24,7 @@ const NO_MASTER_LIMIT: Duration = Duration::from_secs(10);
 const RECOVERY_DEADLINE: Duration = Duration::from_secs(30);
 
 #[test]
+#[ignore = "extends s67_two_mounts_that_append_to_one_file_lose_no_line"]
 fn children_sharing_a_descriptor_lose_no_line() {
     if !fuse::is_usable() {
         return;
@@ -79,6 +80,7 @@ fn deleted_file_stays_readable_until_closed() {
 }
 
 #[test]
+#[ignore = "extends s99_writers_and_a_tree_copy_outlast_an_outage_of_the_masters"]
 fn mount_fails_fast_without_masters_and_recovers() {
     if !fuse::is_usable() {
         return;

@@ -17,6 +17,7 @@ const RESPONSE_DEADLINE: Duration = Duration::from_mins(2);
 const CHANGES: [&str; 5] = ["> log", "> log", "> log", "truncate -s 2 log", "truncate -s 0 cut"];
 
 #[test]
+#[ignore = "extends s22_commit_without_a_response_applies_once"]
 fn timed_out_truncation_is_not_applied_later() {
     if !fuse::is_usable() {
         return;
@@ -61,6 +62,7 @@ fn timed_out_truncation_is_not_applied_later() {
 }
 
 #[test]
+#[ignore = "extends s22_commit_without_a_response_applies_once"]
 fn s22_chunks_of_timed_out_commit_are_deleted() {
     if !fuse::is_usable() {
         return;

@@ -3,6 +3,7 @@
 use cairn_tests::{TwoMounts, tools};
 
 #[test]
+#[ignore = "extends s52_counter_on_two_mounts_is_exact_through_an_election"]
 fn s52_counter_under_flock_loses_no_increment() {
     let Some(mounts) = TwoMounts::start() else { return };
     mounts.run(

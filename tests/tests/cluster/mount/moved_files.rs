@@ -198,6 +198,7 @@ fn s87_s89_new_entries_follow_a_directory_that_another_mount_renames() {
 }
 
 #[test]
+#[ignore = "extends two_mounts_behave_like_a_local_directory"]
 fn s87_two_mounts_remove_one_tree() {
     let Some(mounts) = TwoMounts::start() else { return };
     run_on_trees(&mounts, REMOVALS);

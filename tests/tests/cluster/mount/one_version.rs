@@ -3,6 +3,7 @@
 use cairn_tests::TwoMounts;
 
 #[test]
+#[ignore = "extends s09_reader_in_mid_file_keeps_its_version_through_an_append_and_an_overwrite"]
 fn s09_concurrent_opens_after_an_overwrite_elsewhere_read_the_new_version() {
     let Some(mounts) = TwoMounts::start() else { return };
     mounts.run(
@@ -78,6 +79,7 @@ for name, mount in (("local", here), ("remote", there)):
 }
 
 #[test]
+#[ignore = "extends s09_reader_in_mid_file_keeps_its_version_through_an_append_and_an_overwrite"]
 fn s09_reader_keeps_its_version_when_appended_file_is_overwritten() {
     let Some(mounts) = TwoMounts::start() else { return };
     mounts.run(

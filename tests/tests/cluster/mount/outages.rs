@@ -62,12 +62,14 @@ fn writers_outlast(outage: Duration, set_outage: impl Fn(&mut HostCluster, bool)
 }
 
 #[test]
+#[ignore = "extends s98_writers_outlast_a_clean_restart_of_all_servers"]
 fn s98_writers_outlast_an_outage_of_their_link() {
     writers_outlast(LINK_OUTAGE, |cluster, is_out| cluster.hosts().set_connected(cluster.client_host(), !is_out));
 }
 
 /// Some nodes respond, as they do for a mount on a storage host whose link is down.
 #[test]
+#[ignore = "extends s98_writers_outlast_a_clean_restart_of_all_servers"]
 fn s98_writers_outlast_an_outage_of_most_nodes() {
     writers_outlast(LINK_OUTAGE, |cluster, is_out| {
         for host in [2, 3] {
@@ -96,6 +98,7 @@ fn s99_writers_and_a_tree_copy_outlast_an_outage_of_the_masters() {
 }
 
 #[test]
+#[ignore = "extends s98_writers_outlast_a_clean_restart_of_all_servers"]
 fn s98_short_files_survive_a_crash_of_all_nodes_and_a_long_one_fails() {
     if !fuse::is_usable() {
         return;

@@ -43,6 +43,7 @@ fn fio(how: &str, block: &str, further: &str, directory: &Path) -> CommandOutput
 }
 
 #[test]
+#[ignore = "extends two_mounts_behave_like_a_local_directory"]
 fn fio_verifies_sequential_and_random_writes() {
     let Some(cluster) = cluster(&["fio"]) else { return };
     let (mount, second) = (cluster.mount_path(), cluster.mount("second"));
@@ -57,6 +58,7 @@ fn fio_verifies_sequential_and_random_writes() {
 }
 
 #[test]
+#[ignore = "extends two_mounts_behave_like_a_local_directory"]
 fn git_repository_can_be_stored_only_as_archive() {
     let Some(cluster) = cluster(&["git"]) else { return };
     let (mount, second, work) = (cluster.mount_path(), cluster.mount("second"), cluster.scratch_dir("work"));
@@ -112,6 +114,7 @@ fn vim_saves_with_swap_and_backup_files() {
 }
 
 #[test]
+#[ignore = "extends s52_counter_on_two_mounts_is_exact_through_an_election"]
 fn s52_s53_locks_and_transactions_exclude_programs_on_one_mount() {
     let Some(cluster) = cluster(&["sqlite3", "flock"]) else { return };
     let mount = cluster.mount_path();
@@ -167,6 +170,7 @@ fn s81_conflicting_sqlite_commit_from_a_mount_with_local_locks_fails() {
 }
 
 #[test]
+#[ignore = "extends s46_s76_copies_and_backups_keep_links_and_attributes"]
 fn s47_second_rsync_transfers_nothing() {
     let Some(cluster) = cluster(&["rsync"]) else { return };
     let (mount, source) = (cluster.mount_path(), cluster.scratch_dir("source"));
@@ -189,6 +193,7 @@ fn s47_second_rsync_transfers_nothing() {
 }
 
 #[test]
+#[ignore = "extends s46_s76_copies_and_backups_keep_links_and_attributes"]
 fn tar_preserves_mode_owner_and_time() {
     let Some(cluster) = cluster(&["setpriv"]) else { return };
     if !Uid::effective().is_root() {

@@ -20,6 +20,7 @@ const FILE_BYTES: u64 = 1 << 20;
 const SLOW: [&str; 4] = [SHORT_DEADLINE, SHORT_WRITE_TIMEOUT, "-o", "bandwidth=68K"];
 
 #[test]
+#[ignore = "extends s42_queued_requests_time_out_while_a_transfer_continues"]
 fn s42_waiting_for_the_bandwidth_limit_is_progress() {
     if !fuse::is_usable() {
         return;

@@ -174,6 +174,7 @@ fn remove_files(directory: &Path) {
 }
 
 #[test]
+#[ignore = "extends two_mounts_behave_like_a_local_directory"]
 fn shell_commands_behave_the_same_on_the_mount_and_a_local_directory() {
     if !fuse::is_usable() {
         return;

@@ -106,6 +106,7 @@ fn assert_same_lines(program: &str, source: &str, copy: &str) {
 }
 
 #[test]
+#[ignore = "extends s46_s76_copies_and_backups_keep_links_and_attributes"]
 fn cp_rsync_and_tar_copy_a_tree_exactly() {
     if !fuse::is_usable() {
         return;

@@ -32,6 +32,7 @@ fn run(script: &str, directory: &Path) -> String {
 }
 
 #[test]
+#[ignore = "extends two_mounts_behave_like_a_local_directory"]
 fn git_make_and_venv_work_on_a_mount() {
     if !fuse::is_usable() {
         return;

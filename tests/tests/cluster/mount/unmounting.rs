@@ -75,6 +75,7 @@ fn s43_detached_mount_serves_working_directories_and_bind_mounts() {
 }
 
 #[test]
+#[ignore = "extends s43_open_files_are_stored_after_force_or_the_end_of_a_login_session"]
 fn s43_forced_unmount_lists_its_losses_while_requests_or_the_last_commits_wait() {
     let Some(cluster) = cluster() else { return };
     let [mut syncing, mut aborted, stopping] = ["a", "b", "c"].map(|name| mount_with_writer(&cluster, name));

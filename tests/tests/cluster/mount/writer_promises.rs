@@ -111,6 +111,7 @@ for mount in (here, there):
 }
 
 #[test]
+#[ignore = "extends s67_two_mounts_that_append_to_one_file_lose_no_line"]
 fn s67_appends_of_any_size_are_reapplied_on_the_newer_version() {
     let Some(mounts) = TwoMounts::start() else { return };
     mounts.run(

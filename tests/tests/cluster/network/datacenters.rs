@@ -177,6 +177,7 @@ fn files_stay_readable_with_any_datacenter_disconnected() {
 }
 
 #[test]
+#[ignore = "extends files_stay_readable_with_any_datacenter_disconnected"]
 fn status_reports_endangered_and_lost_files() {
     if !Hosts::is_supported() {
         return;

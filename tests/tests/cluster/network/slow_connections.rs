@@ -60,6 +60,7 @@ async fn forward(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unp
 }
 
 #[test]
+#[ignore = "extends cluster_starts_and_serves_with_a_slow_resolver"]
 fn tls_client_works_with_high_latency_and_dead_master() {
     let cluster = DevCluster::start(ClusterOptions::small().masters(3).secure());
     let credentials = Credentials::read(&cluster.credentials("administrator")).unwrap();

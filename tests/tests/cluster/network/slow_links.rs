@@ -16,6 +16,7 @@ fn throttle() {
 }
 
 #[test]
+#[ignore = "extends node_with_slow_syncs_is_avoided_until_it_recovers"]
 fn put_over_a_slow_link_loses_no_node() {
     tools::assert_installed("tc");
     in_private_network(|| {
@@ -30,6 +31,7 @@ fn put_over_a_slow_link_loses_no_node() {
 }
 
 #[test]
+#[ignore = "extends s42_queued_requests_time_out_while_a_transfer_continues"]
 fn s42_reads_that_share_a_slow_link_outlast_the_deadline() {
     // Each reader sends one request, and together they take longer than the deadline of 30 s.
     const READERS: u64 = 18;

@@ -24,6 +24,7 @@ fn masters_with_swapped_addresses_elect_a_leader() {
 }
 
 #[test]
+#[ignore = "extends clients_and_masters_follow_dns_changes"]
 fn nodes_with_swapped_addresses_serve_masters_and_a_running_mount() {
     if !fuse::is_usable() {
         return;

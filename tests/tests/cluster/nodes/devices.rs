@@ -64,6 +64,7 @@ fn wait_healed(cluster: &DevCluster, blobs: usize) {
 }
 
 #[test]
+#[ignore = "extends disk_with_io_errors_is_rebuilt_and_can_be_remounted"]
 fn node_survives_lost_disk_and_accepts_replacement() {
     let cluster = DevCluster::start(ClusterOptions::small().devices(2));
     let files = put_files(&cluster);

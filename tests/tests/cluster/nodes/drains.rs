@@ -95,6 +95,7 @@ fn node_can_be_drained_and_removed_during_writes() {
 }
 
 #[test]
+#[ignore = "extends node_can_be_drained_and_removed_during_writes"]
 fn wiped_node_can_be_removed_by_its_old_id() {
     let (cluster, files) = cluster_with_files(6);
     let old = node(&cluster, "node-2").id;

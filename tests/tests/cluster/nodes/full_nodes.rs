@@ -13,6 +13,7 @@ const OVERSIZED_BYTES: u64 = 400 << 20;
 const FREE_SPACE_DEADLINE: Duration = Duration::from_mins(1);
 
 #[test]
+#[ignore = "extends s47_full_nodes_fail_the_open_or_the_write_and_never_the_close"]
 fn full_nodes_refuse_with_enospc_and_lose_nothing() {
     if !fuse::is_usable() {
         return;
@@ -73,6 +74,7 @@ assert stored(str(number - 1)) == 6 * piece
 }
 
 #[test]
+#[ignore = "extends s21_refusal_keeps_earlier_appends_but_no_part_of_a_replacement"]
 fn s21_log_that_fills_the_nodes_keeps_its_earlier_appends() {
     let Some(mounts) = TwoMounts::start() else { return };
     let _nodes = mounts.cluster().restart_nodes_with_limit("24MiB");
@@ -100,6 +102,7 @@ def assert_stored(key, data, least_segments):
 "#;
 
 #[test]
+#[ignore = "extends s47_full_nodes_fail_the_open_or_the_write_and_never_the_close"]
 fn s47_files_continue_on_other_nodes_and_return_after_a_restore_of_the_masters() {
     let Some(mounts) = TwoMounts::start_with(ClusterOptions::small().nodes(6)) else { return };
     let _nodes = mounts.cluster().restart_nodes_with_limit("16MiB");
@@ -149,6 +152,7 @@ assert_all_stored()
 }
 
 #[test]
+#[ignore = "extends s47_full_nodes_fail_the_open_or_the_write_and_never_the_close"]
 fn put_continues_on_other_nodes_until_the_cluster_is_full() {
     let Some(mounts) = TwoMounts::start_with(ClusterOptions::small().nodes(6)) else { return };
     let _nodes = mounts.cluster().restart_nodes_with_limit("16MiB");

@@ -72,6 +72,7 @@ impl Fixture {
 }
 
 #[test]
+#[ignore = "extends installed_cluster_serves_a_tree_with_each_host_powered_off"]
 fn files_survive_a_reboot_of_each_host_in_turn() {
     if !Hosts::is_supported() {
         return;
@@ -95,6 +96,7 @@ fn files_survive_a_reboot_of_each_host_in_turn() {
 }
 
 #[test]
+#[ignore = "extends grown_cluster_is_degraded_until_its_exposed_files_are_recoded"]
 fn files_of_a_single_host_spread_when_two_hosts_join() {
     if !Hosts::is_supported() {
         return;

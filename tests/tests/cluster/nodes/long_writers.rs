@@ -104,6 +104,7 @@ fn wait_ready(cluster: &DevCluster) {
 }
 
 #[test]
+#[ignore = "extends s47_open_file_survives_successive_node_pauses"]
 fn s47_open_files_survive_a_rolling_restart_of_all_nodes() {
     if !fuse::is_usable() {
         return;
@@ -130,6 +131,7 @@ fn s47_open_files_survive_a_rolling_restart_of_all_nodes() {
 
 /// With one code chunk, the next restart would destroy a segment that `ready --wait` had not waited for.
 #[test]
+#[ignore = "extends s47_open_file_survives_successive_node_pauses"]
 fn s47_ready_waits_until_open_files_are_restored() {
     if !fuse::is_usable() {
         return;
@@ -185,6 +187,7 @@ fn s47_open_file_survives_successive_node_pauses() {
 
 /// From the second pause on, the only free node still has the cells of another chunk.
 #[test]
+#[ignore = "extends s47_open_file_survives_successive_node_pauses"]
 fn s47_node_that_returns_from_a_pause_replaces_another_node() {
     if !fuse::is_usable() {
         return;
@@ -210,6 +213,7 @@ fn s47_node_that_returns_from_a_pause_replaces_another_node() {
 }
 
 #[test]
+#[ignore = "extends s47_open_file_survives_successive_node_pauses"]
 fn s47_reading_an_open_file_waits_for_unreachable_nodes() {
     if !fuse::is_usable() {
         return;
@@ -245,6 +249,7 @@ fn wait_out_outage() {
 }
 
 #[test]
+#[ignore = "extends s66_disconnected_mount_keeps_open_files_and_new_writes"]
 fn s66_a_paused_mount_keeps_its_open_files() {
     if !fuse::is_usable() {
         return;

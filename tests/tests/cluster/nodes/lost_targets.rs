@@ -57,6 +57,7 @@ fn states(cluster: &DevCluster, key: &str) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "extends s47_open_file_survives_successive_node_pauses"]
 fn copy_survives_loss_of_two_of_seven_nodes() {
     if !fuse::is_usable() {
         return;
@@ -83,6 +84,7 @@ fn copy_survives_loss_of_two_of_seven_nodes() {
 }
 
 #[test]
+#[ignore = "extends s47_open_file_survives_successive_node_pauses"]
 fn writer_replaces_killed_node_if_layout_has_one_code_chunk() {
     if !fuse::is_usable() {
         return;

@@ -39,6 +39,7 @@ fn put(cluster: &BareCluster, name: &str, size_bytes: u64) {
 }
 
 #[test]
+#[ignore = "extends node_can_be_drained_and_removed_during_writes"]
 fn drain_names_the_current_key_of_a_blocking_file_and_waits_for_a_long_plan() {
     let mut cluster = BareCluster::with_masters(1, "2+1", DaemonMode::Cairn);
     let pause = cluster.start_with_pause("master-1", "plan-page-read");

@@ -104,6 +104,7 @@ fn assigned_bytes(cluster: &DevCluster, name: &str) -> u64 {
 }
 
 #[test]
+#[ignore = "extends dead_node_chunks_are_rebuilt_and_stale_copies_deleted"]
 fn repair_restores_successively_wiped_nodes() {
     let (cluster, files) = cluster_with_files();
     let stored = cluster.stored_bytes();
@@ -168,6 +169,7 @@ fn rebuild_calls(cluster: &DevCluster) -> u64 {
 }
 
 #[test]
+#[ignore = "extends dead_node_chunks_are_rebuilt_and_stale_copies_deleted"]
 fn small_chunks_are_rebuilt_in_few_calls() {
     const FILES: u64 = 200;
     let cluster = DevCluster::start(ClusterOptions::one_master().nodes(3).layout("1+2").secure().mounted());

@@ -68,6 +68,7 @@ impl Cairn {
 }
 
 #[test]
+#[ignore = "extends repair_waits_until_maintenance_ends"]
 fn short_node_outage_moves_no_chunks() {
     let mut cluster = BareCluster::with_masters(1, "2+2", DaemonMode::Cairn);
     for number in 1..=NODES {

@@ -78,6 +78,7 @@ fn delay_syncs(cluster: &HostCluster) -> ForegroundDaemon {
 }
 
 #[test]
+#[ignore = "extends node_with_slow_syncs_is_avoided_until_it_recovers"]
 fn node_with_a_slow_link_is_avoided_by_writers_and_readers_until_it_recovers() {
     const LARGE_BYTES: u64 = 8 << 20;
     let Some(cluster) = start() else { return };
@@ -112,6 +113,7 @@ fn node_with_slow_syncs_is_avoided_until_it_recovers() {
 }
 
 #[test]
+#[ignore = "extends paused_node_delays_copies_by_at_most_six_seconds"]
 fn client_waits_only_once_for_a_node_that_it_cannot_reach() {
     /// Longer than a client avoids a failed node that responds to pings.
     const OBSERVED: Duration = Duration::from_secs(13);

@@ -42,6 +42,7 @@ async fn put(client: &Client, number: u64) -> Result<(), ClientError> {
 }
 
 #[test]
+#[ignore = "extends small_files_are_spread_evenly"]
 fn small_files_fill_equal_nodes_evenly() {
     let cluster = DevCluster::start(ClusterOptions::one_master());
     let files = Scale::from_environment().small_files;
@@ -78,6 +79,7 @@ fn recorded_bytes(cluster: &DevCluster, keys: &[String]) -> BTreeMap<String, u64
 }
 
 #[test]
+#[ignore = "extends deleting_small_files_frees_a_full_disk"]
 fn used_bytes_follow_the_chunks_and_the_disk_after_deletions() {
     let cluster = DevCluster::start(ClusterOptions::one_master()).without_history();
     cluster.run(&["settings", "set", "--collection-grace", "2s"]).expect_success();

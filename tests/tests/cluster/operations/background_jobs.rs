@@ -28,6 +28,7 @@ fn s3_with_bucket(cluster: &DevCluster) -> S3Client {
 }
 
 #[test]
+#[ignore = "extends deleting_small_files_frees_a_full_disk"]
 fn deletion_whose_records_exceed_one_command_is_collected() {
     if !fuse::is_usable() {
         return;
@@ -72,6 +73,7 @@ fn is_failing(status: &Value) -> bool {
 }
 
 #[test]
+#[ignore = "extends failing_backups_degrade_the_health_until_one_succeeds"]
 fn backups_are_not_healthy_while_their_share_is_unmounted() {
     if !SmallDisk::is_usable() {
         return;

@@ -246,6 +246,7 @@ fn test_rules(files: &[PathBuf]) {
 }
 
 #[test]
+#[ignore = "extends every_master_shows_a_killed_node_within_seconds"]
 fn all_five_views_agree_in_each_state() {
     let cluster = DevCluster::start(ClusterOptions::default().nodes(4).layout("2+2"));
     let mut fixture = Fixture { limited_nodes: Vec::new(), cluster, follower: String::new() };

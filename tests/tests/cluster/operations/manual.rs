@@ -30,11 +30,13 @@ fn pages_work_on_one_host() {
 }
 
 #[test]
+#[ignore = "extends installed_cluster_serves_a_tree_with_each_host_powered_off"]
 fn pages_work_on_three_hosts() {
     run_scenario(THREE_HOSTS);
 }
 
 #[test]
+#[ignore = "extends pages_work_on_one_host"]
 fn pages_work_with_separate_daemons() {
     run_scenario(SEPARATE_DAEMONS);
 }

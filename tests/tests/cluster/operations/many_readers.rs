@@ -16,6 +16,7 @@ const PAUSE: Duration = Duration::from_secs(1);
 const PAUSES: usize = 2;
 
 #[test]
+#[ignore = "extends node_with_slow_syncs_is_avoided_until_it_recovers"]
 fn readers_keep_connections_to_a_slow_node() {
     if !fuse::is_usable() {
         return;

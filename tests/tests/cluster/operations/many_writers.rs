@@ -32,6 +32,7 @@ fn assert_same(original: &Path, copy: &Path) {
 }
 
 #[test]
+#[ignore = "extends concurrent_large_writes_stay_within_memory_limits"]
 fn many_concurrent_writers_all_succeed() {
     if !fuse::is_usable() {
         return;
@@ -45,6 +46,7 @@ fn many_concurrent_writers_all_succeed() {
 }
 
 #[test]
+#[ignore = "extends paused_node_delays_copies_by_at_most_six_seconds"]
 fn concurrent_writers_succeed_with_a_frozen_node() {
     if !fuse::is_usable() {
         return;

@@ -54,6 +54,7 @@ fn concurrent_large_writes_stay_within_memory_limits() {
 }
 
 #[test]
+#[ignore = "extends concurrent_large_writes_stay_within_memory_limits"]
 fn many_open_files_stay_within_memory_limits() {
     if !fuse::is_usable() {
         return;

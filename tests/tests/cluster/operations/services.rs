@@ -58,6 +58,7 @@ impl Host {
 }
 
 #[test]
+#[ignore = "extends units_start_after_many_restarts_and_a_late_disk"]
 fn master_unit_starts_after_recover_and_restore_as_root() {
     Host::with(|host| {
         let config = "--config /etc/cairn/master-1.toml";
@@ -81,6 +82,7 @@ fn master_unit_starts_after_recover_and_restore_as_root() {
 }
 
 #[test]
+#[ignore = "extends units_start_after_many_restarts_and_a_late_disk"]
 fn node_unit_starts_after_device_removal_as_root() {
     Host::with(|host| {
         host.run("chown cairn /srv/a /srv/b; systemctl start cairn-master@1 cairn-node@1");
@@ -108,6 +110,7 @@ fn units_start_after_many_restarts_and_a_late_disk() {
 }
 
 #[test]
+#[ignore = "extends units_start_after_many_restarts_and_a_late_disk"]
 fn simulated_systemd_enforces_user_umask_and_start_limit() {
     Host::with(|host| {
         host.run("sed -i 's/^StartLimitIntervalSec=.*/StartLimitIntervalSec=30min/' /etc/systemd/system/*");

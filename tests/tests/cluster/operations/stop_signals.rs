@@ -35,6 +35,7 @@ fn master_exits_with_0_on_sigterm() {
 }
 
 #[test]
+#[ignore = "extends master_exits_with_0_on_sigterm"]
 fn master_exits_with_130_on_a_second_signal() {
     let codes = exit_codes(&[Signal::SIGTERM, Signal::SIGINT]);
     // The code is 0 if the graceful shutdown finished before the second signal arrived.

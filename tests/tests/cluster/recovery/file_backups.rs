@@ -37,6 +37,7 @@ fn keys(text: &str) -> Vec<Value> {
 }
 
 #[test]
+#[ignore = "extends cluster_agrees_with_the_model"]
 fn restored_masters_recover_old_and_newer_files() {
     let cluster = DevCluster::start(ClusterOptions::default().nodes(3).layout("2+1"));
     let before = put_files(&cluster, "before", 3);

@@ -147,6 +147,7 @@ fn damaged_backup_restores_correctly_or_reports_the_cause() {
 }
 
 #[test]
+#[ignore = "extends an_interrupted_recovery_prevents_a_start_and_can_be_repeated"]
 fn backup_and_restore_are_safe_to_interrupt() {
     let fixture = BackupFixture::new();
     let back_up = ["master", "backup", text(&fixture.backup)];

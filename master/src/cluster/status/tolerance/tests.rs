@@ -11,13 +11,12 @@ use rand::seq::IteratorRandom;
 use rand::{RngExt, SeedableRng};
 
 use crate::cluster::nodes::Intent;
-use crate::fakes::TestCluster;
+use crate::fakes::{TestCluster, sized};
 use crate::state::failure::Failure;
 
 const GIB: u64 = 1 << 30;
 /// Sizes with one, two and all data chunks.
 const SIZES: [u64; 3] = [4_000, 8_000, 40_000];
-const SEEDS: u64 = 40;
 const STEPS: usize = 12;
 
 struct Cluster {
@@ -214,8 +213,8 @@ impl Cluster {
 #[tokio::test(start_paused = true)]
 async fn files_of_random_clusters_survive_what_may_fail() {
     let first = std::env::var("CAIRN_SEED").map_or(0, |seed| seed.parse().expect("CAIRN_SEED is a number"));
-    let mut healthy_states = 0;
-    for seed in first..first + SEEDS {
+    let (seeds, mut healthy_states) = (sized(12, 40), 0);
+    for seed in first..first + seeds {
         let mut random = StdRng::seed_from_u64(seed);
         let disks: Vec<u8> =
             (0..random.random_range(1..=5)).map(|_| [1, 1, 2, 3, 6][random.random_range(0..5)]).collect();
@@ -237,7 +236,7 @@ async fn files_of_random_clusters_survive_what_may_fail() {
             healthy_states += u64::from(cluster.check(&format!("seed {seed}, step {step}")).await);
         }
     }
-    assert!(healthy_states > SEEDS * STEPS as u64 / 3, "only {healthy_states} states were healthy");
+    assert!(healthy_states > seeds * STEPS as u64 / 3, "only {healthy_states} states were healthy");
 }
 
 #[tokio::test(start_paused = true)]

@@ -102,6 +102,7 @@ async fn records_read(count: usize) -> [usize; 2] {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "full size"]
 async fn ten_times_the_files_need_at_most_twelve_times_the_reads() {
     // The larger cluster has several pages of each table, and more copies than a page of problems.
     let (few, many) = (records_read(110).await, records_read(1_100).await);

@@ -8,7 +8,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
 use super::{RECENT_PERIOD, VERSIONS_KEPT_WHOLE};
-use crate::fakes::{FILE_BYTES, KeyClient, refusal};
+use crate::fakes::{FILE_BYTES, KeyClient, refusal, sized};
 use crate::state::failure::Failure;
 use crate::state::history::Gap;
 use crate::state::{State, keys};
@@ -179,6 +179,7 @@ async fn nothing_expires_while_the_state_may_be_outdated() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "extends a_day_of_changes_every_100_ms_keeps_83_versions"]
 async fn busy_file_keeps_few_versions_and_stays_exact_at_full_minutes() {
     let client = KeyClient::new(DAY).await;
     client.world.leader.guard.write_records().await.unwrap();
@@ -219,13 +220,14 @@ async fn gaps(client: &KeyClient, at_index: u64) -> Vec<String> {
 
 #[tokio::test(start_paused = true)]
 async fn every_time_gives_the_true_state_or_names_the_keys_that_may_differ() {
+    let steps = sized(240, 600);
     for is_by_older_master in [false, true] {
         let (client, mut random, mut states) = (KeyClient::new(DAY).await, StdRng::seed_from_u64(4), Vec::new());
         client.world.leader.guard.write_records().await.unwrap();
-        for step in 0..600 {
+        for step in 0..steps {
             change_at_random(&client, &mut random).await;
             let is_held = step % 100 == 50 && client.snapshot(&format!("s{step}")).await > 0;
-            let is_exact = !is_by_older_master && (is_held || step > 590);
+            let is_exact = !is_by_older_master && (is_held || step > steps - 10);
             states.push((client.now_ms(), client.list(0).await.unwrap(), is_exact));
             client.pass(Duration::from_millis(random.random_range(1..15_000))).await;
         }
@@ -305,12 +307,11 @@ async fn check_past(client: &KeyClient, states: &BTreeMap<u64, Keys>, index: u64
 
 #[tokio::test(start_paused = true)]
 async fn random_changes_keep_every_snapshot_and_leave_nothing_behind() {
-    let is_full = std::env::var_os("CAIRN_FULL").is_some_and(|value| value == "1");
     for (seed, period) in [(1, Duration::ZERO), (2, 2 * MINUTE), (3, DAY)] {
         let (client, mut random) = (KeyClient::new(period).await, StdRng::seed_from_u64(seed));
         client.set_quota("a", Some(wire::QuotaLimits::default())).await;
         let (mut states, mut snapshots) = (BTreeMap::from([(0, Keys::new())]), Vec::new());
-        for step in 0..if is_full { 600 } else { 250 } {
+        for step in 0..sized(100, 600) {
             change_at_random(&client, &mut random).await;
             states.insert(client.index(), client.list(0).await.unwrap());
             match random.random_range(0..30) {

@@ -11,7 +11,7 @@ use proptest::prelude::{ProptestConfig, Strategy, any, prop_oneof, proptest};
 use proptest::strategy::Just;
 use tokio::runtime::Builder;
 
-use crate::fakes::TestCluster;
+use crate::fakes::{TestCluster, sized};
 use crate::state::keys;
 use crate::state::{State, decode_segment};
 use crate::store::Store;
@@ -20,7 +20,7 @@ const NODES: u8 = 7;
 
 /// Returns the number of test cases. Each runs up to 59 steps on a new cluster.
 fn cases() -> u32 {
-    if std::env::var_os("CAIRN_FULL").is_some_and(|value| value == "1") { 256 } else { 32 }
+    sized(8, 256)
 }
 
 #[derive(Debug, Clone)]

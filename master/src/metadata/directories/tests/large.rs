@@ -32,6 +32,7 @@ pub(super) async fn filled(period: Duration, count: usize, key_bytes: usize) -> 
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "extends every_past_state_has_all_or_nothing_and_the_versions_expire"]
 async fn largest_rename_with_long_paths_is_watched_checked_and_expired() {
     let client = filled(Duration::from_mins(1), DIRECTORY_RENAME_LIMIT, 200).await;
     let watch = |joins_parts| {
@@ -64,6 +65,7 @@ async fn largest_rename_with_long_paths_is_watched_checked_and_expired() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "extends rename_whose_records_exceed_a_command_is_too_large"]
 async fn file_index_does_not_count_against_the_size_of_a_rename() {
     let client = filled(Duration::ZERO, DIRECTORY_RENAME_LIMIT, 100).await;
     assert_eq!(rename(&client, "a/", &"long/".repeat(184)).await.unwrap(), Done);
@@ -78,6 +80,7 @@ async fn rename_whose_records_exceed_a_command_is_too_large() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "extends every_past_state_has_all_or_nothing_and_the_versions_expire"]
 async fn keys_that_are_renamed_often_are_thinned_and_expire() {
     let client = filled(Duration::from_mins(15), 20, 1000).await;
     for _ in 0..40 {

@@ -142,6 +142,7 @@ fn disk_with_io_errors_is_rebuilt_and_can_be_remounted() {
 }
 
 #[test]
+#[ignore = "extends disk_with_io_errors_is_rebuilt_and_can_be_remounted"]
 fn open_write_survives_failed_disk_which_is_then_removed() {
     let Some(mut fixture) = Fixture::start(OnDisk::Device) else { return };
     // The node chooses the device, so a write may miss the disk.
@@ -191,6 +192,7 @@ fn nothing_is_written_beneath_a_vanished_mount_point() {
 }
 
 #[test]
+#[ignore = "extends node_with_damaged_manifest_refuses_to_start_and_its_chunks_are_rebuilt"]
 fn store_that_cannot_be_opened_is_rebuilt_and_replaced() {
     let Some(mut fixture) = Fixture::start(OnDisk::Device) else { return };
     fixture.stop_node();
@@ -206,6 +208,7 @@ fn store_that_cannot_be_opened_is_rebuilt_and_replaced() {
 }
 
 #[test]
+#[ignore = "extends disk_with_io_errors_is_rebuilt_and_can_be_remounted"]
 fn hung_disk_fails_neither_heartbeats_nor_writes() {
     let Some(mut fixture) = Fixture::start(OnDisk::Device) else { return };
     fixture.disk.freeze();
@@ -259,6 +262,7 @@ fn idle_node_exits_when_its_only_disk_vanishes() {
 }
 
 #[test]
+#[ignore = "extends disk_with_io_errors_is_rebuilt_and_can_be_remounted"]
 fn idle_node_is_dead_when_its_only_disk_hangs() {
     let Some(mut fixture) = Fixture::start(OnDisk::Everything) else { return };
     fixture.disk.freeze();

@@ -14,6 +14,7 @@ fn with_four_disks(test: impl FnOnce(&Hosts) + Send) {
 }
 
 #[test]
+#[ignore = "extends disk_is_replaced_by_an_empty_one_but_not_by_a_foreign_one"]
 fn missing_and_hung_disks_do_not_keep_the_others_down() {
     with_four_disks(|hosts| {
         hosts.run(1, "stop; grep -x 0 /tmp/exit; mv /mnt/disk2 /mnt/away; mkdir /mnt/disk2");
@@ -46,6 +47,7 @@ fn disk_is_replaced_by_an_empty_one_but_not_by_a_foreign_one() {
 }
 
 #[test]
+#[ignore = "extends pages_work_on_one_host"]
 fn only_master_is_restored_from_the_second_disk() {
     with_four_disks(|hosts| {
         hosts.wait_until(1, "ls /mnt/disk2/backups/*.backup");

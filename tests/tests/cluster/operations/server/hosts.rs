@@ -67,6 +67,7 @@ fn hosts_must_agree_at_first_and_later_start_alone() {
 }
 
 #[test]
+#[ignore = "extends grown_cluster_is_degraded_until_its_exposed_files_are_recoded"]
 fn one_host_grows_to_three_and_replaces_the_disk_of_a_master() {
     Hosts::with(3, |hosts| {
         hosts.set_masters(1, "127.0.0.1:7001");

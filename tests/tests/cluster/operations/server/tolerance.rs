@@ -55,6 +55,7 @@ fn grown_cluster_is_degraded_until_its_exposed_files_are_recoded() {
 }
 
 #[test]
+#[ignore = "extends grown_cluster_is_degraded_until_its_exposed_files_are_recoded"]
 fn shrunk_cluster_is_degraded_until_its_exposed_files_are_recoded() {
     Hosts::with(3, |hosts| {
         start_all(hosts, &[3, 3, 3]);
@@ -71,6 +72,7 @@ fn shrunk_cluster_is_degraded_until_its_exposed_files_are_recoded() {
 
 /// The master's unit tests run many more seeds, on simulated nodes.
 #[test]
+#[ignore = "extends installed_cluster_serves_a_tree_with_each_host_powered_off"]
 fn file_of_a_random_cluster_survives_what_may_fail() {
     for seed in seeds("CAIRN_TOLERANCE_SEEDS").unwrap_or(0..sized(1, 4)) {
         let mut random = StdRng::seed_from_u64(seed);

@@ -84,6 +84,7 @@ fn peak_bytes_of_create(fixture: &Fixture) -> u64 {
 }
 
 #[test]
+#[ignore = "extends sample_backup_verifies_restores_and_accepts_new_backups"]
 fn format_1_directory_is_reused_in_bounded_memory() {
     let mut fixture = Fixture::small();
     fixture.put("kept", b"kept");

@@ -33,6 +33,7 @@ struct History<'a> {
 }
 
 #[test]
+#[ignore = "extends damaged_copy_fails_prune_and_restore"]
 fn damaged_directory_restores_correctly_or_reports_the_cause() {
     let mut fixture = Fixture::small();
     for seed in sample_cases(DRAWN_SEEDS, &(0..ALL_SEEDS).collect::<Vec<_>>()) {

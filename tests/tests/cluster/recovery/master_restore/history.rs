@@ -16,6 +16,7 @@ const SHORT_HISTORY: &str = "1s";
 const NO_EXPIRY_WINDOW: Duration = Duration::from_secs(4);
 
 #[test]
+#[ignore = "extends cluster_agrees_with_the_model"]
 fn past_states_deleted_files_and_quotas_survive_a_restore() {
     let mut fixture = Fixture::start("2+1", 3, HISTORY_ON);
     let [first, second, third, early, late, added] =
@@ -76,6 +77,7 @@ fn past_states_deleted_files_and_quotas_survive_a_restore() {
 }
 
 #[test]
+#[ignore = "extends late_nodes_keep_newer_files_until_they_are_reviewed"]
 fn versions_expire_only_after_the_metadata_is_accepted() {
     let mut fixture = Fixture::start("2+1", 3, HISTORY_ON);
     let bytes = random_bytes(1, FILE_BYTES);

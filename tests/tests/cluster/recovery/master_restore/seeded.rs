@@ -53,6 +53,7 @@ struct Run {
 }
 
 #[test]
+#[ignore = "extends cluster_agrees_with_the_model"]
 fn no_history_loses_a_file_in_a_restore() {
     let seeds = Mutex::new(sample::seeds("CAIRN_RECOVERY_SEEDS").unwrap_or(DEFAULT_SEEDS));
     let failed = Mutex::new(Vec::new());

@@ -60,6 +60,7 @@ fn replace_a_node(fixture: &mut Fixture) {
 }
 
 #[test]
+#[ignore = "extends s24_scattered_synced_writes_keep_the_original_rows_and_free_overwritten_ones"]
 fn overwritten_rows_of_an_open_file_are_freed_except_for_snapshots() {
     let mut fixture = Fixture::start("2+1", 3, HISTORY_OFF);
     let Some(mount) = fixture.mount() else { return };
@@ -87,6 +88,7 @@ fn overwritten_rows_of_an_open_file_are_freed_except_for_snapshots() {
 }
 
 #[test]
+#[ignore = "extends rest_of_a_truncated_file_survives_a_restore_of_older_metadata"]
 fn trims_survive_crashes_and_a_restore_of_older_metadata() {
     let mut fixture = Fixture::start("2+1", 3, HISTORY_OFF);
     let crashes = [("master-1", "trim-recorded"), ("node-2", "cells-trimmed")];

@@ -15,7 +15,7 @@ from fixture import client, content, crc32, etag, multipart_etag, run
 DEFAULT_PART = 8 * MIB
 SIZES = [0, 1, DEFAULT_PART + 1]
 # More than the ten parts that a client uploads at once.
-MANY_PARTS = 100 if FULL else 12
+MANY_PARTS = 100
 
 
 def aws(endpoint, *arguments, **environment):
@@ -57,7 +57,7 @@ class RoundTrips(BucketTest):
 
     def test_aws_cli(self):
         self.source.mkdir()
-        for scheme, endpoint in [("http", HTTP), ("https", HTTPS)]:
+        for scheme, endpoint in [("http", HTTP), ("https", HTTPS)] if FULL else [("https", HTTPS)]:
             with self.subTest(endpoint=endpoint):
                 for size in SIZES:
                     (self.source / str(size)).write_bytes(content(size, endpoint))
@@ -69,6 +69,7 @@ class RoundTrips(BucketTest):
                     self.assert_bytes((self.copy / scheme / str(size)).read_bytes(), data)
                     self.assertEqual(self.head(f"{scheme}/{size}")["ETag"], default_etag(data))
 
+    @unittest.skipUnless(FULL, "full size")
     def test_aws_cli_copies_between_buckets_and_removes_a_bucket(self):
         for size in SIZES:
             self.put(str(size), content(size), ContentType="text/x-test", Metadata={"size": str(size)})
@@ -112,6 +113,7 @@ class RoundTrips(BucketTest):
 
         self.check_many_parts(round_trip)
 
+    @unittest.skipUnless(FULL, "full size")
     def test_many_parts_with_boto3_over_https(self):
         self.boto3_many_parts(HTTPS)
 

@@ -181,6 +181,7 @@ fn s92_writer_keeps_only_its_own_bytes_of_a_file_that_leaves_its_rights() {
 }
 
 #[test]
+#[ignore = "extends versions_can_be_read_reverted_and_purged"]
 fn purge_drops_the_temporary_names_of_all_saves() {
     const SAVES: usize = 40;
     const RECENT_VERSIONS: usize = 1000;

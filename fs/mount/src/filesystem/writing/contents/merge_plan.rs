@@ -77,6 +77,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "extends s24_synced_appends_merge_only_the_small_extents_at_the_end"]
     fn synced_appends_copy_each_row_at_most_once() {
         for rows in [1, 5] {
             let mut map = RowMap::default();
@@ -90,6 +91,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "extends s24_scattered_synced_writes_send_only_their_rows"]
     fn scattered_writes_copy_nothing_below_the_limit() {
         let mut map = file_of(1 << 20);
         for write in 0..2000 {

@@ -35,6 +35,7 @@ async fn files_by_missing_chunks(world: &TestCluster) -> [u64; 3] {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "extends blocked_backlog_keeps_its_count_until_it_is_repaired"]
 async fn large_backlog_is_counted_exactly_and_repaired_by_urgency_in_few_commands() {
     let world = with_dead_nodes(8, 2).await;
     let (job, first_index) = (&world.leader.repair, world.store.view().unwrap().applied_index());
