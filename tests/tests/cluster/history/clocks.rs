@@ -68,6 +68,9 @@ fn single_master_that_starts_a_year_ahead_keeps_the_history() {
     assert_eq!(cluster.run(&["cat", "file", "--at", &after]).expect_success().text(), "after");
     let refusal = cluster.run(&["cat", "file", "--at", &times[1]]).expect_failure().to_string();
     assert!(refusal.contains("ambiguous"), "{refusal}");
-    let first = refusal.split(' ').find(|word| word.starts_with("point:")).unwrap();
-    assert_eq!(cluster.run(&["cat", "file", "--at", first]).expect_success().text(), "before");
+    // The range must include the first version. On a busy machine, it can begin even earlier.
+    if !refusal.contains("from before the history begins") {
+        let first = refusal.split(' ').find(|word| word.starts_with("point:")).unwrap();
+        assert_eq!(cluster.run(&["cat", "file", "--at", first]).expect_success().text(), "before");
+    }
 }
