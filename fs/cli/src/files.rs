@@ -5,6 +5,7 @@ pub(crate) mod deleted_files;
 pub(crate) mod directory_note;
 mod du;
 mod get;
+pub(crate) mod key_loop;
 pub(crate) mod key_streams;
 mod local_attributes;
 mod ls;

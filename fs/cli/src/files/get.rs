@@ -49,7 +49,7 @@ impl GetArguments {
         if self.recursive {
             let download = TreeDownload::new(&self.key, self.file)?;
             let run = async |client: &Client| download.run(&self.at.view(client).await?).await;
-            return Ok(self.copying.cluster().with_client("get", run).await?.finish("get"));
+            return self.copying.cluster().with_client("get", run).await;
         }
         let key = Key::try_from(self.key)?;
         let path = target_path(&key, self.file)?;

@@ -60,11 +60,12 @@ impl PutArguments {
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
         if self.recursive {
             let upload = TreeUpload::new(&self.file, self.key.as_deref(), self.layout)?;
-            let report = self.copying.cluster().with_client("put", async |client| upload.run(client).await).await?;
+            let (report, status) =
+                self.copying.cluster().with_client("put", async |client| upload.run(client).await).await?;
             if self.json {
                 console::json(&report)?;
             }
-            return Ok(report.finish("put"));
+            return Ok(status);
         }
         let key = key(&self.file, self.key.as_deref())?;
         let mut source = PutSource::open(&self.file).await?;

@@ -1,14 +1,13 @@
-use std::cell::RefCell;
-
 use cairn_client::{Client, ClientError, Recoded};
 use cairn_codec::Layout;
 use cairn_proto::records::{Key, KeyEntry, checked_layout, wire_layout};
 use cairn_proto::wire;
 use clap::Args;
-use futures_util::{StreamExt, stream};
+use futures_util::stream;
 use serde::Serialize;
 
 use super::du::total_usage;
+use super::key_loop::{KeyLoop, stops_uploads};
 use crate::connection::CopyArguments;
 use crate::layout::ChunkCounts;
 use crate::output::{ExitStatus, Failure, Progress, console, plural, size};
@@ -90,8 +89,10 @@ impl RecodeArguments {
     /// Recodes the files, continuing after a failure of one. The last failure determines the exit code.
     async fn recode_all(&self, client: &Client) -> Result<ExitStatus, Failure> {
         let (layout, total_bytes) = self.prepare(client).await?;
-        let progress = RefCell::new(Progress::new("recode", total_bytes));
-        let (mut report, mut status, mut after) = (RecodeReport::default(), ExitStatus::Done, None);
+        let progress = Progress::new("recode", total_bytes);
+        let mut key_loop = KeyLoop::new("recode", CONCURRENT_FILES)
+            .also_stopping_at(|error| stops_uploads(error) || matches!(error, ClientError::Refused { .. }));
+        let (mut report, mut after) = (RecodeReport::default(), None);
         let (mut passes, mut handled_before) = (1, 0);
         loop {
             let page = if self.exposed {
@@ -99,26 +100,11 @@ impl RecodeArguments {
             } else {
                 client.list(self.pattern(), after.as_ref(), LIST_PAGE_SIZE).await?
             };
-            let recode = async |(key, entry): &(Key, KeyEntry)| {
-                (recode_file(client, key, entry.size_bytes, layout, &progress).await, key.clone(), entry.size_bytes)
+            let recode = async |key: &Key, KeyEntry { size_bytes, .. }| {
+                (recode_file(client, key, size_bytes, layout, progress.part()).await, size_bytes)
             };
-            let mut files = stream::iter(&page.keys).map(&recode).buffer_unordered(CONCURRENT_FILES);
-            while let Some((outcome, key, size_bytes)) = files.next().await {
-                match outcome {
-                    Ok(Recoded::Rewritten) => {
-                        report.recoded_files += 1;
-                        report.recoded_bytes += size_bytes;
-                    }
-                    Ok(_) => report.skipped_files += 1,
-                    Err(ClientError::KeyNotFound { .. }) => report.vanished_files += 1,
-                    Err(error) if stops_all_files(&error) => return Err(error.into()),
-                    Err(error) => {
-                        status = Failure::from(error).print_for("recode", key.as_str());
-                        report.failed_files += 1;
-                    }
-                }
-            }
-            drop(files);
+            key_loop.run(stream::iter(page.keys), recode, |_, (outcome, bytes)| report.count(outcome, bytes)).await?;
+            report.failed_files = key_loop.failed_keys();
             after = page.continue_after;
             if after.is_some() {
                 continue;
@@ -134,7 +120,7 @@ impl RecodeArguments {
             (passes, handled_before) = (passes + 1, handled);
         }
         drop(progress);
-        console::print_result(self.json, &report, || report.text(layout)).map(|_| status)
+        console::print_result(self.json, &report, || report.text(layout)).map(|_| key_loop.status())
     }
 }
 
@@ -165,13 +151,13 @@ async fn recode_file(
     key: &Key,
     listed_bytes: u64,
     layout: Layout,
-    progress: &RefCell<Progress>,
+    mut progress: Progress,
 ) -> Result<Recoded, ClientError> {
     let mut unreported = listed_bytes;
     let mut advance = |bytes: u64| {
         let bytes = bytes.min(unreported);
         unreported -= bytes;
-        progress.borrow_mut().advance(usize::try_from(bytes).unwrap_or(usize::MAX));
+        progress.advance(usize::try_from(bytes).unwrap_or(usize::MAX));
     };
     let mut outcome = client.recode(key, layout, &mut advance).await;
     for _ in 1..ATTEMPTS_PER_FILE {
@@ -184,18 +170,20 @@ async fn recode_file(
     outcome
 }
 
-/// Returns whether the next file would fail for the same reason.
-pub(super) fn stops_all_files(error: &ClientError) -> bool {
-    let is_full = matches!(error, ClientError::NoSpace { .. }) && !error.is_quota_exceeded();
-    is_full
-        || error.is_no_answer()
-        || matches!(
-            error,
-            ClientError::TooFewNodes { .. } | ClientError::Refused { .. } | ClientError::NotAuthenticated { .. }
-        )
-}
-
 impl RecodeReport {
+    fn count(&mut self, outcome: Result<Recoded, ClientError>, size_bytes: u64) -> Result<(), Failure> {
+        match outcome {
+            Ok(Recoded::Rewritten) => {
+                self.recoded_files += 1;
+                self.recoded_bytes += size_bytes;
+            }
+            Ok(_) => self.skipped_files += 1,
+            Err(ClientError::KeyNotFound { .. }) => self.vanished_files += 1,
+            Err(error) => return Err(error.into()),
+        }
+        Ok(())
+    }
+
     fn text(&self, layout: Layout) -> String {
         let done = format!("{} ({}) recoded to {layout}", plural(self.recoded_files, "file"), size(self.recoded_bytes));
         let skipped = (self.skipped_files > 0).then(|| format!("{} needed no change", self.skipped_files));

@@ -17,6 +17,7 @@ use super::preview::Preview;
 use super::settings::{SettingCounts, SettingsRestorer};
 use super::states::{Comparison, Difference, HeldState};
 use crate::files::directory_note::warn_if_other_path;
+use crate::files::key_loop::{KeyLoop, stops_every_command};
 use crate::files::key_streams::{
     Batches, CONCURRENT_KEYS, Keys, children_first, entries, is_marker, pages, parents_first,
 };
@@ -25,8 +26,8 @@ use crate::status::lacks_space_for_history;
 
 /// Number of the newest snapshots that are compared with the tree to find an undo point.
 const UNDO_SNAPSHOTS_LIMIT: usize = 16;
-/// Number of failed keys at which the command stops.
-const FAILED_KEYS_LIMIT: usize = 10_000;
+/// Number of failed keys at which the command starts no further batch.
+const FAILED_KEYS_LIMIT: u64 = 10_000;
 
 /// The steps, in their order. Quota is freed before it is used, and no file is ever in a directory that is more open
 /// than in the state to which the file belongs.
@@ -104,7 +105,7 @@ struct TreeReport {
     counts: Counts,
     /// The files that move back across the border of the tree. Those that enter it also count as created.
     moved_keys: u64,
-    failed_keys: usize,
+    failed_keys: u64,
     #[serde(flatten)]
     settings: SettingCounts,
     /// The value for `--at` that repeats the command.
@@ -130,28 +131,29 @@ struct Survey {
 struct Outcome {
     counts: Counts,
     progress: Progress,
-    /// The exit code of the last failure.
-    status: ExitStatus,
     failed: BTreeSet<String>,
     /// The failed keys that exist. Their directories must not become more open.
     remaining: BTreeSet<String>,
 }
 
 impl Outcome {
-    /// Prints the first failure of a key. Returns an error if the command must stop.
-    fn fail(&mut self, key: &Key, difference: &Difference, error: ClientError) -> Result<(), Failure> {
-        let failure = match error {
-            ClientError::KeyChanged { .. } | ClientError::KeyExists { .. } | ClientError::KeyNotFound { .. } => {
-                Failure::Incomplete("another client changed the key meanwhile; stop it and resume".to_owned())
+    /// Records the result of [`TreeRevert::change`]. Fails only once for each key, unless the command must stop.
+    fn count(&mut self, key: &Key, difference: &Difference, result: Result<bool, ClientError>) -> Result<(), Failure> {
+        match result {
+            Ok(true) => {
+                self.counts.add(difference);
+                self.progress.set(self.counts.total());
             }
-            error if error.is_no_answer() => return Err(error.into()),
-            error => error.into(),
-        };
-        self.remaining.extend(difference.current.map(|_| key.to_string()));
-        if self.failed.insert(key.to_string()) {
-            self.status = failure.print_for("revert", key.as_str());
+            Ok(false) => {}
+            Err(error) => {
+                self.remaining.extend(difference.current.map(|_| key.to_string()));
+                if self.failed.insert(key.to_string()) || stops_every_command(&error) {
+                    let why = "another client changed the key meanwhile; stop it and resume";
+                    return Err(Failure::of_conditional_change(error, why));
+                }
+            }
         }
-        if self.failed.len() < FAILED_KEYS_LIMIT { Ok(()) } else { Err(failure) }
+        Ok(())
     }
 
     /// Fails if changing `key` in `step` could expose a file, because of an earlier failure.
@@ -164,6 +166,14 @@ impl Outcome {
         let below = below.filter(|other| step == Step::Finish && wanted != current && other.starts_with(key.as_str()));
         let Some(other) = above.or(below) else { return Ok(()) };
         Err(ClientError::Refused { what: "revert the key", why: format!("{other:?} must be reverted first") })
+    }
+}
+
+/// Fails once too many keys have failed, because [`Outcome`] keeps them all in memory.
+fn check_failed_keys(key_loop: &KeyLoop) -> Result<(), Failure> {
+    match key_loop.failed_keys() {
+        ..FAILED_KEYS_LIMIT => Ok(()),
+        count => Err(Failure::new(key_loop.status(), format!("stopped after {count} failed keys; see their errors"))),
     }
 }
 
@@ -262,7 +272,7 @@ impl<'a> TreeRevert<'a> {
         let resume = self.command(&report.at, undo != Ok(self.start.point()));
         console::message(format_args!("to resume: {resume}"));
         let parents = ParentRestorer::new(self.client);
-        let Outcome { counts, status, failed, .. } = self.apply(&report.counts, &steps, &parents).await?;
+        let (counts, key_loop) = self.apply(&report.counts, &steps, &parents).await?;
         let mut keys = self.former_keys();
         while settings > 0
             && let Some(batch) = keys.try_next().await?
@@ -270,8 +280,8 @@ impl<'a> TreeRevert<'a> {
             parents.settings.restore(&batch).await?;
         }
         report.settings = parents.settings.counts();
-        (report.counts, report.failed_keys, report.undo) = (counts, failed.len(), undo.ok());
-        console::print_result(as_json, &report, || report.text() + &report.settings.suffix()).map(|_| status)
+        (report.counts, report.failed_keys, report.undo) = (counts, key_loop.failed_keys(), undo.ok());
+        console::print_result(as_json, &report, || report.text() + &report.settings.suffix()).map(|_| key_loop.status())
     }
 
     /// Returns a point that keeps the present tree, or the reason why none does. Fails if the history is on, but would
@@ -397,11 +407,11 @@ impl<'a> TreeRevert<'a> {
         planned: &Counts,
         steps: &BTreeSet<Step>,
         parents: &ParentRestorer<'_>,
-    ) -> Result<Outcome, Failure> {
+    ) -> Result<(Counts, KeyLoop), Failure> {
+        let mut key_loop = KeyLoop::new("revert", CONCURRENT_KEYS);
         let mut outcome = Outcome {
             counts: Counts::default(),
             progress: Progress::counter(&format!("of {} reverted", plural(planned.total(), "key"))),
-            status: ExitStatus::Done,
             failed: BTreeSet::new(),
             remaining: BTreeSet::new(),
         };
@@ -410,38 +420,43 @@ impl<'a> TreeRevert<'a> {
             parents.restore_above(&Key::try_from(self.prefix)?, self.target.index).await?;
         }
         for step in steps.range(..Step::Finish) {
-            self.run_step(*step, &self.start.view, &mut outcome).await?;
+            self.run_step(*step, &self.start.view, &mut key_loop, &mut outcome).await?;
         }
         let present = self.client.view();
         let mut files = self.compare(&present).differences(&self.pattern, |key, _| !is_marker(key));
         while let Some((key, difference)) = files.try_next().await? {
-            outcome.fail(&key, &difference, ClientError::KeyChanged { key: key.to_string() })?;
+            let changed = Err(ClientError::KeyChanged { key: key.to_string() });
+            outcome.count(&key, &difference, changed).or_else(|failure| key_loop.fail(key.as_str(), failure))?;
+            check_failed_keys(&key_loop)?;
         }
-        self.run_step(Step::Finish, &present, &mut outcome).await?;
+        self.run_step(Step::Finish, &present, &mut key_loop, &mut outcome).await?;
         self.moves.remove_empty_directories(self.client).await?;
-        Ok(outcome)
+        Ok((outcome.counts, key_loop))
     }
 
-    async fn run_step(&self, step: Step, current: &KeyView, outcome: &mut Outcome) -> Result<(), Failure> {
+    async fn run_step(
+        &self,
+        step: Step,
+        current: &KeyView,
+        key_loop: &mut KeyLoop,
+        outcome: &mut Outcome,
+    ) -> Result<(), Failure> {
         let keys = self.differences(current, move |key, difference| {
             if step == Step::Finish { is_marker(key) } else { Step::of(key, difference) == step }
         });
         let mut batches = if step == Step::Delete { children_first(keys) } else { parents_first(keys) };
         while let Some(batch) = batches.try_next().await? {
-            let checks: Vec<_> = batch.iter().map(|(key, difference)| outcome.check(step, key, difference)).collect();
-            let changes = stream::iter(batch.iter().zip(checks)).map(|((key, difference), check)| async move {
-                let result = if let Err(error) = check { Err(error) } else { self.change(step, key, difference).await };
-                (key, difference, result)
-            });
-            let mut changes = changes.buffer_unordered(CONCURRENT_KEYS);
-            while let Some((key, difference, result)) = changes.next().await {
-                match result {
-                    Ok(true) => _ = outcome.counts.add(difference),
-                    Ok(false) => {}
-                    Err(error) => outcome.fail(key, difference, error)?,
-                }
-                outcome.progress.set(outcome.counts.total());
-            }
+            let checked: Vec<_> = batch
+                .iter()
+                .map(|(key, difference)| (key, (*difference, outcome.check(step, key, difference))))
+                .collect();
+            let change = async |key: &&Key, (difference, check)| match check {
+                Ok(()) => (difference, self.change(step, key, &difference).await),
+                Err(error) => (difference, Err(error)),
+            };
+            let count = |key: &&Key, (difference, result)| outcome.count(key, &difference, result);
+            key_loop.run(stream::iter(checked), change, count).await?;
+            check_failed_keys(key_loop)?;
         }
         Ok(())
     }

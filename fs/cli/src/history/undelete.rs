@@ -11,6 +11,7 @@ use super::states::{Comparison, HeldState};
 use crate::connection::ClusterArguments;
 use crate::files::deleted_files::{DeletedFiles, nothing_deleted};
 use crate::files::directory_note::{Contents, note_contents, warn_if_other_path};
+use crate::files::key_loop::KeyLoop;
 use crate::files::key_streams::{CONCURRENT_KEYS, Keys, directory_prefix, is_marker, parents_first};
 use crate::history_point::{POINT_FORMS, parse_point};
 use crate::output::{ExitStatus, Failure, Progress, console, plural, precise_time, size};
@@ -172,7 +173,7 @@ impl UndeleteArguments {
         client: &Client,
         keys: Keys<'_, Span>,
     ) -> Result<(UndeleteReport, ExitStatus), Failure> {
-        let (mut report, mut status) = (UndeleteReport::default(), ExitStatus::Done);
+        let (mut report, mut key_loop) = (UndeleteReport::default(), KeyLoop::new("undelete", CONCURRENT_KEYS));
         let (mut batches, parents) = (parents_first(keys), ParentRestorer::new(client));
         let mut progress = Progress::counter("files restored");
         while let Some(listed) = batches.try_next().await? {
@@ -184,33 +185,31 @@ impl UndeleteArguments {
                     batch.push((key, span));
                 }
             }
-            let failed_parents = &parents.restore(&batch).await;
-            let restores = stream::iter(batch).map(|(key, span)| async move {
-                match failed_parents.check(&key) {
-                    Ok(()) => (restore_key(client, &key, span.start, Precondition::Absent).await, key, span.start),
-                    Err(error) => (Err(error), key, span.start),
-                }
-            });
-            let mut restores = restores.buffer_unordered(CONCURRENT_KEYS);
-            while let Some((restored, key, index)) = restores.next().await {
+            let failed_parents = parents.restore(&batch).await;
+            let restore = async |key: &Key, span: Span| {
+                failed_parents.check(key)?;
+                restore_key(client, key, span.start, Precondition::Absent)
+                    .await
+                    .map(|entry| (entry.size_bytes, span.start))
+            };
+            let count = |key: &Key, restored: Result<(u64, u64), ClientError>| {
                 match restored {
-                    Ok(entry) => {
-                        returned.push((key, index));
+                    Ok((size_bytes, index)) => {
+                        returned.push((key.clone(), index));
                         report.restored_files += 1;
-                        report.restored_bytes += entry.size_bytes;
+                        report.restored_bytes += size_bytes;
                         progress.set(report.restored_files);
                     }
                     Err(ClientError::KeyExists { .. }) => report.existing_files += 1,
-                    Err(error) if error.is_no_answer() => return Err(error.into()),
-                    Err(error) => {
-                        status = Failure::from(error).print_for("undelete", key.as_str());
-                        report.failed_files += 1;
-                    }
+                    Err(error) => return Err(error.into()),
                 }
-            }
+                Ok(())
+            };
+            key_loop.run(stream::iter(batch), restore, count).await?;
             parents.settings.restore(&returned).await?;
         }
-        Ok((UndeleteReport { settings: parents.settings.counts(), ..report }, status))
+        (report.failed_files, report.settings) = (key_loop.failed_keys(), parents.settings.counts());
+        Ok((report, key_loop.status()))
     }
 }
 

@@ -116,6 +116,16 @@ impl Failure {
         Self::new(ExitStatus::Usage, error)
     }
 
+    /// Wraps the error of a change that has a precondition. `if_changed` replaces the message of a failed precondition.
+    pub(crate) fn of_conditional_change(error: ClientError, if_changed: &str) -> Self {
+        match error {
+            ClientError::KeyChanged { .. } | ClientError::KeyExists { .. } | ClientError::KeyNotFound { .. } => {
+                Self::Incomplete(if_changed.to_owned())
+            }
+            error => error.into(),
+        }
+    }
+
     /// Returns the exit code for this error.
     pub(crate) fn exit_status(&self) -> ExitStatus {
         match self {

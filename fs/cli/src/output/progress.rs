@@ -71,7 +71,10 @@ impl Progress {
     fn show_after_delay(&mut self) {
         if self.may_show && self.started.elapsed() > SHOW_DELAY {
             self.may_show = false;
-            self.bar.set_draw_target(ProgressDrawTarget::stderr());
+            // Another part may already show the bar, and a new target would leave its line behind.
+            if self.bar.is_hidden() {
+                self.bar.set_draw_target(ProgressDrawTarget::stderr());
+            }
         }
     }
 

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use cairn_client::{ClientError, FoundBlob, KeyView, Scope};
 use cairn_mount::tree_names::name_of;
 use cairn_proto::records::{DELIMITER, Key, LINK_TARGET_LIMIT_BYTES, StampedEntry, prefix_pattern};
-use futures_util::{StreamExt, stream};
+use futures_util::stream;
 use nix::fcntl::AT_FDCWD;
 use nix::sys::stat::{Mode, SFlag, UtimensatFlags, mknod, utimensat};
 use nix::sys::time::TimeSpec;
@@ -23,9 +23,9 @@ use super::listing::{NamedPage, list_named};
 use super::target::{GetTarget, RegularTarget, download, modified};
 use crate::files::key_streams::directory_prefix;
 use crate::files::local_attributes::write_user_attributes;
-use crate::files::tree_copy::{Copied, TreeCopy, TreeReport};
+use crate::files::tree_copy::{Copied, TreeCopy};
 use crate::history_point::warn_if_inexact;
-use crate::output::Failure;
+use crate::output::{ExitStatus, Failure, Progress};
 
 /// The mode of a directory until it gets that of its marker.
 const OWNER_ONLY: u32 = 0o700;
@@ -51,28 +51,25 @@ impl TreeDownload {
     }
 
     /// Downloads every key. Each file is atomic, but the tree is a single state only if `view` is of the past.
-    pub(super) async fn run(&self, view: &KeyView) -> Result<TreeReport, Failure> {
-        let report = self.copy_all(view).await;
-        if matches!(report, Ok(_) | Err(Failure::Client(ClientError::KeyNotFound { .. }))) {
+    pub(super) async fn run(&self, view: &KeyView) -> Result<ExitStatus, Failure> {
+        let status = self.copy_all(view).await;
+        if matches!(status, Ok(_) | Err(Failure::Client(ClientError::KeyNotFound { .. }))) {
             warn_if_inexact(view, Scope::Pattern(&prefix_pattern(&self.prefix))).await?;
         }
-        report
+        status
     }
 
-    async fn copy_all(&self, view: &KeyView) -> Result<TreeReport, Failure> {
-        let copy = TreeCopy::new("get");
+    async fn copy_all(&self, view: &KeyView) -> Result<ExitStatus, Failure> {
+        let mut copy = TreeCopy::new("get");
         let mut walk = RemoteWalk::start(view, self).await?;
         let jobs = stream::unfold(&mut walk, |walk| async move { walk.next().await.map(|job| (job, walk)) });
-        let fetch = async |(key, path): (String, Result<PathBuf, Failure>)| {
-            let result = async { fetch(view, &copy, &key, &path?).await }.await;
-            (key, result)
-        };
-        copy.run(jobs.map(&fetch)).await?;
+        copy.run(jobs, async |key, path, progress| fetch(view, key, &path?, progress).await).await?;
         // Creating an entry changes the time of its directory, and a directory's mode may forbid entering it.
         for (key, marker, path) in walk.marked.into_iter().rev() {
-            copy.record((key.to_string(), finish_directory(view, &key, &marker, &path).await))?;
+            let directory = stream::iter([(key.to_string(), path)]);
+            copy.run(directory, async |_, path, _| finish_directory(view, &key, &marker, &path).await).await?;
         }
-        Ok(copy.into_report())
+        Ok(copy.finish().1)
     }
 }
 
@@ -179,7 +176,7 @@ async fn finish_directory(view: &KeyView, key: &Key, marker: &StampedEntry, path
     written.map(|()| Copied::Directory).map_err(Failure::file("set the extended attributes of", path))
 }
 
-async fn fetch(view: &KeyView, copy: &TreeCopy, key: &str, path: &Path) -> Result<Copied, Failure> {
+async fn fetch(view: &KeyView, key: &str, path: &Path, mut progress: Progress) -> Result<Copied, Failure> {
     let found = view.look_up(&Key::try_from(key)?).await?;
     let blob = Arc::new(found.ok_or_else(|| ClientError::KeyNotFound { key: key.to_owned() })?);
     let (attributes, size_bytes) = (blob.entry().attributes, blob.entry().size_bytes);
@@ -200,7 +197,7 @@ async fn fetch(view: &KeyView, copy: &TreeCopy, key: &str, path: &Path) -> Resul
     let target = RegularTarget::create(path.to_owned(), &attributes)?;
     // The contents are stored even if the extended attributes cannot be.
     let written = write_user_attributes(target.as_file(), blob.user_attributes());
-    download(view.client(), blob, GetTarget::Regular(target), &mut copy.file_progress()).await?;
+    download(view.client(), blob, GetTarget::Regular(target), &mut progress).await?;
     written.map(|()| Copied::File { size_bytes }).map_err(Failure::file("set the extended attributes of", path))
 }
 

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use cairn_client::{Client, ClientError, UserAttributeError};
 use cairn_codec::Layout;
 use cairn_proto::records::{Attributes, DELIMITER, FileKind, Key, KeyEntry, Precondition, UserAttributeChange};
-use futures_util::{StreamExt, stream};
+use futures_util::stream;
 
 use super::destination::Destination;
 use super::source::{PutSource, file_attributes};
@@ -17,7 +17,7 @@ use crate::files::key_streams::directory_prefix;
 use crate::files::local_attributes::read_user_attributes;
 use crate::files::tree_copy::{Copied, TreeCopy, TreeReport};
 use crate::key_prefix::KeyPrefix;
-use crate::output::Failure;
+use crate::output::{ExitStatus, Failure, Progress};
 
 /// The source and destination of an upload.
 pub(super) struct TreeUpload {
@@ -45,16 +45,13 @@ impl TreeUpload {
     }
 
     /// Uploads every entry. Each file is atomic, but the tree is not.
-    pub(super) async fn run(&self, client: &Client) -> Result<TreeReport, Failure> {
-        let (copy, stores_attributes) = (TreeCopy::new("put"), client.allows_links_and_user_attributes().await?);
-        let uploader = Uploader { client, copy: &copy, layout: self.layout, stores_attributes };
+    pub(super) async fn run(&self, client: &Client) -> Result<(TreeReport, ExitStatus), Failure> {
+        let (mut copy, stores_attributes) = (TreeCopy::new("put"), client.allows_links_and_user_attributes().await?);
+        let uploader = Uploader { client, layout: self.layout, stores_attributes };
         let walk = LocalWalk { upload: self, pending: vec![self.root.clone()] };
-        let upload = async |(path, found): (PathBuf, Result<(Key, Metadata), Failure>)| {
-            let result = async { uploader.upload(&path, found?).await }.await;
-            (path.to_string_lossy().into_owned(), result)
-        };
-        copy.run(stream::iter(walk).map(&upload)).await?;
-        Ok(copy.into_report())
+        let entries = stream::iter(walk.map(|(path, found)| (path.to_string_lossy().into_owned(), (path, found))));
+        copy.run(entries, async |_, (path, found), progress| uploader.upload(&path, found?, progress).await).await?;
+        Ok(copy.finish())
     }
 }
 
@@ -107,14 +104,18 @@ impl Iterator for LocalWalk<'_> {
 /// Uploads single entries of a tree.
 struct Uploader<'a> {
     client: &'a Client,
-    copy: &'a TreeCopy,
     layout: Option<Layout>,
     /// Whether all masters support extended attributes.
     stores_attributes: bool,
 }
 
 impl Uploader<'_> {
-    async fn upload(&self, path: &Path, (key, metadata): (Key, Metadata)) -> Result<Copied, Failure> {
+    async fn upload(
+        &self,
+        path: &Path,
+        (key, metadata): (Key, Metadata),
+        mut progress: Progress,
+    ) -> Result<Copied, Failure> {
         if metadata.is_symlink() {
             let target = fs::read_link(path).map_err(Failure::file("read the link", path))?;
             let mut writer = self.client.writer(key, Precondition::None, self.layout);
@@ -136,7 +137,7 @@ impl Uploader<'_> {
             (self.write_marker(&key, file_attributes(&metadata)).await?, Copied::Directory)
         } else {
             let to = Destination { client: self.client, key: &key, layout: self.layout };
-            let entry = to.store(&mut PutSource::open(path).await?, &mut self.copy.file_progress()).await?;
+            let entry = to.store(&mut PutSource::open(path).await?, &mut progress).await?;
             (entry, Copied::File { size_bytes: entry.size_bytes })
         };
         self.add_user_attributes(path, &key, &entry).await?;

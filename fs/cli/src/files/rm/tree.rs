@@ -6,6 +6,7 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 
 use super::purge::purge_in_tree;
 use crate::files::directory_note::warn_if_other_path;
+use crate::files::key_loop::KeyLoop;
 use crate::files::key_streams::{
     CONCURRENT_KEYS, Keys, children_first, contents_pattern, directory_prefix, entries, is_marker, keys_in_history,
     merge,
@@ -35,25 +36,14 @@ impl TreeRemoval<'_> {
         if is_ambiguous && !is_confirmed {
             return Err(Failure::Unconfirmed("this would delete the key, not the path".to_owned()));
         }
-        let (mut batches, mut status) = (children_first(keys), ExitStatus::Done);
-        let (mut progress, prefix) = (Progress::counter("keys deleted"), prefix.as_str());
+        let mut key_loop = KeyLoop::new("rm", CONCURRENT_KEYS)
+            .also_stopping_at(|error| matches!(error, ClientError::AccessDenied { .. }));
+        let (mut batches, mut progress) = (children_first(keys), Progress::counter("keys deleted"));
         while let Some(batch) = batches.try_next().await? {
-            let removals =
-                stream::iter(batch).map(|(key, entry)| async move { (self.remove(&key, entry, prefix).await, key) });
-            let mut removals = removals.buffer_unordered(CONCURRENT_KEYS);
-            while let Some((result, key)) = removals.next().await {
-                match result {
-                    Ok(()) => progress.advance(1),
-                    Err(Failure::Client(error))
-                        if error.is_no_answer() || matches!(error, ClientError::AccessDenied { .. }) =>
-                    {
-                        return Err(error.into());
-                    }
-                    Err(failure) => status = failure.print_for("rm", key.as_str()),
-                }
-            }
+            let remove = async |key: &Key, entry| self.remove(key, entry, &prefix).await;
+            key_loop.run(stream::iter(batch), remove, |_, removed| removed.map(|()| progress.advance(1))).await?;
         }
-        Ok(status)
+        Ok(key_loop.status())
     }
 
     /// Lists the keys to delete, each with its current entry.

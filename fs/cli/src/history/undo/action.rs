@@ -5,8 +5,9 @@ use std::collections::HashSet;
 use cairn_client::{Client, ClientError, DirectoryChange, NameChange, NameChangeKind, StampedChange};
 use cairn_proto::records::{AttributeMask, Attributes, ChangeTime, Key, KeyEntry, Precondition, parent_markers};
 use cairn_proto::security::Right;
-use futures_util::{StreamExt, stream};
+use futures_util::stream;
 
+use crate::files::key_loop::KeyLoop;
 use crate::files::key_streams::{CONCURRENT_KEYS, is_marker};
 use crate::history::parents::{ParentRestorer, restore_key, span_at};
 use crate::output::{ExitStatus, Failure, Progress, plural};
@@ -130,17 +131,17 @@ pub(super) async fn apply<'a>(
     parents: &ParentRestorer<'_>,
     actions: &'a [Action],
 ) -> Result<(HashSet<&'a str>, ExitStatus), Failure> {
-    let (mut failed, mut status) = (HashSet::new(), ExitStatus::Done);
+    let (mut failed, mut key_loop) = (HashSet::new(), KeyLoop::new("undo", CONCURRENT_KEYS));
     let mut progress = Progress::counter(&format!("of {} done", plural(actions.len() as u64, "step")));
     for batch in actions.chunk_by(|one, next| one.rank() == next.rank()).flat_map(|rank| rank.chunks(BATCH_ACTIONS)) {
         let arrivals =
             batch.iter().filter(|action| matches!(action.operation, Operation::Restore(None) | Operation::Move(_)));
         let arrivals: Vec<_> = arrivals.map(|action| (action.key.clone(), span_at(action.index))).collect();
-        let (failed_parents, earlier) = (&parents.restore(&arrivals).await, &failed);
-        let run = |action: &'a Action| async move {
+        let failed_parents = parents.restore(&arrivals).await;
+        let run = async |_: &&str, action: &Action| {
             let mut required =
                 action.requires.iter().chain([&action.key]).map(Key::as_str).chain(parent_markers(action.key.as_str()));
-            if let Some(other) = required.find(|other| earlier.contains(other)) {
+            if let Some(other) = required.find(|other| failed.contains(other)) {
                 return Err(ClientError::Refused {
                     what: "undo the change",
                     why: format!("{other:?} must return first"),
@@ -149,27 +150,15 @@ pub(super) async fn apply<'a>(
             failed_parents.check(&action.key)?;
             action.run(client).await
         };
-        let mut results = stream::iter(batch)
-            .map(|action| async move { (action, run(action).await) })
-            .buffer_unordered(CONCURRENT_KEYS);
         let mut failures = Vec::new();
-        while let Some((action, result)) = results.next().await {
+        let count = |key: &&'a str, result: Result<(), ClientError>| {
             progress.advance(1);
-            let failure = match result {
-                Ok(()) => continue,
-                Err(error) if error.is_no_answer() => return Err(error.into()),
-                Err(
-                    ClientError::KeyChanged { .. } | ClientError::KeyExists { .. } | ClientError::KeyNotFound { .. },
-                ) => Failure::Incomplete(
-                    "the key changed after the preview, and stays as it is; run the command again".to_owned(),
-                ),
-                Err(error) => error.into(),
-            };
-            status = failure.print_for("undo", action.key.as_str());
-            failures.push(action.key.as_str());
-        }
-        drop(results);
+            failures.extend(result.is_err().then_some(*key));
+            let why = "the key changed after the preview, and stays as it is; run the command again";
+            result.map_err(|error| Failure::of_conditional_change(error, why))
+        };
+        key_loop.run(stream::iter(batch.iter().map(|action| (action.key.as_str(), action))), run, count).await?;
         failed.extend(failures);
     }
-    Ok((failed, status))
+    Ok((failed, key_loop.status()))
 }

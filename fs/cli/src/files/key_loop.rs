@@ -1,0 +1,102 @@
+//! The loop of the commands that work on many keys: it limits the concurrency, prints failures and decides when to stop.
+
+use std::fmt::Display;
+use std::pin::pin;
+
+use cairn_client::ClientError;
+use futures_util::{Stream, StreamExt};
+
+use crate::output::{ExitStatus, Failure, console};
+
+/// One command's work on many keys. It continues after a key fails, unless the others would fail for the same reason.
+pub(crate) struct KeyLoop {
+    command: &'static str,
+    concurrent_keys: usize,
+    also_stops_at: fn(&ClientError) -> bool,
+    failed_keys: u64,
+    status: ExitStatus,
+}
+
+impl KeyLoop {
+    /// Creates a loop that stops if the masters do not respond, or no longer accept the session or the access key.
+    pub(crate) fn new(command: &'static str, concurrent_keys: usize) -> Self {
+        Self { command, concurrent_keys, also_stops_at: |_| false, failed_keys: 0, status: ExitStatus::Done }
+    }
+
+    /// Adds the errors that would recur for every key of this command.
+    pub(crate) fn also_stopping_at(self, also_stops_at: fn(&ClientError) -> bool) -> Self {
+        Self { also_stops_at, ..self }
+    }
+
+    /// Runs `work` on the keys concurrently, and passes each result to `count`, which returns the key's failure, if any.
+    /// A failure that stops the loop cancels the keys in flight.
+    pub(crate) async fn run<K: Display, T, R>(
+        &mut self,
+        keys: impl Stream<Item = (K, T)>,
+        work: impl AsyncFn(&K, T) -> R,
+        mut count: impl FnMut(&K, R) -> Result<(), Failure>,
+    ) -> Result<(), Failure> {
+        let work = &work;
+        let results = keys.map(|(key, value)| async move { (work(&key, value).await, key) });
+        let mut results = pin!(results.buffer_unordered(self.concurrent_keys));
+        while let Some((result, key)) = results.next().await {
+            count(&key, result).or_else(|failure| self.fail(&key.to_string(), failure))?;
+        }
+        Ok(())
+    }
+
+    /// Prints and counts the failure of `key`. If the command must stop, names the key and returns the failure instead.
+    pub(crate) fn fail(&mut self, key: &str, failure: Failure) -> Result<(), Failure> {
+        if matches!(&failure, Failure::Client(error) if stops_every_command(error) || (self.also_stops_at)(error)) {
+            let (command, key) = (self.command, console::name_in_message(key));
+            console::message(format_args!("cairn: {command}: stopped at {key}, and skipped any remaining keys"));
+            return Err(failure);
+        }
+        self.status = failure.print_for(self.command, key);
+        self.failed_keys += 1;
+        Ok(())
+    }
+
+    pub(crate) fn failed_keys(&self) -> u64 {
+        self.failed_keys
+    }
+
+    /// Returns the exit code of the last failure, or success if there was none.
+    pub(crate) fn status(&self) -> ExitStatus {
+        self.status
+    }
+}
+
+/// Returns whether the client has lost its access to the masters.
+pub(crate) fn stops_every_command(error: &ClientError) -> bool {
+    error.is_no_answer() || matches!(error, ClientError::NotAuthenticated { .. })
+}
+
+/// Returns whether the cluster accepts no new data, under any key.
+pub(super) fn stops_uploads(error: &ClientError) -> bool {
+    matches!(error, ClientError::NoSpace { .. } | ClientError::TooFewNodes { .. }) && !error.is_quota_exceeded()
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::stream;
+
+    use super::{ClientError, ExitStatus, KeyLoop, stops_uploads};
+
+    /// Runs four keys, of which the third fails with `error`. Returns the exit code, and the number of successes.
+    async fn run(mut key_loop: KeyLoop, error: ClientError) -> (Result<ExitStatus, ExitStatus>, u32) {
+        let results = [Ok(()), Err(ClientError::KeyExists { key: String::new() }), Err(error), Ok(())];
+        let (keys, mut done) = (stream::iter(results.into_iter().enumerate()), 0);
+        let ended = key_loop.run(keys, async |_, result| result, |_, result| Ok(result.map(|()| done += 1)?)).await;
+        (ended.map(|()| key_loop.status()).map_err(|failure| failure.exit_status()), done)
+    }
+
+    #[tokio::test]
+    async fn only_a_failure_that_would_recur_stops_the_loop() {
+        let (new, full) = (|| KeyLoop::new("test", 1), || ClientError::NoSpace { why: String::new() });
+        assert_eq!(run(new(), full()).await, (Ok(ExitStatus::Failed), 2));
+        assert_eq!(run(new().also_stopping_at(stops_uploads), full()).await, (Err(ExitStatus::Failed), 1));
+        let outage = ClientError::Unavailable { what: "test", why: String::new() };
+        assert_eq!(run(new(), outage).await, (Err(ExitStatus::NotReady), 1));
+    }
+}
