@@ -1,5 +1,6 @@
 //! The gRPC transport over HTTP/2: clients, servers, connection settings and failure detection.
 
+mod accept_retry;
 mod body_sender;
 mod connection_driver;
 mod cork;
@@ -21,6 +22,8 @@ mod user_agent;
 
 use std::time::Duration;
 
+#[doc(hidden)]
+pub use accept_retry::{AcceptRetry, WarningLimit};
 pub use direct_channel::{DirectChannel, ReceivedBody};
 pub use endpoint::{InvalidAddress, Liveness, channel, endpoint};
 pub use failure_detector::{FailureDetector, PeerFailure};

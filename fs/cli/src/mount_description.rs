@@ -10,14 +10,15 @@ use std::time::Duration;
 use cairn_mount::fuse::mounted_at;
 use cairn_mount::tree_names;
 use cairn_proto::records::DELIMITER;
+use cairn_proto::transport::AcceptRetry;
 use nix::sys::socket::{getsockopt, sockopt};
 use nix::unistd::geteuid;
 use serde::{Deserialize, Serialize};
 use tokio::io::AsyncWriteExt;
 use tokio::net::UnixListener;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
-/// Timeout for sending or receiving a description, and the delay after a failure to accept a connection.
+/// Timeout for sending or receiving a description.
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum size of a description.
 const LIMIT_BYTES: u64 = 64 << 10;
@@ -48,15 +49,11 @@ impl DescriptionSocket {
 
     /// Sends the description to each peer, and reads nothing.
     pub(crate) async fn serve(&self) -> Infallible {
+        let mut retry = AcceptRetry::new("mount description");
         loop {
-            match self.listener.accept().await {
-                // A failure concerns only the peer, which notices it.
-                Ok((mut peer, _)) => drop(timeout(TIMEOUT, peer.write_all(&self.json)).await),
-                Err(error) => {
-                    tracing::warn!(%error, "cannot accept a request for the mount's description");
-                    sleep(TIMEOUT).await;
-                }
-            }
+            let (mut peer, _) = retry.accept(|| self.listener.accept()).await;
+            // A failure concerns only the peer, which notices it.
+            drop(timeout(TIMEOUT, peer.write_all(&self.json)).await);
         }
     }
 }

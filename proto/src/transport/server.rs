@@ -9,17 +9,14 @@ use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpListener;
 use tokio::task::{JoinError, JoinSet};
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 use tokio_stream::Stream;
 use tokio_util::sync::CancellationToken;
 use tonic::transport::server::TcpIncoming;
 
 use super::server_connection::{HANDSHAKE_TIMEOUT, serve_connection_with};
-use super::{ByteStream, Services};
+use super::{AcceptRetry, ByteStream, Services};
 use crate::dial::limit_unsent_bytes;
-
-/// Delay after a failed `accept`. Its cause, such as a lack of file descriptors, usually persists for a while.
-const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 type ConnectionResult = Result<Result<(), h2::Error>, JoinError>;
 
@@ -78,7 +75,7 @@ async fn serve_from<I, T>(
     T: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
     let closing = stop.child_token();
-    let mut connections = JoinSet::new();
+    let (mut connections, mut retry) = (JoinSet::new(), AcceptRetry::new("gRPC"));
     {
         // Close the listener before draining, so that new connections are refused instead of queued.
         let mut incoming = pin!(incoming);
@@ -96,10 +93,7 @@ async fn serve_from<I, T>(
                     let services = services.clone().for_address(address_of(&stream));
                     connections.spawn(serve_stream(services, Box::new(stream), streams_limit, closing.clone()));
                 }
-                Some(Err(error)) => {
-                    tracing::warn!(%error, "cannot accept a connection");
-                    sleep(ACCEPT_RETRY_DELAY).await;
-                }
+                Some(Err(error)) => retry.wait_after(error).await,
                 None => break,
             }
         }

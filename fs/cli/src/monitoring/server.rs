@@ -4,14 +4,14 @@ use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use cairn_proto::transport::AcceptRetry;
+use futures_util::TryFutureExt;
 use http::Method;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::net::{TcpListener, TcpStream, lookup_host};
-use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
-use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::daemon::MonitoredDaemon;
@@ -23,8 +23,6 @@ use crate::output::{ExitStatus, Failure};
 const MAX_CONNECTIONS: usize = 64;
 /// Time after which an idle connection is closed to free its slot.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(20);
-/// Delay before retrying after `accept` fails.
-const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// An error from starting the HTTP server.
 #[derive(Debug, thiserror::Error)]
@@ -94,26 +92,15 @@ pub(crate) async fn http_addresses(http: &str, is_public: bool) -> Result<Vec<So
 }
 
 async fn serve<D: MonitoredDaemon>(listener: TcpListener, daemon: Arc<OnceLock<D>>, has_credentials: bool) {
-    let places = Arc::new(Semaphore::new(MAX_CONNECTIONS));
-    let mut connections = JoinSet::new();
+    let (mut connections, mut retry) = (JoinSet::new(), AcceptRetry::new("HTTP"));
     loop {
-        while connections.try_join_next().is_some() {}
-        let place = Arc::clone(&places).acquire_owned().await.expect("the semaphore is never closed");
-        match listener.accept().await {
-            Ok((stream, _)) => {
-                let daemon = Arc::clone(&daemon);
-                connections.spawn(async move {
-                    if let Err(error) = serve_connection(stream, daemon, has_credentials).await {
-                        tracing::debug!(%error, "HTTP connection failed");
-                    }
-                    drop(place);
-                });
-            }
-            Err(error) => {
-                tracing::warn!(%error, "cannot accept an HTTP connection");
-                sleep(ACCEPT_RETRY_DELAY).await;
-            }
+        // The set includes finished connections, so this waits only while all are open.
+        if connections.len() == MAX_CONNECTIONS {
+            connections.join_next().await;
         }
+        let (stream, _) = retry.accept(|| listener.accept()).await;
+        let served = serve_connection(stream, Arc::clone(&daemon), has_credentials);
+        connections.spawn(served.unwrap_or_else(|error| tracing::debug!(%error, "HTTP connection failed")));
     }
 }
 

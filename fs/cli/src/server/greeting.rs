@@ -4,12 +4,13 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cairn_proto::transport::AcceptRetry;
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Notify, watch};
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::failure::ServerFailure;
@@ -22,8 +23,6 @@ use crate::layout::ChunkCounts;
 const GREETING_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum size of a greeting, enough for the longest list of hosts.
 const GREETING_LIMIT_BYTES: u64 = 128 << 10;
-/// Delay before retrying after `accept` fails.
-const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// A server's description of itself. It is not authenticated; see `fs/docs/reference/security.md`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -57,16 +56,16 @@ pub(super) async fn serve(
         ))
     })?;
     Ok(AbortOnDropHandle::new(tokio::spawn(async move {
+        let mut retry = AcceptRetry::new("greeting");
         loop {
+            let (mut stream, _) = retry.accept(|| listener.accept()).await;
+            greeted.notify_one();
             let sent = async {
-                let (mut stream, _) = listener.accept().await?;
-                greeted.notify_one();
                 let text = serde_json::to_vec(&Greeting::new(&record.borrow(), layout))?;
                 timeout(GREETING_TIMEOUT, stream.write_all(&text)).await?
             };
             if let Err(error) = sent.await {
                 tracing::debug!(%error, "cannot greet another server");
-                sleep(ACCEPT_RETRY_DELAY).await;
             }
         }
     })))

@@ -8,11 +8,11 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cairn_proto::transport::LocalPacing;
-use tokio::net::{TcpListener, TcpSocket, TcpStream};
+use cairn_proto::transport::{AcceptRetry, LocalPacing, WarningLimit};
+use tokio::net::{TcpListener, TcpSocket};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
 
 use super::connection::{Admission, Handler, Server};
 use super::metrics::METRICS;
@@ -22,10 +22,6 @@ use super::metrics::METRICS;
 const REFUSALS_LIMIT: usize = 256;
 /// Maximum number of connections that the kernel holds until they are accepted.
 const BACKLOG: u32 = 4096;
-/// Delay before retrying after `accept` fails, for example for lack of file descriptors.
-const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
-/// Minimum time between two warnings about the same condition.
-const WARNING_INTERVAL: Duration = Duration::from_mins(1);
 
 /// The listening socket of a gateway, with its open connections.
 pub(super) struct Listener {
@@ -33,7 +29,6 @@ pub(super) struct Listener {
     admissions: Arc<Semaphore>,
     refusals: Arc<Semaphore>,
     connections: JoinSet<()>,
-    accept_warning: WarningLimit,
     refusal_warning: WarningLimit,
 }
 
@@ -48,7 +43,6 @@ impl Listener {
             admissions: Arc::new(Semaphore::new(max_connections)),
             refusals: Arc::new(Semaphore::new(REFUSALS_LIMIT)),
             connections: JoinSet::new(),
-            accept_warning: WarningLimit::default(),
             refusal_warning: WarningLimit::default(),
         })
     }
@@ -81,8 +75,9 @@ impl Listener {
 
     async fn accept_all<H: Handler>(&mut self, server: &Arc<Server<H>>) -> std::convert::Infallible {
         let pacing = LocalPacing::disable(&self.socket);
+        let mut retry = AcceptRetry::new("S3");
         loop {
-            let (stream, remote) = self.accept().await;
+            let (stream, remote) = retry.accept(|| self.socket.accept()).await;
             pacing.restore_if_remote(&stream);
             let slot = self.take_slot().await;
             // The panic hook has already reported a connection that panicked.
@@ -92,21 +87,6 @@ impl Listener {
                 server.serve(stream, remote, slot.admission).await;
                 drop(slot);
             });
-        }
-    }
-
-    /// Returns the next connection. No error of `accept` is permanent on a bound socket, so all are retried.
-    async fn accept(&mut self) -> (TcpStream, SocketAddr) {
-        loop {
-            match self.socket.accept().await {
-                Ok(accepted) => return accepted,
-                Err(error) => {
-                    if self.accept_warning.allows(Instant::now()) {
-                        tracing::warn!(%error, "cannot accept S3 connections; retrying");
-                    }
-                    sleep(ACCEPT_RETRY_DELAY).await;
-                }
-            }
         }
     }
 
@@ -143,21 +123,5 @@ impl Drop for Slot {
         if self.admission == Admission::Admitted {
             METRICS.open_connections.dec();
         }
-    }
-}
-
-/// Limits a repeated warning to one per [`WARNING_INTERVAL`].
-#[derive(Default)]
-struct WarningLimit {
-    last: Option<Instant>,
-}
-
-impl WarningLimit {
-    fn allows(&mut self, now: Instant) -> bool {
-        let is_due = self.last.is_none_or(|last| now - last >= WARNING_INTERVAL);
-        if is_due {
-            self.last = Some(now);
-        }
-        is_due
     }
 }
