@@ -7,7 +7,7 @@ use std::time::Duration;
 use std::{fmt, fs, io};
 
 use cairn_disk::{create_data_dir, if_exists, parent_of, replace_file, sync_dir};
-use cairn_mount::fuse::mount_points;
+use cairn_mount::fuse::{mount_points, mounted_at};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::{Mutex, oneshot};
@@ -249,10 +249,10 @@ fn missing_mount(path: &Path) -> io::Result<Option<PathBuf>> {
         }
         configured => configured?,
     };
-    let mounted = mount_points(&fs::read("/proc/self/mounts")?);
-    // The kernel lists mount points with symbolic links resolved.
-    let is_mounted = |point: &Path| point.canonicalize().is_ok_and(|point| mounted.contains(&point));
     let above =
         mount_points(&configured).into_iter().filter(|point| point.parent().is_some() && path.starts_with(point));
-    Ok(above.max().filter(|point| !is_mounted(point)))
+    let Some(point) = above.max() else { return Ok(None) };
+    // The kernel lists mount points with symbolic links resolved.
+    let mount = point.canonicalize().map_or(Ok(None), |resolved| mounted_at(&resolved))?;
+    Ok(mount.is_none().then_some(point))
 }

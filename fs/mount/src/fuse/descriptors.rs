@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use nix::libc::{ESRCH, O_ACCMODE, O_RDONLY};
 
+use super::mount_table::mount_with_id;
 use crate::filesystem::{process_field, read_process_file};
 
 /// The maximum number of descriptors that one pass examines.
@@ -101,10 +102,9 @@ impl FileIdentity {
         {
             return false;
         }
-        let table = mount_table().unwrap_or_default();
-        let mount = table.lines().find(|line| line.split(' ').next() == process_field(info, "mnt_id:"));
+        let mount = process_field(info, "mnt_id:").and_then(|id| mount_with_id(&mount_table()?, id));
         // The table omits a mount that is detached or outside the process's root.
-        mount.map_or(inode.is_some(), |line| line.split(' ').nth(2) == Some(self.device.as_str()))
+        mount.map_or(inode.is_some(), |mount| mount.device == self.device)
     }
 }
 

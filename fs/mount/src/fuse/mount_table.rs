@@ -37,6 +37,11 @@ pub fn mounted_at(path: &Path) -> io::Result<Option<MountEntry>> {
     Ok(table.split(|byte| *byte == b'\n').filter_map(parse).rfind(|entry| entry.path == path))
 }
 
+/// Returns the mount with the ID `id` in the mount table of any process.
+pub(super) fn mount_with_id(table: &str, id: &str) -> Option<MountEntry> {
+    parse(table.lines().find(|line| line.split(' ').next() == Some(id))?.as_bytes())
+}
+
 /// Returns the mount points of a table in the format of `/etc/fstab`.
 pub fn mount_points(table: &[u8]) -> Vec<PathBuf> {
     let entries = table.split(|byte| *byte == b'\n').filter(|line| !line.trim_ascii_start().starts_with(b"#"));
