@@ -1,5 +1,6 @@
 //! Build script that compiles the `.proto` files without a system `protoc`.
 
+mod reports;
 mod services;
 
 use services::Services;
@@ -30,7 +31,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .map(|file| format!("cairn/v1/{file}.proto")),
         ["proto"],
     )?;
-    prost_build::Config::new()
+    reports::config()
         .bytes(["."])
         // `security::segment_tokens` implements `Debug` by hand to keep the secrets out of logs.
         .skip_debug(["cairn.v1.TokenKeys"])

@@ -9,5 +9,5 @@ mod warnings;
 
 pub(crate) use health::{Health, Level, MayFail, ProblemKind, Requirement, lacks_space_for_history};
 pub(crate) use ready::{ReadyArguments, confirmed_health};
-pub(crate) use report::{ClusterStatus, MasterLine, OlderStateLine, status};
-pub(crate) use sections::{Event, SpaceLine};
+pub(crate) use report::{ClusterStatus, MasterLine, older_state_text, status};
+pub(crate) use sections::{Event, NodeSummary, SpaceLine};

@@ -1,6 +1,7 @@
 //! Tests of the whole command line.
 
 mod help_examples;
+mod json_fields;
 
 use super::{Arguments, parse};
 use clap::{CommandFactory, Parser};

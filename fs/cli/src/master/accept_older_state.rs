@@ -1,10 +1,11 @@
 use cairn_client::Client;
+use cairn_proto::wire::OlderState;
 use clap::Args;
 use serde::Serialize;
 
 use crate::output::{ExitStatus, Failure, console};
 use crate::repair::{DeletionArguments, OrphanReview};
-use crate::status::OlderStateLine;
+use crate::status::older_state_text;
 
 /// Arguments of `cairn master accept-older-state`, which acts like `cairn orphans delete` but only during a recovery.
 #[derive(Debug, Args)]
@@ -20,7 +21,7 @@ pub(crate) struct AcceptOlderStateArguments {
 #[derive(Debug, Serialize)]
 struct AcceptOutput<R> {
     /// Evidence that the metadata is outdated; null if it is current.
-    older_state: Option<OlderStateLine>,
+    older_state: Option<OlderState>,
     #[serde(flatten)]
     review: R,
 }
@@ -33,13 +34,13 @@ impl AcceptOlderStateArguments {
     async fn decide(&self, client: &Client) -> Result<ExitStatus, Failure> {
         let DeletionArguments { yes, json, .. } = self.deletion;
         let review = OrphanReview::read(client).await?;
-        let older_state = review.status.older_state.clone().map(OlderStateLine::from);
+        let older_state = review.status.older_state.clone();
         if !review.awaits_decision() {
             let text = || "The metadata is current; there is nothing to accept.";
             return console::print_result(json, &AcceptOutput { older_state, review: review.report(false) }, text);
         }
         if let Some(older_state) = older_state.as_ref().filter(|_| !yes && !json) {
-            console::line(format_args!("{}\n", older_state.text()))?;
+            console::line(format_args!("{}\n", older_state_text(older_state)))?;
         }
         self.deletion.decide(client, &review, |review| console::json(&AcceptOutput { older_state, review })).await
     }

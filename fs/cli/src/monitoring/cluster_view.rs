@@ -49,7 +49,7 @@ pub(super) struct ClusterView {
     cluster: Option<ClusterStatus>,
     heal: Option<HealStatus>,
     /// The devices of each node, by node id.
-    devices: BTreeMap<String, Vec<DeviceLine>>,
+    devices: BTreeMap<String, Vec<Device>>,
     #[serde(flatten)]
     listings: Listings,
     /// Recent node events, newest first.
@@ -65,13 +65,6 @@ pub(super) struct ViewJson {
     pub(super) full: Bytes,
     /// The view without key names and list items, for non-administrators.
     pub(super) public: Bytes,
-}
-
-#[derive(Debug, Serialize)]
-struct DeviceLine {
-    name: String,
-    used_bytes: u64,
-    limit_bytes: u64,
 }
 
 #[derive(Debug, Serialize)]
@@ -143,13 +136,8 @@ impl ClusterView {
     }
 }
 
-fn devices_of(node: &NodeInfo) -> (String, Vec<DeviceLine>) {
-    let line = |device: &Device| DeviceLine {
-        name: device.name.clone(),
-        used_bytes: device.used_bytes,
-        limit_bytes: device.limit_bytes,
-    };
-    (id_text(NodeId::from_wire(&node.id)), node.devices.iter().map(line).collect())
+fn devices_of(node: &NodeInfo) -> (String, Vec<Device>) {
+    (id_text(NodeId::from_wire(&node.id)), node.devices.clone())
 }
 
 impl NodeEvent {

@@ -1,7 +1,7 @@
 use std::time::Duration;
 
 use cairn_client::{Client, ClientError};
-use cairn_proto::wire::{NodeState, PlanDrainResponse};
+use cairn_proto::wire::{DrainTarget, NodeState, PlanDrainResponse};
 use clap::Args;
 use serde::Serialize;
 
@@ -33,18 +33,10 @@ struct DrainReport {
     chunks: u64,
     bytes: u64,
     free_bytes: u64,
-    targets: Vec<TargetLine>,
+    targets: Vec<DrainTarget>,
     /// Reason why the node cannot be drained, if any.
     hindrance: Option<String>,
     started: bool,
-}
-
-#[derive(Debug, Serialize)]
-struct TargetLine {
-    name: String,
-    chunks: u64,
-    bytes: u64,
-    free_bytes: u64,
 }
 
 impl DrainArguments {
@@ -74,19 +66,13 @@ impl DrainArguments {
 
 impl DrainReport {
     fn of(name: String, id: String, plan: PlanDrainResponse) -> Self {
-        let target = |target: cairn_proto::wire::DrainTarget| TargetLine {
-            name: target.name,
-            chunks: target.chunks,
-            bytes: target.bytes,
-            free_bytes: target.free_bytes,
-        };
         Self {
             name,
             id,
             chunks: plan.chunks,
             bytes: plan.bytes,
             free_bytes: plan.free_bytes,
-            targets: plan.targets.into_iter().map(target).collect(),
+            targets: plan.targets,
             hindrance: Some(plan.hindrance).filter(|why| !why.is_empty()),
             started: false,
         }

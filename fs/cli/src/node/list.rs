@@ -1,14 +1,14 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, UNIX_EPOCH};
 
-use cairn_proto::ids::NodeId;
 use cairn_proto::wire::{Device, NodeState, NodeStatus};
 use comfy_table::Cell;
 use serde::Serialize;
 
 use super::planning::{describe, time_left};
 use crate::connection::QueryArguments;
-use crate::output::{ExitStatus, Failure, id_text, locality, node_state, number, plain_table, size, sort_by_name};
+use crate::output::{ExitStatus, Failure, locality, number, plain_table, size, sort_by_name};
+use crate::status::NodeSummary;
 
 /// Minimum length of an abbreviated node id in the text output.
 const SHORT_ID_LENGTH: usize = 8;
@@ -16,16 +16,11 @@ const SHORT_ID_LENGTH: usize = 8;
 /// A node in the output of `cairn node list --json`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 struct NodeLine {
-    name: String,
-    id: String,
-    address: String,
-    state: &'static str,
-    intended: &'static str,
-    used_bytes: u64,
-    limit_bytes: u64,
+    #[serde(flatten)]
+    summary: NodeSummary,
     reserved_bytes: u64,
     /// Per-device breakdown of `used_bytes`, `limit_bytes` and `reserved_bytes`.
-    devices: Vec<DeviceLine>,
+    devices: Vec<Device>,
     /// Number of chunks that the metadata places on the node.
     chunks: u64,
     chunk_bytes: u64,
@@ -53,43 +48,24 @@ struct NodeLine {
     offline_devices: BTreeMap<String, String>,
 }
 
-/// A storage device of a node.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-struct DeviceLine {
-    name: String,
-    used_bytes: u64,
-    limit_bytes: u64,
-    reserved_bytes: u64,
-}
-
-impl From<&Device> for DeviceLine {
-    fn from(device: &Device) -> Self {
-        let Device { used_bytes, limit_bytes, reserved_bytes, .. } = *device;
-        Self { name: device.name.clone(), used_bytes, limit_bytes, reserved_bytes }
-    }
-}
-
 pub(super) async fn run(query: QueryArguments) -> Result<ExitStatus, Failure> {
     let nodes = query.cluster.with_client("node list", async |client| client.nodes().await).await?;
-    let lines = sort_by_name(nodes.into_iter().filter_map(NodeLine::of), |line| &line.name);
+    let lines = sort_by_name(nodes.into_iter().filter_map(NodeLine::of), |line| &line.summary.name);
     query.print(&lines, || text(&lines))
 }
 
 impl NodeLine {
     fn of(status: NodeStatus) -> Option<Self> {
         let node = status.node?;
-        let (state, intended) = (node.state(), node.intended_state());
-        let is_draining = intended == NodeState::Draining;
+        let is_draining = node.intended_state() == NodeState::Draining;
+        let mut summary = NodeSummary::from(&node);
+        if status.drained {
+            summary.state = "drained";
+        }
         Some(Self {
-            state: if status.drained { "drained" } else { node_state(state) },
-            intended: node_state(intended),
-            id: id_text(NodeId::from_wire(&node.id)),
-            used_bytes: node.devices.iter().map(|device| device.used_bytes).sum(),
-            limit_bytes: node.devices.iter().map(|device| device.limit_bytes).sum(),
+            summary,
             reserved_bytes: node.devices.iter().map(|device| device.reserved_bytes).sum(),
-            devices: node.devices.iter().map(DeviceLine::from).collect(),
-            name: node.name,
-            address: node.address,
+            devices: node.devices,
             chunks: status.chunks,
             chunk_bytes: status.chunk_bytes,
             counting: status.counting,
@@ -110,7 +86,7 @@ impl NodeLine {
     /// Returns the text of the PROGRESS column: the drain progress or the end of maintenance.
     fn progress_text(&self) -> String {
         if let Some(percent) = self.drained_percent {
-            if self.state == "drained" {
+            if self.summary.state == "drained" {
                 return "ready to be removed".to_owned();
             }
             let left = time_left(self.eta_s);
@@ -135,15 +111,13 @@ fn text(lines: &[NodeLine]) -> String {
     let length = short_id_length(lines);
     let mut table = plain_table(&titles);
     for line in lines {
-        let is_as_intended = line.state == line.intended || line.state == "drained";
-        let state = if is_as_intended { line.state.to_owned() } else { format!("{} ({})", line.state, line.intended) };
         table.add_row([
-            line.name.as_str().into(),
-            line.id.get(..length).unwrap_or(&line.id).into(),
-            state.into(),
-            line.address.as_str().into(),
-            number(size(line.used_bytes)),
-            number(size(line.limit_bytes)),
+            line.summary.name.as_str().into(),
+            line.summary.id.get(..length).unwrap_or(&line.summary.id).into(),
+            line.summary.state_text().into(),
+            line.summary.address.as_str().into(),
+            number(size(line.summary.used_bytes)),
+            number(size(line.summary.limit_bytes)),
             if line.counting { number("counting") } else { number(line.chunks) },
             line.locality.as_str().into(),
             line.plan.clone().unwrap_or_else(|| line.progress_text()).into(),
@@ -159,16 +133,17 @@ fn text(lines: &[NodeLine]) -> String {
         }
     }
     // Explain only active nodes: for the others, the STATE column gives the reason.
-    let refuses = |line: &&NodeLine| line.state == "active";
-    let refusals = lines.iter().filter(refuses).filter_map(|line| Some((&line.name, line.unwritable.as_ref()?)));
+    let refuses = |line: &&NodeLine| line.summary.state == "active";
+    let refusals =
+        lines.iter().filter(refuses).filter_map(|line| Some((&line.summary.name, line.unwritable.as_ref()?)));
     refusals.fold(table.trim_fmt(), |text, (name, why)| format!("{text}\n{name} is not writable: {why}"))
 }
 
 /// Returns the shortest prefix length, at least `SHORT_ID_LENGTH`, that keeps all node ids distinct.
 fn short_id_length(lines: &[NodeLine]) -> usize {
-    let longest = lines.iter().map(|line| line.id.len()).max().unwrap_or(0);
+    let longest = lines.iter().map(|line| line.summary.id.len()).max().unwrap_or(0);
     let are_distinct = |length: &usize| {
-        let short: std::collections::HashSet<_> = lines.iter().map(|line| line.id.get(..*length)).collect();
+        let short: std::collections::HashSet<_> = lines.iter().map(|line| line.summary.id.get(..*length)).collect();
         short.len() == lines.len()
     };
     (SHORT_ID_LENGTH..longest).find(are_distinct).unwrap_or(longest)
@@ -204,7 +179,7 @@ mod tests {
             concat!(
                 r#"{"name":"node-1","id":"02020202-0202-0202-0202-020202020202","address":"a:1","state":"draining","#,
                 r#""intended":"draining","used_bytes":7,"limit_bytes":100,"reserved_bytes":1,"#,
-                r#""devices":[{"name":"data","used_bytes":7,"limit_bytes":100,"reserved_bytes":1}],"chunks":3,"chunk_bytes":20,"#,
+                r#""devices":[{"name":"data","limit_bytes":100,"used_bytes":7,"reserved_bytes":1}],"chunks":3,"chunk_bytes":20,"#,
                 r#""stored_chunks":4,"open_writes":5,"locality":"","drained_percent":75,"eta_s":null,"#,
                 r#""maintenance_until_ms":null,"version":"","unwritable":null}"#
             )
@@ -223,7 +198,7 @@ mod tests {
         for part in ["75 % drained, 1m 30s left", "maintenance until 1970-01-01T00:00:00Z", "to be removed"] {
             assert!(shown.contains(part), "{part} is not in {shown}");
         }
-        assert_eq!((lines[2].state, lines[2].drained_percent), ("drained", Some(100)));
+        assert_eq!((lines[2].summary.state, lines[2].drained_percent), ("drained", Some(100)));
     }
 
     #[test]

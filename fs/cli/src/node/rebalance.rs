@@ -1,7 +1,6 @@
 use cairn_client::Client;
 use cairn_proto::wire::GetRebalanceResponse;
 use clap::{Args, ValueEnum};
-use serde::Serialize;
 
 use super::planning::time_left;
 use crate::connection::QueryArguments;
@@ -29,19 +28,6 @@ enum RebalanceAction {
     Stop,
 }
 
-/// JSON output of `cairn node rebalance`.
-#[derive(Debug, Serialize)]
-struct RebalanceStatus {
-    stopped: bool,
-    running: bool,
-    moved_chunks: u64,
-    /// The bytes that must still move while rebalancing is running, and the time that they will take.
-    remaining_bytes: u64,
-    eta_s: Option<u64>,
-    /// Whether rebalancing waits for other work.
-    waiting: bool,
-}
-
 impl RebalanceArguments {
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
         let act = async |client: &Client| {
@@ -64,6 +50,6 @@ impl RebalanceArguments {
             let left = left.unwrap_or_default();
             format!("{how}{left}; {} moved since the last election", plural(moved_chunks, "chunk"))
         };
-        self.query.print(&RebalanceStatus { stopped, running, moved_chunks, remaining_bytes, eta_s, waiting }, words)
+        self.query.print(&response, words)
     }
 }

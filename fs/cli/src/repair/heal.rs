@@ -3,7 +3,9 @@
 use bytesize::ByteSize;
 use cairn_client::{Client, ClientError};
 use cairn_proto::ids::SegmentId;
-use cairn_proto::wire::{GetHealStatusResponse, GetStatusResponse, HealItem, StartHealingResponse, StatusScope};
+use cairn_proto::wire::{
+    CollectionProgress, GetHealStatusResponse, GetStatusResponse, HealItem, StartHealingResponse, StatusScope,
+};
 use clap::{Args, Subcommand};
 use comfy_table::Cell;
 use serde::Serialize;
@@ -34,7 +36,7 @@ impl HealArguments {
     pub(crate) fn invocation(self) -> Invocation {
         match self.command {
             HealCommand::Status(query) => query.invocation("heal status", fetch_status, HealStatus::text),
-            HealCommand::Start(query) => query.invocation("heal start", Client::start_healing, HealStartOutput::text),
+            HealCommand::Start(query) => query.invocation("heal start", Client::start_healing, start_text),
         }
     }
 }
@@ -59,46 +61,14 @@ fn missing_nodes(status: &GetStatusResponse) -> Option<String> {
 }
 
 /// JSON output of `cairn heal status`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Serialize)]
 pub(crate) struct HealStatus {
-    /// Number of segments with a missing chunk.
-    pending: u64,
-    pending_bytes: u64,
-    rate_bytes_per_s: u64,
-    /// Estimated seconds remaining; null while no repair is running.
-    eta_s: Option<u64>,
-    rebuilt_chunks: u64,
-    rebuilt_bytes: u64,
-    read_bytes: u64,
-    /// Number of complete segments that have a chunk on a draining node.
-    moving: u64,
-    moving_bytes: u64,
-    moved_chunks: u64,
-    /// Number of pending segments whose missing chunks are all on nodes that may still return.
-    awaited: u64,
-    /// Seconds until the first awaited node's grace period ends and its chunks are rebuilt.
-    awaited_s: Option<u64>,
-    /// Number of pending segments with too few chunks left to rebuild the rest.
-    unreadable: u64,
-    /// Number of complete segments that could be spread better over the failure domains.
-    poorly_spread: u64,
-    /// Whether the master is still finding the affected segments, so that the counts may rise.
-    counting: bool,
-    rate_chunks_per_s: u64,
+    #[serde(flatten)]
+    figures: GetHealStatusResponse,
     /// Reason why due repairs cannot start.
     #[serde(skip_serializing_if = "Option::is_none")]
     blocked: Option<String>,
-    /// The backlog of garbage collection; omitted if it is empty or unknown.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    collection: Option<CollectionLine>,
     items: Vec<RebuildLine>,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
-struct CollectionLine {
-    deletions: u64,
-    segments: u64,
-    eta_s: Option<u64>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -122,31 +92,11 @@ fn eta_s(response: &GetHealStatusResponse) -> Option<u64> {
 }
 
 impl From<(GetHealStatusResponse, Option<String>)> for HealStatus {
-    fn from((response, blocked): (GetHealStatusResponse, Option<String>)) -> Self {
-        Self {
-            pending: response.pending,
-            pending_bytes: response.pending_bytes,
-            rate_bytes_per_s: response.rate_bytes_per_s,
-            eta_s: response.eta_s.or_else(|| eta_s(&response)),
-            rebuilt_chunks: response.rebuilt_chunks,
-            rebuilt_bytes: response.rebuilt_bytes,
-            read_bytes: response.read_bytes,
-            moving: response.moving,
-            moving_bytes: response.moving_bytes,
-            moved_chunks: response.moved_chunks,
-            awaited: response.awaited,
-            awaited_s: response.awaited_s,
-            unreadable: response.unreadable,
-            poorly_spread: response.poorly_spread,
-            counting: response.counting,
-            rate_chunks_per_s: response.rate_chunks_per_s,
-            blocked,
-            collection: response
-                .collection
-                .filter(|left| left.deletions > 0 || left.segments > 0)
-                .map(|left| CollectionLine { deletions: left.deletions, segments: left.segments, eta_s: left.eta_s }),
-            items: response.items.into_iter().map(RebuildLine::from).collect(),
-        }
+    fn from((mut figures, blocked): (GetHealStatusResponse, Option<String>)) -> Self {
+        figures.eta_s = figures.eta_s.or_else(|| eta_s(&figures));
+        figures.collection = figures.collection.filter(|left| left.deletions > 0 || left.segments > 0);
+        let items = figures.items.drain(..).map(RebuildLine::from).collect();
+        Self { figures, blocked, items }
     }
 }
 
@@ -176,57 +126,58 @@ impl HealStatus {
     }
 
     fn text(&self) -> String {
-        let eta = self.eta_s.map_or_else(|| "unknown".to_owned(), duration);
-        let mut lines = vec![if self.pending == 0 {
-            if self.counting { "No missing chunks found yet" } else { "No chunks are missing" }.to_owned()
-        } else if self.awaited == self.pending {
-            format!("Missing   {}   no repair is due yet", plural(self.pending, "segment"))
+        let figures = &self.figures;
+        let eta = figures.eta_s.map_or_else(|| "unknown".to_owned(), duration);
+        let mut lines = vec![if figures.pending == 0 {
+            if figures.counting { "No missing chunks found yet" } else { "No chunks are missing" }.to_owned()
+        } else if figures.awaited == figures.pending {
+            format!("Missing   {}   no repair is due yet", plural(figures.pending, "segment"))
         } else {
-            let (missing, rate) = (ByteSize::b(self.pending_bytes), ByteSize::b(self.rate_bytes_per_s));
+            let (missing, rate) = (ByteSize::b(figures.pending_bytes), ByteSize::b(figures.rate_bytes_per_s));
             let progress = match &self.blocked {
                 Some(why) => format!("repair blocked: {why}"),
-                None if self.unreadable == self.pending => "cannot be repaired".to_owned(),
-                None if self.rate_chunks_per_s > 1 => {
-                    format!("repairing at {rate}/s, {} chunks/s   time left {eta}", self.rate_chunks_per_s)
+                None if figures.unreadable == figures.pending => "cannot be repaired".to_owned(),
+                None if figures.rate_chunks_per_s > 1 => {
+                    format!("repairing at {rate}/s, {} chunks/s   time left {eta}", figures.rate_chunks_per_s)
                 }
                 None => format!("repairing at {rate}/s   time left {eta}"),
             };
-            format!("Missing   {}, {missing}   {progress}", plural(self.pending, "segment"))
+            format!("Missing   {}, {missing}   {progress}", plural(figures.pending, "segment"))
         }];
-        if self.counting {
+        if figures.counting {
             lines.push("Counting  the affected segments; the figures may still rise".to_owned());
         }
-        if self.awaited > 0 {
-            let when = self.awaited_s.map(|seconds| format!("in {}", duration(seconds)));
+        if figures.awaited > 0 {
+            let when = figures.awaited_s.map(|seconds| format!("in {}", duration(seconds)));
             let when = when.as_deref().unwrap_or("later");
             lines.push(format!(
                 "Waiting   {} for a node that may return; repair starts {when}, or immediately with \
                  cairn node drain NODE --yes",
-                plural(self.awaited, "segment")
+                plural(figures.awaited, "segment")
             ));
         }
-        if self.poorly_spread > 0 {
+        if figures.poorly_spread > 0 {
             lines.push(format!(
                 "Spread    {} with too many chunks in one failure domain; moving them needs writable nodes with free \
                  space in the others",
-                plural(self.poorly_spread, "segment")
+                plural(figures.poorly_spread, "segment")
             ));
         }
-        if self.unreadable > 0 {
+        if figures.unreadable > 0 {
             lines.push(format!(
                 "Lost      {} with too few chunks left; cairn fsck lists the affected files and nodes",
-                plural(self.unreadable, "segment")
+                plural(figures.unreadable, "segment")
             ));
         }
-        let (bytes, read) = (ByteSize::b(self.rebuilt_bytes), ByteSize::b(self.read_bytes));
-        lines.push(format!("Rebuilt   {}, {bytes} written, {read} read", plural(self.rebuilt_chunks, "chunk")));
-        if self.moving > 0 || self.moved_chunks > 0 {
-            let left = ByteSize::b(self.moving_bytes);
-            let (segments, chunks) = (plural(self.moving, "segment"), plural(self.moved_chunks, "chunk"));
-            let time = if self.moving > 0 { format!("   time left {eta}") } else { String::new() };
+        let (bytes, read) = (ByteSize::b(figures.rebuilt_bytes), ByteSize::b(figures.read_bytes));
+        lines.push(format!("Rebuilt   {}, {bytes} written, {read} read", plural(figures.rebuilt_chunks, "chunk")));
+        if figures.moving > 0 || figures.moved_chunks > 0 {
+            let left = ByteSize::b(figures.moving_bytes);
+            let (segments, chunks) = (plural(figures.moving, "segment"), plural(figures.moved_chunks, "chunk"));
+            let time = if figures.moving > 0 { format!("   time left {eta}") } else { String::new() };
             lines.push(format!("Moving    {segments}, {left}   moved {chunks}{time}"));
         }
-        if let Some(CollectionLine { deletions, segments, eta_s }) = self.collection {
+        if let Some(CollectionProgress { deletions, segments, eta_s }) = figures.collection {
             let (deletions, segments) = (plural(deletions, "deletion"), plural(segments, "segment"));
             let eta = eta_s.map_or_else(|| "unknown".to_owned(), duration);
             lines.push(format!("Garbage   {deletions} to process, {segments} to delete on nodes   time left {eta}"));
@@ -250,28 +201,13 @@ impl HealStatus {
     }
 }
 
-/// JSON output of `cairn heal start`.
-#[derive(Debug, Serialize)]
-struct HealStartOutput {
-    pending: u64,
-    pending_bytes: u64,
-}
-
-impl From<StartHealingResponse> for HealStartOutput {
-    fn from(response: StartHealingResponse) -> Self {
-        Self { pending: response.pending, pending_bytes: response.pending_bytes }
-    }
-}
-
-impl HealStartOutput {
-    fn text(&self) -> String {
-        let found = if self.pending == 0 {
-            "The metadata shows no missing chunks".to_owned()
-        } else {
-            format!("Missing   {}, {}", plural(self.pending, "segment"), ByteSize::b(self.pending_bytes))
-        };
-        format!("{found}; now comparing the nodes' chunks with the metadata\nProgress  cairn heal status")
-    }
+fn start_text(figures: &StartHealingResponse) -> String {
+    let found = if figures.pending == 0 {
+        "The metadata shows no missing chunks".to_owned()
+    } else {
+        format!("Missing   {}, {}", plural(figures.pending, "segment"), ByteSize::b(figures.pending_bytes))
+    };
+    format!("{found}; now comparing the nodes' chunks with the metadata\nProgress  cairn heal status")
 }
 
 #[cfg(test)]
@@ -279,7 +215,7 @@ mod tests {
     use cairn_proto::ids::SegmentId;
     use cairn_proto::wire::{GetHealStatusResponse, GetStatusResponse, HealItem, Layout, NodeInfo, NodeState};
 
-    use super::{HealStartOutput, HealStatus, missing_nodes};
+    use super::{HealStatus, StartHealingResponse, missing_nodes, start_text};
 
     fn status() -> HealStatus {
         let response = GetHealStatusResponse {
@@ -377,11 +313,9 @@ mod tests {
 
     #[test]
     fn start_reports_pending_segments() {
-        let started = HealStartOutput { pending: 3, pending_bytes: 300 << 20 };
-        assert!(started.text().starts_with("Missing   3 segments, 300.0 MiB; "), "{}", started.text());
+        let started = StartHealingResponse { pending: 3, pending_bytes: 300 << 20 };
+        assert!(start_text(&started).starts_with("Missing   3 segments, 300.0 MiB; "), "{}", start_text(&started));
         assert_eq!(serde_json::to_string(&started).unwrap(), r#"{"pending":3,"pending_bytes":314572800}"#);
-        assert!(
-            HealStartOutput { pending: 0, pending_bytes: 0 }.text().starts_with("The metadata shows no missing chunks")
-        );
+        assert!(start_text(&StartHealingResponse::default()).starts_with("The metadata shows no missing chunks"));
     }
 }

@@ -4,7 +4,7 @@ use bytesize::ByteSize;
 use cairn_client::Client;
 use cairn_proto::ids::NodeId;
 use cairn_proto::values;
-use cairn_proto::wire::{GetScrubStatusResponse, NodeScrub, StartScrubsResponse};
+use cairn_proto::wire::{self, GetScrubStatusResponse, NodeScrub, StartScrubsResponse};
 use clap::{Args, Subcommand};
 use comfy_table::Cell;
 use serde::Serialize;
@@ -42,38 +42,27 @@ impl ScrubArguments {
 /// JSON output of `cairn scrub status`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 struct ScrubStatus {
-    nodes: Vec<NodeLine>,
+    nodes: Vec<ScrubLine>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-struct NodeLine {
+struct ScrubLine {
     name: String,
     id: String,
     /// Scrub state: `ordered` (manual pass), `scheduled` (periodic pass), `waiting` (between passes), or `unknown` (the
     /// node has not reported yet).
     state: &'static str,
-    verified_chunks: u64,
-    verified_bytes: u64,
-    rate_bytes_per_s: u64,
-    full_passes: u64,
-    /// Seconds since the last full pass; null if none has finished since the node started.
-    since_full_pass_s: Option<u64>,
-    found_chunks: u64,
-    repaired_chunks: u64,
-    unrepaired_chunks: u64,
-    /// Description of any damage to the node's local metadata; empty if there is none.
-    damaged_records: String,
-    /// The error that ended the last pass; empty once a later pass verifies data.
-    failure: String,
+    #[serde(flatten)]
+    scrub: wire::ScrubStatus,
 }
 
 impl From<GetScrubStatusResponse> for ScrubStatus {
     fn from(response: GetScrubStatusResponse) -> Self {
-        Self { nodes: sort_by_name(response.nodes.into_iter().map(NodeLine::from), |node| &node.name) }
+        Self { nodes: sort_by_name(response.nodes.into_iter().map(ScrubLine::from), |node| &node.name) }
     }
 }
 
-impl From<NodeScrub> for NodeLine {
+impl From<NodeScrub> for ScrubLine {
     fn from(node: NodeScrub) -> Self {
         let state = match &node.status {
             None => "unknown",
@@ -81,21 +70,11 @@ impl From<NodeScrub> for NodeLine {
             Some(status) if status.running => "scheduled",
             Some(_) => "waiting",
         };
-        let status = node.status.unwrap_or_default();
         Self {
             name: node.name,
             id: id_text(NodeId::from_wire(&node.node)),
             state,
-            verified_chunks: status.verified_chunks,
-            verified_bytes: status.verified_bytes,
-            rate_bytes_per_s: status.rate_bytes_per_s,
-            full_passes: status.full_passes,
-            since_full_pass_s: status.since_full_pass_s,
-            found_chunks: status.found_chunks,
-            repaired_chunks: status.repaired_chunks,
-            unrepaired_chunks: status.unrepaired_chunks,
-            damaged_records: status.damaged_records,
-            failure: status.failure,
+            scrub: node.status.unwrap_or_default(),
         }
     }
 }
@@ -106,30 +85,31 @@ impl ScrubStatus {
             ["NODE", "PASS", "VERIFIED", "BYTES", "RATE", "LAST FULL PASS", "DAMAGED", "REPAIRED", "UNREPAIRED"];
         let mut rows = plain_table(&titles);
         for node in &self.nodes {
-            let mut row = vec![Cell::new(&node.name), Cell::new(node.state), number(node.verified_chunks)];
-            row.extend([number(ByteSize::b(node.verified_bytes)), number(node.rate())]);
+            let mut row = vec![Cell::new(&node.name), Cell::new(node.state), number(node.scrub.verified_chunks)];
+            row.extend([number(ByteSize::b(node.scrub.verified_bytes)), number(node.rate())]);
             row.push(Cell::new(node.last_full_pass()));
-            row.extend([node.found_chunks, node.repaired_chunks, node.unrepaired_chunks].map(number));
+            row.extend([node.scrub.found_chunks, node.scrub.repaired_chunks, node.scrub.unrepaired_chunks].map(number));
             rows.add_row(row);
         }
         let mut lines = vec![rows.to_string()];
         for node in &self.nodes {
             // Lost records also fail the pass, and their advice is more exact.
-            let problem = [&node.damaged_records, &node.failure].into_iter().find(|problem| !problem.is_empty());
+            let problem =
+                [&node.scrub.damaged_records, &node.scrub.failure].into_iter().find(|problem| !problem.is_empty());
             lines.extend(problem.map(|problem| format!("{}: {problem}", node.name)));
         }
         lines.join("\n")
     }
 }
 
-impl NodeLine {
+impl ScrubLine {
     fn rate(&self) -> String {
-        format!("{}/s", ByteSize::b(self.rate_bytes_per_s))
+        format!("{}/s", ByteSize::b(self.scrub.rate_bytes_per_s))
     }
 
     fn last_full_pass(&self) -> String {
         let ago = |seconds| format!("{} ago", duration(seconds));
-        self.since_full_pass_s.map_or_else(|| "none yet".to_owned(), ago)
+        self.scrub.since_full_pass_s.map_or_else(|| "none yet".to_owned(), ago)
     }
 }
 
@@ -151,36 +131,21 @@ pub(crate) struct StartArguments {
     query: QueryArguments,
 }
 
-/// JSON output of `cairn scrub start`.
-#[derive(Debug, Serialize)]
-struct ScrubStartOutput {
-    started: Vec<String>,
-    failed: Vec<String>,
-}
-
 impl StartArguments {
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
         let (nodes, rate) = (self.nodes, self.rate.map_or(0, |rate| rate.as_u64()));
         let start = async |client: &Client| client.start_scrubs(nodes.clone(), rate).await;
-        let started = ScrubStartOutput::from(self.query.cluster.with_client("scrub start", start).await?);
-        self.query.print(&started, || started.text())?;
+        let started = self.query.cluster.with_client("scrub start", start).await?;
+        self.query.print(&started, || start_text(&started))?;
         Ok(if started.failed.is_empty() { ExitStatus::Done } else { ExitStatus::Failed })
     }
 }
 
-impl From<StartScrubsResponse> for ScrubStartOutput {
-    fn from(response: StartScrubsResponse) -> Self {
-        Self { started: response.started, failed: response.failed }
-    }
-}
-
-impl ScrubStartOutput {
-    fn text(&self) -> String {
-        let begun = if self.started.is_empty() { "none".to_owned() } else { self.started.join(", ") };
-        let mut lines = vec![format!("Verifying   {begun}")];
-        lines.extend(self.failed.iter().map(|failed| format!("Failed      {failed}")));
-        lines.join("\n")
-    }
+fn start_text(response: &StartScrubsResponse) -> String {
+    let begun = if response.started.is_empty() { "none".to_owned() } else { response.started.join(", ") };
+    let mut lines = vec![format!("Verifying   {begun}")];
+    lines.extend(response.failed.iter().map(|failed| format!("Failed      {failed}")));
+    lines.join("\n")
 }
 
 #[cfg(test)]
@@ -188,7 +153,7 @@ mod tests {
     use cairn_proto::ids::NodeId;
     use cairn_proto::wire::{self, GetScrubStatusResponse, NodeScrub};
 
-    use super::{ScrubStartOutput, ScrubStatus};
+    use super::{ScrubStatus, start_text};
 
     fn status() -> ScrubStatus {
         let node = |number: u8, status| NodeScrub {
@@ -236,11 +201,11 @@ mod tests {
 
     #[test]
     fn failed_scrubs_are_listed() {
-        let started = ScrubStartOutput {
+        let started = wire::StartScrubsResponse {
             started: vec!["node-1".to_owned(), "node-2".to_owned()],
             failed: vec!["x: why".to_owned()],
         };
-        assert_eq!(started.text(), "Verifying   node-1, node-2\nFailed      x: why");
+        assert_eq!(start_text(&started), "Verifying   node-1, node-2\nFailed      x: why");
         assert_eq!(serde_json::to_string(&started).unwrap(), r#"{"started":["node-1","node-2"],"failed":["x: why"]}"#);
     }
 }

@@ -10,7 +10,7 @@ pub(super) struct PublicAccess {
     /// False if the setting `public_access` is off, so that the following have no effect.
     allowed: bool,
     grants: Vec<GrantLine>,
-    objects: Vec<ObjectsLine>,
+    objects: Vec<PublicObjects>,
     /// Whether grants or buckets were omitted.
     truncated: bool,
 }
@@ -22,14 +22,6 @@ struct GrantLine {
     exact: bool,
 }
 
-/// The first objects of a bucket that have a public ACL.
-#[derive(Debug, Serialize)]
-struct ObjectsLine {
-    prefix: String,
-    keys: Vec<String>,
-    truncated: bool,
-}
-
 impl From<ListPublicResponse> for PublicAccess {
     fn from(list: ListPublicResponse) -> Self {
         let grant = |grant: PublicGrant| GrantLine {
@@ -37,12 +29,10 @@ impl From<ListPublicResponse> for PublicAccess {
             prefix: grant.prefix,
             exact: grant.is_exact,
         };
-        let objects =
-            |PublicObjects { marker, keys, has_more }| ObjectsLine { prefix: marker, keys, truncated: has_more };
         Self {
             allowed: list.allows_public_access,
             grants: list.grants.into_iter().map(grant).collect(),
-            objects: list.objects.into_iter().map(objects).collect(),
+            objects: list.objects,
             truncated: list.is_truncated,
         }
     }
@@ -55,9 +45,9 @@ impl PublicAccess {
         for GrantLine { action, prefix, exact } in &self.grants {
             lines.push(format!("{action} {}{}", console::name(prefix), if *exact { "" } else { "*" }));
         }
-        for ObjectsLine { prefix, keys, truncated } in &self.objects {
+        for PublicObjects { marker, keys, has_more } in &self.objects {
             lines.extend(keys.iter().map(|key| format!("read {}", console::name(key))));
-            lines.extend(truncated.then(|| format!("read more objects in {}", console::name(prefix))));
+            lines.extend(has_more.then(|| format!("read more objects in {}", console::name(marker))));
         }
         lines.extend(self.truncated.then(|| "and more".to_owned()));
         let title = if self.allowed { "Public through S3" } else { "Not public while public_access is off" };

@@ -2,7 +2,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use cairn_client::{Client, ClientError};
-use cairn_proto::ids::{ClusterId, NodeId};
+use cairn_proto::ids::ClusterId;
 use cairn_proto::wire::{
     Counting, DomainLevel, FailingJob, GetStatusResponse, Layout, MasterStatus, NodeInfo, OlderState,
     SettingContradiction, StatusScope,
@@ -12,12 +12,12 @@ use tokio::time::{Instant, interval};
 
 use super::health::{Health, MayFail, ProblemKind, space_limit};
 use super::public::PublicAccess;
-use super::sections::{HistoryLine, LostWritesLine, SpaceLine};
+use super::sections::{HistoryLine, LostWritesLine, NodeSummary, SpaceLine};
 use super::warnings::{host_limitation, recovery_warnings, shortage, warnings};
 use crate::connection::QueryArguments;
 use crate::invocation::Invocation;
 use crate::output::{
-    console, duration, id_text, locality, master_state, node_state, number, plain_table, plural, size, sort_by_name,
+    console, duration, id_text, locality, master_state, number, plain_table, plural, size, sort_by_name,
 };
 
 /// Maximum time to wait for the masters to finish checking the nodes, which is brief in a small cluster.
@@ -37,7 +37,7 @@ pub(crate) struct ClusterStatus {
     /// Keys of unreadable blobs. The master truncates a long list.
     lost_keys: Vec<String>,
     /// Impact of losing one failure domain, for each locality level that has more than one domain.
-    failure_domains: Vec<DomainLine>,
+    failure_domains: Vec<DomainLevel>,
     pending_repairs: u64,
     keys: u64,
     stored_bytes: u64,
@@ -46,9 +46,9 @@ pub(crate) struct ClusterStatus {
     sessions: u64,
     open_transactions: u64,
     /// Set while outdated metadata is waiting for an administrator to accept or replace it.
-    older_state: Option<OlderStateLine>,
+    older_state: Option<OlderState>,
     /// Settings for which the elected master's configuration file differs from `cairn settings`.
-    setting_contradictions: Vec<SettingMismatch>,
+    setting_contradictions: Vec<SettingContradiction>,
     /// Reason why the masters refuse new data; null while they accept it.
     shortage: Option<String>,
     /// Warnings about the masters' disks and unfinished recoveries.
@@ -69,48 +69,10 @@ pub(crate) struct ClusterStatus {
     counts_age_s: Option<u64>,
     /// The figures that are unknown, because the masters are still counting them.
     counting: Vec<&'static str>,
-    failing_jobs: Vec<FailingJobLine>,
+    failing_jobs: Vec<FailingJob>,
     /// Omitted on the status page, and if the elected master is too old for public access.
     #[serde(skip_serializing_if = "Option::is_none")]
     public: Option<PublicAccess>,
-}
-
-#[derive(Debug, Serialize)]
-struct FailingJobLine {
-    job: String,
-    /// Empty if the caller may not see the names of keys.
-    cause: String,
-    next_step: String,
-    failing_s: u64,
-}
-
-impl From<FailingJob> for FailingJobLine {
-    fn from(FailingJob { job, cause, next_step, failing_s }: FailingJob) -> Self {
-        Self { job, cause, next_step, failing_s }
-    }
-}
-
-#[derive(Debug, Serialize)]
-struct SettingMismatch {
-    name: String,
-    configured: String,
-    cluster: String,
-}
-
-/// Evidence that the masters run on an older copy of the metadata.
-#[derive(Debug, Serialize)]
-pub(crate) struct OlderStateLine {
-    /// Name of the node that has seen a newer state.
-    node: String,
-    /// Log index of the newer state that the node has seen.
-    told_index: u64,
-    /// Log index of the masters when the older state was detected.
-    index: u64,
-    /// Detection time, in milliseconds since the Unix epoch.
-    noticed_at_ms: u64,
-    /// The administrative action that caused the older state; omitted if a node detected it.
-    #[serde(skip_serializing_if = "String::is_empty")]
-    cause: String,
 }
 
 /// A master in the output of `cairn status --json`.
@@ -130,21 +92,9 @@ pub(crate) struct MasterLine {
 }
 
 #[derive(Debug, Serialize)]
-struct DomainLine {
-    level: String,
-    domains: u64,
-    endangered_blobs: u64,
-}
-
-#[derive(Debug, Serialize)]
 struct NodeLine {
-    name: String,
-    id: String,
-    address: String,
-    state: &'static str,
-    intended: &'static str,
-    used_bytes: u64,
-    limit_bytes: u64,
+    #[serde(flatten)]
+    summary: NodeSummary,
     locality: String,
     version: String,
     /// Empty if the elected master is too old to report it.
@@ -198,14 +148,14 @@ impl From<GetStatusResponse> for ClusterStatus {
             warnings: warnings(&status.masters).into_iter().chain(recovery_warnings(&status)).collect(),
             redundancy: counts.filter(|_| !redundancy).collect(),
             masters: sort_by_name(status.masters.into_iter().map(MasterLine::from), |master| &master.name),
-            nodes: sort_by_name(status.nodes.into_iter().map(NodeLine::from), |node| &node.name),
+            nodes: sort_by_name(status.nodes.into_iter().map(NodeLine::from), |node| &node.summary.name),
             lost_keys: status.lost_keys,
             public: None,
             space: status.space.map(SpaceLine::from),
             counts_age_s: status.counts_age_s,
-            failing_jobs: status.failing_jobs.into_iter().map(FailingJobLine::from).collect(),
+            failing_jobs: status.failing_jobs,
             lost_writes: status.lost_writes.into_iter().map(LostWritesLine::from).collect(),
-            failure_domains: status.domain_levels.into_iter().map(DomainLine::from).collect(),
+            failure_domains: status.domain_levels,
             pending_repairs: status.pending_repairs,
             keys: status.keys,
             stored_bytes: status.stored_bytes,
@@ -213,49 +163,28 @@ impl From<GetStatusResponse> for ClusterStatus {
             total_bytes: status.total_bytes,
             sessions: status.sessions,
             open_transactions: status.open_transactions,
-            older_state: status.older_state.map(OlderStateLine::from),
-            setting_contradictions: status.setting_contradictions.into_iter().map(SettingMismatch::from).collect(),
+            older_state: status.older_state,
+            setting_contradictions: status.setting_contradictions,
         }
     }
 }
 
-impl From<SettingContradiction> for SettingMismatch {
-    fn from(contradiction: SettingContradiction) -> Self {
-        let SettingContradiction { name, configured, cluster } = contradiction;
-        Self { name, configured, cluster }
-    }
-}
-
-impl From<OlderState> for OlderStateLine {
-    fn from(older: OlderState) -> Self {
-        let OlderState { node, told_index, index, noticed_at_ms, cause } = older;
-        Self { node, told_index, index, noticed_at_ms, cause }
-    }
-}
-
-impl OlderStateLine {
-    pub(crate) fn text(&self) -> String {
-        let why = match (self.cause.as_str(), self.told_index) {
-            ("", 0) => format!("{} has received commands from a later election", self.node),
-            ("", reported) => format!(
-                "{} has seen a state (log index {reported}) that is not in the masters' history (log index {})",
-                self.node, self.index
-            ),
-            (cause, _) => cause.to_owned(),
-        };
-        format!(
-            "The metadata is outdated: {why}.\n\
-             Files can be read, but writes and deletions on the nodes are suspended.\n\
-             Either start the masters with their latest data, or recover the newer files (cairn orphans list,\n\
-             cairn orphans adopt --all) and permanently delete the rest: cairn master accept-older-state --yes"
-        )
-    }
-}
-
-impl From<DomainLevel> for DomainLine {
-    fn from(level: DomainLevel) -> Self {
-        Self { level: level.label, domains: level.domains, endangered_blobs: level.endangered_blobs }
-    }
+/// Explains why the metadata is outdated, and how to continue.
+pub(crate) fn older_state_text(older: &OlderState) -> String {
+    let why = match (older.cause.as_str(), older.told_index) {
+        ("", 0) => format!("{} has received commands from a later election", older.node),
+        ("", reported) => format!(
+            "{} has seen a state (log index {reported}) that is not in the masters' history (log index {})",
+            older.node, older.index
+        ),
+        (cause, _) => cause.to_owned(),
+    };
+    format!(
+        "The metadata is outdated: {why}.\n\
+         Files can be read, but writes and deletions on the nodes are suspended.\n\
+         Either start the masters with their latest data, or recover the newer files (cairn orphans list,\n\
+         cairn orphans adopt --all) and permanently delete the rest: cairn master accept-older-state --yes"
+    )
 }
 
 impl From<MasterStatus> for MasterLine {
@@ -282,13 +211,7 @@ impl MasterLine {
 impl From<NodeInfo> for NodeLine {
     fn from(node: NodeInfo) -> Self {
         Self {
-            state: node_state(node.state()),
-            intended: node_state(node.intended_state()),
-            id: id_text(NodeId::from_wire(&node.id)),
-            name: node.name,
-            address: node.address,
-            used_bytes: node.devices.iter().map(|device| device.used_bytes).sum(),
-            limit_bytes: node.devices.iter().map(|device| device.limit_bytes).sum(),
+            summary: NodeSummary::from(&node),
             locality: locality(&node.locality),
             version: node.program,
             host: node.host,
@@ -316,7 +239,7 @@ impl ClusterStatus {
 
     fn text(&self) -> String {
         let layout = self.layout.as_deref().unwrap_or("unknown");
-        let older = self.older_state.iter().flat_map(|older| [older.text(), String::new()]);
+        let older = self.older_state.iter().flat_map(|older| [older_state_text(older), String::new()]);
         let stored = if self.counting.contains(&"totals") {
             "Counting the keys".to_owned()
         } else {
@@ -359,13 +282,13 @@ impl ClusterStatus {
     fn domain_lines(&self) -> impl Iterator<Item = String> {
         self.failure_domains.iter().filter(|line| line.endangered_blobs > 0).map(|line| {
             let blobs = plural(line.endangered_blobs, "blob");
-            format!("Losing one of {} {} domains would lose up to {blobs}", line.domains, line.level)
+            format!("Losing one of {} {} domains would lose up to {blobs}", line.domains, line.label)
         })
     }
 
     /// Returns one line per value in the elected master's configuration file that a cluster setting overrides.
     fn setting_mismatch_lines(&self) -> impl Iterator<Item = String> {
-        self.setting_contradictions.iter().map(|SettingMismatch { name, configured, cluster }| {
+        self.setting_contradictions.iter().map(|SettingContradiction { name, configured, cluster }| {
             format!(
                 "The elected master's configuration sets {name} = {configured}, but the cluster uses {cluster}; \
              see cairn settings"
@@ -397,20 +320,15 @@ impl ClusterStatus {
 
     fn node_table(&self) -> String {
         let mut table = plain_table(&["NODE", "STATE", "ADDRESS", "VERSION", "USED", "LIMIT", "LOCALITY"]);
-        for node in &self.nodes {
-            let state = if node.state == node.intended {
-                node.state.to_owned()
-            } else {
-                format!("{} ({})", node.state, node.intended)
-            };
+        for NodeLine { summary: node, version, locality, .. } in &self.nodes {
             table.add_row([
                 node.name.as_str().into(),
-                state.into(),
+                node.state_text().into(),
                 node.address.as_str().into(),
-                node.version.as_str().into(),
+                version.as_str().into(),
                 number(size(node.used_bytes)),
                 number(size(node.limit_bytes)),
-                node.locality.as_str().into(),
+                locality.as_str().into(),
             ]);
         }
         table.trim_fmt()
@@ -523,7 +441,7 @@ mod tests {
         let named = |name: &str| NodeInfo { name: name.to_owned(), ..NodeInfo::default() };
         let nodes = ["node-10", "node-2", "annex", "node-1"].map(named).to_vec();
         let status = ClusterStatus::from(GetStatusResponse { nodes, ..GetStatusResponse::default() });
-        let shown: Vec<&str> = status.nodes.iter().map(|node| node.name.as_str()).collect();
+        let shown: Vec<&str> = status.nodes.iter().map(|node| node.summary.name.as_str()).collect();
         assert_eq!(shown, ["annex", "node-1", "node-2", "node-10"]);
     }
 

@@ -1,9 +1,44 @@
-//! Sections of the status: history, node events, lost writes and the use of space.
+//! Sections of the status: nodes, history, node events, lost writes and the use of space.
 
-use cairn_proto::wire::{HistoryStatus, MountLosses, NodeEvent, SpaceAccounts};
+use cairn_proto::ids::NodeId;
+use cairn_proto::wire::{HistoryStatus, MountLosses, NodeEvent, NodeInfo, SpaceAccounts};
 use serde::{Serialize, Serializer};
 
-use crate::output::{duration, escape, plural, precise_time, size};
+use crate::output::{duration, escape, id_text, node_state, plural, precise_time, size};
+
+/// The fields of a node that `cairn status` and `cairn node list` share.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub(crate) struct NodeSummary {
+    pub(crate) name: String,
+    pub(crate) id: String,
+    pub(crate) address: String,
+    pub(crate) state: &'static str,
+    intended: &'static str,
+    pub(crate) used_bytes: u64,
+    pub(crate) limit_bytes: u64,
+}
+
+impl From<&NodeInfo> for NodeSummary {
+    fn from(node: &NodeInfo) -> Self {
+        Self {
+            name: node.name.clone(),
+            id: id_text(NodeId::from_wire(&node.id)),
+            address: node.address.clone(),
+            state: node_state(node.state()),
+            intended: node_state(node.intended_state()),
+            used_bytes: node.devices.iter().map(|device| device.used_bytes).sum(),
+            limit_bytes: node.devices.iter().map(|device| device.limit_bytes).sum(),
+        }
+    }
+}
+
+impl NodeSummary {
+    /// Returns the state, with a drain or maintenance that it would hide, as in `dead (draining)`.
+    pub(crate) fn state_text(&self) -> String {
+        let Self { state, intended, .. } = *self;
+        if state == intended || state == "drained" { state.to_owned() } else { format!("{state} ({intended})") }
+    }
+}
 
 /// The field `history` of `cairn status --json`.
 #[derive(Debug, Serialize)]

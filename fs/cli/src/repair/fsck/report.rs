@@ -21,19 +21,8 @@ pub(super) struct Report {
     problems_omitted: u64,
     /// The keys of all current files that cannot be read. No limit applies, because users restore files by this list.
     lost_keys: BTreeSet<String>,
-    keys: u64,
-    blobs: u64,
-    segments: u64,
-    /// Number of chunks that the nodes listed and the master compared with the metadata.
-    chunks: u64,
-    /// Number of chunks that were not checked because their node is unreachable.
-    unchecked_chunks: u64,
-    /// Number of deleted blobs awaiting garbage collection.
-    deleted_blobs: u64,
-    /// Number of chunks whose deletion a node has not confirmed yet.
-    garbage_chunks: u64,
-    /// Number of segments awaiting repair, as in `cairn heal status`.
-    pending_repairs: u64,
+    #[serde(flatten)]
+    progress: FsckProgress,
     /// Number of blobs that `--deep` read completely.
     read_blobs: u64,
     read_bytes: u64,
@@ -62,12 +51,7 @@ impl Report {
             }
             self.add(problem.into());
         }
-        let progress = message.progress.unwrap_or_default();
-        let FsckProgress { keys, blobs, segments, chunks, unchecked_chunks, .. } = progress;
-        (self.keys, self.blobs, self.segments) = (keys, blobs, segments);
-        (self.chunks, self.unchecked_chunks) = (chunks, unchecked_chunks);
-        (self.deleted_blobs, self.garbage_chunks) = (progress.deleted_blobs, progress.garbage_chunks);
-        self.pending_repairs = progress.pending_repairs;
+        self.progress = message.progress.unwrap_or_default();
         self.update_ok();
     }
 
@@ -102,20 +86,20 @@ impl Report {
     pub(super) fn text(&self) -> String {
         let mut lines = vec![format!(
             "{}, {}, {}, {} compared, {} not checked",
-            plural(self.keys, "key"),
-            plural(self.blobs, "blob"),
-            plural(self.segments, "segment"),
-            plural(self.chunks, "chunk"),
-            self.unchecked_chunks
+            plural(self.progress.keys, "key"),
+            plural(self.progress.blobs, "blob"),
+            plural(self.progress.segments, "segment"),
+            plural(self.progress.chunks, "chunk"),
+            self.progress.unchecked_chunks
         )];
         if self.read_blobs > 0 {
             lines.push(format!("{} read, {}", plural(self.read_blobs, "blob"), bytesize::ByteSize::b(self.read_bytes)));
         }
         lines.push(format!(
             "Pending   {} to collect   {} to delete   {}",
-            plural(self.deleted_blobs, "deleted blob"),
-            plural(self.garbage_chunks, "chunk"),
-            plural(self.pending_repairs, "repair")
+            plural(self.progress.deleted_blobs, "deleted blob"),
+            plural(self.progress.garbage_chunks, "chunk"),
+            plural(self.progress.pending_repairs, "repair")
         ));
         if self.ok() {
             lines.push("No problems found".to_owned());
